@@ -159,8 +159,8 @@ pub fn stats(status: &Status) -> Statistics {
 }
 
 /// Returns the sum of all servers' request counters since the last `stats reset`, and the report to
-/// use for item statistics. That is the leader's report, or else that of the server with the
-/// highest applied index.
+/// use for item statistics. Among the reports with the highest term, that is the leader's, or else
+/// the one with the highest applied index.
 pub fn sums(balancer: &Balancer) -> (Counts, Option<&Report>) {
     let mut counts = Counts::default();
     let reports = || balancer.registry().iter().map(|entry| &entry.report);

@@ -1,5 +1,8 @@
 //! Batches, which carry requests to a service and bring the replies back.
 //!
+//! A connection collects the requests of one read into a [`Batch`] and passes it to a [`Service`],
+//! which is a server or a load balancer.
+//!
 //! A batch's *origin* is the object that receives it when it is finished. A *forwarder* is the
 //! component of a node that sends batches on to the leader. A *waiter* runs a blocking command such
 //! as `BLPOP`.
@@ -38,9 +41,8 @@ pub trait Service: Send + Sync + 'static {
 /// [`Batch::finish`]. If it drops the batch instead, the connection is closed, so that no client
 /// waits for a reply that will never come.
 ///
-/// A service may also [leave](Batch::leave) requests for later, for example because their replies
-/// are too large. They are submitted again as a new batch once the client has read the earlier
-/// replies.
+/// A service may also defer requests with [`Batch::leave`], for example because their replies are
+/// too large. They are submitted again as a new batch once the client has read the earlier replies.
 pub struct Batch {
     /// The requests, in the order in which they were sent.
     pub requests: Vec<Request>,
@@ -169,7 +171,7 @@ impl Future for Returning {
     type Output = Finished;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut task::Context<'_>) -> task::Poll<Finished> {
-        Pin::new(&mut self.0).poll(cx).map(|back| back.expect("even a dropped batch returns"))
+        Pin::new(&mut self.0).poll(cx).map(|back| back.expect("a batch returns even if dropped"))
     }
 }
 
@@ -358,19 +360,19 @@ impl Batch {
     /// already waited. A batch with a large value gets more, because it is slower to process and
     /// has queued behind the large values of other clients.
     pub fn late_chance(&self) -> Duration {
-        let least = if self.bytes > MAX_BATCH_BYTES { REQUEST_DEADLINE } else { LATE_CHANCE };
-        least.min(self.answer_within)
+        let minimum = if self.bytes > MAX_BATCH_BYTES { REQUEST_DEADLINE } else { LATE_CHANCE };
+        minimum.min(self.answer_within)
     }
 
-    /// If the batch is a `gat` of more than `most` items, leaves the excess for later. This keeps
+    /// If the batch is a `gat` of more than `max_items` items, defers the excess. This keeps
     /// the reply within the size limit between servers, however large the values are.
     ///
     /// The request is split before it is executed, and always at the same position, so a retried
     /// part touches the same items and takes effect only once.
     #[must_use]
-    pub(crate) fn with_items(mut self, most: usize) -> Self {
+    pub(crate) fn with_items(mut self, max_items: usize) -> Self {
         if let [request] = &self.requests[..]
-            && let keys @ 1.. = request.touched_items().saturating_sub(most)
+            && let keys @ 1.. = request.touched_items().saturating_sub(max_items)
         {
             self.leave(Left { requests: 1, keys });
         }
@@ -489,6 +491,7 @@ fn answered(request: &Request, error: &Reply) -> Request {
 
 impl Drop for Batch {
     fn drop(&mut self) {
+        // The server never accepted this batch, so give it back instead of failing the connection.
         if self.is_direct {
             self.leave(Left { requests: self.requests.len(), keys: 0 });
         }
@@ -579,7 +582,7 @@ impl Batch {
     }
 
     /// Appends replies that another node has encoded. If that node left requests for later, call
-    /// [`leave`](Batch::leave) afterwards.
+    /// [`Batch::leave`] afterwards.
     pub fn relay(&mut self, mut replies: Relayed) {
         if self.rest.is_halved {
             match self.protocol.without_end(&replies.bytes) {
@@ -667,8 +670,12 @@ impl Waits {
     /// server's disk.
     pub(crate) fn millis(&self, took: Duration) -> ([u64; 4], u64) {
         let mut spent_us = self.spent_us.map(u64::from);
+
+        // Attribute the time that is not accounted for to the wait that was still in progress.
         let known_us: u64 = spent_us.iter().sum();
         spent_us[self.now as usize] += u64::from(micros(took)).saturating_sub(known_us);
+
+        // The local disk sync is part of the wait for a majority, so don't count it twice.
         let majority_us = &mut spent_us[Wait::Majority as usize];
         let disk_us = u64::from(self.disk_us).min(*majority_us);
         *majority_us -= disk_us;

@@ -76,12 +76,14 @@ impl Balancer {
         let folder = entry.report.info.folder;
         let link = entry.link;
         let term = entry.report.term;
-        let left = |report: &Report| report.term >= term && report.leader != Some(leader);
-        let this = Some(GoneLeader { term, ..gone });
-        if self.failover.dropped == this || !self.is_majority(cluster, leader, left) {
+
+        let has_left = |report: &Report| report.term >= term && report.leader != Some(leader);
+        let abandoned = Some(GoneLeader { term, ..gone });
+        if self.failover.dropped == abandoned || !self.is_majority(cluster, leader, has_left) {
             return;
         }
-        self.failover.dropped = this;
+
+        self.failover.dropped = abandoned;
         if let Some(entry) = self.registry.get_mut(folder) {
             entry.contact = Contact::Silent;
             entry.link = None;
@@ -95,26 +97,28 @@ impl Balancer {
     /// voters are still in the lost leader's term and have no leader.
     fn successor(&self, gone: GoneLeader) -> Option<(LinkId, String)> {
         let GoneLeader { cluster, leader, term } = gone;
-        let is_without = |report: &Report| report.leader.is_none() && report.term == term;
-        if !self.is_majority(cluster, leader, is_without) {
+        let is_leaderless = |report: &Report| report.leader.is_none() && report.term == term;
+        if !self.is_majority(cluster, leader, is_leaderless) {
             return None;
         }
-        let without = self.voters(cluster).filter(|(_, report, _)| is_without(report));
-        let others = without.filter(|(id, ..)| *id != leader);
+        let leaderless = self.voters(cluster).filter(|(_, report, _)| is_leaderless(report));
+        let others = leaderless.filter(|(id, ..)| *id != leader);
         let (_, report, link) =
             others.max_by_key(|(id, report, _)| (report.last_index, Reverse(*id)))?;
         Some((link, report.info.name.clone()))
     }
 
+    /// Returns whether the live voters other than `leader` whose reports satisfy `predicate` form a
+    /// majority of all voters.
     fn is_majority(
         &self,
         cluster: ClusterId,
         leader: ServerId,
-        says: impl Fn(&Report) -> bool,
+        predicate: impl Fn(&Report) -> bool,
     ) -> bool {
         let voters = self.registry.membership(cluster).iter().filter(|member| member.voter);
         let others = self.voters(cluster).filter(|(id, ..)| *id != leader);
-        2 * others.filter(|(_, report, _)| says(report)).count() > voters.count()
+        2 * others.filter(|(_, report, _)| predicate(report)).count() > voters.count()
     }
 
     /// Returns the voters that are currently in contact with this load balancer.

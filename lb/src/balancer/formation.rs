@@ -1,5 +1,8 @@
 //! Determines which cluster this load balancer belongs to: one that it forms, learns about from a
 //! member, or loads from its saved state.
+//!
+//! A cluster is formed from *fresh* servers, which belong to no cluster yet. [`bootstrap`] explains
+//! the rules that prevent forming a second cluster where one exists.
 
 use cluster::control::Waiting;
 use cluster::ids::ClusterId;
@@ -42,21 +45,28 @@ impl Balancer {
                 "a member of cluster {cluster} to report here: another load balancer knows it"
             )));
         }
-        let able = |entry: &&&Entry| {
+
+        // Select the servers that can be initial voters of a cluster formed here.
+        let is_eligible = |entry: &&&Entry| {
             entry.report.may_found && entry.is_reached() && !entry.report.info.standby
         };
+
         // A load balancer that has not replied yet may know an existing cluster whose members do
         // not report to this load balancer.
-        let unheard = fresh.iter().filter(able).find_map(|entry| entry.report.unheard.first());
+        let unheard =
+            fresh.iter().filter(is_eligible).find_map(|entry| entry.report.unheard.first());
         if let Some(lb) = unheard {
             return Decision::Wait(Waiting::for_what(format!(
                 "load balancer {lb} to answer: it may know a cluster already. Start it, or leave \
                  it out of the lists of all servers"
             )));
         }
-        let infos: Vec<_> = fresh.iter().filter(able).map(|entry| &entry.report.info).collect();
-        let listened = if self.is_key_new { BOOTSTRAP_WAIT } else { self.now };
-        bootstrap::decide(listened, self.settings.expect, infos.into_iter())
+
+        let infos: Vec<_> =
+            fresh.iter().filter(is_eligible).map(|entry| &entry.report.info).collect();
+        // No existing cluster can have a newly generated key, so treat the wait as over.
+        let waited = if self.is_key_new { BOOTSTRAP_WAIT } else { self.now };
+        bootstrap::decide(waited, self.settings.expect, infos.into_iter())
     }
 
     /// Sets whether the cluster key was just generated. No existing cluster can have a new key, so
@@ -72,6 +82,7 @@ impl Balancer {
         self.outputs.extend(unsaved.map(Output::Persist));
     }
 
+    /// Handles the completion of a write of the saved state, and logs a new cluster or an error.
     pub(super) fn persisted(&mut self, result: Result<(), String>) {
         let formed = self.persistence.saved(self.now, result.is_ok());
         if let Some(SavedState { voters, .. }) = formed {

@@ -1,5 +1,12 @@
 //! Brings fresh servers, which belong to no cluster yet, into the cluster, and readmits servers
 //! that return.
+//!
+//! A fresh server joins in three steps. The load balancer *probes* its address with a test
+//! connection, asks the leader to *admit* it to the membership, and then tells it to *adopt* its
+//! cluster and server id. The initial voters of a new cluster need no admission.
+//!
+//! After every input, the [`Balancer`] derives each server's next step from the latest reports, so
+//! a lost request is simply sent again. A *dismissed* server is one that an operator has removed.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -22,16 +29,18 @@ const REPEAT_AFTER: Duration = Duration::from_millis(500);
 enum Need {
     /// The load balancer has not yet verified that the server is reachable at its address.
     Probe,
+    /// Nothing can be done yet. The value describes what the server is waiting for.
     Wait(Waiting),
     /// An operator removed the server before the server learned that it was a member.
     Stop,
-    Admission {
-        leader: LinkId,
-    },
+    /// Ask the leader, which is reached over this link, to add the server to the membership.
+    Admission { leader: LinkId },
+    /// Send the server this `Adopt` message, which assigns its cluster and id.
     Adoption(ToServer),
 }
 
 impl Balancer {
+    /// Takes the next step for every live fresh server.
     pub(super) fn drive_joins(&mut self) {
         // The next steps depend on the outcome of this write, which will finish shortly.
         if self.persistence.is_saving() {
@@ -55,6 +64,8 @@ impl Balancer {
             return Need::Probe;
         }
         let folder = entry.report.info.folder;
+
+        // Without a cluster the server can only wait, so determine the reason.
         let Some(cluster) = self.cluster() else {
             return match self.founding() {
                 _ if entry.report.info.standby => Need::Wait(Waiting::for_what(
@@ -68,6 +79,9 @@ impl Balancer {
                 Decision::Form(_) => Need::Wait(Waiting::for_what("the disk of the load balancer")),
             };
         };
+
+        // Find the server's record in the membership (`place`). Without one, the leader must admit
+        // the server first, unless it is an initial voter.
         let leader = self.link_to_leader();
         let members = self.registry.membership(cluster);
         let place = members.iter().find(|member| member.info.folder == folder);
@@ -93,13 +107,14 @@ impl Balancer {
         };
 
         let voters = self.first_voters(place, members);
-        let starts = voters.first().is_some_and(|first| first.id == place.id);
+        // The first initial voter starts the new cluster's first election.
+        let is_first_voter = voters.first().is_some_and(|first| first.id == place.id);
         Need::Adoption(ToServer::Adopt {
             cluster,
             id: place.id,
             formats: voters.iter().filter_map(|voter| self.format_of(voter)).collect(),
             voters,
-            campaign: starts && leader.is_none(),
+            campaign: is_first_voter && leader.is_none(),
         })
     }
 
@@ -147,10 +162,12 @@ impl Balancer {
         // A fresh server passes this reply on to the load balancer that may form its cluster. If
         // the reply says that no cluster is known here, that load balancer may go ahead. So delay
         // the reply until the members of an existing cluster have had time to report.
-        let hears_members = self.persistence.known().cluster.is_none() && self.now < BOOTSTRAP_WAIT;
-        if hears_members && !entry.report.may_found {
+        let awaits_members =
+            self.persistence.known().cluster.is_none() && self.now < BOOTSTRAP_WAIT;
+        if awaits_members && !entry.report.may_found {
             return;
         }
+
         let waiting_for = match (need, &entry.leader_says) {
             (Need::Stop, _) => return,
             (Need::Probe, _) => {
@@ -223,6 +240,7 @@ impl Balancer {
         }
     }
 
+    /// Handles the result of a probe, and refuses the server if its address is evidently wrong.
     pub(super) fn probed(
         &mut self,
         folder: FolderId,
@@ -243,6 +261,7 @@ impl Balancer {
         let who = entry.name().to_owned();
         let failure = FailedProbe { at: self.now, why: why.clone() };
         let is_repeated = entry.failed_probe.replace(failure).is_some();
+
         // A paused server or a network partition also fails a probe. Treat the address as wrong
         // only if probes keep failing while the server's reports arrive from a different address.
         let is_from_elsewhere = |link: &LinkId| {
@@ -259,6 +278,8 @@ impl Balancer {
         }
     }
 
+    /// Handles the leader's reply to an `Admit` request. Only a rejection is recorded here, because
+    /// a successful admission shows up in the reported membership.
     pub(super) fn admitted(
         &mut self,
         link: LinkId,
@@ -315,19 +336,20 @@ impl Balancer {
             let is_it = |member: &&MemberRecord| member.info.is_found_like(&entry.report.info);
             members.iter().find(is_it).map(|member| member.id) == entry.id_in(cluster)
         };
-        let astray: Vec<_> =
+        let mismatched: Vec<_> =
             self.registry.iter().filter(|entry| entry.is_live() && !is_in_place(entry)).collect();
-        if astray.is_empty() {
+        if mismatched.is_empty() {
             return;
         }
         let Some(leader_link) = self.link_to_leader() else { return };
         let mut requests = Vec::new();
         let mut dismissed = Vec::new();
-        for entry in astray {
+        for entry in mismatched {
             let (Some(id), Some(link)) = (entry.id_in(cluster), entry.link) else { continue };
             let folder = entry.report.info.folder;
             let place = members.iter().find(|member| member.info.folder == folder);
             match place {
+                // The leader has readmitted this directory under a new id.
                 Some(member) if member.id != id => {
                     let adopt = ToServer::Adopt {
                         cluster,
@@ -341,7 +363,9 @@ impl Balancer {
                 None if self.registry.is_dismissed(cluster, &entry.report.info) => {
                     dismissed.push((link, entry.name().to_owned()));
                 }
+                // A leader of an earlier release would make this standby a voter, so wait.
                 None if entry.report.info.standby && !self.knows_standbys() => {}
+                // The server has moved, or was dropped from the membership while it was absent.
                 Some(_) | None => {
                     let admit = entry.admission(self.registry.dismissed(cluster));
                     requests.push((folder, leader_link, admit));
@@ -372,11 +396,11 @@ impl Balancer {
         let members: Vec<_> = others
             .filter_map(|other| Some((other.id_in(cluster)?, other.report.info.peer)))
             .collect();
-        let is_astray = |&(id, peer): &(ServerId, SocketAddr)| {
+        let is_outdated = |&(id, peer): &(ServerId, SocketAddr)| {
             entry.report.members.iter().any(|known| known.id == id && known.info.peer != peer)
         };
         let was_told = entry.told_whereabouts;
-        if !was_told && !members.iter().any(is_astray) {
+        if !was_told && !members.iter().any(is_outdated) {
             return;
         }
         if let Some(entry) = self.registry.get_mut(folder) {

@@ -1,4 +1,8 @@
-//! Opens, refuses and closes the links to servers.
+//! Tracks the balancer's links to servers, from opening to closing.
+//!
+//! A *link* is a connection authenticated with the cluster key. A server opens one to each of its
+//! load balancers and sends its status reports over it. The links of operators' commands are handed
+//! to [`operator`](super::operator).
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -18,9 +22,11 @@ const FIRST_REPORT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The maximum number of open links. Only peers that have the cluster key can open one.
 const MAX_LINKS: usize = 2048;
 
+/// An open link to a server. Times are measured from the start of this process.
 #[derive(Debug)]
 pub(super) struct OpenLink {
     pub(super) remote: SocketAddr,
+    /// The id of the server's data directory, from its `Hello`.
     pub(super) folder: FolderId,
     opened: Duration,
     pub(super) first_report: Option<Duration>,
@@ -61,6 +67,7 @@ impl Balancer {
         self.links.insert(link, OpenLink { remote, folder, opened, first_report: None, phase });
     }
 
+    /// Handles a server's announcement that it is stopping.
     pub(super) fn goodbye(&mut self, link: LinkId) {
         let Some(known) = self.links.get_mut(&link) else { return };
         known.phase = Phase::Over { since: self.now };
@@ -129,6 +136,7 @@ impl Balancer {
         self.turn_away(link, name, why, true);
     }
 
+    /// Logs and sends a refusal. The link stays open for `LINGER`, so that the server can read it.
     fn turn_away(&mut self, link: LinkId, who: &str, why: String, dismissed: bool) {
         if let Some(known) = self.links.get_mut(&link) {
             known.phase = Phase::Over { since: self.now };

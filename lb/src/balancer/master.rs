@@ -3,6 +3,9 @@
 //!
 //! Each load balancer reports its own state to the servers. The leader chooses the master, and the
 //! servers include the resulting list of load balancers in their reports.
+//!
+//! A *sentinel* is a load balancer that also serves the Redis Sentinel protocol. This master is
+//! unrelated to the Raft leader, which is always a server.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -43,6 +46,7 @@ pub(super) struct Standing {
     certificate: Option<CertificateGap>,
     /// The latest counters of the client port, for the reports to the servers.
     port: Option<LbPort>,
+    /// The list of load balancers, merged from the servers' reports.
     list: LbList,
     /// Whether the most recently reached leader maintains the list of load balancers. Leaders of
     /// earlier releases do not.
@@ -128,6 +132,9 @@ impl Balancer {
         if !includes_all && !self.standing.is_sentinel {
             return Shard::alone(own);
         }
+
+        // Keep the load balancers that clients can use. Skip a master that is being replaced, and
+        // loopback addresses that may be unreachable from a client's host.
         let usable = list.balancers.iter().filter(|lb| {
             matches!(lb.state, LbState::Live | LbState::Restarting)
                 && !lb.is_standby
@@ -214,11 +221,16 @@ impl Balancer {
         for list in members().filter_map(|entry| entry.report.lb_list.as_ref()) {
             own.list.merge(list);
         }
-        if let Some(way) = members().find(|entry| entry.link.is_some() && entry.link == to_leader) {
-            own.had_leader_at = own.had_leader_at.max(way.last_heard);
-            own.is_list_kept = way.report.lb_list.is_some();
+
+        // `hop` is the leader, or the server that relays messages to it.
+        if let Some(hop) = members().find(|entry| entry.link.is_some() && entry.link == to_leader) {
+            own.had_leader_at = own.had_leader_at.max(hop.last_heard);
+            own.is_list_kept = hop.report.lb_list.is_some();
         }
-        if own.reported.is_none_or(|(at, way)| way != to_leader || now >= at + REPORT_INTERVAL) {
+
+        // Report periodically, and immediately if our state or the link to the leader has changed.
+        // Servers of earlier releases report no list and are skipped.
+        if own.reported.is_none_or(|(at, via)| via != to_leader || now >= at + REPORT_INTERVAL) {
             let listeners = members().filter(|entry| entry.report.lb_list.is_some());
             let links: Vec<_> = listeners.filter_map(|entry| entry.link).collect();
             own.reported = (!links.is_empty()).then_some((now, to_leader));
@@ -231,11 +243,14 @@ impl Balancer {
                 self.send(link, ToServer::LbReport { report });
             }
         }
+
+        // Forget an observed exit once that load balancer is no longer the watched master.
         self.standing.gone = self.standing.gone.filter(|at| Some(*at) == self.master_to_watch());
         self.log_missed(&missed);
         self.name_master();
     }
 
+    /// Builds this load balancer's entry for the list of load balancers.
     fn own_listing(&self) -> ListedLb {
         let Standing { is_sentinel, is_open, certificate, .. } = self.standing;
         let is_candidate = is_sentinel || is_open && self.needs_plain_master();
@@ -260,7 +275,7 @@ impl Balancer {
     }
 
     /// Updates the master that clients are told about. If the master has been undecided for
-    /// `UNDECIDED_FOR`, this load balancer names itself, so that clients do not wait forever.
+    /// `UNDECIDED_TIMEOUT`, this load balancer names itself, so that clients do not wait forever.
     fn name_master(&mut self) {
         let found = self.find_master();
         let own = &mut self.standing;
@@ -286,18 +301,25 @@ impl Balancer {
         if self.now >= *had_leader_at + LB_SILENT_AFTER && !self.shares_outage() {
             return Master::Unknown;
         }
+
+        // No leader has been reached since startup.
         if had_leader_at.is_zero() {
             return Master::Undecided;
         }
         if self.serves_only_its_host() {
             return Master::At(own);
         }
+
+        // A leader of an earlier release chooses no master. Keep the previous one as long as a
+        // server is still linked to it.
         if !is_list_kept {
             let live = self.registry.iter().filter(|entry| entry.is_live());
             let mut linked = live.flat_map(|entry| &entry.report.sentinels);
             return Master::At(named.filter(|at| linked.any(|it| it.client == *at)).unwrap_or(own));
         }
+
         match list.master() {
+            // Our clients may be on other hosts, where they cannot reach a loopback address.
             Some(lb) if lb.client.ip().is_loopback() && !own.ip().is_loopback() => Master::At(own),
             Some(lb) if lb.state != LbState::Draining && gone.is_none() => Master::At(lb.client),
             _ => Master::Undecided,

@@ -250,6 +250,7 @@ impl Balancer {
         }
     }
 
+    /// Validates a server's status report, records it in the registry, and logs what changed.
     fn report(&mut self, link: LinkId, report: Report) {
         let now = self.now;
         let Some(known) = self.links.get_mut(&link) else { return };
@@ -361,14 +362,17 @@ impl Balancer {
         });
         let is_unseen = named.is_some_and(|named| !named.is_seen);
         self.unseen_since = is_unseen.then(|| self.unseen_since.unwrap_or(self.now));
-        let may_pass = self.unseen_since.is_some_and(|since| self.now < since + UNSEEN_AFTER);
-        let text = (named != self.leader && !may_pass).then(|| match &leading {
+
+        // Describe a change of leader, to be logged below.
+        let is_in_grace = self.unseen_since.is_some_and(|since| self.now < since + UNSEEN_AFTER);
+        let text = (named != self.leader && !is_in_grace).then(|| match &leading {
             Some(leading) => match leading.cause(&self.registry, cluster) {
                 Some(cause) => format!("{leading}, because {cause}"),
                 None => leading.to_string(),
             },
             None => "no leader".to_owned(),
         });
+
         self.view.update(discovery::in_order(&self.registry, cluster, leading.as_ref()));
         let reads = self.cluster_settings().0.get::<String>(READS);
         self.routes = leading.as_ref().map_or_else(Routes::default, |leading| Routes {
@@ -381,6 +385,7 @@ impl Balancer {
                 .fold(NEWEST, u32::min),
             quorum: Quorum::of(leading, reads.as_deref() == Some("lease")),
         });
+
         if let Some(text) = text {
             self.leader = named;
             match named.filter(|named| named.is_seen) {

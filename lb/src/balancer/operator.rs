@@ -83,7 +83,10 @@ impl Balancer {
         true
     }
 
+    /// Handles an order from the operator on link `from`, by replying to it here or forwarding it
+    /// to the leader.
     fn operate(&mut self, from: LinkId, wanted: Order) {
+        // Audit the order, unless it only reads the settings or repeats the previous one.
         let act = in_words(&wanted);
         if let Some(operator) = self.operators.links.get_mut(&from)
             && wanted != Order::ReadSettings
@@ -94,6 +97,8 @@ impl Balancer {
             let from = operator.from;
             self.outputs.push_back(Output::Audit { who, from, act });
         }
+
+        // This is the only order that does not involve the leader.
         if let Order::Introduce { lb } = wanted {
             let outcome = self.introduce(lb);
             return self.send(from, ToServer::Operated(outcome));
@@ -120,6 +125,8 @@ impl Balancer {
                      first";
             return self.send(from, ToServer::Operated(OrderOutcome::Refused(why.to_owned())));
         }
+
+        // Forward the order under a new number, which the leader's reply will carry.
         self.operators.next_number += 1;
         let number = self.operators.next_number;
         let asked = PendingOrder { operator: from, over, at: self.now, wanted: wanted.clone() };
@@ -188,6 +195,9 @@ impl Balancer {
             return;
         }
         let Some(PendingOrder { operator, wanted, .. }) = asked.remove(&number) else { return };
+
+        // The leader does not know a server that has already been removed, but that server's
+        // process may still be connected here.
         let outcome = match (&wanted, outcome) {
             (Order::Remove { server, .. }, OrderOutcome::Unknown(why)) => {
                 match self.runs_though_dismissed(server) {

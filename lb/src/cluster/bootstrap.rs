@@ -61,12 +61,12 @@ pub fn decide<'a>(
     let first: Vec<_> = fresh.take(expect).collect();
     // Give srv-1 the id 1, so that ids in the logs match the names that operators know. The sort
     // key includes the unique directory id, so the resulting ids are unique.
-    let place = |info: &MemberInfo| {
+    let rank = |info: &MemberInfo| {
         let key = |info: &MemberInfo| (split_number(&info.name).1, info.name.clone(), info.folder);
         1 + first.iter().filter(|other| key(other) < key(info)).count() as u64
     };
     let voters = first.iter().map(|&info| MemberRecord {
-        id: ServerId(place(info)),
+        id: ServerId(rank(info)),
         voter: true,
         info: info.clone(),
     });

@@ -38,6 +38,8 @@ pub(crate) fn known_leader(registry: &Registry, cluster: ClusterId) -> Option<Kn
         let is_there = entry.is_live() && entry.link.is_some();
         is_there && entry.report.role == Role::Follower && entry.is_member(cluster, members)
     };
+
+    // Take the newest `(term, leader)` from the leader's own report and from the followers'.
     let seen = registry.leader(cluster).filter(|leader| leader.link.is_some());
     let own = seen.and_then(|leader| Some((leader.report.term, leader.id_in(cluster)?)));
     let named = registry
@@ -47,6 +49,8 @@ pub(crate) fn known_leader(registry: &Registry, cluster: ClusterId) -> Option<Kn
         .max();
     let (term, id) = own.max(named)?;
     let seen = seen.filter(|leader| leader.id_in(cluster) == Some(id));
+
+    // Don't trust the followers about an unreachable leader if there is evidence against it.
     // If one server has seen the leader's process exit, the others soon will too.
     let is_gone = |entry: &Entry| {
         entry.is_live() && entry.report.gone_leader.is_some_and(|gone| gone == (id, term))
@@ -75,8 +79,8 @@ impl<'a> KnownLeader<'a> {
     /// These are the followers, plus the leader once it reports itself as the leader. Slow servers
     /// are included only if all servers are slow.
     pub(crate) fn servers(&self) -> Vec<&'a Entry> {
-        let says_so = |leader: &&Entry| leader.report.leader == Some(self.id);
-        let leader = self.seen.filter(says_so).map(|leader| (self.id, leader));
+        let claims_to_lead = |leader: &&Entry| leader.report.leader == Some(self.id);
+        let leader = self.seen.filter(claims_to_lead).map(|leader| (self.id, leader));
         let mut servers: Vec<_> = self.followers.iter().copied().chain(leader).collect();
         servers.retain(|(_, entry)| entry.report.trouble != Some(Trouble::DataDiffer));
         if !servers.iter().all(|(_, entry)| entry.is_slow()) {
@@ -141,13 +145,13 @@ impl<'a> KnownLeader<'a> {
     /// majority of the voters follows it. Clients may still be able to reach that address.
     pub(crate) fn unseen_address(&self) -> Option<SocketAddr> {
         let voters = self.members.iter().filter(|member| member.voter);
-        let says = |member: &&MemberRecord| {
+        let follows = |member: &&MemberRecord| {
             let is_it = |(id, entry): &(ServerId, &Entry)| {
                 *id == member.id && entry.report.info.folder == member.info.folder
             };
             self.followers.iter().any(is_it)
         };
-        let is_majority = 2 * voters.clone().filter(says).count() > voters.count();
+        let is_majority = 2 * voters.clone().filter(follows).count() > voters.count();
         let record = self.record().filter(|_| self.seen.is_none() && is_majority)?;
         Some(record.info.client)
     }

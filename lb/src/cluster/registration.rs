@@ -26,7 +26,7 @@ const MAX_NAME_BYTES: usize = 64;
 
 /// How long after a restarted server's first report a report from its previous process may still
 /// arrive.
-const IN_FLIGHT: Duration = REPORT_INTERVAL.checked_div(2).expect("not divided by zero");
+const IN_FLIGHT: Duration = REPORT_INTERVAL.checked_div(2).expect("the divisor is not zero");
 
 /// The decision about a report.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -54,6 +54,8 @@ pub(crate) fn judge(context: &Context<'_>, link: LinkId, report: &Report) -> Adm
     if let Some(why) = malformed(&report.info) {
         return Admission::Refuse(why);
     }
+
+    // Refuse a member of another cluster.
     if let (Some((cluster, _)), Some(ours)) = (report.member, context.cluster)
         && cluster != ours
     {
@@ -73,6 +75,8 @@ pub(crate) fn judge(context: &Context<'_>, link: LinkId, report: &Report) -> Adm
             MEMORY = saved_state::FILE_NAME,
         ));
     }
+
+    // Refuse a server whose load balancers belong to different clusters.
     if let (Some(heard_of), Some(ours)) = (report.heard_of, context.cluster)
         && heard_of != ours
     {
@@ -86,6 +90,8 @@ pub(crate) fn judge(context: &Context<'_>, link: LinkId, report: &Report) -> Adm
         return Admission::Refuse(why);
     }
 
+    // A server that was already accepted on this link needs no further checks. The same directory
+    // id at another address means that the server has moved, or that the directory was copied.
     let own = registry.get(report.info.folder);
     match own {
         Some(own) if own.link == Some(link) => return Admission::Accept,

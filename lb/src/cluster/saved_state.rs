@@ -74,8 +74,8 @@ pub fn path(dir: &Path) -> PathBuf {
 pub fn load(dir: &Path) -> anyhow::Result<SavedState> {
     let path = path(dir);
     let Some(saved) = either(&path, read)? else { return Ok(SavedState::default()) };
-    let says_so = |path: &Path| matches!(read(path), Ok(Some(found)) if found == saved);
-    if !says_so(&path) || !says_so(&copy_of(&path)) {
+    let is_current = |path: &Path| matches!(read(path), Ok(Some(found)) if found == saved);
+    if !is_current(&path) || !is_current(&copy_of(&path)) {
         // A failed repair is not fatal, because one copy is still readable.
         let _ = save(dir, &saved).inspect_err(|error| tracing::warn!("{error:#}"));
     }
@@ -104,14 +104,14 @@ fn read(path: &Path) -> anyhow::Result<Option<SavedState>> {
             return Err(error).with_context(|| format!("cannot read {}", path.display()));
         }
     };
-    let way_out = || {
+    let advice = || {
         format!(
             "{} is damaged, and so is its copy; if the cluster's servers are running, it \
                  is safe to delete both, because the load balancer learns its cluster from them",
             path.display()
         )
     };
-    let version: Version = serde_json::from_slice(&text).with_context(way_out)?;
+    let version: Version = serde_json::from_slice(&text).with_context(advice)?;
     if version.format > FORMAT {
         bail!(
             "{} has format {}, this program knows formats up to {FORMAT}: \
@@ -121,7 +121,7 @@ fn read(path: &Path) -> anyhow::Result<Option<SavedState>> {
         );
     }
     let Document { format: _, cluster, voters, introduced } =
-        serde_json::from_slice(&text).with_context(way_out)?;
+        serde_json::from_slice(&text).with_context(advice)?;
     Ok(Some(SavedState { cluster, voters, introduced }))
 }
 

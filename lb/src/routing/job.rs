@@ -1,4 +1,9 @@
 //! Tracks a client's batch of requests as it passes through the load balancer.
+//!
+//! The client port wraps each batch in a [`Job`] and hands it to the [`Router`](super::Router) once
+//! per *slice*, a run of consecutive requests that go to one server in one frame. A job that cannot
+//! be sent yet is *parked* in the router's queue. A *poll* is a request that the server holds until
+//! it has a result, on behalf of a blocked client, for example.
 
 use std::time::Duration;
 
@@ -42,6 +47,7 @@ pub struct Job {
 /// How a slice was sent. For plain reads sent to the leader, the variant holds the frame number.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Way {
+    /// As an ordinary slice, which the server handles without help from the load balancer.
     Usual,
     /// The reads were sent under a mandate: the load balancer must have a majority confirm that the
     /// leader still leads before it accepts the reply.
@@ -252,6 +258,7 @@ impl Job {
         self.deadline = self.deadline.max(progressed_at + self.batch.time_limit());
     }
 
+    /// Moves the job's deadline to `deadline` if that is earlier.
     pub(super) fn hurry(&mut self, deadline: Duration) {
         self.deadline = self.deadline.min(deadline);
     }
@@ -264,17 +271,19 @@ impl Job {
     }
 
     /// Completes the slice with the replies of a server in this process. Deferred requests are
-    /// handled as in `done`.
+    /// handled as in `complete_slice`.
     pub(super) fn done_directly(&mut self, answer: BatchAnswer) {
         self.batch.relay_direct(answer.replies);
         self.end_slice(answer.left);
     }
 
+    /// Moves the cursor past the slice. `left` describes the requests at the end of the slice that
+    /// the server deferred instead of executing.
     #[inline]
     fn end_slice(&mut self, left: Left) {
         if left.requests > 0 {
-            let behind = self.batch.requests.len() - self.end;
-            self.batch.leave(Left { requests: left.requests + behind, ..left });
+            let after_slice = self.batch.requests.len() - self.end;
+            self.batch.leave(Left { requests: left.requests + after_slice, ..left });
             self.end = self.batch.requests.len();
         }
         self.cursor = self.end;

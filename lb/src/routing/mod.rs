@@ -5,6 +5,9 @@
 //! server, and the reply becomes one write to the client. Frames from different connections share
 //! packets if they are sent in the same turn of the runtime.
 //!
+//! A [`Job`] is one client batch, and a *slice* is the run of its requests that is sent in one
+//! frame. An attempt is *exposed* if its writes may already have been executed.
+//!
 //! - **Writes** go to the leader, as does every slice of requests that contains a write.
 //! - **Reads** go to the server that the [`Policy`] selects. Followers check with the leader before
 //!   they reply (ReadIndex), so all reads are linearizable. For a read sent to the leader, the
@@ -214,6 +217,8 @@ impl<W: Wire> Router<W> {
 
     /// Handles the reply to frame `number`, which arrived on link `over`.
     pub fn handle_reply(&mut self, now: Duration, over: LinkId, number: u64, reply: ForwardReply) {
+        // The reply to a request to open a session belongs to no job, but parked writes may be
+        // waiting for it.
         if self.session.is_opening(over, number) {
             self.session.opened(now, reply.is_ok());
             // Do not retry immediately after a refusal, because that would ask the same server
@@ -244,6 +249,8 @@ impl<W: Wire> Router<W> {
         self.conclude(*job);
     }
 
+    /// Applies a server's reply to `job`, which has been removed from `sent`. `frame` is the link
+    /// and number of the request.
     #[inline(always)]
     fn take_reply(
         &mut self,
@@ -257,6 +264,7 @@ impl<W: Wire> Router<W> {
             self.count_back(over, &job);
         }
         match reply {
+            // A receipt is an interim reply, so the job stays in flight.
             ForwardReply::Receipt(receipt) => {
                 job.pass_receipt(now, &receipt);
                 job.hurry(self.stops_by.unwrap_or(Duration::MAX));
@@ -373,6 +381,7 @@ impl<W: Wire> Router<W> {
         }
     }
 
+    /// Sends the job's slice on link `over`. Parks or fails the job if that is not possible.
     fn send(&mut self, now: Duration, over: LinkId, mut job: Job) {
         if job.is_abandoned() {
             return self.give_up(job, Refusal::NoLeader);
@@ -384,6 +393,9 @@ impl<W: Wire> Router<W> {
         if self.persists(now, &job) {
             job.renew(now);
         }
+
+        // Writes need ids from a session, so that servers recognize retries. Park the job if no
+        // session is open yet or the session is full.
         let mut ids = job.attempt.ids();
         if job.is_write() {
             let requests = job.slice().len();
@@ -401,6 +413,9 @@ impl<W: Wire> Router<W> {
         let Some(link) = self.links.get(&over) else { return self.park(now, job) };
         let number = self.sent.number();
         let is_alone = self.sent.len() == self.sent_polls;
+
+        // Use the first method that applies: a direct call to a server in this process, the fast
+        // path for plain reads at the leader, or an ordinary frame.
         let sent = if link.send_directly(number, ids, job.slice(), job.bytes()) {
             job.way = Way::Usual;
             Ok(())
@@ -415,6 +430,7 @@ impl<W: Wire> Router<W> {
                 version,
             )
         };
+
         match sent {
             Ok(()) => {
                 job.waits.send(&ids, now);
@@ -504,6 +520,8 @@ impl<W: Wire> Router<W> {
         self.give_up(job, why);
     }
 
+    /// Fails the job's slice with the refusal `why`, or with an unknown outcome if its writes may
+    /// have been executed.
     fn give_up(&mut self, job: Job, why: Refusal) {
         let failure = job.attempt.give_up(why);
         self.fail(job, failure);
@@ -534,6 +552,7 @@ impl<W: Wire> Router<W> {
         }
     }
 
+    /// Removes and returns the jobs in flight on the links that `matches` selects.
     fn take_sent(&mut self, matches: impl Fn(LinkId) -> bool) -> Vec<Job> {
         let taken = self.sent.take_if(|over, _| matches(over));
         let answered = |(over, job): (LinkId, Box<Job>)| {

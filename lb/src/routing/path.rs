@@ -17,7 +17,8 @@ pub enum Path<S> {
 }
 
 impl<S> Path<S> {
-    /// Chooses the path for `batch`.
+    /// Chooses the path for `batch`. `lone_server` is the server in this process, if it is the only
+    /// member of its cluster.
     #[inline]
     pub fn of(mut batch: Batch, lone_server: Option<S>) -> Self {
         // Polls go through the router because they must survive a restart of the server.

@@ -84,6 +84,8 @@ impl Reads {
         // follow it. So a read counts as lone only if the previous read found nothing in flight
         // too.
         let is_lone = std::mem::replace(&mut self.was_alone, is_alone) && is_alone;
+
+        // Send a lone read as a datagram if it fits, and keep its frame in case it is lost.
         let frame = &mut self.lone_frame;
         let mut fits = || {
             frame.clear();
@@ -117,6 +119,8 @@ impl Reads {
         self.questions.iter_mut().for_each(Questions::forget_quick);
     }
 
+    /// Returns when the oldest held reply that no question to all servers covers yet will have been
+    /// held for `ASK_ALL_AFTER`.
     fn asks_all_at(&self) -> Option<Duration> {
         let (_, first) = self.held.range(self.asked_all + 1..).next()?;
         Some(first.since + ASK_ALL_AFTER)
@@ -148,6 +152,8 @@ impl<W: Wire> Router<W> {
         {
             link.repeat(&reads.lone_frame);
         }
+
+        // Ask a question if there are new reads, or if a reply has been held for too long.
         let is_late = reads.asks_all_at().is_some_and(|at| at <= now);
         let Some(questions) = reads.questions.as_mut().filter(|it| is_late || it.is_due()) else {
             return;
@@ -258,6 +264,7 @@ pub(super) struct Questions {
     pub(super) mandate: Mandate,
     leader: (ServerId, LinkId),
     followers: Vec<Follower>,
+    /// The number of followers that form a majority together with the leader.
     needed: usize,
     /// The numbers of the last read, the last question, and the last question that a majority has
     /// confirmed.
@@ -273,14 +280,19 @@ struct Follower {
     server: (ServerId, LinkId),
     /// The number of the last question that this follower has confirmed.
     confirmed: u64,
+    /// Whether this follower was among the first to confirm the last confirmed question. Each tick
+    /// sets this for all followers.
     is_quick: bool,
 }
 
 /// The minimum set of servers to which a question is sent.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Circle {
+    /// Only the followers marked `is_quick`.
     Quick,
+    /// All followers.
     Followers,
+    /// All followers and the leader.
     All,
 }
 
@@ -365,6 +377,7 @@ impl Questions {
         }
     }
 
+    /// Returns the highest question number that at least `needed` followers have confirmed.
     fn confirmed_by_followers(&self) -> u64 {
         let numbers = || self.followers.iter().map(|follower| follower.confirmed);
         let support = |number: u64| numbers().filter(|other| *other >= number).count();

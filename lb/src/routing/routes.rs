@@ -1,4 +1,7 @@
 //! The set of servers to which requests may be routed.
+//!
+//! The balancer derives [`Routes`] from the servers' reports after every input, and the router
+//! uses them to pick a link for each slice (a run of one client's requests).
 
 use std::collections::BTreeMap;
 

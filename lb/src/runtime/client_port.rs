@@ -1,5 +1,9 @@
 //! The load balancer's client port. It answers queries about the cluster immediately from the
 //! balancer's state, and routes requests that need the keystore.
+//!
+//! The `frontend` crate owns the connections and calls [`ClientPort`] with each batch of requests.
+//! This module also runs the router's timer, and decides when clients should be disconnected
+//! because this load balancer is cut off from the leader.
 
 use std::fmt;
 use std::net::SocketAddr;
@@ -349,6 +353,7 @@ enum Others {
     Sentinels,
 }
 
+/// Tracks how long the leader has been unreachable, and updates the port's [`Isolation`] state.
 pub(super) struct ReachWatch {
     isolation: Isolation,
     counters: Arc<Counters>,
@@ -384,6 +389,8 @@ impl ReachWatch {
             };
             Reach::Leader
         } else {
+            // Distinguish being cut off from an outage that all load balancers share. Among
+            // sentinels, follow what this one tells its clients about the master.
             let is_cut_off = match sentinel.filter(|_| self.others == Others::Sentinels) {
                 Some(sentinel) => sentinel.names_no_master(),
                 None => now >= self.had_leader_at + ISOLATED_AFTER && !balancer.shares_outage(),

@@ -55,7 +55,7 @@ use sentinel::Sentinel;
 /// counts as silent.
 const TICK: Duration = Duration::from_millis(50);
 
-/// The tick interval while the client port [may rest](ClientPort::may_rest), that is, while the
+/// The tick interval while `ClientPort::may_slow_ticks` returns `true`, that is, while the
 /// only server runs in this process and no request is parked.
 ///
 /// The balancer then ticks whenever the server reports, and this timer fires only if a report is
@@ -96,6 +96,7 @@ async fn serve(
     ready: Box<dyn FnOnce() + Send + '_>,
     shutdown: CancellationToken,
 ) -> anyhow::Result<()> {
+    // Lock the directory, then load the key and the saved state.
     let dir = config.folder().map(PathBuf::from);
     let _lock = dir.as_deref().map(FolderLock::acquire).transpose()?;
     let key =
@@ -116,9 +117,12 @@ async fn serve(
         port_config.further_sockets.push(Arc::new(socket.context("cannot listen for clients")?));
     }
     let access = port_config.access.clone();
+    // Serve no data until a server has supplied the cluster's settings.
     access.set_settings(&Arc::default(), false);
     let sentinel = sockets.sentinel.map(|socket| Sentinel::start(socket, client, &port_config));
     let sentinel = sentinel.transpose().context("cannot serve Sentinel's protocol")?;
+
+    // Open the endpoint at which servers register.
     let process = rand::random();
     config.direct.iter().for_each(|direct| direct.set_load_balancer(process));
     let from = Party::LoadBalancer {
@@ -150,6 +154,7 @@ async fn serve(
         Arc::new(Mutex::new(Balancer::new(settings, saved).with_new_key(config.is_key_new)));
     let started = Instant::now();
 
+    // Create the client port's service. The HTTP port uses it too.
     let counters = port_config.counters.clone();
     let port = ClientPort::new(balancer.clone(), config.policy, started, counters, client.port());
     let port = Arc::new(port.with_direct(config.direct));
@@ -166,11 +171,14 @@ async fn serve(
     // A process that hosts two nodes notifies systemd itself.
     let reporting = port.direct.is_none().then(|| tokio::spawn(web::report_start(node())));
     let _reporting = reporting.map(AbortOnDropHandle::new);
+
+    // Apply changes of the key file to the endpoint and to client logins.
     let logins = access.clone();
     let rotating = key_rotation::follow(config.key_file, key, endpoint.clone(), move |key| {
         logins.set_key(key);
     });
     let _rotating = dir.is_some().then(|| AbortOnDropHandle::new(tokio::spawn(rotating)));
+
     let reach = ReachWatch::new(&port_config);
     let listening = Listener::serve(listener, port_config, port.clone(), shutdown.clone());
     ready();
@@ -209,6 +217,7 @@ async fn serve(
     ended.context("the client port failed")
 }
 
+/// Owns the links, feeds inputs to the balancer, and carries out its outputs.
 struct EventLoop {
     sentinel: Option<Sentinel>,
     /// Watches the master load balancer. Used only without a sentinel, which has its own watch.
@@ -281,6 +290,7 @@ impl EventLoop {
                     }
                 },
                 _ = ticks.tick() => {
+                    // Stop the router on the last tick before the drain time ends.
                     if drains_since.take_if(|it| it.elapsed() + TICK >= self.drain_time()).is_some() {
                         self.port.with_router(|now, router| router.handle_stop(now));
                     }
@@ -374,6 +384,8 @@ impl EventLoop {
         if let Input::Closed { link, .. } = &input {
             self.remove_link(*link);
         }
+
+        // Give the balancer the current state of the client port along with the input.
         let mut balancer = locked(&self.balancer);
         let is_open = self.port.is_open();
         let gap = self.access.certificate_gap(balancer.settings().client.ip());
@@ -382,6 +394,8 @@ impl EventLoop {
         balancer.handle_state(self.state, self.sentinel.is_some() && is_open);
         balancer.handle_input(self.started.elapsed(), input);
         let outputs: Vec<_> = std::iter::from_fn(|| balancer.poll_output()).collect();
+
+        // Propagate the balancer's new state to everything that depends on it.
         let routes = balancer.routes();
         if let Some(sentinel) = &mut self.sentinel {
             sentinel.update(&balancer, &self.inputs);
@@ -396,6 +410,9 @@ impl EventLoop {
         self.access.set_settings(settings, are_newest);
         let cluster = balancer.cluster();
         drop(balancer);
+
+        // The balancer must be unlocked from here on, because advancing the router's jobs can lock
+        // it again.
         if let (Some(cluster), None) = (cluster, &self.follows_options) {
             self.follows_options = Some(self.follow_options(cluster));
         }

@@ -31,10 +31,13 @@ use crate::cluster::registry::Contact;
 /// application.
 const LISTENS_AFTER_DRAIN: Duration = Duration::from_millis(500);
 
+/// Runs the Sentinel port and keeps its view of the load balancers up to date.
 pub(super) struct Sentinel {
     own: SentinelInfo,
+    /// What the port tells clients. While this is `None`, clients wait for a reply.
     views: watch::Sender<Option<SentinelView>>,
     port: AbortOnDropHandle<()>,
+    /// The name under which clients ask for the master.
     name: String,
     others: BTreeSet<SentinelInfo>,
     /// The most recently announced master.
@@ -152,6 +155,8 @@ impl Sentinel {
         self.views.send_if_modified(|view| view.take().is_some());
     }
 
+    /// Publishes the current view. `is_down` marks the master as down, and `turns_away` makes the
+    /// port turn clients away, so that they ask another sentinel.
     fn publish_view(&self, is_down: bool, turns_away: bool) {
         let mut shard = Shard { master: self.named, is_down, ..self.shard.clone() };
         shard.replicas.remove(&self.named);

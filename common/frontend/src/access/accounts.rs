@@ -1,4 +1,8 @@
 //! All users of a port: those defined by ACL rules, by `store user`, and by a users file.
+//!
+//! [`Accounts`] is rebuilt whenever the port's files or the cluster's settings change, and each
+//! connection's [gate](super::gate) checks logins against it. There are two sources of redis.conf
+//! directives: the node's *own* file, and the *shared* copy in the cluster's settings.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -28,7 +32,8 @@ struct Account {
 
 impl Accounts {
     /// Combines the node's own users file and redis.conf with the cluster's settings. Returns
-    /// `None` if access is unrestricted.
+    /// `None` if access is unrestricted. Parsed rules and cached password checks are reused from
+    /// `before` where they still apply.
     pub(super) fn in_force(
         (file, own): (Option<&Users>, RedisConf<'_>),
         settings: &ClusterSettings,
@@ -38,10 +43,13 @@ impl Accounts {
         // port is then *stricter* than the cluster, and no cluster setting may lift its
         // requirement.
         let shared = settings.redis_conf();
-        let closes = |conf: RedisConf<'_>| ClusterSettings::default().needs_login_by(conf);
-        let is_stricter = closes(own) && !closes(shared);
+        let requires_login = |conf: RedisConf<'_>| ClusterSettings::default().needs_login_by(conf);
+        let is_stricter = requires_login(own) && !requires_login(shared);
         let has_users = shared.get("user").or(shared.get("aclfile")).is_some();
         let conf = if has_users && !is_stricter { shared } else { own };
+
+        // A users file requires a login, unless it only defines `default` and the cluster's copy
+        // has that user too. Such a file acts like `requirepass`, so the settings decide.
         let is_default = |name: &[u8]| name == DEFAULT_USER.as_bytes();
         let is_requirepass = |file: &Users| {
             file.rights().all(|it| is_default(&it.name))
@@ -50,6 +58,7 @@ impl Accounts {
         let needs_login =
             is_stricter || settings.needs_login_by(conf) || !file.is_none_or(is_requirepass);
 
+        // Collect the renamed commands and the users that have ACL rules.
         let renaming = if own.get("rename-command").is_some() { own } else { shared };
         let renames = Renames::parse(renaming.all("rename-command"));
         let open = User::open().stored();
@@ -63,17 +72,23 @@ impl Accounts {
             let in_file = own.users().map(|(name, text)| (name.as_bytes(), text));
             users.extend(in_file.filter(|(name, _)| is_default(name)));
         }
+
+        // If no login is required, anonymous clients act as `default`, so that user must exist.
         if !needs_login {
             if users.is_empty() && renames.is_empty() {
                 return None;
             }
             users.entry(DEFAULT_USER.as_bytes()).or_insert(&open);
         }
+
+        // ACL rules replace any other definition of a user with the same name.
         let old_logins = before.map(|it| &it.logins);
         let mut logins = Users::in_force(file, settings, old_logins);
         logins.restrict(|name| !users.contains_key(name), &renames);
         let mut with_rules = BTreeMap::new();
         for (name, stored) in users {
+            // Reuse the previous account if its rules and the renames are unchanged. `default` is
+            // always rebuilt, because it also depends on `needs_login`.
             let old = before.and_then(|it| it.with_rules.get(name)).filter(|old| {
                 old.stored == stored
                     && old.rights.scope.renames().map_or(renames.is_empty(), |it| *it == renames)
@@ -87,6 +102,8 @@ impl Accounts {
             let Some(account) = old.filter(|_| !is_default(name)).cloned().or_else(new) else {
                 continue;
             };
+
+            // Salted hashes are expensive to check, so they go into `logins`, which caches results.
             for password in account.user.passwords.iter().filter(|_| account.user.is_enabled) {
                 if let Password::Salted(hash) = password {
                     logins.add(Arc::clone(&account.rights), hash.clone(), old_logins);
@@ -128,9 +145,11 @@ impl Accounts {
     ) -> Option<Arc<Rights>> {
         let (name, created) = old.map_or((DEFAULT_USER.as_bytes(), 0), |it| (&it.name, it.created));
         let rights = match self.account(name) {
+            // The client never logged in, and no client's command changed `default`.
             _ if (old.is_none() || !has_logged_in) && !self.is_default_by_client => {
                 return self.anonymous();
             }
+            // A user that was deleted and created again is a different user.
             Some((_, rights)) => Some(rights).filter(|it| it.created == created),
             None => self.logins.like(old.filter(|_| has_logged_in)?),
         };

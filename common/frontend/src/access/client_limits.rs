@@ -1,4 +1,7 @@
 //! The limits on client memory that the user has configured with Redis's directives.
+//!
+//! A *directive* is a line of redis.conf. The limits are recomputed whenever the host's directives
+//! or the cluster's settings change.
 
 use model::settings::directives::syntax::bytes;
 use model::settings::directives::{BytesOrPercent, OutputLimit, OutputLimits};

@@ -1,5 +1,9 @@
 //! The directives from the redis.conf of a node's host, and the current values of the parameters
 //! that affect its port.
+//!
+//! A *directive* is one line of redis.conf. A *parameter* is a numeric directive that the port
+//! applies itself, and that `CONFIG SET` can override through the cluster's settings. Connections
+//! read the current value from an atomic, without locking.
 
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
@@ -30,13 +34,16 @@ impl Parameter {
     }
 }
 
+/// Marks a parameter that has no value in `Directives::values`.
 const UNSET: i64 = i64::MIN;
 
+/// The host's directives, and the parameters and client limits derived from them.
 #[derive(Debug)]
 pub(crate) struct Directives {
     /// The file with the host's directives. `None` if the node was not started in place of Redis.
     pub(super) path: Option<PathBuf>,
     text: Mutex<Arc<str>>,
+    /// The current value of each parameter, indexed by its row in the table of directives.
     values: Box<[AtomicI64]>,
     client_limits: Mutex<ClientLimits>,
     /// Whether any of `client_limits` is set. Without a limit, connections never take the lock.
@@ -137,6 +144,8 @@ impl Directives {
         let own = RedisConf(&text);
         all.extend(own.has_had_rights().then(|| (REDIS_CONF.to_owned(), own.rights())));
         all.extend(own.get(SAVED).map(|id| (SAVED.to_owned(), id.to_owned())));
+
+        // Report the file's value of each cluster-wide directive, under the prefix `IN_FILE`.
         for row in directives::shared() {
             let stored = |conf: RedisConf<'_>| conf.get(row.name).map(|it| row.stored(it));
             let setting = setting_for(row.name, "").map(|(setting, _)| setting);

@@ -24,6 +24,7 @@ pub(super) enum Entrance {
     Usual,
     /// The client chooses whether to use TLS.
     Plain,
+    /// The client is rejected.
     Closed,
 }
 

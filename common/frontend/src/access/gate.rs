@@ -158,7 +158,8 @@ impl Gate {
         self.credentials.is_some()
     }
 
-    /// Checks the client against the current rules and updates its permissions.
+    /// Checks the client against the current rules and updates its permissions, following the table
+    /// in the module documentation. `is_logging_in` says whether its next request is a login.
     pub(crate) fn review(&mut self, is_logging_in: bool) -> Review {
         let Some(rules) = self.rules.as_ref().map(|it| it.rules()) else { return Review::Admitted };
         let was_open = self.is_anonymous();
@@ -172,11 +173,13 @@ impl Gate {
             (None, _) if self.rights.as_ref().is_some_and(|it| it.created != 0) => {
                 return Review::Revoked;
             }
+            // The port has no users, so the client has full access.
             (None, _) => {
                 self.rights = None;
                 self.pending_auth = None;
             }
             (Some(_), _) if continued.is_some() => self.rights = continued,
+            // The client has not logged in. If a login is newly required, it must log in now.
             (Some(users), None) => {
                 self.rights = users.anonymous();
                 match self.rights {
@@ -185,6 +188,7 @@ impl Gate {
                     None => self.has_one_chance |= was_open,
                 }
             }
+            // Check the stored credentials against the new users.
             (Some(users), Some((name, password))) => {
                 self.rights = None;
                 if users.password_check(name, password).is_some() {

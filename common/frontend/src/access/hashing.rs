@@ -20,6 +20,7 @@ use pbkdf2::Candidate;
 use ring::digest::{SHA256, digest};
 use tokio::sync::{OwnedMutexGuard, Semaphore, oneshot};
 
+/// Held while a guess is hashed, and during the pause after a wrong one.
 static GUESSING: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
 
 /// The waiting checks of users for whom no wrong password has been seen yet, oldest first. Each
@@ -38,14 +39,17 @@ pub(super) type Secret = [u8; 32];
 
 pub(super) fn secret(name: &[u8], password: &[u8]) -> Secret {
     let both = [name, b"\0", password].concat();
-    digest(&SHA256, &both).as_ref().try_into().expect("32 bytes")
+    digest(&SHA256, &both).as_ref().try_into().expect("a SHA-256 digest has 32 bytes")
 }
 
 /// A user's password hash, with the cached results of earlier checks against it.
 pub(super) struct Verifier {
     pub(super) hash: PasswordHash,
+    /// The digest of the correct password, once a check has found it.
     right: OnceLock<Secret>,
+    /// The digests of recent wrong passwords, newest first.
     wrong: Mutex<VecDeque<Secret>>,
+    /// Held while a check against this hash is queued or running.
     turn: Arc<tokio::sync::Mutex<()>>,
 }
 
@@ -98,6 +102,8 @@ impl PasswordCheck {
         if self.verifier.known_result(&self.secret).is_some() {
             return;
         }
+
+        // A user's first check may run on any free CPU. Guesses run one at a time.
         let is_first = locked(&self.verifier.wrong).is_empty();
         let (done, is_done) = oneshot::channel();
         let pending = PendingCheck { check: self, _users_turn: users_turn, _done: done };
@@ -131,7 +137,7 @@ struct PendingCheck {
 /// Runs queued first checks until none are left. Returns immediately if all CPUs are already
 /// running checks.
 fn run_first_checks() {
-    let processors = &*CPU_PERMITS;
+    let cpu_permits = &*CPU_PERMITS;
     loop {
         // Each thread checks the queue again after releasing its permit, so no check is left
         // behind.
@@ -140,7 +146,7 @@ fn run_first_checks() {
         if count == 0 {
             return;
         }
-        let Ok(_processor) = processors.try_acquire() else { return };
+        let Ok(_permit) = cpu_permits.try_acquire() else { return };
         let batch = Vec::from_iter(waiting.drain(..count));
         drop(waiting);
         let candidates = Vec::from_iter(batch.iter().map(|it| it.check.candidate()));

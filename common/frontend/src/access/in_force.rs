@@ -1,6 +1,6 @@
 //! The effective access rules of a port, which combine its own files with the cluster's settings.
-//! When the rules change, all connections are woken so that their gates can check their clients
-//! again.
+//! When the rules change, all connections are woken so that their [gates](super::gate), which
+//! hold each connection's login state, can check their clients again.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -41,6 +41,9 @@ impl InForce {
         settings: &ClusterSettings,
     ) -> Self {
         let users = Accounts::in_force((own, conf), settings, self.users.as_deref()).map(Arc::new);
+
+        // Reject all clients if this node cannot enforce the cluster's rules: it lacks the required
+        // TLS files, or it has no users file and the cluster's copy is only a placeholder.
         let copy = settings.entry(AUTH_FILE).filter(|_| own.is_none()).map(|it| &*it.value);
         let closed = match settings.get(REQUIRE_TLS).filter(|required| *required > tls) {
             Some(RequiredTls::ClientCertificate) => Some(
@@ -103,6 +106,8 @@ impl Published {
         self.generation.load(Ordering::Acquire)
     }
 
+    /// Returns whether the port has yet to apply a change that one of its clients made to the
+    /// settings.
     pub(super) fn is_behind(&self) -> bool {
         self.awaited_version.load(Ordering::Acquire) != 0
     }

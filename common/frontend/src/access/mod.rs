@@ -17,7 +17,7 @@
 //! first byte   what follows
 //! 1            TLS with the cluster key; then the client may do everything
 //! 22           TLS with the port's certificate, if it has one
-//! others       requests, unless the port has a certificate and the entrance is not plain
+//! others       requests, unless the port has a certificate and this socket requires TLS
 //! ```
 //!
 //! The cluster's settings add users and may require TLS ([`Access::set_settings`]).
@@ -94,8 +94,8 @@ pub use unix_socket::{UnixSocket, UnixSocketFile};
 /// receives the error reply instead of a reset.
 pub(crate) const LINGER: Duration = Duration::from_secs(1);
 
+// The reasons that a rejected client is given.
 const PROTECTED: &str = "protected mode: without a password, only its own host is served";
-
 const INTERNAL: &str = "other machines are served only at this host's port for Redis";
 const UNIX_ONLY: &str = "clients are served only at the Unix socket";
 
@@ -150,6 +150,7 @@ pub struct Access {
     rules: Mutex<Arc<Rules>>,
     /// The cluster's settings. This lock also serializes changes to the rules.
     settings: Mutex<Arc<ClusterSettings>>,
+    /// Whether `settings` may be outdated, in which case requests for data wait.
     is_unconfirmed: AtomicBool,
     pub(crate) directives: Directives,
     servers: OnceLock<Box<dyn Servers>>,
@@ -159,6 +160,7 @@ pub struct Access {
     may_lose_password: AtomicBool,
     /// The cluster's maximum value size, or 0 if it has none.
     max_value_bytes: AtomicUsize,
+    /// The effective rules, which combine the files with the cluster's settings.
     in_force: Arc<Published>,
     copier: Mutex<Copier>,
     changes: watch::Sender<()>,
@@ -383,6 +385,8 @@ impl Access {
             // instead.
             let _ = tokio::time::timeout(REQUEST_DEADLINE, self.confirmed()).await;
         }
+
+        // Determine whether TLS applies, and whether there is a reason to reject the client.
         let entrance = self.entrances.of(from.as_ref());
         let is_plain = entrance == Entrance::Plain && input[0] != TLS_HANDSHAKE;
         let tls = self.rules().tls.clone().filter(|_| !is_plain);
@@ -391,6 +395,9 @@ impl Access {
             closed.or_else(|| self.is_protected_from(client).then(|| PROTECTED.to_owned()));
         let closed =
             closed.or_else(|| self.is_internal_to(from.as_ref()).then(|| INTERNAL.to_owned()));
+
+        // The first byte selects the TLS configuration, if any. The cluster key is checked first,
+        // so that management commands can connect even if the port rejects all other clients.
         let by_key = locked(&self.by_key).clone();
         let is_by_key = input[0] == PROVES_KEY;
         let config = match (input[0], tls, by_key, closed) {
@@ -412,19 +419,25 @@ impl Access {
             }
         };
         let session = TlsSession::new(config).map_err(io::Error::other)?;
-        let shaken = session.handshake(from, to, input).await;
+        let handshake = session.handshake(from, to, input).await;
+
+        // Record the expiry of the client's certificate for the vitals, even if the handshake
+        // failed because it has expired.
         let expires_ms =
-            shaken.as_ref().map_or_else(tls::expired_ms, |()| session.client_expires_ms());
+            handshake.as_ref().map_or_else(tls::expired_ms, |()| session.client_expires_ms());
         if let Some(expires_ms) = expires_ms.filter(|_| !is_by_key) {
             self.expiries.shown(ClientCertificate { from: client.ip(), expires_ms }, unix_ms());
         }
-        if let Err(error) = shaken {
+
+        if let Err(error) = handshake {
             if let Some(why) = tls::refusal(&error).filter(|_| !is_by_key) {
                 self.log_failed_handshake(client, &why);
                 linger(from, to).await;
             }
             return Err(error);
         }
+
+        // A client with the cluster key gets the default gate, which allows everything.
         let gate = (!is_by_key).then(|| Gate::new(&self.in_force, pending_auth));
         Ok((Some(session), gate.unwrap_or_default()))
     }

@@ -1,4 +1,8 @@
 //! Compares a host's startup configuration with what clients have set since.
+//!
+//! Commands such as `CONFIG SET` and `ACL SETUSER` change the cluster's settings, which take
+//! precedence over the host's redis.conf. The differences are logged and shown in the node's
+//! status, so that an operator can see why a line of the file has no effect.
 
 use model::commands::acl::{Password, User};
 use model::settings::{ClusterSettings, Conflict, DEFAULT_USER, RedisConf, directives};
@@ -37,15 +41,19 @@ impl Access {
                 cluster,
             })
         }));
-        let secret =
+
+        // Add the first user whose ACL rules a client has changed or deleted.
+        let redacted =
             |setting: String| Conflict { setting, node: String::new(), cluster: String::new() };
         let rules = |stored: &str| stored.split_once('\t').map(|(_, rules)| rules.to_owned());
         let changed = settings.users_by_clients();
         let mut differing = own.users().filter(|(name, given)| {
             changed.get(name).is_some_and(|now| now.and_then(rules) != rules(given))
         });
-        all.extend(differing.next().map(|(name, _)| secret(format!("user {name}"))));
+        all.extend(differing.next().map(|(name, _)| redacted(format!("user {name}"))));
 
+        // Add `requirepass` if a client has replaced the password of `default`. A salted hash
+        // cannot be compared here, so it is assumed to match.
         let given = self.own_password_hashes();
         let is_given = |it: &Password| matches!(it, Password::Salted(_)) || given.contains(it);
         let default = changed.get(DEFAULT_USER).and_then(|it| User::from_stored((*it)?));
@@ -54,7 +62,7 @@ impl Access {
             && own.users().all(|(name, _)| name != DEFAULT_USER)
             && default.is_some_and(|it| !it.passwords.iter().any(is_given))
         {
-            all.push(secret("requirepass".to_owned()));
+            all.push(redacted("requirepass".to_owned()));
         }
         all
     }

@@ -110,6 +110,7 @@ impl Proxies {
         socket: &mut (impl AsyncRead + Unpin),
         input: &mut BytesMut,
     ) -> Result<ClientAddress, &'static str> {
+        // Read until the input either has a complete signature or cannot be a header.
         while !has_signature(input) {
             let may_follow = SIGNATURES.iter().any(|signature| signature.starts_with(input));
             // EOF and errors can be ignored here, because the next read will see them again.

@@ -1,5 +1,9 @@
 //! Applies the cluster's settings to a port. Also builds a hashed copy of the port's users file,
 //! which the node reports to the cluster with its options.
+//!
+//! A server or load balancer calls [`Access::set_settings`] with the settings that it knows. They
+//! are *confirmed* once they are known to be the cluster's current ones. Until then, requests for
+//! data wait, because outdated settings could admit a client that the cluster would reject.
 
 use std::collections::{HashMap, HashSet};
 use std::path::Path;
@@ -44,7 +48,7 @@ impl AccessFiles {
 pub fn copy_of_users(file: &Path, cluster: ClusterId) -> Result<String, AccessError> {
     let (users, _) = Users::parse(file, &text_file::read(file)?)?;
     let copy = Copier::default().copy(&users, (cluster, &ClusterSettings::default()), || true);
-    Ok(copy.expect("no hash was refused"))
+    Ok(copy.expect("the copy is complete because hashing is always allowed"))
 }
 
 impl Access {
@@ -56,6 +60,9 @@ impl Access {
             self.max_value_bytes.store(own.get(MAX_ITEM_SIZE).unwrap_or(0), Ordering::Relaxed);
             self.combine(&own);
         }
+
+        // Once confirmed settings are compatible with the password from startup, later settings may
+        // remove that password. Warn about overridden directives at this point.
         if are_confirmed
             && !self.may_lose_password.load(Ordering::Relaxed)
             && (own.password_reset().is_none() || !self.gives_password())
@@ -65,12 +72,16 @@ impl Access {
                 tracing::warn!("{cause}; {advice}");
             }
         }
+
+        // Record the first confirmed generation. Gates discard permissions granted before it.
         let first_confirmed = &self.in_force.first_confirmed;
         if are_confirmed {
             first_confirmed.fetch_min(self.in_force.generation(), Ordering::AcqRel);
         } else if own.version() == 0 && first_confirmed.load(Ordering::Acquire) == 0 {
             first_confirmed.store(u64::MAX, Ordering::Release);
         }
+
+        // The settings count as confirmed only if they include the changes of this port's clients.
         if are_confirmed && own.version() >= self.in_force.awaited_version.load(Ordering::Acquire) {
             self.in_force.awaited_version.store(0, Ordering::Release);
         }
@@ -256,6 +267,9 @@ impl Access {
             if is_complete && last.replace(options.clone()).is_none_or(|last| last != options) {
                 take(options);
             }
+
+            // Wait until the access files, the directives or the cluster's copy of the users
+            // file change.
             while Arc::ptr_eq(&rules, &self.rules())
                 && Arc::ptr_eq(&directives, &self.directives.text())
                 && in_force().entry(AUTH_FILE) == settings.entry(AUTH_FILE)
@@ -303,6 +317,8 @@ impl Copier {
             let salt = &secret(&name, &cluster.0.to_le_bytes())[..16];
             let key = secret(salt, password);
             used.insert(key);
+
+            // Prefer a matching hash from an earlier release, then a cached one, then a new one.
             let password =
                 match old.iter().find(|it| it.name == name && it.password.is_of(password)) {
                     Some(old) => old.password.clone(),

@@ -1,8 +1,8 @@
 //! TLS on a client port, implemented as a filter between the socket and the connection.
 //!
-//! Bytes from the socket are [decrypted](TlsSession::open), and replies are
-//! [encrypted](TlsSession::seal). Everything else works as it does without TLS, so a reply still
-//! takes one write, on the thread that finished the batch.
+//! Bytes from the socket are decrypted by a [`TlsSession`], which also encrypts the replies.
+//! Everything else works as it does without TLS, so a reply still takes one write, on the thread
+//! that finished the batch.
 
 use std::io::{self, Read as _, Write as _};
 use std::net::IpAddr;
@@ -219,9 +219,9 @@ impl TlsSession {
         locked(&self.0).process_new_packets().is_ok_and(|state| state.peer_has_closed())
     }
 
-    /// Consumes up to `most` bytes of `plain` and returns them encrypted.
-    pub(crate) fn seal(&self, plain: &mut impl Buf, most: usize) -> io::Result<BytesMut> {
-        let mut left = plain.remaining().min(most);
+    /// Consumes up to `max_bytes` bytes of `plain` and returns them encrypted.
+    pub(crate) fn seal(&self, plain: &mut impl Buf, max_bytes: usize) -> io::Result<BytesMut> {
+        let mut left = plain.remaining().min(max_bytes);
         if left == 0 {
             return Ok(BytesMut::new());
         }

@@ -90,6 +90,7 @@ impl UnixSocketFile {
     pub(crate) fn bind(&self) -> Result<UnixSocket, FileError> {
         let address = self.check()?;
         let bind = || {
+            // Prefer a socket inherited from the previous process or from systemd.
             let (socket, is_activated) = match handover::take_unix(&self.path) {
                 Some((socket, is_activated)) => (Socket::from(socket), is_activated),
                 None => {
@@ -119,8 +120,8 @@ impl UnixSocketFile {
     }
 }
 
-fn is_missing(folder: &Path) -> bool {
-    !folder.as_os_str().is_empty() && matches!(folder.try_exists(), Ok(false))
+fn is_missing(dir: &Path) -> bool {
+    !dir.as_os_str().is_empty() && matches!(dir.try_exists(), Ok(false))
 }
 
 fn new_socket() -> io::Result<Socket> {
@@ -167,8 +168,8 @@ impl UnixSocket {
 
 impl Drop for UnixSocket {
     fn drop(&mut self) {
-        let stays = self.is_activated || handover::has_successor();
-        if !stays && identity(&self.path).is_ok_and(|there| there == self.identity) {
+        let is_shared = self.is_activated || handover::has_successor();
+        if !is_shared && identity(&self.path).is_ok_and(|found| found == self.identity) {
             // If removal fails, the next start replaces the file.
             let _ = fs::remove_file(&self.path);
         }

@@ -120,12 +120,14 @@ impl Users {
             };
             warnings.extend(prefix_warning(&prefix).map(about));
             users.push(User::plain(name, password, &prefix, writes));
-            let meant = (without_blanks(name), without_blanks(password));
-            if meant != (&name[..], &password[..]) {
+
+            // Also accept the name and password without surrounding whitespace.
+            let bare = (without_blanks(name), without_blanks(password));
+            if bare != (&name[..], &password[..]) {
                 warnings.push(about(BLANKS));
-                trimmed.push(User::plain(meant.0, meant.1, &prefix, writes));
+                trimmed.push(User::plain(bare.0, bare.1, &prefix, writes));
             }
-            warnings.extend(login_warning(meant.0, meant.1).map(about));
+            warnings.extend(login_warning(bare.0, bare.1).map(about));
         }
         // Trimmed variants go last, so that a line that matches a login exactly takes precedence.
         users.extend(trimmed);

@@ -60,7 +60,7 @@ impl Questions {
         command: Command<'_>,
         state: ClientState,
     ) -> Result<(), Reply> {
-        let spec = Spec::of(command.words()).expect("it was checked");
+        let spec = Spec::of(command.words()).expect("the command has been validated");
         // A configuration command runs on a server. The node only processes its short reply, so the
         // arguments are not stored and the limits below do not apply.
         if spec.verb == Some(Verb::Configure) {
@@ -113,6 +113,8 @@ impl Questions {
         if first.place.is_some() && !scan::pass_on_array_head(reply, &mut out) {
             return;
         }
+
+        // Copy the replies one by one, replacing those of questions. Errors are left unchanged.
         let mut questions = self.all.iter().peekable();
         for (place, length) in scan::lengths(reply).into_iter().enumerate() {
             match questions.next_if(|question| question.place.unwrap_or(0) == place) {
@@ -127,9 +129,14 @@ impl Questions {
 }
 
 impl Question {
+    /// Appends the final reply to `out`. `placeholder` is the encoded reply that the batch returned
+    /// for this command. For some commands, it holds the server's part of the answer.
     fn answer(&self, placeholder: &[u8], out: &mut Replies) {
         let arguments: Vec<_> = self.arguments.iter().map(|argument| &argument[..]).collect();
         self.node.show(self.state.clone());
+
+        // A change of the settings returns `[new version, reply]`. Make later commands wait for
+        // that version, and send the client only the reply.
         if self.spec.verb == Some(Verb::Configure) {
             let (_, parts) = scan::parts_of(placeholder);
             let [version, reply] = parts[..] else { return out.text.put_slice(placeholder) };
@@ -141,6 +148,8 @@ impl Question {
             }
             return out.text.put_slice(reply);
         }
+
+        // `CONFIG GET`, `ROLE` and `INFO` combine the placeholder with the node's own data.
         let answer = if self.spec.verb == Some(Verb::ConfigGet) {
             let (_, parts) = scan::parts_of(placeholder);
             let texts = Vec::from_iter(parts.into_iter().filter_map(text_of_bulk));

@@ -1,4 +1,9 @@
 //! The decoder of a Redis client, with accessors for the connection state that its handler needs.
+//!
+//! [`RedisDecoder`] parses RESP and passes each command to the `Dispatcher`, which turns it into a
+//! request. The *handler* is the task that serves the connection. The decoder *pauses* before a
+//! command that must wait for the replies to all earlier ones: it leaves the command in the input
+//! and handles it at the start of the next batch.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -103,14 +108,16 @@ impl Decoder for RedisDecoder {
         if state.pending.is_some() {
             state.settle();
         }
+
+        // A paused command has already been parsed, so handle it again without reading further.
         let limits = state.max_value_bytes.map_or(Limits::BEFORE_LOGIN, Limits::after_login);
         let step = if state.is_paused { Ok(Step::Command) } else { parser.next(limits, input) };
         let mut parsed = match step {
             Ok(Step::Incomplete) => return Parsed::Incomplete,
             Ok(Step::Command) => state.handle(parser.command(input)),
             Ok(Step::TooLarge) => Parsed::Request(state.refuse_large(parser.command(input))),
-            Ok(Step::LongerThan(most)) => {
-                Parsed::Request(state.refuse(parser.command(input), &longer_than(most as usize)))
+            Ok(Step::LongerThan(limit)) => {
+                Parsed::Request(state.refuse(parser.command(input), &longer_than(limit as usize)))
             }
             Err(error) => {
                 state.is_closed = true;
@@ -119,6 +126,8 @@ impl Decoder for RedisDecoder {
                 return Parsed::Request(request);
             }
         };
+
+        // The command is complete, so `Incomplete` here means that the dispatcher has paused.
         state.is_paused = matches!(parsed, Parsed::Incomplete);
         if state.is_paused {
             return parsed;
@@ -361,12 +370,12 @@ impl RedisDecoder {
     /// `REDIRECT` target, because any other RESP2 client would mistake the message for a reply.
     pub(crate) fn put_invalidation(
         &mut self,
-        it: &Invalidation,
+        invalidation: &Invalidation,
         is_redirected: bool,
         out: &mut BytesMut,
     ) {
         let is_resp3 = self.state.profile.form == ReplyForm::Resp3;
-        if let Invalidation::Undeliverable(id) = it {
+        if let Invalidation::Undeliverable(id) = invalidation {
             self.state.tracking.iter_mut().for_each(|it| it.has_broken_redirect = true);
             if is_resp3 {
                 put_push(2, "tracking-redir-broken", true, out);
@@ -382,7 +391,7 @@ impl RedisDecoder {
         } else {
             return;
         }
-        if let Invalidation::Keys(keys) = it {
+        if let Invalidation::Keys(keys) = invalidation {
             put_number(b'*', keys.len(), out);
             keys.iter().for_each(|key| put_bulk(key, out));
         } else {

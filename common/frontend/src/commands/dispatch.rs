@@ -2,6 +2,10 @@
 //!
 //! A command that the connection or its node handles itself, such as `MULTI` or `SELECT`, has a
 //! `Verb`. Data commands have none, and become transactions for the servers.
+//!
+//! The connection's decoder calls [`Dispatcher::handle`] for each parsed command. A *profile* holds
+//! the options that commands set on the connection, such as its database and RESP version. A
+//! *question* is a command that the client's node answers, such as `INFO` (see `awaited.rs`).
 
 use std::cell::RefCell;
 use std::sync::Arc;
@@ -68,6 +72,7 @@ pub(super) struct Dispatcher {
     pub(super) is_closed: bool,
     /// `None` while the client has no subscriptions.
     pub(super) subscriptions: Option<Box<Subscriptions>>,
+    /// The commands queued since `MULTI`, or `None` outside a transaction.
     pub(super) queue: Option<Queue>,
     pub(super) node: Option<Arc<Registration>>,
     pub(super) tally: Tally,
@@ -208,6 +213,8 @@ impl Dispatcher {
         if name == command.name() {
             return self.deny(command);
         }
+
+        // The command was renamed. Encode it under its original name and parse it again.
         let mut input = BytesMut::new();
         put_command([&[name], &command.arguments()[..]].concat().into_iter(), &mut input);
         let mut parser = Parser::default();
@@ -218,6 +225,8 @@ impl Dispatcher {
         Some(self.deny(command).unwrap_or_else(|| self.handle_allowed(command)))
     }
 
+    /// Refuses the command if the user's permissions forbid it. Returns `None` if they do not, or
+    /// if the command is invalid and will be refused later anyway.
     fn deny(&mut self, command: Command<'_>) -> Option<Parsed> {
         let scope = self
             .scope
@@ -257,6 +266,7 @@ impl Dispatcher {
                 return Parsed::Incomplete;
             }
             Ok(spec) => match self.count(spec, command) {
+                // The common case: a data command outside `MULTI`.
                 None if self.queue.is_none() => {
                     let body = self.body_of(command.words(), command.bytes());
                     let form = self.profile.form;
@@ -459,6 +469,8 @@ impl Dispatcher {
         self.transaction(body)
     }
 
+    /// Encodes a single command as the body of a transaction. Small bodies share the thread's
+    /// buffer, which avoids an allocation per command.
     #[inline(always)]
     fn body_of<'a>(&self, words: impl ExactSizeIterator<Item = &'a [u8]>, bytes: usize) -> Bytes {
         let bytes = bytes + 16;
@@ -493,6 +505,8 @@ impl Dispatcher {
         ))
     }
 
+    /// Adds a command to the open `MULTI`. Most commands with a verb are answered now, and queued
+    /// as an `item.echo` of that reply, so that the server returns it at the right position.
     fn enqueue(&mut self, verb: Option<Verb>, command: Command<'_>) -> Result<Request, Reply> {
         let max_transaction_bytes = self.max_transaction_bytes();
         let mut constant = Vec::new();
@@ -542,6 +556,9 @@ impl Dispatcher {
             return Ok(self.reply(&Reply::NilArray));
         }
         let transaction = self.transaction(queue.body(&watches, self.profile.db))?;
+
+        // If the transaction changes the connection's state or has questions, later commands must
+        // wait for its reply, which shows whether it ran.
         if !queue.subscribing.is_empty() {
             self.subscriptions.get_or_insert_default();
             self.pending = Some((
@@ -731,7 +748,10 @@ impl Dispatcher {
             }
             _ => {}
         }
-        let mut alone = Questions::default();
+
+        // Wrap the command in `CHANGE_SETTINGS`, whose reply includes the new settings version, and
+        // register a question that makes this node wait for that version.
+        let mut standalone = Questions::default();
         let state = self.client_state();
         let max_transaction_bytes = self.max_transaction_bytes();
         if concerns_node {
@@ -739,7 +759,7 @@ impl Dispatcher {
             let place = self.queue.as_ref().map(Queue::commands);
             self.queue
                 .as_mut()
-                .map_or(&mut alone, |it| &mut it.questions)
+                .map_or(&mut standalone, |it| &mut it.questions)
                 .add(node, place, command, state)?;
         }
         if let Some(queue) = &mut self.queue {
@@ -747,7 +767,7 @@ impl Dispatcher {
             return if fits { Ok(Request::Replied(QUEUED)) } else { Err(self.too_large()) };
         }
         let transaction = self.single(words.into_iter(), command.bytes())?;
-        self.pending = Some((Awaited::new(false).asking(alone), Pending::Nothing));
+        self.pending = Some((Awaited::new(false).asking(standalone), Pending::Nothing));
         Ok(Request::Transaction(transaction))
     }
 

@@ -33,6 +33,8 @@ impl LogTail {
     pub fn of(keystore: &Path, log: &Path, own: Option<ServerId>) -> Result<LogTail, LogError> {
         let (reader, recorded) = look(log)?;
         let (first, last) = reader.range();
+
+        // Everything in a checkpoint is committed. Ignore one that does not connect to the log.
         let checkpoint = keystore_file::read_meta(keystore).filter(|meta| meta.index + 1 >= first);
         let from = checkpoint.as_ref().map_or(first, |meta| meta.index + 1);
         let committed = recorded.max(from.saturating_sub(1)).min(last);
@@ -40,6 +42,9 @@ impl LogTail {
         if committed == last {
             return Ok(complete);
         }
+
+        // Scan the entries after the checkpoint for the latest membership and for writes that are
+        // not known to be committed.
         let mut membership = checkpoint.map(|meta| meta.membership);
         let mut has_uncommitted_writes = false;
         each(&reader, from, last, |entry| {
@@ -52,6 +57,8 @@ impl LogTail {
             }
             Ok::<_, LogError>(())
         })?;
+
+        // The only voter will commit these writes when it next starts.
         let is_only_voter =
             membership.zip(own).is_some_and(|(all, own)| all.voters().eq([NodeId(own.0)]));
         if is_only_voter && has_uncommitted_writes {

@@ -1,5 +1,8 @@
 //! Verifies every byte of a server's files, without modifying them.
 //!
+//! [`server`] checks a data directory and [`backup_file()`] checks a backup. Both return a
+//! [`Finding`] for each healthy file and for each problem.
+//!
 //! No lock is taken, so the server may be running. In that case, data that is still being written
 //! is skipped, and damage to the log is only reported if it is found twice.
 
@@ -80,10 +83,13 @@ pub fn server(dir: &Path, log_file: &Path, keystore_file: &Path, running: bool) 
     findings
 }
 
+/// Checks the two copies of the identity file. Each copy has a write counter, and the intact copy
+/// with the higher count is the one in use.
 fn identities(dir: &Path) -> Vec<Finding> {
     let [(first_file, first), (second_file, second)] = Folder::look_at_copies(dir);
     let intact = [&second, &first].into_iter().flatten().flatten();
     let newer = intact.max_by_key(|(writes, _)| writes).map(|(_, identity)| identity.clone());
+
     // Two states are not damage: the second copy is older than the first, or it is missing
     // after the very first write. A crash between the writes of the two copies leaves these states,
     // and a running server passes through them.
@@ -101,6 +107,8 @@ fn unfinished(file: &Path) -> Finding {
     Finding::new(file, Health::Well, "its last write has not finished; the other copy is used")
 }
 
+/// Builds the finding for one copy of the identity file. `newer` is the identity in the newest
+/// intact copy, if there is one.
 fn identity(
     file: &Path,
     found: Result<Option<Written>, FolderError>,
@@ -168,23 +176,33 @@ fn log(path: &Path, known_end: Option<LogEnd>, running: bool) -> (Vec<Finding>, 
     (findings, range)
 }
 
+/// Makes one pass over the log. Returns the findings, and the range of indexes if any are readable.
+/// `known_end` is the end of the log as recorded in the identity file.
 fn log_once(path: &Path, known_end: Option<LogEnd>) -> (Vec<Finding>, Option<Range>) {
     let (scan, torn) = match log_file::verify(path, known_end) {
         Ok(found) => found,
         Err(error) => return (vec![log_finding(path, &error)], None),
     };
     let mut findings: Vec<_> = scan.damage.iter().map(damage_finding).collect();
+
+    // A stretch is a run of consecutive readable entries. Entries between two stretches are lost.
     let pairs = scan.stretches.iter().zip(scan.stretches.iter().skip(1));
     let gaps = pairs.filter(|(before, behind)| behind.first > before.last + 1);
     let gaps: Vec<_> = gaps.map(|(before, behind)| (before.last + 1, behind.first - 1)).collect();
-    // If the end of the log is damaged, the number of lost entries may be unknown.
+
+    // `hidden` counts the entries lost after the last stretch. If the end of the log is damaged,
+    // that number may be unknown.
     let is_known = scan.end.index < Index::MAX;
     let hidden = scan.end.index.saturating_sub(scan.stretches.last().map_or(0, |s| s.last));
+
+    // Attribute the lost entries to a finding: a single gap to a single finding, or else a lost
+    // tail to the last finding.
     if let ([finding], [gap]) = (findings.as_mut_slice(), gaps.as_slice()) {
         finding.entries = Some(*gap);
     } else if let (Some(finding), true) = (findings.last_mut(), hidden > 0 && is_known) {
         finding.entries = Some((scan.end.index - hidden + 1, scan.end.index));
     }
+
     let Some(first) = scan.stretches.first().map(|stretch| stretch.first) else {
         if findings.is_empty() {
             findings.push(Finding::new(path, Health::Well, "it holds no entries"));
@@ -193,6 +211,9 @@ fn log_once(path: &Path, known_end: Option<LogEnd>) -> (Vec<Finding>, Option<Ran
     };
     let last = scan.stretches.last().map_or(0, |stretch| stretch.last);
     let commit = scan.stretches.iter().map(|stretch| stretch.commit).max().unwrap_or(0);
+
+    // Run the remaining checks only on an undamaged log. If entries were lost, summarize which
+    // ones are left instead.
     if findings.is_empty() {
         findings.push(readable(path, first, last, commit, torn.is_some()));
         findings.extend(archive(path));
@@ -316,6 +337,7 @@ fn log_finding(path: &Path, error: &LogError) -> Finding {
     }
 }
 
+/// Checks a checkpoint, and that no entries are missing between it and the log's `range`.
 fn checkpoint(path: &Path, range: Option<&Range>) -> Vec<Finding> {
     let file = match File::open(path).and_then(|file| Ok((file.len()?, file))) {
         Ok(file) => file,

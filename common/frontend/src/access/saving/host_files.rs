@@ -1,5 +1,9 @@
 //! Performs a save on one host: writes its redis.conf or ACL file, and then the directives file
 //! that its nodes read.
+//!
+//! A *save* is a `CONFIG REWRITE` or an `ACL SAVE`. The *directives file* is the validated copy of
+//! the host's configuration. It has the directives from startup, then a `SAVED` marker, and then
+//! the values saved since, which take precedence. See the [parent module](super) for all steps.
 
 use std::collections::BTreeMap;
 use std::os::unix::fs::{MetadataExt, chown};
@@ -21,12 +25,16 @@ type Users = BTreeMap<String, User>;
 pub(super) fn save(path: &Path, save: &Save, password: Option<&[u8]>) -> Result<(), String> {
     let text = String::from_utf8_lossy(&read(path)?).into_owned();
     let own = RedisConf(&text);
+
+    // Start from the values of earlier saves. Users and renames are written separately below.
     let is_permission =
         |line: &&str| line.starts_with("user ") || line.starts_with("rename-command ");
     let earlier = own.saved().0.lines().filter(|it| !is_permission(it));
     let mut saved = BTreeMap::from_iter(
         earlier.filter_map(|it| it.split_once(' ')).map(|(name, value)| (name, value.to_owned())),
     );
+
+    // Write the operator's own file, and determine the users that the host now defines.
     let users = match &save.change {
         FileChange::Conf { parameters, users } => {
             for (name, value) in parameters {
@@ -49,6 +57,8 @@ pub(super) fn save(path: &Path, save: &Save, password: Option<&[u8]>) -> Result<
             parse_file(&text_file::decode(&read(file)?), own.gives_all_channels())?
         }
     };
+
+    // A saved `requirepass` replaces the password from startup.
     let password = match saved.get("requirepass") {
         Some(hash) => (!hash.is_empty()).then(|| Password::Sha256(hash.clone())),
         None => password.map(Password::of),
@@ -58,6 +68,7 @@ pub(super) fn save(path: &Path, save: &Save, password: Option<&[u8]>) -> Result<
     saved.extend(own.has_had_rights().then(|| (REDIS_CONF, "ended".to_owned())));
     saved.remove(SAVED);
 
+    // Write the new directives file.
     let mut lines =
         Vec::from_iter(own.at_start().0.lines().filter(|it| !is_permission(it)).map(str::to_owned));
     lines.push(format!("{SAVED} {}", save.id));

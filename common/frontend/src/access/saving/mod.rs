@@ -79,6 +79,9 @@ impl Access {
         static SAVING: Mutex<()> = Mutex::new(());
         let _saving = locked(&SAVING);
         let until = Instant::now() + REQUEST_DEADLINE;
+
+        // Retry while a host replies that the settings have changed since the save was prepared.
+        // Ids increase with every save, even if the clock goes backward.
         let id = loop {
             let id = base::os::time::unix_ms().max(self.settings().get(SAVED).unwrap_or(0) + 1);
 
@@ -93,6 +96,9 @@ impl Access {
                 other => return Err(format!("an odd answer: {other:?}")),
             }
         };
+
+        // Wait until the cluster's settings record this save. The files are already written, so a
+        // timeout is not an error.
         let until = Instant::now() + REQUEST_DEADLINE;
         while self.settings().get(SAVED) < Some(id) && Instant::now() < until {
             std::thread::sleep(POLL_INTERVAL);
@@ -100,6 +106,8 @@ impl Access {
         Ok(())
     }
 
+    /// Performs `save` on this host and then asks every member to perform it. An unreachable server
+    /// is no failure if it shares this node's files.
     fn ask_all(&self, save: &Save) -> OrderOutcome {
         let own = self.save(save);
         let (OrderOutcome::Done(_), Some(servers)) = (&own, self.servers.get()) else { return own };
@@ -147,6 +155,8 @@ impl Access {
         let mut users = Vec::new();
         for (name, stored) in settings.users_by_clients() {
             let mut user = stored.and_then(User::from_stored);
+            // The password of `default` is also written as `requirepass`, which needs its
+            // plaintext. Without that, the directive is removed.
             if let Some(default) = user.as_mut().filter(|_| name == DEFAULT_USER) {
                 default.unsalt(passwords);
                 let password = requirepass(default, passwords);

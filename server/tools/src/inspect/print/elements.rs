@@ -1,5 +1,9 @@
 //! Converts the stored entries of collections to the elements that clients see.
 //!
+//! Both output formats of `store log` and `store keystore` use this module. A large collection is
+//! stored as a tree of entries, and the log records a change to it as *splices*, each of which
+//! removes and inserts entries at one position.
+//!
 //! Elements are visited one at a time, because a collection may have millions. A log entry is read
 //! in isolation, so its elements lack information stored elsewhere in the collection's tree, such
 //! as a consumer's group.
@@ -46,6 +50,7 @@ impl Elements<'_> {
         Elements { item_type, stamp, source: Source::Whole(collection) }
     }
 
+    /// Calls `visit` for each element in order, stopping at the first error.
     pub(super) fn each<E>(
         &self,
         mut visit: impl FnMut(Printed<'_>) -> Result<(), E>,
@@ -66,7 +71,9 @@ impl Elements<'_> {
         let Elements { item_type, stamp, .. } = *self;
         let mut visit =
             |element: Element<'_>| visit(Printed::Element { element, item_type, has_owners: true });
-        // A stream's last id is printed before its groups.
+
+        // `Element::Past` holds a stream's last id, which is printed before its groups. Emit it
+        // once, at the first group or at its own position, whichever comes first.
         let mut past = (item_type == ItemType::Stream).then(|| Stream::of(all.clone())).map(|it| {
             Element::Past {
                 last_id: it.last_id(),
@@ -160,12 +167,15 @@ pub(super) struct ShownSplice<'a> {
 /// Decodes the tree changes of one transaction, which must be passed in order.
 #[derive(Default)]
 pub(super) struct TreeEdits<'a> {
+    /// The database and key of each `Edit::Hold` so far. `Base::Held` is an index into this list.
     held: Vec<(Db, &'a [u8])>,
     /// The shared field names of the stream being changed, if one of its splices has included them.
     common_names: &'a [u8],
 }
 
 impl<'a> TreeEdits<'a> {
+    /// Records an `Edit::Hold`, which sets an item's collection aside so that a later change can
+    /// start from it, as in `RENAME`.
     pub(super) fn hold(&mut self, db: Db, key: &'a [u8]) {
         self.held.push((db, key));
     }

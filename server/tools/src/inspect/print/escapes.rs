@@ -1,5 +1,6 @@
 //! Quotes and escapes arbitrary bytes, so that they fit on one line of text.
 
+/// Appends `key`, quoting it as a value would be quoted, and also if it contains a space.
 pub(super) fn put_key(out: &mut Vec<u8>, key: &[u8]) {
     if is_plain(key) && !key.contains(&b' ') {
         out.extend_from_slice(key);
@@ -16,6 +17,8 @@ pub(super) fn put_value(out: &mut Vec<u8>, value: &[u8]) {
     }
 }
 
+/// Returns whether `bytes` are unambiguous without quotes. A leading `"` would look like a quoted
+/// string, and a leading `(` like an annotation such as `(delete)`.
 fn is_plain(bytes: &[u8]) -> bool {
     let Ok(text) = std::str::from_utf8(bytes) else { return false };
     !text.is_empty()

@@ -1,4 +1,8 @@
-//! The JSON output format, which is described in the parent module.
+//! The output of `store log --json` and `store keystore --json`: one JSON object per line.
+//!
+//! The [parent module](super) reads the files, calls [`log_line`] or [`item_line`] for each entry
+//! or item, and documents the fields. Other programs parse this output, so existing fields must not
+//! change.
 
 use std::io::{self, Write};
 
@@ -311,6 +315,9 @@ fn change_line<'a>(
         }
         Edit::Put(Put { deadline_ms, item_type, flags, front, back, middle, .. }) => {
             let line = Line { flags: Some(flags), deadline_ms: deadline(deadline_ms), ..line };
+
+            // `front` and `back` count the bytes kept from the old value. If none are kept,
+            // `middle` is the complete new value.
             if front == 0 && back == 0 {
                 let item = ItemView { item_type, value: middle, ..ItemView::default() };
                 return Some(Line { op: Some("set"), ..line }.content(item, stamp));
@@ -321,15 +328,18 @@ fn change_line<'a>(
     })
 }
 
+/// Returns the keys in the packed key list as text, replacing invalid UTF-8.
 fn texts(packed: &[u8]) -> Vec<String> {
     any_packed_keys(packed).map(|(_, key)| String::from_utf8_lossy(key).into_owned()).collect()
 }
 
+/// Returns all keys in hexadecimal if any of them is not UTF-8, and otherwise an empty list.
 fn hex_if_binary(packed: &[u8]) -> Vec<String> {
     let is_binary = any_packed_keys(packed).any(|(_, key)| str::from_utf8(key).is_err());
     any_packed_keys(packed).filter(|_| is_binary).map(|(_, key)| hex_text(key)).collect()
 }
 
+/// Returns the database of each key, or an empty list if all keys are in database 0.
 fn databases(packed: &[u8]) -> Vec<Db> {
     let has_others = any_packed_keys(packed).any(|(db, _)| db != 0);
     any_packed_keys(packed).filter(|_| has_others).map(|(db, _)| shown_db(db)).collect()
@@ -432,6 +442,7 @@ impl Serialize for Printed<'_> {
     }
 }
 
+/// Writes the fields of the JSON object for one element.
 struct Object<M>(M);
 
 impl<M: SerializeMap> Object<M> {

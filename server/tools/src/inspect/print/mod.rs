@@ -329,7 +329,9 @@ fn joined_series(
     };
     let mut pieces = vec![piece_of(last)];
     let mut index = entry.index;
-    // Membership entries may be interleaved with the parts.
+
+    // Walk backward to collect the `last.number` earlier parts. Membership entries may be
+    // interleaved with the parts.
     while pieces.len() <= last.number as usize && index > reader.range().0 {
         index -= 1;
         each(reader, index, index, |earlier| {
@@ -337,11 +339,14 @@ fn joined_series(
             Ok::<_, OfflineError>(())
         })?;
     }
+
     // If the first parts have been compacted, skip the leading fragments, whose change is
     // incomplete.
     let is_cut = pieces.len() <= last.number as usize;
     let whole = pieces.into_iter().rev().skip_while(|(is_fragment, _)| is_cut && *is_fragment);
     let changes = &Vec::from_iter(whole.map(|(_, piece)| piece)).concat();
+
+    // Encode the combined changes as an ordinary transaction, which both formats can print.
     let action = Action::Effects(Effects { changes, ..last.effects() });
     let mut payload = BytesMut::new();
     Command { action, ..command }.encode(&mut payload);

@@ -1,4 +1,7 @@
-//! The text output format, which is described in the parent module.
+//! The text output of `store log` and `store keystore`.
+//!
+//! The [parent module](super) reads the files, calls [`log_line`] or [`item_line`] for each entry
+//! or item, and documents the format. The `put_*` helpers append one part of a line to a buffer.
 
 use std::io::{self, Write};
 
@@ -128,6 +131,7 @@ fn effect_lines(
                 out.push(b')');
             }
             Edit::Swap(swap) => {
+                // A swap has no key. Discard the prefix and write one line per affected database.
                 out.truncate(start);
                 for db in swap.changed() {
                     write!(out, "{index} ")?;
@@ -146,6 +150,7 @@ fn effect_lines(
             Edit::Splice(spliced) => {
                 put_tree_edit(out, spliced.item_type, trees.read(spliced, stamp))?;
             }
+            // No bytes of the old value are kept, so `middle` is the complete new value.
             Edit::Put(put) if put.front == 0 && put.back == 0 => {
                 let item =
                     ItemView { item_type: put.item_type, value: put.middle, ..ItemView::default() };
