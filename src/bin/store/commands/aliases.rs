@@ -3,7 +3,8 @@
 //!
 //! | old form | current form |
 //! | --- | --- |
-//! | `--heartbeat 50`, `--dead-after 30000`, `--wait 500`, `--election-timeout 200..400` | the same numbers with the unit `ms` |
+//! | `--heartbeat 50`, and likewise `--dead-after` and `--wait` | `--heartbeat 50ms` |
+//! | `--election-timeout 200..400` | `--election-timeout 200ms..400ms` |
 //! | `addsrv --lb` | `addsrv --join` |
 //! | `run --dir` | `run --folder` |
 //! | `backup --server`, `backup --dir SERVERFOLDER` | `backup --from` |
