@@ -65,6 +65,7 @@ pub(crate) struct Directives {
     lines: Vec<Line>,
     config_file: Option<PathBuf>,
     piped: Option<OsString>,
+    /// Whether a redis.conf was given, either directly or through `include`.
     has_file: bool,
     /// Whether `STORE_KEY_FILE` names the cluster key.
     has_key_variable: bool,
@@ -109,9 +110,13 @@ impl Directives {
                 left.push(word.clone());
                 continue;
             };
+
+            // A directive may have several values, so take arguments up to the next flag.
             while let Some(value) = rest.next_if(|next| match next.as_encoded_bytes() {
                 [b'-', b'-', ..] => false,
+                // ACL rules such as `-flushall` begin with a dash.
                 _ if line.name == "user" => true,
+                // This looks like a short flag, so take it only if a value is still missing.
                 [b'-', letter, ..] if letter.is_ascii_alphabetic() => line.values.is_empty(),
                 // Never take `-` or `*.conf` as an additional value. Otherwise an ignored flag
                 // could swallow the configuration file, and with it the password.
@@ -171,6 +176,8 @@ impl Directives {
         Ok(())
     }
 
+    /// Validates and records a directive, or reads the files that it names if it is an `include`.
+    /// `depth` is the number of `include` directives that led to this line.
     fn add(&mut self, mut line: Line, depth: usize) -> Result {
         if !line.check(&mut self.warnings)? {
             return Ok(());

@@ -1,5 +1,9 @@
 //! Translates Redis directives into options of `store`. Where the two differ, the store never
 //! allows more access than Redis would.
+//!
+//! The entry point is [`Directives::translate`], which runs after all other sources of options have
+//! been read. The directives are a *complete configuration* if the command is `redis-server` or a
+//! redis.conf was given. Redis's defaults, such as port 6379, apply only in that case.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsStr;
@@ -161,7 +165,9 @@ impl Translation<'_> {
         // Collecting the components drops a trailing `.`, which would show in messages.
         let outer = PathBuf::from_iter(all.path(".").components());
         let inner = all.path(DEFAULT_DIR);
-        // `store restore` and `store up` put the nodes into the directory itself.
+
+        // The data directory is normally `inner`, a subdirectory of Redis's `dir`. However,
+        // `store restore` and `store up` put the nodes directly into `dir`, which is `outer`.
         let is_outer =
             (has_nodes(&outer) || self.joins_with_key_in(&outer, &inner)) && !has_nodes(&inner);
         if self.is_whole && has_nodes(&outer) && !is_outer {
@@ -177,6 +183,8 @@ impl Translation<'_> {
             }
             None => {}
         }
+
+        // RDB and AOF files are used only with a complete configuration.
         if !self.is_whole {
             let names =
                 "aof-load-truncated appenddirname appendfilename appendonly dbfilename save";
@@ -232,11 +240,15 @@ impl Translation<'_> {
             }
             self.redis.detaches = !is_demo && !self.options.get(FOREGROUND);
         }
+
+        // Report a `daemonize` that is not obeyed.
         match (detaches, self.options.get(FOREGROUND)) {
             (Some(true), true) => self.ignore("daemonize", "this process stays in the foreground"),
             (Some(false), false) => self.ignore("daemonize", "--foreground is not given"),
             _ => {}
         }
+
+        // These files belong to the process that supervises the nodes, if there is one.
         let own_files = ["pidfile", "logfile"];
         if self.redis.detaches || self.options.get(FOREGROUND) {
             [self.redis.pidfile, self.redis.logfile] =
@@ -269,6 +281,7 @@ impl Translation<'_> {
         Ok(())
     }
 
+    /// Translates `port` and the TLS directives. An empty `bind` closes TCP to clients.
     fn ports(&mut self) -> Result {
         let all = self.all;
         if let Some(bind) = all.get("bind").filter(|it| it.shown.is_empty()) {
@@ -277,6 +290,8 @@ impl Translation<'_> {
         if let Some(port) = all.get("tls-port").filter(|it| it.value() != "0") {
             return self.tls(port).and_then(|()| self.plain());
         }
+
+        // TLS is off. A TLS flag without any `tls-port` is an error, but a line in a file is not.
         for name in ["tls-cert-file", "tls-key-file", "tls-ca-cert-file", "tls-auth-clients"] {
             match all.get(name).filter(|it| it.place.is_none() && all.get("tls-port").is_none()) {
                 Some(typed) => return Err(typed.error("TLS also needs --tls-port")),
@@ -316,6 +331,8 @@ impl Translation<'_> {
         if port == "0" || port.parse().ok() == self.options.given(CPORT) {
             return Ok(());
         }
+
+        // If client certificates are the only authentication, a port without TLS would bypass it.
         if self.options.get(TLS_CLIENT_CA).is_some()
             && !self.has_login()
             && (given.is_none() || self.has_explicit_address())
@@ -326,12 +343,16 @@ impl Translation<'_> {
             ));
             return Ok(());
         }
+
+        // The leading dash makes the default port optional: the node starts even if it is in use.
         match given {
             Some(given) => self.set(given, &PLAIN_PORT, port),
             None => self.set_default(&PLAIN_PORT, format!("-{port}")),
         }
     }
 
+    /// Enables TLS at the port given by the `tls-port` directive. As in Redis, clients need
+    /// certificates unless `tls-auth-clients` is `no` or `optional`.
     fn tls(&mut self, port: &Line) -> Result {
         self.set(port, &CPORT, port.value())?;
         self.set_file("tls-cert-file", &TLS_CERT)?;
@@ -364,6 +385,9 @@ impl Translation<'_> {
             }
             return Ok(());
         }
+
+        // Tell the nodes that protected mode is on, so that they reject other hosts if the password
+        // is removed later.
         if is_protected && self.has_login() {
             self.for_nodes += &format!("\n{PROTECTED_BY_PASSWORD} yes");
         }
@@ -380,6 +404,8 @@ impl Translation<'_> {
         if bind.is_none() && has_explicit_address && is_protected {
             return Ok(());
         }
+
+        // Without a login, protected mode restricts the addresses to loopback.
         if is_protected && !self.has_login() && addresses.are_reachable() {
             if let Some(bind) =
                 bind.filter(|_| has_explicit_address && !addresses.first.is_loopback())
@@ -389,6 +415,9 @@ impl Translation<'_> {
             self.notes.push(PROTECTED.to_owned());
             addresses = addresses.local();
         }
+
+        // Other hosts cannot connect to a wildcard address, so it sets `--listen` and not `--ip`.
+        // The remaining addresses apply only if no other source has overridden the first.
         let key = if addresses.first.is_unspecified() { LISTEN } else { IP };
         match bind {
             Some(bind) => self.set(bind, &key, addresses.first.to_string())?,
@@ -400,6 +429,7 @@ impl Translation<'_> {
         }
     }
 
+    /// Translates `maxmemory-policy`, and warns if `databases` asks for more than the store has.
     fn keyspace(&mut self) -> Result {
         let exceeds = |it: &&Line| it.value().parse().is_ok_and(|it: u32| it > DATABASES.into());
         if let Some(line) = self.all.get("databases").filter(exceeds) {

@@ -80,6 +80,8 @@ impl<'a> Line<'a> {
         self.push_short(rest, words);
     }
 
+    /// Appends the option `flag`, which was typed as `word`. `joined` is a value within the same
+    /// argument, as in `-m64`. Without one, an option that takes a value consumes it from `next`.
     fn push(
         &mut self,
         flag: String,

@@ -89,6 +89,8 @@ pub fn parse(definition: Command, words: Vec<OsString>, variables: &Variables) -
         }
         _ => (words, Directives::default()),
     };
+
+    // Replace memcached's flags, which clap would reject.
     let name = words.get(1).and_then(|word| word.to_str()).unwrap_or_default();
     let mut notes = Vec::new();
     match definition.find_subcommand(name) {
@@ -110,6 +112,8 @@ pub fn parse(definition: Command, words: Vec<OsString>, variables: &Variables) -
     Ok(Parsed { starter, matches, host, notes })
 }
 
+/// The flags and environment variables of a command that starts nodes. They may name files that
+/// supply more options.
 struct Sources<'a> {
     starter: Starter,
     flags: &'a ArgMatches,
@@ -126,12 +130,17 @@ impl Sources<'_> {
             return Ok(HostConfig { options, ..HostConfig::default() });
         }
         notes.extend(self.variables.misspelt());
+
+        // Fill in missing options from the environment, then from the TOML file. `--config` may
+        // name a redis.conf instead, which is read in the next step.
         let mut named = self.named_file();
         let redis_conf = named.take_if(|it| self.starter.starts_host() && redis::is_of_redis(it));
         self.add(&mut options, |option| self.variables.value(option))?;
         if let Some(path) = named.or(self.variables.find("config").map(|(_, it)| Path::new(it))) {
             self.add_file(&mut options, path)?;
         }
+
+        // Only `up` and `redis-server` accept Redis directives.
         let mut redis = RedisConfig::default();
         if self.starter.starts_host() {
             let files = redis_conf.into_iter().chain(self.typed("redis_conf").map(Path::new));
@@ -159,6 +168,7 @@ impl Sources<'_> {
             match &Vec::from_iter(self.flags.get_many::<Value>(option.name).unwrap_or_default())[..]
             {
                 &[value] => drop(options.values.insert(option.name, value.clone())),
+                // A list option was given several times: parse the concatenated lists.
                 lists => {
                     let whole = Vec::from_iter(lists.iter().map(|it| &*it.text)).join(",");
                     options.parse(option, whole, Origin::Typed)?;

@@ -34,6 +34,7 @@ impl Variables {
         found.map(|(name, text)| (name.as_str(), text.as_os_str()))
     }
 
+    /// Parses the variable for `option`, if it is set. `--cip` and `--sip` fall back to `STORE_IP`.
     pub(super) fn value(&self, option: &Definition) -> Result<Option<Value>> {
         let ip = || self.find(IP.name).filter(|_| [CIP.name, SIP.name].contains(&option.name));
         let Some((variable, text)) = self.find(option.name).or_else(ip) else { return Ok(None) };

@@ -97,22 +97,27 @@ pub fn become_owner(dir: &Path, intent: Intent) -> CommandResult {
 /// Chooses the user by the rules at the top of this file. `existing` is `dir`, or its nearest
 /// ancestor that exists. Returns `None` if the command stays root.
 fn choose_owner(dir: &Path, existing: &Path, intent: Intent) -> Option<Owner> {
-    let place = existing.metadata().ok()?;
+    let dir_meta = existing.metadata().ok()?;
     let store = if intent == Intent::WriteFile { data_folder(dir.to_owned()) } else { dir.into() };
     let nodes = node_directories(&store);
-    let is_system_account = !LOGIN_ACCOUNTS.contains(&place.uid());
-    let is_private = place.mode() & WORLD_WRITE == 0;
+
+    // Decide whether the directory's own owner is a candidate, in case no node supplies one.
+    let is_system_account = !LOGIN_ACCOUNTS.contains(&dir_meta.uid());
+    let is_private = dir_meta.mode() & WORLD_WRITE == 0;
     let inherits_owner = is_in_unit_dir(existing)
         || intent == Intent::Restore && is_private && (existing == dir || is_system_account);
+
     // Trust a node's owner only if it also owns the directory, or if the directory is writable by
     // its group but not by everybody. In a world-writable directory, anybody could have created a
     // node.
     let can_write = |node: &Metadata| {
-        node.uid() == place.uid() || is_private && place.mode() & GROUP_WRITE != 0
+        node.uid() == dir_meta.uid() || is_private && dir_meta.mode() & GROUP_WRITE != 0
     };
     let node_owners = nodes.iter().filter_map(|node| node.metadata().ok()).filter(can_write);
-    let mut candidates = node_owners.chain(inherits_owner.then(|| place.clone()));
+    let mut candidates = node_owners.chain(inherits_owner.then(|| dir_meta.clone()));
     let owner = Owner::of(&candidates.find(|candidate| candidate.uid() != 0)?);
+
+    // A file that belongs to root shows that root has run these nodes before.
     if let Some(file) = nodes.iter().find_map(|node| find_file_of_root(node)) {
         complain!(
             "store: warning: {} belongs to root, so this command runs as root, too. If \

@@ -78,6 +78,8 @@ impl Launcher {
         Self::of_cgroups(&fs::read_to_string("/proc/self/cgroup").ok().filter(|_| is_main)?)
     }
 
+    /// Extracts the name of a systemd service from the contents of `/proc/self/cgroup`. Understands
+    /// both cgroup v2 (`0::`) and v1 (`name=systemd`).
     fn of_cgroups(lines: &str) -> Option<Launcher> {
         let mut own =
             lines.lines().filter(|it| it.starts_with("0::") || it.contains(":name=systemd:"));
@@ -140,6 +142,8 @@ fn instead_of(data_dir: &DataDir, command: &str) -> Option<String> {
                     host?
                 ));
             }
+
+            // If the host's foreground process is still running, its launcher cannot run again.
             let host = host.filter(|_| lifeline::listener(data_dir.dir()).is_none());
             Launcher::read(&dir).or(host).map(|it| it.to_string())
         }

@@ -4,14 +4,15 @@
 //! ```text
 //! store-data/
 //!   cluster.key
-//!   directives           Redis's directives of the last start, with hashes for passwords
-//!   requirepass          the file of users that `--requirepass` stands for
+//!   directives           the Redis directives of the last start, with passwords hashed
+//!   requirepass          the users file that is generated from `--requirepass`
 //!   redis-files.json     which of Redis's files the store has loaded or written
-//!   launcher.json        what starts this host, unless a command does so in the background
+//!   launcher.json        how this host is started, if it runs in the foreground (e.g. systemd)
 //!   commands.lock        held while a command starts nodes
-//!   lb-1/, srv-1/, ...
-//!     lock               held by the running process, holds its pid
-//!     settings.json      addresses and options of the last start; settings.json.copy has the same
+//!   lb-1/, srv-1/, ...   one directory per load balancer or server
+//!     lock               locked by the running process, and contains its pid
+//!     settings.json      the addresses and options of the last start
+//!     settings.json.copy a second copy, in case the first is damaged
 //!     server.log         log of the background process
 //! ```
 //!
@@ -158,14 +159,14 @@ impl DataDir {
             let node = self.node(&name);
             // Open the file to find out whether this user may read it. Otherwise another user's
             // running node could be reported as stopped.
-            let has = |file| match fs::File::open(node.dir.join(file)) {
+            let has_file = |file| match fs::File::open(node.dir.join(file)) {
                 Ok(_) => Ok(true),
                 Err(error) if error.kind() == ErrorKind::PermissionDenied => {
                     Err(unreadable(&node.dir, &error))
                 }
                 Err(_) => Ok(false),
             };
-            if !name.ends_with(RESTORING) && (has(SETTINGS)? || has(LOCK)?) {
+            if !name.ends_with(RESTORING) && (has_file(SETTINGS)? || has_file(LOCK)?) {
                 nodes.push(node);
             }
         }
@@ -241,7 +242,7 @@ impl DataDir {
                 return Ok(node.name);
             }
         }
-        unreachable!("there are more numbers than directories")
+        unreachable!("the unbounded search always finds a free server name")
     }
 }
 

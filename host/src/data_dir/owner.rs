@@ -26,12 +26,12 @@ pub fn advice(path: &Path, error: &io::Error) -> String {
 
 /// Fails if a node's directory belongs to another user. The node would otherwise run as the current
 /// user, and create files that the owner cannot read.
-pub fn expect_own(folder: &Path) -> CommandResult {
+pub fn expect_own(dir: &Path) -> CommandResult {
     // Allow world-writable directories, because on some network shares all files belong to root and
     // everybody may use them.
-    match folder.metadata().map(|found| (found.uid(), found.mode() & 0o7)) {
+    match dir.metadata().map(|found| (found.uid(), found.mode() & 0o7)) {
         Ok((uid, ..0o7)) if uid != Uid::effective().as_raw() => {
-            Err(Failure::refused(format!("{} belongs to {}", folder.display(), run_as(uid))))
+            Err(Failure::refused(format!("{} belongs to {}", dir.display(), run_as(uid))))
         }
         _ => Ok(()),
     }

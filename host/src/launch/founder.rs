@@ -23,9 +23,9 @@ pub fn found(
 ) -> CommandResult<ClusterId> {
     let node = data_dir.node(&founder.name);
     let settings = ServerSettings::new(founder.client, founder.peer, Vec::new());
-    let (beside, cluster) = build(data_dir, founder, state, settings)?;
+    let (staged, cluster) = build(data_dir, founder, state, settings)?;
     prepare(cluster)?;
-    Disk::place(&beside.dir, &node.dir).map_err(|error| {
+    Disk::place(&staged.dir, &node.dir).map_err(|error| {
         Failure::refused(format!("cannot create the directory {}: {error}", node.dir.display()))
     })?;
     Ok(cluster)
@@ -38,13 +38,13 @@ pub(super) fn build(
     state: &ReplayedState,
     settings: ServerSettings,
 ) -> CommandResult<(Node, ClusterId)> {
-    let beside = data_dir.node(&format!("{}{RESTORING}", founder.name));
+    let staged = data_dir.node(&format!("{}{RESTORING}", founder.name));
     // A killed command may have left the temporary directory behind.
-    let _ = fs::remove_dir_all(&beside.dir);
-    let cluster = restore::found(&beside.dir, founder, state)
-        .inspect_err(|_| _ = fs::remove_dir_all(&beside.dir))?;
-    beside.record(&Settings::Server(ServerSettings { registered: true, ..settings }))?;
-    Ok((beside, cluster))
+    let _ = fs::remove_dir_all(&staged.dir);
+    let cluster = restore::found(&staged.dir, founder, state)
+        .inspect_err(|_| _ = fs::remove_dir_all(&staged.dir))?;
+    staged.record(&Settings::Server(ServerSettings { registered: true, ..settings }))?;
+    Ok((staged, cluster))
 }
 
 /// Records in the saved state of the load balancer `name` that it belongs to `cluster`.

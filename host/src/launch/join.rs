@@ -110,6 +110,8 @@ impl JoinList {
             if is_local_name && addresses != [own] {
                 return own.into();
             }
+
+            // Otherwise keep the name, and prefer an address of the same family as `own`.
             let usable = addresses.iter().find(|at| at.is_ipv4() == own.is_ipv4());
             host.note(if is_own { own } else { usable.copied().unwrap_or(host.address()) });
             host
@@ -124,6 +126,7 @@ pub(super) fn count(hosts: &[Remote], own: Option<SocketAddr>) -> usize {
     let named = || hosts.iter().filter(|it| !it.host().is_empty());
     let addresses = hosts.iter().map(Remote::address).chain(own);
     let unnamed = addresses.filter(|at| named().all(|it| it.address() != *at));
+    // Host names are equal regardless of case and of a trailing dot.
     let names = named().map(|it| it.to_string().to_lowercase().replace(".:", ":"));
     (BTreeSet::from_iter(names).len() + BTreeSet::from_iter(unnamed).len()).max(1)
 }

@@ -49,7 +49,7 @@ fn external_addresses() -> Vec<IpAddr> {
 
 /// The current addresses of this host and of the hosts of `--join`.
 pub(crate) struct Location {
-    /// The address by which other hosts know this one; see [`address`].
+    /// The address by which other hosts know this one; see [`choose_address`].
     pub(crate) ip: Option<IpAddr>,
     pub(crate) join: Vec<Remote>,
 }
@@ -99,8 +99,8 @@ impl Location {
     }
 }
 
-/// Returns whether an address belongs to this host, or is IPv6 link-local. Unlike [`has`], this is
-/// not misled by `ip_nonlocal_bind`.
+/// Returns whether an address belongs to this host, or is IPv6 link-local. Unlike [`can_bind`],
+/// this is not misled by `ip_nonlocal_bind`.
 pub(crate) fn is_local(ip: IpAddr) -> bool {
     ip.is_loopback()
         || matches!(ip, IpAddr::V6(ip) if ip.is_unicast_link_local())
@@ -121,25 +121,32 @@ fn address(
     options: &Config,
     data_dir: &DataDir,
 ) -> CommandResult<Option<IpAddr>> {
-    let outer = external_addresses();
+    let external = external_addresses();
     let recorded = data_dir.nodes()?.iter().find_map(Node::readable_settings);
     let recorded = recorded.map(|settings| settings.peer().ip());
-    let everywhere = options.given(LISTEN).filter(IpAddr::is_unspecified);
-    let any = everywhere.map(|listen| {
-        let first = outer.first().copied().filter(|ip| ip.is_ipv4() || listen.is_ipv6());
-        recorded.filter(|ip| outer.contains(ip)).or(first).unwrap_or(LOOPBACK)
+
+    // Nodes that listen on a wildcard address can be reached at any address of this host.
+    let wildcard = options.given(LISTEN).filter(IpAddr::is_unspecified);
+    let any = wildcard.map(|listen| {
+        let first = external.first().copied().filter(|ip| ip.is_ipv4() || listen.is_ipv6());
+        recorded.filter(|ip| external.contains(ip)).or(first).unwrap_or(LOOPBACK)
     });
     let source = hosts.source_address();
+
     // Prefer the recorded address only if this host is a cluster member. An earlier start that
     // never joined a cluster may have recorded the wrong one.
     let is_member = cluster_of_folder(data_dir)?.is_some();
-    let kept = recorded.filter(|ip| is_member && outer.contains(ip));
-    let listed = hosts.ips().filter(|ip| outer.contains(ip));
+    let kept = recorded.filter(|ip| is_member && external.contains(ip));
+
+    // If `--join` lists several of this host's addresses, prefer `kept`, then `source`.
+    let listed = hosts.ips().filter(|ip| external.contains(ip));
     let listed = listed.min_by_key(|ip| (Some(*ip) != kept, Some(*ip) != source));
     let chosen = given.or(listed).or(source.map(|source| kept.unwrap_or(source))).or(any);
     if !options.has(JOIN) {
         return Ok(chosen);
     }
+
+    // With `--join`, the host needs a definite address that the other hosts can reach.
     let own = chosen.or(recorded).unwrap_or(LOOPBACK);
     if own.is_loopback() && hosts.ips().any(|ip| !ip.is_loopback()) {
         return Err(Failure::usage(format!(
@@ -208,6 +215,9 @@ pub(crate) fn load_balancers(
     let recorded = data_dir.load_balancers()?.into_iter().map(|(_, lb)| lb.server);
     let own = Vec::from_iter(recorded.chain(new_lbs.iter().copied()));
     let mut more: Vec<_> = own.iter().copied().map(Remote::from).collect();
+
+    // Add the load balancers that the server has recorded, except for this host's own at its
+    // previous address.
     if let Some(Settings::Server(before)) = server.readable_settings().filter(|_| !is_alone) {
         let was_own =
             |at| own.iter().any(|own| at == SocketAddr::new(before.peer.ip(), own.port()));
@@ -219,6 +229,8 @@ pub(crate) fn load_balancers(
         prune_stale_addresses(&mut kept, &options.join(), |lbs| hosts::answering(data_dir, lbs));
         more.extend(kept);
     }
+
+    // Append them to the hosts of `--join`, without duplicates.
     let mut all = options.join();
     for lb in more {
         // Also list this host's load balancer by address, so that the server finds it even if the

@@ -1,5 +1,8 @@
 //! Starts the nodes of a host that are missing or not running.
 //!
+//! A *host* consists of the load balancers and servers of one data directory. `store up` and `store
+//! redis-server` call [`Launch::plan`] to choose the servers, and then [`Launch::start`].
+//!
 //! | module | contents |
 //! | --- | --- |
 //! | `location`, `join` | the host's address, and the other hosts |
@@ -88,6 +91,8 @@ impl<'a> Launch<'a> {
         if supervisor.memory().is_none() {
             redis_files::finish(data_dir)?;
         }
+
+        // Keep the existing servers that are running, or that were accepted and never removed.
         let mut servers = Vec::new();
         let mut removed = Vec::new();
         for (node, settings) in data_dir.servers()? {
@@ -108,6 +113,8 @@ impl<'a> Launch<'a> {
         };
         // A server with damaged settings still counts toward the requested number.
         let wanted = wanted.saturating_sub(count_damaged_servers(data_dir)?);
+
+        // With `--join` or `--host-name`, name new servers after this host.
         if let Some(host) = location::name(options) {
             let further = (2..).map(|number| format!("srv-{host}_{number}"));
             let all = std::iter::once(format!("srv-{host}")).chain(further);
@@ -115,6 +122,8 @@ impl<'a> Launch<'a> {
             let new = Vec::from_iter(free.take(wanted.saturating_sub(servers.len())));
             servers.extend(new);
         }
+
+        // Otherwise number them, skipping the names that servers on other hosts use.
         let taken =
             if servers.len() < wanted { hosts::names_elsewhere(data_dir)? } else { Vec::new() };
         while servers.len() < wanted {
@@ -131,6 +140,8 @@ impl<'a> Launch<'a> {
         let data_dir = self.supervisor.data_dir;
         let memory = self.supervisor.memory();
         let layout = self.config.redis.files.as_ref();
+
+        // Decide whether the data come from Redis's files or from the store's own.
         let joins = location::count(options) > 1;
         let servers = self.servers.len() + count_damaged_servers(data_dir)?;
         let is_single = layout.is_some() && !joins && servers == 1 && hosts::is_single(data_dir)?;
@@ -138,6 +149,8 @@ impl<'a> Launch<'a> {
             Some(layout) => redis_files::examine(data_dir, layout, is_single, joins)?,
             None => Action::Serve,
         };
+
+        // If reading the data may take long, tell clients in the meantime that they are loading.
         let is_large = |name: &String| {
             disk_bytes(&data_dir.node(name).dir.join("keystore-file")) > LONG_LOAD_BYTES
         };
@@ -148,9 +161,13 @@ impl<'a> Launch<'a> {
             }
         };
         let _loading = is_loading.then(Loading::begin);
+
+        // Start the load balancers, and check that all hosts of `--join` share one cluster.
         location::check_first(options, data_dir)?;
         let mut started = self.start_lbs()?;
         location::check_others(options, data_dir)?;
+
+        // Load the initial data, if there are any, and then start the servers.
         if let Some(memory) = memory {
             memory.begin_with(redis_files::in_memory(layout)?);
         } else if let Err(failure) = self.perform(action) {
@@ -165,6 +182,8 @@ impl<'a> Launch<'a> {
         Ok(started)
     }
 
+    /// Starts the load balancers that are not running, and waits until they have bound their ports.
+    /// Creates the cluster key and the first load balancer if necessary.
     fn start_lbs(&self) -> CommandResult<Vec<Started>> {
         let data_dir = self.supervisor.data_dir;
         let mut options = self.config.options.clone();
@@ -200,10 +219,10 @@ impl<'a> Launch<'a> {
         }
         let kind = NodeKind::LoadBalancer;
         let mut started = Vec::new();
-        for (place, node) in nodes.into_iter().enumerate().filter(|(_, it)| it.running().is_none())
+        for (index, node) in nodes.into_iter().enumerate().filter(|(_, it)| it.running().is_none())
         {
             let mut process =
-                self.supervisor.start(kind, &node.name, &options.for_node(kind, place == 0))?;
+                self.supervisor.start(kind, &node.name, &options.for_node(kind, index == 0))?;
             let LbAddresses { client, server, .. } = process.wait_for_lb()?;
             let addresses = Some([client, server]);
             started.push(Started {

@@ -89,6 +89,9 @@ fn check_plain_port(options: &mut Config, data_dir: &DataDir) -> CommandResult {
             && lb.options.given(UNIX_PLAIN).is_none();
         lb.options.given(KEEP_TLS_ONLY).unwrap_or(had_certificates && is_old)
     });
+
+    // The listeners stay closed until the user gives `--plain-port` or turns off client
+    // certificates. Record the decision for later starts.
     let is_asked = options.origin(PLAIN_PORT).is_some_and(|it| it != Origin::Redis);
     let stays_closed = was_closed && !is_asked && options.given(TLS_CLIENT_CA) != Some(None);
     if was_closed {
@@ -119,17 +122,21 @@ fn check_plain_port(options: &mut Config, data_dir: &DataDir) -> CommandResult {
     Ok(())
 }
 
+/// Writes the directives to the file that the nodes read, and adds its path to `options`.
 fn set_directives(options: &mut Config, directives: &str, data_dir: &DataDir) -> CommandResult {
     let file = data_dir.dir().join(DIRECTIVES);
     // Without a disk, drop `appendonly` and `save`, so that `CONFIG GET` does not promise an AOF or
     // snapshots.
-    let is_true = |line: &&str| {
+    let applies = |line: &&str| {
         !(options.get(MEMORY_ONLY)
             && (line.starts_with("appendonly ") || line.starts_with("save ")))
     };
-    let mut text = Vec::from_iter(directives.lines().filter(is_true)).join("\n");
-    let had_rights = fs::read_to_string(&file).is_ok_and(|it| RedisConf(&it).has_had_rights());
-    if had_rights && !RedisConf(directives).has_had_rights() {
+    let mut text = Vec::from_iter(directives.lines().filter(applies)).join("\n");
+
+    // If earlier directives defined permissions and these do not, leave a marker line. Without it,
+    // the host would fall back to the cluster's copy of the users.
+    let had_permissions = fs::read_to_string(&file).is_ok_and(|it| RedisConf(&it).has_had_rights());
+    if had_permissions && !RedisConf(directives).has_had_rights() {
         text += &format!("\n{REDIS_CONF} ended");
     }
     let file = write(options, &file, &text)?;

@@ -4,8 +4,8 @@
 //! growing pause. This works the same way for the nodes of `up`, for `store run`, and under
 //! systemd.
 //!
-//! - **A transient problem** ([`Failure::heals`]) leads to a restart. Examples are a failed disk, a
-//!   file that could not be opened, and a port that was in use.
+//! - **A transient problem** ([`Failure::is_transient`]) leads to a restart. Examples are a failed
+//!   disk, a file that could not be opened, and a port that was in use.
 //! - **A panic** leads to a restart. The panic hook re-executes the program before any other thread
 //!   continues, so the disk is in the same state as after a `kill -9`.
 //! - **A permanent problem** makes the node exit. Examples are an invalid configuration, another
@@ -63,6 +63,7 @@ fn failures(node: &Node) -> Option<u32> {
     has_ever.then(|| last_restart().map_or(0, |(failures, _)| failures))
 }
 
+/// Returns the pause before a restart, given the number of earlier consecutive failures.
 pub(crate) fn pause_after(failures: u32) -> Duration {
     FIRST_PAUSE.saturating_mul(2u32.saturating_pow(failures)).min(LONGEST_PAUSE)
 }

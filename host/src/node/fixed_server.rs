@@ -30,7 +30,8 @@ const MAX_QUEUED_LINES: usize = 16;
 /// The pause before an unresolved name is looked up again.
 const LOOK_UP_EVERY: Duration = Duration::from_secs(1);
 
-/// Runs the server that has the number `pid` in the `cluster` file.
+/// Runs the server that has the number `pid` in the `cluster` file. In this module, `pid` is always
+/// such a member number, not an operating system process id.
 pub fn serve_member(
     options: &Config,
     pid: u64,
@@ -47,6 +48,8 @@ pub fn serve_member(
     let peer = own.address.address();
     keep_private(&paths.log);
     keep_private(&paths.keystore);
+
+    // Check the key and the options, and bind the ports.
     let key_file = key.unwrap_or_else(|| paths.config.with_file_name("cluster.key"));
     ClusterKey::load_or_create(&key_file).map_err(Failure::usage_of)?;
     let advice = |_: &str| format!("its address comes from {}", paths.config.display());
@@ -68,9 +71,11 @@ pub fn serve_member(
         election_timeout,
         ..configs::server(options, &node.name, &node.dir, key_file)
     };
+
+    // Print the steps of the start that matter in a fixed cluster.
     let node = node.clone();
     let line_channel = spawn_printer();
-    let tell = move |line: String| drop(line_channel.try_send(line));
+    let print_line = move |line: String| drop(line_channel.try_send(line));
     let progress = Arc::new(move |progress: Progress| match progress {
         Progress::Serving { client, peer, .. } => {
             auto_restart::serves(&node);
@@ -84,16 +89,16 @@ pub fn serve_member(
             if let Err(error) = node.record(&settings) {
                 warn!("`store log` will not find the files: {error:#}");
             }
-            tell(format!(
+            print_line(format!(
                 "{} serves clients at {client} and servers at {peer}; Ctrl-C stops it.",
                 node.name
             ));
         }
         Progress::Member { id, role, .. } => {
-            tell(format!("{} is server {id} of its cluster, {}.", node.name, role.name()));
+            print_line(format!("{} is server {id} of its cluster, {}.", node.name, role.name()));
         }
         Progress::Repairing { what } => {
-            tell(format!("{} is repairing its files: {what}", node.name));
+            print_line(format!("{} is repairing its files: {what}", node.name));
         }
         Progress::Registered { .. }
         | Progress::Rejoins { .. }

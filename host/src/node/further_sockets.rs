@@ -26,6 +26,8 @@ pub(super) fn addresses(
     if options.get(PLAIN_PORT).is_some_and(|it| it.place == first.port()) {
         return Err(Failure::usage("--plain-port is the same as --cport: choose another"));
     }
+
+    // Collect the distinct IP addresses, except those that a wildcard `first` already serves.
     let is_covered = |ip: IpAddr| first.ip().is_unspecified() && (first.is_ipv6() || ip.is_ipv4());
     let mut ips = vec![Wanted { place: first.ip(), is_optional: false }];
     for ip in options.get(ALSO_LISTEN).into_iter().filter(|it| !is_covered(it.place)) {
@@ -36,6 +38,8 @@ pub(super) fn addresses(
             ips.push(Wanted { is_optional: ip.is_optional || is_absent, ..ip });
         }
     }
+
+    // Combine each port with each address. The first combination is the main socket itself.
     let ports = [Wanted { place: first.port(), is_optional: false }]
         .into_iter()
         .chain(options.get(PLAIN_PORT));

@@ -33,6 +33,8 @@ pub fn run(
         NodeKind::LoadBalancer => load_balancer::serve(options, data_dir, node, placement, None),
         NodeKind::Server => server::serve(options, data_dir, node, placement, None),
     };
+
+    // A node without a disk is not restarted, and has no directory to keep records in.
     if hosting.memory.is_some() {
         return lifecycle::report_end(node, &serve(), placement);
     }

@@ -112,6 +112,8 @@ pub(super) fn serve(
     let data_dir = data_dir.clone();
     let node = node.clone();
     let placed = placement.clone();
+
+    // The load balancer calls this once it serves.
     let ready = move || {
         info!(client = %settings.client, server = %settings.server, expect = options.get(EXPECT), "serving");
         let LbSettings { client, server, .. } = settings;
@@ -185,6 +187,8 @@ fn introduce_to_each(
     data_dir: &DataDir,
     own: SocketAddr,
 ) {
+    // Retry with backoff until all have succeeded, or until this load balancer has restarted at
+    // another address.
     let has_moved =
         || matches!(node.readable_settings(), Some(Settings::LoadBalancer(it)) if it.server != own);
     let mut pause = INTRODUCE_EVERY / 8;

@@ -43,6 +43,7 @@ pub enum Placement {
 pub struct Hosting {
     /// The runtime that both nodes share.
     pub(crate) runtime: Handle,
+    /// The in-process connection between the load balancer and the server.
     pub(crate) direct: Arc<Direct>,
     /// Cancelled to stop the node: a hosted node's equivalent of SIGTERM.
     pub(crate) stop: CancellationToken,
@@ -50,6 +51,7 @@ pub struct Hosting {
     pub(crate) announcements: Sender<Announcement>,
     /// The substitute for the data directory, if the host has no disk.
     pub(crate) memory: Option<Arc<Memory>>,
+    /// When the node began to serve, or `None` if it has not served since its latest start.
     pub(crate) serves_since: Mutex<Option<Instant>>,
 }
 

@@ -97,6 +97,8 @@ impl Needs {
         }
     }
 
+    /// Checks that the node will be able to bind all its required ports, and that no node checked
+    /// earlier needs one of them. Adds the ports to `claimed`.
     fn check_ports(&self, data_dir: &DataDir, node: &Node, claimed: &mut Claimed) -> CommandResult {
         let reserved = Reserved::others(data_dir, node)?;
         let at = |(ip, port): (IpAddr, Port)| (self.options.given(LISTEN).unwrap_or(ip), port);
@@ -134,6 +136,8 @@ impl Needs {
         Ok(())
     }
 
+    /// Checks that no node checked earlier needs the same Unix socket, and that the path is usable.
+    /// The path is not probed if the node's current process may be listening there.
     fn check_unix_socket(&self, node: &Node, claimed: &mut Claimed) -> CommandResult {
         let Some(file) = &self.port.unix_socket else { return Ok(()) };
         if let Some((_, name)) = claimed.paths.iter().find(|(other, _)| other.path == file.path) {

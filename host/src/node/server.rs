@@ -1,4 +1,8 @@
 //! Runs a server that registers with load balancers.
+//!
+//! [`plan`] combines the given options with the settings recorded at the last start. [`run`] runs
+//! the server in a process of its own, and `hosted` runs it inside `store redis-server`. As the
+//! start progresses, the new settings are recorded in the server's directory.
 
 use std::net::SocketAddr;
 use std::sync::{Arc, mpsc};
@@ -97,10 +101,10 @@ pub fn load_balancers(
         // it.
         for lb in recorded.iter().filter(|_| reexec::has_served()) {
             // Compare names too, because a name may now resolve to a different address.
-            let is_it = |known: &Remote| {
+            let is_same_lb = |known: &Remote| {
                 known.address() == lb.address() || known.to_string() == lb.to_string()
             };
-            if !named.iter().any(is_it) {
+            if !named.iter().any(is_same_lb) {
                 named.push(lb.clone());
             }
         }
@@ -167,14 +171,16 @@ pub(super) fn serve(
     lock: Option<CommandLock>,
 ) -> CommandResult {
     let plan = plan(given, data_dir, node)?;
+
     // Suggest `addsrv`: the command may have been `store up`, which cannot set a server's ports.
-    let moved = |option: &str| {
+    let port_advice = |option: &str| {
         format!("`store addsrv --name {} {option}=0` starts it on a free port", node.name)
     };
     let listen = plan.options.given(LISTEN);
-    let (sockets, key_file) = placement.open((data_dir, node), &plan.place, listen, moved)?;
+    let (sockets, key_file) = placement.open((data_dir, node), &plan.place, listen, port_advice)?;
     let listen = listen.unwrap_or(plan.place.client.0);
     let sockets = sockets.with_http(sockets::bind_http(plan.options.get(HTTP), listen)?);
+
     // A host whose `--join` lists only itself is also alone, since it has no other server to fetch
     // lost data from.
     let may_be_alone = given.is_alone
@@ -248,6 +254,7 @@ struct Recorder {
     node: Node,
     placement: Placement,
     plan: Plan,
+    /// The server's addresses for clients and for other nodes, once it serves.
     serving: Option<(SocketAddr, SocketAddr)>,
     /// The newest format that the cluster is known to have reached. After a rollback, any release
     /// that supports this format must be able to read the settings.
@@ -298,6 +305,9 @@ impl Recorder {
         }
     }
 
+    /// Writes the settings if they have changed. `accepted` says whether a load balancer or the
+    /// cluster has accepted them. Unaccepted settings never replace accepted ones from an earlier
+    /// start.
     fn record(&mut self, accepted: bool) {
         let Some((client, peer)) = self.serving else { return };
         if !accepted && self.plan.registered {

@@ -92,12 +92,12 @@ impl ListenAddresses {
         data_dir: &DataDir,
         default: [Port; 2],
     ) -> Self {
-        let beside = beside(data_dir);
+        let default_ips = beside(data_dir);
         let choose = |which: usize, ip: Option<IpAddr>, port: Option<u16>| {
             let recorded = recorded.map(|recorded| recorded[which]);
             let own = recorded.map(|address| Port::Own(address.port()));
             (
-                ip.or(recorded.map(|address| address.ip())).unwrap_or(beside[which]),
+                ip.or(recorded.map(|address| address.ip())).unwrap_or(default_ips[which]),
                 port.map(Port::Exactly).or(own).unwrap_or(default[which]),
             )
         };
@@ -164,6 +164,8 @@ pub(crate) fn bind_sentinel(
     place_of(place, client).map(|at| bind(at, Purpose::SENTINEL, |_| None, listen_at)).transpose()
 }
 
+/// Returns the address to bind for an optional listener, or `None` if it is off. A bare port is
+/// combined with `client`, the node's IP address for clients.
 pub(super) fn place_of(place: HttpAddress, client: IpAddr) -> Option<(IpAddr, Port)> {
     match place {
         HttpAddress::Off => None,
@@ -188,6 +190,8 @@ pub(super) fn probe(
             true => UdpSocket::bind(address).map(drop),
             false => listen_at_any_family(address).map(drop),
         };
+
+        // A port that only the node's current process uses will be free after the restart.
         match bound {
             Err(error) if error.kind() != ErrorKind::AddrInUse || !pid.is_some_and(is_own) => {
                 Err(error)
@@ -348,6 +352,8 @@ pub(super) fn bind<'a, S>(
             }
         }
     }
+
+    // Every candidate port is in use.
     let taken = if first == last {
         let address = SocketAddr::new(ip, first);
         let holder = holder(address, purpose);

@@ -37,6 +37,7 @@ pub fn access() -> Access {
     })
 }
 
+/// Combines the cluster key and the credentials from the environment, whichever are available.
 fn read() -> anyhow::Result<Access> {
     let data_dir = DIR.get().and_then(|dir| DataDir::at(dir).ok());
     let Some(data_dir) = data_dir.filter(|it| it.key_file().exists()) else {
@@ -57,6 +58,8 @@ fn read() -> anyhow::Result<Access> {
     })
 }
 
+/// Reads the credentials from the environment. Parsing an empty command line makes clap take every
+/// option of `client` from its environment variable.
 fn of_variables() -> anyhow::Result<Access> {
     let variables = AccessArgs::augment_args(clap::Command::new("variables").no_binary_name(true));
     let variables = variables.try_get_matches_from([""; 0])?;

@@ -36,6 +36,9 @@ pub fn why(data_dir: &DataDir, address: SocketAddr, error: &str) -> String {
     let for_clients = |name: &str, peer: SocketAddr| {
         format!("{address} is where {name} serves clients: servers register with it at {peer}")
     };
+
+    // The load balancer is not in this data directory. If it replies to a status request, the user
+    // has given its address for clients where the one for servers is needed.
     let Some((node, lb)) = found else {
         let lb = query::status(&[address]).ok().and_then(|status| status.lb);
         return match lb {
@@ -51,6 +54,8 @@ pub fn why(data_dir: &DataDir, address: SocketAddr, error: &str) -> String {
     if error == BY_UDP && lb.client == address {
         return for_clients(name, lb.server);
     }
+
+    // The address is right, so look at the state of the process.
     let pid = node.running();
     if let Some(why) = pid.and_then(|pid| node.elsewhere(pid)) {
         return why;

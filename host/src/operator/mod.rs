@@ -65,13 +65,15 @@ impl Cluster {
     /// Fails if the given directory does not exist, or contains neither a node nor a cluster key.
     pub fn find(args: &ClusterArgs) -> CommandResult<Cluster> {
         let data_dir = DataDir::at(args.data_dir.dir())?;
-        let no_folder = |why: &str| {
+        let bad_dir = |why: &str| {
             let dir = data_dir.dir().display();
             Err(Failure::usage(format!("{dir} {why}: choose another directory with --dir")))
         };
         if args.data_dir.is_given() && !is_folder(data_dir.dir())? {
-            return no_folder("is not a directory");
+            return bad_dir("is not a directory");
         }
+
+        // `--lb` takes precedence over the nodes in the data directory.
         if let Some(named) = args.lbs.addresses().map_err(Failure::usage)? {
             access::url()?;
             return Ok(Cluster { data_dir, lbs: Lbs::Named(named) });
@@ -80,8 +82,10 @@ impl Cluster {
             return Ok(Cluster { data_dir, lbs });
         }
         if args.data_dir.is_given() && !data_dir.key_file().exists() {
-            return no_folder("holds neither a node nor a cluster key");
+            return bad_dir("holds neither a node nor a cluster key");
         }
+
+        // Fall back to the environment variable, and then to the default address.
         let lbs = match lbs::of_environment().map_err(Failure::usage)? {
             Some(named) => named,
             None => {
@@ -193,6 +197,8 @@ impl Cluster {
         let members = reports.iter().flat_map(|report| &report.members);
         let others: BTreeSet<_> = members.map(|member| member.info.client).collect();
         reports.extend(ask(others.into_iter().filter(|other| !own.contains_key(other)).collect())?);
+
+        // A local server that is not live and has no process is known to be stopped.
         let mut status = Status::of_servers(&reports);
         for server in status.servers.values_mut().filter(|server| !server.state.is_live()) {
             if own.get(&server.client) == Some(&false) {
@@ -305,8 +311,8 @@ pub(crate) fn is_spread(data_dir: &DataDir) -> CommandResult<bool> {
     }
     // Several hosts may also run on one machine for testing, each at its own address 127.0.0.x.
     let joined = servers.iter().flat_map(|server| &server.lbs).map(Remote::address);
-    let memories = lbs.iter().filter_map(|(node, _)| lb::cluster::saved_state::peek(&node.dir));
-    let founders = memories.flat_map(|memory| memory.voters).map(|voter| voter.info.peer);
+    let saved_states = lbs.iter().filter_map(|(node, _)| lb::cluster::saved_state::peek(&node.dir));
+    let founders = saved_states.flat_map(|saved| saved.voters).map(|voter| voter.info.peer);
     let is_here = |place: SocketAddr| own.iter().flatten().any(|own| own.ip() == place.ip());
     Ok(!joined.chain(founders).all(is_here))
 }

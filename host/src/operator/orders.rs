@@ -37,7 +37,7 @@ pub fn ordered(server: &str) -> String {
 /// Sends an order repeatedly until the leader has carried it out, and returns the leader's reply.
 /// The order must not depend on a load balancer, because a fixed cluster has none.
 pub fn order(args: &ClusterArgs, order: &Order) -> CommandResult<String> {
-    let give = async |mut channel: OrderChannel| loop {
+    let send_orders = async |mut channel: OrderChannel| loop {
         match channel.ask(order).await? {
             OrderOutcome::Done(text) => return Ok(text),
             OrderOutcome::Pending(why) => channel.wait(&why).await?,
@@ -48,7 +48,7 @@ pub fn order(args: &ClusterArgs, order: &Order) -> CommandResult<String> {
     let cluster = Cluster::find(args)?;
     let key = key(cluster.data_dir())?;
     if !cluster.is_fixed() {
-        return with_order_channel(&key, &cluster.peers()?, "; name one with --lb", give);
+        return with_order_channel(&key, &cluster.peers()?, "; name one with --lb", send_orders);
     }
     // A fixed cluster has no load balancer, so send the order directly to the leader.
     let servers = cluster.of_servers()?.map(|status| status.servers).unwrap_or_default();
@@ -59,7 +59,7 @@ pub fn order(args: &ClusterArgs, order: &Order) -> CommandResult<String> {
         let (endpoint, link, _) = query::greet(leader.peer, &key)
             .await
             .map_err(|error| Failure::unreachable(error.to_string()))?;
-        OrderChannel::over(endpoint, link).hold(give).await
+        OrderChannel::over(endpoint, link).hold(send_orders).await
     })?
 }
 
@@ -89,15 +89,14 @@ pub fn introduce(
     })
 }
 
-/// Connects to the cluster, lets `give` send its orders, and prints the message that `give`
-/// returns.
+/// Connects to the cluster, calls `send_orders`, and prints the message that it returns.
 pub fn run(
     args: &ClusterArgs,
-    give: impl AsyncFnOnce(OrderChannel) -> CommandResult<String>,
+    send_orders: impl AsyncFnOnce(OrderChannel) -> CommandResult<String>,
 ) -> CommandResult {
     let key = key(&DataDir::at(args.data_dir.dir())?)?;
     let lbs = Cluster::find(args)?.peers()?;
-    say!("{}", with_order_channel(&key, &lbs, "; name one with --lb", give)?);
+    say!("{}", with_order_channel(&key, &lbs, "; name one with --lb", send_orders)?);
     Ok(())
 }
 
@@ -106,15 +105,15 @@ fn key(data_dir: &DataDir) -> CommandResult<ClusterKey> {
         .map_err(|error| Failure::usage(format!("{error}; --dir names the directory that has it")))
 }
 
-/// Connects to the first of the load balancers `lbs` that replies, and lets `give` send its orders.
+/// Connects to the first of the load balancers `lbs` that replies, and calls `send_orders`.
 /// If none replies, `advice` is appended to the error.
 fn with_order_channel(
     key: &ClusterKey,
     lbs: &[SocketAddr],
     advice: &str,
-    give: impl AsyncFnOnce(OrderChannel) -> CommandResult<String>,
+    send_orders: impl AsyncFnOnce(OrderChannel) -> CommandResult<String>,
 ) -> CommandResult<String> {
-    query::wait_for(async { OrderChannel::connect(lbs, key, advice).await?.hold(give).await })?
+    query::wait_for(async { OrderChannel::connect(lbs, key, advice).await?.hold(send_orders).await })?
 }
 
 /// A link for sending an order, with the order's deadline.
@@ -170,13 +169,13 @@ impl OrderChannel {
         OrderChannel { endpoint, link, answers, until, printed_reasons: Vec::new() }
     }
 
-    /// Runs `give` with this channel, and then closes the link.
+    /// Runs `send_orders` with this channel, and then closes the link.
     async fn hold(
         self,
-        give: impl AsyncFnOnce(OrderChannel) -> CommandResult<String>,
+        send_orders: impl AsyncFnOnce(OrderChannel) -> CommandResult<String>,
     ) -> CommandResult<String> {
         let endpoint = self.endpoint.clone();
-        let done = give(self).await;
+        let done = send_orders(self).await;
         endpoint.close().await;
         done
     }

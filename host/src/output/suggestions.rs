@@ -2,8 +2,8 @@
 //!
 //! A message from any crate names a command in backticks: "`store addsrv --name srv-1` brings it
 //! back". The message knows neither how this program was invoked, nor which data directory or load
-//! balancer it was given. [`typeable`] adds these to all human-readable output: "`store addsrv
-//! --name srv-1 --dir '/srv/my data'` brings it back".
+//! balancer it was given. [`complete_commands`] adds these to all human-readable output: "`store
+//! addsrv --name srv-1 --dir '/srv/my data'` brings it back".
 
 use std::path::Path;
 use std::sync::OnceLock;
@@ -41,6 +41,7 @@ pub(crate) fn replace_by(replacement: Replacement) {
     let _ = REPLACEMENT.set(replacement);
 }
 
+/// Passes each backticked part of `text` to the `REPLACEMENT` hook, and substitutes its result.
 fn replaced(text: &str) -> String {
     let mut result = String::new();
     let mut rest = text;
@@ -59,7 +60,8 @@ fn replaced(text: &str) -> String {
 /// file.
 pub fn typeable(text: &str) -> String {
     let text = replaced(text);
-    let parts = text.split('`').enumerate().map(|(place, part)| match place % 2 {
+    // The parts with odd indexes are those between backticks.
+    let parts = text.split('`').enumerate().map(|(index, part)| match index % 2 {
         1 if part.starts_with("store ") => line(part),
         _ => part.to_owned(),
     });
@@ -74,6 +76,9 @@ pub fn line(command: &str) -> String {
         .map_or_else(|| command.to_owned(), |completion| complete(command, completion, &program))
 }
 
+/// Replaces the first argument of `command` with the invocation that `program` returns for it. A
+/// `store` command also gets those options of `completion` that it accepts and lacks, but stays
+/// unchanged if it does not parse.
 fn complete(command: &str, completion: &Completion, program: &dyn Fn(&str) -> String) -> String {
     let (name, rest) = command.split_once(' ').unwrap_or((command, ""));
     if name != "store" {

@@ -51,6 +51,8 @@ pub fn count(count: u64) -> String {
     if count < 100_000 { count.to_string() } else { narrow(count, 1000, "kMGTP") }
 }
 
+/// Divides `count` by `step` until it is below `step`, and appends the matching letter of `units`.
+/// A scaled value below 10 gets one decimal.
 fn narrow(count: u64, step: u64, units: &str) -> String {
     let mut value = count as f64;
     let mut unit = "";

@@ -1,4 +1,7 @@
 //! This process's command line, and the hiding of passwords in it.
+//!
+//! Redis's flags, such as `--requirepass`, put passwords on the command line. A host overwrites
+//! them so that `ps` does not show them, and messages that quote the command line leave them out.
 
 use std::ffi::OsString;
 use std::fs::{self, File};
@@ -19,6 +22,7 @@ pub(crate) static ALL: LazyLock<Vec<OsString>> = LazyLock::new(|| std::env::args
 /// Returns, for each argument, the offset at which a password begins, if it contains one. The
 /// password extends to the end of the argument.
 pub(crate) fn passwords(arguments: &[OsString]) -> impl Iterator<Item = Option<usize>> {
+    // The directive of the latest flag, whose values may follow in separate arguments.
     let mut directive = None;
     arguments.iter().map(move |argument| {
         let bytes = argument.as_bytes();
@@ -32,6 +36,8 @@ pub(crate) fn passwords(arguments: &[OsString]) -> impl Iterator<Item = Option<u
         if directive.take_if(|it| it.syntax == Syntax::Password).is_some() {
             return (!value.is_empty()).then_some(value_at);
         }
+
+        // In the ACL rules of `--user`, a password follows `>` or `<`.
         let mark = value.iter().position(|byte| b"><".contains(byte))?;
         (directive?.name == "user").then_some(value_at + mark + 1)
     })
@@ -42,6 +48,8 @@ pub(crate) fn hide_passwords() -> io::Result<()> {
     if passwords(&ALL).all(|it| it.is_none()) {
         return Ok(());
     }
+
+    // Build the NUL-terminated arguments twice: as given, and with `*` for each byte of a password.
     let mut given = Vec::<u8>::new();
     let mut hidden = Vec::new();
     for (argument, password_at) in ALL.iter().zip(passwords(&ALL)) {
@@ -51,6 +59,8 @@ pub(crate) fn hide_passwords() -> io::Result<()> {
         hidden.resize(given.len() - 1, b'*');
         hidden.push(0);
     }
+
+    // Find the arguments in memory. Going through /proc/self/mem avoids unsafe code.
     let stat = fs::read_to_string("/proc/self/stat")?;
     let field = stat.rsplit(") ").next().and_then(|it| it.split(' ').nth(FIELDS_BEFORE_ADDRESS));
     let address = field.and_then(|it| it.parse().ok()).ok_or(io::ErrorKind::Unsupported)?;

@@ -2,11 +2,10 @@
 //!
 //! The restarting command acts as the *keeper*, which holds the sockets in between:
 //!
-//! ```text
-//! old process   SIGTERM: gives listening sockets, drains, gives connections, ends
-//! command       listens at `handover` in the node's directory, and keeps them .........
-//! new process                                                           starts, takes all
-//! ```
+//! 1. The command listens on the Unix socket `handover` in the node's directory.
+//! 2. On SIGTERM, the old process gives its listening sockets to the keeper. It then finishes its
+//!    outstanding requests, gives its client connections as well, and exits.
+//! 3. The new process connects to the keeper when it starts, and takes all the sockets.
 //!
 //! If no keeper is listening, the old process simply stops, and the new one binds its own ports.
 //! Earlier releases always behave that way.
@@ -150,6 +149,8 @@ pub fn finish(dir: &Path) {
     }
 }
 
+/// Connects to the keeper of the node in `dir`, and sends the `request` byte. Returns `None` if no
+/// keeper is reachable.
 fn call_keeper(dir: &Path, request: u8) -> Option<UnixStream> {
     let mut keeper = at_socket(dir, UnixStream::connect).ok()?;
     keeper
@@ -162,8 +163,8 @@ fn call_keeper(dir: &Path, request: u8) -> Option<UnixStream> {
 /// Calls `open` with the path of the keeper's socket. A socket path is limited to about 100 bytes,
 /// so this uses the short path under `/proc/self/fd` where it is available.
 fn at_socket<T>(dir: &Path, open: impl Fn(PathBuf) -> io::Result<T>) -> io::Result<T> {
-    let folder = File::open(dir)?;
-    let short = PathBuf::from(format!("/proc/self/fd/{}", folder.as_raw_fd()));
+    let dir_file = File::open(dir)?;
+    let short = PathBuf::from(format!("/proc/self/fd/{}", dir_file.as_raw_fd()));
     open(if short.exists() { &short } else { dir }.join(FILE))
 }
 
@@ -171,6 +172,7 @@ fn send_all(to: &UnixStream, all: Vec<Passed>) -> io::Result<()> {
     all.into_iter().try_for_each(|it| send(to, it.socket.as_raw_fd(), &it.state))
 }
 
+/// Sends one socket and its state. The descriptor travels as ancillary data of the length prefix.
 fn send(mut to: &UnixStream, socket: RawFd, state: &[u8]) -> io::Result<()> {
     let length = (state.len() as u64).to_le_bytes();
     let rights = [ControlMessage::ScmRights(&[socket])];

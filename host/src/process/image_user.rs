@@ -54,12 +54,15 @@ pub fn drop_privileges(makes_nodes: bool) -> nix::Result<()> {
     if !is_image() || !Uid::effective().is_root() {
         return Ok(());
     }
+
+    // Apply the rules at the top of this file.
     let running = of_running_process();
     let mut owners = LOCKS.into_iter().chain([KEY_FILE]).filter_map(User::owning);
     let is_bypassed = std::env::args_os().next().is_some_and(|it| is_name_of_redis(it.as_ref()));
     let usual = (makes_nodes && !is_bypassed).then_some(REDIS);
     let chosen = running.or_else(|| owners.find(|it| it.uid != 0)).or(usual);
     let Some(user) = chosen.filter(|it| it.uid != 0) else { return Ok(()) };
+
     // Keep supplementary groups other than root's, such as those from `group_add` and `fsGroup`.
     let mut groups = getgroups()?;
     groups.retain(|group| group.as_raw() != 0);
@@ -70,6 +73,9 @@ pub fn drop_privileges(makes_nodes: bool) -> nix::Result<()> {
         ));
         return Ok(());
     }
+
+    // The trial switch has worked. Return to root to change the owners of files, and then switch
+    // permanently.
     seteuid(Uid::from_raw(0))?;
     if makes_nodes && running.is_none() {
         take_over(VOLUME.as_ref(), user, |it| it.uid() != user.uid);
@@ -111,18 +117,18 @@ fn of_running_process() -> Option<User> {
     User::owning(format!("/proc/{first}"))
 }
 
-/// Recursively makes `user` the owner of everything in `folder` that satisfies `is_wanted`.
+/// Recursively makes `user` the owner of everything in `dir` that satisfies `is_wanted`.
 /// Symbolic links are not followed, and read-only mounts are skipped.
-fn take_over(folder: &Path, user: User, is_wanted: impl Fn(&Metadata) -> bool) {
-    let mut left = vec![folder.to_owned()];
+fn take_over(dir: &Path, user: User, is_wanted: impl Fn(&Metadata) -> bool) {
+    let mut pending = vec![dir.to_owned()];
     let mut has_warned = false;
-    while let Some(path) = left.pop() {
+    while let Some(path) = pending.pop() {
         let mut take = || -> io::Result<()> {
             let found = path.symlink_metadata()?;
             if found.is_dir() {
                 // Skip a directory that root cannot read. Either it already belongs to the user, or
                 // the start will fail with a clear error.
-                left.extend(
+                pending.extend(
                     fs::read_dir(&path).into_iter().flatten().flatten().map(|it| it.path()),
                 );
             }

@@ -38,6 +38,7 @@ const REQUIRED: &str = "STORE_BEGAN_ATTACHED";
 /// How long a command waits for the foreground process to carry out a request.
 const ORDER_TIMEOUT: Duration = Duration::from_secs(20);
 
+/// Whether this process has bound the lifeline socket.
 static LISTENS: AtomicBool = AtomicBool::new(false);
 
 /// The first line on a connection, encoded as JSON. If it is a request, the foreground process
@@ -70,9 +71,11 @@ pub enum Greeting {
     Ping,
 }
 
+/// Returns the address of the lifeline socket. It is derived from the directory's device and inode,
+/// so that all paths to the directory yield the same address.
 fn address(data_dir: &Path) -> io::Result<SocketAddr> {
-    let folder = data_dir.metadata()?;
-    SocketAddr::from_abstract_name(format!("store-up-{}-{}", folder.dev(), folder.ino()))
+    let meta = data_dir.metadata()?;
+    SocketAddr::from_abstract_name(format!("store-up-{}-{}", meta.dev(), meta.ino()))
 }
 
 /// Binds the lifeline socket of a data directory, which only one process can do at a time.
@@ -94,7 +97,7 @@ pub fn variable() -> Option<(&'static str, &'static str)> {
 pub(crate) fn is_trusted(stream: &UnixStream, data_dir: &Path) -> bool {
     getsockopt(stream, PeerCredentials).is_ok_and(|peer| {
         [0, Uid::effective().as_raw()].contains(&peer.uid())
-            || data_dir.metadata().is_ok_and(|folder| folder.uid() == peer.uid())
+            || data_dir.metadata().is_ok_and(|meta| meta.uid() == peer.uid())
     })
 }
 

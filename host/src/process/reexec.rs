@@ -44,7 +44,8 @@ pub fn has_served() -> bool {
     SERVES_SINCE.get().is_some() || last_restart().is_some() || HOSTED_HAS_SERVED.get()
 }
 
-/// Returns the number of consecutive panics, if this process was started by [`empty`].
+/// Returns the number of consecutive panics, if this process was started by
+/// [`command_without_nodes`].
 pub(crate) fn began_empty() -> Option<u32> {
     std::env::var(EMPTY).ok()?.parse().ok()
 }

@@ -90,15 +90,17 @@ pub fn listen() -> anyhow::Result<CancellationToken> {
         if let Some(dir) = handover::FOLDER.get() {
             handover::give_listeners(dir);
         }
-        let within =
+
+        // Ask the node to stop, and exit anyway if it is still running after the timeout.
+        let timeout =
             if base::os::handover::has_successor() { RESTART_STOP_TIMEOUT } else { STOP_TIMEOUT };
         shutdown.cancel();
         systemd::stopping();
-        std::thread::sleep(within);
+        std::thread::sleep(timeout);
         warn!(
             "shutdown did not finish within {} s: exiting now, which loses no acknowledged \
                  writes",
-            within.as_secs()
+            timeout.as_secs()
         );
         writer::flush();
         std::process::exit(0);

@@ -82,6 +82,8 @@ pub(crate) fn is_only_of(pid: u32, protocol: &str, address: SocketAddr) -> Optio
     let file = format!("/proc/net/{}", protocol.to_lowercase());
     let table =
         fs::read_to_string(&file).ok()? + &fs::read_to_string(file + "6").unwrap_or_default();
+
+    // Fields 1, 3 and 9 of a line are the socket's local address, its state and its inode.
     let holders = table.lines().filter_map(|line| {
         let fields: Vec<_> = line.split_whitespace().collect();
         let is_in_the_way = overlap(read_address(fields.get(1)?)?, address);
@@ -95,12 +97,12 @@ pub(crate) fn is_only_of(pid: u32, protocol: &str, address: SocketAddr) -> Optio
 pub(crate) fn has_unix_socket(pid: u32, path: &Path) -> Option<bool> {
     let own = sockets_of(pid)?;
     let table = fs::read("/proc/net/unix").ok()?;
-    let is_it = |line: &str| {
+    let is_match = |line: &str| {
         let (fields, name) = line.split_at(line.find('/')?);
         let is_own = own.contains(fields.split_whitespace().last()?);
         Some(is_own && fs::canonicalize(name).ok()? == fs::canonicalize(path).ok()?)
     };
-    Some(String::from_utf8_lossy(&table).lines().any(|line| is_it(line) == Some(true)))
+    Some(String::from_utf8_lossy(&table).lines().any(|line| is_match(line) == Some(true)))
 }
 
 /// Returns the inode numbers of a process's sockets.

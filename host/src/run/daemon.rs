@@ -41,6 +41,8 @@ pub fn daemonize(lock: Option<CommandLock>) -> CommandResult {
         Ok((command.stdout(writer.try_clone()?).stderr(writer).spawn()?, output))
     };
     let (mut host, output) = spawn().context("cannot start a background process")?;
+
+    // Follow the host's output until it reports the outcome. Relay everything except INFO lines.
     for line in BufReader::new(output).lines().map_while(Result::ok) {
         if line.contains(READY) {
             emit!("{line}");

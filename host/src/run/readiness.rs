@@ -54,6 +54,7 @@ fn servers_have_roles(data_dir: &DataDir, status: &Status) -> bool {
     servers.iter().all(|(node, own)| own.removed || node.running().is_none() || has_role(own.peer))
 }
 
+/// Returns the address at which the client port is bound, which `--listen` overrides.
 fn bound(options: &Config, client: SocketAddr) -> SocketAddr {
     SocketAddr::new(options.given(LISTEN).unwrap_or(client.ip()), client.port())
 }

@@ -1,4 +1,5 @@
-//! The life cycle of a host.
+//! The life cycle of a *host*: the process of `store redis-server` or `store up --foreground`,
+//! which supervises the nodes of one data directory.
 //!
 //! ```text
 //! Locating --> Loading --> Joining --> Serving --> Stopping
@@ -65,7 +66,8 @@ struct Host<'a> {
     given: Config,
     /// The configuration with the current addresses of all names.
     config: HostConfig,
-    /// Whether the data directory holds only part of its cluster; see [`launch::is_part`].
+    /// Whether the data directory holds only part of its cluster; see
+    /// [`launch::is_partial_host`].
     is_part: bool,
     /// Whether this process was re-executed after an upgrade or a panic. A command or the watchdog
     /// then starts the nodes as they ran before.
@@ -133,6 +135,7 @@ impl<'a> Host<'a> {
         })
     }
 
+    /// Runs the `Locating` state, and returns the next one.
     fn locate(&mut self) -> CommandResult<State> {
         let location = Location::find(&self.given, &self.process.data_dir)?;
         self.config.options = location.apply(&self.given, &self.config.redis.loopback);
@@ -148,6 +151,7 @@ impl<'a> Host<'a> {
         Ok(State::Loading)
     }
 
+    /// Runs the `Loading` state: starts the nodes, and records how the host was started.
     fn load(&mut self) -> CommandResult<State> {
         if !std::mem::take(&mut self.is_resumed) {
             self.start_nodes()?;
@@ -204,8 +208,9 @@ impl<'a> Host<'a> {
     /// Keeps the nodes running until the host leaves this `state`.
     fn watch(&mut self, state: State) -> CommandResult<State> {
         let began = Instant::now();
+        // Whether the command that started this daemon is still waiting for the outcome.
         let mut is_awaited = state == State::Joining && daemon::is_daemon();
-        let mut last = Ok(());
+        let mut last_result = Ok(());
         while !self.process.is_ending() {
             if !self.process.hosts_all() {
                 self.check_ended_nodes()?;
@@ -221,11 +226,14 @@ impl<'a> Host<'a> {
                 });
                 return Ok(State::Locating);
             }
+
+            // Restart dead nodes. A failure that repeats is logged only once.
             let check_result = self.watchdog.look();
-            if let Some(failure) = check_result.as_ref().err().filter(|_| check_result != last) {
+            if let Some(failure) = check_result.as_ref().err().filter(|_| check_result != last_result) {
                 error!("cannot start dead nodes: {failure}");
             }
-            last = check_result;
+            last_result = check_result;
+
             let asked = Instant::now();
             if state == State::Joining
                 && let Some(client) =

@@ -162,6 +162,7 @@ impl Background {
     }
 }
 
+/// Spawns a thread that parses the JSON lines in `from`, and sends them to the returned channel.
 pub(super) fn read_announcements(from: impl Read + Send + 'static) -> Receiver<Announcement> {
     let (sender, announcements) = mpsc::channel();
     std::thread::spawn(move || {

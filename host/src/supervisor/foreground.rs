@@ -1,5 +1,9 @@
-//! The foreground process that represents all nodes of a data directory. It holds their
-//! [lifelines](crate::process::lifeline), shows their logs, and stops them before it exits.
+//! The process of `store redis-server` or `store up --foreground`, which represents all nodes of a
+//! data directory. It shows their logs, and stops them before it exits.
+//!
+//! A node is either *hosted* in this process, or runs in its own process and stays connected by a
+//! [lifeline](crate::process::lifeline): a Unix socket that carries its log, and whose closing
+//! makes it stop.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
@@ -192,6 +196,8 @@ impl Foreground {
                     self.one_process.iter().for_each(|it| it.end(&node.name));
                 },
             );
+
+            // Kill the local nodes that are still connected after the timeout.
             for node in nodes.iter().filter(|node| lifeline(node).is_some()) {
                 if let Some(pid) = node.running().filter(|pid| node.elsewhere(*pid).is_none()) {
                     warn!("{} (pid {pid}) did not stop, so it is being killed", node.name);
@@ -201,6 +207,8 @@ impl Foreground {
         }
     }
 
+    /// Begins the shutdown, with `outcome` as the result of the process. Only the first call
+    /// counts.
     pub(super) fn end(&self, outcome: CommandResult) {
         let _ = self.outcome.set(outcome);
     }
@@ -212,6 +220,8 @@ impl Foreground {
         }
     }
 
+    /// Begins the shutdown when a signal arrives. SIGHUP only reopens the log files if the process
+    /// has no terminal, or was started with that signal ignored.
     fn wait_for_signal(&self, signals: SigSet) {
         let ends_with_terminal = io::stdin().is_terminal() && !state::ignores(Signal::SIGHUP);
         while let Ok(signal) = signals.wait() {
@@ -249,6 +259,8 @@ impl Foreground {
     /// that goes on to send its log, or a request from another command.
     fn serve(&self, stream: &Arc<UnixStream>) {
         let mut lines = BufReader::new(&**stream).split(b'\n').map_while(Result::ok);
+
+        // Only this user or root may make this process host a node or re-execute itself.
         let one_process = self.one_process.as_ref().filter(|_| lifeline::is_own_user(stream));
         match lines.next().and_then(|line| serde_json::from_slice(&line).ok()) {
             Some(Greeting::Node(name)) => {

@@ -57,7 +57,7 @@ pub struct Supervisor<'a> {
 }
 
 impl<'a> Supervisor<'a> {
-    /// Waits for the directory's lock; see [`CommandLock::to_start`].
+    /// Waits for the directory's lock; see [`CommandLock::acquire_for_start`].
     pub fn lock(data_dir: &'a DataDir) -> CommandResult<Self> {
         Ok(Supervisor { data_dir, lock: Some(CommandLock::to_start(data_dir)?), host: None })
     }
@@ -89,6 +89,8 @@ impl<'a> Supervisor<'a> {
             }
             open_log(&node)?;
         }
+
+        // Try to run the node in the host's process, which may be this one or another.
         let hosted = match self.host {
             Some(host) => host.host(kind, name, options.clone()).map(|it| (it, std::process::id())),
             None => {

@@ -38,6 +38,7 @@ pub(super) struct OneProcess {
     pub(super) memory: Option<Arc<Memory>>,
 }
 
+/// The node to which a slot belongs.
 struct Place {
     node: Node,
     /// The token that stops the node. Set only while the node runs.
@@ -74,8 +75,8 @@ impl OneProcess {
         options: Config,
     ) -> Option<Receiver<Announcement>> {
         let node = data_dir.node(name);
-        let place = &mut locked(&self.places)[kind as usize];
-        if place.as_ref().is_some_and(|it| it.node != node || it.stop.is_some()) {
+        let slot = &mut locked(&self.places)[kind as usize];
+        if slot.as_ref().is_some_and(|it| it.node != node || it.stop.is_some()) {
             return None;
         }
         let lock = self.memory.is_none().then(|| NodeLock::acquire(&node.dir)).transpose().ok()?;
@@ -96,13 +97,13 @@ impl OneProcess {
                 writer::host(kind, &node.name, node.log_path());
             }
             hosted::run(kind, &options, &data_dir, &node, &hosting);
-            // Hold `places` while unlocking the directory, so that a command that finds the
+            // Hold the mutex while unlocking the directory, so that a command that finds the
             // directory free also finds the slot free.
             let mut places = locked(&places);
             places[kind as usize] = Some(Place { node, stop: None });
             drop(lock);
         });
-        *place = has_thread.then_some(taken).or(place.take());
+        *slot = has_thread.then_some(taken).or(slot.take());
         has_thread.then_some(receiver)
     }
 

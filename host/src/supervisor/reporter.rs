@@ -26,6 +26,7 @@ pub enum Reporter {
     Json,
 }
 
+/// One line of JSON output: the server's name, and the fields of its step.
 #[derive(Serialize)]
 struct Line<'a> {
     name: &'a str,

@@ -1,4 +1,8 @@
 //! Follows a starting server, and reports each step until it becomes a voter.
+//!
+//! A server reads its files, begins to serve, registers with its load balancers, becomes a member
+//! of the cluster, and catches up. It announces each step as a [`Progress`] to the command that
+//! started it, which uses [`Startup`] to decide how long to wait and what to print.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -114,6 +118,9 @@ impl Startup {
             {
                 return Ok(());
             }
+
+            // Choose the deadline for the next step. While waiting for a leader, stay quiet at
+            // first, because one normally makes contact soon.
             let expects_leader = is_registered && !self.is_member && self.waiting_for.is_none();
             let is_quiet = expects_leader && since.elapsed() < NO_LEADER_NOTICE_AFTER;
             let until = match () {
@@ -137,9 +144,12 @@ impl Startup {
                     return self.leave(wait);
                 }
             };
+
             reporter.step(&name, &progress);
             self.registrations.note(&progress);
             match progress {
+                // Report the first registration, and every reply from the load balancer that may
+                // form the cluster.
                 Progress::Registered { lb, waiting_for }
                     if !is_registered || self.registrations.is_founder(lb) =>
                 {
@@ -269,7 +279,9 @@ pub(super) struct Registrations {
     /// and other nodes may know it.
     was_registered: bool,
     registered: BTreeSet<SocketAddr>,
+    /// The load balancers that have refused the server or have not replied.
     others: BTreeMap<SocketAddr, Rejection>,
+    /// Whether the server has become a voter or a standby, so that the cluster has accepted it.
     has_vote: bool,
     /// If true, a load balancer that does not reply is not counted as having rejected the server.
     /// Only explicit refusals can then end the wait early.
@@ -292,6 +304,7 @@ impl Registrations {
         }
     }
 
+    /// Switches to the longer timeout of a host with `--join`.
     fn extend(&mut self) {
         self.ignores_silence = true;
         self.until = Instant::now() + HOST_REGISTRATION_TIMEOUT;
@@ -353,6 +366,8 @@ impl Registrations {
 
     /// Returns the deadline for a load balancer's reply.
     pub(super) fn until(&self) -> Instant {
+        // Stop waiting once all have rejected the server, unless the other servers may still
+        // accept it.
         let is_over = self.is_rejected_by_all() && (self.has_vote || !self.was_registered);
         if is_over { Instant::now() } else { self.until }
     }
@@ -376,7 +391,7 @@ impl Registrations {
         let log = process.node.log_path();
         let log = log.display();
         let why = self.missing();
-        let refused = self.is_rejected_by_all() && self.others.values().all(|no| no.refuses);
+        let refused = self.is_rejected_by_all() && self.others.values().all(|it| it.refuses);
         if self.was_registered && !refused {
             return Failure::unreachable(format!(
                 "{name} is not registered: {why}.\nIt holds data, so it keeps running (pid {}) \

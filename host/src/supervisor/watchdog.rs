@@ -45,6 +45,8 @@ impl<'a> Watchdog<'a> {
         let data_dir = &self.foreground.data_dir;
         let format = self.foreground.format;
         let nodes = data_dir.nodes()?;
+
+        // Take the command lock only if there is work. If it is held, try again at the next call.
         if nodes.iter().all(|node| self.due(node).is_none()) {
             return Ok(());
         }
@@ -63,14 +65,16 @@ impl<'a> Watchdog<'a> {
             if kind == NodeKind::LoadBalancer {
                 options.set_list(JOIN, self.hosts.clone());
             }
+
+            // After an upgrade, the node may have run another executable than this process does.
             let started = match self.foreground.program_of(node) {
                 Some(program) => supervisor.spawn(kind, node.clone(), &options, Some(&program)),
                 None => supervisor.start(kind, &node.name, &options),
             };
             if let Err(failure) = started {
-                let stands_in =
+                let is_substitute =
                     |other: &Node| is_lb(other) == is_lb(node) && other.running().is_some();
-                if failures >= MAX_FAILED_STARTS && !nodes.iter().any(stands_in) {
+                if failures >= MAX_FAILED_STARTS && !nodes.iter().any(is_substitute) {
                     self.foreground.end(Err(Failure::refused(format!(
                         "{} stays down, so all nodes stop: {failure}. Fix the problem, and \
                              run this command again",

@@ -1,4 +1,7 @@
-//! Reads Redis's files, and creates a server from their data.
+//! Reads Redis's RDB or AOF files, and creates a server from their data.
+//!
+//! A start does this if `start::examine` has returned a [`Load`]. Each load is recorded in the
+//! [`Ledger`], the file that lists which of Redis's files the store has loaded or written.
 
 use std::time::{Duration, Instant};
 
@@ -109,10 +112,10 @@ pub(crate) fn in_memory(layout: Option<&Layout>) -> CommandResult<ReplayedState>
 pub fn read(source: &Source, layout: &Layout) -> CommandResult<ReplayedState> {
     let name = source.path().display();
     complain!("store: loading {name}");
-    let mut told_at = Instant::now();
+    let mut reported_at = Instant::now();
     let loaded = redis_files::load(source, layout, &mut |bytes, total| {
-        if told_at.elapsed() >= PROGRESS_INTERVAL {
-            told_at = Instant::now();
+        if reported_at.elapsed() >= PROGRESS_INTERVAL {
+            reported_at = Instant::now();
             complain!("store: loading {name}: {} of {}", HumanBytes(bytes), HumanBytes(total));
         }
     });

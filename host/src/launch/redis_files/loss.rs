@@ -1,4 +1,5 @@
-//! Handles a single host that has lost some or all of its server's files.
+//! Handles a *single host*, whose one server is the entire cluster, after it has lost some or all
+//! of that server's files.
 //!
 //! Such a host refuses to start, even if it wrote an RDB snapshot at its last clean stop. Loading
 //! the snapshot automatically could lose data: the server's files may only have been moved or
@@ -149,12 +150,17 @@ pub(crate) fn with_advice(failure: Failure, data_dir: &DataDir) -> Failure {
 /// text starts in lower case, so that the caller can append it to a phrase such as "To continue,".
 fn remedies(data_dir: &DataDir, server: &Node, ledger: Option<&Ledger>) -> String {
     let restore = |path: &Path| restore_command(path, data_dir);
+
+    // If the log and the checkpoint can still be replayed, they are the best source.
     if has_server_data(&server.dir) && replay(&server.dir).is_ok_and(|it| it.meta.index > 0) {
         return format!(
             "run `{}` to serve the data in its log and checkpoint",
             restore(&server.dir)
         );
     }
+
+    // Otherwise offer a Redis file, skipping guards (placeholder AOFs without data). Also offer
+    // what is readable of the server's own files, if that is newer.
     let file = ledger.and_then(|ledger| {
         let mut sources = ledger.layout.source().into_iter().chain(ledger.layout.present());
         sources.find(|it| !it.is_guard()).map(|it| (ledger.is_final_file(&it), it))

@@ -25,6 +25,7 @@ use crate::output::{CommandResult, Failure, complain};
 /// The prefix of the directories that keep replaced servers.
 const REPLACED: &str = "replaced";
 
+/// A replacement that has begun but is not yet committed.
 pub(super) struct Replacement {
     data_dir: DataDir,
     server: (Node, ServerSettings),
@@ -95,8 +96,8 @@ impl Replacement {
 /// whichever server starts.
 pub(super) fn reset_load_balancers(data_dir: &DataDir) -> anyhow::Result<()> {
     for dir in loss::subdirectories(data_dir) {
-        let memory = saved_state::path(&dir);
-        if memory.exists() || files::copy_of(&memory).exists() {
+        let state_file = saved_state::path(&dir);
+        if state_file.exists() || files::copy_of(&state_file).exists() {
             saved_state::save(&dir, &SavedState::default())?;
         }
     }
@@ -119,6 +120,7 @@ fn move_into_place(data_dir: &DataDir, is_readable: impl FnOnce(&Path) -> bool) 
     let new = path(format!("{name}{RESTORING}"));
     let aside = path(format!("{REPLACED}{RESTORING}"));
     let moves = || -> io::Result<()> {
+        // Swap the servers. Each step is skipped if an interrupted attempt has already done it.
         if new.exists() {
             if place.exists() {
                 files::make_dirs(&aside)?;
@@ -126,6 +128,8 @@ fn move_into_place(data_dir: &DataDir, is_readable: impl FnOnce(&Path) -> bool) 
             }
             Disk::place(&new, &place)?;
         }
+
+        // Move the old server on to its permanent place, the first unused `replaced-N`.
         let free = (1..).map(|it| path(format!("{REPLACED}-{it}"))).find(|it| !it.exists());
         if let Some(kept) = free.filter(|_| aside.exists()) {
             Disk::place(&aside, &kept)?;

@@ -1,4 +1,8 @@
-//! `store restore --replace`, which replaces the data of a stopped single host.
+//! `store restore --replace`, which replaces the data of a stopped *single host*: a `store
+//! redis-server` whose one server is the entire cluster.
+//!
+//! Only a data directory with a [`Ledger`] qualifies. That file records which of Redis's files the
+//! store has loaded or written.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -35,6 +39,8 @@ enum Input {
 }
 
 impl Input {
+    /// Detects what kind of input `path` is. A directory that contains exactly one server's
+    /// directory stands for that server.
     fn at(path: &Path) -> anyhow::Result<Input> {
         if path == Path::new(NO_DATA) {
             return Ok(Input::Empty);
@@ -102,6 +108,8 @@ pub fn restore(path: &Path, data_dir: &DataDir) -> CommandResult {
     {
         return Err(Failure::refused(format!("{dir} is in use: stop its nodes with `store down`")));
     }
+
+    // Finish any interrupted replacement first. That may change the ledger, so read it again.
     finish(data_dir)?;
     let ledger = Ledger::read(data_dir.dir())?.ok_or_else(unfit)?;
     let has_server = !data_dir.servers()?.is_empty();

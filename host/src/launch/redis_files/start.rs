@@ -1,4 +1,9 @@
-//! Examines Redis's files before any node starts.
+//! Decides, before any node starts, whether to serve the store's own data or to load Redis's RDB or
+//! AOF files.
+//!
+//! The decision relies on the [`Ledger`], which records which of those files the store has loaded
+//! or written. A *guard* is a placeholder AOF without data, which keeps Redis from starting while
+//! the store has the data.
 
 use tools::backup::rdb::Origin;
 use tools::backup::redis_files::{Choice, KEPT, Layout, Ledger, Progress, Source, choose};
@@ -18,7 +23,8 @@ pub(crate) enum Action {
     Refuse(Failure),
 }
 
-/// Decides which of Redis's files this start has to load, if any.
+/// Decides which of Redis's files this start has to load, if any. `is_single` means that this
+/// host's one server is the entire cluster, and `joins` that `--join` names other hosts.
 ///
 /// # Errors
 /// Fails if the files hold different data than the store, and the user may expect the files' data.
@@ -32,6 +38,8 @@ pub(crate) fn examine(
     let mut ledger = Ledger::open(data_dir.dir(), layout.clone(), is_single, has_store)?;
     let cluster = cluster_of_folder(data_dir)?;
     let is_down = data_dir.nodes()?.iter().all(|it| it.running().is_none());
+
+    // Only the data of a single, stopped server can be replaced by Redis's files.
     let server = data_dir.servers()?.pop().filter(|_| is_single && is_down && cluster.is_some());
     if is_single && is_down && loss::is_server_lost(data_dir) {
         return Ok(Action::Refuse(loss::refusal(data_dir, &ledger)?));
@@ -49,6 +57,9 @@ pub(crate) fn examine(
             part.display()
         );
     }
+
+    // `source` is the file that Redis would load. A new store loads it, and an existing single
+    // server compares it with its own data.
     match (ledger.layout.source(), server) {
         (Some(source), _) if !has_store && !joins => {
             refuse_guard(&source, data_dir)?;
@@ -72,6 +83,8 @@ pub(crate) fn examine(
         ),
         (_, None) => {}
     }
+
+    // Nothing is loaded. Warn about Redis files whose data the store does not have.
     for source in ledger.foreign(cluster) {
         let shown = suggestions::path(source.path());
         let why = match (has_store, joins) {
@@ -87,6 +100,8 @@ pub(crate) fn examine(
     Ok(Action::Serve)
 }
 
+/// Fails if `source` is a guard. Loading it would silently start an empty store, although an
+/// earlier store had data.
 fn refuse_guard(source: &Source, data_dir: &DataDir) -> CommandResult {
     if !source.is_guard() {
         return Ok(());

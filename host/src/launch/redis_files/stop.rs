@@ -1,4 +1,8 @@
-//! Writes the data of a stopped store to Redis's file formats.
+//! Writes the data of a stopped store as the RDB or AOF files that Redis would leave at shutdown,
+//! so that Redis can take over again. Only a cluster with a single server does this.
+//!
+//! The [`Ledger`] records which of Redis's files the store has loaded or written. A *guard* is a
+//! placeholder AOF without data, which keeps Redis from starting while the store has the data.
 
 use std::sync::atomic::AtomicBool;
 
@@ -28,7 +32,12 @@ pub fn save_final(data_dir: &DataDir, has_run: bool) -> CommandResult {
     let server =
         data_dir.servers()?.pop().filter(|(node, _)| cluster.is_some() && node.running().is_none());
     let source = ledger.layout.source();
+
+    // If the user does not expect any files, a failure to write them is only a warning.
     let is_expected = ledger.is_in_use() || shutdown::final_save() == FinalSave::Always;
+
+    // Without a stopped cluster member there is nothing to write. That is an error only if the
+    // server's files were lost while it ran.
     let Some((server, _)) = server else {
         if has_run && ledger.is_single && is_single(data_dir)? && loss::is_server_lost(data_dir) {
             return Err(Failure::refused(format!(
@@ -52,7 +61,10 @@ pub fn save_final(data_dir: &DataDir, has_run: bool) -> CommandResult {
     if let Some(log_end) = log_end.filter(|_| has_run || is_same_cluster) {
         ledger.check_final(log_end);
     }
-    let mut stays = ledger.is_final && source.as_ref().is_some_and(|it| !it.is_guard());
+
+    // Keep the existing file if it is already up to date, if it has later data than the server, or
+    // if another program wrote it while the store was down.
+    let mut keeps_file = ledger.is_final && source.as_ref().is_some_and(|it| !it.is_guard());
     if let Some(source) = &source
         && log_end.is_some_and(|it| source.is_ahead_of(it))
     {
@@ -64,24 +76,27 @@ pub fn save_final(data_dir: &DataDir, has_run: bool) -> CommandResult {
         return Ok(());
     }
     if let Some(source) =
-        source.filter(|it| !has_run && !stays && ledger.foreign(cluster).contains(it))
+        source.filter(|it| !has_run && !keeps_file && ledger.foreign(cluster).contains(it))
     {
         complain!(
             "store: {} stays as it is, because something else has written it. It may lack \
                  some of the store's writes",
             source.path().display()
         );
-        stays = true;
+        keeps_file = true;
     }
-    if stays && !has_guard(&ledger) {
+
+    // A guard must still be replaced by a real AOF.
+    if keeps_file && !has_guard(&ledger) {
         return Ok(());
     }
+
     // After a `CONFIG REWRITE`, Redis will look for the files that the rewritten redis.conf names.
     let directives = std::fs::read_to_string(data_dir.dir().join(DIRECTIVES)).unwrap_or_default();
     if let Some(appendonly) = RedisConf(&directives).saved().get("appendonly") {
         ledger.layout.appendonly = appendonly == "yes";
     }
-    match write(&mut ledger, &server, if stays { FinalSave::Never } else { shutdown::final_save() })
+    match write(&mut ledger, &server, if keeps_file { FinalSave::Never } else { shutdown::final_save() })
     {
         Err(error) if !is_expected => {
             complain!("store: warning: no files are written for Redis: {error:#}");
@@ -129,11 +144,11 @@ fn write(ledger: &mut Ledger, server: &Node, save: FinalSave) -> anyhow::Result<
         needed_bytes: DiskSpace::needed_for(state.keystore.memory_bytes()),
         stops: &AtomicBool::new(false),
     };
-    let tell = |path: std::path::PathBuf| {
+    let report_written = |path: std::path::PathBuf| {
         complain!("store: wrote {} keys for Redis to {}", state.keystore.len(), path.display());
     };
     if wants_aof {
-        tell(saver.aof()?);
+        report_written(saver.aof()?);
     }
     if loads_aof {
         // Record the stop now, so that it counts as clean even after a kill during the snapshot.
@@ -141,10 +156,11 @@ fn write(ledger: &mut Ledger, server: &Node, save: FinalSave) -> anyhow::Result<
     }
     if wants_snapshot {
         match saver.snapshot() {
+            // Redis will load the AOF, which is complete, so the snapshot is not essential.
             Err(error) if loads_aof && save == FinalSave::Usual => {
                 complain!("store: warning: {error:#}");
             }
-            written => tell(written?),
+            written => report_written(written?),
         }
     }
     // With `save ""`, a clean stop writes no file. Record the stop anyway, so that the next start

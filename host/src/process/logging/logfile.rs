@@ -17,8 +17,8 @@ static PATH: OnceLock<PathBuf> = OnceLock::new();
 /// error.
 pub fn start(path: &Path) -> io::Result<()> {
     let id = |path: &Path| fs::metadata(path).ok().map(|it| (it.dev(), it.ino()));
-    let is_it = |output: &str| id(path).is_some() && id(path) == id(output.as_ref());
-    if ["/proc/self/fd/1", "/proc/self/fd/2"].into_iter().any(is_it) {
+    let is_same_file = |output: &str| id(path).is_some() && id(path) == id(output.as_ref());
+    if ["/proc/self/fd/1", "/proc/self/fd/2"].into_iter().any(is_same_file) {
         return Ok(());
     }
     open(PATH.get_or_init(|| path.to_owned())).map(drop)

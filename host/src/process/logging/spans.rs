@@ -74,6 +74,7 @@ impl<S: Subscriber> Layer<S> for Spans {
     }
 }
 
+/// The fields of one log event, by name.
 #[derive(Default)]
 struct Fields(Map<String, Value>);
 
@@ -146,6 +147,8 @@ fn send_all(collector: &Collector, waiting: &Receiver<Value>) {
                 is_failing = false;
                 break;
             };
+
+            // Warn only once until an export succeeds again.
             if !std::mem::replace(&mut is_failing, true) {
                 let url = collector.shown.as_str();
                 tracing::warn!(url, %error, "the trace collector does not take spans");
@@ -231,6 +234,7 @@ fn collector_of(
     (collector, variables.warnings)
 }
 
+/// A reader of the `OTEL_*` environment variables, which collects warnings about invalid values.
 struct Variables<'a> {
     get: &'a dyn Fn(&str) -> Option<String>,
     warnings: Vec<String>,
@@ -429,6 +433,8 @@ fn address(endpoint: &str, is_base: bool) -> Option<(Uri, Option<HeaderValue>)> 
     .parse()
     .ok()?;
     let name = url.host().filter(|name| !name.is_empty())?;
+
+    // Reject a host that is followed by something other than a valid port.
     if name != host && url.port().is_none() {
         return None;
     }

@@ -1,7 +1,7 @@
 //! A non-blocking writer for log lines, so that logging never stalls a node.
 //!
 //! A dedicated thread writes the lines to standard error. While a pipe is full or a disk hangs, up
-//! to `MAX_WAITING` lines are queued. Further lines are dropped and counted:
+//! to `MAX_QUEUED_LINES` lines are queued. Further lines are dropped and counted:
 //!
 //! ```text
 //! 2026-12-18T09:00:00Z  WARN 311 lines are missing here: the log could not be written fast enough
@@ -104,11 +104,14 @@ pub fn host(kind: NodeKind, name: &str, path: PathBuf) {
     }
 }
 
+/// A request to the writer thread.
 #[derive(Debug)]
 enum Task {
     /// A line to write, with the node that it belongs to if this process hosts nodes.
     Line(Vec<u8>, Option<NodeKind>),
+    /// Registers the log file of a node that this process hosts.
     Host(NodeKind, NodeLog),
+    /// Reopens all log files, after an external rotation.
     Reopen,
     /// Requests a notification once all earlier tasks are done.
     Tell(SyncSender<()>),
@@ -120,6 +123,7 @@ pub(super) struct LogLines {
     /// The queue, or `None` if the writer thread could not be started, in which case callers write
     /// directly.
     queue: Option<LogQueue<Task>>,
+    /// The hosted node to which the lines are attributed, if any.
     node: Option<NodeKind>,
 }
 

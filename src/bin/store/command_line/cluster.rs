@@ -244,6 +244,8 @@ impl TypedValueParser for SourceParser {
             if redis::Url::is_meant(text) {
                 return text.parse().map(Source::Redis);
             }
+
+            // Text that looks like a path names a file, unless it may be a URL or contain a login.
             let is_path = text.trim_end_matches('/').contains('/')
                 || [".rdb", ".aof", "appendonlydir"]
                     .iter()
@@ -252,6 +254,8 @@ impl TypedValueParser for SourceParser {
             {
                 return Ok(Source::File(text.into()));
             }
+
+            // Anything else is a memcached server, or an existing file if it does not resolve.
             match lbs::resolve(text, MEMCACHED_PORT) {
                 Ok(addresses) => Ok(Source::Memcached(Memcached { addresses, typed: text.into() })),
                 Err(_) if Path::new(text).exists() => Ok(Source::File(text.into())),
