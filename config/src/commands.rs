@@ -43,24 +43,25 @@ impl Starter {
         matches!(self, Starter::RedisServer | Starter::Up)
     }
 
+    /// Returns whether the command accepts `option`.
     pub(crate) fn takes(self, option: &Definition) -> bool {
         let is_among = |all: &[&Definition]| all.iter().any(|it| it.name == option.name);
-        let is_of_host =
+        let is_node_option =
             matches!(option.scope, Scope::Node | Scope::Only(_)) && !is_among(&[&EXPECT, &POLICY]);
         match self {
             Starter::RedisServer | Starter::Up => {
-                is_of_host
+                is_node_option
                     || is_among(&[&DIR, &FOREGROUND, &LOG_FORMAT, &SERVERS, &MEMORY_ONLY])
                     || is_among(&[&IP, &CPORT, &SPORT, &JOIN, &HOST_NAME])
             }
             Starter::Add(kind) => {
-                let own = if kind == NodeKind::Server { IDLE_WHEN_REMOVED } else { NEW_KEY };
+                let kind_specific = if kind == NodeKind::Server { IDLE_WHEN_REMOVED } else { NEW_KEY };
                 option.is_of(kind)
                     || option.scope == Scope::Address
-                    || is_among(&[&DIR, &FOREGROUND, &LOG_FORMAT, &NAME, &ANNOUNCE, &own])
+                    || is_among(&[&DIR, &FOREGROUND, &LOG_FORMAT, &NAME, &ANNOUNCE, &kind_specific])
             }
             Starter::Run => option.is_of(NodeKind::Server) || is_among(&[&LOG_FORMAT]),
-            Starter::Start => is_of_host || is_among(&[&DIR]),
+            Starter::Start => is_node_option || is_among(&[&DIR]),
         }
     }
 

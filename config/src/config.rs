@@ -1,4 +1,7 @@
-//! The typed values of options.
+//! [`Config`], which holds the parsed option values of a command or a node.
+//!
+//! A value is looked up by its [`Key`], one of the constants in [`options`](crate::options). A node
+//! *records* its options in its directory, so that later starts need not repeat them.
 
 use std::any::Any;
 use std::collections::BTreeMap;
@@ -54,7 +57,7 @@ impl Config {
 
     /// Returns the value of an option, or its default. Panics if it has neither.
     pub fn get<T: Any + Clone>(&self, key: Key<T>) -> T {
-        self.value_or_default(&key).and_then(|it| it.as_a().cloned()).expect("it has a default")
+        self.value_or_default(&key).and_then(|it| it.as_a().cloned()).expect("no value or default")
     }
 
     fn value_or_default(&self, option: &Definition) -> Option<Value> {

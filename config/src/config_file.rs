@@ -28,6 +28,7 @@ const MAX_BYTES: usize = 1024 * 1024;
 /// A table of the file: `[server]` or `[lb]`. `None` is the top level, before the first table.
 type Table = Option<NodeKind>;
 
+/// Returns the options that may appear in `table`.
 fn options_of(table: Table) -> impl Iterator<Item = &'static Definition> {
     let fits = move |it: &Definition| {
         it.name == IP.name || table.is_none_or(|kind| Starter::Add(kind).takes(it))
@@ -74,6 +75,8 @@ impl ConfigFile {
         Ok(file)
     }
 
+    /// Adds the `entries` of `table`, recursing into `[server]` and `[lb]`. `text` is the entire
+    /// file, which is needed for line numbers.
     fn add(&mut self, table: Table, entries: &DeTable<'_>, text: &str) -> Result {
         // Process the entries in file order, so that an error reports the first mistake.
         let mut entries: Vec<_> = entries.iter().collect();
@@ -117,6 +120,7 @@ impl ConfigFile {
         table: Table,
         use_top: bool,
     ) -> Result<Option<Value>> {
+        // Within a table, `ip` is the fallback for both `cip` and `sip`.
         let within = |table: Table| {
             let get = |name| self.values.get(&(table, name));
             get(option.name)
@@ -128,6 +132,8 @@ impl ConfigFile {
             option.parse(raw.as_os_str(), Origin::File).map_err(|why| self.error(*line, &why))
         };
         let value = parse(text.as_ref())?;
+
+        // Only local paths need further treatment.
         if !matches!(option.form, Form::Path(_) | Form::DataDir)
             || text.is_empty()
             || text.contains("://")
@@ -192,6 +198,8 @@ fn word(
 fn unknown(key: &str, table: Table) -> String {
     let known = |table: Table| options_of(table).map(|it| it.name);
     let has = |table| known(table).any(|known| known == key);
+
+    // The option exists, but is in the wrong table.
     if has(None) {
         let place = match () {
             () if has(Some(NodeKind::Server)) => "[server]",
@@ -200,6 +208,8 @@ fn unknown(key: &str, table: Table) -> String {
         };
         return format!("`{key}` is not an option of these nodes: move it to {place}");
     }
+
+    // Suggest the equivalent of a memcached option, a similar name, or a name that contains `key`.
     let has_word = || known(table).filter(|known| key.len() > 3 && known.contains(key)).min();
     let meant = counterpart(key).or_else(|| meant(key, known(table)));
     match meant.or_else(has_word) {

@@ -10,6 +10,6 @@ pub(crate) type Result<T = ()> = std::result::Result<T, Error>;
 /// Returns the name in `known` that `wrong` is most likely a misspelling of, if any is close
 /// enough.
 pub(crate) fn meant<'a>(wrong: &str, known: impl Iterator<Item = &'a str>) -> Option<&'a str> {
-    let near = known.map(|known| (strsim::damerau_levenshtein(wrong, known), known));
-    near.filter(|(slips, known)| *slips <= 2 && slips * 4 <= known.len()).min().map(|(_, it)| it)
+    let distances = known.map(|known| (strsim::damerau_levenshtein(wrong, known), known));
+    distances.filter(|(edits, known)| *edits <= 2 && edits * 4 <= known.len()).min().map(|(_, it)| it)
 }

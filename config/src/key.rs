@@ -1,4 +1,7 @@
-//! Types that define an option and hold its value.
+//! Types that define an option of a node and hold its value.
+//!
+//! Each option has a [`Definition`] in the table in [`options`](crate::options). A [`Key`] adds the
+//! option's Rust type to its definition, and a [`Value`] is a parsed value with its [`Origin`].
 
 use std::any::Any;
 use std::ffi::OsStr;
@@ -95,7 +98,9 @@ pub(crate) enum Scope {
     Command,
     /// An address option. A node records the address that it bound, not the one that was requested.
     Address,
+    /// An option of both kinds of nodes.
     Node,
+    /// An option of one kind of node.
     Only(NodeKind),
 }
 
@@ -159,6 +164,7 @@ impl<T> Deref for Key<T> {
     }
 }
 
+/// Starts a row of the options table. The `options!` macro fills in the help and the parser.
 pub(crate) const fn row(name: &'static str, scope: Scope, form: Form) -> Definition {
     let default = match form {
         Form::Switch | Form::Flag => Some("false"),
@@ -210,6 +216,7 @@ impl Definition {
         let mut text = raw.to_string_lossy().into_owned();
         let invalid = |why: &str| self.invalid(&raw.to_string_lossy(), why);
         match self.form {
+            // Reject control characters, except on the command line and in switches.
             _ if origin != Origin::Typed
                 && self.default != Some("false")
                 && text.contains(char::is_control) =>
@@ -224,6 +231,7 @@ impl Definition {
                 return Ok(Value { typed: Arc::new(data_folder(raw.into())), text, origin });
             }
             _ if raw.to_str().is_none() => return Err(invalid("it is not UTF-8")),
+            // Make a local path absolute, but leave the URL of a bucket as it is.
             Form::Path(_) => {
                 let typed = (self.parser)(&text).map_err(|why| invalid(&why))?;
                 let path = match (&*typed as &dyn Any).downcast_ref() {
@@ -239,6 +247,8 @@ impl Definition {
         }
         let typed = (self.parser)(&text).map_err(|why| invalid(&why))?;
         let value = Value { typed, text, origin };
+
+        // Normalize the different spellings of a boolean to `true` and `false`.
         Ok(match value.as_a::<bool>() {
             Some(is_on) => Value { text: is_on.to_string(), ..value },
             None => value,

@@ -4,11 +4,9 @@
 //! source of options is parsed once, into typed values that carry their [`Origin`]. A node records
 //! its options, so that later starts need not repeat them.
 //!
-//! ```text
-//! flags, variables, TOML, redis.conf --sources::parse--> HostConfig --+
-//!                                                                     +--resolve--> a node's Config
-//! the options that the node remembers ----------------> Record -------+
-//! ```
+//! `sources::parse` reads flags, environment variables, the TOML file and redis.conf into a
+//! [`HostConfig`]. [`resolve`] then combines these options with a node's [`Record`] from earlier
+//! starts, which gives the [`Config`] that the node runs with.
 //!
 //! | module | contents |
 //! | --- | --- |

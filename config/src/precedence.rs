@@ -37,6 +37,9 @@ pub fn resolve(now: &Config, before: &Record, kind: NodeKind) -> Result<(Config,
         Origin::Variable => !now.has_all_variables,
         Origin::File => false,
     })?;
+
+    // Apply the file. If this start names it, it overrides recorded values. If only an earlier
+    // start did, it just fills in the options that are still unset.
     let mut warnings = Vec::new();
     if let Some(path) = config.file_path.clone() {
         let file = now
@@ -74,16 +77,16 @@ pub fn resume(now: &Config, before: &Record, kind: NodeKind) -> Result<Config> {
 }
 
 /// Returns a copy of `now` in which unset options are filled in from the record `before`. A
-/// recorded value is used only if `counts` returns true for its origin.
+/// recorded value is used only if `is_inherited` returns true for its origin.
 fn merge_recorded(
     now: &Config,
     before: &Record,
     kind: NodeKind,
-    counts: impl Fn(Origin) -> bool,
+    is_inherited: impl Fn(Origin) -> bool,
 ) -> Result<Config> {
     let mut config = now.clone();
     for option in options_of(kind).filter(|it| !now.values.contains_key(it.name)) {
-        let Some(origin) = before.origin(option.name).filter(|it| counts(*it)) else { continue };
+        let Some(origin) = before.origin(option.name).filter(|it| is_inherited(*it)) else { continue };
         let text = match now.resets.contains(&option.name) {
             // The option is being reset. If it is also a cluster setting, leaving it unset is not
             // enough: the cluster keeps the value that it adopted until its servers report a
@@ -101,6 +104,8 @@ fn merge_recorded(
             None => {}
         }
     }
+
+    // Keep the recorded file unless this start names another. An empty path clears it.
     if now.file_path.is_none() || now.file_path.as_deref() == before.file_path() {
         config.file_path = before.file_path().map(str::to_owned);
         config.shares_file |= before.shares_file();

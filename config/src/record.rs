@@ -22,6 +22,7 @@ use crate::key::{Definition, Key, NodeKind, Origin, Scope};
 use crate::options::{ALL, EVICT, LOG_FORMAT, MEMORY_LIMIT};
 use crate::values::LogFormat;
 
+// The names of notes. Each stores a field of `Config`, except `JSON_LOG`, which marks JSON logging.
 const FILE_PATH: &str = "config.path";
 const SHARES_FILE: &str = "config.shared";
 const JSON_LOG: &str = "log.json";
@@ -90,6 +91,7 @@ impl Record {
         self
     }
 
+    /// Replaces the option's value, and moves the real value to its `exact_field`.
     fn substitute(&mut self, option: &Definition, substitute: String) {
         if let Some(exact) = self.0.insert(field(option.name), substitute) {
             self.0.entry(exact_field(option.name)).or_insert(exact);

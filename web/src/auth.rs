@@ -98,7 +98,7 @@ pub(crate) async fn demand_token(
         return refuse("This needs the token: Authorization: Bearer TOKEN\n");
     };
     match token.read() {
-        Ok(right) if right.as_ref() == digest(&SHA256, given_token).as_ref() => {
+        Ok(expected) if expected.as_ref() == digest(&SHA256, given_token).as_ref() => {
             next.run(request).await
         }
         Ok(_) => {
@@ -152,7 +152,7 @@ pub(crate) async fn refuse_others(
     next.run(request).await
 }
 
-/// Like `refuse_others`, but only for browsers, because programs such as Prometheus may address a
+/// Like `reject_cross_site`, but only for browsers, since programs such as Prometheus may address a
 /// node by any name. Browsers are recognized by the `Accept-Language` header, which only they send
 /// and which a page cannot suppress.
 pub(crate) async fn refuse_other_pages(
@@ -166,6 +166,8 @@ pub(crate) async fn refuse_other_pages(
     }
 }
 
+/// Returns whether the request addresses this port by an IP address, a name without dots, or an
+/// `allowed` name.
 fn is_own_host(allowed: &[String], headers: &HeaderMap, uri: &Uri) -> bool {
     let host = headers.get(HOST).and_then(|host| host.to_str().ok()?.parse::<Authority>().ok());
     host.as_ref().or(uri.authority()).is_some_and(|authority| {

@@ -235,6 +235,8 @@ impl Current {
             // Sending fails only if the last browser has just disconnected.
             let _ = self.updates.send(self.to_json(&new, sample.iter().collect()));
         }
+
+        // A failover event replaces the earlier events that it lists as its steps.
         let steps = || new.iter().flat_map(|event| &event.steps);
         self.events.retain(|old| steps().all(|step| step.number != old.number));
         self.events.extend(new);

@@ -1,4 +1,5 @@
-//! The `/health/cluster` endpoint, which reports the findings about the cluster.
+//! The `/health/cluster` endpoint, which reports the *findings* about the cluster: the results of
+//! the checks in [`cluster::health`](mod@cluster::health).
 
 use std::sync::Arc;
 
@@ -19,6 +20,7 @@ pub(crate) async fn status(node: &Node) -> Option<Status> {
     }
 }
 
+/// Returns the findings for `status`, or a single finding that the node does not reply.
 pub(crate) fn findings(status: Option<&Status>) -> Vec<Finding> {
     status.map_or_else(|| vec![health::no_answer()], health::findings)
 }

@@ -73,7 +73,7 @@ pub struct Node {
     pub(crate) token: Option<Arc<Token>>,
     /// See [`HttpAccess::hosts`].
     pub(crate) hosts: Arc<[String]>,
-    /// See [`HttpAccess::follows_clients`].
+    /// See [`HttpAccess::private_if_login_required`].
     follows_clients: bool,
     /// The channel that hands administrators' orders to the load balancer.
     pub(crate) orders: Option<mpsc::Sender<Administrator>>,
@@ -141,15 +141,15 @@ impl Node {
     async fn stats(&self, what: &'static str) -> Bytes {
         // Hold the lock during the request, so that concurrent callers wait and share the reply.
         let mut answers = self.answers.lock().await;
-        if let Some((at, answer)) = answers.get(what)
+        if let Some((at, reply)) = answers.get(what)
             && at.elapsed() < CACHE_TTL
         {
-            return answer.clone();
+            return reply.clone();
         }
         let request = Request::Stats { what: Bytes::from_static(what.as_bytes()) };
-        let answer = self.call(request).await.unwrap_or_default();
-        answers.insert(what, (Instant::now(), answer.clone()));
-        answer
+        let reply = self.call(request).await.unwrap_or_default();
+        answers.insert(what, (Instant::now(), reply.clone()));
+        reply
     }
 
     /// Sends a request directly to the node, bypassing the client port with its limits and
@@ -175,12 +175,12 @@ impl Node {
         }
         // Hold the lock during the check, so that concurrent callers wait and share the result.
         let mut latest = self.readiness.lock().await;
-        if let Some((at, answer)) = &*latest
+        if let Some((at, result)) = &*latest
             && at.elapsed() < CACHE_TTL
         {
-            return answer.clone();
+            return result.clone();
         }
-        let answer = match self.kind {
+        let result = match self.kind {
             NodeKind::Server => readiness::server(|what| self.new_report(what)).await,
             NodeKind::LoadBalancer => match self.status().await {
                 Some(status) => readiness::balancer(&status),
@@ -190,13 +190,13 @@ impl Node {
                 }
             },
         };
-        latest.insert((Instant::now(), answer)).1.clone()
+        latest.insert((Instant::now(), result)).1.clone()
     }
 
     /// Requests a fresh report from the server with `stats WHAT`, bypassing the cache.
     async fn new_report(&self, what: &'static str) -> Result<Report, String> {
         let request = Request::Stats { what: Bytes::from_static(what.as_bytes()) };
-        let answer = self.call(request).await.unwrap_or_default();
-        read_json("report", &answer).ok_or_else(|| "it is starting or stopping".to_owned())
+        let reply = self.call(request).await.unwrap_or_default();
+        read_json("report", &reply).ok_or_else(|| "it is starting or stopping".to_owned())
     }
 }

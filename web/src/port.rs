@@ -93,6 +93,8 @@ impl HttpPort {
         let stopped = stop.clone();
         let serving = move || {
             runtime.block_on(stopped.run_until_cancelled(serve(&listener, node)));
+
+            // Stop accepting. At a restart, give the accepted connections time to finish.
             drop((listener, listening));
             if handover::stays_open(port) && runtime.metrics().num_alive_tasks() > 0 {
                 runtime.block_on(async { tokio::time::sleep(DRAIN_TIME).await });
@@ -164,7 +166,7 @@ async fn no_dashboard() -> (StatusCode, &'static str) {
 
 /// Adds the security headers to a response, so that browsers neither cache it nor expose it to
 /// another site.
-async fn add_security_headers(mut answer: Response) -> Response {
+async fn add_security_headers(mut response: Response) -> Response {
     for (name, value) in [
         (CACHE_CONTROL, "no-store"),
         (CONTENT_SECURITY_POLICY, POLICY),
@@ -172,13 +174,13 @@ async fn add_security_headers(mut answer: Response) -> Response {
         (REFERRER_POLICY, "no-referrer"),
         (X_CONTENT_TYPE_OPTIONS, "nosniff"),
     ] {
-        answer.headers_mut().insert(name, HeaderValue::from_static(value));
+        response.headers_mut().insert(name, HeaderValue::from_static(value));
     }
-    answer
+    response
 }
 
 /// Accepts connections forever, and serves each on its own task. While the node is private, clients
-/// on other machines get only `public_paths`.
+/// on other machines get only `public_routes`.
 async fn accept(listener: &tokio::net::TcpListener, node: &Arc<Node>, paths: &Router) {
     let public = public_paths(node)
         .fallback((StatusCode::FORBIDDEN, PRIVATE))

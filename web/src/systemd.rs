@@ -39,7 +39,7 @@ pub async fn report_start(node: Node) {
     while systemd::listens() {
         let (needs, status) = match node.ready().await {
             Ok(()) => (None, "takes clients".to_owned()),
-            Err(not) => (Some(not.needs), not.why),
+            Err(not_ready) => (Some(not_ready.needs), not_ready.why),
         };
         systemd::set_stuck(needs == Some(Needs::Operator));
         if systemd::waits() && start.is_complete(Instant::now(), needs) {

@@ -1,4 +1,7 @@
-//! Tracks which items clients have changed in the memcached server.
+//! Tracks which items clients have changed in the memcached server during a migration.
+//!
+//! The proxy records the keys of the writes that it forwards. Each copy round takes the recorded
+//! keys and copies those items to the cluster again.
 
 use std::collections::HashSet;
 

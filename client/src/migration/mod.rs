@@ -199,11 +199,11 @@ impl Migration {
 
     /// Flushes the cluster and copies all items, as is needed at the start and after a `flush_all`.
     async fn copy_all(&self) -> Result<Written, Error> {
-        let patient = |store: &Cluster| {
+        let with_copy_deadline = |store: &Cluster| {
             store.another(Options { deadline: transfer::COPY_DEADLINE, ..store.options().clone() })
         };
-        let from = patient(&self.memcached);
-        let to = patient(&self.cluster);
+        let from = with_copy_deadline(&self.memcached);
+        let to = with_copy_deadline(&self.cluster);
         to.flush_all(0).await?;
         let progress = Progress::new("migrate", transfer::count(&from).await?);
         let which = Which::Listed { prefix: Vec::new() };
@@ -243,11 +243,14 @@ impl Migration {
     /// memcached server.
     pub async fn switch(&self, on_round: impl Fn(&Written)) -> Result<Option<Duration>, Error> {
         for _ in 0..MAX_ROUNDS {
+            // Catch up while clients keep running, until a round is short enough.
             let began = Instant::now();
             on_round(&self.copy().await?);
             if began.elapsed() > MAX_FINAL_ROUND_TIME {
                 continue;
             }
+
+            // Taking the write lock waits for in-flight requests and holds back new ones.
             let began = Instant::now();
             let Ok(mut upstream) = timeout(HOLD, self.upstream.write()).await else {
                 // Some client is slow to read its replies. Let the others proceed for a while
@@ -255,11 +258,16 @@ impl Migration {
                 sleep(HOLD).await;
                 continue;
             };
+
+            // Around the time of a delayed `flush_all`, it is unknown whether memcached has
+            // flushed yet, so postpone the switch.
             if locked(&self.changed).is_flushing(unix_ms()) {
                 drop(upstream);
                 sleep(HOLD).await;
                 continue;
             }
+
+            // Copy the remaining changes, and record the switch in the cluster.
             let last = self.copy().await?;
             let switched = match self.cluster.set(mark(&self.to_memcached.at), "").await {
                 // The marker may have been stored, so the switch cannot be undone.
@@ -341,6 +349,8 @@ async fn check_logins(
             false => Ok(checked.own),
         };
     }
+
+    // Find a configured login that the memcached server accepts.
     let mut accepted =
         Err(format!("the memcached at {at} demands a login: give one with --from-login"));
     for login in memcached.access.logins() {

@@ -1,4 +1,8 @@
-//! The migration proxy. Each client gets its own connection to the upstream store.
+//! The proxy that clients connect to while they are migrated from memcached to the cluster.
+//!
+//! Each client gets its own connection to the *upstream* store, which is the memcached server
+//! before the switch and the cluster after it. The proxy parses requests to learn which keys they
+//! write. It finds the end of their replies by appending a [`Sentinel`] request.
 
 use std::io;
 use std::sync::Arc;
@@ -87,6 +91,8 @@ async fn serve(migration: &Migration, mut client: TcpStream) -> io::Result<()> {
         if answered.is_err() {
             settle(&mut store).await;
         }
+
+        // Record the written keys even after an error, because the writes may have executed.
         if *upstream == Upstream::Memcached {
             super::locked(&migration.changed).add(changed);
         }

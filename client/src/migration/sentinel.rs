@@ -4,10 +4,10 @@
 //! random name to the client's requests, and knows that its reply comes last:
 //!
 //! ```text
-//! > incr visits 1            the client's
-//! > mg 7c1f... O7c1f...      the end
-//! < 42
-//! < EN O7c1f...
+//! > incr visits 1            the client's request
+//! > mg 7c1f... O7c1f...      the sentinel request, added by the proxy
+//! < 42                       the reply that is forwarded to the client
+//! < EN O7c1f...              the sentinel reply, which is not forwarded
 //! ```
 
 /// Constants of the binary protocol: the first byte of a request and of a reply, and the no-op

@@ -1,4 +1,5 @@
-//! Batches of items, and the channels that carry them.
+//! Batches of items, and the channels that carry them from the reading side of a transfer to the
+//! writing side.
 
 use tokio::sync::mpsc;
 

@@ -30,6 +30,8 @@ pub(super) struct Digest {
     /// The fingerprints of the hash fields that expire, with their expiry times. They are kept
     /// separately because they disappear without any write.
     pub(super) expiring: HashMap<u128, u64>,
+    /// The number of values in `sum`. It also serves as the position of the next list element or
+    /// string part, so that their order affects the digest.
     count: u64,
 }
 
@@ -67,6 +69,7 @@ impl Digest {
 
     /// Adds the next part of a string.
     pub(super) fn add_bytes(&mut self, bytes: &[u8]) {
+        // Bytes 8 to 15 of a HyperLogLog hold its cached count, which is only a detail.
         if self.count == 0 && bytes.starts_with(b"HYLL") && bytes.len() > 16 {
             self.add(("sketch", &bytes[..8], &bytes[16..]));
             self.add_detail(&bytes[8..16]);

@@ -167,7 +167,7 @@ impl DumpedElement {
     /// one, as does a hash field that expires.
     pub(super) fn own_command(&self, key: &[u8]) -> Option<Op> {
         let digits = |it: Option<u64>| it.map_or("-1".into(), |it| it.to_string()).into_bytes();
-        let command = |words: &[&[u8]]| Some(Op::command(words));
+        let command = |args: &[&[u8]]| Some(Op::command(args));
         match self {
             DumpedElement::Member(_)
             | DumpedElement::Scored(..)
@@ -176,9 +176,9 @@ impl DumpedElement {
                 command(&[b"hpexpireat", key, &digits(*at_ms), b"fields", b"1", name])
             }
             DumpedElement::Entry(entry) => {
-                let mut words = vec![b"xadd", key, entry.id.as_bytes()];
-                words.extend(self.texts().into_iter().map(|text| &text[..]));
-                command(&words)
+                let mut args = vec![b"xadd", key, entry.id.as_bytes()];
+                args.extend(self.texts().into_iter().map(|text| &text[..]));
+                command(&args)
             }
             DumpedElement::Group(Group { name, last_id, entries_read }) => {
                 let id = last_id.as_bytes();
@@ -194,12 +194,12 @@ impl DumpedElement {
                 command(&[b"stream.pending", key, group, consumer, id.as_bytes(), &time, &count])
             }
             DumpedElement::Past(Past { last_id, entries_added, max_deleted_id }) => {
-                let mut words = vec![b"xsetid", key, last_id.as_bytes()];
+                let mut args = vec![b"xsetid", key, last_id.as_bytes()];
                 let added = entries_added.map(|count| count.to_string());
-                for (name, word) in [("entriesadded", &added), ("maxdeletedid", max_deleted_id)] {
-                    words.extend(word.iter().flat_map(|word| [name.as_bytes(), word.as_bytes()]));
+                for (name, arg) in [("entriesadded", &added), ("maxdeletedid", max_deleted_id)] {
+                    args.extend(arg.iter().flat_map(|arg| [name.as_bytes(), arg.as_bytes()]));
                 }
-                command(&words)
+                command(&args)
             }
         }
     }
@@ -225,15 +225,15 @@ pub(super) fn add(key: &[u8], item_type: ItemType, elements: &[DumpedElement]) -
         ItemType::SortedSet => Some("zadd"),
         ItemType::String | ItemType::Stream => None,
     };
-    let for_all = name.map(|name| {
-        let mut words = vec![name.as_bytes(), key];
+    let bulk_insert = name.map(|name| {
+        let mut args = vec![name.as_bytes(), key];
         for element in elements {
             if let DumpedElement::Scored(_, score) = element {
-                words.push(score.as_bytes());
+                args.push(score.as_bytes());
             }
-            words.extend(element.texts().into_iter().map(|text| &text[..]));
+            args.extend(element.texts().into_iter().map(|text| &text[..]));
         }
-        Op::command(words)
+        Op::command(args)
     });
-    for_all.into_iter().chain(elements.iter().filter_map(|it| it.own_command(key))).collect()
+    bulk_insert.into_iter().chain(elements.iter().filter_map(|it| it.own_command(key))).collect()
 }

@@ -1,4 +1,7 @@
-//! Reads items by key without disturbing items that clients have invalidated.
+//! Reads the items to transfer by key, using memcached's meta commands.
+//!
+//! A client can *invalidate* an item, which marks it as stale until one reader recomputes it. Such
+//! items are not copied, and reading them here does not keep real clients from recomputing them.
 
 use client_core::api::cluster::Cluster;
 use client_core::api::meta::{self, Item, MetaDelete, MetaGet};
@@ -28,8 +31,8 @@ pub(super) async fn get_valid(
         if let Ok(Some(Item { wins: true, cas: cas @ 1.., .. })) = item {
             let compare = Some(*cas);
             let invalidate = Some(None);
-            let back = MetaDelete { compare, invalidate, ..MetaDelete::default() };
-            invalidations.push(back.call(&listed.key)?);
+            let reinvalidate = MetaDelete { compare, invalidate, ..MetaDelete::default() };
+            invalidations.push(reinvalidate.call(&listed.key)?);
         }
     }
     if !invalidations.is_empty() {

@@ -232,6 +232,7 @@ impl<'a> Line<'a> {
         Line { expires_ms, ..self }
     }
 
+    /// Deserializes one line. An error omits serde's line number, which is not that of the file.
     fn read(line: &'a [u8]) -> Result<Self, String> {
         let mut line: Self = serde_json::from_slice(line).map_err(|error| {
             let text = error.to_string();
@@ -261,8 +262,8 @@ impl<'a> Line<'a> {
         };
         self.expires.map_or(Ok(()), |at| check("expires", "seconds", 1, at))?;
         self.expires_ms.map_or(Ok(()), |at| check("expires_ms", "milliseconds", 1000, at))?;
-        let mut of_fields = self.field_expires_ms.iter().flat_map(|all| &all.0);
-        of_fields.try_for_each(|(_, at)| check("field_expires_ms", "milliseconds", 1000, *at))
+        let mut field_expiries = self.field_expires_ms.iter().flat_map(|all| &all.0);
+        field_expiries.try_for_each(|(_, at)| check("field_expires_ms", "milliseconds", 1000, *at))
     }
 
     pub(crate) fn write(&self, mut out: impl Write) -> io::Result<()> {
@@ -291,6 +292,8 @@ fn texts(bytes: &[u8]) -> (Option<Cow<'_, str>>, Option<String>) {
     }
 }
 
+/// Returns the bytes of the JSON member `what` or of its `_base64` form. Exactly one of the two
+/// must be present.
 fn bytes(
     text: Option<Cow<'_, str>>,
     base64: Option<String>,

@@ -28,6 +28,7 @@ use super::spool::{Spool, Spooled, spool_failed};
 /// over.
 const ATTEMPTS: usize = 5;
 
+/// An asynchronous iterator over the keys that begin with a prefix.
 pub(super) struct Listing<'a> {
     cluster: &'a Cluster,
     prefix: &'a [u8],
@@ -85,6 +86,8 @@ impl<'a> Listing<'a> {
                 Err(error) if is_unknown(&error) => attempts += 1,
                 Err(error) => return Err(error),
             }
+
+            // The server does not support pages, so fall back to memcached's listing.
             let is_wanted = |key: &[u8]| key.starts_with(self.prefix) && *key > *self.last;
             match receive_metadump(self.cluster, is_wanted).await? {
                 Ok(all) => return Ok(Received::All(all)),
@@ -177,6 +180,7 @@ pub(super) async fn databases_in_use(from: &Cluster) -> Result<Vec<u8>, Error> {
 /// Returns the highest database that can be selected, which depends on the cluster's release and
 /// settings.
 pub(super) async fn last_database(cluster: &Cluster) -> Result<u8, TransactionError> {
+    // Binary search with `SELECT`, trying the highest number first.
     let mut possible = 0..=u8::MAX;
     let mut db = u8::MAX;
     while possible.len() > 1 {
@@ -212,6 +216,7 @@ const LINE_WAIT: Duration = Duration::from_secs(60);
 /// The pause before retrying while another client is listing keys or memcached's own crawler is
 /// running.
 const BUSY_AGAIN: Duration = Duration::from_millis(100);
+/// How long to keep retrying while the server replies `BUSY`.
 const BUSY_FOR: Duration = Duration::from_secs(60);
 
 fn parse(line: &[u8]) -> Option<Listed> {

@@ -1,4 +1,7 @@
 //! Makes items in one store match those in another, including deletions.
+//!
+//! A [migration](crate::migration) uses this for each round of copying from memcached to the
+//! cluster.
 
 use client_core::api::cluster::Cluster;
 use client_core::api::meta::{self, MetaDelete, MetaSet};
@@ -59,6 +62,8 @@ async fn mirror_batch(
     if keys.is_empty() {
         return Ok(());
     }
+
+    // Build one write per key: a set if the source has the item, and a delete otherwise.
     let found = get_valid(from, keys).await?;
     let now = now();
     let mut writes = Vec::with_capacity(keys.len());
@@ -74,6 +79,8 @@ async fn mirror_batch(
             None => MetaDelete::default().call(&listed.key)?,
         });
     }
+
+    // Send the writes. A refused write may leave an old value in `to`, which must be deleted.
     let mut outdated = Vec::new();
     for ((listed, item), answer) in keys.iter().zip(found).zip(to.run_each(writes).await?) {
         match answer.and_then(meta::outcome) {

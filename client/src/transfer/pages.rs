@@ -1,5 +1,6 @@
 //! Reads items of any type from a cluster with `item.get` and `item.page`.
 //!
+//! A large item is read in several requests, each of which returns one *page* of its contents.
 //! The pages of an item are consistent if they have the same cas token. Tokens and cursors are
 //! valid on every server, so a failover only causes a pause.
 
@@ -120,28 +121,32 @@ impl Items<'_> {
     ) -> Result<Vec<FoundItem>, TransactionError> {
         // A cluster with data format 3 does not support `item.page`. It returns the complete
         // contents of every item in this first reply, so no page is requested from it.
-        let mut all = self.heads(keys, SMALL_BYTES).await?;
-        let is_open = |it: &Page| it.contents.is_none() && it.item_type != ItemType::String;
-        let open =
-            Vec::from_iter((0..all.len()).filter(|at| all[*at].as_ref().is_some_and(is_open)));
-        if let Some(bytes) = FIRST_PAGES_BYTES.checked_div(open.len()) {
-            let pages = open.iter().map(|at| Page::ask(&keys[*at], bytes.min(PART_BYTES), None));
-            for (output, at) in self.run(pages.collect()).await?.into_iter().zip(open) {
-                all[at] = Page::of(self.db, &keys[at], output)?;
+        let mut found = self.heads(keys, SMALL_BYTES).await?;
+
+        // Request the first page of each collection whose contents were not included.
+        let needs_page = |it: &Page| it.contents.is_none() && it.item_type != ItemType::String;
+        let unread =
+            Vec::from_iter((0..found.len()).filter(|at| found[*at].as_ref().is_some_and(needs_page)));
+        if let Some(bytes) = FIRST_PAGES_BYTES.checked_div(unread.len()) {
+            let pages = unread.iter().map(|at| Page::ask(&keys[*at], bytes.min(PART_BYTES), None));
+            for (output, at) in self.run(pages.collect()).await?.into_iter().zip(unread) {
+                found[at] = Page::of(self.db, &keys[at], output)?;
             }
         }
-        let seen = |page| match page {
+
+        // An item is complete if its contents are present and no further page follows.
+        let to_found_item = |page| match page {
             None => Ok(FoundItem::Missing),
-            Some(Page { item_type, contents: Some(all), head, token, next: None }) => {
+            Some(Page { item_type, contents: Some(contents), head, token, next: None }) => {
                 let mut gathered = Gathered::new(item_type, self.purpose);
-                gathered.add(all)?;
+                gathered.add(contents)?;
                 Ok(gathered
                     .finish(head)?
                     .map_or(FoundItem::Missing, |it| FoundItem::Item(it.into(), token)))
             }
             Some(page) => Ok(FoundItem::Unfinished(page.item_type)),
         };
-        all.into_iter().map(seen).collect()
+        found.into_iter().map(to_found_item).collect()
     }
 
     /// Reads the rest of an [unfinished](FoundItem::Unfinished) item. The item remains unfinished
@@ -156,7 +161,7 @@ impl Items<'_> {
         seen: FoundItem,
     ) -> Result<FoundItem, TransactionError> {
         let FoundItem::Unfinished(item_type) = seen else { return Ok(seen) };
-        let mut before: Option<Digest> = None;
+        let mut previous_digest: Option<Digest> = None;
         'attempts: for bytes in PAGE_BYTES {
             let mut gathered = Gathered::new(item_type, self.purpose);
             let mut first_token = None;
@@ -170,6 +175,8 @@ impl Items<'_> {
                     }
                 };
                 let Some(page) = page else { return Ok(FoundItem::Missing) };
+
+                // Start over if the item has changed. A hash is read to its end regardless.
                 let token = *first_token.get_or_insert(page.token);
                 if page.item_type != item_type || token != page.token && item_type != ItemType::Hash
                 {
@@ -180,19 +187,24 @@ impl Items<'_> {
                 if cursor.is_some() {
                     continue;
                 }
+
+                // This was the last page. If the hash's token has changed, accept the contents
+                // only if they match those of the previous complete read.
                 let is_same =
                     |it: &Digest| it.equals_at(&gathered.digest, unix_ms() + CLOCK_SKEW_MS);
-                if token != page.token && !before.as_ref().is_some_and(is_same) {
+                if token != page.token && !previous_digest.as_ref().is_some_and(is_same) {
                     break;
                 }
                 let whole = gathered.finish(page.head)?;
                 return Ok(whole.map_or(FoundItem::Missing, |it| FoundItem::Item(it.into(), token)));
             }
-            before = Some(gathered.digest).filter(|it| !it.expiring.is_empty());
+            previous_digest = Some(gathered.digest).filter(|it| !it.expiring.is_empty());
         }
         Ok(seen)
     }
 
+    /// Reads page `number` of a long string, counting from 0, with `GETRANGE`. Strings have no
+    /// cursors, so `next` is an empty placeholder if the page is full and more may follow.
     async fn page_of_string(
         self,
         key: &[u8],
@@ -224,7 +236,7 @@ pub(super) fn ask_token(item: &Extended) -> Op {
     }
 }
 
-/// Extracts the cas token from the result of [`ask_token`] or of storing a value.
+/// Extracts the cas token from the result of [`token_request`] or of storing a value.
 pub(super) fn token_in(output: Output) -> Option<u64> {
     match output {
         Output::Stored { token } => Some(token),
@@ -253,6 +265,8 @@ fn contents(item_type: ItemType, value: Reply) -> Option<Contents> {
     Some(Contents::Collection(item_type, elements))
 }
 
+/// Decodes one element of a page, which is an array of strings followed by numbers. In a stream,
+/// the first string names the kind of element.
 fn element(item_type: ItemType, parts: Reply) -> Option<DumpedElement> {
     let Reply::Array(mut parts) = parts else { return None };
     let numbers = parts.split_off(parts.partition_point(|it| matches!(it, Reply::Bytes(_))));

@@ -1,5 +1,7 @@
-//! Stores items that arrive in parts. Each item is counted once, and counts as stored only if it is
-//! complete.
+//! Stores large items, which arrive in numbered parts.
+//!
+//! The parts are *staged*: they are written under a temporary key, which is renamed after the last
+//! part. Each item is counted once, and counts as stored only if it is complete.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -19,7 +21,7 @@ use super::record::{Contents, Extended, Part, exist};
 use super::text::Text;
 use super::written::Written;
 
-/// The items whose last part has not arrived yet, by database and key.
+/// Writes items part by part, and tracks those whose last part has not arrived yet.
 pub(super) struct Unfinished<'a> {
     store: &'a Cluster,
     /// Whether existing items are kept rather than replaced.
@@ -28,10 +30,12 @@ pub(super) struct Unfinished<'a> {
     loads: HashMap<(u8, Vec<u8>), Load>,
 }
 
+/// The state of an item whose last part has not arrived yet.
 struct Load {
     /// The staged parts, or `None` if the item has already been counted and its remaining parts are
     /// skipped.
     staging: Option<Staging>,
+    /// The part that must arrive next.
     next: Part,
     /// The line number of the item's most recent part.
     line: u64,
@@ -56,6 +60,8 @@ impl<'a> Unfinished<'a> {
         part: Part,
         written: &mut Written,
     ) -> Result<(), Error> {
+        // Continue the item if this is the expected part. Otherwise a part is missing, and the
+        // item is refused, unless this is the first part of a new item.
         let place = (item.db, item.key.clone());
         let mut staging = match self.loads.remove(&place) {
             Some(load) if load.next == part => load.staging,
@@ -72,6 +78,8 @@ impl<'a> Unfinished<'a> {
         if part.number == 1 {
             staging = Some(Staging::new(item));
         }
+
+        // Store the part. Once the item's outcome is known, its remaining parts are skipped.
         if let Some(open) = &mut staging
             && let Some(ended) = self.store_part(open, item, part).await.transpose()
         {
@@ -110,8 +118,8 @@ impl<'a> Unfinished<'a> {
         } else if part.number < part.parts {
             return staging.add(self.store, item).await.map(|()| None);
         }
-        let free = self.keep.then(|| Condition::missing(&item.key));
-        let conditions = Transaction::in_database(item.db).when(free);
+        let key_is_free = self.keep.then(|| Condition::missing(&item.key));
+        let conditions = Transaction::in_database(item.db).when(key_is_free);
         let done = staging.finish(self.store, item, conditions, None).await?;
         Ok(Some(if done.is_met { Outcome::Stored } else { Outcome::Kept }))
     }
@@ -173,6 +181,7 @@ pub(super) fn is_staging(key: &[u8]) -> bool {
     number.is_some_and(|(_, digits)| digits.iter().all(u8::is_ascii_hexdigit))
 }
 
+/// An item that is being built under a temporary key.
 pub(super) struct Staging {
     db: u8,
     key: Vec<u8>,
@@ -247,6 +256,7 @@ impl Staging {
     async fn run(&self, store: &Cluster, step: Transaction) -> Result<Done, TransactionError> {
         let step = step.when(self.has_begun.then(|| Condition::exists(&self.key)));
         match store.transact(&step.otherwise([Op::delete(&self.key)])).await {
+            // If a condition failed but the temporary key existed, it was one of the caller's.
             Ok(done) if done.is_met || done.results == [Output::Existed(true)] => Ok(done),
             Ok(_) => Err(Error::ClientError(VANISHED.into()).into()),
             Err(TransactionError::Store(error)) if !error.is_refusal() => Err(error.into()),

@@ -89,6 +89,8 @@ async fn read_plain<T: From<Entry> + Send + 'static>(
     let (keys, batches) = mpsc::channel::<Vec<Listed>>(WAITING);
     let batches = Arc::new(Mutex::new(batches));
     let mut tasks = JoinSet::new();
+
+    // One task lists the keys, and `LANES` tasks take turns fetching batches of them.
     let cluster = from.clone();
     tasks.spawn(async move { Ok((list(&cluster, which, keys).await?, Vec::new())) });
     for _ in 0..LANES {
@@ -119,7 +121,7 @@ async fn read_plain<T: From<Entry> + Send + 'static>(
     let mut unread = Written::default();
     let mut large = Vec::new();
     while let Some(ended) = tasks.join_next().await {
-        match ended.expect("these tasks do not panic, and nobody cancels them") {
+        match ended.expect("a listing or fetching task panicked or was cancelled") {
             Ok((written, keys)) => {
                 unread.add(written);
                 large.extend(keys);

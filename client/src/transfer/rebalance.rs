@@ -271,6 +271,7 @@ enum Step {
     Finish,
     /// The owner has a different item: delete the original.
     Discard,
+    /// The owner has a different item: keep both and report the conflict.
     Conflict,
     /// The original disappeared after it was copied. A client may have deleted it. But another
     /// rebalancing run may also have deleted it after seeing the copy, in which case the copy is
@@ -278,6 +279,8 @@ enum Step {
     Orphaned,
 }
 
+/// Moves the items of one database from cluster `from` to cluster `to`, their owner. Both are
+/// indexes into [`Plan::clusters`].
 struct Mover<'a> {
     plan: &'a Plan,
     db: u8,
@@ -286,6 +289,7 @@ struct Mover<'a> {
     copied: &'a Copied,
     /// The cas tokens of the copies whose originals have not been deleted yet.
     copies: HashMap<Vec<u8>, u64>,
+    /// The number of keys in the next batch, which adapts to the size of the items.
     keys_at_once: usize,
 }
 
@@ -315,9 +319,10 @@ impl<'a> Mover<'a> {
         keys: &[Vec<u8>],
         report: &mut Report,
     ) -> Result<(), RebalanceError> {
+        // A stack of the key ranges still to move, each with the number of its next attempt.
         let mut parts = vec![(keys, 1)];
         while let Some((part, attempts)) = parts.pop() {
-            let why = match self.attempt(part, report).await {
+            let reason = match self.attempt(part, report).await {
                 Ok(true) => continue,
                 Err((at, error)) if ends_run(&error, part.len()) => {
                     return Err(self.plan.blame(at)(error.into()));
@@ -335,7 +340,7 @@ impl<'a> Mover<'a> {
                 Err((at, error)) => format!("cluster {}: {error}", self.name(at)),
             };
             report.failed += 1;
-            report.note(self.db, &part[0], &why);
+            report.note(self.db, &part[0], &reason);
         }
         Ok(())
     }
@@ -348,6 +353,8 @@ impl<'a> Mover<'a> {
         let Some(owned) = self.read(self.to, keys).await? else { return Ok(false) };
         let bytes = originals.iter().flatten().map(|(whole, _)| whole.bytes).sum();
         self.keys_at_once = keys_at_once(self.keys_at_once, keys.len(), bytes);
+
+        // Decide what to do with each key, and collect the originals that will be deleted.
         let mut steps = Vec::new();
         let mut moving = Vec::new();
         for ((key, original), owned) in keys.iter().zip(originals).zip(owned) {
@@ -390,6 +397,7 @@ impl<'a> Mover<'a> {
 
     /// Performs step 2, storing the copies. Returns whether its conditions were met.
     async fn copy(&mut self, moving: &mut [Moving]) -> Result<bool, Failed> {
+        // Require every key at the owner to be as it was read, even if nothing is copied to it.
         let conditions = moving.iter().map(|Moving { original, owned, .. }| {
             let key = &original.last.key;
             owned.map_or(Condition::missing(key), |token| Condition::token(key, token))
@@ -474,9 +482,9 @@ impl<'a> Mover<'a> {
     /// Decides what to do with a key, given the misplaced original and the owner's item.
     fn step(&self, key: &[u8], original: Option<&Found>, owned: Option<&Found>) -> Step {
         let is_copy = |owned: &Found| self.copies.get(key) == Some(&owned.1);
-        let lasts = |it: &Found| it.0.last.end_ms().is_none_or(|at| at > unix_ms() + CLOCK_SKEW_MS);
+        let is_not_expiring = |it: &Found| it.0.last.end_ms().is_none_or(|at| at > unix_ms() + CLOCK_SKEW_MS);
         match (original, owned) {
-            (None, Some(owned)) if is_copy(owned) && lasts(owned) => Step::Orphaned,
+            (None, Some(owned)) if is_copy(owned) && is_not_expiring(owned) => Step::Orphaned,
             (None, _) => Step::Nothing,
             (Some(_), None) => Step::Move,
             (Some(original), Some(owned)) if are_equal(&original.0, &owned.0) => Step::Finish,

@@ -1,4 +1,8 @@
-//! Items of any type and database in transit between stores and files.
+//! The in-memory form of items in transit between stores and files, and the operations that store
+//! them.
+//!
+//! A [`Record`] is either a *plain* item ([`Entry`]), which is a string in database 0 that
+//! memcached's meta commands can access, or an [`Extended`] item, which needs transactions.
 //!
 //! A server handles a connection's transactions one at a time, so each transaction carries many
 //! items.

@@ -52,6 +52,10 @@ pub(super) async fn read_extended(
                 scanner.scan(prefix, None).await?;
                 continue;
             }
+
+            // The plain strings of database 0 have already been read with meta commands, so scan
+            // by type to leave them out. Then fetch the strings that those scans miss: the very
+            // large ones, and the one with the empty key.
             for item_type in ItemType::ALL {
                 scanner.scan(prefix, Some(item_type)).await?;
             }
@@ -68,14 +72,14 @@ impl Scanner<'_> {
     /// Scans for keys of `item_type` and sends their items. For strings, only keys that a meta
     /// command cannot carry are included.
     async fn scan(&mut self, prefix: &[u8], item_type: Option<ItemType>) -> Result<(), Error> {
-        let is_for_odd = item_type == Some(ItemType::String);
-        let mut all = Keys::new(self.items.store, self.items.db);
-        all.pattern = pattern(prefix, if is_for_odd { ENCODED_KEY_BYTES + 1 } else { 0 });
-        all.item_type = item_type;
+        let only_long_keys = item_type == Some(ItemType::String);
+        let mut key_scan = Keys::new(self.items.store, self.items.db);
+        key_scan.pattern = pattern(prefix, if only_long_keys { ENCODED_KEY_BYTES + 1 } else { 0 });
+        key_scan.item_type = item_type;
         while self.out.is_open()
-            && let Some(mut keys) = all.next().await?
+            && let Some(mut keys) = key_scan.next().await?
         {
-            keys.retain(|key| !is_for_odd || check_any_key(key).is_err());
+            keys.retain(|key| !only_long_keys || check_any_key(key).is_err());
             self.fetch(keys).await?;
         }
         Ok(())
@@ -135,10 +139,10 @@ pub(super) fn keys_at_once(before: usize, keys: usize, bytes: usize) -> usize {
     (keys * REPLY_BYTES / bytes.max(1)).clamp(1, MOST_KEYS.min(2 * before))
 }
 
-/// Returns a `SCAN` pattern for keys that begin with `prefix` and are at least `least_bytes` long.
-fn pattern(prefix: &[u8], least_bytes: usize) -> Vec<u8> {
+/// Returns a `SCAN` pattern for keys that begin with `prefix` and are at least `min_bytes` long.
+fn pattern(prefix: &[u8], min_bytes: usize) -> Vec<u8> {
     let mut pattern: Vec<_> = prefix.iter().flat_map(|byte| [b'\\', *byte]).collect();
-    pattern.extend(std::iter::repeat_n(b'?', least_bytes.saturating_sub(prefix.len())));
+    pattern.extend(std::iter::repeat_n(b'?', min_bytes.saturating_sub(prefix.len())));
     pattern.push(b'*');
     pattern
 }

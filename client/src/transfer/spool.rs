@@ -1,4 +1,5 @@
-//! Temporary storage for any number of keys or collection parts, to be read back once.
+//! A *spool* is temporary storage for any number of keys or byte strings, which a transfer writes
+//! first and then reads back once, in order.
 //!
 //! Data beyond 1 MiB goes to a temporary file. The file is unlinked, so it disappears when the
 //! process exits.
@@ -73,8 +74,8 @@ impl Spool {
 }
 
 /// Creates an empty, unlinked file that disappears when its handle is closed.
-pub(super) fn nameless_file(folder: &Path) -> io::Result<File> {
-    let path = folder.join(format!("store-keys-{:016x}", rand::random::<u64>()));
+pub(super) fn nameless_file(dir: &Path) -> io::Result<File> {
+    let path = dir.join(format!("store-keys-{:016x}", rand::random::<u64>()));
     let file =
         OpenOptions::new().read(true).write(true).create_new(true).mode(0o600).open(&path)?;
     fs::remove_file(&path).map(|()| file)
@@ -82,9 +83,9 @@ pub(super) fn nameless_file(folder: &Path) -> io::Result<File> {
 
 /// Fails unless the temporary directory is writable and has `bytes` of free space.
 pub(super) fn check_room(bytes: u64) -> io::Result<()> {
-    let folder = std::env::temp_dir();
-    let written = nameless_file(&folder).and_then(|mut file| file.write_all(b"\n"));
-    let fits = written.and_then(|()| match free_bytes(&folder).filter(|free| *free < bytes) {
+    let dir = std::env::temp_dir();
+    let written = nameless_file(&dir).and_then(|mut file| file.write_all(b"\n"));
+    let fits = written.and_then(|()| match free_bytes(&dir).filter(|free| *free < bytes) {
         Some(free) => Err(io::Error::other(format!(
             "{} MiB are free, and up to {} MiB are needed",
             free >> 20,
@@ -92,15 +93,15 @@ pub(super) fn check_room(bytes: u64) -> io::Result<()> {
         ))),
         None => Ok(()),
     });
-    fits.map_err(|error| cannot_write(&folder, &error))
+    fits.map_err(|error| cannot_write(&dir, &error))
 }
 
 /// Adds advice to an error from writing a temporary file.
-pub(super) fn cannot_write(folder: &Path, error: &io::Error) -> io::Error {
+pub(super) fn cannot_write(dir: &Path, error: &io::Error) -> io::Error {
     io::Error::other(format!(
         "cannot write a temporary file in {}: {error}; set TMPDIR to a directory with \
              enough free space",
-        folder.display()
+        dir.display()
     ))
 }
 

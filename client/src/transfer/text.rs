@@ -1,4 +1,4 @@
-//! JSON representations of the names and values of elements.
+//! JSON representations of the names and values of collection elements, as used in a dump.
 
 use std::fmt;
 use std::marker::PhantomData;

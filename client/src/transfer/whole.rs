@@ -1,5 +1,8 @@
 //! Assembles an item from the pages of any source, and splits it into parts.
 //!
+//! A *page* is what one request to the source returns. A *part* is a piece of a large item that is
+//! written as one dump line or one transaction.
+//!
 //! Only the last page reveals whether the item changed while it was being read. Until then, the
 //! parts wait in a spool, which is a buffer that overflows into a temporary file. The spool also
 //! keeps a slow receiver from prolonging the read.
@@ -36,10 +39,14 @@ pub(super) enum Purpose {
 /// The contents of an item that have been read so far.
 pub(super) struct Gathered {
     purpose: Purpose,
+    /// The finished parts. They are kept only for [`Purpose::Copy`].
     earlier: Option<Spool>,
+    /// The number of parts, including `last`.
     parts: u64,
+    /// The part that is being filled.
     last: Contents,
     last_bytes: usize,
+    /// The total size of all parts.
     bytes: usize,
     pub(super) digest: Digest,
 }

@@ -1,4 +1,7 @@
-//! Writes items into a store.
+//! Writes the items of a transfer into a store, using several tasks in parallel.
+//!
+//! *Plain* items, the strings in database 0 that memcached's meta commands can access, are written
+//! with those commands. All other items are written with transactions.
 
 use std::collections::HashSet;
 use std::hash::{BuildHasher, RandomState};
@@ -89,18 +92,19 @@ async fn write_all(
             let mut unfinished = Unfinished::new(&cluster, existing != Existing::Replace, &copied);
             while let Some(batch) = batches.recv().await {
                 let before = written.all();
-                let mut whole = Vec::new();
+                let mut unsplit = Vec::new();
                 for record in batch {
                     match record {
+                        // Store the preceding items before this part, to preserve the order.
                         Record::Extended(item @ Extended { part: Some(part), .. }) => {
-                            let earlier = std::mem::take(&mut whole);
+                            let earlier = std::mem::take(&mut unsplit);
                             store(&cluster, earlier, existing, &copied, &mut written).await?;
                             unfinished.add(&item, part, &mut written).await?;
                         }
-                        record => whole.push(record),
+                        record => unsplit.push(record),
                     }
                 }
-                store(&cluster, whole, existing, &copied, &mut written).await?;
+                store(&cluster, unsplit, existing, &copied, &mut written).await?;
                 progress(written.all() - before);
             }
             unfinished.end(&mut written).await?;
@@ -124,7 +128,7 @@ async fn write_all(
     drop(lanes);
     let mut written = Written::default();
     while let Some(ended) = tasks.join_next().await {
-        written.add(ended.expect("these tasks do not panic, and nobody cancels them")?);
+        written.add(ended.expect("a writing task panicked or was cancelled")?);
     }
     Ok(written)
 }
@@ -165,6 +169,8 @@ async fn store(
             *record = Record::Extended(std::mem::take(entry).into());
         }
     }
+
+    // Write the records in runs that can be regrouped by kind and database.
     while !records.is_empty() {
         let mut entries = Vec::new();
         let mut items = Vec::new();
@@ -220,8 +226,8 @@ async fn store_plain(
     if calls.is_empty() {
         return Ok(());
     }
-    for (entry, answer) in sent.iter().zip(cluster.run_each(calls).await?) {
-        match answer.and_then(meta::outcome) {
+    for (entry, reply) in sent.iter().zip(cluster.run_each(calls).await?) {
+        match reply.and_then(meta::outcome) {
             Ok((Outcome::Stored, _)) => {
                 written.stored += 1;
                 copied.note(&entry.key, entry.value.len(), entry.expires);
@@ -280,15 +286,15 @@ async fn drop_existing(cluster: &Cluster, records: &mut Vec<Record>) -> Result<u
     let mut parts = vec![&keys[..]];
     while let Some(part) = parts.pop() {
         match exist(cluster, part).await {
-            Ok(answers) => found.extend(answers),
+            Ok(replies) => found.extend(replies),
             Err(error) if !error.is_refusal() => return Err(error),
             // The user may not access this key, so the write will be refused as well.
             Err(_) if part.len() == 1 => found.push(false),
             Err(_) => parts.extend(part.chunks(1).rev()),
         }
     }
-    let all = records.len();
+    let count_before = records.len();
     let mut found = found.into_iter();
     records.retain(|_| found.next() == Some(false));
-    Ok((all - records.len()) as u64)
+    Ok((count_before - records.len()) as u64)
 }

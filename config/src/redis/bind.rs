@@ -1,5 +1,8 @@
-//! The addresses of the `bind` directive. One of them identifies the host to other nodes, and the
-//! load balancer serves clients on all of them.
+//! The addresses of redis.conf's `bind` directive. One of them identifies the host to other nodes,
+//! and the load balancer serves clients on all of them.
+//!
+//! As in Redis, `*` and `::*` are the IPv4 and IPv6 wildcards, and a leading dash marks an address
+//! as optional, so that it is skipped if it is unavailable.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
@@ -26,6 +29,7 @@ impl BindAddresses {
     }
 
     fn of(all: &[Wanted<IpAddr>]) -> Self {
+        // Drop the addresses that a wildcard of the same family already covers.
         let is_covered = |ip: IpAddr| {
             all.iter().any(|it| {
                 it.place.is_unspecified() && it.place.is_ipv4() == ip.is_ipv4() && it.place != ip
@@ -35,6 +39,8 @@ impl BindAddresses {
         // `::` cannot be the primary address, because it would then accept IPv4 connections as
         // well.
         let usable = all.clone().filter(|it| it.place != Ipv6Addr::UNSPECIFIED);
+
+        // Prefer a wildcard, then a required address, then a non-loopback one, and then IPv4.
         let best = usable.min_by_key(|Wanted { place, is_optional }| {
             (!place.is_unspecified(), *is_optional, place.is_loopback(), place.is_ipv6())
         });
@@ -63,8 +69,8 @@ impl BindAddresses {
         if !self.first.is_loopback() {
             self.first = Ipv4Addr::LOCALHOST.into();
         }
-        for all in self.further.iter_mut().filter(|it| it.place == Ipv6Addr::UNSPECIFIED) {
-            all.place = Ipv6Addr::LOCALHOST.into();
+        for wildcard in self.further.iter_mut().filter(|it| it.place == Ipv6Addr::UNSPECIFIED) {
+            wildcard.place = Ipv6Addr::LOCALHOST.into();
         }
         self.further.retain(|it| it.place.is_loopback() && it.place != self.first);
         self

@@ -1,5 +1,6 @@
-//! Converts directives to the form that nodes read: validated, including the users from the ACL
-//! file, and with hashes instead of passwords. See [`RedisConf`](model::settings::RedisConf).
+//! Converts the directives of a redis.conf to the lines that nodes read. These lines are validated,
+//! include the users from the ACL file, and have hashes instead of passwords.
+//! See [`RedisConf`](model::settings::RedisConf).
 
 use std::collections::BTreeMap;
 
@@ -24,6 +25,9 @@ impl Directives {
     pub(super) fn for_nodes(&self, notes: &mut Vec<String>) -> Result<Vec<String>> {
         let mut values = BTreeMap::new();
         values.extend(self.config_file.as_ref().map(|it| (CONFIG_FILE, it.display().to_string())));
+
+        // The last line for a directive wins, except for two whose lines accumulate. Users and
+        // renames are handled below.
         for (name, value) in
             self.lines.iter().filter_map(|it| Some((it.row?.name, it.shown.clone())))
         {
@@ -37,6 +41,8 @@ impl Directives {
                 _ => drop(values.insert(name, value)),
             }
         }
+
+        // The users come from either `user` lines or the ACL file, but not from both.
         let all_channels = values.get("acl-pubsub-default").is_some_and(|it| it == "allchannels");
         let mut users = self.declared_users(all_channels)?;
         if let Some(file) = self.get("aclfile").filter(|it| it.values != [""]) {
@@ -69,6 +75,7 @@ impl Directives {
             .collect())
     }
 
+    /// Parses the `user` lines. `all_channels` says whether users may use all channels by default.
     fn declared_users(&self, all_channels: bool) -> Result<BTreeMap<String, User>> {
         let mut users = BTreeMap::new();
         for line in self
@@ -85,6 +92,7 @@ impl Directives {
         Ok(users)
     }
 
+    /// Validates the `rename-command` lines in order, and returns each as `OLD NEW`.
     fn renames(&self) -> Result<Vec<String>> {
         let mut all: Vec<String> = Vec::new();
         for line in self.named("rename-command").filter(|it| it.values != [""]) {
@@ -95,8 +103,8 @@ impl Directives {
             };
             let so_far = Renames::parse(all.iter().map(String::as_str));
             let exists = |name: &str| {
-                let own = so_far.resolve(name.as_bytes()).and_then(|it| str::from_utf8(it).ok());
-                own.is_some_and(|it| is_command(it) && !it.contains('|'))
+                let original = so_far.resolve(name.as_bytes()).and_then(|it| str::from_utf8(it).ok());
+                original.is_some_and(|it| is_command(it) && !it.contains('|'))
             };
             if !exists(old) {
                 return Err(line.error("there is no such command, or it has already been renamed"));

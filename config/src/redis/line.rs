@@ -1,4 +1,4 @@
-//! A single directive and its values, from a line of a file, a flag or an environment variable.
+//! A single Redis directive and its values, from redis.conf, a flag or an environment variable.
 //! Error messages never echo a value, because it may be a password.
 
 use model::settings::directives::{self, Directive, Effect, Syntax};
@@ -73,6 +73,8 @@ impl Line {
     /// if the line should be ignored, after adding a warning to `notes`.
     pub(super) fn check(&mut self, notes: &mut Vec<String>) -> Result<bool> {
         let syntax = self.row.map(|it| it.syntax);
+
+        // Accept other spellings of a boolean, but warn that Redis would not.
         if syntax == Some(Syntax::YesNo)
             && let Ok(is_yes) = self.is_yes()
             && let word = if is_yes { "yes" } else { "no" }
@@ -102,6 +104,8 @@ impl Line {
                      argument or line",
             ));
         }
+
+        // Invalid values are an error, unless the directive is lenient or an unknown tuning one.
         match &checked {
             Ok(shown) => self.shown = shown.replace(char::is_control, " "),
             Err(why) if self.row.is_some_and(|it| !it.is_lenient) => return Err(self.error(why)),
@@ -112,6 +116,8 @@ impl Line {
         Ok(checked.is_ok())
     }
 
+    /// Validates the values, and returns them as `CONFIG GET` shows them. A directive that the
+    /// store refuses is accepted only with one of its harmless values.
     fn checked_values(&self) -> std::result::Result<String, String> {
         let row = self.row.ok_or_else(|| unknown(&self.name, "remove it"))?;
         let values = Vec::from_iter(self.values.iter().map(String::as_str));
@@ -149,9 +155,9 @@ impl Line {
 
 fn split_arguments(line: &[u8]) -> std::result::Result<Vec<String>, &'static str> {
     let mut line = line.to_vec();
-    let mut places = Vec::new();
-    split_words(&mut line, &mut places).ok_or("its quotes are unbalanced")?;
-    let words = places.into_iter().map(|place| String::from_utf8(line[place].to_vec()).ok());
+    let mut ranges = Vec::new();
+    split_words(&mut line, &mut ranges).ok_or("its quotes are unbalanced")?;
+    let words = ranges.into_iter().map(|range| String::from_utf8(line[range].to_vec()).ok());
     words.collect::<Option<_>>().ok_or("it is not UTF-8: save the file as UTF-8")
 }
 

@@ -1,4 +1,5 @@
-//! Sends the key browser's commands to the store, and converts failures into HTTP errors.
+//! Sends Redis commands to the store for the *key browser*, the part of the dashboard that shows
+//! and edits items, and converts failures into HTTP errors.
 
 use axum::http::StatusCode;
 use model::request::Request;
@@ -7,12 +8,14 @@ use model::transaction::{Builder, Reply, ReplyForm, Shape, Transaction};
 use super::MAX_ITEM_BYTES;
 use crate::node::Node;
 
+/// An HTTP status with an error message for the response body.
 pub(super) type Failure = (StatusCode, String);
 
 pub(super) fn invalid(why: impl std::fmt::Display) -> Failure {
     (StatusCode::BAD_REQUEST, format!("The request is invalid: {why}.\n"))
 }
 
+/// Converts an error reply from the store to a 503 response.
 pub(super) fn refused(text: &[u8]) -> Failure {
     let text = String::from_utf8_lossy(text.trim_ascii_end());
     let text = text.trim_start_matches("SERVER_ERROR ").trim_start_matches("ERR ");
@@ -41,18 +44,20 @@ pub(super) async fn run(
 
 /// Sends a transaction, and returns its reply.
 pub(super) async fn send(node: &Node, transaction: Transaction) -> Result<Reply, Failure> {
-    let answer = node.call(Request::Transaction(transaction)).await;
-    let answer =
-        answer.ok_or((StatusCode::SERVICE_UNAVAILABLE, "The store did not reply.\n".to_owned()))?;
-    let block = answer.strip_prefix(b"TXN ").ok_or_else(|| refused(&answer))?;
+    let reply = node.call(Request::Transaction(transaction)).await;
+    let reply =
+        reply.ok_or((StatusCode::SERVICE_UNAVAILABLE, "The store did not reply.\n".to_owned()))?;
+
+    // The reply is a header line that begins with `TXN`, the encoded reply, and a line ending.
+    let block = reply.strip_prefix(b"TXN ").ok_or_else(|| refused(&reply))?;
     let packed = block.splitn(2, |byte| *byte == b'\n').nth(1);
     packed.and_then(|packed| Reply::decode(packed.strip_suffix(b"\r\n")?)).ok_or_else(unexpected)
 }
 
 /// Runs a single command, and converts an error reply into a failure.
-pub(super) async fn call(node: &Node, db: u8, words: &[&[u8]]) -> Result<Reply, Failure> {
+pub(super) async fn call(node: &Node, db: u8, args: &[&[u8]]) -> Result<Reply, Failure> {
     let mut command = Builder::default();
-    command.then(words);
+    command.then(args);
     match run(node, db, &command).await?.and_then(|mut replies| replies.pop()) {
         Some(Reply::Error(text)) => Err(refused(&text)),
         reply => reply.ok_or_else(unexpected),

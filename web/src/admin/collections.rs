@@ -1,6 +1,7 @@
-//! Paginates collections of any size for the key browser, using the same commands as clients.
+//! Paginates collections of any size for the dashboard's key browser, using the same commands as
+//! clients.
 //!
-//! | type | cursor | an element |
+//! | type | format of the cursor | JSON fields of each element |
 //! | --- | --- | --- |
 //! | list | `list:RANK` | `rank`, `value`, `bytes` |
 //! | sorted set | `zset:RANK` | `rank`, `value`, `bytes`, `score` |
@@ -9,8 +10,8 @@
 //! | stream | `stream:ID` | `id`, `fields` like those of a hash, `field_count` |
 //!
 //! Names and values are base64-encoded and truncated, and `bytes` is the length of the complete
-//! value. A scan returns a packed collection all at once, so its cursor may end with `+N`, the
-//! number of elements to skip.
+//! value. A small collection is stored *packed*, as one value, and a scan returns it all at once.
+//! A scan's cursor may therefore end with `+N`, the number of elements to skip.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -56,19 +57,19 @@ pub(super) async fn add_lengths(
     db: u8,
     rows: Vec<(&[u8], &mut Value)>,
 ) -> Result<(), Failure> {
-    let mut questions = Builder::default();
-    let mut asked = Vec::new();
+    let mut commands = Builder::default();
+    let mut collection_rows = Vec::new();
     for (key, row) in rows {
         if let Some(item_type) = row["type"].as_str().and_then(|name| type_of(name.as_bytes())) {
-            questions.then(&[length_command(item_type), key]);
-            asked.push(row);
+            commands.then(&[length_command(item_type), key]);
+            collection_rows.push(row);
         }
     }
-    if asked.is_empty() {
+    if collection_rows.is_empty() {
         return Ok(());
     }
-    let replies = run(node, db, &questions).await?.ok_or_else(unexpected)?;
-    for (row, reply) in asked.into_iter().zip(replies) {
+    let replies = run(node, db, &commands).await?.ok_or_else(unexpected)?;
+    for (row, reply) in collection_rows.into_iter().zip(replies) {
         if let Reply::Integer(length) = reply {
             row["length"] = length.into();
         }
@@ -81,6 +82,7 @@ pub(super) async fn add_lengths(
 struct PageStart<'a> {
     /// A rank, a scan cursor, or a stream id.
     at: &'a str,
+    /// The number of elements at the start of a scan's reply that earlier pages have shown.
     skip: usize,
 }
 
@@ -141,6 +143,8 @@ impl Browsed<'_> {
             0 => self.number(&[b"memory", b"usage", self.key]).await?,
             bytes => bytes,
         };
+
+        // Limit the page to as many elements of average size as fit in `PAGE_BYTES`.
         let fitting = PAGE_BYTES.saturating_mul(length) / bytes.max(1);
         let count = count.unwrap_or(MAX_ELEMENTS);
         let count = if bytes > PAGE_BYTES { count.min(fitting) } else { count };
@@ -166,8 +170,8 @@ impl Browsed<'_> {
     }
 
     /// Runs a command that returns a count. Returns 0 if the item is gone.
-    async fn number(&self, words: &[&[u8]]) -> Result<usize, Failure> {
-        match call(self.node, self.db, words).await? {
+    async fn number(&self, args: &[&[u8]]) -> Result<usize, Failure> {
+        match call(self.node, self.db, args).await? {
             Reply::Integer(number) => number.try_into().map_err(|_| unexpected()),
             _ => Ok(0),
         }
@@ -188,18 +192,18 @@ impl Browsed<'_> {
     async fn fetch(&self, start: PageStart<'_>, count: usize) -> Result<Page, Failure> {
         let last = start.rank().saturating_add(count).min(isize::MAX.cast_unsigned());
         let numbers = [count, count + 1, last].map(|number| number.to_string());
-        let [scanned, ranged, last] = numbers.each_ref().map(String::as_bytes);
+        let [scan_count, range_count, last] = numbers.each_ref().map(String::as_bytes);
         let key = self.key;
         let at = start.at.as_bytes();
-        let words: &[&[u8]] = match self.item_type {
+        let args: &[&[u8]] = match self.item_type {
             ItemType::String => return Ok(Page::default()),
             ItemType::List => &[b"lrange", key, at, last],
             ItemType::SortedSet => &[b"zrange", key, at, last, b"withscores"],
-            ItemType::Set => &[b"sscan", key, at, b"count", scanned],
-            ItemType::Hash => &[b"hscan", key, at, b"count", scanned],
-            ItemType::Stream => &[b"xrange", key, at, b"+", b"count", ranged],
+            ItemType::Set => &[b"sscan", key, at, b"count", scan_count],
+            ItemType::Hash => &[b"hscan", key, at, b"count", scan_count],
+            ItemType::Stream => &[b"xrange", key, at, b"+", b"count", range_count],
         };
-        let reply = call(self.node, self.db, words).await?;
+        let reply = call(self.node, self.db, args).await?;
         page_of(self.item_type, &reply, start, count).ok_or_else(unexpected)
     }
 }
@@ -208,6 +212,7 @@ impl Browsed<'_> {
 /// `None` if the reply has an unexpected form.
 fn page_of(item_type: ItemType, reply: &Reply, start: PageStart<'_>, count: usize) -> Option<Page> {
     let parts = parts_of(reply)?;
+    // The number of replies per element: two for a field and its value, or a member and its score.
     let width = 1 + usize::from(matches!(item_type, ItemType::Hash | ItemType::SortedSet));
     match item_type {
         ItemType::String => None,
@@ -227,6 +232,7 @@ fn page_of(item_type: ItemType, reply: &Reply, start: PageStart<'_>, count: usiz
         ItemType::Set | ItemType::Hash => {
             let [cursor, found] = parts else { return None };
             let found = parts_of(found)?.chunks(width).skip(start.skip);
+            // If the scan returned more than a page, the next page repeats it and skips further.
             let next = match found.len() > count {
                 true => Some(format!("{}+{}", start.at, start.skip + count)),
                 false => Some(text_of(cursor)?.to_owned()).filter(|cursor| cursor != "0"),

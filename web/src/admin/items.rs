@@ -54,9 +54,9 @@ struct ItemQuery {
 impl ItemQuery {
     /// Parses a request body, and returns the query and its decoded key.
     fn parse(body: &[u8]) -> Result<(ItemQuery, Vec<u8>), Failure> {
-        let asked: ItemQuery = serde_json::from_slice(body).map_err(invalid)?;
-        let key = STANDARD.decode(&asked.key).map_err(invalid)?;
-        Ok((asked, key))
+        let query: ItemQuery = serde_json::from_slice(body).map_err(invalid)?;
+        let key = STANDARD.decode(&query.key).map_err(invalid)?;
+        Ok((query, key))
     }
 }
 
@@ -110,14 +110,15 @@ async fn describe(
     if keys.is_empty() {
         return Ok(Vec::new());
     }
-    let mut questions = Builder::default();
+    let mut commands = Builder::default();
     for key in &keys {
         for name in ["type", "strlen", "pttl"] {
-            questions.then(&[name.as_bytes(), key]);
+            commands.then(&[name.as_bytes(), key]);
         }
     }
-    let replies = run(node, db, &questions).await?.ok_or_else(unexpected)?;
+    let replies = run(node, db, &commands).await?.ok_or_else(unexpected)?;
     let rows = keys.iter().zip(replies.chunks(3)).filter_map(|(key, replies)| {
+        // A TTL of -2 means that the key no longer exists. `STRLEN` fails for a collection.
         let [Reply::Status(name), length, Reply::Integer(ttl_ms @ -1..)] = replies else {
             return None;
         };
@@ -129,8 +130,8 @@ async fn describe(
         (with_plain || !is_plain).then(|| (*key, row()))
     });
     let mut rows = Vec::from_iter(rows);
-    let places = rows.iter_mut().map(|(key, row)| (*key, row)).collect();
-    collections::add_lengths(node, db, places).await?;
+    let rows_by_key = rows.iter_mut().map(|(key, row)| (*key, row)).collect();
+    collections::add_lengths(node, db, rows_by_key).await?;
     Ok(rows.into_iter().map(|(_, row)| row).collect())
 }
 
@@ -139,10 +140,10 @@ async fn describe(
 pub(super) async fn item(State(node): State<Arc<Node>>, body: Bytes) -> Answer {
     let (ItemQuery { db, cursor, count, .. }, key) = ItemQuery::parse(&body)?;
     check_length(&node, db, &key).await?;
-    let mut questions = Builder::default();
-    questions.then(&[&b"item.get"[..], &key]);
-    questions.then(&[&b"pttl"[..], &key]);
-    let replies = run(&node, db, &questions).await?.ok_or_else(unexpected)?;
+    let mut commands = Builder::default();
+    commands.then(&[&b"item.get"[..], &key]);
+    commands.then(&[&b"pttl"[..], &key]);
+    let replies = run(&node, db, &commands).await?.ok_or_else(unexpected)?;
     let (item, ttl_ms) = match &replies[..] {
         [Reply::Array(item), Reply::Integer(ttl_ms)] => (item, ttl_ms),
         [Reply::Nil, _] => return Ok(Value::Null.to_string()),
@@ -170,9 +171,9 @@ pub(super) async fn item(State(node): State<Arc<Node>>, body: Bytes) -> Answer {
 
 /// Rejects a string that is so large that it would stall this node and the browser.
 async fn check_length(node: &Node, db: u8, key: &[u8]) -> Result<(), Failure> {
-    let mut question = Builder::default();
-    question.then(&[b"strlen", key]);
-    match run(node, db, &question).await?.as_deref() {
+    let mut command = Builder::default();
+    command.then(&[b"strlen", key]);
+    match run(node, db, &command).await?.as_deref() {
         Some(&[Reply::Integer(bytes)]) if bytes > MAX_ITEM_BYTES as i64 => Err((
             StatusCode::UNPROCESSABLE_ENTITY,
             format!(
@@ -194,15 +195,15 @@ pub(super) async fn change(
     let cas = cas.map(|cas| cas.parse()).transpose().map_err(invalid)?;
     let value = value.map(|value| STANDARD.decode(value)).transpose().map_err(invalid)?;
     let ttl_ms = ttl_ms.map(|ms| ms.to_string());
-    let words: Vec<&[u8]> = match (&value, &ttl_ms) {
+    let args: Vec<&[u8]> = match (&value, &ttl_ms) {
         (None, _) => vec![b"del", &key],
         (Some(value), None) => vec![b"set", &key, value, b"keepttl"],
         (Some(value), Some(ms)) => vec![b"set", &key, value, b"px", ms.as_bytes()],
     };
     let mut commands = Builder::default();
     commands.when(Condition { db, key: &key, test: cas.map_or(Test::Missing, Test::Token) });
-    commands.then(&words);
-    let [name, shown] = [words[0], &key].map(String::from_utf8_lossy);
+    commands.then(&args);
+    let [name, shown] = [args[0], &key].map(String::from_utf8_lossy);
     audit::note("http", from, &format!("{name} {shown} in database {db}"));
     let conflict = |why: &str| Err((StatusCode::CONFLICT, format!("{why}\n")));
     match run(&node, db, &commands).await?.as_deref() {

@@ -1,23 +1,25 @@
 //! The administration API of the HTTP port. Every request requires the token, and takes its
 //! argument as the body:
 //!
-//! ```text
-//! POST /api/login                         does nothing: the answer says whether the token is right
-//! POST /api/read       mg user:7 v        an item or keys, with the commands mg, me and ml
-//! POST /api/write      md user:7          changes an item, with any command for one; a value is the
-//!                                         second line
-//! POST /api/keys, /api/item, /api/change  the same for all other items: see `items`
-//! POST /api/watch                         waits for changes of keys: see `watch`
-//! POST /api/longest                       the measured queues, with their keys
-//! POST /api/traffic                       hot keys and slow requests
-//! POST /api/transfer   srv-2              the next leader; if empty, the most up-to-date voter
-//! POST /api/remove     srv-3              removes a server, as `store removesrv` does
-//! POST /api/backup                        has a server write a scheduled backup now
-//! POST /api/log        store_lb=debug     what is logged until the process ends, as in STORE_LOG
-//! ```
+//! - `POST /api/login` does nothing. The response shows whether the token is correct.
+//! - `POST /api/read` reads an item or lists keys with one of the memcached-style commands `mg`,
+//!   `me` and `ml`, such as `mg user:7 v`.
+//! - `POST /api/write` runs a memcached command that changes one item, such as `md user:7`. A value
+//!   goes on the second line.
+//! - `POST /api/keys`, `/api/item` and `/api/change` list, read and change the items that
+//!   memcached's commands cannot access. See `items`.
+//! - `POST /api/watch` waits for keys to change. See `watch`.
+//! - `POST /api/longest` returns the longest queues with their keys.
+//! - `POST /api/traffic` returns hot keys and slow requests.
+//! - `POST /api/transfer` transfers the leadership to a server such as `srv-2` or, if the body is
+//!   empty, to the most up-to-date voter.
+//! - `POST /api/remove` removes a server such as `srv-3`, as `store removesrv` does.
+//! - `POST /api/backup` makes a server write a scheduled backup now.
+//! - `POST /api/log` sets the log levels until the process exits. The body has the syntax of
+//!   `STORE_LOG`, such as `store_lb=debug`.
 //!
-//! Load balancers serve all of these. Servers accept no orders, so they lack transfer, remove and
-//! backup.
+//! Transfer, remove and backup are *orders*: an operator's requests to the leader. Only load
+//! balancers serve these three routes.
 
 mod calls;
 mod collections;
@@ -117,11 +119,11 @@ async fn write(
     Extension(from): Extension<SocketAddr>,
     text: Bytes,
 ) -> Response {
-    let Some((request, act)) = one_write(&text) else {
+    let Some((request, description)) = one_write(&text) else {
         let why = "Only a command that changes one key and returns a reply is allowed here.\n";
         return (StatusCode::BAD_REQUEST, why).into_response();
     };
-    audit::note("http", from, &act);
+    audit::note("http", from, &description);
     answer(&node, request).await
 }
 
@@ -138,8 +140,8 @@ fn one_write(text: &[u8]) -> Option<(Request, String)> {
         Target::Items(keys) if packed_keys(keys).count() == 1 => packed_keys(keys).next()?,
         Target::Items(_) | Target::Prefix(_) | Target::All(_) | Target::Session(_) => return None,
     };
-    let act = format!("{} {}", operation.describe().name, String::from_utf8_lossy(key));
-    (text.is_empty() && !request.noreply()).then_some((request, act))
+    let description = format!("{} {}", operation.describe().name, String::from_utf8_lossy(key));
+    (text.is_empty() && !request.noreply()).then_some((request, description))
 }
 
 /// Parses `line` as a memcached request, and returns it only if it changes nothing. The key need
@@ -147,6 +149,7 @@ fn one_write(text: &[u8]) -> Option<(Request, String)> {
 fn only_read(line: &[u8]) -> Option<Request> {
     let mut line = BytesMut::from(&[line.trim_ascii_end(), b"\r\n"].concat()[..]);
     let Parsed::Request(mut request) = Parser::new(0).next(&mut line) else { return None };
+    // Do not claim the right to recompute a stale item, which belongs to a real client.
     if let Request::MetaGet { claims, .. } = &mut request {
         *claims = false;
     }
@@ -188,19 +191,19 @@ async fn back_up(State(node): State<Arc<Node>>, Extension(from): Extension<Socke
 /// Sends an order repeatedly until it has been carried out, is refused or times out.
 async fn send_order(node: &Node, from: SocketAddr, order: Order) -> Answer {
     let unavailable = |why: &str| Err((StatusCode::SERVICE_UNAVAILABLE, format!("{why}\n")));
-    let (orders, taken) = mpsc::channel(1);
+    let (orders, order_receiver) = mpsc::channel(1);
     let (sender, mut outcomes) = mpsc::channel(1);
-    let administrator = Administrator { from, orders: taken, outcomes: sender };
+    let administrator = Administrator { from, orders: order_receiver, outcomes: sender };
     let accepted = node.orders.as_ref().map(|all| all.try_send(administrator));
     if !matches!(accepted, Some(Ok(()))) {
         return unavailable("The load balancer is busy.");
     }
     let mut pending = PendingOrder { order, removed: None };
-    let until = Instant::now() + ORDER_TIMEOUT;
+    let deadline = Instant::now() + ORDER_TIMEOUT;
     loop {
         // Sending fails only if the load balancer is stopping, which the receive below reports.
         let _ = orders.send(pending.order.clone()).await;
-        match timeout_at(until, outcomes.recv()).await {
+        match timeout_at(deadline, outcomes.recv()).await {
             Ok(Some(outcome)) => {
                 if let Some(answer) = pending.go_on(outcome) {
                     return answer;
@@ -229,6 +232,7 @@ impl PendingOrder {
             (OrderOutcome::Done(text), _) => return Some(Ok(format!("{text}.\n"))),
             (OrderOutcome::Pending(_), _) => {}
             (OrderOutcome::HandsOver(name), _) => self.order = Order::Transfer { to: Some(name) },
+            // The leader has resolved the server's name, so address it by id from now on.
             (OrderOutcome::Removes { id, name, .. }, _) => {
                 let server = format!("#{id}");
                 self.order = Order::Remove { server, force: false, only_look: false };

@@ -24,6 +24,7 @@ pub(super) async fn longest(State(node): State<Arc<Node>>) -> Answer {
     serde_json::to_string(&queues).map_err(|_| unexpected())
 }
 
+/// Parses one row of the reply to `item.longest`.
 fn queue(row: &Reply) -> Option<Queue> {
     use Reply::{Array, Bulk, Integer};
     let Array(parts) = row else { return None };
@@ -39,6 +40,7 @@ fn queue(row: &Reply) -> Option<Queue> {
     })
 }
 
+/// Parses the optional end of such a row, which describes the elements that wait for consumers.
 fn backlog(parts: &[Reply]) -> Option<Backlog> {
     use Reply::{Bulk, Integer};
     let [Integer(waiting), Integer(secs), Integer(groups), Integer(pending), group, ..] = parts

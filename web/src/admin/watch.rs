@@ -1,11 +1,12 @@
 //! Long polling that keeps the key browser up to date. Each request is one step of a watch, and its
 //! response contains the latest change of each key, without values.
 //!
-//! ```text
-//! {"db", "prefix", "item", "place"}  ->  {"place", "cleared", "keys", "item_changed", "is_crowded"}
-//!                                        {"is_stale": true}    the page must list its keys again
-//!                                        {"trouble": "..."}    there is no watch at the moment
-//! ```
+//! A request is a JSON object with `db`, `prefix`, `item` and `place`. The response is one of:
+//!
+//! - The changes (`cleared`, `keys` and `item_changed`) and the next `place`. `is_crowded` is true
+//!   if too many browsers were already waiting, so that this request did not wait.
+//! - `{"is_stale": true}`, which means that the page must list its keys again.
+//! - `{"trouble": "..."}`, which explains why watching is currently not possible.
 //!
 //! Keys are in base64, and a `pattern` may be given instead of the prefix. The `place` is a
 //! position in the history of events. A request without one returns immediately with the current
@@ -87,18 +88,22 @@ async fn follow(
     place: Option<(EventId, &str)>,
 ) -> Result<Option<Value>, Failure> {
     let mut poll = EventsPoll { db: changes.db, ..EventsPoll::default() };
-    let room = node.watchers.try_acquire();
+
+    // Only a few browsers may wait at once. Without a permit, poll without waiting.
+    let permit = node.watchers.try_acquire();
     if let Some((after, _)) = place {
         poll.prefixes = [changes.prefix.clone()].into_iter().chain(changes.item.clone()).collect();
         poll.after = after;
-        poll.wait = if room.is_ok() { MAX_POLL_WAIT } else { Duration::ZERO };
+        poll.wait = if permit.is_ok() { MAX_POLL_WAIT } else { Duration::ZERO };
     }
+
+    // Only the first poll waits. Further polls fetch the rest, until the history is exhausted.
     let mut bytes = 0;
     for _ in 0..MAX_POLLS {
         let waits = !poll.wait.is_zero();
-        let answer = ask(node, &poll).await;
+        let reply = ask(node, &poll).await;
         poll.wait = Duration::ZERO;
-        let polled = match answer {
+        let polled = match reply {
             Ok(Some(polled)) => polled,
             Ok(None) => break,
             // A failover may have used up the poll's time, so retry without waiting.
@@ -107,6 +112,8 @@ async fn follow(
         };
         let cluster = String::from_utf8_lossy(&polled.cluster);
         bytes += polled.encoded.len();
+
+        // Give up if the position belongs to another cluster or too many keys have changed.
         if place.is_some_and(|(_, known)| known != cluster)
             || !polled.events().all(|event| changes.add(event))
         {
@@ -118,10 +125,10 @@ async fn follow(
             // browser receives the event for that change in its next poll.
             let rows = changes.keys.iter_mut().map(|(key, row)| (&key[..], row)).collect();
             add_lengths(node, changes.db, rows).await?;
-            let mut news = changes.into_json();
-            news["place"] = format!("{}@{cluster}", polled.through).into();
-            news["is_crowded"] = room.is_err().into();
-            return Ok(Some(news));
+            let mut response = changes.into_json();
+            response["place"] = format!("{}@{cluster}", polled.through).into();
+            response["is_crowded"] = permit.is_err().into();
+            return Ok(Some(response));
         }
         if bytes > MAX_BYTES {
             break;

@@ -1,4 +1,5 @@
-//! Exports the findings about the cluster as metrics.
+//! The metrics that alerts are based on, chiefly the *findings* about the cluster, which are the
+//! results of the checks in [`cluster::health`].
 
 use std::collections::BTreeSet;
 

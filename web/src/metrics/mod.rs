@@ -1,5 +1,9 @@
 //! The `/metrics` endpoint. `docs/reference/monitoring.md` lists every metric, and
 //! `tests/processes/monitoring.rs` checks that the list matches.
+//!
+//! A server exports its own metrics. A load balancer exports its own, and also those that the
+//! servers have reported to it, mostly as `store_lb_server_*`. Each helper appends one group of
+//! metrics to an [`Exposition`], a buffer in Prometheus's text format.
 
 mod exposition;
 mod findings;
@@ -230,6 +234,8 @@ fn servers(status: &Status, text: &mut Exposition) {
             status.servers.iter().map(|(name, server)| ([("server", &**name)], value(server)));
         text.each(name, Type::Gauge, help, values);
     }
+
+    // How far each standby lags behind.
     let lags = status
         .servers
         .iter()
@@ -239,6 +245,8 @@ fn servers(status: &Status, text: &mut Exposition) {
     text.each("store_lb_standby_lag_seconds", Type::Gauge, help, seconds);
     let bytes = lags.map(|(labels, lag)| (labels, lag.bytes));
     text.each("store_lb_standby_lag_bytes", Type::Gauge, "Bytes that the standby lacks.", bytes);
+
+    // The figures from each server's latest report.
     type FromReport = fn(&Said) -> u64;
     let of_report: [(&str, Type, &str, FromReport); 10] = [
         ("store_lb_server_term", Type::Gauge, "The server's Raft term.", |said| said.term),
@@ -387,6 +395,7 @@ fn longest_queues(queues: &[Queue], text: &mut Exposition) {
 
 type Figure = fn(&Queue) -> Option<u64>;
 
+/// The name, help text and value of each metric of a queue that an operator has made public.
 const OF_PUBLIC_QUEUES: [(&str, &str, Figure); 6] = [
     ("store_queue_length", "Length of a public queue.", |it| Some(it.length)),
     ("store_queue_waiting", "Elements waiting for a consumer.", |it| {

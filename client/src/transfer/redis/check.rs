@@ -85,6 +85,8 @@ impl Survey {
         }
     }
 
+    /// Checks the surveyed items against the cluster `to`. `left` lists the items that the reader
+    /// had to skip.
     pub(super) async fn forecast(self, left: Left, to: &Cluster) -> Result<Forecast, CopyError> {
         let Survey { items, bytes, reserved, spooled_bytes, ends } = self;
         let (lasting, changing) = left.split_changing();
@@ -95,18 +97,21 @@ impl Survey {
                  {stream}"
             )
         }));
-        if let Some(room) = MemoryStats::of(to).await?.room().filter(|room| *room < bytes) {
-            let room = size_text(room);
+        if let Some(free_space) = MemoryStats::of(to).await?.room().filter(|free_space| *free_space < bytes) {
+            let free_space = size_text(free_space);
             problems.push(format!(
-                "the cluster has space for only {room}; raise its memory limit (-m)"
+                "the cluster has space for only {free_space}; raise its memory limit (-m)"
             ));
         }
         if spooled_bytes > 0 {
             problems.extend(check_room(spooled_bytes as u64).err().map(|error| error.to_string()));
         }
+
+        // Test the write permission on the smallest and largest key. The conditions contradict
+        // each other, so nothing is deleted.
         for key in ends.iter().flatten() {
-            let never = Transaction::new().when([Condition::exists(key), Condition::missing(key)]);
-            match to.transact(&never.then([Op::delete(key)])).await.map_err(Error::from) {
+            let unsatisfiable = Transaction::new().when([Condition::exists(key), Condition::missing(key)]);
+            match to.transact(&unsatisfiable.then([Op::delete(key)])).await.map_err(Error::from) {
                 Ok(_) => continue,
                 Err(error) if !error.is_refusal() => return Err(error.into()),
                 Err(why) => {
@@ -124,6 +129,7 @@ impl Survey {
 impl Forecast {
     /// Adds the problems and notes that follow from the output of `INFO all`.
     pub(super) fn add_usage(&mut self, info: &Info) {
+        // Report each command that has been called on Redis and that the store does not support.
         for (name, counts) in info.with_prefix("cmdstat_") {
             let calls = count_in(counts, "calls");
             let spec = Spec::of(name.split('|').map(str::as_bytes));
@@ -164,6 +170,8 @@ pub(super) async fn compare_settings(
     forecast: &mut Forecast,
 ) -> Result<(), CopyError> {
     let Forecast { problems, notes, .. } = forecast;
+
+    // In the messages and locals below, "it" and "theirs" mean Redis, and "ours" the cluster.
     let our_events = parameter(to, NOTIFY_KEYSPACE_EVENTS).await?;
     match link.parameter(NOTIFY_KEYSPACE_EVENTS).await? {
         Some(events) if !covers(&our_events, &events) => problems.push(format!(
@@ -184,6 +192,9 @@ pub(super) async fn compare_settings(
             "it accepts values of up to {theirs}, but the cluster's limit is {ours}"
         ));
     }
+
+    // Redis's eviction policy applies only if it has a memory limit. A different policy is a
+    // problem only if the cluster could evict keys without a TTL and Redis could not.
     let policy = info.field("maxmemory_policy").filter(|_| info.number("maxmemory") != Some(0));
     match (policy.unwrap_or("noeviction"), &*parameter(to, "maxmemory-policy").await?) {
         (theirs, ours) if theirs == ours => {}
@@ -197,16 +208,19 @@ pub(super) async fn compare_settings(
             "it never evicts keys without a TTL, but a full cluster would: change its setting evict".to_owned(),
         ),
     }
+
     let settings = to.stats("settings").await?;
     let setting = |wanted| settings.iter().find(|(name, _)| name == wanted).map(|it| &*it.1);
-    let most = setting("maxconns").and_then(|most| most.parse::<u64>().ok());
-    if let Some((clients, most)) = info.number("connected_clients").zip(most).filter(|(a, b)| a > b)
+    let max_clients = setting("maxconns").and_then(|max_clients| max_clients.parse::<u64>().ok());
+    if let Some((clients, max_clients)) = info.number("connected_clients").zip(max_clients).filter(|(a, b)| a > b)
     {
         problems.push(format!(
-            "it has {clients} clients, but a node accepts only {most}: raise \
+            "it has {clients} clients, but a node accepts only {max_clients}: raise \
                  --max-connections"
         ));
     }
+
+    // Redis always lists the `default` user.
     let has_users = matches!(link.ask_line("ACL USERS").await?, Reply::Array(all) if all.len() > 1);
     if has_users || link.has_logged_in {
         notes.push(
@@ -231,6 +245,8 @@ pub(super) async fn compare_settings(
 /// Returns whether the notification flags `ours` publish every event that `theirs` do, ignoring
 /// module events.
 fn covers(ours: &str, theirs: &str) -> bool {
+    // `A` is an alias for several event classes, and `d` selects module events. Redis publishes
+    // nothing unless both a channel type (`K` or `E`) and an event class are set.
     let [ours, theirs] = [ours, theirs].map(|it| it.replace('A', "g$lshzxet").replace('d', ""));
     let is_on = theirs.contains(['K', 'E']) && theirs.contains(|flag| !"KE".contains(flag));
     !is_on || theirs.chars().all(|flag| ours.contains(flag))

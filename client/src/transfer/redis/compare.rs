@@ -88,7 +88,7 @@ impl Comparer<'_> {
     /// Describes how the cluster's item differs from the Redis item, if it does. Keys and hash
     /// fields that are about to expire may be missing.
     fn difference(&self, wanted: &Whole, seen: FoundItem) -> Option<&'static str> {
-        let here = self.expiry_here;
+        let to_stored = self.expiry_here;
         let tolerance_ms = TOLERANCE_MS + self.slack_ms;
         // Anything that expires before this time may already be gone on one side.
         let soon_ms = unix_ms() + tolerance_ms;
@@ -103,15 +103,17 @@ impl Comparer<'_> {
         let [theirs, ours] = [&wanted.digest, &found.digest];
         if theirs.sum != ours.sum
             || theirs.outliving(soon_ms).any(|(field, _)| !ours.expiring.contains_key(field))
-            || ours.outliving(here(soon_ms)).any(|(field, _)| !theirs.expiring.contains_key(field))
+            || ours.outliving(to_stored(soon_ms)).any(|(field, _)| !theirs.expiring.contains_key(field))
         {
             return Some("has a different value");
         }
-        let of_key =
-            wanted.last.expires_ms.map_or(0, here).abs_diff(found.last.expires_ms.unwrap_or(0));
+
+        // Find the largest difference between expiry times, of the key or of any hash field.
+        let key_gap_ms =
+            wanted.last.expires_ms.map_or(0, to_stored).abs_diff(found.last.expires_ms.unwrap_or(0));
         let gap =
-            |(field, at_ms): (_, &u64)| Some(ours.expiring.get(field)?.abs_diff(here(*at_ms)));
-        let gap_ms = theirs.expiring.iter().filter_map(gap).fold(of_key, u64::max);
+            |(field, at_ms): (_, &u64)| Some(ours.expiring.get(field)?.abs_diff(to_stored(*at_ms)));
+        let gap_ms = theirs.expiring.iter().filter_map(gap).fold(key_gap_ms, u64::max);
         (gap_ms > tolerance_ms).then_some("has another TTL")
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! Such a key is *stale* if an earlier copy created it, for example a queue that the source has
 //! since drained. A stale key means that the cluster's data is wrong. Any other extra key may be
-//! there on purpose.
+//! there on purpose. The [`Journal`] tells the two kinds apart by their cas tokens.
 
 use std::collections::BTreeMap;
 
@@ -110,8 +110,8 @@ impl Sweeper {
         let mut found = BTreeMap::new();
         let mut is_shared = false;
         let mut known = Known::default();
-        let mut all = Keys::new(store, db);
-        while let Some(mut keys) = all.next().await? {
+        let mut scan = Keys::new(store, db);
+        while let Some(mut keys) = scan.next().await? {
             keys.retain(|key| !copied.contains(key) && known.insert(key));
             for keys in keys.chunks(MOST_KEYS) {
                 let mut deletions = Vec::new();
@@ -148,6 +148,7 @@ impl Sweeper {
         items: Items<'_>,
         keys: &[Vec<u8>],
     ) -> Result<Vec<Option<u64>>, CopyError> {
+        // Without a journal the tokens mean nothing, and nothing will be removed, so skip the read.
         if !self.journal.is_kept() && self.wish == ExtraKeys::Report {
             return Ok(vec![Some(0); keys.len()]);
         }

@@ -14,6 +14,7 @@ const MAX_SILENCE_S: u64 = 15;
 #[derive(Clone, Debug)]
 pub(super) struct Info {
     text: String,
+    /// This machine's Unix times before the request and after the reply, for measuring clock skew.
     asked_ms: u64,
     answered_ms: u64,
 }
@@ -69,9 +70,9 @@ impl Info {
 
     /// Returns whether the server runs at least this version of `server`, which is `redis` or
     /// `valkey`.
-    pub(super) fn is_at_least(&self, server: &str, least: [u32; 2]) -> bool {
+    pub(super) fn is_at_least(&self, server: &str, min_version: [u32; 2]) -> bool {
         let version = self.field(&format!("{server}_version")).unwrap_or_default();
-        version.split('.').map(|part| part.parse::<u32>().unwrap_or(0)).ge(least)
+        version.split('.').map(|part| part.parse::<u32>().unwrap_or(0)).ge(min_version)
     }
 
     pub(super) fn is_cluster_node(&self) -> bool {
@@ -84,8 +85,8 @@ impl Info {
 
     /// Returns a lower bound on the difference between the server's clock and this machine's.
     pub(super) fn skew_ms(&self) -> u64 {
-        let Some(its_ms) = self.number("server_time_usec").map(|us| us / 1000) else { return 0 };
-        its_ms.saturating_sub(self.answered_ms).max(self.asked_ms.saturating_sub(its_ms))
+        let Some(server_ms) = self.number("server_time_usec").map(|us| us / 1000) else { return 0 };
+        server_ms.saturating_sub(self.answered_ms).max(self.asked_ms.saturating_sub(server_ms))
     }
 
     /// Returns whether the server has definitely had no writes since it reported `earlier`.

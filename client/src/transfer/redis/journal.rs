@@ -3,7 +3,8 @@
 //!
 //! Every write gives its item a cas token that is larger than all earlier tokens. The journal
 //! records the next token at the start and at the end of each copy. An item whose token lies in
-//! that range was written during the copy.
+//! that range was written during the copy. `extra.rs` uses this to recognize keys that an earlier
+//! copy left behind.
 
 use std::collections::BTreeMap;
 
@@ -61,6 +62,7 @@ impl Journal {
             if is_whole && (earlier != source || source.is_empty()) {
                 copies.clear();
             } else if copies.len() >= MAX_COPIES {
+                // Make space by merging the two oldest ranges.
                 copies[0].1 = copies.remove(1).1;
             }
             // A copy that was killed has no end token yet.
@@ -100,6 +102,7 @@ impl Journal {
         let (end, _) = read(to).await?;
         for (db, note) in &mut self.notes {
             note.is_whole = is_whole;
+            // Drop the current copy's open range, and after a success all earlier ranges too.
             note.copies.retain(|(_, end)| end.is_some() && !is_whole);
             note.copies.extend((!shared.contains(db)).then_some((self.first_token, Some(end))));
         }

@@ -135,8 +135,8 @@ impl Libraries {
 }
 
 /// Runs a subcommand of `FUNCTION`. The inner error holds the message if the cluster refuses it.
-async fn ask(cluster: &Cluster, words: &[&[u8]]) -> Result<Result<Reply, String>, CopyError> {
-    match cluster.command([&[&b"function"[..]], words].concat()).await {
+async fn ask(cluster: &Cluster, args: &[&[u8]]) -> Result<Result<Reply, String>, CopyError> {
+    match cluster.command([&[&b"function"[..]], args].concat()).await {
         Ok(reply) => Ok(Ok(reply)),
         Err(TransactionError::Failed(why)) => Ok(Err(why)),
         Err(TransactionError::Store(error)) if !error.is_refusal() => Err(error.into()),

@@ -134,11 +134,11 @@ impl Link {
         }
         for (user, password) in logins {
             let user = Some(user.as_bytes()).filter(|user| !user.is_empty());
-            let words: Vec<_> = [Some(&b"AUTH"[..]), user, Some(password.as_bytes())]
+            let args: Vec<_> = [Some(&b"AUTH"[..]), user, Some(password.as_bytes())]
                 .into_iter()
                 .flatten()
                 .collect();
-            if self.ask(&words, MAX_REPLY_LINE_BYTES).await? == Reply::Bytes(b"OK".to_vec()) {
+            if self.ask(&args, MAX_REPLY_LINE_BYTES).await? == Reply::Bytes(b"OK".to_vec()) {
                 self.has_logged_in = true;
                 return Ok(());
             }
@@ -156,8 +156,8 @@ impl Link {
     }
 
     /// Queues a request for the next [`send`](Self::send).
-    pub(super) fn push(&mut self, words: &[&[u8]]) {
-        put_redis_command(words, &mut self.output);
+    pub(super) fn push(&mut self, args: &[&[u8]]) {
+        put_redis_command(args, &mut self.output);
     }
 
     pub(super) async fn send(&mut self) -> Result<(), SourceError> {
@@ -179,15 +179,15 @@ impl Link {
     /// Sends one request and reads its reply. No other request may be in flight.
     pub(super) async fn ask(
         &mut self,
-        words: &[&[u8]],
+        args: &[&[u8]],
         max_bytes: usize,
     ) -> Result<Reply, SourceError> {
-        self.push(words);
+        self.push(args);
         self.send().await?;
         self.receive(max_bytes).await
     }
 
-    /// Like [`Link::ask`], but takes space-separated arguments and limits the reply to 1 MiB.
+    /// Like [`Link::request`], but takes space-separated arguments and limits the reply to 1 MiB.
     pub(super) async fn ask_line(&mut self, line: &str) -> Result<Reply, SourceError> {
         self.ask(&Vec::from_iter(line.split(' ').map(str::as_bytes)), 1024 * 1024).await
     }
@@ -208,7 +208,7 @@ impl Link {
         let (code, rest) = line.split_first().ok_or_else(garbage)?;
         let number =
             || str::from_utf8(rest).ok().and_then(|it| it.parse().ok()).ok_or_else(garbage);
-        let mut take = |bytes: usize| {
+        let mut charge = |bytes: usize| {
             *budget = budget.and_then(|it| it.checked_sub(bytes)?.checked_sub(PART_OVERHEAD_BYTES));
             budget.is_some()
         };
@@ -216,7 +216,7 @@ impl Link {
             b'+' | b'-' | b':' => {
                 // Do not count a top-level line. It is short, and may be an error sent in place of
                 // a value.
-                take(if depth == 0 { 0 } else { rest.len() });
+                charge(if depth == 0 { 0 } else { rest.len() });
                 Ok(match code {
                     b'+' => Reply::Bytes(rest.to_vec()),
                     b'-' => {
@@ -226,19 +226,19 @@ impl Link {
                 })
             }
             b'$' | b'*' if rest == b"-1" => {
-                take(0);
+                charge(0);
                 Ok(Reply::Nil)
             }
             b'$' => {
                 let bytes = usize::try_from(number()?).map_err(|_| garbage())?;
-                let mut value = vec![0; if take(bytes) { bytes } else { 0 }];
+                let mut value = vec![0; if charge(bytes) { bytes } else { 0 }];
                 self.stream.read_exact(&mut value).await?;
                 let mut excess = (&mut self.stream).take((bytes - value.len()) as u64);
                 tokio::io::copy_buf(&mut excess, &mut tokio::io::sink()).await?;
                 if self.line().await?.is_empty() { Ok(Reply::Bytes(value)) } else { Err(garbage()) }
             }
             b'*' if depth < MAX_DEPTH => {
-                take(0);
+                charge(0);
                 let mut parts = Vec::new();
                 for _ in 0..number()? {
                     let part = Box::pin(self.read(budget, depth + 1)).await?;

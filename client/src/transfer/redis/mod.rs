@@ -12,7 +12,7 @@
 //! | `snapshot` | reads an RDB file |
 //! | `follow` | follows the source's writes as a replica |
 //! | `check`, `compare` | predict what would not work, and find what differs afterward |
-//! | `extra`, `journal` | find the keys that only the cluster has, and which of them came from earlier copies |
+//! | `extra`, `journal` | find keys that only the cluster has, such as those of earlier copies |
 //! | `target` | the cluster's limits |
 //! | `report` | the result of a copy |
 
@@ -114,8 +114,8 @@ impl Source {
         progress: impl Fn(u64) + Clone + Send + 'static,
     ) -> Result<Report, CopyError> {
         let limit = Limit::of(to).await?;
-        let wish = if keep || self.is_cluster_node() { ExtraKeys::Ignore } else { self.extra_keys };
-        let mut sweeper = Sweeper::begin(to, &self.name, self.reader.only, wish).await?;
+        let policy = if keep || self.is_cluster_node() { ExtraKeys::Ignore } else { self.extra_keys };
+        let mut sweeper = Sweeper::begin(to, &self.name, self.reader.only, policy).await?;
         let (out, wholes) = Outlet::new(Purpose::Copy);
         let copying = async {
             let libraries = Libraries::of_redis(&mut self.reader).await?;
@@ -166,9 +166,12 @@ impl Source {
         keep: bool,
     ) -> Result<Option<String>, CopyError> {
         let before = self.reader.info.clone();
-        let counted = self.reader.counted_lasting();
+        let persistent_counted = self.reader.counted_lasting();
         let lifetimes = self.reader.lifetimes.clone();
-        let read = lifetimes.lasting;
+        let persistent_read = lifetimes.lasting;
+
+        // If Redis may have been written to since the copy began, compare both sides. That finds
+        // new and changed keys. Deleted keys show up only as a lower number of items.
         let mut reader = self.reader.renewed().await?;
         let is_unchanged = reader.info.is_unchanged_since(&before);
         if !keep && !is_unchanged {
@@ -176,8 +179,8 @@ impl Source {
             let comparer =
                 Comparer { cluster, limit, expiry_here: |at_ms| at_ms, slack_ms, time_limit: None };
             let Comparison { items, examples, .. } = comparer.run(&mut reader).await?;
-            let least = lifetimes.outliving(self.opened.elapsed().as_millis());
-            let deleted = (items < least).then(|| "keys were deleted".to_owned());
+            let min_items = lifetimes.outliving(self.opened.elapsed().as_millis());
+            let deleted = (items < min_items).then(|| "keys were deleted".to_owned());
             if let Some(what) = examples.into_iter().next().or(deleted) {
                 return Ok(Some(format!(
                     "clients have written during the copy, so the copy is not current: \
@@ -185,11 +188,13 @@ impl Source {
                 )));
             }
         }
-        let is_steady = is_unchanged || !keep && counted == reader.counted_lasting();
-        Ok((is_steady && read < counted).then(|| {
+
+        // If Redis's count of keys without a TTL is stable but fewer were read, `SCAN` hid some.
+        let is_steady = is_unchanged || !keep && persistent_counted == reader.counted_lasting();
+        Ok((is_steady && persistent_read < persistent_counted).then(|| {
             format!(
-                "the Redis lists only {read} of {counted} keys without a TTL: log in as a user \
-                 who can see all keys"
+                "the Redis lists only {persistent_read} of {persistent_counted} keys without a \
+                 TTL: log in as a user who can see all keys"
             )
         }))
     }

@@ -47,8 +47,11 @@ pub(super) fn only_page(
 
 /// The reason why a pass ended early.
 pub(super) enum Stop {
+    /// The item no longer exists.
     Gone,
+    /// The item cannot be copied, and is reported with this reason.
     Left(Reason),
+    /// A reply exceeded its size limit. Smaller pages may succeed.
     PageTooLarge,
     Failed(SourceError),
 }
@@ -97,16 +100,18 @@ pub(super) struct Pages<'a> {
     pub(super) purpose: Purpose,
 }
 
+/// One read of an item from its beginning to its end.
 struct Pass<'p, 'a> {
     pages: &'p mut Pages<'a>,
+    /// The number of elements to request per page.
     count: usize,
     requests: u64,
     gathered: Gathered,
 }
 
 impl Pages<'_> {
-    /// Receives an item that fits in a [single page](only_page). The caller has already sent the
-    /// command `name`.
+    /// Receives an item that fits in a [single page](single_page_command). The caller has already
+    /// sent the command `name`.
     pub(super) async fn receive(mut self, name: &str) -> Result<Gathered, Stop> {
         let is_string = self.item_type == ItemType::String;
         let max_bytes = if is_string { self.limit.min(STRING_PART_BYTES) } else { MAX_PAGE_BYTES };
@@ -124,21 +129,23 @@ impl Pages<'_> {
 
     /// Reads a consistent version of the item.
     pub(super) async fn read(mut self) -> Result<Gathered, Stop> {
-        let mut before = None;
-        let mut most = usize::MAX;
+        let mut previous_digest = None;
+        let mut max_count = usize::MAX;
         let mut passes = &PASSES[..];
         while let [count, later @ ..] = passes {
-            let count = most.min(*count);
+            let count = max_count.min(*count);
             let mut pass = Pass::new(&mut self, count);
             match pass.run().await {
-                Err(Stop::PageTooLarge) if count > 1 => most = count.div_ceil(8),
+                // Repeat this pass with smaller pages, and keep later passes that small too.
+                Err(Stop::PageTooLarge) if count > 1 => max_count = count.div_ceil(8),
                 Err(stop) => return Err(stop),
+                // The contents are consistent if they came in one reply or match the last pass.
                 Ok(())
-                    if pass.requests == 1 || before.as_ref().is_some_and(|it| pass.repeats(it)) =>
+                    if pass.requests == 1 || previous_digest.as_ref().is_some_and(|it| pass.repeats(it)) =>
                 {
                     return Ok(pass.gathered);
                 }
-                Ok(()) => (before, passes) = (Some(pass.gathered.digest), later),
+                Ok(()) => (previous_digest, passes) = (Some(pass.gathered.digest), later),
             }
         }
         Err(Stop::Left(Reason::KeepsChanging))
@@ -167,12 +174,12 @@ impl<'p, 'a> Pass<'p, 'a> {
 
     /// Sends the command `name` with the key and then `rest` as arguments.
     async fn ask(&mut self, name: &str, rest: &[&[u8]]) -> Result<Vec<Reply>, Stop> {
-        let mut words: Vec<_> = name.split(' ').map(str::as_bytes).collect();
-        words.push(self.pages.key);
-        words.extend(rest);
+        let mut args: Vec<_> = name.split(' ').map(str::as_bytes).collect();
+        args.push(self.pages.key);
+        args.extend(rest);
         self.requests += 1;
         let max_bytes = if self.count == 1 { MAX_LEAST_PAGE_BYTES } else { MAX_PAGE_BYTES };
-        match self.pages.link.ask(&words, max_bytes).await? {
+        match self.pages.link.ask(&args, max_bytes).await? {
             Reply::Array(parts) => Ok(parts),
             other => Err(Stop::of(other, name)),
         }
@@ -194,9 +201,9 @@ impl<'p, 'a> Pass<'p, 'a> {
         let Pages { key, limit, .. } = *self.pages;
         for at in (0..).step_by(STRING_PART_BYTES) {
             let [first, last] = [at, at + STRING_PART_BYTES - 1].map(|at| at.to_string());
-            let words = [b"GETRANGE", key, first.as_bytes(), last.as_bytes()];
+            let args = [b"GETRANGE", key, first.as_bytes(), last.as_bytes()];
             self.requests += 1;
-            let bytes = match self.pages.link.ask(&words, STRING_PART_BYTES).await? {
+            let bytes = match self.pages.link.ask(&args, STRING_PART_BYTES).await? {
                 Reply::Bytes(bytes) if at + bytes.len() > limit => {
                     Err(Stop::Left(Reason::TooLarge(limit)))
                 }
@@ -218,8 +225,8 @@ impl<'p, 'a> Pass<'p, 'a> {
     async fn by_ranks(&mut self, name: &str, options: &[&[u8]]) -> Result<(), Stop> {
         for first in (0..).step_by(self.count) {
             let [first, last] = [first, first + self.count - 1].map(|rank| rank.to_string());
-            let words = [&[first.as_bytes(), last.as_bytes()], options].concat();
-            let page = values(self.ask(name, &words).await?, name)?;
+            let args = [&[first.as_bytes(), last.as_bytes()], options].concat();
+            let page = values(self.ask(name, &args).await?, name)?;
             if !self.add(elements(self.pages.item_type, page))? {
                 break;
             }
@@ -248,14 +255,15 @@ impl<'p, 'a> Pass<'p, 'a> {
         }
     }
 
+    /// Fills in the expiry times of these hash fields, and drops fields that no longer exist.
     async fn add_expiries(&mut self, fields: &mut Vec<DumpedElement>) -> Result<(), Stop> {
         if fields.is_empty() {
             return Ok(());
         }
         let count = fields.len().to_string();
-        let mut words: Vec<&[u8]> = vec![b"FIELDS", count.as_bytes()];
-        words.extend(fields.iter().map(|field| &field.texts()[0][..]));
-        let mut times = self.ask("HPEXPIRETIME", &words).await?.into_iter();
+        let mut args: Vec<&[u8]> = vec![b"FIELDS", count.as_bytes()];
+        args.extend(fields.iter().map(|field| &field.texts()[0][..]));
+        let mut times = self.ask("HPEXPIRETIME", &args).await?.into_iter();
         fields.retain_mut(|field| match (field, times.next()) {
             (DumpedElement::Field(.., expires_ms), Some(Reply::Integer(at_ms @ -1..))) => {
                 *expires_ms = at_ms.try_into().ok();

@@ -63,8 +63,8 @@ impl Queue {
     /// Fails for the same reasons as [`Queue::clear`].
     pub async fn pop(&mut self, wait: Duration) -> Result<Option<usize>, SourceError> {
         let seconds = wait.as_secs_f64().to_string();
-        let words = [b"BRPOP", self.key, seconds.as_bytes()];
-        let reply = self.link.ask(&words, MAX_REPLY_LINE_BYTES).await?;
+        let args = [b"BRPOP", self.key, seconds.as_bytes()];
+        let reply = self.link.ask(&args, MAX_REPLY_LINE_BYTES).await?;
         if let Reply::Array(parts) = &reply
             && let [_, Reply::Bytes(job)] = &parts[..]
             && let Ok(job) = String::from_utf8_lossy(job).parse()

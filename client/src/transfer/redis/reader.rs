@@ -38,8 +38,10 @@ pub(super) struct Reader {
     pub(super) only: Option<u8>,
     /// The databases to read, and whether hash fields may expire in each.
     databases: BTreeMap<u8, bool>,
+    /// The number of keys in the databases to read, or `None` if the server refuses `INFO`.
     pub(super) keys: Option<u64>,
     pub(super) lifetimes: Lifetimes,
+    /// The keys that have been skipped so far.
     left: Left,
     /// The currently selected database.
     db: u8,
@@ -94,6 +96,7 @@ impl Wanted {
 impl Reader {
     /// Creates a reader for the database `only`, or for all databases that have keys.
     pub(super) async fn new(mut link: Link, only: Option<u8>) -> Result<Self, SourceError> {
+        // Without `INFO`, the databases in use are unknown, so the user must name one.
         let (info, has_counts) = match Info::ask(&mut link, &[]).await {
             Err(SourceError::Refused(why)) if only.is_none() => {
                 let advice = "name a database, as in redis://HOST/0";
@@ -117,6 +120,8 @@ impl Reader {
                 None => left.in_other_databases += count("keys"),
                 Some(db) => {
                     keys += count("keys");
+                    // If the server supports expiring fields but does not count them, assume that
+                    // there are some.
                     let is_counted = EXPIRING_FIELDS.iter().any(|name| counts.contains(name));
                     let expire = EXPIRING_FIELDS.iter().any(|name| count(name) > 0);
                     databases.insert(db, expire || may_expire && !is_counted);
@@ -165,6 +170,8 @@ impl Reader {
         mut out: Outlet,
     ) -> Result<Left, SourceError> {
         self.limit = limit;
+
+        // Skip the databases that the cluster does not have.
         while let Some(last) = self.databases.last_entry().filter(|it| *it.key() > limit.last_db) {
             let keys = self.info.count(&format!("db{}", last.remove_entry().0), "keys");
             // Count at least one key, because a server that refuses `INFO` reports no number.
@@ -264,22 +271,22 @@ impl Reader {
         group: Vec<Wanted>,
         out: &mut Outlet,
     ) -> Result<(), SourceError> {
-        let mut asked = Vec::new();
+        let mut pipelined = Vec::new();
         let mut paged = Vec::new();
         for wanted in group {
-            let has_deadlines = wanted.item_type == ItemType::Hash && self.databases[&self.db];
-            let request = only_page(wanted.item_type, wanted.length).filter(|_| !has_deadlines);
+            let fields_may_expire = wanted.item_type == ItemType::Hash && self.databases[&self.db];
+            let request = only_page(wanted.item_type, wanted.length).filter(|_| !fields_may_expire);
             let Some((name, rest)) = request else {
                 paged.push(wanted);
                 continue;
             };
             self.link.push(&[&[name.as_bytes(), &wanted.key], rest].concat());
             self.link.push(&[b"PTTL", &wanted.key]);
-            asked.push((wanted, name));
+            pipelined.push((wanted, name));
         }
         let asked_ms = unix_ms();
         self.link.send().await?;
-        for (wanted, name) in asked {
+        for (wanted, name) in pipelined {
             match self.pages(&wanted, out).receive(name).await {
                 Ok(gathered) => {
                     self.send(wanted.key, gathered, asked_ms, out).await?;
@@ -288,6 +295,7 @@ impl Reader {
                 Err(Stop::PageTooLarge) => paged.push(wanted),
                 Err(stop) => self.skip(stop, &wanted)?,
             }
+            // The item was not sent, so discard the reply to its `PTTL`.
             let _ttl = self.link.receive(0).await?;
         }
         // Paged items are read afterward, one at a time, because no other request can be made while
@@ -346,6 +354,7 @@ impl Reader {
         Ok(())
     }
 
+    /// Records an item as skipped, unless it no longer exists. Fails if `stop` is an error.
     fn skip(&mut self, stop: Stop, wanted: &Wanted) -> Result<(), SourceError> {
         let reason = match stop {
             Stop::Gone => return Ok(()),

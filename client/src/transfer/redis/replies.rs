@@ -1,4 +1,6 @@
-//! Converts Redis replies to keys and elements.
+//! Converts the replies of a Redis server that is being copied to keys and collection elements.
+//!
+//! The functions that return an `Option` return `None` if the reply has an unexpected shape.
 
 use model::collections::types::StreamId;
 use model::operation::ItemType;

@@ -75,8 +75,8 @@ impl RdbFile {
         progress: impl Fn(u64) + Clone + Send + 'static,
     ) -> Result<Report, CopyError> {
         let loader = Loader::of_all(Limit::of(to).await?);
-        let wish = if keep { ExtraKeys::Ignore } else { self.extra_keys };
-        let mut sweeper = Sweeper::begin(to, &self.name, None, wish).await?;
+        let policy = if keep { ExtraKeys::Ignore } else { self.extra_keys };
+        let mut sweeper = Sweeper::begin(to, &self.name, None, policy).await?;
         let copied = loader.load(self.file, to, keep, |item| sweeper.note(item), progress).await;
         sweeper.end(to, copied).await
     }
@@ -143,6 +143,8 @@ impl Loader {
         Loader { limit, only: None, expiry_here: |at_ms| at_ms }
     }
 
+    /// Stores the snapshot's items, function libraries and scripts in the cluster. If `keep` is
+    /// set, existing items are not replaced. `note` is called for each item that is sent.
     pub(super) async fn load(
         self,
         file: File,

@@ -1,4 +1,5 @@
-//! Applies the backlog to the cluster.
+//! Applies the *backlog* to the cluster: the snapshot and the commands that a
+//! [`Follower`](super::Follower) has received from Redis by replication.
 //!
 //! Each transaction contains many complete units, where a unit is one Redis command or one `MULTI`
 //! block. Only one transaction is in flight at a time. Like any write made by this library, it
@@ -100,21 +101,23 @@ async fn transact(shared: &Shared, units: &[Unit]) -> Result<(), TransactionErro
     shared.cluster.transact(&transaction.then(shared.hold.renewal())).await.map(drop)
 }
 
+/// Combines the commands of `units` into one transaction, adding a `SELECT` wherever the database
+/// changes. Returns `None` if there are no commands.
 fn transaction_of(units: &[Unit]) -> Option<Transaction> {
     let mut commands = units.iter().flat_map(|unit| &unit.commands).peekable();
     let mut selected = commands.peek()?.0;
     let mut transaction = Transaction::in_database(selected);
-    for (db, words) in commands {
+    for (db, args) in commands {
         let change = (std::mem::replace(&mut selected, *db) != *db).then(|| select(*db));
-        transaction = transaction.then(change).then([Op::command(words)]);
+        transaction = transaction.then(change).then([Op::command(args)]);
     }
     Some(transaction)
 }
 
 fn refusal(unit: &Unit, error: &TransactionError) -> CopyError {
-    let first = unit.commands.first().map(|(db, words)| {
-        let key = words.get(1).map_or(&[][..], Vec::as_slice);
-        format!("{} {}", shown(&words[0]).to_uppercase(), place(*db, key))
+    let first = unit.commands.first().map(|(db, args)| {
+        let key = args.get(1).map_or(&[][..], Vec::as_slice);
+        format!("{} {}", shown(&args[0]).to_uppercase(), place(*db, key))
     });
     let within = if unit.commands.len() > 1 { "a transaction that begins with " } else { "" };
     let first = first.unwrap_or_default();

@@ -27,10 +27,10 @@ impl Unit {
     fn encode(&self) -> Vec<u8> {
         let mut out = Vec::new();
         put_number(self.offset, &mut out);
-        for (db, words) in &self.commands {
+        for (db, args) in &self.commands {
             out.push(*db);
-            put_number(words.len() as u64, &mut out);
-            words.iter().for_each(|word| put_bytes(word, &mut out));
+            put_number(args.len() as u64, &mut out);
+            args.iter().for_each(|arg| put_bytes(arg, &mut out));
         }
         out
     }
@@ -38,9 +38,9 @@ impl Unit {
     pub(super) fn decode(mut bytes: &[u8]) -> Option<Unit> {
         let mut unit = Unit { offset: take_number(&mut bytes)?, commands: Vec::new() };
         while let Some(db) = bytes.split_off_first() {
-            let words =
+            let args =
                 (0..take_number(&mut bytes)?).map(|_| take_bytes(&mut bytes).map(Vec::from));
-            unit.commands.push((*db, words.collect::<Option<_>>()?));
+            unit.commands.push((*db, args.collect::<Option<_>>()?));
         }
         Some(unit)
     }

@@ -27,6 +27,7 @@ use crate::transfer::redis::target::if_offered;
 
 const RENEW_EVERY: Duration = Duration::from_secs(1);
 
+/// One process's claim to the mark on a range of databases.
 #[derive(Debug)]
 pub(super) struct Hold {
     cluster: Cluster,
@@ -85,6 +86,7 @@ impl Hold {
         }
     }
 
+    /// Removes the mark, if this holder has set it.
     pub(super) async fn end(&self) -> Result<(), CopyError> {
         if self.is_marked.swap(false, Ordering::Relaxed) { self.send("end").await } else { Ok(()) }
     }
@@ -169,11 +171,11 @@ pub(super) async fn release(
 
 /// Releases the keys of one database, fetching each page while the previous one is being released.
 async fn sweep(cluster: &Cluster, db: u8, item_type: Option<ItemType>) -> Result<(), Error> {
-    let mut all = Keys::new(cluster, db);
-    all.item_type = item_type;
-    let mut page = all.next().await?;
+    let mut scan = Keys::new(cluster, db);
+    scan.item_type = item_type;
+    let mut page = scan.next().await?;
     while let Some(keys) = page {
-        page = tokio::try_join!(all.next(), release_keys(cluster, db, &keys))?.0;
+        page = tokio::try_join!(scan.next(), release_keys(cluster, db, &keys))?.0;
     }
     Ok(())
 }

@@ -1,8 +1,7 @@
 //! Follows a Redis server as a replica until its applications switch to the cluster.
 //!
-//! ```text
-//! Redis --> wire --> receive, translate --> backlog --> apply --> cluster
-//! ```
+//! Two tasks do the work. `receive` reads Redis's replication stream, translates its commands and
+//! queues them in the *backlog*. `apply` takes them from there and runs them in the cluster.
 //!
 //! The switch requires that no client is writing to Redis. It compares both sides and then releases
 //! the expiry times, which are held back in the cluster while it follows. The Redis server itself
@@ -207,6 +206,7 @@ impl Follower {
         &mut self,
         time_limit: Option<Duration>,
     ) -> Result<Option<Comparison>, CopyError> {
+        // Catch up first. The comparison is valid only if no client writes after this point.
         let first = self.level().await?;
         let sizes = self.shared.in_each("dbsize").await?;
         let mut reader = Reader::new(self.shared.connect().await?, self.shared.url.db).await?;
@@ -220,6 +220,8 @@ impl Follower {
             slack_ms: first.info.skew_ms() + late_ms,
             time_limit,
         };
+
+        // Compare the items, but give up as soon as a client's write arrives.
         let compared = async {
             // Hold back the deletions of keys that expire in the meantime, so that the cluster's
             // items do not change during the comparison.
@@ -235,6 +237,8 @@ impl Follower {
         if second.has_writes_since(&first) {
             return Ok(None);
         }
+
+        // The comparison visits only Redis's keys, so compare the key counts to find extra ones.
         for (db, items) in sizes {
             // Keys may have expired between the two readings, so accept any count in that range.
             let keys = keys_in(&second.info, db);
@@ -242,6 +246,8 @@ impl Follower {
                 comparison.note(format!("database {db} has {items} keys instead of {keys}"));
             }
         }
+
+        // Both sides are equal. Let items expire again, check once more for writes, and stop.
         if comparison.differences == 0 {
             release(&self.shared.cluster, self.shared.databases(), reader.has_expiring_fields())
                 .await?;
@@ -314,7 +320,7 @@ impl Follower {
     ) -> Result<u64, CopyError> {
         let mut states = self.shared.state.subscribe();
         let state = states.wait_for(|state| state.failure.is_some() || is_reached(state)).await;
-        let state = state.expect("the follower has the sender");
+        let state = state.expect("the channel stays open because `self.shared` owns the sender");
         state.failure.clone().map_or(Ok(state.last_write), Err)
     }
 

@@ -30,6 +30,8 @@ pub(super) async fn obstacles(
             found.push(refused(text));
         }
     }
+
+    // Redis must be a primary that permits replication and can produce a snapshot.
     if let Ok(info) = Info::ask(link, &[]).await {
         found.extend(match check_primary(&info) {
             Ok(()) => refusal_of_psync(shared, &info).await?.map(refused),
@@ -43,8 +45,12 @@ pub(super) async fn obstacles(
             found.push(CopyError::Unfit(why.to_owned()));
         }
     }
+
+    // The snapshot is received into a temporary file on this machine.
     found.extend(check_room(bytes).err().map(|error| CopyError::Unfit(error.to_string())));
-    // This harmless command is refused by earlier releases and for users without full permissions.
+
+    // The cluster must be empty and able to release held expiry times (see `hold.rs`). This
+    // harmless command is refused by earlier releases and for users without full permissions.
     let release =
         shared.cluster.command_in_database(shared.url.db.unwrap_or(0), [RELEASE_EXPIRIES, ""]);
     let sizes = shared.in_each("dbsize").await;

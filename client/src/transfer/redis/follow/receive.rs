@@ -1,5 +1,5 @@
-//! The side of the follower that acts as a Redis replica. It fills the backlog and never waits for
-//! the cluster.
+//! The side of the follower that acts as a Redis replica. It fills the *backlog*, the queue of
+//! data to apply to the cluster, and never waits for the cluster.
 //!
 //! The replica's offset advances only at the end of a unit, meaning a command or a complete `MULTI`
 //! block. After a broken link, it therefore requests an interrupted `MULTI` from its beginning and
@@ -35,6 +35,7 @@ const ACKNOWLEDGE_EVERY: Duration = Duration::from_millis(100);
 /// default.
 const RECONNECT_AFTER: Duration = Duration::from_millis(100);
 
+/// How long to keep reconnecting before following fails.
 const GIVE_UP_AFTER: Duration = Duration::from_secs(5 * 60);
 
 /// The maximum number of snapshots to request, each of which costs Redis a fork.
@@ -56,6 +57,7 @@ struct Replica<'a> {
     snapshots: u32,
     /// The time at which the last unit arrived.
     unit_at: Instant,
+    /// The time at which the link broke, or `None` if Redis has replied to `PSYNC` since.
     lost: Option<Instant>,
 }
 
@@ -90,6 +92,8 @@ impl Replica<'_> {
         for line in ["REPLCONF capa eof capa psync2", "REPLCONF version 9.0.0"] {
             link.ask_line(line).await?;
         }
+
+        // Ask to resume after the last complete unit, or for a snapshot if there is none.
         let history = self.shared.state.borrow().history.clone();
         match history.zip(self.offset) {
             Some((id, at)) => {
@@ -169,25 +173,29 @@ impl Replica<'_> {
         wire: &mut Wire<impl AsyncBufRead + Unpin>,
     ) -> Result<Infallible, CopyError> {
         let too_large = || {
-            let most = MAX_TRANSACTION_BYTES >> 20;
-            format!("the Redis has run a command or a transaction of more than {most} MiB")
+            let max_mib = MAX_TRANSACTION_BYTES >> 20;
+            format!("the Redis has run a command or a transaction of more than {max_mib} MiB")
         };
         loop {
+            // Read one unit. Work on a copy of the translator, so that its state is unchanged if
+            // the link breaks in the middle of the unit.
             let last_offset = wire.offset + MAX_TRANSACTION_BYTES as u64;
             let mut translator = self.translator;
             let mut commands = Vec::new();
             loop {
-                let words = wire.command(last_offset).await?.ok_or_else(too_large);
-                let ours = words.and_then(|mut words| {
-                    self.renames.restore(&mut words[0]);
-                    translator.translate(words, unix_ms())
+                let args = wire.command(last_offset).await?.ok_or_else(too_large);
+                let translated = args.and_then(|mut args| {
+                    self.renames.restore(&mut args[0]);
+                    translator.translate(args, unix_ms())
                 });
-                commands.extend(ours.map_err(CopyError::Unfit)?);
+                commands.extend(translated.map_err(CopyError::Unfit)?);
                 if !translator.is_in_multi {
                     break;
                 }
             }
-            if !commands.iter().all(|(_, words)| may_be_expiry(words)) {
+
+            // Any command that cannot be the result of an expiry shows that a client is writing.
+            if !commands.iter().all(|(_, args)| may_be_expiry(args)) {
                 self.shared.state.send_modify(|state| state.last_write = wire.offset);
             }
             let pushed = self.shared.backlog.push(&Unit { offset: wire.offset, commands });
@@ -218,10 +226,11 @@ async fn acknowledge(
 
 // Parsing the stream that Redis sends to a replica.
 //
-// ```text
-// +FULLRESYNC id offset, a snapshot, commands   |   +CONTINUE [id], commands
-// snapshot   $length bytes   |   $EOF:mark bytes mark           from its disk, or diskless
-// ```
+// The reply to `PSYNC` is either `+FULLRESYNC <id> <offset>`, followed by a snapshot and then
+// commands, or `+CONTINUE [<id>]`, followed only by commands.
+//
+// A snapshot from Redis's disk is sent as the line `$<length>` and that many bytes. A diskless
+// snapshot is sent as the line `$EOF:<marker>`, the bytes, and the marker again.
 //
 // Redis sends empty lines while it prepares a snapshot.
 
@@ -260,9 +269,9 @@ impl<R: AsyncBufRead + Unpin> Wire<R> {
         let mark = head.strip_prefix("$EOF:").filter(|mark| mark.len() == MARK_BYTES);
         let length = head.strip_prefix('$').and_then(|digits| digits.parse().ok());
         let length: u64 = length.or(mark.map(|_| u64::MAX)).ok_or_else(garbage)?;
-        let folder = std::env::temp_dir();
-        let failed = |error| SourceError::Spool(cannot_write(&folder, &error).to_string());
-        let mut file = nameless_file(&folder).map_err(failed)?;
+        let dir = std::env::temp_dir();
+        let failed = |error| SourceError::Spool(cannot_write(&dir, &error).to_string());
+        let mut file = nameless_file(&dir).map_err(failed)?;
         let mut tail = Vec::new();
         let mut received = 0;
         // A diskless snapshot ends with a marker. It is enough to look for the marker at the end of
@@ -290,24 +299,25 @@ impl<R: AsyncBufRead + Unpin> Wire<R> {
     }
 
     async fn words(&mut self, last_offset: u64) -> Result<Option<Words>, SourceError> {
-        let mut words = Vec::new();
+        let mut args = Vec::new();
         for _ in 0..self.count('*').await? {
             let length = self.count('$').await? as usize;
             self.offset += length as u64 + 2;
             if self.offset > last_offset {
                 return Ok(None);
             }
-            let mut word = vec![0; length + 2];
-            self.input.read_exact(&mut word).await?;
-            if !word.ends_with(b"\r\n") {
+            let mut arg = vec![0; length + 2];
+            self.input.read_exact(&mut arg).await?;
+            if !arg.ends_with(b"\r\n") {
                 return Err(garbage());
             }
-            word.truncate(length);
-            words.push(word);
+            arg.truncate(length);
+            args.push(arg);
         }
-        if words.is_empty() { Err(garbage()) } else { Ok(Some(words)) }
+        if args.is_empty() { Err(garbage()) } else { Ok(Some(args)) }
     }
 
+    /// Reads a RESP length line that begins with `code`, such as `*3` or `$5`.
     async fn count(&mut self, code: char) -> Result<u32, SourceError> {
         let line = self.line().await?;
         let digits = str::from_utf8(&line).ok().and_then(|line| line.strip_prefix(code));

@@ -1,4 +1,6 @@
-//! The state shared between a follower's tasks.
+//! The state shared between a [`Follower`](super::Follower), which replicates a Redis server into
+//! the cluster, and its two tasks. One task receives Redis's writes into the [`Backlog`], and the
+//! other applies them to the cluster.
 
 use std::ops::RangeInclusive;
 
@@ -53,6 +55,7 @@ pub(super) struct Shared {
     pub(super) access: Access,
     pub(super) cluster: Cluster,
     pub(super) limit: Limit,
+    /// This follower's claim to the expiry times, which are suspended while it follows.
     pub(super) hold: Hold,
     journal: Mutex<Journal>,
     pub(super) backlog: Backlog,
@@ -122,6 +125,7 @@ impl Shared {
         let _ = self.events.send(event);
     }
 
+    /// Marks following as failed. Only the first error is kept.
     pub(super) fn fail(&self, error: CopyError) {
         self.state.send_modify(|state| _ = state.failure.get_or_insert(error));
     }
