@@ -1,4 +1,9 @@
 //! The interface between a connection's handler and the decoder for its protocol.
+//!
+//! The handler, in the `frontend` crate, calls [`Decoder::decode`] and groups the requests into
+//! *batches*, which are executed together. A *port* is the listener that the client connected to.
+//! The port's own replies, such as login errors, also take the form of requests, so that they stay
+//! in order with the other replies.
 
 use bytes::{Bytes, BytesMut};
 use model::commands::acl::Denial;

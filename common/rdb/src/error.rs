@@ -33,6 +33,7 @@ impl From<io::Error> for Error {
 
 pub(crate) type Result<T = ()> = std::result::Result<T, Error>;
 
-pub(crate) fn require(holds: bool, otherwise: &'static str) -> Result {
-    if holds { Ok(()) } else { Err(Error::Damaged(otherwise)) }
+/// Fails with [`Error::Damaged`] unless `condition` is true.
+pub(crate) fn require(condition: bool, message: &'static str) -> Result {
+    if condition { Ok(()) } else { Err(Error::Damaged(message)) }
 }

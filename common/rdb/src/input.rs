@@ -1,9 +1,12 @@
 //! Reads the numbers and strings from which all other RDB structures are built.
 //!
 //! ```text
-//! number  00nnnnnn | 01nnnnnn n:u8 | 0x80 n:u32 | 0x81 n:u64             big-endian
-//! string  length:number bytes | 0xc0 i8 | 0xc1 i16 | 0xc2 i32            little-endian
-//!         | 0xc3 compressed:number length:number bytes                   LZF
+//! number  00nnnnnn                                    6 bits
+//!         01nnnnnn nnnnnnnn                           14 bits, big-endian
+//!         0x80 u32 | 0x81 u64                         big-endian
+//! string  length:number bytes                         plain bytes
+//!         0xc0 i8 | 0xc1 i16 | 0xc2 i32               a little-endian integer, read as decimal
+//!         0xc3 compressed:number length:number bytes  compressed with LZF
 //! ```
 
 use std::io::{self, BufRead};
@@ -25,6 +28,7 @@ const MAX_NAME_BYTES: usize = 256;
 
 const BAD_LZF: &str = "a compressed string is malformed";
 
+/// A reader of RDB data that tracks its byte position, its checksum and what it has skipped.
 #[derive(Debug)]
 pub(crate) struct Input<R> {
     bytes: R,
@@ -92,16 +96,16 @@ impl<R: BufRead> Input<R> {
         self.string(0).map(drop)
     }
 
-    /// Reads a string. If it is longer than `most` bytes, skips it and returns `None`.
-    pub(crate) fn string(&mut self, most: usize) -> Result<Option<Vec<u8>>> {
-        self.announced_string(most, |_| Ok(()))
+    /// Reads a string. If it is longer than `max_len` bytes, skips it and returns `None`.
+    pub(crate) fn string(&mut self, max_len: usize) -> Result<Option<Vec<u8>>> {
+        self.announced_string(max_len, |_| Ok(()))
     }
 
     /// Reads a string, or skips it if it is too long. Before a compressed string is expanded, the
     /// callback receives the expanded length and may refuse it.
     fn announced_string(
         &mut self,
-        most: usize,
+        max_len: usize,
         expanding: impl FnOnce(usize) -> Result,
     ) -> Result<Option<Vec<u8>>> {
         let integer = match self.byte()? {
@@ -113,18 +117,21 @@ impl<R: BufRead> Input<R> {
                 let length = self.number()?;
                 let longest = stored.saturating_mul(MAX_EXPANSION);
                 require((stored / 2..=longest).contains(&length), BAD_LZF)?;
-                let is_checked = length <= most.max(MAX_NODE_BYTES) as u64;
+
+                // A string that is too long to return is still validated, unless it is even
+                // larger than a node.
+                let is_checked = length <= max_len.max(MAX_NODE_BYTES) as u64;
                 let Some(stored) = self.raw(stored, is_checked)? else { return Ok(None) };
-                if length > most as u64 {
-                    let is_sound = runs(&stored, length as usize, |_| ()).is_some();
-                    return require(is_sound, BAD_LZF).map(|()| None);
+                if length > max_len as u64 {
+                    let is_valid = runs(&stored, length as usize, |_| ()).is_some();
+                    return require(is_valid, BAD_LZF).map(|()| None);
                 }
                 expanding(length as usize)?;
                 return expand(&stored, length as usize).map(Some).ok_or(Error::Damaged(BAD_LZF));
             }
             first => {
                 let length = self.number_from(first)?;
-                return self.raw(length, length <= most as u64);
+                return self.raw(length, length <= max_len as u64);
             }
         };
         Ok(Some(integer.to_string().into_bytes()))
@@ -156,6 +163,7 @@ impl<R: BufRead> Input<R> {
     pub(crate) fn skip_module_data(&mut self) -> Result<ModuleData> {
         let mut data = ModuleData::default();
         loop {
+            // 0 ends the data, 1 and 2 are integers, 3 is a float, 4 a double and 5 a string.
             match self.number()? {
                 0 => return Ok(data),
                 1 | 2 => {
@@ -208,6 +216,7 @@ fn runs(mut stored: &[u8], length: usize, mut visit: impl FnMut(Run<'_>)) -> Opt
     (end == length).then_some(())
 }
 
+/// Decompresses LZF data. Returns `None` unless it is valid and expands to exactly `length` bytes.
 pub(crate) fn expand(stored: &[u8], length: usize) -> Option<Vec<u8>> {
     let mut out = Vec::with_capacity(length);
     runs(stored, length, |run| match run {
@@ -233,6 +242,7 @@ pub(crate) struct Reading<'a, R> {
     pub(crate) visitor: &'a mut dyn Visitor,
     /// The maximum length of an element in bytes.
     pub(crate) limit: usize,
+    /// Whether no element so far has exceeded the limit.
     pub(crate) fits: bool,
 }
 
@@ -245,8 +255,8 @@ impl<R: BufRead> Reading<'_, R> {
         self.string(MAX_NODE_BYTES)
     }
 
-    fn string(&mut self, most: usize) -> Result<Option<Vec<u8>>> {
-        let string = self.input.announced_string(most, |bytes| self.visitor.expanding(bytes))?;
+    fn string(&mut self, max_len: usize) -> Result<Option<Vec<u8>>> {
+        let string = self.input.announced_string(max_len, |bytes| self.visitor.expanding(bytes))?;
         self.fits &= string.is_some();
         Ok(string)
     }

@@ -39,8 +39,11 @@ impl Compressor {
         }
         self.out.clear();
         let mut at = 0;
+        // The offset of the first byte that has not been encoded yet.
         let mut literal = 0;
         while let Some(head) = head_at(text, at) {
+            // Look for an earlier occurrence of the next three bytes. Without one, move on, and
+            // take larger steps through data that does not compress.
             let distance = self.record_position(head, at);
             if !(1..=MAX_DISTANCE.min(at)).contains(&distance)
                 || head_at(text, at - distance) != Some(head)
@@ -48,6 +51,8 @@ impl Compressor {
                 at += 1 + (at - literal) / MISSES_PER_STEP;
                 continue;
             }
+
+            // Write the pending literal bytes, and then a reference to the match.
             let length =
                 common_prefix(&text[at - distance..], &text[at..text.len().min(at + MAX_MATCH)]);
             self.put_literal(&text[literal..at]);
@@ -58,6 +63,8 @@ impl Compressor {
             }
             at += length;
             literal = at;
+
+            // Record the last two positions of the match as candidates for later matches.
             for near in at - 2..at {
                 head_at(text, near).inspect(|head| _ = self.record_position(*head, near));
             }
@@ -84,6 +91,7 @@ impl Compressor {
     }
 }
 
+/// Returns the three bytes at `at` as a number, or `None` if fewer than four bytes remain.
 #[inline]
 fn head_at(text: &[u8], at: usize) -> Option<u32> {
     Some(u32::from_le_bytes(*text.get(at..)?.first_chunk()?) << 8)

@@ -22,8 +22,10 @@ pub struct Omissions {
     /// The other module types that saved data outside of keys.
     modules: BTreeSet<String>,
     pub(crate) keys_with_metadata: u64,
+    /// The number of keys that have an idle time or an access count.
     pub(crate) keys_with_usage: u64,
     pub(crate) streams_with_producers: u64,
+    /// The number of auxiliary fields whose values were too large to read.
     pub(crate) large_fields: u64,
     /// The number of cached scripts that were not loaded. Callers add those that they drop.
     pub scripts: u64,

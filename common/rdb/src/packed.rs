@@ -1,5 +1,5 @@
-//! Reads and writes the nodes into which Redis packs small elements. Their numbers are
-//! little-endian.
+//! Reads and writes the *nodes* of an RDB file: strings into which Redis packs many small elements
+//! of a collection. There are three formats, whose header fields are little-endian.
 //!
 //! ```text
 //! listpack  bytes:u32 count:u16 (encoding data own-length)* 0xff               from Redis 7 on
@@ -41,6 +41,7 @@ pub(crate) struct Node<'a> {
 impl<'a> Node<'a> {
     pub(crate) fn new(packing: Packing, bytes: &'a [u8]) -> Result<Self> {
         let mut node = Node { packing, rest: bytes, left: None, width: 0 };
+        // The first field is the integer width of an intset, and otherwise the node's total size.
         let size = node.unsigned(4)? as usize;
         if let Packing::Intset = packing {
             require([2, 4, 8].contains(&size), MALFORMED)?;
@@ -100,7 +101,7 @@ impl<'a> Node<'a> {
             _ => return Err(Error::Damaged(MALFORMED)),
         };
         let length = before - self.rest.len();
-        // A listpack element ends with its own length. For the lengths in `BORDERS`, some servers
+        // A listpack element ends with its own length. For `AMBIGUOUS_LENGTHS`, some servers
         // write it with an extra leading zero.
         let padding = usize::from(self.rest.first() == Some(&0));
         let digits = self.take(padding + length.ilog(128) as usize + 1)?;
@@ -109,6 +110,7 @@ impl<'a> Node<'a> {
     }
 
     fn of_ziplist(&mut self) -> Result<Atom<'a>> {
+        // Skip the length of the previous element, which is one byte, or 0xfe and four more.
         if self.unsigned(1)? == 0xfe {
             self.take(4)?;
         }
@@ -154,9 +156,9 @@ pub(crate) struct Listpack {
     /// Space reserved for the header, followed by the elements.
     bytes: Vec<u8>,
     count: u16,
-    /// Whether a trailing length that equals one of the `BORDERS` is written with a leading zero.
+    /// Whether a trailing length in `AMBIGUOUS_LENGTHS` is written with a leading zero.
     pads: bool,
-    /// Whether any element's length equals one of the `BORDERS`.
+    /// Whether any element's length equals one of the `AMBIGUOUS_LENGTHS`.
     pub(crate) is_at_border: bool,
 }
 
@@ -192,6 +194,9 @@ impl Listpack {
         let length = encoding.len() + data.len();
         let is_at_border = BORDERS.contains(&length);
         self.is_at_border |= is_at_border;
+
+        // The trailing length has 7 bits per byte, most significant first. Every byte except the
+        // first has its high bit set.
         let top = length.ilog2() as usize / 7 + usize::from(is_at_border && self.pads);
         let digit = |at: usize| (length >> (7 * at)) as u8 & 127 | u8::from(at < top) << 7;
         self.bytes.extend_from_slice(encoding);

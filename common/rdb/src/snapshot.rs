@@ -1,4 +1,4 @@
-//! Reads a complete snapshot, as stored in `dump.rdb` or sent to a replica.
+//! Reads a complete RDB snapshot, as stored in `dump.rdb` or sent to a replica.
 //!
 //! ```text
 //! snapshot  ("REDIS" 4 digits | "VALKEY" 3 digits) (opcode ... | code key value)* END checksum
@@ -62,7 +62,9 @@ pub struct Snapshot<R> {
     version: u16,
     dialect: Dialect,
     db: u64,
+    /// The layout of the most recent key's value, until that value has been read.
     unread: Option<Layout>,
+    /// Whether the snapshot is the start of an append-only file, so that more data may follow.
     is_preamble: bool,
     /// Whether a wrong checksum is accepted, as with `rdbchecksum no`.
     pub skips_checksum: bool,
@@ -175,6 +177,7 @@ impl<R: BufRead> Snapshot<R> {
         let stored = if self.version >= 5 { u64::from_le_bytes(self.input.array()?) } else { 0 };
         require(self.skips_checksum || stored == 0 || stored == computed, "its checksum is wrong")?;
         // Servers ignore trailing data, such as the mark that `redis-cli --rdb -` leaves.
+        // Reject it only if it starts like a command, an annotation or another snapshot.
         if self.is_preamble || self.input.is_at_end()? || !b"*#R".contains(&self.input.byte()?) {
             return Ok(());
         }

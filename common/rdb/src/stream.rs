@@ -1,5 +1,12 @@
-//! Reads a stream. In this grammar, `*` means a count followed by that many parts, and `[n: ...]`
-//! is present from version `n` on.
+//! Reads a Redis stream from RDB data, and passes its entries and consumer groups to the visitor.
+//!
+//! The entries are stored in *nodes*, each of which is a listpack (see `packed.rs`). A node starts
+//! with its numbers of live and deleted entries, and with field names that its entries can share.
+//! An entry's id is relative to the node's base id, and the entry ends with its number of listpack
+//! elements. Each group lists its pending entries, and then the consumers that own them.
+//!
+//! In this grammar, `*` means a count followed by that many parts, and `[n: ...]` is present from
+//! version `n` of the stream encoding on.
 //!
 //! ```text
 //! stream    (base-id node)* length last-id [2: first-id deleted-id added] group* [4: producers]
@@ -55,6 +62,8 @@ pub(crate) fn read(value: &mut Reading<'_, impl BufRead>, version: u8) -> Result
     }
     // Redis loads a stream whose length is wrong, unless it has no node at all.
     require(value.input.number()? == 0 || nodes > 0, BAD_ENTRIES)?;
+
+    // Read the stream's metadata, and check it against the entries.
     let last_id = id(value.input)?;
     let (max_deleted_id, entries_added) = match version {
         1 => (StreamId::MIN, 0),
@@ -111,13 +120,18 @@ fn entries(
     base: StreamId,
     seen: &mut EntriesSoFar,
 ) -> Result {
-    let all = node.count()? + node.count()?;
+    // The node's header: the numbers of live and deleted entries, the common names, and a 0.
+    let entry_count = node.count()? + node.count()?;
     let names = node.count().and_then(|count| texts(&mut node, count))?;
     require(node.count()? == 0, BAD_ENTRIES)?;
-    for _ in 0..all {
+
+    for _ in 0..entry_count {
         let flags = node.count()?;
         let ms = base.ms.wrapping_add_signed(node.integer()?);
         let id = StreamId { ms, sequence: base.sequence.wrapping_add_signed(node.integer()?) };
+
+        // An entry with the common names stores only values, and any other stores pairs. The
+        // trailing count also includes the flags, the two parts of the id, and any pair count.
         let is_common = flags & COMMON_NAMES != 0;
         let count = if is_common { names.len() as u64 } else { 2 * node.count()? };
         let own = texts(&mut node, count)?;
@@ -151,6 +165,8 @@ fn group(
     let read = if version >= 2 { Some(value.input.number()?) } else { estimate(last_id) };
     let entries_read = read.filter(|read| read.cast_signed() >= 0);
     value.visit(Element::Group { name: group, last_id, entries_read })?;
+
+    // Collect the pending entries. Each is visited later, when its consumer is known.
     let mut pending = Vec::new();
     for _ in 0..value.input.number()? {
         let id = raw_id(value.input.array()?);

@@ -1,4 +1,7 @@
-//! Reads values in each of their encodings. An encoding is identified by a one-byte type code.
+//! Reads the value of one key from RDB data, for both snapshots and `DUMP` payloads.
+//!
+//! A one-byte type code identifies the value's encoding. The elements of a collection are stored
+//! either one after another, as *rows*, or in packed *nodes* (see `packed.rs`).
 
 use std::io::BufRead;
 
@@ -141,7 +144,9 @@ pub(crate) fn read(
     Ok(value.fits)
 }
 
+/// Reads and visits one element that is not in a packed node.
 fn row(value: &mut Reading<'_, impl BufRead>, row: Row, earliest_ms: Option<u64>) -> Result {
+    // Redis stores a field's expiry as its offset from `earliest_ms` plus 1, or 0 if it has none.
     let later_ms = if row == Row::RedisField { value.input.number()?.checked_sub(1) } else { None };
     let name = value.element()?;
     match row {
@@ -171,6 +176,7 @@ fn row(value: &mut Reading<'_, impl BufRead>, row: Row, earliest_ms: Option<u64>
     }
 }
 
+/// Reads one packed node and visits its elements.
 fn node(value: &mut Reading<'_, impl BufRead>, packing: Packing, row: Row) -> Result {
     let Some(bytes) = value.node()? else { return Ok(()) };
     let mut node = Node::new(packing, &bytes)?;

@@ -1,5 +1,9 @@
 //! Writes `DUMP` payloads and RDB snapshots. Each gets the oldest RDB version that can hold its
-//! values, so most servers accept it. Of a stream, at most one node is buffered in memory.
+//! values, so most servers accept it. A stream is written in *nodes* of up to 100 entries, and at
+//! most one node is buffered in memory.
+//!
+//! A snapshot takes two passes over its keys. The first builds an [`Outline`], because the version
+//! and the sizes of the databases precede the keys. The second uses a [`SnapshotWriter`].
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -17,8 +21,6 @@ use crate::packed::Listpack;
 use crate::snapshot::{AUXILIARY, DATABASE, DATABASE_SIZES, END, EXPIRY_MS, LIBRARY};
 use crate::stream::{COMMON_NAMES, estimate_entries_read};
 
-// Writes a snapshot in two passes over its keys. The first makes an `Outline`, because the
-// version and the sizes of the databases come before the keys.
 
 const BUFFER_BYTES: usize = 64 * 1024;
 
@@ -110,7 +112,7 @@ impl Outline {
 
     /// Adds an auxiliary field, which servers skip.
     pub fn add_field(&mut self, name: &'static str, value: String) {
-        self.body.out.field(name, &value).expect("a sink takes all bytes");
+        self.body.out.field(name, &value).expect("writing to a sink cannot fail");
         self.fields.push((name, value));
     }
 
@@ -137,7 +139,7 @@ impl Outline {
     pub fn bytes(&self) -> u64 {
         let mut out = Output::new(io::sink(), self.body.out.format);
         for sizes in self.sizes.values() {
-            write_sizes(*sizes, &mut out).expect("a sink takes all bytes");
+            write_sizes(*sizes, &mut out).expect("writing to a sink cannot fail");
         }
         FRAME_BYTES + out.position + self.body.out.position
     }
@@ -194,6 +196,7 @@ impl<W: Write> SnapshotWriter<W> {
     }
 }
 
+/// A writer that computes the checksum of everything written to it.
 #[derive(Debug)]
 struct Summed<W> {
     out: W,
@@ -295,11 +298,12 @@ impl Value<'_> {
         const FRAME_BYTES: usize = 20;
         let known_bytes = if let Value::String(string) = self { string.len() } else { 0 };
         let mut out = Output::new(Vec::with_capacity(known_bytes + FRAME_BYTES), Format::Redis);
-        self.write(None, &mut out).expect("this format has all values, and memory takes all bytes");
+        self.write(None, &mut out).expect("writing `Format::Redis` to a Vec cannot fail");
         out.into_payload()
     }
 
     fn write(&self, key: Option<&[u8]>, out: &mut Output<impl Write>) -> Result<()> {
+        // A string must be contiguous to be compressed. Otherwise it is written part by part.
         if let Value::String(string) = self
             && out.compressor.is_some()
             && string.len() <= MAX_COMPRESSED_BYTES
@@ -346,6 +350,8 @@ fn write_hash(
     let expiry = |name: &[u8]| hash.deadline_ms(name).map(|ms| ms.saturating_sub(ahead_ms));
     let earliest_ms =
         hash.fields().filter_map(|(name, _)| expiry(name)).min().filter(|_| out.has_field_expiry);
+
+    // Choose the type code. A hash needs a newer encoding only if some field has a TTL.
     match (earliest_ms, out.format) {
         (None, _) => out.begin((4, REDIS_5), key)?,
         (Some(_), Format::Valkey) => out.begin((22, VALKEY_9), key)?,
@@ -361,6 +367,8 @@ fn write_hash(
             )));
         }
     }
+
+    // Redis stores a relative expiry before each field, and Valkey an absolute one after it.
     out.count(hash.len())?;
     for (name, value) in hash.fields() {
         if let (Some(earliest_ms), Format::Redis | Format::Redis88) = (earliest_ms, out.format) {
@@ -379,7 +387,7 @@ fn write_hash(
 pub fn payload_of_libraries<'a>(libraries: impl Iterator<Item = &'a [u8]>) -> Vec<u8> {
     let mut out = Output::new(Vec::new(), Format::Redis);
     for code in libraries {
-        out.library(code).expect("memory takes all bytes");
+        out.library(code).expect("writing to a Vec cannot fail");
     }
     out.into_payload()
 }
@@ -503,6 +511,8 @@ fn node(entries: &[StreamEntry<'_>], format: Format) -> Listpack {
     let names: Vec<_> = entries[0].fields().map(|(name, _)| name).collect();
     let mut node =
         Listpack::new(matches!(format, Format::Redis | Format::Redis6 | Format::Redis70));
+
+    // The node's header: the numbers of live and deleted entries, the common names, and a 0.
     for count in [entries.len(), 0, names.len()] {
         node.integer(count as u64);
     }
@@ -523,6 +533,7 @@ fn node(entries: &[StreamEntry<'_>], format: Format) -> Listpack {
             }
             node.text(value);
         }
+        // An entry ends with the number of its preceding listpack elements.
         node.integer(if is_common { count + 3 } else { 2 * count + 4 });
     }
     node

@@ -85,6 +85,8 @@ impl Watcher {
 
     /// Returns the entries for an `XREAD`, or the outcome to send to the client instead.
     async fn read(&mut self, mut read: Xread) -> Result<Replies, Outcome> {
+        // A listing returns existing keys instead of events. Fetch pages until the reply is
+        // complete. Only a listing that needs a second page takes a permit.
         if let Some(mut listing) = read.listing() {
             let mut permit = None;
             loop {
@@ -111,6 +113,8 @@ impl Watcher {
         if let Some(last) = self.last_read.take().filter(|last| read.repeats(&last.0)) {
             poll.after = last.1;
         }
+
+        // Poll until there are entries, or the watch has caught up and `BLOCK` has expired.
         loop {
             let left = read.block.saturating_sub(self.began.elapsed()).min(MAX_POLL_WAIT);
             poll.wait = Duration::from_millis(left.as_micros().div_ceil(1000) as u64);

@@ -1,5 +1,11 @@
 //! The task that drives a [`Handler`] on a socket. It makes no decisions about the client. It only
 //! performs IO, runs timers, and yields to other connections.
+//!
+//! Each client connection has one [`Task`]. It polls the handler, a state machine without IO, and
+//! performs the [`Step`] that the handler returns. Usually that means passing a *batch* of decoded
+//! requests to the [`Service`], which executes or forwards them. A *waiter* is the part of the
+//! handler that runs a blocking command such as `BLPOP`. A *drain* is a graceful shutdown, which
+//! lets requests in flight finish first.
 
 mod arrival;
 mod large_requests;
@@ -69,6 +75,7 @@ impl<T> Awaited<T> {
 enum Break {
     /// Yield to other tasks. The write permit is held until they have run.
     Yield(Option<Permit>),
+    /// Decode the input on a blocking thread.
     Decode,
     Close(Ending),
 }
@@ -104,6 +111,7 @@ pub(crate) struct Task {
     batch: Awaited<()>,
     /// The batches in flight after the oldest one, in order.
     follow_ups: VecDeque<FollowUp>,
+    /// Awaits the hashing of a password.
     hash: Awaited<()>,
     watch: Awaited<(Replies, LastRead)>,
     /// The request that `watch` is running. The handler may since have refused it or changed its
@@ -206,11 +214,15 @@ impl Task {
         let moved = self.handler.take_moved();
         let was_busy = self.handler.connection().was_busy_in_drain();
         let (mut client, link) = self.into_socket();
+
+        // The client sent `SHUTDOWN`. Its socket is passed on to the process's shutdown code.
         if let Some(&save) = link.client().shutdown.get().filter(|_| ending != Ending::Revoked) {
             let socket = client.into_socket().reunite(link.into_socket().await).ok();
             base::os::shutdown::note(save, socket.and_then(|it| Some(it.into_std().ok()?.into())));
             return true;
         }
+
+        // The connection moves to the node's next process, along with its unexecuted input.
         if let Some((resumed, input)) = moved {
             let known =
                 Arrival { id: Some(link.client().id), ..Arrival::new(link.client().origin()) };
@@ -262,6 +274,9 @@ impl Task {
             if self.read_permit.is_some() {
                 self.handler.connection_mut().handle_permit(self.large.has_waiting_readers());
             }
+
+            // Get the next step. If the client is unblocked or more input is read here, that step
+            // may be out of date, so poll again.
             let step = self.handler.poll(now);
             if (self.handler.connection().has_load() || self.load.is_some()) && self.show_load(now)
             {
@@ -271,6 +286,9 @@ impl Task {
                 continue;
             }
             self.cancel_all_but(step);
+
+            // A blocked or subscribed client may send nothing for a long time, so only keepalive
+            // probes reveal that its host is gone.
             if (step == Step::Ask || self.handler.redis().is_some_and(RedisHandler::is_subscribed))
                 && !self.has_short_keepalive
             {
@@ -286,6 +304,9 @@ impl Task {
                 Step::Decode => return Poll::Ready(Break::Decode),
                 Step::Close(ending) => return Poll::Ready(Break::Close(ending)),
             };
+
+            // Write pending replies. Yield after a write that needed a permit, so that a large
+            // reply does not delay other clients.
             match self.write(cx, now) {
                 Poll::Ready(None) => continue,
                 Poll::Ready(permit) => return Poll::Ready(Break::Yield(permit)),
@@ -343,6 +364,8 @@ impl Task {
         self.hash.0.take_if(|_| step != Step::Hash);
     }
 
+    /// Passes the handler's next batch, of size `bytes`, to the service. The batch may first have
+    /// to wait for other connections (see [`PublishOrder`]) or, if it is large, for a permit.
     #[inline]
     fn call(&mut self, cx: &mut Context<'_>, now: Duration, bytes: usize) -> Poll<()> {
         if let Some(order) = self.order.as_mut().filter(|it| it.holds(&self.handler)) {
@@ -379,6 +402,8 @@ impl Task {
         Poll::Ready(())
     }
 
+    /// Sends the next batch while an earlier one is in flight. Its result waits in `follow_ups`,
+    /// which keeps the replies in order.
     #[inline(never)]
     fn follow_up(&mut self, now: Duration, permit: Option<Permit>) {
         let (origin, finished) = detour(Some(self.link.clone()));
@@ -431,10 +456,13 @@ impl Task {
         true
     }
 
+    /// Runs the handler's watch request, such as an `XREAD`, and passes the reply to the handler.
     #[cold]
     fn watch(&mut self, cx: &mut Context<'_>, now: Duration) -> Poll<()> {
         self.link.begins_waiting(self.handler.redis_mut().map(RedisHandler::tally), now);
-        let transaction = self.handler.watch().expect("the step says so");
+        let transaction = self.handler.watch().expect("`Step::Watch` implies a watch request");
+
+        // Discard the state of the previous request if it does not apply to this one.
         if let Some(last) = self.watched.replace(transaction.clone()) {
             let has_other_keys = last.scope.prefix != transaction.scope.prefix;
             self.last_read.take_if(|_| has_other_keys);
@@ -457,10 +485,11 @@ impl Task {
         Poll::Ready(())
     }
 
+    /// Submits the waiter's next call to the service, without waiting for the reply.
     fn ask(&mut self, now: Duration) -> Poll<()> {
         self.link.begins_waiting(self.handler.redis_mut().map(RedisHandler::tally), now);
         self.read_permit = None;
-        let call = self.handler.take_call().expect("the step says so");
+        let call = self.handler.take_call().expect("`Step::Ask` implies a call to submit");
         let wants_answer = call.wants_answer();
         let answer = PendingCall::submit(
             call,
@@ -473,6 +502,8 @@ impl Task {
         Poll::Ready(())
     }
 
+    /// Passes the receipt or the reply of the waiter's pending call to the handler, once either
+    /// has arrived.
     #[inline]
     fn receive_answer(&mut self, cx: &mut Context<'_>, now: Duration) -> Poll<()> {
         let Some(asked) = &mut self.answer else { return Poll::Pending };

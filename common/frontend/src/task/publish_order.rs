@@ -116,12 +116,15 @@ impl Drop for Sweep {
     fn drop(&mut self) {
         let mut open = locked(&self.open);
         let waiting = open.remove(&self.number).unwrap_or_default();
+        // If an earlier sweep is still open, the publishers now wait for that one. Otherwise,
+        // dropping their senders wakes them.
         if let Some((_, earlier)) = open.range_mut(..self.number).next_back() {
             earlier.extend(waiting);
         }
     }
 }
 
+/// The table's record of one [`Reader`].
 struct Entry {
     state: Arc<AtomicU8>,
     waker: Waker,
@@ -146,6 +149,7 @@ impl Table {
     /// Marks every reader other than `own` that may have undecoded bytes. Returns whether `own` has
     /// new bytes.
     fn sweep(&mut self, own: Token) -> bool {
+        // Collect the readers whose sockets have received new bytes.
         let mut found = Vec::new();
         while let Some((poll, events)) = &mut self.kernel
             && poll.poll(events, Some(Duration::ZERO)).is_ok()
@@ -155,6 +159,8 @@ impl Table {
                 break;
             }
         }
+
+        // Add the readers that are reading now, and remove all but `own` from the active set.
         self.active.retain(|token| {
             let Some(other) = self.readers.get(token).filter(|_| *token != own) else {
                 return true;
@@ -164,6 +170,9 @@ impl Table {
             }
             false
         });
+
+        // Mark and wake each of them. A reader that has not taken its previous mark needs no new
+        // one, because publishers also wait for all earlier sweeps.
         let mut sweep = None;
         for token in found.iter().filter(|token| **token != own) {
             let Some(other) = self.readers.get_mut(token).filter(|it| it.mark.is_none()) else {

@@ -1,4 +1,8 @@
-//! The write half of a socket, used by both a connection's task and its finished batches.
+//! The write half of a client's socket.
+//!
+//! A connection's task sends requests to the service in *batches*. The thread that finishes a batch
+//! usually writes its replies through [`ReplySide`], and the task writes whatever remains. Each
+//! write is limited to a *quantum* of [`QUANTUM_BYTES`], so that other clients are not delayed.
 
 use std::io::{self, IoSlice};
 
@@ -53,14 +57,16 @@ struct Tls {
     sealed: Mutex<BytesMut>,
 }
 
+/// The state that the connection's task shares with the thread that finishes its oldest batch.
 #[derive(Default)]
 struct Slot {
+    /// The finished batch, until the task collects it.
     back: Option<(Finished, Delivery)>,
     /// The log position of the newest batch, until the task has seen it.
     place: Option<LogPlace>,
     /// Whether the batch may write its replies itself.
     may_write: bool,
-    /// Whether the task is asleep and has not seen `back`.
+    /// Whether the task is asleep and has not seen the finished batch.
     asleep: bool,
     /// Whether the task is waiting for the batch itself, and not only for more input.
     wanted: bool,
@@ -244,9 +250,9 @@ impl ReplySide {
         Ok(if out.is_empty() && self.sealed_bytes() == 0 { Written::All } else { Written::Part })
     }
 
-    fn write_plain(&self, out: &mut Replies, most: usize) -> io::Result<usize> {
+    fn write_plain(&self, out: &mut Replies, max_bytes: usize) -> io::Result<usize> {
         let mut pieces = [IoSlice::new(b""); PIECES];
-        let written = match out.pieces(most, &mut pieces) {
+        let written = match out.pieces(max_bytes, &mut pieces) {
             1 => self.socket.try_write(&pieces[0]),
             count => self.socket.try_write_vectored(&pieces[..count]),
         };
@@ -302,8 +308,10 @@ impl Finish for ReplySide {
         if finished.out.is_empty() {
             finished.out = Replies::default();
         }
+
+        // Update the statistics and the slow logs.
         let unanswered = finished.rest.requests.len();
-        let left = delivery != Delivery::Written || unanswered > 0;
+        let has_work_left = delivery != Delivery::Written || unanswered > 0;
         let took = self.now().saturating_sub(slot.began);
         let answered = slot.requests.saturating_sub(unanswered);
         self.counters.answered(answered, took);
@@ -320,7 +328,7 @@ impl Finish for ReplySide {
             finished.requests = Vec::new();
         }
         slot.back = Some((finished, delivery));
-        if slot.asleep && (slot.wanted || left) {
+        if slot.asleep && (slot.wanted || has_work_left) {
             slot.asleep = false;
             if let Some(waker) = &slot.waker {
                 waker.wake_by_ref();

@@ -1,4 +1,7 @@
-//! The read half of a connection's socket.
+//! The read half of a client's socket, which the connection's task owns.
+//!
+//! [`RequestSide`] decrypts TLS and adapts the size of its reads to the traffic. Before a close, it
+//! can *linger*: read and discard input, so that a TCP reset does not destroy the last replies.
 
 use std::future::poll_fn;
 use std::io;
@@ -111,7 +114,7 @@ impl RequestSide {
         self.socket.as_ref().poll_read_ready(cx)
     }
 
-    /// Appends the available bytes to `input`. Returns 0 at end of input. If `has_room` is true,
+    /// Appends the available bytes to `input`. Returns 0 at end of input. If `is_sized` is true,
     /// the caller has already sized `input`, so it grows only when it is full. Reads become large
     /// only if `is_trusted` is true.
     ///
@@ -121,16 +124,16 @@ impl RequestSide {
         &mut self,
         cx: &mut Context<'_>,
         input: &mut BytesMut,
-        has_room: bool,
+        is_sized: bool,
         is_trusted: bool,
     ) -> Poll<io::Result<usize>> {
         let read = match self.poll_ready(cx) {
-            Poll::Ready(_) => self.poll_available(cx, input, has_room, is_trusted),
+            Poll::Ready(_) => self.poll_available(cx, input, is_sized, is_trusted),
             Poll::Pending => Poll::Pending,
         };
         if read.is_pending() {
             let sealed = self.tls.as_mut().map(|tls| &mut tls.sealed);
-            let buffers = sealed.into_iter().chain((!has_room).then_some(input));
+            let buffers = sealed.into_iter().chain((!is_sized).then_some(input));
             buffers.filter(|buffer| buffer.is_empty()).for_each(|buffer| *buffer = BytesMut::new());
         }
         read
@@ -141,16 +144,18 @@ impl RequestSide {
         &mut self,
         cx: &mut Context<'_>,
         input: &mut BytesMut,
-        has_room: bool,
+        is_sized: bool,
         is_trusted: bool,
     ) -> Poll<io::Result<usize>> {
-        if input.capacity() - input.len() < if has_room { 1 } else { self.read_bytes / 2 } {
+        if input.capacity() - input.len() < if is_sized { 1 } else { self.read_bytes / 2 } {
             input.reserve(self.read_bytes);
         }
         let spare = input.capacity() - input.len();
         let mut bytes = ready!(self.poll_once(cx, input))?;
         self.counters.bytes_read.add(bytes as u64);
         self.counters.socket_reads.add(1);
+
+        // Adapt the size of the next read to how much this one returned.
         if !is_trusted {
             // The buffer of an unauthenticated client does not grow.
         } else if self.tls.is_some() {

@@ -52,7 +52,7 @@ impl Workers {
     ) -> AbortHandle {
         let is_full = Arc::strong_count(&self.on_the_loop) > ON_THE_LOOP;
         let workers = self.runtime.as_ref().filter(|_| is_full).map(Runtime::handle);
-        let (place, socket) = match workers {
+        let (slot, socket) = match workers {
             None => (Some(Arc::clone(&self.on_the_loop)), Ok(socket)),
             Some(workers) => {
                 // Register the socket with the workers' runtime, by entering that runtime.
@@ -65,7 +65,7 @@ impl Workers {
         // connection lasts.
         let serving = socket.map(serve);
         let task = async move {
-            let _place = place;
+            let _slot = slot;
             match serving {
                 Ok(serving) => serving.await,
                 Err(error) => tracing::warn!(%error, "a client connection was closed"),

@@ -38,10 +38,10 @@ pub(super) fn symmetric_number(word: &[u8]) -> Result<i64, Reply> {
     Some(number(word)?).filter(|number| *number > i64::MIN).ok_or(TOO_SMALL)
 }
 
-/// Parses a count of at least `least`, failing with `error` on any other input.
-pub(super) fn count_from(least: usize, word: &[u8], error: &'static str) -> Result<usize, Reply> {
+/// Parses a count of at least `min`, failing with `error` on any other input.
+pub(super) fn count_from(min: usize, word: &[u8], error: &'static str) -> Result<usize, Reply> {
     let count = integer(word).and_then(|count| usize::try_from(count).ok());
-    count.filter(|count| *count >= least).ok_or(Reply::fixed_error(error))
+    count.filter(|count| *count >= min).ok_or(Reply::fixed_error(error))
 }
 
 /// Parses the count argument of `LPOP` and similar commands.
@@ -104,10 +104,10 @@ impl<'a, E> MultiPop<'a, E> {
     /// Parses `numkeys key... end [COUNT count]`. Redis validates these arguments before the
     /// timeout.
     pub(super) fn parse(
-        words: &'a [Bytes],
+        args: &'a [Bytes],
         end: impl FnOnce(&[u8]) -> Result<E, Reply>,
     ) -> Result<Self, Reply> {
-        let (keys, rest) = words.split_first().ok_or(SYNTAX_ERROR)?;
+        let (keys, rest) = args.split_first().ok_or(SYNTAX_ERROR)?;
         let Some((keys, [name, options @ ..])) = rest.split_at_checked(key_count(keys)?) else {
             return Err(SYNTAX_ERROR);
         };

@@ -1,4 +1,8 @@
-//! Describes what a blocking command waits for, and counts the elements available to it.
+//! Describes what a blocking command such as `BLPOP` or `XREADGROUP` waits for, and counts the
+//! elements available to it.
+//!
+//! A *waiter* is a client that is blocked in such a command. The counts are read from a [`Draft`],
+//! a transaction's view of the data.
 
 use std::time::Duration;
 
@@ -94,8 +98,8 @@ impl Want {
     /// longer exists, the supply is unlimited so that every waiting consumer wakes up and receives
     /// an error.
     pub fn supply(&self, draft: &mut Draft<'_>, key: &Bytes) -> usize {
-        let without_any = if matches!(self, Want::Group(_)) { usize::MAX } else { 0 };
-        self.elements(draft, key).unwrap_or(without_any)
+        let on_failure = if matches!(self, Want::Group(_)) { usize::MAX } else { 0 };
+        self.elements(draft, key).unwrap_or(on_failure)
     }
 
     /// Returns the number of available elements, or `None` if the command would fail.

@@ -1,5 +1,8 @@
 //! Implements `COMMAND`, which describes the command table to clients. The connection handler
 //! replies to it locally.
+//!
+//! Each row of the table is a [`Spec`]. Its *labels* are the flags, ACL categories and tips that
+//! Redis reports. A *key specification* tells a client which arguments of a command are keys.
 
 use std::collections::HashMap;
 use std::sync::LazyLock;
@@ -145,6 +148,8 @@ fn key_specifications(spec: &Spec) -> Vec<Reply> {
         .collect()
 }
 
+/// Builds one key specification: `begin_search` says where the keys start, and `find_keys` how to
+/// step through them. `None` stands for keys whose positions are unknown.
 fn key_specification(keys: Option<Keys>, flags: &'static str) -> Reply {
     let map = |pairs: Vec<(&str, Reply)>| Reply::named(pairs);
     let step = |kind, pairs| map(vec![("type", Reply::bulk(kind)), ("spec", map(pairs))]);
@@ -175,23 +180,23 @@ fn key_specification(keys: Option<Keys>, flags: &'static str) -> Reply {
     map(vec![("flags", set_of(flags.split(' '))), ("begin_search", begin), ("find_keys", find)])
 }
 
-/// Extracts the keys of the command in `words`, and returns an array with the result of `part` for
+/// Extracts the keys of the command in `args`, and returns an array with the result of `part` for
 /// each key.
-fn keys(words: &[&[u8]], part: impl Fn(Reply, &'static str) -> Reply) -> Reply {
+fn keys(args: &[&[u8]], part: impl Fn(Reply, &'static str) -> Reply) -> Reply {
     let is_known = |spec: &&Spec| {
-        !spec.is_internal() && (words.len() == 1 || !matches!(spec.rule, Rule::Family(_)))
+        !spec.is_internal() && (args.len() == 1 || !matches!(spec.rule, Rule::Family(_)))
     };
-    Reply::fixed_error(match Spec::of(words.iter().copied()).filter(is_known) {
+    Reply::fixed_error(match Spec::of(args.iter().copied()).filter(is_known) {
         None => "ERR Invalid command specified",
         Some(spec) if spec.keys.is_empty() || labels::key_flags(spec)[0] == "not_key" => {
             "ERR The command has no key arguments"
         }
-        Some(spec) if !spec.takes(words.len()) => {
+        Some(spec) if !spec.takes(args.len()) => {
             "ERR Invalid number of arguments specified for command"
         }
         Some(spec) => {
-            let keys = used_keys(spec, words).into_iter().map(Reply::bulk).enumerate();
-            let flags = labels::key_flags_with(spec, words);
+            let keys = used_keys(spec, args).into_iter().map(Reply::bulk).enumerate();
+            let flags = labels::key_flags_with(spec, args);
             let keys: Vec<_> = keys.map(|(at, key)| part(key, flags[at.min(1)])).collect();
             if !keys.is_empty() || spec.access == Access::Script {
                 return Reply::Array(keys);
@@ -203,11 +208,11 @@ fn keys(words: &[&[u8]], part: impl Fn(Reply, &'static str) -> Reply) -> Reply {
 
 /// Returns the keys that a command actually uses. `SORT` uses only its last `STORE` destination,
 /// although permissions are checked for all of them.
-fn used_keys<'a>(spec: &Spec, words: &[&'a [u8]]) -> Vec<&'a [u8]> {
+fn used_keys<'a>(spec: &Spec, args: &[&'a [u8]]) -> Vec<&'a [u8]> {
     if spec.name != "sort" {
-        return spec.keys_of(words.iter().copied()).collect();
+        return spec.keys_of(args.iter().copied()).collect();
     }
-    let mut options = words.iter().copied().skip(2);
+    let mut options = args.iter().copied().skip(2);
     let mut destination = None;
     while let Some(option) = options.next() {
         if is(option, "store") {
@@ -216,5 +221,5 @@ fn used_keys<'a>(spec: &Spec, words: &[&'a [u8]]) -> Vec<&'a [u8]> {
             options.next();
         }
     }
-    [words[1]].into_iter().chain(destination).collect()
+    [args[1]].into_iter().chain(destination).collect()
 }

@@ -80,6 +80,7 @@ impl Argument {
     fn joined(kind: &'static str, mut parts: Vec<Argument>) -> Argument {
         match &parts[..] {
             [_] => parts.remove(0),
+            // A keyword followed by a value, such as `COUNT count`, is one argument with a token.
             [keyword, value]
                 if kind == "block" && keyword.kind == "pure-token" && value.token.is_none() =>
             {
@@ -140,6 +141,7 @@ fn take_sequence(rest: &mut &'static str) -> Vec<Argument> {
     }
 }
 
+/// Consumes a group in `[]` or `<>`, with all of its alternatives, from the front of `rest`.
 fn take_group(rest: &mut &'static str) -> Argument {
     let is_optional = rest.starts_with('[');
     let mut choices = Vec::new();
@@ -154,6 +156,7 @@ fn take_group(rest: &mut &'static str) -> Argument {
     group
 }
 
+/// Builds the `arguments` field of an entry, or returns `None` if there are no arguments.
 fn listed(
     arguments: &[Argument],
     key_specs: &mut dyn Iterator<Item = usize>,

@@ -64,6 +64,7 @@ fn hexadecimal(digits: &str, power: &str) -> Option<f64> {
     let Some(top) = mantissa.checked_ilog2() else { return Some(0.0) };
     // The exponent of the least significant bit that a double can represent.
     let last = (exponent + i64::from(top) - 52).max(-1074);
+    // Drop the bits below that one, rounding to nearest with ties to even.
     let kept = match last - exponent {
         shift @ ..=0 => mantissa << -shift,
         shift @ 1..100 => (mantissa + (1 << (shift - 1)) - 1 + (mantissa >> shift & 1)) >> shift,
@@ -87,6 +88,8 @@ pub fn text(number: f64) -> String {
     let sign = if number < 0.0 { "-" } else { "" };
     let exponent = power + digits.len() as i32 - 1;
     let places = power.unsigned_abs() as usize;
+
+    // Choose between an integer padded with zeros, a decimal fraction and scientific notation.
     if (0..8).contains(&power) {
         format!("{sign}{digits}{:0<places$}", "")
     } else if power < 0 && (power > -7 || exponent.abs() < 4) {

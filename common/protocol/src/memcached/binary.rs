@@ -52,7 +52,7 @@ const READ_SLACK_BYTES: usize = 256;
 /// Decodes binary frames into requests.
 #[derive(Default, Debug)]
 pub(super) struct Frames {
-    /// The headers of the requests decoded since the last `take_asked`, needed to frame their
+    /// The headers of the requests decoded since the last `take_heads`, needed to frame their
     /// replies.
     asked: Vec<RequestHead>,
     /// The number of body bytes that remain to be skipped.
@@ -78,6 +78,8 @@ impl Frames {
         }
         let header = Header::read(input);
         let mut asked = RequestHead::new(&header);
+
+        // Reject an invalid header. Each case gives the error and whether to close the connection.
         let refused = match asked.command {
             // The lengths are inconsistent, so the start of the next frame cannot be found either.
             _ if header.key().end > header.frame_bytes() => Some((ERROR, true)),
@@ -90,6 +92,8 @@ impl Frames {
             let request = Request::Answered { reply, silent: false, close };
             return self.refuse(&header, asked, request, input);
         }
+
+        // Wait for the complete frame, or only for the key if the value is too large to accept.
         let is_too_large = header.frame_bytes() - header.key().end > max_value_bytes;
         let needed = if is_too_large { header.key().end } else { header.frame_bytes() };
         if input.len() < needed {
@@ -98,6 +102,8 @@ impl Frames {
             return Parsed::Incomplete;
         }
         self.needed = 0;
+
+        // An oversized plain `set` deletes the old item, so that no outdated value remains.
         if is_too_large {
             let request = match asked.command {
                 Some(Command::Store(StoreVerb::Set)) if header.cas == 0 => {
@@ -313,6 +319,7 @@ impl RequestHead {
         RequestHead { command: Some(command), quiet, key, ..RequestHead::as_text(header) }
     }
 
+    /// Creates a head with only the opcode and the opaque value, which every reply echoes.
     fn as_text(header: &Header) -> Self {
         let Header { opcode, opaque, .. } = *header;
         RequestHead { opcode, opaque, command: None, quiet: false, key: None }
@@ -358,6 +365,8 @@ impl Header {
 
     /// Returns whether the lengths are valid for `command`.
     fn fits(&self, command: Command) -> bool {
+        // The allowed size of the extras, whether there must be a key, and whether there may be a
+        // value.
         let (extras, key, value) = match command {
             Command::Get | Command::Delete => (0..=0, true, false),
             Command::Store(_) => (8..=8, true, true),
@@ -456,6 +465,7 @@ fn skip(from: &mut Replies, bytes: usize) {
     from.advance(bytes.min(from.len()));
 }
 
+/// Writes the frames that reply to one request.
 struct Reply<'a> {
     asked: &'a RequestHead,
     out: &'a mut Replies,

@@ -52,8 +52,8 @@ impl Memcached {
 
     /// Converts the encoded replies to a batch into binary frames. The first `earlier` and the last
     /// `later` requests are skipped, because they are answered separately.
-    pub fn frame(asked: &[RequestHead], earlier: usize, later: usize, out: &mut Replies) {
-        let answered = asked.get(earlier..asked.len().saturating_sub(later));
+    pub fn frame(heads: &[RequestHead], earlier: usize, later: usize, out: &mut Replies) {
+        let answered = heads.get(earlier..heads.len().saturating_sub(later));
         *out = write_replies(answered.unwrap_or_default(), out);
     }
 
@@ -65,15 +65,15 @@ impl Memcached {
     /// miss. See docs/reference/memcached.md for other clients.
     #[inline]
     pub fn hides_errors(
-        asked: Option<&Vec<RequestHead>>,
+        heads: Option<&Vec<RequestHead>>,
         earlier: usize,
         left: &[Request],
     ) -> bool {
         let is_text_get = |request: &Request| {
             matches!(request, Request::Get { form: Form::Lines | Form::LinesWithCas, .. })
         };
-        match asked {
-            Some(asked) => asked.iter().skip(earlier).all(RequestHead::hides_errors),
+        match heads {
+            Some(heads) => heads.iter().skip(earlier).all(RequestHead::hides_errors),
             None => left.iter().all(|request| is_text_get(request) || request.noreply()),
         }
     }
@@ -164,11 +164,11 @@ impl Decoder for Memcached {
             && store.verb == StoreVerb::Set
         {
             // The password is everything after the first space.
-            let Some(blank) = memchr::memchr(b' ', &store.value) else {
+            let Some(space) = memchr::memchr(b' ', &store.value) else {
                 return Unauthenticated::Other(Request::answered(BAD_LOGIN, false));
             };
-            let name = store.value.slice(..blank);
-            let password = store.value.slice(blank + 1..);
+            let name = store.value.slice(..space);
+            let password = store.value.slice(space + 1..);
             return Unauthenticated::Login(Login::Password { name, password });
         }
         Unauthenticated::Other(Request::answered(UNAUTHENTICATED, false))

@@ -1,4 +1,8 @@
-//! Encodes responses in the form that their request asks for.
+//! Encodes responses for memcached clients, in the form that each request asks for.
+//!
+//! The node that executes a request calls [`encode`]. Text and meta requests get their final reply
+//! lines. Binary requests get an intermediate *typed* form, which the `binary` module converts into
+//! frames on the node that the client is connected to.
 
 use bytes::{BufMut, BytesMut};
 use model::limits::REPLY_PART_BYTES;
@@ -139,6 +143,8 @@ fn written(
 fn replied(reply: &Reply, out: &mut Replies) {
     let plain = reply.limit_as_plain_error();
     let reply = plain.as_ref().unwrap_or(reply);
+
+    // Leave large values out of the block and record their offsets, to avoid copying them.
     let mut block = Vec::new();
     let mut large = Vec::new();
     reply.encode_with(&mut block, &mut |value, block| match value.len() > REPLY_PART_BYTES {
@@ -156,6 +162,7 @@ fn replied(reply: &Reply, out: &mut Replies) {
     out.text.put_slice(b"\r\n");
 }
 
+/// Writes the reply to a request that succeeded without returning data from the store.
 fn done(request: &Request, out: &mut BytesMut) {
     match request {
         Request::Version => put_line(VERSION_REPLY, out),

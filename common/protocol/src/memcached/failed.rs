@@ -19,8 +19,8 @@ pub(crate) fn count_errors(replies: &Replies) -> u64 {
     // Searching many small replies for the error prefix is faster than parsing them. Replies with
     // large values are parsed instead, so that the values can be skipped.
     let text = &replies.text[..];
-    let is_whole = replies.len() == replies.text.len();
-    if is_whole && text.first() != Some(&REPLY) && ERROR.find(text).is_none() {
+    let is_contiguous = replies.len() == replies.text.len();
+    if is_contiguous && text.first() != Some(&REPLY) && ERROR.find(text).is_none() {
         return 0;
     }
     let mut errors = 0;

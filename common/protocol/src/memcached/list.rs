@@ -1,16 +1,23 @@
-//! Commands that list keys in byte order.
+//! Builds the requests and encodes the replies of the memcached commands that list keys. Keys are
+//! listed in byte order, one page at a time.
 //!
-//! ```text
-//! ml <prefix> <flags>*       lists items with this prefix, or all with *. The flags b c f h l s t
-//!                            are those of mg; x is the expiry as a Unix time; N<count> limits the
-//!                            page, C<cursor> continues, e lets the page end early, even empty
-//! KY <key> <flags>*          an item; a key with special bytes is in base64, with the flag b
-//! EN [C<cursor>]             the end of the page; a cursor means that there are more keys
+//! `ml <prefix> <flags>*` is an extension of the meta protocol. It lists the items whose keys start
+//! with the prefix, or all items if the prefix is `*`. It accepts these flags:
 //!
-//! lru_crawler metadump all   as memcached has it: a line of names and values for each item
-//! lru_crawler mgdump all     an mg line for each
-//! stats cachedump 1 <count>  a page with ITEM <key> [<bytes> b; <expiry> s]
-//! ```
+//! - `b`, `c`, `f`, `h`, `l`, `s` and `t` mean the same as for `mg`.
+//! - `x` returns the expiry time as a Unix time.
+//! - `N<count>` limits the number of items on the page.
+//! - `C<cursor>` continues after an earlier page.
+//! - `e` allows the page to end early, even with no items.
+//!
+//! The reply has a `KY <key> <flags>*` line for each item. A key with special bytes is sent in
+//! base64, with the flag `b`. The last line is `EN`, or `EN C<cursor>` if there are more keys.
+//!
+//! memcached's own commands are also supported:
+//!
+//! - `lru_crawler metadump all` returns a line of `name=value` fields for each item.
+//! - `lru_crawler mgdump all` returns an `mg <key>` line for each item.
+//! - `stats cachedump 1 <count>` returns one page of `ITEM <key> [<bytes> b; <expiry> s]` lines.
 //!
 //! Each page is a consistent snapshot. The cursor is the key up to which all keys have been listed.
 //! Any server can therefore serve the next page, and a key that exists throughout the listing

@@ -1,9 +1,12 @@
-//! Encodes the replies to meta commands.
+//! Encodes the replies to memcached's meta commands, such as `mg` and `ms`.
 //!
 //! ```text
 //! VA <bytes> <flags>*     followed by the value, if the request asks for it
-//! HD <flags>*             done, or found
-//! EN|NF|NS|EX <flags>*    no item, not found, not stored, changed since
+//! HD <flags>*             success, without a value
+//! EN <flags>*             `mg` found no item
+//! NF <flags>*             a write found no item
+//! NS <flags>*             the item was not stored
+//! EX <flags>*             the item's cas token does not match
 //! ```
 //!
 //! A reply includes the request's flags that ask for data, in the same order. For an item, they may
@@ -137,10 +140,10 @@ pub(super) fn write_item(
     out.reserve(64 + flags.len() + key.len());
     put_status(with_value.then_some(item.string().len()), out);
     put_flags(flags, key, |letter| flag_value(found, letter), out);
-    for (is_so, flag) in
+    for (is_set, flag) in
         [(item.marks.claimed && !wins, b" Z"), (item.marks.stale, b" X"), (wins, b" W")]
     {
-        if is_so {
+        if is_set {
             out.put_slice(flag);
         }
     }
@@ -223,6 +226,8 @@ pub(super) fn write_outcome<B: AsRef<[u8]>>(
     if let Outcome::Number(number) = outcome {
         return write_number(flags, key, number, found, out);
     }
+
+    // Only a storage command can return the cas token (`c`) and the size (`s`).
     let (Some(store), found) = (operation.store(), found.filter(|_| is_new)) else {
         return write_line(status, flags, key, |_| None, out);
     };
@@ -237,6 +242,7 @@ pub(super) fn write_outcome<B: AsRef<[u8]>>(
     write_line(status, flags, key, value_of, out);
 }
 
+/// Writes the reply to a successful `ma`, whose result is `number`.
 fn write_number(
     flags: &[u8],
     key: &[u8],

@@ -1,4 +1,5 @@
-//! Converts refusals to and from `SERVER_ERROR` lines.
+//! Converts refusals to and from memcached's `SERVER_ERROR` lines. A [`Refusal`] is the reason why
+//! a request did not get its normal reply.
 //!
 //! Third-party clients can follow a simple rule: after an error that ends with `not executed`, the
 //! request can be retried, and after one that ends with `outcome unknown`, the write may have taken

@@ -1,5 +1,5 @@
-//! Fixed reply lines, including the errors for requests that are not executed. The `SERVER_ERROR`
-//! lines are in `refusals.rs`.
+//! The fixed reply lines of memcached's protocols, including the errors for requests that are not
+//! executed. The `SERVER_ERROR` lines are in `refusals.rs`.
 //!
 //! Source: `proto_text.c` of memcached 1.6, checked against a running memcached.
 

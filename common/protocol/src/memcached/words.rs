@@ -1,4 +1,4 @@
-//! Splits command lines into words, and parses and formats numbers.
+//! Splits memcached command lines at spaces, and parses and formats their numbers.
 
 use std::ops::Range;
 

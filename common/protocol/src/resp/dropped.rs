@@ -30,6 +30,8 @@ pub fn spread_errors(requests: &[Request], mut replies: Replies) -> Replies {
     let is_silent = |it: &&Request| matches!(it, Request::Replied(reply) if reply.is_empty());
     let is_queued = |it: &&&Request| matches!(it, Request::Replied(reply) if *reply == QUEUED);
     let requests: Vec<_> = requests.iter().filter(|it| !is_silent(it)).collect();
+
+    // For each reply, compute the bytes that replace it, or `None` to keep it.
     let mut replacements: Vec<Option<Bytes>> = Vec::new();
     scan::visit_replies(&replies, |offset, line| {
         let at = replacements.len();
@@ -40,6 +42,8 @@ pub fn spread_errors(requests: &[Request], mut replies: Replies) -> Replies {
         let Some(exec) = parts.filter(|it| is_limit && it.shape == Shape::Exec) else {
             return replacements.push(None);
         };
+
+        // This is a dropped `EXEC`. The form depends on whether this batch has `QUEUED` replies.
         let error = Bytes::from([line, b"\r\n"].concat());
         let queued = requests[..at].iter().rev().take_while(is_queued).count();
         let reply = match (queued, exec.commands().count()) {
@@ -54,15 +58,15 @@ pub fn spread_errors(requests: &[Request], mut replies: Replies) -> Replies {
     if replacements.iter().all(Option::is_none) {
         return replies;
     }
-    let mut worded = replies.successor();
+    let mut rewritten = replies.successor();
     for (bytes, replacement) in scan::lengths(&replies).into_iter().zip(replacements) {
         match replacement {
-            None => scan::pass_on(bytes, &mut replies, &mut worded),
+            None => scan::pass_on(bytes, &mut replies, &mut rewritten),
             Some(reply) => {
                 replies.advance(bytes);
-                worded.text.put_slice(&reply);
+                rewritten.text.put_slice(&reply);
             }
         }
     }
-    worded
+    rewritten
 }

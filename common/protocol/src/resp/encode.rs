@@ -1,4 +1,8 @@
-//! Encodes replies in RESP2 or RESP3.
+//! Encodes replies for Redis clients, in RESP2 or RESP3.
+//!
+//! A *refusal* is the reason why a request did not get its normal reply. Along with the error for a
+//! refusal, the encoder records an [`ErrorCause`]. The client's node uses that to tell the store's
+//! own errors from those of scripts, for example to decide on a retry.
 
 use std::sync::OnceLock;
 
@@ -65,7 +69,7 @@ pub(crate) fn encode(request: &Request, response: Response<'_>, out: &mut Replie
         | Response::Servers(_)
         | Response::Voters { .. }
         | Response::Unsupported
-        | Response::BadArguments => debug_assert!(false, "no response to {request:?}"),
+        | Response::BadArguments => debug_assert!(false, "RESP cannot encode the response to {request:?}"),
     }
 }
 

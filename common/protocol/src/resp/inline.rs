@@ -1,4 +1,5 @@
-//! Splits an inline command into words.
+//! Splits an inline command into its arguments, here called words. An inline command is a Redis
+//! command that is sent as a plain line of text, such as `SET k "a b"`.
 //!
 //! | syntax | meaning |
 //! | --- | --- |
@@ -17,6 +18,8 @@ pub fn split(line: &mut [u8], words: &mut Vec<Range<usize>>) -> Option<()> {
         let start = at + blanks;
         let is_end = |byte: &u8| b" \r\t\"'".contains(byte);
         at = line[start..].iter().position(is_end).map_or(line.len(), |plain| start + plain);
+
+        // Unquote any quoted part. `at` is the read position and `end` is the write position.
         let mut end = at;
         if let Some(&quote @ (b'"' | b'\'')) = line.get(at) {
             at += 1;

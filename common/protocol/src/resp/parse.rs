@@ -1,4 +1,5 @@
-//! Parses a byte stream into commands, each a list of words: the name and the arguments.
+//! Parses the byte stream of a Redis client into commands. The name and the arguments of a command
+//! are together called its *words*. A command has one of two forms:
 //!
 //! ```text
 //! *2\r\n$3\r\nGET\r\n$1\r\nk\r\n     an array of bulk strings
@@ -141,9 +142,9 @@ impl Parser {
     pub fn next(&mut self, limits: Limits, input: &mut BytesMut) -> Result<Step, Reply> {
         loop {
             if self.skipped_bytes > 0 {
-                let now = self.skipped_bytes.min(input.len());
-                input.advance(now);
-                self.skipped_bytes -= now;
+                let skipped = self.skipped_bytes.min(input.len());
+                input.advance(skipped);
+                self.skipped_bytes -= skipped;
             }
             let step = match input.first() {
                 None => Some(Step::Incomplete),
@@ -228,6 +229,8 @@ impl Parser {
         }
         let word = self.at + bytes..self.at + bytes + length;
         let end = word.end + 2;
+
+        // Skip the remaining words of a refused command without buffering them.
         if self.is_refused {
             (self.skipped_bytes, self.left) = (end, self.left - 1);
             return Ok(None);
@@ -265,8 +268,8 @@ impl Parser {
             return Some(Step::TooLarge);
         }
         let name = (word.len() > sizes.element).then(|| self.command(input).name())?;
-        let most = longest_argument(name, sizes).filter(|most| word.len() > *most)?;
-        Some(Step::LongerThan(most as u32))
+        let max_len = longest_argument(name, sizes).filter(|max_len| word.len() > *max_len)?;
+        Some(Step::LongerThan(max_len as u32))
     }
 
     /// Parses an inline command or an empty line.
@@ -305,6 +308,7 @@ fn header(input: &[u8]) -> Option<(Option<i64>, usize)> {
     }
 }
 
+/// Parses a header line that has no fast path. The result is the same as for `parse_header`.
 fn any_header(input: &[u8]) -> Option<(Option<i64>, usize)> {
     let Some(end) = input.iter().take(MAX_HEADER_BYTES).position(|byte| *byte == b'\r') else {
         return (input.len() >= MAX_HEADER_BYTES).then_some((None, 0));

@@ -21,7 +21,9 @@ enum Answer {
     Own,
     /// The connection's `QUEUED` reply to a command inside `MULTI`.
     Queued,
+    /// A server's reply to a request that is not a write.
     Read,
+    /// A server's reply to a write.
     Written,
     Refused(Refusal),
     /// A refusal by the connection itself. The command was discarded, so it cannot be resent.
@@ -65,6 +67,8 @@ impl Refused {
             lines.push((refusal_at(&replies, offset), line == b"+QUEUED"));
         });
         let mut lines = lines.into_iter().zip(scan::lengths(&replies));
+
+        // Pair the requests with the replies. A silent request has none.
         let entry = |request: &Request| {
             let is_silent = matches!(request, Request::Replied(reply) if reply.is_empty());
             let line = if is_silent { None } else { lines.next() };
@@ -131,6 +135,8 @@ impl Refused {
     /// commands of a refused transaction get the error, and its `EXEC` gets `EXECABORT`.
     pub fn into_worded(self, code: &str) -> Replies {
         let Refused { mut replies, entries, .. } = self;
+
+        // For each reply, choose the error that replaces it, or `None` to keep it.
         let mut errors = vec![None; entries.len()];
         for (at, entry) in entries.iter().enumerate() {
             let Some(why) = entry.answer.refusal() else { continue };
@@ -142,17 +148,17 @@ impl Refused {
                 errors[at] = Some(("EXECABORT Transaction discarded because of:", why));
             }
         }
-        let mut worded = replies.successor();
+        let mut rewritten = replies.successor();
         for (entry, error) in entries.iter().zip(errors) {
             let Some((code, why)) = error else {
-                scan::pass_on(entry.bytes, &mut replies, &mut worded);
+                scan::pass_on(entry.bytes, &mut replies, &mut rewritten);
                 continue;
             };
             replies.advance(entry.bytes);
             let line = memcached::line_of(why).replacen("SERVER_ERROR", code, 1);
-            worded.text.put_slice(format!("-{line}\r\n").as_bytes());
+            rewritten.text.put_slice(format!("-{line}\r\n").as_bytes());
         }
-        worded
+        rewritten
     }
 }
 

@@ -16,10 +16,10 @@ pub(super) const FROM_A_SCRIPT: &[u8] = b" (from a script)";
 
 /// Infers the cause of an error, which must be passed without its leading `-` and its line ending.
 pub(super) fn cause_of(error: &[u8]) -> Option<ErrorCause> {
-    let blank = memchr::memchr(b' ', error)?;
-    match &error[..blank] {
+    let space = memchr::memchr(b' ', error)?;
+    match &error[..space] {
         b"TRYAGAIN" | b"UNKNOWN" => {
-            memcached::known_refusal(&error[blank + 1..]).map(ErrorCause::Refused)
+            memcached::known_refusal(&error[space + 1..]).map(ErrorCause::Refused)
         }
         b"OOM" | b"STORELIMIT" => Some(ErrorCause::Limit),
         _ => None,

@@ -19,9 +19,9 @@ pub fn record_errors(replies: &Replies, requests: &[Request], stats: &ErrorStats
     let text = &replies.text[..];
     let may_be_error = |at: usize| (at == 0 || text[at - 1] == b'\n') && is_error(&text[at..]);
     if replies.len() > text.len() || memchr::memchr_iter(b'-', text).any(may_be_error) {
-        let most = if requests.is_empty() { usize::MAX } else { requests.len() };
+        let max_replies = if requests.is_empty() { usize::MAX } else { requests.len() };
         let mut requests = requests.iter();
-        visit_first(replies, most, |_, line| {
+        visit_first(replies, max_replies, |_, line| {
             let request = requests.next();
             if is_error(line) {
                 stats.add(&line[1..]);
@@ -110,32 +110,36 @@ pub fn visit_replies(replies: &Replies, visit: impl FnMut(usize, &[u8])) {
     visit_first(replies, usize::MAX, visit);
 }
 
-/// Like `visit_replies`, but stops after `most` replies. Chunk boundaries may fall anywhere.
-fn visit_first(replies: &Replies, mut most: usize, mut visit: impl FnMut(usize, &[u8])) {
+/// Like `visit_replies`, but stops after `max_replies` replies. Chunk boundaries may fall anywhere.
+fn visit_first(replies: &Replies, mut max_replies: usize, mut visit: impl FnMut(usize, &[u8])) {
+    // The offsets of the current chunk and of the current line.
     let mut start = 0;
     let mut at = 0;
+    // The number of nested elements that remain before the next top-level reply.
     let mut parts_left = 0_usize;
     // The part of the line at `at` that was in earlier chunks.
-    let mut cut = Vec::new();
+    let mut partial_line = Vec::new();
     for piece in replies.parts() {
-        while let Some(rest) = piece.get(at + cut.len() - start..) {
+        while let Some(rest) = piece.get(at + partial_line.len() - start..) {
             let Some(end) = memchr::memchr(b'\r', rest) else {
-                cut.extend_from_slice(rest);
+                partial_line.extend_from_slice(rest);
                 break;
             };
             let mut line = &rest[..end];
-            if !cut.is_empty() {
-                cut.extend_from_slice(line);
-                line = &cut;
+            if !partial_line.is_empty() {
+                partial_line.extend_from_slice(line);
+                line = &partial_line;
             }
             match parts_left {
-                0 if most <= 1 => return visit(at, line),
+                0 if max_replies <= 1 => return visit(at, line),
                 0 => {
                     visit(at, line);
-                    most -= 1;
+                    max_replies -= 1;
                 }
                 _ => parts_left -= 1,
             }
+
+            // Skip the body of a string, or count the elements that an aggregate announces.
             let number = line.get(1..).and_then(integer).and_then(|it| u32::try_from(it).ok());
             at += line.len() + 2;
             match (line.first(), number.map(|number| number as usize)) {
@@ -144,7 +148,7 @@ fn visit_first(replies: &Replies, mut most: usize, mut visit: impl FnMut(usize, 
                 (Some(b'%'), Some(pairs)) => parts_left += 2 * pairs,
                 _ => {}
             }
-            cut.clear();
+            partial_line.clear();
         }
         start += piece.len();
     }
@@ -208,8 +212,8 @@ fn take_first_parts(
     replies: &mut Replies,
     is_wrapped: impl Fn(&Transaction, &Replies) -> bool,
 ) -> Option<Vec<Bytes>> {
-    let mut firsts = Vec::new();
-    let mut bare = replies.successor();
+    let mut attachments = Vec::new();
+    let mut unwrapped = replies.successor();
     let answered =
         requests.iter().filter(|it| !matches!(it, Request::Replied(it) if it.is_empty()));
     for (request, length) in answered.zip(lengths(replies)) {
@@ -217,14 +221,14 @@ fn take_first_parts(
         if request.transaction().is_some_and(|it| is_wrapped(it, replies)) {
             take_count(replies).filter(|parts| *parts == 2)?;
             let bytes = take_count(replies).filter(|bytes| bytes + 2 <= replies.len())?;
-            firsts.push(replies.copy_to_bytes(bytes));
+            attachments.push(replies.copy_to_bytes(bytes));
             replies.advance(2);
         }
-        pass_on(replies.len().checked_sub(later_bytes)?, replies, &mut bare);
+        pass_on(replies.len().checked_sub(later_bytes)?, replies, &mut unwrapped);
     }
-    pass_on(replies.len(), replies, &mut bare);
-    *replies = bare;
-    Some(firsts)
+    pass_on(replies.len(), replies, &mut unwrapped);
+    *replies = unwrapped;
+    Some(attachments)
 }
 
 /// Consumes the header line of an array or a bulk string, and returns its count or length.

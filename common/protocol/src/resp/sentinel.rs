@@ -1,4 +1,8 @@
-//! A sentinel's replies about its master, the replicas and the other sentinels.
+//! Emulates the replies of Redis Sentinel, the service that tells clients which server is the
+//! master.
+//!
+//! A load balancer acts as the sentinel. The master and the replicas that it reports (see
+//! [`Shard`]) only tell clients where to connect, and are unrelated to the Raft roles.
 
 use std::net::SocketAddr;
 
@@ -122,7 +126,7 @@ impl SentinelView {
     }
 
     /// Returns the reply to `INFO [section ...]`.
-    pub fn info(&self, asked: &[&[u8]]) -> Reply {
+    pub fn info(&self, sections: &[&[u8]]) -> Reply {
         let SentinelView { name, own, shard, .. } = self;
         let server = format!(
             "# Server\r\nredis_version:{REDIS_VERSION}\r\nredis_mode:sentinel\r\nrun_id:{}\r\n\
@@ -138,10 +142,10 @@ impl SentinelView {
             shard.replicas.len(),
             self.others.len() + 1
         );
-        let has = |name: &str| asked.iter().any(|it| it.eq_ignore_ascii_case(name.as_bytes()));
-        let wants_all = asked.is_empty() || ["all", "default", "everything"].into_iter().any(has);
+        let is_requested = |name: &str| sections.iter().any(|it| it.eq_ignore_ascii_case(name.as_bytes()));
+        let wants_all = sections.is_empty() || ["all", "default", "everything"].into_iter().any(is_requested);
         let all = [("server", server), ("sentinel", sentinel)].into_iter();
-        let wanted = all.filter(|(name, _)| wants_all || has(name)).map(|(_, text)| text);
+        let wanted = all.filter(|(name, _)| wants_all || is_requested(name)).map(|(_, text)| text);
         Reply::Text(wanted.collect::<Vec<_>>().join("\r\n").into())
     }
 
@@ -174,6 +178,7 @@ fn words(address: SocketAddr) -> [String; 2] {
     [address.ip().to_string(), address.port().to_string()]
 }
 
+/// Builds the map that describes one master, replica or sentinel, followed by the fields `more`.
 fn instance(name: &str, address: SocketAddr, flags: &str, more: &[(&str, &str)]) -> Reply {
     let [ip, port] = words(address);
     let first =

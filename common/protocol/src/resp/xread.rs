@@ -2,7 +2,8 @@
 //! each change to the keys under a prefix.
 //!
 //! The command's arguments are translated into the polls of a watch, and the resulting events into
-//! stream entries. An `XREAD` on stored streams is an ordinary command and is not handled here.
+//! stream entries. A *poll* is a request that asks a server for the change events after a given
+//! id. An `XREAD` on stored streams is an ordinary command and is not handled here.
 //!
 //! ```text
 //! XREAD [COUNT n] [BLOCK ms] STREAMS changes:PREFIX... ID...
@@ -170,18 +171,20 @@ impl Xread {
     /// Fails if the reply would be too large.
     pub fn encode_events(&self, polled: &EventsAnswer) -> Result<Option<BytesMut>, Reply> {
         let events = |stream| self.events_of(stream, polled.events());
-        let mut news: Vec<_> = self.streams.iter().map(|it| (it, events(it).count())).collect();
-        let has_events = news.iter().any(|(_, count)| *count > 0);
-        news.retain(|(stream, count)| {
+
+        // Select the streams that have events or need a bookmark, each with its event count.
+        let mut to_report: Vec<_> = self.streams.iter().map(|it| (it, events(it).count())).collect();
+        let has_events = to_report.iter().any(|(_, count)| *count > 0);
+        to_report.retain(|(stream, count)| {
             let is_at_risk = polled.is_current && stream.after() < polled.at_risk_before;
-            let behind = polled.through.revision.saturating_sub(stream.after().revision);
-            *count > 0 || is_at_risk || (has_events && behind > MAX_REVISIONS_BEHIND)
+            let lag = polled.through.revision.saturating_sub(stream.after().revision);
+            *count > 0 || is_at_risk || (has_events && lag > MAX_REVISIONS_BEHIND)
         });
-        if news.is_empty() {
+        if to_report.is_empty() {
             return Ok(None);
         }
-        let mut out = self.begin(news.len(), 2 * polled.encoded.len());
-        for (stream, count) in news {
+        let mut out = self.begin(to_report.len(), 2 * polled.encoded.len());
+        for (stream, count) in to_report {
             self.begin_stream(stream, count.max(1), &mut out);
             events(stream).try_for_each(|event| put_event(&event, &mut out))?;
             if count == 0 {
@@ -275,8 +278,11 @@ const TOO_MANY_ITEMS: Reply = Reply::fixed_error(
 /// events that have changed the keys of earlier pages:
 ///
 /// ```text
-/// page at 40     events after 40, up to 45     page at 45     the end
-/// set a, set b   delete a                      set c, set d   bookmark 45
+/// source                        entries
+/// first page, at revision 40    set a, set b
+/// events of revisions 41 to 45  delete a
+/// last page, at revision 45     set c, set d
+/// end of the listing            bookmark 45
 /// ```
 ///
 /// **Invariant.** Applying the entries in order, up to and including a page, yields the items up to
@@ -324,6 +330,8 @@ impl Listing {
         } else {
             Page::of(&answer).ok_or(answer)?
         };
+
+        // Hold a later page back until all events up to its revision have been added.
         let end = EventId::end_of(page.revision);
         if self.list.after.is_some() && self.place < end {
             self.page = Some(page);

@@ -81,34 +81,37 @@ impl Scope {
     pub fn check<'a>(
         &self,
         spec: &Spec,
-        words: impl Iterator<Item = &'a [u8]>,
+        args: impl Iterator<Item = &'a [u8]>,
     ) -> Result<(), Denial> {
         if self.has_all_rights() {
             return Ok(());
         }
-        self.check_words(spec, &SmallVec::<[&[u8]; 8]>::from_iter(words))
+        self.check_words(spec, &SmallVec::<[&[u8]; 8]>::from_iter(args))
     }
 
-    fn check_words(&self, spec: &Spec, words: &[&[u8]]) -> Result<(), Denial> {
+    fn check_words(&self, spec: &Spec, args: &[&[u8]]) -> Result<(), Denial> {
+        // A wrapper is checked as the command that it contains. Wrappers cannot be nested.
         if spec.has(WRAPS) {
-            let inner = Spec::of(words[1..].iter().copied()).filter(|it| !it.has(WRAPS));
-            return self.check_words(inner.ok_or(Denial::Command(spec.name))?, &words[1..]);
+            let inner = Spec::of(args[1..].iter().copied()).filter(|it| !it.has(WRAPS));
+            return self.check_words(inner.ok_or(Denial::Command(spec.name))?, &args[1..]);
         }
-        self.check_confinement(spec, words)?;
+        self.check_confinement(spec, args)?;
         if self.selectors().is_empty() || spec.needs_no_login() {
             return Ok(());
         }
         if spec.is_internal() {
-            return self.check_internal(spec, words);
+            return self.check_internal(spec, args);
         }
         if spec.has(READS_CHANGES) {
             let mut prefixes =
-                spec.keys_of(words.iter().copied()).filter_map(|key| history_prefix(spec, key));
+                spec.keys_of(args.iter().copied()).filter_map(|key| history_prefix(spec, key));
             prefixes.try_for_each(|prefix| self.check_history(prefix))?;
         }
-        self.decide(spec.name, words.get(1).copied(), |uses, varies| {
-            let uses = if varies { labels::key_flags_with(spec, words).map(key_use) } else { uses };
-            let arguments = words.iter().skip(1).copied();
+
+        // List the keys or channels that the command accesses, and check them with the selectors.
+        self.decide(spec.name, args.get(1).copied(), |uses, varies| {
+            let uses = if varies { labels::key_flags_with(spec, args).map(key_use) } else { uses };
+            let arguments = args.iter().skip(1).copied();
             match spec.verb {
                 Some(Verb::Subscribe(TopicKind::Pattern)) => {
                     arguments.map(Object::Pattern).collect()
@@ -116,12 +119,12 @@ impl Scope {
                 Some(Verb::Subscribe(_)) => arguments.map(Object::Channel).collect(),
                 Some(Verb::Unsubscribe(_)) => SmallVec::new(),
                 _ if spec.publishes() => arguments.take(1).map(Object::Channel).collect(),
-                _ => (spec.keys_of(words.iter().copied()).enumerate())
-                    .map(|(place, key)| match history_prefix(spec, key) {
+                _ => (spec.keys_of(args.iter().copied()).enumerate())
+                    .map(|(index, key)| match history_prefix(spec, key) {
                         Some(prefix) => {
                             Object::Prefix(prefix, KeyUse { reads: true, writes: false })
                         }
-                        None => Object::Key(key, uses[place.min(1)]),
+                        None => Object::Key(key, uses[index.min(1)]),
                     })
                     .collect(),
             }
@@ -138,7 +141,7 @@ impl Scope {
 
     /// Enforces the user's key prefix and read-only flag. Subscriptions and reads of the change
     /// history pass here because their results are filtered by the prefix later.
-    fn check_confinement(&self, spec: &Spec, words: &[&[u8]]) -> Result<(), Denial> {
+    fn check_confinement(&self, spec: &Spec, args: &[&[u8]]) -> Result<(), Denial> {
         let prefix = &self.prefix[..];
         self.check_kind(spec)?;
         if prefix.is_empty() || matches!(spec.verb, Some(Verb::Subscribe(_) | Verb::Unsubscribe(_)))
@@ -148,28 +151,32 @@ impl Scope {
         let foreign = if spec.publishes() {
             // With a prefix such as `_`, the channel could be a keyspace notification channel for
             // another user's key.
-            let payload = words.get(2).copied().unwrap_or(prefix);
+            let payload = args.get(2).copied().unwrap_or(prefix);
             let is_own =
                 |channel: &[u8]| channel.starts_with(prefix) && may_hear(prefix, channel, payload);
-            words.get(1).copied().filter(|it| !is_own(it)).map(Object::Channel)
+            args.get(1).copied().filter(|it| !is_own(it)).map(Object::Channel)
         } else {
             let is_own =
                 |key: &[u8]| key.starts_with(prefix) || history_prefix(spec, key).is_some();
-            let key = spec.keys_of(words.iter().copied()).find(|it| !is_own(it));
+            let key = spec.keys_of(args.iter().copied()).find(|it| !is_own(it));
             key.map(|key| Object::Key(key, KeyUse::default()))
         };
         foreign.map_or(Ok(()), |it| Err(it.denial()))
     }
 
+    /// Denies writes to a read-only user, and denies commands that need full permissions to a user
+    /// with a key prefix.
     fn check_kind(&self, spec: &Spec) -> Result<(), Denial> {
         let is_denied = self.is_read_only && spec.access == Access::Write
             || !self.prefix.is_empty() && spec.has(FULL_RIGHTS);
         if is_denied { Err(Denial::Command(spec.name)) } else { Ok(()) }
     }
 
-    fn check_internal(&self, spec: &Spec, words: &[&[u8]]) -> Result<(), Denial> {
+    /// Checks one of the store's internal commands, which ACL rules cannot name, as the Redis
+    /// commands that have the same effect.
+    fn check_internal(&self, spec: &Spec, args: &[&[u8]]) -> Result<(), Denial> {
         let on_keys = |name: &'static str| {
-            spec.keys_of(words.iter().copied())
+            spec.keys_of(args.iter().copied())
                 .try_for_each(|key| self.decide_as(name, Keyspace::Key(key)))
         };
         let watches = |prefix: &&[u8]| self.check_history(prefix);
@@ -178,11 +185,11 @@ impl Scope {
             "item.echo" | "waiters.poll" => Ok(()),
             "item.watch" => on_keys("watch"),
             "item.get" => on_keys("get").and_then(|()| on_keys("hgetall")),
-            "item.put" if words.get(2).is_some_and(|it| is(it, "string")) => on_keys("set"),
+            "item.put" if args.get(2).is_some_and(|it| is(it, "string")) => on_keys("set"),
             "item.put" => on_keys("hset").and_then(|()| on_keys("del")),
             "item.page" => on_keys("dump"),
-            "changes.poll" => words.iter().skip(4).try_for_each(watches),
-            "changes.list" => words.iter().skip(1).take(1).try_for_each(watches),
+            "changes.poll" => args.iter().skip(4).try_for_each(watches),
+            "changes.list" => args.iter().skip(1).take(1).try_for_each(watches),
             // `Transaction::check_names` allows only the node itself to issue this command, so the
             // argument is the content of the node's ACL file.
             "acl.load" => self.decide_as("acl|load", Keyspace::Unnamed),
@@ -231,9 +238,9 @@ impl Scope {
     /// # Errors
     /// Returns the permission that the user lacks.
     pub fn decide_as(&self, name: &'static str, keys: Keyspace<'_>) -> Result<(), Denial> {
-        self.decide(name, None, |[most, _], varies| {
+        self.decide(name, None, |[broadest, _], varies| {
             // `SET` without options does not return the old value, so it needs no read permission.
-            let wanted = KeyUse { reads: most.reads && !varies, ..most };
+            let wanted = KeyUse { reads: broadest.reads && !varies, ..broadest };
             SmallVec::from_iter(match keys {
                 Keyspace::Unnamed => None,
                 Keyspace::Key(key) => Some(Object::Key(key, wanted)),
@@ -261,10 +268,10 @@ impl Scope {
         {
             match objects.iter().position(|object| !object.is_in(selector)) {
                 None => return Ok(()),
-                place => furthest = furthest.max(place),
+                index => furthest = furthest.max(index),
             }
         }
-        Err(furthest.map_or(Denial::Command(name), |place| objects[place].denial()))
+        Err(furthest.map_or(Denial::Command(name), |index| objects[index].denial()))
     }
 
     #[inline]

@@ -13,12 +13,12 @@ impl User {
     /// Fails if the line is invalid or the user is a duplicate. The message never quotes anything
     /// that could be a password.
     pub fn declare<'a>(
-        mut words: impl Iterator<Item = &'a [u8]>,
+        mut args: impl Iterator<Item = &'a [u8]>,
         all_channels: bool,
         others: &mut BTreeMap<String, User>,
     ) -> Result<(), String> {
-        let name = User::check_name(words.next().ok_or("the name of the user is missing")?)?;
-        let user = User::new(all_channels).with_rules(words, all_channels);
+        let name = User::check_name(args.next().ok_or("the name of the user is missing")?)?;
+        let user = User::new(all_channels).with_rules(args, all_channels);
         let user = user.map_err(|(rule, why)| match (rule.first(), why) {
             (_, None) => "Unmatched parenthesis in selector definition".to_owned(),
             (Some(b'+' | b'-'), Some(why)) => {
@@ -40,10 +40,10 @@ impl User {
 pub fn parse_file(text: &[u8], all_channels: bool) -> Result<BTreeMap<String, User>, String> {
     let mut users = BTreeMap::new();
     for (number, line) in (1..).zip(text.split(|byte| *byte == b'\n')) {
-        let mut words = line.split(u8::is_ascii_whitespace).filter(|word| !word.is_empty());
-        let result = match words.next() {
+        let mut args = line.split(u8::is_ascii_whitespace).filter(|word| !word.is_empty());
+        let result = match args.next() {
             None | Some([b'#', ..]) => Ok(()),
-            Some(b"user") => User::declare(words, all_channels, &mut users),
+            Some(b"user") => User::declare(args, all_channels, &mut users),
             Some(_) => Err("it should start with user keyword followed by the username".to_owned()),
         };
         result.map_err(|why| format!("line {number}: {why}"))?;

@@ -84,6 +84,9 @@ pub(super) fn check(rule: &str) -> Result<(), &'static str> {
     if name == "@all" || name == CHANGES || category::named(&name) != 0 || is_command(&name) {
         return Ok(());
     }
+
+    // The only remaining valid form is `+command|argument`, which allows one first argument of a
+    // command without subcommands.
     let parts = name.rsplit_once('|').filter(|it| rule.starts_with('+') && is_command(it.0));
     let (command, argument) = parts.ok_or(UNKNOWN)?;
     if command.contains('|') {

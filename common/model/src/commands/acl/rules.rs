@@ -1,14 +1,12 @@
 //! The restrictions on a client other than its key prefix: the user's selectors and the renamed
-//! commands.
+//! commands. A *selector* is a set of ACL rules that permits certain commands, keys and channels.
 //!
 //! The server needs these for checks that only it can perform, such as on the commands that a
 //! script calls. They are encoded as three lines of tab-separated items:
 //!
-//! ```text
-//! the user's name
-//! its selectors, each with blanks between its rules
-//! for each renamed command, its name, a blank, and its new name
-//! ```
+//! 1. The user's name.
+//! 2. The selectors, each as its rules separated by spaces.
+//! 3. The renamed commands, each as its original name, a space and its new name.
 
 use super::selector::Selector;
 
@@ -41,10 +39,10 @@ impl Renames {
         })
     }
 
-    /// Returns the name under which clients invoke the command originally named `own`, or `None` if
-    /// the command is disabled.
-    pub fn current_name<'a>(&'a self, own: &'a str) -> Option<&'a str> {
-        self.0.iter().try_fold(own, |name, (old, new)| match name.eq_ignore_ascii_case(old) {
+    /// Returns the name under which clients invoke the command `original`, or `None` if the command
+    /// is disabled.
+    pub fn current_name<'a>(&'a self, original: &'a str) -> Option<&'a str> {
+        self.0.iter().try_fold(original, |name, (old, new)| match name.eq_ignore_ascii_case(old) {
             true => Some(new.as_str()).filter(|new| !new.is_empty()),
             false => Some(name),
         })
@@ -57,8 +55,8 @@ impl Renames {
     /// itself, such as `SELECT` and `PEXPIREAT`, under their original names. A name that no longer
     /// resolves is therefore left unchanged.
     pub fn restore(&self, name: &mut Vec<u8>) {
-        if let Some(own) = self.resolve(name).filter(|own| own != name) {
-            *name = own.to_vec();
+        if let Some(original) = self.resolve(name).filter(|original| original != name) {
+            *name = original.to_vec();
         }
     }
 }
@@ -80,9 +78,9 @@ impl Rules {
         if selectors.is_empty() && renames.is_empty() {
             return None;
         }
-        let each = Vec::from_iter(selectors.iter().map(|it| it.rules().join(" ")));
+        let encoded_selectors = Vec::from_iter(selectors.iter().map(|it| it.rules().join(" ")));
         let pairs = Vec::from_iter(renames.0.iter().map(|(old, new)| format!("{old} {new}")));
-        let text = format!("{user}\n{}\n{}", each.join("\t"), pairs.join("\t"));
+        let text = format!("{user}\n{}\n{}", encoded_selectors.join("\t"), pairs.join("\t"));
         Some(Rules { text, selectors: selectors.to_vec(), renames: renames.clone() })
     }
 

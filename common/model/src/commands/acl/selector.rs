@@ -167,18 +167,18 @@ impl Selector {
     /// Returns whether the selector permits a channel. A subscription pattern is permitted only if
     /// it is identical to one of the selector's patterns.
     pub(super) fn has_channel(&self, name: &[u8], is_pattern: bool) -> bool {
-        let fits = |own: &[u8]| if is_pattern { own == name } else { glob::matches(own, name) };
-        self.all_channels || self.channels.iter().map(String::as_bytes).any(fits)
+        let is_match = |own: &[u8]| if is_pattern { own == name } else { glob::matches(own, name) };
+        self.all_channels || self.channels.iter().map(String::as_bytes).any(is_match)
     }
 
     /// Returns the rules for keys, channels and commands, in that order.
     ///
-    /// Redis displays `%RW~*` as `~*`, which parses as a different rule. If `to_read_back` is set,
+    /// Redis displays `%RW~*` as `~*`, which parses as a different rule. If `round_trips` is set,
     /// the rule is kept as `%RW~*` so that it round-trips.
-    pub(super) fn parts(&self, to_read_back: bool) -> [Vec<String>; 3] {
+    pub(super) fn parts(&self, round_trips: bool) -> [Vec<String>; 3] {
         let keys =
             self.keys.iter().map(|(allowed, pattern)| match (allowed.reads, allowed.writes) {
-                (true, true) if to_read_back && pattern == "*" => "%RW~*".to_owned(),
+                (true, true) if round_trips && pattern == "*" => "%RW~*".to_owned(),
                 (true, true) => format!("~{pattern}"),
                 (true, false) => format!("%R~{pattern}"),
                 (false, _) => format!("%W~{pattern}"),

@@ -130,16 +130,17 @@ impl User {
     /// closing parenthesis.
     pub fn with_rules<'a>(
         mut self,
-        words: impl IntoIterator<Item = &'a [u8]>,
+        args: impl IntoIterator<Item = &'a [u8]>,
         all_channels: bool,
     ) -> Result<User, (Vec<u8>, Option<&'static str>)> {
-        let mut words = words.into_iter();
+        // Join the arguments of each parenthesized selector into one rule.
+        let mut args = args.into_iter();
         let mut rules = Vec::new();
-        while let Some(first) = words.next() {
+        while let Some(first) = args.next() {
             let mut rule = first.to_vec();
             while rule.starts_with(b"(") && !rule.ends_with(b")") {
                 rule.push(b' ');
-                rule.extend(words.next().ok_or_else(|| (first.to_vec(), None))?);
+                rule.extend(args.next().ok_or_else(|| (first.to_vec(), None))?);
             }
             rules.push(rule);
         }
@@ -215,9 +216,9 @@ impl User {
 
     fn remove_password(
         &mut self,
-        is_meant: impl Fn(&Password) -> bool,
+        should_remove: impl Fn(&Password) -> bool,
     ) -> Result<(), &'static str> {
-        match self.passwords.extract_if(.., |it| is_meant(it)).count() {
+        match self.passwords.extract_if(.., |it| should_remove(it)).count() {
             0 => Err("The password you are trying to remove from the user does not exist"),
             _ => Ok(()),
         }
@@ -259,8 +260,8 @@ impl User {
         format!("{}\t{}", self.created, self.rules().join("\t"))
     }
 
-    /// Parses the output of `stored`. Returns `None` if it contains a rule that this release cannot
-    /// enforce.
+    /// Parses the output of `to_stored`. Returns `None` if it contains a rule that this release
+    /// cannot enforce.
     pub fn from_stored(text: &str) -> Option<User> {
         let mut parts = text.split('\t');
         let mut user = User { created: parts.next()?.parse().ok()?, ..User::new(false) };

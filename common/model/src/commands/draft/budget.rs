@@ -1,7 +1,7 @@
 //! Resource limits for one run of a transaction.
 //!
 //! A transaction first runs on the server's main loop with [`Budget::TURN`]. If it exceeds that
-//! budget, it runs again on a separate thread with [`Budget::whole`]. Only exceeding the second
+//! budget, it runs again on a separate thread with [`Budget::full`]. Only exceeding the second
 //! budget causes the transaction to be rejected.
 
 use std::time::Duration;

@@ -1,4 +1,9 @@
 //! Tracks the items that a transaction has changed, and encodes the changes as effects for the log.
+//!
+//! *Effects* are the results of a transaction, which every server applies instead of running its
+//! commands. See `effects.rs` for their format. A flat value is logged as *hunks*, the byte ranges
+//! that differ from the old value. A large collection or a chunked string is a *tree*, and is
+//! logged as *splices*, each of which replaces a range of its entries.
 
 use bytes::Bytes;
 use collections::types::{Chunks, FieldDeadlines, Hash, StringView, Type};
@@ -126,24 +131,29 @@ pub(super) struct Encoder<'a, F> {
 }
 
 impl<F: Fn(Db, &[u8]) -> Option<Bytes>> Encoder<'_, F> {
+    /// Appends the effects for `changes` to `out`. Stops early once `out` exceeds `max_bytes`.
     pub(super) fn encode(&self, changes: &Changes, out: &mut Vec<u8>) {
-        for (place, changed) in changes.iter() {
+        // First hold the stored trees that are about to move or be flushed, because later changes
+        // are expressed relative to them.
+        for (target, changed) in changes.iter() {
             let tree =
                 changed.as_ref().filter(|it| it.token > 0).and_then(|it| it.item.tree.as_ref());
             if let Some((db, key)) =
-                tree.and_then(|it| origin(it)).filter(|it| self.is_held(it, place))
+                tree.and_then(|it| origin(it)).filter(|it| self.is_held(it, target))
             {
                 Effect { db: *db, key, edit: Edit::Hold }.encode(out);
             }
         }
+
+        // Then encode each item's change. Trees use the holds in the same order.
         let mut held = 0;
-        for (place @ (db, key), changed) in changes.iter() {
+        for (target @ (db, key), changed) in changes.iter() {
             let edit = match changed {
                 _ if out.len() > self.max_bytes => return,
                 None => Edit::Remove,
                 Some(Changed { item, token: 0 }) => Edit::Deadline(self.deadline_of(item)),
                 Some(changed @ Changed { item: Item { tree: Some(tree), .. }, .. }) => {
-                    self.encode_tree(place, changed, tree, &mut held, out);
+                    self.encode_tree(target, changed, tree, &mut held, out);
                     continue;
                 }
                 Some(changed @ Changed { item, .. })
@@ -151,11 +161,11 @@ impl<F: Fn(Db, &[u8]) -> Option<Bytes>> Encoder<'_, F> {
                         && item.item_type == ItemType::String
                         && *db < DATABASES =>
                 {
-                    self.encode_in_chunks(place, changed, out);
+                    self.encode_in_chunks(target, changed, out);
                     continue;
                 }
                 Some(changed) => {
-                    self.encode_put(place, changed, out);
+                    self.encode_put(target, changed, out);
                     continue;
                 }
             };
@@ -194,10 +204,10 @@ impl<F: Fn(Db, &[u8]) -> Option<Bytes>> Encoder<'_, F> {
     }
 
     /// Returns whether the tree stored at `origin` must be captured with an `Edit::Hold` before it
-    /// is written to `place`. This is necessary if the tree moves to another key, or if the
+    /// is written to `target`. This is necessary if the tree moves to another key, or if the
     /// transaction flushes the tree's database.
-    fn is_held(&self, origin @ (db, _): &(Db, Bytes), place: &(Db, Bytes)) -> bool {
-        origin != place || self.flushes.contains(*db)
+    fn is_held(&self, origin @ (db, _): &(Db, Bytes), target: &(Db, Bytes)) -> bool {
+        origin != target || self.flushes.contains(*db)
     }
 
     /// Encodes the changes to a tree. `held` is the index of the next unused `Edit::Hold`, and is
@@ -205,7 +215,7 @@ impl<F: Fn(Db, &[u8]) -> Option<Bytes>> Encoder<'_, F> {
     #[inline(never)]
     fn encode_tree(
         &self,
-        place @ (db, key): &(Db, Bytes),
+        target @ (db, key): &(Db, Bytes),
         Changed { item, token }: &Changed,
         tree: &Journaled,
         held: &mut usize,
@@ -213,7 +223,7 @@ impl<F: Fn(Db, &[u8]) -> Option<Bytes>> Encoder<'_, F> {
     ) {
         let mut base = match origin(tree) {
             None => Base::Empty,
-            Some(origin) if !self.is_held(origin, place) => Base::Own,
+            Some(origin) if !self.is_held(origin, target) => Base::Own,
             Some(_) => Base::Held(std::mem::replace(held, *held + 1)),
         };
         let put = |base, is_last, splices: &[u8], out: &mut Vec<u8>| {
@@ -230,12 +240,17 @@ impl<F: Fn(Db, &[u8]) -> Option<Bytes>> Encoder<'_, F> {
             out.reserve(SPLICE_FIELDS_BYTES + key.len() + splices.len());
             Effect { db: *db, key, edit: Edit::Splice(spliced) }.encode(out);
         };
+
+        // A small change to an existing tree fits in one effect.
         if base != Base::Empty && tree.changed_bytes() <= CHANGE_BYTES {
             let all = tree.encoded_splices();
             if Splices(&all).count() <= CHANGE_SPLICES {
                 return put(base, true, &all, out);
             }
         }
+
+        // Otherwise, spread the splices over several effects. Each effect after the first builds on
+        // the tree that the previous one produced.
         let splices: Vec<_> = match base {
             Base::Empty => tree
                 .tree()
@@ -292,6 +307,8 @@ impl<F: Fn(Db, &[u8]) -> Option<Bytes>> Encoder<'_, F> {
         }
     }
 
+    /// Returns the deadline to store, or 0 for none. For a hash with expiring fields, this is the
+    /// earlier of its own deadline and the time at which all of its fields will have expired.
     fn deadline_of(&self, item: &Item) -> u64 {
         let own_ms = item.expires_ms.map(|last_ms| deadline_after(last_ms, self.offset_ms));
         let end_ms = item.field_deadlines().and_then(FieldDeadlines::end_ms);

@@ -1,4 +1,7 @@
 //! Gives a transaction access to server facts, random numbers and cluster settings.
+//!
+//! Commands call these methods on the [`Draft`], the transaction's view of the state. Most of them
+//! forward to the draft's *source*, the read-only state beneath the transaction's changes.
 
 use std::sync::LazyLock;
 

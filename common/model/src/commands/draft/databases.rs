@@ -1,4 +1,8 @@
-//! Operations on entire databases of a draft: flushing, measuring and swapping.
+//! Flushes, measures and swaps entire databases, for commands such as `FLUSHDB` and `SWAPDB`.
+//!
+//! These operations work on a [`Draft`], which overlays a transaction's changes on the stored
+//! state. A *lock* is an item in database 0 that `client lock` created. Locks survive flushes and
+//! stay in database 0 during swaps.
 
 use std::collections::BTreeSet;
 
@@ -91,6 +95,8 @@ impl Draft<'_> {
         } else {
             self.numbering.size(self.source, db)
         };
+
+        // For each changed key, count the new item instead of the stored one.
         for ((_, key), changed) in self.changed.iter().filter(|((of, _), _)| *of == db) {
             let old = self.stored(db, key);
             let had = old.is_some();
@@ -163,11 +169,13 @@ impl Draft<'_> {
         if both.contains(&0) {
             self.check_locks(step.origin(0))?;
         }
-        let Some(swapped) = &mut self.numbering.0 else { unreachable!("it was just set") };
+        let Some(swapped) = &mut self.numbering.0 else { unreachable!("initialized above") };
         swapped.swap = swapped.swap.view().then(both);
         // The next scan rebuilds the index so that it includes the locks.
         self.scan_index = None;
         self.flushes = step.origins(self.flushes.view());
+
+        // Renumber each change, and the stored tree that it derives from unless that is a lock.
         for ((db, key), mut changed) in self.changed.drain() {
             let origin = changed.as_mut().and_then(|it| it.item.tree.as_mut()?.origin.as_mut());
             if let Some((db, _)) =
@@ -249,6 +257,7 @@ impl Draft<'_> {
     }
 }
 
+/// Returns whether `item` is a lock, which stays in database 0 during a swap.
 fn stays(db: Db, key: &[u8], item: &Item) -> bool {
     is_lock((db, key), item.item_type, item.string(), item.expires_ms.is_some().into())
 }

@@ -1,22 +1,30 @@
 //! The effects of a transaction, as stored in the log. Applying effects never runs a command or a
 //! script.
 //!
+//! The leader runs the transaction and logs its effects, and every server applies them. The *guard*
+//! is described at [`Effects::guard`]. A *tree* is a large collection or a chunked string.
+//!
 //! ```text
 //! effects  has_guard:u8 [guard:u64] flushes:number reply:bytes change*
-//! change   0 slot  key:bytes                                          the item is removed
-//!          1 slot  key:bytes deadline_ms:number                       only its deadline changes
-//!          2 slot  key:bytes deadline_ms:number type:u8 flags:number token:number
-//!            front:number back:number middle:bytes                    it gets a new value
-//!          3 slot  key:bytes                                          its tree is held
-//!          4 slot  key:bytes deadline_ms:number type:u8 flags:number token:number
-//!            base:number is_last:u8 tree_bytes:number splices:bytes   it gets a new tree
-//!          5 17 channel:bytes audience:u8 payload:bytes               a message is published
-//!          6 17 name:bytes value:bytes                                a setting changes
-//!          7 17 0 origins:bytes                                       databases are swapped
-//!          8 as 2, then further:bytes                                 several parts of its value change
-//! further  (front:number back:number middle:bytes)*: see `hunks.rs`
-//! base     0 the empty tree; 1 the item's own; 2 + n the tree that was held n-th
+//! change   code:u8 slot key:bytes fields
+//! item     deadline_ms:number type:u8 flags:number token:number
+//! hunk     front:number back:number middle:bytes
 //! ```
+//!
+//! | code | meaning | fields |
+//! | --- | --- | --- |
+//! | 0 | remove the item | none |
+//! | 1 | change only the deadline | `deadline_ms:number` |
+//! | 2 | store a new value | `item hunk` |
+//! | 3 | hold the item's tree | none |
+//! | 4 | store a new tree | `item base:number is_last:u8 tree_bytes:number splices:bytes` |
+//! | 5 | publish to the channel `key` | `audience:u8 payload:bytes` |
+//! | 6 | change the setting `key` | `value:bytes` |
+//! | 7 | swap databases (`key` is empty) | `origins:bytes` |
+//! | 8 | change several parts of a value | `item hunk further:bytes` |
+//!
+//! Codes 5 to 7 always use slot 17. `further` holds more hunks (see `hunks.rs`). `base` is 0 for
+//! the empty tree, 1 for the item's own tree, and 2 + n for the held tree with index n.
 //!
 //! Flushes are applied first, with bit n standing for slot n. They are followed by one change per
 //! key. A new value retains the first `front` and last `back` bytes of the old value, so a small

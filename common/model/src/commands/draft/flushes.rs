@@ -1,4 +1,4 @@
-//! The set of databases that a transaction empties.
+//! The set of databases that a transaction empties, as encoded in its log entry.
 //!
 //! The set is a variable-length integer in which bit n stands for the database in [slot](slot_of)
 //! n. Each byte holds 7 bits, least significant first, and its top bit is set if another byte
@@ -58,6 +58,7 @@ impl<'a> Flushes<'a> {
         if self.is_empty() { out.put_u8(0) } else { out.put_slice(self.0) }
     }
 
+    /// Decodes a set from the front of `input`. Returns `None` if the encoding is invalid.
     #[inline]
     pub(super) fn take(input: &mut &'a [u8]) -> Option<Self> {
         if let Some(rest) = input.strip_prefix(&[0]) {

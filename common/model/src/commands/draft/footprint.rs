@@ -6,8 +6,10 @@
 //! first run.
 //!
 //! ```text
-//! footprint  index:number flags:u8 read:bytes changed:bytes     each of these is key:bytes*
+//! footprint  index:number flags:u8 read:bytes changed:bytes
 //! ```
+//!
+//! `read` and `changed` each hold a sequence of length-prefixed keys.
 
 use bytes::Bytes;
 use collections::packing::{put_bytes, put_number, take_bytes, take_number, take_u8};
@@ -69,6 +71,7 @@ impl Footprint {
         }
     }
 
+    /// Returns whether `key` may be added. Marks the footprint as partial if the key does not fit.
     fn admits(&mut self, key: &[u8]) -> bool {
         self.is_partial |= self.read.len() + self.changed.len() + key.len() > MAX_KEYS_BYTES;
         !self.is_partial

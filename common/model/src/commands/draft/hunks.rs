@@ -1,9 +1,14 @@
 //! Computes the differences between two versions of a value, so that only the changed bytes are
 //! logged.
 //!
+//! A *hunk* keeps the first `front` and the last `back` bytes of a value, and replaces the bytes
+//! between them with `middle`. For example:
+//!
 //! ```text
-//! old      a=1 b=2 ... y=3 z=4
-//! hunks    front 0, "a=7", back 16     front 16, "z=8", back 0
+//! old value     a=1 b=2 ... y=3 z=4
+//! first hunk    front: 0,  middle: "a=7", back: 16
+//! second hunk   front: 16, middle: "z=8", back: 0
+//! new value     a=7 b=2 ... y=3 z=8
 //! ```
 //!
 //! Each hunk applies to the result of the previous hunk, and changes bytes closer to the end.
@@ -101,24 +106,29 @@ pub(super) fn split<'a>(only: Hunk<'a>, old: &[u8]) -> Option<Vec<Hunk<'a>>> {
 
 /// Recursively splits `hunk` and appends the results to `hunks`. `replaced` holds the old bytes
 /// that the hunk replaces.
-fn split_into<'a>(hunk: Hunk<'a>, replaced: &[u8], splits: u32, hunks: &mut Vec<Hunk<'a>>) {
+fn split_into<'a>(hunk: Hunk<'a>, replaced: &[u8], depth_left: u32, hunks: &mut Vec<Hunk<'a>>) {
     let Hunk { front, back, middle } = hunk;
+
+    // Take a sample from the center of the new bytes, or else from a quarter or three quarters of
+    // the way through them, and look for it in the old bytes.
     let length = ANCHOR_BYTES.min(middle.len() / 4);
     let find = |at: usize| Some((memchr::memmem::find(replaced, &middle[at..at + length])?, at));
     let mut anchors = [2, 1, 3].into_iter().map(|quarters| middle.len() / 4 * quarters);
-    let may_split = splits > 0 && middle.len() >= SEARCHED_FROM;
+    let may_split = depth_left > 0 && middle.len() >= SEARCHED_FROM;
     let Some((old_at, new_at)) = may_split.then(|| anchors.find_map(find)).flatten() else {
         return hunks.push(hunk);
     };
+
+    // Extend the match in both directions, and split what remains on either side of it.
     let before = equal_back(&replaced[..old_at], &middle[..new_at]);
     let after = equal_front(&replaced[old_at..], &middle[new_at..]);
     let old_start = old_at - before;
     let new_end = new_at + after;
     let first =
         Hunk { front, back: back + replaced.len() - old_start, middle: &middle[..new_at - before] };
-    split_into(first, &replaced[..old_start], splits - 1, hunks);
+    split_into(first, &replaced[..old_start], depth_left - 1, hunks);
     let second = Hunk { front: front + new_end, back, middle: &middle[new_end..] };
-    split_into(second, &replaced[old_at + after..], splits - 1, hunks);
+    split_into(second, &replaced[old_at + after..], depth_left - 1, hunks);
 }
 
 /// Values are compared in pieces of this many bytes, which is much faster than byte by byte.

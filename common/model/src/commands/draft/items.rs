@@ -1,5 +1,9 @@
 //! Defines `Draft`, the state that the commands of one transaction see: a read-only `Source`
 //! overlaid with the transaction's changes so far.
+//!
+//! Commands read and write items through the draft, and *charge* their work to its [`Budget`]. When
+//! the transaction ends, its changes are encoded as *effects*, which the leader logs and every
+//! server applies. An item's *token* is its CAS token, which changes when its value is written.
 
 use bytes::Bytes;
 use collections::types::{FieldDeadlines, Set, StringView};
@@ -37,6 +41,7 @@ const TOO_MUCH_WORK: Reply = Reply::fixed_error(
 /// far. Keys refer to the [selected](Draft::select) database.
 pub struct Draft<'a> {
     pub(super) source: &'a dyn Source,
+    /// Maps database numbers to those of the source, which differ after a swap.
     pub(super) numbering: Numbering,
     now: Stamp,
     scope: &'a Scope,
@@ -53,6 +58,7 @@ pub struct Draft<'a> {
     pub(super) messages: Vec<u8>,
     pub(super) changed_settings: Option<Box<ClusterSettings>>,
     pub(super) events: KeyspaceEvents,
+    /// The number of CAS tokens that the transaction has assigned.
     pub(super) tokens: u32,
     work_bytes: usize,
     /// Whether the effects may depend on the source.
@@ -263,6 +269,8 @@ impl<'a> Draft<'a> {
         if item.item_type == ItemType::Stream {
             check_stream_name(key)?;
         }
+
+        // Store a packed set of integers in its dedicated encoding, if the format supports that.
         if item.item_type == ItemType::Set
             && item.tree.is_none()
             && self.version() >= INTEGER_SETS
@@ -324,11 +332,11 @@ impl<'a> Draft<'a> {
 
     /// Records a command called by a script, if the client's node has a `MONITOR` client.
     #[inline]
-    pub(crate) fn note_call(&mut self, words: &[Bytes]) {
+    pub(crate) fn note_call(&mut self, args: &[Bytes]) {
         if let Some(calls) = &mut self.calls
             && let Ok(db) = u8::try_from(self.db)
         {
-            calls.add(db, words);
+            calls.add(db, args);
         }
     }
 
@@ -410,7 +418,7 @@ impl<'a> Draft<'a> {
     /// [`Effects`](super::Effects), and returns the flushed databases. `has_state` indicates that
     /// the source is exactly the state to which the effects will be applied.
     pub(crate) fn encode(&mut self, has_state: bool, out: &mut Vec<u8>) -> OwnedFlushes {
-        debug_assert!(has_state || !self.has_read, "a command that counts as blind has read");
+        debug_assert!(has_state || !self.has_read, "a write-only (blind) command read the state");
         let old_value = |db, key: &[u8]| Some(has_state.then(|| self.stored(db, key))??.value);
         let encoder = Encoder {
             flushes: self.flushes.view(),
@@ -420,6 +428,8 @@ impl<'a> Draft<'a> {
             has_hunks: self.version() >= HUNKS,
             old_value,
         };
+
+        // The format requires the swap to come first, and the messages and settings last.
         let renumbered = self.numbering.0.is_some().then(|| self.encode_swap(out));
         encoder.encode(&self.changed, out);
         if out.is_empty() {
@@ -466,6 +476,7 @@ impl<'a> Draft<'a> {
         self.change(key, Some(Changed { item, token: self.tokens }));
     }
 
+    /// Records a change to `key`. `None`, or an item that has already expired, removes the key.
     fn change(&mut self, key: &Bytes, new: Option<Changed>) {
         let now_ms = self.now_ms();
         let new = new.filter(|new| new.item.expires_ms.is_none_or(|at| at >= now_ms));
@@ -552,28 +563,28 @@ impl Draft<'_> {
     ///
     /// # Errors
     /// Fails if any argument is too long.
-    pub fn check_elements(&self, words: &[impl AsRef<[u8]>]) -> Result<(), Reply> {
-        let most = self.max_element_bytes();
-        if words.iter().any(|it| it.as_ref().len() > most) {
-            Err(longer_than(most))
+    pub fn check_elements(&self, args: &[impl AsRef<[u8]>]) -> Result<(), Reply> {
+        let limit = self.max_element_bytes();
+        if args.iter().any(|it| it.as_ref().len() > limit) {
+            Err(longer_than(limit))
         } else {
             Ok(())
         }
     }
 }
 
-/// Returns the error for a value longer than `most`, which is one of the limits in
+/// Returns the error for a value longer than `limit`, which is one of the limits in
 /// [`Sizes`](crate::limits::Sizes).
 #[cold]
-pub fn longer_than(most: usize) -> Reply {
-    Reply::error(match most {
+pub fn longer_than(limit: usize) -> Reply {
+    Reply::error(match limit {
         MAX_STRING_BYTES => {
             "STORELIMIT string exceeds maximum allowed size (proto-max-bulk-len)".into()
         }
         MAX_ELEMENT_BYTES => format!(
             "STORELIMIT the element or message is longer than {} MiB: store it as a string, and pass its key",
-            most >> 20
+            limit >> 20
         ),
-        _ => format!("STORELIMIT string exceeds maximum allowed size (max-item-size, {most})"),
+        _ => format!("STORELIMIT string exceeds maximum allowed size (max-item-size, {limit})"),
     })
 }

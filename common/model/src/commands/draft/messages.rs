@@ -21,7 +21,7 @@ impl Draft<'_> {
 
     /// Like [`Draft::publish`], for any audience.
     pub fn publish_to(&mut self, audience: Audience, channel: &[u8], payload: &[u8]) {
-        assert!(channel.len() <= MAX_CHANNEL_BYTES, "no server could read the entry");
+        assert!(channel.len() <= MAX_CHANNEL_BYTES, "channel name too long for a log entry");
         self.charge(BYTES_PER_ITEM + channel.len() + payload.len());
         // Once the effects are too large the entire transaction is rejected, so stop accumulating
         // messages.
@@ -47,11 +47,11 @@ pub fn may_subscribe(prefix: &[u8], channel: &[u8]) -> bool {
 /// Returns the name against which permission to receive a message is checked: the key for a
 /// keyspace notification, and otherwise the channel.
 pub fn subject<'a>(channel: &'a [u8], payload: &'a [u8]) -> &'a [u8] {
-    let behind = |start: &[u8]| {
+    let after_header = |start: &[u8]| {
         let rest = channel.strip_prefix(start)?;
         rest[rest.iter().take_while(|byte| byte.is_ascii_digit()).count()..].strip_prefix(b"__:")
     };
-    behind(b"__keyspace@").or_else(|| behind(b"__keyevent@").map(|_| payload)).unwrap_or(channel)
+    after_header(b"__keyspace@").or_else(|| after_header(b"__keyevent@").map(|_| payload)).unwrap_or(channel)
 }
 
 // Keyspace notifications. Each command emits its events in the same order as Redis, and only once
@@ -103,11 +103,11 @@ impl Draft<'_> {
 
     /// Like [`Draft::remove`], but also publishes the `del` event.
     pub fn delete(&mut self, key: &Bytes) -> bool {
-        let was_there = self.remove(key);
-        if was_there {
+        let existed = self.remove(key);
+        if existed {
             self.notify(Class::Generic, "del", key);
         }
-        was_there
+        existed
     }
 
     /// Publishes `expire` for an item that was stored with an expiry time. If that time has already

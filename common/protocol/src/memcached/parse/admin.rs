@@ -1,4 +1,7 @@
-//! Parses administrative commands.
+//! Parses the administrative commands of memcached's text protocol, such as `stats` and `shutdown`.
+//!
+//! `parse_line` calls these methods after it has read the command name. Each one removes the line
+//! from the input. The upper-case constants are reply lines.
 
 use bytes::Buf as _;
 use model::request::{List, ListForm, Request};

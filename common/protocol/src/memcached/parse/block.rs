@@ -1,4 +1,8 @@
-//! Command lines that announce a data block, and the other possible results of parsing a line.
+//! The results of parsing one line of memcached's text protocol.
+//!
+//! Most lines are complete requests. The line of a command such as `set` is followed by a *data
+//! block*, which holds the value. The parser keeps such a line as a [`Header`] until the block has
+//! arrived.
 
 use std::ops::{Range, RangeInclusive};
 

@@ -1,4 +1,8 @@
-//! Parses one command line.
+//! Parses one command line of memcached's text protocol.
+//!
+//! [`parse_line`] dispatches on the command name. An invalid line becomes a request that only
+//! produces the error reply. A write may end with a *token*, which holds the ids that make a retry
+//! safe (see [`ids`]).
 
 use bytes::{Buf, Bytes, BytesMut};
 use model::limits::{MAX_LOGIN_BYTES, Sizes};
@@ -100,11 +104,11 @@ impl Rest<'_> {
         Request::Answered { reply: ERROR, silent: true, close: true }
     }
 
-    /// Stores the write ids if the command's `wanted` arguments are followed by a token as the last
-    /// argument. Returns `false` if that argument starts with `@` but is malformed.
-    fn note_ids<const N: usize>(&mut self, arguments: &Arguments<N>, wanted: usize) -> bool {
+    /// Stores the write ids if the command's `required` arguments are followed by a token as the
+    /// last argument. Returns `false` if that argument starts with `@` but is malformed.
+    fn note_ids<const N: usize>(&mut self, arguments: &Arguments<N>, required: usize) -> bool {
         let word = &self.line()[arguments.last.clone()];
-        if arguments.count <= wanted || word[0] != b'@' {
+        if arguments.count <= required || word[0] != b'@' {
             return true;
         }
         let ids = ids::token(word);
@@ -155,12 +159,12 @@ impl Rest<'_> {
         if arguments.count == 2 && !self.note_ids(&arguments, 1) {
             return self.refuse(BAD_WRITE_ID, false);
         }
-        let understood = match arguments.count {
+        let is_valid = match arguments.count {
             1 => true,
             2 => zero || noreply || self.ids.is_some(),
             _ => zero && noreply,
         };
-        if !understood {
+        if !is_valid {
             return self.refuse(DELETE_USAGE, noreply);
         }
         if !is_valid_key(&self.line()[key.clone()]) {
@@ -303,7 +307,7 @@ impl Rest<'_> {
     fn storage(&mut self, storage: Storage, max_value_bytes: usize) -> Line {
         let line = self.line();
         let arguments: Arguments<5> = self.arguments();
-        let wanted = if matches!(storage, Storage::Cas) { 5 } else { 4 };
+        let required = if matches!(storage, Storage::Cas) { 5 } else { 4 };
         let key = arguments.word(0);
         let noreply = arguments.noreply;
         let word = |index| &line[arguments.word(index)];
@@ -324,7 +328,7 @@ impl Rest<'_> {
         let Some((verb, flags, exptime)) = read() else {
             return Line::Refused { request: self.refuse(BAD_FORMAT, noreply), block_bytes };
         };
-        if !self.note_ids(&arguments, wanted) {
+        if !self.note_ids(&arguments, required) {
             return Line::Refused { request: self.refuse(BAD_WRITE_ID, false), block_bytes };
         }
         if value_bytes <= max_value_bytes {

@@ -69,20 +69,22 @@ impl Rest<'_> {
 
     /// `mg <key> <flags>*`
     pub(super) fn meta_get(&mut self) -> Request {
-        let (key, words, flags) = match self.meta() {
+        let (key, raw_flags, flags) = match self.meta() {
             Ok(read) => read,
             Err(text) => return self.refuse(text, false),
         };
         let vivify = flags.made_exptime();
         let Flags { exptime, recache, ids, .. } = flags;
+
+        // Without `T`, `N` or `R`, an `mg` is a read. With any of them, it may modify the item.
         if (exptime, vivify, recache) == (None, None, None) {
-            return meta_get(key, words, false, true);
+            return meta_get(key, raw_flags, false, true);
         }
         *self.ids = ids;
         let cas = flags.cas.filter(|_| vivify.is_some());
         let refresh = Refresh { key, exptime, vivify, recache, cas };
         let operation = Operation::Refresh(refresh);
-        Request::Write { operation, confirm: Confirm::Meta(words) }
+        Request::Write { operation, confirm: Confirm::Meta(raw_flags) }
     }
 
     /// `me <key> [b]`
@@ -107,36 +109,38 @@ impl Rest<'_> {
 
     /// `md <key> <flags>*`
     pub(super) fn meta_delete(&mut self) -> Request {
-        let (key, words, flags) = match self.meta() {
+        let (key, raw_flags, flags) = match self.meta() {
             Ok(read) => read,
             Err(text) => return self.refuse(write_error_text(text), false),
         };
-        let keeps = flags.invalidates || flags.empties;
+
+        // With `I` or `x`, the item is marked as stale or emptied instead of being removed.
+        let keeps_item = flags.invalidates || flags.empties;
         let terms = Terms {
             compare: flags.compare,
-            cas: flags.cas.filter(|_| keeps),
-            exptime: flags.exptime.filter(|_| keeps),
+            cas: flags.cas.filter(|_| keeps_item),
+            exptime: flags.exptime.filter(|_| keeps_item),
             stale: flags.invalidates,
             empty: flags.empties,
         };
         *self.ids = flags.ids;
         let operation = Plain::Delete(Delete { key }).on(terms);
-        Request::Write { operation, confirm: Confirm::Meta(words) }
+        Request::Write { operation, confirm: Confirm::Meta(raw_flags) }
     }
 
     /// Parses `mx <prefix> <flags>*`. memcached has no such command, so there is no need to
     /// tolerate unsupported flags for compatibility, and they are rejected.
     pub(super) fn meta_delete_prefix(&mut self) -> Request {
-        let (prefix, words, flags) = match self.meta() {
+        let (prefix, raw_flags, flags) = match self.meta() {
             Ok(read) => read,
             Err(text) => return self.refuse(text, false),
         };
-        if Words::new(&words, 0).any(|word| !b"bkqOPL".contains(&words[word.start])) {
+        if Words::new(&raw_flags, 0).any(|word| !b"bkqOPL".contains(&raw_flags[word.start])) {
             return Request::answered(INVALID_FLAG, false);
         }
         *self.ids = flags.ids;
         let operation = Operation::DeletePrefix(DeletePrefix { prefix });
-        Request::Write { operation, confirm: Confirm::Meta(words) }
+        Request::Write { operation, confirm: Confirm::Meta(raw_flags) }
     }
 
     /// Parses `ml <prefix> <flags>*`. Here `C` is the cursor and `N` is the page size.
@@ -182,7 +186,7 @@ impl Rest<'_> {
 
     /// `ma <key> <flags>*`
     pub(super) fn meta_arithmetic(&mut self) -> Request {
-        let (key, words, flags) = match self.meta() {
+        let (key, raw_flags, flags) = match self.meta() {
             Ok(read) => read,
             Err(text) => return self.refuse(write_error_text(text), false),
         };
@@ -202,7 +206,7 @@ impl Rest<'_> {
         let terms = Terms { compare, cas, exptime, ..Terms::default() };
         *self.ids = flags.ids;
         let operation = Plain::Arithmetic(Arithmetic { key, delta, initial }).on(terms);
-        Request::Write { operation, confirm: Confirm::Meta(words) }
+        Request::Write { operation, confirm: Confirm::Meta(raw_flags) }
     }
 
     /// `ms <key> <bytes> <flags>*`
@@ -226,6 +230,8 @@ impl Rest<'_> {
                 };
             }
         };
+
+        // The length is valid. Parse the key and the flags, and skip the block if they are not.
         let block_bytes = value_bytes as u64 + 2;
         let words = end..line.len();
         let set = Flags::read(line, end).and_then(|flags| {

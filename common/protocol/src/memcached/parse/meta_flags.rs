@@ -1,4 +1,6 @@
-//! The keys and flags of meta commands.
+//! Parses the keys and flags of memcached's meta commands, such as `mg` and `ms`.
+//!
+//! A flag is a letter, optionally followed directly by a value. An error is the reply line to send.
 
 use std::ops::Range;
 
@@ -56,6 +58,7 @@ impl Flags {
     /// Parses the flags in `line`, starting at offset `at`. As in memcached, the last error wins.
     pub(super) fn read(line: &[u8], at: usize) -> Result<Self, &'static str> {
         let mut flags = Flags::default();
+        // One bit for each ASCII letter, to detect duplicate flags.
         let mut seen = 0_u128;
         let mut errors = Errors::default();
         for word in Words::new(line, at) {
@@ -116,6 +119,7 @@ impl Flags {
 struct Errors(Option<&'static str>);
 
 impl Errors {
+    /// Returns `value`, and records the error `text` if it is `None`.
     fn unless<T>(&mut self, value: Option<T>, text: &'static str) -> Option<T> {
         if value.is_none() {
             self.0 = Some(text);

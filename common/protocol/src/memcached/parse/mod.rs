@@ -1,4 +1,4 @@
-//! Parses a byte stream into requests.
+//! Parses the byte stream of a memcached client into requests.
 //!
 //! Keys and values are zero-copy slices of the received bytes, and each request splits the read
 //! buffer once. A slice keeps the entire buffer alive, so copy a key or value before storing it for
@@ -128,9 +128,9 @@ impl Parser {
         loop {
             match &mut self.state {
                 ParserState::Swallow { left } => {
-                    let now = (*left).min(input.len() as u64);
-                    input.advance(now as usize);
-                    *left -= now;
+                    let skipped = (*left).min(input.len() as u64);
+                    input.advance(skipped as usize);
+                    *left -= skipped;
                     if *left > 0 {
                         return Parsed::Incomplete;
                     }
@@ -155,6 +155,7 @@ impl Parser {
                     if self.is_too_long(&input[..line_bytes - 1]) {
                         return self.line_too_long(input);
                     }
+                    // Drop the late line ending of a `get-servers` that already has its reply.
                     if std::mem::take(&mut self.answered_early)
                         && input[..line_bytes].iter().all(|byte| b" \r\n".contains(byte))
                     {

@@ -1,4 +1,5 @@
-//! The remainder of a command line after the command name, which the per-command parsers consume.
+//! The state for parsing the arguments of one memcached command line. The sibling modules add a
+//! method for each command.
 
 use std::ops::Range;
 
@@ -14,8 +15,10 @@ pub(super) struct Rest<'a> {
     pub(super) at: usize,
     /// The length of the line without its line ending.
     pub(super) end: usize,
+    /// The length of the line including its line ending.
     pub(super) line_bytes: usize,
     pub(super) input: &'a mut BytesMut,
+    /// Receives the write ids, if the command has them.
     pub(super) ids: &'a mut Option<WriteIds>,
 }
 
