@@ -38,12 +38,12 @@ pub fn wrong_arity(name: &str) -> Reply {
 /// Returns the error for a command that this store does not implement. The message starts with
 /// Redis's complete message, because clients match on it.
 #[cold]
-pub fn unknown_command<'a>(mut words: impl Iterator<Item = &'a [u8]>) -> Reply {
-    let name = quoted(words.next().unwrap_or_default());
+pub fn unknown_command<'a>(mut args: impl Iterator<Item = &'a [u8]>) -> Reply {
+    let name = quoted(args.next().unwrap_or_default());
     let mut arguments = Vec::new();
-    for word in words {
-        let Some(room @ 1..) = QUOTED_BYTES.checked_sub(arguments.len()) else { break };
-        arguments.extend([b"'", &word[..word.len().min(room)], b"' "].concat());
+    for arg in args {
+        let Some(remaining @ 1..) = QUOTED_BYTES.checked_sub(arguments.len()) else { break };
+        arguments.extend([b"'", &arg[..arg.len().min(remaining)], b"' "].concat());
     }
     let begin = &b"ERR unknown command '"[..];
     let middle = b"', with args beginning with: ";
@@ -54,9 +54,9 @@ pub fn unknown_command<'a>(mut words: impl Iterator<Item = &'a [u8]>) -> Reply {
 /// has that subcommand. Otherwise it lists the subcommands.
 pub(super) fn unknown_subcommand<'a>(
     known: impl Iterator<Item = &'static str>,
-    mut words: impl Iterator<Item = &'a [u8]>,
+    mut args: impl Iterator<Item = &'a [u8]>,
 ) -> Reply {
-    let name = words.nth(1).unwrap_or_default();
+    let name = args.nth(1).unwrap_or_default();
     let known = known.map(|name| name.replace('|', " ").to_uppercase());
     let known: Vec<_> = known.collect();
     let hint = match known.iter().find(|known| known.ends_with(" HELP")) {
@@ -68,12 +68,12 @@ pub(super) fn unknown_subcommand<'a>(
 
 /// Returns an error that quotes a client's argument, truncated if necessary, between `before` and
 /// `after`.
-pub fn quoting(before: &str, word: &[u8], after: &str) -> Reply {
-    Reply::error([before.as_bytes(), quoted(word), after.as_bytes()].concat())
+pub fn quoting(before: &str, arg: &[u8], after: &str) -> Reply {
+    Reply::error([before.as_bytes(), quoted(arg), after.as_bytes()].concat())
 }
 
-fn quoted(word: &[u8]) -> &[u8] {
-    &word[..word.len().min(QUOTED_BYTES)]
+fn quoted(arg: &[u8]) -> &[u8] {
+    &arg[..arg.len().min(QUOTED_BYTES)]
 }
 
 /// Returns the error for a command that needs a newer format than the cluster writes.

@@ -41,10 +41,12 @@ impl Float {
         if text.eq_ignore_ascii_case("inf") || text.eq_ignore_ascii_case("infinity") {
             return Some(Float::INFINITY);
         }
+
+        // Reduce the text to a string of digits and a power of ten.
         let (digits, power) = text.split_once(['e', 'E']).unwrap_or((text, "0"));
         let (whole, fraction) = digits.split_once('.').unwrap_or((digits, ""));
         let digits = [whole, fraction].concat();
-        let (is_small, power) = signed(power);
+        let (is_negative_power, power) = signed(power);
         let is_decimal = |it: &str| !it.is_empty() && it.bytes().all(|byte| byte.is_ascii_digit());
         *work_bytes += 8 * text.len();
         if !is_decimal(&digits) || !is_decimal(power) {
@@ -55,7 +57,7 @@ impl Float {
             return Some(Float::ZERO);
         }
         let power = i64::from(power.parse::<u32>().ok()?);
-        let power = if is_small { -power } else { power } - fraction.len() as i64;
+        let power = if is_negative_power { -power } else { power } - fraction.len() as i64;
         if (power + digits.len() as i64).abs() > MAX_MAGNITUDE {
             return None;
         }
@@ -75,6 +77,8 @@ impl Float {
         let added_bits = 68 + (-power).max(0) * 10 / 3;
         number.scale(2, added_bits);
         let mut is_inexact = number.scale(10, power);
+
+        // Keep the top 128 bits, and record any discarded bits in the lowest one for rounding.
         let dropped_bits = (number.bits() - 128).max(0);
         is_inexact |= number.scale(2, -dropped_bits);
         let wide = number.limbs.iter().rev().fold(0, |wide, limb| wide << 64 | u128::from(*limb));
@@ -104,18 +108,20 @@ impl Float {
 
     /// Returns the sum, or `None` if it is not finite.
     pub(super) fn plus(self, other: Float) -> Option<Float> {
-        let mut both = [self, other];
-        both.sort_by_key(|it| (it.mantissa != 0, it.exponent, it.mantissa));
-        let [small, large] = both;
+        let mut operands = [self, other];
+        operands.sort_by_key(|it| (it.mantissa != 0, it.exponent, it.mantissa));
+        let [small, large] = operands;
         if small.mantissa == 0 || !large.is_finite() {
             return large.is_finite().then_some(large);
         }
         // Leave one bit for the carry.
-        let [of_small, of_large] = both.map(|it| u128::from(it.mantissa) << 63);
+        let [small_bits, large_bits] = operands.map(|it| u128::from(it.mantissa) << 63);
+
+        // Align the smaller operand. Any bits that are shifted out set its lowest (sticky) bit.
         let shift = (large.exponent - small.exponent).min(127) as u32;
-        let of_small = of_small >> shift | u128::from(of_small.trailing_zeros() < shift);
+        let small_bits = small_bits >> shift | u128::from(small_bits.trailing_zeros() < shift);
         let has_same_sign = small.is_negative == large.is_negative;
-        let wide = if has_same_sign { of_large + of_small } else { of_large - of_small };
+        let wide = if has_same_sign { large_bits + small_bits } else { large_bits - small_bits };
         let sum = Float::rounded(large.is_negative, wide, large.exponent - 63);
         sum.is_finite().then_some(sum)
     }
@@ -123,12 +129,16 @@ impl Float {
     /// Formats a finite number in decimal, without an exponent.
     pub(super) fn to_text(self, work_bytes: &mut usize) -> String {
         let mut number = Natural { limbs: Vec::new(), work_bytes };
+
+        // Compute the value times 10^17 with one extra bit, and use that bit to round half to even.
         number.multiply_and_add(1, self.mantissa);
         number.scale(10, PLACES as i32);
         let is_inexact = number.scale(2, self.exponent + 1);
         let has_half = number.divide(2) == 1;
         let is_odd = number.limbs.first().is_some_and(|limb| limb % 2 == 1);
         number.multiply_and_add(1, (has_half && (is_inexact || is_odd)).into());
+
+        // Convert to decimal, 19 digits at a time, and insert the decimal point.
         let sign = if self.is_negative && !number.limbs.is_empty() { "-" } else { "" };
         let mut parts = vec![number.divide(10_u64.pow(19))];
         while !number.limbs.is_empty() {
@@ -190,15 +200,15 @@ impl Natural<'_> {
     /// Multiplies by `base^power`, rounding down. Returns whether a nonzero remainder was
     /// discarded.
     fn scale(&mut self, base: u64, power: i32) -> bool {
-        let mut left = power.unsigned_abs();
+        let mut remaining = power.unsigned_abs();
         let mut is_inexact = false;
-        while left > 0 {
-            let step = left.min(u64::MAX.ilog(base));
+        while remaining > 0 {
+            let step = remaining.min(u64::MAX.ilog(base));
             match power > 0 {
                 true => self.multiply_and_add(base.pow(step), 0),
                 false => is_inexact |= self.divide(base.pow(step)) != 0,
             }
-            left -= step;
+            remaining -= step;
         }
         is_inexact
     }

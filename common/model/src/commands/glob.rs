@@ -46,14 +46,14 @@ pub fn matches_counting(pattern: &[u8], text: &[u8], work_bytes: &mut usize) -> 
     matches_within(pattern, text, work_bytes, usize::MAX)
 }
 
-/// Like [`matches_counting`], but gives up and returns `false` once `work_bytes` exceeds `most`, so
-/// it is safe for text of any length.
+/// Like [`matches_counting`], but gives up and returns `false` once `work_bytes` exceeds
+/// `max_work_bytes`, so it is safe for text of any length.
 #[inline]
 pub fn matches_within(
     mut pattern: &[u8],
     mut text: &[u8],
     work_bytes: &mut usize,
-    most: usize,
+    max_work_bytes: usize,
 ) -> bool {
     if text.is_empty() || pattern.len() > MAX_PATTERN_BYTES {
         // As in Redis, `**` does not match an empty text.
@@ -67,12 +67,14 @@ pub fn matches_within(
             ([b'*'], _) | ([], []) => return true,
             ([b'*', rest @ ..], _) => (pattern, retry) = (rest, Some((rest, text))),
             (_, []) => return false,
-            (_, [byte, behind @ ..]) => {
+            (_, [byte, text_rest @ ..]) => {
                 let (is_match, rest) = match_one(pattern, *byte);
                 *work_bytes += BYTES_PER_STEP * (pattern.len() - rest.len());
+
+                // After a mismatch, let the most recent `*` consume one more byte.
                 (pattern, text) = match retry {
-                    _ if is_match => (rest, behind),
-                    _ if *work_bytes > most => return false,
+                    _ if is_match => (rest, text_rest),
+                    _ if *work_bytes > max_work_bytes => return false,
                     Some((after_star, [_, later @ ..])) => *retry.insert((after_star, later)),
                     _ => return false,
                 };

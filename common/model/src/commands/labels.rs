@@ -165,20 +165,20 @@ pub(super) fn key_flags(spec: &Spec) -> [&'static str; 2] {
         KEY_FLAGS.iter().flat_map(|row| row.0.split(' ').map(|name| (name, row.1))).collect()
     });
     let only_reads = spec.access == Access::Read || spec.has(READ_ONLY);
-    let usual = if only_reads { "RO access" } else { "RW access update" };
+    let default = if only_reads { "RO access" } else { "RW access update" };
     let flags =
-        *BY_NAME.get(spec.name).or_else(|| BY_NAME.get(spec.first_word())).unwrap_or(&usual);
+        *BY_NAME.get(spec.name).or_else(|| BY_NAME.get(spec.first_word())).unwrap_or(&default);
     flags.split_once('/').map_or([flags; 2], Into::into)
 }
 
 /// Like [`key_flags`], but takes the command's actual arguments into account.
-pub(super) fn key_flags_with(spec: &Spec, words: &[&[u8]]) -> [&'static str; 2] {
-    let has = |from, option| words.iter().skip(from).any(|word| is(word, option));
+pub(super) fn key_flags_with(spec: &Spec, args: &[&[u8]]) -> [&'static str; 2] {
+    let has_option = |from, option| args.iter().skip(from).any(|arg| is(arg, option));
     let flags = match spec.name {
-        "set" if !has(3, "get") => "OW update",
-        "bitfield" if !has(2, "set") && !has(2, "incrby") => "RO access",
+        "set" if !has_option(3, "get") => "OW update",
+        "bitfield" if !has_option(2, "set") && !has_option(2, "incrby") => "RO access",
         "set" | "bitfield" => "RW access update",
-        "delex" if words.len() == 2 => "RM delete",
+        "delex" if args.len() == 2 => "RM delete",
         "delex" => "RW delete",
         _ => return key_flags(spec),
     };

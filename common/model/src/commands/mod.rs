@@ -13,6 +13,9 @@
 //! - It builds each element of a long reply with [`bulk`](draft::Draft::bulk).
 //! - It [charges](draft::Draft::charge) for work that grows with the size of a value, and exits
 //!   long loops once the transaction has exceeded its limits.
+//!
+//! Work is measured in bytes: the cost of an operation is the number of bytes that could be copied
+//! in the same time.
 
 pub mod acl;
 mod arguments;
@@ -68,17 +71,17 @@ pub use table::longest_argument;
 /// Returns the errors that Redis reports before queuing a command: an unknown command or
 /// subcommand, or the wrong number of arguments. Internal commands are reported as unknown.
 #[inline]
-pub fn check<'a, W>(words: W) -> Result<&'static Spec, Reply>
+pub fn check<'a, W>(args: W) -> Result<&'static Spec, Reply>
 where
     W: ExactSizeIterator<Item = &'a [u8]> + Clone,
 {
-    let Some(spec) = Spec::of(words.clone()).filter(|spec| !spec.is_internal()) else {
-        return Err(unknown_command(words));
+    let Some(spec) = Spec::of(args.clone()).filter(|spec| !spec.is_internal()) else {
+        return Err(unknown_command(args));
     };
     match spec.rule {
-        _ if !spec.takes(words.len()) => Err(wrong_arity(spec.name)),
-        Rule::Family(_) if words.len() > 1 => {
-            Err(errors::unknown_subcommand(spec.subcommands().map(|it| it.name), words))
+        _ if !spec.takes(args.len()) => Err(wrong_arity(spec.name)),
+        Rule::Family(_) if args.len() > 1 => {
+            Err(errors::unknown_subcommand(spec.subcommands().map(|it| it.name), args))
         }
         Rule::Plain(_) | Rule::Script(_) | Rule::Family(_) | Rule::Connection => Ok(spec),
     }
@@ -88,21 +91,21 @@ where
 pub(crate) fn execute(
     draft: &mut Draft<'_>,
     interpreter: &mut dyn Interpreter,
-    words: &[Bytes],
+    args: &[Bytes],
     origin: u32,
 ) -> Result<Reply, Aborted> {
-    let slices = || words.iter().map(|word| &word[..]);
+    let slices = || args.iter().map(|arg| &arg[..]);
     let Some(spec) = Spec::of(slices()) else { return Ok(unknown_command(slices())) };
     Ok(match spec.rule {
         _ if spec.since() > origin => errors::through_older_node(spec.name),
-        _ if !spec.takes(words.len()) => wrong_arity(spec.name),
+        _ if !spec.takes(args.len()) => wrong_arity(spec.name),
         Rule::Plain(rule) => {
             draft.needs_room |= spec.needs_room();
-            spec.run(rule, draft, words).unwrap_or_else(|error| error)
+            spec.run(rule, draft, args).unwrap_or_else(|error| error)
         }
         Rule::Script(_) if spec.is_too_new(draft) => errors::not_upgraded(spec.name),
-        Rule::Script(rule) => rule(draft, interpreter, words)?,
-        Rule::Family(_) if words.len() > 1 => {
+        Rule::Script(rule) => rule(draft, interpreter, args)?,
+        Rule::Family(_) if args.len() > 1 => {
             errors::unknown_subcommand(spec.subcommands().map(|it| it.name), slices())
         }
         Rule::Family(_) | Rule::Connection => NOT_IN_A_TRANSACTION,

@@ -1,4 +1,7 @@
 //! Picks elements of a collection uniformly at random, by rank.
+//!
+//! A *rank* is an element's zero-based position in its collection. Used by `SPOP`, `SRANDMEMBER`,
+//! `HRANDFIELD` and `ZRANDMEMBER`.
 
 use std::collections::BTreeSet;
 
@@ -19,8 +22,8 @@ pub(super) struct Sample {
 
 impl Sample {
     /// Parses `[count [option]]`, where `option` is the keyword that requests values or scores.
-    pub(super) fn parse(words: &[Bytes], option: &str) -> Result<Option<Sample>, Reply> {
-        let [count, options @ ..] = words else { return Ok(None) };
+    pub(super) fn parse(args: &[Bytes], option: &str) -> Result<Option<Sample>, Reply> {
+        let [count, options @ ..] = args else { return Ok(None) };
         let count = symmetric_number(count)?;
         let has_values = match options {
             [] => false,

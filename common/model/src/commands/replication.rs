@@ -4,6 +4,9 @@
 //! scripts with their effects. However, every expiry time is [held](held_ms), and newer command
 //! forms are rewritten to those of format 4 where an equivalent exists. Redis propagates a command
 //! only if it had an effect, so conditions on the command as a whole can be dropped.
+//!
+//! *Holding* an expiry time postpones it far into the future, so that only the Redis server decides
+//! when a key expires.
 
 use rdb::{Element, Payload, ValueType};
 
@@ -40,8 +43,8 @@ pub struct Translator {
 }
 
 /// Returns whether this is a command that Redis sends when a key or field expires.
-pub fn may_be_expiry(words: &Words) -> bool {
-    is_among(&words[0], "del unlink hdel")
+pub fn may_be_expiry(args: &Words) -> bool {
+    is_among(&args[0], "del unlink hdel")
 }
 
 impl Translator {
@@ -52,31 +55,31 @@ impl Translator {
 
     /// Translates one Redis command into zero or more commands, each paired with its database.
     /// Returns an explanation if the command cannot be translated.
-    pub fn translate(&mut self, mut words: Words, now_ms: u64) -> Result<Vec<(u8, Words)>, String> {
-        words[0].make_ascii_lowercase();
-        let name = words[0].clone();
-        let cannot = |why: &str| {
+    pub fn translate(&mut self, mut args: Words, now_ms: u64) -> Result<Vec<(u8, Words)>, String> {
+        args[0].make_ascii_lowercase();
+        let name = args[0].clone();
+        let error = |reason: &str| {
             let shown = name[..name.len().min(SHOWN_BYTES)].to_ascii_uppercase();
-            format!("the Redis has run {}, {why}", shown.escape_ascii())
+            format!("the Redis has run {}, {reason}", shown.escape_ascii())
         };
-        let lacking = || {
-            cannot(
+        let unsupported = || {
+            error(
                 "which the store cannot repeat: change the program that uses it. If the name comes from \
              rename-command, give the store that directive, too",
             )
         };
         let is_followed = |db: &[u8]| self.only.is_none_or(|it| integer(db) == Some(it.into()));
-        let is_here = self.only.is_none_or(|only| self.db == i64::from(only));
-        match (&name[..], &words[1..]) {
-            (b"select", [db]) => self.db = integer(db).ok_or_else(lacking)?,
+        let follows_selected_db = self.only.is_none_or(|only| self.db == i64::from(only));
+        match (&name[..], &args[1..]) {
+            (b"select", [db]) => self.db = integer(db).ok_or_else(unsupported)?,
             (b"multi" | b"exec", _) => self.is_in_multi = name == b"multi",
             // Published messages are not copied, because subscribers switch to this store together
             // with their applications. `PFCOUNT` can be skipped too: Redis propagates it only
             // because it cached its result in the value.
             (b"ping" | b"replconf" | b"publish" | b"spublish" | b"pfcount", _) => {}
-            (b"script", [verb, _]) if is_among(verb, "load") => return Ok(vec![(0, words)]),
+            (b"script", [verb, _]) if is_among(verb, "load") => return Ok(vec![(0, args)]),
             (b"script", _) => {}
-            (b"function", _) if self.only.is_none() => return Ok(vec![(0, words)]),
+            (b"function", _) if self.only.is_none() => return Ok(vec![(0, args)]),
             // When following a single database, never remove a library, because applications that
             // use the cluster's other databases may need it.
             (b"function", [verb, .., code]) if is_among(verb, "load") => {
@@ -87,7 +90,7 @@ impl Translator {
             }
             (b"function", [verb, ..]) if is_among(verb, "delete flush") => {}
             (b"eval" | b"evalsha", _) if !self.runs_scripts => {
-                return Err(cannot(
+                return Err(error(
                     "and sent the script, not its writes: set lua-replicate-commands",
                 ));
             }
@@ -100,23 +103,25 @@ impl Translator {
             }
             (b"swapdb", both) if !both.iter().any(|db| is_followed(db)) => {}
             (b"swapdb", both) if both.iter().all(|db| is_followed(db)) => {
-                return Ok(vec![(0, words)]);
+                return Ok(vec![(0, args)]);
             }
-            (b"swapdb", _) => return Err(cannot("with another database: follow all of them")),
+            (b"swapdb", _) => return Err(error("with another database: follow all of them")),
             _ => {
-                let commands = match (is_here, destination(&words).map_or(is_here, is_followed)) {
-                    (true, true) => rewrite(words, now_ms).ok_or_else(lacking)?,
-                    (true, false) if name == b"move" => vec![join(&[b"del", &words[1]], &[])],
+                // `MOVE` and `COPY` may involve two databases, of which only one may be followed.
+                // Moving a key out of the followed database is a deletion.
+                let commands = match (follows_selected_db, destination(&args).map_or(follows_selected_db, is_followed)) {
+                    (true, true) => rewrite(args, now_ms).ok_or_else(unsupported)?,
+                    (true, false) if name == b"move" => vec![join(&[b"del", &args[1]], &[])],
                     (_, false) => return Ok(Vec::new()),
                     (false, true) => {
-                        return Err(cannot("from another database: follow all of them"));
+                        return Err(error("from another database: follow all of them"));
                     }
                 };
                 let db = u8::try_from(self.db).ok().filter(|db| *db <= self.last_db);
                 let db = db.ok_or_else(|| {
-                    cannot(&format!("in database {}, which the store lacks", self.db))
+                    error(&format!("in database {}, which the store lacks", self.db))
                 })?;
-                return Ok(commands.into_iter().map(|words| (db, words)).collect());
+                return Ok(commands.into_iter().map(|args| (db, args)).collect());
             }
         }
         Ok(Vec::new())
@@ -124,8 +129,8 @@ impl Translator {
 }
 
 /// Returns the database that `MOVE` or `COPY` writes to.
-fn destination(words: &Words) -> Option<&[u8]> {
-    match (&words[0][..], &words[1..]) {
+fn destination(args: &Words) -> Option<&[u8]> {
+    match (&args[0][..], &args[1..]) {
         (b"move", [_, db, ..]) => Some(db),
         (b"copy", [_, _, options @ ..]) => {
             options.windows(2).rfind(|pair| is_among(&pair[0], "db")).map(|pair| &pair[1][..])
@@ -135,11 +140,11 @@ fn destination(words: &Words) -> Option<&[u8]> {
 }
 
 /// Rewrites a command into equivalent commands of this store, or returns `None` if there are none.
-fn rewrite(words: Words, now_ms: u64) -> Option<Vec<Words>> {
+fn rewrite(args: Words, now_ms: u64) -> Option<Vec<Words>> {
     let expire = |key: &[u8], unit: &[u8], time: &[u8]| {
         Some(vec![join(&[b"pexpireat", key, &held(unit, time, now_ms)?], &[])])
     };
-    match (&words[0][..], &words[1..]) {
+    match (&args[0][..], &args[1..]) {
         (b"set", [key, value, options @ ..]) if !options.is_empty() => {
             Some(vec![join(&[b"set", key, value], &lifetime(options, now_ms)?)])
         }
@@ -176,8 +181,8 @@ fn rewrite(words: Words, now_ms: u64) -> Option<Vec<Words>> {
             }
             Some(commands)
         }
-        (b"xadd" | b"xtrim", _) => Some(vec![without_limit(words)]),
-        _ => Spec::named(&words[0]).filter(|spec| !spec.is_internal()).map(|_| vec![words]),
+        (b"xadd" | b"xtrim", _) => Some(vec![without_limit(args)]),
+        _ => Spec::named(&args[0]).filter(|spec| !spec.is_internal()).map(|_| vec![args]),
     }
 }
 
@@ -212,16 +217,16 @@ fn lifetime(mut options: &[Vec<u8>], now_ms: u64) -> Option<Words> {
 
 /// Parses a count, and splits the remaining arguments into that many groups of `width` and the
 /// rest.
-fn split_counted<W: AsRef<[u8]>>(words: &[W], width: usize) -> Option<(&[W], &[W])> {
-    let (count, rest) = words.split_first()?;
+fn split_counted<W: AsRef<[u8]>>(args: &[W], width: usize) -> Option<(&[W], &[W])> {
+    let (count, rest) = args.split_first()?;
     rest.split_at_checked(usize::try_from(integer(count.as_ref())?).ok()?.checked_mul(width)?)
 }
 
 /// Returns the arguments announced by `FIELDS count`, and the options that surround them.
-fn split_fields(words: &[Vec<u8>], width: usize) -> Option<(&[Vec<u8>], Words)> {
-    let at = words.iter().position(|word| is_among(word, "fields"))?;
-    let (fields, after) = split_counted(&words[at + 1..], width)?;
-    Some((fields, [&words[..at], after].concat()))
+fn split_fields(args: &[Vec<u8>], width: usize) -> Option<(&[Vec<u8>], Words)> {
+    let at = args.iter().position(|arg| is_among(arg, "fields"))?;
+    let (fields, after) = split_counted(&args[at + 1..], width)?;
+    Some((fields, [&args[..at], after].concat()))
 }
 
 fn expire_fields(key: &[u8], at: &[u8], conditions: &[Vec<u8>], names: &[Vec<u8>]) -> Words {
@@ -229,6 +234,8 @@ fn expire_fields(key: &[u8], at: &[u8], conditions: &[Vec<u8>], names: &[Vec<u8>
     [join(&[b"hpexpireat", key, at], conditions), fields].concat()
 }
 
+/// Returns commands that set hash fields. `lifetime` holds the expiry arguments: nothing,
+/// `keepttl`, or `pxat` and a time.
 fn set_fields(key: &[u8], pairs: &[Vec<u8>], lifetime: &[Vec<u8>]) -> Vec<Words> {
     match lifetime {
         [] => vec![join(&[b"hset", key], pairs)],
@@ -260,24 +267,24 @@ fn restore(key: &[u8], bytes: &[u8]) -> Option<Vec<Words>> {
 
 /// Removes `LIMIT` and `KEEPREF` from `XADD` or `XTRIM`. Redis rewrites approximate trimming as
 /// exact trimming but keeps the `LIMIT`, a combination that only replicas accept.
-fn without_limit(mut words: Words) -> Words {
+fn without_limit(mut args: Words) -> Words {
     let mut at = 2;
-    while let [option, next, ..] = words.get(at..).unwrap_or_default() {
+    while let [option, next, ..] = args.get(at..).unwrap_or_default() {
         match &option.to_ascii_lowercase()[..] {
             b"nomkstream" | b"delref" | b"acked" => at += 1,
             b"maxlen" | b"minid" => at += 2 + usize::from(is_among(next, "= ~")),
-            b"limit" => drop(words.drain(at..at + 2)),
-            b"keepref" => drop(words.remove(at)),
+            b"limit" => drop(args.drain(at..at + 2)),
+            b"keepref" => drop(args.remove(at)),
             _ => break,
         }
     }
-    words
+    args
 }
 
 fn join(first: &[&[u8]], rest: &[Vec<u8>]) -> Words {
-    first.iter().map(|word| word.to_vec()).chain(rest.iter().cloned()).collect()
+    first.iter().map(|arg| arg.to_vec()).chain(rest.iter().cloned()).collect()
 }
 
-fn is_among(word: &[u8], names: &str) -> bool {
-    names.split(' ').any(|name| word.eq_ignore_ascii_case(name.as_bytes()))
+fn is_among(arg: &[u8], names: &str) -> bool {
+    names.split(' ').any(|name| arg.eq_ignore_ascii_case(name.as_bytes()))
 }

@@ -1,4 +1,8 @@
 //! Static information about each command: its arity, keys and requirements.
+//!
+//! A [`Spec`] is one row of the command table. The *connection's handler* is the code that serves a
+//! Redis connection on the client's node. A *format* is a version of the log and wire formats,
+//! which matters while a cluster is being upgraded.
 
 use bytes::Bytes;
 
@@ -47,7 +51,7 @@ pub(super) const SET_OPTIONS: Flags = 1 << 1;
 pub(super) const ANY_KEY: Flags = 1 << 2;
 /// The command affects all users, so a user who is confined to a key prefix may not run it.
 pub(super) const FULL_RIGHTS: Flags = 1 << 3;
-/// See [`Spec::is_for_scripts`].
+/// See [`Spec::is_allowed_in_scripts`].
 pub(super) const NO_SCRIPT: Flags = 1 << 4;
 /// See [`Spec::is_internal`].
 pub(super) const INTERNAL: Flags = 1 << 5;
@@ -71,7 +75,7 @@ pub(super) const BLOCKING: Flags = 1 << 11;
 pub(super) const READS_CHANGES: Flags = 1 << 12;
 /// The command is read-only here but is a write in Redis, so a read-only script may not call it.
 pub(super) const WRITES_IN_REDIS: Flags = 1 << 13;
-/// See [`Spec::needs_no_login`].
+/// See [`Spec::is_allowed_before_auth`].
 pub(super) const NO_AUTH: Flags = 1 << 14;
 /// Gives a script command or a command without keys Redis's `readonly` flag. A command that reads
 /// keys does not need this, because it is reported as `readonly` automatically.
@@ -170,6 +174,7 @@ impl Spec {
         Spec::new(name, arity, keys, Rule::Connection).with(NO_SCRIPT | BLIND | FORMAT_3).by(verb)
     }
 
+    /// Describes a command whose first argument selects one of the subcommands in `members`.
     pub(super) const fn family(name: &'static str, members: &'static [Spec]) -> Spec {
         Spec::new(name, -2, NO_KEY, Rule::Family(members))
     }
@@ -194,6 +199,7 @@ impl Spec {
         Spec { arity: -1, ..self.by(verb) }
     }
 
+    /// Adds `flags`, which may include a format version from [`since`].
     pub(super) const fn with(mut self, flags: Flags) -> Spec {
         self.flags |= flags;
         if flags >> SINCE_SHIFT != 0 {
@@ -245,18 +251,18 @@ impl Spec {
     /// Returns whether this call is [standalone](crate::transaction::Transaction::is_standalone). A
     /// command with keys is standalone only if one of them names the change history.
     #[inline]
-    pub fn is_standalone<'a, W>(&self, words: W) -> bool
+    pub fn is_standalone<'a, W>(&self, args: W) -> bool
     where
         W: ExactSizeIterator<Item = &'a [u8]> + Clone,
     {
         self.has(STANDALONE)
-            && (self.keys.is_empty() || self.keys_of(words).any(|key| self.names_history(key)))
+            && (self.keys.is_empty() || self.keys_of(args).any(|key| self.names_history(key)))
     }
 
     /// Returns whether this call may wait for an element. Stream commands wait only with `BLOCK`.
     #[inline]
-    pub fn may_block<'a>(&self, mut words: impl Iterator<Item = &'a [u8]>) -> bool {
-        self.has(BLOCKING) && (self.name.starts_with('b') || words.any(|word| is(word, "block")))
+    pub fn may_block<'a>(&self, mut args: impl Iterator<Item = &'a [u8]>) -> bool {
+        self.has(BLOCKING) && (self.name.starts_with('b') || args.any(|arg| is(arg, "block")))
     }
 
     fn names_history(&self, key: &[u8]) -> bool {
@@ -265,23 +271,23 @@ impl Spec {
 
     /// Returns the arguments that are keys. The number of arguments need not match the arity.
     #[inline]
-    pub fn keys_of<'a, W>(&self, words: W) -> impl Iterator<Item = &'a [u8]> + use<'a, W>
+    pub fn keys_of<'a, W>(&self, args: W) -> impl Iterator<Item = &'a [u8]> + use<'a, W>
     where
         W: ExactSizeIterator<Item = &'a [u8]> + Clone,
     {
-        self.keys.iter().flat_map(move |keys| keys.among(words.clone()))
+        self.keys.iter().flat_map(move |keys| keys.among(args.clone()))
     }
 
     /// Returns whether this call's effects and reply are independent of the stored data.
     #[inline]
-    pub fn is_blind<'a>(&self, words: impl Iterator<Item = &'a [u8]>) -> bool {
+    pub fn is_blind<'a>(&self, args: impl Iterator<Item = &'a [u8]>) -> bool {
         // These options make `SET` read the old item. The value of another option may be mistaken
         // for one of them. That is harmless, because the command is then merely treated as one that
         // reads.
         const READING: &[&str] = &["nx", "xx", "get", "keepttl", "ifeq", "ifne", "ifdeq", "ifdne"];
-        let reads = |word| READING.iter().any(|name| is(word, name));
-        let has_options = self.has(SET_OPTIONS) && words.size_hint().1 != Some(3);
-        self.has(BLIND) && !(has_options && words.skip(3).any(reads))
+        let reads = |arg| READING.iter().any(|name| is(arg, name));
+        let has_options = self.has(SET_OPTIONS) && args.size_hint().1 != Some(3);
+        self.has(BLIND) && !(has_options && args.skip(3).any(reads))
     }
 
     /// Returns whether the command may access keys other than those of [`Spec::keys_of`] in the
@@ -317,32 +323,33 @@ impl Spec {
 
     /// Runs `rule`, unless the command is too new for the cluster.
     #[inline]
-    pub(super) fn run(&self, rule: PlainRule, draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+    pub(super) fn run(&self, rule: PlainRule, draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
         if self.is_too_new(draft) {
             return Err(not_upgraded(self.name));
         }
         draft.reply_bytes = 0;
         if let Some(footprint) = &mut draft.footprint {
-            self.add_reads(words, footprint);
+            self.add_reads(args, footprint);
         }
-        rule(draft, words)
+        rule(draft, args)
     }
 
     #[cold]
-    fn add_reads(&self, words: &[Bytes], footprint: &mut Footprint) {
+    fn add_reads(&self, args: &[Bytes], footprint: &mut Footprint) {
         if self.access == Access::Read {
-            self.keys_of(words.iter().map(|word| &word[..]))
+            self.keys_of(args.iter().map(|arg| &arg[..]))
                 .for_each(|key| footprint.add_read(key));
         }
     }
 
-    /// Returns whether `words` arguments, including the command name, match the arity.
+    /// Returns whether `count` arguments, including the command name, match the arity.
     #[inline]
-    pub(super) fn takes(&self, words: usize) -> bool {
-        let least = self.arity.unsigned_abs() as usize;
-        words == least || self.arity < 0 && words > least
+    pub(super) fn takes(&self, count: usize) -> bool {
+        let min = self.arity.unsigned_abs() as usize;
+        count == min || self.arity < 0 && count > min
     }
 
+    /// Returns whether the command has any of `flags`.
     #[inline]
     pub(super) fn has(&self, flags: Flags) -> bool {
         self.flags & flags != 0
@@ -384,43 +391,45 @@ pub enum Keys {
 }
 
 impl Keys {
-    /// Returns the specification of a single key at position `place`.
-    pub const fn at(place: usize) -> Keys {
-        Keys::Range { first: place, last: place.cast_signed(), step: 1 }
+    /// Returns the specification of a single key at position `position`.
+    pub const fn at(position: usize) -> Keys {
+        Keys::Range { first: position, last: position.cast_signed(), step: 1 }
     }
 
-    /// Returns the keys that this specification selects from `words`. The number of arguments need
+    /// Returns the keys that this specification selects from `args`. The number of arguments need
     /// not match the arity.
     #[inline]
-    pub(super) fn among<'a, W>(self, words: W) -> impl Iterator<Item = &'a [u8]> + use<'a, W>
+    pub(super) fn among<'a, W>(self, args: W) -> impl Iterator<Item = &'a [u8]> + use<'a, W>
     where
         W: ExactSizeIterator<Item = &'a [u8]> + Clone,
     {
+        // Determine the positions to examine. For `After`, the filter below then keeps only the
+        // arguments that follow the keyword.
         let (first, end, step) = match self {
             Keys::Range { first, last: last @ ..0, step } => {
-                (first, words.len().saturating_add_signed(last + 1), step)
+                (first, args.len().saturating_add_signed(last + 1), step)
             }
             Keys::Range { first, last, step } => (first, last.unsigned_abs() + 1, step),
             Keys::Counted(at) | Keys::CountedPairs(at) => {
                 let step = if self == Keys::Counted(at) { 1 } else { 2 };
-                let count = words.clone().nth(at).and_then(integer).and_then(|n| n.try_into().ok());
+                let count = args.clone().nth(at).and_then(integer).and_then(|n| n.try_into().ok());
                 (at + 1, count.unwrap_or(0_usize).saturating_mul(step).saturating_add(at + 1), step)
             }
-            Keys::After(_, from) => (from, words.len(), 1),
+            Keys::After(_, from) => (from, args.len(), 1),
             Keys::HalfAfter(keyword, from) => {
-                let mut rest = words.clone().skip(from);
-                while let Some(word) = rest.next().filter(|word| !is(word, keyword)) {
-                    if is(word, "group") {
+                let mut rest = args.clone().skip(from);
+                while let Some(arg) = rest.next().filter(|arg| !is(arg, keyword)) {
+                    if is(arg, "group") {
                         rest.nth(1);
                     }
                 }
-                let first = words.len() - rest.len();
+                let first = args.len() - rest.len();
                 (first, first + rest.len() / 2, 1)
             }
         };
         let mut follows_keyword = false;
-        words.take(end).skip(first).step_by(step).filter(move |word| match self {
-            Keys::After(keyword, _) => std::mem::replace(&mut follows_keyword, is(word, keyword)),
+        args.take(end).skip(first).step_by(step).filter(move |arg| match self {
+            Keys::After(keyword, _) => std::mem::replace(&mut follows_keyword, is(arg, keyword)),
             Keys::Range { .. } | Keys::Counted(_) | Keys::CountedPairs(_) | Keys::HalfAfter(..) => {
                 true
             }

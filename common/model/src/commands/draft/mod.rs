@@ -13,6 +13,7 @@
 //! | `scan`, `scan_index` | scans that include the draft's changes |
 //! | `messages` | Pub/Sub messages and keyspace notifications |
 //! | `cluster` | server facts and cluster settings |
+//! | `consumers`, `sightings` | the last-seen times of stream consumers |
 //! | `names` | keys that are reserved for change streams |
 //! | `open` | a collection that a command is reading or changing |
 //! | `strings` | reading and editing chunked and unchunked strings |

@@ -1,4 +1,7 @@
 //! Maps the database numbers that a transaction sees after `SWAPDB` to the numbers in its source.
+//!
+//! A draft (a transaction's pending changes) overlays a read-only [`Source`]. `SWAPDB` does not
+//! move any items in the draft. It only changes which database of the source each number refers to.
 
 use std::collections::BTreeSet;
 
@@ -78,6 +81,7 @@ impl Default for OwnedSwap {
 #[derive(Default)]
 pub(super) struct Numbering(pub(super) Option<Box<Swapped>>);
 
+/// The state of a transaction that has run `SWAPDB`.
 pub(super) struct Swapped {
     pub(super) swap: OwnedSwap,
     /// The keys of the locks (see `client lock`) that existed before the transaction. Locks stay in
@@ -90,8 +94,12 @@ impl Swapped {
     #[cold]
     fn origin(&self, db: Db, key: &[u8]) -> Db {
         match self.swap.view().origin(db) {
+            // Ordinary keys follow the swap.
             origin if !self.locks.contains(key) => origin,
+            // A lock stays in database 0.
             _ if db == 0 => 0,
+            // `db` is the former database 0, whose lock has stayed behind. Redirect the lookup to
+            // the database that is known not to contain the key.
             0 => self.swap.view().origin(0),
             origin => origin,
         }
@@ -116,9 +124,9 @@ impl Numbering {
     pub(super) fn size(&self, source: &dyn Source, db: Db) -> Size {
         let origin = self.swap().origin(db);
         let locks = self.0.as_ref().map_or(0, |swapped| swapped.locks.len() as i64);
-        let gained = locks * (i64::from(db == 0) - i64::from(origin == 0));
+        let gained_locks = locks * (i64::from(db == 0) - i64::from(origin == 0));
         let Size { items, expiring, bytes } = source.size(origin);
-        let [items, expiring] = [items, expiring].map(|count| count.saturating_add_signed(gained));
+        let [items, expiring] = [items, expiring].map(|count| count.saturating_add_signed(gained_locks));
         Size { items, expiring, bytes }
     }
 

@@ -1,9 +1,9 @@
 //! Access to a collection while a command reads or changes it. For example, `SADD` works like this:
 //!
 //! ```text
-//! let mut set = draft.open::<Set>(key)?;      a copy, which is empty if there is no item
+//! let mut set = draft.open::<Set>(key)?;      // A copy, which is empty if there is no item.
 //! set.insert(member);
-//! draft.save_as("sadd", set)?;                only now the draft has the change
+//! draft.save_and_notify("sadd", set)?;        // Only now does the draft change.
 //! ```
 
 use std::ops::{Deref, DerefMut};
@@ -28,6 +28,8 @@ pub struct Open<T> {
 }
 
 impl<T: Type> Open<T> {
+    /// Checks the type of `item` and copies its collection, hiding the elements whose deadlines are
+    /// at or before `passed_ms`.
     fn of(key: &Bytes, item: Option<Item>, passed_ms: u64) -> Result<Self, Reply> {
         if item.as_ref().is_some_and(|item| item.item_type.code() != T::CODE) {
             return Err(WRONG_TYPE);
@@ -122,12 +124,14 @@ impl Draft<'_> {
         Ok(())
     }
 
+    /// Stores `collection` with the flags and expiry time in `metadata`, or removes the key if the
+    /// collection is empty.
     fn put_collection(
         &mut self,
         key: &Bytes,
         code: u8,
         collection: Collection,
-        kept: Option<(u32, Option<i64>)>,
+        metadata: Option<(u32, Option<i64>)>,
     ) -> Result<(), Reply> {
         self.charge(collection.work_bytes());
         if collection.is_empty() {
@@ -135,12 +139,12 @@ impl Draft<'_> {
             return Ok(());
         }
         let item_type = type_of(code);
-        let (flags, expires_ms) = kept.unwrap_or_default();
+        let (flags, expires_ms) = metadata.unwrap_or_default();
         self.put(key, Item { flags, expires_ms, ..Item::of_collection(item_type, collection) })
     }
 }
 
 #[inline]
 fn type_of(code: u8) -> ItemType {
-    ItemType::of_code(code).expect("each type has its code")
+    ItemType::of_code(code).expect("every collection type code maps to an ItemType")
 }

@@ -2,13 +2,14 @@
 //!
 //! The log and the session table store replies in this format:
 //!
-//! ```text
-//! reply  code:u8, then by the code:
-//!        0 OK; 1 nil; 2 nil for an array; 3 false; 4 true
-//!        5 integer:number, the sign in the lowest bit
-//!        6 bulk, 7 status, 8 error, 9 double, 10 text: bytes
-//!        11 array, 12 set, 13 map: count:number, so many replies, of a map twice as many
-//! ```
+//! | first byte | reply | followed by |
+//! | --- | --- | --- |
+//! | 0, 1, 2 | `OK`, nil, nil array | nothing |
+//! | 3, 4 | false, true | nothing |
+//! | 5 | integer | a zigzag-encoded varint (the sign is the lowest bit) |
+//! | 6, 7, 8, 9, 10 | bulk, status, error, double, text | a varint length and that many bytes |
+//! | 11, 12 | array, set | a varint count and that many replies |
+//! | 13 | map | a varint count and that many pairs of replies |
 
 use bytes::{Buf, BufMut, Bytes};
 
@@ -215,6 +216,7 @@ fn total_bytes<'a>(parts: impl Iterator<Item = &'a Reply>) -> usize {
     parts.map(Reply::bytes).sum()
 }
 
+/// Decodes a varint, which must lie within the buffer's current chunk.
 fn number(input: &mut impl Buf) -> Option<u64> {
     let mut rest = input.chunk();
     let number = take_number(&mut rest)?;
@@ -222,6 +224,8 @@ fn number(input: &mut impl Buf) -> Option<u64> {
     Some(number)
 }
 
+/// Decodes one reply that is nested in `depth` aggregates. Returns `None` if the input is malformed
+/// or nested too deeply.
 fn take<B: Buf>(input: &mut B, depth: usize) -> Option<Reply> {
     let bytes = |input: &mut B| {
         let length = usize::try_from(number(input)?).ok()?;

@@ -29,6 +29,9 @@ impl Draft<'_> {
             Some(changed) => changed.map(|changed| changed.item.item_type),
             None => self.stored(db, key).map(|stored| stored.item_type),
         };
+
+        // Scan the stored keys. If the transaction has changed anything, look each key up again,
+        // because it may have been removed or given another type.
         let is_untouched = self.changed.is_empty() && self.flushes.view().is_empty();
         let (next, mut examined) =
             self.numbering.scan(self.source, (db, cursor), &mut |key, item_type| {
@@ -38,6 +41,8 @@ impl Draft<'_> {
                 };
                 visit_if_visible(key, item_type);
             });
+
+        // Add the keys in the same cursor range that the scan of the source could not return.
         if let Some(index) = &self.scan_index {
             for key in index.part(self.source.start_of(cursor), next) {
                 examined += 1;

@@ -1,4 +1,8 @@
-//! Finds the keys that a draft adds to one part of a scan.
+//! An index of the keys that a transaction has changed, ordered by scan cursor.
+//!
+//! `Draft::scan` uses the index to return keys that the transaction has created, which the stored
+//! state (the [`Source`]) does not contain yet. Each step of a scan covers one range of cursors,
+//! called a *part*.
 
 use std::collections::BTreeSet;
 

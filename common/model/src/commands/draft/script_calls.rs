@@ -7,9 +7,8 @@
 //! could itself be a two-element array. The calls therefore start with a marker, so that the node
 //! can tell the two cases apart.
 //!
-//! ```text
-//! calls  mark (db:u8 words:bytes)*        the words are word:bytes*
-//! ```
+//! After the marker, each call consists of its database number (one byte) and a length-prefixed
+//! block, which contains the call's length-prefixed arguments.
 
 use bytes::Bytes;
 use collections::packing::{put_bytes, take_bytes, take_u8};
@@ -38,23 +37,25 @@ impl ScriptCalls {
     /// An upper bound on the number of bytes that the calls add to a reply.
     pub(crate) const MOST_BYTES: usize = ENOUGH_BYTES + 2 * MAX_ARGUMENT_BYTES;
 
+    /// Records one call. Arguments and calls that exceed the size limits are summarized by a note
+    /// such as `... (3 more arguments)`.
     #[cold]
-    pub(crate) fn add(&mut self, db: u8, words: &[Bytes]) {
+    pub(crate) fn add(&mut self, db: u8, args: &[Bytes]) {
         if self.encoded.len() >= ENOUGH_BYTES {
             self.omitted.get_or_insert((0, db)).0 += 1;
             return;
         }
         let mut packed = Vec::new();
-        for (at, word) in words.iter().enumerate() {
+        for (at, arg) in args.iter().enumerate() {
             if self.encoded.len() + packed.len() >= ENOUGH_BYTES {
                 put_bytes(
-                    format!("... ({} more arguments)", words.len() - at).as_bytes(),
+                    format!("... ({} more arguments)", args.len() - at).as_bytes(),
                     &mut packed,
                 );
                 break;
             }
-            match word.split_at_checked(MAX_ARGUMENT_BYTES) {
-                None | Some((_, [])) => put_bytes(word, &mut packed),
+            match arg.split_at_checked(MAX_ARGUMENT_BYTES) {
+                None | Some((_, [])) => put_bytes(arg, &mut packed),
                 Some((shown, rest)) => {
                     let note = format!("... ({} more bytes)", rest.len());
                     put_bytes(&[shown, note.as_bytes()].concat(), &mut packed);

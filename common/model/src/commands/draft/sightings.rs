@@ -32,30 +32,34 @@ pub struct Sightings {
 }
 
 impl Sightings {
+    /// Returns the map key for the consumer `stored` of the stream at `key`.
     pub(super) fn place(&self, key: (Db, &[u8]), stored: &Consumer) -> (u64, u64) {
         (stored.seen_ms, self.hasher.hash_one((key, stored)))
     }
 
-    pub(super) fn get(&self, place: (u64, u64)) -> Option<u64> {
-        self.seen_ms.lock().unwrap_or_else(PoisonError::into_inner).get(&place).copied()
+    pub(super) fn get(&self, entry_key: (u64, u64)) -> Option<u64> {
+        self.seen_ms.lock().unwrap_or_else(PoisonError::into_inner).get(&entry_key).copied()
     }
 
     /// Notes a consumer's last-seen time in memory. Returns `false` if the time must be written to
     /// the stream instead.
-    pub(super) fn note(&self, place @ (stored_ms, _): (u64, u64), now_ms: u64) -> bool {
+    pub(super) fn note(&self, entry_key @ (stored_ms, _): (u64, u64), now_ms: u64) -> bool {
         let is_recent = |ms| now_ms.checked_sub(ms).is_some_and(|age| age < STORED_EVERY_MS);
-        let mut all = self.seen_ms.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut times = self.seen_ms.lock().unwrap_or_else(PoisonError::into_inner);
         if !is_recent(stored_ms) {
-            all.remove(&place);
+            times.remove(&entry_key);
             return false;
         }
-        if all.len() >= MAX_CONSUMERS && !all.contains_key(&place) {
-            let Some(oldest) = all.first_entry().filter(|it| !is_recent(it.key().0)) else {
+
+        // If the map is full, evict the entry with the oldest stored time, but only if that time is
+        // due to be rewritten anyway.
+        if times.len() >= MAX_CONSUMERS && !times.contains_key(&entry_key) {
+            let Some(oldest) = times.first_entry().filter(|it| !is_recent(it.key().0)) else {
                 return false;
             };
             oldest.remove();
         }
-        all.insert(place, now_ms);
+        times.insert(entry_key, now_ms);
         true
     }
 }

@@ -1,5 +1,9 @@
 //! The state that a transaction reads: the stored items, and facts about the server and its
 //! cluster.
+//!
+//! [`Source`] is the read-only interface to that state. The rest of this file defines the values
+//! that it returns, which mostly feed `INFO`: server statistics ([`Facts`]), the progress of
+//! checkpoints and RDB saves ([`Saves`]), and the most frequently used keys ([`HotKeys`]).
 
 use std::cell::Cell;
 use std::cmp::Reverse;
@@ -115,7 +119,7 @@ pub trait Source {
     fn start_of(&self, cursor: u64) -> u64;
 
     /// Returns the position of `key` in a scan of any database, whether or not the key exists. A
-    /// part of a scan covers the keys from its [start](Source::start_of) up to the cursor of the
+    /// part of a scan covers the keys from its [start](Source::scan_start) up to the cursor of the
     /// next part.
     fn cursor_of(&self, key: &[u8]) -> u64;
 
@@ -179,7 +183,7 @@ pub(crate) struct Learned {
     pub(crate) revision: Cell<bool>,
 }
 
-/// The latest measurement of a queue. See [`Source::longest`].
+/// The latest measurement of a queue. See [`Source::longest_queues`].
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Measured {
     /// The queue's type: a list, a stream or a sorted set.
@@ -300,6 +304,7 @@ pub struct Upkeep {
     pub defragmenting_ms: Option<u64>,
     /// `MEMORY PURGE` sets this flag, and the server clears it when it begins to defragment.
     pub wants_purge: Arc<AtomicBool>,
+    /// How long memory use has currently been above the limit, or 0 if it is not.
     pub over_limit_ms: u64,
     /// The number of items that the server loaded at startup.
     pub loaded_items: u64,
@@ -322,15 +327,15 @@ impl Baseline {
         *self.0.lock().unwrap_or_else(PoisonError::into_inner) = totals;
     }
 
-    /// Subtracts from each counter in `numbers` its value at the last reset.
-    pub fn since<'a>(&self, mut numbers: Vec<(&'a str, u64)>) -> Vec<(&'a str, u64)> {
+    /// Subtracts from each counter in `counters` its value at the last reset.
+    pub fn since<'a>(&self, mut counters: Vec<(&'a str, u64)>) -> Vec<(&'a str, u64)> {
         let at_reset = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        for (name, number) in &mut numbers {
-            let then =
-                at_reset.iter().find(|(total, _)| total == name).map_or(0, |(_, then)| *then);
-            *number = number.saturating_sub(then);
+        for (name, number) in &mut counters {
+            let baseline =
+                at_reset.iter().find(|(total, _)| total == name).map_or(0, |(_, baseline)| *baseline);
+            *number = number.saturating_sub(baseline);
         }
-        numbers
+        counters
     }
 }
 
@@ -340,20 +345,24 @@ impl Baseline {
 #[derive(Clone, Default, Debug)]
 pub struct Saves(Arc<Numbers>);
 
-/// The state behind `Saves`. Checkpoints are numbered consecutively. Each field from `wanted` to
+/// The state behind `Saves`. Checkpoints are numbered consecutively. Each field from `requested` to
 /// `written` holds the number of the newest checkpoint that its name applies to. For example,
 /// `begun` is the newest checkpoint that has started.
 #[derive(Default, Debug)]
 struct Numbers {
     wanted: AtomicU64,
+    /// The number of the last checkpoint that a client is or was waiting for.
     awaited: AtomicU64,
     /// The number of the last checkpoint that was requested for a save.
     save: AtomicU64,
     /// The number of the last checkpoint whose state is in the RDB file.
     dumped: AtomicU64,
+    /// The number of the last checkpoint that was requested by `Saves::request_rewrite`.
     rewrite: AtomicU64,
     begun: AtomicU64,
+    /// The number of the last checkpoint that has finished, successfully or not.
     ended: AtomicU64,
+    /// The number of the last checkpoint that has succeeded.
     written: AtomicU64,
     /// The number of saves that transactions have scheduled but that have no checkpoint number yet.
     scheduled: AtomicU64,
@@ -489,9 +498,9 @@ impl Saves {
         self.0.dump.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Returns whether the server keeps an RDB file whose status satisfies `holds`.
-    pub fn is_dump(&self, holds: fn(&DumpStatus) -> bool) -> bool {
-        self.dump().as_ref().is_some_and(holds)
+    /// Returns whether the server keeps an RDB file whose status satisfies `predicate`.
+    pub fn is_dump(&self, predicate: fn(&DumpStatus) -> bool) -> bool {
+        self.dump().as_ref().is_some_and(predicate)
     }
 
     /// Returns the error if the last save failed to write the RDB file.
@@ -608,12 +617,12 @@ impl HotKeys {
         slot.map_or(0, |slot| slot.uses.round() as u64)
     }
 
-    /// Returns up to `most` keys, hottest first.
-    pub fn hottest(&self, most: usize) -> Vec<HotKey> {
+    /// Returns up to `limit` keys, hottest first.
+    pub fn hottest(&self, limit: usize) -> Vec<HotKey> {
         let counted = self.slots().iter().map(|slot| (slot.uses.round() as u64, slot));
         let mut used: Vec<_> = counted.filter(|(uses, _)| *uses > 0).collect();
         used.sort_by_key(|(uses, _)| Reverse(*uses));
-        let hottest = used.into_iter().take(most);
+        let hottest = used.into_iter().take(limit);
         hottest.map(|(uses, it)| HotKey { db: it.db, key: it.key.clone().into(), uses }).collect()
     }
 
@@ -621,10 +630,10 @@ impl HotKeys {
         self.slots.as_deref().map_or(&[], Vec::as_slice)
     }
 
-    /// Multiplies all counts by `left`.
-    pub(crate) fn fade(&mut self, left: f64) {
+    /// Multiplies all counts by `factor`.
+    pub(crate) fn fade(&mut self, factor: f64) {
         if let Some(slots) = &mut self.slots {
-            Arc::make_mut(slots).iter_mut().for_each(|slot| slot.uses *= left);
+            Arc::make_mut(slots).iter_mut().for_each(|slot| slot.uses *= factor);
         }
     }
 

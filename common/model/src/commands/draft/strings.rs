@@ -70,6 +70,9 @@ impl Draft<'_> {
         let ends = parts().map(|(at, part)| at.saturating_add(part.len()));
         let length = ends.fold(old_length, usize::max);
         self.check(key, length)?;
+
+        // Rewrite the string in a single buffer if it is short, or if the cluster's format has no
+        // chunks. Otherwise change only the affected chunks.
         if item.tree.is_none() && (length < Chunks::LEAST_BYTES || self.version() < LARGE_VALUES) {
             let mut value = vec![0; length];
             value[..old_length].copy_from_slice(&item.value);

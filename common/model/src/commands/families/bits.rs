@@ -27,11 +27,11 @@ pub(crate) const COMMANDS: &[Spec] = &[
     Spec::read("bitfield_ro", -2, ONE_KEY, bitfield_ro).with(FAST).acl(category::BITMAP),
 ];
 
-fn setbit(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+fn setbit(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
     const NO_BIT: Reply = Reply::fixed_error("ERR bit is not an integer or out of range");
-    let key = &words[1];
-    let at = offset(&words[2], 1)?;
-    let bit = integer(&words[3]).filter(|bit| matches!(bit, 0 | 1)).ok_or(NO_BIT)? == 1;
+    let key = &args[1];
+    let at = offset(&args[2], 1)?;
+    let bit = integer(&args[3]).filter(|bit| matches!(bit, 0 | 1)).ok_or(NO_BIT)? == 1;
     let old = string(draft.get(key))?;
     let old_byte = value_of(&old).at((at / 8) as usize);
     let mut byte = [old_byte.unwrap_or(0)];
@@ -44,17 +44,17 @@ fn setbit(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     Ok(Reply::count(was))
 }
 
-fn getbit(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    let at = offset(&words[2], 1)?;
-    let byte = byte_at(value_of(&string(draft.read(&words[1]))?), at);
+fn getbit(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    let at = offset(&args[2], 1)?;
+    let byte = byte_at(value_of(&string(draft.read(&args[1]))?), at);
     Ok(Reply::count(bit_at(&[byte], at % 8)))
 }
 
 /// Parses the optional `BYTE` or `BIT` argument of a range, and returns the unit's size in bits.
-fn unit(word: Option<&Bytes>) -> Result<u64, Reply> {
-    match word {
-        Some(word) if is(word, "bit") => Ok(1),
-        Some(word) if !is(word, "byte") => Err(SYNTAX_ERROR),
+fn unit(arg: Option<&Bytes>) -> Result<u64, Reply> {
+    match arg {
+        Some(arg) if is(arg, "bit") => Ok(1),
+        Some(arg) if !is(arg, "byte") => Err(SYNTAX_ERROR),
         _ => Ok(8),
     }
 }
@@ -63,9 +63,9 @@ fn unit(word: Option<&Bytes>) -> Result<u64, Reply> {
 /// Negative indexes count from the end. Returns `None` if the range is empty.
 fn range(value: StringView<'_>, first: i64, last: i64, unit: u64) -> Option<RangeInclusive<u64>> {
     let units = 8 * value.len() as u64 / unit;
-    let place = |at: i64| u64::try_from(at).unwrap_or(units.saturating_add_signed(at));
-    let first = place(first);
-    let last = place(last).min(units.checked_sub(1)?);
+    let resolve = |at: i64| u64::try_from(at).unwrap_or(units.saturating_add_signed(at));
+    let first = resolve(first);
+    let last = resolve(last).min(units.checked_sub(1)?);
     (first <= last).then(|| first * unit..=last * unit + unit - 1)
 }
 
@@ -74,44 +74,50 @@ fn bytes_of(bits: &RangeInclusive<u64>) -> Range<usize> {
     (bits.start() / 8) as usize..(bits.end() / 8) as usize + 1
 }
 
-fn bitcount(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    let (first, last) = match &words[2..] {
+fn bitcount(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    let (first, last) = match &args[2..] {
         [] => (0, -1),
         [first, last] | [first, last, _] => (number(first)?, number(last)?),
         _ => return Err(SYNTAX_ERROR),
     };
-    let unit = unit(words.get(4))?;
-    let item = string(draft.read(&words[1]))?;
+    let unit = unit(args.get(4))?;
+    let item = string(draft.read(&args[1]))?;
     let bits = range(value_of(&item), first, last, unit).filter(|_| first >= 0 || first <= last);
     let Some(bits) = bits else { return Ok(Reply::Integer(0)) };
     draft.spend(bytes_of(&bits).len())?;
     let value = value_of(&item);
-    let all = value.count_ones(bytes_of(&bits));
-    let before = byte_at(value, *bits.start()) & !(0xff >> (bits.start() % 8));
-    let behind = byte_at(value, *bits.end()) & 0x7f >> (bits.end() % 8);
-    Ok(Reply::count(all - u64::from(before.count_ones() + behind.count_ones())))
+
+    // Count whole bytes, then subtract the bits of the first and last byte that lie outside the
+    // range.
+    let total_ones = value.count_ones(bytes_of(&bits));
+    let bits_before = byte_at(value, *bits.start()) & !(0xff >> (bits.start() % 8));
+    let bits_after = byte_at(value, *bits.end()) & 0x7f >> (bits.end() % 8);
+    Ok(Reply::count(total_ones - u64::from(bits_before.count_ones() + bits_after.count_ones())))
 }
 
-fn bitpos(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    let wanted = match number(&words[2])? {
+fn bitpos(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    let wanted = match number(&args[2])? {
         bit @ (0 | 1) => bit == 1,
         _ => return Err(Reply::fixed_error("ERR The bit argument must be 1 or 0.")),
     };
-    if words.len() > 6 {
+    if args.len() > 6 {
         return Err(SYNTAX_ERROR);
     }
-    let first = words.get(3).map_or(Ok(0), |word| number(word))?;
-    let unit = unit(words.get(5))?;
-    let last = words.get(4).map(|word| number(word)).transpose()?;
-    let Some(item) = string(draft.read(&words[1]))? else {
+    let first = args.get(3).map_or(Ok(0), |arg| number(arg))?;
+    let unit = unit(args.get(5))?;
+    let last = args.get(4).map(|arg| number(arg)).transpose()?;
+    let Some(item) = string(draft.read(&args[1]))? else {
         return Ok(Reply::Integer(-i64::from(wanted)));
     };
     let value = item.string();
     let Some(bits) = range(value, first, last.unwrap_or(-1), unit) else {
         return Ok(Reply::Integer(-1));
     };
-    let behind = (!wanted && last.is_none()).then_some(bits.end() + 1);
-    Ok(find(draft, value, bits, wanted)?.or(behind).map_or(Reply::Integer(-1), Reply::count))
+
+    // Without an explicit end, the string counts as padded with zeros, so a search for 0 finds the
+    // first bit after it.
+    let past_end = (!wanted && last.is_none()).then_some(bits.end() + 1);
+    Ok(find(draft, value, bits, wanted)?.or(past_end).map_or(Reply::Integer(-1), Reply::count))
 }
 
 /// Returns the offset of the first bit in `bits` that equals `wanted`. Only the bytes scanned are
@@ -142,17 +148,17 @@ fn find(
 /// Combines a slice of a source string into the corresponding slice of the result.
 type Combine = fn(&mut [u8], &[u8]);
 
-fn bitop(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+fn bitop(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
     const ONE_SOURCE: Reply =
         Reply::fixed_error("ERR BITOP NOT must be called with a single source key.");
-    let target = &words[2];
-    let keys = &words[3..];
-    let (initial, combine): (u8, Combine) = match &words[1] {
-        name if is(name, "and") => (0xff, |all, one| {
-            all.iter_mut().zip(one).for_each(|(all, one)| *all &= one);
+    let target = &args[2];
+    let keys = &args[3..];
+    let (initial, combine): (u8, Combine) = match &args[1] {
+        name if is(name, "and") => (0xff, |output, input| {
+            output.iter_mut().zip(input).for_each(|(output, input)| *output &= input);
         }),
         name if is(name, "or") => {
-            (0, |all, one| all.iter_mut().zip(one).for_each(|(all, one)| *all |= one))
+            (0, |output, input| output.iter_mut().zip(input).for_each(|(output, input)| *output |= input))
         }
         name if is(name, "xor") => (0, xor),
         name if is(name, "not") && keys.len() == 1 => (0xff, xor),
@@ -178,21 +184,23 @@ fn bitop(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
             combine(&mut result[at..], part);
             at += part.len();
         }
-        if is(&words[1], "and") {
+
+        // A shorter source counts as padded with zeros, which only affects `AND`.
+        if is(&args[1], "and") {
             result[at..].fill(0);
         }
     }
     draft.put_as("set", target, Item::new(ItemType::String, result)).map(|()| Reply::count(length))
 }
 
-fn xor(all: &mut [u8], one: &[u8]) {
-    all.iter_mut().zip(one).for_each(|(all, one)| *all ^= one);
+fn xor(output: &mut [u8], input: &[u8]) {
+    output.iter_mut().zip(input).for_each(|(output, input)| *output ^= input);
 }
 
 /// Parses a bit offset that is given in multiples of `step` bits.
-fn offset(word: &[u8], step: u32) -> Result<u64, Reply> {
+fn offset(arg: &[u8], step: u32) -> Result<u64, Reply> {
     // The offset must fit in 32 bits because Redis limits strings to 512 MiB.
-    let at = integer(word).and_then(|at| u32::try_from(at).ok()?.checked_mul(step));
+    let at = integer(arg).and_then(|at| u32::try_from(at).ok()?.checked_mul(step));
     at.map(u64::from).ok_or(Reply::fixed_error("ERR bit offset is not an integer or out of range"))
 }
 
@@ -280,6 +288,7 @@ impl Field {
         ((number - self.least()).rem_euclid(1 << self.width) + self.least()) as i64
     }
 
+    /// Converts `number` to the field's range. Returns `None` if it overflows in `FAIL` mode.
     fn fit(self, number: i128, overflow: Overflow) -> Option<i64> {
         let nearest = number.clamp(self.least(), self.least() + (1 << self.width) - 1);
         match overflow {
@@ -292,6 +301,7 @@ impl Field {
     /// Applies an operation, and returns the number for the reply, or `None` if it failed because
     /// of overflow.
     fn apply(self, operation: Operation, string: &mut Overlay) -> Option<i64> {
+        // Work on a copy of the bytes that the field touches. An unaligned 64-bit field spans nine.
         let from = (self.at / 8) as usize;
         let within = Field { at: self.at % 8, ..self };
         let bytes = &mut [0; 9][..=(within.last_bit() / 8) as usize];
@@ -320,12 +330,13 @@ impl Field {
     }
 }
 
-fn parse(draft: &mut Draft<'_>, mut words: &[Bytes]) -> Result<Vec<(Field, Operation)>, Reply> {
+/// Parses the subcommands of `BITFIELD`. `OVERFLOW` applies to the operations that follow it.
+fn parse(draft: &mut Draft<'_>, mut args: &[Bytes]) -> Result<Vec<(Field, Operation)>, Reply> {
     let mut operations = Vec::new();
     let mut overflow = Overflow::Wrap;
     loop {
         draft.step()?;
-        words = match words {
+        args = match args {
             [] => return Ok(operations),
             [name, kind, place, rest @ ..] if is(name, "get") => {
                 operations.push((Field::parse(kind, place)?, Operation::Get));
@@ -359,15 +370,15 @@ fn run(draft: &mut Draft<'_>, key: &Bytes, operations: &[(Field, Operation)]) ->
     value.save_as(draft, "setbit", key).map(|()| Reply::Array(replies))
 }
 
-fn bitfield(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    let operations = parse(draft, &words[2..])?;
-    run(draft, &words[1], &operations)
+fn bitfield(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    let operations = parse(draft, &args[2..])?;
+    run(draft, &args[1], &operations)
 }
 
-fn bitfield_ro(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    let operations = parse(draft, &words[2..])?;
+fn bitfield_ro(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    let operations = parse(draft, &args[2..])?;
     if operations.iter().any(|(_, operation)| operation.writes()) {
         return Err(Reply::fixed_error("ERR BITFIELD_RO only supports the GET subcommand"));
     }
-    run(draft, &words[1], &operations)
+    run(draft, &args[1], &operations)
 }

@@ -20,8 +20,8 @@ fn reject_in_transaction(_: &mut Draft<'_>, _: &[Bytes]) -> Answer {
 impl Spec {
     /// Returns what the command waits for, or `None` if it replies immediately, possibly with an
     /// error.
-    pub fn demand(&self, words: &[Bytes]) -> Option<Demand> {
+    pub fn demand(&self, args: &[Bytes]) -> Option<Demand> {
         let families = [lists::demand, sorted_sets::demand, streams::demand];
-        self.takes(words.len()).then(|| families.iter().find_map(|of| of(self.name, words)))?
+        self.takes(args.len()).then(|| families.iter().find_map(|of| of(self.name, args)))?
     }
 }

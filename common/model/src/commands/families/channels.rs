@@ -1,6 +1,9 @@
 //! Pub/Sub commands. A published message is an effect of its transaction, and subscriber counts
 //! come from the registry described below. The commands that subscribe are handled by the
 //! connection handler; see [`crate::request::channels`].
+//!
+//! A *client port* is a node's listener for client connections. Each one registers the subscriber
+//! counts of its own clients.
 
 use std::collections::BTreeSet;
 
@@ -37,15 +40,15 @@ pub(crate) const COMMANDS: &[Spec] = &[
 ];
 
 const PUBSUB: &[Spec] = &[
-    Spec::read("pubsub|channels", -2, NO_KEY, |draft, words| list(draft, words, Channel))
+    Spec::read("pubsub|channels", -2, NO_KEY, |draft, args| list(draft, args, Channel))
         .acl(category::PUBSUB),
     Spec::read("pubsub|help", 2, NO_KEY, help),
     Spec::read("pubsub|numpat", 2, NO_KEY, numpat).acl(category::PUBSUB),
-    Spec::read("pubsub|numsub", -2, NO_KEY, |draft, words| numsub(draft, words, Channel))
+    Spec::read("pubsub|numsub", -2, NO_KEY, |draft, args| numsub(draft, args, Channel))
         .acl(category::PUBSUB),
-    Spec::read("pubsub|shardchannels", -2, NO_KEY, |draft, words| list(draft, words, Shard))
+    Spec::read("pubsub|shardchannels", -2, NO_KEY, |draft, args| list(draft, args, Shard))
         .acl(category::PUBSUB),
-    Spec::read("pubsub|shardnumsub", -2, NO_KEY, |draft, words| numsub(draft, words, Shard))
+    Spec::read("pubsub|shardnumsub", -2, NO_KEY, |draft, args| numsub(draft, args, Shard))
         .acl(category::PUBSUB),
 ];
 
@@ -62,12 +65,15 @@ pub fn check_channel(name: &[u8]) -> Result<(), Reply> {
     Ok(())
 }
 
-fn publish(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    let mut count = send(draft, words, Audience::Channel, Channel)?;
+fn publish(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    let mut count = send(draft, args, Audience::Channel, Channel)?;
+
+    // Add the pattern subscribers. Each field holds the key prefix of the subscribers' user,
+    // followed by the pattern.
     for table in tables(draft, Pattern)? {
         for (mut pattern, subscribers) in table.fields() {
             let prefix = take_bytes(&mut pattern).unwrap_or_default();
-            if matches(draft, pattern, &words[1])? && may_hear(prefix, &words[1], &words[2]) {
+            if matches(draft, pattern, &args[1])? && may_hear(prefix, &args[1], &args[2]) {
                 count = count.saturating_add(integer(subscribers).unwrap_or(0));
             }
         }
@@ -75,26 +81,26 @@ fn publish(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     Ok(Reply::Integer(count))
 }
 
-fn spublish(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    send(draft, words, Audience::Shard, Shard).map(Reply::Integer)
+fn spublish(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    send(draft, args, Audience::Shard, Shard).map(Reply::Integer)
 }
 
 /// Publishes a message, and returns the number of the channel's subscribers, excluding pattern
 /// subscribers.
 fn send(
     draft: &mut Draft<'_>,
-    words: &[Bytes],
+    args: &[Bytes],
     audience: Audience,
     kind: TopicKind,
 ) -> Result<i64, Reply> {
-    check_channel(&words[1])?;
+    check_channel(&args[1])?;
     // Apply the key length limit of the cluster's format, because during an upgrade some servers
     // could not read a longer name.
-    draft.check(words[1].get(MAX_CHANNEL_BYTES - MAX_LONG_KEY_BYTES..).unwrap_or_default(), 0)?;
-    draft.check_elements(&words[2..])?;
+    draft.check(args[1].get(MAX_CHANNEL_BYTES - MAX_LONG_KEY_BYTES..).unwrap_or_default(), 0)?;
+    draft.check_elements(&args[2..])?;
     let tables = tables(draft, kind)?;
-    draft.publish_to(audience, &words[1], &words[2]);
-    subscribers(draft, &tables, &words[1])
+    draft.publish_to(audience, &args[1], &args[2]);
+    subscribers(draft, &tables, &args[1])
 }
 
 fn subscribers(draft: &mut Draft<'_>, tables: &[Open<Hash>], channel: &[u8]) -> Result<i64, Reply> {
@@ -108,10 +114,10 @@ fn matches(draft: &mut Draft<'_>, pattern: &[u8], channel: &[u8]) -> Result<bool
     draft.spend(work_bytes).map(|()| is_match)
 }
 
-fn numsub(draft: &mut Draft<'_>, words: &[Bytes], kind: TopicKind) -> Answer {
+fn numsub(draft: &mut Draft<'_>, args: &[Bytes], kind: TopicKind) -> Answer {
     let tables = tables(draft, kind)?;
     let mut parts = Vec::new();
-    for channel in &words[2..] {
+    for channel in &args[2..] {
         let is_visible = may_subscribe(&draft.scope().prefix, channel);
         let count = if is_visible { subscribers(draft, &tables, channel)? } else { 0 };
         parts.extend([draft.bulk(channel)?, Reply::Integer(count)]);
@@ -119,12 +125,12 @@ fn numsub(draft: &mut Draft<'_>, words: &[Bytes], kind: TopicKind) -> Answer {
     Ok(Reply::Array(parts))
 }
 
-fn list(draft: &mut Draft<'_>, words: &[Bytes], kind: TopicKind) -> Answer {
-    if words.len() > 3 {
+fn list(draft: &mut Draft<'_>, args: &[Bytes], kind: TopicKind) -> Answer {
+    if args.len() > 3 {
         let start = "ERR unknown subcommand or wrong number of arguments for '";
-        return Err(quoting(start, &words[1], "'. Try PUBSUB HELP."));
+        return Err(quoting(start, &args[1], "'. Try PUBSUB HELP."));
     }
-    let pattern = words.get(2);
+    let pattern = args.get(2);
     pattern.map_or(Ok(()), |pattern| glob::check(pattern))?;
     let tables = tables(draft, kind)?;
     let mut channels = BTreeSet::new();
@@ -233,25 +239,30 @@ fn tables(draft: &mut Draft<'_>, kind: TopicKind) -> Result<Vec<Open<Hash>>, Rep
 /// the registration takes effect. The reply is a log index that precedes this marker, or nil if
 /// `changes` is sent for an unknown port. A registration changes nothing unless its `NUMBER` is
 /// higher than that of the port's last one.
-fn register(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    let port = &words[1];
-    let sequence = number(&words[2])?;
-    let (counts, rest) = words[4..].as_chunks::<3>();
+fn register(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    let port = &args[1];
+    let sequence = number(&args[2])?;
+    let (counts, rest) = args[4..].as_chunks::<3>();
     if !rest.is_empty() || !(1..=MAX_PORT_BYTES).contains(&port.len()) {
         return Err(SYNTAX_ERROR);
     }
     draft.within(CHANNELS_DB, |draft| {
         let mut ports = draft.open::<Hash>(&PORTS)?;
+
+        // Ignore a repeated or outdated registration. Otherwise `all` starts from empty tables, and
+        // `changes` requires an earlier registration.
         match ports.get(port).and_then(last_registration) {
             Some((last, index)) if last >= sequence => return Ok(Reply::Integer(index)),
-            _ if is(&words[3], "all") => _ = clear(draft, port),
+            _ if is(&args[3], "all") => _ = clear(draft, port),
             Some(_) => {}
             None => return Ok(Reply::Nil),
         }
-        let is_named = |kind: &TopicKind| counts.iter().any(|[of, ..]| of == kind.name());
+
+        // Apply the counts. A count of 0 removes the field.
+        let is_named = |kind: &TopicKind| counts.iter().any(|[kind_name, ..]| kind_name == kind.name());
         for kind in TopicKind::ALL.into_iter().filter(is_named) {
             let mut table = draft.open::<Hash>(&subscriptions_key(port, kind))?;
-            for [_, field, count] in counts.iter().filter(|[of, ..]| of == kind.name()) {
+            for [_, field, count] in counts.iter().filter(|[kind_name, ..]| kind_name == kind.name()) {
                 draft.step()?;
                 match count == "0" {
                     true => table.remove(field),
@@ -260,20 +271,22 @@ fn register(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
             }
             draft.save(table)?;
         }
+
+        // Record the registration and publish its marker.
         ports.insert(port, format!("{sequence} {}", draft.revision()).as_bytes());
         draft.save(ports)?;
-        draft.publish_to(Audience::Port, port, &words[2]);
+        draft.publish_to(Audience::Port, port, &args[2]);
         Ok(Reply::count(draft.revision()))
     })
 }
 
 /// `channels.drop PORT VALUE`: removes a port, unless it has registered again since its entry in
 /// `ports` was `VALUE`.
-fn drop_port(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    let port = &words[1];
+fn drop_port(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    let port = &args[1];
     draft.within(CHANNELS_DB, |draft| {
         let mut ports = draft.open::<Hash>(&PORTS)?;
-        if ports.get(port) == Some(&words[2]) {
+        if ports.get(port) == Some(&args[2]) {
             ports.remove(port);
             draft.save(ports)?;
             if clear(draft, port) {
@@ -289,6 +302,7 @@ fn drop_port(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     })
 }
 
+/// Parses a value of the `ports` hash into the registration's number and log index.
 fn last_registration(value: &[u8]) -> Option<(i64, i64)> {
     let mut numbers = value.split(|byte| *byte == b' ').map(integer);
     numbers.next()?.zip(numbers.next()?)

@@ -56,7 +56,7 @@ fn known(draft: &Draft<'_>) -> Vec<(&'static str, String)> {
     let facts = draft.facts();
     let setting = |name| draft.setting(name).map(|entry| entry.value.clone());
     let policy = setting(EVICT).and_then(|it| it.parse().ok()).unwrap_or(facts.policy);
-    let mut all = vec![
+    let mut values = vec![
         ("appendfsync", "always".to_owned()),
         ("appendonly", if facts.saves.is_memory_only() { "no" } else { "yes" }.to_owned()),
         ("cluster-enabled", if draft.is_cluster_enabled() { "yes" } else { "no" }.to_owned()),
@@ -72,31 +72,31 @@ fn known(draft: &Draft<'_>) -> Vec<(&'static str, String)> {
         ("slowlog-max-len", MAX_SLOW_REQUESTS.to_string()),
     ];
     if let Some(dump) = &*facts.saves.dump() {
-        all.extend([("dbfilename", dump.name.clone()), ("dir", dump.dir.clone())]);
+        values.extend([("dbfilename", dump.name.clone()), ("dir", dump.dir.clone())]);
     }
-    for row in directives::parameters() {
-        if let Some(value) = draft.settings().parameter(row.name) {
-            all.retain(|(other, _)| *other != row.name);
-            all.extend(row.names().map(|name| (name, value.to_owned())));
+    for directive in directives::parameters() {
+        if let Some(value) = draft.settings().parameter(directive.name) {
+            values.retain(|(other, _)| *other != directive.name);
+            values.extend(directive.names().map(|name| (name, value.to_owned())));
         }
     }
-    all
+    values
 }
 
-fn config_get(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+fn config_get(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
     draft.charge(WORK_BYTES);
-    let mut left = known(draft);
+    let mut unmatched = known(draft);
     let mut found = Vec::new();
-    for word in &words[2..] {
-        glob::check(word)?;
-        let pattern = word.to_ascii_lowercase();
-        let mut work_bytes = word.len();
+    for arg in &args[2..] {
+        glob::check(arg)?;
+        let pattern = arg.to_ascii_lowercase();
+        let mut work_bytes = arg.len();
         let is_wanted = |(name, _): &mut (&str, String)| {
             glob::matches_counting(&pattern, name.as_bytes(), &mut work_bytes)
         };
-        for (name, value) in left.extract_if(.., is_wanted) {
+        for (name, value) in unmatched.extract_if(.., is_wanted) {
             // If the argument is a plain name, echo it as the client spelled it.
-            let name = if is(word, name) { Reply::Bulk(word.clone()) } else { Reply::bulk(name) };
+            let name = if is(arg, name) { Reply::Bulk(arg.clone()) } else { Reply::bulk(name) };
             found.push((name, Reply::Bulk(value.into())));
         }
         draft.charge(work_bytes);
@@ -105,17 +105,19 @@ fn config_get(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     Ok(Reply::Map(found))
 }
 
-fn config_set(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+fn config_set(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
     const UNKNOWN: &str = "ERR Unknown option or number of arguments for CONFIG SET - '";
     draft.charge(WORK_BYTES);
-    let (pairs, []) = words[2..].as_chunks() else { return Err(SYNTAX_ERROR) };
+    let (pairs, []) = args[2..].as_chunks() else { return Err(SYNTAX_ERROR) };
     let known = known(draft);
     let mut changes = Vec::new();
     let mut seen = Vec::new();
     let mut password = None;
-    for [word, value] in pairs {
-        let row = directives::parameter(word).ok_or_else(|| quoting(UNKNOWN, word, "'"))?;
-        let name = row.name;
+
+    // Validate all parameters before writing any setting.
+    for [arg, value] in pairs {
+        let directive = directives::parameter(arg).ok_or_else(|| quoting(UNKNOWN, arg, "'"))?;
+        let name = directive.name;
         let old = known.iter().find(|it| it.0 == name).map(|it| &*it.1);
         if seen.contains(&name) {
             return Err(failed(name, "duplicate parameter"));
@@ -124,8 +126,8 @@ fn config_set(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
         } else if name == "requirepass" {
             password = Some(value).filter(|it| *it != REDACTED);
         } else {
-            let change = change(draft, row, old, &String::from_utf8_lossy(value));
-            changes.extend(change.map_err(|why| failed(name, &why))?);
+            let change = change(draft, directive, old, &String::from_utf8_lossy(value));
+            changes.extend(change.map_err(|reason| failed(name, &reason))?);
         }
         seen.push(name);
     }
@@ -148,21 +150,24 @@ fn config_set(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
 }
 
 /// Returns the error for a `CONFIG SET` that failed because of the parameter `name`.
-pub fn failed(name: &str, why: &str) -> Reply {
-    Reply::error(format!("ERR CONFIG SET failed (possibly related to argument '{name}') - {why}"))
+pub fn failed(name: &str, reason: &str) -> Reply {
+    Reply::error(format!("ERR CONFIG SET failed (possibly related to argument '{name}') - {reason}"))
 }
 
 /// Returns the setting and value that must be written to change a parameter from `old` to `new`, or
 /// `None` if nothing needs to be written.
 fn change(
     draft: &Draft<'_>,
-    row: &Directive,
+    directive: &Directive,
     old: Option<&str>,
     new: &str,
 ) -> Result<Option<(String, String)>, String> {
-    let name = row.name;
+    let name = directive.name;
+
+    // A parameter without an equivalent store setting is saved under its Redis name, prefixed with
+    // `BY_CLIENT`.
     let Some((setting, value)) = setting_for(name, new) else {
-        let is_fixed = !row.is_mutable();
+        let is_fixed = !directive.is_mutable();
         // Skip an unchanged value only if the setting cannot be written anyway. Otherwise write it,
         // because a stored value overrides each node's configuration file, and those files may
         // differ from it.
@@ -184,27 +189,30 @@ fn change(
         if asks_for_file && name == "appendonly" {
             draft.facts().saves.turn_aof_on();
         }
-        let value = row.updated(draft.settings().parameter(name), &row.syntax.check(&[new])?);
+        let value = directive.updated(draft.settings().parameter(name), &directive.syntax.check(&[new])?);
         let is_new = draft.settings().parameter(name) != Some(&value);
         return Ok(is_new.then(|| (format!("{BY_CLIENT}{name}"), value)));
     };
+
+    // The parameter maps to one of the store's own settings. A client may not override a value that
+    // an operator has chosen.
     let mut value = value?;
     let old = old.unwrap_or_default();
     if let Some(policy) = value.parse::<EvictionPolicy>().ok().filter(|_| setting == EVICT) {
         value = policy.in_format(draft.version()).to_string();
     }
-    let was = |value: &str| matches!(setting_for(name, old), Some((_, Ok(old))) if old == value);
-    let is_free = match draft.setting(setting) {
+    let old_value_is = |value: &str| matches!(setting_for(name, old), Some((_, Ok(old))) if old == value);
+    let client_may_change = match draft.setting(setting) {
         // Without an entry, any non-default value must come from this server's options.
-        None => was(default_of(setting)),
+        None => old_value_is(default_of(setting)),
         // A leader of an earlier release would restore the value from its options.
         Some(it) if it.source == Source::Options => {
             draft.version() >= ACLS && draft.settings().is_from_file(setting, &it.value)
         }
         Some(it) => it.source.is_client(),
     };
-    match is_free {
-        _ if was(&value) => Ok(None),
+    match client_may_change {
+        _ if old_value_is(&value) => Ok(None),
         true => Ok(Some((setting.to_owned(), value))),
         false => {
             Err(format!("an operator has chosen '{old}': change {setting} with `store config`"))

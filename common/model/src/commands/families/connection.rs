@@ -85,19 +85,19 @@ const COMMAND: &[Spec] = &[
     Spec::connection("command|list", -2, NO_KEY, Verb::Command).acl(category::CONNECTION),
 ];
 
-fn ping(_: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    match words {
+fn ping(_: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    match args {
         [_] => Ok(Reply::status("PONG")),
         [_, text] => Ok(Reply::Bulk(text.clone())),
         _ => Err(wrong_arity("ping")),
     }
 }
 
-fn echo(_: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    Ok(Reply::Bulk(words[1].clone()))
+fn echo(_: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    Ok(Reply::Bulk(args[1].clone()))
 }
 
-fn select(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    draft.select(draft.reach(database(&words[1])?)?);
+fn select(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    draft.select(draft.reach(database(&args[1])?)?);
     Ok(Reply::OK)
 }

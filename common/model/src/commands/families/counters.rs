@@ -29,21 +29,21 @@ pub(super) const NOT_A_FLOAT: Reply = Reply::fixed_error("ERR value is not a val
 /// No valid float is this long, so the rest of a longer string need not be read.
 const TOO_LONG_FOR_A_FLOAT: usize = 8 * 1024;
 
-fn incr(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    add(draft, &words[1], 1)
+fn incr(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    add(draft, &args[1], 1)
 }
 
-fn decr(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    add(draft, &words[1], -1)
+fn decr(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    add(draft, &args[1], -1)
 }
 
-fn incrby(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    add(draft, &words[1], number(&words[2])?)
+fn incrby(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    add(draft, &args[1], number(&args[2])?)
 }
 
-fn decrby(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    let step = number(&words[2])?.checked_neg();
-    add(draft, &words[1], step.ok_or(Reply::fixed_error("ERR decrement would overflow"))?)
+fn decrby(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    let step = number(&args[2])?.checked_neg();
+    add(draft, &args[1], step.ok_or(Reply::fixed_error("ERR decrement would overflow"))?)
 }
 
 fn add(draft: &mut Draft<'_>, key: &Bytes, step: i64) -> Answer {
@@ -56,12 +56,12 @@ fn add(draft: &mut Draft<'_>, key: &Bytes, step: i64) -> Answer {
     draft.put_as("incrby", key, changed(old, digits)).map(|()| Reply::Integer(sum))
 }
 
-fn incrbyfloat(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    let old = string(draft.get(&words[1]))?;
-    let step = float(draft, &words[2]).ok_or(NOT_A_FLOAT)?;
+fn incrbyfloat(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    let old = string(draft.get(&args[1]))?;
+    let step = float(draft, &args[2]).ok_or(NOT_A_FLOAT)?;
     let text = old.as_ref().map(|old| old.string().slice(0..TOO_LONG_FOR_A_FLOAT));
     let sum = float_sum(draft, text.as_deref(), step, NOT_A_FLOAT)?;
-    draft.put_as("incrbyfloat", &words[1], changed(old, sum.clone())).map(|()| Reply::Bulk(sum))
+    draft.put_as("incrbyfloat", &args[1], changed(old, sum.clone())).map(|()| Reply::Bulk(sum))
 }
 
 /// Adds `step` to the integer in `old`. Fails with `invalid` if `old` is not an integer.

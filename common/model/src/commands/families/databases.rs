@@ -18,9 +18,9 @@ pub(crate) const COMMANDS: &[Spec] = &[
     Spec::read("randomkey", 1, NO_KEY, randomkey).with(READ_ONLY | ANY_KEY).acl(category::KEYSPACE),
 ];
 
-fn move_item(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    let key = &words[1];
-    let db = draft.reach(database(&words[2])?)?;
+fn move_item(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    let key = &args[1];
+    let db = draft.reach(database(&args[2])?)?;
     if db == draft.db() {
         return Err(SAME_OBJECT);
     }
@@ -36,16 +36,16 @@ fn move_item(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     Ok(Reply::Integer(1))
 }
 
-fn swapdb(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    for (word, which) in words[1..].iter().zip(["first", "second"]) {
-        if integer(word).is_none_or(|number| i32::try_from(number).is_err()) {
+fn swapdb(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    for (arg, which) in args[1..].iter().zip(["first", "second"]) {
+        if integer(arg).is_none_or(|number| i32::try_from(number).is_err()) {
             return Err(Reply::error(format!("ERR invalid {which} DB index")));
         }
     }
-    let both = [draft.reach(database(&words[1])?)?, draft.reach(database(&words[2])?)?];
-    if both[0] != both[1] {
-        draft.swap(both)?;
-        unacked::swap(draft, both)?;
+    let databases = [draft.reach(database(&args[1])?)?, draft.reach(database(&args[2])?)?];
+    if databases[0] != databases[1] {
+        draft.swap(databases)?;
+        unacked::swap(draft, databases)?;
     }
     Ok(Reply::OK)
 }
@@ -57,6 +57,8 @@ fn randomkey(draft: &mut Draft<'_>, _: &[Bytes]) -> Answer {
     if draft.size(draft.db()).items == 0 {
         return Ok(Reply::Nil);
     }
+
+    // If there is no key between the random position and the end, wrap around to the start.
     for mut cursor in [draft.random_cursor(), 0] {
         loop {
             let mut count = 0;
@@ -74,6 +76,7 @@ fn randomkey(draft: &mut Draft<'_>, _: &[Bytes]) -> Answer {
     Ok(Reply::Nil)
 }
 
+/// Returns the key with index `chosen` in the scan step that starts at `cursor`.
 fn nth_key(draft: &mut Draft<'_>, cursor: u64, chosen: u64) -> Reply {
     let mut found = Reply::Nil;
     let mut passed = 0;

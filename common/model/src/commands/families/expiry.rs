@@ -34,19 +34,19 @@ pub(super) enum Unit {
 
 impl Unit {
     /// Returns the unit selected by an option of `SET` or `GETEX`.
-    pub(super) fn of_option(word: &[u8]) -> Option<Unit> {
+    pub(super) fn of_option(arg: &[u8]) -> Option<Unit> {
         let options = [
             ("ex", Unit::Seconds),
             ("px", Unit::Milliseconds),
             ("exat", Unit::UnixSeconds),
             ("pxat", Unit::UnixMilliseconds),
         ];
-        options.into_iter().find(|(name, _)| is(word, name)).map(|(_, unit)| unit)
+        options.into_iter().find(|(name, _)| is(arg, name)).map(|(_, unit)| unit)
     }
 
     /// Like [`Unit::unix_ms`], but parses the argument and rejects times that are not positive.
-    pub(super) fn positive(self, draft: &Draft<'_>, word: &[u8], name: &str) -> Result<i64, Reply> {
-        match number(word)? {
+    pub(super) fn positive(self, draft: &Draft<'_>, arg: &[u8], name: &str) -> Result<i64, Reply> {
+        match number(arg)? {
             time @ 1.. => self.unix_ms(draft, time, name),
             _ => Err(invalid_time(name)),
         }
@@ -91,73 +91,74 @@ pub(super) fn clear(draft: &mut Draft<'_>, key: &Bytes) {
     draft.notify(Class::Generic, "persist", key);
 }
 
-fn expire(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    change(draft, words, Unit::Seconds, "expire")
+fn expire(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    change(draft, args, Unit::Seconds, "expire")
 }
 
-fn pexpire(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    change(draft, words, Unit::Milliseconds, "pexpire")
+fn pexpire(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    change(draft, args, Unit::Milliseconds, "pexpire")
 }
 
-fn expireat(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    change(draft, words, Unit::UnixSeconds, "expireat")
+fn expireat(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    change(draft, args, Unit::UnixSeconds, "expireat")
 }
 
-fn pexpireat(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    change(draft, words, Unit::UnixMilliseconds, "pexpireat")
+fn pexpireat(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    change(draft, args, Unit::UnixMilliseconds, "pexpireat")
 }
 
-fn change(draft: &mut Draft<'_>, words: &[Bytes], unit: Unit, name: &str) -> Answer {
-    let [nx, xx, gt, lt] = conditions(&words[3..])?;
-    let new_ms = unit.unix_ms(draft, number(&words[2])?, name)?;
-    let changes = draft.get(&words[1]).is_some_and(|item| match item.expires_ms {
+/// Implements `EXPIRE` and its variants. `name` is the command name for error messages.
+fn change(draft: &mut Draft<'_>, args: &[Bytes], unit: Unit, name: &str) -> Answer {
+    let [nx, xx, gt, lt] = conditions(&args[3..])?;
+    let new_ms = unit.unix_ms(draft, number(&args[2])?, name)?;
+    let is_allowed = draft.get(&args[1]).is_some_and(|item| match item.expires_ms {
         // For `GT` and `LT`, an item without an expiry counts as having an infinite TTL.
         None => !xx && !gt,
         Some(old_ms) => !nx && (!gt || new_ms > old_ms) && (!lt || new_ms < old_ms),
     });
-    if changes {
-        set(draft, &words[1], new_ms);
+    if is_allowed {
+        set(draft, &args[1], new_ms);
     }
-    Ok(Reply::count(changes))
+    Ok(Reply::count(is_allowed))
 }
 
 /// Returns whether each of the options `NX`, `XX`, `GT` and `LT` is present.
 fn conditions(options: &[Bytes]) -> Result<[bool; 4], Reply> {
     let mut given = [false; 4];
     for option in options {
-        let place = ["nx", "xx", "gt", "lt"].iter().position(|name| is(option, name));
-        given[place.ok_or_else(|| quoting("ERR Unsupported option ", option, ""))?] = true;
+        let index = ["nx", "xx", "gt", "lt"].iter().position(|name| is(option, name));
+        given[index.ok_or_else(|| quoting("ERR Unsupported option ", option, ""))?] = true;
     }
-    let clash = match given {
+    let conflict = match given {
         [true, xx, gt, lt] if xx || gt || lt => "NX and XX, GT or LT",
         [_, _, true, true] => "GT and LT",
         _ => return Ok(given),
     };
-    Err(Reply::error(format!("ERR {clash} options at the same time are not compatible")))
+    Err(Reply::error(format!("ERR {conflict} options at the same time are not compatible")))
 }
 
-fn persist(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    let expires = draft.get(&words[1]).is_some_and(|item| item.expires_ms.is_some());
+fn persist(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    let expires = draft.get(&args[1]).is_some_and(|item| item.expires_ms.is_some());
     if expires {
-        clear(draft, &words[1]);
+        clear(draft, &args[1]);
     }
     Ok(Reply::count(expires))
 }
 
-fn ttl(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    Ok(report_expiry(draft, &words[1], Unit::Seconds))
+fn ttl(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    Ok(report_expiry(draft, &args[1], Unit::Seconds))
 }
 
-fn pttl(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    Ok(report_expiry(draft, &words[1], Unit::Milliseconds))
+fn pttl(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    Ok(report_expiry(draft, &args[1], Unit::Milliseconds))
 }
 
-fn expiretime(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    Ok(report_expiry(draft, &words[1], Unit::UnixSeconds))
+fn expiretime(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    Ok(report_expiry(draft, &args[1], Unit::UnixSeconds))
 }
 
-fn pexpiretime(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    Ok(report_expiry(draft, &words[1], Unit::UnixMilliseconds))
+fn pexpiretime(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    Ok(report_expiry(draft, &args[1], Unit::UnixMilliseconds))
 }
 
 /// Returns an item's expiry time, rounded to the nearest `unit`. Returns -1 if the item never

@@ -46,49 +46,51 @@ enum Fate {
 
 impl<'w> Options<'w> {
     /// Parses the arguments after the key. Also returns the fields, interleaved with their values
-    /// if `sets` is true.
-    fn parse(words: &'w [Bytes], sets: bool) -> Result<(Self, &'w [Bytes]), Reply> {
-        let at = words.windows(2).position(|pair| is(&pair[0], "fields")).ok_or(WRONG_COUNT)?;
+    /// if `is_hsetex` is true.
+    fn parse(args: &'w [Bytes], is_hsetex: bool) -> Result<(Self, &'w [Bytes]), Reply> {
+        let at = args.windows(2).position(|pair| is(&pair[0], "fields")).ok_or(WRONG_COUNT)?;
         let mut options = Options::default();
-        options.add(&words[..at], sets).ok_or(SYNTAX_ERROR)?;
-        let (fields, rest) = counted(&words[at + 1..], 1 + usize::from(sets))?;
-        options.add(rest, sets).ok_or(WRONG_COUNT)?;
+        options.add(&args[..at], is_hsetex).ok_or(SYNTAX_ERROR)?;
+        let (fields, rest) = counted(&args[at + 1..], 1 + usize::from(is_hsetex))?;
+        options.add(rest, is_hsetex).ok_or(WRONG_COUNT)?;
         Ok((options, fields))
     }
 
     /// Parses additional options. Returns `None` if an option is unknown or conflicts with another.
-    fn add(&mut self, mut words: &'w [Bytes], sets: bool) -> Option<()> {
-        while let Some(word) = words.split_off_first() {
-            let is_valid = if let Some(unit) = Unit::of_option(word) {
-                let old = self.lifetime.replace(Lifetime::Until(unit, words.split_off_first()?));
+    fn add(&mut self, mut args: &'w [Bytes], is_hsetex: bool) -> Option<()> {
+        while let Some(arg) = args.split_off_first() {
+            let is_valid = if let Some(unit) = Unit::of_option(arg) {
+                let old = self.lifetime.replace(Lifetime::Until(unit, args.split_off_first()?));
                 old.is_none_or(|old| matches!(old, Lifetime::Until(of, _) if of == unit))
-            } else if is(word, if sets { "keepttl" } else { "persist" }) {
+            } else if is(arg, if is_hsetex { "keepttl" } else { "persist" }) {
                 *self.lifetime.get_or_insert(Lifetime::Opposite) == Lifetime::Opposite
             } else {
-                let (condition, wanted) = match &word.to_ascii_lowercase()[..] {
+                let (condition, wanted) = match &arg.to_ascii_lowercase()[..] {
                     b"nx" => (&mut self.has_key, false),
                     b"xx" => (&mut self.has_key, true),
                     b"fnx" => (&mut self.has_fields, false),
                     b"fxx" => (&mut self.has_fields, true),
                     _ => return None,
                 };
-                sets && *condition.get_or_insert(wanted) == wanted
+                is_hsetex && *condition.get_or_insert(wanted) == wanted
             };
             is_valid.then_some(())?;
         }
         Some(())
     }
 
+    /// Returns the action that the expiry option selects: `default` if there is no option, and
+    /// `opposite` for `PERSIST` or `KEEPTTL`. A time that has already passed removes the fields.
     fn fate(
         &self,
         draft: &Draft<'_>,
         name: &str,
-        [usual, opposite]: [Fate; 2],
+        [default, opposite]: [Fate; 2],
     ) -> Result<Fate, Reply> {
-        let Some(Lifetime::Until(unit, word)) = self.lifetime else {
-            return Ok(self.lifetime.map_or(usual, |_| opposite));
+        let Some(Lifetime::Until(unit, arg)) = self.lifetime else {
+            return Ok(self.lifetime.map_or(default, |_| opposite));
         };
-        let time = number(word)?;
+        let time = number(arg)?;
         match unit.unix_ms(draft, time, name)? {
             last_ms if time < 0 || last_ms > LATEST_MS => Err(invalid_time(name)),
             last_ms if last_ms > draft.now_ms() => {
@@ -100,7 +102,7 @@ impl<'w> Options<'w> {
 }
 
 impl Fate {
-    /// Applies this fate to `field`, which must exist, and returns whether the field changed.
+    /// Applies this action to `field`, which must exist, and returns whether the field changed.
     fn apply(self, hash: &mut Hash, field: &[u8]) -> bool {
         match self {
             Fate::Persist if hash.deadline_ms(field).is_some() => hash.set_deadline(field, None),
@@ -114,20 +116,20 @@ impl Fate {
 
 /// Parses a count, and splits the remaining arguments into that many groups of `width` and the
 /// rest.
-fn counted(words: &[Bytes], width: usize) -> Result<(&[Bytes], &[Bytes]), Reply> {
-    let count = usize::try_from(number(&words[0])?).ok().filter(|count| *count > 0);
+fn counted(args: &[Bytes], width: usize) -> Result<(&[Bytes], &[Bytes]), Reply> {
+    let count = usize::try_from(number(&args[0])?).ok().filter(|count| *count > 0);
     count
-        .and_then(|count| words[1..].split_at_checked(count.checked_mul(width)?))
+        .and_then(|count| args[1..].split_at_checked(count.checked_mul(width)?))
         .ok_or(WRONG_COUNT)
 }
 
-/// Reads the values of `fields` and then applies `fate` to each. Also returns whether any field
+/// Reads the values of `fields` and then applies `action` to each. Also returns whether any field
 /// changed.
 fn read(
     draft: &mut Draft<'_>,
     hash: &mut Hash,
     fields: &[Bytes],
-    fate: Fate,
+    action: Fate,
 ) -> Result<(Reply, bool), Reply> {
     draft.spend(hash.unpack_bytes())?;
     let mut values = Vec::new();
@@ -135,19 +137,19 @@ fn read(
     for field in fields {
         draft.spend(hash.lookup_bytes() + 4 * field.len())?;
         let value = value_or_nil(draft, hash, field)?;
-        has_changed |= value != Reply::Nil && fate.apply(hash, field);
+        has_changed |= value != Reply::Nil && action.apply(hash, field);
         values.push(value);
     }
     Ok((Reply::Array(values), has_changed))
 }
 
 /// `HGETDEL key FIELDS count field...`
-fn hgetdel(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    if !is(&words[2], "fields") {
+fn hgetdel(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    if !is(&args[2], "fields") {
         return Err(SYNTAX_ERROR);
     }
-    let (fields, []) = counted(&words[3..], 1)? else { return Err(WRONG_COUNT) };
-    let mut hash = draft.open_to_read::<Hash>(&words[1])?;
+    let (fields, []) = counted(&args[3..], 1)? else { return Err(WRONG_COUNT) };
+    let mut hash = draft.open_to_read::<Hash>(&args[1])?;
     let (values, has_changed) = read(draft, &mut hash, fields, Fate::Remove)?;
     if has_changed {
         draft.save_as("hdel", hash)?;
@@ -156,13 +158,13 @@ fn hgetdel(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
 }
 
 /// `HGETEX key [EX | PX | EXAT | PXAT time | PERSIST] FIELDS count field...`
-fn hgetex(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    let key = &words[1];
-    let (options, fields) = Options::parse(&words[2..], false)?;
+fn hgetex(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    let key = &args[1];
+    let (options, fields) = Options::parse(&args[2..], false)?;
     let mut hash = draft.open_to_read::<Hash>(key)?;
-    let fate = options.fate(draft, "hgetex", [Fate::Keep, Fate::Persist])?;
-    let (values, has_changed) = read(draft, &mut hash, fields, fate)?;
-    match if has_changed { fate } else { Fate::Keep } {
+    let action = options.fate(draft, "hgetex", [Fate::Keep, Fate::Persist])?;
+    let (values, has_changed) = read(draft, &mut hash, fields, action)?;
+    match if has_changed { action } else { Fate::Keep } {
         Fate::Keep => {}
         Fate::Persist => draft.save_as("hpersist", hash)?,
         Fate::Remove => draft.save_as("hexpired", hash)?,
@@ -176,15 +178,17 @@ fn hgetex(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
 }
 
 /// `HSETEX key [NX | XX] [FNX | FXX] [EX | PX | EXAT | PXAT time | KEEPTTL] FIELDS count field value...`
-fn hsetex(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    let key = &words[1];
-    let (options, elements) = Options::parse(&words[2..], true)?;
+fn hsetex(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    let key = &args[1];
+    let (options, elements) = Options::parse(&args[2..], true)?;
     let (pairs, _) = elements.as_chunks::<2>();
     let mut hash = open(draft, key)?;
+
+    // Change nothing if `NX` or `XX` is not satisfied.
     if options.has_key == Some(!hash.exists()) {
         return Ok(Reply::Integer(0));
     }
-    let fate = options.fate(draft, "hsetex", [Fate::Persist, Fate::Keep])?;
+    let action = options.fate(draft, "hsetex", [Fate::Persist, Fate::Keep])?;
     if let Some(wanted) = options.has_fields {
         for [field, _] in pairs {
             if value(draft, &hash, field)?.is_some() != wanted {
@@ -197,12 +201,12 @@ fn hsetex(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     for [field, value] in pairs {
         draft.spend(2 * hash.lookup_bytes() + 4 * field.len())?;
         hash.update(field, value);
-        fate.apply(&mut hash, field);
+        action.apply(&mut hash, field);
     }
     keep_pace(draft, (key, &mut hash), pairs.len())?;
     let is_empty = hash.is_empty();
     draft.save(hash)?;
-    let events: &[&str] = match fate {
+    let events: &[&str] = match action {
         Fate::Keep | Fate::Persist => &["hset"],
         Fate::Deadline(_) => &["hset", "hexpire"],
         Fate::Remove => &["hset", "hexpire", "hexpired"],

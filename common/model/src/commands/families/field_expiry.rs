@@ -40,13 +40,13 @@ const REFUSED: i64 = 0;
 const CHANGED: i64 = 1;
 const REMOVED: i64 = 2;
 
-/// Removes up to `most` expired fields.
+/// Removes up to `limit` expired fields.
 pub(super) fn remove_expired(
     draft: &mut Draft<'_>,
     hash: &mut Hash,
-    most: usize,
+    limit: usize,
 ) -> Result<(), Reply> {
-    for _ in 0..most {
+    for _ in 0..limit {
         let Some(name_bytes) = hash.remove_expired() else { break };
         draft.spend(hash.lookup_bytes() + 4 * name_bytes)?;
     }
@@ -66,8 +66,8 @@ pub(super) fn keep_pace(
     remove_expired(draft, hash, deadlines)
 }
 
-fn prune(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    let mut hash = draft.open::<Hash>(&words[1])?;
+fn prune(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    let mut hash = draft.open::<Hash>(&args[1])?;
     let expired = hash.expired();
     while hash.expired() > 0 && draft.work_bytes() < Budget::TURN.work_bytes / 2 {
         remove_expired(draft, &mut hash, 1)?;
@@ -78,8 +78,8 @@ fn prune(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
 
 /// Parses `FIELDS count field...` and returns the fields. `invalid` is the error message for an
 /// invalid count.
-fn fields<'w>(words: &'w [Bytes], invalid: &'static str) -> Result<&'w [Bytes], Reply> {
-    Err(Reply::fixed_error(match words {
+fn fields<'w>(args: &'w [Bytes], invalid: &'static str) -> Result<&'w [Bytes], Reply> {
+    Err(Reply::fixed_error(match args {
         [keyword, count, fields @ ..] if is(keyword, "fields") => {
             if count_from(1, count, invalid)? == fields.len() {
                 return Ok(fields);
@@ -108,43 +108,44 @@ fn for_each(
     Ok(Reply::Array(numbers))
 }
 
-fn hexpire(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    change(draft, words, Unit::Seconds, "hexpire")
+fn hexpire(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    change(draft, args, Unit::Seconds, "hexpire")
 }
 
-fn hpexpire(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    change(draft, words, Unit::Milliseconds, "hpexpire")
+fn hpexpire(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    change(draft, args, Unit::Milliseconds, "hpexpire")
 }
 
-fn hexpireat(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    change(draft, words, Unit::UnixSeconds, "hexpireat")
+fn hexpireat(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    change(draft, args, Unit::UnixSeconds, "hexpireat")
 }
 
-fn hpexpireat(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    change(draft, words, Unit::UnixMilliseconds, "hpexpireat")
+fn hpexpireat(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    change(draft, args, Unit::UnixMilliseconds, "hpexpireat")
 }
 
-fn change(draft: &mut Draft<'_>, words: &[Bytes], unit: Unit, name: &str) -> Answer {
-    let mut hash = draft.open::<Hash>(&words[1])?;
-    let last_ms = match number(&words[2])? {
+/// Implements `HEXPIRE` and its variants. `name` is the command name for error messages.
+fn change(draft: &mut Draft<'_>, args: &[Bytes], unit: Unit, name: &str) -> Answer {
+    let mut hash = draft.open::<Hash>(&args[1])?;
+    let last_ms = match number(&args[2])? {
         ..0 => return Err(Reply::fixed_error("ERR invalid expire time, must be >= 0")),
         time => unit.unix_ms(draft, time, name)?,
     };
     if last_ms > LATEST_MS {
         return Err(invalid_time(name));
     }
-    let conditions @ [nx, xx, gt, lt] = ["nx", "xx", "gt", "lt"].map(|name| is(&words[3], name));
-    let rest = &words[3 + usize::from(conditions.contains(&true))..];
+    let conditions @ [nx, xx, gt, lt] = ["nx", "xx", "gt", "lt"].map(|name| is(&args[3], name));
+    let rest = &args[3 + usize::from(conditions.contains(&true))..];
     let fields = fields(rest, "ERR Parameter `numFields` should be greater than 0")?;
     draft.spend(hash.unpack_bytes())?;
     let new_ms = draft.deadline_after(last_ms);
     let reply = for_each(draft, &mut hash, fields, |draft, hash, field, old_ms| {
-        let changes = match old_ms {
+        let is_allowed = match old_ms {
             // For `GT` and `LT`, a field without an expiry counts as having an infinite TTL.
             None => !xx && !gt,
             Some(old_ms) => !nx && (!gt || new_ms > old_ms) && (!lt || new_ms < old_ms),
         };
-        if !changes {
+        if !is_allowed {
             REFUSED
         } else if last_ms > draft.now_ms() {
             hash.set_deadline(field, Some(new_ms));
@@ -154,13 +155,13 @@ fn change(draft: &mut Draft<'_>, words: &[Bytes], unit: Unit, name: &str) -> Ans
             REMOVED
         }
     })?;
-    keep_pace(draft, (&words[1], &mut hash), fields.len())?;
+    keep_pace(draft, (&args[1], &mut hash), fields.len())?;
     if contains_outcome(&reply, REMOVED) {
         return draft.save_as("hdel", hash).map(|()| reply);
     }
     draft.save(hash)?;
     if contains_outcome(&reply, CHANGED) {
-        draft.notify(Class::Hash, "hexpire", &words[1]);
+        draft.notify(Class::Hash, "hexpire", &args[1]);
     }
     Ok(reply)
 }
@@ -172,9 +173,9 @@ fn contains_outcome(reply: &Reply, outcome: i64) -> bool {
 
 const NO_COUNT: &str = "ERR Number of fields must be a positive integer";
 
-fn hpersist(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    let mut hash = draft.open::<Hash>(&words[1])?;
-    let fields = fields(&words[2..], NO_COUNT)?;
+fn hpersist(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    let mut hash = draft.open::<Hash>(&args[1])?;
+    let fields = fields(&args[2..], NO_COUNT)?;
     let reply = for_each(draft, &mut hash, fields, |_, hash, field, deadline_ms| {
         hash.set_deadline(field, None);
         deadline_ms.map_or(NO_DEADLINE, |_| CHANGED)
@@ -185,27 +186,27 @@ fn hpersist(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     Ok(reply)
 }
 
-fn httl(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    report_expiries(draft, words, Unit::Seconds)
+fn httl(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    report_expiries(draft, args, Unit::Seconds)
 }
 
-fn hpttl(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    report_expiries(draft, words, Unit::Milliseconds)
+fn hpttl(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    report_expiries(draft, args, Unit::Milliseconds)
 }
 
-fn hexpiretime(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    report_expiries(draft, words, Unit::UnixSeconds)
+fn hexpiretime(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    report_expiries(draft, args, Unit::UnixSeconds)
 }
 
-fn hpexpiretime(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    report_expiries(draft, words, Unit::UnixMilliseconds)
+fn hpexpiretime(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    report_expiries(draft, args, Unit::UnixMilliseconds)
 }
 
 /// Returns the expiry times of fields. Unlike a key's time, a field's time is rounded up.
-fn report_expiries(draft: &mut Draft<'_>, words: &[Bytes], unit: Unit) -> Answer {
-    let mut hash = draft.open_to_read::<Hash>(&words[1])?;
+fn report_expiries(draft: &mut Draft<'_>, args: &[Bytes], unit: Unit) -> Answer {
+    let mut hash = draft.open_to_read::<Hash>(&args[1])?;
     let (step_ms, zero_ms) = unit.scale(draft);
-    for_each(draft, &mut hash, fields(&words[2..], NO_COUNT)?, |draft, _, _, deadline_ms| {
+    for_each(draft, &mut hash, fields(&args[2..], NO_COUNT)?, |draft, _, _, deadline_ms| {
         let last_ms = deadline_ms.and_then(|deadline_ms| draft.last_ms_before(deadline_ms));
         last_ms.map_or(NO_DEADLINE, |at_ms| (at_ms - zero_ms).saturating_add(step_ms - 1) / step_ms)
     })

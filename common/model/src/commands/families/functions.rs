@@ -63,43 +63,43 @@ const FLAGS: u64 = NO_SCRIPT | since(FUNCTIONS);
 
 const ENGINE: &str = "LUA";
 
-fn fcall(draft: &mut Draft<'_>, with: &mut dyn Interpreter, words: &[Bytes]) -> Run {
-    call(draft, with, words, Access::Write).unwrap_or_else(Ok)
+fn fcall(draft: &mut Draft<'_>, interpreter: &mut dyn Interpreter, args: &[Bytes]) -> Run {
+    call(draft, interpreter, args, Access::Write).unwrap_or_else(Ok)
 }
 
-fn fcall_ro(draft: &mut Draft<'_>, with: &mut dyn Interpreter, words: &[Bytes]) -> Run {
-    call(draft, with, words, Access::Read).unwrap_or_else(Ok)
+fn fcall_ro(draft: &mut Draft<'_>, interpreter: &mut dyn Interpreter, args: &[Bytes]) -> Run {
+    call(draft, interpreter, args, Access::Read).unwrap_or_else(Ok)
 }
 
 /// Runs `FCALL` or `FCALL_RO`. The outer error means that the function could not be started.
 fn call(
     draft: &mut Draft<'_>,
     interpreter: &mut dyn Interpreter,
-    words: &[Bytes],
+    args: &[Bytes],
     access: Access,
 ) -> Result<Run, Reply> {
     const NOT_FOUND: Reply = Reply::fixed_error("ERR Function not found");
     let catalog = Catalog::open(draft)?;
-    let function = catalog.function(&words[1]).ok_or(NOT_FOUND)?;
+    let function = catalog.function(&args[1]).ok_or(NOT_FOUND)?;
     let source = source_of(catalog.code(function.library).ok_or(NOT_FOUND)?);
-    let count = integer(&words[2]).ok_or(Reply::fixed_error("ERR Bad number of keys provided"))?;
-    let (keys, arguments) = words[3..].split_at(key_count(count, words)?);
-    let purpose = Purpose::Call { rank: function.rank, command: words, began_ms: draft.now_ms() };
+    let count = integer(&args[2]).ok_or(Reply::fixed_error("ERR Bad number of keys provided"))?;
+    let (keys, arguments) = args[3..].split_at(key_count(count, args)?);
+    let purpose = Purpose::Call { rank: function.rank, command: args, began_ms: draft.now_ms() };
     let script = Script { sha: function.sha, source, purpose, keys, arguments };
     Ok(run_with_flags(draft, interpreter, script, Some(function.flags), access))
 }
 
-fn load(draft: &mut Draft<'_>, with: &mut dyn Interpreter, words: &[Bytes]) -> Run {
-    load_library(draft, with, words).or_else(Ok)
+fn load(draft: &mut Draft<'_>, interpreter: &mut dyn Interpreter, args: &[Bytes]) -> Run {
+    load_library(draft, interpreter, args).or_else(Ok)
 }
 
 /// `FUNCTION LOAD [REPLACE] code`
-fn load_library(draft: &mut Draft<'_>, with: &mut dyn Interpreter, words: &[Bytes]) -> Answer {
-    let options = &words[2..words.len() - 1];
+fn load_library(draft: &mut Draft<'_>, interpreter: &mut dyn Interpreter, args: &[Bytes]) -> Answer {
+    let options = &args[2..args.len() - 1];
     if let Some(unknown) = options.iter().find(|option| !is(option, "replace")) {
         return Err(quoting("ERR Unknown option given: ", unknown, ""));
     }
-    let library = Library::parse(&words[words.len() - 1])?;
+    let library = Library::parse(&args[args.len() - 1])?;
     let mut catalog = Catalog::open(draft)?;
     match catalog.code(&library.name) {
         Some(_) if options.is_empty() => {
@@ -111,27 +111,27 @@ fn load_library(draft: &mut Draft<'_>, with: &mut dyn Interpreter, words: &[Byte
         _ => {
             check_rights(draft)?;
             catalog.remove(draft, &library.name)?;
-            library.add_to(&mut catalog, draft, with)?;
+            library.add_to(&mut catalog, draft, interpreter)?;
             catalog.save(draft)?;
         }
     }
     Ok(Reply::bulk(library.name))
 }
 
-fn restore(draft: &mut Draft<'_>, with: &mut dyn Interpreter, words: &[Bytes]) -> Run {
-    restore_libraries(draft, with, words).or_else(Ok)
+fn restore(draft: &mut Draft<'_>, interpreter: &mut dyn Interpreter, args: &[Bytes]) -> Run {
+    restore_libraries(draft, interpreter, args).or_else(Ok)
 }
 
 /// `FUNCTION RESTORE payload [APPEND | REPLACE | FLUSH]`
-fn restore_libraries(draft: &mut Draft<'_>, with: &mut dyn Interpreter, words: &[Bytes]) -> Answer {
+fn restore_libraries(draft: &mut Draft<'_>, interpreter: &mut dyn Interpreter, args: &[Bytes]) -> Answer {
     const WRONG_POLICY: Reply = Reply::fixed_error(
         "ERR Wrong restore policy given, value should be either FLUSH, APPEND or REPLACE.",
     );
     check_rights(draft)?;
-    check_length(words, 4)?;
-    let is_chosen = |policy: &&str| words.get(3).is_none_or(|word| is(word, policy));
+    check_length(args, 4)?;
+    let is_chosen = |policy: &&str| args.get(3).is_none_or(|arg| is(arg, policy));
     let policy = ["append", "replace", "flush"].into_iter().find(is_chosen).ok_or(WRONG_POLICY)?;
-    let codes = unpack(draft, &words[2])?;
+    let codes = unpack(draft, &args[2])?;
     let libraries: Vec<_> = codes.iter().map(|it| Library::parse(it)).collect::<Result<_, _>>()?;
     let mut catalog = Catalog::open(draft)?;
     // Remove all outdated libraries before adding any, because a function may have moved to another
@@ -148,11 +148,12 @@ fn restore_libraries(draft: &mut Draft<'_>, with: &mut dyn Interpreter, words: &
         return Err(library.exists());
     }
     for library in libraries {
-        library.add_to(&mut catalog, draft, with)?;
+        library.add_to(&mut catalog, draft, interpreter)?;
     }
     catalog.save(draft).map(|()| Reply::OK)
 }
 
+/// Returns the code of each library in a `FUNCTION DUMP` payload.
 fn unpack(draft: &mut Draft<'_>, payload: &[u8]) -> Result<Vec<Vec<u8>>, Reply> {
     /// The maximum factor by which a compressed string can expand.
     const MOST_EXPANSION: usize = 100;
@@ -160,7 +161,7 @@ fn unpack(draft: &mut Draft<'_>, payload: &[u8]) -> Result<Vec<Vec<u8>>, Reply> 
     draft.spend(payload.len().saturating_mul(MOST_EXPANSION))?;
     match Payload::open(payload).ok_or(WRONG)?.libraries(MAX_LIBRARIES_BYTES) {
         Ok(codes) => codes.ok_or_else(too_large),
-        Err(rdb::Error::Damaged(why)) => Err(Reply::error(format!("ERR {why}"))),
+        Err(rdb::Error::Damaged(reason)) => Err(Reply::error(format!("ERR {reason}"))),
         Err(other) => Err(Reply::error(format!("ERR {other}"))),
     }
 }
@@ -172,17 +173,17 @@ fn dump(draft: &mut Draft<'_>, _: &[Bytes]) -> Answer {
     draft.bulk(&payload_of_libraries(names.iter().filter_map(|name| catalog.code(name))))
 }
 
-fn delete(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+fn delete(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
     let mut catalog = Catalog::open(draft)?;
-    if !catalog.remove(draft, &words[2])? {
+    if !catalog.remove(draft, &args[2])? {
         return Err(Reply::fixed_error("ERR Library not found"));
     }
     catalog.save(draft).map(|()| Reply::OK)
 }
 
-fn flush(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    check_length(words, 3)?;
-    if !is_flush_mode(&words[2..]) {
+fn flush(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    check_length(args, 3)?;
+    if !is_flush_mode(&args[2..]) {
         return Err(Reply::fixed_error("ERR FUNCTION FLUSH only supports SYNC|ASYNC option"));
     }
     Catalog::clear(draft);
@@ -190,9 +191,9 @@ fn flush(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
 }
 
 /// `FUNCTION LIST [LIBRARYNAME pattern] [WITHCODE]`
-fn list(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+fn list(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
     const NO_NAME: Reply = Reply::fixed_error("ERR library name argument was not given");
-    let mut options = words[2..].iter();
+    let mut options = args[2..].iter();
     let mut with_code = false;
     let mut pattern = None;
     while let Some(option) = options.next() {
@@ -243,7 +244,7 @@ fn stats(draft: &mut Draft<'_>, _: &[Bytes]) -> Answer {
         // Hide the keys and arguments from users with a prefix, because they may belong to another
         // prefix.
         let shown = if draft.scope().prefix.is_empty() { call.command.len() } else { 2 };
-        let command = call.command[..shown].iter().map(|word| draft.bulk(word));
+        let command = call.command[..shown].iter().map(|arg| draft.bulk(arg));
         running = map([
             ("name", Reply::Bulk(call.command[1].clone())),
             ("command", Reply::Array(command.collect::<Result<_, _>>()?)),
@@ -278,10 +279,10 @@ fn check_rights(draft: &Draft<'_>) -> Result<(), Reply> {
     if draft.scope().is_confined() { Err(SHARED) } else { Ok(()) }
 }
 
-fn check_length(words: &[Bytes], most: usize) -> Result<(), Reply> {
+fn check_length(args: &[Bytes], max: usize) -> Result<(), Reply> {
     const WRONG: &str = "ERR unknown subcommand or wrong number of arguments for '";
-    if words.len() > most {
-        Err(quoting(WRONG, &words[1], "'. Try FUNCTION HELP."))
+    if args.len() > max {
+        Err(quoting(WRONG, &args[1], "'. Try FUNCTION HELP."))
     } else {
         Ok(())
     }
@@ -295,11 +296,9 @@ fn map(fields: impl IntoIterator<Item = (&'static str, Reply)>) -> Reply {
 // backed up like any item, are exempt from flushes and eviction, and can be listed by any server
 // without an interpreter.
 //
-// ```text
-// function-libraries  name                ->  its functions' names with blanks between:bytes, code
-// function-names      name in lower case  ->  name:bytes library:bytes sha:bytes rank:number
-//                                             flags:number [description:bytes]
-// ```
+// - `function-libraries` maps a library's name to a length-prefixed, space-separated list of its
+//   function names, followed by its code.
+// - `function-names` maps a function's lowercase name to the output of `Function::encode`.
 
 /// The key of the hash that holds the libraries.
 pub static LIBRARIES: Bytes = Bytes::from_static(b"function-libraries");
@@ -496,15 +495,15 @@ impl<'a> Library<'a> {
             0 => return Err(INVALID_LINE),
             rest => &code[2..code.len() - rest],
         };
-        let mut words = line.split(u8::is_ascii_whitespace);
-        let engine = words.next().unwrap_or_default();
+        let mut args = line.split(u8::is_ascii_whitespace);
+        let engine = args.next().unwrap_or_default();
         let mut name = None;
-        for word in words.filter(|word| !word.is_empty()) {
-            let word = unquoted(word).ok_or(INVALID_LINE)?;
-            match word.split_at_checked("name=".len()).filter(|(key, _)| is(key, "name=")) {
+        for arg in args.filter(|arg| !arg.is_empty()) {
+            let arg = unquoted(arg).ok_or(INVALID_LINE)?;
+            match arg.split_at_checked("name=".len()).filter(|(key, _)| is(key, "name=")) {
                 Some(_) if name.is_some() => return Err(TWO_NAMES),
                 Some((_, value)) => name = Some(value.to_vec()),
-                None => return Err(quoting("ERR Invalid metadata value given: ", &word, "")),
+                None => return Err(quoting("ERR Invalid metadata value given: ", &arg, "")),
             }
         }
         let name = name.ok_or(Reply::fixed_error("ERR Library name was not given"))?;
@@ -531,7 +530,7 @@ impl<'a> Library<'a> {
             return Err(self.exists());
         }
         let sha = sha_of(draft, self.code);
-        let sha = str::from_utf8(&sha).expect("it has hexadecimal digits");
+        let sha = str::from_utf8(&sha).expect("a hexadecimal digest is valid UTF-8");
         let source = source_of(self.code);
         let script = Script { sha, source, purpose: Purpose::Register, keys: &[], arguments: &[] };
         let registered = match interpreter.run(script, &mut |_, _| Ok(Reply::Nil)) {
@@ -574,10 +573,10 @@ fn parts_of(registration: &Reply) -> Option<Registration<'_>> {
 
 /// Removes the quotes from an argument that ends in a quoted part. Returns `None` if the closing
 /// quote is missing.
-fn unquoted(word: &[u8]) -> Option<Vec<u8>> {
-    match word.iter().position(|byte| b"\"'".contains(byte)) {
-        Some(at) => Some([&word[..at], word[at + 1..].strip_suffix(&word[at..=at])?].concat()),
-        None => Some(word.to_vec()),
+fn unquoted(arg: &[u8]) -> Option<Vec<u8>> {
+    match arg.iter().position(|byte| b"\"'".contains(byte)) {
+        Some(at) => Some([&arg[..at], arg[at + 1..].strip_suffix(&arg[at..=at])?].concat()),
+        None => Some(arg.to_vec()),
     }
 }
 

@@ -32,8 +32,8 @@ pub(crate) const COMMANDS: &[Spec] = &[
     Spec::read("georadiusbymember_ro", -5, ONE_KEY, georadiusbymember_ro).acl(category::GEO),
 ];
 
-fn geoadd(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    let mut rest = &words[2..];
+fn geoadd(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    let mut rest = &args[2..];
     let options = AddOptions::take(&mut rest, false);
     let (places @ [_, ..], []) = rest.as_chunks() else { return Err(SYNTAX_ERROR) };
     if options.only_new && options.only_old {
@@ -44,41 +44,41 @@ fn geoadd(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
         draft.step()?;
         members.push((&member[..], score_of_point(parse_point(longitude, latitude)?)));
     }
-    options.add(draft, &words[1], &members)
+    options.add(draft, &args[1], &members)
 }
 
-fn geopos(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    describe(draft, words, coordinates_reply, &Reply::NilArray)
+fn geopos(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    describe(draft, args, coordinates_reply, &Reply::NilArray)
 }
 
-fn geohash(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    describe(draft, words, |draft, point| draft.bulk(&geohash_text(point)), &Reply::Nil)
+fn geohash(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    describe(draft, args, |draft, point| draft.bulk(&geohash_text(point)), &Reply::Nil)
 }
 
-/// Returns an array with the result of `part` for each requested member, or `missing` for members
-/// that do not exist.
+/// Returns an array with the result of `format_point` for each requested member, or `missing` for
+/// members that do not exist.
 fn describe(
     draft: &mut Draft<'_>,
-    words: &[Bytes],
-    part: fn(&mut Draft<'_>, Point) -> Answer,
+    args: &[Bytes],
+    format_point: fn(&mut Draft<'_>, Point) -> Answer,
     missing: &Reply,
 ) -> Answer {
-    let set = draft.open_to_read::<SortedSet>(&words[1])?;
-    let parts = words[2..].iter().map(|member| match score_of(draft, &set, member)? {
-        Some(score) => part(draft, point_of_score(score)),
+    let set = draft.open_to_read::<SortedSet>(&args[1])?;
+    let parts = args[2..].iter().map(|member| match score_of(draft, &set, member)? {
+        Some(score) => format_point(draft, point_of_score(score)),
         None => Ok(missing.clone()),
     });
     parts.collect::<Result<_, _>>().map(Reply::Array)
 }
 
-fn geodist(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    let unit_meters = match &words[4..] {
+fn geodist(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    let unit_meters = match &args[4..] {
         [] => 1.0,
         [unit] => unit_meters(unit)?,
         _ => return Err(SYNTAX_ERROR),
     };
-    let set = draft.open_to_read::<SortedSet>(&words[1])?;
-    let scores = score_of(draft, &set, &words[2])?.zip(score_of(draft, &set, &words[3])?);
+    let set = draft.open_to_read::<SortedSet>(&args[1])?;
+    let scores = score_of(draft, &set, &args[2])?.zip(score_of(draft, &set, &args[3])?);
     let Some((from, to)) = scores else { return Ok(Reply::Nil) };
     distance_reply(draft, point_of_score(from).meters_to(point_of_score(to)) / unit_meters)
 }
@@ -112,12 +112,12 @@ impl Found<'_> {
     }
 }
 
-/// Searches cell by cell for members inside `area`, stopping once `enough` have been found.
+/// Searches cell by cell for members inside `area`, stopping once `limit` have been found.
 fn find<'s>(
     draft: &mut Draft<'_>,
     set: &'s SortedSet,
     area: &Area,
-    enough: usize,
+    limit: usize,
 ) -> Result<Vec<Found<'s>>, Reply> {
     let mut found = Vec::new();
     for scores in covering(area).into_iter().map(Cell::scores) {
@@ -129,7 +129,7 @@ fn find<'s>(
             if let Some(meters) = area.meters_if_inside(point_of_score(score)) {
                 found.push(Found { member, score, distance: meters / area.unit_meters });
             }
-            if found.len() == enough {
+            if found.len() == limit {
                 return Ok(found);
             }
         }
@@ -137,13 +137,17 @@ fn find<'s>(
     Ok(found)
 }
 
-fn search(draft: &mut Draft<'_>, words: &[Bytes], form: Form, may_store: bool) -> Answer {
-    let key = &words[if form == Form::Search && may_store { 2 } else { 1 }];
+/// Implements all search commands. `may_store` is true for those that can write their result to a
+/// key.
+fn search(draft: &mut Draft<'_>, args: &[Bytes], form: Form, may_store: bool) -> Answer {
+    let key = &args[if form == Form::Search && may_store { 2 } else { 1 }];
     let set = draft.open_to_read::<SortedSet>(key)?;
-    let query = Query::parse(draft, &set, words, form, may_store)?;
+    let query = Query::parse(draft, &set, args, form, may_store)?;
     let count = query.count.unwrap_or(usize::MAX);
-    let enough = if query.takes_any { count } else { usize::MAX };
-    let mut found = query.area().map_or(Ok(Vec::new()), |area| find(draft, &set, &area, enough))?;
+    let scan_limit = if query.takes_any { count } else { usize::MAX };
+    let mut found = query.area().map_or(Ok(Vec::new()), |area| find(draft, &set, &area, scan_limit))?;
+
+    // `COUNT` without `ANY` implies `ASC`.
     let wants_nearest = query.count.is_some() && !query.takes_any;
     match query.order.or(wants_nearest.then_some(Order::NearestFirst)) {
         Some(Order::NearestFirst) => found.sort_by(|a, b| a.distance.total_cmp(&b.distance)),
@@ -159,28 +163,28 @@ fn search(draft: &mut Draft<'_>, words: &[Bytes], form: Form, may_store: bool) -
     store(draft, event, destination, found.map(|it| (it.member, score(it))))
 }
 
-fn geosearch(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    search(draft, words, Form::Search, false)
+fn geosearch(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    search(draft, args, Form::Search, false)
 }
 
-fn geosearchstore(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    search(draft, words, Form::Search, true)
+fn geosearchstore(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    search(draft, args, Form::Search, true)
 }
 
-fn georadius(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    search(draft, words, Form::AroundPoint, true)
+fn georadius(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    search(draft, args, Form::AroundPoint, true)
 }
 
-fn georadius_ro(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    search(draft, words, Form::AroundPoint, false)
+fn georadius_ro(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    search(draft, args, Form::AroundPoint, false)
 }
 
-fn georadiusbymember(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    search(draft, words, Form::AroundMember, true)
+fn georadiusbymember(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    search(draft, args, Form::AroundMember, true)
 }
 
-fn georadiusbymember_ro(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    search(draft, words, Form::AroundMember, false)
+fn georadiusbymember_ro(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    search(draft, args, Form::AroundMember, false)
 }
 
 /// How a command specifies its search area.
@@ -223,26 +227,26 @@ impl<'a> Query<'a> {
     fn parse(
         draft: &mut Draft<'_>,
         set: &SortedSet,
-        words: &'a [Bytes],
+        args: &'a [Bytes],
         form: Form,
         may_store: bool,
     ) -> Result<Self, Reply> {
         let mut query = Query::default();
         let mut options = match form {
             Form::AroundPoint => {
-                query.center = Some(parse_point(&words[2], &words[3])?);
-                query.shape = Some((parse_circle(&words[4])?, unit_meters(&words[5])?));
-                &words[6..]
+                query.center = Some(parse_point(&args[2], &args[3])?);
+                query.shape = Some((parse_circle(&args[4])?, unit_meters(&args[5])?));
+                &args[6..]
             }
-            Form::AroundMember if set.is_empty() => &words[5..],
+            Form::AroundMember if set.is_empty() => &args[5..],
             Form::AroundMember => {
-                query.center_on(draft, set, &words[2])?;
-                query.shape = Some((parse_circle(&words[3])?, unit_meters(&words[4])?));
-                &words[5..]
+                query.center_on(draft, set, &args[2])?;
+                query.shape = Some((parse_circle(&args[3])?, unit_meters(&args[4])?));
+                &args[5..]
             }
             Form::Search => {
-                query.destination = may_store.then_some(&words[1]);
-                &words[2 + usize::from(may_store)..]
+                query.destination = may_store.then_some(&args[1]);
+                &args[2 + usize::from(may_store)..]
             }
         };
         while let [name, rest @ ..] = options {
@@ -264,7 +268,7 @@ impl<'a> Query<'a> {
                 _ => return Err(SYNTAX_ERROR),
             };
         }
-        query.check(&words[0], form).map(|()| query)
+        query.check(&args[0], form).map(|()| query)
     }
 
     /// Returns the search area, which may be unknown if the set is empty.
@@ -283,9 +287,9 @@ impl<'a> Query<'a> {
     fn read_option(
         &mut self,
         name: &[u8],
-        words: &'a [Bytes],
+        args: &'a [Bytes],
     ) -> Result<Option<&'a [Bytes]>, Reply> {
-        match words {
+        match args {
             _ if is(name, "withdist") => self.has_distances = true,
             _ if is(name, "withhash") => self.has_hashes = true,
             _ if is(name, "withcoord") => self.has_coordinates = true,
@@ -299,7 +303,7 @@ impl<'a> Query<'a> {
             }
             _ => return Ok(None),
         }
-        Ok(Some(words))
+        Ok(Some(args))
     }
 
     /// Parses a center or a shape, which may replace an earlier one of the same kind. Returns the
@@ -309,12 +313,12 @@ impl<'a> Query<'a> {
         draft: &mut Draft<'_>,
         set: &SortedSet,
         name: &[u8],
-        words: &'a [Bytes],
+        args: &'a [Bytes],
     ) -> Result<&'a [Bytes], Reply> {
         let is_around_point = self.center.is_some() && !self.is_around_member;
         let is_circle = matches!(self.shape, Some((Shape::Circle { .. }, _)));
         let is_box = matches!(self.shape, Some((Shape::Box { .. }, _)));
-        match words {
+        match args {
             [member, rest @ ..] if is(name, "frommember") && !is_around_point => {
                 self.center_on(draft, set, member).map(|()| rest)
             }
@@ -385,9 +389,9 @@ fn parse_point(longitude: &[u8], latitude: &[u8]) -> Result<Point, Reply> {
     Ok(Point { longitude, latitude })
 }
 
-fn unit_meters(word: &[u8]) -> Result<f64, Reply> {
+fn unit_meters(arg: &[u8]) -> Result<f64, Reply> {
     const UNITS: [(&str, f64); 4] = [("m", 1.0), ("km", 1000.0), ("ft", 0.3048), ("mi", 1609.34)];
-    let unit = UNITS.into_iter().find(|(name, _)| is(word, name)).map(|(_, meters)| meters);
+    let unit = UNITS.into_iter().find(|(name, _)| is(arg, name)).map(|(_, meters)| meters);
     unit.ok_or(Reply::fixed_error("ERR unsupported unit provided. please use M, KM, FT, MI"))
 }
 
@@ -481,9 +485,9 @@ impl Area {
         let is_inside = match self.shape {
             Shape::Circle { .. } => meters <= half_width,
             Shape::Box { .. } => {
-                let abreast = Point { longitude: self.center.longitude, ..point };
+                let on_center_meridian = Point { longitude: self.center.longitude, ..point };
                 point.meters_to_latitude(self.center.latitude) <= half_height
-                    && point.meters_to(abreast) <= half_width
+                    && point.meters_to(on_center_meridian) <= half_width
             }
         };
         is_inside.then_some(meters)
@@ -613,6 +617,9 @@ fn geohash_text(point: Point) -> [u8; 11] {
 fn covering(area: &Area) -> Vec<Cell> {
     const STEPS: [(i32, i32); 9] =
         [(0, 0), (0, 1), (0, -1), (1, 0), (-1, 0), (1, 1), (-1, 1), (1, -1), (-1, -1)];
+
+    // Start with the center's cell and its eight neighbors. If they do not cover the bounding box,
+    // use the next larger cells.
     let [min, max] = area.corners();
     let mut center = Cell::of(area.center, level(area), MAX_LATITUDE);
     let [south_west, _] = center.moved(-1, -1).corners();
@@ -624,21 +631,23 @@ fn covering(area: &Area) -> Vec<Cell> {
     if falls_short && center.level > 1 {
         center = Cell::of(area.center, center.level - 1, MAX_LATITUDE);
     }
+
+    // Skip the neighbors on each side where the center cell already extends past the bounding box.
     let [low, high] = center.corners();
-    let is_beyond = |(east, north): (i32, i32)| {
+    let is_outside = |(east, north): (i32, i32)| {
         east < 0 && low.longitude < min.longitude
             || east > 0 && high.longitude > max.longitude
             || north < 0 && low.latitude < min.latitude
             || north > 0 && high.latitude > max.latitude
     };
-    let steps = STEPS.into_iter().filter(|step| center.level == 1 || !is_beyond(*step));
+    let steps = STEPS.into_iter().filter(|step| center.level == 1 || !is_outside(*step));
     let mut cells: Vec<_> = steps.map(|(east, north)| center.moved(east, north)).collect();
     // At level 1, opposite neighbors are the same cell.
     cells.dedup();
     cells
 }
 
-/// Returns the level whose cells are slightly larger than the area's reach, allowing for cells
+/// Returns the level whose cells are slightly larger than the area's radius, allowing for cells
 /// getting narrower toward the poles.
 fn level(area: &Area) -> u32 {
     let reaches = std::iter::successors(Some(area.reach_meters()), |meters| Some(meters * 2.0));

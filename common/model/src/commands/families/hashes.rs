@@ -55,6 +55,7 @@ fn open_whole(draft: &mut Draft<'_>, key: &Bytes) -> Result<Open<Hash>, Reply> {
     field_expiry::remove_expired(draft, &mut hash, usize::MAX).map(|()| hash)
 }
 
+/// Looks up a field, and charges the lookup to the transaction's work budget.
 pub(super) fn value<'h>(
     draft: &mut Draft<'_>,
     hash: &'h Hash,
@@ -75,42 +76,43 @@ fn set(
     draft.save(hash)
 }
 
-fn hset(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    set_fields(draft, words, "hset").map(Reply::count)
+fn hset(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    set_fields(draft, args, "hset").map(Reply::count)
 }
 
-fn hmset(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    set_fields(draft, words, "hmset").map(|_| Reply::OK)
+fn hmset(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    set_fields(draft, args, "hmset").map(|_| Reply::OK)
 }
 
-fn set_fields(draft: &mut Draft<'_>, words: &[Bytes], name: &str) -> Result<usize, Reply> {
-    let (pairs, []) = words[2..].as_chunks() else { return Err(wrong_arity(name)) };
-    let mut hash = open(draft, &words[1])?;
-    draft.check_elements(&words[2..])?;
+/// Implements `HSET` and `HMSET`, and returns the number of new fields.
+fn set_fields(draft: &mut Draft<'_>, args: &[Bytes], name: &str) -> Result<usize, Reply> {
+    let (pairs, []) = args[2..].as_chunks() else { return Err(wrong_arity(name)) };
+    let mut hash = open(draft, &args[1])?;
+    draft.check_elements(&args[2..])?;
     let mut added = 0;
     for [field, value] in pairs {
         draft.spend(hash.lookup_bytes())?;
         added += usize::from(hash.insert(field, value));
     }
     draft.save(hash)?;
-    draft.notify(Class::Hash, "hset", &words[1]);
+    draft.notify(Class::Hash, "hset", &args[1]);
     Ok(added)
 }
 
-fn hsetnx(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    let hash = open(draft, &words[1])?;
-    if value(draft, &hash, &words[2])?.is_some() {
+fn hsetnx(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    let hash = open(draft, &args[1])?;
+    if value(draft, &hash, &args[2])?.is_some() {
         return Ok(Reply::Integer(0));
     }
-    set(draft, hash, &words[2], &words[3])?;
-    draft.notify(Class::Hash, "hset", &words[1]);
+    set(draft, hash, &args[2], &args[3])?;
+    draft.notify(Class::Hash, "hset", &args[1]);
     Ok(Reply::Integer(1))
 }
 
-fn hdel(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    let mut hash = open(draft, &words[1])?;
+fn hdel(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    let mut hash = open(draft, &args[1])?;
     let mut removed = 0;
-    for field in &words[2..] {
+    for field in &args[2..] {
         draft.spend(hash.lookup_bytes())?;
         removed += usize::from(hash.remove(field));
     }
@@ -120,38 +122,38 @@ fn hdel(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     Ok(Reply::count(removed))
 }
 
-fn hincrby(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+fn hincrby(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
     const INVALID: Reply = Reply::fixed_error("ERR hash value is not an integer");
-    let step = number(&words[3])?;
-    let hash = open(draft, &words[1])?;
-    let sum = integer_sum(value(draft, &hash, &words[2])?, step, INVALID)?;
-    set(draft, hash, &words[2], itoa::Buffer::new().format(sum).as_bytes())?;
-    draft.notify(Class::Hash, "hincrby", &words[1]);
+    let step = number(&args[3])?;
+    let hash = open(draft, &args[1])?;
+    let sum = integer_sum(value(draft, &hash, &args[2])?, step, INVALID)?;
+    set(draft, hash, &args[2], itoa::Buffer::new().format(sum).as_bytes())?;
+    draft.notify(Class::Hash, "hincrby", &args[1]);
     Ok(Reply::Integer(sum))
 }
 
-fn hincrbyfloat(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+fn hincrbyfloat(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
     const INVALID: Reply = Reply::fixed_error("ERR hash value is not a float");
-    let step = float(draft, &words[3]).ok_or(NOT_A_FLOAT)?;
+    let step = float(draft, &args[3]).ok_or(NOT_A_FLOAT)?;
     if !step.is_finite() {
         return Err(Reply::fixed_error("ERR value is NaN or Infinity"));
     }
-    let hash = open(draft, &words[1])?;
-    let old = value(draft, &hash, &words[2])?;
+    let hash = open(draft, &args[1])?;
+    let old = value(draft, &hash, &args[2])?;
     let sum = float_sum(draft, old, step, INVALID)?;
-    set(draft, hash, &words[2], &sum)?;
-    draft.notify(Class::Hash, "hincrbyfloat", &words[1]);
+    set(draft, hash, &args[2], &sum)?;
+    draft.notify(Class::Hash, "hincrbyfloat", &args[1]);
     Ok(Reply::Bulk(sum))
 }
 
-fn hget(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    let hash = draft.open_to_read::<Hash>(&words[1])?;
-    value_or_nil(draft, &hash, &words[2])
+fn hget(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    let hash = draft.open_to_read::<Hash>(&args[1])?;
+    value_or_nil(draft, &hash, &args[2])
 }
 
-fn hmget(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    let hash = draft.open_to_read::<Hash>(&words[1])?;
-    let values = words[2..].iter().map(|field| value_or_nil(draft, &hash, field));
+fn hmget(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    let hash = draft.open_to_read::<Hash>(&args[1])?;
+    let values = args[2..].iter().map(|field| value_or_nil(draft, &hash, field));
     values.collect::<Result<_, _>>().map(Reply::Array)
 }
 
@@ -159,44 +161,44 @@ pub(super) fn value_or_nil(draft: &mut Draft<'_>, hash: &Hash, field: &[u8]) -> 
     value(draft, hash, field)?.map_or(Ok(Reply::Nil), |value| draft.bulk(value))
 }
 
-fn hexists(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    let hash = draft.open::<Hash>(&words[1])?;
-    Ok(Reply::count(value(draft, &hash, &words[2])?.is_some()))
+fn hexists(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    let hash = draft.open::<Hash>(&args[1])?;
+    Ok(Reply::count(value(draft, &hash, &args[2])?.is_some()))
 }
 
-fn hstrlen(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    let hash = draft.open::<Hash>(&words[1])?;
-    Ok(Reply::count(value(draft, &hash, &words[2])?.map_or(0, <[u8]>::len)))
+fn hstrlen(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    let hash = draft.open::<Hash>(&args[1])?;
+    Ok(Reply::count(value(draft, &hash, &args[2])?.map_or(0, <[u8]>::len)))
 }
 
-fn hlen(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    let hash = draft.open::<Hash>(&words[1])?;
+fn hlen(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    let hash = draft.open::<Hash>(&args[1])?;
     draft.spend(hash.lookup_bytes()).map(|()| Reply::count(hash.len()))
 }
 
-fn hgetall(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    let hash = open_whole(draft, &words[1])?;
+fn hgetall(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    let hash = open_whole(draft, &args[1])?;
     let pairs = hash.fields().map(|(field, value)| Ok((draft.bulk(field)?, draft.bulk(value)?)));
     pairs.collect::<Result<_, _>>().map(Reply::Map)
 }
 
-fn hkeys(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    let hash = open_whole(draft, &words[1])?;
+fn hkeys(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    let hash = open_whole(draft, &args[1])?;
     hash.fields().map(|(field, _)| draft.bulk(field)).collect::<Result<_, _>>().map(Reply::Array)
 }
 
-fn hvals(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    let hash = open_whole(draft, &words[1])?;
+fn hvals(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    let hash = open_whole(draft, &args[1])?;
     hash.fields().map(|(_, value)| draft.bulk(value)).collect::<Result<_, _>>().map(Reply::Array)
 }
 
-fn hscan(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    let cursor = scan::cursor(&words[2])?;
-    let hash = draft.open_to_read::<Hash>(&words[1])?;
+fn hscan(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    let cursor = scan::cursor(&args[2])?;
+    let hash = draft.open_to_read::<Hash>(&args[1])?;
     if !hash.exists() {
         return Ok(scan::page(0, Vec::new()));
     }
-    let options = scan::Options::parse(&words[3..], Scanned::Fields)?;
+    let options = scan::Options::parse(&args[3..], Scanned::Fields)?;
     if let expired @ 1.. = hash.expired() {
         // Charge up front, because every field of the page is looked up even if all of them have
         // expired and none reaches the reply.
@@ -215,9 +217,9 @@ fn hscan(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     Ok(scan::page(next, parts))
 }
 
-fn hrandfield(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    let sample = Sample::parse(&words[2..], "withvalues")?;
-    let hash = open_whole(draft, &words[1])?;
+fn hrandfield(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    let sample = Sample::parse(&args[2..], "withvalues")?;
+    let hash = open_whole(draft, &args[1])?;
     let Some(Sample { count, has_values }) = sample else {
         let chosen = hash.at(random::rank(draft, hash.len()));
         return chosen.map_or(Ok(Reply::Nil), |(field, _)| draft.bulk(field));

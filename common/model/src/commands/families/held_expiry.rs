@@ -45,8 +45,8 @@ fn released_ms(unix_ms: i64) -> Option<i64> {
     HELD_MS.contains(&unix_ms.cast_unsigned()).then(|| unix_ms - HELD_MS.start.cast_signed())
 }
 
-fn release(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    for key in &words[1..] {
+fn release(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    for key in &args[1..] {
         draft.spend(0)?;
         let Some(item) = draft.peek(key) else { continue };
         let fields = item.tree.as_deref().filter(|_| item.item_type == ItemType::Hash);
@@ -61,11 +61,11 @@ fn release(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
 }
 
 fn release_fields(draft: &mut Draft<'_>, key: &Bytes) -> Result<(), Reply> {
-    let before = draft.open::<Hash>(key)?;
+    let original = draft.open::<Hash>(key)?;
     let mut hash = draft.open::<Hash>(key)?;
-    for (name, _) in before.fields() {
-        draft.spend(before.lookup_bytes() + 4 * name.len())?;
-        let last_ms = before.deadline_ms(name).and_then(|at_ms| draft.last_ms_before(at_ms));
+    for (name, _) in original.fields() {
+        draft.spend(original.lookup_bytes() + 4 * name.len())?;
+        let last_ms = original.deadline_ms(name).and_then(|at_ms| draft.last_ms_before(at_ms));
         match last_ms.and_then(released_ms) {
             Some(last_ms) if last_ms <= draft.now_ms() => _ = hash.remove(name),
             Some(last_ms) => hash.set_deadline(name, Some(draft.deadline_after(last_ms))),

@@ -38,32 +38,33 @@ fn sketch_of(draft: &mut Draft<'_>, item: &Option<Item>) -> Result<Sketch, Reply
     Sketch::of(item.string().whole().into_owned())
 }
 
-fn pfadd(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    let old = string(draft.get(&words[1]))?;
-    if is_dense(value_of(&old)) && words.len() < MANY_ELEMENTS {
-        return add_to_dense(draft, words, Overlay::of(old));
+fn pfadd(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    let old = string(draft.get(&args[1]))?;
+    if is_dense(value_of(&old)) && args.len() < MANY_ELEMENTS {
+        return add_to_dense(draft, args, Overlay::of(old));
     }
     let mut sketch = sketch_of(draft, &old)?;
     let mut has_changed = old.is_none();
-    for element in &words[2..] {
+    for element in &args[2..] {
         draft.spend(element.len() + sketch.raise_bytes())?;
         let (register, rank) = observe(element);
         has_changed |= sketch.raise(register, rank)?;
     }
     if has_changed {
-        draft.put_as("pfadd", &words[1], changed(old, sketch.into_changed()))?;
+        draft.put_as("pfadd", &args[1], changed(old, sketch.into_changed()))?;
     }
     Ok(Reply::count(has_changed))
 }
 
-fn add_to_dense(draft: &mut Draft<'_>, words: &[Bytes], mut dense: Overlay) -> Answer {
+/// Implements `PFADD` for a dense sketch, without copying the sketch.
+fn add_to_dense(draft: &mut Draft<'_>, args: &[Bytes], mut dense: Overlay) -> Answer {
     let mut has_changed = false;
-    for element in &words[2..] {
+    for element in &args[2..] {
         draft.spend(element.len() + BYTES_PER_ITEM / 2)?;
         let (register, rank) = observe(element);
         has_changed |= raise_dense(&mut dense, register, rank);
     }
-    dense.save_as(draft, "pfadd", &words[1]).map(|()| Reply::count(has_changed))
+    dense.save_as(draft, "pfadd", &args[1]).map(|()| Reply::count(has_changed))
 }
 
 /// Returns the estimated number of distinct elements in the sketch stored in `string`.
@@ -77,8 +78,8 @@ fn count(string: StringView<'_>) -> Result<i64, Reply> {
     Ok(i64::try_from(estimate(&registers)).unwrap_or(i64::MAX))
 }
 
-fn pfcount(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    if let [_, key] = words {
+fn pfcount(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    if let [_, key] = args {
         let item = string(draft.read(key))?;
         if item.is_none() {
             return Ok(Reply::Integer(0));
@@ -87,8 +88,10 @@ fn pfcount(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
         let count = || draft.spend(string.len() + PASS_BYTES).and_then(|()| count(string));
         return cached_count(string, count).map(Reply::Integer);
     }
+
+    // For several keys, estimate the size of their union. This result is not cached.
     let mut union = [0; REGISTERS];
-    for key in &words[1..] {
+    for key in &args[1..] {
         let item = string(draft.read(key))?;
         let sketch = sketch_of(draft, &item)?;
         draft.spend(PASS_BYTES)?;
@@ -99,15 +102,15 @@ fn pfcount(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
 
 /// Implements `PFMERGE`. The target also counts as a source, and becomes dense if any source is
 /// dense.
-fn pfmerge(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    let old = string(draft.get(&words[1]))?;
+fn pfmerge(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    let old = string(draft.get(&args[1]))?;
     let mut target = sketch_of(draft, &old)?;
-    let mut own: Registers = [0; REGISTERS];
+    let mut original: Registers = [0; REGISTERS];
     draft.spend(2 * PASS_BYTES)?;
-    target.merge_into(&mut own)?;
-    let mut union = own;
+    target.merge_into(&mut original)?;
+    let mut union = original;
     let mut is_dense = target.is_dense();
-    for key in &words[2..] {
+    for key in &args[2..] {
         let item = string(draft.read(key))?;
         let source = sketch_of(draft, &item)?;
         draft.spend(PASS_BYTES)?;
@@ -117,12 +120,12 @@ fn pfmerge(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     if is_dense {
         target.set_dense(&union);
     } else {
-        for register in (0..REGISTERS).filter(|register| union[*register] > own[*register]) {
+        for register in (0..REGISTERS).filter(|register| union[*register] > original[*register]) {
             draft.spend(target.raise_bytes())?;
             target.raise(register, union[register])?;
         }
     }
-    draft.put_as("pfadd", &words[1], changed(old, target.into_changed())).map(|()| Reply::OK)
+    draft.put_as("pfadd", &args[1], changed(old, target.into_changed())).map(|()| Reply::OK)
 }
 
 const MAGIC: &[u8] = b"HYLL";
@@ -137,7 +140,7 @@ const OUTDATED: u8 = 0x80;
 const MOST_SPARSE_BYTES: usize = 3000;
 const HIGHEST_SPARSE_RANK: u8 = 32;
 
-/// The longest run of empty registers that one byte can encode. `MOST_RANKED` is the limit for
+/// The longest run of empty registers that one byte can encode. `MAX_VALUE_RUN` is the limit for
 /// nonempty registers.
 const MOST_EMPTY: usize = 64;
 const MOST_RANKED: usize = 4;
@@ -158,19 +161,19 @@ struct Run {
 
 impl Run {
     fn encode(self, out: &mut Vec<u8>) {
-        let Some(more) = self.length.checked_sub(1) else { return };
+        let Some(extra) = self.length.checked_sub(1) else { return };
         match self.rank {
-            0 if self.length <= MOST_EMPTY => out.push(more as u8),
-            0 => out.extend((0x4000 | more as u16).to_be_bytes()),
-            rank => out.push(0x80 | (rank - 1) << 2 | more as u8),
+            0 if self.length <= MOST_EMPTY => out.push(extra as u8),
+            0 => out.extend((0x4000 | extra as u16).to_be_bytes()),
+            rank => out.push(0x80 | (rank - 1) << 2 | extra as u8),
         }
     }
 }
 
 /// Unpacks the ranks of eight dense registers.
 fn unpack([a, b, c, d, e, f]: [u8; 6]) -> [u8; 8] {
-    let all = u64::from_le_bytes([a, b, c, d, e, f, 0, 0]);
-    let fours = all & 0xff_ffff | all >> 24 << 32;
+    let packed = u64::from_le_bytes([a, b, c, d, e, f, 0, 0]);
+    let fours = packed & 0xff_ffff | packed >> 24 << 32;
     let pairs = fours & 0x0000_0fff_0000_0fff | fours << 4 & 0x0fff_0000_0fff_0000;
     (pairs & 0x003f_003f_003f_003f | pairs << 2 & 0x3f00_3f00_3f00_3f00).to_le_bytes()
 }
@@ -216,13 +219,16 @@ fn raise_dense(sketch: &mut Overlay, register: usize, rank: u8) -> bool {
 /// The registers of a HyperLogLog in Redis's format, which matters because clients copy these
 /// strings between stores.
 ///
+/// The header consists of `HYLL`, an encoding byte (0 for dense, 1 for sparse), three zero bytes,
+/// and the cached count as a little-endian `u64` whose top bit marks it as stale.
+///
+/// The dense encoding packs 6 bits per register, starting at the lowest bit of each byte. The
+/// sparse encoding is a sequence of runs of equal registers:
+///
 /// ```text
-/// sketch  "HYLL" is_sparse:u8 0 0 0 count:u64 registers    little-endian; its top bit: outdated
-/// dense   6 bits for each register, from the lowest bit of each byte on
-/// sparse  runs of equal registers:
-///         00llllll             l + 1 empty ones
-///         01llllll llllllll    l + 1 empty ones
-///         1rrrrrll             l + 1 with the rank r + 1
+/// 00llllll             l + 1 empty registers
+/// 01llllll llllllll    l + 1 empty registers
+/// 1rrrrrll             l + 1 registers with rank r + 1
 /// ```
 ///
 /// The same registers can be split into runs in many ways. To produce the same bytes as Redis,
@@ -346,23 +352,27 @@ impl Sketch {
         if rank > HIGHEST_SPARSE_RANK {
             return Ok(None);
         }
+
+        // Find the run that contains the register.
         let mut previous = HEADER_BYTES;
         let mut at = HEADER_BYTES;
-        let mut before = register;
+        let mut offset_in_run = register;
         let (old, end) = loop {
             let (run, next) = self.run_at(at).ok_or(CORRUPT)?;
-            if before < run.length {
+            if offset_in_run < run.length {
                 break (run, next);
             }
-            (previous, at, before) = (at, next, before - run.length);
+            (previous, at, offset_in_run) = (at, next, offset_in_run - run.length);
         };
         if old.rank >= rank {
             return Ok(Some(false));
         }
+
+        // Split that run into the registers before this one, this one, and those after it.
         let mut runs = Vec::new();
-        Run { length: before, ..old }.encode(&mut runs);
+        Run { length: offset_in_run, ..old }.encode(&mut runs);
         Run { rank, length: 1 }.encode(&mut runs);
-        Run { length: old.length - before - 1, ..old }.encode(&mut runs);
+        Run { length: old.length - offset_in_run - 1, ..old }.encode(&mut runs);
         let growth = runs.len().saturating_sub(end - at);
         if growth > 0 && self.0.len() + growth > MOST_SPARSE_BYTES {
             return Ok(None);
@@ -372,6 +382,7 @@ impl Sketch {
         Ok(Some(true))
     }
 
+    /// Merges adjacent nonempty runs of equal rank, starting at byte offset `at`.
     fn join_runs(&mut self, mut at: usize) {
         for _ in 0..JOINS {
             let Some((run, next)) = self.run_at(at) else { return };
@@ -433,10 +444,10 @@ fn estimate(registers: &Registers) -> u64 {
     const ALPHA: f64 = 0.5 / std::f64::consts::LN_2;
     const ALL: f64 = REGISTERS as f64;
     let histogram = histogram(registers);
-    let having = |rank: usize| f64::from(histogram[rank]);
-    let saturated = ALL * tau((ALL - having(RANK_BITS + 1)) / ALL);
-    let sum = (1..=RANK_BITS).rfold(saturated, |sum, rank| (sum + having(rank)) * 0.5);
-    (ALPHA * ALL * ALL / (sum + ALL * sigma(having(0) / ALL))).round() as u64
+    let count_with_rank = |rank: usize| f64::from(histogram[rank]);
+    let saturated = ALL * tau((ALL - count_with_rank(RANK_BITS + 1)) / ALL);
+    let sum = (1..=RANK_BITS).rfold(saturated, |sum, rank| (sum + count_with_rank(rank)) * 0.5);
+    (ALPHA * ALL * ALL / (sum + ALL * sigma(count_with_rank(0) / ALL))).round() as u64
 }
 
 /// Counts the registers with each rank.

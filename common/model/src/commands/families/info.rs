@@ -78,10 +78,10 @@ const UNUSED: [(&str, &str); 4] = [
     ),
 ];
 
-fn info(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+fn info(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
     draft.charge(WORK_BYTES);
-    let is_named = |name| words[1..].iter().any(|word| is(word, name));
-    let wants_all = words.len() == 1 || ["default", "all", "everything"].into_iter().any(is_named);
+    let is_named = |name| args[1..].iter().any(|arg| is(arg, name));
+    let wants_all = args.len() == 1 || ["default", "all", "everything"].into_iter().any(is_named);
     let facts = draft.facts();
     let wanted = SECTIONS.iter().filter(|(name, _)| wants_all || is_named(name));
     let texts = wanted.map(|(name, section)| {
@@ -127,11 +127,11 @@ fn clients(_: &mut Draft<'_>, facts: &Facts) -> String {
 
 fn memory(draft: &mut Draft<'_>, facts: &Facts) -> String {
     let scripts = draft.size(SCRIPTS_DB);
-    let [libraries, functions] = Catalog::open(draft).map_or([0; 2], |all| all.counts());
-    let parts = Breakdown::of(draft, facts);
+    let [libraries, functions] = Catalog::open(draft).map_or([0; 2], |catalog| catalog.counts());
+    let breakdown = Breakdown::of(draft, facts);
     let fragmentation = ratio(facts.resident_bytes, facts.memory_bytes);
     let percent = |part: u64, whole| ratio(100 * part, whole) + "%";
-    let code_bytes = parts.script_bytes + parts.function_bytes;
+    let code_bytes = breakdown.script_bytes + breakdown.function_bytes;
     let upkeep = &facts.upkeep;
     lines(&[
         ("used_memory", &facts.memory_bytes),
@@ -141,9 +141,9 @@ fn memory(draft: &mut Draft<'_>, facts: &Facts) -> String {
         ("used_memory_peak", &facts.peak_memory_bytes),
         ("used_memory_peak_human", &for_people(facts.peak_memory_bytes)),
         ("used_memory_peak_perc", &percent(facts.memory_bytes, facts.peak_memory_bytes)),
-        ("used_memory_overhead", &parts.overhead_bytes),
-        ("used_memory_dataset", &parts.dataset_bytes),
-        ("used_memory_dataset_perc", &percent(parts.dataset_bytes, facts.memory_bytes)),
+        ("used_memory_overhead", &breakdown.overhead_bytes),
+        ("used_memory_dataset", &breakdown.dataset_bytes),
+        ("used_memory_dataset_perc", &percent(breakdown.dataset_bytes, facts.memory_bytes)),
         ("allocator_allocated", &facts.memory_bytes),
         ("allocator_active", &facts.resident_bytes),
         ("allocator_resident", &facts.resident_bytes),
@@ -154,8 +154,8 @@ fn memory(draft: &mut Draft<'_>, facts: &Facts) -> String {
         ("used_memory_vm_eval", &upkeep.interpreter_bytes),
         ("used_memory_vm_total", &upkeep.interpreter_bytes),
         ("used_memory_vm_total_human", &for_people(upkeep.interpreter_bytes)),
-        ("used_memory_scripts_eval", &parts.script_bytes),
-        ("used_memory_functions", &parts.function_bytes),
+        ("used_memory_scripts_eval", &breakdown.script_bytes),
+        ("used_memory_functions", &breakdown.function_bytes),
         ("used_memory_scripts", &code_bytes),
         ("used_memory_scripts_human", &for_people(code_bytes)),
         ("number_of_cached_scripts", &scripts.items),
@@ -165,11 +165,11 @@ fn memory(draft: &mut Draft<'_>, facts: &Facts) -> String {
         ("maxmemory_human", &for_people(facts.memory_limit_bytes)),
         ("maxmemory_policy", &facts.policy.redis_name()),
         ("allocator_frag_ratio", &fragmentation),
-        ("allocator_frag_bytes", &parts.uncounted_bytes),
+        ("allocator_frag_bytes", &breakdown.uncounted_bytes),
         ("allocator_rss_ratio", &"1.00"),
         ("rss_overhead_ratio", &"1.00"),
         ("mem_fragmentation_ratio", &fragmentation),
-        ("mem_fragmentation_bytes", &parts.uncounted_bytes),
+        ("mem_fragmentation_bytes", &breakdown.uncounted_bytes),
         ("mem_clients_normal", &upkeep.client_buffer_bytes),
         ("mem_allocator", &ALLOCATOR),
         ("active_defrag_running", &u8::from(upkeep.defragmenting_ms.is_some())),

@@ -2,12 +2,12 @@
 //!
 //! | command | reply |
 //! | --- | --- |
-//! | `item.get KEY [MOST]` | nil, or type, value, flags, cas token, expiry as Unix ms or -1 |
-//! | `item.put KEY TYPE VALUE FLAGS EXPIRES` | the new cas token; 0 if it has expired already |
-//! | `item.watch KEY...` | the revision, then for each key whether it has an item, as 1 or 0 |
+//! | `item.get KEY [MAX]` | nil, or the type, value, flags, CAS token, and expiry (Unix ms or -1) |
+//! | `item.put KEY TYPE VALUE FLAGS EXPIRES` | the new CAS token, or 0 if already expired |
+//! | `item.watch KEY...` | the revision, then 1 or 0 for whether each key exists |
 //! | `item.longest` | for each measured queue: type, database, key, length, and the fields of its `Backlog` |
-//! | `item.hottest` | database, key and uses of the keys that the leader is asked for most |
-//! | `item.echo BYTES` | the reply that has this binary form |
+//! | `item.hottest` | the database, key and access count of the leader's most requested keys |
+//! | `item.echo BYTES` | `BYTES`, decoded as a [`Reply`] |
 //!
 //! `EXPIRES` is -1 for no expiry, `+N` for N milliseconds from now, or otherwise a Unix time in
 //! milliseconds. `TYPE` is `string` or `hash`.
@@ -16,7 +16,7 @@
 //! number of elements as an integer instead of the value** for a list, set, sorted set or stream,
 //! and for a hash that exceeds the item size or has expiring fields. Format 3 clients treat that as
 //! an error, so they cannot mistake part of an item for all of it. Use [`item.page`](super::pages)
-//! to read the elements. For a string or a large hash of more than `MOST` bytes, `item.get`
+//! to read the elements. For a string or a large hash of more than `MAX` bytes, `item.get`
 //! likewise returns the length.
 
 use std::collections::BTreeSet;
@@ -58,13 +58,13 @@ const MAX_ECHO_BYTES: usize = 256 * 1024;
 /// The cost of packing one field, as the number of bytes that could be copied in the same time.
 const FIELD_BYTES: usize = 16;
 
-fn get(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    let max_bytes = match &words[2..] {
+fn get(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    let max_bytes = match &args[2..] {
         [] => usize::MAX,
-        [most] => count_from(0, most, "ERR the size of a value must not be negative")?,
+        [max] => count_from(0, max, "ERR the size of a value must not be negative")?,
         _ => return Err(SYNTAX_ERROR),
     };
-    let Some((item, cas)) = draft.with_token(&words[1]) else { return Ok(Reply::Nil) };
+    let Some((item, cas)) = draft.with_token(&args[1]) else { return Ok(Reply::Nil) };
     let Item { item_type, flags, expires_ms, .. } = item;
     Ok(Reply::Array(vec![
         Reply::bulk(item_type.name()),
@@ -75,6 +75,8 @@ fn get(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     ]))
 }
 
+/// Returns the value part of the reply to `item.get`: the item's bytes, or its length in the cases
+/// that the module documentation lists.
 fn value_or_count(draft: &mut Draft<'_>, item: Item, max_bytes: usize) -> Answer {
     Ok(Reply::count(match (item.item_type, &item.tree) {
         (ItemType::String, _) if item.string().len() > max_bytes => item.string().len(),
@@ -97,15 +99,15 @@ fn value_or_count(draft: &mut Draft<'_>, item: Item, max_bytes: usize) -> Answer
     }))
 }
 
-fn put(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    let key = &words[1];
-    let type_name = &words[2];
-    let value = words[3].clone();
+fn put(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    let key = &args[1];
+    let type_name = &args[2];
+    let value = args[3].clone();
     let mut types = [ItemType::String, ItemType::Hash].into_iter();
     let item_type = types.find(|known| is(type_name, known.name()));
     let item_type = item_type.ok_or_else(|| quoting("ERR unknown type '", type_name, "'"))?;
-    let flags = number(&words[4])?.try_into().map_err(|_| NOT_AN_INTEGER)?;
-    let expires_ms = match &words[5][..] {
+    let flags = number(&args[4])?.try_into().map_err(|_| NOT_AN_INTEGER)?;
+    let expires_ms = match &args[5][..] {
         b"-1" => None,
         [b'+', ms @ ..] => Some(number(ms)?.saturating_add(draft.now_ms())),
         unix_ms => Some(number(unix_ms)?),
@@ -134,34 +136,36 @@ fn hash_of(draft: &mut Draft<'_>, packed: &Bytes) -> Result<Item, Reply> {
     Ok(Item::of_collection(ItemType::Hash, hash.into_collection()))
 }
 
+/// Validates packed fields from a client. Packing the distinct fields again must reproduce the
+/// input exactly, which rules out duplicates and malformed encodings.
 fn check_hash(draft: &mut Draft<'_>, packed: &[u8]) -> Result<(), Reply> {
     let mut seen = BTreeSet::new();
-    let mut anew = Vec::with_capacity(packed.len());
+    let mut repacked = Vec::with_capacity(packed.len());
     for field in Entries(packed) {
         draft.step()?;
         draft.check_elements(&[field.key, field.value])?;
         if seen.insert(field.key) {
-            field.pack(&mut anew);
+            field.pack(&mut repacked);
         }
     }
-    if seen.is_empty() || anew != packed {
+    if seen.is_empty() || repacked != packed {
         return Err(Reply::fixed_error("ERR the hash is malformed, is empty or has a field twice"));
     }
     Ok(())
 }
 
-fn watch(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+fn watch(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
     let mut parts = vec![Reply::count(draft.revision())];
-    parts.extend(words[1..].iter().map(|key| Reply::count(draft.peek(key).is_some())));
+    parts.extend(args[1..].iter().map(|key| Reply::count(draft.peek(key).is_some())));
     Ok(Reply::Array(parts))
 }
 
 fn longest(draft: &mut Draft<'_>, _: &[Bytes]) -> Answer {
-    let rows = draft.longest().iter().map(|it| {
-        let type_name = Reply::bulk(it.item_type.name());
-        let key = draft.bulk(&it.key)?;
-        let Backlog { waiting, undrained_secs, groups, pending, ref group } = it.backlog;
-        let mut row = vec![type_name, Reply::count(it.db), key, Reply::count(it.length)];
+    let rows = draft.longest().iter().map(|queue| {
+        let type_name = Reply::bulk(queue.item_type.name());
+        let key = draft.bulk(&queue.key)?;
+        let Backlog { waiting, undrained_secs, groups, pending, ref group } = queue.backlog;
+        let mut row = vec![type_name, Reply::count(queue.db), key, Reply::count(queue.length)];
         row.extend([waiting, undrained_secs, groups, pending].map(Reply::count));
         row.push(group.as_ref().map_or(Reply::Nil, Reply::bulk));
         Ok(Reply::Array(row))
@@ -176,8 +180,8 @@ fn hottest(draft: &mut Draft<'_>, _: &[Bytes]) -> Answer {
     rows.collect::<Result<_, _>>().map(Reply::Array)
 }
 
-fn echo(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    let packed = Some(&words[1]).filter(|packed| packed.len() <= MAX_ECHO_BYTES);
+fn echo(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    let packed = Some(&args[1]).filter(|packed| packed.len() <= MAX_ECHO_BYTES);
     draft.charge(packed.map_or(0, |packed| packed.len() * 2 * size_of::<Reply>()));
     let reply = packed.and_then(|packed| Reply::decode(packed));
     // Limit the depth so that the reply can still be decoded after the transaction wraps it in its

@@ -34,24 +34,24 @@ pub(crate) const COMMANDS: &[Spec] = &[
 
 const NO_SUCH_KEY: Reply = Reply::fixed_error("ERR no such key");
 
-fn del(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    Ok(Reply::count(words[1..].iter().filter(|key| draft.delete(key)).count()))
+fn del(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    Ok(Reply::count(args[1..].iter().filter(|key| draft.delete(key)).count()))
 }
 
-fn exists(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    Ok(Reply::count(words[1..].iter().filter(|key| draft.peek(key).is_some()).count()))
+fn exists(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    Ok(Reply::count(args[1..].iter().filter(|key| draft.peek(key).is_some()).count()))
 }
 
 /// Like `EXISTS`, but marks the items as used, even after `CLIENT NO-TOUCH`.
-fn touch(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+fn touch(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
     let peeks = std::mem::take(&mut draft.peeks);
-    let found = words[1..].iter().filter(|key| draft.get(key).is_some()).count();
+    let found = args[1..].iter().filter(|key| draft.get(key).is_some()).count();
     draft.peeks = peeks;
     Ok(Reply::count(found))
 }
 
-fn type_of(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    Ok(Reply::status(draft.peek(&words[1]).map_or("none", |item| item.item_type.name())))
+fn type_of(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    Ok(Reply::status(draft.peek(&args[1]).map_or("none", |item| item.item_type.name())))
 }
 
 /// Stores an item, and publishes the `new` event even if it replaces another item.
@@ -64,9 +64,9 @@ pub(super) fn put_anew(draft: &mut Draft<'_>, key: &Bytes, item: Item) -> Result
     Ok(())
 }
 
-fn rename(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    let from = &words[1];
-    let to = &words[2];
+fn rename(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    let from = &args[1];
+    let to = &args[2];
     let item = draft.get(from).ok_or(NO_SUCH_KEY)?;
     if from != to {
         let item = draft.movable(from, item)?;
@@ -78,26 +78,26 @@ fn rename(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     Ok(Reply::OK)
 }
 
-fn renamenx(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    draft.get(&words[1]).ok_or(NO_SUCH_KEY)?;
-    if draft.get(&words[2]).is_some() {
+fn renamenx(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    draft.get(&args[1]).ok_or(NO_SUCH_KEY)?;
+    if draft.get(&args[2]).is_some() {
         return Ok(Reply::Integer(0));
     }
-    rename(draft, words).map(|_| Reply::Integer(1))
+    rename(draft, args).map(|_| Reply::Integer(1))
 }
 
-fn copy(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    let from = &words[1];
-    let to = &words[2];
-    let mut options = words[3..].iter();
+fn copy(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    let from = &args[1];
+    let to = &args[2];
+    let mut options = args[3..].iter();
     let mut db = draft.db();
     let mut replaces = false;
     while let Some(option) = options.next() {
         if is(option, "replace") {
             replaces = true;
         } else {
-            let word = options.next().filter(|_| is(option, "db")).ok_or(SYNTAX_ERROR)?;
-            db = draft.reach(database(word)?)?;
+            let arg = options.next().filter(|_| is(option, "db")).ok_or(SYNTAX_ERROR)?;
+            db = draft.reach(database(arg)?)?;
         }
     }
     if db == draft.db() && from == to {
@@ -115,17 +115,17 @@ fn copy(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     })
 }
 
-fn flushdb(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    flush(draft, words, draft.db()..draft.db() + 1)
+fn flushdb(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    flush(draft, args, draft.db()..draft.db() + 1)
 }
 
 /// Flushes all client databases. Loaded scripts are kept.
-fn flushall(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    flush(draft, words, 0..DATABASES)
+fn flushall(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    flush(draft, args, 0..DATABASES)
 }
 
-fn flush(draft: &mut Draft<'_>, words: &[Bytes], databases: std::ops::Range<Db>) -> Answer {
-    if !is_flush_mode(&words[1..]) {
+fn flush(draft: &mut Draft<'_>, args: &[Bytes], databases: std::ops::Range<Db>) -> Answer {
+    if !is_flush_mode(&args[1..]) {
         return Err(SYNTAX_ERROR);
     }
     unacked::forget(draft, &databases)?;

@@ -1,4 +1,7 @@
 //! List commands.
+//!
+//! A *rank* is an element's zero-based position from the left end. The blocking commands never wait
+//! here: they reply immediately, and [`demand`] tells the connection handler what to wait for.
 
 use bytes::Bytes;
 use collections::types::{End, List};
@@ -49,10 +52,10 @@ pub(crate) const COMMANDS: &[Spec] = &[
 /// same time.
 const BYTES_PER_ELEMENT: usize = 32;
 
-fn end(word: &[u8]) -> Result<End, Reply> {
-    match word {
-        _ if is(word, "left") => Ok(End::Left),
-        _ if is(word, "right") => Ok(End::Right),
+fn end(arg: &[u8]) -> Result<End, Reply> {
+    match arg {
+        _ if is(arg, "left") => Ok(End::Left),
+        _ if is(arg, "right") => Ok(End::Right),
         _ => Err(SYNTAX_ERROR),
     }
 }
@@ -108,27 +111,27 @@ fn find<'a>(
     Ok(ranks)
 }
 
-fn lpush(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    let list = draft.open(&words[1])?;
-    push(draft, list, End::Left, &words[2..])
+fn lpush(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    let list = draft.open(&args[1])?;
+    push(draft, list, End::Left, &args[2..])
 }
 
-fn rpush(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    let list = draft.open(&words[1])?;
-    push(draft, list, End::Right, &words[2..])
+fn rpush(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    let list = draft.open(&args[1])?;
+    push(draft, list, End::Right, &args[2..])
 }
 
-fn lpushx(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    push_if_exists(draft, words, End::Left)
+fn lpushx(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    push_if_exists(draft, args, End::Left)
 }
 
-fn rpushx(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    push_if_exists(draft, words, End::Right)
+fn rpushx(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    push_if_exists(draft, args, End::Right)
 }
 
-fn push_if_exists(draft: &mut Draft<'_>, words: &[Bytes], end: End) -> Answer {
-    let list = draft.open::<List>(&words[1])?;
-    if list.exists() { push(draft, list, end, &words[2..]) } else { Ok(Reply::Integer(0)) }
+fn push_if_exists(draft: &mut Draft<'_>, args: &[Bytes], end: End) -> Answer {
+    let list = draft.open::<List>(&args[1])?;
+    if list.exists() { push(draft, list, end, &args[2..]) } else { Ok(Reply::Integer(0)) }
 }
 
 fn push(draft: &mut Draft<'_>, mut list: Open<List>, end: End, elements: &[Bytes]) -> Answer {
@@ -139,21 +142,21 @@ fn push(draft: &mut Draft<'_>, mut list: Open<List>, end: End, elements: &[Bytes
     draft.save_as(push_event(end), list).map(|()| Reply::count(len))
 }
 
-fn lpop(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    pop(draft, words, End::Left, "lpop")
+fn lpop(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    pop(draft, args, End::Left, "lpop")
 }
 
-fn rpop(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    pop(draft, words, End::Right, "rpop")
+fn rpop(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    pop(draft, args, End::Right, "rpop")
 }
 
-fn pop(draft: &mut Draft<'_>, words: &[Bytes], end: End, name: &str) -> Answer {
-    let count = match &words[2..] {
+fn pop(draft: &mut Draft<'_>, args: &[Bytes], end: End, name: &str) -> Answer {
+    let count = match &args[2..] {
         [] => None,
         [count] => Some(pop_count(count)?),
         _ => return Err(wrong_arity(name)),
     };
-    let list = draft.open(&words[1])?;
+    let list = draft.open(&args[1])?;
     match count {
         None => take_one(draft, list, end),
         Some(count) if list.exists() => take(draft, list, end, count).map(Reply::Array),
@@ -194,9 +197,10 @@ fn take_from_first(
     Ok(Reply::NilArray)
 }
 
-/// See [`Spec::demand`].
-pub(super) fn demand(name: &str, words: &[Bytes]) -> Option<Demand> {
-    let (keys, count, timeout) = match (name, words) {
+/// Returns the keys, count and timeout that a blocking list command waits with, or `None` for any
+/// other command and for invalid arguments. See [`Spec::demand`].
+pub(super) fn demand(name: &str, args: &[Bytes]) -> Option<Demand> {
+    let (keys, count, timeout) = match (name, args) {
         ("blpop" | "brpop", [_, keys @ .., timeout]) => (keys, 1, timeout),
         ("brpoplpush", [_, source @ .., _, timeout]) => (source, 1, timeout),
         ("blmove", [_, source @ .., _, from, to, timeout]) if end(from).and(end(to)).is_ok() => {
@@ -210,27 +214,27 @@ pub(super) fn demand(name: &str, words: &[Bytes]) -> Option<Demand> {
     Some(Demand::new(keys, &Want::List, count, valid_timeout_ms(timeout)?))
 }
 
-fn blpop(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    blocking_pop(draft, words, End::Left)
+fn blpop(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    blocking_pop(draft, args, End::Left)
 }
 
-fn brpop(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    blocking_pop(draft, words, End::Right)
+fn brpop(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    blocking_pop(draft, args, End::Right)
 }
 
-fn blocking_pop(draft: &mut Draft<'_>, words: &[Bytes], end: End) -> Answer {
-    let last = words.len() - 1;
-    timeout_ms(draft, &words[last])?;
-    take_from_first(draft, &words[1..last], |draft, list| take_one(draft, list, end))
+fn blocking_pop(draft: &mut Draft<'_>, args: &[Bytes], end: End) -> Answer {
+    let last = args.len() - 1;
+    timeout_ms(draft, &args[last])?;
+    take_from_first(draft, &args[1..last], |draft, list| take_one(draft, list, end))
 }
 
-fn lmpop(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    multi_pop(draft, &MultiPop::parse(&words[1..], end)?)
+fn lmpop(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    multi_pop(draft, &MultiPop::parse(&args[1..], end)?)
 }
 
-fn blmpop(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    let pop = MultiPop::parse(&words[2..], end)?;
-    timeout_ms(draft, &words[1])?;
+fn blmpop(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    let pop = MultiPop::parse(&args[2..], end)?;
+    timeout_ms(draft, &args[1])?;
     multi_pop(draft, &pop)
 }
 
@@ -240,77 +244,77 @@ fn multi_pop(draft: &mut Draft<'_>, pop: &MultiPop<'_, End>) -> Answer {
     })
 }
 
-fn lmove(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    move_element(draft, words, end(&words[3])?, end(&words[4])?)
+fn lmove(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    move_element(draft, args, end(&args[3])?, end(&args[4])?)
 }
 
-fn blmove(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    let from = end(&words[3])?;
-    let to = end(&words[4])?;
-    timeout_ms(draft, &words[5])?;
-    move_element(draft, words, from, to)
+fn blmove(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    let from = end(&args[3])?;
+    let to = end(&args[4])?;
+    timeout_ms(draft, &args[5])?;
+    move_element(draft, args, from, to)
 }
 
-fn rpoplpush(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    move_element(draft, words, End::Right, End::Left)
+fn rpoplpush(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    move_element(draft, args, End::Right, End::Left)
 }
 
-fn brpoplpush(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    timeout_ms(draft, &words[3])?;
-    rpoplpush(draft, words)
+fn brpoplpush(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    timeout_ms(draft, &args[3])?;
+    rpoplpush(draft, args)
 }
 
-fn move_element(draft: &mut Draft<'_>, words: &[Bytes], from: End, to: End) -> Answer {
-    let mut source = draft.open::<List>(&words[1])?;
+fn move_element(draft: &mut Draft<'_>, args: &[Bytes], from: End, to: End) -> Answer {
+    let mut source = draft.open::<List>(&args[1])?;
     let Some((_, element)) = source.walk(from, 1).next() else { return Ok(Reply::Nil) };
     draft.spend(element.len())?;
     let element = Bytes::copy_from_slice(element);
     source.remove_at(from, 1);
-    if words[1] == words[2] {
+    if args[1] == args[2] {
         source.push(to, &[&element]);
     } else {
         // Update the destination first, because only that step can fail.
-        let mut destination = draft.open::<List>(&words[2])?;
+        let mut destination = draft.open::<List>(&args[2])?;
         destination.push(to, &[&element]);
         draft.save(destination)?;
     }
-    draft.notify(Class::List, push_event(to), &words[2]);
+    draft.notify(Class::List, push_event(to), &args[2]);
     draft.save_as(pop_event(from), source).map(|()| Reply::Bulk(element))
 }
 
-fn lset(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    let mut list = draft.open::<List>(&words[1])?;
+fn lset(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    let mut list = draft.open::<List>(&args[1])?;
     if !list.exists() {
         return Err(Reply::fixed_error("ERR no such key"));
     }
-    let at = rank(&list, &words[2])?.ok_or(Reply::fixed_error("ERR index out of range"))?;
-    draft.check_elements(&words[3..])?;
-    list.splice(at..at + 1, [&words[3][..]]);
+    let at = rank(&list, &args[2])?.ok_or(Reply::fixed_error("ERR index out of range"))?;
+    draft.check_elements(&args[3..])?;
+    list.splice(at..at + 1, [&args[3][..]]);
     draft.save(list)?;
-    draft.notify(Class::List, "lset", &words[1]);
+    draft.notify(Class::List, "lset", &args[1]);
     Ok(Reply::OK)
 }
 
-fn linsert(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    let is_after = is(&words[2], "after");
-    if !is_after && !is(&words[2], "before") {
+fn linsert(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    let is_after = is(&args[2], "after");
+    if !is_after && !is(&args[2], "before") {
         return Err(SYNTAX_ERROR);
     }
-    let mut list = draft.open::<List>(&words[1])?;
-    let Some(pivot) = find(draft, list.walk(End::Left, usize::MAX), &words[3], 1)?.pop() else {
+    let mut list = draft.open::<List>(&args[1])?;
+    let Some(pivot) = find(draft, list.walk(End::Left, usize::MAX), &args[3], 1)?.pop() else {
         return Ok(Reply::Integer(if list.exists() { -1 } else { 0 }));
     };
-    draft.check_elements(&words[4..])?;
+    draft.check_elements(&args[4..])?;
     let at = pivot + usize::from(is_after);
-    list.splice(at..at, [&words[4][..]]);
+    list.splice(at..at, [&args[4][..]]);
     let len = list.len();
     draft.save_as("linsert", list).map(|()| Reply::count(len))
 }
 
-fn lrem(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    let (from, count) = directed(symmetric_number(&words[2])?);
-    let mut list = draft.open::<List>(&words[1])?;
-    let mut ranks = find(draft, list.walk(from, usize::MAX), &words[3], unless_zero(count))?;
+fn lrem(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    let (from, count) = directed(symmetric_number(&args[2])?);
+    let mut list = draft.open::<List>(&args[1])?;
+    let mut ranks = find(draft, list.walk(from, usize::MAX), &args[3], unless_zero(count))?;
     if from == End::Right {
         ranks.reverse();
     }
@@ -322,16 +326,16 @@ fn lrem(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     draft.save_as("lrem", list).map(|()| Reply::count(ranks.len()))
 }
 
-fn ltrim(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    let start = number(&words[2])?;
-    let stop = number(&words[3])?;
-    let mut list = draft.open::<List>(&words[1])?;
+fn ltrim(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    let start = number(&args[2])?;
+    let stop = number(&args[3])?;
+    let mut list = draft.open::<List>(&args[1])?;
     let kept = index_range(start, stop, list.len());
     if kept.len() == list.len() {
         // Redis triggers `WATCH` even if nothing is trimmed, so store the item again.
-        let item = draft.get(&words[1]);
+        let item = draft.get(&args[1]);
         return item
-            .map_or(Ok(()), |item| draft.put_as("ltrim", &words[1], item))
+            .map_or(Ok(()), |item| draft.put_as("ltrim", &args[1], item))
             .map(|()| Reply::OK);
     }
     list.remove_range(kept.end..usize::MAX);
@@ -339,56 +343,56 @@ fn ltrim(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     draft.save_as("ltrim", list).map(|()| Reply::OK)
 }
 
-fn llen(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    open_to_read(draft, &words[1]).map(|list| Reply::count(list.len()))
+fn llen(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    open_to_read(draft, &args[1]).map(|list| Reply::count(list.len()))
 }
 
-fn lindex(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    let list = open_to_read(draft, &words[1])?;
+fn lindex(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    let list = open_to_read(draft, &args[1])?;
     if !list.exists() {
         return Ok(Reply::Nil);
     }
-    let element = rank(&list, &words[2])?.and_then(|rank| list.at(rank));
+    let element = rank(&list, &args[2])?.and_then(|rank| list.at(rank));
     element.map_or(Ok(Reply::Nil), |element| draft.bulk(element))
 }
 
-fn lrange(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    let start = number(&words[2])?;
-    let stop = number(&words[3])?;
-    let list = open_to_read(draft, &words[1])?;
+fn lrange(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    let start = number(&args[2])?;
+    let stop = number(&args[3])?;
+    let list = open_to_read(draft, &args[1])?;
     let elements = list.range(index_range(start, stop, list.len()));
     draft.expect_parts(elements.len())?;
     elements.map(|element| draft.bulk(element)).collect::<Result<_, _>>().map(Reply::Array)
 }
 
-fn lpos(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+fn lpos(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
     const ZERO_RANK: Reply = Reply::fixed_error(
         "ERR RANK can't be zero: use 1 to start from the first match, 2 from the second ... or use \
          negative to start from the end of the list",
     );
     let mut first_match = 1;
     let mut count = None;
-    let mut most_compared = 0;
-    for option in words[3..].chunks(2) {
+    let mut max_compared = 0;
+    for option in args[3..].chunks(2) {
         match option {
-            [name, word] if is(name, "rank") => {
+            [name, arg] if is(name, "rank") => {
                 first_match =
-                    Some(symmetric_number(word)?).filter(|it| *it != 0).ok_or(ZERO_RANK)?;
+                    Some(symmetric_number(arg)?).filter(|it| *it != 0).ok_or(ZERO_RANK)?;
             }
-            [name, word] if is(name, "count") => {
-                count = Some(count_from(0, word, "ERR COUNT can't be negative")?);
+            [name, arg] if is(name, "count") => {
+                count = Some(count_from(0, arg, "ERR COUNT can't be negative")?);
             }
-            [name, word] if is(name, "maxlen") => {
-                most_compared = count_from(0, word, "ERR MAXLEN can't be negative")?;
+            [name, arg] if is(name, "maxlen") => {
+                max_compared = count_from(0, arg, "ERR MAXLEN can't be negative")?;
             }
             _ => return Err(SYNTAX_ERROR),
         }
     }
-    let list = open_to_read(draft, &words[1])?;
+    let list = open_to_read(draft, &args[1])?;
     let (from, first_match) = directed(first_match);
     let skipped = first_match - 1;
     let matches = count.map_or(1, unless_zero).saturating_add(skipped);
-    let ranks = find(draft, list.walk(from, unless_zero(most_compared)), &words[2], matches)?;
+    let ranks = find(draft, list.walk(from, unless_zero(max_compared)), &args[2], matches)?;
     let mut ranks = ranks.into_iter().skip(skipped).map(Reply::count);
     draft.expect_parts(ranks.len())?;
     Ok(match count {

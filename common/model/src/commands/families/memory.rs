@@ -59,7 +59,7 @@ impl Breakdown {
         Breakdown {
             keys,
             script_bytes: draft.size(SCRIPTS_DB).bytes,
-            function_bytes: Catalog::open(draft).map_or(0, |all| all.bytes() as u64),
+            function_bytes: Catalog::open(draft).map_or(0, |catalog| catalog.bytes() as u64),
             dataset_bytes,
             overhead_bytes: facts.memory_bytes - dataset_bytes,
             uncounted_bytes: facts.resident_bytes.cast_signed() - facts.memory_bytes.cast_signed(),
@@ -89,10 +89,10 @@ fn stats(draft: &mut Draft<'_>, _: &[Bytes]) -> Answer {
     draft.charge(WORK_BYTES);
     let facts = draft.facts();
     let Facts { memory_bytes: used, resident_bytes: resident, peak_memory_bytes: peak, .. } = facts;
-    let parts = Breakdown::of(draft, &facts);
+    let breakdown = Breakdown::of(draft, &facts);
     let count = |name: &str, number: u64| (name.to_owned(), Reply::count(number));
     let double = |name: &str, text: String| (name.to_owned(), Reply::Double(text.into()));
-    let uncounted = |name: &str| (name.to_owned(), Reply::Integer(parts.uncounted_bytes));
+    let uncounted = |name: &str| (name.to_owned(), Reply::Integer(breakdown.uncounted_bytes));
     let mut fields = vec![
         count("peak.allocated", peak),
         count("total.allocated", used),
@@ -102,8 +102,8 @@ fn stats(draft: &mut Draft<'_>, _: &[Bytes]) -> Answer {
         count("clients.normal", facts.upkeep.client_buffer_bytes),
         count("cluster.links", 0),
         count("aof.buffer", 0),
-        count("lua.caches", parts.script_bytes),
-        count("functions.caches", parts.function_bytes),
+        count("lua.caches", breakdown.script_bytes),
+        count("functions.caches", breakdown.function_bytes),
     ];
     for db in draft.databases_in_use() {
         if let items @ 1.. = draft.size(db).items {
@@ -115,12 +115,12 @@ fn stats(draft: &mut Draft<'_>, _: &[Bytes]) -> Answer {
     fields.extend([
         count("overhead.db.hashtable.lut", 0),
         count("overhead.db.hashtable.rehashing", 0),
-        count("overhead.total", parts.overhead_bytes),
+        count("overhead.total", breakdown.overhead_bytes),
         count("db.dict.rehashing.count", 0),
-        count("keys.count", parts.keys),
-        count("keys.bytes-per-key", used.checked_div(parts.keys).unwrap_or(0)),
-        count("dataset.bytes", parts.dataset_bytes),
-        double("dataset.percentage", ratio(100 * parts.dataset_bytes, used)),
+        count("keys.count", breakdown.keys),
+        count("keys.bytes-per-key", used.checked_div(breakdown.keys).unwrap_or(0)),
+        count("dataset.bytes", breakdown.dataset_bytes),
+        double("dataset.percentage", ratio(100 * breakdown.dataset_bytes, used)),
         double("peak.percentage", ratio(100 * used, peak)),
         count("allocator.allocated", used),
         count("allocator.active", resident),
@@ -201,20 +201,20 @@ fn help(_: &mut Draft<'_>, _: &[Bytes]) -> Answer {
 
 /// Implements `MEMORY USAGE`, which returns the bytes that the item counts toward the memory limit.
 /// That size is known without sampling.
-fn usage(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    for option in words[3..].chunks(2) {
+fn usage(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    for option in args[3..].chunks(2) {
         if !matches!(option, [name, count] if is(name, "samples") && number(count)? >= 0) {
             return Err(SYNTAX_ERROR);
         }
     }
-    let Some(item) = draft.peek(&words[2]) else { return Ok(Reply::Nil) };
-    let key_bytes = words[2].len();
+    let Some(item) = draft.peek(&args[2]) else { return Ok(Reply::Nil) };
+    let key_bytes = args[2].len();
     Ok(Reply::count(match item.tree.as_ref().filter(|_| item.item_type != ItemType::String) {
         None => item_bytes(key_bytes + item.string().len(), item.expires_ms.is_some()),
-        Some(it) => {
+        Some(journaled) => {
             ITEM_OVERHEAD_BYTES
                 + (key_bytes + Totals::BYTES) as u64
-                + it.tree().totals().memory_bytes()
+                + journaled.tree().totals().memory_bytes()
         }
     }))
 }

@@ -61,24 +61,27 @@ pub fn abandoned_holds(holds: &Hash, now_ms: i64) -> u16 {
 /// difference, because the cluster's clock may have been set back.
 fn holder(holds: &Hash, db: u8, now_ms: i64) -> Option<(i64, bool)> {
     let ([id, renewed_ms], []) = holds.get(&[db])?.as_chunks() else { return None };
-    let silence = Duration::from_millis(now_ms.abs_diff(i64::from_be_bytes(*renewed_ms)));
-    Some((i64::from_be_bytes(*id), silence < HOLD_LEASE))
+    let since_renewal = Duration::from_millis(now_ms.abs_diff(i64::from_be_bytes(*renewed_ms)));
+    Some((i64::from_be_bytes(*id), since_renewal < HOLD_LEASE))
 }
 
-fn database(word: &Bytes) -> Result<u8, Reply> {
-    u8::try_from(number(word)?).or(Err(SYNTAX_ERROR))
+fn database(arg: &Bytes) -> Result<u8, Reply> {
+    u8::try_from(number(arg)?).or(Err(SYNTAX_ERROR))
 }
 
-fn hold(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    let verb = ["take", "renew", "end"].into_iter().find(|verb| is(&words[1], verb));
+fn hold(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    let verb = ["take", "renew", "end"].into_iter().find(|verb| is(&args[1], verb));
     let verb = verb.ok_or(SYNTAX_ERROR)?;
-    let id = number(&words[2])?;
+    let id = number(&args[2])?;
     let now_ms = draft.now_ms();
     draft.within(CHANNELS_DB, |draft| {
         let mut holds = draft.open::<Hash>(&HOLDS)?;
-        for word in &words[3..] {
+        for arg in &args[3..] {
             draft.step()?;
-            let db = database(word)?;
+            let db = database(arg)?;
+
+            // The caller must already hold the database, or be taking one that is free or
+            // abandoned.
             match holder(&holds, db, now_ms) {
                 Some((holder, _)) if holder == id => {}
                 None | Some((_, false)) if verb == "take" => {}
@@ -93,14 +96,14 @@ fn hold(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     })
 }
 
-fn note(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    let db = database(&words[1])?;
-    if words[2].len() > MAX_NOTE_BYTES {
+fn note(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    let db = database(&args[1])?;
+    if args[2].len() > MAX_NOTE_BYTES {
         return Err(SYNTAX_ERROR);
     }
     draft.within(CHANNELS_DB, |draft| {
         let mut notes = draft.open::<Hash>(&NOTES)?;
-        notes.insert(&[db], &words[2]);
+        notes.insert(&[db], &args[2]);
         draft.save(notes).map(|()| Reply::OK)
     })
 }

@@ -28,8 +28,8 @@ const EMBEDDED_BYTES: usize = 44;
 /// Collecting a server's facts takes about as long as copying this many bytes.
 const FACTS_WORK_BYTES: usize = 4 * 1024;
 
-fn encoding(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    let Some(item) = draft.peek(&words[2]) else { return Ok(Reply::Nil) };
+fn encoding(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    let Some(item) = draft.peek(&args[2]) else { return Ok(Reply::Nil) };
     if item.item_type == ItemType::Set {
         draft.spend(item.value.len())?;
     }
@@ -54,20 +54,20 @@ fn encoding_of(Item { item_type, value, tree, .. }: &Item) -> &'static str {
     }
 }
 
-fn refcount(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    Ok(draft.peek(&words[2]).map_or(Reply::Nil, |_| Reply::Integer(1)))
+fn refcount(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    Ok(draft.peek(&args[2]).map_or(Reply::Nil, |_| Reply::Integer(1)))
 }
 
-fn idletime(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    Ok(draft.peek(&words[2]).map_or(Reply::Nil, |_| Reply::count(draft.idle_s(&words[2]))))
+fn idletime(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    Ok(draft.peek(&args[2]).map_or(Reply::Nil, |_| Reply::count(draft.idle_s(&args[2]))))
 }
 
 /// Returns the number of accesses in roughly the last minute. Redis returns a logarithmic counter
 /// instead, and only under an LFU eviction policy.
-fn freq(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+fn freq(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
     draft.charge(FACTS_WORK_BYTES);
-    let uses = draft.facts().hot_keys.uses(draft.client_db(), &words[2]);
-    Ok(draft.peek(&words[2]).map_or(Reply::Nil, |_| Reply::count(uses)))
+    let uses = draft.facts().hot_keys.uses(draft.client_db(), &args[2]);
+    Ok(draft.peek(&args[2]).map_or(Reply::Nil, |_| Reply::count(uses)))
 }
 
 fn help(_: &mut Draft<'_>, _: &[Bytes]) -> Answer {

@@ -1,4 +1,7 @@
 //! Buffers scattered writes to a string, so that each of its chunks is written only once.
+//!
+//! Commands such as `BITFIELD` and `PFADD` change a few bytes at many offsets. They collect the
+//! changes in an [`Overlay`], and store them together at the end.
 
 use std::collections::BTreeMap;
 
@@ -41,14 +44,16 @@ impl Overlay {
         event: &str,
         key: &Bytes,
     ) -> Result<(), Reply> {
+        // Build one edit per chunk, spanning its first to its last written byte, and drop the edits
+        // that change nothing.
         let offsets: Vec<usize> = self.written.keys().copied().collect();
         let mut parts = Vec::new();
-        for near in offsets.chunk_by(|one, next| one / CHUNK_BYTES == next / CHUNK_BYTES) {
-            let range = near[0]..near[near.len() - 1] + 1;
+        for in_chunk in offsets.chunk_by(|one, next| one / CHUNK_BYTES == next / CHUNK_BYTES) {
+            let range = in_chunk[0]..in_chunk[in_chunk.len() - 1] + 1;
             let mut part = vec![0; range.len()];
             self.read(range.start, &mut part);
             if value_of(&self.old).slice(range) != part {
-                parts.push((near[0], part));
+                parts.push((in_chunk[0], part));
             }
         }
         if !parts.is_empty() {

@@ -10,10 +10,10 @@
 //! | list, set | value |
 //! | sorted set | member, score |
 //! | hash | field, value, expiry as Unix ms or -1 |
-//! | stream | `entry`, id, then its names and values |
+//! | stream | `entry`, id, then the entry's field names and values |
 //! | | `group`, name, last delivered id, entries read or -1 |
-//! | | `consumer`, group, name, when it was seen, when it was active or -1 |
-//! | | `pending`, group, id, consumer, when it was delivered, deliveries |
+//! | | `consumer`, group, name, last-seen time, last-active time or -1 |
+//! | | `pending`, group, id, consumer, delivery time, delivery count |
 //! | | at the end: `past`, last id, highest deleted id, entries added |
 
 use bytes::Bytes;
@@ -38,14 +38,14 @@ struct Page<'d, 'a> {
     room: usize,
 }
 
-fn page(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    let room = count_from(0, &words[2], "ERR the size of a page must not be negative")?;
-    let from = match &words[3..] {
+fn page(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    let room = count_from(0, &args[2], "ERR the size of a page must not be negative")?;
+    let from = match &args[3..] {
         [] => PageCursor::default(),
         [cursor] => PageCursor::decode(cursor).ok_or(Reply::fixed_error("ERR invalid cursor"))?,
         _ => return Err(SYNTAX_ERROR),
     };
-    let Some((item, cas)) = draft.with_token(&words[1]) else { return Ok(Reply::Nil) };
+    let Some((item, cas)) = draft.with_token(&args[1]) else { return Ok(Reply::Nil) };
     let item_type = item.item_type;
     let flags = item.flags;
     let expires_ms = item.expires_ms;

@@ -1,4 +1,6 @@
 //! `DUMP` and `RESTORE`, which serialize a single value in Redis's RDB format.
+//!
+//! `load_key` uses the same code to load a key from an RDB snapshot.
 
 use std::io::BufRead;
 
@@ -33,8 +35,8 @@ pub(crate) const COMMANDS: &[Spec] = &[
 /// The approximate overhead that a payload adds to each name, value or ID.
 const FRAME_BYTES: usize = 16;
 
-fn dump(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    let Some(item) = draft.read(&words[1]) else { return Ok(Reply::Nil) };
+fn dump(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    let Some(item) = draft.read(&args[1]) else { return Ok(Reply::Nil) };
     if item.item_type == ItemType::String {
         reserve(draft, item.string().len(), 1)?;
         return Ok(Reply::Bulk(Value::String(item.string()).payload().into()));
@@ -65,7 +67,7 @@ pub fn rdb_value(
     ahead_ms: u64,
 ) -> Value<'static> {
     match item_type {
-        ItemType::String => unreachable!("a string is no collection"),
+        ItemType::String => unreachable!("rdb_value must not be called for a string"),
         ItemType::List => Value::List(List::of(collection)),
         ItemType::Set => Value::Set(Set::of(collection)),
         ItemType::SortedSet => Value::SortedSet(SortedSet::of(collection)),
@@ -86,20 +88,20 @@ fn reserve(draft: &mut Draft<'_>, bytes: usize, elements: usize) -> Result<(), R
 
 // `RESTORE key ttl payload [REPLACE] [ABSTTL] [IDLETIME seconds | FREQ frequency]`
 
-fn restore(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+fn restore(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
     const WRONG: Reply = Reply::fixed_error("ERR DUMP payload version or checksum are wrong");
-    let key = &words[1];
-    let (replaces, unit) = options(&words[4..])?;
+    let key = &args[1];
+    let (replaces, unit) = options(&args[4..])?;
     if !replaces && draft.peek(key).is_some() {
         return Err(Reply::fixed_error("BUSYKEY Target key name already exists."));
     }
-    let expires_ms = match number(&words[2])? {
+    let expires_ms = match number(&args[2])? {
         ..0 => return Err(Reply::fixed_error("ERR Invalid TTL value, must be >= 0")),
         0 => None,
         time => Some(unit.unix_ms(draft, time, "restore")?),
     };
-    draft.spend(words[3].len().saturating_mul(4))?;
-    let item = item_of(draft, Payload::open(&words[3]).ok_or(WRONG)?)?;
+    draft.spend(args[3].len().saturating_mul(4))?;
+    let item = item_of(draft, Payload::open(&args[3]).ok_or(WRONG)?)?;
     match item.filter(|_| expires_ms.is_none_or(|at_ms| at_ms > draft.now_ms())) {
         Some(item) => {
             put_anew(draft, key, Item { expires_ms, ..item })?;
@@ -112,25 +114,26 @@ fn restore(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
 
 /// Parses the options of `RESTORE`, and returns whether to replace an existing item and the unit of
 /// the TTL. `IDLETIME` and `FREQ` are validated but ignored, because item usage is not replicated.
-fn options(mut words: &[Bytes]) -> Result<(bool, Unit), Reply> {
+fn options(mut args: &[Bytes]) -> Result<(bool, Unit), Reply> {
     const USES: [(&str, i64, &str); 2] = [
         ("idletime", i64::MAX, "ERR Invalid IDLETIME value, must be >= 0"),
         ("freq", 255, "ERR Invalid FREQ value, must be >= 0 and <= 255"),
     ];
     let mut replaces = false;
     let mut unit = Unit::Milliseconds;
-    let mut chosen = None;
-    while let Some(option) = words.split_off_first() {
+    let mut usage_option = None;
+    while let Some(option) = args.split_off_first() {
         if is(option, "replace") {
             replaces = true;
         } else if is(option, "absttl") {
             unit = Unit::UnixMilliseconds;
         } else {
+            // `IDLETIME` and `FREQ` are mutually exclusive, but either may be repeated.
             let found = USES.into_iter().find(|(name, ..)| is(option, name));
-            let found = found.filter(|(name, ..)| chosen.get_or_insert(*name) == name);
-            let ((_, most, error), word) =
-                found.zip(words.split_off_first()).ok_or(SYNTAX_ERROR)?;
-            if !(0..=most).contains(&number(word)?) {
+            let found = found.filter(|(name, ..)| usage_option.get_or_insert(*name) == name);
+            let ((_, max, error), arg) =
+                found.zip(args.split_off_first()).ok_or(SYNTAX_ERROR)?;
+            if !(0..=max).contains(&number(arg)?) {
                 return Err(Reply::fixed_error(error));
             }
         }
@@ -153,17 +156,21 @@ const PIECE_BYTES: usize = 16;
 /// have all expired.
 fn item_of(draft: &mut Draft<'_>, payload: Payload<'_>) -> Result<Option<Item>, Reply> {
     let mut value = Restored::empty(&payload.value_type().map_err(|_| BAD_FORMAT)?)
-        .map_err(|why| Reply::error(format!("ERR Bad data format: {why}")))?;
+        .map_err(|reason| Reply::error(format!("ERR Bad data format: {reason}")))?;
     let limit = value.limit(draft);
+
+    // First pass: validate and measure. `Ok(false)` means that an element exceeds `limit`.
     let mut measure = Measure { draft, bytes: 0 };
-    let read = payload.value(limit, &mut measure);
+    let first_pass = payload.value(limit, &mut measure);
     let is_empty = measure.bytes == 0;
     draft.spend(0)?;
-    match read {
+    match first_pass {
         Ok(false) => return Err(longer_than(limit)),
         Ok(true) if !is_empty => {}
         Ok(true) | Err(_) => return Err(BAD_FORMAT),
     }
+
+    // Second pass: build the value.
     let mut add =
         |element: Element<'_>| value.add(draft, element).then_some(()).ok_or(Error::Stopped);
     payload.value(limit, &mut add).map_err(|_| BAD_FORMAT)?;
@@ -203,7 +210,7 @@ pub(crate) fn load_key(
     }
     let Some(item) = value.into_item() else { return Ok(false) };
     match draft.put(&name, Item { expires_ms, ..item }) {
-        Err(Reply::Error(why)) => Err(why.escape_ascii().to_string()),
+        Err(Reply::Error(reason)) => Err(reason.escape_ascii().to_string()),
         other => other.map(|()| true).map_err(|reply| format!("{reply:?}")),
     }
 }
@@ -220,6 +227,8 @@ impl Visitor for Measure<'_, '_> {
         let mut bytes = PIECE_BYTES;
         element.for_each_text(|text| bytes += 2 + text.len());
         self.bytes += bytes;
+
+        // If the value cannot fit in the transaction's effects, exhaust the budget to stop early.
         let fits = self.bytes <= self.draft.budget().effects_bytes;
         let work_bytes = if fits { 4 * BYTES_PER_ITEM + 2 * bytes } else { usize::MAX / 4 };
         self.draft.spend(work_bytes).map_err(|_| Error::Stopped)
@@ -232,6 +241,7 @@ impl Visitor for Measure<'_, '_> {
     }
 }
 
+/// A value that is being built from the elements of an RDB payload.
 enum Restored {
     String(Bytes),
     List(List),
@@ -301,7 +311,7 @@ impl Restored {
             Restored::Hash(mut built) => {
                 (ItemType::Hash, std::mem::take(built.hash()).into_collection())
             }
-            Restored::Stream(so_far) => (ItemType::Stream, so_far.stream.into_collection()),
+            Restored::Stream(partial) => (ItemType::Stream, partial.stream.into_collection()),
         };
         (!collection.is_empty()).then(|| Item::of_collection(item_type, collection))
     }
@@ -316,7 +326,7 @@ struct StreamSoFar {
 }
 
 impl StreamSoFar {
-    /// Like [`Restored::add`]. Timestamps in the future are clamped to `now_ms`.
+    /// Like [`ValueBuilder::add`]. Timestamps in the future are clamped to `now_ms`.
     fn add(&mut self, element: Element<'_>, now_ms: u64) -> bool {
         let stream = &mut self.stream;
         match (element, &self.group, &self.consumer) {

@@ -21,7 +21,7 @@ pub(crate) const COMMANDS: &[Spec] = &[
 
 /// The lower bound on the number of items that one `SCAN` examines before it gives up on finding
 /// enough matching keys. That number is ten items per requested key, clamped between this constant
-/// and `MOST_EXAMINED`. With a lower number, a rare pattern would need many round trips. With a
+/// and `MAX_EXAMINED`. With a lower number, a rare pattern would need many round trips. With a
 /// higher one, other requests would have to wait.
 const LEAST_EXAMINED: usize = 1000;
 const MOST_EXAMINED: usize = 20_000;
@@ -38,34 +38,36 @@ pub(super) enum Scanned {
     ScoredMembers,
 }
 
+/// The options of `SCAN`, `HSCAN`, `SSCAN` and `ZSCAN`.
 pub(super) struct Options<'a> {
     pattern: &'a [u8],
     pub(super) count: usize,
     type_name: Option<&'a [u8]>,
+    /// `false` after `NOVALUES` or `NOSCORES`.
     pub(super) has_values: bool,
 }
 
 impl<'a> Options<'a> {
     const DEFAULT: Self = Options { pattern: b"*", count: 10, type_name: None, has_values: true };
 
-    pub(super) fn parse(words: &'a [Bytes], of: Scanned) -> Result<Self, Reply> {
+    pub(super) fn parse(args: &'a [Bytes], target: Scanned) -> Result<Self, Reply> {
         let mut options = Options::DEFAULT;
-        let mut words = words.iter();
-        while let Some(name) = words.next() {
-            if (of == Scanned::Fields && is(name, "novalues"))
-                || (of == Scanned::ScoredMembers && is(name, "noscores"))
+        let mut args = args.iter();
+        while let Some(name) = args.next() {
+            if (target == Scanned::Fields && is(name, "novalues"))
+                || (target == Scanned::ScoredMembers && is(name, "noscores"))
             {
                 options.has_values = false;
                 continue;
             }
-            match words.next() {
+            match args.next() {
                 Some(pattern) if is(name, "match") => options.pattern = pattern,
                 Some(count) if is(name, "count") => {
                     let count = Some(number(count)?).filter(|it| *it > 0).ok_or(SYNTAX_ERROR)?;
                     options.count = count.try_into().unwrap_or(usize::MAX);
                 }
-                Some(word) if is(name, "type") && of == Scanned::Keys => {
-                    options.type_name = Some(word);
+                Some(arg) if is(name, "type") && target == Scanned::Keys => {
+                    options.type_name = Some(arg);
                 }
                 _ => return Err(SYNTAX_ERROR),
             }
@@ -76,9 +78,9 @@ impl<'a> Options<'a> {
     /// Returns whether the pattern matches an element of a collection.
     pub(super) fn wants(&self, draft: &mut Draft<'_>, element: &[u8]) -> Result<bool, Reply> {
         // Elements can be much longer than keys, so even a single match may exceed the budget.
-        let most = draft.budget().work_bytes;
+        let max_work_bytes = draft.budget().work_bytes;
         let mut work_bytes = 16;
-        let is_match = glob::matches_within(self.pattern, element, &mut work_bytes, most);
+        let is_match = glob::matches_within(self.pattern, element, &mut work_bytes, max_work_bytes);
         draft.spend(work_bytes).map(|()| is_match)
     }
 }
@@ -120,25 +122,25 @@ impl Found {
     }
 }
 
-fn scan(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    let mut cursor = cursor(&words[1])?;
-    let options = Options::parse(&words[2..], Scanned::Keys)?;
-    let most_examined = options.count.saturating_mul(10).clamp(LEAST_EXAMINED, MOST_EXAMINED);
-    let most_work_bytes = draft.work_bytes() + MAX_SCAN_WORK_BYTES;
+fn scan(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    let mut cursor = cursor(&args[1])?;
+    let options = Options::parse(&args[2..], Scanned::Keys)?;
+    let max_examined = options.count.saturating_mul(10).clamp(LEAST_EXAMINED, MOST_EXAMINED);
+    let max_work_bytes = draft.work_bytes() + MAX_SCAN_WORK_BYTES;
     let mut found = Found::default();
     loop {
         cursor = found.add_part(draft, cursor, &options)?;
         let has_enough = found.keys.len() >= options.count || found.bytes >= REPLY_PART_BYTES;
-        let is_tired = found.examined >= most_examined || draft.work_bytes() >= most_work_bytes;
-        if cursor == 0 || has_enough || is_tired {
+        let is_at_work_limit = found.examined >= max_examined || draft.work_bytes() >= max_work_bytes;
+        if cursor == 0 || has_enough || is_at_work_limit {
             return Ok(page(cursor, found.keys));
         }
     }
 }
 
-fn keys(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    glob::check(&words[1])?;
-    let options = Options { pattern: &words[1], ..Options::DEFAULT };
+fn keys(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    glob::check(&args[1])?;
+    let options = Options { pattern: &args[1], ..Options::DEFAULT };
     let mut cursor = 0;
     let mut found = Found::default();
     loop {
@@ -153,13 +155,13 @@ fn keys(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
 
 /// Parses a cursor as Redis does with C's `strtoul`: it may be empty, and a negative value wraps
 /// around.
-pub(super) fn cursor(word: &[u8]) -> Result<u64, Reply> {
+pub(super) fn cursor(arg: &[u8]) -> Result<u64, Reply> {
     let parse = |digits| str::from_utf8(digits).ok()?.parse::<u64>().ok();
-    let cursor = match word {
+    let cursor = match arg {
         [] => Some(0),
-        _ if word.len() > 64 => None,
-        [b'-', b'0'..=b'9', ..] => parse(&word[1..]).map(u64::wrapping_neg),
-        _ => parse(word),
+        _ if arg.len() > 64 => None,
+        [b'-', b'0'..=b'9', ..] => parse(&arg[1..]).map(u64::wrapping_neg),
+        _ => parse(arg),
     };
     cursor.ok_or(Reply::fixed_error("ERR invalid cursor"))
 }

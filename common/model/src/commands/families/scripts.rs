@@ -76,45 +76,45 @@ enum Named {
 
 /// Implements `SCRIPT KILL` and `FUNCTION KILL`. A script has no effect until it finishes, so it
 /// can be killed even after it has written.
-pub(super) fn kill(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+pub(super) fn kill(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
     if draft.scope().is_read_only {
         return Err(NO_PERMISSION);
     }
     let script = draft.facts().running_script;
     let script = script.ok_or(Reply::fixed_error("NOTBUSY No scripts in execution right now."))?;
-    let family = words[0].to_ascii_uppercase();
+    let family = args[0].to_ascii_uppercase();
     script.turn_on(quoting("ERR Script killed by user with ", &family, " KILL..."));
     Ok(Reply::OK)
 }
 
-fn eval(draft: &mut Draft<'_>, with: &mut dyn Interpreter, words: &[Bytes]) -> Run {
-    run(draft, with, words, Named::ByText, Access::Write)
+fn eval(draft: &mut Draft<'_>, interpreter: &mut dyn Interpreter, args: &[Bytes]) -> Run {
+    run(draft, interpreter, args, Named::ByText, Access::Write)
 }
 
-fn eval_ro(draft: &mut Draft<'_>, with: &mut dyn Interpreter, words: &[Bytes]) -> Run {
-    run(draft, with, words, Named::ByText, Access::Read)
+fn eval_ro(draft: &mut Draft<'_>, interpreter: &mut dyn Interpreter, args: &[Bytes]) -> Run {
+    run(draft, interpreter, args, Named::ByText, Access::Read)
 }
 
-fn evalsha(draft: &mut Draft<'_>, with: &mut dyn Interpreter, words: &[Bytes]) -> Run {
-    run(draft, with, words, Named::BySha, Access::Write)
+fn evalsha(draft: &mut Draft<'_>, interpreter: &mut dyn Interpreter, args: &[Bytes]) -> Run {
+    run(draft, interpreter, args, Named::BySha, Access::Write)
 }
 
-fn evalsha_ro(draft: &mut Draft<'_>, with: &mut dyn Interpreter, words: &[Bytes]) -> Run {
-    run(draft, with, words, Named::BySha, Access::Read)
+fn evalsha_ro(draft: &mut Draft<'_>, interpreter: &mut dyn Interpreter, args: &[Bytes]) -> Run {
+    run(draft, interpreter, args, Named::BySha, Access::Read)
 }
 
 fn run(
     draft: &mut Draft<'_>,
     interpreter: &mut dyn Interpreter,
-    words: &[Bytes],
+    args: &[Bytes],
     named: Named,
     access: Access,
 ) -> Run {
-    let (loaded, key_count) = match prepare(draft, interpreter, words, named) {
+    let (loaded, key_count) = match prepare(draft, interpreter, args, named) {
         Ok(prepared) => prepared,
         Err(error) => return Ok(error),
     };
-    let (keys, arguments) = words[3..].split_at(key_count);
+    let (keys, arguments) = args[3..].split_at(key_count);
     let purpose = Purpose::Eval;
     let script = Script { sha: loaded.sha(), source: &loaded.source, purpose, keys, arguments };
     run_with_flags(draft, interpreter, script, loaded.flags, access)
@@ -128,29 +128,34 @@ pub(super) fn run_with_flags(
     flags: Option<ScriptFlags>,
     access: Access,
 ) -> Run {
-    let declares = flags.map(ScriptFlags::access);
-    if (access, declares) == (Access::Read, Some(Access::Write)) {
+    let declared_access = flags.map(ScriptFlags::access);
+    if (access, declared_access) == (Access::Read, Some(Access::Write)) {
         let text = "ERR Can not execute a script with write flag using *_ro command.";
         return Ok(Reply::fixed_error(text));
     }
-    let may_write = access == Access::Write && declares != Some(Access::Read);
+    let may_write = access == Access::Write && declared_access != Some(Access::Read);
     let selected = draft.db();
     let is_resp3 = draft.is_resp3;
+
+    // A script that declares flags without `allow-oom` is subject to the memory limit from the
+    // start. For a script without flags, the first write decides (see `call`).
     let mut is_admitted = flags.is_some_and(ScriptFlags::allows_oom);
     draft.needs_room |= flags.is_some() && !is_admitted;
     if draft.is_full && draft.needs_room {
         return Ok(OUT_OF_MEMORY);
     }
     draft.is_in_script = true;
-    let result = interpreter.run(script, &mut |words, is_resp3| {
+    let result = interpreter.run(script, &mut |args, is_resp3| {
         draft.is_resp3 = is_resp3;
-        let reply = call(draft, words, may_write, &mut is_admitted).unwrap_or_else(|error| error);
+        let reply = call(draft, args, may_write, &mut is_admitted).unwrap_or_else(|error| error);
         // Charge for the interpreter copying the arguments and the reply.
-        let copied = words.iter().map(|word| word.len() + size_of::<Bytes>()).sum::<usize>();
+        let copied = args.iter().map(|arg| arg.len() + size_of::<Bytes>()).sum::<usize>();
         draft.charge(BYTES_PER_ITEM + copied + reply.bytes());
         draft.within_limits()?;
         if reply.is_limit() { Err(Aborted(reply)) } else { Ok(reply) }
     });
+
+    // A script's `SELECT` and protocol version do not outlive the script.
     draft.select(selected);
     draft.is_resp3 = is_resp3;
     draft.is_in_script = false;
@@ -163,34 +168,34 @@ pub(super) fn run_with_flags(
 fn prepare(
     draft: &mut Draft<'_>,
     interpreter: &mut dyn Interpreter,
-    words: &[Bytes],
+    args: &[Bytes],
     named: Named,
 ) -> Result<(Loaded, usize), Reply> {
-    if named == Named::BySha && words[1].len() != SHA_DIGITS {
+    if named == Named::BySha && args[1].len() != SHA_DIGITS {
         return Err(NOT_LOADED);
     }
-    let key_count = key_count(number(&words[2])?, words)?;
+    let key_count = key_count(number(&args[2])?, args)?;
     if named == Named::BySha {
-        let (sha, script) = stored(draft, &words[1]).ok_or(NOT_LOADED)?;
+        let (sha, script) = stored(draft, &args[1]).ok_or(NOT_LOADED)?;
         return Ok((Loaded::new(sha, &script.value)?, key_count));
     }
-    let loaded = Loaded::new(sha_of(draft, &words[1]), &words[1])?;
+    let loaded = Loaded::new(sha_of(draft, &args[1]), &args[1])?;
     if stored(draft, &loaded.sha).is_none() {
         interpreter.compile(loaded.sha(), &loaded.source)?;
         // This bound is reached only while eviction lags behind. The script runs even if it is not
         // stored.
         if draft.size(SCRIPTS_DB).bytes <= 2 * MAX_SCRIPTS_BYTES {
-            _ = store(draft, &loaded.sha, &words[1], CACHED_SCRIPT);
+            _ = store(draft, &loaded.sha, &args[1], CACHED_SCRIPT);
         }
     }
     Ok((loaded, key_count))
 }
 
 /// Validates `count`, the `numkeys` argument, against the number of arguments that follow it.
-pub(super) fn key_count(count: i64, words: &[Bytes]) -> Result<usize, Reply> {
+pub(super) fn key_count(count: i64, args: &[Bytes]) -> Result<usize, Reply> {
     Err(Reply::fixed_error(match count {
         ..0 => "ERR Number of keys can't be negative",
-        _ if count <= words.len() as i64 - 3 => return Ok(count as usize),
+        _ if count <= args.len() as i64 - 3 => return Ok(count as usize),
         _ => "ERR Number of keys can't be greater than number of args",
     }))
 }
@@ -198,40 +203,45 @@ pub(super) fn key_count(count: i64, words: &[Bytes]) -> Result<usize, Reply> {
 /// Runs one command on behalf of a script. The script's first write determines whether the memory
 /// limit may reject the script. After that write, `is_admitted` is set and later writes are not
 /// checked.
-fn call(draft: &mut Draft<'_>, words: &[Bytes], may_write: bool, is_admitted: &mut bool) -> Answer {
+fn call(draft: &mut Draft<'_>, args: &[Bytes], may_write: bool, is_admitted: &mut bool) -> Answer {
     const UNKNOWN: &str = "ERR Unknown Redis command called from script: this store lacks '";
-    let slices = || words.iter().map(|word| &word[..]);
+    let slices = || args.iter().map(|arg| &arg[..]);
     let name = slices().next().unwrap_or_default();
     let scope = draft.scope();
-    let Some(spec) = called(scope, words) else {
+    let Some(spec) = called(scope, args) else {
         return if name == MAY_CALL {
-            may_call(scope, &words[1..])
+            may_call(scope, &args[1..])
         } else {
             Err(quoting(UNKNOWN, name, "'"))
         };
     };
+
+    // If the command was called by a new name, restore its original name.
     let renamed: Vec<Bytes>;
-    let words = if scope.rules.is_some() && !name.eq_ignore_ascii_case(spec.first_word().as_bytes())
+    let args = if scope.rules.is_some() && !name.eq_ignore_ascii_case(spec.first_word().as_bytes())
     {
-        renamed = [&[spec.first_word().into()], &words[1..]].concat();
+        renamed = [&[spec.first_word().into()], &args[1..]].concat();
         &renamed
     } else {
-        words
+        args
     };
+
+    // Errors about the arity or about commands that scripts may not call take precedence over a
+    // permission error.
     if let Err(denial) = scope.check(spec, slices())
-        && spec.takes(words.len())
+        && spec.takes(args.len())
         && spec.is_for_scripts()
     {
         return Err(scope.refusal_in_script(&denial));
     }
     Err(Reply::fixed_error(match spec.rule {
-        _ if !spec.takes(words.len()) => {
+        _ if !spec.takes(args.len()) => {
             "ERR Wrong number of args calling Redis command from script"
         }
         // Redis has many more `CLUSTER` subcommands than this store, and scripts could not call any
         // of them here, so report them as not allowed instead of unknown.
-        Rule::Family(_) if words.len() > 1 && spec.first_word() != "cluster" => {
-            return Err(quoting(UNKNOWN, &words[..2].join(&b' '), "'"));
+        Rule::Family(_) if args.len() > 1 && spec.first_word() != "cluster" => {
+            return Err(quoting(UNKNOWN, &args[..2].join(&b' '), "'"));
         }
         Rule::Family(_) | Rule::Script(_) | Rule::Connection => return Err(NOT_FOR_SCRIPTS),
         Rule::Plain(_) if !spec.is_for_scripts() => return Err(NOT_FOR_SCRIPTS),
@@ -246,33 +256,35 @@ fn call(draft: &mut Draft<'_>, words: &[Bytes], may_write: bool, is_admitted: &m
         Rule::Plain(rule) => {
             draft.needs_room |= spec.needs_room() && !*is_admitted;
             *is_admitted |= spec.access == Access::Write && !spec.has(PUBLISHES);
-            let answer = spec.run(rule, draft, words);
-            draft.note_call(words);
-            return answer;
+            let result = spec.run(rule, draft, args);
+            draft.note_call(args);
+            return result;
         }
     }))
 }
 
 /// Looks up the command that a script calls, resolving renames and excluding internal commands.
 #[inline]
-fn called(scope: &Scope, words: &[Bytes]) -> Option<&'static Spec> {
-    let (name, rest) = words.split_first()?;
-    let words = [scope.resolve(name)?].into_iter().chain(rest.iter().map(|word| &word[..]));
-    Spec::of(words).filter(|spec| !spec.is_internal())
+fn called(scope: &Scope, args: &[Bytes]) -> Option<&'static Spec> {
+    let (name, rest) = args.split_first()?;
+    let args = [scope.resolve(name)?].into_iter().chain(rest.iter().map(|arg| &arg[..]));
+    Spec::of(args).filter(|spec| !spec.is_internal())
 }
 
 /// Implements `redis.acl_check_cmd`.
 #[cold]
-fn may_call(scope: &Scope, words: &[Bytes]) -> Answer {
-    let spec = called(scope, words)
+fn may_call(scope: &Scope, args: &[Bytes]) -> Answer {
+    let spec = called(scope, args)
         .ok_or(Reply::fixed_error("ERR Invalid command passed to redis.acl_check_cmd()"))?;
-    Ok(Reply::count(scope.check(spec, words.iter().map(|word| &word[..])).is_ok()))
+    Ok(Reply::count(scope.check(spec, args.iter().map(|arg| &arg[..])).is_ok()))
 }
 
-fn load(draft: &mut Draft<'_>, with: &mut dyn Interpreter, words: &[Bytes]) -> Run {
-    Ok(load_text(draft, with, &words[2]).unwrap_or_else(|error| error))
+fn load(draft: &mut Draft<'_>, interpreter: &mut dyn Interpreter, args: &[Bytes]) -> Run {
+    Ok(load_text(draft, interpreter, &args[2]).unwrap_or_else(|error| error))
 }
 
+/// Implements `SCRIPT LOAD`. A script that `EVAL` has only cached is stored again without
+/// [`CACHED_SCRIPT`], so that it is no longer evicted.
 fn load_text(draft: &mut Draft<'_>, interpreter: &mut dyn Interpreter, text: &Bytes) -> Answer {
     let loaded = Loaded::new(sha_of(draft, text), text)?;
     if stored(draft, &loaded.sha).is_none_or(|(_, script)| script.flags == CACHED_SCRIPT) {
@@ -288,18 +300,18 @@ fn load_text(draft: &mut Draft<'_>, interpreter: &mut dyn Interpreter, text: &By
     Ok(Reply::Bulk(loaded.sha))
 }
 
-fn exists(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    let found = words[2..].iter().map(|sha| Reply::count(stored(draft, sha).is_some()));
+fn exists(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    let found = args[2..].iter().map(|sha| Reply::count(stored(draft, sha).is_some()));
     Ok(Reply::Array(found.collect()))
 }
 
-fn show(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    let (_, script) = stored(draft, &words[2]).ok_or(NOT_LOADED)?;
+fn show(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    let (_, script) = stored(draft, &args[2]).ok_or(NOT_LOADED)?;
     draft.bulk(&script.value)
 }
 
-fn flush(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    if !is_flush_mode(&words[2..]) {
+fn flush(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    if !is_flush_mode(&args[2..]) {
         return Err(Reply::fixed_error("ERR SCRIPT FLUSH only support SYNC|ASYNC option"));
     }
     draft.flush(SCRIPTS_DB);
@@ -373,15 +385,16 @@ impl Loaded {
     }
 
     fn sha(&self) -> &str {
-        str::from_utf8(&self.sha).expect("scripts are stored under hexadecimal digits")
+        str::from_utf8(&self.sha).expect("a hexadecimal digest is valid UTF-8")
     }
 }
 
+/// Returns the SHA-1 of `text` in lowercase hexadecimal, and charges for computing it.
 pub(super) fn sha_of(draft: &mut Draft<'_>, text: &[u8]) -> Bytes {
     draft.charge(8 * text.len());
     let sha = digest(&SHA1_FOR_LEGACY_USE_ONLY, text);
-    let halves = sha.as_ref().iter().flat_map(|byte| [byte >> 4, byte & 0xf]);
-    halves.map(|half| b"0123456789abcdef"[usize::from(half)]).collect()
+    let nibbles = sha.as_ref().iter().flat_map(|byte| [byte >> 4, byte & 0xf]);
+    nibbles.map(|nibble| b"0123456789abcdef"[usize::from(nibble)]).collect()
 }
 
 /// Looks up a script by its SHA-1, ignoring case. Returns the lowercase SHA-1 and the stored item.

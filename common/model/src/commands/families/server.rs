@@ -67,8 +67,8 @@ fn save(draft: &mut Draft<'_>, _: &[Bytes]) -> Answer {
 /// Implements `BGSAVE` inside a transaction, whose effects have not been applied yet. As in Redis,
 /// this only schedules the save. The server itself
 /// [handles](crate::transaction::Transaction::save_mode) a `BGSAVE` that is alone in its batch.
-fn bgsave(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    if words.len() > 2 || words.get(1).is_some_and(|option| !is(option, "schedule")) {
+fn bgsave(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    if args.len() > 2 || args.get(1).is_some_and(|option| !is(option, "schedule")) {
         return Err(SYNTAX_ERROR);
     }
     permitted_saves(draft)?.schedule();
@@ -96,22 +96,22 @@ fn lastsave(draft: &mut Draft<'_>, _: &[Bytes]) -> Answer {
     Ok(Reply::count(draft.facts().saved_at_s))
 }
 
-fn wait(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    number(&words[1])?;
-    check_timeout(draft, &words[2])?;
+fn wait(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    number(&args[1])?;
+    check_timeout(draft, &args[2])?;
     Ok(further_copies(draft))
 }
 
-fn waitaof(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    if !(0..=1).contains(&number(&words[1])?) {
+fn waitaof(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    if !(0..=1).contains(&number(&args[1])?) {
         return Err(Reply::fixed_error("ERR value is out of range, value must between 0 and 1"));
     }
-    if integer(&words[2]).is_none_or(|replicas| replicas < 0) {
+    if integer(&args[2]).is_none_or(|replicas| replicas < 0) {
         return Err(Reply::fixed_error("ERR value is out of range, must be positive"));
     }
-    check_timeout(draft, &words[3])?;
+    check_timeout(draft, &args[3])?;
     let has_log = !draft.facts().saves.is_memory_only();
-    if !has_log && number(&words[1])? == 1 {
+    if !has_log && number(&args[1])? == 1 {
         return Err(Reply::fixed_error(
             "ERR WAITAOF cannot be used when numlocal is set but appendonly is disabled.",
         ));

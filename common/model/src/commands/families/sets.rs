@@ -50,18 +50,18 @@ fn parts<'a>(
     members.map(|member| draft.bulk(member)).collect()
 }
 
-fn sadd(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    let mut set = draft.open::<Set>(&words[1])?;
+fn sadd(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    let mut set = draft.open::<Set>(&args[1])?;
     if set.is_empty() && draft.version() >= INTEGER_SETS {
         set.use_integers();
     }
-    draft.check_elements(&words[2..])?;
-    change_each(draft, set, &words[2..], Set::insert, "sadd")
+    draft.check_elements(&args[2..])?;
+    change_each(draft, set, &args[2..], Set::insert, "sadd")
 }
 
-fn srem(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    let set = draft.open(&words[1])?;
-    change_each(draft, set, &words[2..], Set::remove, "srem")
+fn srem(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    let set = draft.open(&args[1])?;
+    change_each(draft, set, &args[2..], Set::remove, "srem")
 }
 
 /// Applies `change` to each member, and replies with the number of members for which the set
@@ -81,17 +81,17 @@ fn change_each(
     draft.save_as(event, set).map(|()| Reply::count(changes))
 }
 
-fn smove(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    let mut source = draft.open::<Set>(&words[1])?;
+fn smove(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    let mut source = draft.open::<Set>(&args[1])?;
     if !source.exists() {
         return Ok(Reply::Integer(0));
     }
-    let mut destination = draft.open::<Set>(&words[2])?;
-    let is_member = contains(draft, &source, &words[3])?;
-    if is_member && words[1] != words[2] {
-        source.remove(&words[3]);
-        destination.insert(&words[3]);
-        draft.check(&words[2], 0)?;
+    let mut destination = draft.open::<Set>(&args[2])?;
+    let is_member = contains(draft, &source, &args[3])?;
+    if is_member && args[1] != args[2] {
+        source.remove(&args[3]);
+        destination.insert(&args[3]);
+        draft.check(&args[2], 0)?;
         draft.save_as("srem", source)?;
         draft.save_as("sadd", destination)?;
     }
@@ -100,19 +100,19 @@ fn smove(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
 
 /// Parses the optional count of `SPOP` or `SRANDMEMBER`.
 fn optional_count<T>(
-    words: &[Bytes],
+    args: &[Bytes],
     parse: fn(&[u8]) -> Result<T, Reply>,
 ) -> Result<Option<T>, Reply> {
-    match &words[2..] {
+    match &args[2..] {
         [] => Ok(None),
         [count] => parse(count).map(Some),
         _ => Err(SYNTAX_ERROR),
     }
 }
 
-fn spop(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    let count = optional_count(words, pop_count)?;
-    let mut set = draft.open::<Set>(&words[1])?;
+fn spop(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    let count = optional_count(args, pop_count)?;
+    let mut set = draft.open::<Set>(&args[1])?;
     let wanted = count.unwrap_or(1).try_into().unwrap_or(i64::MAX);
     let ranks = random::ranks(draft, set.len(), wanted)?;
     let runs = ranks.as_slice().chunk_by(|rank, next| rank + 1 == *next);
@@ -127,42 +127,42 @@ fn spop(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     Ok(if count.is_some() { Reply::Set(popped) } else { popped.pop().unwrap_or(Reply::Nil) })
 }
 
-fn srandmember(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    let count = optional_count(words, symmetric_number)?;
-    let set = draft.open_to_read::<Set>(&words[1])?;
+fn srandmember(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    let count = optional_count(args, symmetric_number)?;
+    let set = draft.open_to_read::<Set>(&args[1])?;
     let ranks = random::ranks(draft, set.len(), count.unwrap_or(1))?;
     let mut chosen = parts(draft, ranks.filter_map(|rank| set.at(rank)))?;
     Ok(if count.is_some() { Reply::Array(chosen) } else { chosen.pop().unwrap_or(Reply::Nil) })
 }
 
-fn sismember(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    let set = draft.open_to_read::<Set>(&words[1])?;
-    contains(draft, &set, &words[2]).map(Reply::count)
+fn sismember(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    let set = draft.open_to_read::<Set>(&args[1])?;
+    contains(draft, &set, &args[2]).map(Reply::count)
 }
 
-fn smismember(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    let set = draft.open_to_read::<Set>(&words[1])?;
-    let answers = words[2..].iter().map(|member| contains(draft, &set, member).map(Reply::count));
-    answers.collect::<Result<_, _>>().map(Reply::Array)
+fn smismember(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    let set = draft.open_to_read::<Set>(&args[1])?;
+    let replies = args[2..].iter().map(|member| contains(draft, &set, member).map(Reply::count));
+    replies.collect::<Result<_, _>>().map(Reply::Array)
 }
 
-fn scard(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    let set = draft.open_to_read::<Set>(&words[1])?;
+fn scard(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    let set = draft.open_to_read::<Set>(&args[1])?;
     draft.spend(set.lookup_bytes()).map(|()| Reply::count(set.len()))
 }
 
-fn smembers(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    let set = draft.open_to_read::<Set>(&words[1])?;
+fn smembers(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    let set = draft.open_to_read::<Set>(&args[1])?;
     parts(draft, set.members()).map(Reply::Set)
 }
 
-fn sscan(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    let cursor = scan::cursor(&words[2])?;
-    let set = draft.open_to_read::<Set>(&words[1])?;
+fn sscan(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    let cursor = scan::cursor(&args[2])?;
+    let set = draft.open_to_read::<Set>(&args[1])?;
     if !set.exists() {
         return Ok(scan::page(0, Vec::new()));
     }
-    let options = scan::Options::parse(&words[3..], Scanned::Members)?;
+    let options = scan::Options::parse(&args[3..], Scanned::Members)?;
     let (members, next) = set.page(cursor, options.count);
     let mut parts = Vec::new();
     for member in members {
@@ -201,9 +201,9 @@ fn visit_common<'s>(
     let mut others: Vec<_> = others.iter().map(|it| (it, it.finder_for(smallest))).collect();
     'members: for member in smallest.members() {
         draft.spend(BYTES_PER_ITEM + member.len())?;
-        for (other, has) in &mut others {
+        for (other, is_member) in &mut others {
             draft.spend(other.lookup_bytes() + member.len())?;
-            if !has(member) {
+            if !is_member(member) {
                 continue 'members;
             }
         }
@@ -247,6 +247,7 @@ fn difference<'s>(
     first: &'s Set,
     others: &[Open<Set>],
 ) -> Result<Members<'s>, Reply> {
+    // Collect the members of the smaller sets, and probe the larger ones for each member.
     let (small, large): (Vec<_>, Vec<_>) = others.iter().partition(|set| set.len() < first.len());
     let mut excluded = BTreeSet::new();
     for member in small.iter().flat_map(|set| set.members()) {
@@ -257,9 +258,9 @@ fn difference<'s>(
     let mut large: Vec<_> = large.iter().map(|it| (it, it.finder_for(first))).collect();
     'members: for member in first.members() {
         draft.spend(BYTES_PER_ITEM + member.len())?;
-        for (other, has) in &mut large {
+        for (other, is_member) in &mut large {
             draft.spend(other.lookup_bytes() + member.len())?;
-            if has(member) {
+            if is_member(member) {
                 continue 'members;
             }
         }
@@ -276,27 +277,27 @@ fn store(draft: &mut Draft<'_>, event: &str, key: &Bytes, members: Members<'_>) 
     draft.replace(event, key, Set::of_distinct(members)).map(|()| Reply::count(len))
 }
 
-fn sinter(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    let sets = open_all(draft, &words[1..])?;
+fn sinter(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    let sets = open_all(draft, &args[1..])?;
     let members = intersection(draft, &sets)?;
     parts(draft, members).map(Reply::Set)
 }
 
-fn sinterstore(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    let sets = open_all(draft, &words[2..])?;
+fn sinterstore(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    let sets = open_all(draft, &args[2..])?;
     let members = intersection(draft, &sets)?;
-    store(draft, "sinterstore", &words[1], members)
+    store(draft, "sinterstore", &args[1], members)
 }
 
-fn sintercard(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+fn sintercard(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
     const TOO_FEW_KEYS: Reply =
         Reply::fixed_error("ERR Number of keys can't be greater than number of args");
-    let (keys, options) = words[2..].split_at_checked(key_count(&words[1])?).ok_or(TOO_FEW_KEYS)?;
+    let (keys, options) = args[2..].split_at_checked(key_count(&args[1])?).ok_or(TOO_FEW_KEYS)?;
     let mut limit = 0;
     for option in options.chunks(2) {
         limit = match option {
-            [name, word] if is(name, "limit") => {
-                count_from(0, word, "ERR LIMIT can't be negative")?
+            [name, arg] if is(name, "limit") => {
+                count_from(0, arg, "ERR LIMIT can't be negative")?
             }
             _ => return Err(SYNTAX_ERROR),
         };
@@ -310,28 +311,28 @@ fn sintercard(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     Ok(Reply::count(count))
 }
 
-fn sunion(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    let sets = open_all(draft, &words[1..])?;
+fn sunion(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    let sets = open_all(draft, &args[1..])?;
     let members = union(draft, &sets)?;
     parts(draft, members).map(Reply::Set)
 }
 
-fn sunionstore(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    let sets = open_all(draft, &words[2..])?;
+fn sunionstore(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    let sets = open_all(draft, &args[2..])?;
     let members = union(draft, &sets)?;
-    store(draft, "sunionstore", &words[1], members)
+    store(draft, "sunionstore", &args[1], members)
 }
 
-fn sdiff(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    let first = draft.open_to_read::<Set>(&words[1])?;
-    let others = open_all(draft, &words[2..])?;
+fn sdiff(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    let first = draft.open_to_read::<Set>(&args[1])?;
+    let others = open_all(draft, &args[2..])?;
     let members = difference(draft, &first, &others)?;
     parts(draft, members).map(Reply::Set)
 }
 
-fn sdiffstore(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    let first = draft.open_to_read::<Set>(&words[2])?;
-    let others = open_all(draft, &words[3..])?;
+fn sdiffstore(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    let first = draft.open_to_read::<Set>(&args[2])?;
+    let others = open_all(draft, &args[3..])?;
     let members = difference(draft, &first, &others)?;
-    store(draft, "sdiffstore", &words[1], members)
+    store(draft, "sdiffstore", &args[1], members)
 }

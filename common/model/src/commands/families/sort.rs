@@ -1,8 +1,11 @@
 //! `SORT` and `SORT_RO`. With patterns, these commands read keys that their arguments do not name:
 //!
 //! ```text
-//! SORT ids BY weight:* GET # GET user:*->name      for 7: weight:7, 7, a field of user:7
+//! SORT ids BY weight:* GET # GET user:*->name
 //! ```
+//!
+//! Here the element `7` is sorted by the value of `weight:7`. The reply contains `7` itself and the
+//! field `name` of the hash `user:7`.
 
 use std::ops::Range;
 
@@ -47,18 +50,18 @@ enum Pattern<'a> {
 impl<'a> Pattern<'a> {
     /// Parses a pattern. Fails unless the client may access every key that the pattern could
     /// produce.
-    fn parse(word: &'a [u8], option: &str, scope: &Scope) -> Result<Self, Reply> {
-        let Some(star) = word.iter().position(|byte| *byte == b'*') else {
-            return Ok(if word == b"#" { Pattern::Element } else { Pattern::Nothing });
+    fn parse(arg: &'a [u8], option: &str, scope: &Scope) -> Result<Self, Reply> {
+        let Some(star) = arg.iter().position(|byte| *byte == b'*') else {
+            return Ok(if arg == b"#" { Pattern::Element } else { Pattern::Nothing });
         };
-        let before = &word[..star];
+        let before = &arg[..star];
         let reads_all = |name| scope.decide_as(name, Keyspace::Prefix(b"")).is_ok();
         if !before.starts_with(&scope.prefix) || !["sort", "sort_ro"].into_iter().any(reads_all) {
             return Err(Reply::error(format!(
                 "ERR {option} option of SORT denied due to insufficient ACL permissions."
             )));
         }
-        let rest = &word[star + 1..];
+        let rest = &arg[star + 1..];
         let arrow = rest.windows(3).position(|bytes| bytes.starts_with(b"->"));
         let after = &rest[..arrow.unwrap_or(rest.len())];
         Ok(Pattern::Key { before, after, field: arrow.map(|arrow| &rest[arrow + 2..]) })
@@ -109,10 +112,10 @@ struct Options<'a> {
 }
 
 impl<'a> Options<'a> {
-    fn parse(mut words: &'a [Bytes], may_store: bool, scope: &Scope) -> Result<Self, Reply> {
+    fn parse(mut args: &'a [Bytes], may_store: bool, scope: &Scope) -> Result<Self, Reply> {
         let mut options = Options::default();
-        while let [name, rest @ ..] = words {
-            words = match rest {
+        while let [name, rest @ ..] = args {
+            args = match rest {
                 _ if is(name, "asc") || is(name, "desc") => {
                     options.is_descending = is(name, "desc");
                     rest
@@ -130,13 +133,13 @@ impl<'a> Options<'a> {
                     options.store = Some(key);
                     rest
                 }
-                [word, rest @ ..] if is(name, "by") => {
-                    options.by = Some(Pattern::parse(word, "BY", scope)?);
-                    options.keeps_order |= !word.contains(&b'*');
+                [arg, rest @ ..] if is(name, "by") => {
+                    options.by = Some(Pattern::parse(arg, "BY", scope)?);
+                    options.keeps_order |= !arg.contains(&b'*');
                     rest
                 }
-                [word, rest @ ..] if is(name, "get") => {
-                    options.gets.push(Pattern::parse(word, "GET", scope)?);
+                [arg, rest @ ..] if is(name, "get") => {
+                    options.gets.push(Pattern::parse(arg, "GET", scope)?);
                     rest
                 }
                 _ => return Err(SYNTAX_ERROR),
@@ -196,10 +199,10 @@ impl Sortable {
         let len = self.len();
         let limit = options.limit(len);
         if !options.keeps_order {
-            let all = self.range(draft, 0..len)?;
+            let unsorted = self.range(draft, 0..len)?;
             let mut sorted = match options.is_alpha {
-                true => sort_by_bytes(draft, all, options)?,
-                false => sort_by_numbers(draft, all, options)?,
+                true => sort_by_bytes(draft, unsorted, options)?,
+                false => sort_by_numbers(draft, unsorted, options)?,
             };
             sorted.truncate(limit.end);
             sorted.drain(..limit.start);
@@ -231,7 +234,7 @@ fn sort_by_weights<'e, W: PartialOrd>(
         weighed.push((weigh(value, element)?, element));
     }
     weighed.sort_by(|(one, _), (other, _)| {
-        let order = one.partial_cmp(other).expect("no weight is NaN");
+        let order = one.partial_cmp(other).expect("weights are never NaN, so they are comparable");
         if options.is_descending { order.reverse() } else { order }
     });
     Ok(weighed.into_iter().map(|(_, element)| element).collect())
@@ -272,12 +275,12 @@ fn score(text: &[u8]) -> Option<f64> {
     score.filter(|score| !score.is_subnormal())
 }
 
-fn sort(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    run(draft, &words[1], Options::parse(&words[2..], true, draft.scope())?)
+fn sort(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    run(draft, &args[1], Options::parse(&args[2..], true, draft.scope())?)
 }
 
-fn sort_ro(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    run(draft, &words[1], Options::parse(&words[2..], false, draft.scope())?)
+fn sort_ro(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    run(draft, &args[1], Options::parse(&args[2..], false, draft.scope())?)
 }
 
 fn run(draft: &mut Draft<'_>, key: &Bytes, mut options: Options<'_>) -> Answer {

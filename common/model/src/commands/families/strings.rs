@@ -49,14 +49,14 @@ pub(crate) const COMMANDS: &[Spec] = &[
     Spec::read("digest", 2, ONE_KEY, digest).with(FAST | since(5)).acl(category::STRING),
 ];
 
-fn get(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    string(draft.read(&words[1])).and_then(|item| value_or_nil(draft, item))
+fn get(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    string(draft.read(&args[1])).and_then(|item| value_or_nil(draft, item))
 }
 
-fn mget(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    let mut values = Vec::with_capacity(words.len() - 1);
+fn mget(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    let mut values = Vec::with_capacity(args.len() - 1);
     let mut bytes = 0;
-    for key in &words[1..] {
+    for key in &args[1..] {
         let item = draft.read(key).filter(|it| it.item_type == ItemType::String);
         let value = value_or_nil(draft, item)?;
         bytes += value.bytes();
@@ -69,18 +69,18 @@ fn mget(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     Ok(Reply::Array(values))
 }
 
-fn strlen(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    Ok(Reply::count(value_of(&string(draft.get(&words[1]))?).len()))
+fn strlen(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    Ok(Reply::count(value_of(&string(draft.get(&args[1]))?).len()))
 }
 
-fn getrange(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    let first = number(&words[2])?;
-    let last = number(&words[3])?;
-    let item = string(draft.read(&words[1]))?;
+fn getrange(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    let first = number(&args[2])?;
+    let last = number(&args[3])?;
+    let item = string(draft.read(&args[1]))?;
     let length = value_of(&item).len() as i64;
-    let place = |at: i64| if at < 0 { (length + at).max(0) } else { at };
-    let from = place(first);
-    let to = place(last).min(length - 1);
+    let resolve = |at: i64| if at < 0 { (length + at).max(0) } else { at };
+    let from = resolve(first);
+    let to = resolve(last).min(length - 1);
     let is_empty = from > to || first < 0 && first > last;
     let Some(item) = item.filter(|_| !is_empty) else { return Ok(Reply::bulk("")) };
     draft.substring(&item, from as usize..to as usize + 1).map(Reply::Bulk)
@@ -111,27 +111,27 @@ struct Options<'a> {
 
 impl<'a> Options<'a> {
     /// Parses the options. Options other than comparisons may be repeated, in which case the last
-    /// one wins. `opposite` is the command's keyword for [`Lifetime::Opposite`].
-    fn parse(words: &'a [Bytes], opposite: &str) -> Result<Self, Reply> {
+    /// one wins. `opposite` is the command's keyword for [`ExpiryOption::KeepOrPersist`].
+    fn parse(args: &'a [Bytes], opposite: &str) -> Result<Self, Reply> {
         let mut options = Options::default();
-        let mut words = words.iter();
-        while let Some(word) = words.next() {
-            let is_valid = if is(word, "nx") || is(word, "xx") {
-                let when = if is(word, "nx") { When::Missing } else { When::Exists };
+        let mut args = args.iter();
+        while let Some(arg) = args.next() {
+            let is_valid = if is(arg, "nx") || is(arg, "xx") {
+                let when = if is(arg, "nx") { When::Missing } else { When::Exists };
                 options.when.replace(when).is_none_or(|old| old == when)
-            } else if let Some(unit) = Unit::of_option(word) {
-                let lifetime = Lifetime::Until(unit, words.next().ok_or(SYNTAX_ERROR)?);
+            } else if let Some(unit) = Unit::of_option(arg) {
+                let lifetime = Lifetime::Until(unit, args.next().ok_or(SYNTAX_ERROR)?);
                 let old = options.lifetime.replace(lifetime);
                 old.is_none_or(|old| matches!(old, Lifetime::Until(of, _) if of == unit))
-            } else if let Some(comparison) = Comparison::of_option(word) {
-                let when = When::Compared(comparison, words.next().ok_or(SYNTAX_ERROR)?);
+            } else if let Some(comparison) = Comparison::of_option(arg) {
+                let when = When::Compared(comparison, args.next().ok_or(SYNTAX_ERROR)?);
                 options.when.replace(when).is_none()
-            } else if is(word, "get") {
+            } else if is(arg, "get") {
                 options.returns_old = true;
                 true
             } else {
                 let old = options.lifetime.replace(Lifetime::Opposite);
-                is(word, opposite) && old.is_none_or(|old| old == Lifetime::Opposite)
+                is(arg, opposite) && old.is_none_or(|old| old == Lifetime::Opposite)
             };
             if !is_valid {
                 return Err(SYNTAX_ERROR);
@@ -141,92 +141,95 @@ impl<'a> Options<'a> {
     }
 }
 
-fn set(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    let key = &words[1];
-    let value = &words[2];
-    let Options { when, returns_old, lifetime } = Options::parse(&words[3..], "keepttl")?;
+fn set(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    let key = &args[1];
+    let value = &args[2];
+    let Options { when, returns_old, lifetime } = Options::parse(&args[3..], "keepttl")?;
     let expires_ms = match lifetime {
         Some(Lifetime::Until(unit, time)) => Some(unit.positive(draft, time, "set")?),
         Some(Lifetime::Opposite) | None => None,
     };
     let keeps_expiry = lifetime == Some(Lifetime::Opposite);
+
+    // Read the old item only if an option needs it, so that a plain `SET` does not depend on the
+    // stored data. Only `GET` and the comparisons require it to be a string.
     let old = match when {
         _ if returns_old => string(draft.read(key))?,
         Some(When::Compared(..)) => string(draft.get(key))?,
         None if !keeps_expiry => None,
         Some(When::Missing | When::Exists) | None => draft.get(key),
     };
-    let stores = match when {
+    let should_store = match when {
         None => true,
         Some(When::Missing) => old.is_none(),
         Some(When::Exists) => old.is_some(),
-        Some(When::Compared(comparison, word)) => comparison.holds(draft, old.as_ref(), word)?,
+        Some(When::Compared(comparison, arg)) => comparison.holds(draft, old.as_ref(), arg)?,
     };
-    if stores && keeps_expiry {
+    if should_store && keeps_expiry {
         store_in_place_of(draft, key, value, old.as_ref())?;
-    } else if stores {
+    } else if should_store {
         store(draft, key, value, expires_ms)?;
     }
-    Ok(match stores {
+    Ok(match should_store {
         _ if returns_old => value_or_nil(draft, old)?,
         true => Reply::OK,
         false => Reply::Nil,
     })
 }
 
-fn setex(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    let expires_ms = Unit::Seconds.positive(draft, &words[2], "setex")?;
-    store(draft, &words[1], &words[3], Some(expires_ms)).map(|()| Reply::OK)
+fn setex(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    let expires_ms = Unit::Seconds.positive(draft, &args[2], "setex")?;
+    store(draft, &args[1], &args[3], Some(expires_ms)).map(|()| Reply::OK)
 }
 
-fn psetex(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    let expires_ms = Unit::Milliseconds.positive(draft, &words[2], "psetex")?;
-    store(draft, &words[1], &words[3], Some(expires_ms)).map(|()| Reply::OK)
+fn psetex(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    let expires_ms = Unit::Milliseconds.positive(draft, &args[2], "psetex")?;
+    store(draft, &args[1], &args[3], Some(expires_ms)).map(|()| Reply::OK)
 }
 
-fn getset(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    let old = get(draft, words)?;
-    store(draft, &words[1], &words[2], None).map(|()| old)
+fn getset(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    let old = get(draft, args)?;
+    store(draft, &args[1], &args[2], None).map(|()| old)
 }
 
-fn getdel(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    let old = get(draft, words)?;
-    draft.delete(&words[1]);
+fn getdel(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    let old = get(draft, args)?;
+    draft.delete(&args[1]);
     Ok(old)
 }
 
-fn digest(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    let Some(item) = string(draft.read(&words[1]))? else { return Ok(Reply::Nil) };
+fn digest(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    let Some(item) = string(draft.read(&args[1]))? else { return Ok(Reply::Nil) };
     digest_of(draft, &item).map(Reply::bulk)
 }
 
-fn delifeq(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    let old = string(draft.get(&words[1]))?;
-    let holds = Comparison::SameValue.holds(draft, old.as_ref(), &words[2])?;
-    Ok(Reply::count(holds && draft.delete(&words[1])))
+fn delifeq(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    let old = string(draft.get(&args[1]))?;
+    let holds = Comparison::SameValue.holds(draft, old.as_ref(), &args[2])?;
+    Ok(Reply::count(holds && draft.delete(&args[1])))
 }
 
 /// `DELEX key [IFEQ value | IFNE value | IFDEQ digest | IFDNE digest]`
-fn delex(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+fn delex(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
     const NO_STRING: Reply =
         Reply::fixed_error("ERR Key should be of string type if conditions are specified");
     const UNKNOWN: Reply =
         Reply::fixed_error("ERR Invalid condition. Use IFEQ, IFNE, IFDEQ, or IFDNE");
-    let holds = match (&words[2..], draft.get(&words[1])) {
+    let holds = match (&args[2..], draft.get(&args[1])) {
         ([], _) => true,
         ([_, _], None) => false,
         ([_, _], Some(item)) if item.item_type != ItemType::String => return Err(NO_STRING),
-        ([option, word], Some(item)) => {
-            Comparison::of_option(option).ok_or(UNKNOWN)?.holds(draft, Some(&item), word)?
+        ([option, arg], Some(item)) => {
+            Comparison::of_option(option).ok_or(UNKNOWN)?.holds(draft, Some(&item), arg)?
         }
         _ => return Err(wrong_arity("delex")),
     };
-    Ok(Reply::count(holds && draft.delete(&words[1])))
+    Ok(Reply::count(holds && draft.delete(&args[1])))
 }
 
-fn getex(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    let key = &words[1];
-    let options = Options::parse(&words[2..], "persist")?;
+fn getex(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    let key = &args[1];
+    let options = Options::parse(&args[2..], "persist")?;
     let Options { when: None, returns_old: false, lifetime } = options else {
         return Err(SYNTAX_ERROR);
     };
@@ -242,13 +245,13 @@ fn getex(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     draft.whole_string(item).map(Reply::Bulk)
 }
 
-fn mset(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    let (pairs, []) = words[1..].as_chunks() else { return Err(wrong_arity("mset")) };
+fn mset(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    let (pairs, []) = args[1..].as_chunks() else { return Err(wrong_arity("mset")) };
     store_all(draft, pairs).map(|()| Reply::OK)
 }
 
-fn msetnx(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    let (pairs, []) = words[1..].as_chunks() else { return Err(wrong_arity("msetnx")) };
+fn msetnx(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    let (pairs, []) = args[1..].as_chunks() else { return Err(wrong_arity("msetnx")) };
     if pairs.iter().any(|[key, _]| draft.get(key).is_some()) {
         return Ok(Reply::Integer(0));
     }
@@ -256,10 +259,10 @@ fn msetnx(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
 }
 
 /// `MSETEX count key value... [NX | XX] [EX | PX | EXAT | PXAT time | KEEPTTL]`
-fn msetex(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    let count = integer(&words[1]).filter(|count| (1..=i32::MAX.into()).contains(count));
+fn msetex(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    let count = integer(&args[1]).filter(|count| (1..=i32::MAX.into()).contains(count));
     let count = count.ok_or(Reply::fixed_error("ERR invalid numkeys value or out of range"))?;
-    let (pairs, options) = words[2..].split_at_checked(2 * count as usize).ok_or(SYNTAX_ERROR)?;
+    let (pairs, options) = args[2..].split_at_checked(2 * count as usize).ok_or(SYNTAX_ERROR)?;
     let (pairs, _) = pairs.as_chunks::<2>();
     let Options { when, returns_old, lifetime } = Options::parse(options, "keepttl")?;
     if returns_old || matches!(when, Some(When::Compared(..))) {
@@ -286,18 +289,18 @@ fn msetex(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     Ok(Reply::Integer(1))
 }
 
-fn append(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    let key = &words[1];
-    let more = &words[2][..];
+fn append(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    let key = &args[1];
+    let suffix = &args[2][..];
     let old = string(draft.get(key))?;
     let end = value_of(&old).len();
-    draft.edit_string("append", key, old, &[(end, more)]).map(Reply::count)
+    draft.edit_string("append", key, old, &[(end, suffix)]).map(Reply::count)
 }
 
-fn setrange(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    let key = &words[1];
-    let offset = number(&words[2])?;
-    let part = &words[3];
+fn setrange(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    let key = &args[1];
+    let offset = number(&args[2])?;
+    let part = &args[3];
     if offset < 0 {
         return Err(Reply::fixed_error("ERR offset is out of range"));
     }
@@ -376,14 +379,14 @@ pub(super) enum Comparison {
 }
 
 impl Comparison {
-    pub(super) fn of_option(word: &[u8]) -> Option<Comparison> {
+    pub(super) fn of_option(arg: &[u8]) -> Option<Comparison> {
         let options = [
             ("ifeq", Comparison::SameValue),
             ("ifne", Comparison::OtherValue),
             ("ifdeq", Comparison::SameDigest),
             ("ifdne", Comparison::OtherDigest),
         ];
-        options.into_iter().find(|(name, _)| is(word, name)).map(|(_, comparison)| comparison)
+        options.into_iter().find(|(name, _)| is(arg, name)).map(|(_, comparison)| comparison)
     }
 
     /// Returns whether the comparison holds. A missing string differs from every argument.
@@ -392,13 +395,13 @@ impl Comparison {
         self,
         draft: &mut Draft<'_>,
         item: Option<&Item>,
-        word: &[u8],
+        arg: &[u8],
     ) -> Result<bool, Reply> {
-        draft.charge(word.len());
+        draft.charge(arg.len());
         let is_same = match (item, self) {
             (None, _) => false,
-            (Some(item), Self::SameValue | Self::OtherValue) => item.string().equals(word),
-            (Some(item), _) if word.len() == DIGEST_DIGITS => is(word, &digest_of(draft, item)?),
+            (Some(item), Self::SameValue | Self::OtherValue) => item.string().equals(arg),
+            (Some(item), _) if arg.len() == DIGEST_DIGITS => is(arg, &digest_of(draft, item)?),
             _ => return Err(Reply::fixed_error("ERR must be exactly 16 hexadecimal characters")),
         };
         Ok(is_same == matches!(self, Self::SameValue | Self::SameDigest))

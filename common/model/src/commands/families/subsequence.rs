@@ -33,16 +33,16 @@ struct Options {
 }
 
 impl Options {
-    fn parse(words: &[Bytes]) -> Result<Options, Reply> {
+    fn parse(args: &[Bytes]) -> Result<Options, Reply> {
         let mut options = Options::default();
-        let mut words = words.iter();
-        while let Some(word) = words.next() {
-            match word {
-                _ if is(word, "len") => options.wants_length = true,
-                _ if is(word, "idx") => options.wants_matches = true,
-                _ if is(word, "withmatchlen") => options.with_lengths = true,
-                _ if is(word, "minmatchlen") => {
-                    options.least_length = number(words.next().ok_or(SYNTAX_ERROR)?)?;
+        let mut args = args.iter();
+        while let Some(arg) = args.next() {
+            match arg {
+                _ if is(arg, "len") => options.wants_length = true,
+                _ if is(arg, "idx") => options.wants_matches = true,
+                _ if is(arg, "withmatchlen") => options.with_lengths = true,
+                _ if is(arg, "minmatchlen") => {
+                    options.least_length = number(args.next().ok_or(SYNTAX_ERROR)?)?;
                 }
                 _ => return Err(SYNTAX_ERROR),
             }
@@ -69,17 +69,17 @@ impl Match {
     }
 }
 
-fn lcs(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+fn lcs(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
     const NO_STRING: Reply =
         Reply::fixed_error("ERR The specified keys must contain string values");
     const TOO_LONG: Reply = Reply::fixed_error(
         "ERR Insufficient memory, transient memory for LCS exceeds proto-max-bulk-len",
     );
-    let first = string(draft.read(&words[1])).or(Err(NO_STRING))?;
-    let second = string(draft.read(&words[2])).or(Err(NO_STRING))?;
+    let first = string(draft.read(&args[1])).or(Err(NO_STRING))?;
+    let second = string(draft.read(&args[2])).or(Err(NO_STRING))?;
     let first = value_of(&first);
     let second = value_of(&second);
-    let options = Options::parse(&words[3..])?;
+    let options = Options::parse(&args[3..])?;
     if (first.len() + 1).saturating_mul(second.len() + 1) > MOST_CELLS {
         return Err(TOO_LONG);
     }
@@ -107,17 +107,20 @@ fn table(first: &[u8], second: &[u8]) -> Vec<u8> {
     let row_bytes = second.len().div_ceil(8);
     let mut table = vec![0; first.len() * row_bytes];
     let mut carries = vec![false; first.len()];
+
+    // Process 64 columns at a time. `carries` passes each row's carry on to the next strip, and
+    // `match_masks` gives the columns in which each byte value occurs.
     for (strip, columns) in second.chunks(64).enumerate() {
-        let mut places = [0_u64; 256];
-        columns.iter().enumerate().for_each(|(at, byte)| places[usize::from(*byte)] |= 1 << at);
-        let mut flat = u64::MAX;
+        let mut match_masks = [0_u64; 256];
+        columns.iter().enumerate().for_each(|(at, byte)| match_masks[usize::from(*byte)] |= 1 << at);
+        let mut no_increase = u64::MAX;
         let width = columns.len().div_ceil(8);
         for ((byte, carry), row) in first.iter().zip(&mut carries).zip(table.chunks_mut(row_bytes))
         {
-            let equal = places[usize::from(*byte)];
-            let sum = u128::from(flat) + u128::from(flat & equal) + u128::from(*carry);
-            (flat, *carry) = (sum as u64 | flat & !equal, sum >> 64 != 0);
-            row[8 * strip..][..width].copy_from_slice(&(!flat).to_le_bytes()[..width]);
+            let equal = match_masks[usize::from(*byte)];
+            let sum = u128::from(no_increase) + u128::from(no_increase & equal) + u128::from(*carry);
+            (no_increase, *carry) = (sum as u64 | no_increase & !equal, sum >> 64 != 0);
+            row[8 * strip..][..width].copy_from_slice(&(!no_increase).to_le_bytes()[..width]);
         }
     }
     table
@@ -130,6 +133,8 @@ fn matches(first: &[u8], second: &[u8]) -> Vec<Match> {
     let table = table(first, second);
     let row_bytes = second.len().div_ceil(8);
     let mut matches: Vec<Match> = Vec::new();
+
+    // Walk back from the last cell. `ends` holds the lengths of the two remaining prefixes.
     let mut ends = [first.len(), second.len()];
     while let [Some(row), Some(column)] = ends.map(|end| end.checked_sub(1)) {
         if first[row] == second[column] {

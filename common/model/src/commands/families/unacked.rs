@@ -1,13 +1,14 @@
 //! Ensures that an element taken by a blocking pop is never lost. The element is always either in
 //! its queue, delivered, or kept *in doubt*.
 //!
-//! ```text
-//! node                                    cluster
-//! BRPOP jobs 0, with the tag 7       -->  pops "mail", and keeps it under 7
-//! the socket has taken the reply: ack 7   -->  forgets it
-//! or the client is gone: requeue 7        -->  puts it back
-//! or the node has died                         keeps it: it is in doubt after ten seconds
-//! ```
+//! The client's node sends each blocking pop with a *delivery tag*. The cluster pops the element
+//! and keeps a copy under that tag. Then one of three things happens:
+//!
+//! - The node writes the reply to the client's socket and *acknowledges* the tag. The cluster
+//!   deletes the copy.
+//! - The client has disconnected, so the node *requeues* the tag. The cluster puts the element
+//!   back.
+//! - The node dies. The cluster keeps the copy, and considers it in doubt after ten seconds.
 //!
 //! A delivery tag identifies one attempt of one pop. To *settle* a pop is to acknowledge or requeue
 //! it. The first settlement removes the tag, so retries are harmless. `INDOUBT` lists the pops that
@@ -47,24 +48,26 @@ const INDOUBT: &[Spec] = &[
 ];
 
 /// `unacked.settle ACKED REQUEUED`. Each argument is a sequence of big-endian 64-bit tags.
-fn settle(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    let tags = |word: &Bytes| match word.as_chunks() {
+fn settle(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    let tags = |arg: &Bytes| match arg.as_chunks() {
         (tags, []) => Ok(Vec::from_iter(tags.iter().copied().map(u64::from_be_bytes))),
         _ => Err(SYNTAX_ERROR),
     };
-    let acked = tags(&words[1])?;
-    let requeued = tags(&words[2])?;
+    let acked = tags(&args[1])?;
+    let requeued = tags(&args[2])?;
     let unacked = open(draft)?;
-    let early = requeued.iter().copied().filter(|tag| unacked.get(&tag.to_be_bytes()).is_none());
-    withdrawn::note(draft, &Vec::from_iter(early))?;
+
+    // A requeue may overtake its pop. Remember such tags, so that the late pop takes nothing.
+    let unknown_tags = requeued.iter().copied().filter(|tag| unacked.get(&tag.to_be_bytes()).is_none());
+    withdrawn::note(draft, &Vec::from_iter(unknown_tags))?;
     drop(unacked);
     settle_pops(draft, &acked, &requeued).map(Reply::count)
 }
 
 /// Returns the tags of the pops in doubt whose keys match the optional pattern and are accessible
 /// to the client.
-fn matching(draft: &mut Draft<'_>, words: &[Bytes]) -> Result<Vec<u64>, Reply> {
-    let pattern = match &words[2..] {
+fn matching(draft: &mut Draft<'_>, args: &[Bytes]) -> Result<Vec<u64>, Reply> {
+    let pattern = match &args[2..] {
         [] => &b"*"[..],
         [pattern] => pattern,
         _ => return Err(SYNTAX_ERROR),
@@ -73,9 +76,9 @@ fn matching(draft: &mut Draft<'_>, words: &[Bytes]) -> Result<Vec<u64>, Reply> {
     let scope = draft.scope();
     // Require the permissions of the equivalent commands, given first for lists and then for sorted
     // sets.
-    let like: [&[&'static str]; 2] = match () {
-        () if is(&words[1], "return") => [&["lrange", "lpush"], &["zrange", "zadd"]],
-        () if is(&words[1], "drop") => [&["lpop"], &["zpopmin"]],
+    let equivalent_commands: [&[&'static str]; 2] = match () {
+        () if is(&args[1], "return") => [&["lrange", "lpush"], &["zrange", "zadd"]],
+        () if is(&args[1], "drop") => [&["lpop"], &["zpopmin"]],
         () => [&["lrange"], &["zrange"]],
     };
     let db = draft.db();
@@ -83,7 +86,7 @@ fn matching(draft: &mut Draft<'_>, words: &[Bytes]) -> Result<Vec<u64>, Reply> {
     tags_of(draft, |pop, work_bytes| {
         pop.is_in_doubt(now_ms)
             && pop.key.starts_with(&scope.prefix)
-            && like[usize::from(pop.origin == Origin::SortedSet)]
+            && equivalent_commands[usize::from(pop.origin == Origin::SortedSet)]
                 .iter()
                 .all(|name| scope.decide_as(name, Keyspace::Key(pop.key)).is_ok())
             && (pop.db == db || scope.decide_as("select", Keyspace::Unnamed).is_ok())
@@ -91,13 +94,13 @@ fn matching(draft: &mut Draft<'_>, words: &[Bytes]) -> Result<Vec<u64>, Reply> {
     })
 }
 
-fn count(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    matching(draft, words).map(|tags| Reply::count(tags.len()))
+fn count(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    matching(draft, args).map(|tags| Reply::count(tags.len()))
 }
 
 /// Replies with the tag, database, key, age in milliseconds and elements of each pop, oldest first.
-fn list(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    let tags = matching(draft, words)?;
+fn list(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    let tags = matching(draft, args)?;
     let unacked = open(draft)?;
     let find = |tag: u64| UnackedPop::decode(tag, unacked.get(&tag.to_be_bytes())?);
     let mut pops = Vec::from_iter(tags.into_iter().filter_map(find));
@@ -114,13 +117,13 @@ fn list(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     pops.iter().map(row).collect::<Result<_, _>>().map(Reply::Array)
 }
 
-fn return_matching(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    let tags = matching(draft, words)?;
+fn return_matching(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    let tags = matching(draft, args)?;
     settle_pops(draft, &[], &tags).map(Reply::count)
 }
 
-fn drop_matching(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    let tags = matching(draft, words)?;
+fn drop_matching(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    let tags = matching(draft, args)?;
     settle_pops(draft, &tags, &[]).map(Reply::count)
 }
 
@@ -159,11 +162,11 @@ impl Origin {
 
     /// Returns the origin of a blocking command whose reply holds the only copy of its elements, or
     /// `None` for any other command. `BLMOVE` and `XREADGROUP` leave their elements in the store.
-    pub fn of(words: &[Bytes]) -> Option<Origin> {
-        let name = words.first()?;
+    pub fn of(args: &[Bytes]) -> Option<Origin> {
+        let name = args.first()?;
         if is(name, "blmpop") {
-            let keys = usize::try_from(integer(words.get(2)?)?).ok()?;
-            let is_left = is(words.get(keys.checked_add(3)?)?, "left");
+            let keys = usize::try_from(integer(args.get(2)?)?).ok()?;
+            let is_left = is(args.get(keys.checked_add(3)?)?, "left");
             return Some(if is_left { Origin::Left } else { Origin::Right });
         }
         let others = [
@@ -187,10 +190,9 @@ impl Origin {
 ///
 /// Each unacknowledged pop is a field of a single hash in `CHANNELS_DB`:
 ///
-/// ```text
-/// field  the delivery tag:u64, big-endian
-/// value  revision:number popped_ms:number expires_ms:number db:u8 origin:u8 key:bytes part:bytes*
-/// ```
+/// - The field's name is the delivery tag, as a big-endian `u64`.
+/// - Its value holds `revision`, `popped_ms` and `expires_ms` as varints, `db` and `origin` as one
+///   byte each, and then the key and the parts, each preceded by its length.
 ///
 /// The parts are the elements in reply order, with each member of a sorted set followed by its
 /// score.
@@ -276,14 +278,14 @@ fn save(draft: &mut Draft<'_>, unacked: Open<Hash>) -> Result<(), Reply> {
     draft.within(CHANNELS_DB, |draft| draft.save(unacked))
 }
 
-/// Records the elements in `reply` under `tag`, if `words` is a blocking pop that returned any.
+/// Records the elements in `reply` under `tag`, if `args` is a blocking pop that returned any.
 pub(crate) fn keep(
     draft: &mut Draft<'_>,
     tag: u64,
-    words: &[Bytes],
+    args: &[Bytes],
     reply: &Reply,
 ) -> Result<(), Reply> {
-    let origin = Origin::of(words).filter(|_| draft.version() >= DELIVERY_TAGS);
+    let origin = Origin::of(args).filter(|_| draft.version() >= DELIVERY_TAGS);
     let (Some(origin), Reply::Array(parts)) = (origin, reply) else { return Ok(()) };
     let [Reply::Bulk(key), elements @ ..] = &parts[..] else { return Ok(()) };
     let mut packed = Vec::new();
@@ -303,6 +305,8 @@ pub(crate) fn keep(
     save(draft, unacked)
 }
 
+/// Appends the strings in `parts` to `out`, each preceded by its length. Nested arrays are
+/// flattened.
 fn pack(parts: &[Reply], out: &mut Vec<u8>) {
     for part in parts {
         match part {
@@ -392,10 +396,10 @@ pub(crate) fn forget(draft: &mut Draft<'_>, databases: &Range<Db>) -> Result<(),
 
 /// After a swap of two databases, moves their pops along with their keys.
 pub(crate) fn swap(draft: &mut Draft<'_>, [one, other]: [Db; 2]) -> Result<(), Reply> {
-    let before = open(draft)?;
+    let original = open(draft)?;
     let mut unacked = open(draft)?;
-    for pop in UnackedPop::all(&before) {
-        draft.spend(before.lookup_bytes() + pop.bytes())?;
+    for pop in UnackedPop::all(&original) {
+        draft.spend(original.lookup_bytes() + pop.bytes())?;
         if [one, other].contains(&pop.db) {
             let db = if pop.db == one { other } else { one };
             unacked.insert(&pop.tag.to_be_bytes(), &UnackedPop { db, ..pop }.encode());

@@ -60,12 +60,13 @@ const HASH_BYTES: usize = 400 << 20;
 /// time.
 const RULE_BYTES: usize = 256;
 
-fn change(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    let words = &words[1..];
-    let spec = Spec::of(words.iter().map(|word| &word[..]));
-    let spec = spec.filter(|it| it.verb == Some(Verb::Configure) && it.takes(words.len()));
+/// Implements [`CHANGE_SETTINGS`].
+fn change(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    let args = &args[1..];
+    let spec = Spec::of(args.iter().map(|arg| &arg[..]));
+    let spec = spec.filter(|it| it.verb == Some(Verb::Configure) && it.takes(args.len()));
     let Some(spec @ Spec { rule: Rule::Plain(rule), .. }) = spec else { return Err(SYNTAX_ERROR) };
-    let reply = spec.run(*rule, draft, words)?;
+    let reply = spec.run(*rule, draft, args)?;
     Ok(Reply::Array(vec![Reply::count(draft.settings().version()), reply]))
 }
 
@@ -77,6 +78,8 @@ pub(super) fn find(draft: &Draft<'_>, name: &str) -> Option<User> {
         user.is_nopass &= !(name == DEFAULT_USER && user.is_enabled && settings.needs_login());
         return Some(user);
     }
+
+    // The user has no ACL rules, so derive equivalent ones from its prefix and write permission.
     let logins = Vec::from_iter(settings.users().filter(|it| it.name == name.as_bytes()));
     let Some(first) = logins.first() else {
         return (name == DEFAULT_USER && !settings.needs_login()).then(User::open);
@@ -96,8 +99,11 @@ pub(super) fn store(draft: &mut Draft<'_>, users: Vec<(String, Option<User>)>) -
     let in_files = settings.names_in_files();
     let keeps_login = settings.needs_login() && users.iter().all(|it| it.0 != DEFAULT_USER);
     let size = |name: &str, value: &str| name.len() + value.len() + ENTRY_BYTES;
-    let before: usize = settings.user_entries().map(|(name, it)| size(name, &it.value)).sum();
-    let mut after = before;
+    let old_bytes: usize = settings.user_entries().map(|(name, it)| size(name, &it.value)).sum();
+    let mut new_bytes = old_bytes;
+
+    // Build the settings entries. Deleting a user who is defined in a file needs a tombstone that
+    // overrides the file.
     let mut entries = Vec::new();
     for (name, user) in users {
         let value = match user {
@@ -106,16 +112,18 @@ pub(super) fn store(draft: &mut Draft<'_>, users: Vec<(String, Option<User>)>) -
             None => String::new(),
         };
         let key = format!("{USER}{name}");
-        after += size(&name, &value);
-        after -= settings.entry(&key).map_or(0, |old| size(&name, &old.value));
+        new_bytes += size(&name, &value);
+        new_bytes -= settings.entry(&key).map_or(0, |old| size(&name, &old.value));
         entries.push((key, value));
     }
-    if after > MAX_USERS_BYTES.max(before) && entries.iter().any(|it| it.1.starts_with(ACL_USER)) {
+
+    // Deletions, and changes that do not increase the size, are allowed even above the limit.
+    if new_bytes > MAX_USERS_BYTES.max(old_bytes) && entries.iter().any(|it| it.1.starts_with(ACL_USER)) {
         return Err(Reply::fixed_error(
             "STORELIMIT the users would take more than 4 MiB, not executed: delete some",
         ));
     }
-    draft.spend(8 * after)?;
+    draft.spend(8 * new_bytes)?;
     entries.iter().for_each(|(key, value)| draft.configure(key, value));
     // The last user created by `store user` was deleted or converted to ACL rules. That must not
     // disable authentication.
@@ -125,32 +133,35 @@ pub(super) fn store(draft: &mut Draft<'_>, users: Vec<(String, Option<User>)>) -
     Ok(Reply::OK)
 }
 
-fn setuser(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    let name = User::check_name(&words[2]).map_err(|why| Reply::error(format!("ERR {why}")))?;
-    let rules = || words[3..].iter().map(|word| &word[..]);
+fn setuser(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    let name = User::check_name(&args[2]).map_err(|reason| Reply::error(format!("ERR {reason}")))?;
+    let rules = || args[3..].iter().map(|arg| &arg[..]);
     let all_channels = draft.settings().gives_all_channels();
     let user = find(draft, name).unwrap_or_else(|| {
         let mut new = User::new(all_channels);
         new.created = draft.revision();
         new
     });
+
+    // Removing a password with `<` may check it against every salted hash, which is slow, so charge
+    // for that in advance.
     let salted = user.passwords.iter().filter(|it| matches!(it, Password::Salted(_))).count()
         + rules().filter(|it| it.starts_with(b"#p")).count();
     let hashes = (salted * rules().filter(|it| it.starts_with(b"<")).count()).min(1 << 20);
     draft.spend(hashes * HASH_BYTES + RULE_BYTES * rules().map(<[u8]>::len).sum::<usize>())?;
-    let user = user.with_rules(rules(), all_channels).map_err(|(rule, why)| match why {
-        Some(why) => quoting("ERR Error in ACL SETUSER modifier '", &rule, &format!("': {why}")),
+    let user = user.with_rules(rules(), all_channels).map_err(|(rule, reason)| match reason {
+        Some(reason) => quoting("ERR Error in ACL SETUSER modifier '", &rule, &format!("': {reason}")),
         None => quoting("ERR Unmatched parenthesis in acl selector starting at '", &rule, "'."),
     })?;
     store(draft, vec![(name.to_owned(), Some(user))])
 }
 
-fn deluser(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    if words[2..].iter().any(|name| name == DEFAULT_USER) {
+fn deluser(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    if args[2..].iter().any(|name| name == DEFAULT_USER) {
         return Err(Reply::fixed_error("ERR The 'default' user cannot be removed"));
     }
     let mut known = draft.settings().user_names();
-    let names = words[2..].iter().filter(|name| known.remove(&name[..]));
+    let names = args[2..].iter().filter(|name| known.remove(&name[..]));
     let users =
         Vec::from_iter(names.flat_map(|it| str::from_utf8(it)).map(|it| (it.to_owned(), None)));
     let count = Reply::count(users.len());
@@ -159,11 +170,11 @@ fn deluser(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
 
 /// Implements `acl.load`. Users created by `store user` are kept. If the file omits `default`, that
 /// user is kept too, whereas Redis would open it to everyone.
-fn load(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    draft.spend(RULE_BYTES * words[1].len())?;
+fn load(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    draft.spend(RULE_BYTES * args[1].len())?;
     let settings = draft.settings();
-    let mut new = parse_file(&words[1], settings.gives_all_channels())
-        .map_err(|why| Reply::error(format!("ERR the ACL file, {why}. No user was changed")))?;
+    let mut new = parse_file(&args[1], settings.gives_all_channels())
+        .map_err(|reason| Reply::error(format!("ERR the ACL file, {reason}. No user was changed")))?;
     // As at startup, `nopass` does not disable authentication that is required by users defined
     // elsewhere.
     let has_other_logins = settings.has_file_of_users() || settings.added_users().next().is_some();
@@ -174,6 +185,8 @@ fn load(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
         default.is_nopass = false;
         default.passwords = find(draft, DEFAULT_USER).map(|it| it.passwords).unwrap_or_default();
     }
+
+    // Users who remain keep their creation revision. Those missing from the file are deleted.
     let mut users = Vec::new();
     for (name, old) in settings.acl_users(settings.redis_conf()) {
         match new.get_mut(name) {

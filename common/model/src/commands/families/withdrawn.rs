@@ -26,22 +26,22 @@ const MAX_TAGS: usize = 64 * 1024;
 pub(super) fn note(draft: &mut Draft<'_>, tags: &[u64]) -> Result<(), Reply> {
     draft.within(CHANNELS_DB, |draft| {
         let now_ms = draft.now_ms() as f64;
-        let mut all = draft.open::<SortedSet>(&WITHDRAWN)?;
+        let mut withdrawn = draft.open::<SortedSet>(&WITHDRAWN)?;
         for tag in tags {
             draft.step()?;
-            all.insert(&tag.to_be_bytes(), now_ms);
+            withdrawn.insert(&tag.to_be_bytes(), now_ms);
         }
-        let old = all.count_below_score(now_ms - 2.0 * SESSION_TTL.as_millis() as f64, false);
-        let forgotten = old.max(all.len().saturating_sub(MAX_TAGS));
+        let expired = withdrawn.count_below_score(now_ms - 2.0 * SESSION_TTL.as_millis() as f64, false);
+        let forgotten = expired.max(withdrawn.len().saturating_sub(MAX_TAGS));
         if forgotten > 0 {
-            all.remove_range(0..forgotten);
+            withdrawn.remove_range(0..forgotten);
         }
-        draft.save(all)
+        draft.save(withdrawn)
     })
 }
 
 /// Returns whether the client's node has given up on the pop with this tag.
 pub(crate) fn is_withdrawn(draft: &mut Draft<'_>, tag: u64) -> bool {
-    let all = draft.within(CHANNELS_DB, |draft| draft.open::<SortedSet>(&WITHDRAWN));
-    all.is_ok_and(|all| all.score(&tag.to_be_bytes()).is_some())
+    let withdrawn = draft.within(CHANNELS_DB, |draft| draft.open::<SortedSet>(&WITHDRAWN));
+    withdrawn.is_ok_and(|withdrawn| withdrawn.score(&tag.to_be_bytes()).is_some())
 }

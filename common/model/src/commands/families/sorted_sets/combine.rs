@@ -37,11 +37,11 @@ enum Aggregate {
 }
 
 impl Aggregate {
-    fn parse(word: &[u8]) -> Result<Self, Reply> {
-        match word {
-            _ if is(word, "sum") => Ok(Aggregate::Sum),
-            _ if is(word, "min") => Ok(Aggregate::Min),
-            _ if is(word, "max") => Ok(Aggregate::Max),
+    fn parse(arg: &[u8]) -> Result<Self, Reply> {
+        match arg {
+            _ if is(arg, "sum") => Ok(Aggregate::Sum),
+            _ if is(arg, "min") => Ok(Aggregate::Min),
+            _ if is(arg, "max") => Ok(Aggregate::Max),
             _ => Err(SYNTAX_ERROR),
         }
     }
@@ -120,44 +120,44 @@ struct Combination {
 impl Combination {
     fn parse(
         draft: &mut Draft<'_>,
-        words: &[Bytes],
+        args: &[Bytes],
         operation: Operator,
         output: Output,
     ) -> Result<Self, Reply> {
         let at = if output == Output::Store { 2 } else { 1 };
-        let Ok(count @ 1..) = usize::try_from(number(&words[at])?) else {
-            let name = String::from_utf8_lossy(&words[0]).to_lowercase();
+        let Ok(count @ 1..) = usize::try_from(number(&args[at])?) else {
+            let name = String::from_utf8_lossy(&args[0]).to_lowercase();
             let text = format!("ERR at least 1 input key is needed for '{name}' command");
             return Err(Reply::error(text));
         };
-        let (keys, options) = words[at + 1..].split_at_checked(count).ok_or(SYNTAX_ERROR)?;
+        let (keys, options) = args[at + 1..].split_at_checked(count).ok_or(SYNTAX_ERROR)?;
         let inputs = keys.iter().map(|key| Input::open(draft, key)).collect::<Result<_, _>>()?;
         let aggregate = Aggregate::Sum;
-        let mut it = Combination { operation, inputs, aggregate, has_scores: false, limit: 0 };
-        it.read_options(options, output)?;
+        let mut parsed = Combination { operation, inputs, aggregate, has_scores: false, limit: 0 };
+        parsed.read_options(options, output)?;
         if operation != Operator::Difference {
             // Start with the smallest input, which bounds the size of an intersection. The order
             // also determines how sums are rounded.
-            it.inputs.sort_by_key(Input::len);
+            parsed.inputs.sort_by_key(Input::len);
         }
-        Ok(it)
+        Ok(parsed)
     }
 
-    fn read_options(&mut self, mut words: &[Bytes], output: Output) -> Result<(), Reply> {
+    fn read_options(&mut self, mut args: &[Bytes], output: Output) -> Result<(), Reply> {
         const INVALID_WEIGHT: Reply = Reply::fixed_error("ERR weight value is not a float");
         let aggregates = self.operation != Operator::Difference && output != Output::Count;
-        while let Some(name) = words.split_off_first() {
+        while let Some(name) = args.split_off_first() {
             if is(name, "weights") && aggregates {
-                let weights = words.split_off(..self.inputs.len()).ok_or(SYNTAX_ERROR)?;
+                let weights = args.split_off(..self.inputs.len()).ok_or(SYNTAX_ERROR)?;
                 for (input, weight) in self.inputs.iter_mut().zip(weights) {
                     input.weight = double::parse(weight).ok_or(INVALID_WEIGHT)?;
                 }
             } else if is(name, "aggregate") && aggregates {
-                self.aggregate = Aggregate::parse(words.split_off_first().ok_or(SYNTAX_ERROR)?)?;
+                self.aggregate = Aggregate::parse(args.split_off_first().ok_or(SYNTAX_ERROR)?)?;
             } else if is(name, "withscores") && output == Output::List {
                 self.has_scores = true;
             } else if is(name, "limit") && output == Output::Count {
-                let limit = words.split_off_first().ok_or(SYNTAX_ERROR)?;
+                let limit = args.split_off_first().ok_or(SYNTAX_ERROR)?;
                 self.limit = count_from(0, limit, "ERR LIMIT can't be negative")?;
             } else {
                 return Err(SYNTAX_ERROR);
@@ -207,8 +207,8 @@ impl Combination {
     }
 }
 
-fn combine(draft: &mut Draft<'_>, words: &[Bytes], operation: Operator, output: Output) -> Answer {
-    let combination = Combination::parse(draft, words, operation, output)?;
+fn combine(draft: &mut Draft<'_>, args: &[Bytes], operation: Operator, output: Output) -> Answer {
+    let combination = Combination::parse(draft, args, operation, output)?;
     let mut members = combination.members(draft)?;
     match output {
         Output::Count => Ok(Reply::count(members.len())),
@@ -218,7 +218,7 @@ fn combine(draft: &mut Draft<'_>, words: &[Bytes], operation: Operator, output: 
                 Operator::Intersection => "zinterstore",
                 Operator::Difference => "zdiffstore",
             };
-            store(draft, event, &words[1], members)
+            store(draft, event, &args[1], members)
         }
         Output::List => {
             members.sort_unstable_by(SortedSet::order);
@@ -227,30 +227,30 @@ fn combine(draft: &mut Draft<'_>, words: &[Bytes], operation: Operator, output: 
     }
 }
 
-pub(super) fn zunion(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    combine(draft, words, Operator::Union, Output::List)
+pub(super) fn zunion(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    combine(draft, args, Operator::Union, Output::List)
 }
 
-pub(super) fn zinter(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    combine(draft, words, Operator::Intersection, Output::List)
+pub(super) fn zinter(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    combine(draft, args, Operator::Intersection, Output::List)
 }
 
-pub(super) fn zdiff(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    combine(draft, words, Operator::Difference, Output::List)
+pub(super) fn zdiff(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    combine(draft, args, Operator::Difference, Output::List)
 }
 
-pub(super) fn zunionstore(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    combine(draft, words, Operator::Union, Output::Store)
+pub(super) fn zunionstore(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    combine(draft, args, Operator::Union, Output::Store)
 }
 
-pub(super) fn zinterstore(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    combine(draft, words, Operator::Intersection, Output::Store)
+pub(super) fn zinterstore(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    combine(draft, args, Operator::Intersection, Output::Store)
 }
 
-pub(super) fn zdiffstore(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    combine(draft, words, Operator::Difference, Output::Store)
+pub(super) fn zdiffstore(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    combine(draft, args, Operator::Difference, Output::Store)
 }
 
-pub(super) fn zintercard(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    combine(draft, words, Operator::Intersection, Output::Count)
+pub(super) fn zintercard(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    combine(draft, args, Operator::Intersection, Output::Count)
 }

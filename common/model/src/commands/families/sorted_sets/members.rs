@@ -24,22 +24,22 @@ pub(crate) struct AddOptions {
 }
 
 impl AddOptions {
-    /// Consumes the options at the front of `words`. `has_scores` is `false` for `GEOADD`, which
+    /// Consumes the options at the front of `args`. `has_scores` is `false` for `GEOADD`, which
     /// has no score-related options.
-    pub(crate) fn take(words: &mut &[Bytes], has_scores: bool) -> AddOptions {
+    pub(crate) fn take(args: &mut &[Bytes], has_scores: bool) -> AddOptions {
         let mut options = AddOptions::default();
-        while let [word, rest @ ..] = *words {
-            let option = match word {
-                _ if is(word, "nx") => &mut options.only_new,
-                _ if is(word, "xx") => &mut options.only_old,
-                _ if is(word, "ch") => &mut options.counts_changes,
-                _ if has_scores && is(word, "gt") => &mut options.only_greater,
-                _ if has_scores && is(word, "lt") => &mut options.only_less,
-                _ if has_scores && is(word, "incr") => &mut options.increments,
+        while let [arg, rest @ ..] = *args {
+            let option = match arg {
+                _ if is(arg, "nx") => &mut options.only_new,
+                _ if is(arg, "xx") => &mut options.only_old,
+                _ if is(arg, "ch") => &mut options.counts_changes,
+                _ if has_scores && is(arg, "gt") => &mut options.only_greater,
+                _ if has_scores && is(arg, "lt") => &mut options.only_less,
+                _ if has_scores && is(arg, "incr") => &mut options.increments,
                 _ => break,
             };
             *option = true;
-            *words = rest;
+            *args = rest;
         }
         options
     }
@@ -78,6 +78,8 @@ impl AddOptions {
         for &(member, given) in members {
             draft.check_elements(&[member])?;
             draft.spend(2 * set.lookup_bytes(member))?;
+
+            // The callback cannot fail, so it passes its result out through `chosen`.
             let mut chosen = Ok(None);
             let old = set.update(member, |old| {
                 chosen = self.new_score(old, given);
@@ -93,16 +95,16 @@ impl AddOptions {
     }
 }
 
-pub(super) fn zadd(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    add(draft, words, false)
+pub(super) fn zadd(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    add(draft, args, false)
 }
 
-pub(super) fn zincrby(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    add(draft, words, true)
+pub(super) fn zincrby(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    add(draft, args, true)
 }
 
-fn add(draft: &mut Draft<'_>, words: &[Bytes], increments: bool) -> Answer {
-    let mut rest = &words[2..];
+fn add(draft: &mut Draft<'_>, args: &[Bytes], increments: bool) -> Answer {
+    let mut rest = &args[2..];
     let mut options = AddOptions::take(&mut rest, true);
     options.increments |= increments;
     let (pairs @ [_, ..], []) = rest.as_chunks() else { return Err(SYNTAX_ERROR) };
@@ -112,21 +114,21 @@ fn add(draft: &mut Draft<'_>, words: &[Bytes], increments: bool) -> Answer {
         draft.step()?;
         members.push((&member[..], double::parse(score).ok_or(NOT_A_FLOAT)?));
     }
-    options.add(draft, &words[1], &members)
+    options.add(draft, &args[1], &members)
 }
 
-pub(super) fn zrem(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    let mut set = draft.open::<SortedSet>(&words[1])?;
+pub(super) fn zrem(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    let mut set = draft.open::<SortedSet>(&args[1])?;
     let mut removed = 0;
-    for member in &words[2..] {
+    for member in &args[2..] {
         draft.spend(2 * set.lookup_bytes(member))?;
         removed += usize::from(set.remove(member));
     }
     draft.save_as("zrem", set).map(|()| Reply::count(removed))
 }
 
-pub(super) fn zcard(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    let set = draft.open_to_read::<SortedSet>(&words[1])?;
+pub(super) fn zcard(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    let set = draft.open_to_read::<SortedSet>(&args[1])?;
     draft.spend(set.lookup_bytes(b"")).map(|()| Reply::count(set.len()))
 }
 
@@ -143,49 +145,49 @@ fn score_or_nil(draft: &mut Draft<'_>, score: Option<f64>) -> Answer {
     score.map_or(Ok(Reply::Nil), |score| replies::score(draft, score))
 }
 
-pub(super) fn zscore(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    let set = draft.open_to_read::<SortedSet>(&words[1])?;
-    score_of(draft, &set, &words[2]).and_then(|score| score_or_nil(draft, score))
+pub(super) fn zscore(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    let set = draft.open_to_read::<SortedSet>(&args[1])?;
+    score_of(draft, &set, &args[2]).and_then(|score| score_or_nil(draft, score))
 }
 
-pub(super) fn zmscore(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    let set = draft.open_to_read::<SortedSet>(&words[1])?;
+pub(super) fn zmscore(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    let set = draft.open_to_read::<SortedSet>(&args[1])?;
     let reply =
         |member: &Bytes| score_of(draft, &set, member).and_then(|it| score_or_nil(draft, it));
-    words[2..].iter().map(reply).collect::<Result<_, _>>().map(Reply::Array)
+    args[2..].iter().map(reply).collect::<Result<_, _>>().map(Reply::Array)
 }
 
-pub(super) fn zrank(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    rank(draft, words, false)
+pub(super) fn zrank(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    rank(draft, args, false)
 }
 
-pub(super) fn zrevrank(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    rank(draft, words, true)
+pub(super) fn zrevrank(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    rank(draft, args, true)
 }
 
-fn rank(draft: &mut Draft<'_>, words: &[Bytes], is_reversed: bool) -> Answer {
-    let has_score = match &words[3..] {
+fn rank(draft: &mut Draft<'_>, args: &[Bytes], is_reversed: bool) -> Answer {
+    let has_score = match &args[3..] {
         [] => false,
         [option] if is(option, "withscore") => true,
         [_] => return Err(SYNTAX_ERROR),
         _ => return Err(wrong_arity(if is_reversed { "zrevrank" } else { "zrank" })),
     };
-    let set = draft.open_to_read::<SortedSet>(&words[1])?;
-    draft.spend(2 * set.lookup_bytes(&words[2]))?;
-    let Some((rank, score)) = set.rank(&words[2]) else {
+    let set = draft.open_to_read::<SortedSet>(&args[1])?;
+    draft.spend(2 * set.lookup_bytes(&args[2]))?;
+    let Some((rank, score)) = set.rank(&args[2]) else {
         return Ok(if has_score { Reply::NilArray } else { Reply::Nil });
     };
     let rank = Reply::count(if is_reversed { set.len() - 1 - rank } else { rank });
     Ok(if has_score { Reply::Array(vec![rank, replies::score(draft, score)?]) } else { rank })
 }
 
-pub(super) fn zscan(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    let cursor = scan::cursor(&words[2])?;
-    let set = draft.open_to_read::<SortedSet>(&words[1])?;
+pub(super) fn zscan(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    let cursor = scan::cursor(&args[2])?;
+    let set = draft.open_to_read::<SortedSet>(&args[1])?;
     if !set.exists() {
         return Ok(scan::page(0, Vec::new()));
     }
-    let options = scan::Options::parse(&words[3..], Scanned::ScoredMembers)?;
+    let options = scan::Options::parse(&args[3..], Scanned::ScoredMembers)?;
     let (members, next) = set.page(cursor, options.count);
     let mut parts = Vec::new();
     for (member, score) in members {
@@ -200,9 +202,9 @@ pub(super) fn zscan(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     Ok(scan::page(next, parts))
 }
 
-pub(super) fn zrandmember(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    let sample = Sample::parse(&words[2..], "withscores")?;
-    let set = draft.open_to_read::<SortedSet>(&words[1])?;
+pub(super) fn zrandmember(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    let sample = Sample::parse(&args[2..], "withscores")?;
+    let set = draft.open_to_read::<SortedSet>(&args[1])?;
     let Some(Sample { count, has_values }) = sample else {
         let chosen = set.at(random::rank(draft, set.len()));
         return chosen.map_or(Ok(Reply::Nil), |(member, _)| draft.bulk(member));

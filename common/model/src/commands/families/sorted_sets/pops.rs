@@ -17,10 +17,10 @@ enum End {
 }
 
 impl End {
-    fn parse(word: &[u8]) -> Result<End, Reply> {
-        match word {
-            _ if is(word, "min") => Ok(End::Min),
-            _ if is(word, "max") => Ok(End::Max),
+    fn parse(arg: &[u8]) -> Result<End, Reply> {
+        match arg {
+            _ if is(arg, "min") => Ok(End::Min),
+            _ if is(arg, "max") => Ok(End::Max),
             _ => Err(SYNTAX_ERROR),
         }
     }
@@ -61,19 +61,19 @@ fn first_filled(
     Ok(None)
 }
 
-fn pop(draft: &mut Draft<'_>, words: &[Bytes], end: End) -> Answer {
-    let (count, listing) = match &words[2..] {
+fn pop(draft: &mut Draft<'_>, args: &[Bytes], end: End) -> Answer {
+    let (count, listing) = match &args[2..] {
         [] => (1, Listing::Flat),
         [count] => (pop_count(count)?, Listing::of(draft, true)),
         _ => return Err(SYNTAX_ERROR),
     };
-    let set = draft.open::<SortedSet>(&words[1])?;
+    let set = draft.open::<SortedSet>(&args[1])?;
     end.take(draft, set, count, listing).map(Reply::Array)
 }
 
 /// See [`Spec::demand`](crate::commands::Spec::demand).
-pub(crate) fn demand(name: &str, words: &[Bytes]) -> Option<Demand> {
-    let (keys, count, timeout) = match (name, words) {
+pub(crate) fn demand(name: &str, args: &[Bytes]) -> Option<Demand> {
+    let (keys, count, timeout) = match (name, args) {
         ("bzpopmin" | "bzpopmax", [_, keys @ .., timeout]) => (keys, 1, timeout),
         ("bzmpop", [_, timeout, rest @ ..]) => {
             MultiPop::parse(rest, End::parse).map(|pop| (pop.keys, pop.count, timeout)).ok()?
@@ -83,21 +83,21 @@ pub(crate) fn demand(name: &str, words: &[Bytes]) -> Option<Demand> {
     Some(Demand::new(keys, &Want::SortedSet, count, valid_timeout_ms(timeout)?))
 }
 
-fn blocking_pop(draft: &mut Draft<'_>, words: &[Bytes], end: End) -> Answer {
-    let [_, keys @ .., timeout] = words else { return Err(SYNTAX_ERROR) };
+fn blocking_pop(draft: &mut Draft<'_>, args: &[Bytes], end: End) -> Answer {
+    let [_, keys @ .., timeout] = args else { return Err(SYNTAX_ERROR) };
     timeout_ms(draft, timeout)?;
     let Some((key, set)) = first_filled(draft, keys)? else { return Ok(Reply::NilArray) };
     let parts = end.take(draft, set, 1, Listing::Flat)?;
     Ok(Reply::Array([key].into_iter().chain(parts).collect()))
 }
 
-pub(super) fn zmpop(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    pop_from_first(draft, &MultiPop::parse(&words[1..], End::parse)?)
+pub(super) fn zmpop(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    pop_from_first(draft, &MultiPop::parse(&args[1..], End::parse)?)
 }
 
-pub(super) fn bzmpop(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    let pop = MultiPop::parse(&words[2..], End::parse)?;
-    timeout_ms(draft, &words[1])?;
+pub(super) fn bzmpop(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    let pop = MultiPop::parse(&args[2..], End::parse)?;
+    timeout_ms(draft, &args[1])?;
     pop_from_first(draft, &pop)
 }
 
@@ -107,18 +107,18 @@ fn pop_from_first(draft: &mut Draft<'_>, pop: &MultiPop<'_, End>) -> Answer {
     Ok(Reply::Array(vec![key, Reply::Array(pairs)]))
 }
 
-pub(super) fn zpopmin(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    pop(draft, words, End::Min)
+pub(super) fn zpopmin(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    pop(draft, args, End::Min)
 }
 
-pub(super) fn zpopmax(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    pop(draft, words, End::Max)
+pub(super) fn zpopmax(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    pop(draft, args, End::Max)
 }
 
-pub(super) fn bzpopmin(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    blocking_pop(draft, words, End::Min)
+pub(super) fn bzpopmin(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    blocking_pop(draft, args, End::Min)
 }
 
-pub(super) fn bzpopmax(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    blocking_pop(draft, words, End::Max)
+pub(super) fn bzpopmax(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    blocking_pop(draft, args, End::Max)
 }

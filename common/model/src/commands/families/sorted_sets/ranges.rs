@@ -32,15 +32,15 @@ enum Cut<'a> {
 }
 
 impl<'a> Cut<'a> {
-    fn of_score(word: &[u8], is_max: bool) -> Result<Self, Reply> {
-        let open = word.strip_prefix(b"(");
-        let score = double::parse_leniently(open.unwrap_or(word));
+    fn of_score(arg: &[u8], is_max: bool) -> Result<Self, Reply> {
+        let exclusive = arg.strip_prefix(b"(");
+        let score = double::parse_leniently(exclusive.unwrap_or(arg));
         let score = score.ok_or(Reply::fixed_error("ERR min or max is not a float"))?;
-        Ok(Cut::Score(score, is_max == open.is_none()))
+        Ok(Cut::Score(score, is_max == exclusive.is_none()))
     }
 
-    fn of_member(word: &'a [u8], is_max: bool) -> Result<Self, Reply> {
-        match word {
+    fn of_member(arg: &'a [u8], is_max: bool) -> Result<Self, Reply> {
+        match arg {
             [b'-'] | [b'-', 0, ..] => Ok(Cut::First),
             [b'+'] | [b'+', 0, ..] => Ok(Cut::Last),
             [b'[', member @ ..] => Ok(Cut::Member(member, is_max)),
@@ -102,8 +102,8 @@ struct Query<'a> {
 impl<'a> Query<'a> {
     /// Parses a range query. `fixed` gives the kind of range and whether it is reversed for older
     /// commands, whose names imply both.
-    fn parse(words: &'a [Bytes], fixed: Option<(By, bool)>, stores: bool) -> Result<Self, Reply> {
-        let [first, second, options @ ..] = words else { return Err(SYNTAX_ERROR) };
+    fn parse(args: &'a [Bytes], fixed: Option<(By, bool)>, stores: bool) -> Result<Self, Reply> {
+        let [first, second, options @ ..] = args else { return Err(SYNTAX_ERROR) };
         let (mut by, mut is_reversed) = fixed.unzip();
         let mut offset = 0;
         let mut count = -1;
@@ -145,7 +145,7 @@ impl<'a> Query<'a> {
         let (all, part) = match self.ends {
             Ends::Indexes(..) => (0..set.len(), found),
             Ends::Cuts(..) => {
-                let at_most = |number: i64, most| number.try_into().unwrap_or(usize::MAX).min(most);
+                let at_most = |number: i64, max| number.try_into().unwrap_or(usize::MAX).min(max);
                 let skipped = at_most(self.offset, found.len());
                 let taken = at_most(self.count, found.len() - skipped);
                 (found, skipped..skipped + taken)
@@ -160,9 +160,9 @@ impl<'a> Query<'a> {
 
 /// Runs `ZRANGE`, or an older command whose name implies the kind of range and whether it is
 /// reversed.
-fn list(draft: &mut Draft<'_>, words: &[Bytes], fixed: Option<(By, bool)>) -> Answer {
-    let query = Query::parse(&words[2..], fixed, false)?;
-    let set = draft.open_to_read::<SortedSet>(&words[1])?;
+fn list(draft: &mut Draft<'_>, args: &[Bytes], fixed: Option<(By, bool)>) -> Answer {
+    let query = Query::parse(&args[2..], fixed, false)?;
+    let set = draft.open_to_read::<SortedSet>(&args[1])?;
     let members = set.range(query.ranks(draft, &set)?);
     let listing = Listing::of(draft, query.has_scores);
     match query.is_reversed {
@@ -171,11 +171,11 @@ fn list(draft: &mut Draft<'_>, words: &[Bytes], fixed: Option<(By, bool)>) -> An
     }
 }
 
-pub(super) fn zrangestore(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    let query = Query::parse(&words[3..], None, true)?;
-    let set = draft.open_to_read::<SortedSet>(&words[2])?;
+pub(super) fn zrangestore(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    let query = Query::parse(&args[3..], None, true)?;
+    let set = draft.open_to_read::<SortedSet>(&args[2])?;
     let ranks = query.ranks(draft, &set)?;
-    store(draft, "zrangestore", &words[1], set.range(ranks))
+    store(draft, "zrangestore", &args[1], set.range(ranks))
 }
 
 /// Replaces any item at `key` with a sorted set of `members`, which must be distinct. Replies with
@@ -186,24 +186,24 @@ pub(crate) fn store<'a>(
     key: &Bytes,
     members: impl IntoIterator<Item = Scored<'a>>,
 ) -> Answer {
-    let mut charged = Vec::new();
+    let mut collected = Vec::new();
     for (member, score) in members {
         draft.spend(SortedSet::building_bytes(member))?;
-        charged.push((member, score));
+        collected.push((member, score));
     }
-    let count = Reply::count(charged.len());
-    draft.replace(event, key, SortedSet::of_members(charged)).map(|()| count)
+    let count = Reply::count(collected.len());
+    draft.replace(event, key, SortedSet::of_members(collected)).map(|()| count)
 }
 
-fn count(draft: &mut Draft<'_>, words: &[Bytes], by: By) -> Answer {
-    let ends = Ends::parse(by, &words[2], &words[3])?;
-    let set = draft.open_to_read::<SortedSet>(&words[1])?;
+fn count(draft: &mut Draft<'_>, args: &[Bytes], by: By) -> Answer {
+    let ends = Ends::parse(by, &args[2], &args[3])?;
+    let set = draft.open_to_read::<SortedSet>(&args[1])?;
     ends.ranks(draft, &set).map(|ranks| Reply::count(ranks.len()))
 }
 
-fn remove(draft: &mut Draft<'_>, words: &[Bytes], by: By) -> Answer {
-    let ends = Ends::parse(by, &words[2], &words[3])?;
-    let set = draft.open::<SortedSet>(&words[1])?;
+fn remove(draft: &mut Draft<'_>, args: &[Bytes], by: By) -> Answer {
+    let ends = Ends::parse(by, &args[2], &args[3])?;
+    let set = draft.open::<SortedSet>(&args[1])?;
     let ranks = ends.ranks(draft, &set)?;
     let count = Reply::count(ranks.len());
     let event = match by {
@@ -229,46 +229,46 @@ pub(super) fn save_without(
     draft.save_as(event, set)
 }
 
-pub(super) fn zcount(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    count(draft, words, By::Score)
+pub(super) fn zcount(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    count(draft, args, By::Score)
 }
 
-pub(super) fn zlexcount(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    count(draft, words, By::Lex)
+pub(super) fn zlexcount(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    count(draft, args, By::Lex)
 }
 
-pub(super) fn zrange(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    list(draft, words, None)
+pub(super) fn zrange(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    list(draft, args, None)
 }
 
-pub(super) fn zrevrange(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    list(draft, words, Some((By::Rank, true)))
+pub(super) fn zrevrange(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    list(draft, args, Some((By::Rank, true)))
 }
 
-pub(super) fn zrangebyscore(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    list(draft, words, Some((By::Score, false)))
+pub(super) fn zrangebyscore(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    list(draft, args, Some((By::Score, false)))
 }
 
-pub(super) fn zrevrangebyscore(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    list(draft, words, Some((By::Score, true)))
+pub(super) fn zrevrangebyscore(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    list(draft, args, Some((By::Score, true)))
 }
 
-pub(super) fn zrangebylex(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    list(draft, words, Some((By::Lex, false)))
+pub(super) fn zrangebylex(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    list(draft, args, Some((By::Lex, false)))
 }
 
-pub(super) fn zrevrangebylex(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    list(draft, words, Some((By::Lex, true)))
+pub(super) fn zrevrangebylex(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    list(draft, args, Some((By::Lex, true)))
 }
 
-pub(super) fn zremrangebyrank(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    remove(draft, words, By::Rank)
+pub(super) fn zremrangebyrank(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    remove(draft, args, By::Rank)
 }
 
-pub(super) fn zremrangebyscore(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    remove(draft, words, By::Score)
+pub(super) fn zremrangebyscore(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    remove(draft, args, By::Score)
 }
 
-pub(super) fn zremrangebylex(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    remove(draft, words, By::Lex)
+pub(super) fn zremrangebylex(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    remove(draft, args, By::Lex)
 }

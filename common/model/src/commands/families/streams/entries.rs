@@ -38,6 +38,7 @@ struct Options {
     references: Option<References>,
 }
 
+/// Which entries survive trimming: the newest ones (`MAXLEN`), or those from an ID on (`MINID`).
 #[derive(Clone, Copy)]
 enum Keep {
     Last(usize),
@@ -53,12 +54,12 @@ enum NewId {
 }
 
 impl Options {
-    /// Consumes options from the front of `words`, stopping at the first argument that is not an
+    /// Consumes options from the front of `args`, stopping at the first argument that is not an
     /// option.
-    fn take(words: &mut &[Bytes], is_xadd: bool) -> Result<Options, Reply> {
+    fn take(args: &mut &[Bytes], is_xadd: bool) -> Result<Options, Reply> {
         let mut options = Options::default();
         loop {
-            *words = match *words {
+            *args = match *args {
                 [name, rest @ ..] if is_xadd && is(name, "nomkstream") => {
                     options.must_exist = true;
                     rest
@@ -112,7 +113,9 @@ impl Options {
 
     /// Trims a stream, and returns the number of entries removed.
     fn trim(&self, draft: &mut Draft<'_>, stream: &mut Stream) -> Result<usize, Reply> {
-        let (mut count, among) = match self.keep {
+        // `count` is the number of entries to remove, and `candidates` is the number of oldest
+        // entries from which they may be chosen.
+        let (mut count, candidates) = match self.keep {
             None => return Ok(0),
             Some(Keep::Last(len)) => (stream.len().saturating_sub(len), stream.len()),
             Some(Keep::From(id)) => [stream.count_below(id); 2].into(),
@@ -123,48 +126,50 @@ impl Options {
         if count == 0 || (self.is_approximate && is_in_first_node(stream, count)) {
             return Ok(0);
         }
-        self.references.unwrap_or_default().trim(draft, stream, count, among)
+        self.references.unwrap_or_default().trim(draft, stream, count, candidates)
     }
 }
 
-/// Returns whether Redis would certainly hold the entry at index `place` in its first node. With
+/// Returns whether Redis would certainly hold the entry at index `index` in its first node. With
 /// `~`, Redis removes only entire nodes, so it would then trim nothing.
 ///
 /// Redis's node boundaries depend on entries that have since been removed, so this store cannot
 /// reproduce them in general. If this function returns `false`, `~` trims exactly. That never
 /// leaves more entries than Redis would.
-fn is_in_first_node(stream: &Stream, place: usize) -> bool {
-    if place >= NODE_ENTRIES.min(stream.len()) || stream.entries_added() != stream.len() as u64 {
+fn is_in_first_node(stream: &Stream, index: usize) -> bool {
+    if index >= NODE_ENTRIES.min(stream.len()) || stream.entries_added() != stream.len() as u64 {
         return false;
     }
     let first = |count| stream.range(ALL_IDS).take(count);
-    let bytes = first(1).chain(first(place + 1)).map(|entry| {
+    let bytes = first(1).chain(first(index + 1)).map(|entry| {
         let fields = entry.fields().take(NODE_BYTES / FIELD_BYTES);
         fields.fold(ENTRY_BYTES, |sum, (name, value)| sum + FIELD_BYTES + name.len() + value.len())
     });
     bytes.sum::<usize>() < NODE_BYTES
 }
 
-fn syntax(why: &str) -> Reply {
-    Reply::error(format!("ERR syntax error, {why}"))
+fn syntax(reason: &str) -> Reply {
+    Reply::error(format!("ERR syntax error, {reason}"))
 }
 
-fn not_negative(word: &[u8], name: &str) -> Result<i64, Reply> {
-    match number(word)? {
+fn not_negative(arg: &[u8], name: &str) -> Result<i64, Reply> {
+    match number(arg)? {
         ..0 => Err(Reply::error(format!("ERR The {name} argument must be >= 0."))),
         number => Ok(number),
     }
 }
 
 impl NewId {
-    fn parse(word: &[u8]) -> Result<NewId, Reply> {
-        Ok(match word {
+    fn parse(arg: &[u8]) -> Result<NewId, Reply> {
+        Ok(match arg {
             b"*" => NewId::Any,
             [begin @ .., b'-', b'*'] => NewId::Within { ms: id(&[begin, b"-0"].concat())?.ms },
-            _ => NewId::Exactly(id(word)?),
+            _ => NewId::Exactly(id(arg)?),
         })
     }
 
+    /// Returns the ID of the new entry. Fails unless it is greater than `last`, the stream's last
+    /// ID.
     fn after(self, last: StreamId, now_ms: u64) -> Result<StreamId, Reply> {
         let next = last.next().ok_or(Reply::fixed_error(
             "ERR The stream has exhausted the last possible ID, unable to add more items",
@@ -182,16 +187,16 @@ impl NewId {
 }
 
 /// `XADD key [NOMKSTREAM] [the options of XTRIM] id field value...`
-pub(super) fn xadd(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    let mut rest = &words[2..];
+pub(super) fn xadd(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    let mut rest = &args[2..];
     let options = Options::take(&mut rest, true)?;
-    let wanted = rest.split_off_first().map_or(Ok(NewId::Any), |word| NewId::parse(word))?;
+    let wanted = rest.split_off_first().map_or(Ok(NewId::Any), |arg| NewId::parse(arg))?;
     options.check(true)?;
     let (fields @ [_, ..], []) = rest.as_chunks() else { return Err(wrong_arity("xadd")) };
     if wanted == NewId::Exactly(StreamId::MIN) {
         return Err(Reply::fixed_error("ERR The ID specified in XADD must be greater than 0-0"));
     }
-    let mut stream = open(draft, &words[1])?;
+    let mut stream = open(draft, &args[1])?;
     if options.must_exist && !stream.exists() {
         return Ok(Reply::Nil);
     }
@@ -201,31 +206,31 @@ pub(super) fn xadd(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     let removed = options.trim(draft, &mut stream)?;
     draft.save_as("xadd", stream)?;
     if removed > 0 {
-        draft.notify(Class::Stream, "xtrim", &words[1]);
+        draft.notify(Class::Stream, "xtrim", &args[1]);
     }
     id_reply(draft, id)
 }
 
 /// `XTRIM key MAXLEN|MINID [=|~] threshold [LIMIT count] [KEEPREF|DELREF|ACKED]`
-pub(super) fn xtrim(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    let mut rest = &words[2..];
+pub(super) fn xtrim(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    let mut rest = &args[2..];
     let options = Options::take(&mut rest, false)?;
     if !rest.is_empty() {
         return Err(SYNTAX_ERROR);
     }
     options.check(false)?;
-    let mut stream = open(draft, &words[1])?;
+    let mut stream = open(draft, &args[1])?;
     let removed = options.trim(draft, &mut stream)?;
     draft.save_as("xtrim", stream).map(|()| Reply::count(removed))
 }
 
-pub(super) fn xdel(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    let mut stream = open(draft, &words[1])?;
+pub(super) fn xdel(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    let mut stream = open(draft, &args[1])?;
     if !stream.exists() {
         return Ok(Reply::Integer(0));
     }
     let mut removed = 0;
-    for id in ids(&words[2..])? {
+    for id in ids(&args[2..])? {
         draft.spend(2 * LOOKUP_BYTES)?;
         removed += usize::from(stream.remove(id));
     }
@@ -233,27 +238,27 @@ pub(super) fn xdel(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
 }
 
 /// `XSETID key id [ENTRIESADDED count] [MAXDELETEDID id]`
-pub(super) fn xsetid(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
+pub(super) fn xsetid(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
     const NEGATIVE: Reply = Reply::fixed_error("ERR entries_added must be positive");
     let too_small = |what, than| {
         Err(Reply::error(format!("ERR The {what} specified in XSETID is smaller than {than}")))
     };
-    let last_id = id(&words[2])?;
+    let last_id = id(&args[2])?;
     let mut added = None;
     let mut deleted = StreamId::MIN;
-    for option in words[3..].chunks(2) {
+    for option in args[3..].chunks(2) {
         match option {
             [name, count] if is(name, "entriesadded") => {
                 added = Some(u64::try_from(number(count)?).map_err(|_| NEGATIVE)?);
             }
-            [name, word] if is(name, "maxdeletedid") => deleted = id(word)?,
+            [name, arg] if is(name, "maxdeletedid") => deleted = id(arg)?,
             _ => return Err(SYNTAX_ERROR),
         }
         if last_id < deleted {
             return too_small("ID", "the provided max_deleted_entry_id");
         }
     }
-    let mut stream = open(draft, &words[1])?;
+    let mut stream = open(draft, &args[1])?;
     let added = added.unwrap_or(stream.entries_added());
     if !stream.exists() {
         return Err(NO_SUCH_KEY);
@@ -267,36 +272,36 @@ pub(super) fn xsetid(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     let deleted = if deleted == StreamId::MIN { stream.max_deleted_id() } else { deleted };
     stream.set_past(last_id, added, deleted);
     draft.save(stream)?;
-    draft.notify(Class::Stream, "xsetid", &words[1]);
+    draft.notify(Class::Stream, "xsetid", &args[1]);
     Ok(Reply::OK)
 }
 
-pub(super) fn xlen(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    Ok(Reply::count(open_to_read(draft, &words[1])?.len()))
+pub(super) fn xlen(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    Ok(Reply::count(open_to_read(draft, &args[1])?.len()))
 }
 
-pub(super) fn xrange(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    range(draft, words, interval(&words[2], &words[3])?, false)
+pub(super) fn xrange(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    range(draft, args, interval(&args[2], &args[3])?, false)
 }
 
-pub(super) fn xrevrange(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    range(draft, words, interval(&words[3], &words[2])?, true)
+pub(super) fn xrevrange(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    range(draft, args, interval(&args[3], &args[2])?, true)
 }
 
 fn range(
     draft: &mut Draft<'_>,
-    words: &[Bytes],
+    args: &[Bytes],
     ids: RangeInclusive<StreamId>,
     is_reversed: bool,
 ) -> Answer {
     let mut count = i64::MAX;
-    for option in words[4..].chunks(2) {
+    for option in args[4..].chunks(2) {
         count = match option {
             [name, count] if is(name, "count") => number(count)?,
             _ => return Err(SYNTAX_ERROR),
         };
     }
-    let stream = open_to_read(draft, &words[1])?;
+    let stream = open_to_read(draft, &args[1])?;
     let entries = stream.range(ids);
     match is_reversed {
         _ if count <= 0 && stream.exists() => Ok(Reply::NilArray),

@@ -48,11 +48,11 @@ struct Options {
 }
 
 impl Options {
-    fn parse(words: &[Bytes], is_create: bool) -> Result<Options, Reply> {
+    fn parse(args: &[Bytes], is_create: bool) -> Result<Options, Reply> {
         const NEGATIVE: Reply =
             Reply::fixed_error("ERR value for ENTRIESREAD must be positive or -1");
         let mut options = Options::default();
-        let mut rest = &words[5..];
+        let mut rest = &args[5..];
         loop {
             rest = match rest {
                 [] => return Ok(options),
@@ -67,7 +67,7 @@ impl Options {
                     };
                     rest
                 }
-                _ => return Err(subcommand_syntax(words)),
+                _ => return Err(subcommand_syntax(args)),
             }
         }
     }
@@ -80,62 +80,62 @@ fn existing(draft: &mut Draft<'_>, key: &Bytes) -> Result<Open<Stream>, Reply> {
     ))
 }
 
-fn create(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    let Options { makes_stream, entries_read } = Options::parse(words, true)?;
+fn create(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    let Options { makes_stream, entries_read } = Options::parse(args, true)?;
     let mut stream =
-        if makes_stream { open(draft, &words[2]) } else { existing(draft, &words[2]) }?;
-    if words.len() > 8 {
-        return Err(subcommand_syntax(words));
+        if makes_stream { open(draft, &args[2]) } else { existing(draft, &args[2]) }?;
+    if args.len() > 8 {
+        return Err(subcommand_syntax(args));
     }
-    let last_id = if words[4] == "$" { stream.last_id() } else { id(&words[4])? };
-    if stream.group(&words[3]).is_some() {
+    let last_id = if args[4] == "$" { stream.last_id() } else { id(&args[4])? };
+    if stream.group(&args[3]).is_some() {
         return Err(Reply::fixed_error("BUSYGROUP Consumer Group name already exists"));
     }
-    draft.check_elements(&words[3..4])?;
-    stream.add_group(&words[3], last_id, entries_read);
+    draft.check_elements(&args[3..4])?;
+    stream.add_group(&args[3], last_id, entries_read);
     draft.save_as("xgroup-create", stream).map(|()| Reply::OK)
 }
 
-fn set_id(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    let options = Options::parse(words, false)?;
-    let mut stream = existing(draft, &words[2])?;
-    let mut group = subcommand_group(&stream, words)?;
-    if words.len() > 7 {
-        return Err(subcommand_syntax(words));
+fn set_id(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    let options = Options::parse(args, false)?;
+    let mut stream = existing(draft, &args[2])?;
+    let mut group = subcommand_group(&stream, args)?;
+    if args.len() > 7 {
+        return Err(subcommand_syntax(args));
     }
-    group.last_id = if words[4] == "$" { stream.last_id() } else { bound(&words[4], 0)? };
+    group.last_id = if args[4] == "$" { stream.last_id() } else { bound(&args[4], 0)? };
     group.entries_read = options.entries_read;
-    stream.store_group(&words[3], &group);
+    stream.store_group(&args[3], &group);
     draft.save(stream)?;
-    draft.notify(Class::Stream, "xgroup-setid", &words[2]);
+    draft.notify(Class::Stream, "xgroup-setid", &args[2]);
     Ok(Reply::OK)
 }
 
-fn destroy(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    let mut stream = existing(draft, &words[2])?;
-    let was_there = stream.remove_group(&words[3]);
-    draft.save_as("xgroup-destroy", stream).map(|()| Reply::count(was_there))
+fn destroy(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    let mut stream = existing(draft, &args[2])?;
+    let existed = stream.remove_group(&args[3]);
+    draft.save_as("xgroup-destroy", stream).map(|()| Reply::count(existed))
 }
 
-fn create_consumer(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    let mut stream = existing(draft, &words[2])?;
-    let group = subcommand_group(&stream, words)?;
-    if stream.consumer(&group, &words[4]).is_some() {
+fn create_consumer(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    let mut stream = existing(draft, &args[2])?;
+    let group = subcommand_group(&stream, args)?;
+    if stream.consumer(&group, &args[4]).is_some() {
         return Ok(Reply::Integer(0));
     }
-    draft.check_elements(&words[4..])?;
-    let consumer = stream.see_consumer(&group, &words[4], now_ms(draft));
-    stream.store_consumer(&group, &words[4], &consumer);
+    draft.check_elements(&args[4..])?;
+    let consumer = stream.see_consumer(&group, &args[4], now_ms(draft));
+    stream.store_consumer(&group, &args[4], &consumer);
     draft.save_as("xgroup-createconsumer", stream).map(|()| Reply::Integer(1))
 }
 
-fn delete_consumer(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    let mut stream = existing(draft, &words[2])?;
-    let group = subcommand_group(&stream, words)?;
-    let consumer = stream.consumer(&group, &words[4]);
+fn delete_consumer(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    let mut stream = existing(draft, &args[2])?;
+    let group = subcommand_group(&stream, args)?;
+    let consumer = stream.consumer(&group, &args[4]);
     let pending = consumer.map_or(0, |consumer| stream.pending_count(&group, Some(&consumer)));
     draft.spend(pending.saturating_mul(LOOKUP_BYTES))?;
-    stream.remove_consumer(&group, &words[4]);
+    stream.remove_consumer(&group, &args[4]);
     draft.save_as("xgroup-delconsumer", stream).map(|()| Reply::count(pending))
 }
 
@@ -188,8 +188,8 @@ impl Progress {
     /// deleted.
     fn counter(&self, group: &Group) -> Option<u64> {
         let last_id = group.last_id;
-        let is_whole = last_id >= self.first_id && self.gap.is_none_or(|gap| gap < last_id);
-        group.entries_read.filter(|_| is_whole)
+        let is_accurate = last_id >= self.first_id && self.gap.is_none_or(|gap| gap < last_id);
+        group.entries_read.filter(|_| is_accurate)
     }
 
     /// Returns the number of entries added up to and including `id`. This is known only at the two

@@ -51,21 +51,21 @@ fn map(draft: &mut Draft<'_>, pairs: impl IntoIterator<Item = (&'static str, Rep
     pairs.collect::<Result<_, _>>().map(Reply::Map)
 }
 
-fn stream(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    if let [_, _, name] = words
+fn stream(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    if let [_, _, name] = args
         && let Some(prefix) = name.strip_prefix(CHANGES_PREFIX)
     {
         return changes::describe(draft, prefix);
     }
-    let stream = existing(draft, &words[2])?;
-    let full_count = match &words[3..] {
+    let stream = existing(draft, &args[2])?;
+    let full_count = match &args[3..] {
         [] => None,
         [full] if is(full, "full") => Some(DEFAULT_COUNT),
         [full, name, count] if is(full, "full") && is(name, "count") => match number(count)? {
             ..0 => Some(DEFAULT_COUNT),
             count => Some(limit(count)),
         },
-        _ => return Err(subcommand_syntax(words)),
+        _ => return Err(subcommand_syntax(args)),
     };
     let mut pairs = vec![
         ("length", Reply::count(stream.len())),
@@ -80,7 +80,7 @@ fn stream(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     if let Some(count) = full_count {
         pairs.push(("entries", array(draft, entries().take(count), entry_reply)?));
         let groups = array(draft, stream.groups(), |draft, (name, group)| {
-            full_group(draft, (&words[2], &stream), name, &group, count)
+            full_group(draft, (&args[2], &stream), name, &group, count)
         });
         pairs.push(("groups", groups?));
     } else {
@@ -119,13 +119,13 @@ fn full_group(
     pairs.extend(place(draft, stream, group)?);
     pairs.extend(full_pending(draft, stream, group, None, count)?);
     let consumers = array(draft, stream.consumers(group), |draft, (name, consumer)| {
-        let own = [
+        let fields = [
             ("name", draft.bulk(name)?),
             ("seen-time", Reply::count(draft.seen_ms(key, &consumer))),
             ("active-time", consumer.active_ms.map_or(Reply::Integer(-1), Reply::count)),
         ];
         let pending = full_pending(draft, stream, group, Some(&consumer), count)?;
-        map(draft, own.into_iter().chain(pending))
+        map(draft, fields.into_iter().chain(pending))
     });
     pairs.push(("consumers", consumers?));
     map(draft, pairs)
@@ -155,29 +155,29 @@ fn full_pending(
     Ok([("pel-count", total), ("pending", listed?)])
 }
 
-fn groups(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    let stream = existing(draft, &words[2])?;
+fn groups(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    let stream = existing(draft, &args[2])?;
     array(draft, stream.groups(), |draft, (name, group)| {
         let own = [
             ("name", draft.bulk(name)?),
             ("consumers", Reply::count(stream.consumers(&group).len())),
             ("pending", Reply::count(stream.pending_count(&group, None))),
         ];
-        let place = place(draft, &stream, &group)?;
-        map(draft, own.into_iter().chain(place))
+        let progress = place(draft, &stream, &group)?;
+        map(draft, own.into_iter().chain(progress))
     })
 }
 
-fn consumers(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    let stream = existing(draft, &words[2])?;
-    let group = subcommand_group(&stream, words)?;
+fn consumers(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    let stream = existing(draft, &args[2])?;
+    let group = subcommand_group(&stream, args)?;
     let now_ms = now_ms(draft);
     let consumers = counted_consumers(draft, &stream, &group)?;
     array(draft, consumers, |draft, (name, consumer, pending)| {
         let pairs = [
             ("name", draft.bulk(name)?),
             ("pending", Reply::count(pending)),
-            ("idle", elapsed(draft.seen_ms(&words[2], &consumer), now_ms)),
+            ("idle", elapsed(draft.seen_ms(&args[2], &consumer), now_ms)),
             ("inactive", consumer.active_ms.map_or(Reply::Integer(-1), |ms| elapsed(ms, now_ms))),
         ];
         map(draft, pairs)

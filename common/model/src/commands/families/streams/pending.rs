@@ -1,4 +1,7 @@
 //! Commands that list, acknowledge and claim the pending entries of a consumer group.
+//!
+//! An entry is *pending* from its delivery to a consumer until it is acknowledged. *Claiming*
+//! transfers a pending entry to another consumer.
 
 use std::ops::RangeInclusive;
 
@@ -16,11 +19,11 @@ use crate::commands::errors::SYNTAX_ERROR;
 /// The maximum number of pending entries that `XAUTOCLAIM` examines per entry that it may claim.
 const ATTEMPTS_PER_CLAIM: usize = 10;
 
-pub(super) fn xack(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    let mut stream = open(draft, &words[1])?;
-    let Some(group) = stream.group(&words[2]) else { return Ok(Reply::Integer(0)) };
+pub(super) fn xack(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    let mut stream = open(draft, &args[1])?;
+    let Some(group) = stream.group(&args[2]) else { return Ok(Reply::Integer(0)) };
     let mut acknowledged = 0;
-    for id in ids(&words[3..])? {
+    for id in ids(&args[3..])? {
         draft.spend(LOOKUP_BYTES)?;
         acknowledged += usize::from(stream.acknowledge(&group, id));
     }
@@ -32,9 +35,9 @@ fn is_idle(pending: &Pending, min_idle_ms: i64, now_ms: u64) -> bool {
 }
 
 /// `XPENDING key group [[IDLE ms] start end count [consumer]]`
-pub(super) fn xpending(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    let (min_idle_ms, rest) = match &words[3..] {
-        [] => return summary(draft, words),
+pub(super) fn xpending(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    let (min_idle_ms, rest) = match &args[3..] {
+        [] => return summary(draft, args),
         rest if !(3..=6).contains(&rest.len()) => return Err(SYNTAX_ERROR),
         [name, ms, rest @ ..] if is(name, "idle") => (number(ms)?, rest),
         rest => (0, rest),
@@ -42,8 +45,8 @@ pub(super) fn xpending(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     let [first, last, count, rest @ ..] = rest else { return Err(SYNTAX_ERROR) };
     let count = usize::try_from(number(count)?).unwrap_or(0);
     let ids = interval(first, last)?;
-    let stream = open_to_read(draft, &words[1])?;
-    let group = group_of(&stream, words)?;
+    let stream = open_to_read(draft, &args[1])?;
+    let group = group_of(&stream, args)?;
     let consumer = rest.first().map(|name| stream.consumer(&group, name));
     let mut found = Vec::new();
     for pending in stream.pending_range(&group, consumer.flatten().as_ref(), ids) {
@@ -65,9 +68,9 @@ pub(super) fn xpending(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
 
 /// Returns the summary form of `XPENDING`: the number of pending entries, their first and last IDs,
 /// and the count for each consumer.
-fn summary(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    let stream = open_to_read(draft, &words[1])?;
-    let group = group_of(&stream, words)?;
+fn summary(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    let stream = open_to_read(draft, &args[1])?;
+    let group = group_of(&stream, args)?;
     let mut pending = stream.pending_range(&group, None, ALL_IDS);
     let count = Reply::count(pending.len());
     let Some(first) = pending.next() else {
@@ -116,39 +119,40 @@ struct Claim {
 
 enum Claimed {
     Taken(Reply),
+    /// The entry is not pending, or has not been idle for long enough.
     Left,
     /// The entry was deleted from the stream, so it has been removed from the pending entries.
     Gone,
 }
 
 impl Claim {
-    fn new(draft: &Draft<'_>, words: &[Bytes], command: &str) -> Result<Claim, Reply> {
+    fn new(draft: &Draft<'_>, args: &[Bytes], command: &str) -> Result<Claim, Reply> {
         let invalid = || Reply::error(format!("ERR Invalid min-idle-time argument for {command}"));
-        let min_idle_ms = integer(&words[4]).ok_or_else(invalid)?;
+        let min_idle_ms = integer(&args[4]).ok_or_else(invalid)?;
         Ok(Claim { min_idle_ms, delivered_ms: now_ms(draft), ..Claim::default() })
     }
 
     /// Parses the options of `XCLAIM`.
-    fn set_options(&mut self, mut words: &[Bytes], now_ms: i64) -> Result<(), Reply> {
-        let number = |word: &[u8], name| {
+    fn set_options(&mut self, mut args: &[Bytes], now_ms: i64) -> Result<(), Reply> {
+        let number = |arg: &[u8], name| {
             let invalid = || Reply::error(format!("ERR Invalid {name} option argument for XCLAIM"));
-            integer(word).ok_or_else(invalid)
+            integer(arg).ok_or_else(invalid)
         };
-        let past = |ms| if (0..=now_ms).contains(&ms) { ms } else { now_ms }.cast_unsigned();
-        while let Some(name) = words.split_off_first() {
+        let clamp_to_past = |ms| if (0..=now_ms).contains(&ms) { ms } else { now_ms }.cast_unsigned();
+        while let Some(name) = args.split_off_first() {
             if is(name, "force") || is(name, "justid") {
                 *if is(name, "force") { &mut self.is_forced } else { &mut self.is_just_id } = true;
                 continue;
             }
-            match words.split_off_first() {
+            match args.split_off_first() {
                 Some(ms) if is(name, "idle") => {
-                    self.delivered_ms = past(now_ms.saturating_sub(number(ms, "IDLE")?));
+                    self.delivered_ms = clamp_to_past(now_ms.saturating_sub(number(ms, "IDLE")?));
                 }
-                Some(ms) if is(name, "time") => self.delivered_ms = past(number(ms, "TIME")?),
+                Some(ms) if is(name, "time") => self.delivered_ms = clamp_to_past(number(ms, "TIME")?),
                 Some(count) if is(name, "retrycount") => {
                     self.deliveries = number(count, "RETRYCOUNT")?.try_into().ok();
                 }
-                Some(word) if is(name, "lastid") => self.last_id = id(word)?,
+                Some(arg) if is(name, "lastid") => self.last_id = id(arg)?,
                 _ => {
                     let begin = &b"ERR Unrecognized XCLAIM option '"[..];
                     return Err(Reply::error([begin, name, b"'"].concat()));
@@ -158,6 +162,7 @@ impl Claim {
         Ok(())
     }
 
+    /// Tries to transfer the entry `id` to `consumer`.
     fn take(
         &self,
         draft: &mut Draft<'_>,
@@ -171,13 +176,15 @@ impl Claim {
             stream.acknowledge(group, id);
             return Ok(Claimed::Gone);
         };
-        let before = match stream.pending(group, id) {
+        let old_deliveries = match stream.pending(group, id) {
             Some(old) if is_idle(&old, self.min_idle_ms, now_ms(draft)) => old.deliveries,
             None if self.is_forced => 1,
             _ => return Ok(Claimed::Left),
         };
         let reply = if self.is_just_id { id_reply(draft, id) } else { entry_reply(draft, entry) }?;
-        let deliveries = self.deliveries.unwrap_or(before.wrapping_add((!self.is_just_id).into()));
+
+        // `RETRYCOUNT` overrides the delivery count, and `JUSTID` does not count as a delivery.
+        let deliveries = self.deliveries.unwrap_or(old_deliveries.wrapping_add((!self.is_just_id).into()));
         stream.store_pending(group, &consumer.pending(id, self.delivered_ms, deliveries));
         consumer.active_ms = Some(consumer.seen_ms);
         Ok(Claimed::Taken(reply))
@@ -186,38 +193,38 @@ impl Claim {
 
 /// `XCLAIM key group consumer min-idle id... [IDLE ms] [TIME ms] [RETRYCOUNT n] [FORCE] [JUSTID]
 /// [LASTID id]`
-pub(super) fn xclaim(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    let mut stream = open(draft, &words[1])?;
-    let mut group = group_of(&stream, words)?;
-    let mut claim = Claim::new(draft, words, "XCLAIM")?;
-    let ids: Vec<_> = words[5..].iter().map_while(|word| id(word).ok()).collect();
-    claim.set_options(&words[5 + ids.len()..], draft.now_ms())?;
-    draft.check_elements(&words[3..4])?;
+pub(super) fn xclaim(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    let mut stream = open(draft, &args[1])?;
+    let mut group = group_of(&stream, args)?;
+    let mut claim = Claim::new(draft, args, "XCLAIM")?;
+    let ids: Vec<_> = args[5..].iter().map_while(|arg| id(arg).ok()).collect();
+    claim.set_options(&args[5 + ids.len()..], draft.now_ms())?;
+    draft.check_elements(&args[3..4])?;
     if claim.last_id > group.last_id {
         group.last_id = claim.last_id;
-        stream.store_group(&words[2], &group);
+        stream.store_group(&args[2], &group);
     }
-    let mut consumer = see_consumer(draft, (&words[1], &mut stream), &group, &words[3]);
+    let mut consumer = see_consumer(draft, (&args[1], &mut stream), &group, &args[3]);
     let mut taken = Vec::new();
     for id in ids {
         if let Claimed::Taken(reply) = claim.take(draft, &mut stream, &group, &mut consumer, id)? {
             taken.push(reply);
         }
     }
-    draft.keep_consumer((&words[1], &mut stream), &group, &words[3], &consumer);
+    draft.keep_consumer((&args[1], &mut stream), &group, &args[3], &consumer);
     draft.save(stream).map(|()| Reply::Array(taken))
 }
 
 /// Parses the options of `XAUTOCLAIM`, and returns the count.
-fn automatic_options(claim: &mut Claim, mut words: &[Bytes]) -> Result<usize, Reply> {
+fn automatic_options(claim: &mut Claim, mut args: &[Bytes]) -> Result<usize, Reply> {
     /// The range of counts that Redis accepts.
     const COUNTS: RangeInclusive<i64> = 1..=i64::MAX / 16;
     let mut count = 100;
     loop {
-        words = match words {
+        args = match args {
             [] => return Ok(usize::try_from(count).unwrap_or(usize::MAX)),
-            [name, word, rest @ ..] if is(name, "count") => {
-                let valid = integer(word).filter(|count| COUNTS.contains(count));
+            [name, arg, rest @ ..] if is(name, "count") => {
+                let valid = integer(arg).filter(|count| COUNTS.contains(count));
                 count = valid.ok_or(Reply::fixed_error("ERR COUNT must be > 0"))?;
                 rest
             }
@@ -231,28 +238,32 @@ fn automatic_options(claim: &mut Claim, mut words: &[Bytes]) -> Result<usize, Re
 }
 
 /// `XAUTOCLAIM key group consumer min-idle start [COUNT n] [JUSTID]`
-pub(super) fn xautoclaim(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    let mut claim = Claim::new(draft, words, "XAUTOCLAIM")?;
-    let first = start(&words[5])?;
-    let count = automatic_options(&mut claim, &words[6..])?;
-    let mut stream = open(draft, &words[1])?;
-    let group = group_of(&stream, words)?;
-    draft.check_elements(&words[3..4])?;
-    let mut consumer = see_consumer(draft, (&words[1], &mut stream), &group, &words[3]);
-    let before = stream.clone();
-    let mut ids = before.pending_range(&group, None, first..=StreamId::MAX).map(|it| it.id);
-    let [mut taken, mut gone] = [Vec::new(), Vec::new()];
+pub(super) fn xautoclaim(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    let mut claim = Claim::new(draft, args, "XAUTOCLAIM")?;
+    let first = start(&args[5])?;
+    let count = automatic_options(&mut claim, &args[6..])?;
+    let mut stream = open(draft, &args[1])?;
+    let group = group_of(&stream, args)?;
+    draft.check_elements(&args[3..4])?;
+    let mut consumer = see_consumer(draft, (&args[1], &mut stream), &group, &args[3]);
+
+    // Iterate over a copy, because claiming modifies the stream.
+    let snapshot = stream.clone();
+    let mut ids = snapshot.pending_range(&group, None, first..=StreamId::MAX).map(|it| it.id);
+    let [mut taken, mut deleted] = [Vec::new(), Vec::new()];
     for id in ids.by_ref().take(count.saturating_mul(ATTEMPTS_PER_CLAIM)) {
         match claim.take(draft, &mut stream, &group, &mut consumer, id)? {
             Claimed::Taken(reply) => taken.push(reply),
-            Claimed::Gone => gone.push(id_reply(draft, id)?),
+            Claimed::Gone => deleted.push(id_reply(draft, id)?),
             Claimed::Left => {}
         }
-        if taken.len() + gone.len() == count {
+        if taken.len() + deleted.len() == count {
             break;
         }
     }
+
+    // The cursor is the next pending ID, or `0-0` if the scan is complete.
     let next = id_reply(draft, ids.next().unwrap_or_default())?;
-    draft.keep_consumer((&words[1], &mut stream), &group, &words[3], &consumer);
-    draft.save(stream).map(|()| Reply::Array(vec![next, Reply::Array(taken), Reply::Array(gone)]))
+    draft.keep_consumer((&args[1], &mut stream), &group, &args[3], &consumer);
+    draft.save(stream).map(|()| Reply::Array(vec![next, Reply::Array(taken), Reply::Array(deleted)]))
 }

@@ -1,4 +1,7 @@
 //! `XREAD` and `XREADGROUP`.
+//!
+//! These implementations always reply immediately. For `BLOCK`, [`demand`] tells the connection
+//! handler what to wait for.
 
 use bytes::Bytes;
 use collections::types::{Consumer, Group, Stream, StreamId};
@@ -42,7 +45,7 @@ struct Read<'w> {
 }
 
 impl<'w> Read<'w> {
-    fn parse(now_ms: i64, words: &'w [Bytes], has_group: bool) -> Result<Self, Reply> {
+    fn parse(now_ms: i64, args: &'w [Bytes], has_group: bool) -> Result<Self, Reply> {
         let mut read = Read {
             count: usize::MAX,
             block_ms: None,
@@ -57,9 +60,9 @@ impl<'w> Read<'w> {
                 "ERR The {option} option is only supported by XREADGROUP. You called XREAD instead."
             ))),
         };
-        let mut words = &words[1..];
+        let mut args = &args[1..];
         loop {
-            words = match words {
+            args = match args {
                 [name, ms, rest @ ..] if is(name, "block") => {
                     read.block_ms = Some(milliseconds(ms, now_ms)?);
                     rest
@@ -89,20 +92,20 @@ impl<'w> Read<'w> {
 }
 
 /// See [`Spec::demand`](crate::commands::Spec::demand). Reading pending entries never blocks.
-pub(crate) fn demand(name: &str, words: &[Bytes]) -> Option<Demand> {
+pub(crate) fn demand(name: &str, args: &[Bytes]) -> Option<Demand> {
     let has_group = name == "xreadgroup";
     let read = (has_group || name == "xread")
-        .then(|| Read::parse(FAR_FUTURE_MS, words, has_group))?
+        .then(|| Read::parse(FAR_FUTURE_MS, args, has_group))?
         .ok()?;
     let mut demand = Demand::new(read.keys, &Want::Above(None), read.count, read.block_ms?);
     demand.consumer = read.reader.map(|[_, consumer]| consumer.clone());
-    for ((key, want), word) in demand.wants.iter_mut().zip(read.ids) {
-        *want = match &word[..] {
+    for ((key, want), arg) in demand.wants.iter_mut().zip(read.ids) {
+        *want = match &arg[..] {
             _ if key.starts_with(CHANGES_PREFIX) => return None,
             b"$" if !has_group => Want::Above(None),
             b"+" if !has_group => Want::Last,
-            word if !has_group => Want::Above(Some(id(word).ok()?)),
-            word if word == b">" || id(word) == Ok(NEW_ENTRIES) => {
+            arg if !has_group => Want::Above(Some(id(arg).ok()?)),
+            arg if arg == b">" || id(arg) == Ok(NEW_ENTRIES) => {
                 Want::Group(read.reader?[0].clone())
             }
             _ => return None,
@@ -128,21 +131,24 @@ fn reply(draft: &Draft<'_>, found: Vec<(Reply, Reply)>) -> Reply {
     }
 }
 
-pub(super) fn xread(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    let read = Read::parse(draft.now_ms(), words, false)?;
+pub(super) fn xread(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    let read = Read::parse(draft.now_ms(), args, false)?;
+
+    // The connection handler serves change streams itself, so they get here only inside a
+    // transaction or script, or mixed with stored streams.
     match read.keys.iter().filter(|key| key.starts_with(CHANGES_PREFIX)).count() {
         0 => {}
         all if all == read.keys.len() => return Err(NOT_ALONE),
         _ => return Err(MIXED_STREAMS),
     }
     let mut found = Vec::new();
-    for (key, word) in read.keys.iter().zip(read.ids) {
+    for (key, arg) in read.keys.iter().zip(read.ids) {
         let stream = open_to_read(draft, key)?;
-        let entries = stream.range(above(match &word[..] {
+        let entries = stream.range(above(match &arg[..] {
             b"$" => stream.last_id(),
             b"+" => stream.top_id().previous().unwrap_or(StreamId::MIN),
             b">" => return Err(ONLY_FOR_GROUPS),
-            word => id(word)?,
+            arg => id(arg)?,
         }));
         if entries.len() > 0 {
             found.push((draft.bulk(key)?, array(draft, entries.take(read.count), entry_reply)?));
@@ -151,32 +157,32 @@ pub(super) fn xread(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
     Ok(reply(draft, found))
 }
 
-pub(super) fn xreadgroup(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    let read = Read::parse(draft.now_ms(), words, true)?;
+pub(super) fn xreadgroup(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    let read = Read::parse(draft.now_ms(), args, true)?;
     let names = read.reader.ok_or(Reply::fixed_error("ERR Missing GROUP option for XREADGROUP"))?;
-    let [group_name, name] = names;
+    let [group_name, consumer_name] = names;
     let group_in = |stream: &Stream, key| {
         let missing = || no_key_or_group(key, group_name, " in XREADGROUP with GROUP option");
         stream.group(group_name).ok_or_else(missing)
     };
     // Validate all keys and IDs before modifying any stream.
     let mut starts = Vec::new();
-    for (key, word) in read.keys.iter().zip(read.ids) {
-        draft.spend(LOOKUP_BYTES + group_name.len() + name.len())?;
+    for (key, arg) in read.keys.iter().zip(read.ids) {
+        draft.spend(LOOKUP_BYTES + group_name.len() + consumer_name.len())?;
         group_in(&*open(draft, key)?, key)?;
-        starts.push(match &word[..] {
+        starts.push(match &arg[..] {
             &[sign @ (b'$' | b'+')] => return Err(not_for_groups(sign.into())),
             b">" => NEW_ENTRIES,
-            word => id(word)?,
+            arg => id(arg)?,
         });
     }
-    draft.check_elements(&[name])?;
+    draft.check_elements(&[consumer_name])?;
     let mut found = Vec::new();
     for (key, start) in read.keys.iter().zip(starts) {
         draft.step()?;
         let mut stream = open(draft, key)?;
         let mut group = group_in(&stream, key)?;
-        let mut consumer = see_consumer(draft, (key, &mut stream), &group, name);
+        let mut consumer = see_consumer(draft, (key, &mut stream), &group, consumer_name);
         if start != NEW_ENTRIES {
             let entries = deliver_again(draft, &mut stream, &group, &consumer, start, read.count)?;
             found.push((draft.bulk(key)?, entries));
@@ -185,7 +191,7 @@ pub(super) fn xreadgroup(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
             found.push((draft.bulk(key)?, entries));
             stream.store_group(group_name, &group);
         }
-        draft.keep_consumer((key, &mut stream), &group, name, &consumer);
+        draft.keep_consumer((key, &mut stream), &group, consumer_name, &consumer);
         draft.save(stream)?;
     }
     Ok(reply(draft, found))
@@ -207,12 +213,12 @@ fn deliver(
     if read.needs_ack {
         // New entries can overlap the range of pending IDs only if the group was rewound.
         let last = stream.pending_range(group, None, ALL_IDS).next_back().map(|it| it.id);
-        let (among, beyond) = ids.split_at(ids.partition_point(|id| Some(*id) <= last));
-        for id in among {
+        let (overlapping, appended) = ids.split_at(ids.partition_point(|id| Some(*id) <= last));
+        for id in overlapping {
             draft.spend(3 * LOOKUP_BYTES)?;
             stream.store_pending(group, &consumer.pending(*id, consumer.seen_ms, 1));
         }
-        stream.append_pending(group, consumer, beyond);
+        stream.append_pending(group, consumer, appended);
         consumer.active_ms = Some(consumer.seen_ms);
     }
     Ok(reply)
@@ -228,11 +234,11 @@ fn deliver_again(
     after: StreamId,
     count: usize,
 ) -> Answer {
-    let before = stream.clone();
-    let pending = before.pending_range(group, Some(consumer), above(after)).take(count);
+    let snapshot = stream.clone();
+    let pending = snapshot.pending_range(group, Some(consumer), above(after)).take(count);
     array(draft, pending, |draft, pending| {
         draft.spend(2 * LOOKUP_BYTES)?;
-        let Some(entry) = before.get(pending.id) else {
+        let Some(entry) = snapshot.get(pending.id) else {
             return Ok(Reply::Array(vec![id_reply(draft, pending.id)?, Reply::NilArray]));
         };
         let deliveries = pending.deliveries.wrapping_add(1);

@@ -32,37 +32,40 @@ pub(super) enum References {
 }
 
 impl References {
-    pub(super) fn of_option(word: &[u8]) -> Option<References> {
+    pub(super) fn of_option(arg: &[u8]) -> Option<References> {
         let options = [("keepref", Self::Keep), ("delref", Self::Delete), ("acked", Self::Respect)];
-        options.into_iter().find(|(name, _)| is(word, name)).map(|(_, references)| references)
+        options.into_iter().find(|(name, _)| is(arg, name)).map(|(_, references)| references)
     }
 
-    /// Removes up to `count` of the first `among` entries, oldest first, and returns the number
-    /// removed.
+    /// Removes up to `count` of the first `candidates` entries, oldest first, and returns the
+    /// number removed.
     pub(super) fn trim(
         self,
         draft: &mut Draft<'_>,
         stream: &mut Stream,
         count: usize,
-        among: usize,
+        candidates: usize,
     ) -> Result<usize, Reply> {
         let groups = self.groups(draft, stream)?;
         let Some(read_by_all) = groups.iter().map(|group| group.last_id).min() else {
             stream.trim(count);
             return Ok(count);
         };
-        let before = stream.clone();
+        let snapshot = stream.clone();
         let ids = if self == Self::Respect { StreamId::MIN..=read_by_all } else { ALL_IDS };
+
+        // Collect the removable entries as runs of consecutive indexes. The runs are removed from
+        // the back, so that the remaining indexes stay valid.
         let mut runs: Vec<Range<usize>> = Vec::new();
         let mut removed = 0;
-        for (place, entry) in before.range(ids).take(among).enumerate() {
+        for (index, entry) in snapshot.range(ids).take(candidates).enumerate() {
             if removed == count {
                 break;
             }
             if self.release(draft, stream, &groups, entry.id)? {
                 removed += 1;
-                let start = runs.pop_if(|run| run.end == place).map_or(place, |run| run.start);
-                runs.push(start..place + 1);
+                let start = runs.pop_if(|run| run.end == index).map_or(index, |run| run.start);
+                runs.push(start..index + 1);
             }
         }
         runs.into_iter().rev().for_each(|run| stream.trim_at(run));
@@ -98,44 +101,44 @@ impl References {
 }
 
 /// Parses `[KEEPREF | DELREF | ACKED] IDS count id...`, in any order.
-fn parse(mut words: &[Bytes]) -> Result<(References, &[Bytes]), Reply> {
+fn parse(mut args: &[Bytes]) -> Result<(References, &[Bytes]), Reply> {
     const TOO_FEW: Reply =
         Reply::fixed_error("ERR The `numids` parameter must match the number of arguments");
     let mut references = None;
     let mut ids = None;
-    while let Some(word) = words.split_off_first() {
-        if is(word, "ids") {
-            let count = words.split_off_first().ok_or(SYNTAX_ERROR)?;
+    while let Some(arg) = args.split_off_first() {
+        if is(arg, "ids") {
+            let count = args.split_off_first().ok_or(SYNTAX_ERROR)?;
             let count = count_from(1, count, "ERR Number of IDs must be a positive integer")?;
-            ids = Some(words.split_off(..count).ok_or(TOO_FEW)?);
-        } else if references.replace(References::of_option(word).ok_or(SYNTAX_ERROR)?).is_some() {
+            ids = Some(args.split_off(..count).ok_or(TOO_FEW)?);
+        } else if references.replace(References::of_option(arg).ok_or(SYNTAX_ERROR)?).is_some() {
             return Err(SYNTAX_ERROR);
         }
     }
     Ok((references.unwrap_or_default(), ids.ok_or(SYNTAX_ERROR)?))
 }
 
-pub(super) fn xdelex(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    remove(draft, &words[1], None, &words[2..])
+pub(super) fn xdelex(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    remove(draft, &args[1], None, &args[2..])
 }
 
-pub(super) fn xackdel(draft: &mut Draft<'_>, words: &[Bytes]) -> Answer {
-    remove(draft, &words[1], Some(&words[2]), &words[3..])
+pub(super) fn xackdel(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    remove(draft, &args[1], Some(&args[2]), &args[3..])
 }
 
 /// Implements `XDELEX` and `XACKDEL`. If a group `name` is given, each ID is acknowledged first,
 /// and IDs that were not pending are skipped.
-fn remove(draft: &mut Draft<'_>, key: &Bytes, name: Option<&Bytes>, words: &[Bytes]) -> Answer {
+fn remove(draft: &mut Draft<'_>, key: &Bytes, name: Option<&Bytes>, args: &[Bytes]) -> Answer {
     let mut stream = open(draft, key)?;
-    let (references, words) = parse(words)?;
+    let (references, args) = parse(args)?;
     let group = name.and_then(|name| stream.group(name));
     if !stream.exists() || (name.is_some() && group.is_none()) {
-        return Ok(Reply::Array(vec![Reply::Integer(NOT_FOUND); words.len()]));
+        return Ok(Reply::Array(vec![Reply::Integer(NOT_FOUND); args.len()]));
     }
     let groups = references.groups(draft, &stream)?;
     let old_len = stream.len();
     let mut outcomes = Vec::new();
-    for id in ids(words)? {
+    for id in ids(args)? {
         draft.spend(3 * LOOKUP_BYTES)?;
         let outcome = if group.is_some_and(|group| !stream.acknowledge(&group, id)) {
             NOT_FOUND

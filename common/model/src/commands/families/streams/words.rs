@@ -43,8 +43,8 @@ pub(super) fn open_to_read(draft: &mut Draft<'_>, key: &Bytes) -> Result<Open<St
 }
 
 /// Returns the group of a command whose first arguments are a key and a group name.
-pub(super) fn group_of(stream: &Stream, words: &[Bytes]) -> Result<Group, Reply> {
-    stream.group(&words[2]).ok_or_else(|| no_key_or_group(&words[1], &words[2], ""))
+pub(super) fn group_of(stream: &Stream, args: &[Bytes]) -> Result<Group, Reply> {
+    stream.group(&args[2]).ok_or_else(|| no_key_or_group(&args[1], &args[2], ""))
 }
 
 pub(super) fn no_key_or_group(key: &[u8], group: &[u8], end: &str) -> Reply {
@@ -53,17 +53,17 @@ pub(super) fn no_key_or_group(key: &[u8], group: &[u8], end: &str) -> Reply {
 }
 
 /// Returns the group of a subcommand whose first arguments are a key and a group name.
-pub(super) fn subcommand_group(stream: &Stream, words: &[Bytes]) -> Result<Group, Reply> {
-    stream.group(&words[3]).ok_or_else(|| {
+pub(super) fn subcommand_group(stream: &Stream, args: &[Bytes]) -> Result<Group, Reply> {
+    stream.group(&args[3]).ok_or_else(|| {
         let begin = &b"NOGROUP No such consumer group '"[..];
-        Reply::error([begin, &words[3], b"' for key name '", &words[2], b"'"].concat())
+        Reply::error([begin, &args[3], b"' for key name '", &args[2], b"'"].concat())
     })
 }
 
 /// Returns the error for a subcommand with invalid options.
-pub(super) fn subcommand_syntax(words: &[Bytes]) -> Reply {
-    let end = format!("'. Try {} HELP.", String::from_utf8_lossy(&words[0]).to_uppercase());
-    quoting("ERR unknown subcommand or wrong number of arguments for '", &words[1], &end)
+pub(super) fn subcommand_syntax(args: &[Bytes]) -> Reply {
+    let end = format!("'. Try {} HELP.", String::from_utf8_lossy(&args[0]).to_uppercase());
+    quoting("ERR unknown subcommand or wrong number of arguments for '", &args[1], &end)
 }
 
 /// Returns the transaction's time in Unix milliseconds.
@@ -83,12 +83,12 @@ pub(super) fn limit(count: i64) -> usize {
 
 /// Parses one half of an ID. Like Redis, accepts whatever `strtoull` accepts, except for plain
 /// negative numbers.
-fn half(word: &[u8]) -> Option<u64> {
-    if let Some(number) = integer(word) {
+fn half(arg: &[u8]) -> Option<u64> {
+    if let Some(number) = integer(arg) {
         return number.try_into().ok();
     }
     let text =
-        str::from_utf8(word).ok()?.trim_start_matches([' ', '\t', '\n', '\x0b', '\x0c', '\r']);
+        str::from_utf8(arg).ok()?.trim_start_matches([' ', '\t', '\n', '\x0b', '\x0c', '\r']);
     match text.strip_prefix('-') {
         Some(digits) if !digits.starts_with('+') => digits.parse().ok().map(u64::wrapping_neg),
         _ => text.parse().ok(),
@@ -96,41 +96,41 @@ fn half(word: &[u8]) -> Option<u64> {
 }
 
 /// Parses `MS-SEQUENCE`, or `MS` with `sequence` as the default sequence number.
-fn id_or(word: &[u8], sequence: u64) -> Result<StreamId, Reply> {
-    if word.len() > MAX_ID_BYTES {
+fn id_or(arg: &[u8], sequence: u64) -> Result<StreamId, Reply> {
+    if arg.len() > MAX_ID_BYTES {
         return Err(INVALID_ID);
     }
-    let mut halves = word.splitn(2, |byte| *byte == b'-').map(half);
+    let mut halves = arg.splitn(2, |byte| *byte == b'-').map(half);
     let ms = halves.next().flatten().ok_or(INVALID_ID)?;
     Ok(StreamId { ms, sequence: halves.next().unwrap_or(Some(sequence)).ok_or(INVALID_ID)? })
 }
 
 /// Parses `MS-SEQUENCE` or `MS`.
-pub(super) fn id(word: &[u8]) -> Result<StreamId, Reply> {
-    id_or(word, 0)
+pub(super) fn id(arg: &[u8]) -> Result<StreamId, Reply> {
+    id_or(arg, 0)
 }
 
-/// Parses each argument with [`id`].
-pub(super) fn ids(words: &[Bytes]) -> Result<Vec<StreamId>, Reply> {
-    words.iter().map(|word| id(word)).collect()
+/// Parses each argument with [`parse_id`].
+pub(super) fn ids(args: &[Bytes]) -> Result<Vec<StreamId>, Reply> {
+    args.iter().map(|arg| id(arg)).collect()
 }
 
-/// Like [`id_or`], but also accepts `-` and `+`.
-pub(super) fn bound(word: &[u8], sequence: u64) -> Result<StreamId, Reply> {
-    match word {
+/// Like [`parse_id_with_default`], but also accepts `-` and `+`.
+pub(super) fn bound(arg: &[u8], sequence: u64) -> Result<StreamId, Reply> {
+    match arg {
         b"-" => Ok(StreamId::MIN),
         b"+" => Ok(StreamId::MAX),
-        _ => id_or(word, sequence),
+        _ => id_or(arg, sequence),
     }
 }
 
 /// Parses the start of an interval. A leading `(` makes the bound exclusive.
-pub(super) fn start(word: &[u8]) -> Result<StreamId, Reply> {
-    let Some(excluded) = word.strip_prefix(b"(") else { return bound(word, 0) };
+pub(super) fn start(arg: &[u8]) -> Result<StreamId, Reply> {
+    let Some(excluded) = arg.strip_prefix(b"(") else { return bound(arg, 0) };
     id(excluded)?.next().ok_or(Reply::fixed_error("ERR invalid start ID for the interval"))
 }
 
-/// Parses an interval from its [`start`] and end arguments.
+/// Parses an interval from its [start](parse_start) and end arguments.
 pub(super) fn interval(first: &[u8], last: &[u8]) -> Result<RangeInclusive<StreamId>, Reply> {
     const INVALID_END: Reply = Reply::fixed_error("ERR invalid end ID for the interval");
     let first = start(first)?;
@@ -151,8 +151,8 @@ pub(super) fn id_reply(draft: &mut Draft<'_>, id: StreamId) -> Answer {
 
 /// Formats an entry as its ID followed by an array of alternating field names and values.
 pub(super) fn entry_reply(draft: &mut Draft<'_>, entry: StreamEntry<'_>) -> Answer {
-    let words = entry.fields().flat_map(|(name, value)| [name, value]);
-    let fields = array(draft, words, Draft::bulk)?;
+    let args = entry.fields().flat_map(|(name, value)| [name, value]);
+    let fields = array(draft, args, Draft::bulk)?;
     Ok(Reply::Array(vec![id_reply(draft, entry.id)?, fields]))
 }
 
