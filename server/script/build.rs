@@ -62,12 +62,14 @@ const COMPARE_BYTES: &str = "
 const LINK: &str = "LINK_TO_LUA";
 
 fn main() -> ExitCode {
+    // This process is a child of `find_sources`. As the stand-in compiler it produces no output
+    // file, so it reports failure.
     if let Some(link) = env::var_os(LINK) {
         link_to_sources(Path::new(&link));
         return ExitCode::FAILURE;
     }
     println!("cargo::rerun-if-changed=build.rs");
-    let out = PathBuf::from(env::var_os("OUT_DIR").expect("Cargo runs this"));
+    let out = PathBuf::from(env::var_os("OUT_DIR").expect("Cargo sets OUT_DIR for build scripts"));
     let sources = find_sources(&out);
     let mut build = cc::Build::new();
     for (name, replacements) in CORRECTIONS {
@@ -91,14 +93,14 @@ fn main() -> ExitCode {
 /// Finds the Lua sources. `lua-src` reveals their location only to the C compiler, so a child
 /// process starts a build with this program acting as the compiler.
 fn find_sources(out: &Path) -> PathBuf {
-    let this = env::current_exe().expect("the path of this program");
+    let this = env::current_exe().expect("cannot determine the path of the build script");
     let link = out.join("sources");
     let mut child = Command::new(&this);
     child.env_clear().env("CC", &this).env("OUT_DIR", out).env(LINK, &link);
     let output = child.output();
     let sources = fs::read_link(&link);
-    let sources = sources.unwrap_or_else(|_| panic!("lua-src has named no sources: {output:?}"));
-    fs::remove_file(link).expect("a link of our own");
+    let sources = sources.unwrap_or_else(|_| panic!("cannot locate the sources of lua-src: {output:?}"));
+    fs::remove_file(link).expect("cannot remove the symlink to the Lua sources");
     sources
 }
 
@@ -110,8 +112,8 @@ fn link_to_sources(link: &Path) {
         // Nothing is compiled, so any target will do.
         let mut build = lua_src::Build::new();
         eprintln!("{:?}", build.target("x86_64-unknown-linux-gnu").try_build(lua_src::Lua51));
-    } else if let Some(folder) = arguments.iter().find(|it| it.join("lstring.c").is_file()) {
+    } else if let Some(dir) = arguments.iter().find(|it| it.join("lstring.c").is_file()) {
         // An earlier compiler invocation may already have created the link.
-        let _ = std::os::unix::fs::symlink(folder, link);
+        let _ = std::os::unix::fs::symlink(dir, link);
     }
 }

@@ -1,5 +1,9 @@
 //! A sequence of entries, stored either packed or as a tree, in the form in which commands read and
 //! modify it.
+//!
+//! An entry is a key and a value, and its *rank* is its zero-based position in the collection. A
+//! small collection is *packed*: its entries lie back to back in one buffer. The
+//! [`types`](crate::types) wrap a [`Collection`] and define what its entries mean.
 
 use std::cmp::Ordering;
 use std::ops::Range as Ranks;
@@ -151,6 +155,8 @@ impl Collection {
         self.len = self.len - ranks.len() + count;
         match &mut self.contents {
             Contents::Packed(packed) => {
+                // Split the buffer into the entries before and after `ranks`. An append needs no
+                // scan.
                 let mut back = Entries(packed);
                 let front = match appends {
                     true => std::mem::take(&mut back.0),
@@ -226,6 +232,8 @@ impl Collection {
 
     /// Returns the ranks of the keys that start with `prefix`.
     pub fn section(&self, prefix: &[u8]) -> Ranks<usize> {
+        // Find the smallest key after all keys with this prefix by incrementing the prefix's last
+        // byte that is not 0xff. Without such a byte, the range extends to the end.
         let end = prefix.iter().rposition(|byte| *byte < u8::MAX).map(|last| {
             let mut next = prefix[..=last].to_vec();
             next[last] += 1;
@@ -272,6 +280,8 @@ impl Collection {
         keys.sort_unstable();
         let mut seek = self.seeker();
         let ranks: Vec<_> = keys.iter().filter_map(move |key| Some(seek(key)?.0)).collect();
+
+        // Remove from the back, so that the remaining ranks stay valid.
         for run in ranks.chunk_by(|one, next| one + 1 == *next).rev() {
             self.remove_range(run[0]..run[0] + run.len());
         }

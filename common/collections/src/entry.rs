@@ -3,14 +3,16 @@
 //! ```text
 //! entries  (key:bytes value:bytes)*
 //! ```
+//!
+//! `bytes` is a length-prefixed byte string, as defined in [`packing`](crate::packing).
 
 use bytes::BufMut;
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::packing::{put_bytes, take_bytes};
 
-/// The minimum buffer length for [fast skipping](Entries::skip_alike). In shorter buffers, entries
-/// are skipped one by one.
+/// The minimum buffer length for [fast skipping](Entries::skip_same_length). In shorter buffers,
+/// entries are skipped one by one.
 const LEAST_ALIKE_BYTES: usize = 256;
 
 /// A key and a value. Their meaning depends on the type of the collection.
@@ -44,26 +46,27 @@ impl<'a> Entries<'a> {
     /// Removes the first `count` entries and returns their bytes.
     #[inline]
     pub fn split_off(&mut self, count: usize) -> &'a [u8] {
-        let all = self.0;
-        let alike = if count > 2 { self.skip_alike(count, |_| true) } else { 0 };
-        let mut at = all.len() - self.0.len();
-        for _ in alike..count {
-            let Some(end) = end_of_entry(all, at) else { break };
+        let packed = self.0;
+        let skipped = if count > 2 { self.skip_alike(count, |_| true) } else { 0 };
+        let mut at = packed.len() - self.0.len();
+        for _ in skipped..count {
+            let Some(end) = end_of_entry(packed, at) else { break };
             at = end;
         }
-        self.0 = &all[at..];
-        &all[..at]
+        self.0 = &packed[at..];
+        &packed[..at]
     }
 
-    /// Skips up to `most` entries, as long as they have the same key and value lengths as the first
-    /// entry and `skips` accepts their keys. Returns the number skipped. This is a fast path and
-    /// may stop early.
+    /// Skips up to `max_count` entries, as long as they have the same key and value lengths as the
+    /// first entry and `should_skip` accepts their keys. Returns the number skipped. This is a fast
+    /// path and may stop early.
     ///
     /// Normally the CPU must read both lengths of an entry before it knows where the next entry
     /// starts. If the entries are equally long, as ids, scores and numbers often are, their offsets
     /// are known in advance and it can read many in parallel.
     #[inline]
-    pub(crate) fn skip_alike(&mut self, most: usize, skips: impl Fn(&[u8]) -> bool) -> usize {
+    pub(crate) fn skip_alike(&mut self, max_count: usize, should_skip: impl Fn(&[u8]) -> bool) -> usize {
+        // Handle only keys and values shorter than 128 bytes, whose lengths take one byte each.
         let Some(first @ &[key_bytes @ ..0x80, ..]) = self.0.first_chunk::<LEAST_ALIKE_BYTES>()
         else {
             return 0;
@@ -73,11 +76,11 @@ impl<'a> Entries<'a> {
         let entry_bytes = key_end + 1 + usize::from(value_bytes);
         let mut rest = self.0;
         let mut count = 0;
-        while count < most
+        while count < max_count
             && let Some((entry, later)) = rest.split_at_checked(entry_bytes)
             && entry[0] == key_bytes
             && entry[key_end] == value_bytes
-            && skips(&entry[1..key_end])
+            && should_skip(&entry[1..key_end])
         {
             rest = later;
             count += 1;
@@ -86,15 +89,15 @@ impl<'a> Entries<'a> {
         count
     }
 
-    /// Removes and returns as many entries as fit into `most_bytes`, but at least one.
-    pub fn split_off_bytes(&mut self, most_bytes: usize) -> &'a [u8] {
-        let all = self.0;
+    /// Removes and returns as many entries as fit into `max_bytes`, but at least one.
+    pub fn split_off_bytes(&mut self, max_bytes: usize) -> &'a [u8] {
+        let packed = self.0;
         self.next();
         let mut ahead = *self;
-        while ahead.next().is_some() && all.len() - ahead.0.len() <= most_bytes {
+        while ahead.next().is_some() && packed.len() - ahead.0.len() <= max_bytes {
             *self = ahead;
         }
-        &all[..all.len() - self.0.len()]
+        &packed[..packed.len() - self.0.len()]
     }
 
     /// Returns the rank and value of the first entry with the given key.

@@ -1,4 +1,5 @@
-//! A transaction's version of a tree, together with the splices that produced it.
+//! A transaction's version of a tree, together with the splices that produced it. A
+//! [`Splice`] replaces a run of entries, addressed by *rank*, which is an entry's position.
 //!
 //! Modifying a shared tree copies a path of nodes. Usually nothing reads that copy, because the log
 //! needs only the splices. Splices are therefore *deferred* until the next read.
@@ -48,11 +49,16 @@ struct Deferred {
     start: usize,
     /// The entries before this rank are not affected by the deferred splices.
     lowest_rank: usize,
+    /// The number of entries after the deferred splices.
     len: usize,
+    /// The packed size of the entries after the deferred splices.
     bytes: usize,
+    /// The tree with the deferred splices applied, which the first read computes.
     applied: OnceLock<Tree>,
 }
 
+/// One link in the journal, which is a list of encoded splices from newest record to oldest. Clones
+/// of a [`Journaled`] share their records.
 struct Record {
     splices: Vec<u8>,
     /// The total length of this record and all earlier records.
@@ -122,8 +128,8 @@ impl Journaled {
     /// See [`Tree::first_byte`].
     #[inline]
     pub(crate) fn first_byte(&self) -> u8 {
-        let stays = self.deferred.as_ref().is_none_or(|deferred| deferred.lowest_rank > 0);
-        if stays { self.base.first_byte() } else { self.tree().first_byte() }
+        let is_unchanged = self.deferred.as_ref().is_none_or(|deferred| deferred.lowest_rank > 0);
+        if is_unchanged { self.base.first_byte() } else { self.tree().first_byte() }
     }
 
     /// Iterates over the splices that transform the origin into this version.
@@ -157,10 +163,14 @@ impl Journaled {
     /// Applies and records a splice. Its ranks must be in bounds, and its inserted entries must be
     /// complete.
     pub(crate) fn apply(&mut self, splice: Splice<'_>) {
+        // A new tree needs no journal, because there is no stored tree to apply the splices to.
         if self.origin.is_none() {
             return self.base.apply(splice, &mut Remains::default());
         }
         self.apply_or_defer(splice);
+
+        // Append to the newest record if it is not shared and has space. Otherwise start a new
+        // record.
         let bytes = NUMBERS_BYTES + splice.inserted.len();
         if let Some(last) = self.journal.as_mut().and_then(Arc::get_mut)
             && last.splices.len() + bytes <= RECORD_BYTES

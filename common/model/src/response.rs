@@ -153,12 +153,12 @@ impl Lookups {
 
 /// A source of items.
 pub trait Items {
-    /// Looks up the item at `key`. `reads` indicates whether the lookup counts as a read by a
-    /// client.
+    /// Looks up the item at `key`. `counts_as_read` indicates whether the lookup counts as a read
+    /// by a client.
     ///
     /// # Errors
     /// Returns the reason why there is no item.
-    fn look(&self, key: &[u8], reads: bool) -> Result<Found<'_>, Missing>;
+    fn look(&self, key: &[u8], counts_as_read: bool) -> Result<Found<'_>, Missing>;
 
     /// Returns the [value](ItemView::value) at `key` without copying it. The returned bytes are
     /// unaffected by later changes to the item.

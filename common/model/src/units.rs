@@ -39,6 +39,7 @@ pub fn size(text: &str) -> Result<u64, String> {
     times(whole, decimals, unit).ok_or_else(|| format!("`{text}` is too large"))
 }
 
+/// Returns the number of bytes in a unit such as `k`, `MB` or `GiB`, or `None` if it is unknown.
 fn unit_bytes(unit: &str) -> Option<u64> {
     let unit = unit.to_ascii_lowercase();
     let prefix = ["bytes", "byte", "b"].iter().find_map(|bytes| unit.strip_suffix(bytes));
@@ -136,6 +137,8 @@ pub fn long_duration(text: &str) -> Result<Duration, String> {
     if typed == "0" {
         return Ok(Duration::ZERO);
     }
+
+    // Reject `5M` before lowercasing turns it into minutes, because it could also mean months.
     if typed.strip_suffix('M').is_some_and(|number| number.trim_end().parse::<f64>().is_ok()) {
         return Err(format!("`{text}` may be minutes or months: write it like 5m or 30d"));
     }

@@ -21,6 +21,8 @@ impl Bytecodes {
         self.0.iter().find(|it| (it.0, &*it.1) == (kind, sha)).map(|(.., code)| &code[..])
     }
 
+    /// Caches `code` unless it is too large, evicting the oldest entries to stay within the size
+    /// limit.
     pub(crate) fn insert(&mut self, kind: Kind, sha: &str, code: Vec<u8>) {
         if code.len() > MAX_BYTECODE_BYTES || self.get(kind, sha).is_some() {
             return;

@@ -17,8 +17,8 @@
 //!
 //! | file | contents |
 //! | --- | --- |
-//! | `limits`, `meter` | the limits; timing a transaction; the checks during a run |
-//! | `machine`, `source` | the Lua state with its compiled scripts; which sources may be compiled |
+//! | `limits`, `meter` | the limits on time and memory, and their enforcement during a run |
+//! | `machine`, `source` | the Lua state with its compiled scripts, and the checks on sources |
 //! | `bytecode` | passing a large compiled source from the thread to the event loop |
 //! | `sandbox.lua` | the globals that a script sees |
 //! | `functions.lua` | how a library registers its functions, and how they are called |
@@ -58,6 +58,7 @@ pub struct Scripts {
     bytecodes: Bytecodes,
     /// Whether the current transaction has used the interpreter.
     is_timing: bool,
+    /// Whether a script of the current transaction was aborted.
     has_exceeded: bool,
 }
 
@@ -114,6 +115,9 @@ impl Scripts {
         };
         self.is_timing = true;
         let result = machine.begin(purpose).and_then(|()| work(machine, &mut self.bytecodes));
+
+        // An abort that the meter has recorded takes precedence over the result. Any other error
+        // means that the Lua state itself has failed.
         let aborted = self.meter.take_abort();
         let has_failed = result.is_err() && aborted.is_none();
         let result = match aborted {

@@ -1,5 +1,9 @@
 //! Applies a splice to a subtree. At most two paths are visited: those to the two ends of the
 //! removed range.
+//!
+//! A *splice* replaces the entries in a range of *ranks* (positions) with new entries.
+//! [`Tree::apply`] calls [`splice`] on the root. Subtrees that are removed entirely go into
+//! [`Remains`], so that the caller can free them gradually.
 
 use std::ops::Range;
 
@@ -54,24 +58,31 @@ pub(super) fn splice(
         remains.kept_bytes += if node.is_shared() { node.totals.bytes } else { 0 };
         return splice_leaf(node, ranks, inserted);
     };
+
+    // If the range spans several children, or empties one, the list of children changes.
     let (at, before) = child_at(&branch.slice, ranks.start);
     let old = branch.slice[at].totals;
     if ranks.end - before > old.len || (ranks.len() == old.len && inserted.is_empty()) {
         return regroup(node, |children| splice_children(children, ranks, inserted, remains));
     }
-    let (more, has_shrunk) = change_child(branch, at, |child| {
+
+    // Otherwise the splice stays within one child.
+    let (split_off, has_shrunk) = change_child(branch, at, |child| {
         let old_width = width(child);
-        let more = splice(child, ranks.start - before..ranks.end - before, inserted, remains);
-        (more, width(child) < old_width)
+        let split_off = splice(child, ranks.start - before..ranks.end - before, inserted, remains);
+        (split_off, width(child) < old_width)
     });
+
+    // Rebuild this branch only if the child has split, or has shrunk enough to merge with a
+    // neighbor.
     let children = &branch.slice;
     let may_merge = || can_merge(children, at) || (at > 0 && can_merge(children, at - 1));
-    if !more.is_empty() || (has_shrunk && may_merge()) {
-        return regroup(node, |children| insert_and_merge(children, at, more));
+    if !split_off.is_empty() || (has_shrunk && may_merge()) {
+        return regroup(node, |children| insert_and_merge(children, at, split_off));
     }
     node.totals = node.totals.minus(old).plus(children[at].totals);
     node.first = children[0].first;
-    more
+    split_off
 }
 
 /// Modifies one child of a branch, copying the branch first if it is shared.
@@ -82,7 +93,7 @@ fn change_child<T>(branch: &mut Branch, at: usize, change: impl FnOnce(&mut Node
         *branch = Branch::from_header_and_iter((), branch.slice.iter().cloned());
     }
     branch.with_arc_mut(|branch| {
-        change(&mut Arc::get_mut(branch).expect("it is not shared").slice_mut()[at])
+        change(&mut Arc::get_mut(branch).expect("a shared branch was copied above").slice_mut()[at])
     })
 }
 
@@ -90,7 +101,7 @@ fn change_child<T>(branch: &mut Branch, at: usize, change: impl FnOnce(&mut Node
 /// split off.
 #[inline(never)]
 fn regroup(node: &mut Node, change: impl FnOnce(&mut Vec<Node>)) -> Vec<Node> {
-    let Below::Children(old) = node.below() else { unreachable!("it is a branch") };
+    let Below::Children(old) = node.below() else { unreachable!("only branches are regrouped") };
     prefetch_counts(old);
     let mut children = Vec::with_capacity(old.len() + 1);
     children.extend_from_slice(old);
@@ -113,35 +124,43 @@ fn splice_children(
     let start = ranks.start - before;
     let mut end = ranks.end - before;
     let first_len = children[first].totals.len;
+
+    // Handle the part of the range beyond the first child: drop the children that it covers
+    // entirely, and trim the front of the one in which it ends.
     if end > first_len {
-        let mut left = end - first_len;
+        let mut to_remove = end - first_len;
         let mut next = first + 1;
-        while children.get(next).is_some_and(|child| child.totals.len <= left) {
-            left -= children[next].totals.len;
+        while children.get(next).is_some_and(|child| child.totals.len <= to_remove) {
+            to_remove -= children[next].totals.len;
             next += 1;
         }
-        if left > 0 {
+        if to_remove > 0 {
             // A node that only loses entries never splits, so the result can be ignored.
-            splice(&mut children[next], 0..left, &Inserted::default(), remains);
+            splice(&mut children[next], 0..to_remove, &Inserted::default(), remains);
         }
         remains.nodes.extend(children.drain(first + 1..next));
         end = first_len;
     }
-    let mut more = Vec::new();
+
+    // Apply the rest to the first child, or drop that child if it would become empty.
+    let mut split_off = Vec::new();
     if end - start == first_len && inserted.is_empty() {
         remains.nodes.push(children.remove(first));
     } else {
-        more = splice(&mut children[first], start..end, inserted, remains);
+        split_off = splice(&mut children[first], start..end, inserted, remains);
     }
-    insert_and_merge(children, first, more);
+    insert_and_merge(children, first, split_off);
 }
 
-/// Inserts `more` after the child at index `changed`, and merges small neighbors around them.
-fn insert_and_merge(children: &mut Vec<Node>, changed: usize, more: Vec<Node>) {
-    let last = changed + more.len();
-    if !more.is_empty() {
-        children.splice(changed + 1..changed + 1, more);
+/// Inserts `split_off` after the child at index `changed`, and merges small neighbors around them.
+fn insert_and_merge(children: &mut Vec<Node>, changed: usize, split_off: Vec<Node>) {
+    let last = changed + split_off.len();
+    if !split_off.is_empty() {
+        children.splice(changed + 1..changed + 1, split_off);
     }
+
+    // Go from right to left, so that a merge does not shift the indexes that are still to be
+    // checked.
     for left in [last + 1, last].into_iter().chain(changed.checked_sub(1)) {
         if can_merge(children, left) {
             let next = children.remove(left + 1);
@@ -153,9 +172,12 @@ fn insert_and_merge(children: &mut Vec<Node>, changed: usize, more: Vec<Node>) {
 /// Replaces the entries at `ranks` in a leaf. If the result does not fit into one leaf, returns the
 /// additional leaves, which belong directly after `node`.
 fn splice_leaf(node: &mut Node, ranks: Range<usize>, new: &Inserted<'_>) -> Vec<Node> {
-    let Below::Entries(packed) = node.below() else { unreachable!("it is a leaf") };
+    let Below::Entries(packed) = node.below() else { unreachable!("the caller passes a leaf") };
     let used = packed.len();
     let inserted = new.packed;
+
+    // Split the entries into `front`, `removed` and `back`. Finding the start needs no scan for an
+    // append, or if all entries have the same length.
     let mut back = Entries(packed);
     let front = if ranks.start == node.totals.len {
         std::mem::take(&mut back.0)
@@ -167,10 +189,11 @@ fn splice_leaf(node: &mut Node, ranks: Range<usize>, new: &Inserted<'_>) -> Vec<
     };
     let removed = back.split_off(ranks.len());
     let mut parts = match (front, removed, back.0) {
+        // The entries fit into one leaf both before and after the change, so edit that leaf.
         _ if used.max(used - removed.len() + inserted.len()) <= FULL_BYTES => {
             let old = front.len()..front.len() + removed.len();
             node.totals = node.totals.minus(Totals::of(removed)).plus(Totals::of(inserted));
-            let Body::Leaf(leaf, stride) = &mut node.body else { unreachable!("it is short") };
+            let Body::Leaf(leaf, stride) = &mut node.body else { unreachable!("a large entry exceeds FULL_BYTES") };
             *stride = stride.filter(|old| inserted.is_empty() || stride_of(inserted) == Some(*old));
             leaf::replace(leaf, used, old, inserted);
             node.first = first_prefix(leaf);
@@ -181,6 +204,7 @@ fn splice_leaf(node: &mut Node, ranks: Range<usize>, new: &Inserted<'_>) -> Vec<
         (_, [], []) => return new.leaves(),
         ([], [], _) => new.leaves().into_iter().chain([node.clone()]).collect(),
         ([], _, []) => new.leaves(),
+        // Keep the new entries in separate leaves, so that a large one can share its buffer.
         _ if new.owner.is_some() => [leaves(front), new.leaves(), leaves(back.0)].concat(),
         _ => leaves(&[front, inserted, back.0].concat()),
     };
@@ -197,8 +221,8 @@ pub(super) fn leaves(packed: &[u8]) -> Vec<Node> {
 pub(super) fn group(nodes: Vec<Node>) -> Vec<Node> {
     let count = nodes.len().div_ceil(MOST_CHILDREN);
     let mut nodes = nodes.into_iter();
-    let branch = |left: usize| {
-        let size = nodes.len() / left;
+    let branch = |branches_left: usize| {
+        let size = nodes.len() / branches_left;
         Node::branch(nodes.by_ref().take(size))
     };
     (1..=count).rev().map(branch).collect()

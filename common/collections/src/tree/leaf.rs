@@ -32,15 +32,17 @@ fn capacity(bytes: usize) -> usize {
 pub(super) fn of_parts(parts: &[&[u8]]) -> Arc<[u8]> {
     static ZEROS: [u8; FULL_BYTES] = [0; FULL_BYTES];
     let bytes = parts.iter().map(|part| part.len()).sum();
+
+    // A leaf that is larger than `FULL_BYTES` gets no spare bytes.
     let mut leaf: Arc<[u8]> = match (ZEROS.get(..capacity(bytes)), parts) {
         (Some(zeros), _) => zeros.into(),
         (None, &[only]) => return only.into(),
         (None, _) => return parts.concat().into(),
     };
-    let room = Arc::get_mut(&mut leaf).expect("it is new");
+    let buffer = Arc::get_mut(&mut leaf).expect("a new allocation is not shared");
     let mut at = 0;
     for part in parts {
-        room[at..at + part.len()].copy_from_slice(part);
+        buffer[at..at + part.len()].copy_from_slice(part);
         at += part.len();
     }
     leaf
@@ -55,12 +57,12 @@ pub(super) fn replace(leaf: &mut Arc<[u8]>, used: usize, old: Range<usize>, new:
     if !leaf.is_unique() {
         *leaf = leaf[..].into();
     }
-    let room = Arc::get_mut(leaf).expect("it is not shared");
+    let buffer = Arc::get_mut(leaf).expect("a shared leaf was copied above");
     let end = old.start + new.len();
     if end != old.end {
-        room.copy_within(old.end..used, end);
+        buffer.copy_within(old.end..used, end);
     }
-    room[old.start..end].copy_from_slice(new);
+    buffer[old.start..end].copy_from_slice(new);
 }
 
 /// Loads the entries into the CPU cache in parallel. A plain scan would wait for one cache line

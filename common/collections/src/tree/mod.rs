@@ -1,4 +1,6 @@
-//! A counted B+tree with packed leaves and copy-on-write nodes.
+//! A counted B+tree with packed leaves and copy-on-write nodes, which stores a large collection.
+//! Each node knows how many entries it contains, so an entry can be found by its *rank*, which is
+//! its position. A leaf is *packed*: its entries lie back to back in one buffer.
 //!
 //! ```text
 //! root            [ 5 entries | 3 entries ]          each child with its totals
@@ -154,17 +156,20 @@ impl Tree {
         let inserted = &Inserted { packed: Entries(splice.inserted).split_off(usize::MAX), owner };
         match self.root.take() {
             Some(mut root) if ranks.len() < root.totals.len => {
-                let mut more = edit::splice(&mut root, ranks, inserted, remains);
+                let mut split_off = edit::splice(&mut root, ranks, inserted, remains);
+
+                // Remove levels that are left with a single child.
                 while let Below::Children([only]) = root.below() {
                     root = only.clone();
                 }
-                if more.is_empty() {
+                if split_off.is_empty() {
                     self.root = Some(root);
                 } else {
-                    more.insert(0, root);
-                    *self = Tree::above(more);
+                    split_off.insert(0, root);
+                    *self = Tree::above(split_off);
                 }
             }
+            // The tree is empty, or the splice replaces all of its entries.
             root => {
                 remains.nodes.extend(root);
                 *self = Tree::above(inserted.leaves());
@@ -211,12 +216,13 @@ const MOST_PATHS: usize = 96;
 impl Tree {
     /// Prefetches the paths to the given ranks, to speed up upcoming changes. Only about the first
     /// hundred are prefetched.
-    pub fn prefetch<'a>(places: impl Iterator<Item = (&'a Tree, usize)>) {
-        let roots = places.filter_map(|(tree, rank)| Some((tree.root.as_ref()?, rank)));
+    pub fn prefetch<'a>(targets: impl Iterator<Item = (&'a Tree, usize)>) {
+        let roots = targets.filter_map(|(tree, rank)| Some((tree.root.as_ref()?, rank)));
         descend(roots.take(MOST_PATHS).collect());
     }
 }
 
+/// Walks down all `paths` together, one level per iteration, loading each node into the cache.
 fn descend(mut paths: Vec<(&Node, usize)>) {
     // Prefetching a single path gains nothing.
     while paths.len() > 1 {

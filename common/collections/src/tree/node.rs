@@ -1,4 +1,7 @@
 //! The nodes of a tree, and how they are searched.
+//!
+//! The [`Tree`](super::Tree) is a counted B+tree. Its leaves hold *packed* entries, which lie back
+//! to back in one buffer. An entry's *rank* is its position.
 
 use std::hint::black_box;
 use std::num::NonZeroU16;
@@ -158,6 +161,9 @@ impl Node {
                     // A linear scan is faster than a binary search here, because its memory loads
                     // do not depend on each other and can overlap.
                     let mut at = children[1..].iter().filter(|child| child.first < wanted).count();
+
+                    // If later children have the same prefix as the key, compare their complete
+                    // first keys.
                     if children.get(at + 1).is_some_and(|child| child.first == wanted) {
                         at += children[at + 1..].partition_point(starts_at_or_before_key);
                     }

@@ -1,4 +1,5 @@
-//! A double-ended iterator over a range of ranks.
+//! A double-ended iterator over the entries of a collection in a range of *ranks*, which are their
+//! positions. It works for both a single packed buffer and a tree.
 
 use super::node::Node;
 use crate::entry::{Entries, Entry};
@@ -16,6 +17,7 @@ pub struct Range<'a> {
     back: Vec<Entry<'a>>,
 }
 
+/// The source of the entries: one buffer of packed entries, or the leaves of a subtree.
 #[derive(Clone, Copy)]
 enum Leaves<'a> {
     One(&'a [u8]),
@@ -76,6 +78,9 @@ impl<'a> Iterator for Range<'a> {
 impl<'a> DoubleEndedIterator for Range<'a> {
     fn next_back(&mut self) -> Option<Entry<'a>> {
         let rank = self.ranks.next_back()?;
+
+        // Packed entries can only be parsed forward, so buffer the part of the leaf that is in
+        // range.
         if self.back.is_empty() {
             let (mut entries, start) = self.leaf_at(rank);
             let skipped = self.ranks.start.saturating_sub(start);

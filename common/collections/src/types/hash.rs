@@ -1,9 +1,12 @@
 //! The hash type, which maps fields to values.
 //!
+//! A small hash is *packed* into one buffer, and a large one is a tree. Either way, each field is
+//! one entry of a [`Collection`], and an entry's *rank* is its position:
+//!
 //! | form | key | value | order |
 //! | --- | --- | --- | --- |
 //! | packed | the field | its value | as they were added |
-//! | tree | `F`, then the field as in `hashed` | its value | by key |
+//! | tree | `F`, the field's 32-bit hash, the field | its value | by key |
 //!
 //! Format 3 supports only the packed form, up to the item size limit.
 //!
@@ -19,9 +22,10 @@ use crate::journal::Journaled;
 use crate::splice::Splice;
 use crate::tree::{LEAF_BYTES, Remains, Tree};
 
+/// The first byte of the tree keys that hold fields.
 const FIELDS: u8 = b'F';
 
-/// Redis preserves the insertion order of a hash that has at most `MOST_PACKED_FIELDS` fields and
+/// Redis preserves the insertion order of a hash that has at most `MAX_PACKED_FIELDS` fields and
 /// no field or value longer than `SHORT_BYTES`.
 const MOST_PACKED_FIELDS: usize = 512;
 const SHORT_BYTES: usize = 64;
@@ -118,7 +122,7 @@ impl Hash {
     }
 
     /// Returns the field at `rank` among [all fields](Hash::fields), with its value. The hash must
-    /// not contain any [expired](Hash::expired) fields.
+    /// not contain any [expired](Hash::expired_count) fields.
     pub fn at(&self, rank: usize) -> Option<(&[u8], &[u8])> {
         self.entries.at(self.ranks().start + rank).map(|entry| self.field(entry))
     }
@@ -156,6 +160,8 @@ impl Hash {
         self.put(field, value);
     }
 
+    /// Stores a field's value without touching its deadline. Returns whether the field was not
+    /// stored yet.
     fn put(&mut self, field: &[u8], value: &[u8]) -> bool {
         self.unpack_for(field.len().max(value.len()));
         if !self.entries.is_packed() {
@@ -215,6 +221,9 @@ impl Hash {
         if !self.entries.is_packed() || self.stays_packed {
             return;
         }
+
+        // The hash stays packed if it fits into a leaf or all its fields and values are short,
+        // unless it has too many fields. `self.is_short` caches the result of scanning them.
         let is_short = |(field, value): (&[u8], &[u8])| field.len().max(value.len()) <= SHORT_BYTES;
         let fits_a_leaf = self.entries.bytes() + new_bytes <= LEAF_BYTES;
         self.is_short = new_bytes <= SHORT_BYTES
@@ -286,6 +295,8 @@ impl Hash {
     }
 }
 
+/// The key of the [`Head`], followed by the first bytes of the keys in the two deadline sections.
+/// See [`FieldDeadlines`] for the layout.
 const HEAD: &[u8] = b"A";
 const BY_TIME: u8 = b'D';
 const BY_FIELD: u8 = b'E';
@@ -293,9 +304,12 @@ const BY_FIELD: u8 = b'E';
 /// The length of the section byte and the time, which precede the field in a key of section `D`.
 const TIME_KEY_BYTES: usize = 9;
 
+/// The first entry of a tree that has field deadlines.
 #[derive(Clone, Copy, Default, Debug)]
 struct Head {
+    /// The offset that is added to every stored time to obtain its deadline.
     shift_ms: u64,
+    /// The stored time of the item's own deadline, or 0 if it has none.
     item_time: u64,
 }
 
@@ -379,6 +393,8 @@ impl<'a> FieldDeadlines<'a> {
     /// Returns the time at which the last field expires, if every field has a deadline.
     pub fn end_ms(self) -> Option<u64> {
         let count = self.count();
+
+        // If every field has a deadline, the tree consists of the head and three entries per field.
         self.nth(count.checked_sub(1)?).filter(|_| self.tree.len() == 1 + 3 * count).map(|it| it.0)
     }
 
@@ -459,6 +475,9 @@ fn set_deadline(entries: &mut Collection, field: &[u8], deadline_ms: u64) {
     };
     let old_at = old_ms.map(|old_ms| entries.rank(&head.time_key(old_ms, field)));
     let new_at = entries.rank(&time_key);
+
+    // Update the by-field section, which comes later in the tree. Then move the field's entry in
+    // the by-time section, splicing the higher rank first.
     entries.splice(ranks, [Entry::new(&field_key, &head.time_of(deadline_ms).to_be_bytes())]);
     if let Some(at) = old_at.filter(|at| *at >= new_at) {
         entries.remove_range(at..at + 1);
@@ -474,6 +493,8 @@ fn remove_deadline(entries: &mut Collection, field: &[u8]) -> Option<u64> {
     let deadlines = deadline_of(entries)?;
     let head = deadlines.head;
     let deadline_ms = deadlines.get(field)?;
+
+    // The head is removed together with the two entries of the last deadline.
     if deadlines.nth(1).is_none() {
         entries.remove_range(0..3);
     } else {

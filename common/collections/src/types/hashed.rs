@@ -2,8 +2,11 @@
 //! entries whose keys start with the same byte.
 //!
 //! ```text
-//! key  section:u8 hash:u32 member        the hash is big-endian: the top of its XXH3-64
+//! key  section:u8 hash:u32 member
 //! ```
+//!
+//! The hash is the top 32 bits of the member's XXH3-64, in big-endian order. Large hashes, sets and
+//! sorted sets use such keys.
 //!
 //! A hash value serves as a scan cursor that stays valid across all changes and on all servers. The
 //! hash needs no secret seed, because collisions do no harm: members with equal hashes are sorted
@@ -41,18 +44,21 @@ fn head(section: u8, hash: u32) -> [u8; HEAD_BYTES] {
 /// Returns the ranks of about `count` members starting at `cursor`, and the next cursor. A scan
 /// starts with cursor 0, and 0 is returned after the last page.
 pub(super) fn page(
-    all: &Collection,
+    entries: &Collection,
     section: u8,
     cursor: u64,
     count: usize,
 ) -> (Range<usize>, u64) {
     let Ok(hash) = u32::try_from(cursor) else { return (0..0, 0) };
-    let start = all.rank(&head(section, hash));
-    let end = all.section(&[section]).end;
+    let start = entries.rank(&head(section, hash));
+    let end = entries.section(&[section]).end;
+
+    // Extend the page to all members with the same hash as its last one, because a cursor cannot
+    // point between them.
     let last = start.saturating_add(count.max(1) - 1);
-    let last = all.at(last).filter(|_| last < end).and_then(|entry| entry.key.first_chunk());
+    let last = entries.at(last).filter(|_| last < end).and_then(|entry| entry.key.first_chunk());
     let Some(last @ &[_, a, b, c, d]) = last else { return (start..end, 0) };
-    match all.section(last).end {
+    match entries.section(last).end {
         after if after == end => (start..end, 0),
         after => (start..after, u64::from(u32::from_be_bytes([a, b, c, d])) + 1),
     }

@@ -33,6 +33,7 @@ impl<'a> Integers<'a> {
     }
 
     fn at(self, rank: usize) -> i64 {
+        // Assemble the bytes at the top of a `u64`, then shift them down to extend the sign.
         let bytes = self.bytes[rank * self.width..][..self.width].iter();
         let top = bytes.fold(0, |top: u64, byte| top >> 8 | u64::from(*byte) << 56);
         top.cast_signed() >> (64 - 8 * self.width)

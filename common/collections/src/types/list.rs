@@ -1,6 +1,9 @@
 //! The list type, whose elements are in the order in which commands placed them.
 //!
 //! In both the packed and the tree form, each entry has an empty key and the element as its value.
+//!
+//! A small list is *packed* into one buffer, and a large one is a tree (see [`Collection`]). An
+//! element's *rank* is its index from the left.
 
 use std::ops::Range;
 

@@ -24,7 +24,7 @@ use crate::tree::LEAF_BYTES;
 const MEMBERS: u8 = b'M';
 
 /// The limits up to which Redis keeps a set in a predictable order. The set may have
-/// `MOST_PACKED_INTEGERS` members if all are integers, or else `MOST_PACKED_MEMBERS` members of at
+/// `MAX_PACKED_INTEGERS` members if all are integers, or else `MAX_PACKED_MEMBERS` members of at
 /// most `SHORT_BYTES` bytes.
 const MOST_PACKED_INTEGERS: usize = 512;
 const MOST_PACKED_MEMBERS: usize = 128;
@@ -68,6 +68,7 @@ impl Set {
     /// Returns whether the packed entries of a set are in the integer form.
     #[inline]
     pub fn has_integers(packed: &[u8]) -> bool {
+        // Only the integer form has an entry with an empty key and a non-empty value.
         matches!(packed, [0, 1..=u8::MAX, ..])
     }
 
@@ -205,16 +206,16 @@ impl Set {
     /// added to a packed set one by one. A large result is in the order of the tree form.
     pub fn distinct(members: Vec<&[u8]>) -> Vec<&[u8]> {
         let with_hash = |(at, member)| (hashed::hash(member), member, at);
-        let mut all: Vec<(u32, &[u8], usize)> =
+        let mut keyed: Vec<(u32, &[u8], usize)> =
             members.into_iter().enumerate().map(with_hash).collect();
         // Members that come from a tree are already sorted, and the stable sort merges such runs
         // cheaply.
-        all.sort_by_key(|&(hash, member, _)| (hash, member));
-        all.dedup_by_key(|&mut (hash, member, _)| (hash, member));
-        if all.len() <= MOST_PACKED_INTEGERS {
-            all.sort_unstable_by_key(|&(.., at)| at);
+        keyed.sort_by_key(|&(hash, member, _)| (hash, member));
+        keyed.dedup_by_key(|&mut (hash, member, _)| (hash, member));
+        if keyed.len() <= MOST_PACKED_INTEGERS {
+            keyed.sort_unstable_by_key(|&(.., at)| at);
         }
-        let mut members: Vec<_> = all.into_iter().map(|(_, member, _)| member).collect();
+        let mut members: Vec<_> = keyed.into_iter().map(|(_, member, _)| member).collect();
         Set::arrange(&mut members);
         members
     }
@@ -228,6 +229,7 @@ impl Set {
                     self.store_integers(&integers.with(rank, new));
                     return true;
                 }
+                // The member is not an integer, or the set is full. Switch to the packed form.
                 _ => *self = Set::of(self.each().clone()),
             }
         }

@@ -15,8 +15,8 @@
 //!
 //! ```text
 //! score  member              separator
-//! 5      {"job":"mail",…}                   the first of its score
-//! 7      {"job":"mail",…}
+//! 5      {"job":"mail",…}    (empty: first with this score)
+//! 7      {"job":"mail",…}    (empty: first with this score)
 //! 7      {"job":"sync",…}    {"job":"s
 //! ```
 //!
@@ -38,7 +38,7 @@ use crate::tree::LEAF_BYTES;
 const BY_SCORE: u8 = b'A';
 const BY_MEMBER: u8 = b'M';
 
-/// Redis scans a sorted set in a single page if it has at most `MOST_PACKED_MEMBERS` members and
+/// Redis scans a sorted set in a single page if it has at most `MAX_PACKED_MEMBERS` members and
 /// none is longer than `SHORT_BYTES`.
 const MOST_PACKED_MEMBERS: usize = 128;
 const SHORT_BYTES: usize = 64;
@@ -157,6 +157,8 @@ impl SortedSet {
         let members =
             self.entries.range(ranks).filter_map(|entry| match hashed::member(entry.key) {
                 _ if self.entries.is_packed() => Some(self.scored(entry)),
+                // A long member is stored only in the score section. Find it by its score and
+                // separator.
                 name if is_long(name) => {
                     self.at(self.entries.rank(&[&[BY_SCORE], entry.value].concat()))
                 }
@@ -200,12 +202,16 @@ impl SortedSet {
         if self.entries.is_packed() {
             return self.members().take_while(is_below).count();
         }
+
+        // If all scores are equal, one search in the score section is enough.
         if let (Some((_, first)), Some((_, last))) = (self.at(0), self.members().next_back())
             && first == last
         {
             let found = self.entries.search(&score_key((member, first)));
             return found.map_or_else(|rank| rank, |(rank, _)| rank + usize::from(or_equal));
         }
+
+        // Otherwise, use a binary search over the ranks.
         let mut ranks = 0..self.len();
         while !ranks.is_empty() {
             let middle = ranks.start.midpoint(ranks.end);
@@ -313,6 +319,9 @@ impl SortedSet {
         let neighbour = |rank| self.entries.at(rank).and_then(SortedSet::member_in);
         let earlier = rank.checked_sub(1).filter(|_| is_long(member)).and_then(neighbour);
         let value = member_value(earlier, new);
+
+        // If the next member is long and has the same score, its separator must now sort after the
+        // new member.
         if let Some(next) =
             neighbour(rank).filter(|(other, score)| *score == new.1 && is_long(other))
         {
@@ -322,6 +331,9 @@ impl SortedSet {
                 self.entries.insert(&key, &needed);
             }
         }
+
+        // Write the member section first. It comes later in the tree, so the ranks in the score
+        // section stay valid.
         let replaced = found.at..found.at + usize::from(old_rank.is_some());
         self.entries.splice(replaced, [Entry::new(&found.key, &value)]);
         self.move_entry(old_rank, rank, Entry::new(&by_score, b""));
@@ -402,7 +414,7 @@ fn member_value(earlier: Option<Scored<'_>>, (member, score): Scored<'_>) -> Vec
 // The two binary encodings of a score. A score is never NaN, and both encodings store negative zero
 // as positive zero.
 
-/// The length of the [`ordered`] form.
+/// The length of the [ordered](encode_ordered) form.
 const ORDERED_BYTES: usize = 8;
 
 const SIGN: u64 = 1 << 63;
@@ -414,31 +426,31 @@ fn ordered(score: f64) -> [u8; ORDERED_BYTES] {
     (if bits & SIGN == 0 { bits | SIGN } else { !bits }).to_be_bytes()
 }
 
-/// Decodes the [`ordered`] form at the start of `bytes`.
+/// Decodes the [ordered](encode_ordered) form at the start of `bytes`.
 fn of_ordered(bytes: &[u8]) -> f64 {
     let bits = bytes.first_chunk().map_or(SIGN, |first| u64::from_be_bytes(*first));
     f64::from_bits(if bits & SIGN == 0 { !bits } else { bits ^ SIGN })
 }
 
 /// Encodes an integer score in at most 7 little-endian bytes, with the sign in the lowest bit. Any
-/// other score uses its [`ordered`] form.
+/// other score uses its [ordered](encode_ordered) form.
 fn compact(score: f64) -> Vec<u8> {
     let integer = score as i64;
-    let folded = (integer << 1 ^ integer >> 63).cast_unsigned();
-    let length = (u64::BITS - folded.leading_zeros()).div_ceil(8) as usize;
+    let zigzag = (integer << 1 ^ integer >> 63).cast_unsigned();
+    let length = (u64::BITS - zigzag.leading_zeros()).div_ceil(8) as usize;
     match integer as f64 == score && length < ORDERED_BYTES {
-        true => folded.to_le_bytes()[..length].to_vec(),
+        true => zigzag.to_le_bytes()[..length].to_vec(),
         false => ordered(score).to_vec(),
     }
 }
 
-/// Decodes the [`compact`] form of a score.
+/// Decodes the [compact](encode_compact) form of a score.
 fn of_compact(bytes: &[u8]) -> f64 {
     if bytes.len() >= ORDERED_BYTES {
         return of_ordered(bytes);
     }
-    let folded = bytes.iter().rev().fold(0, |folded, byte| folded << 8 | i64::from(*byte));
-    (folded >> 1 ^ -(folded & 1)) as f64
+    let zigzag = bytes.iter().rev().fold(0, |zigzag, byte| zigzag << 8 | i64::from(*byte));
+    (zigzag >> 1 ^ -(zigzag & 1)) as f64
 }
 
 #[cfg(test)]

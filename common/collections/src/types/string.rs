@@ -1,10 +1,9 @@
 //! Stores a long string as a tree of *chunks*, so that a small change needs only a small splice.
 //!
-//! ```text
-//! entry   key: the chunk's number, in 4 bytes, big-endian     value: its bytes
-//!
-//! SETRANGE s 200 x      splice: at rank 1, remove 1 entry, insert (1, the bytes 163 to 325)
-//! ```
+//! Each chunk is one entry of the tree. Its key is the chunk's number as a big-endian `u32`, and
+//! its value is the chunk's bytes. A [`Splice`] replaces entries by *rank*, which is their
+//! position. For example, `SETRANGE s 200 x` replaces only the entry at rank 1, which holds the
+//! bytes 163 to 325.
 //!
 //! **Invariant.** Every chunk except the last is [`CHUNK_BYTES`] long, and no chunk is empty. A
 //! byte offset therefore determines its chunk's rank, and equal strings have equal entries. Because
@@ -58,6 +57,8 @@ impl Chunks {
 
     /// Returns the packed size of the chunk entries for a string of `string_bytes` bytes.
     pub fn packed_bytes(string_bytes: usize) -> usize {
+        // The key and the two length prefixes take 6 bytes, or 7 if the chunk has 128 bytes or
+        // more.
         let last = match string_bytes % CHUNK_BYTES {
             0 => 0,
             short @ ..0x80 => 6 + short,
@@ -77,6 +78,9 @@ impl Chunks {
     pub fn write(&mut self, at: usize, bytes: &[u8]) {
         let old_bytes = Chunks::string_bytes(self.0.bytes());
         let end = at + bytes.len();
+
+        // Rewrite entire chunks, from the one that contains `at` (or the old end, if that comes
+        // first) through the one that contains the last written byte.
         let mut from = at.min(old_bytes) / CHUNK_BYTES * CHUNK_BYTES;
         let until = end.next_multiple_of(CHUNK_BYTES).min(end.max(old_bytes));
         while from < until {
@@ -88,6 +92,8 @@ impl Chunks {
                 let old = StringView::Chunked(self.0.tree());
                 old.parts(from..to).for_each(|old| part.extend_from_slice(old));
             }
+
+            // Pad the old bytes with zeros, and copy in the new bytes that fall into this part.
             let removed = part.len().div_ceil(CHUNK_BYTES);
             part.resize(to - from, 0);
             if at < to {

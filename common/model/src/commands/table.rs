@@ -1,4 +1,7 @@
 //! The command table, and lookup of commands by name.
+//!
+//! Each command is described by a [`Spec`]. The files in `families` define the specs, and this file
+//! collects them into a hash table that is built at compile time.
 
 use super::arguments::is;
 use super::families;
@@ -69,7 +72,7 @@ const MAX_NAME_BYTES: usize = 64;
 
 const SLOT_BITS: u32 = 10;
 
-/// A hash table with linear probing that maps the [`code`] of each name to its command.
+/// A hash table with linear probing that maps each [packed name](pack_name) to its command.
 static SLOTS: [Option<(u128, &Spec)>; 1 << SLOT_BITS] = {
     let mut slots = [None; 1 << SLOT_BITS];
     let mut families = FAMILIES;
@@ -143,12 +146,14 @@ impl Spec {
         }
     }
 
-    /// Looks up the command that `words` invoke, or its subcommand if they name one.
+    /// Looks up the command that `args` invoke, or its subcommand if they name one.
     #[inline]
-    pub fn of<'a>(mut words: impl Iterator<Item = &'a [u8]>) -> Option<&'static Spec> {
-        let spec = Spec::named(words.next()?)?;
+    pub fn of<'a>(mut args: impl Iterator<Item = &'a [u8]>) -> Option<&'static Spec> {
+        let spec = Spec::named(args.next()?)?;
         let Rule::Family(members) = spec.rule else { return Some(spec) };
-        let second = words.next().unwrap_or_default();
+        let second = args.next().unwrap_or_default();
+
+        // A subcommand is named `command|subcommand`, so compare only the part after the bar.
         let member = members.iter().find(|member| is(second, &member.name[spec.name.len() + 1..]));
         Some(member.unwrap_or(spec))
     }

@@ -1,4 +1,4 @@
-//! `incr` and `decr`, which add to or subtract from a numeric value.
+//! memcached's `incr` and `decr`, which add to or subtract from a numeric value.
 //!
 //! Numbers are unsigned 64-bit integers. `incr` wraps around at 2^64, and `decr` stops at 0. The
 //! item keeps its flags and expiry time. If the value is not a number, the outcome is `NonNumeric`.
@@ -95,14 +95,14 @@ impl<B: AsRef<[u8]>> Arithmetic<B> {
         input: &mut I,
     ) -> Result<Self, OperationError> {
         let delta = codec::u64(input)?;
-        let (delta, makes) = match code {
+        let (delta, has_initial) = match code {
             INCR => (Delta::Incr(delta), false),
             DECR => (Delta::Decr(delta), false),
             INCR_OR_MAKE => (Delta::Incr(delta), true),
             DECR_OR_MAKE => (Delta::Decr(delta), true),
             other => return Err(OperationError::Unknown(other)),
         };
-        let initial = match makes {
+        let initial = match has_initial {
             true => {
                 let number = codec::u64(input)?;
                 let exptime = codec::u64(input)?.cast_signed();
@@ -174,6 +174,6 @@ pub fn sign_and_digits(text: &[u8]) -> Option<(bool, u64)> {
         number = number.checked_mul(10)?.checked_add(u64::from(digit - b'0'))?;
         rest = after;
     }
-    let ends_well = rest.first().is_none_or(|byte| is_space(*byte) || *byte == 0);
-    (rest.len() < digits.len() && ends_well).then_some((is_negative, number))
+    let is_terminated = rest.first().is_none_or(|byte| is_space(*byte) || *byte == 0);
+    (rest.len() < digits.len() && is_terminated).then_some((is_negative, number))
 }

@@ -1,4 +1,8 @@
 //! Encodes and decodes the fields of operations.
+//!
+//! The files next to this one use these helpers to write each [`Operation`](super::Operation) into
+//! a log entry or a frame between nodes. Integers are little-endian. *Packed keys* are several keys
+//! stored back to back in one buffer, each preceded by its length.
 
 use bytes::{Buf, BufMut, Bytes};
 
@@ -86,10 +90,10 @@ pub fn put_fields<const N: usize>(out: &mut impl BufMut, put: impl FnOnce(&mut &
 }
 
 /// Appends a flag byte followed by the options that are set. The low four bits of the byte indicate
-/// which options are present, and the high bits are taken from `more`.
-pub(super) fn put_options(options: [Option<u64>; 4], more: u8, out: &mut impl BufMut) {
+/// which options are present, and the high bits are taken from `extra_bits`.
+pub(super) fn put_options(options: [Option<u64>; 4], extra_bits: u8, out: &mut impl BufMut) {
     let bits = options.iter().rev().fold(0, |bits, option| bits << 1 | u8::from(option.is_some()));
-    out.put_u8(bits | more);
+    out.put_u8(bits | extra_bits);
     options.into_iter().flatten().for_each(|option| out.put_u64_le(option));
 }
 
@@ -101,8 +105,8 @@ pub(super) fn options_bytes(options: [Option<u64>; 4]) -> usize {
 pub(super) fn options(input: &mut impl Buf) -> Result<([Option<u64>; 4], u8), OperationError> {
     let bits = u8(input)?;
     let mut options = [None; 4];
-    for (place, option) in options.iter_mut().enumerate() {
-        if bits & 1 << place != 0 {
+    for (bit, option) in options.iter_mut().enumerate() {
+        if bits & 1 << bit != 0 {
             *option = Some(u64(input)?);
         }
     }
@@ -193,9 +197,14 @@ pub fn check_any_packed(mut packed: &[u8]) -> Result<(), OperationError> {
     Ok(())
 }
 
+/// Reads one key written by [`pack_any_key`], and returns it with its database.
 fn any_key<'a>(input: &mut &'a [u8]) -> Result<(Db, &'a [u8]), OperationError> {
+    // A plain key starts with its length, which is never 0. A leading 0 marks the longer form.
     let Some(mut rest) = input.strip_prefix(&[0]) else { return Ok((0, key(input)?)) };
     let db = take_slot(&mut rest).filter(|db| *db != CHANNELS_DB);
+
+    // If no valid slot and length follow, read the input as a plain key. That fails with
+    // `KeyLength(0)`.
     let (Some(db), &[low, high, ref rest @ ..]) = (db, rest) else {
         return Ok((0, key(input)?));
     };

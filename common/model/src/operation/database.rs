@@ -32,6 +32,7 @@ pub const CHANNELS_DB: Db = SCRIPTS_DB + 1;
 /// The total number of databases, including the two internal ones.
 pub const ALL_DATABASES: u16 = CHANNELS_DB + 1;
 
+/// The number of client databases whose slots precede those of the internal databases.
 const LOW: u16 = FIRST_HIGH_DB as u16;
 const INTERNAL: u16 = ALL_DATABASES - DATABASES;
 

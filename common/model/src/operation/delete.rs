@@ -1,4 +1,4 @@
-//! `delete`, which removes an item. The outcome is `Deleted` or `NotFound`.
+//! memcached's `delete`, which removes an item. The outcome is `Deleted` or `NotFound`.
 //!
 //! ```text
 //! delete  code:u8 key

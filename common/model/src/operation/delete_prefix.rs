@@ -1,11 +1,12 @@
-//! `mx`, which removes all items whose keys start with a prefix. Locks and items stored later are
-//! not affected. The outcome is `Flushed`, even if no item matched.
+//! The `mx` command of the memcached protocol, which removes all items whose keys start with a
+//! prefix. [Locks](super::ItemView::is_lock) and items stored later are not affected. The outcome
+//! is `Flushed`, even if no item matched.
 //!
 //! The removal is a single log entry regardless of the number of items, so no client can observe a
 //! partial result. `server/state/src/keystore/items/position.rs` explains how this works.
 //!
 //! ```text
-//! delete_prefix  code:u8 prefix, in the form of a key
+//! delete_prefix  code:u8 length:u8 prefix
 //! ```
 
 use bytes::BufMut;

@@ -119,7 +119,7 @@ pub struct Event<'a> {
     pub kind: EventKind,
     /// The database that was changed.
     pub db: u8,
-    /// The key, or [a prefix](EventKind::is_of_prefix).
+    /// The key, or [a prefix](EventKind::has_prefix_key).
     pub key: &'a [u8],
     /// The item's type, which determines how the value is interpreted.
     pub item_type: ItemType,
@@ -169,6 +169,8 @@ impl<'a> Event<'a> {
         match () {
             () if self.db != db => None,
             () if self.key.starts_with(prefix) => Some(self),
+            // The removal of a shorter prefix also covers the watched one. Report it as a removal
+            // of the watched prefix.
             () => (self.kind.is_of_prefix() && prefix.starts_with(self.key))
                 .then_some(Event { key: prefix, ..self }),
         }

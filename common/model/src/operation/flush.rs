@@ -5,8 +5,10 @@
 //! regardless of their number.
 //!
 //! ```text
-//! flush  code:u8 exptime:i64; 0 or negative: now
+//! flush  code:u8 exptime:i64
 //! ```
+//!
+//! An `exptime` that is 0 or negative flushes immediately.
 
 use bytes::BufMut;
 

@@ -1,4 +1,9 @@
 //! Items, and the changes that writes make to them.
+//!
+//! An *item* is a key with its value and expiry time. The *rule* of a write is a pure function that
+//! takes the old [`ItemView`] and the log entry's [`Stamp`], and returns a [`Change`] for the
+//! keystore (the replicated state machine) to apply. This file also converts memcached's expiry
+//! times to deadlines, and defines which items are locks.
 
 use collections::types::StringView;
 use collections::{Collection, Tree};
@@ -311,6 +316,7 @@ impl ItemView<'_> {
             && self.has_holder()
     }
 
+    /// Returns whether the value ends with a holder's ID, as the value of a lock does.
     fn has_holder(&self) -> bool {
         let from = self.string().len().saturating_sub(BEFORE_ID.len() + ID_DIGITS);
         lock_holder(&self.string().slice(from..usize::MAX)).is_some()

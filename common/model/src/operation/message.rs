@@ -3,6 +3,11 @@
 //! ```text
 //! message  index:number number:number audience:u8 channel:bytes payload:bytes
 //! ```
+//!
+//! A *client port* is a node's listener for clients. It polls the leader for messages, and passes
+//! them on to its own subscribers. Each server keeps the newest messages in a buffer, the *message
+//! ring*. [`request::channels`](crate::request::channels) explains how ports register their
+//! subscribers.
 
 use bytes::BufMut;
 use collections::packing::{put_bytes, put_number, take_bytes, take_number, take_u8};

@@ -13,9 +13,11 @@
 //! | `empty` | `delete` | keeps the item but clears its value |
 //!
 //! ```text
-//! meta  code:u8 terms:u8, for each of the three lowest bits from the lowest on a u64 (compare,
-//!       cas) or i64 (exptime); bit 4 is stale, bit 5 empty. Then the write in its own form
+//! meta  code:u8 terms:u8 [compare:u64] [cas:u64] [exptime:i64] write
 //! ```
+//!
+//! Bits 0 to 2 of `terms` indicate which of the three optional fields are present. Bit 4 is
+//! `stale`, and bit 5 is `empty`. `write` is the classic write in its usual encoding.
 
 use bytes::BufMut;
 
@@ -89,10 +91,11 @@ impl<B: AsRef<[u8]>> Meta<B> {
         }
     }
 
+    /// Returns the terms as the options and extra bits that [`codec::put_options`] encodes.
     fn options(&self) -> ([Option<u64>; 4], u8) {
         let Terms { compare, cas, exptime, stale, empty } = self.terms;
-        let more = if stale { STALE } else { 0 } | if empty { EMPTY } else { 0 };
-        ([compare, cas, exptime.map(i64::cast_unsigned), None], more)
+        let extra_bits = if stale { STALE } else { 0 } | if empty { EMPTY } else { 0 };
+        ([compare, cas, exptime.map(i64::cast_unsigned), None], extra_bits)
     }
 
     pub(super) fn describe(&self) -> Description<'_> {
@@ -107,9 +110,9 @@ impl<B: AsRef<[u8]>> Meta<B> {
     }
 
     pub(super) fn encode(&self, out: &mut impl BufMut) {
-        let (options, more) = self.options();
+        let (options, extra_bits) = self.options();
         out.put_u8(CODE);
-        codec::put_options(options, more, out);
+        codec::put_options(options, extra_bits, out);
         match &self.write {
             Plain::Store(store) => store.encode(out),
             Plain::Delete(delete) => delete.encode(out),
@@ -127,14 +130,14 @@ impl<B: AsRef<[u8]>> Meta<B> {
     }
 
     pub(super) fn decode<I: Input<Slice = B>>(input: &mut I) -> Result<Self, OperationError> {
-        let ([compare, cas, exptime, None], more) = codec::options(input)? else {
+        let ([compare, cas, exptime, None], extra_bits) = codec::options(input)? else {
             return Err(OperationError::Options);
         };
-        let stale = more & STALE != 0;
-        let empty = more & EMPTY != 0;
+        let stale = extra_bits & STALE != 0;
+        let empty = extra_bits & EMPTY != 0;
         let exptime = exptime.map(u64::cast_signed);
         let terms = Terms { compare, cas, exptime, stale, empty };
-        if terms == Terms::default() || more & !(STALE | EMPTY) != 0 {
+        if terms == Terms::default() || extra_bits & !(STALE | EMPTY) != 0 {
             return Err(OperationError::Options);
         }
         let write = match codec::u8(input)? {
@@ -163,17 +166,21 @@ impl<'a> Meta<&'a [u8]> {
             },
             Plain::Arithmetic(arithmetic) => arithmetic.apply(old, stamp),
         };
-        if let Change::Put { cas, deadline_ms: ends, .. } = &mut change {
+
+        // If the write stores a value, give it the client's CAS token, if any. An `incr` or `decr`
+        // of an existing item also takes its new expiry time from the terms.
+        if let Change::Put { cas, deadline_ms: new_deadline_ms, .. } = &mut change {
             *cas = terms.cas;
             if let (Plain::Arithmetic(_), Some(exptime), Some(_)) =
                 (&self.write, terms.exptime, old)
             {
-                *ends = deadline_ms(exptime, stamp);
+                *new_deadline_ms = deadline_ms(exptime, stamp);
             }
         }
         (change, outcome)
     }
 
+    /// Applies a storage command, including the two cases in which the terms change its meaning.
     fn store(
         &self,
         store: &Store<&'a [u8]>,
@@ -181,9 +188,11 @@ impl<'a> Meta<&'a [u8]> {
         stamp: Stamp,
     ) -> (Change<'a>, Outcome) {
         match (store.verb, old, self.terms.exptime) {
+            // With an expiry time, an append or prepend creates a missing item.
             (StoreVerb::Append(_) | StoreVerb::Prepend(_), None, Some(exptime)) => {
                 Store { verb: StoreVerb::Set, exptime, ..*store }.apply(None, stamp)
             }
+            // With `stale`, a `cas` whose token is too old still stores its value, marked as stale.
             (StoreVerb::Cas(token), Some(old), _) if self.terms.stale && token < old.cas => {
                 let marks = Marks { stale: true, ..old.marks };
                 let flags = store.flags;
@@ -195,14 +204,16 @@ impl<'a> Meta<&'a [u8]> {
         }
     }
 
+    /// Applies a delete that keeps the item, but marks it as stale or clears its value. Appending
+    /// an empty string keeps the value while giving the item a new CAS token.
     fn invalidate(&self, old: ItemView<'_>, stamp: Stamp) -> (Change<'a>, Outcome) {
-        let ends = self.terms.exptime.map(|exptime| deadline_ms(exptime, stamp));
+        let new_deadline_ms = self.terms.exptime.map(|exptime| deadline_ms(exptime, stamp));
         let marks = Marks { stale: self.terms.stale, claimed: false };
         let (flags, value) = match self.terms.empty {
             true => (0, NewValue::Whole(b"")),
             false => (old.flags, NewValue::Appended(b"")),
         };
-        let deadline_ms = ends.unwrap_or(old.deadline_ms);
+        let deadline_ms = new_deadline_ms.unwrap_or(old.deadline_ms);
         (Change::Put { flags, deadline_ms, marks, cas: None, value }, Outcome::Deleted)
     }
 }

@@ -17,20 +17,21 @@
 //! # Binary form
 //!
 //! ```text
-//! operation   code:u8, then the fields in the family's file
-//! store       1 set, 2 add, 3 replace, 4 append, 5 prepend, 6 cas
-//! delete      7
-//! arithmetic  8 incr, 9 decr; 14 and 15 with an initial number
-//! touch       10 touch, 11 gat, 12 gats
-//! flush       13
-//! session     16
-//! refresh     17
-//! meta        18, then one of the first three families
+//! family         codes
+//! store          1 set, 2 add, 3 replace, 4 append, 5 prepend, 6 cas
+//! delete         7
+//! arithmetic     8 incr, 9 decr, 14 incr with an initial number, 15 decr with an initial number
+//! touch          10 touch, 11 gat, 12 gats
+//! flush          13
+//! session        16
+//! refresh        17
+//! meta           18 (wraps a store, delete or arithmetic operation)
 //! delete_prefix  19
-//! key         length:u8 bytes, at least one
 //! ```
 //!
-//! Integers are little-endian.
+//! An operation starts with a one-byte code from this table, followed by the fields that its
+//! family's file lists. A key is a length byte followed by 1 to 250 bytes. Integers are
+//! little-endian.
 //!
 //! # Adding a write
 //!
@@ -207,9 +208,9 @@ impl<B: AsRef<[u8]>> Operation<B> {
             Operation::Store(store) | Operation::Meta(Meta { write: Plain::Store(store), .. }) => {
                 Some(store.value_bytes(old))
             }
-            Operation::Arithmetic(count)
-            | Operation::Meta(Meta { write: Plain::Arithmetic(count), .. }) => {
-                count.initial.map(|_| old.unwrap_or(MAX_DIGITS))
+            Operation::Arithmetic(arithmetic)
+            | Operation::Meta(Meta { write: Plain::Arithmetic(arithmetic), .. }) => {
+                arithmetic.initial.map(|_| old.unwrap_or(MAX_DIGITS))
             }
             Operation::Refresh(refresh) => refresh.vivify.map(|_| old.unwrap_or(0)),
             Operation::Delete(_)

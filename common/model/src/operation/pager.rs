@@ -1,4 +1,7 @@
 //! Iterates over the elements of a collection of any type, either all at once or in pages.
+//!
+//! [`read_page`] passes elements to a [`PageSink`] until the sink is full, and returns the
+//! [`PageCursor`] at which the next page starts.
 
 use collections::Collection;
 use collections::packing::{put_number, take_number};
@@ -16,7 +19,10 @@ pub struct PageCursor {
     /// Section 0 holds a stream's entries. Each group then has two sections: one for the group and
     /// its consumers, and one for its pending entries.
     section: u64,
+    /// The rank of the next element, a hash's scan cursor, or the position among a group's
+    /// consumers.
     at: u64,
+    /// The ID of the next stream entry or pending entry.
     id: StreamId,
 }
 
@@ -116,14 +122,15 @@ pub fn read_page<S: PageSink>(
     }
 }
 
+/// Pages through a list, set or sorted set. `elements` must start at the cursor's rank.
 fn of_ranks<'v, S: PageSink>(
     sink: &mut S,
     elements: impl Iterator<Item = Element<'v>>,
     from: PageCursor,
 ) -> Next<S> {
-    for (passed, element) in elements.enumerate() {
+    for (offset, element) in elements.enumerate() {
         if sink.is_full() {
-            return Ok(Some(PageCursor { at: from.at + passed as u64, ..from }));
+            return Ok(Some(PageCursor { at: from.at + offset as u64, ..from }));
         }
         sink.push(element)?;
     }
@@ -148,6 +155,7 @@ fn of_hash<S: PageSink>(sink: &mut S, hash: &Hash, mut from: PageCursor) -> Next
     Ok(Some(from))
 }
 
+/// Pages through a stream's sections in order: its entries, then its groups.
 fn of_stream<S: PageSink>(sink: &mut S, stream: &Stream, from: PageCursor) -> Next<S> {
     for entry in stream.range(from.id..=StreamId::MAX).take_while(|_| from.section == 0) {
         if sink.is_full() {
@@ -155,7 +163,10 @@ fn of_stream<S: PageSink>(sink: &mut S, stream: &Stream, from: PageCursor) -> Ne
         }
         sink.push(Element::Entry(entry.id, &Vec::from_iter(entry.fields().map(<[_; 2]>::from))))?;
     }
-    let resumed = |section| match section == from.section {
+
+    // Resume in the cursor's own section, start later sections from their beginning, and skip
+    // earlier ones.
+    let cursor_for = |section| match section == from.section {
         true => from,
         false => PageCursor { section, ..PageCursor::default() },
     };
@@ -163,15 +174,17 @@ fn of_stream<S: PageSink>(sink: &mut S, stream: &Stream, from: PageCursor) -> Ne
         sink.spend(SKIP_BYTES)?;
         let mut next = None;
         if section >= from.section {
-            next = of_group(sink, stream, (name, &group), resumed(section))?;
+            next = of_group(sink, stream, (name, &group), cursor_for(section))?;
         }
         if next.is_none() && section + 1 >= from.section {
-            next = of_pending(sink, stream, (name, &group), resumed(section + 1))?;
+            next = of_pending(sink, stream, (name, &group), cursor_for(section + 1))?;
         }
         if next.is_some() {
             return Ok(next);
         }
     }
+
+    // The last page ends with the stream's counters.
     sink.push(Element::Past {
         last_id: stream.last_id(),
         entries_added: stream.entries_added(),
@@ -197,7 +210,7 @@ fn of_group<S: PageSink>(
             entries_read: group.entries_read,
         })?;
     }
-    for ((own_name, consumer), at) in stream.consumers(group).zip(1..) {
+    for ((consumer_name, consumer), at) in stream.consumers(group).zip(1..) {
         if at < from.at {
             sink.spend(SKIP_BYTES)?;
         } else if sink.is_full() {
@@ -205,7 +218,7 @@ fn of_group<S: PageSink>(
         } else {
             sink.push(Element::Consumer {
                 group: name,
-                name: own_name,
+                name: consumer_name,
                 seen_ms: consumer.seen_ms,
                 active_ms: consumer.active_ms,
             })?;
@@ -214,6 +227,7 @@ fn of_group<S: PageSink>(
     Ok(None)
 }
 
+/// Pages through a group's pending entries, which were delivered but not acknowledged.
 fn of_pending<S: PageSink>(
     sink: &mut S,
     stream: &Stream,

@@ -13,9 +13,10 @@
 //! `Found` or `NotFound`, and the reply contains the item.
 //!
 //! ```text
-//! refresh  code:u8 wishes:u8, for each of its bits from the lowest on an i64 (exptime, vivify,
-//!          recache) or u64 (the cas token of an item that is vivified), then the key
+//! refresh  code:u8 options:u8 [exptime:i64] [vivify:i64] [recache:i64] [cas:u64] key
 //! ```
+//!
+//! Bits 0 to 3 of `options` indicate which of the four optional fields are present.
 
 use bytes::BufMut;
 
@@ -86,18 +87,18 @@ impl<B: AsRef<[u8]>> Refresh<B> {
             let marks = Marks { stale: false, claimed: true };
             let deadline_ms = deadline_ms(exptime, stamp);
             let value = NewValue::Whole(b"");
-            let made = Change::Put { flags: 0, deadline_ms, marks, cas: self.cas, value };
-            return (made, Outcome::Won);
+            let create = Change::Put { flags: 0, deadline_ms, marks, cas: self.cas, value };
+            return (create, Outcome::Won);
         };
-        let ends_early = self.recache.is_some_and(|exptime| {
+        let expires_soon = self.recache.is_some_and(|exptime| {
             old.deadline_ms != 0 && old.deadline_ms < deadline_ms(exptime, stamp)
         });
-        let wins = !old.marks.claimed && (old.marks.stale || ends_early);
+        let wins = !old.marks.claimed && (old.marks.stale || expires_soon);
         let marks = Marks { claimed: old.marks.claimed || wins, ..old.marks };
-        let ends = self.exptime.map_or(old.deadline_ms, |exptime| deadline_ms(exptime, stamp));
-        let change = match (ends, marks) == (old.deadline_ms, old.marks) {
+        let new_deadline_ms = self.exptime.map_or(old.deadline_ms, |exptime| deadline_ms(exptime, stamp));
+        let change = match (new_deadline_ms, marks) == (old.deadline_ms, old.marks) {
             true => Change::Keep,
-            false => Change::Mark { deadline_ms: ends, marks },
+            false => Change::Mark { deadline_ms: new_deadline_ms, marks },
         };
         (change, if wins { Outcome::Won } else { Outcome::Found })
     }

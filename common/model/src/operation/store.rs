@@ -11,9 +11,11 @@
 //!   would be too large.
 //!
 //! ```text
-//! store  code:u8 [most:u32 when code = 4 or 5] [cas:u64 when code = 6]
-//!        flags:u32 exptime:i64 key value (the rest)
+//! store  code:u8 [max_bytes:u32 when code = 4 or 5] [cas:u64 when code = 6]
+//!        flags:u32 exptime:i64 key value
 //! ```
+//!
+//! The value extends to the end of the operation.
 
 use bytes::BufMut;
 
@@ -84,13 +86,13 @@ impl StoreVerb {
     /// [`StoreVerb::Prepend`] without a limit, as in a client's request.
     pub const PREPEND: StoreVerb = StoreVerb::Prepend(u32::MAX);
 
-    /// Returns the same command with the result of an append or prepend limited to `most` bytes.
+    /// Returns the same command with the result of an append or prepend limited to `max_bytes`.
     #[must_use]
-    pub fn within(self, most: usize) -> StoreVerb {
-        let most = u32::try_from(most).unwrap_or(u32::MAX);
+    pub fn within(self, max_bytes: usize) -> StoreVerb {
+        let max_bytes = u32::try_from(max_bytes).unwrap_or(u32::MAX);
         match self {
-            StoreVerb::Append(_) => StoreVerb::Append(most),
-            StoreVerb::Prepend(_) => StoreVerb::Prepend(most),
+            StoreVerb::Append(_) => StoreVerb::Append(max_bytes),
+            StoreVerb::Prepend(_) => StoreVerb::Prepend(max_bytes),
             StoreVerb::Set | StoreVerb::Add | StoreVerb::Replace | StoreVerb::Cas(_) => self,
         }
     }
@@ -127,13 +129,13 @@ impl<B: AsRef<[u8]>> Store<B> {
                 StoreVerb::Set => out.put_u8(SET),
                 StoreVerb::Add => out.put_u8(ADD),
                 StoreVerb::Replace => out.put_u8(REPLACE),
-                StoreVerb::Append(most) => {
+                StoreVerb::Append(max_bytes) => {
                     out.put_u8(APPEND);
-                    out.put_u32_le(most);
+                    out.put_u32_le(max_bytes);
                 }
-                StoreVerb::Prepend(most) => {
+                StoreVerb::Prepend(max_bytes) => {
                     out.put_u8(PREPEND);
-                    out.put_u32_le(most);
+                    out.put_u32_le(max_bytes);
                 }
                 StoreVerb::Cas(token) => {
                     out.put_u8(CAS);
@@ -149,12 +151,12 @@ impl<B: AsRef<[u8]>> Store<B> {
     }
 
     pub(super) fn encoded_bytes(&self) -> usize {
-        let of_verb = match self.verb {
+        let verb_bytes = match self.verb {
             StoreVerb::Set | StoreVerb::Add | StoreVerb::Replace => 0,
             StoreVerb::Append(_) | StoreVerb::Prepend(_) => 4,
             StoreVerb::Cas(_) => 8,
         };
-        1 + of_verb + 4 + 8 + codec::key_bytes(&self.key) + self.value.as_ref().len()
+        1 + verb_bytes + 4 + 8 + codec::key_bytes(&self.key) + self.value.as_ref().len()
     }
 
     #[inline]
@@ -196,8 +198,8 @@ impl<'a> Store<&'a [u8]> {
             let cas = None;
             (Change::Put { flags, deadline_ms, marks, cas, value }, Outcome::Stored)
         };
-        let concatenated = |old: ItemView<'_>, most: u32, value| {
-            if old.string().len() + self.value.len() > most as usize {
+        let concatenated = |old: ItemView<'_>, max_bytes: u32, value| {
+            if old.string().len() + self.value.len() > max_bytes as usize {
                 return refused(Outcome::NotStored);
             }
             stored(old.flags, old.deadline_ms, value)
@@ -209,11 +211,11 @@ impl<'a> Store<&'a [u8]> {
             }
             (StoreVerb::Cas(_), None) => refused(Outcome::NotFound),
             (StoreVerb::Cas(token), Some(old)) if old.cas != token => refused(Outcome::Exists),
-            (StoreVerb::Append(most), Some(old)) => {
-                concatenated(old, most, NewValue::Appended(self.value))
+            (StoreVerb::Append(max_bytes), Some(old)) => {
+                concatenated(old, max_bytes, NewValue::Appended(self.value))
             }
-            (StoreVerb::Prepend(most), Some(old)) => {
-                concatenated(old, most, NewValue::Prepended(self.value))
+            (StoreVerb::Prepend(max_bytes), Some(old)) => {
+                concatenated(old, max_bytes, NewValue::Prepended(self.value))
             }
             (StoreVerb::Set, _)
             | (StoreVerb::Add, None)

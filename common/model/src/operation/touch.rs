@@ -5,8 +5,10 @@
 //! `gat` and `gats` contain the items after the change.
 //!
 //! ```text
-//! touch  code:u8 exptime:i64 key, at least one
+//! touch  code:u8 exptime:i64 key+
 //! ```
+//!
+//! One or more keys follow each other up to the end of the operation.
 
 use bytes::BufMut;
 

@@ -1,11 +1,13 @@
 //! The requests that a client port sends to the leader on behalf of its Pub/Sub subscribers.
 //!
-//! A port *registers* its subscriber counts. Each registration publishes a *marker* message, which
-//! shows where in the message stream the registration takes effect:
+//! A *client port* is a node's listener for clients. It *registers* its subscriber counts with the
+//! cluster, and polls the leader for messages. Each registration publishes a *marker* message,
+//! which shows where in the message stream the registration takes effect:
 //!
 //! ```text
-//! Registration 7: news has 2 subscribers here  ->  an entry, with the marker 7 as its message
-//! Poll: after 41-0                             ->  a message, the marker 7, another message
+//! the port sends                            the leader
+//! registration 7: "news" has 2 subscribers  logs an entry that publishes marker 7
+//! a poll for the messages after 41-0        returns a message, marker 7, and another message
 //! ```
 //!
 //! In this example, a new subscriber receives only the message after the marker. It is also
@@ -41,16 +43,16 @@ impl Registration {
     /// Builds the transaction for this registration. Its reply is a log index that precedes the
     /// marker, or nil if the port has been dropped.
     pub fn transaction(&self) -> Transaction {
-        let mut words = vec![
+        let mut args = vec![
             "channels.register".into(),
             self.port.clone(),
             self.number.to_string().into(),
             if self.replaces { "all" } else { "changes" }.into(),
         ];
         for (kind, field, count) in &self.counts {
-            words.extend([kind.name().into(), field.clone(), count.to_string().into()]);
+            args.extend([kind.name().into(), field.clone(), count.to_string().into()]);
         }
-        transaction(&words)
+        transaction(&args)
     }
 }
 
@@ -59,7 +61,8 @@ pub fn dropping(port: &[u8], value: &[u8]) -> Transaction {
     transaction(&[b"channels.drop", port, value])
 }
 
-pub(super) fn transaction(words: &[impl AsRef<[u8]>]) -> Transaction {
-    super::watch::transaction(0, &Vec::from_iter(words.iter().map(AsRef::as_ref)))
-        .expect("it is small and well-formed")
+/// Builds the transaction for one internal command in database 0.
+pub(super) fn transaction(args: &[impl AsRef<[u8]>]) -> Transaction {
+    super::watch::transaction(0, &Vec::from_iter(args.iter().map(AsRef::as_ref)))
+        .expect("an internal command is well-formed and within the transaction limits")
 }

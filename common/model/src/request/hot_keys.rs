@@ -51,13 +51,13 @@ impl Sampler {
 
     /// Decays the counts. `now_s` may be measured from any fixed point in time.
     pub fn tick(&mut self, now_s: u64) {
-        let passed_s = now_s.saturating_sub(std::mem::replace(&mut self.faded_at_s, now_s));
-        if passed_s == 0 {
+        let elapsed_s = now_s.saturating_sub(std::mem::replace(&mut self.faded_at_s, now_s));
+        if elapsed_s == 0 {
             return;
         }
-        let left = FADING.powf(passed_s as f64);
-        self.keys.fade(left);
-        self.requests *= left;
+        let decay = FADING.powf(elapsed_s as f64);
+        self.keys.fade(decay);
+        self.requests *= decay;
         // Pick a new gap so that a long gap left over from a burst does not hide the few requests
         // after it.
         if self.to_skip as f64 > self.requests / 8.0 {
@@ -65,6 +65,7 @@ impl Sampler {
         }
     }
 
+    /// Samples the requests that are due in this batch. Each one counts for `gap + 1` requests.
     #[cold]
     fn sample(&mut self, mut requests: &[Request]) {
         while let Some([request, later @ ..]) = requests.get(self.to_skip..) {
@@ -81,8 +82,8 @@ impl Sampler {
     fn choose_gap(&mut self) {
         // Knuth's linear congruential generator.
         self.random = self.random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
-        let longest = ((self.requests / EXACT_REQUESTS) as u64).min(MAX_GAP);
-        self.gap = ((self.random >> 32) % (longest + 1)) as usize;
+        let max_gap = ((self.requests / EXACT_REQUESTS) as u64).min(MAX_GAP);
+        self.gap = ((self.random >> 32) % (max_gap + 1)) as usize;
         self.to_skip = self.gap;
     }
 
@@ -94,8 +95,8 @@ impl Sampler {
                 self.add(transaction.keys());
             }
         } else if let Request::Write { operation, .. } = request {
-            let named = operation.describe();
-            self.add(named.key.into_iter().chain(packed_keys(named.keys)).map(|key| (0, key)));
+            let description = operation.describe();
+            self.add(description.key.into_iter().chain(packed_keys(description.keys)).map(|key| (0, key)));
         } else {
             self.add(request.keys_to_read().map(|key| (0, key)));
         }
@@ -107,9 +108,9 @@ impl Sampler {
         }
     }
 
-    /// Returns up to `most` keys, hottest first.
-    pub fn hottest(&self, most: usize) -> Vec<HotKey> {
-        self.keys.hottest(most)
+    /// Returns up to `limit` keys, hottest first.
+    pub fn hottest(&self, limit: usize) -> Vec<HotKey> {
+        self.keys.hottest(limit)
     }
 }
 

@@ -2,6 +2,10 @@
 //!
 //! A request describes what to do and the form in which the client wants the reply ([`Form`],
 //! [`Confirm`], [`ListForm`] or flags). Only a protocol's codec interprets the form.
+//!
+//! A *batch* is a group of consecutive requests from one connection. A *forwarder* is a load
+//! balancer, a follower or the client library when it sends a batch to a server. Its *session*
+//! numbers its writes, so that servers can recognize retries.
 
 pub mod channels;
 pub mod hot_keys;
@@ -134,8 +138,8 @@ impl Keys {
 
 /// Splits off the last `count` keys from `packed`.
 fn split_off_last(packed: &mut Bytes, count: usize) -> Bytes {
-    let stay = packed_keys(packed).count().saturating_sub(count);
-    let at = packed_keys(packed).take(stay).map(|key| 1 + key.len()).sum();
+    let kept_keys = packed_keys(packed).count().saturating_sub(count);
+    let at = packed_keys(packed).take(kept_keys).map(|key| 1 + key.len()).sum();
     packed.split_off(at)
 }
 

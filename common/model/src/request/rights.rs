@@ -1,4 +1,7 @@
 //! Checks a request of any protocol against a client's permissions.
+//!
+//! Permissions are expressed in terms of Redis commands, so a memcached request is checked as the
+//! Redis commands that do the same. A [`Scope`] holds the permissions of the client's user.
 
 use bytes::Bytes;
 
@@ -17,6 +20,8 @@ impl Request {
         match self {
             Request::Get { keys, .. } => keys.iter().try_for_each(may_get),
             Request::MetaGet { key, claims, .. } => {
+                // Claiming a stale item is a write. A client that may not write still gets the
+                // item.
                 *claims &= scope.check_as("set", Keyspace::Key(key)).is_ok();
                 may_get(key)
             }
@@ -52,6 +57,7 @@ impl Request {
     }
 }
 
+/// Checks that `scope` permits the equivalent Redis commands on every key that `operation` affects.
 fn check_write(operation: &Operation<Bytes>, scope: &Scope) -> Result<(), Denial> {
     let names: &[&'static str] = match operation {
         Operation::Store(it) | Operation::Meta(Meta { write: Plain::Store(it), .. }) => {

@@ -3,9 +3,9 @@
 //!
 //! ```text
 //! connection                                leader
-//! first poll: BLPOP jobs 0, tag 31     -->  confirms it like a read, and keeps it
-//!                                      <--  receipt: empty, ticket 7
-//!                                      <--  after a push: ready
+//! first poll: BLPOP jobs 0, tag 31     -->  checks the keys in a linearizable read, holds the poll
+//!                                      <--  receipt: the keys are empty, the ticket is 7
+//!                                      <--  after another client pushes: it is your turn
 //! BLPOP jobs 0 as a write, tag 31      -->  pops, and may wake the next waiter
 //! ```
 //!
@@ -34,6 +34,7 @@ pub struct Blocking {
     pub transaction: Transaction,
     /// How long the command waits. [`Duration::MAX`] means no timeout.
     pub timeout: Duration,
+    /// The command's name and arguments.
     pub(super) words: Vec<Bytes>,
 }
 
@@ -88,7 +89,7 @@ impl Blocking {
             self.transaction.form,
             self.transaction.max_value_bytes,
         )
-        .expect("a command that waits is far below the limits");
+        .expect("a blocking command is far smaller than the transaction limits");
         single.peeks = self.transaction.peeks;
         single.scope = self.transaction.scope.clone();
         single
@@ -105,14 +106,14 @@ pub(super) fn replace_ids(words: &mut Vec<Bytes>, ids: &[Bytes]) -> bool {
     differs
 }
 
-/// Checks a blocking command contained in the transaction `within`, and returns its arguments and
-/// what it waits for.
+/// Checks a blocking command contained in `transaction`, and returns its arguments and what it
+/// waits for.
 pub(super) fn parse(
-    within: &Transaction,
+    transaction: &Transaction,
     words: Words<'_>,
 ) -> Option<Result<(Vec<Bytes>, Demand), Reply>> {
     let spec = Spec::of(words)?;
-    let is_huge = words.len() > 3 * MAX_AWAITED_KEYS || within.body().len() > 2 * MAX_AWAITED_BYTES;
+    let is_huge = words.len() > 3 * MAX_AWAITED_KEYS || transaction.body().len() > 2 * MAX_AWAITED_BYTES;
     if is_huge
         || spec.keys_of(words).count() > MAX_AWAITED_KEYS
         || spec.keys_of(words).map(<[u8]>::len).sum::<usize>() > MAX_AWAITED_BYTES
@@ -122,9 +123,9 @@ pub(super) fn parse(
              bytes: spread them over several connections"
         ))));
     }
-    if let Err(denial) = within.scope.check(spec, words) {
-        return Some(Err(within.scope.refusal(&denial)));
+    if let Err(denial) = transaction.scope.check(spec, words) {
+        return Some(Err(transaction.scope.refusal(&denial)));
     }
-    let words: Vec<_> = words.map(|word| within.body().slice_ref(word)).collect();
+    let words: Vec<_> = words.map(|word| transaction.body().slice_ref(word)).collect();
     spec.demand(&words).map(|demand| Ok((words, demand)))
 }

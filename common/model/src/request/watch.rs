@@ -1,9 +1,11 @@
-//! Watches. A watch is a sequence of [polls](super::poll), so no node keeps state for it between
-//! polls.
+//! Watches, with which a client follows the changes to all keys with certain prefixes. A watch is a
+//! sequence of [polls](super::poll), so no node keeps state for it between polls. A *revision*
+//! identifies the log entry that made a change, and `44-1` is event 1 of revision 44.
 //!
 //! ```text
-//! Poll: "app/" after 41-0, wait 20 s  ->  any server: events 44-0, 44-1; through the end of 45
-//! Poll: "app/" after the end of 45    ->  the same server, or after a failure another one
+//! client: poll for "app/" after 41-0, waiting up to 20 s
+//! server: events 44-0 and 44-1, and there are no others up to the end of revision 45
+//! client: poll for "app/" after the end of revision 45 (at another server if the first failed)
 //! ```
 //!
 //! A server first confirms a poll like any other read, so its history includes every write that was
@@ -91,13 +93,14 @@ pub fn narrow(prefix: &[u8], scope: &Scope) -> Result<Bytes, Reply> {
 ///
 /// # Errors
 /// Returns an error reply if the command exceeds the limits of a transaction.
-pub(super) fn transaction(db: u8, words: &[&[u8]]) -> Result<Transaction, Reply> {
+pub(super) fn transaction(db: u8, args: &[&[u8]]) -> Result<Transaction, Reply> {
     let mut body = BytesMut::new();
-    put_single(db, words.iter().copied(), &mut body);
+    put_single(db, args.iter().copied(), &mut body);
     Transaction::new(body.freeze(), ReplyForm::Packed, DEFAULT_MAX_VALUE_BYTES)
-        .map_err(|why| Reply::error(format!("ERR {why}")))
+        .map_err(|error| Reply::error(format!("ERR {error}")))
 }
 
+/// Returns the encoded events in a bulk reply, or `None` if any of them is malformed.
 pub(super) fn events_of(reply: &Reply) -> Option<Bytes> {
     let Reply::Bulk(bytes) = reply else { return None };
     Events(bytes).are_whole().then(|| bytes.clone())

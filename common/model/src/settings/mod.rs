@@ -170,7 +170,7 @@ impl Change {
 
     /// Describes the change as the equivalent commands, omitting password hashes.
     pub fn in_words(&self) -> String {
-        let each = self.values.iter().map(|(name, value)| match (name.strip_prefix(USER), value) {
+        let commands = self.values.iter().map(|(name, value)| match (name.strip_prefix(USER), value) {
             (Some(user), Some(value)) if value.is_empty() || value == DELETED_USER => {
                 format!("user remove {user}")
             }
@@ -180,7 +180,7 @@ impl Change {
             (_, None) => format!("config unset {name}"),
             (None, Some(value)) => format!("config set {name} {}", catalog::show(name, value)),
         });
-        each.collect::<Vec<_>>().join(", ").replace(char::is_control, " ")
+        commands.collect::<Vec<_>>().join(", ").replace(char::is_control, " ")
     }
 }
 
@@ -207,10 +207,13 @@ impl ClusterSettings {
         for name in change.values.keys() {
             self.entries.remove(&format!("{name}{OLD_PASSWORD}"));
         }
-        let yields = change.source == Source::Options && !self.is_restored();
+
+        // Values adopted from the servers' options do not replace those that an operator has set,
+        // except at the first start after a restore.
+        let defers_to_operator = change.source == Source::Options && !self.is_restored();
         for (name, value) in change.values {
             match value {
-                _ if yields && self.is_by_operator(&name) => None,
+                _ if defers_to_operator && self.is_by_operator(&name) => None,
                 Some(value) => {
                     self.entries.insert(name, Entry { value, source: change.source.clone() })
                 }
@@ -234,13 +237,13 @@ impl ClusterSettings {
     /// Returns the changes that clients have made since the settings were `earlier`.
     pub fn set_by_clients_since(&self, earlier: &ClusterSettings) -> Change {
         let by_clients = self.entries.iter().filter(|(_, entry)| entry.source.is_client());
-        let new = by_clients.filter(|(name, entry)| earlier.entry(name) != Some(entry));
-        let gone = earlier
+        let changed = by_clients.filter(|(name, entry)| earlier.entry(name) != Some(entry));
+        let removed_users = earlier
             .entries
             .iter()
             .filter(|(name, it)| it.value.starts_with(ACL_USER) && self.entry(name).is_none());
-        let new = new.map(|(name, entry)| (name.clone(), Some(entry.value.clone())));
-        let values = new.chain(gone.map(|(name, _)| (name.clone(), Some(String::new())))).collect();
+        let changed = changed.map(|(name, entry)| (name.clone(), Some(entry.value.clone())));
+        let values = changed.chain(removed_users.map(|(name, _)| (name.clone(), Some(String::new())))).collect();
         Change { source: Source::client(), values }
     }
 
@@ -302,21 +305,23 @@ impl ClusterSettings {
     /// Returns the subset of `options` that the cluster would adopt if a majority of its voters had
     /// them.
     pub fn adoptable(&self, options: &Options) -> Options {
+        // The first start after a restore overrides the backup with all of its options, apart from
+        // the password marker and directives that its redis.conf does not set.
         if self.is_restored() {
-            let says_nothing = |name: &str, value: &str| {
+            let is_excluded = |name: &str, value: &str| {
                 name == GIVES_PASSWORD || name.starts_with(IN_FILE) && value.is_empty()
             };
             return options
                 .clone()
                 .into_iter()
-                .filter(|(name, value)| !says_nothing(name, value))
+                .filter(|(name, value)| !is_excluded(name, value))
                 .collect();
         }
         // Setting either of these options changes behavior even if the value equals the default.
         let unset = [MAX_ITEM_SIZE, DEAD_AFTER].into_iter().filter(|it| self.entry(it).is_none());
         let given = unset.filter_map(|name| options.get_key_value(name));
-        let open = self.differing(options).chain(given).filter(|(it, _)| !self.is_by_operator(it));
-        open.map(|(name, value)| (name.clone(), value.clone())).collect()
+        let candidates = self.differing(options).chain(given).filter(|(it, _)| !self.is_by_operator(it));
+        candidates.map(|(name, value)| (name.clone(), value.clone())).collect()
     }
 
     /// Returns the options in `own` that differ from the cluster's values. An option from
@@ -324,6 +329,8 @@ impl ClusterSettings {
     fn differing<'a>(&self, own: &'a Options) -> impl Iterator<Item = (&'a String, &'a String)> {
         own.iter().filter(|(name, value)| match self.value_or_default(name) {
             _ if *name == GIVES_PASSWORD => false,
+            // While the node is still hashing its passwords, its users differ only from a cluster
+            // that has no users file.
             cluster if *name == AUTH_FILE && *value == UNHASHED_USERS => cluster.is_empty(),
             cluster if cluster == *value => false,
             _ => {
@@ -337,6 +344,7 @@ impl ClusterSettings {
         self.entry(name).map_or_else(|| catalog::default(name), |entry| &entry.value)
     }
 
+    /// Returns whether an operator has set `name`. A client's `CONFIG SET` does not count.
     fn is_by_operator(&self, name: &str) -> bool {
         let source = self.entry(name).map(|entry| &entry.source);
         source.is_some_and(|it| matches!(it, Source::Operator { .. }) && !it.is_client())

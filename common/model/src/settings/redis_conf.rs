@@ -2,6 +2,10 @@
 //!
 //! A value set with `CONFIG SET` survives restarts. It is discarded when the servers start with a
 //! file whose value for that directive differs from the previous file's.
+//!
+//! A *directive* is a line of redis.conf, which `CONFIG` calls a parameter. The cluster *adopts* a
+//! value, by storing it in its replicated settings, once a majority of the voters were started with
+//! it.
 
 use super::directives::{Directive, setting_for};
 use super::{
@@ -136,6 +140,7 @@ impl ClusterSettings {
             .is_some_and(|it| value == if it.is_empty() { catalog::default(name) } else { it })
     }
 
+    /// Returns the value that the servers' redis.conf has for `name`, as recorded by the cluster.
     fn in_file(&self, name: &str) -> Option<&str> {
         self.entry(&format!("{IN_FILE}{name}")).map(|entry| &*entry.value)
     }
@@ -144,6 +149,9 @@ impl ClusterSettings {
     pub fn adoption(&self, options: Options) -> Change {
         let is_save = options.contains_key(SAVED);
         let mut values = self.users_after(&options);
+
+        // An edited directive discards the value that a client has set for it. This does not apply
+        // if the files changed only because they were saved.
         for name in
             options.keys().filter_map(|name| name.strip_prefix(IN_FILE)).filter(|_| !is_save)
         {
@@ -157,6 +165,8 @@ impl ClusterSettings {
             let in_file = options.get(&format!("{IN_FILE}{name}")).filter(|it| !it.is_empty());
             values.entry(name.to_owned()).and_modify(|value| *value = in_file.cloned());
         }
+
+        // The first adoption ends the restored state, unless the users file is still being hashed.
         if self.is_restored() && options.get(AUTH_FILE).is_none_or(|it| it != UNHASHED_USERS) {
             values.insert(RESTORED.to_owned(), None);
         }

@@ -55,12 +55,13 @@ impl Conflict {
     /// Describes how clients have overridden a host's directives, and how to keep or revert those
     /// changes. Returns `None` if `all` is empty. The values of passwords and users are omitted.
     pub fn overrides_in_words(all: &[Conflict]) -> Option<(String, String)> {
-        let each = all.iter().map(|Conflict { setting, node, cluster }| {
+        let descriptions = all.iter().map(|Conflict { setting, node, cluster }| {
             match setting.strip_prefix("user ") {
                 Some(user) => (
                     format!("the user {}", user.escape_debug()),
                     "`ACL LOAD` or `ACL SETUSER`".to_owned(),
                 ),
+                // Values that differ but are displayed alike are redacted passwords.
                 None if node == cluster => {
                     (setting.clone(), format!("`CONFIG SET {setting} PASSWORD`"))
                 }
@@ -70,7 +71,7 @@ impl Conflict {
                 ),
             }
         });
-        let (changes, ways_back): (Vec<_>, Vec<_>) = each.unzip();
+        let (changes, undo_commands): (Vec<_>, Vec<_>) = descriptions.unzip();
         let cause = format!(
             "clients have changed what this host's configuration gives: {}",
             changes.join(", ")
@@ -78,7 +79,7 @@ impl Conflict {
         let advice = format!(
             "to keep that, run `CONFIG REWRITE` (with an ACL file also `ACL SAVE`), or change the \
              flags; to go back, run {}",
-            ways_back.join(" and ")
+            undo_commands.join(" and ")
         );
         (!all.is_empty()).then_some((cause, advice))
     }
@@ -114,7 +115,7 @@ impl ClusterSettings {
     /// Returns the effective values of all settings on the node named `node` with the given
     /// `options`.
     pub fn shown(&self, node: &str, options: &Options) -> Vec<Shown> {
-        let each = ALL.iter().map(|setting| {
+        let rows = ALL.iter().map(|setting| {
             let own = options.get(setting.name).filter(|own| *own != setting.default);
             let (value, source) = match (self.entry(setting.name), own) {
                 (Some(entry), _) => (&*entry.value, entry.source.in_words()),
@@ -124,6 +125,8 @@ impl ClusterSettings {
             let value = show(setting.name, value).replace(char::is_control, " ");
             Shown { name: setting.name.to_owned(), value, source }
         });
+
+        // The first row is not a setting. It shows the number of users and where they are defined.
         let (value, source) = match (self.needs_login(), self.user_entries().next()) {
             (false, _) => ("no login".to_owned(), "default"),
             (true, None) => (self.user_names().len().to_string(), AUTH_FILE),
@@ -133,7 +136,7 @@ impl ClusterSettings {
             (true, Some(_)) => (self.user_names().len().to_string(), "store user"),
         };
         let users = Shown { name: "users".to_owned(), value, source: source.to_owned() };
-        std::iter::once(users).chain(each).collect()
+        std::iter::once(users).chain(rows).collect()
     }
 
     /// Returns the `options` of a node that conflict with these settings.
@@ -141,21 +144,21 @@ impl ClusterSettings {
     /// There is one exception. If an operator has explicitly set the cluster to require no login or
     /// no TLS, a node that still requires it is not in conflict.
     pub fn conflicts(&self, options: &Options) -> Vec<Conflict> {
-        let is_free = |name: &str| {
+        let is_waived = |name: &str| {
             [AUTH_FILE, REQUIRE_TLS].contains(&name)
                 && self.is_by_operator(name)
                 && self.value_or_default(name) == super::catalog::default(name)
         };
-        let each = self
+        let conflicting = self
             .differing(options)
-            .filter(|(name, _)| !is_free(name) && !name.starts_with(IN_FILE));
-        let each = each.map(|(name, own)| {
+            .filter(|(name, _)| !is_waived(name) && !name.starts_with(IN_FILE));
+        let conflicting = conflicting.map(|(name, own)| {
             let node = show(name, own);
             let cluster = show(name, self.value_or_default(name));
             // Two different files may contain the same number of users.
             let node = if node == cluster { format!("{node} of another file") } else { node };
             Conflict { setting: name.clone(), node, cluster }
         });
-        each.collect()
+        conflicting.collect()
     }
 }

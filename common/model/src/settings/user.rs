@@ -30,7 +30,7 @@ const SCHEME: &str = "pbkdf2-sha256";
 
 /// The iteration count that OWASP recommends. Each hash records its own count, so this can be
 /// raised later.
-const ITERATIONS: NonZeroU32 = NonZeroU32::new(600_000).expect("not zero");
+const ITERATIONS: NonZeroU32 = NonZeroU32::new(600_000).expect("the iteration count is not zero");
 
 /// A user of the cluster.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -110,8 +110,8 @@ impl FromStr for PasswordHash {
 impl fmt::Display for StoredUser {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let [name, prefix] = [&self.name, &self.prefix].map(|bytes| STANDARD.encode(bytes));
-        let rights = if self.writes { "rw" } else { "r" };
-        write!(f, "{name}:{prefix}:{rights}:{}", self.password)
+        let access = if self.writes { "rw" } else { "r" };
+        write!(f, "{name}:{prefix}:{access}:{}", self.password)
     }
 }
 
@@ -120,7 +120,7 @@ impl FromStr for StoredUser {
 
     fn from_str(line: &str) -> Result<Self, ()> {
         let fields: Vec<_> = line.splitn(4, ':').collect();
-        let [name, prefix, rights @ ("r" | "rw"), password] = fields[..] else {
+        let [name, prefix, access @ ("r" | "rw"), password] = fields[..] else {
             return Err(());
         };
         let bytes = |text| STANDARD.decode(text).map_err(drop);
@@ -128,7 +128,7 @@ impl FromStr for StoredUser {
         Ok(StoredUser {
             name: bytes(name)?,
             prefix: bytes(prefix)?,
-            writes: rights == "rw",
+            writes: access == "rw",
             password,
         })
     }

@@ -99,10 +99,10 @@ impl ClusterSettings {
     /// appears once per password, with the old password last.
     pub fn users(&self) -> impl Iterator<Item = StoredUser> {
         let in_conf = BTreeSet::from_iter(self.redis_conf().users().map(|it| it.0.as_bytes()));
-        let counts = move |user: &StoredUser| {
+        let is_in_effect = move |user: &StoredUser| {
             !self.overrides_user(&user.name) && !in_conf.contains(&user.name[..])
         };
-        self.file_users().filter(counts).chain(self.added_users())
+        self.file_users().filter(is_in_effect).chain(self.added_users())
     }
 
     /// Returns the names of the users that the servers' files define.
@@ -125,17 +125,20 @@ impl ClusterSettings {
         if let Some((_, rules)) = self.acl_users(conf).find(|(name, _)| *name == DEFAULT_USER) {
             // If there is a users file, logins stay required even if redis.conf declares `default`
             // as `nopass`. Only a client's change to that user can lift the requirement.
-            let is_closed =
+            let is_required_by_file =
                 self.has_file_of_users() && !self.overrides_user(DEFAULT_USER.as_bytes());
-            return is_closed
+            return is_required_by_file
                 || !["on", "nopass"].iter().all(|flag| rules.split('\t').any(|it| it == *flag));
         }
-        let is_of_acls = |value: &str| {
+
+        // `default` has no ACL rules. Logins are then required by a users file, by an entry for
+        // `default`, or by any entry that `store user` has written.
+        let is_acl_entry = |value: &str| {
             value.starts_with(ACL_USER) || [DELETED_USER, IN_REDIS_CONF].contains(&value)
         };
         self.has_file_of_users()
             || self.overrides_user(DEFAULT_USER.as_bytes())
-            || self.user_entries().any(|(_, entry)| !is_of_acls(&entry.value))
+            || self.user_entries().any(|(_, entry)| !is_acl_entry(&entry.value))
     }
 
     /// Returns the users that ACL commands have changed, each with its stored form, or with `None`
@@ -150,8 +153,8 @@ impl ClusterSettings {
     pub fn password_reset(&self) -> Option<Change> {
         let key = format!("{USER}{DEFAULT_USER}");
         self.entry(&key).filter(|it| it.source.is_client() && !self.needs_login())?;
-        let is_ruled = self.redis_conf().users().any(|(name, _)| name == DEFAULT_USER);
-        Some(Change::of(Source::Options, &key, is_ruled.then(|| IN_REDIS_CONF.to_owned())))
+        let has_acl_rules = self.redis_conf().users().any(|(name, _)| name == DEFAULT_USER);
+        Some(Change::of(Source::Options, &key, has_acl_rules.then(|| IN_REDIS_CONF.to_owned())))
     }
 
     /// Returns the changes to user entries that result when the cluster adopts the options
@@ -160,40 +163,49 @@ impl ClusterSettings {
     /// If an edited file defines a user differently than before, the file wins, and any changes
     /// that ACL commands made to that user are discarded. All other users are unaffected.
     pub(super) fn users_after(&self, adopted: &Options) -> BTreeMap<String, Option<String>> {
-        let after = |name: &str| adopted.get(name).map_or(self.value_or_default(name), |it| it);
-        let given =
+        let new_value = |name: &str| adopted.get(name).map_or(self.value_or_default(name), |it| it);
+        let first_start_value =
             |name: &str| adopted.get(name).filter(|_| self.is_restored()).map_or("", |it| it);
         // After a restore, the users given at the first start replace the backup's users of the
         // same names.
-        let replaced = definitions(given(AUTH_FILE), RedisConf(given(REDIS_CONF)));
+        let replaced = definitions(first_start_value(AUTH_FILE), RedisConf(first_start_value(REDIS_CONF)));
+
+        // Drop the backup's redis.conf rules for those users, because the rules would take
+        // precedence over the new users file.
         let is_shadowing = |line: &&str| {
             !adopted.contains_key(REDIS_CONF)
                 && RedisConf(line).users().any(|it| replaced.contains_key(it.0))
         };
         let conf =
-            Vec::from_iter(after(REDIS_CONF).lines().filter(|it| !is_shadowing(it))).join("\n");
-        let shortened =
-            (conf != after(REDIS_CONF)).then(|| (REDIS_CONF.to_owned(), Some(conf.clone())));
+            Vec::from_iter(new_value(REDIS_CONF).lines().filter(|it| !is_shadowing(it))).join("\n");
+        let conf_change =
+            (conf != new_value(REDIS_CONF)).then(|| (REDIS_CONF.to_owned(), Some(conf.clone())));
         let conf = RedisConf(&conf);
+
+        // Collect each user's definition before and after the adoption. `restricted` holds the
+        // users that need an `IN_REDIS_CONF` placeholder. `rename-command` restricts all of them.
         let is_save = adopted.contains_key(SAVED);
         let old = definitions(self.value_or_default(AUTH_FILE), self.redis_conf());
-        let mut new = definitions(after(AUTH_FILE), conf);
-        let mut ruled = BTreeSet::from_iter(conf.users().map(|(name, _)| name.to_owned()));
+        let mut new = definitions(new_value(AUTH_FILE), conf);
+        let mut restricted = BTreeSet::from_iter(conf.users().map(|(name, _)| name.to_owned()));
         if conf.get("rename-command").is_some() {
-            ruled.extend(new.keys().cloned().chain([DEFAULT_USER.to_owned()]));
+            restricted.extend(new.keys().cloned().chain([DEFAULT_USER.to_owned()]));
         }
         // Adding the first users file ends passwordless access as `default`, even if the file does
         // not define that user.
-        if !self.has_file_of_users() && !after(AUTH_FILE).is_empty() && !self.needs_login() {
+        if !self.has_file_of_users() && !new_value(AUTH_FILE).is_empty() && !self.needs_login() {
             new.entry(DEFAULT_USER.to_owned()).or_default();
         }
+
+        // Decide for each user whether to reset its entry. A reset leaves the placeholder if the
+        // user is restricted, and no entry otherwise.
         let names =
-            self.user_entries().map(|(name, _)| name).chain(ruled.iter().map(String::as_str));
+            self.user_entries().map(|(name, _)| name).chain(restricted.iter().map(String::as_str));
         let changes = names.filter_map(|name| {
             let key = format!("{USER}{name}");
             let is_redefined = !is_save && old.get(name) != new.get(name);
-            let changes = match self.entry(&key) {
-                Some(entry) if entry.value == IN_REDIS_CONF => !ruled.contains(name),
+            let needs_reset = match self.entry(&key) {
+                Some(entry) if entry.value == IN_REDIS_CONF => !restricted.contains(name),
                 Some(entry) => is_by_client(entry) && is_redefined || replaced.contains_key(name),
                 // A client deleted this user while the files were being saved.
                 None if is_save && !old.contains_key(name) && name != DEFAULT_USER => {
@@ -201,9 +213,9 @@ impl ClusterSettings {
                 }
                 None => true,
             };
-            changes.then(|| (key, ruled.contains(name).then(|| IN_REDIS_CONF.to_owned())))
+            needs_reset.then(|| (key, restricted.contains(name).then(|| IN_REDIS_CONF.to_owned())))
         });
-        changes.chain(shortened).chain(self.marks_after(after(AUTH_FILE))).collect()
+        changes.chain(conf_change).chain(self.marks_after(new_value(AUTH_FILE))).collect()
     }
 
     /// Returns the [`REDEFINED`] marks to add or remove when the cluster adopts `auth_file`.
@@ -232,10 +244,10 @@ fn is_by_client(entry: &Entry) -> bool {
 fn definitions(auth_file: &str, conf: RedisConf<'_>) -> BTreeMap<String, String> {
     let name_in = |line: &str| String::from_utf8(line.parse::<StoredUser>().ok()?.name).ok();
     let lines = auth_file.lines().filter_map(|line| Some((name_in(line)?, line)));
-    let mut all = BTreeMap::<String, String>::new();
+    let mut by_name = BTreeMap::<String, String>::new();
     for (name, text) in lines {
-        all.entry(name).or_default().push_str(text);
+        by_name.entry(name).or_default().push_str(text);
     }
-    all.extend(conf.users().map(|(name, text)| (name.to_owned(), text.to_owned())));
-    all
+    by_name.extend(conf.users().map(|(name, text)| (name.to_owned(), text.to_owned())));
+    by_name
 }

@@ -1,4 +1,7 @@
 //! Types for setting values that are more complex than a number or a boolean.
+//!
+//! [`Prefixes`] is the value of `return-in-doubt`, and [`KeyspaceEvents`] is the value of
+//! `notify-keyspace-events`.
 
 use std::fmt;
 use std::str::FromStr;

@@ -2,8 +2,11 @@
 //!
 //! ```text
 //! body     shape:u8 db:u8 conditions:bytes otherwise:bytes command*
-//! command  count:number, so many words as bytes: its name, then its arguments
+//! command  count:number name:bytes argument:bytes*
 //! ```
+//!
+//! The trailing commands run if all conditions are met, and those in `otherwise` run if not. A
+//! command's `count` is the number of its arguments plus one for its name.
 //!
 //! A `number` is stored with 7 bits per byte, least significant first, and the top bit is set if
 //! another byte follows. `bytes` is a `number` followed by that many bytes. Since format 5, the top
@@ -139,6 +142,7 @@ impl<'a> Parts<'a> {
     /// condition or command is malformed.
     #[inline]
     pub(super) fn check(mut self, mut visit: impl FnMut(Words<'a>)) -> Option<usize> {
+        // The numbers of conditions, `then` commands and `otherwise` commands.
         let mut counts = [0; 3];
         while !self.conditions.is_empty() {
             Condition::take(&mut self.conditions)?;
@@ -150,6 +154,8 @@ impl<'a> Parts<'a> {
                 *count += 1;
             }
         }
+
+        // A `Single` transaction must have exactly one command and nothing else.
         (self.shape != Shape::Single || counts == [0, 1, 0]).then_some(counts[0])
     }
 }
@@ -197,6 +203,8 @@ impl Builder {
 /// See [`Transaction::likely_key`](super::Transaction::likely_key).
 #[inline]
 pub(super) fn first_argument(body: &[u8]) -> Option<&[u8]> {
+    // Match a single command in database 0 with no conditions and no `otherwise` branch, then skip
+    // its count and name.
     let mut words = body.strip_prefix(&[Shape::Single as u8, 0, 0, 0])?;
     take_length(&mut words)?;
     take_bytes(&mut words)?;
@@ -206,6 +214,7 @@ pub(super) fn first_argument(body: &[u8]) -> Option<&[u8]> {
 /// See [`Transaction::key_of_get`](super::Transaction::key_of_get).
 #[inline]
 pub(super) fn key_of_get(body: &[u8]) -> Option<&[u8]> {
+    // Match the same header as `first_argument`, followed by a count of 2 and a 3-byte name.
     let words = body.strip_prefix(&[Shape::Single as u8, 0, 0, 0, 2, 3])?;
     let (name, mut rest) = words.split_first_chunk()?;
     take_bytes(&mut rest).filter(|_| matches!(name, b"GET" | b"get"))
@@ -237,7 +246,12 @@ fn put_command<'a>(words: impl ExactSizeIterator<Item = &'a [u8]>, out: &mut imp
 //
 // ```text
 // condition  db:u8 key:bytes test
-// test       0 exists; 1 missing; 2 token:number; 3 value:bytes; 4 or 5 (it existed) revision:number
+// test       0:u8                  the key exists
+//            1:u8                  the key is missing
+//            2:u8 token:number     the item has this CAS token
+//            3:u8 value:bytes      the item has this value
+//            4:u8 revision:number  the key was missing at this revision and is unchanged
+//            5:u8 revision:number  the key existed at this revision and is unchanged
 // ```
 
 /// A condition on one key.

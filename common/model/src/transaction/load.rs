@@ -1,4 +1,7 @@
 //! Converts the keys of a Redis snapshot directly into effects, without running a command for each.
+//!
+//! *Effects* are the encoded changes that a transaction stores in the log. The snapshot is an RDB
+//! file, and is read in parts of limited size.
 
 use std::io::BufRead;
 
@@ -8,7 +11,7 @@ use crate::commands::draft::{Budget, Draft, Effects, Reply, Scope, Source};
 use crate::commands::load_key;
 use crate::limits::MAX_STRING_BYTES;
 
-/// A part ends after this many sections, or after `BYTES` bytes of the snapshot.
+/// A part ends after this many sections, or after `MAX_PART_BYTES` bytes of the snapshot.
 const SECTIONS: usize = 128;
 const BYTES: u64 = 256 * 1024;
 
@@ -45,10 +48,10 @@ impl SnapshotPart {
         for _ in 0..SECTIONS {
             match snapshot.section().map_err(|error| error.to_string())? {
                 Some(Section::Key(key)) => {
-                    let is_stored = load_key(&mut draft, snapshot, &key, holds).map_err(|why| {
+                    let is_stored = load_key(&mut draft, snapshot, &key, holds).map_err(|reason| {
                         let name = key.name.as_deref().unwrap_or_default();
                         let name = name[..name.len().min(SHOWN_BYTES)].escape_ascii();
-                        format!("the key `{name}` in database {}: {why}", key.db)
+                        format!("the key `{name}` in database {}: {reason}", key.db)
                     })?;
                     part.keys += u64::from(is_stored);
                 }

@@ -11,6 +11,9 @@
 //!                                                                -> Reply -> client's bytes
 //! ```
 //!
+//! A *draft* holds a running transaction's changes on top of the unmodified keystore, and *effects*
+//! are those changes in the form in which the log stores them.
+//!
 //! **Only the leader runs commands and scripts that write.** It runs them against the state at the
 //! end of its log, which includes entries that it has proposed but not yet applied. If the
 //! transaction's entry is ever committed, it follows exactly those entries. The effects are
@@ -58,6 +61,7 @@ const LARGE_BYTES: usize = 32 * 1024;
 pub struct Transaction {
     body: Bytes,
     needs: Needs,
+    /// See [`Transaction::origin`].
     origin: u32,
     may_block: bool,
     /// Whether the transaction is read-only but gets a log entry anyway.
@@ -74,7 +78,7 @@ pub struct Transaction {
     pub is_monitored: bool,
     /// The encoding of the reply.
     pub form: ReplyForm,
-    /// The value size limit of the port that received the transaction. See [`Sizes::of`].
+    /// The value size limit of the port that received the transaction. See [`Sizes::new`].
     pub max_value_bytes: usize,
     /// The client's permissions.
     pub scope: Scope,
@@ -184,12 +188,14 @@ impl Transaction {
         let parts = Parts::of(&body).ok_or(TransactionError::Malformed)?;
         let mut needs = Needs::default();
         let mut commands = 0;
-        let mut words = 0;
+        let mut arg_count = 0;
         let mut may_block = false;
         let mut publishes = false;
         let mut needs_acls = false;
+
+        // Validate the body, and collect the requirements of its commands in the same pass.
         let conditions = parts.check(|command| {
-            (commands, words) = (commands + 1, words + command.len());
+            (commands, arg_count) = (commands + 1, arg_count + command.len());
             // Ignore commands that the client's node does not know, because that node has treated
             // them as reads. It assigns sequence numbers to writes, so both nodes must agree on
             // which transactions are writes.
@@ -203,7 +209,9 @@ impl Transaction {
             }
         });
         let conditions = conditions.ok_or(TransactionError::Malformed)?;
-        (needs.state, words) = (needs.state || conditions > 0, words + conditions);
+        (needs.state, arg_count) = (needs.state || conditions > 0, arg_count + conditions);
+
+        // The top bits of the first byte request key tracking, which only Redis clients can use.
         if body[0] > body::SHAPE_BITS {
             if form == ReplyForm::Packed {
                 return Err(TransactionError::Malformed);
@@ -212,11 +220,13 @@ impl Transaction {
             // the log.
             needs.state = true;
         }
-        needs.long_work = exceeds_format_3(commands, words, body.len(), max_value_bytes);
+
+        // A transaction within the limits of format 3 needs no further size check.
+        needs.long_work = exceeds_format_3(commands, arg_count, body.len(), max_value_bytes);
         if needs.long_work {
-            let most_bytes = Sizes::of(max_value_bytes, origin).transaction;
-            if commands > MAX_COMMANDS || words > MAX_WORDS || body.len() > most_bytes {
-                return Err(TransactionError::TooLarge(most_bytes));
+            let max_bytes = Sizes::of(max_value_bytes, origin).transaction;
+            if commands > MAX_COMMANDS || arg_count > MAX_WORDS || body.len() > max_bytes {
+                return Err(TransactionError::TooLarge(max_bytes));
             }
         }
         Ok(Transaction {
@@ -258,6 +268,7 @@ impl Transaction {
         form: ReplyForm,
         max_value_bytes: usize,
     ) -> Result<Self, TransactionError> {
+        // A large command needs the full size checks.
         if exceeds_format_3(1, words.len(), body.len(), 0) {
             return Transaction::new(body, form, max_value_bytes);
         }
@@ -333,7 +344,7 @@ impl Transaction {
     /// Returns the conditions and commands.
     #[inline]
     pub fn parts(&self) -> Parts<'_> {
-        Parts::of(&self.body).expect("it was checked")
+        Parts::of(&self.body).expect("the body was validated when the transaction was created")
     }
 
     /// Returns the requirements of the transaction's commands.
@@ -364,7 +375,7 @@ impl Transaction {
     }
 
     /// Returns whether the transaction has a command that may write. This is `false` for a
-    /// [logged](Transaction::log) read.
+    /// [logged](Transaction::force_log_entry) read.
     #[inline]
     pub fn writes(&self) -> bool {
         self.needs.entry && !self.is_logged_read
@@ -499,6 +510,9 @@ impl Transaction {
                 || name.eq_ignore_ascii_case(b"function")
                 || (name.eq_ignore_ascii_case(b"xinfo") && words.len() > 2)
         };
+
+        // To avoid iterating over a huge transaction, send one that may access any key to the
+        // leader unchecked, and check only the first command of any other large one.
         match self.needs.any_key {
             true => self.needs.long_work || self.parts().commands().any(needs_leader),
             false => {
@@ -516,12 +530,12 @@ impl Transaction {
     pub fn keys(&self) -> impl Iterator<Item = (u8, &[u8])> {
         let parts = self.parts();
         let db = parts.db;
-        let of_commands = parts
+        let command_keys = parts
             .commands()
             .filter_map(|words| Some(Spec::of(words)?.keys_of(words)))
             .flatten()
             .map(move |key| (db, key));
-        parts.conditions().map(|condition| (condition.db, condition.key)).chain(of_commands)
+        parts.conditions().map(|condition| (condition.db, condition.key)).chain(command_keys)
     }
 
     /// Attaches a client's permissions. The ACL rules are omitted unless the transaction may access
@@ -550,7 +564,7 @@ impl Transaction {
         // command names were resolved.
         if self.form == ReplyForm::Packed && scope.rules.is_some() {
             self.check_names(scope)?;
-            let select = Spec::named(b"select").expect("it is in the table");
+            let select = Spec::named(b"select").expect("SELECT is in the command table");
             for db in parts.conditions().map(|it| it.db).chain([parts.db]).filter(|db| *db != 0) {
                 scope.check_name(select)?;
                 scope.check(select, [b"select", db.to_string().as_bytes()].into_iter())?;
@@ -559,6 +573,8 @@ impl Transaction {
         if scope.has_all_rights() {
             return Ok(());
         }
+
+        // A `WATCH` condition does not count as a read of its key, but all other conditions do.
         for Condition { key, test, .. } in parts.conditions() {
             let reads = !matches!(test, Test::Unchanged { .. });
             if !scope.has_key(key, KeyUse { reads, writes: false }) {
@@ -585,13 +601,14 @@ impl Transaction {
 
 /// Returns whether a format 3 program would reject a transaction of this size as malformed.
 #[inline]
-fn exceeds_format_3(commands: usize, words: usize, bytes: usize, max_value_bytes: usize) -> bool {
+fn exceeds_format_3(commands: usize, arg_count: usize, bytes: usize, max_value_bytes: usize) -> bool {
     commands > 10_000
-        || words > 100_000
+        || arg_count > 100_000
         || (bytes > 4 << 20 && bytes - (64 << 10) > Sizes::of(max_value_bytes, TRANSACTIONS).item)
 }
 
-// Transactions whose replies carry a `Footprint`.
+// Tracked transactions. Their replies carry a `Footprint`, which lists the keys that they read or
+// changed, for client-side caching.
 
 impl Transaction {
     /// Returns which keys the transaction's footprint reports.

@@ -1,5 +1,9 @@
 //! Runs a transaction by checking its conditions, executing the commands of one branch, and
 //! collecting the result.
+//!
+//! The commands run on a [`Draft`], which holds their changes on top of the unmodified keystore.
+//! The result is a [`Done`], with the reply and the *effects*: the changes in the form in which the
+//! log stores them.
 
 use bytes::Bytes;
 use smallvec::SmallVec;
@@ -36,6 +40,7 @@ pub struct Done {
     /// Whether the transaction has observed the revision. If so, its entry must be the next one in
     /// the log.
     pub knows_revision: bool,
+    /// Whether the transaction has called `TIME`.
     knows_time: bool,
     flushes: OwnedFlushes,
     changes: Vec<u8>,
@@ -108,6 +113,7 @@ impl Transaction {
         done
     }
 
+    /// Runs the transaction. `is_full` is set if the memory limit has rejected an earlier run.
     fn run_with(
         &self,
         source: &dyn Source,
@@ -125,6 +131,8 @@ impl Transaction {
         draft.peeks = self.peeks;
         draft.is_resp3 = self.form == ReplyForm::Resp3;
         draft.is_logged = self.needs.entry;
+
+        // Run the commands.
         let tracked_at = self.begin_footprint(&mut draft);
         let result = self.run_commands(&parts, source, &mut draft, interpreter);
         let (keys_read, hits) = draft.reads;
@@ -134,6 +142,9 @@ impl Transaction {
         let needs_room = draft.needs_room;
         let is_unfinished = result.is_err();
         let reply = result.unwrap_or_else(|Aborted(error)| error);
+
+        // Nothing takes effect if the transaction was aborted, if it hit a limit, or if a command
+        // of a `Branch` transaction failed.
         let is_undone = is_unfinished
             || (reply.is_error() && (parts.shape == Shape::Branch || reply.is_limit()));
         let mut done = Done {
@@ -148,6 +159,9 @@ impl Transaction {
             flushes,
             changes,
         };
+
+        // Encode the changes for the log. The footprint is derived from them, so it is added
+        // afterward.
         let is_logged = self.needs.entry && !is_undone;
         if is_logged {
             done.flushes = draft.encode(self.needs.state, &mut done.changes);
@@ -155,6 +169,8 @@ impl Transaction {
         if let Some(index) = tracked_at {
             done.add_footprint(index, &mut draft);
         }
+
+        // The log stores both the changes and the reply, so their combined size is limited.
         if is_logged && done.changes.len() + done.reply.bytes() > budget.effects_bytes {
             done.abort(if done.has_effects() { TOO_MANY_CHANGES } else { REPLY_TOO_LARGE });
             done.is_unfinished = true;
@@ -178,6 +194,8 @@ impl Transaction {
         })
     }
 
+    /// Checks the conditions, runs the commands of the selected branch, and combines their replies
+    /// according to the transaction's [`Shape`].
     fn run_commands(
         &self,
         parts: &Parts<'_>,
@@ -192,26 +210,30 @@ impl Transaction {
         if self.is_large() {
             self.charge_request(parts, draft)?;
         }
+
+        // A blocking pop whose attempt has been withdrawn must not remove any element.
         if self.delivery_tag != 0 && commands::is_withdrawn(draft, self.delivery_tag) {
             return Ok(Reply::NilArray);
         }
         let shape = parts.shape;
         let holds = parts.conditions().all(|condition| condition.holds(source));
         let mut replies = Vec::new();
-        let mut bytes = 0;
-        let mut words = SmallVec::<[Bytes; 8]>::new();
+        let mut total_reply_bytes = 0;
+        let mut args = SmallVec::<[Bytes; 8]>::new();
         for command in if holds { parts.then } else { parts.otherwise } {
-            words.clear();
-            words.extend(command.map(|word| self.body.slice_ref(word)));
-            let reply = commands::execute(draft, interpreter, &words, self.origin)?;
+            args.clear();
+            args.extend(command.map(|word| self.body.slice_ref(word)));
+            let reply = commands::execute(draft, interpreter, &args, self.origin)?;
+
+            // Keep the popped elements until the reply is known to have reached the client.
             if self.delivery_tag != 0 {
-                commands::keep_unacked(draft, self.delivery_tag, &words, &reply)
+                commands::keep_unacked(draft, self.delivery_tag, &args, &reply)
                     .map_err(Aborted)?;
             }
             draft.within_limits()?;
-            bytes += reply.bytes();
+            total_reply_bytes += reply.bytes();
             match shape {
-                _ if bytes > draft.budget().reply_bytes => return Err(Aborted(REPLY_TOO_LARGE)),
+                _ if total_reply_bytes > draft.budget().reply_bytes => return Err(Aborted(REPLY_TOO_LARGE)),
                 _ if self.needs.interpreter && interpreter.has_exceeded() => {
                     return Err(Aborted(reply));
                 }

@@ -6,6 +6,7 @@ use crate::native::{Library, Native};
 
 type Operation = fn(i32, i32) -> i32;
 
+/// Registers the library's functions in the table `bit`.
 pub(super) fn add(bit: &Library<'_>) -> Result<()> {
     bit.add("tobit", |native| bits(native, 1))?;
     bit.add("bnot", |native| Ok(!bits(native, 1)?))?;

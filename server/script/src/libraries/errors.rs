@@ -40,6 +40,8 @@ pub(super) fn coded(text: impl Into<Bytes>) -> Error {
     Error::external(Coded(text.into()))
 }
 
+/// Registers two helpers for the sandbox: `caught`, which converts an error for a script, and
+/// `locate`, an error handler that records the line at which the script failed.
 pub(super) fn add(helpers: &Library<'_>, state: &Arc<RunState>) -> Result<()> {
     helpers.add("caught", |native| caught(native, native.value(1).clone(), None))?;
     let state = Arc::clone(state);
@@ -59,6 +61,7 @@ fn caught(native: &Native<'_>, error: Value, line: Option<usize>) -> Result<Valu
     // Charge for the traceback that mlua builds for each error.
     native.spend(100)?;
     match &error {
+        // An error from a Rust function.
         Value::Error(error) => match (cause(error), error.downcast_ref()) {
             (_, Some(Coded(text))) => native.new_record("err", native.new_string(text)?),
             (Error::MemoryError(_), _) => Err(native.meter.abort(Limit::Memory)),
@@ -72,13 +75,16 @@ fn caught(native: &Native<'_>, error: Value, line: Option<usize>) -> Result<Valu
             if *text == *NO_MEMORY {
                 return Err(native.meter.abort(Limit::Memory));
             }
+
+            // If the message names a line in the sandbox's own code, drop that location, and use
+            // the script's line instead if it is known.
             let Some(rest) = text.strip_prefix(SANDBOX_NAME.as_bytes()) else {
                 return Ok(error.clone());
             };
             let message = rest.splitn(2, |byte| *byte == b' ').last().unwrap_or(rest);
             let source = native.meter.source_name();
-            let place = line.map(|line| format!("{source}:{line}: ")).unwrap_or_default();
-            native.new_string([place.as_bytes(), message].concat())
+            let location = line.map(|line| format!("{source}:{line}: ")).unwrap_or_default();
+            native.new_string([location.as_bytes(), message].concat())
         }
         _ => Ok(error),
     }

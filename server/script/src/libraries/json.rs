@@ -1,4 +1,6 @@
 //! The `cjson` library. Strings are treated as bytes and need not be valid UTF-8.
+//!
+//! Lua scripts use it to encode and decode JSON. Its work counts toward a script's limits.
 
 use std::ops::RangeInclusive;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -21,6 +23,7 @@ const ESCAPES: [(u8, u8); 8] = [
     (b'\t', b't'),
 ];
 
+/// Registers the library's functions and constants in the table `cjson`.
 pub(super) fn add(cjson: &Library<'_>, settings: &SharedSettings) -> Result<()> {
     cjson.table.set("null", Value::NULL)?;
     cjson.table.set("_NAME", "cjson")?;
@@ -78,8 +81,8 @@ impl Encoder<'_> {
         self.native.append(&mut self.out, text.as_ref())
     }
 
-    fn refuse(&self, value: &Value, why: &str) -> Error {
-        self.native.error(format_args!("Cannot serialise {}: {why}", type_name(value)))
+    fn refuse(&self, value: &Value, reason: &str) -> Error {
+        self.native.error(format_args!("Cannot serialise {}: {reason}", type_name(value)))
     }
 
     fn value(&mut self, value: &Value, depth: usize) -> Result<()> {
@@ -115,9 +118,12 @@ impl Encoder<'_> {
         self.put("\"")
     }
 
+    /// Encodes a table as an array if its keys are positive integers, and otherwise as an object.
     fn table(&mut self, table: &Table, depth: usize) -> Result<()> {
         let address = table.to_pointer().addr();
         self.open.truncate(depth - 1);
+
+        // A cycle would nest forever, so it gets the same error as excessive nesting.
         let too_deep = self.settings.encode_depth + 1;
         if depth == too_deep || self.open.contains(&address) {
             let text = format!("Cannot serialise, excessive nesting ({too_deep})");
@@ -201,6 +207,7 @@ impl Decoder<'_> {
         self.native.error(format!("Expected {expected} but found {found} at character {position}"))
     }
 
+    /// Parses the value that starts with the token `first`, inside `depth` arrays or objects.
     fn value(&mut self, first: Token, depth: usize) -> Result<Value> {
         let (close, after_entry) = match first {
             Token::Scalar(value) => return Ok(value),
@@ -311,6 +318,7 @@ impl Decoder<'_> {
         }
     }
 
+    /// Parses the string whose opening quote is at the current position.
     fn string(&mut self) -> Result<Token> {
         let mut out = Vec::new();
         self.at += 1;
@@ -398,6 +406,8 @@ impl Default for Settings {
 }
 
 impl Settings {
+    /// Returns whether an array with `entries` elements and the highest index `length` has too many
+    /// holes.
     pub(super) fn is_sparse(&self, entries: usize, length: usize) -> bool {
         self.sparse_ratio > 0 && length > self.sparse_safe.max(entries * self.sparse_ratio)
     }
@@ -453,19 +463,20 @@ impl SharedSettings {
         &self,
         cjson: &Library<'_>,
         name: &'static str,
-        most_arguments: usize,
+        max_arguments: usize,
         change: fn(&Native<'_>, &mut Settings) -> Result<T>,
     ) -> Result<()> {
         let shared = self.clone();
         cjson.add(name, move |native| {
-            if native.arguments.len() > most_arguments {
-                return Err(native.bad_argument(most_arguments + 1, "found too many arguments"));
+            if native.arguments.len() > max_arguments {
+                return Err(native.bad_argument(max_arguments + 1, "found too many arguments"));
             }
             change(native, &mut shared.lock())
         })
     }
 }
 
+/// Updates an integer setting from the argument at `position`, if given, and returns its value.
 fn number(
     native: &Native<'_>,
     position: usize,
@@ -475,12 +486,14 @@ fn number(
     let given = usize::try_from(native.integer_or(position, *setting as i64)?).ok();
     *setting = given.filter(|it| range.contains(it)).ok_or_else(|| {
         // Redis always names the first argument in this error, whichever argument is wrong.
-        let (least, most) = range.into_inner();
-        native.bad_argument(1, format_args!("expected integer between {least} and {most}"))
+        let (min, max) = range.into_inner();
+        native.bad_argument(1, format_args!("expected integer between {min} and {max}"))
     })?;
     Ok(*setting)
 }
 
+/// Updates an on/off setting from the first argument, if given, and returns its value for Lua. If
+/// `takes_null` is set, `"null"` is accepted too.
 fn switch(native: &Native<'_>, takes_null: bool, setting: &mut Switch) -> Result<Value> {
     *setting = match native.value(1) {
         Value::Nil => *setting,

@@ -3,6 +3,9 @@
 //! Groups and consumers are identified by numbers, so that pending entries do not have to repeat
 //! their names. A [`Group`] or [`Consumer`] value is a copy, and changes to it take effect only
 //! when it is stored.
+//!
+//! A *pending* entry has been delivered to a consumer but not yet acknowledged. The [parent
+//! module](super) shows the layout of the keys.
 
 use std::ops::RangeInclusive;
 
@@ -10,9 +13,12 @@ use super::id::{StreamId, numbers, ordered, put_ordered, take_ordered};
 use super::log::Stream;
 use crate::entry::Entry;
 
+// The first byte of a group's own key, and of the keys of its consumers and pending entries.
 pub(super) const GROUPS: u8 = 1;
 pub(super) const OF_GROUP: u8 = 2;
 
+// The sections within a group: consumers by name, their names by number, the pending ids that each
+// consumer owns, and all pending entries by id.
 pub(super) const CONSUMERS: u8 = b'C';
 const NAMES: u8 = b'N';
 const OWNED: u8 = b'O';
@@ -111,6 +117,7 @@ fn group_key(name: &[u8]) -> Vec<u8> {
     [&[GROUPS], name].concat()
 }
 
+/// Encodes `None` as 0 and `Some(n)` as `n + 1`.
 fn plus_one(number: Option<u64>) -> u64 {
     number.map_or(0, |number| number.saturating_add(1))
 }
@@ -206,10 +213,12 @@ impl Stream {
         ids: RangeInclusive<StreamId>,
     ) -> impl DoubleEndedIterator<Item = Pending> + ExactSizeIterator + use<'_> {
         let prefix = group.pending_prefix(consumer);
-        let of_group = consumer.map(|_| group.pending_prefix(None));
+
+        // A consumer's section holds only ids. The delivery data is in the group's section.
+        let group_prefix = consumer.map(|_| group.pending_prefix(None));
         self.all.range(self.ranks(&prefix, ids)).map(move |entry| {
             let id = StreamId::decode(entry.key.get(prefix.len()..).unwrap_or_default());
-            let value = match &of_group {
+            let value = match &group_prefix {
                 Some(prefix) => self.all.get(&id.key(prefix)).unwrap_or_default(),
                 None => entry.value,
             };
@@ -232,6 +241,9 @@ impl Stream {
         let prefix = group.key(OWNED, &[]);
         let mut owned = self.all.range(self.all.section(&prefix));
         let mut counts: Vec<(u64, usize)> = Vec::new();
+
+        // The entries are sorted by owner. Count short runs by scanning them. For a long run,
+        // search for its end and continue from there.
         while let Some(entry) = owned.next() {
             let owner = take_ordered(&mut entry.key.get(prefix.len()..).unwrap_or_default());
             match counts.last_mut().filter(|(last, _)| *last == owner) {

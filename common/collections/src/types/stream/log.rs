@@ -1,4 +1,8 @@
 //! A stream's entries and its header.
+//!
+//! A stream is stored in one sorted [`Collection`], whose layout the [parent module](super) shows.
+//! The *header* holds the metadata that cannot be derived from the entries, and is stored directly
+//! before them.
 
 use std::ops::{Range, RangeInclusive};
 
@@ -8,6 +12,7 @@ use crate::entry::Entry;
 use crate::packing::{put_bytes, put_number, take_bytes, take_number};
 use crate::types::Type;
 
+// The keys of the common field names and of the header.
 pub(super) const NAMES: &[u8] = &[3];
 pub(super) const HEADER: &[u8] = &[4];
 
@@ -124,6 +129,8 @@ impl Stream {
         if self.all.is_empty() {
             self.store_header(0);
         }
+
+        // The first entry of an empty stream defines the common field names.
         if self.is_empty() {
             let names = encode_names(fields);
             if names != self.common_names() {
@@ -142,21 +149,21 @@ impl Stream {
         let Ok((rank, _)) = self.all.search(&id.key(&[])) else { return false };
         self.header.last_id = self.last_id();
         self.header.max_deleted_id = self.header.max_deleted_id.max(id);
-        let place = rank - self.start();
-        self.trim_at(place..place + 1);
+        let position = rank - self.start();
+        self.trim_at(position..position + 1);
         true
     }
 
-    /// Like [`Stream::trim`], but removes the entries at the positions `places`, counted from 0.
-    pub fn trim_at(&mut self, places: Range<usize>) {
-        if places.start == 0 {
-            return self.trim(places.end);
+    /// Like [`Stream::trim`], but removes the entries at `positions`, counted from 0.
+    pub fn trim_at(&mut self, positions: Range<usize>) {
+        if positions.start == 0 {
+            return self.trim(positions.end);
         }
         self.header.last_id = self.last_id();
         let start = self.start();
-        self.all.remove_range(start + places.start..start + places.end);
-        self.len -= places.len();
-        self.header.removed = self.header.removed.saturating_add(places.len() as u64);
+        self.all.remove_range(start + positions.start..start + positions.end);
+        self.len -= positions.len();
+        self.header.removed = self.header.removed.saturating_add(positions.len() as u64);
         self.store_header(0);
     }
 
@@ -237,9 +244,9 @@ impl Stream {
 // stream stores those *common names* only once.
 //
 // ```text
-// fields  0, then each value as bytes             if it has the common names
-//         count:number, then so many names and values in turn, each as bytes
-// names   each name as bytes
+// fields  0:number value:bytes*                   an entry with the common names
+//         count:number (name:bytes value:bytes)*  any other entry
+// names   name:bytes*                             the common names
 // ```
 //
 // The last value has no length prefix and extends to the end.

@@ -1,16 +1,16 @@
 //! The stream type: entries with ascending ids, and the consumer groups that read them.
 //!
-//! The packed and the tree form are both sorted by key and have the same sections. The `id` module
-//! describes how numbers and ids are encoded.
+//! A stream is stored as one collection of key-value entries, sorted by key. The packed and the
+//! tree form have the same layout. In the table, 1 to 4 and the letters are literal bytes. The `id`
+//! module describes how numbers and ids are encoded.
 //!
 //! | key | value |
 //! | --- | --- |
 //! | 1, group name | group number, last delivered id, entries read + 1 (0 if unknown) |
-//! | 2, group number, then: | |
-//! | … `C`, consumer name | consumer number, seen time, active time + 1 (0 if none) |
-//! | … `N`, consumer number | consumer name |
-//! | … `O`, consumer number, pending id | empty |
-//! | … `P`, pending id | consumer number, delivery time, delivery count |
+//! | 2, group number, `C`, consumer name | consumer number, seen time, active time + 1 (or 0) |
+//! | 2, group number, `N`, consumer number | consumer name |
+//! | 2, group number, `O`, consumer number, pending id | empty |
+//! | 2, group number, `P`, pending id | consumer number, delivery time, delivery count |
 //! | 3 | the common field names, taken from the last entry that was added to an empty stream |
 //! | 4 | the header, which even an empty stream has (see `log`) |
 //! | entry id | the entry's `fields` |

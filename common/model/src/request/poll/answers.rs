@@ -3,10 +3,15 @@
 //!
 //! ```text
 //! events    [events, through, is_current, at_risk_before, cluster]
-//! keys      [term, number, is_ready, was_empty, ids, knows_pop if it is true], or OK after leaving
+//! keys      [term, number, is_ready, was_empty, ids, knows_pop]
 //! messages  [messages, cluster]
 //! changes   [changes, through, log, newest]
 //! ```
+//!
+//! Each line shows the array that answers one kind of [poll](super). The elements correspond to the
+//! fields of the answer's struct. `knows_pop` is omitted if it is false, and `newest` if it is
+//! unknown. A waiter that leaves its queues gets `OK` instead, and a poll whose position is too old
+//! gets a `TOOOLD` error.
 
 use super::{
     Answer, Changed, ChangesAnswer, EventsAnswer, KeysAnswer, MessagesAnswer, PollKind,
@@ -46,9 +51,9 @@ impl Answer {
             Answer::Left => Reply::OK,
             Answer::Messages(answer) => Array(vec![Bulk(answer.encoded), Bulk(answer.cluster)]),
             Answer::Missed => MISSED,
-            Answer::Changes(it) => {
-                let mut parts = vec![Bulk(it.encoded), id_reply(it.through), Bulk(it.log)];
-                parts.extend(it.newest.map(id_reply));
+            Answer::Changes(changes) => {
+                let mut parts = vec![Bulk(changes.encoded), id_reply(changes.through), Bulk(changes.log)];
+                parts.extend(changes.newest.map(id_reply));
                 Array(parts)
             }
         }

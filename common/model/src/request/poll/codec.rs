@@ -1,13 +1,18 @@
 //! The encoding of polls in frames between nodes, used since format 6.
 //!
 //! ```text
-//! events    0  after:place  db:u8 format:u8  count:number  wait_ms:number  prefixes:list
-//! keys      1  db:u8  term:number ticket:number  wait_ms:number stay_ms:number  tag:number  words:list
-//! messages  2  after:place  origin:number  port:bytes
-//! changes   3  [after:place]
-//! place     revision:number number:number
-//! list      (length:u32 bytes)*, up to the end
+//! events    0:u8 after:position db:u8 format:u8 count:number wait_ms:number prefixes:list
+//! keys      1:u8 db:u8 term:number ticket:number wait_ms:number hold_ms:number tag:number
+//!           args:list
+//! messages  2:u8 after:position origin:number port:bytes
+//! changes   3:u8 [after:position]
+//! position  revision:number number:number
+//! list      (length:u32 bytes)*
 //! ```
+//!
+//! The first byte selects the kind of [`Poll`]. A `number` is a variable-length integer, and a
+//! field of type `bytes` is preceded by its length as a `number`. A `list` extends to the end of
+//! the input. Ticket 0 means that the poll has no ticket yet.
 
 use std::time::Duration;
 
@@ -100,9 +105,9 @@ impl Poll {
     }
 }
 
-fn put_place(place: EventId, out: &mut Vec<u8>) {
-    put_number(place.revision, out);
-    put_number(u64::from(place.number), out);
+fn put_place(position: EventId, out: &mut Vec<u8>) {
+    put_number(position.revision, out);
+    put_number(u64::from(position.number), out);
 }
 
 fn take_place(input: &mut &[u8]) -> Option<EventId> {

@@ -4,11 +4,16 @@
 //! ```text
 //! changes.poll AFTER COUNT WAIT_MS PREFIX*
 //! changes.list PREFIX [AFTER]
-//! waiters.poll TERM NUMBER WAIT_MS WORD*    with a ticket; without words, it leaves
-//! waiters.poll STAY_MS 0 0 WORD+            a first poll; format 4 ignores STAY_MS
+//! waiters.poll TERM NUMBER WAIT_MS ARG*
+//! waiters.poll HOLD_MS 0 0 ARG+
 //! channels.poll PORT AFTER
 //! changes.keys [AFTER]
 //! ```
+//!
+//! `waiters.poll` is the poll of a blocking command, whose name and arguments are the `ARG`s. In
+//! the first form, `TERM` and `NUMBER` are the waiter's ticket, which is its position in the
+//! queues. Without `ARG`s, the waiter leaves the queues. The second form is a first poll, which has
+//! no ticket yet. Format 4 servers ignore `HOLD_MS`.
 //!
 //! A watcher indicates its event format through the capitalization of the command name, which
 //! servers of every format accept: `changes` for format 3, `CHANGES` for 4, and `Changes` for 5.
@@ -65,9 +70,11 @@ impl Poll {
             Poll::Events(poll) => poll.transaction(),
             Poll::Keys(poll) => poll.transaction(),
             Poll::Messages(MessagesPoll { port, after, origin }) => {
-                let own =
+                // Build the command, then label it with the port's format instead of this
+                // release's.
+                let command =
                     transaction(0, &[MESSAGES.as_bytes(), port, after.to_string().as_bytes()])?;
-                Transaction::of_origin(*origin, own.body().clone(), own.form, own.max_value_bytes)
+                Transaction::of_origin(*origin, command.body().clone(), command.form, command.max_value_bytes)
                     .map_err(|_| MALFORMED)
             }
             Poll::Changes(ChangesPoll { after: None }) => transaction(0, &[CHANGES.as_bytes()]),
@@ -117,6 +124,8 @@ impl EventsPoll {
 
 impl KeysPoll {
     fn transaction(&self) -> Result<Transaction, Reply> {
+        // A first poll has no ticket. It sends ticket number 0, and its hold time in place of the
+        // term.
         let QueueTicket { term, number } =
             self.ticket.unwrap_or(QueueTicket { term: self.stay.as_millis() as u64, number: 0 });
         let numbers = [term, number, self.wait.as_millis() as u64].map(|number| number.to_string());

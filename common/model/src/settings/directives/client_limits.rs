@@ -1,4 +1,7 @@
 //! The values of the directives that limit client memory. The error messages match Valkey's.
+//!
+//! A *directive* is a line of redis.conf. These types parse and format the values of
+//! `maxmemory-clients` and `client-output-buffer-limit`.
 
 use std::fmt;
 use std::str::FromStr;

@@ -1,4 +1,7 @@
 //! The row type of the [table](super::ALL) of directives.
+//!
+//! A *directive* is a line of redis.conf, which `CONFIG` calls a parameter. The table builds each
+//! row with `used`, `ignored` or `refused`, and adjusts it with the builder methods here.
 
 use super::client_limits::OutputLimits;
 use super::syntax::{self, Syntax};
@@ -57,6 +60,7 @@ pub enum Effect {
     },
 }
 
+/// Creates the row of a directive that takes effect. By default, it can be set only at startup.
 pub(super) const fn used(
     name: &'static str,
     syntax: Syntax,
@@ -75,16 +79,18 @@ pub(super) const fn used(
     }
 }
 
+/// Creates the row of a directive that is accepted, even by `CONFIG SET`, but has no effect.
 pub(super) const fn ignored(
     name: &'static str,
     syntax: Syntax,
     default: &'static str,
-    why: &'static str,
+    reason: &'static str,
 ) -> Directive {
     let row = used(name, syntax, default, "").scope(Scope::Cluster).lenient();
-    Directive { effect: Effect::Ignored(why), ..row }
+    Directive { effect: Effect::Ignored(reason), ..row }
 }
 
+/// Creates the row of a directive that is rejected unless its value is one of `harmless`.
 pub(super) const fn refused(
     name: &'static str,
     default: &'static str,

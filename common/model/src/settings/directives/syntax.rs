@@ -18,7 +18,7 @@ pub enum Syntax {
     YesNo,
     /// A number, with a unit if it is a size.
     Number,
-    /// A size, as parsed by [`bytes()`].
+    /// A size, as parsed by [`parse_bytes`].
     Bytes,
     /// A size of at least this many bytes.
     BytesFrom(u64),
@@ -50,9 +50,12 @@ impl Syntax {
         use Syntax::*;
         let words = Vec::from_iter(values.iter().flat_map(|value| value.split_whitespace()));
         let is_one_of =
-            |word: &str, all: &str| all.split(' ').any(|it| it.eq_ignore_ascii_case(word));
-        let shown =
+            |word: &str, keywords: &str| keywords.split(' ').any(|it| it.eq_ignore_ascii_case(word));
+        let normalize =
             |word: &str| bytes(word).map_or_else(|| word.to_ascii_lowercase(), |it| it.to_string());
+
+        // Arms that accept the value, or delegate to another syntax, return early. The others
+        // evaluate to the error message.
         Err(match (self, values) {
             (YesNo, _) => return OneOf("yes no").check(values),
             (Seconds, _) => return Between(0, i32::MAX.into()).check(values),
@@ -62,9 +65,9 @@ impl Syntax {
             (BytesOrPercent, [value]) => {
                 return Ok(value.parse::<client_limits::BytesOrPercent>()?.to_string());
             }
-            (BytesFrom(least), [value]) => match bytes(value) {
-                Some(bytes) if bytes >= least => return Ok(bytes.to_string()),
-                Some(_) => format!("argument must be between {least} and {} inclusive", i64::MAX),
+            (BytesFrom(min), [value]) => match bytes(value) {
+                Some(bytes) if bytes >= min => return Ok(bytes.to_string()),
+                Some(_) => format!("argument must be between {min} and {} inclusive", i64::MAX),
                 None => "argument must be a memory value".to_owned(),
             },
             (Numbers(group), _)
@@ -73,28 +76,28 @@ impl Syntax {
             {
                 format!("write whole numbers, {group} at a time")
             }
-            (ListOf(all), _) if !words.iter().all(|it| is_number(it) || is_one_of(it, all)) => {
+            (ListOf(keywords), _) if !words.iter().all(|it| is_number(it) || is_one_of(it, keywords)) => {
                 "one of its values is not known".to_owned()
             }
             (Numbers(_) | ListOf(_) | List, _) => {
-                return Ok(Vec::from_iter(words.into_iter().map(shown)).join(" "));
+                return Ok(Vec::from_iter(words.into_iter().map(normalize)).join(" "));
             }
             (FileName, [value]) if value.contains('/') || is_one_of(value, ". ..") => {
                 "write a name, not a path".to_owned()
             }
             (Number, [value]) if !is_number(value) => "write a number".to_owned(),
             (Bytes, [value]) if bytes(value).is_none() => "write it like 256mb or 2gb".to_owned(),
-            (Between(least, most), [value])
-                if !value.parse().is_ok_and(|it| (least..=most).contains(&it)) =>
+            (Between(min, max), [value])
+                if !value.parse().is_ok_and(|it| (min..=max).contains(&it)) =>
             {
-                format!("argument must be between {least} and {most} inclusive")
+                format!("argument must be between {min} and {max} inclusive")
             }
-            (OneOf(all), [value]) if !is_one_of(value, all) => {
-                format!("write {}", all.replace(' ', " or "))
+            (OneOf(keywords), [value]) if !is_one_of(value, keywords) => {
+                format!("write {}", keywords.replace(' ', " or "))
             }
             (Password, [value]) if !value.is_empty() => return Ok(REDACTED.to_owned()),
             (Text | Password | Path | FileName, [value]) => return Ok((*value).to_owned()),
-            (Number | Bytes | Between(..) | OneOf(_), [value]) => return Ok(shown(value)),
+            (Number | Bytes | Between(..) | OneOf(_), [value]) => return Ok(normalize(value)),
             _ => "it takes one value: put a value with spaces in quotes".to_owned(),
         })
     }
@@ -121,6 +124,7 @@ pub fn bytes(text: &str) -> Option<u64> {
     digits.parse::<i64>().ok()?.checked_mul(unit_bytes).map(i64::unsigned_abs)
 }
 
+/// Returns whether `word` is a finite number, optionally followed by a size unit or `%`.
 fn is_number(word: &str) -> bool {
     let digits = word.trim_end_matches(|it: char| "kmgb%".contains(it.to_ascii_lowercase()));
     digits.parse::<f64>().is_ok_and(f64::is_finite)

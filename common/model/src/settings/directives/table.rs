@@ -12,6 +12,7 @@ use super::syntax::Syntax::{
     OutputLimits, Password, Path, Seconds, Text, YesNo,
 };
 
+// The manual's descriptions for directives that take effect.
 const SAME: &str = "as in Redis";
 const FILES: &str = "chooses [Redis's files](redis-files.md)";
 const ACLS: &str = "see [ACLs](acls.md#files)";
