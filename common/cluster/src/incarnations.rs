@@ -7,8 +7,9 @@
 //! newest incarnations.
 //!
 //! ```text
-//! the original   1:a  2:b  3:c  4:d        the membership has noted 4:d
-//! a copy         1:a  2:b  3:x             has no 4, or one with another nonce
+//! directory      chain (count:nonce)
+//! the original   1:a  2:b  3:c  4:d        the membership has recorded 4:d
+//! a copy         1:a  2:b  3:x             rejected, because its chain lacks 4:d
 //! ```
 //!
 //! A process makes its chain durable before it contacts any other node, and presents the chain to

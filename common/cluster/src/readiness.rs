@@ -3,7 +3,8 @@
 //! A server is ready when it is safe to stop the next server: it votes, it has applied and synced
 //! every acknowledged write, its disk accepts writes, and it serves clients. A follower cannot tell
 //! from its own indexes that it has caught up, because it only learns about commits of entries that
-//! it already has. The check therefore asks it for a linearizable report ([`CURRENT`]).
+//! it already has. The check therefore asks it for a linearizable report
+//! ([`STATS_JSON_CURRENT`]).
 //!
 //! A server with a full disk stays ready as long as it keeps up, because clients must be able to
 //! reach it to delete data.
@@ -65,8 +66,8 @@ impl fmt::Display for NotReady {
     }
 }
 
-/// Checks whether a server is ready, taking at most [`LOOK_WITHIN`]. `ask(WHAT)` must return the
-/// server's reply to `stats WHAT`, or the reason why there is none.
+/// Checks whether a server is ready, taking at most [`CHECK_TIMEOUT`]. `ask(WHAT)` must return
+/// the server's reply to `stats WHAT`, or the reason why there is none.
 ///
 /// # Errors
 /// Returns the reason why the server is not ready.
@@ -85,6 +86,7 @@ where
     };
     takes_part(&report)?;
     match keeps_up(&report, until, ask).await {
+        // A server that falls behind because its disk is full needs an operator, not more time.
         Err(_) if report.trouble == Some(Trouble::DiskFull) => cannot_write(Trouble::DiskFull),
         current => serves_clients("server", current?.closed.as_deref()),
     }
@@ -142,12 +144,12 @@ where
 
 /// Checks that the server is a voter or a standby, knows a leader, and can write its log.
 fn takes_part(report: &Report) -> Result<(), NotReady> {
-    let refills = |trouble| matches!(trouble, Trouble::DataDiffer | Trouble::Repairing);
+    let is_refetching = |trouble| matches!(trouble, Trouble::DataDiffer | Trouble::Repairing);
     let trouble = report.trouble.filter(|trouble| trouble.prevents_leading());
     // Tolerate a full disk while the server has a leader. The caller goes on to check that the
     // server keeps up with the log, which is only possible if the disk still accepts deletes.
     let trouble = trouble.filter(|it| *it != Trouble::DiskFull || report.leader.is_none());
-    if let Some(trouble) = trouble.filter(|trouble| !refills(*trouble)) {
+    if let Some(trouble) = trouble.filter(|trouble| !is_refetching(*trouble)) {
         return cannot_write(trouble);
     }
     let Some((_, id)) = report.member else {

@@ -111,6 +111,8 @@ impl Claim {
         if !self.cluster.is_rival_of(rival.cluster) || rival.has_stopped {
             return Verdict::Stays;
         }
+
+        // The later generation ranks higher. Within one generation, the higher id does.
         let is_later = self.cluster.supersedes(rival.cluster);
         let is_earlier = rival.cluster.supersedes(self.cluster);
         let is_outranked = is_earlier || (!is_later && self.cluster < rival.cluster);
@@ -118,6 +120,10 @@ impl Claim {
         if is_outranked && rival_has_written {
             return Verdict::GivesWay;
         }
+
+        // A copy without writes loses nothing by stopping, provided that the rival has a leader. It
+        // yields to an earlier generation, and to a copy of its own generation that ranks higher or
+        // has writes.
         let is_dispensable =
             !is_earlier && rival.leader.is_some() && !self.has_written_since(rival);
         match is_dispensable && (is_later || is_outranked || rival_has_written) {
@@ -151,6 +157,8 @@ impl Claim {
         let fork = forks.min_by_key(|fork| fork.index);
         let shared_index = fork.map(|fork| fork.index);
         let shared_writes = fork.and_then(|fork| fork.writes);
+        // If the fork recorded a write count, writes can be counted up to the applied index.
+        // Entries after that, or after the fork if it has no count, are reported as uncounted.
         let counted_to = shared_index.max(shared_writes.map(|_| self.applied)).unwrap_or(0);
         let loss = StoppedRival {
             cluster: self.cluster,

@@ -70,11 +70,14 @@ impl Samples {
         &self.list
     }
 
-    /// Adds a sample, and returns it.
+    /// Computes a sample from how the counters in `status` have changed since the previous call.
+    /// Appends it to the history, and returns it.
     pub fn add(&mut self, status: &Status, now_ms: u64) -> Sample {
         let mut reads = 0.0;
         let mut writes = 0.0;
         let mut hits = 0.0;
+
+        // Start with the load balancer that produced the status.
         let lb = status.lb.as_ref();
         let lb_times = lb.map(|lb| lb.request_times);
         let mut times = match (lb_times, self.lb_times) {
@@ -90,6 +93,8 @@ impl Samples {
         };
         let mut connections = lb.map_or(0, |lb| lb.connections);
         let mut memory_bytes = 0;
+
+        // Add the other load balancers. A rate needs an older reading from the same process.
         for port in &status.other_lb_ports {
             connections += port.connections;
             let before = self.other_lb_ports.iter().find(|before| before.process == port.process);
@@ -100,6 +105,9 @@ impl Samples {
             }
         }
         self.other_lb_ports.clone_from(&status.other_lb_ports);
+
+        // Add the live servers. Request figures are summed, while memory and disk figures take the
+        // maximum, because every server holds the same data.
         let mut log_written_bytes = 0.0_f64;
         let mut log_bytes = 0;
         let mut checkpoint_bytes = 0;
@@ -134,6 +142,7 @@ impl Samples {
             servers.insert(server.folder, Before { said: said.clone(), at_ms });
         }
         (self.servers, self.lb_times, self.lb_errors) = (servers, lb_times, lb_errors);
+
         let sample = Sample {
             at_ms: now_ms,
             reads,

@@ -338,6 +338,7 @@ pub struct Heard<'a> {
 impl Status {
     /// Builds a status from reports that were just fetched directly from the servers.
     pub fn of_servers(reports: &[Report]) -> Status {
+        // Take the membership from the server that has committed the most.
         let furthest = reports.iter().max_by_key(|report| (report.commit_index, report.term));
         let members = furthest.map_or(&[][..], |report| &report.members);
         // A server only follows a leader after hearing from it in that term, so trust the report
@@ -494,7 +495,8 @@ impl Server {
         }
     }
 
-    /// Adds what the server has reported.
+    /// Adds what the server has reported. If the membership is known (`has_members`), a server that
+    /// has an id but is not in the membership is marked as removed.
     fn heard(mut self, heard: &Heard<'_>, has_members: bool, leader: Option<&Report>) -> Server {
         let report = heard.report;
         self.state = heard.state;

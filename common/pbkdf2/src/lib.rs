@@ -51,6 +51,7 @@ pub fn verify(candidates: &[Candidate<'_>]) -> Vec<bool> {
     groups.flat_map(verify_group).collect()
 }
 
+/// Verifies up to [`LANES`] candidates that have the same number of iterations.
 fn verify_group(group: &[Candidate<'_>]) -> Vec<bool> {
     if let [Candidate { password, iterations, salt, hash }] = *group {
         return vec![
@@ -61,18 +62,21 @@ fn verify_group(group: &[Candidate<'_>]) -> Vec<bool> {
     let lanes: [_; LANES] = from_fn(|lane| group[lane % group.len()]);
     let derived = derive(&lanes);
     let stored: [Words; 8] = transpose(&lanes.map(|it| it.hash));
+    // Compare all words without an early exit, so that timing does not reveal where they differ.
     let difference = |lane: usize| {
         derived.iter().zip(&stored).fold(0, |bits, (one, other)| bits | (one[lane] ^ other[lane]))
     };
     (0..group.len()).map(|lane| difference(lane) == 0).collect()
 }
 
+/// Computes the PBKDF2 hash of each lane's password and salt.
 fn derive(lanes: &[Candidate<'_>; LANES]) -> [Words; 8] {
     // The states of HMAC's inner and outer hashes after absorbing the key.
     let keyed = [0x36, 0x5c].map(|pad| {
         let keys = lanes.map(|it| key_block(it.password).map(|byte| byte ^ pad));
         compress(&INITIAL_STATE.map(|word| [word; LANES]), &transpose(&keys))
     });
+    // The first iteration hashes the salt, whose length varies, so `ring` computes it per lane.
     let mut sum: [Words; 8] = transpose(&lanes.map(|it| {
         let key = hmac::Key::new(hmac::HMAC_SHA256, it.password);
         hmac::sign(&key, &[it.salt, &1_u32.to_be_bytes()].concat())

@@ -43,6 +43,8 @@ impl ControllerFactory for LossTolerant {
 /// The state of the network path, estimated from recent packets.
 #[derive(Clone, Default)]
 struct Path {
+    /// Whether the minimum round trip is long and the current one is less than 50% above it, which
+    /// suggests that no queue is building up.
     is_long_and_empty: bool,
     acked_packets: u32,
     acked_bytes: u64,
@@ -54,6 +56,7 @@ impl Path {
         self.is_long_and_empty = best >= LONG_ROUND_TRIP && round_trip < best + best / 2;
         self.acked_packets += 1;
         self.acked_bytes += bytes;
+        // Halve the counters, so that the loss rate reflects recent packets.
         if self.acked_packets == HORIZON_PACKETS {
             self.acked_packets /= 2;
             self.acked_bytes /= 2;
@@ -71,6 +74,7 @@ impl Path {
     }
 }
 
+/// A CUBIC controller that is only told about the losses that indicate congestion.
 #[derive(Clone)]
 struct Filtered {
     cubic: Cubic,

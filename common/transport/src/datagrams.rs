@@ -6,7 +6,8 @@
 //! caller to the socket, and from the socket to the receiver.
 //!
 //! ```text
-//! id:8  number:u64  encrypted: the frame, kind:u8  tag:16
+//! | id (8 bytes) | number (u64) | frame | kind (u8) | authentication tag (16 bytes) |
+//!                               |<--- encrypted --->|
 //! ```
 //!
 //! Each direction of a link has its own id and key, which both sides export from the link's TLS
@@ -96,6 +97,7 @@ impl Cipher {
         Some(Cipher { id, key, last: 0, failures: 0 })
     }
 
+    /// Writes the next datagram to `out`, which must be empty. `encode` supplies the plaintext.
     fn seal(&mut self, encode: impl FnOnce(&mut BytesMut), out: &mut BytesMut) -> Option<()> {
         self.last += 1;
         out.put_slice(&self.id);
@@ -108,6 +110,8 @@ impl Cipher {
         Some(())
     }
 
+    /// Decrypts a datagram. Returns `None` if it is malformed, forged, replayed or reordered, or if
+    /// the key has reached its integrity limit.
     fn open(&mut self, datagram: &[u8]) -> Option<Bytes> {
         if self.is_used_up() {
             return None;
@@ -145,6 +149,8 @@ struct Choice {
 }
 
 impl Choice {
+    /// Returns whether the next frame may be a datagram. `lost` returns the number of packets that
+    /// QUIC has lost so far, and is only called when the last frame on the lane is too long ago.
     fn is_datagram(&mut self, now: Instant, lost: impl FnOnce() -> u64) -> bool {
         if self.by_lane_at.is_some_and(|at| now - at < AFTER_LANE) {
             return self.lost_at.is_none_or(|at| now - at >= AFTER_LOSS);

@@ -1,4 +1,7 @@
 //! The endpoint, which owns the UDP socket, dials and accepts links, and closes them at shutdown.
+//!
+//! A [`Link`] is an authenticated QUIC connection between two nodes. It is established once both
+//! sides have sent a [`Hello`], which identifies the sender and its protocol versions.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::sync::{Arc, Mutex};
@@ -264,7 +267,7 @@ async fn open_connection(
     let mut attempts = JoinSet::new();
     let mut starts = interval(attempt_interval);
     starts.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let mut last = None;
+    let mut last_error = None;
     loop {
         tokio::select! {
             _ = starts.tick(), if attempts.len() < MAX_ATTEMPTS => {
@@ -280,7 +283,8 @@ async fn open_connection(
                     return Ok(connection);
                 }
                 Ok(Err(error)) => match failure(shared, addr, &error) {
-                    Some(failure @ ConnectError::Broken { .. }) => last = Some(failure),
+                    // Another attempt may still succeed. Report this error only if none does.
+                    Some(failure @ ConnectError::Broken { .. }) => last_error = Some(failure),
                     Some(final_failure) => return Err(final_failure),
                     None => {}
                 },
@@ -289,7 +293,7 @@ async fn open_connection(
                 Err(_) => {}
             },
             () = sleep_until(deadline) => {
-                return Err(last.unwrap_or(ConnectError::Timeout { addr, after: timeout }));
+                return Err(last_error.unwrap_or(ConnectError::Timeout { addr, after: timeout }));
             }
         }
     }
@@ -304,6 +308,8 @@ fn supersede(mut attempts: JoinSet<Result<Connection, ConnectionError>>) {
     }
 }
 
+/// Exchanges hellos on a dialled connection. Allows at least [`HELLO_TIMEOUT`] for that, even if it
+/// exceeds `deadline`.
 async fn greet(
     shared: &Shared,
     addr: SocketAddr,
@@ -378,14 +384,16 @@ pub(crate) async fn accept_links(shared: Arc<Shared>, links: mpsc::Sender<(Link,
             incoming.refuse();
             continue;
         }
-        let under_way = handshakes.count();
-        if under_way >= MAX_HANDSHAKES / 2 && !incoming.remote_address_validated() {
+
+        // Under load, use a QUIC retry to make the peer prove that it owns its source address.
+        let in_flight = handshakes.count();
+        if in_flight >= MAX_HANDSHAKES / 2 && !incoming.remote_address_validated() {
             if let Err(error) = incoming.retry() {
                 error.into_incoming().ignore();
             }
             continue;
         }
-        if under_way >= MAX_HANDSHAKES {
+        if in_flight >= MAX_HANDSHAKES {
             handshakes.end_oldest();
         }
         let shared = shared.clone();
@@ -415,6 +423,7 @@ async fn take(
     }
 }
 
+/// Authenticates an incoming peer and exchanges hellos. On failure, logs why and returns `None`.
 async fn answer(shared: &Shared, incoming: Incoming) -> Option<(Link, Hello)> {
     let remote = incoming.remote_address();
     let accepted = async { incoming.accept_with(shared.for_accepting(remote))?.await };

@@ -1,4 +1,5 @@
-//! Turns an authenticated QUIC connection into a link by exchanging hello messages.
+//! Turns an authenticated QUIC connection into a [`Link`] by exchanging [`Hello`] messages, which
+//! identify each side and its protocol versions. The dialling and the accepting side both run this.
 
 use std::pin::pin;
 
@@ -72,7 +73,7 @@ pub(crate) async fn exchange(
             open().await?,
         ];
         let text = serde_json::to_vec(&Greeting { hello: ours.clone(), probes: true })
-            .expect("a hello is plain data");
+            .expect("a hello always serializes to JSON");
         Ok(Link::new(connection.clone(), shared.socket.clone(), streams, &text))
     });
     let mut listening = pin!(listen(&connection, ours));
@@ -83,6 +84,8 @@ pub(crate) async fn exchange(
         link = &mut opening => (Some(link?), listening.await),
         peer_hello = &mut listening => (None, peer_hello),
     };
+
+    // Return the link if the hello is valid. Otherwise, close the connection with the reason.
     let (code, reason) = match peer_hello {
         Ok((theirs, control)) => {
             let link = match link {

@@ -25,6 +25,7 @@ pub async fn follow(
     let read = move || {
         let new = ClusterKey::read(&file)?;
         let expires_soon = new.expires_soon();
+        // Warn when the certificate enters its last two weeks, not on every reload.
         if !has_warned.swap(expires_soon, Ordering::Relaxed) && expires_soon {
             let file = file.display();
             tracing::warn!(%file, "this host's certificate expires within two weeks: replace it");

@@ -1,4 +1,5 @@
-//! The six lanes of a link, and their send queues.
+//! The six lanes of a link, and their send queues. A *link* is a QUIC connection between two nodes,
+//! and a *lane* is its stream for one class of traffic.
 
 use std::collections::VecDeque;
 use std::pin::{Pin, pin};
@@ -126,6 +127,8 @@ impl Outgoing {
         if self.len() >= MAX_LANE_QUEUE_BYTES {
             return Err(SendError::Full);
         }
+
+        // The length is only known after encoding, so reserve the header and fill it in at the end.
         self.queue.extend_from_slice(&[0; HEADER_BYTES]);
         let body = start + HEADER_BYTES;
         encode(&mut self.queue);
@@ -140,7 +143,7 @@ impl Outgoing {
             self.queue.truncate(start);
             return Err(SendError::Full);
         }
-        let length = u32::try_from(bytes).expect("the longest frame fits");
+        let length = u32::try_from(bytes).expect("MAX_FRAME_BYTES fits in a u32");
         self.queue[start..body].copy_from_slice(&length.to_le_bytes());
         Ok(start == 0 && self.parts.is_empty())
     }
@@ -156,7 +159,7 @@ impl Outgoing {
         } else if before + HEADER_BYTES + bytes > MAX_LANE_QUEUE_BYTES {
             return Err(SendError::Full);
         }
-        self.queue.put_u32_le(u32::try_from(bytes).expect("the longest frame fits"));
+        self.queue.put_u32_le(u32::try_from(bytes).expect("MAX_FRAME_BYTES fits in a u32"));
         while let length @ 1.. = frame.chunk().len() {
             let is_shared = length >= SHARED_FROM_BYTES;
             // Split off a long queue, because a single buffer would be copied every time it grows.
@@ -195,6 +198,7 @@ impl Outgoing {
         }
     }
 
+    /// Writes `parts` and then `queue` to the stream, and frees an oversized buffer afterwards.
     #[inline]
     fn write(&mut self, cx: &mut Context<'_>) {
         while !self.parts.is_empty() {

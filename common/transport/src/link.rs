@@ -1,4 +1,8 @@
-//! A link: an authenticated connection to one peer, which carries frames in lanes.
+//! A link: an authenticated QUIC connection to one peer, which carries frames in [`Lane`]s (one
+//! stream for each class of traffic).
+//!
+//! Sending only appends to the lane's queue, which the link's writer task passes to QUIC. A second
+//! task reads all lanes and delivers their frames to a [`Receive`].
 
 use std::fmt;
 use std::future::poll_fn;
@@ -216,12 +220,12 @@ impl Link {
     }
 
     /// Closes the link and rejects the peer permanently. The peer must shut down with `reason` (see
-    /// [`Link::is_turned_away`]).
+    /// [`Link::is_rejected`]).
     pub fn turn_away(&self, reason: &str) {
         self.0.0.close(CODE_TURNED_AWAY, reason);
     }
 
-    /// Returns whether the peer closed the link with [`Link::turn_away`].
+    /// Returns whether the peer closed the link with [`Link::reject_peer`].
     #[must_use]
     pub fn is_turned_away(&self) -> bool {
         let reason = self.0.0.connection.close_reason();
@@ -386,12 +390,16 @@ async fn deliver(link: Link, mut control: RecvStream, receive: Arc<dyn Receive>)
             inner.close(CODE_RULES, &reason);
         }
     };
+
+    // Register for the peer's datagrams for as long as the lanes are being read.
     let receivers = inner.socket.upgrade().map(|socket| Arc::clone(&socket.receivers));
     let cipher = Cipher::of(&inner.connection, !inner.connection.side());
     let receiving = receivers
         .as_ref()
         .zip(cipher)
         .map(|(all, it)| all.add(it, link.0.0.clone(), receive.clone()));
+
+    // The control lane is already open. The other five are read as the peer opens them.
     tokio::join!(
         async { checked(read::frames(Lane::Control, &mut control, &*receive).await) },
         async { checked(next_lane(inner, &*receive).await) },

@@ -81,6 +81,7 @@ impl Collector {
     /// the link must be closed.
     pub(crate) fn push(&mut self, mut piece: &[u8]) -> Result<Option<Bytes>, String> {
         let left = piece.try_get_u32_le().unwrap_or(0) as usize;
+        // The first piece of a frame gives the frame's total size.
         if self.missing == 0 && left <= MAX_LONG_FRAME_BYTES {
             let reserved = self.frame.try_reserve_exact(left);
             reserved.map_err(|_| format!("no memory for a frame of {left} bytes"))?;

@@ -1,4 +1,4 @@
-//! Reads frames from the stream of a lane.
+//! Reads length-prefixed frames from a *lane*: one QUIC stream of a link between two nodes.
 
 use std::collections::VecDeque;
 
@@ -140,6 +140,8 @@ impl Frames {
                     None => return Ok(()),
                 },
             };
+
+            // Slice the body out of the chunk if all of it is there. Otherwise, buffer it.
             let frame = if self.partial.is_empty() && chunk.len() >= length {
                 chunk.split_to(length)
             } else {
@@ -180,6 +182,7 @@ impl Frames {
         self.begin(length)
     }
 
+    /// Splits a complete header into the piece flag, which it stores, and the length of the body.
     fn begin(&mut self, header: usize) -> Result<Option<usize>, Fault> {
         self.is_piece = (PIECE..=PIECE + MAX_FRAME_BYTES).contains(&header);
         let length = if self.is_piece { header - PIECE } else { header };

@@ -105,9 +105,11 @@ const SOCKET_BUFFER_BYTES: usize = 4 * 1024 * 1024;
 const MIN_RESET_INTERVAL: Duration = Duration::from_millis(1);
 
 /// The maximum number of incoming handshakes that QUIC buffers before this program has accepted
-/// them. The next two constants limit their buffered bytes, per handshake and in total.
+/// them.
 const MAX_UNSEEN_HANDSHAKES: usize = 256;
+/// The maximum number of bytes buffered for one handshake that has not been accepted yet.
 const UNSEEN_BYTES: u64 = 16 * 1024;
+/// The maximum number of bytes buffered for all handshakes that have not been accepted yet.
 const UNSEEN_TOTAL_BYTES: u64 = 1024 * 1024;
 
 /// Returns the configuration of an endpoint that peers reach at `address`.

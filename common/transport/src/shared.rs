@@ -1,4 +1,5 @@
-//! The part of an endpoint that dialling and accepting share.
+//! The state of an [`Endpoint`](crate::Endpoint) that outgoing and incoming handshakes share: the
+//! QUIC endpoint, the current credentials, and the hello that identifies this node to its peers.
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::OnceLock;
@@ -18,6 +19,7 @@ use super::socket::Socket;
 pub(crate) struct Shared {
     pub(crate) quinn: quinn::Endpoint,
     pub(crate) socket: Weak<Socket>,
+    /// A rate-limited log of refused handshakes.
     pub(crate) refusals: LimitedLog,
     pub(crate) identity: watch::Sender<Arc<Identity>>,
     /// The hello for new links. Handshakes wait while it is `None`.
@@ -49,6 +51,7 @@ impl Identity {
 }
 
 impl Shared {
+    /// Returns the hello for a new link, waiting until one has been set.
     pub(crate) async fn hello(&self) -> Arc<Hello> {
         let mut hellos = self.hello.subscribe();
         let hello = hellos.wait_for(Option::is_some).await;

@@ -28,8 +28,8 @@ pub(crate) fn configs_verified_by(
     verifiers: impl FnOnce(Pin) -> Verifiers,
 ) -> (Arc<QuicClientConfig>, Arc<QuicServerConfig>) {
     let (client, server) = sides(key, ALPN, verifiers);
-    let client = QuicClientConfig::try_from(client).expect("QUIC's first cipher suite is there");
-    let server = QuicServerConfig::try_from(server).expect("QUIC's first cipher suite is there");
+    let client = QuicClientConfig::try_from(client).expect("QUIC's initial cipher is enabled");
+    let server = QuicServerConfig::try_from(server).expect("QUIC's initial cipher is enabled");
     (Arc::new(client), Arc::new(server))
 }
 

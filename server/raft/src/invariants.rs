@@ -11,7 +11,9 @@
 //! | before each `Node::synced` | [`Checker::synced`] |
 //! | before `snapshot_written(.., Some(meta))` | [`Checker::installed`] |
 //!
-//! A [`Violation`] names the invariant that was broken.
+//! A [`Violation`] names the invariant that was broken. A node's *floor* is the position at which
+//! its log ended before it lost durable entries. A *resignation* is the entry with which a leader
+//! that lost its majority discards its uncommitted commands. The crate documentation explains both.
 //!
 //! **From figure 3 of the paper:** election safety, leader append-only, log matching, leader
 //! completeness and state machine safety.
@@ -64,6 +66,7 @@ impl core::fmt::Display for Violation {
 
 impl core::error::Error for Violation {}
 
+/// Returns a violation of `rule` unless `holds` is true.
 fn ensure(
     holds: bool,
     rule: &'static str,
@@ -174,6 +177,9 @@ impl<P: Payload + PartialEq> Checker<P> {
         };
         disk.terms.extend(restored.entries.iter().map(|entry| entry.term));
         let mut lost = None;
+
+        // After a restart, the term and vote must have survived, and a floor must cover any lost
+        // entries.
         if let Some(before) = self.nodes.get(&id) {
             let had = &before.disk;
             let same_term = disk.hard.term == had.hard.term;
@@ -183,9 +189,9 @@ impl<P: Payload + PartialEq> Checker<P> {
             ensure(kept, RULE, || format!("{id}: {:?} became {:?}", had.hard, disk.hard))?;
             lost = before.lost_by(&disk);
             if let Some(Lost { floor, .. }) = lost {
-                let told = disk.last().covers(floor)
+                let is_covered = disk.last().covers(floor)
                     || restored.floor.is_some_and(|told| told.covers(floor));
-                ensure(told, RULE, || {
+                ensure(is_covered, RULE, || {
                     let last = disk.last();
                     let told = restored.floor;
                     format!("{id}: it ended at {floor:?}, now at {last:?} with the floor {told:?}")
@@ -294,6 +300,8 @@ impl<P: Payload + PartialEq> Checker<P> {
         let Some(seen) = self.nodes.get_mut(&id) else {
             return Err(Violation { rule: "known nodes", detail: format!("{id} was not started") });
         };
+
+        // The term and the commit index never decrease, and a vote never changes within its term.
         let hard = node.ballot.current;
         let forward = hard.term > seen.hard.term
             || (hard.term == seen.hard.term && (seen.hard.vote.is_none() || hard == seen.hard));
@@ -303,6 +311,8 @@ impl<P: Payload + PartialEq> Checker<P> {
         ensure(node.commit >= seen.commit, "the commit index only moves on", || {
             format!("{id}: {} became {}", seen.commit, node.commit)
         })?;
+
+        // A node that is still the leader of the same term may only have appended to its log.
         if let Some((led, before)) = seen.leads
             && led == term
             && node.is_leader()
@@ -315,14 +325,18 @@ impl<P: Payload + PartialEq> Checker<P> {
                 check_uncommitted_limit(node)?;
             }
         }
+
+        // An established leader advances its commit index only to an entry of its own term.
         let moved = node.commit > seen.commit;
-        let newly = node.is_leader() && seen.leads.is_none_or(|(led, _)| led != term);
+        let just_elected = node.is_leader() && seen.leads.is_none_or(|(led, _)| led != term);
         let own = node.log.term_at(node.commit) == Some(term);
         ensure(
-            own || newly || !moved || !node.is_leader(),
+            own || just_elected || !moved || !node.is_leader(),
             "a leader counts its own term",
             || format!("leader {id} of term {term} committed {}, of an earlier term", node.commit),
         )?;
+
+        // A node that has lost entries stays a follower until its log reaches the floor.
         if let Some(lost) = &mut seen.lost {
             lost.reached |= node.log.last().covers(lost.floor);
             let follows = matches!(node.role, Role::Follower(_));
@@ -330,12 +344,15 @@ impl<P: Payload + PartialEq> Checker<P> {
                 format!("{id} at {:?}, floor {:?}", node.log.last(), lost.floor)
             })?;
         }
+
+        // Check the read round that was open in the previous turn, and record the new state.
         let open_round = core::mem::replace(&mut seen.open_round, OpenRound::of(node));
         open_round.map_or(Ok(()), |round| round.check(node))?;
         seen.hard = hard;
         seen.commit = node.commit;
         seen.leads = node.is_leader().then_some((term, last));
-        if newly {
+
+        if just_elected {
             self.check_new_leader(node)?;
         }
         if let Role::Leader(_) = node.role
@@ -343,6 +360,8 @@ impl<P: Payload + PartialEq> Checker<P> {
         {
             self.check_majority(node)?;
         }
+
+        // Record the membership last, because `check_majority` needs the previous one.
         if let Some(seen) = self.nodes.get_mut(&id)
             && seen.membership_entry != membership_entry(node)
         {
@@ -352,6 +371,8 @@ impl<P: Payload + PartialEq> Checker<P> {
         Ok(())
     }
 
+    /// Checks that a newly elected leader is the only one of its term, and that it has every entry
+    /// that was committed in an earlier term.
     fn check_new_leader(&mut self, node: &Node<P>) -> Result<(), Violation> {
         let id = node.id();
         let term = node.term();
@@ -397,6 +418,8 @@ impl<P: Payload + PartialEq> Checker<P> {
         })
     }
 
+    /// Records a batch that `node` has handed to its disk, and checks log matching: entries with
+    /// the same index and term have the same body and the same predecessor on all nodes.
     fn check_written(&mut self, node: &Node<P>, persist: &Persist<P>) -> Result<(), Violation> {
         let id = node.id();
         let Some(seen) = self.nodes.get_mut(&id) else { return Ok(()) };
@@ -428,6 +451,7 @@ impl<P: Payload + PartialEq> Checker<P> {
         Ok(())
     }
 
+    /// Checks the entries that `node` has returned to be applied.
     fn check_committed(&mut self, node: &Node<P>, committed: &[Entry<P>]) -> Result<(), Violation> {
         let id = node.id();
         let Some(seen) = self.nodes.get_mut(&id) else { return Ok(()) };
@@ -455,16 +479,18 @@ impl<P: Payload + PartialEq> Checker<P> {
         Ok(())
     }
 
+    /// Checks that an outgoing message promises nothing that is not yet on the sender's disk, and
+    /// that a granted vote respects the sender's floor.
     fn check_message(&self, node: &Node<P>, envelope: &Envelope<P>) -> Result<(), Violation> {
         let Some(Watched { disk, lost, .. }) = self.nodes.get(&node.id()) else { return Ok(()) };
         let Envelope { from, to, term, message } = envelope;
-        let told = |vote: NodeId| {
+        let is_vote_durable = |vote: NodeId| {
             disk.hard.term > *term || disk.hard == HardState { term: *term, vote: Some(vote) }
         };
         let durable = match message {
             Message::PreVote { .. } | Message::PreVoteReply { .. } => true,
-            Message::Vote { .. } => told(*from),
-            Message::VoteReply { granted: true, .. } => told(*to),
+            Message::Vote { .. } => is_vote_durable(*from),
+            Message::VoteReply { granted: true, .. } => is_vote_durable(*to),
             _ => disk.hard.term >= *term,
         };
         ensure(durable, "term and vote are durable before told", || {
@@ -528,9 +554,11 @@ struct Disk {
     base_term: Term,
     /// The terms of the entries after `base`.
     terms: Vec<Term>,
+    /// The batches that have been handed to the disk but are not synced yet, oldest first.
     batches: VecDeque<Batch>,
 }
 
+/// A write to the log: the terms of consecutive entries, starting at index `first`.
 #[derive(Clone, Debug)]
 struct Batch {
     mark: DurableMark,

@@ -85,6 +85,8 @@ impl<P: Payload> Log<P> {
             Some(&(index, term)) if index <= snapshot.index => Position { index, term },
             _ => snapshot,
         };
+
+        // Rebuild the runs between the base and the snapshot. `append` adds the later ones below.
         let mut spans: Vec<(Index, Term)> = Vec::new();
         for &(index, term) in &restored.spans {
             if index > snapshot.index {
@@ -195,6 +197,8 @@ impl<P: Payload> Log<P> {
     pub(crate) fn compact(&mut self, first: Index) {
         let Some(term) = self.term_at(first - 1) else { return };
         self.base = Position { index: first - 1, term };
+
+        // Drop the runs before the one that contains `first`, and make that run start at `first`.
         let keep_from = self.spans.partition_point(|&(begin, _)| begin <= first);
         if keep_from > 0 {
             self.spans.drain(..keep_from - 1);
@@ -307,14 +311,15 @@ impl<P: Payload> Log<P> {
     /// come after `applied` are never evicted. No peer needs the entries up to `supplied`, so the
     /// lower `IDLE_CACHE_BYTES` limit applies to them.
     pub(crate) fn trim_cache(&mut self, applied: Index, supplied: Index) {
-        let free = applied.min(self.durable);
+        let evictable = applied.min(self.durable);
         let end = self.end();
         let mut begin = self.cache_begin;
         let is_surplus = |cached: &&Cached<P>| {
             let index = cached.entry.index;
             let limit =
                 self.cache_limit.min(if index > supplied { u64::MAX } else { IDLE_CACHE_BYTES });
-            end - core::mem::replace(&mut begin, cached.end) > limit && index <= free
+            // The difference is the size of this entry and all later ones.
+            end - core::mem::replace(&mut begin, cached.end) > limit && index <= evictable
         };
         let surplus = self.cache.iter().take_while(is_surplus).count();
         self.drop_oldest(surplus);
@@ -359,6 +364,7 @@ impl<P: Payload> Log<P> {
         }
     }
 
+    /// Returns the cumulative size (`Cached::end`) of all entries up to the last one.
     fn end(&self) -> u64 {
         self.cache.back().map_or(self.cache_begin, |cached| cached.end)
     }

@@ -46,12 +46,13 @@ impl Memberships {
     /// whose removal is not committed yet may still be needed as leader, because it may have the
     /// only sufficiently long log (dissertation, section 4.2.2 and figure 4.6).
     pub(crate) fn may_need(&self, id: NodeId, commit: Index) -> bool {
-        let mut reached = false;
+        // Search from the newest membership back to the latest committed one, inclusive.
+        let mut passed_committed = false;
         let mut possible = self.0.iter().rev();
         possible.any(|(index, membership)| {
-            let asked = !reached;
-            reached |= *index <= commit;
-            asked && membership.is_voter(id)
+            let is_relevant = !passed_committed;
+            passed_committed |= *index <= commit;
+            is_relevant && membership.is_voter(id)
         })
     }
 
@@ -98,6 +99,7 @@ impl Membership {
             Change::Assign { id, member } => {
                 next.members.insert(id, member).ok_or(ChangeError::Unknown(id))?;
                 next.voters().next().ok_or(ChangeError::LastVoter(id))?;
+                // A demotion uses up an id, so that the same membership never occurs twice.
                 next.next_id += u64::from(self.is_voter(id) && !next.is_voter(id));
             }
             Change::Remove(id) => next.drop_member(id)?,

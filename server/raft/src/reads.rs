@@ -36,6 +36,8 @@ const RETRY_SHARE: Time = 16;
 /// reply arrives before that time, so the limit has no effect.
 const OVERLAP_SHARE: Time = 256;
 
+/// Returns the earliest time at which another round or request may begin while the one from
+/// `began_at` is still unanswered.
 fn overlaps_from(config: &Config, began_at: Time) -> Time {
     began_at.saturating_add((config.heartbeat_us / OVERLAP_SHARE).max(1))
 }
@@ -198,7 +200,7 @@ impl<P: Payload> Node<P> {
     }
 
     /// Begins a round for all waiting reads. Called once per turn. The round goes to as few voters
-    /// as possible; see [`RETRY_SHARE`].
+    /// as possible; see [`RETRY_DIVISOR`].
     pub(crate) fn begin_read_round(&mut self) {
         while self.read_round_due() {
             let has_lease = self.has_lease();
@@ -206,20 +208,24 @@ impl<P: Payload> Node<P> {
             let Leader { reads, peers, .. } = &mut **leader;
             let round = Round { number: reads.round + 1, index: self.commit, began_at: self.now };
             reads.confirming.extend(reads.waiting.drain(..).map(|asker| (round, asker)));
+
+            // A lease already proves leadership, so no messages are needed.
             if has_lease {
                 self.serve_confirmed(round.number);
                 return;
             }
+
+            // Narrow the round to the quick voters if they are enough for a majority.
             reads.round = round.number;
             let own = usize::from(self.memberships.current().is_voter(self.config.id));
             let voters = peers.iter().filter(|peer| peer.voter).count();
             let quick = peers.iter().filter(|peer| peer.voter && peer.is_quick).count();
             // A follower that is waiting for its disk replies late.
             let is_syncing = peers.iter().any(|peer| peer.is_quick && peer.has_inflight());
-            let spares = !is_syncing && quick < voters && is_majority(own + quick, own + voters);
+            let narrow = !is_syncing && quick < voters && is_majority(own + quick, own + voters);
             let retry_at = self.now.saturating_add(self.config.heartbeat_us / RETRY_SHARE);
-            reads.ask_others_at = spares.then(|| reads.ask_others_at.unwrap_or(retry_at));
-            self.ask_voters(|peer| peer.is_quick || !spares);
+            reads.ask_others_at = narrow.then(|| reads.ask_others_at.unwrap_or(retry_at));
+            self.ask_voters(|peer| peer.is_quick || !narrow);
             self.confirm_reads();
         }
     }
@@ -266,6 +272,7 @@ impl<P: Payload> Node<P> {
         let Role::Leader(leader) = &mut self.role else { return };
         let Reads { confirming, ask_others_at, .. } = &mut leader.reads;
         let served = confirming.partition_point(|(round, _)| round.number <= confirmed);
+        // If voters were skipped, time the retry from the oldest round that remains unconfirmed.
         *ask_others_at = ask_others_at.and(confirming.get(served)).map(|(oldest, _)| {
             oldest.began_at.saturating_add(self.config.heartbeat_us / RETRY_SHARE)
         });
@@ -280,7 +287,7 @@ impl<P: Payload> Node<P> {
         }
     }
 
-    /// Returns whether [`tell_readers`](Self::tell_readers) would send anything.
+    /// Returns whether [`Self::send_commit_to_readers`] would send anything.
     pub(crate) fn readers_due(&self) -> bool {
         let Role::Leader(leader) = &self.role else { return false };
         self.commit == self.log.last().index
@@ -318,6 +325,7 @@ impl<P: Payload> Node<P> {
         let Some(leader) = self.leader else { return };
         let Role::Follower(follower) = &mut self.role else { return };
         let forward = &mut follower.forward;
+        // New reads need a new request id. A mere resend keeps the old one.
         self.read_number += u64::from(!forward.waiting.is_empty());
         let request = self.read_number;
         forward.asked.extend(forward.waiting.drain(..).map(|read| (request, read)));
@@ -354,6 +362,8 @@ impl<P: Payload> Node<P> {
 }
 
 // Leases let a leader serve reads without a round if a majority recently replied to a heartbeat.
+//
+// In this timeline, `lease_us` is 200 ms, and time runs from left to right:
 //
 // ```text
 // old leader  heartbeat ----------- reads without a round -----| 160 ms

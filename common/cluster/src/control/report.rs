@@ -1,4 +1,6 @@
-//! A server's report to its load balancers.
+//! The [`Report`] in which a server describes its state to its load balancers, and the types that
+//! it contains. A server also returns its report for `stats json`. The cluster's
+//! [`Status`](crate::status::Status) is built from these reports.
 
 use std::net::SocketAddr;
 
@@ -107,7 +109,8 @@ pub struct Report {
     /// The members that operators have removed, according to the committed membership. Their
     /// processes must stop, and are not readmitted (see [`MemberRecord::was`]).
     pub dismissed: Vec<MemberRecord>,
-    /// The incarnations of the data directory, oldest first and ending with the current one.
+    /// The [incarnations](crate::incarnations) of the data directory, one for each start of a
+    /// server on it, oldest first and ending with the current one.
     pub incarnations: Vec<Incarnation>,
     /// Measurements of the server's process.
     #[serde(default)]

@@ -7,10 +7,11 @@
 //! executed*. That leader either applies the write or finds it already applied, and the reply is
 //! the same in both cases.
 //!
-//! This table lists all cases of [`Attempt::on`]. Each row is a way in which an attempt can end,
-//! and each cell is the next step. The column "only reads" applies to batches without writes. The
-//! last three columns apply to batches with writes, depending on who assigned the write ids: this
-//! forwarder, the sender from which it received the batch, or nobody.
+//! This table lists all cases of [`Attempt::next_step`]. Each row is a way in which an attempt can
+//! end, and each cell is the next step. The column "only reads" applies to batches without writes.
+//! The last three columns apply to batches with writes, depending on who assigned the write ids:
+//! this forwarder, the sender from which it received the batch, or nobody. A cell in code font is
+//! the error with which the batch fails.
 //!
 //! | how the attempt ended | only reads | this forwarder | the sender | no ids |
 //! | --- | --- | --- | --- | --- |
@@ -179,9 +180,12 @@ impl Attempt {
     /// whether the unanswered requests include a write.
     pub fn on(&mut self, ended: Ended, has_writes: bool) -> Next {
         let may_be_executed = matches!(ended, Ended::Lost | Ended::Unanswered);
+
+        // Servers cannot recognize a retry of a write without ids, so it might be applied twice.
         if has_writes && !self.is_named() && ended != Ended::NotExecuted {
             return Next::Fail(Failure::UNKNOWN);
         }
+
         self.ids.again |= has_writes && (may_be_executed || ended == Ended::SessionOver);
         match ended {
             Ended::Unanswered => Next::Retry,
@@ -191,14 +195,17 @@ impl Attempt {
                 false => Failure::not_executed(Refusal::NoLeader),
             }),
             Ended::SessionUnknown | Ended::SessionOver if !has_writes => Next::Park,
+            // The session belongs to the sender, so only the sender can replace it.
             Ended::SessionUnknown | Ended::SessionOver if !self.is_named_here() => {
                 let writes =
                     if self.is_exposed() { Refusal::SessionOver } else { Refusal::SessionUnknown };
                 Next::Fail(Failure { writes, others: Refusal::NoLeader })
             }
+            // The writes may have been executed, and new ids could apply them a second time.
             Ended::SessionUnknown | Ended::SessionOver if self.is_exposed() => {
                 Next::Fail(Failure::UNKNOWN)
             }
+            // Nothing was executed. Drop the ids, so that the retry gets new ones.
             Ended::SessionUnknown | Ended::SessionOver => {
                 *self = Attempt::default();
                 Next::Retry

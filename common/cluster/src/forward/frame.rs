@@ -1,9 +1,13 @@
 //! The frames on `Lane::Request`: forwarded batches of requests, and their replies. Large replies
-//! have the same format, but are sent on `Lane::Large`.
+//! have the same format, but are sent on `Lane::Large`. A *lane* is one stream of the link between
+//! two nodes.
+//!
+//! Each frame starts with a byte that gives its kind, followed by the fields of that kind:
 //!
 //! ```text
+//! frame         kind  fields
 //! requests         1  number u64  session u64  first_sequence u64  done_below u64  requests
-//! requests again   2  as 1
+//! requests again   2  the same fields as kind 1
 //! done             3  number u64  replies
 //! not leader       4  number u64
 //! session unknown  5  number u64
@@ -19,6 +23,8 @@
 //! question        21  number u64  term u64  voters u64
 //! confirmation    22  number u64  server u64
 //! ```
+//!
+//! "Requests again" marks a batch that an earlier attempt may already have executed.
 //!
 //! Integers are little-endian. `requests` has the format of [`encode_requests`]. `replies` are the
 //! bytes to send to the client, in order. "Done in part" also gives the number of requests that
@@ -390,6 +396,8 @@ fn put_head(kind: u8, number: u64, out: &mut impl BufMut) {
 pub fn decode_forward(frame: &Bytes) -> Result<ForwardFrame, ForwardError> {
     let mut input = frame.clone();
     let kind = input.try_get_u8().map_err(|_| ForwardError::Short)?;
+    // Every frame continues with a `u64`. It is the attempt number, except in digest, pace,
+    // progress and syncing frames.
     let number = u64(&mut input)?;
     let decoded = match kind {
         REQUESTS | REQUESTS_AGAIN => {
@@ -443,19 +451,21 @@ pub fn decode_forward(frame: &Bytes) -> Result<ForwardFrame, ForwardError> {
     }
 }
 
+/// Decodes the fields of an "answered" frame that follow the attempt number.
 #[inline]
 fn answered(mut input: Bytes) -> Result<ForwardReply, ForwardError> {
     let left = Left { requests: u32(&mut input)?, keys: 0 };
     let mut causes = Vec::new();
-    let mut least_bytes = 0;
+    // The offsets must strictly increase, and must lie within the replies.
+    let mut min_bytes = 0;
     for _ in 0..u32(&mut input)? {
         let offset = u32(&mut input)?;
         let code = input.try_get_u8().map_err(|_| ForwardError::Short)?;
-        let cause = CAUSES.get(usize::from(code)).filter(|_| offset >= least_bytes);
+        let cause = CAUSES.get(usize::from(code)).filter(|_| offset >= min_bytes);
         causes.push((offset, *cause.ok_or(ForwardError::Cause)?));
-        least_bytes = offset + 1;
+        min_bytes = offset + 1;
     }
-    if input.len() < least_bytes {
+    if input.len() < min_bytes {
         return Err(ForwardError::Short);
     }
     let replies = Relayed { bytes: input, causes: Some(causes) };

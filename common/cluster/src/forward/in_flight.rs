@@ -1,4 +1,5 @@
-//! Tracks the batches that have been sent and are awaiting a reply.
+//! Tracks the batches of requests that a [forwarder](super) has sent to a server and that are
+//! awaiting a reply.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -6,7 +7,7 @@ use std::time::Duration;
 use super::Pending;
 
 /// The batches awaiting a reply, keyed by the number of their latest attempt. `L` identifies the
-/// server or link to which a batch was sent.
+/// server or link to which a batch was sent, and `J` is the forwarder's type for a batch (a *job*).
 #[derive(Debug)]
 pub struct InFlight<L, J> {
     last_number: u64,

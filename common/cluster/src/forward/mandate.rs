@@ -70,7 +70,7 @@ impl Mandate {
             digest.update(&voter.id.0.to_le_bytes());
             digest.update(&voter.info.incarnation.map_or(0, |it| it.nonce).to_le_bytes());
         }
-        u64::from_le_bytes(*digest.finish().as_ref().first_chunk().expect("it has 32 bytes"))
+        u64::from_le_bytes(*digest.finish().as_ref().first_chunk().expect("SHA-256 has 32 bytes"))
     }
 }
 

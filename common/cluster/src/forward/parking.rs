@@ -1,4 +1,5 @@
-//! A bounded queue of batches that are waiting for a server.
+//! A bounded queue in which a [forwarder](super) *parks* the batches of requests that it cannot
+//! send yet, for example during an election.
 
 use std::collections::VecDeque;
 use std::time::Duration;

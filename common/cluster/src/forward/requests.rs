@@ -4,33 +4,49 @@
 //! receives their fields rather than their text:
 //!
 //! ```text
-//! batch      count:u32 request*
-//! request    kind:u8 (the highest bit: noreply or silent), fields
-//! get        its keys as a value, packed
-//! write      length:u32 operation, as model::operation has it: the bytes that enter the log
-//! write of a meta command   its flags as a value, then as above
-//! mg, me     key and flags as values
-//! listing    count:u32, prefix, last key before it and, of ml, flags as values
-//! transaction  form:u8 bits:u8 max_value_bytes:u32, its scope's prefix and its body as values.
-//!              Bit 0: it is read-only; bit 1: it gets an entry. Since version 3
-//!              Bit 2: it is too large for version 3, and is not checked again. Then bits 3 to 6
-//!              say whether it needs the state, the interpreter, any key, to stand alone
-//!              Bit 7: a node of version 4 or later has taken it from its client
-//! transaction with origin   origin:u8, then as above. The origin is the newest version of the node
-//!              that has taken it from its client. Bit 7: a delivery tag:u64 follows
-//!              max_value_bytes. Bit 7 of the form: it peeks. Since version 5
-//!              Bit 6 of the form: its user's rules follow the prefix, as a value. Since version 6
-//!              Bit 5 of the form: it is monitored. Since version 6
-//! poll       its binary form as a value. Since version 6; before, it is a transaction
-//! replied    the bytes as a value. Since version 3
-//! stats      what as a value
-//! answered   close:u8, reply as a value
-//! value      length:u32 bytes
+//! batch    = count:u32 request*
+//! request  = kind:u8 fields        (the highest bit of `kind` means noreply or silent)
+//! value    = length:u32 bytes
+//! ```
+//!
+//! The fields depend on the kind of request. A field without a type is a `value`, and a field in
+//! brackets is optional:
+//!
+//! ```text
+//! request          since version  fields
+//! get                             packed_keys
+//! write                           operation        (the same bytes that enter the log)
+//! meta write                      flags operation
+//! mg, me                          key flags
+//! listing                         count:u32 prefix after_key [flags]      (only `ml` has flags)
+//! stats                           argument
+//! answered                        close:u8 reply
+//! replied                      3  reply
+//! transaction                  3  form:u8 bits:u8 max_value_bytes:u32 key_prefix body
+//! transaction with origin      5  origin:u8 form:u8 bits:u8 max_value_bytes:u32
+//!                                 [delivery_tag:u64] key_prefix [acl_rules] body
+//! poll                         6  encoded_poll     (earlier versions get a transaction instead)
 //! ```
 //!
 //! Other requests have no fields. Integers are little-endian. Decoded keys and values are slices of
 //! the frame. All lengths are checked against the frame, but the caller must enforce the size limit
 //! for values.
+//!
+//! # Transactions
+//!
+//! The *origin* is the newest version supported by the node that received the transaction from its
+//! client. The low bits of `form` select the [`ReplyForm`]. The other flags are:
+//!
+//! | Byte | Bit | Meaning if set |
+//! | --- | --- | --- |
+//! | `form` | 5 | The transaction is monitored. Since version 6. |
+//! | `form` | 6 | The user's ACL rules are present. Since version 6. |
+//! | `form` | 7 | Reads do not affect eviction ([`Transaction::peeks`]). Since version 5. |
+//! | `bits` | 0 | The transaction's scope is read-only. |
+//! | `bits` | 1 | The transaction gets a log entry. |
+//! | `bits` | 2 | The transaction is too large for version 3, and is not validated again. |
+//! | `bits` | 3-6 | With bit 2, its [`Needs`]: `state`, `interpreter`, `any_key`, `standalone`. |
+//! | `bits` | 7 | With an origin field: a delivery tag is present. Without: the origin is 4+. |
 
 use std::sync::Arc;
 
@@ -86,6 +102,7 @@ const POLL: u8 = 25;
 
 /// The bit of a transaction's form byte that encodes [`Transaction::peeks`].
 const PEEKS: u8 = 0x80;
+/// The bit of a transaction's form byte that encodes [`Transaction::is_monitored`].
 const MONITORED: u8 = 0x20;
 
 /// The reply forms, indexed by their code in a frame.
@@ -259,12 +276,14 @@ fn put_poll(poll: &Poll, version: u32, out: &mut impl BufMut) {
     put_value(&encoded, out);
 }
 
-/// Encodes the part of a transaction that precedes the bytes of its body.
+/// Encodes the part of a transaction that precedes the bytes of its body. The module documentation
+/// describes the flags in `form` and `bits`.
 #[inline]
 fn put_transaction_head(transaction: &Transaction, version: u32, out: &mut impl BufMut) {
     let Transaction { form, max_value_bytes, scope, .. } = transaction;
     let Needs { entry, long_work, state, interpreter, any_key, standalone } = transaction.needs();
     let mut bits = u8::from(scope.is_read_only) | u8::from(entry) << 1;
+    // Send the needs of a large transaction, so that the receiver does not have to scan its body.
     if long_work {
         for (bit, is_set) in (2..).zip([long_work, state, interpreter, any_key, standalone]) {
             bits |= u8::from(is_set) << bit;
@@ -342,8 +361,10 @@ impl EncodedWrites {
     }
 }
 
+/// Decodes one request from the start of `frame`.
 struct Decoder<'a> {
     frame: &'a mut Bytes,
+    /// The zero-based position of the request in its batch.
     index: u32,
     writes: &'a mut EncodedWrites,
 }
@@ -404,8 +425,11 @@ impl Decoder<'_> {
         })
     }
 
+    /// Decodes a transaction. The module documentation describes the flags in `form` and `bits`.
     #[inline(always)]
     fn transaction(&mut self, kind: u8) -> Result<Transaction, DecodeError> {
+        // Read the fixed-size header. The older kind has no origin field, only a bit that
+        // distinguishes version 3 from later versions.
         let (origin, [form, bits, limit @ ..]) = if kind == TRANSACTION {
             let head = self.array::<6>()?;
             (if head[1] >> 7 == 0 { TRANSACTIONS } else { COLLECTIONS }, head)
@@ -416,6 +440,8 @@ impl Decoder<'_> {
             (NEWEST.min(origin.into()), head)
         };
         let max_value_bytes = u32::from_le_bytes(limit) as usize;
+
+        // Read the remaining fields, and strip the flags from `form` to get the reply form.
         let has_tag = kind == TRANSACTION_WITH_ORIGIN && bits >> 7 != 0;
         let delivery_tag = if has_tag { u64::from_le_bytes(self.array()?) } else { 0 };
         let prefix = self.value()?;
@@ -426,6 +452,8 @@ impl Decoder<'_> {
         let form = form & !MONITORED;
         let peeks = form & PEEKS != 0;
         let form = REPLY_FORMS.get(usize::from(form & !PEEKS)).ok_or(TransactionError::Malformed);
+
+        // Validate the body, unless the sender has marked it as large and supplied its needs.
         let transaction = form.and_then(|form| {
             if bits & 4 == 0 {
                 return Transaction::of_origin(origin, body, *form, max_value_bytes);
@@ -441,6 +469,8 @@ impl Decoder<'_> {
         transaction.peeks = peeks;
         transaction.scope = Scope { prefix, is_read_only: bits & 1 != 0, rules };
         transaction.delivery_tag = delivery_tag;
+
+        // Keep the sender's decision that the transaction gets a log entry.
         if bits & 2 != 0 {
             transaction.log();
         }
@@ -461,6 +491,7 @@ impl Decoder<'_> {
 
     fn write(&mut self, confirm: Confirm) -> Result<Request, DecodeError> {
         let encoded = self.value()?;
+        // Pad with empty entries for the requests that are not writes, so that positions match.
         self.writes.0.resize(self.index as usize, Bytes::new());
         self.writes.0.push(encoded.clone());
         let operation = Operation::decode(encoded);

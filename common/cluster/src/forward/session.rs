@@ -39,6 +39,7 @@ pub struct Session<L> {
     unanswered: BTreeSet<u64>,
     /// The batches that have completed since the last call to `remove_answered`.
     answered: Answered,
+    /// When the session was opened, or last assigned ids.
     used: Duration,
 }
 
@@ -175,13 +176,15 @@ impl<L: Copy + PartialEq> Session<L> {
         requests: usize,
     ) -> Result<WriteIds, Unnamed> {
         self.remove_answered();
-        let is_of_sender = attempt.is_named() && !attempt.is_named_here();
-        if !is_of_sender && !attempt.is_exposed() && !self.owns_ids(&attempt.ids) {
+        let has_sender_ids = attempt.is_named() && !attempt.is_named_here();
+        if !has_sender_ids && !attempt.is_exposed() && !self.owns_ids(&attempt.ids) {
             if !self.is_open(now) {
                 return Err(Unnamed::NoSession);
             }
             *attempt = self.assign(now, requests as u64).ok_or(Unnamed::Full)?;
         }
+
+        // This forwarder only knows which batches are complete for its current session.
         let done_below = match attempt.ids.session == self.id {
             true => self.done_below(),
             false => attempt.ids.done_below,
@@ -189,8 +192,8 @@ impl<L: Copy + PartialEq> Session<L> {
         Ok(WriteIds { done_below, ..attempt.ids })
     }
 
-    /// Like [`Session::name`], but for a single write that is logged locally instead of being sent.
-    /// The complete ids are stored in `attempt`.
+    /// Like [`Session::assign_ids`], but for a single write that is logged locally instead of being
+    /// sent. The complete ids are stored in `attempt`.
     ///
     /// # Errors
     /// Fails if no session is open, or too many writes are unanswered.
@@ -208,8 +211,8 @@ impl<L: Copy + PartialEq> Session<L> {
         WriteIds { first_sequence: draw(&mut self.random), ..WriteIds::default() }
     }
 
-    /// Decides what to do with a batch after a failed attempt (see [`Attempt::on`]), and closes the
-    /// session if the receiver no longer knows it.
+    /// Decides what to do with a batch after a failed attempt (see [`Attempt::next_step`]), and
+    /// closes the session if the receiver no longer knows it.
     pub fn ended(&mut self, attempt: &mut Attempt, ended: Ended, has_writes: bool) -> Next {
         let is_over = matches!(ended, Ended::SessionUnknown | Ended::SessionOver);
         if is_over && self.owns_ids(&attempt.ids) {
@@ -223,6 +226,8 @@ impl<L: Copy + PartialEq> Session<L> {
         self.state == SessionPhase::Open && ids.session == self.id
     }
 
+    /// Reserves consecutive sequence numbers for a batch. Returns `None` if they would extend more
+    /// than [`MAX_UNANSWERED_WRITES`] past the start of the oldest unanswered batch.
     fn assign(&mut self, now: Duration, requests: u64) -> Option<Attempt> {
         if self.next_sequence + requests - self.done_below() > MAX_UNANSWERED_WRITES {
             return None;
@@ -248,6 +253,7 @@ impl<L: Copy + PartialEq> Session<L> {
         }
     }
 
+    /// Returns the sequence number below which all requests have been answered.
     fn done_below(&self) -> u64 {
         self.unanswered.first().copied().unwrap_or(self.next_sequence)
     }

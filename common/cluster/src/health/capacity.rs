@@ -1,5 +1,5 @@
-//! Checks for limits that have been or will soon be reached: item memory, process memory, disk
-//! space and connections.
+//! [Health checks](super) for limits that have been or will soon be reached: item memory, process
+//! memory, disk space and connections.
 
 use super::finding::{Finding, Kind};
 use crate::status::{Said, Status};
@@ -33,8 +33,8 @@ pub(super) fn check(status: &Status) -> Vec<Finding> {
         }
         if is_near(node.connections, vitals.max_connections) {
             let open = node.connections;
-            let most = vitals.max_connections;
-            let cause = format!("{name} has {open} of at most {most} client connections");
+            let max = vitals.max_connections;
+            let cause = format!("{name} has {open} of at most {max} client connections");
             let advice = "raise --max-connections and `ulimit -n`, or set --idle-timeout";
             found.push(Finding::new(Kind::ConnectionsNearLimit, cause, advice).at(name));
         }
@@ -75,9 +75,9 @@ fn items(status: &Status) -> Option<Finding> {
     if limit == 0 || said.condition.evicts {
         return None;
     }
-    let is_lately = |ago_secs| ago_secs < REFUSED_WITHIN_SECS;
+    let is_recent = |ago_secs| ago_secs < REFUSED_WITHIN_SECS;
     // Check all servers, because an earlier leader may have refused the write.
-    let has_refused = |said: &Said| said.condition.refused_ago_secs.is_some_and(is_lately);
+    let has_refused = |said: &Said| said.condition.refused_ago_secs.is_some_and(is_recent);
     // A store that is more than half empty does not count as full just because one huge item was
     // refused.
     let refuses = used >= limit / 2 && status.live().any(|(.., said)| has_refused(said));
@@ -89,6 +89,8 @@ fn items(status: &Status) -> Option<Finding> {
     } else {
         return None;
     };
+
+    // Suggest doubling the limit, or the usage if that is higher.
     let mebibytes = used.max(limit).div_ceil(1 << 20).saturating_mul(2);
     let advice = format!(
         "delete keys, or raise the limit if the servers have the memory: `store config set \

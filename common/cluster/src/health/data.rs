@@ -1,5 +1,5 @@
-//! Checks for data that is at risk or missing: backups, migrations from Redis, and blocking pops
-//! whose delivery is in doubt.
+//! [Health checks](super) for data that is at risk or missing: backups, migrations from Redis, and
+//! blocking pops whose delivery is in doubt.
 
 use base::os::time::in_words;
 
@@ -44,6 +44,7 @@ fn unscheduled(status: &Status) -> Option<Finding> {
     })
 }
 
+/// Reports that the newest backup is overdue, or that attempts to write one are failing.
 fn newest(status: &Status, backups: &Backups) -> Option<Finding> {
     let every = in_words(backups.every_secs);
     let scheduled = || status.live().filter_map(|(.., said)| Some((said, said.backups.as_ref()?)));
@@ -73,6 +74,7 @@ fn newest(status: &Status, backups: &Backups) -> Option<Finding> {
     }
 }
 
+/// Reports that the copy of the log that is stored with the backups lags too far behind.
 fn log(now_ms: u64, backups: &Backups) -> Option<Finding> {
     // If no log has been stored yet, measure the lag from the last backup.
     let ends_ms = Some(backups.log_ms?).filter(|ms| *ms > 0).or(backups.last_ms)?;
@@ -90,8 +92,8 @@ fn log(now_ms: u64, backups: &Backups) -> Option<Finding> {
 // Redis data that was not imported: files that were not loaded, and interrupted migrations.
 
 pub(super) fn check_moves(status: &Status) -> Vec<Finding> {
-    let beside_files = status.live().filter(|(.., said)| said.condition.foreign_redis_files);
-    let files = beside_files.map(|(name, ..)| {
+    let with_foreign_files = status.live().filter(|(.., said)| said.condition.foreign_redis_files);
+    let files = with_foreign_files.map(|(name, ..)| {
         let cause = format!("{name} found Redis files that it has neither loaded nor written");
         let advice = "its log lists the files: if you need their data, import it with the migrate \
              command; then move the files away";
@@ -112,6 +114,7 @@ pub(super) fn check_moves(status: &Status) -> Vec<Finding> {
 fn unfinished_move(status: &Status) -> Vec<Finding> {
     let newest = status.live().map(|(.., said)| said).max_by_key(|said| said.applied_index);
     let bits = newest.map_or(0, |said| said.condition.unfinished_moves);
+    // Name the database only if there is exactly one. The highest bit can stand for several.
     let place = match bits.count_ones() {
         0 => return Vec::new(),
         1 if bits.leading_zeros() > 0 => format!(" into database {}", bits.trailing_zeros()),

@@ -1,4 +1,4 @@
-//! The `Finding` type, and the list of all kinds of findings.
+//! [`Finding`], the result of a [health check](super), and the list of all kinds of findings.
 
 use serde::{Serialize, Serializer};
 
@@ -63,6 +63,7 @@ macro_rules! kinds {
     };
 }
 
+// Columns: variant, id, severity, and the subject under which the finding is listed.
 kinds! {
     NoAnswer "no-answer" Critical None;
     NoCluster "no-cluster" Critical None;

@@ -1,4 +1,8 @@
-//! Checks of the leader, the voters, each server's replication state, and the load balancers.
+//! [Health checks](super) of the leader, the voters, each server's replication state, and the load
+//! balancers.
+//!
+//! Each check reads the cluster's [`Status`], in which `said` holds a server's last report. A
+//! server's *trouble* is the single problem that it reports when it is unhealthy.
 
 use model::limits::UNSEEN_AFTER;
 
@@ -40,8 +44,8 @@ pub(super) fn check(status: &Status) -> Vec<Finding> {
 /// running, even if the leader does not know that yet.
 fn lb_away(status: &Status, lb: &ListedLb) -> Option<Finding> {
     let ListedLb { name, client, state, .. } = lb;
-    let answers = status.lb.as_ref().is_some_and(|own| (&own.name, &own.client) == (name, client));
-    (*state == LbState::Silent && !answers).then(|| {
+    let is_self = status.lb.as_ref().is_some_and(|own| (&own.name, &own.client) == (name, client));
+    (*state == LbState::Silent && !is_self).then(|| {
         let cause =
             format!("the load balancer {name} at {client} is down, or cannot reach a leader");
         let advice = format!(
@@ -172,6 +176,7 @@ fn behind(said: &Said, leader: &Said) -> Option<u64> {
     is_behind.then_some(entries)
 }
 
+/// Returns the advice for a server that reports `trouble`.
 fn remedy(trouble: Trouble) -> &'static str {
     match trouble {
         Trouble::DataDiffer | Trouble::Repairing => {
@@ -234,6 +239,8 @@ fn fewer_voters(status: &Status) -> Option<Finding> {
 fn majority(status: &Status) -> Option<Finding> {
     let (live, all, needed) = status.voters();
     let Some(leader) = &status.leader else { return Some(no_leader(status)) };
+
+    // Writes fail if the leader cannot write its log, or if too few other voters can.
     let cannot_write = |said: &Said| said.trouble.is_some_and(prevents_writing);
     let unable = status.live().filter(|(_, it, _)| it.vote == Some(Vote::Voter));
     let unable: Vec<_> = unable.filter(|it| cannot_write(it.2)).map(|(name, ..)| name).collect();
@@ -248,6 +255,8 @@ fn majority(status: &Status) -> Option<Finding> {
     if let Some(stalled) = stalled(status, leader) {
         return Some(stalled);
     }
+
+    // A memory-only server accepts no peers, so advising to add a server would not help.
     if status.live().any(|(.., said)| said.condition.memory_only) {
         let cause = format!(
             "{leader} has its data in memory only: the data is lost when its process exits"
@@ -255,6 +264,8 @@ fn majority(status: &Status) -> Option<Finding> {
         let advice = "to make the data durable, start it without --memory-only";
         return Some(Finding::new(Kind::NoSpareServer, cause, advice));
     }
+
+    // Report a cluster that has no voter to spare.
     (able <= needed).then(|| {
         let state = if unable.is_empty() { "are live" } else { "can write" };
         let outlook = match able < needed {

@@ -1,4 +1,6 @@
-//! Checks of the nodes' configuration: certificates, settings, open ports, versions and clocks.
+//! [Health checks](super) of the nodes' configuration: certificates, settings, open ports, versions
+//! and clocks. A *node* is a server or a load balancer. In a [`Status`], `said` holds a server's
+//! last report.
 
 use std::collections::BTreeMap;
 
@@ -33,6 +35,7 @@ pub(super) fn check(status: &Status) -> Vec<Finding> {
     found
 }
 
+/// Reports each of the node's own certificates that has expired or will soon.
 fn certificates(node: &Node<'_>, now_ms: u64) -> impl Iterator<Item = Finding> {
     let name = node.name;
     let each = [
@@ -116,11 +119,12 @@ fn conflicts(status: &Status, node: &Node<'_>) -> impl Iterator<Item = Finding> 
         let cause = format!("the options of {} differ: {each}", node.name);
         (!conflicts.is_empty()).then(|| Finding::new(kind, cause, advice))
     };
-    let same = "restart it with the cluster's values, or change the cluster's settings; `store \
+    let differing_advice = "restart it with the cluster's values, or change the cluster's settings; `store \
          config` shows them";
-    let unused = "the cluster's values apply: update the node's options at its next start";
-    let differing = finding(Kind::SettingsDiffer, differing, same);
-    differing.into_iter().chain(finding(Kind::OptionOverridden, overridden, unused))
+    let overridden_advice =
+        "the cluster's values apply: update the node's options at its next start";
+    let differing = finding(Kind::SettingsDiffer, differing, differing_advice);
+    differing.into_iter().chain(finding(Kind::OptionOverridden, overridden, overridden_advice))
 }
 
 fn plain_port(node: &Node<'_>) -> Option<Finding> {
@@ -214,6 +218,7 @@ pub(super) fn check_clocks(status: &Status) -> Vec<Finding> {
     let (.., majority) = status.voters();
     let voters = status.live().filter(|(_, server, _)| server.vote == Some(Vote::Voter));
     let mut behind: Vec<_> = voters.map(|(.., said)| said.condition.clock_behind_ms).collect();
+    // In descending order, the value at `majority - 1` is how far a majority is at least behind.
     behind.sort_unstable_by(|one, other| other.cmp(one));
     if let Some(ahead_ms) = behind.get(majority - 1).filter(|ms| **ms >= OFF_MS) {
         return vec![Finding::new(
@@ -246,6 +251,7 @@ fn balancer(status: &Status) -> Option<Finding> {
     clock(name, own_ms.saturating_sub(time_ms), time_ms.saturating_sub(own_ms))
 }
 
+/// Reports a node whose clock is too far ahead of or behind the cluster's time.
 fn clock(name: &str, ahead_ms: u64, behind_ms: u64) -> Option<Finding> {
     let (off_ms, way) = (ahead_ms, "ahead of").max((behind_ms, "behind"));
     let seconds = off_ms / 1000;

@@ -1,4 +1,5 @@
-//! Checks of the standbys' lag and of the `--standby` option.
+//! [Health checks](super) of the standbys' lag and of the `--standby` option. A *standby* is a
+//! server that replicates the log without voting, typically in another region.
 
 use super::finding::{Finding, Kind};
 use crate::status::{Said, Server, Status};

@@ -1,4 +1,8 @@
-//! The client side of a backup, used by an operator's command.
+//! Downloads a backup or an RDB file from a server. Operators' commands use this, as does the relay
+//! that implements `SYNC`.
+//!
+//! The transfer uses credit-based flow control: the server sends only as many bytes as this side
+//! has granted. [`link`](super::link) defines the messages.
 
 use std::io::{self, Write};
 use std::net::SocketAddr;
@@ -99,6 +103,8 @@ pub fn fetch<About: DeserializeOwned>(
     // server.
     let thread = std::thread::spawn(move || run_link(peer, &key, wanted, &events_in, asks_out));
     let until = Instant::now() + LEADERLESS;
+
+    // Repeat the request while the refusal is temporary. Only the first request grants credit.
     let mut room = WINDOW_BYTES as u64;
     let result = loop {
         let room = std::mem::take(&mut room);
@@ -117,6 +123,9 @@ pub fn fetch<About: DeserializeOwned>(
             Err(error) => break Err(error),
         }
     };
+
+    // Dropping the sender makes the thread close the link. If the thread failed, its error explains
+    // a failed transfer better than the closed channel does.
     drop(asks);
     drop(events);
     match thread.join() {
@@ -131,6 +140,8 @@ enum Answer<About> {
     NotNow(String),
 }
 
+/// Receives the server's reply to one request, writes the data to `out`, and verifies its length
+/// and checksum. Grants more credit through `asks` as the data is written.
 fn receive<About: DeserializeOwned>(
     peer: SocketAddr,
     events: &Receiver<FromServer>,
@@ -141,7 +152,7 @@ fn receive<About: DeserializeOwned>(
     let incomplete = |why: &str| FetchError::Incomplete { peer, why: why.to_owned() };
     let mut fetched: Option<Fetched<About>> = None;
     let mut crc = 0;
-    let mut room = 0;
+    let mut credit = 0;
     loop {
         let frame = match events.recv_timeout(SILENCE) {
             Ok(FromServer::Frame(frame)) => frame,
@@ -160,11 +171,11 @@ fn receive<About: DeserializeOwned>(
                 out.write_all(data)?;
                 crc = crc32c::crc32c_append(crc, data);
                 fetched.bytes += data.len() as u64;
-                room += data.len() as u64;
+                credit += data.len() as u64;
                 progress(fetched);
-                if room >= ROOM_STEP_BYTES {
+                if credit >= ROOM_STEP_BYTES {
                     // If the link is gone, the next event reports that.
-                    let _ = asks.send(ToMember::More { bytes: std::mem::take(&mut room) });
+                    let _ = asks.send(ToMember::More { bytes: std::mem::take(&mut credit) });
                 }
             }
             (Some(&MESSAGE), _) => {

@@ -1,9 +1,9 @@
 //! Implements `SYNC` by fetching an RDB file as an operator's command would, and relaying it to the
 //! client.
 //!
-//! ```text
-//! client <-- connection <-- a few pieces <-- a thread <-- its own link <-- a server's frozen keystore
-//! ```
+//! Each transfer runs on its own thread, which opens a link to a server. The server sends a
+//! point-in-time view of its data, and the thread passes it to the client's connection through a
+//! small bounded channel.
 //!
 //! Once the first byte has been sent, no other server can take over, because its file would reflect
 //! a different point in time. If the transfer fails after that, the reply is truncated, which
@@ -32,9 +32,9 @@ const MAX_TRANSFERS: usize = 4;
 /// The maximum number of pieces buffered for a connection.
 const PIECES_AHEAD: usize = 4;
 
-/// How long to keep retrying while no server is reachable. The next constant is the interval
-/// between rounds.
+/// How long to keep retrying while no server is reachable.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(10);
+/// The delay after all servers have been tried, before they are tried again.
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 
 type Servers = dyn Fn() -> Vec<SocketAddr> + Send + Sync;
@@ -72,8 +72,9 @@ impl RdbRelay {
         Ok(RdbRelay::new(endpoint, move || vec![own]))
     }
 
+    /// Spawns the thread for one transfer. Fails if too many transfers are already running.
     fn start(&self, request: RdbRequest, to: Sender<Bytes>) -> Result<(), String> {
-        let place = Arc::clone(&self.places).try_acquire_owned().map_err(|_| {
+        let permit = Arc::clone(&self.places).try_acquire_owned().map_err(|_| {
             format!("this node is sending {MAX_TRANSFERS} others: wait, or end one by CLIENT KILL")
         })?;
         let mark = if request.framing == RdbFraming::Mark { Some(random_mark()?) } else { None };
@@ -81,13 +82,14 @@ impl RdbRelay {
         let key = self.endpoint.key();
         let servers = Arc::clone(&self.servers);
         let thread = std::thread::Builder::new().name("rdb".to_owned()).spawn(move || {
-            let _place = place;
+            let _permit = permit;
             if let Err(why) = relay(&*servers, &key, wanted, mark.as_deref(), &to) {
                 refuse(&to, &why);
             }
         });
         thread.map(drop).map_err(|error| format!("cannot start a thread: {error}"))
     }
+
     /// Returns the reply as a stream of pieces that form either a framed file or an error. Does not
     /// block.
     pub fn reply(&self, request: RdbRequest) -> Receiver<Bytes> {
@@ -127,6 +129,7 @@ fn relay(
     let until = Instant::now() + RETRY_TIMEOUT;
     let mut why = "no server is live: see `store status`".to_owned();
     let mut is_refused = false;
+    // After a refusal, finish the round but start no other, and keep the refusal as the reason.
     while !is_refused && !to.is_closed() && Instant::now() < until {
         for server in servers() {
             let Err(error) = relay_from(server, key, wanted, mark, to) else { return Ok(()) };

@@ -45,6 +45,7 @@ pub(crate) struct AdaptiveTimeout {
 
 impl AdaptiveTimeout {
     fn record_silence(&mut self, now: Time, silence: u64) {
+        // Start a new window. The old one is kept only if it ended less than a window ago.
         if now >= self.window_ends {
             let last = if now < self.window_ends + WINDOW_US { self.longest.0 } else { [0; 2] };
             self.longest = ([0; 2], last);
@@ -71,6 +72,7 @@ impl AdaptiveTimeout {
             (current, _) if now < self.window_ends + WINDOW_US => (current, [0; 2]),
             _ => ([0; 2], [0; 2]),
         };
+        // Both pairs are sorted, so this is the second largest of the four values.
         current[0].min(last[0]).max(current[1]).max(last[1])
     }
 

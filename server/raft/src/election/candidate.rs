@@ -202,6 +202,7 @@ impl<P: Payload> Node<P> {
         let against = candidate.refused.len() + usize::from(silent);
         let lost = !is_majority(voters.saturating_sub(against), voters);
         match (won, candidate.pre) {
+            // The pre-vote has succeeded, so start the real election.
             (true, true) => self.start_election(Call::Silence),
             (true, false) => self.become_leader(),
             (false, _) if lost => {

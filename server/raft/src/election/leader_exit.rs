@@ -50,6 +50,8 @@ impl<P: Payload> Node<P> {
             return false;
         }
         let until = self.now.saturating_add(self.config.election_timeout_max_us);
+
+        // Wait one turn for each remaining voter with a lower id.
         let voters = self.memberships.current().voters();
         let before = voters.filter(|voter| *voter != leader && *voter < self.config.id);
         let turn = self.config.heartbeat_us / TURNS_PER_HEARTBEAT;
@@ -89,6 +91,8 @@ impl<P: Payload> Node<P> {
         }
         let pause = self.config.heartbeat_us.saturating_add(gone.wait_us);
         let later = self.now.saturating_add(pause);
+        // A pre-vote is only granted to a log that is at least as up to date, so a different
+        // position means a better log.
         let is_better = last != self.log.last() || to < self.config.id;
         match &self.role {
             Role::Follower(_) => self.election_deadline = self.election_deadline.max(later),

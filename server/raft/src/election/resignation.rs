@@ -9,8 +9,9 @@
 //! resignation drops everything after that index:
 //!
 //! ```text
-//! term 3 ends     7 (committed)   8 push   9 push   10 resignation: keeps 7
-//! term 4 begins   7               8 no-op
+//! log index                7           8         9         10
+//! at the end of term 3     committed   command   command   resignation (keeps 7)
+//! at the start of term 4   committed   no-op
 //! ```
 //!
 //! **No committed entry is dropped.** The resigning leader committed none of the dropped entries,
@@ -33,6 +34,7 @@ impl<P: Payload> Node<P> {
     /// discard.
     pub(crate) fn resign(&mut self) {
         let Role::Leader(leader) = &self.role else { return };
+        // Keep the committed entries, those of earlier terms, and all memberships.
         let keeps = self.commit.max(leader.first_own).max(self.memberships.index());
         let newest = self.log.newest_command().filter(|_| keeps < self.log.last().index);
         if let Some(resignation) = newest.and_then(|command| command.resignation(keeps)) {

@@ -1,4 +1,5 @@
-//! The output of the Raft core, and the types with which the driver reports back.
+//! The output of the Raft core, and the types with which the driver reports back. The *driver* is
+//! the code that owns a [`Node`](crate::Node) and performs all I/O on its behalf.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;

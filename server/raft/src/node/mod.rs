@@ -1,4 +1,7 @@
 //! The `Node` type: the state of a replica and the methods that its driver calls.
+//!
+//! The *driver* is the code that owns a `Node` and performs all I/O on its behalf. A *turn* is one
+//! iteration of the driver's loop, which passes in the available inputs and then takes the output.
 
 pub(crate) mod outbox;
 pub(crate) mod rng;
@@ -57,6 +60,7 @@ pub struct Node<P: Payload> {
     /// Whether the election timer fired late and was already extended by one heartbeat interval.
     /// See `tick_follower`.
     pub(crate) was_late: bool,
+    /// The snapshot that is being received from the leader, if any.
     pub(crate) incoming: Option<Incoming>,
     /// The number of snapshot chunks that the driver has not written yet, including those of
     /// abandoned transfers.
@@ -97,6 +101,8 @@ impl<P: Payload> Node<P> {
             }
         }
         let floor = restored.floor.filter(|floor| !log.last().covers(*floor));
+
+        // The current term is at least the term of any entry that the log has, or has lost.
         let known = floor.unwrap_or_default().term.max(log.last().term);
         let term = restored.hard_state.term.max(known);
         let mut hard_state = restored.hard_state;
@@ -444,11 +450,14 @@ impl<P: Payload> Node<P> {
     /// next batch.
     pub fn take_output(&mut self, now: Time, out: &mut Output<P>) {
         self.advance(now);
+
+        // Produce the messages that were deferred so that they cover all inputs of the turn.
         self.acknowledge();
         self.forward_reads();
         self.begin_read_round();
         self.replicate();
         self.tell_readers();
+
         if out.persist.is_none() && !(out.holds_batch && self.has_batch()) {
             self.persist(out);
             out.snapshots.append(&mut self.out.snapshots);
@@ -491,6 +500,8 @@ impl<P: Payload> Node<P> {
         leader.peers.iter().map(|peer| peer.matched).min().unwrap_or(Index::MAX)
     }
 
+    /// Returns whether a new term, a new vote or new entries are ready to be written. A leader may
+    /// delay its own write of entries (see `Leader::syncs_with_append`).
     fn has_batch(&self) -> bool {
         let persisted = self.log.persisted();
         let waits =

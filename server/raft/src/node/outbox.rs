@@ -1,4 +1,5 @@
-//! Collects the output of a turn, and holds messages back until the term and vote are durable.
+//! Collects a replica's output until `Node::take_output` is called, and holds messages back until
+//! the term and vote are durable.
 
 use alloc::vec::Vec;
 

@@ -45,14 +45,14 @@ impl<P: Payload> Node<P> {
 
     /// Handles a message of the current term.
     fn handle(&mut self, from: NodeId, message: Message<P>) {
-        let is_answer = matches!(
+        let is_reply = matches!(
             message,
             Message::AppendReply { .. }
                 | Message::AppendReject { .. }
                 | Message::HeartbeatReply { .. }
                 | Message::SnapshotReply { .. }
         );
-        if is_answer && !self.note_answer(from) {
+        if is_reply && !self.note_answer(from) {
             return self.out.reject(from, "acknowledges, but is no member");
         }
         match message {
@@ -177,6 +177,8 @@ impl<P: Payload> Node<P> {
     }
 }
 
+/// Checks that `entries` are a valid continuation of a log that ends at `prev`, for a leader of
+/// `term`.
 fn check_append<P>(term: Term, prev: Position, entries: &[Entry<P>]) -> Result<(), &'static str> {
     if prev.index > MAX_TERM - entries.len() as Index || prev.term > term {
         return Err("append behind an impossible position");

@@ -106,16 +106,17 @@ impl<P: Payload> Node<P> {
         if prev.index < self.commit {
             // Committed entries are the same on all replicas, and may no longer exist here.
             let known = entries.partition_point(|entry| entry.index <= self.commit);
-            let meets = entries.drain(..known).next_back();
+            let last_committed = entries.drain(..known).next_back();
             let differs = |entry: Entry<P>| {
                 self.log.term_at(entry.index).is_some_and(|term| term != entry.term)
             };
-            if meets.is_some_and(differs) {
+            if last_committed.is_some_and(differs) {
                 self.out.reject(from, COMMITTED_DIFFERS);
                 return;
             }
             prev.index = self.commit.min(last_new);
         } else if self.log.term_at(prev.index) != Some(prev.term) {
+            // The logs do not match at `prev`. Tell the leader the last index at which they may.
             let near = prev.index.min(self.log.last().index);
             let hint_index = self.log.last_not_after(near, prev.term);
             let hint_term = self.log.term_at(hint_index).unwrap_or(0);
@@ -123,12 +124,16 @@ impl<P: Payload> Node<P> {
             self.out.say(&self.ballot, from, reject);
             return;
         }
+
+        // Entries that are committed, or that this leader has already sent, must not be replaced.
         let Role::Follower(follower) = &self.role else { return };
         let settled = self.commit.max(follower.matched);
         if !self.accept_entries(entries, settled) {
             self.out.reject(from, "append contradicts what it sent before, or what is committed");
             return;
         }
+
+        // `acknowledge` sends the reply later, once the entries are durable.
         let Role::Follower(follower) = &mut self.role else { return };
         follower.matched = follower.matched.max(last_new.max(prev.index));
         follower.read_round = follower.read_round.max(header.read_round);
@@ -196,8 +201,8 @@ impl<P: Payload> Node<P> {
         // may have lost some. Commit them only if they are known to match the leader's log. That is
         // the case if an append in this term matched them. It is also the case if the entry at
         // `commit` is of this term, because only this leader creates such entries.
-        let own = matches!(&self.role, Role::Follower(follower) if commit <= follower.matched);
-        if !self.is_installing() && (own || self.log.term_at(commit) == Some(self.term())) {
+        let matched = matches!(&self.role, Role::Follower(follower) if commit <= follower.matched);
+        if !self.is_installing() && (matched || self.log.term_at(commit) == Some(self.term())) {
             self.commit_to(commit);
         }
         let last_index = self.log.last().index;
@@ -257,8 +262,8 @@ impl<P: Payload> Node<P> {
     /// election timeout. In that case, no replica can have a valid reason to campaign
     /// (dissertation, section 4.2.3).
     pub(crate) fn is_sticky(&self) -> bool {
-        let lately = |heard| self.now.saturating_sub(heard) < self.shortest_timeout();
-        self.is_leader() || self.heard_at.is_some_and(lately)
+        let is_recent = |heard| self.now.saturating_sub(heard) < self.shortest_timeout();
+        self.is_leader() || self.heard_at.is_some_and(is_recent)
     }
 
     /// Replies to a pre-vote without changing the term or vote (dissertation, section 9.6).
@@ -281,11 +286,11 @@ impl<P: Payload> Node<P> {
 
     /// Handles RequestVote as the receiver (paper, figure 2), in the current term.
     pub(crate) fn on_vote(&mut self, from: NodeId, last: Position) {
-        let free = match self.ballot.current.vote {
+        let may_vote = match self.ballot.current.vote {
             Some(voted) => voted == from,
             None => self.leader.is_none(),
         };
-        let granted = free && last.covers(self.vote_floor()) && !self.is_leader();
+        let granted = may_vote && last.covers(self.vote_floor()) && !self.is_leader();
         if granted {
             self.ballot.current.vote = Some(from);
             self.restart_election_timer();

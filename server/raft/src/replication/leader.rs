@@ -200,6 +200,7 @@ impl<P: Payload> Node<P> {
         self.ask_other_voters();
     }
 
+    /// Returns `value` if this replica is a voter, and therefore counts towards a majority.
     pub(crate) fn own_vote<T>(&self, value: T) -> Option<T> {
         self.memberships.current().is_voter(self.config.id).then_some(value)
     }
@@ -217,6 +218,7 @@ impl<P: Payload> Node<P> {
         }
     }
 
+    /// Returns whether a majority of the voters has replied within the maximum election timeout.
     fn has_quorum_contact(&mut self) -> bool {
         let own = self.own_vote(self.now);
         let Role::Leader(leader) = &mut self.role else { return true };
@@ -252,8 +254,8 @@ impl<P: Payload> Node<P> {
         let commit = self.commit;
         let Role::Leader(leader) = &mut self.role else { return };
         leader.peers.retain(|peer| {
-            let told = commit >= removal && peer.matched >= removal;
-            peer.leaving.is_none_or(|until| !told && now < until)
+            let has_removal = commit >= removal && peer.matched >= removal;
+            peer.leaving.is_none_or(|until| !has_removal && now < until)
         });
     }
 
@@ -307,6 +309,8 @@ impl<P: Payload> Node<P> {
         }
     }
 
+    /// Handles a rejected append by probing the peer's log from the last index at which it may
+    /// still match. Rejections of outdated appends are ignored.
     pub(crate) fn on_append_reject(
         &mut self,
         from: NodeId,
@@ -356,8 +360,8 @@ impl<P: Payload> Node<P> {
         let stuck = now.saturating_sub(peer.progressed_at) >= self.config.heartbeat_us;
         // Read rounds cause many replies per heartbeat interval, so rate-limit the empty appends.
         // The limit is half an interval to allow for jitter in the replies.
-        let rested = now.saturating_sub(peer.nudged_at) >= self.config.heartbeat_us / 2;
-        if matches!(peer.supply, Supply::Replicate) && peer.has_inflight() && stuck && rested {
+        let may_send = now.saturating_sub(peer.nudged_at) >= self.config.heartbeat_us / 2;
+        if matches!(peer.supply, Supply::Replicate) && peer.has_inflight() && stuck && may_send {
             let sent = peer.next - 1;
             if let Some(prev_term) = self.log.term_at(sent) {
                 peer.nudged_at = now;
