@@ -1,6 +1,7 @@
-//! Backup files, which hold the entire keystore as of one log index.
+//! Backup files, which hold the entire keystore as of one log index. A backup is a checkpoint (a
+//! *keystore-file*) with a header that describes its origin.
 //!
-//! [`write_to`] writes a backup of a frozen keystore, [`read()`] loads a backup, and [`about`]
+//! [`write_to`] writes a backup of a frozen keystore, [`read()`] loads a backup, and [`read_meta`]
 //! reads only its header.
 //!
 //! # Format, version 1
@@ -45,6 +46,7 @@ const HEAD_BYTES: usize = 16;
 /// The maximum accepted size of the header's JSON text.
 const MAX_TEXT_BYTES: usize = 64 * 1024;
 
+/// The advice that ends the error message for a damaged backup.
 const WAY_OUT: &str = "use another copy of it, or take a new backup";
 
 /// Describes where and when a backup was taken. Stored as JSON in the backup's header.
@@ -83,7 +85,7 @@ impl BackupMeta {
     /// The keystore must be settled. Otherwise its counts include items that are logically deleted
     /// and are not written to the file.
     pub fn new(frozen: &Frozen, meta: &CheckpointMeta, taken_ms: u64) -> Self {
-        debug_assert!(frozen.is_settled(), "items are counted that are gone");
+        debug_assert!(frozen.is_settled(), "the keystore's totals include deleted items");
         let position = frozen.position();
         BackupMeta {
             cluster: None,
@@ -152,6 +154,7 @@ pub fn write_beside_log(
     })
 }
 
+/// Encodes the header of a backup.
 fn head(about: &BackupMeta) -> io::Result<Vec<u8>> {
     let text = serde_json::to_vec(about)?;
     let mut head = Vec::with_capacity(HEAD_BYTES + text.len() + 4);
@@ -212,7 +215,7 @@ impl<R: Read> Opened<R> {
             KeystoreFileError::Truncated { file, offset, way_out: WAY_OUT }
         };
         let mut file = BufReader::with_capacity(256 * 1024, file);
-        let mut take = |bytes: &mut Vec<u8>, count: usize| {
+        let mut read_more = |bytes: &mut Vec<u8>, count: usize| {
             let begin = bytes.len();
             bytes.resize(begin + count, 0);
             file.read_exact(&mut bytes[begin..]).map_err(|error| match error.kind() {
@@ -220,8 +223,11 @@ impl<R: Read> Opened<R> {
                 _ => io(error),
             })
         };
+
+        // Check the magic before the length, so that a short file of another type is not reported
+        // as a truncated backup.
         let mut head = Vec::new();
-        take(&mut head, HEAD_BYTES.min(size as usize))?;
+        read_more(&mut head, HEAD_BYTES.min(size as usize))?;
         if !head.starts_with(MAGIC) {
             let what = "is not a backup: `store backup` did not write it";
             return Err(KeystoreFileError::Foreign { file: path.to_owned(), what });
@@ -234,7 +240,10 @@ impl<R: Read> Opened<R> {
         if length > MAX_TEXT_BYTES {
             return Err(damaged(path, 0, "its header has an invalid length"));
         }
-        take(&mut head, length + 4)?;
+
+        // Verify the checksum before the version, so that a corrupt version field is reported as
+        // damage.
+        read_more(&mut head, length + 4)?;
         let (covered, mut crc) = head.split_at(HEAD_BYTES + length);
         if crc.get_u32_le() != crc32c::crc32c(covered) {
             return Err(damaged(path, 0, "the checksum of its header does not match"));

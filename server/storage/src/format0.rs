@@ -1,4 +1,5 @@
-//! Converts data in format 0, which release b67f1a9 wrote. All functions here are pure.
+//! Converts data in format 0, the on-disk format of the first release (b67f1a9). The readers of the
+//! log, the checkpoint and the identity call these functions, all of which are pure.
 //!
 //! Format 0 files claim to be version 1, and the identity claims version 2, so they are recognized
 //! by their structure:
@@ -6,7 +7,7 @@
 //! - A segment is in format 0 if its start record lacks the length of the file. `convert_command`
 //!   converts each of its entries.
 //! - A checkpoint or backup is in format 0 if its position block lacks the time of a delayed flush.
-//!   `position` and `item` convert it.
+//!   `convert_position` and `convert_item` convert it.
 //! - The identity is in format 0 if its `format` field is 2. `convert_identity` converts it.
 //!
 //! The readers of these files convert on the fly. As a result, every command can read format 0,
@@ -98,15 +99,21 @@ pub(crate) fn position(old: &[u8]) -> Option<Vec<u8>> {
 pub(crate) fn item(mut old: &[u8], out: &mut Vec<u8>) -> Option<()> {
     let cas = old.try_get_u64_le().ok()?;
     let expiry_s = expiry_s(old.try_get_u64_le().ok()?);
-    let steps = u32::try_from(2 * expiry_s.saturating_sub(ORIGIN_S)).unwrap_or(0);
-    let is_far = expiry_s != 0 && steps == 0;
+
+    // Format 1 stores a deadline as half seconds since `ORIGIN_S`. A deadline outside that range is
+    // stored in milliseconds in a separate field.
+    let half_seconds = u32::try_from(2 * expiry_s.saturating_sub(ORIGIN_S)).unwrap_or(0);
+    let has_wide_deadline = expiry_s != 0 && half_seconds == 0;
     let flags = old.try_get_u32_le().ok()?;
     let key_bytes = old.try_get_u8().ok()?;
+
+    // The index and the CAS value are stored in as few bytes as they need. One header byte holds
+    // both widths and two bits that announce the optional fields.
     let [index_bytes, cas_bytes] = [ITEM_INDEX, cas].map(|n| (n | 1).ilog2() as u8 / 8 + 1);
     out.clear();
-    out.put_u32_le(steps);
-    let parts = u8::from(flags != 0) << 6 | u8::from(is_far) << 7;
-    out.put_u8((index_bytes - 1) | (cas_bytes - 1) << 3 | parts);
+    out.put_u32_le(half_seconds);
+    let optional_bits = u8::from(flags != 0) << 6 | u8::from(has_wide_deadline) << 7;
+    out.put_u8((index_bytes - 1) | (cas_bytes - 1) << 3 | optional_bits);
     out.put_u8(key_bytes);
     out.put_uint_le(ITEM_INDEX, index_bytes.into());
     out.put_uint_le(cas, cas_bytes.into());
@@ -114,7 +121,7 @@ pub(crate) fn item(mut old: &[u8], out: &mut Vec<u8>) -> Option<()> {
         out.put_u32_le(flags);
         out.put_u8(0);
     }
-    if is_far {
+    if has_wide_deadline {
         out.put_u64_le(expiry_s * 1000);
     }
     out.put_slice(old);
@@ -144,6 +151,9 @@ pub(crate) fn sessions(mut old: &[u8], uses: Option<&[u8]>) -> Option<Vec<u8>> {
     for _ in 0..count {
         out.put_slice(old.split_off(..8)?);
         out.put_u64_le(uses.try_get_u64_le().unwrap_or(0));
+
+        // The session id and the index of its last use are followed by `used_ms` and `done_below`,
+        // which are unchanged.
         out.put_slice(old.split_off(..2 * 8)?);
         let replies = old.try_get_u32_le().ok()?;
         out.put_u32_le(replies);
@@ -175,6 +185,7 @@ pub(crate) fn sessions(mut old: &[u8], uses: Option<&[u8]>) -> Option<Vec<u8>> {
 //
 // Integers are little-endian.
 
+/// The code of the optional prefix that holds a command's request id.
 const ONCE: u8 = 17;
 
 /// The maximum size of the result of an append or prepend in format 0, regardless of the value size

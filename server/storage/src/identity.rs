@@ -1,4 +1,5 @@
-//! A server's data directory and the identity stored in it.
+//! A server's data directory and the identity stored in it. The *identity* records the server's
+//! name, addresses and cluster, so that it restarts as the same member.
 //!
 //! The file `identity` holds JSON of the form `{"crc32c": "…", "identity": {…}}`. The checksum
 //! covers the inner object, serialized as compact JSON with sorted keys.
@@ -162,8 +163,8 @@ impl Folder {
     /// Creates the directory `dir` if necessary, locks it and reads its identity.
     ///
     /// # Errors
-    /// Returns a [`FolderError`] if the directory is in use, or if its identity is damaged or was
-    /// written by a newer version.
+    /// Returns a [`ServerDirError`] if the directory is in use, or if its identity is damaged or
+    /// was written by a newer version.
     pub fn open(dir: &Path) -> Result<Folder, FolderError> {
         let io = |what, path: &Path| {
             let path = path.to_owned();
@@ -178,14 +179,18 @@ impl Folder {
         let repair = copies.repair_reason();
         let (writes, identity) = copies.choose()?.unzip();
         let writes = writes.unwrap_or(0);
+
+        // A directory that has data but no identity is damaged and must not be treated as new.
         if identity.is_none()
             && let Some(data) = ["log-file", "keystore-file"].iter().find(|d| dir.join(d).exists())
         {
             let what = format!("it is missing, although there is a {data}");
             return Err(damaged(&dir.join(IDENTITY), what));
         }
-        if let (Some(identity), Some(why)) = (&identity, repair) {
-            tracing::warn!(dir = %dir.display(), "{why}: both copies of the identity are written again");
+
+        // If one copy is missing, damaged or outdated, rewrite both from the chosen one.
+        if let (Some(identity), Some(reason)) = (&identity, repair) {
+            tracing::warn!(dir = %dir.display(), "{reason}: both copies of the identity are written again");
             replace(dir, identity, writes).map_err(io("cannot write the identity in", dir))?;
         }
         let saving = Saving::default();
@@ -255,6 +260,9 @@ impl Folder {
             self.identity = Some(identity);
             return Ok(());
         }
+
+        // Dropping the old value waits for any background write, which could otherwise overwrite
+        // this one.
         self.saving = Saving::default();
         self.writes += 1;
         replace(&self.dir, &identity, self.writes).map_err(|source| FolderError::Io {
@@ -282,6 +290,8 @@ impl Folder {
         self.write_confirmed(Incarnations::confirm_last);
     }
 
+    /// Calls `confirm` on the incarnations. If it returns `true`, saves the identity on a
+    /// background thread.
     fn write_confirmed(&mut self, confirm: impl FnOnce(&mut Incarnations) -> bool) {
         let Some(identity) = &mut self.identity else { return };
         if !confirm(&mut identity.incarnations) || self.lock.is_none() {
@@ -406,6 +416,7 @@ impl Copies {
     }
 }
 
+/// Verifies and decodes one copy of the identity. `file` is used only in error messages.
 fn parse(file: &Path, bytes: &[u8]) -> Result<Written, FolderError> {
     let outer: Value =
         serde_json::from_slice(bytes).map_err(|error| damaged(file, error.to_string()))?;

@@ -223,14 +223,14 @@ pub fn read_log(
     state: &mut Option<Replaying>,
     checkpoint: &mut FoundCheckpoint,
     log_file: &Path,
-    told: Option<LogEnd>,
+    known_end: Option<LogEnd>,
 ) -> Result<(LogScan<Payload>, LogOpener), LogError> {
     // If the checkpoint is lost, at most the members file remains, which counts as a checkpoint at
     // index 0.
-    let Some(state) = state else { return LogFile::scan_told(log_file, 0, told) };
+    let Some(state) = state else { return LogFile::scan_told(log_file, 0, known_end) };
     let after = state.checkpoint;
     let mut take = |entries: &mut _, commit| state.take(entries, commit);
-    let read = LogFile::scan_taking(log_file, after, told, &mut take)?;
+    let read = LogFile::scan_taking(log_file, after, known_end, &mut take)?;
     *checkpoint = FoundCheckpoint::Whole(state.state.meta.clone());
     Ok(read)
 }
@@ -295,13 +295,16 @@ impl Replaying {
     /// An entry that cannot be applied stays in the vector with all later entries. The driver
     /// encounters it again and reports the problem.
     fn take(&mut self, entries: &mut Vec<Entry<Payload>>, commit: Index) -> Position {
-        let mut left = entries.iter().map(memory_bytes).sum::<u64>();
+        // Count the entries to apply: those that are committed and not among the newest.
+        let mut remaining_bytes = entries.iter().map(memory_bytes).sum::<u64>();
         let is_due = |entry: &&Entry<Payload>| {
-            let is_due = entry.index <= commit && left > self.newest_bytes;
-            left -= memory_bytes(entry);
+            let is_due = entry.index <= commit && remaining_bytes > self.newest_bytes;
+            remaining_bytes -= memory_bytes(entry);
             is_due
         };
         let due = entries.iter().take_while(is_due).count();
+
+        // Apply them in chunks, prefetching the hash table slots of each chunk first.
         let mut applied = 0;
         for part in entries[..due].chunks(PREFETCH_KEYS) {
             self.prefetch_hashes(part);
@@ -317,6 +320,7 @@ impl Replaying {
         Position { index: self.state.meta.index, term: self.state.meta.term }
     }
 
+    /// Applies `entry` if it directly follows the state and can be decoded. Returns whether it did.
     fn apply(&mut self, entry: &Entry<Payload>) -> bool {
         let CheckpointMeta { index, term, .. } = self.state.meta;
         let follows = entry.index == index + 1 && entry.term >= term;
@@ -357,6 +361,9 @@ impl Replaying {
         let Position { index, term } = self.checkpoint;
         let is_ahead = self.state.meta.index > index;
         let first = restored.spans.first().map(|(first, _)| *first);
+
+        // No new checkpoint is needed if the log is kept and still holds every entry that has been
+        // applied since the checkpoint on disk.
         if *repair == LogRepair::Keep && (!is_ahead || first.is_some_and(|at| at <= index + 1)) {
             if is_ahead && index > 0 && first == Some(index + 1) {
                 // The log begins directly after the checkpoint on disk. Tell the Raft core the term

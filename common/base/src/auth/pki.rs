@@ -23,7 +23,7 @@ use crate::input::text_file::{self, FileError};
 /// Combines the certificates in `cert` with the private key in `key`, which may be the same file.
 /// The certificate that matches the key is moved to the front of the chain.
 ///
-/// This does not check whether peers will accept the certificate. See [`flaw`] for that.
+/// This does not check whether peers will accept the certificate. See [`find_flaw`].
 ///
 /// # Errors
 /// Fails if a file has unexpected contents, the key type is not supported, or no certificate
@@ -220,12 +220,14 @@ impl PkiFile {
         ))
     }
 
+    /// Returns the contents if they look like DER rather than PEM.
     fn der(&self) -> Option<&[u8]> {
         let is_der =
             self.bytes.first() == Some(&SEQUENCE) && !contains_bytes(&self.bytes, b"-----BEGIN");
         is_der.then_some(&self.bytes)
     }
 
+    /// Returns whether the file is DER and has `identifier` within its first [`HEAD_BYTES`] bytes.
     fn der_begins_with(&self, identifier: &[u8]) -> bool {
         self.der().is_some_and(|der| contains_bytes(&der[..der.len().min(HEAD_BYTES)], identifier))
     }
@@ -260,6 +262,7 @@ impl PkiFile {
         }
     }
 
+    /// Describes contents that no conversion can make usable.
     fn other_content(&self) -> &'static str {
         const SECTIONS: [(&str, &str); 6] = [
             ("OPENSSH PRIVATE KEY", "it has a key for SSH; name the key of the certificate"),
@@ -437,6 +440,7 @@ pub fn explain(refusal: &CertificateError, usage: Usage) -> String {
     format!("{cause}; {}", make_another(usage))
 }
 
+/// Describes a webpki error for the operator.
 fn cause(error: &webpki::Error, usage: Usage) -> String {
     match error {
         webpki::Error::CertExpired { not_after, .. } => expired(*not_after),

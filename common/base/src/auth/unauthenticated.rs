@@ -32,6 +32,7 @@ impl PendingAuth {
 pub struct UnauthenticatedTasks(VecDeque<Entry>);
 
 struct Entry {
+    /// The flag of the task's [`PendingAuth`]. It cannot be upgraded once the guard is dropped.
     pending_auth: Weak<AtomicBool>,
     since: Instant,
     task: AbortHandle,
@@ -44,17 +45,18 @@ impl Entry {
 
     /// Aborts the task if it is still unauthenticated, and returns whether it did.
     fn end(&self) -> bool {
-        let ends = self.is_pending();
-        if ends {
+        let is_pending = self.is_pending();
+        if is_pending {
             self.task.abort();
         }
-        ends
+        is_pending
     }
 }
 
 impl UnauthenticatedTasks {
     /// Starts the task for a new connection by calling `start`, and tracks it.
     pub fn add(&mut self, start: impl FnOnce(PendingAuth) -> AbortHandle) {
+        // Before the queue has to grow, drop the entries that are no longer pending.
         if self.0.len() == self.0.capacity() {
             self.0.retain(Entry::is_pending);
         }

@@ -57,25 +57,25 @@ impl Address {
     /// # Errors
     /// Fails in the same way as [`parse`](Self::parse).
     pub fn with_schemes(text: &str, schemes: &[&str]) -> Result<Address, String> {
-        let typed = text.trim();
-        if let Some((_, place)) = typed.rsplit_once('@') {
+        let input = text.trim();
+        if let Some((_, host_port)) = input.rsplit_once('@') {
             // The text before the `@` may be a password, so leave it out of the error.
-            return Err(format!("`...@{place}` has a user, which only a redis:// URL may have"));
+            return Err(format!("`...@{host_port}` has a user, which only a redis:// URL may have"));
         }
-        let place = match typed.split_once("://") {
+        let host_port = match input.split_once("://") {
             Some((scheme, _)) if !schemes.iter().any(|it| it.eq_ignore_ascii_case(scheme)) => {
                 return Err(format!(
-                    "`{typed}` is an address for {scheme}, which is not used here"
+                    "`{input}` is an address for {scheme}, which is not used here"
                 ));
             }
-            Some((_, place)) => place.strip_suffix('/').unwrap_or(place),
-            None => typed,
+            Some((_, host_port)) => host_port.strip_suffix('/').unwrap_or(host_port),
+            None => input,
         };
-        let Some((host, port)) = split(place).filter(|(host, _)| is_host(host)) else {
-            return Err(format!("`{typed}` is not an address"));
+        let Some((host, port)) = split(host_port).filter(|(host, _)| is_host(host)) else {
+            return Err(format!("`{input}` is not an address"));
         };
         let port = port.map(str::parse).transpose();
-        let port = port.map_err(|_| format!("`{typed}` has no port from 0 to 65535"))?;
+        let port = port.map_err(|_| format!("`{input}` has no port from 0 to 65535"))?;
         Ok(Address { host: host.to_owned(), port })
     }
 
@@ -114,18 +114,18 @@ impl Address {
     }
 }
 
-/// Splits `place` into host and port. An IPv6 address with a port must be in brackets, or have an
-/// interface after `%`.
-fn split(place: &str) -> Option<(&str, Option<&str>)> {
-    if let Some(rest) = place.strip_prefix('[') {
+/// Splits `host_port` into host and port. An IPv6 address with a port must be in brackets, or have
+/// an interface after `%`.
+fn split(host_port: &str) -> Option<(&str, Option<&str>)> {
+    if let Some(rest) = host_port.strip_prefix('[') {
         return match rest.split_once(']')? {
             (host, "") => Some((host, None)),
             (host, port) => Some((host, Some(port.strip_prefix(':')?))),
         };
     }
-    Some(match place.rsplit_once(':') {
-        Some((host, port)) if !is_ipv6(place) => (host, Some(port)),
-        _ => (place, None),
+    Some(match host_port.rsplit_once(':') {
+        Some((host, port)) if !is_ipv6(host_port) => (host, Some(port)),
+        _ => (host_port, None),
     })
 }
 
@@ -135,8 +135,8 @@ fn is_ipv6(host: &str) -> bool {
 }
 
 fn is_host(host: &str) -> bool {
-    let is_known = |c: char| c.is_alphanumeric() || matches!(c, '-' | '.' | '_');
-    is_ipv6(host) || !host.is_empty() && host.chars().all(is_known)
+    let is_allowed = |c: char| c.is_alphanumeric() || matches!(c, '-' | '.' | '_');
+    is_ipv6(host) || !host.is_empty() && host.chars().all(is_allowed)
 }
 
 /// Formats the address so that [`Address::parse`] can read it back.
@@ -155,10 +155,13 @@ pub fn list(mut text: &str) -> impl Iterator<Item = &str> {
     let separates = |c: char| matches!(c, ',' | ';') || c.is_whitespace();
     std::iter::from_fn(move || {
         text = text.trim_start_matches(separates);
+
+        // If the next item is a URL, search for a separator only after its login, because a
+        // password may contain separators.
         let url = text.split_once("://").filter(|(scheme, _)| !scheme.contains(separates));
-        let host = url.map_or(0, |(_, rest)| text.len() - rest.len() + login_bytes(rest));
+        let host_start = url.map_or(0, |(_, rest)| text.len() - rest.len() + login_bytes(rest));
         let (item, rest) =
-            text.split_at(text[host..].find(separates).map_or(text.len(), |at| host + at));
+            text.split_at(text[host_start..].find(separates).map_or(text.len(), |at| host_start + at));
         text = rest;
         Some(item).filter(|item| !item.is_empty())
     })
@@ -167,8 +170,8 @@ pub fn list(mut text: &str) -> impl Iterator<Item = &str> {
 /// Returns the length of a URL's login part, including its `@`. `text` starts right after the `://`
 /// and may continue past the end of the URL.
 fn login_bytes(text: &str) -> usize {
-    let own = text.split("://").next().and_then(|own| own.lines().next());
-    own.and_then(|own| own.rfind('@')).map_or(0, |at| at + 1)
+    let this_url = text.split("://").next().and_then(|this_url| this_url.lines().next());
+    this_url.and_then(|this_url| this_url.rfind('@')).map_or(0, |at| at + 1)
 }
 
 // Redis client URLs: `redis://[[user]:password@]host[:port][/db]`, or `rediss://` for TLS.
@@ -237,8 +240,8 @@ impl RedisUrl {
     pub fn among(addresses: &[impl AsRef<str>]) -> Result<Option<Self>, String> {
         let urls = addresses.iter().map(AsRef::as_ref).filter(|text| Self::is_meant(text));
         let urls: Vec<_> = urls.map(Self::parse).collect::<Result<_, _>>()?;
-        let terms = |url: &Self| (url.is_tls, url.login.clone(), url.db.unwrap_or(0));
-        if urls.iter().any(|url| terms(url) != terms(&urls[0])) {
+        let shared_parts = |url: &Self| (url.is_tls, url.login.clone(), url.db.unwrap_or(0));
+        if urls.iter().any(|url| shared_parts(url) != shared_parts(&urls[0])) {
             return Err("the URLs of a cluster need the same scheme, login and database".into());
         }
         Ok(urls.into_iter().next())
@@ -283,29 +286,32 @@ pub fn percent_decoded(text: &[u8]) -> Option<Vec<u8>> {
 /// malformed.
 pub fn without_passwords(message: &str) -> String {
     let mut pieces = message.split("://");
-    let mut shown = pieces.next().unwrap_or_default().to_owned();
+    let mut redacted = pieces.next().unwrap_or_default().to_owned();
     for piece in pieces {
-        shown.push_str("://");
+        redacted.push_str("://");
         // Skip usage hints such as `FORM`, which are not URLs, and S3 paths, which may contain an
         // `@` but have no login.
-        if piece.starts_with("[[") || piece.starts_with(' ') || shown.ends_with("s3://") {
-            shown.push_str(piece);
+        if piece.starts_with("[[") || piece.starts_with(' ') || redacted.ends_with("s3://") {
+            redacted.push_str(piece);
             continue;
         }
         let (login, rest) = piece.split_at(login_bytes(piece));
         let end = rest.find(|c: char| c.is_whitespace() || "'\"`,;)".contains(c));
         let (place, after) = rest.split_at(end.unwrap_or(rest.len()));
+
+        // A colon in something that is not a valid `host:port` suggests a login that lacks its `@`.
+        // Hide all of it, unless it is a placeholder such as `HOST:PORT`.
         let host = place.split('/').next().unwrap_or_default().trim_end_matches([':', '.']);
-        let is_cut_login = host.contains(':') && Address::with_schemes(host, &[]).is_err();
-        shown.push_str(if login.is_empty() { "" } else { "***@" });
+        let is_truncated_login = host.contains(':') && Address::with_schemes(host, &[]).is_err();
+        redacted.push_str(if login.is_empty() { "" } else { "***@" });
         match place.split_once('?') {
-            _ if is_cut_login && !host.contains(":PORT") => shown.push_str("***"),
-            Some((place, _)) => shown.extend([place, "?***"]),
-            None => shown.push_str(place),
+            _ if is_truncated_login && !host.contains(":PORT") => redacted.push_str("***"),
+            Some((place, _)) => redacted.extend([place, "?***"]),
+            None => redacted.push_str(place),
         }
-        shown.push_str(after);
+        redacted.push_str(after);
     }
-    shown
+    redacted
 }
 
 #[cfg(test)]

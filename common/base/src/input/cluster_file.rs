@@ -1,5 +1,5 @@
 //! Parses `config.json`, which describes a cluster with a fixed membership in one of two JSON
-//! formats.
+//! formats. A *pid* here is a server's number in the file, not an operating system process id.
 //!
 //! Any address may use a host name instead of an IP address, such as `store-1.example.com:6001`.
 //!
@@ -278,6 +278,7 @@ impl Members {
     }
 }
 
+/// Returns the pid of the server that already has `address`, if any.
 fn owner(addresses: &BTreeMap<u64, Remote>, address: &Remote) -> Option<u64> {
     addresses.iter().find(|(_, known)| *known == address).map(|(pid, _)| *pid)
 }

@@ -21,23 +21,23 @@ enum Word {
 }
 
 impl CommandLine {
-    /// Splits `words` into options and operands. A long option consumes the next argument as its
+    /// Splits `args` into options and operands. A long option consumes the next argument as its
     /// value if `takes_value` returns `true` for its name.
-    pub fn new(words: &[OsString], takes_value: impl Fn(&str) -> bool) -> Self {
-        let mut words = words.iter().cloned();
+    pub fn new(args: &[OsString], takes_value: impl Fn(&str) -> bool) -> Self {
+        let mut args = args.iter().cloned();
         let mut line = Vec::new();
-        while let Some(word) = words.next() {
-            if word == "--" {
+        while let Some(arg) = args.next() {
+            if arg == "--" {
                 line.push(Word::EndOfOptions);
-                line.extend(words.by_ref().map(Word::Operand));
+                line.extend(args.by_ref().map(Word::Operand));
                 break;
             }
-            line.push(match long_option(&word) {
+            line.push(match long_option(&arg) {
                 Some((name, None)) if takes_value(&name) => {
-                    Word::Option { name, value: words.next(), is_joined: false }
+                    Word::Option { name, value: args.next(), is_joined: false }
                 }
                 Some((name, value)) => Word::Option { name, value, is_joined: true },
-                None => Word::Operand(word),
+                None => Word::Operand(arg),
             });
         }
         CommandLine(line)
@@ -45,7 +45,7 @@ impl CommandLine {
 
     /// Returns the first operand after the program name.
     pub fn command(&self) -> Option<&str> {
-        self.0.iter().skip(1).find_map(|word| match word {
+        self.0.iter().skip(1).find_map(|arg| match arg {
             Word::Operand(operand) => Some(operand.to_str()),
             Word::Option { .. } | Word::EndOfOptions => None,
         })?
@@ -53,7 +53,7 @@ impl CommandLine {
 
     /// Returns the operands that follow the command.
     pub fn operands(&mut self) -> Vec<&mut OsString> {
-        let operands = self.0.iter_mut().filter_map(|word| match word {
+        let operands = self.0.iter_mut().filter_map(|arg| match arg {
             Word::Operand(operand) => Some(operand),
             Word::Option { .. } | Word::EndOfOptions => None,
         });
@@ -62,7 +62,7 @@ impl CommandLine {
 
     /// Returns the first value given for the option `wanted`.
     pub fn value(&self, wanted: &str) -> Option<&OsStr> {
-        self.0.iter().find_map(|word| match word {
+        self.0.iter().find_map(|arg| match arg {
             Word::Option { name, value, .. } if name == wanted => value.as_deref(),
             _ => None,
         })
@@ -70,8 +70,8 @@ impl CommandLine {
 
     /// Renames every occurrence of the option `old` to `new`.
     pub fn rename(&mut self, old: &str, new: &str) {
-        for word in &mut self.0 {
-            match word {
+        for arg in &mut self.0 {
+            match arg {
                 Word::Option { name, .. } if name == old => new.clone_into(name),
                 _ => {}
             }
@@ -80,13 +80,13 @@ impl CommandLine {
 
     /// Removes every occurrence of the option `unwanted`, along with its value.
     pub fn remove(&mut self, unwanted: &str) {
-        self.0.retain(|word| !matches!(word, Word::Option { name, .. } if name == unwanted));
+        self.0.retain(|arg| !matches!(arg, Word::Option { name, .. } if name == unwanted));
     }
 
     /// Replaces each value of the option `wanted` for which `reword` returns a new value.
     pub fn reword(&mut self, wanted: &str, reword: impl Fn(&str) -> Option<String>) {
-        for word in &mut self.0 {
-            if let Word::Option { name, value: Some(value), .. } = word
+        for arg in &mut self.0 {
+            if let Word::Option { name, value: Some(value), .. } = arg
                 && name == wanted
                 && let Some(new) = value.to_str().and_then(&reword)
             {
@@ -97,29 +97,29 @@ impl CommandLine {
 
     /// Converts the command line back into a list of arguments for the parser.
     pub fn into_words(self) -> Vec<OsString> {
-        let mut words = Vec::new();
-        for word in self.0 {
-            match word {
+        let mut args = Vec::new();
+        for arg in self.0 {
+            match arg {
                 Word::Option { name, value: Some(value), is_joined: true } => {
-                    let mut word = OsString::from(format!("--{name}="));
-                    word.push(value);
-                    words.push(word);
+                    let mut arg = OsString::from(format!("--{name}="));
+                    arg.push(value);
+                    args.push(arg);
                 }
                 Word::Option { name, value, .. } => {
-                    words.push(format!("--{name}").into());
-                    words.extend(value);
+                    args.push(format!("--{name}").into());
+                    args.extend(value);
                 }
-                Word::EndOfOptions => words.push("--".into()),
-                Word::Operand(operand) => words.push(operand),
+                Word::EndOfOptions => args.push("--".into()),
+                Word::Operand(operand) => args.push(operand),
             }
         }
-        words
+        args
     }
 }
 
 /// Splits `--name` or `--name=value`.
-fn long_option(word: &OsStr) -> Option<(String, Option<OsString>)> {
-    let mut parts = word.as_bytes().strip_prefix(b"--")?.splitn(2, |byte| *byte == b'=');
+fn long_option(arg: &OsStr) -> Option<(String, Option<OsString>)> {
+    let mut parts = arg.as_bytes().strip_prefix(b"--")?.splitn(2, |byte| *byte == b'=');
     let name = std::str::from_utf8(parts.next()?).ok()?;
     Some((name.to_owned(), parts.next().map(|value| OsStr::from_bytes(value).to_owned())))
 }

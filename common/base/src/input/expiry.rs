@@ -1,6 +1,6 @@
 //! Parses expiry times as users type them: `60`, `1h`, `90d`, `never` or `2027-01-01T00:00:00Z`.
 //!
-//! The protocol carries a single number, which means seconds from now up to 30 days and a Unix time
+//! memcached's protocol carries one number, meaning seconds from now up to 30 days and a Unix time
 //! above that. A longer duration is therefore converted to a Unix time here, using this machine's
 //! clock.
 
@@ -43,12 +43,12 @@ impl Expiry {
     }
 
     fn parse_at(text: &str, now: i64) -> Result<Self, String> {
-        let typed = text.trim();
-        let after = |seconds: i64| match seconds {
+        let input = text.trim();
+        let relative = |seconds: i64| match seconds {
             ..=LONGEST_RELATIVE_S => Expiry { exptime: seconds, warning: None },
             _ => Expiry { exptime: now.saturating_add(seconds), warning: None },
         };
-        let at = |time: i64| {
+        let absolute = |time: i64| {
             let warning = match time {
                 FIRST_IN_MILLISECONDS.. => Some("a Unix time counts seconds, not milliseconds"),
                 _ if time < now => Some("that time has passed, so the key expires at once"),
@@ -56,19 +56,19 @@ impl Expiry {
             };
             Expiry { exptime: if time > LONGEST_RELATIVE_S { time } else { -1 }, warning }
         };
-        match typed.parse() {
-            Ok(time @ FIRST_UNIX_TIME..) => return Ok(at(time)),
-            Ok(seconds) => return Ok(after(seconds)),
-            Err(_) if typed.eq_ignore_ascii_case("never") => return Ok(after(0)),
+        match input.parse() {
+            Ok(time @ FIRST_UNIX_TIME..) => return Ok(absolute(time)),
+            Ok(seconds) => return Ok(relative(seconds)),
+            Err(_) if input.eq_ignore_ascii_case("never") => return Ok(relative(0)),
             Err(_) => {}
         }
-        if let Some(time) = super::point_in_time(typed) {
-            return Ok(at(Timestamp::as_second(time)));
+        if let Some(time) = super::point_in_time(input) {
+            return Ok(absolute(Timestamp::as_second(time)));
         }
-        let length = super::long_duration(typed)
+        let length = super::long_duration(input)
             .map_err(|why| format!("{why}, as seconds, or as a date like 2030-01-01T00:00:00Z"))?;
         // Round up, because a fraction of a second must not become 0, which means never.
-        Ok(after(length.as_secs_f64().ceil() as i64))
+        Ok(relative(length.as_secs_f64().ceil() as i64))
     }
 }
 

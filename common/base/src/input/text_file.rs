@@ -111,6 +111,8 @@ impl Encoding {
             }
             Encoding::Utf16(unit) => {
                 let mut units: Vec<_> = bytes.as_chunks().0.iter().copied().map(unit).collect();
+
+                // Leave a trailing high surrogate for the next call, which will have its partner.
                 units.pop_if(|last| !is_end && (0xd800..0xdc00).contains(last));
                 (String::from_utf16_lossy(&units), units.len() * 2)
             }
@@ -178,7 +180,8 @@ impl<R: BufRead> Lines<R> {
     /// Returns any error from the input, or [`ErrorKind::FileTooLarge`] if the line is too long.
     pub fn next_line(&mut self) -> io::Result<Option<&[u8]>> {
         let mut searched = 0;
-        let (length, with_end) = loop {
+        let (length, length_with_ending) = loop {
+            // Skip the line feed of a CRLF whose carriage return ended the previous line.
             if self.start < self.text.len() && std::mem::take(&mut self.is_after_cr) {
                 self.start += usize::from(self.text[self.start] == b'\n');
             }
@@ -195,10 +198,10 @@ impl<R: BufRead> Lines<R> {
                 None => break (searched, searched),
             }
         };
-        let whole = &self.text[self.start..][..with_end];
-        self.start += with_end;
-        self.is_after_cr = whole.ends_with(b"\r");
-        let line = whole[..length].strip_suffix(b"\r").unwrap_or(&whole[..length]);
+        let raw_line = &self.text[self.start..][..length_with_ending];
+        self.start += length_with_ending;
+        self.is_after_cr = raw_line.ends_with(b"\r");
+        let line = raw_line[..length].strip_suffix(b"\r").unwrap_or(&raw_line[..length]);
         Ok(Some(line.strip_prefix(BYTE_ORDER_MARK).unwrap_or(line)))
     }
 
@@ -228,6 +231,9 @@ impl<R: BufRead> Lines<R> {
         };
         self.position += (&mut self.input).take(available).read_to_end(&mut self.raw)? as u64;
         let is_end = available == 0;
+
+        // Detect the encoding as soon as there are enough bytes, or earlier if waiting for more
+        // would delay a complete line.
         if is_end || self.raw.len() >= Encoding::DETECTION_BYTES || self.raw.contains(&b'\n') {
             self.encoding.get_or_insert_with(|| Encoding::of(&self.raw));
         }

@@ -10,10 +10,12 @@
 //! Without the sync before the rename, a power failure could leave an empty file. Without the sync
 //! after it, the old file could reappear. Settings, identities, keys, notes and backups are all
 //! written this way ([`FileSystem::replace`]). Files that a node needs in order to start are stored
-//! twice, because the disk may damage one copy later ([`FileSystem::replace_twice`], [`either`]).
+//! twice, because the disk may damage one copy later ([`FileSystem::replace_twice`],
+//! [`read_with_fallback`]).
 //!
 //! Everything created here is accessible only to its owner: files have mode 0600 and
-//! directories 0700. [`narrow`] tightens the permissions of existing files and directories.
+//! directories 0700. [`restrict_to_owner`] tightens the permissions of existing files and
+//! directories.
 
 use std::fmt::Display;
 use std::fs::{self, DirBuilder, File, OpenOptions};
@@ -87,16 +89,16 @@ pub trait FileSystem {
         path: &Path,
         fill: impl FnOnce(&mut Self::File) -> Result<T, E>,
     ) -> Result<T, E> {
-        let side = unfinished(path);
-        let written = Self::create(&side).map_err(E::from).and_then(|mut file| {
+        let temp_file = unfinished(path);
+        let written = Self::create(&temp_file).map_err(E::from).and_then(|mut file| {
             let written = fill(&mut file)?;
             Self::sync(&file)?;
-            Self::place(&side, path)?;
+            Self::place(&temp_file, path)?;
             Ok(written)
         });
         if written.is_err() {
             // Remove the temporary file, so that it does not keep using space on a full disk.
-            let _ = Self::remove_file(&side);
+            let _ = Self::remove_file(&temp_file);
         }
         written
     }
@@ -205,25 +207,25 @@ pub fn create(path: &Path, bytes: &[u8]) -> io::Result<()> {
     make_dirs(folder_of(path))?;
     let mut nonce = [0; 8];
     SystemRandom::new().fill(&mut nonce).map_err(|_| io::Error::other("no randomness"))?;
-    let side = beside(path, &format!(".{:016x}", u64::from_le_bytes(nonce)));
+    let temp_file = beside(path, &format!(".{:016x}", u64::from_le_bytes(nonce)));
     let written = (|| {
-        let mut file = Disk::create(&side)?;
+        let mut file = Disk::create(&temp_file)?;
         file.write_all(bytes)?;
         Disk::sync(&file)?;
-        fs::hard_link(&side, path).or_else(|_| {
+        fs::hard_link(&temp_file, path).or_else(|_| {
             // Network shares may not support hard links. In that case, lock the directory so that
             // only the first process renames its file.
-            let folder = File::open(folder_of(path))?;
-            let _ = folder.lock();
+            let dir = File::open(folder_of(path))?;
+            let _ = dir.lock();
             match path.symlink_metadata() {
                 Ok(_) => Err(io::ErrorKind::AlreadyExists.into()),
-                Err(_) => fs::rename(&side, path),
+                Err(_) => fs::rename(&temp_file, path),
             }
         })
     })();
     // Remove the temporary name, which could otherwise expose a secret. The hard link keeps the
     // contents.
-    let removed = if side.exists() { fs::remove_file(&side) } else { Ok(()) };
+    let removed = if temp_file.exists() { fs::remove_file(&temp_file) } else { Ok(()) };
     written.and(removed)?;
     Disk::sync_dir(folder_of(path))
 }
@@ -255,13 +257,13 @@ pub fn make_dirs(dir: &Path) -> io::Result<()> {
     if dir.is_dir() {
         return Ok(());
     }
-    let above = folder_of(dir);
-    make_dirs(above)?;
+    let parent = folder_of(dir);
+    make_dirs(parent)?;
     match DirBuilder::new().mode(FOLDER_MODE).create(dir) {
         Err(error) if error.kind() != io::ErrorKind::AlreadyExists || !dir.is_dir() => Err(error),
         // Sync even if another process created the directory, because that process may not have
         // synced it yet.
-        _ => Disk::sync_dir(above),
+        _ => Disk::sync_dir(parent),
     }
 }
 
@@ -272,26 +274,26 @@ pub fn make_dirs(dir: &Path) -> io::Result<()> {
 /// # Errors
 /// Returns any error from the operating system, for example for a file owned by another user.
 pub fn narrow(path: &Path) -> io::Result<usize> {
-    let about = match fs::symlink_metadata(path) {
+    let metadata = match fs::symlink_metadata(path) {
         // A running server may have removed the file in the meantime.
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(0),
-        about => about?,
+        metadata => metadata?,
     };
-    if about.is_symlink() {
+    if metadata.is_symlink() {
         return Ok(0);
     }
-    let mode = about.permissions().mode();
-    let mut open = 0;
+    let mode = metadata.permissions().mode();
+    let mut changed = 0;
     if mode & OTHERS != 0 {
         fs::set_permissions(path, fs::Permissions::from_mode(mode & !OTHERS))?;
-        open += 1;
+        changed += 1;
     }
-    if about.is_dir() {
+    if metadata.is_dir() {
         for item in fs::read_dir(path)? {
-            open += narrow(&item?.path())?;
+            changed += narrow(&item?.path())?;
         }
     }
-    Ok(open)
+    Ok(changed)
 }
 
 #[cfg(test)]

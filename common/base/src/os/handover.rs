@@ -31,11 +31,15 @@ pub struct Listening {
 
 #[derive(Default)]
 struct Table {
+    /// The inherited listening sockets that no port has taken yet.
     inherited: Vec<(SockAddr, OwnedFd)>,
     /// The addresses of the inherited sockets that a supervisor also holds (socket activation).
     activated: Vec<SockAddr>,
+    /// The client connections inherited from the predecessor.
     arrived: Vec<Passed>,
+    /// This process's listening sockets, which a successor would inherit.
     listening: Vec<Weak<OwnedFd>>,
+    /// The client connections queued for the successor.
     leaving: Vec<Passed>,
     has_inherited: bool,
     has_successor: bool,

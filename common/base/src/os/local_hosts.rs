@@ -26,6 +26,7 @@ const MAX_ANSWER_BYTES: u64 = 8192;
 /// The delay after a failed `accept`.
 const RETRY_AFTER: Duration = Duration::from_millis(100);
 
+/// The description that this process sends to commands, once it has been published.
 static OWN: Mutex<Option<LocalHost>> = Mutex::new(None);
 
 /// A running `store redis-server` or `store up --foreground`.
@@ -37,6 +38,7 @@ pub struct LocalHost {
     pub dir: Option<PathBuf>,
 }
 
+/// Returns the common prefix of the socket names of all hosts in this PID namespace.
 fn prefix() -> io::Result<String> {
     Ok(format!("store-host-{}-", std::fs::metadata("/proc/self/ns/pid")?.ino()))
 }
@@ -53,7 +55,7 @@ pub fn publish(host: LocalHost) {
 fn listen() -> io::Result<()> {
     let name = format!("{}{:010}", prefix()?, std::process::id());
     let listener = UnixListener::bind_addr(&net::SocketAddr::from_abstract_name(name)?)?;
-    let answer = move || {
+    let serve = move || {
         for stream in listener.incoming() {
             let own = locked(&OWN).clone();
             match stream.ok().zip(own) {
@@ -64,7 +66,7 @@ fn listen() -> io::Result<()> {
             }
         }
     };
-    std::thread::Builder::new().name("discovery".to_owned()).spawn(answer).map(drop)
+    std::thread::Builder::new().name("discovery".to_owned()).spawn(serve).map(drop)
 }
 
 /// Returns the hosts that run on this machine, ordered by process id.
@@ -108,6 +110,7 @@ pub fn in_words(hosts: &[LocalHost]) -> String {
     })
 }
 
+/// Reads a host's description from the abstract socket `name`.
 fn ask(name: &str) -> Option<LocalHost> {
     let stream = UnixStream::connect_addr(&net::SocketAddr::from_abstract_name(name).ok()?).ok()?;
     // The kernel reports PID 0 for a peer outside this container.

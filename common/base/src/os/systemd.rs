@@ -48,6 +48,7 @@ const MAX_STATUS_CHARS: usize = 1000;
 static HAS_STARTED: AtomicBool = AtomicBool::new(false);
 static IS_STUCK: AtomicBool = AtomicBool::new(false);
 static IS_STOPPING: AtomicBool = AtomicBool::new(false);
+/// Whether the last attempt to notify the supervisor failed.
 static IS_UNREACHED: AtomicBool = AtomicBool::new(false);
 
 static OUTBOX: Mutex<Outbox> = Mutex::new(Outbox { pending: None, is_sending: false });
@@ -102,8 +103,8 @@ pub fn waits() -> bool {
     listens() && !HAS_STARTED.load(Ordering::Relaxed) && std::env::var_os(STARTED).is_none()
 }
 
-/// Keeps requesting more startup time while the supervisor [`waits`]. This runs on a new thread,
-/// because the node's own thread is busy while it reads the disk.
+/// Keeps requesting more startup time while the supervisor [`is_waiting_for_startup`]. This runs on
+/// a new thread, because the node's own thread is busy while it reads the disk.
 ///
 /// # Errors
 /// Fails if the thread cannot be spawned.
@@ -161,6 +162,8 @@ fn post(notification: Notification) {
         return;
     }
     outbox.pending = Some(notification.after(outbox.pending.take()));
+
+    // If another thread is already sending, it will pick up the new notification.
     if std::mem::replace(&mut outbox.is_sending, true) {
         return;
     }

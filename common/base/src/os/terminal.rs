@@ -60,10 +60,10 @@ impl<W: Write> Write for Output<W> {
         if !self.is_terminal {
             return self.out.write(bytes);
         }
-        let mut whole = [&self.begun, bytes].concat();
-        let unfinished = whole.utf8_chunks().last().map_or(0, |chunk| chunk.invalid().len());
-        self.begun = whole.split_off(whole.len() - unfinished);
-        self.out.write_all(escaped(&whole).as_bytes())?;
+        let mut complete = [&self.begun, bytes].concat();
+        let unfinished = complete.utf8_chunks().last().map_or(0, |chunk| chunk.invalid().len());
+        self.begun = complete.split_off(complete.len() - unfinished);
+        self.out.write_all(escaped(&complete).as_bytes())?;
         Ok(bytes.len())
     }
 

@@ -147,10 +147,10 @@ fn own_limits() -> Vec<Memory> {
     )
 }
 
-/// Returns the usage of each limited cgroup that contains the process. `own` has one
+/// Returns the usage of each limited cgroup that contains the process. `proc_cgroup` has one
 /// `ID:CONTROLLERS:PATH` line per hierarchy.
-fn limits(own: &str, root: &Path) -> Vec<Memory> {
-    let hierarchies = own.lines().filter_map(|line| {
+fn limits(proc_cgroup: &str, root: &Path) -> Vec<Memory> {
+    let hierarchies = proc_cgroup.lines().filter_map(|line| {
         let (controllers, path) = line.split_once(':')?.1.split_once(':')?;
         let is_v1 = controllers.split(',').any(|controller| controller == "memory");
         let version = if is_v1 { &V1 } else { controllers.is_empty().then_some(&V2)? };
@@ -164,6 +164,8 @@ fn limits(own: &str, root: &Path) -> Vec<Memory> {
     all.collect()
 }
 
+/// Reads the memory usage and limit of the cgroup at `dir`. Returns `None` if it has no limit or
+/// its files cannot be read.
 fn read(dir: &Path, version: &Version) -> Option<Memory> {
     let text = |name: &str| fs::read_to_string(dir.join(name)).ok();
     let number = |name: &str| text(name)?.trim().parse::<u64>().ok();

@@ -40,6 +40,7 @@ impl Tally {
         self.calls += 1;
     }
 
+    /// Moves the current run of calls to `earlier`, and starts a run of `spec`.
     fn begin_run(&mut self, spec: &'static Spec) {
         let calls = std::mem::take(&mut self.calls);
         let Some(last) = self.last.replace(spec).filter(|_| calls > 0) else { return };
@@ -117,6 +118,7 @@ impl CommandStats {
         all.iter().flat_map(|calls| &calls.buckets).map(|it| it.swap(0, Ordering::Relaxed)).sum()
     }
 
+    /// Returns the statistics for `spec`, creating them on first use.
     #[inline]
     fn of(&self, spec: &'static Spec) -> &Calls {
         let slot = std::ptr::from_ref(spec).addr() / align_of::<Spec>();
@@ -126,6 +128,7 @@ impl CommandStats {
         }
     }
 
+    /// Finds or claims the slot for `spec` by linear probing from `first`.
     #[cold]
     fn probe(&self, first: usize, spec: &'static Spec) -> &Calls {
         let new = || Box::new(Calls { spec, sum_us: 0.into(), buckets: Default::default() });
@@ -137,6 +140,7 @@ impl CommandStats {
 impl Calls {
     #[inline]
     fn add(&self, calls: u64, took_us: u64) {
+        // The bucket is the number of significant bits in `took_us`, which is 0 for 0.
         let bucket = ((took_us << 1 | 1).ilog2() as usize).min(BUCKETS - 1);
         self.buckets[bucket].fetch_add(calls, Ordering::Relaxed);
         self.sum_us.fetch_add(calls.wrapping_mul(took_us), Ordering::Relaxed);

@@ -52,7 +52,7 @@ counted! {
 
 const _: () = assert!(
     COUNTED.len() == 28,
-    "releases read `Counts` as an array of this length: give a new counter a field of its own"
+    "other releases decode `Counts` as an array of this length: use a new field for a new counter"
 );
 
 /// The numbers of requests answered since the process started. Each request is counted only by the
@@ -128,7 +128,7 @@ impl Counts {
     ) {
         use Counted as C;
 
-        let found = |hits, misses| if outcome == Outcome::NotFound { misses } else { hits };
+        let hit_or_miss = |hits, misses| if outcome == Outcome::NotFound { misses } else { hits };
         match operation {
             _ if *confirm == Confirm::TooLarge => self.add(C::StoreTooLarge, 1),
             Operation::Store(Store { verb, .. })
@@ -136,7 +136,7 @@ impl Counts {
                 if let StoreVerb::Cas(_) = verb {
                     let badval = outcome == Outcome::Exists;
                     self.add(
-                        if badval { C::CasBadval } else { found(C::CasHits, C::CasMisses) },
+                        if badval { C::CasBadval } else { hit_or_miss(C::CasHits, C::CasMisses) },
                         1,
                     );
                 }
@@ -144,7 +144,7 @@ impl Counts {
                 self.add(C::CmdSet, 1);
             }
             Operation::Delete(_) | Operation::Meta(Meta { write: Plain::Delete(_), .. }) => {
-                self.add(found(C::DeleteHits, C::DeleteMisses), 1);
+                self.add(hit_or_miss(C::DeleteHits, C::DeleteMisses), 1);
             }
             Operation::Arithmetic(Arithmetic { delta, .. })
             | Operation::Meta(Meta {
@@ -152,15 +152,15 @@ impl Counts {
             }) => {
                 self.add(
                     match delta {
-                        Delta::Incr(_) => found(C::IncrHits, C::IncrMisses),
-                        Delta::Decr(_) => found(C::DecrHits, C::DecrMisses),
+                        Delta::Incr(_) => hit_or_miss(C::IncrHits, C::IncrMisses),
+                        Delta::Decr(_) => hit_or_miss(C::DecrHits, C::DecrMisses),
                     },
                     1,
                 );
             }
             Operation::Touch(_) => {
                 self.add(C::CmdTouch, 1);
-                self.add(found(C::TouchHits, C::TouchMisses), 1);
+                self.add(hit_or_miss(C::TouchHits, C::TouchMisses), 1);
             }
             Operation::Refresh(_) => self.add_get(1, u64::from(outcome != Outcome::NotFound)),
             Operation::Flush(_) | Operation::DeletePrefix(_) => self.add(C::CmdFlush, 1),
@@ -170,7 +170,7 @@ impl Counts {
 
     /// Returns the number of requests that went through the log.
     pub fn writes(&self) -> u64 {
-        let others = [
+        let write_counters = [
             Counted::CmdSet,
             Counted::CmdFlush,
             Counted::CmdTouch,
@@ -181,7 +181,7 @@ impl Counts {
             Counted::DecrHits,
             Counted::DecrMisses,
         ];
-        others.into_iter().map(|what| self.of(what)).sum()
+        write_counters.into_iter().map(|what| self.of(what)).sum()
     }
 }
 

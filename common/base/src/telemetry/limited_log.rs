@@ -20,29 +20,29 @@ pub struct LimitedLog(Mutex<HashMap<SocketAddr, Instant>>);
 
 impl LimitedLog {
     /// Logs that a peer was refused, unless its address was logged recently.
-    pub fn warn(&self, remote: SocketAddr, why: &str) {
+    pub fn warn(&self, remote: SocketAddr, reason: &str) {
         if self.is_due(remote, tokio::time::Instant::now().into_std()) {
             // The peer may control this text, so prevent it from forging log lines.
-            let why = why.replace(char::is_control, " ");
-            tracing::warn!(%remote, "refused a peer: {why}");
+            let reason = reason.replace(char::is_control, " ");
+            tracing::warn!(%remote, "refused a peer: {reason}");
         }
     }
 
     /// Returns whether a line about this address may be logged now, and if so records that it was.
     pub fn is_due(&self, remote: SocketAddr, now: Instant) -> bool {
-        let mut mentioned = locked(&self.0);
-        if mentioned.len() >= MAX_ADDRESSES {
-            mentioned.retain(|_, at| now.duration_since(*at) < INTERVAL);
+        let mut last_logged = locked(&self.0);
+        if last_logged.len() >= MAX_ADDRESSES {
+            last_logged.retain(|_, at| now.duration_since(*at) < INTERVAL);
         }
-        let room = mentioned.len() < MAX_ADDRESSES;
-        match mentioned.get_mut(&remote) {
+        let has_capacity = last_logged.len() < MAX_ADDRESSES;
+        match last_logged.get_mut(&remote) {
             Some(at) if now.duration_since(*at) < INTERVAL => false,
             Some(at) => {
                 *at = now;
                 true
             }
-            None if room => {
-                mentioned.insert(remote, now);
+            None if has_capacity => {
+                last_logged.insert(remote, now);
                 true
             }
             None => false,

@@ -31,11 +31,11 @@ impl<T> LogQueue<T> {
     /// Queues a line. If the queue is full, counts the line as dropped and returns `false`.
     pub fn add_line(&self, line: T) -> bool {
         let missing = self.missing.swap(0, Ordering::Relaxed);
-        let has_room = self.waiting.try_send((missing, line)).is_ok();
-        if !has_room {
+        let is_queued = self.waiting.try_send((missing, line)).is_ok();
+        if !is_queued {
             self.missing.fetch_add(missing + 1, Ordering::Relaxed);
         }
-        has_room
+        is_queued
     }
 
     /// Queues an item for the reader that is not a log line, and so is not counted if dropped.

@@ -1,10 +1,10 @@
 //! Decides how a server reacts to a file system error.
 //!
-//! | error | meaning |
+//! | error | reaction |
 //! | --- | --- |
-//! | disk full, over quota, read-only, too many files, out of memory, try again | [`Meaning::Wait`] |
-//! | permission denied, not found, file too large | [`Meaning::Refuse`] |
-//! | I/O error, anything else | [`Meaning::Restart`] |
+//! | disk full, over quota, read-only, too many files, no memory, try again | [`Reaction::Wait`] |
+//! | permission denied, not found, file too large | [`Reaction::Refuse`] |
+//! | I/O error, anything else | [`Reaction::Restart`] |
 //!
 //! A running server treats `Wait` and `Refuse` alike, because an operator may still fix the
 //! permissions: it refuses writes, serves reads and retries. A starting server waits after a `Wait`

@@ -82,6 +82,7 @@ struct WatchedFolder {
     read_only: bool,
     quota: Option<u64>,
     slow_sync: Duration,
+    /// The number of calls so far, indexed by [`Kind`].
     calls: [u64; 4],
 }
 
@@ -191,13 +192,13 @@ impl WatchedFolder {
     /// Counts a call and returns an error if a fault applies to it.
     fn admit(&mut self, kind: Kind) -> io::Result<()> {
         self.calls[kind as usize] += 1;
-        let mut answer = Ok(());
+        let mut result = Ok(());
         for failure in self.failures.iter_mut().filter(|failure| failure.kind == kind) {
             match (failure.skip, failure.times) {
                 (0, 0) => {}
                 (0, _) => {
                     failure.times -= 1;
-                    answer = refuse(failure.errno);
+                    result = refuse(failure.errno);
                 }
                 _ => failure.skip -= 1,
             }
@@ -205,7 +206,7 @@ impl WatchedFolder {
         if self.read_only && matches!(kind, Kind::Write | Kind::Name) {
             return refuse(Errno::ReadOnly);
         }
-        answer
+        result
     }
 
     /// Returns the number of bytes left under the quota.
@@ -225,6 +226,8 @@ impl Root {
     }
 }
 
+// Each method wraps one file system call, which `act` performs. For a watched file, the method
+// applies the configured faults and records the call in the journal.
 impl Watch {
     pub(super) fn open(
         path: &Path,
@@ -410,6 +413,7 @@ impl Journal {
         path.strip_prefix(&self.dir).unwrap_or(path).to_owned()
     }
 
+    /// Registers a file that exists on disk, and adds its contents to the journal.
     fn found(&mut self, path: &Path) -> FileId {
         let name = self.relative(path);
         let bytes = fs::read(path).unwrap_or_default();
@@ -448,6 +452,7 @@ impl Journal {
         self.lens.get(&id).copied().unwrap_or(0)
     }
 
+    /// Records that `path` was opened in `mode`, and returns the file's id.
     fn opened(&mut self, path: &Path, mode: Mode) -> FileId {
         let name = self.relative(path);
         match (self.names.get(&name), mode) {
@@ -499,6 +504,7 @@ impl Journal {
         new
     }
 
+    /// Records a completed `change`. `new_dirs` lists the directories that it created.
     fn changed(&mut self, change: Change<'_>, new_dirs: Vec<PathBuf>) {
         match change {
             Change::MakeDirs(_) => {

@@ -1,4 +1,5 @@
-//! Writes and frees large files without delaying the syncs of the log.
+//! Writes and frees large files, such as checkpoints and backups, without delaying the syncs of the
+//! write-ahead log on the same disk.
 
 use std::io::{self, Write};
 use std::os::unix::fs::MetadataExt;
@@ -53,6 +54,7 @@ pub struct DirectWriter<'a> {
     /// The buffer. The next part starts at `begin`, which is an aligned address.
     memory: Vec<u8>,
     begin: usize,
+    /// The number of buffered bytes, starting at `begin`.
     length: usize,
     /// The file offset of the next part.
     offset: u64,
@@ -65,14 +67,14 @@ pub struct DirectWriter<'a> {
 impl DirectWriter<'_> {
     fn write_part(&mut self) -> io::Result<()> {
         let part = &self.memory[self.begin..][..self.length];
-        let mut done = self.file.write_all_at(part, self.offset);
-        if done.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::InvalidInput) {
+        let mut result = self.file.write_all_at(part, self.offset);
+        if result.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::InvalidInput) {
             // The disk requires a larger alignment, so fall back to the page cache.
             self.file.set_direct(false)?;
             self.is_direct = false;
-            done = self.file.write_all_at(part, self.offset);
+            result = self.file.write_all_at(part, self.offset);
         }
-        done?;
+        result?;
         self.offset += self.length as u64;
         self.length = 0;
         if !self.is_direct && self.offset - self.synced >= SYNC_EVERY_BYTES {
@@ -85,9 +87,9 @@ impl DirectWriter<'_> {
 
 impl Write for DirectWriter<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        let room = &mut self.memory[self.begin..][self.length..PART_BYTES];
-        let count = bytes.len().min(room.len());
-        room[..count].copy_from_slice(&bytes[..count]);
+        let free_space = &mut self.memory[self.begin..][self.length..PART_BYTES];
+        let count = bytes.len().min(free_space.len());
+        free_space[..count].copy_from_slice(&bytes[..count]);
         self.length += count;
         if self.length == PART_BYTES {
             self.write_part()?;
@@ -114,9 +116,9 @@ pub(crate) fn write_cached<T, E: From<io::Error>>(
     file: &File,
     fill: impl FnOnce(CachedWriter<'_>) -> Result<T, E>,
 ) -> Result<T, E> {
-    let (syncs, wanted) = sync_channel(1);
+    let (syncs, sync_requests) = sync_channel(1);
     thread::scope(|scope| {
-        let sync = move || wanted.iter().try_for_each(|()| file.sync_data());
+        let sync = move || sync_requests.iter().try_for_each(|()| file.sync_data());
         let syncer = thread::Builder::new().spawn_scoped(scope, sync)?;
         let filled = fill(CachedWriter { file, offset: 0, syncs })?;
         // Propagate the background thread's error, because a later sync would not report it again.
@@ -179,17 +181,17 @@ impl File {
     }
 
     /// Closes a file that was opened for writing. If the file is unlinked and has no readers, it is
-    /// first truncated in steps until it is small or `hurries` returns `true`. The unlink must
+    /// first truncated in steps until it is small or `should_hurry` returns `true`. The unlink must
     /// already be durable.
     ///
     /// # Errors
     /// Returns any error from the operating system. The space is freed regardless.
-    pub fn free_slowly(self, hurries: impl Fn() -> bool) -> io::Result<()> {
+    pub fn free_slowly(self, should_hurry: impl Fn() -> bool) -> io::Result<()> {
         if !self.is_unlinked() || self.inner.try_lock().is_err() {
             return Ok(());
         }
         let mut left = self.len()?;
-        while left > SMALL_BYTES && !hurries() {
+        while left > SMALL_BYTES && !should_hurry() {
             left -= STEP_BYTES;
             self.set_len(left)?;
             // Without a sync, the file system would batch the steps and free their blocks together.
@@ -200,7 +202,7 @@ impl File {
     }
 
     fn is_unlinked(&self) -> bool {
-        self.inner.metadata().is_ok_and(|about| about.nlink() == 0)
+        self.inner.metadata().is_ok_and(|metadata| metadata.nlink() == 0)
     }
 }
 

@@ -269,12 +269,14 @@ impl Ownership {
     /// The owner is changed only when running as root, because Debian's systemd unit for Redis
     /// kills a process that even attempts `chown`.
     pub fn give_to(self, path: &Path) -> io::Result<()> {
-        let made = Ownership::of(path)?;
-        if made.uid == 0 && (made.uid, made.gid) != (self.uid, self.gid) {
+        let current = Ownership::of(path)?;
+        if current.uid == 0 && (current.uid, current.gid) != (self.uid, self.gid) {
             let _ = chown(path, Some(self.uid), Some(self.gid));
         }
-        let search = if path.is_dir() { (self.mode & 0o444) >> 2 } else { 0 };
-        fs::set_permissions(path, Permissions::from_mode(self.mode | search))
+
+        // A directory also needs the execute bit for everyone who may read it.
+        let execute_bits = if path.is_dir() { (self.mode & 0o444) >> 2 } else { 0 };
+        fs::set_permissions(path, Permissions::from_mode(self.mode | execute_bits))
     }
 }
 
@@ -287,7 +289,7 @@ pub fn is_same_disk(first: &Path, second: &Path) -> bool {
 pub fn bytes_of_files_in(dir: &Path) -> u64 {
     let entries = dir.read_dir().into_iter().flatten().flatten();
     // `blocks` counts in units of 512 bytes, regardless of the disk's block size.
-    entries.flat_map(|entry| entry.metadata()).map(|about| about.blocks() * 512).sum()
+    entries.flat_map(|entry| entry.metadata()).map(|metadata| metadata.blocks() * 512).sum()
 }
 
 /// Durably creates a hard link to a file, falling back to a copy if linking fails.

@@ -1,4 +1,7 @@
-//! The replacement for the `faults` module in production builds, where no file is watched.
+//! The production replacement for the `faults` module, which injects file system errors in tests.
+//!
+//! The parent module wraps its file system calls in methods of [`Watch`]. Here, each method only
+//! runs the real call, `act`.
 
 use std::fs;
 use std::io;

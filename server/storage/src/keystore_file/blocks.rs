@@ -1,4 +1,6 @@
-//! Reads the blocks of a checkpoint.
+//! Reads the blocks of a checkpoint one at a time, and decodes those that hold no items. Both
+//! loading (`read`) and verification (`check`) build on this. See the [parent module](super) for
+//! the file format.
 
 use std::io::Read;
 use std::path::Path;
@@ -27,12 +29,15 @@ pub(super) struct Start {
     pub(super) meta: CheckpointMeta,
 }
 
+/// The decoded footer, which is the last block of a checkpoint.
 pub(super) struct Footer {
     pub(super) items: u64,
+    /// The wrapping sum of the items' hashes.
     pub(super) contents: u64,
     pub(super) block: Block,
 }
 
+/// Decodes the body of a position block that was written in format `version`.
 fn take_start(mut body: Bytes, version: u32) -> Option<Start> {
     let mut number = || body.try_get_u64_le().ok();
     let index = number()?;
@@ -68,6 +73,7 @@ fn take_event_id(body: &mut &[u8]) -> Option<EventId> {
     Some(EventId { revision: body.try_get_u64_le().ok()?, number: body.try_get_u32_le().ok()? })
 }
 
+/// Decodes the footer's block count, item count, sum of item hashes and digest, in this order.
 fn take_footer(mut body: &[u8]) -> Option<[u64; 4]> {
     let mut numbers = [0; 4];
     for number in &mut numbers {
@@ -88,6 +94,7 @@ pub(super) struct Block {
 }
 
 impl Block {
+    /// Returns whether the block's checksum matches.
     pub(super) fn is_whole(&self) -> bool {
         let sum = crc32c::crc32c_append(self.number as u32, &self.header[4..]);
         self.header[..4] == crc32c::crc32c_append(sum, &self.body).to_le_bytes()
@@ -103,7 +110,9 @@ pub(super) struct Blocks<'a, R> {
     pub(super) at: u64,
     /// Number of blocks read.
     pub(super) number: u64,
+    /// The digest of the headers of all blocks read so far.
     pub(super) digest: u64,
+    /// The state other than items that has been decoded so far, such as sessions and settings.
     pub(super) sections: Sections,
     has_sessions: bool,
     /// The pieces of an embedding program's state that have been read so far.

@@ -62,9 +62,9 @@ pub fn examine<R: Read>(path: &Path, file: R, size: u64) -> Checked {
         Err(error) => {
             // Continue only if the first block could be read, so that the start of the next block
             // is known.
-            let go_on = blocks.number > 0;
+            let can_continue = blocks.number > 0;
             checked.flaws.push(error);
-            if !go_on {
+            if !can_continue {
                 return checked;
             }
         }
@@ -121,16 +121,16 @@ pub fn verified_prefix(path: &Path) -> Option<(CheckpointMeta, u64)> {
     let size = file.len().ok()?;
     let mut blocks = Blocks::new(path, BufReader::with_capacity(READ_BYTES, file), size);
     let start = blocks.start().ok()?;
-    let mut whole = blocks.at;
+    let mut valid_end = blocks.at;
     let mut buffer = Vec::new();
     while let Ok(block) = blocks.next(buffer)
         && block.kind != FOOTER
         && block.is_whole()
     {
-        whole = blocks.at;
+        valid_end = blocks.at;
         buffer = block.body;
     }
-    Some((start.meta, whole))
+    Some((start.meta, valid_end))
 }
 
 // Progress estimation for a checkpoint that is being received.
@@ -177,8 +177,8 @@ impl Growth {
         let length = rest.get_u32_le();
         let group = rest.get_u32_le();
         if kind == ITEMS {
-            let passed = (group as usize).min(GROUPS) * 1000 / GROUPS;
-            self.permille = self.permille.max(passed as u16);
+            let permille = (group as usize).min(GROUPS) * 1000 / GROUPS;
+            self.permille = self.permille.max(permille as u16);
         }
         self.next += BLOCK_HEADER_BYTES as u64 + u64::from(length);
         true

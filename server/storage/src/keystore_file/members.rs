@@ -1,4 +1,5 @@
-//! The file next to the keystore-file that lists the cluster's members.
+//! The file next to the checkpoint (the keystore-file) that lists the cluster's members, so that a
+//! server can still find its peers after losing its checkpoint.
 
 use std::path::Path;
 

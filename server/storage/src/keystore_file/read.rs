@@ -1,4 +1,8 @@
-//! Reading a checkpoint.
+//! Loads a checkpoint into a keystore. See the [parent module](super) for the file format.
+//!
+//! The calling thread reads the blocks in order. Each item block belongs to one *group*, a subset
+//! of the keys selected by their hash. For a large file, the groups are divided among worker
+//! threads, which verify the blocks and build the hash tables.
 
 use std::io::{self, Read};
 use std::path::Path;
@@ -37,10 +41,10 @@ const SMALLEST_ITEM_BYTES: u64 = 13;
 /// Returns a [`KeystoreFileError`] with the file, the offset and advice. A damaged checkpoint is
 /// never loaded partially.
 pub fn read(path: &Path) -> Result<Option<(Keystore, CheckpointMeta)>, KeystoreFileError> {
-    let side = side_path(path);
-    match files::remove_file(&side) {
+    let temp_file = side_path(path);
+    match files::remove_file(&temp_file) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => {
-            return Err(KeystoreFileError::io(&side, error));
+            return Err(KeystoreFileError::io(&temp_file, error));
         }
         _ => {}
     }
@@ -96,6 +100,8 @@ pub fn read_from<R: Read>(
             (Err(error), Ok(_)) => return Err(error),
             (_, Err(flaw)) => return Err(KeystoreFileError::damaged(path, flaw.offset, flaw.what)),
         };
+
+        // Assemble the keystore, and check its item count and hash against the recorded ones.
         let mut sections = std::mem::take(&mut blocks.sections);
         sections.program = std::mem::take(&mut blocks.program).freeze();
         let keystore = Keystore::restored(start.hasher, start.position.clone(), parts, sections);
@@ -180,7 +186,9 @@ pub(super) fn restore(restorer: &mut Restorer, block: &Block) -> Result<(), Flaw
 /// The workers that verify item blocks and fill the hash tables. Each worker owns a disjoint set of
 /// groups, so they never wait for each other.
 enum Crew<'scope> {
+    /// The calling thread does the work itself. `spare` is a buffer for the next block.
     Here { restorer: Box<Restorer>, flaw: Option<Flaw>, spare: Vec<u8> },
+    /// Worker threads, which return the buffers of processed blocks through `spare`.
     Threads { threads: Vec<Worker<'scope>>, spare: Receiver<Vec<u8>> },
 }
 
@@ -242,6 +250,8 @@ impl<'scope> Crew<'scope> {
             Crew::Here { flaw: Some(flaw), .. } => vec![Err(flaw)],
             Crew::Here { restorer, .. } => vec![Ok(*restorer)],
             Crew::Threads { threads, .. } => {
+                // Close all queues before joining any thread. A worker exits once its queue is
+                // closed and empty.
                 let end = |worker: Worker<'scope>| {
                     drop(worker.blocks);
                     worker.handle
@@ -265,6 +275,7 @@ impl<'scope> Crew<'scope> {
     }
 }
 
+/// The loop of a worker thread. Restores blocks until the channel closes or a block is damaged.
 fn work(
     mut restorer: Restorer,
     blocks: &Receiver<Block>,
@@ -312,6 +323,8 @@ pub fn read_in_parts<R: Read>(
         items += part.position().sum.items;
         visit(&part);
     };
+
+    // Collect item blocks into `part`, and finish it at a group boundary once it is large enough.
     let mut part = empty();
     let mut part_bytes = 0;
     let mut last_group = None;

@@ -1,4 +1,7 @@
-//! Writing a checkpoint.
+//! Writes a checkpoint from a frozen keystore, which is an immutable snapshot of the state. See the
+//! [parent module](super) for the file format.
+//!
+//! A running server keeps serving clients meanwhile, so a `pace` callback throttles the writes.
 
 use std::io::{self, Write};
 use std::path::Path;
@@ -104,7 +107,7 @@ impl From<WriteError> for io::Error {
 }
 
 /// Returns a pacing callback for [`write_paced`] that limits the rate to `bytes_per_second`, except
-/// while `Progress::hurries` is true.
+/// while `Progress::must_hurry` is true.
 pub fn at_rate(bytes_per_second: u64) -> impl FnMut(Progress) -> io::Result<()> {
     // The time and byte count from which the rate is measured. They are reset whenever the
     // checkpoint has to hurry.
@@ -205,6 +208,7 @@ fn stream<W: Write>(
     let version = position.stamp().version.min(VERSION);
     out.header(version);
 
+    // Write the position block. Later format versions add fields to it.
     let begin = out.begin(POSITION);
     for number in [meta.index, meta.term, position.cas_counter, position.alive.clock_ms] {
         out.buffer.put_u64_le(number);
@@ -226,6 +230,7 @@ fn stream<W: Write>(
     put_membership(&mut out.buffer, &meta.membership);
     out.end(begin)?;
 
+    // Write the state other than items, omitting the sections that are empty.
     let Sections { sessions, settings, databases, history, ring, parts, program } =
         &frozen.sections;
     if !sessions.is_empty() {
@@ -245,6 +250,8 @@ fn stream<W: Write>(
     if let Some(ring) = ring {
         ring.pieces().try_for_each(|piece| out.piece(MESSAGES, ring.oldest(), piece))?;
     }
+
+    // Write the items group by group, recomputing their count and the sum of their hashes.
     let mut items = 0;
     let mut contents = 0u64;
     for (number, group) in frozen.without_history().into_groups() {
@@ -255,6 +262,9 @@ fn stream<W: Write>(
             items += 1;
             out.buffer.put_u32_le(item.encoded_bytes() as u32);
             item.encode(&mut out.buffer);
+
+            // An item's tree follows the item. If the tree's recomputed totals differ from the
+            // item's, alter `contents` so that the check below fails.
             if let Some(tree) = item.tree() {
                 let found = out.tree(tree, &mut begin, number)?;
                 contents = contents.wrapping_add(u64::from(Some(found) != item.totals()));
@@ -262,6 +272,8 @@ fn stream<W: Write>(
         }
         out.end(begin)?;
     }
+
+    // A mismatch means that memory is corrupt, so fail before writing the footer.
     if (items, contents) != (position.sum.items, position.sum.contents) {
         let index = meta.index;
         let applied = position.sum.contents;
@@ -278,6 +290,7 @@ fn stream<W: Write>(
 struct Blocks<'a, W> {
     file: W,
     pace: &'a mut dyn FnMut(Progress) -> io::Result<()>,
+    /// Counts the bytes of items that have been replaced since the keystore was frozen.
     kept: Kept,
     /// The finished blocks that have not been written yet, followed by the current block.
     buffer: Vec<u8>,
@@ -357,6 +370,8 @@ impl<W: Write> Blocks<'_, W> {
         Ok(())
     }
 
+    /// Finishes the block at offset `begin` by filling in its length and checksum. Writes the
+    /// buffer to the file if enough data has accumulated.
     fn end(&mut self, begin: usize) -> io::Result<()> {
         let block = &mut self.buffer[begin..];
         let length = (block.len() - BLOCK_HEADER_BYTES) as u32;

@@ -1,4 +1,5 @@
-//! Errors of the log-file, with advice for the operator.
+//! Errors of the write-ahead log, with advice for the operator. The log is a directory of numbered
+//! files called *segments*.
 
 use std::io;
 use std::path::{Path, PathBuf};

@@ -151,6 +151,8 @@ pub(super) struct WrongBit {
 /// Do not use the result to correct the record. Other corruption can produce the same checksum as a
 /// single flip, with a probability of 2⁻³² per bit of the record, which is too high a risk.
 pub(super) fn one_bit_off(bytes: &[u8], seed: u32, offset: usize) -> Option<WrongBit> {
+    // If the header is valid, the bit must be in the body, where the checksum difference locates
+    // it.
     if let Some(head) = head(bytes, seed, offset) {
         let difference = body_difference(bytes, head, seed, offset)?;
         let from_end = bit_for(difference, head.total() - HEAD_BYTES)?;
@@ -160,6 +162,8 @@ pub(super) fn one_bit_off(bytes: &[u8], seed: u32, offset: usize) -> Option<Wron
         let end = if bit.at == last { END ^ bit.mask } else { END };
         return (bytes[last] == end).then_some(bit);
     }
+
+    // Otherwise, try flipping each bit of the header until both checksums match.
     let mut flipped: [u8; HEAD_BYTES] = bytes.get(..HEAD_BYTES)?.try_into().ok()?;
     for bit in 0..HEAD_BYTES * 8 {
         flipped[bit / 8] ^= 1 << (bit % 8);
@@ -206,7 +210,8 @@ pub(super) fn next_head(bytes: &[u8], seed: u32, from: usize) -> Option<(usize, 
     head(&bytes[at..], seed, at).map(|head| (at, head))
 }
 
-fn next(bytes: &[u8], from: usize, is_it: impl Fn(usize) -> bool) -> Option<usize> {
+/// Returns the first offset at or after `from` that has a valid kind byte and satisfies `is_match`.
+fn next(bytes: &[u8], from: usize, is_match: impl Fn(usize) -> bool) -> Option<usize> {
     const STEP: usize = 256;
     let mut kind_at = from + KIND_AT;
     while kind_at < bytes.len() {
@@ -214,7 +219,7 @@ fn next(bytes: &[u8], from: usize, is_it: impl Fn(usize) -> bool) -> Option<usiz
         // Skip runs of zeros, because no record has kind 0.
         if !is_zero(&bytes[kind_at..end]) {
             let plausible = |at: &usize| (1..=LAST_KIND).contains(&bytes[at + KIND_AT]);
-            let found = (kind_at - KIND_AT..end - KIND_AT).filter(plausible).find(|at| is_it(*at));
+            let found = (kind_at - KIND_AT..end - KIND_AT).filter(plausible).find(|at| is_match(*at));
             if found.is_some() {
                 return found;
             }

@@ -1,5 +1,6 @@
-//! The high-water files, which independently record a position that the log is known to have
-//! reached.
+//! The high-water files, which record a position that the write-ahead log is known to have reached.
+//! They are separate from the log's segments, so that startup can detect a log that has lost its
+//! end even though all remaining records are valid.
 //!
 //! See [`log_file`](super) for the layout, and its paragraph "Detecting lost data" for the
 //! rationale.
@@ -42,8 +43,8 @@ impl LogEnd {
     /// Returns the number of the segment that holds the last record before this position, or 1 if
     /// there is no such record.
     pub(super) fn last_written(self) -> u64 {
-        let is_begun = self.offset as usize > HEADER_BYTES;
-        if is_begun { self.segment } else { (self.segment - 1).max(1) }
+        let has_records = self.offset as usize > HEADER_BYTES;
+        if has_records { self.segment } else { (self.segment - 1).max(1) }
     }
 }
 
@@ -109,11 +110,12 @@ fn bytes_of(path: &Path) -> io::Result<[u8; BYTES]> {
     Ok(bytes)
 }
 
-/// Reports damage in `found` if `untold` is set, which means that neither the high-water files nor
-/// the identity records how far the log had reached. Records could then be missing from the end of
-/// the log unnoticed. One of them could be a vote, so the term and vote become uncertain.
-pub(super) fn demand(dir: &Path, untold: bool, found: &mut LogScan<Payload>) {
-    if untold {
+/// Reports damage in `found` if `end_is_unknown` is set, which means that neither the high-water
+/// files nor the identity records how far the log had reached. Records could then be missing from
+/// the end of the log unnoticed. One of them could be a vote, so the term and vote become
+/// uncertain.
+pub(super) fn demand(dir: &Path, end_is_unknown: bool, found: &mut LogScan<Payload>) {
+    if end_is_unknown {
         let what = "the log's last position cannot be read from this file or its copy".to_owned();
         found.damage.push(Damage { file: dir.join(COPIES[0]), offset: 0, bytes: 0, what });
         found.hard_state_certain = false;

@@ -1,4 +1,7 @@
-//! The in-memory index that maps log entries to their locations on disk.
+//! The in-memory index that maps log entries to their locations in the log's segment files.
+//!
+//! The index is built at startup and updated by the writer. It is sparse: it stores the locations
+//! of only some entries, called *points*, and a reader scans forward from the preceding point.
 
 use std::collections::BTreeMap;
 
@@ -71,6 +74,8 @@ impl LogIndex {
         self.segments.values()
     }
 
+    /// Records that the entry at position `at` is stored at `offset` in `segment`. It replaces any
+    /// entries from its index on.
     pub(super) fn appended(&mut self, at: Position, segment: u64, offset: usize) {
         let Position { index, term } = at;
         let replaces = index <= self.last;
@@ -80,10 +85,10 @@ impl LogIndex {
             self.spans.truncate(self.spans.partition_point(|(first, _)| *first < index));
             self.generation += 1;
         }
-        let near = self.points.last().is_some_and(|point| {
+        let has_nearby_point = self.points.last().is_some_and(|point| {
             point.segment == segment && offset.wrapping_sub(point.offset) < POINT_BYTES
         });
-        if replaces || !near {
+        if replaces || !has_nearby_point {
             self.points.push(Point { index, segment, offset });
         }
         if self.spans.last().is_none_or(|(_, last)| *last != term) {
@@ -141,10 +146,10 @@ impl LogIndex {
         self.base = base;
         let first = base.index + 1;
         // Keep the last point at or before `first`, because reading `first` starts from there.
-        let gone = self.points.partition_point(|point| point.index <= first);
-        self.points.drain(..gone.saturating_sub(1));
-        let gone = self.spans.partition_point(|(begin, _)| *begin <= first);
-        self.spans.drain(..gone.saturating_sub(1));
+        let up_to_first = self.points.partition_point(|point| point.index <= first);
+        self.points.drain(..up_to_first.saturating_sub(1));
+        let up_to_first = self.spans.partition_point(|(begin, _)| *begin <= first);
+        self.spans.drain(..up_to_first.saturating_sub(1));
     }
 
     /// Removes and returns the segments before `number`.

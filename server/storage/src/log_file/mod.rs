@@ -184,7 +184,7 @@
 //! Three segments are in memory at a time: one being read, one waiting, and one whose records are
 //! being processed. Entries after the checkpoint are retained, and each of them keeps its entire
 //! segment's buffer alive. A server therefore applies committed entries after each segment
-//! (`LogFile::scan_taking`) and retains only the newest entries.
+//! (`LogFile::scan_and_apply`) and retains only the newest entries.
 
 mod archive;
 mod error;
@@ -252,9 +252,9 @@ impl Default for LogOptions {
 /// # Errors
 /// Fails like [`LogFile::open`], and also if there is no log.
 pub fn look(dir: &Path) -> Result<(LogReader, Index), LogError> {
-    let mut seen = String::new();
+    let mut previous_error = String::new();
     loop {
-        let looked =
+        let result =
             scan::scan(dir, Index::MAX, Depth::Needed, None).and_then(|(found, scan)| match found
                 .damage
                 .first()
@@ -268,9 +268,9 @@ pub fn look(dir: &Path) -> Result<(LogReader, Index), LogError> {
                 }
                 None => Ok((LogReader::new(scan.index), scan.commit)),
             });
-        match looked {
-            Err(error) if error.to_string() != seen => seen = error.to_string(),
-            looked => return looked,
+        match result {
+            Err(error) if error.to_string() != previous_error => previous_error = error.to_string(),
+            result => return result,
         }
     }
 }
@@ -314,15 +314,15 @@ pub fn stale_marks(dir: &Path) -> Vec<Damage> {
 }
 
 /// Reads and verifies every byte of the log in `dir` without modifying it. No process may be
-/// writing to the log. See [`LogFile::scan_told`] for the meaning of `told`.
+/// writing to the log. See [`LogFile::scan_with_known_end`] for the meaning of `known_end`.
 ///
 /// # Errors
 /// Fails like [`LogFile::scan`].
 pub fn verify(
     dir: &Path,
-    told: Option<LogEnd>,
+    known_end: Option<LogEnd>,
 ) -> Result<(LogScan<Payload>, Option<TornTail>), LogError> {
-    let (mut found, scan) = scan::scan(dir, Index::MAX, Depth::Everything, told)?;
+    let (mut found, scan) = scan::scan(dir, Index::MAX, Depth::Everything, known_end)?;
     high_water::demand(dir, scan.untold, &mut found);
     Ok((found, scan.torn))
 }

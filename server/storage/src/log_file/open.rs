@@ -1,4 +1,8 @@
-//! Opens a scanned log for writing, repairing it first if necessary.
+//! Opens the write-ahead log for writing at startup.
+//!
+//! [`LogFile::scan`] reads the log without modifying it and returns a [`LogOpener`], which then
+//! opens the log as it is or rebuilds it from the entries that survived damage. See the [parent
+//! module](super) for segments, record kinds and the high-water files.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -74,7 +78,7 @@ impl LogFile {
         Self::scan_told(dir, after, None)
     }
 
-    /// Like [`LogFile::scan`], but also takes `told`, a position that the log is known to have
+    /// Like [`LogFile::scan`], but also takes `known_end`, a position that the log is known to have
     /// reached. It comes from a source outside the log directory, such as the server's identity.
     ///
     /// # Errors
@@ -82,13 +86,13 @@ impl LogFile {
     pub fn scan_told(
         dir: &Path,
         after: Index,
-        told: Option<LogEnd>,
+        known_end: Option<LogEnd>,
     ) -> Result<(LogScan<Payload>, LogOpener), LogError> {
-        Ok(LogOpener::of(dir, scan(dir, after, Depth::Needed, told)?))
+        Ok(LogOpener::of(dir, scan(dir, after, Depth::Needed, known_end)?))
     }
 
-    /// Like [`LogFile::scan_told`], but passes committed entries to `take` after each segment, so
-    /// that they need not stay in memory.
+    /// Like [`LogFile::scan_with_known_end`], but passes committed entries to `take` after each
+    /// segment, so that they need not stay in memory.
     ///
     /// The result is the same as if the checkpoint ended at the last entry that `take` applied.
     /// This holds even for a damaged log, because a committed entry is never replaced. `after` is
@@ -100,12 +104,12 @@ impl LogFile {
     pub(crate) fn scan_taking(
         dir: &Path,
         after: Position,
-        told: Option<LogEnd>,
+        known_end: Option<LogEnd>,
         take: Take<'_>,
     ) -> Result<(LogScan<Payload>, LogOpener), LogError> {
         Ok(LogOpener::of(
             dir,
-            scan_taking(dir, after.index, Depth::Needed, told, Some((after.term, take)))?,
+            scan_taking(dir, after.index, Depth::Needed, known_end, Some((after.term, take)))?,
         ))
     }
 
@@ -126,7 +130,7 @@ impl LogFile {
         if let Some(damage) = found.damage.first() {
             return Err(LogError::damaged(&damage.file, damage.offset, damage.what.as_str()));
         }
-        debug_assert!(found.hard_state_certain, "only damage hides it");
+        debug_assert!(found.hard_state_certain, "an undamaged log has a certain term and vote");
         let mut recovered = Recovered {
             is_new: opener.is_new(),
             hard_state: found.hard_state,
@@ -134,6 +138,8 @@ impl LogFile {
             torn: opener.torn().cloned(),
             ..Recovered::default()
         };
+
+        // The log must connect to the checkpoint. Otherwise, the segments in between are missing.
         let lost = |number, what| {
             let file = path_of(dir, number);
             Err(LogError::MissingSegment { file, what, way_out: REJOIN })
@@ -204,6 +210,8 @@ impl LogOpener {
         }
         let segment_bytes = options.segment_bytes.min(MAX_SEGMENT_BYTES);
         let options = LogOptions { segment_bytes, ..options };
+
+        // Find the segment to append to, or create the first segment of a new log.
         let active = match scan.active.take() {
             Some(active) => active,
             None if scan.is_new => {
@@ -223,6 +231,9 @@ impl LogOpener {
             }
         };
         let Active { segment: mut active, end, started } = active;
+
+        // Overwrite an unfinished last write with zeros, so that none of its records can be
+        // mistaken for part of a later batch.
         if let Some(torn) = &scan.torn {
             let to = end + torn.bytes as usize;
             active.erase(end, to).context("cannot cut the torn tail of", &active.path)?;
@@ -267,6 +278,8 @@ impl LogOpener {
             noteworthy: false,
             poisoned: false,
         };
+
+        // Let the background thread dispose of unneeded segments and prepare the next one.
         if !scan.leftovers.is_empty() {
             log.spare.free(scan.leftovers);
         }
@@ -292,6 +305,9 @@ impl LogOpener {
             LogRepair::Keep => self.open(options),
             LogRepair::Cut { .. } | LogRepair::Restart(_) => {
                 let log = self.rebuild(options, restored)?;
+
+                // The rebuilt log holds only `restored.entries`, so recompute where each term
+                // begins.
                 restored.spans.clear();
                 for Entry { index, term, .. } in &restored.entries {
                     if restored.spans.last().is_none_or(|(_, last)| last != term) {
@@ -435,6 +451,7 @@ fn write_rebuilt(
     Ok(end + buffer.len())
 }
 
+/// Creates the state of the log's background thread, including its pool of reusable segments.
 fn yard(dir: &Path, scan: &Scan, options: LogOptions, high_water: HighWaterFiles) -> Yard {
     let mut yard = Yard {
         dir: dir.to_owned(),

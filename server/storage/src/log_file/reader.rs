@@ -1,4 +1,7 @@
-//! Reads entries from the log on disk.
+//! Reads entries from the write-ahead log on disk, possibly while another thread appends to it.
+//!
+//! A read finds its starting offset in the shared [`LogIndex`] and does not hold the lock during
+//! I/O. If entries were replaced or removed in the meantime, the read is repeated.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -81,6 +84,8 @@ impl LogReader {
         }
     }
 
+    /// Makes one attempt to read. The result is valid only if the index is still at `generation`
+    /// afterwards.
     fn read_once(
         &self,
         from: Index,
@@ -104,6 +109,9 @@ impl LogReader {
                 break;
             };
             let reached = taken.span(&span)?;
+
+            // Remember where the read stopped, so that the next read need not scan the span from
+            // its beginning.
             let mut index = self.lock();
             if index.generation() == generation && taken.next <= span.end {
                 index.learn(taken.next, span.segment.number, reached);
@@ -152,21 +160,25 @@ impl Taken {
         let mut at = 0;
         while self.next <= span.end && !self.full() {
             let rest = &buffer[at..];
-            let here = start + at;
+            let file_offset = start + at;
             let total = rest.get(..HEAD_BYTES).map_or(HEAD_BYTES, |head| parse(head).total());
+
+            // The record extends past the buffer, so the caller must read more.
             if total > rest.len() {
-                if here.saturating_add(total) > span.segment.capacity {
+                if file_offset.saturating_add(total) > span.segment.capacity {
                     let what = "the file ends in the middle of a record";
-                    return Err(span.segment.damaged(here, what));
+                    return Err(span.segment.damaged(file_offset, what));
                 }
                 return Ok((at, total));
             }
-            let Found::Record(head) = look(rest, span.segment.seed, here) else {
+            let Found::Record(head) = look(rest, span.segment.seed, file_offset) else {
                 let what = "the checksum of the record does not match";
-                return Err(span.segment.damaged(here, what));
+                return Err(span.segment.damaged(file_offset, what));
             };
             let body = at + HEAD_BYTES..at + HEAD_BYTES + head.length;
             at += total;
+
+            // Skip other kinds of records, and entries before the requested one.
             if !is_entry(head.kind) {
                 continue;
             }
@@ -183,7 +195,7 @@ impl Taken {
                 }
                 _ => {
                     let what = format!("no entry {} where it should be", self.next);
-                    return Err(span.segment.damaged(here, what));
+                    return Err(span.segment.damaged(file_offset, what));
                 }
             }
         }

@@ -1,4 +1,5 @@
-//! Encodes and decodes record bodies. See [`log_file`](super) for the layout.
+//! Encodes and decodes the bodies of the write-ahead log's records. The `frame` module adds the
+//! header and the checksums. See [`log_file`](super) for the layout.
 
 use bytes::{Buf, BufMut, Bytes};
 use raft::{Body, Entry, HardState, Index, Member, Membership, NodeId, Position, Suffrage};
@@ -6,6 +7,7 @@ use state::command::Payload;
 
 use super::frame::{self, FRAME_BYTES, FrameContext, Head};
 
+// The record kinds, as stored in a record's header.
 pub(super) const START: u8 = 1;
 const HARD_STATE: u8 = 2;
 const NOOP: u8 = 3;
@@ -76,6 +78,7 @@ pub(super) enum Record {
     Stop,
 }
 
+// The sizes of the fixed-size records, including their framing.
 pub(super) const START_BYTES: usize = FRAME_BYTES + 80;
 pub(super) const PROMISE_BYTES: usize = FRAME_BYTES + 32;
 pub(super) const COMMIT_BYTES: usize = FRAME_BYTES + 8;

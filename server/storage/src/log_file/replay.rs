@@ -1,4 +1,5 @@
-//! Reconstructs the state of the log by replaying its records.
+//! Reconstructs the state of the write-ahead log from its records, which the `scan` module passes
+//! in one segment at a time. A *promise* is the server's term, vote and floor (see [`Promise`]).
 //!
 //! Damage splits the log into *stretches*, which are runs of intact records. `crate::recovery`
 //! later decides which stretches can be joined.
@@ -37,9 +38,12 @@ pub(super) struct Replay {
     /// Damage that has not yet been followed by an intact record.
     open: Option<Open>,
     pub(super) promise: Promise,
+    /// Whether `promise` is known to be the latest one, because no damage can hide a later one.
     pub(super) promise_certain: bool,
+    /// The number of promise records so far, modulo 65536.
     pub(super) votes: u16,
     pub(super) commit: Index,
+    /// The number of times that entries have been replaced or dropped.
     pub(super) turns: u64,
     pub(super) first_segment: u64,
     /// The end of the log according to the newest record that states it.
@@ -105,6 +109,8 @@ impl Replay {
     pub(super) fn gap(&mut self, segment: u64, path: &Path, gap: Gap) {
         let bytes = gap.end - gap.at;
         let offset = gap.at as u64;
+
+        // A gap of unknown length ends at `usize::MAX`, and is reported with a length of 0.
         let known = if bytes >= usize::MAX / 2 { 0 } else { bytes as u64 };
         let file = path.to_owned();
         let damage = Damage { file, offset, bytes: known, what: gap.what.to_owned() };
@@ -124,10 +130,12 @@ impl Replay {
     /// hidden. If the damage may have hidden a change to the log's entries, this ends the current
     /// stretch.
     fn close(&mut self, head: Head, segment: u64) -> Result<(), String> {
-        let lost = head.votes.wrapping_sub(self.votes);
+        // Each header counts the promise records before it, so the difference from the replayed
+        // count is the number of lost promises. Without damage, it must be zero.
+        let lost_promises = head.votes.wrapping_sub(self.votes);
         let Some(open) = self.open.take() else {
-            if lost != 0 && self.begun {
-                return Err(format!("{lost} records of term and vote are missing"));
+            if lost_promises != 0 && self.begun {
+                return Err(format!("{lost_promises} records of term and vote are missing"));
             }
             return Ok(());
         };
@@ -136,15 +144,19 @@ impl Replay {
             // promise.
             self.promise_certain = segment == 1;
         }
-        self.promise_certain &= lost == 0;
+        self.promise_certain &= lost_promises == 0;
         self.doubt = true;
         self.votes = head.votes;
-        let left = open.bytes.checked_sub(usize::from(lost) * PROMISE_BYTES);
-        let room = left.is_none_or(|left| left >= CHANGE_BYTES);
-        if room && !open.kind.is_some_and(is_harmless) {
+
+        // Subtract the lost promises from the damaged bytes. If the remainder could hold a record
+        // that changes the entries, assume that it did, unless the damaged record's kind is known
+        // to be harmless.
+        let other_bytes = open.bytes.checked_sub(usize::from(lost_promises) * PROMISE_BYTES);
+        let may_hide_change = other_bytes.is_none_or(|other_bytes| other_bytes >= CHANGE_BYTES);
+        if may_hide_change && !open.kind.is_some_and(is_harmless) {
             self.end_stretch();
-            let most = if open.kind.is_some_and(is_entry) { 1 } else { open.bytes / CHANGE_BYTES };
-            self.hidden = self.hidden.saturating_add(most as u64);
+            let max_hidden = if open.kind.is_some_and(is_entry) { 1 } else { open.bytes / CHANGE_BYTES };
+            self.hidden = self.hidden.saturating_add(max_hidden as u64);
         }
         Ok(())
     }
@@ -154,6 +166,8 @@ impl Replay {
         self.index.reset(Position::default());
     }
 
+    /// Replays one intact record, whose body is `bytes[body]`. Fails if the record is malformed or
+    /// contradicts earlier records.
     fn record(
         &mut self,
         head: Head,
@@ -194,7 +208,7 @@ impl Replay {
     /// Replays a start record, which restates the state of the log. Unless there was damage since
     /// the previous start record, it must agree with the state replayed so far.
     fn start(&mut self, head: Head, start: Start) -> Result<(), String> {
-        let here = Start {
+        let expected = Start {
             last: self.last,
             promise: self.promise,
             commit: self.commit,
@@ -202,14 +216,14 @@ impl Replay {
             turns: self.turns,
             bytes: start.bytes,
         };
-        let doubt = std::mem::take(&mut self.doubt);
-        if self.stretch.is_some() && !doubt && start != here {
+        let had_damage = std::mem::take(&mut self.doubt);
+        if self.stretch.is_some() && !had_damage && start != expected {
             return Err("the segment does not continue the previous one".to_owned());
         }
         if self.stretch.is_none() || start.last != self.last {
             self.end_stretch();
-            let anew = self.done.is_empty() && self.damage.is_empty();
-            self.begin_stretch(anew, start.last);
+            let is_log_start = self.done.is_empty() && self.damage.is_empty();
+            self.begin_stretch(is_log_start, start.last);
         }
         if let Some(stretch) = &mut self.stretch {
             stretch.commit = stretch.commit.max(start.commit);
@@ -240,6 +254,7 @@ impl Replay {
         self.hidden = 0;
     }
 
+    /// Replays a commit mark.
     fn committed(&mut self, commit: Index) -> Result<(), String> {
         if let Some(stretch) = &mut self.stretch {
             if commit > stretch.last {
@@ -254,6 +269,7 @@ impl Replay {
         Ok(())
     }
 
+    /// Replays a reset record, which discards all earlier entries and thus all earlier stretches.
     fn reset(&mut self, base: Position) {
         self.done.clear();
         self.begin_stretch(true, base);
@@ -277,6 +293,8 @@ impl Replay {
         self.done.clear();
         let Some(stretch) = &mut self.stretch else { return };
         stretch.anew = true;
+
+        // Trim the stretch so that it begins after `base`, unless it already does.
         if stretch.first > base.index {
             return;
         }
@@ -321,6 +339,8 @@ impl Replay {
             stretch.first = index;
             stretch.prev_term = None;
         }
+
+        // Remove the entries that this one replaces.
         if index <= stretch.last {
             let Stretch { spans, memberships, entries, .. } = &mut *stretch;
             spans.truncate(spans.partition_point(|(first, _)| *first < index));
@@ -328,6 +348,8 @@ impl Replay {
             entries.truncate(entries.partition_point(|entry| entry.index < index));
             self.turns += 1;
         }
+
+        // Terms never decrease along the log.
         let before = stretch.spans.last().map(|(_, term)| *term).or(stretch.prev_term);
         if before.is_some_and(|before| before > term) {
             return Err(format!("entry {index} of term {term} follows one of a later term"));
@@ -365,6 +387,9 @@ impl Replay {
         if is_other {
             return applied;
         }
+
+        // The stretch connects to the applied state, so apply its committed entries and drop them
+        // from memory.
         if stretch.first <= self.after + 1 {
             let applied = take(&mut stretch.entries, stretch.commit);
             self.after = applied.index;
@@ -432,8 +457,8 @@ impl Replay {
             self.end_stretch();
             let is_entry = open.kind.is_some_and(is_entry);
             self.promise_certain &= is_entry;
-            let most = if is_entry { 1 } else { open.bytes / CHANGE_BYTES };
-            self.hidden = self.hidden.saturating_add(most as u64);
+            let max_hidden = if is_entry { 1 } else { open.bytes / CHANGE_BYTES };
+            self.hidden = self.hidden.saturating_add(max_hidden as u64);
         }
         if !self.begun && self.damage.is_empty() {
             // The log was created but never written to, so no promise can have been lost.
@@ -448,8 +473,8 @@ impl Replay {
             // that term, so no lost entry has a later term. A lost record may also have reset the
             // log for a snapshot. That snapshot would be the checkpoint at `after`, so count the
             // lost entries from there if it is later.
-            more => Position {
-                index: self.last.index.max(self.after).saturating_add(more),
+            hidden_entries => Position {
+                index: self.last.index.max(self.after).saturating_add(hidden_entries),
                 term: self.last.term.max(self.promise.hard_state.term),
             },
         };

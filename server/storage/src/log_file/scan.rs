@@ -1,4 +1,9 @@
-//! Scans the log's segments to find its contents and its end.
+//! Scans the segments of the write-ahead log to find its contents and its end, without modifying
+//! anything.
+//!
+//! The scan first reads the header and start record of every segment to decide which segments it
+//! needs. For each of those, `walk` locates the intact records and `replay` interprets them. See
+//! the [parent module](super) for the file format and the high-water files.
 
 use std::collections::{BTreeMap, HashSet};
 use std::io::ErrorKind;
@@ -46,12 +51,15 @@ pub(super) struct Scan {
     /// Whether the log has been used, but no source records the position that it had reached.
     pub(super) untold: bool,
     pub(super) torn: Option<TornTail>,
+    /// The id of the log.
     pub(super) log: u128,
     /// The highest segment number known to have been used.
     pub(super) highest: u64,
     pub(super) first_segment: u64,
     pub(super) promise: Promise,
+    /// The number of promise records (term and vote) in the log, modulo 65536.
     pub(super) votes: u16,
+    /// The number of times that entries have been replaced or dropped.
     pub(super) turns: u64,
     pub(super) commit: Index,
     pub(super) last: Position,
@@ -62,9 +70,9 @@ pub(super) struct Scan {
     pub(super) spare: Option<Segment>,
     /// Segments that are no longer needed.
     pub(super) leftovers: Vec<(u64, PathBuf)>,
-    /// The segments waiting to be reused. `side` holds the unfinished files left by an earlier
-    /// process.
+    /// The segments waiting to be reused.
     pub(super) free: Vec<(u64, PathBuf)>,
+    /// Temporary files left by a process that exited while creating a segment.
     pub(super) side: Vec<PathBuf>,
 }
 
@@ -73,6 +81,7 @@ pub(super) struct Scan {
 pub(super) struct Active {
     pub(super) segment: Segment,
     pub(super) end: usize,
+    /// Whether the segment has its start record.
     pub(super) started: bool,
 }
 
@@ -147,6 +156,7 @@ impl Opening {
     }
 }
 
+/// Decodes the start record of the segment that begins with `bytes`, if that record is intact.
 fn start_of(bytes: &[u8], seed: u32) -> Option<(Head, Start)> {
     let bytes = bytes.get(HEADER_BYTES..)?;
     let Found::Record(head) = frame::look(bytes, seed, HEADER_BYTES) else { return None };
@@ -156,15 +166,15 @@ fn start_of(bytes: &[u8], seed: u32) -> Option<(Head, Start)> {
     }
 }
 
-/// Reads the log in `dir` and keeps the entries after `after`. `told` is a position that the log is
-/// known to have reached, regardless of what its own files show.
+/// Reads the log in `dir` and keeps the entries after `after`. `external_end` is a position that
+/// the log is known to have reached, regardless of what its own files show.
 pub(super) fn scan(
     dir: &Path,
     after: Index,
     depth: Depth,
-    told: Option<LogEnd>,
+    external_end: Option<LogEnd>,
 ) -> Result<(LogScan<Payload>, Scan), LogError> {
-    scan_taking(dir, after, depth, told, None)
+    scan_taking(dir, after, depth, external_end, None)
 }
 
 /// Like [`scan`], but passes committed entries to the callback in `take`, which is paired with the
@@ -173,17 +183,19 @@ pub(super) fn scan_taking(
     dir: &Path,
     after: Index,
     depth: Depth,
-    told: Option<LogEnd>,
+    external_end: Option<LogEnd>,
     take: Option<(Term, Take<'_>)>,
 ) -> Result<(LogScan<Payload>, Scan), LogError> {
     // Read the high-water files before the segments. If a running server appends in between, the
     // log only grows past the recorded position, so it never appears to have lost its end.
     let high_water = high_water::read(dir)?;
-    let known = high_water.map(|high_water| high_water.end).max(told);
+    let known = high_water.map(|high_water| high_water.end).max(external_end);
     let mut listing = list_if_there(dir)?;
     if depth == Depth::History {
         listing.segments.extend(list_if_there(&dir.join(ARCHIVE))?.segments);
     }
+
+    // Read the header and the start record of every segment.
     let mut openings = BTreeMap::new();
     for (number, path) in &listing.segments {
         openings.insert(*number, Opening::read(path, *number)?);
@@ -192,6 +204,8 @@ pub(super) fn scan_taking(
     // No record is written before the high-water files exist. A log without them and without any
     // record is therefore new.
     let is_new = known.is_none() && openings.values().all(|opening| opening.blank);
+
+    // Determine the range of segments that belong to the log, and replay them.
     let started = openings.iter().filter(|(_, opening)| opening.start.is_some());
     let last_started = started.map(|(number, _)| *number).max();
     let last_used = last_started.max(known.map(|known| known.segment));
@@ -213,24 +227,27 @@ pub(super) fn scan_taking(
         reading.run(first)?;
     }
     let Reading { mut replay, torn, active, .. } = reading;
-    let sum = replay.finish();
-    let upcoming = match &active {
+    let summary = replay.finish();
+
+    // The segment after the active one may already be prepared, in which case it becomes the spare.
+    // All other segments outside the needed range are leftovers.
+    let next_number = match &active {
         Some(active) => active.segment.number + 1,
         None if is_new => 0,
         None => u64::MAX,
     };
-    let needed = replay.first_segment.max(first)..upcoming;
-    let good = |opening: &&Opening| matches!(opening.header, HeaderFound::Good(_));
-    let spare = openings.get(&upcoming).filter(good).and_then(Opening::segment);
-    let left = |number: &u64| !needed.contains(number) && (spare.is_none() || *number != upcoming);
-    let leftovers = listing.segments.iter().filter(|(number, _)| left(number)).cloned().collect();
+    let needed = replay.first_segment.max(first)..next_number;
+    let has_intact_header = |opening: &&Opening| matches!(opening.header, HeaderFound::Good(_));
+    let spare = openings.get(&next_number).filter(has_intact_header).and_then(Opening::segment);
+    let is_leftover = |number: &u64| !needed.contains(number) && (spare.is_none() || *number != next_number);
+    let leftovers = listing.segments.iter().filter(|(number, _)| is_leftover(number)).cloned().collect();
     let scan = LogScan {
         hard_state: replay.promise.hard_state,
         hard_state_certain: replay.promise_certain,
-        stretches: sum.stretches,
-        end: sum.end,
-        floor: sum.floor,
-        damage: sum.damage,
+        stretches: summary.stretches,
+        end: summary.end,
+        floor: summary.floor,
+        damage: summary.damage,
     };
     let free = listing.free.iter().map(|(number, _)| *number);
     let rest = Scan {
@@ -263,8 +280,8 @@ fn first_to_read(openings: &BTreeMap<u64, Opening>, depth: Depth, known: Option<
     let lowest = openings.keys().next().copied().unwrap_or(1);
     if depth == Depth::History {
         // If the log was rebuilt after damage, its history begins at the rebuilt segment.
-        let anew = starts.filter(|(number, start)| start.first_segment == *number);
-        anew.map(|(number, _)| number).max().unwrap_or(lowest).max(lowest)
+        let rebuilt = starts.filter(|(number, start)| start.first_segment == *number);
+        rebuilt.map(|(number, _)| number).max().unwrap_or(lowest).max(lowest)
     } else {
         let first = starts.map(|(_, start)| start.first_segment).max();
         first.or(known.map(LogEnd::last_written)).unwrap_or(lowest)
@@ -306,6 +323,7 @@ struct Walked {
     walk: Walk,
 }
 
+/// The state of one pass over the log's segments.
 struct Reading<'a> {
     dir: &'a Path,
     after: Index,
@@ -372,10 +390,14 @@ impl Reading<'_> {
                 self.segment(wanted.segment, &walked?)?
             } else if number >= self.last_used {
                 let (path, what) = self.absent(number);
+
+                // No later segment has records, so the end of the log is lost.
                 self.replay.end_lost(&path, 0, what);
                 return Ok(());
             } else {
                 let (path, what) = self.absent(number);
+
+                // A later segment was used, so this is a gap in the middle of the log.
                 let gap = Gap { at: 0, end: usize::MAX, kind: None, what };
                 self.replay.gap(number, &path, gap);
                 true
@@ -400,6 +422,7 @@ impl Reading<'_> {
         })
     }
 
+    /// Returns the path of a segment that cannot be read, and the reason.
     fn absent(&self, number: u64) -> (PathBuf, &'static str) {
         match self.openings.get(&number) {
             Some(Opening { header: HeaderFound::Damaged(what), path, .. }) => (path.clone(), *what),

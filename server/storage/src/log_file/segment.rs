@@ -1,5 +1,8 @@
-//! Segment files, which are prepared before they are needed. In a prepared segment, the header is
-//! followed by zeros or by the stale contents of a reused file.
+//! Creates, lists and reads segments, the numbered files that make up the write-ahead log. See the
+//! [parent module](super) for their layout.
+//!
+//! Segments are prepared before they are needed. In a prepared segment, the header is followed by
+//! zeros or by the stale contents of a reused file.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -144,6 +147,8 @@ impl Header {
         if checksum_matches(&header) {
             return Ok(HeaderFound::Good(Self::parse(&header, path, number)?));
         }
+
+        // Check whether a single flipped bit explains the mismatch.
         for bit in 0..HEADER_BYTES * 8 {
             header[bit / 8] ^= 1 << (bit % 8);
             if &header[..8] == MAGIC && checksum_matches(&header) {
@@ -151,8 +156,11 @@ impl Header {
             }
             header[bit / 8] ^= 1 << (bit % 8);
         }
-        let named = (&header[32..40]).get_u64_le() == number;
-        if &header[..8] != MAGIC && !named && header.iter().any(|byte| *byte != 0) {
+
+        // The file is a damaged segment if its magic or its number survives, or if the header is
+        // all zeros. Otherwise, it is some other file.
+        let number_matches = (&header[32..40]).get_u64_le() == number;
+        if &header[..8] != MAGIC && !number_matches && header.iter().any(|byte| *byte != 0) {
             let what = "it does not begin with a segment header".to_owned();
             return Err(LogError::Foreign { file: path.to_owned(), what });
         }
@@ -210,16 +218,16 @@ impl Segment {
         number: u64,
         content: impl FnOnce(&File, u32) -> io::Result<()>,
     ) -> io::Result<Segment> {
-        let side = named(dir, number, SIDE_SUFFIX);
+        let temp_path = named(dir, number, SIDE_SUFFIX);
         let header = Header { log, number, seed: 0, zeroed: true };
-        let made = File::create(&side)
-            .and_then(|file| Self::take_into_use(dir, file, &side, header, content));
-        if made.is_err() {
+        let result = File::create(&temp_path)
+            .and_then(|file| Self::take_into_use(dir, file, &temp_path, header, content));
+        if result.is_err() {
             // Do not let a partial file occupy space on a full disk. If it cannot be removed now,
             // the next start removes it.
-            let _ = files::remove_file(&side);
+            let _ = files::remove_file(&temp_path);
         }
-        made
+        result
     }
 
     /// Durably turns the free segment at `free` into segment `number`. Its blocks are already

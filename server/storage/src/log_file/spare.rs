@@ -1,5 +1,6 @@
-//! The log's background thread, which prepares the next segment before the current one is full,
-//! disposes of old segments and updates the high-water files.
+//! The write-ahead log's background thread. It prepares the *spare*, which is the next segment
+//! file, before the current one is full. It also disposes of old segments and updates the
+//! high-water files, which record how far the log has reached.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -36,6 +37,7 @@ pub(super) struct Yard {
 /// A request to the background thread.
 #[derive(Debug)]
 enum Task {
+    /// Prepare segment `number` with at least `capacity` bytes.
     Make {
         number: u64,
         capacity: usize,
@@ -54,10 +56,14 @@ enum Task {
 /// Prepares segments on request, one at a time, and removes old ones.
 #[derive(Debug)]
 pub(super) struct SpareMaker {
+    /// The thread's request queue. Dropping the sender ends the thread.
     orders: Option<Sender<Task>>,
+    /// Delivers the result of each request for a segment.
     made: Receiver<io::Result<Segment>>,
+    /// Whether a segment has been requested and its result has not been received yet.
     ordered: bool,
     ready: Option<Segment>,
+    /// Set to abort the creation of a segment.
     stop: Arc<AtomicBool>,
     thread: Option<JoinHandle<()>>,
 }
@@ -184,6 +190,7 @@ impl Yard {
         }
     }
 
+    /// Prepares segment `number`, reusing a free segment if one is large enough.
     fn make(&mut self, number: u64, capacity: usize, stop: &AtomicBool) -> io::Result<Segment> {
         if let Some(at) = self.pool.iter().position(|(_, size)| *size >= capacity) {
             let (free, _) = self.pool.swap_remove(at);
@@ -198,12 +205,12 @@ impl Yard {
 
     /// Disposes of `segments`, leaving in the vector those that cannot be removed yet.
     fn free_all(&mut self, segments: &mut Vec<(u64, PathBuf)>) {
-        let room = segments.len().max(POOL);
-        for (path, _) in self.pool.drain(room.min(self.pool.len())..) {
+        let pool_limit = segments.len().max(POOL);
+        for (path, _) in self.pool.drain(pool_limit.min(self.pool.len())..) {
             // If the removal fails, the next start removes the file.
             let _ = files::remove_file(&path);
         }
-        segments.retain(|(number, path)| self.must_retry_free(*number, path, room));
+        segments.retain(|(number, path)| self.must_retry_free(*number, path, pool_limit));
         // Sync once for all segments, because a request for a new segment may be waiting. If a
         // crash undoes a move, the next start repeats it.
         if self.keep
@@ -214,8 +221,8 @@ impl Yard {
     }
 
     /// Tries to dispose of a segment. Returns `true` if that failed and must be retried later.
-    fn must_retry_free(&mut self, number: u64, path: &Path, room: usize) -> bool {
-        match self.free(number, path, room) {
+    fn must_retry_free(&mut self, number: u64, path: &Path, pool_limit: usize) -> bool {
+        match self.free(number, path, pool_limit) {
             Ok(()) => false,
             // An earlier attempt renamed the file and failed at a later step.
             Err(error) if error.kind() == io::ErrorKind::NotFound => false,
@@ -227,17 +234,17 @@ impl Yard {
         }
     }
 
-    /// Archives or removes a segment, or adds it to the pool if that has fewer than `room`
+    /// Archives or removes a segment, or adds it to the pool if that has fewer than `pool_limit`
     /// segments. A crash at any step is safe, because the log already records durably that the
     /// segment is not needed.
-    fn free(&mut self, number: u64, path: &Path, room: usize) -> io::Result<()> {
+    fn free(&mut self, number: u64, path: &Path, pool_limit: usize) -> io::Result<()> {
         if self.keep {
             let archive = self.dir.join(ARCHIVE);
             files::create_dir_all(&archive)?;
             return files::rename(path, &path_of(&archive, number));
         }
         let size = files::File::open(path)?.len()? as usize;
-        if self.pool.len() >= room || size < self.usual_bytes || size > 2 * self.usual_bytes {
+        if self.pool.len() >= pool_limit || size < self.usual_bytes || size > 2 * self.usual_bytes {
             return files::remove_file(path);
         }
         let free = named(&self.dir, number, FREE_SUFFIX);

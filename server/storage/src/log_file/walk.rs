@@ -1,5 +1,6 @@
-//! Examines the bytes of a segment to find its records, its damaged ranges and any torn write at
-//! its end. Records are not interpreted here, so segments can be examined in parallel.
+//! Examines the bytes of a log segment to find its records, its damaged ranges and any *torn
+//! write*, which is a last write that a crash left incomplete. Records are not interpreted here, so
+//! the `scan` module can examine one segment while it replays another.
 
 use super::frame::{
     self, Found, HEAD_BYTES, Head, is_zero, look, next_head, next_record, one_bit_off,
@@ -24,6 +25,7 @@ pub(super) struct Walk {
     pub(super) gaps: Vec<Gap>,
     /// The end of the last record or gap.
     pub(super) end: usize,
+    /// Whether the records end with a seal, so that the log continues in the next segment.
     pub(super) sealed: bool,
     /// A description of the evidence, if an unknown number of records starting at `end` has been
     /// lost.
@@ -80,6 +82,7 @@ pub(super) fn walk(bytes: &[u8], known: Known<'_>) -> Walk {
 /// The smallest unit of a write that a power failure can omit.
 const SECTOR_BYTES: usize = 512;
 
+// The descriptions of damage that are reported to the operator.
 const WHAT: &str = "the checksum of the record does not match";
 const UNREADABLE: &str = "it cannot be read";
 const ONE_BIT: &str = "one bit of the record has changed";
@@ -113,7 +116,7 @@ fn kind_of(found: Found, bytes: usize) -> Option<u8> {
 /// written. A gap below that offset was once valid, so it is damage. A [`flipped_record`] is also
 /// damage.
 fn classify_gaps(bytes: &[u8], known: Known<'_>, durable: usize, walk: &mut Walk) {
-    let was_good = |gap: &mut Gap| {
+    let is_damage = |gap: &mut Gap| {
         let unreadable = overlaps(known.unreadable, gap.at, gap.end);
         if unreadable {
             gap.what = UNREADABLE;
@@ -128,7 +131,10 @@ fn classify_gaps(bytes: &[u8], known: Known<'_>, durable: usize, walk: &mut Walk
         }
         head.is_some()
     };
-    if let Some(torn) = walk.gaps.iter_mut().position(|gap| !was_good(gap)) {
+
+    // The first gap that was never provably valid begins a torn write. Everything after it is
+    // discarded, including intact records.
+    if let Some(torn) = walk.gaps.iter_mut().position(|gap| !is_damage(gap)) {
         walk.end = walk.gaps[torn].at;
         walk.gaps.truncate(torn);
         walk.sealed = false;
@@ -139,6 +145,7 @@ fn classify_gaps(bytes: &[u8], known: Known<'_>, durable: usize, walk: &mut Walk
         return;
     }
     if known.complete {
+        // The segment must once have ended with a seal, so all of its remainder is damage.
         let what = "the segment is not complete";
         walk.gaps.push(Gap { at: walk.end, end: bytes.len(), kind: None, what });
         walk.end = bytes.len();
@@ -160,6 +167,9 @@ fn classify_tail(bytes: &[u8], known: Known<'_>, walk: &mut Walk) {
         walk.gaps.push(Gap { at, end, kind, what });
         walk.end = end;
     };
+
+    // The invalid bytes count as damage if the disk cannot read them, if they are a record with one
+    // flipped bit, or if they are a record that was known to be durable.
     if overlaps(known.unreadable, at, end) {
         damaged(if kind.is_some() { end } else { bytes.len() }, kind, UNREADABLE);
     } else if is_zero(&tail[..tail.len().min(HEAD_BYTES)]) {
@@ -170,12 +180,17 @@ fn classify_tail(bytes: &[u8], known: Known<'_>, walk: &mut Walk) {
     } else if kind.is_some() && at < known.durable && end <= bytes.len() {
         damaged(end, kind, WHAT);
     }
+
+    // Records are lost if they end before the offset known to be durable. They may also be lost if
+    // the file has been truncated and no unused space follows the last record.
     let next = bytes.get(walk.end..walk.end + HEAD_BYTES);
     if walk.end < known.durable {
         walk.lost = Some(GONE);
     } else if bytes.len() < known.length && !next.is_some_and(is_zero) {
         walk.lost = Some(CUT);
     }
+
+    // Anything else that was written after the last record is a torn write.
     let used = used_to(bytes, known, walk.end);
     walk.torn_to = (used > walk.end).then_some(used);
 }
@@ -213,6 +228,7 @@ fn overlaps(ranges: &[(usize, usize)], from: usize, to: usize) -> bool {
 fn used_to(bytes: &[u8], known: Known<'_>, end: usize) -> usize {
     let mut used = end;
     if known.zeroed {
+        // The file began as zeros, so the last nonzero byte is the last one written.
         let tail = bytes.get(end..).unwrap_or_default();
         let last = tail.rchunks(4096).position(|chunk| !is_zero(chunk));
         if let Some(chunks) = last {
@@ -222,6 +238,8 @@ fn used_to(bytes: &[u8], known: Known<'_>, end: usize) -> usize {
         }
         return used;
     }
+
+    // A reused file holds stale bytes, so only valid record headers reveal new writes.
     let mut at = end;
     while let Some((found, head)) = next_head(bytes, known.seed, at) {
         used = bytes.len().min(found + head.total());

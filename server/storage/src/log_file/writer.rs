@@ -1,4 +1,9 @@
-//! Appends records to the log.
+//! Appends records to the write-ahead log, and moves to the next segment file when the active one
+//! is full.
+//!
+//! Besides entries, the log holds *promises* (the server's term and vote) and *marks*, which record
+//! the commit index and compactions. See the [parent module](super) for the record kinds and for
+//! the high-water files, which record how far the log has reached.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -50,18 +55,22 @@ pub struct LogFile {
     pub(super) promise: Promise,
     /// The number of promise records in the log, modulo 65536.
     pub(super) votes: u16,
+    /// The number of times that entries have been replaced or dropped.
     pub(super) turns: u64,
     pub(super) commit: Index,
+    /// The number of the first segment that is still needed.
     pub(super) first_segment: u64,
     /// Segments that can be freed once the compaction mark is durable.
     pub(super) freed: Vec<Segment>,
     pub(super) buffer: Vec<u8>,
     /// The end of the bytes that a failed attempt may have left after `end`.
     pub(super) left: usize,
+    /// The background thread that prepares the next segment and disposes of old ones.
     pub(super) spare: SpareMaker,
     pub(super) reader: LogReader,
     /// Whether the high-water files must be updated after the next sync.
     pub(super) noteworthy: bool,
+    /// Whether a write or sync has failed in a way that leaves the state of the disk unknown.
     pub(super) poisoned: bool,
 }
 
@@ -88,15 +97,18 @@ impl LogFile {
     ) -> Result<(), LogError> {
         let last = self.check_order(entries)?;
         let commit = commit.min(last);
-        let mark = commit > self.commit;
+        let commit_advances = commit > self.commit;
         let size = if hard_state.is_some() { PROMISE_BYTES } else { 0 }
             + entries.iter().map(entry_bytes).sum::<usize>()
-            + if mark { COMMIT_BYTES } else { 0 };
+            + if commit_advances { COMMIT_BYTES } else { 0 };
         if size == 0 {
             return if self.poisoned { Err(LogError::Poisoned) } else { Ok(()) };
         }
+
+        // Encode the batch. The promise and the commit index change here, and are restored if the
+        // write fails.
         let mut context = self.begin(size)?;
-        let before = (self.promise, self.votes, self.commit);
+        let saved_state = (self.promise, self.votes, self.commit);
         if let Some(hard_state) = hard_state {
             self.promise.hard_state = hard_state;
             put(&mut self.buffer, context, &Record::Promise(self.promise));
@@ -104,20 +116,22 @@ impl LogFile {
             context.votes = self.votes;
             self.noteworthy = true;
         }
-        let at = self.end + self.buffer.len();
+        let entries_offset = self.end + self.buffer.len();
         for entry in entries {
             put_entry(&mut self.buffer, context, entry);
         }
-        if mark {
+        if commit_advances {
             put(&mut self.buffer, context, &Record::Commit(commit));
             self.commit = commit;
         }
-        self.write().inspect_err(|_| (self.promise, self.votes, self.commit) = before)?;
+        self.write().inspect_err(|_| (self.promise, self.votes, self.commit) = saved_state)?;
+
+        // The batch is in the file, so make its entries visible to readers.
         if let (Some(first), Some(last)) = (entries.first(), entries.last()) {
             self.turns += u64::from(first.index <= self.last.index);
             self.last = Position { index: last.index, term: last.term };
             self.promise.reached(self.last);
-            self.reader.lock().appended_batch(entries, self.active.number, at);
+            self.reader.lock().appended_batch(entries, self.active.number, entries_offset);
         }
         Ok(())
     }
@@ -224,6 +238,9 @@ impl LogFile {
     /// Fails like [`LogFile::append`].
     pub fn compact(&mut self, first: Index) -> Result<Index, LogError> {
         let first = first.min(self.commit + 1);
+
+        // Find the last segment that can become the first one: all entries before it precede
+        // `first`. `base` is the last of those entries.
         let found = {
             let index = self.reader.lock();
             let starts = index.segments().filter_map(|segment| {
@@ -285,6 +302,8 @@ impl LogFile {
         self.last.index
     }
 
+    /// Checks that `entries` are consecutive, leave no gap in the log and replace no committed
+    /// entry. Returns the index at which the log will end.
     fn check_order(&self, entries: &[Entry<Payload>]) -> Result<Index, LogError> {
         let mut last = self.last.index;
         for (position, entry) in entries.iter().enumerate() {
@@ -309,6 +328,9 @@ impl LogFile {
         if self.poisoned {
             return Err(LogError::Poisoned);
         }
+
+        // A format 0 segment must not receive entries in the current format, so it is treated as
+        // full.
         let start = if self.started { 0 } else { START_BYTES };
         if !self.fits(start + size) || (self.active.is_format0 && size > 0) {
             self.roll(HEADER_BYTES + START_BYTES + size + LAST_BYTES)?;

@@ -1,5 +1,6 @@
-//! Decides how a server starts, given what has survived on its disk. This module is pure: other
-//! modules read the disk, repair it and report the outcome.
+//! Decides how a server starts, given what has survived of its checkpoint and its write-ahead log.
+//! The entry point is [`decide`]. This module is pure: other modules read the disk, repair it and
+//! report the outcome.
 //!
 //! # Outcomes
 //!
@@ -82,9 +83,9 @@ impl fmt::Display for Damage {
 /// A run of log records without damage.
 ///
 /// A stretch describes the log as of its last record, so it excludes entries that the stretch
-/// itself replaces or truncates. A damaged range ends a stretch even if it has been filled in
-/// since. A run of records counts as a stretch only if it says something about entries, that is, if
-/// it contains an entry, a start record or a truncation.
+/// itself replaces or truncates. Damage that may hide a change to the entries ends a stretch.
+/// A run of records counts as a stretch only if it says something about entries, that is, if it
+/// contains an entry, a start record or a truncation.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Stretch<P> {
     /// Whether the log begins in this stretch, either at the first record of the first segment or
@@ -173,13 +174,14 @@ pub struct Found<P> {
     pub log: FoundLog<P>,
 }
 
-/// The repair that the log-file needs before any other write. The hard state and the floor are
-/// recorded first, so that they are never lost during the repair.
+/// The repair that the log-file needs before any other write. The repaired log includes the hard
+/// state and the floor, and replaces the old log atomically, so they are never lost.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum LogRepair {
     /// No repair is needed.
     Keep,
-    /// Keep the entries `first ..= last`, remove the others, and fill damaged bytes.
+    /// Rebuild the log so that it ends at `last`. The entries `first ..= last` are usable, and
+    /// those after the checkpoint are copied to the new log.
     Cut {
         /// The first entry to keep.
         first: Index,
@@ -273,6 +275,9 @@ pub fn decide<P>(found: Found<P>) -> Decision<P> {
             scan.hard_state.term
         ));
     }
+
+    // The term and vote are certain, so the server can keep its id. Collect all damage for the
+    // operator.
     let mut notes: Vec<String> = scan.damage.iter().map(|damage| damage.to_string()).collect();
     let checkpoint = match found.checkpoint {
         FoundCheckpoint::Whole(meta) => Some(meta),
@@ -295,12 +300,18 @@ pub fn decide<P>(found: Found<P>) -> Decision<P> {
     let floor = scan.floor;
     let checkpoint_lost = checkpoint.is_none();
     let snapshot = checkpoint.unwrap_or_default();
+
+    // Join the stretches into one log. If that log does not connect to the checkpoint, none of its
+    // entries can be used, so continue with an empty log.
     let joined = Log::join(scan.stretches, &snapshot).filter(|log| log.connects_to(&snapshot));
     let connected = joined.is_some();
     let mut log = joined.unwrap_or_else(|| Log::behind(&snapshot));
     if log.first == snapshot.index + 1 {
         log.prev_term = Some(snapshot.term);
     }
+
+    // A floor is needed if the usable log ends before the position that the log once reached,
+    // according to either this scan or an earlier floor.
     let last = log.last();
     let floor = floor.unwrap_or_default().furthest(end);
     let floor = (!last.covers(floor)).then_some(floor);
@@ -311,6 +322,8 @@ pub fn decide<P>(found: Found<P>) -> Decision<P> {
     } else {
         LogRepair::Keep
     };
+
+    // Lost entries must come from another voter. Without one, refuse to start.
     if let (Some(floor), Some(membership)) = (floor, latest)
         && !is_resumed
         && !membership.voters().any(|voter| voter != found.id)
@@ -344,6 +357,8 @@ fn format_damage(damage: &[Damage]) -> String {
     if places.is_empty() { "the end of the log-file is lost".to_owned() } else { places.join("; ") }
 }
 
+/// Describes the repair and its consequences for the operator. Returns `None` if nothing was lost
+/// and no repair is needed.
 fn describe(
     repair: LogRepair,
     floor: Option<Position>,
@@ -449,6 +464,8 @@ impl<P> Log<P> {
         for stretch in stretches {
             match &mut log {
                 Some(log) if !stretch.anew && log.is_continued_by(&stretch) => log.append(stretch),
+                // The stretch does not continue the log so far. It replaces that log if it connects
+                // to the checkpoint, and is dropped otherwise.
                 Some(_) if !stretch.anew => {
                     left_out = true;
                     let next = Log::of(stretch);
@@ -477,16 +494,17 @@ impl<P> Log<P> {
     /// damaged log" in the module documentation.
     fn is_continued_by(&self, next: &Stretch<P>) -> bool {
         let Some(before) = next.first.checked_sub(1) else { return false };
-        let here = self.term_at(before);
+        let previous_term = self.term_at(before);
         match (next.prev_term, next.spans.first()) {
-            (Some(term), _) => here == Some(term),
+            (Some(term), _) => previous_term == Some(term),
             (None, Some(&(_, term))) => {
-                here == Some(term) || self.term_at(next.first) == Some(term)
+                previous_term == Some(term) || self.term_at(next.first) == Some(term)
             }
             (None, None) => false,
         }
     }
 
+    /// Appends a connecting stretch, replacing any entries from its first index on.
     fn append(&mut self, next: Stretch<P>) {
         let from = next.first;
         self.spans.truncate(self.spans.partition_point(|(first, _)| *first < from));

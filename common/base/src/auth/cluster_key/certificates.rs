@@ -61,13 +61,13 @@ impl Certificates {
         first.is_some_and(|word| WORDS.contains(&word))
     }
 
-    /// Reads the files named in `text`. Relative paths are resolved against `folder`.
+    /// Reads the files named in `text`. Relative paths are resolved against `dir`.
     ///
     /// # Errors
     /// Fails if a file is unusable, or if peers would reject this host's certificate. The message
     /// names the problem and the file.
-    pub(super) fn read(text: &str, folder: &Path) -> Result<Self, String> {
-        let files = read_named(text, folder)?;
+    pub(super) fn read(text: &str, dir: &Path) -> Result<Self, String> {
+        let files = read_named(text, dir)?;
         let file = |word| files.get(word).ok_or_else(|| format!("a line `{word} FILE` is missing"));
         let ca = file("ca")?;
         let cert = file("cert")?;
@@ -90,13 +90,16 @@ impl Certificates {
         let own = pki::identity(cert, key, Usage::Client).map_err(text)?;
         let secret = hash(key.private_key().map_err(text)?.secret_der());
         let contents: Vec<_> = files.values().flat_map(|file| hash(file.bytes())).collect();
+
+        // Verify this host's own certificate as a peer would, so that a mistake is reported now
+        // instead of as failed handshakes.
         let read = Certificates { own: own.into(), verifier, secret, contents: hash(&contents) };
-        let why = match read.check(&read.own.cert, UnixTime::now()) {
+        let reason = match read.check(&read.own.cert, UnixTime::now()) {
             Ok(()) => return Ok(read),
-            Err(rustls::Error::InvalidCertificate(why)) => pki::explain(&why, Usage::Client),
+            Err(rustls::Error::InvalidCertificate(reason)) => pki::explain(&reason, Usage::Client),
             Err(error) => error.to_string(),
         };
-        Err(format!("{} would be refused by {}: {why}", cert.path().display(), ca.path().display()))
+        Err(format!("{} would be refused by {}: {reason}", cert.path().display(), ca.path().display()))
     }
 
     fn check(&self, chain: &[CertificateDer<'_>], at: UnixTime) -> Result<(), rustls::Error> {
@@ -123,7 +126,7 @@ fn lines(text: &str) -> impl Iterator<Item = (usize, &str)> {
 }
 
 /// Reads the files named in `text`, keyed by the keyword of their line.
-fn read_named<'a>(text: &'a str, folder: &Path) -> Result<BTreeMap<&'a str, PkiFile>, String> {
+fn read_named<'a>(text: &'a str, dir: &Path) -> Result<BTreeMap<&'a str, PkiFile>, String> {
     let mut files = BTreeMap::new();
     for (number, line) in lines(text) {
         // Do not quote the line in the error, because it may be a shared key.
@@ -133,7 +136,7 @@ fn read_named<'a>(text: &'a str, folder: &Path) -> Result<BTreeMap<&'a str, PkiF
                 "line {number} must be `ca`, `cert`, `key` or `crl`, followed by a file name"
             ));
         };
-        let file = PkiFile::read(&folder.join(path.trim()));
+        let file = PkiFile::read(&dir.join(path.trim()));
         if files.insert(word, file.map_err(|error| format!("cannot read {error}"))?).is_some() {
             return Err(format!("there are two `{word}` lines: combine the two files into one"));
         }
@@ -149,7 +152,7 @@ fn unusable_list(error: &VerifierBuilderError) -> String {
 }
 
 fn hash(bytes: &[u8]) -> [u8; 32] {
-    digest(&SHA256, bytes).as_ref().try_into().expect("SHA-256 has 32 bytes")
+    digest(&SHA256, bytes).as_ref().try_into().expect("a SHA-256 digest is 32 bytes long")
 }
 
 impl ServerCertVerifier for Certificates {

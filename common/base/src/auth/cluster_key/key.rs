@@ -1,12 +1,12 @@
 //! The cluster key: 32 secret bytes shared by every process of a cluster.
 //!
 //! During a key rotation, the file holds several keys, one per line. A process presents the first
-//! key to its peers and accepts all of them:
+//! key to its peers and accepts all of them. A rotation has three steps, each of which must reach
+//! all hosts before the next one begins:
 //!
-//! ```text
-//! 5f1c...   the old key         5f1c...   old          c07a...   new          c07a...   new
-//!                               c07a...   new          5f1c...   old
-//! ```
+//! 1. Add the new key as the second line, so that it is accepted.
+//! 2. Swap the two lines, so that the new key is presented.
+//! 3. Remove the old key.
 //!
 //! Instead of keys, the file can name certificates. See `certificates.rs`.
 
@@ -37,6 +37,7 @@ const SALT: &[u8] = b"store cluster key 1";
 /// with HKDF, and the secret itself is never sent.
 #[derive(Clone, PartialEq, Eq)]
 pub struct ClusterKey {
+    /// The key that this process presents to its peers.
     own: [u8; KEY_BYTES],
     /// Additional keys that are accepted from peers.
     also: Vec<[u8; KEY_BYTES]>,
@@ -53,7 +54,7 @@ impl ClusterKey {
     #[must_use]
     pub fn generate() -> Self {
         let mut bytes = [0; KEY_BYTES];
-        SystemRandom::new().fill(&mut bytes).expect("the system gives random bytes");
+        SystemRandom::new().fill(&mut bytes).expect("the system's random source failed");
         Self::from_bytes(bytes)
     }
 
@@ -86,21 +87,21 @@ impl ClusterKey {
     pub fn exposure(path: &Path) -> Option<(u32, String)> {
         let file = fs::metadata(path).ok()?;
         let mode = file.mode() & 0o777;
-        let is_roots = file.uid() == 0;
-        if mode & (if is_roots { 0o037 } else { 0o077 }) == 0 {
+        let is_owned_by_root = file.uid() == 0;
+        if mode & (if is_owned_by_root { 0o037 } else { 0o077 }) == 0 {
             return None;
         }
-        let shown = path.to_string_lossy();
-        let shown = shlex::try_quote(&shown).ok()?;
+        let quoted = path.to_string_lossy();
+        let quoted = shlex::try_quote(&quoted).ok()?;
         let remedy = if statvfs(path).is_ok_and(|disk| disk.flags().contains(FsFlags::ST_RDONLY)) {
             "it is mounted read-only, so change its mode where it comes from; in Kubernetes, give \
              the secret defaultMode: 0440, and the pod an fsGroup"
                 .to_owned()
-        } else if is_roots && access(path, AccessFlags::W_OK).is_err() {
+        } else if is_owned_by_root && access(path, AccessFlags::W_OK).is_err() {
             // Do not suggest mode 600 here, because then only root could read the file.
-            format!("as root, give it to the group of the nodes' user, and run chmod 640 {shown}")
+            format!("as root, give it to the group of the nodes' user, and run chmod 640 {quoted}")
         } else {
-            format!("chmod 600 {shown}")
+            format!("chmod 600 {quoted}")
         };
         Some((mode, remedy))
     }
@@ -190,7 +191,7 @@ impl ClusterKey {
             .extract(&self.own)
             .expand(purpose, Length(N))
             .and_then(|okm| okm.fill(&mut out))
-            .expect("HKDF gives up to 8160 bytes");
+            .expect("N is within HKDF's limit of 8160 bytes");
         out
     }
 }
@@ -201,6 +202,7 @@ impl fmt::Debug for ClusterKey {
     }
 }
 
+/// An HKDF output length in bytes.
 struct Length(usize);
 
 impl hkdf::KeyType for Length {
@@ -213,7 +215,7 @@ fn hex(bytes: &[u8]) -> String {
     use fmt::Write as _;
     let mut text = String::with_capacity(bytes.len() * 2);
     for byte in bytes {
-        write!(text, "{byte:02x}").expect("a string takes everything");
+        write!(text, "{byte:02x}").expect("writing to a String cannot fail");
     }
     text
 }
@@ -238,7 +240,7 @@ fn secret(digits: &[u8]) -> Result<[u8; KEY_BYTES], &'static str> {
         let digit = |at: usize| {
             char::from(pair[at]).to_digit(16).ok_or("it contains non-hexadecimal characters")
         };
-        *byte = u8::try_from(digit(0)? * 16 + digit(1)?).expect("two digits make a byte");
+        *byte = u8::try_from(digit(0)? * 16 + digit(1)?).expect("two hex digits fit in a byte");
     }
     Ok(key)
 }

@@ -81,6 +81,9 @@ fn proofs(key: &ClusterKey, verifiers: impl FnOnce(Pin) -> Verifiers) -> (Shown,
 }
 
 /// Builds the client and server TLS configurations with the ALPN protocol name `alpn`.
+///
+/// With a shared key, `verifiers` receives the verifier for that key and may wrap it. It is not
+/// called if certificates are configured.
 pub fn sides(
     key: &ClusterKey,
     alpn: &[u8],
@@ -128,15 +131,17 @@ pub struct Pin {
 }
 
 impl Pin {
+    /// Returns the accepted public key that equals `presented`. Fails if there is none, or if the
+    /// peer also sent `intermediates`.
     fn check(
         &self,
-        shown: &CertificateDer<'_>,
-        rest: &[CertificateDer<'_>],
+        presented: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
     ) -> Result<&SubjectPublicKeyInfoDer<'static>, rustls::Error> {
-        let found = self.accepted.iter().find(|public| public.as_ref() == shown.as_ref());
+        let found = self.accepted.iter().find(|public| public.as_ref() == presented.as_ref());
         // This error causes the TLS alert that `quic::tls::is_key_refusal` looks for.
         let refusal = CertificateError::ApplicationVerificationFailure;
-        found.filter(|_| rest.is_empty()).ok_or_else(|| refusal.into())
+        found.filter(|_| intermediates.is_empty()).ok_or_else(|| refusal.into())
     }
 }
 

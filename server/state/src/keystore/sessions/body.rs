@@ -1,4 +1,5 @@
-//! The stored form of a transaction's reply in the session table.
+//! The stored form of a transaction's reply in the [session table](super), which keeps replies so
+//! that a retried write gets the same reply without being applied again.
 
 use std::sync::Arc;
 
@@ -12,8 +13,10 @@ use crate::keystore::items::{Item, ItemRef};
 /// The maximum length of a reply that is stored without an allocation. Most replies are numbers.
 const SHORT_BYTES: usize = 22;
 
+/// An encoded transaction reply. The variants differ only in how the bytes are stored.
 #[derive(Clone, Debug)]
 pub(crate) enum Body {
+    /// A reply of at most [`SHORT_BYTES`] bytes, stored inline.
     Short {
         length: u8,
         bytes: [u8; SHORT_BYTES],
@@ -23,6 +26,7 @@ pub(crate) enum Body {
     /// The reply of a transaction that spans several log entries. It may be too long to copy in one
     /// turn of the server's loop, so it stays in the buffer in which it was collected.
     Collected(Arc<Bytes>),
+    /// A reply that shares a long string with an item instead of copying it.
     Referring(Arc<ReferringReply>),
 }
 
@@ -96,8 +100,8 @@ impl Eq for Body {}
 //
 // The session keeps a shared pointer to the item. Checkpoints and digests use the full reply.
 //
-// **Invariant.** Effects with such a reply contain no flush, and they have a guard, so they are
-// applied only to the state that the leader predicted. Just before they are applied, the key
+// **Invariant.** A log entry with such a reply contains no flush, and it has a guard: a check that
+// the state is the one that the leader predicted. Just before the entry is applied, the key
 // therefore holds exactly the string that the leader omitted.
 
 /// The first byte of a reply with a reference. No ordinary reply begins with either code.
@@ -122,6 +126,8 @@ impl ReferringReply {
     pub(crate) fn encode(reply: &Reply, item: ItemRef<'_>, db: Option<u8>, out: &mut Vec<u8>) {
         let start = out.len();
         let string = item.view().string();
+
+        // Omit the first value that equals the item's string, and remember where it belongs.
         let mut offset = None;
         reply.encode_with(out, &mut |value, out| match offset.is_none()
             && value.len() >= Self::LEAST_BYTES
@@ -130,6 +136,8 @@ impl ReferringReply {
             true => offset = Some((out.len() - start) as u32),
             false => out.extend_from_slice(value),
         });
+
+        // If a value was omitted, insert the reference in front of the reply.
         if let Some(offset) = offset {
             let mut head = db.map_or(vec![CODE], |db| vec![CODE_WITH_KEY, db]);
             db.into_iter().for_each(|_| put_bytes(item.key(), &mut head));

@@ -142,13 +142,16 @@ pub struct Sessions {
 /// shared part to avoid a copy.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 struct Slot {
+    /// The index of the last log entry that used the session.
     used_index: u64,
     session: Arc<Session>,
 }
 
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 struct Session {
+    /// The time of the last use on the replicated clock, accurate to [`USE_STEP_MS`].
     used_ms: u64,
+    /// The outcomes of writes with lower sequence numbers have been dropped.
     done_below: u64,
     /// The outcomes, in ascending order of sequence number.
     replies: VecDeque<(u64, Outcome)>,
@@ -167,6 +170,8 @@ impl Sessions {
             return false;
         }
         if !self.is_open(session, clock_ms) {
+            // Make space for the new session by removing all expired sessions and, if the table is
+            // still full, the least recently used one.
             self.table.retain(|_, slot| !is_stale(slot.session.used_ms, clock_ms));
             self.replies = self.table.values().map(|slot| slot.session.replies.len()).sum();
             self.body_bytes = self.table.values().map(|slot| slot.session.body_bytes).sum();
@@ -218,9 +223,9 @@ impl Sessions {
     /// `is_spared` decides whether a session is protected, given the index of its last use. This
     /// examines all sessions.
     pub fn room(&self, clock_ms: u64, is_spared: impl Fn(u64) -> bool) -> usize {
-        let may_go =
+        let is_evictable =
             |slot: &&Slot| is_stale(slot.session.used_ms, clock_ms) || !is_spared(slot.used_index);
-        self.free() + self.table.values().filter(may_go).count()
+        self.free() + self.table.values().filter(is_evictable).count()
     }
 
     /// Looks up the write `id`.
@@ -270,10 +275,14 @@ impl Sessions {
         session.insert(id.sequence, outcome, body);
         // Always keep the write's own outcome, because it may be needed again.
         session.forget_below(id.done_below.min(id.sequence));
+
+        // Enforce the limit per session by dropping the outcomes with the lowest numbers.
         if session.replies.len() > MAX_REPLIES {
             let (lowest, _) = session.replies[session.replies.len() - MAX_REPLIES];
             session.forget_below(lowest);
         }
+
+        // Update the totals, and enforce the limit of the table by evicting other sessions.
         self.replies = self.replies - before + session.replies.len();
         self.body_bytes = self.body_bytes - bytes_before + session.body_bytes;
         while self.replies > self.limits.replies && self.table.len() > 1 {
@@ -284,8 +293,8 @@ impl Sessions {
     /// Keeps the transaction replies within the budget for format `version`.
     #[inline]
     pub(super) fn limit_bodies(&mut self, version: u32) {
-        let most = if version < LARGE_VALUES { FORMAT_4_REPLY_BYTES } else { usize::MAX };
-        let budget = self.limits.reply_bytes.min(most);
+        let format_limit = if version < LARGE_VALUES { FORMAT_4_REPLY_BYTES } else { usize::MAX };
+        let budget = self.limits.reply_bytes.min(format_limit);
         if self.body_bytes > budget {
             self.drop_bodies(budget);
         }
@@ -298,14 +307,15 @@ impl Sessions {
         let has_bodies = |slot: &&mut Slot| slot.session.body_bytes > 0;
         let mut slots: Vec<_> = self.table.values_mut().filter(has_bodies).collect();
         slots.sort_by_key(|slot| slot.used_index);
-        let most = budget - budget / 8;
+        let target_bytes = budget - budget / 8;
         for slot in slots {
-            while self.body_bytes > most && slot.session.body_bytes > 0 {
+            while self.body_bytes > target_bytes && slot.session.body_bytes > 0 {
                 self.body_bytes -= Arc::make_mut(&mut slot.session).drop_first_body();
             }
         }
     }
 
+    /// Removes the least recently used session other than `spared`.
     fn remove_oldest_but(&mut self, spared: u64) {
         let others = self.table.iter().filter(|(id, _)| **id != spared);
         if let Some((&oldest, _)) = others.min_by_key(|(id, slot)| (slot.used_index, **id))
@@ -434,6 +444,7 @@ impl Session {
         bytes
     }
 
+    /// Drops the outcomes and replies of the writes before `sequence`.
     fn forget_below(&mut self, sequence: u64) {
         if sequence <= self.done_below {
             return;
