@@ -1,4 +1,8 @@
-//! The Lua state and its cache of compiled scripts.
+//! The sandboxed Lua state and its cache of compiled sources. A source is either a script (`EVAL`)
+//! or a library of functions (`FUNCTION LOAD`).
+//!
+//! Each use of a [`Machine`] starts with `begin`, continues with `compile` and `run`, and finishes
+//! with `end`. The [`Meter`] enforces the time and memory limits throughout.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -28,8 +32,11 @@ pub(crate) struct Machine {
     /// Lua's original `xpcall`, and the error handler that records the line of an error.
     xpcall: Function,
     locate: Function,
+    /// The global `KEYS`.
     keys: Slot,
+    /// The global `ARGV`.
     arguments: Slot,
+    /// Tells `functions.lua` which of a library's functions to call. Nil while registering them.
     rank: Slot,
     lua: Lua,
 }
@@ -63,18 +70,18 @@ impl Machine {
         let state = Arc::new(RunState::default());
         let xpcall = lua.globals().get("xpcall")?;
         let helpers = libraries::add(&lua, meter, &state)?;
-        let own =
+        let load_builtin =
             |source: &'static str| lua.load(source).set_name(format!("={}", errors::SANDBOX_NAME));
-        let (of_scripts, globals): (Table, Table) =
-            own(include_str!("sandbox.lua")).call(&helpers)?;
-        let of_libraries = own(include_str!("functions.lua")).call((&helpers, &globals))?;
+        let (script_environment, globals): (Table, Table) =
+            load_builtin(include_str!("sandbox.lua")).call(&helpers)?;
+        let library_environment = load_builtin(include_str!("functions.lua")).call((&helpers, &globals))?;
         let sources = |environment: Table, wrap: &str| {
             helpers.get(wrap).map(|wrap| Sources { compiled: BTreeMap::new(), environment, wrap })
         };
         let slot = |table, name| lua.create_string(name).map(|name| Slot(table, name));
         let machine = Machine {
-            scripts: sources(of_scripts, "with_one_result")?,
-            libraries: sources(of_libraries, "as_library")?,
+            scripts: sources(script_environment, "with_one_result")?,
+            libraries: sources(library_environment, "as_library")?,
             meter: Arc::clone(meter),
             state,
             xpcall,
@@ -119,6 +126,9 @@ impl Machine {
         if let Some(key) = sources.compiled.get(sha) {
             return self.lua.registry_value(key).map(Ok);
         }
+
+        // Prefer saved bytecode. Otherwise, check first that the source is cheap enough to compile,
+        // because the compiler cannot be interrupted.
         let (code, mode) = match bytecodes.get(kind, sha) {
             Some(bytecode) => (bytecode, ChunkMode::Binary),
             None => {
@@ -134,6 +144,7 @@ impl Machine {
         let compiled = chunk.into_function();
         let result = match compiled {
             Ok(function) => {
+                // Save the bytecode of a source that is too costly to compile on the event loop.
                 if mode == ChunkMode::Text && source::check(source, &Limits::TURN).is_err() {
                     bytecodes.insert(kind, sha, function.dump(false));
                 }

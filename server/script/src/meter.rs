@@ -28,7 +28,7 @@ const RESTING_GARBAGE_BYTES: usize = 512 * 1024;
 /// Between runs, collections are repeated as long as each frees more than this.
 const SHRINK_BYTES: usize = 32 * 1024;
 
-/// The sum of `resting_bytes` over all meters in the process.
+/// The sum of `idle_bytes` over all meters in the process.
 static RESTING_BYTES: AtomicUsize = AtomicUsize::new(0);
 
 /// Returns the memory used by this process's Lua states, as of their last collections between runs.
@@ -72,6 +72,7 @@ impl Drop for Readings {
 }
 
 impl Readings {
+    /// Records the memory in use between runs, and updates the process-wide total.
     fn rest_at(&mut self, bytes: usize) {
         RESTING_BYTES.fetch_add(bytes, Ordering::Relaxed);
         RESTING_BYTES
@@ -89,6 +90,7 @@ impl Readings {
             next_collection(used_bytes).min(used_bytes.midpoint(self.max_bytes));
     }
 
+    /// Counts `steps`, and fails if the script has been killed or has exceeded a limit.
     fn spend(&mut self, steps: usize, used_bytes: usize, limits: &Limits) -> Result<()> {
         if let Some(error) = self.kill_switch.as_ref().and_then(KillSwitch::error).cloned() {
             return Err(self.abort(Aborted(error)));
@@ -127,6 +129,7 @@ impl Meter {
         self.readings().kind.name()
     }
 
+    /// Derives time from the number of steps instead of a real clock, so runs are deterministic.
     pub(crate) fn ignore_the_clock(&self) {
         self.readings().clock = Clock::Steps(0);
     }
@@ -135,6 +138,7 @@ impl Meter {
         matches!(self.readings().clock, Clock::Steps(_))
     }
 
+    /// Returns the time that this transaction's scripts have used, and resets the clock.
     pub(crate) fn take_time(&self) -> Duration {
         self.readings().clock.take(self.limits.time)
     }
@@ -176,7 +180,7 @@ impl Meter {
         readings.spend(1, used, &self.limits)
     }
 
-    /// Returns whether earlier runs have left enough garbage to justify [`Meter::rest`].
+    /// Returns whether earlier runs have left enough garbage to justify a collection between runs.
     pub(crate) fn wants_rest(&self, lua: &Lua) -> bool {
         let resting_bytes = self.readings().resting_bytes;
         lua.used_memory() > resting_bytes + resting_bytes.max(RESTING_GARBAGE_BYTES)
@@ -220,12 +224,12 @@ impl Meter {
             readings.max_bytes = readings.base_bytes + self.limits.memory_bytes;
             readings.plan_collection(used);
         }
-        let own = used.saturating_sub(readings.base_bytes);
+        let script_bytes = used.saturating_sub(readings.base_bytes);
         lua.set_memory_limit(readings.max_bytes)?;
 
         // Choose an interval that leaves space for the garbage created before the next check.
         let interval =
-            1 << (self.limits.memory_bytes / own.max(1)).clamp(1, self.limits.interval).ilog2();
+            1 << (self.limits.memory_bytes / script_bytes.max(1)).clamp(1, self.limits.interval).ilog2();
         if interval != readings.interval {
             readings.interval = interval;
             let meter = Arc::clone(self);
@@ -255,24 +259,25 @@ fn collect(lua: &Lua) -> Result<usize> {
     result.map(|()| lua.used_memory())
 }
 
+/// Returns the memory usage at which enough garbage may have accumulated for another collection.
 fn next_collection(used_bytes: usize) -> usize {
     used_bytes + used_bytes.max(GARBAGE_BYTES)
 }
 
-// Measures the time that the scripts of one transaction have used.
-//
-// The limit applies to the thread's CPU time, so that scripts are not aborted just because the
-// machine is busy. Reading the CPU time is a system call. The wall clock is cheap and never runs
-// slower than CPU time, so it is used to decide when to read the CPU time.
-//
-// Only the wall time is known for the period before the first reading. The thread may have spent
-// that period in one slow instruction, or just waiting for a CPU. At most one millisecond of it
-// therefore counts toward the limit. All of it is reported to the server, which uses it to pace its
-// work.
 
 /// A transaction that finishes within this time never reads the CPU clock.
 const SHORT: Duration = Duration::from_millis(1);
 
+/// Measures the time that the scripts of one transaction have used.
+///
+/// The limit applies to the thread's CPU time, so that scripts are not aborted just because the
+/// machine is busy. Reading the CPU time is a system call. The wall clock is cheap and never runs
+/// slower than CPU time, so it is used to decide when to read the CPU time.
+///
+/// Only the wall time is known for the period before the first reading. The thread may have spent
+/// that period in one slow instruction, or just waiting for a CPU. At most one millisecond of it
+/// therefore counts toward the limit. All of it, up to the limit, is reported to the server, which
+/// uses it to pace its work.
 #[derive(Default)]
 pub(crate) enum Clock {
     /// No script of this transaction has started yet.

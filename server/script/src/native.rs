@@ -1,5 +1,9 @@
 //! Support for the library functions written in Rust: argument handling, errors and work
 //! accounting.
+//!
+//! Lua's instruction hook cannot interrupt Rust code, so these functions report their own work to
+//! the [`Meter`], which enforces the script's limits. The unit is the *step*, which corresponds to
+//! about one Lua instruction.
 
 use std::cell::Cell;
 use std::fmt::Display;
@@ -152,8 +156,8 @@ impl<'a> Native<'a> {
         }
     }
 
-    pub(crate) fn bad_argument(&self, position: usize, why: impl Display) -> Error {
-        self.error(format_args!("bad argument #{position} to '{}' ({why})", self.name))
+    pub(crate) fn bad_argument(&self, position: usize, reason: impl Display) -> Error {
+        self.error(format_args!("bad argument #{position} to '{}' ({reason})", self.name))
     }
 
     fn wrong_type(&self, position: usize, expected: &str) -> Error {

@@ -100,6 +100,8 @@ impl Conversion<'_> {
         self.native.spend_bytes(bytes)
     }
 
+    /// Converts `{map = ...}` to a map and `{set = ...}` to a set. Any other table becomes an array
+    /// of its elements up to the first nil.
     fn collection(&mut self, table: &Table, depth: usize) -> Result<Reply> {
         if depth > MAX_REPLY_DEPTH {
             return Err(self.native.meter.abort(Limit::ReplyDepth));

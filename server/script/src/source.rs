@@ -40,6 +40,8 @@ pub(crate) fn check(source: &[u8], limits: &Limits) -> Result<(), Limit> {
     if source.len() > limits.source_bytes {
         return Err(Limit::Source);
     }
+
+    // Overestimate the number of branches and variables. Any comma may declare another variable.
     let mut words = 0;
     let mut branches = 0;
     let mut functions = 1;

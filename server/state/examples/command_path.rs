@@ -58,6 +58,7 @@ fn command((stamp, done): &(Stamp, Done)) -> Command<'_> {
 }
 
 impl Servers {
+    /// Brings the lookahead, the leader's view of the unapplied entries, up to date.
     #[inline(never)]
     fn look_ahead(&mut self) {
         let keystore = &self.keystores[0];
@@ -119,6 +120,8 @@ impl Servers {
     }
 }
 
+/// Builds one transaction with the commands of `template`, expanded once for each of `numbers`.
+/// `bound` is the exclusive upper bound for `?`.
 fn transaction(template: &str, numbers: std::ops::Range<u64>, bound: u64) -> Transaction {
     let mut builder = Builder::default();
     for number in numbers {
@@ -141,9 +144,9 @@ fn transaction(template: &str, numbers: std::ops::Range<u64>, bound: u64) -> Tra
 
 /// Returns the number that follows `label` in the given file of `/proc/self`.
 fn read_number(file: &str, label: &str) -> f64 {
-    let text = std::fs::read_to_string(format!("/proc/self/{file}")).expect("this is Linux");
+    let text = std::fs::read_to_string(format!("/proc/self/{file}")).expect("/proc/self should be readable (Linux only)");
     let word = text.split_once(label).and_then(|(_, rest)| rest.split_whitespace().next());
-    word.and_then(|word| word.parse().ok()).expect("the file has that number")
+    word.and_then(|word| word.parse().ok()).expect("a number should follow the label")
 }
 
 fn main() {

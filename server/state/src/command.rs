@@ -1,34 +1,44 @@
 //! The payload of a log entry, which consists of a stamp (time, format version and optional request
-//! id) and an action.
+//! id) and an action. The leader encodes it, and every server decodes it to apply the entry to its
+//! keystore.
+//!
+//! An action is a client's memcached-style *operation*, the *effects* (changes and reply) of a
+//! transaction that the leader has already run, or the cluster's own bookkeeping. In the grammar
+//! below, a leading number is a tag byte, and brackets mark optional fields.
 //!
 //! ```text
 //! command    stamp [reads] action
 //! stamp      kind:u8 clock_ms:u64 [offset_ms:u64] [session:u64 sequence:u64 behind:u32]
-//!              bit 0 of the kind: the write may be retried, so the stamp has its session, its
-//!                sequence number, and the distance back to the lowest number without a reply
-//!              bit 1: the entry has format 2, else format 1
-//!              bit 2: it has an offset; only from format 2 on
-//!              bit 3, with bit 1: the entry has format 3
-//!              bit 4, with bits 1 and 3: the entry has format 4
-//!              bit 5, with bits 1, 3 and 4: the entry has format 5
-//!              bit 6, with bits 1 and 3 to 5: the entry has format 6
-//!              bits 1 and 4 to 6, without bit 3: the entry has format 7
-//!              bits 1, 5 and 6, without bits 3 and 4: the entry has format 8
-//! reads      39 length:u32 key, at least one; only before an operation, from format 4 on
-//! action     an operation as in common/model/src/operation, or one of the cluster's own:
+//! reads      39 length:u32 key+                    since format 4, only before an operation
+//!
+//! action     operation, or one of the following:   see common/model/src/operation
 //! check      32 algorithm:u8
 //! verdict    33 index:u64 digest:u64
 //! clock      34
-//! evict      35 up_to:u64 key, at least one; in format 3 also those of other databases
-//! configure  36 a `settings::Change` as JSON
-//! effects    37 those of a transaction, as in common/model/src/transaction; from format 3 on
-//! part       38 number:u32 is_last:u8 effects: see `keystore/dataset/series.rs`; from format 4 on
-//!              From format 5 on, all but the last may have a fragment in place of effects
-//! fragment   2 left:u32 bytes of one change; `left` counts those from here to its end
-//! bundle     40 the effects of several transactions; from format 5 on
-//! resign     41 keeps:u64; from format 6 on
+//! evict      35 up_to:u64 key+                     keys of any database since format 3
+//! configure  36 json                               a `settings::Change`
+//! effects    37 changes_and_reply                  since format 3; common/model/src/transaction
+//! part       38 number:u32 is_last:u8 contents     since format 4; keystore/dataset/series.rs
+//! bundle     40 transactions                       since format 5; see `Bundle`
+//! resign     41 keeps:u64                          since format 6
 //! format 0   48 operation
+//!
+//! fragment   2 remaining_bytes:u32 bytes           see `Fragment`
 //! ```
+//!
+//! The contents of a part are encoded effects. Since format 5, any part but the last may hold a
+//! fragment instead.
+//!
+//! The stamp's `kind` byte has these bits:
+//!
+//! - Bit 0 is set if the write may be retried. The stamp then has the write's session, its sequence
+//!   number, and `behind`, the distance back to the lowest sequence number without a reply.
+//! - Bit 2 is set if the stamp has `offset_ms`, which requires format 2 or later.
+//! - Bits 1 and 3 to 6 give the entry's format version:
+//!
+//! | format | 1    | 2    | 3    | 4    | 5    | 6    | 7    | 8    |
+//! | ------ | ---- | ---- | ---- | ---- | ---- | ---- | ---- | ---- |
+//! | bits   | 0x00 | 0x02 | 0x0a | 0x1a | 0x3a | 0x7a | 0x72 | 0x62 |
 //!
 //! Integers are little-endian. The leader creates the stamp. An operation is stored exactly as the
 //! client's server or load balancer sent it.
@@ -106,7 +116,7 @@ pub enum Action<'a> {
     },
     /// Changes the cluster's settings.
     Configure {
-        /// The change as JSON, which [`change_of`] decodes.
+        /// The change as JSON, which [`decode_settings_change`] decodes.
         change: &'a [u8],
     },
     /// The last entry of a leader that has lost its majority. Does not change the state.
@@ -195,7 +205,7 @@ impl<'a> Part<'a> {
     pub fn effects(&self) -> Effects<'a> {
         match Fragment::decode(self.encoded) {
             Some(Fragment { bytes, .. }) => Effects { changes: bytes, ..Effects::default() },
-            None => Effects::decode(self.encoded).expect("they were checked"),
+            None => Effects::decode(self.encoded).expect("`Part::new` validated the effects"),
         }
     }
 
@@ -217,6 +227,7 @@ impl<'a> Part<'a> {
 /// writes.
 pub const HOUSEKEEPING_REPLY: &[u8] = b"\x07\x0cHOUSEKEEPING";
 
+// The flags in a stamp's kind byte.
 const NAMED: u8 = 1;
 const OFFSET: u8 = 4;
 
@@ -225,6 +236,7 @@ const OFFSET: u8 = 4;
 const FORMATS: [u8; NEWEST as usize + 2] =
     [0, 0, 0x02, 0x0a, 0x1a, 0x3a, 0x7a, 0x72, 0x62, 0x62 | REHEARSED];
 
+// The tag bytes that can follow the stamp.
 const CHECK: u8 = 32;
 const VERDICT: u8 = 33;
 const CLOCK: u8 = 34;
@@ -487,6 +499,7 @@ pub fn change_of(json: &[u8]) -> Result<Change, CommandError> {
     serde_json::from_slice(json).map_err(|_| CommandError::Change)
 }
 
+/// Decodes the stamp and the request id, and advances `bytes` past them.
 #[inline]
 fn take_stamp(bytes: &mut &[u8]) -> Result<(Stamp, Option<RequestId>), CommandError> {
     let short = |_| CommandError::Short;
@@ -494,6 +507,8 @@ fn take_stamp(bytes: &mut &[u8]) -> Result<(Stamp, Option<RequestId>), CommandEr
     if rehearses() {
         kind &= !REHEARSED;
     }
+
+    // The bits other than the two flags identify the format version. Format 1 has no offset.
     let format = kind & !(NAMED | OFFSET);
     let version = (1..NEWEST + 1).rev().find(|version| FORMATS[*version as usize] == format);
     let version =
@@ -519,6 +534,7 @@ fn take_stamp(bytes: &mut &[u8]) -> Result<(Stamp, Option<RequestId>), CommandEr
 }
 
 /// Several transactions of a batch that share one entry, with a single stamp, id and guard.
+/// The *guard* is the check that the state is as the leader predicted when it ran them.
 ///
 /// ```text
 /// bundle       has_guard:u8 [guard:u64] transaction, at least one
@@ -560,6 +576,8 @@ impl<'a> Bundle<'a> {
             _ => return None,
         };
         let bundle = Bundle { guard, transactions: bytes };
+
+        // Validate every transaction now, so that `unbundle` cannot fail later.
         let mut rest = bundle;
         loop {
             let (_, effects) = rest.take_first()?;
@@ -579,12 +597,12 @@ impl<'a> Command<'a> {
     pub fn unbundle(&self) -> impl Iterator<Item = Command<'a>> + use<'a> {
         let mut rest = Some(*self);
         std::iter::from_fn(move || {
-            let whole = rest.as_mut()?;
-            let Action::Bundle(bundle) = &mut whole.action else { return rest.take() };
+            let bundled = rest.as_mut()?;
+            let Action::Bundle(bundle) = &mut bundled.action else { return rest.take() };
             let (distance, effects) = bundle.take_first()?;
             let id =
-                whole.id.map(|id| RequestId { sequence: id.sequence.wrapping_add(distance), ..id });
-            Some(Command { id, action: Action::Effects(effects), ..*whole })
+                bundled.id.map(|id| RequestId { sequence: id.sequence.wrapping_add(distance), ..id });
+            Some(Command { id, action: Action::Effects(effects), ..*bundled })
         })
     }
 }

@@ -37,11 +37,11 @@ impl Packer<'_> {
         self.native.append(&mut self.out, &number.to_be_bytes()[8 - bytes..])
     }
 
-    /// Writes the header of a string, an array or a map. A length below `most` is embedded in the
-    /// code `short`. Longer lengths follow the code `long` in 2 bytes, or `long + 1` in 4 bytes.
-    fn head(&mut self, length: usize, (short, most): (u8, usize), long: u8) -> Result<()> {
+    /// Writes the header of a string, an array or a map. A length below `short_limit` is embedded
+    /// in the code `short`. Longer lengths follow the code `long` in 2 bytes, or `long + 1` in 4.
+    fn head(&mut self, length: usize, (short, short_limit): (u8, usize), long: u8) -> Result<()> {
         match length {
-            _ if length < most => self.put(short | length as u8, 0, 0),
+            _ if length < short_limit => self.put(short | length as u8, 0, 0),
             ..=0xffff => self.put(long, length as u64, 2),
             _ => self.put(long + 1, length as u64, 4),
         }
@@ -70,6 +70,8 @@ impl Packer<'_> {
         }
     }
 
+    /// Writes an integer in its shortest encoding: a fixint, `uint 8` to `uint 64` (`0xcc` to
+    /// `0xcf`), or `int 8` to `int 64` (`0xd0` to `0xd3`).
     fn integer(&mut self, number: i64) -> Result<()> {
         let (code, bytes) = match number {
             -32..=0x7f => (number as u8, 0),
@@ -85,6 +87,7 @@ impl Packer<'_> {
         self.put(code, number.cast_unsigned(), bytes)
     }
 
+    /// Writes a table as an array if its keys are exactly 1 to n, and as a map otherwise.
     fn table(&mut self, table: &Table, depth: usize) -> Result<()> {
         let (entries, greatest) = self.native.shape(table)?;
         if greatest == Some(entries) {
@@ -99,14 +102,14 @@ impl Packer<'_> {
     }
 }
 
-/// Unpacks up to `most` values starting at `offset`. If both are 0, all values are unpacked.
+/// Unpacks up to `limit` values starting at `offset`. If both are 0, all values are unpacked.
 /// Otherwise the first result is the offset of the remaining input, or -1 if none remains.
-fn unpack(native: &Native<'_>, most: i64, offset: i64) -> Result<MultiValue> {
+fn unpack(native: &Native<'_>, limit: i64, offset: i64) -> Result<MultiValue> {
     let text = native.string(1)?.as_bytes();
-    let is_all = most == 0 && offset == 0;
-    if most < 0 || offset < 0 {
+    let is_all = limit == 0 && offset == 0;
+    if limit < 0 || offset < 0 {
         let text =
-            format!("Invalid request to unpack with offset of {offset} and limit of {most}.");
+            format!("Invalid request to unpack with offset of {offset} and limit of {limit}.");
         return Err(native.error(text));
     }
     let length = text.len();
@@ -115,7 +118,7 @@ fn unpack(native: &Native<'_>, most: i64, offset: i64) -> Result<MultiValue> {
     })?;
     let mut unpacker = Unpacker { native, rest };
     let mut results = MultiValue::new();
-    while !unpacker.rest.is_empty() && (is_all || (results.len() as i64) < most) {
+    while !unpacker.rest.is_empty() && (is_all || (results.len() as i64) < limit) {
         native.add_result(&mut results, unpacker.value(0)?)?;
     }
     match unpacker.rest.len() {
@@ -153,6 +156,7 @@ impl<'a> Unpacker<'a> {
         }
     }
 
+    /// Reads one value. `depth` is the number of arrays and maps that enclose it.
     fn value(&mut self, depth: usize) -> Result<Value> {
         self.native.spend(1)?;
         let code = self.number(1)? as u8;
@@ -178,6 +182,7 @@ impl<'a> Unpacker<'a> {
         }))
     }
 
+    /// Reads the array or map whose type code, `code`, has just been consumed.
     fn table(&mut self, code: u8, depth: usize) -> Result<Value> {
         if depth > MAX_NESTING {
             return Err(self.native.meter.abort(Limit::Nesting));

@@ -11,6 +11,7 @@ use crate::native::Native;
 /// The same limit as in Lua.
 const MAX_CAPTURES: usize = 32;
 
+/// A capture of the match in progress. The numbers are byte offsets into the text.
 #[derive(Clone, Copy)]
 enum Capture {
     /// A capture whose `)` has not been reached yet.
@@ -20,6 +21,7 @@ enum Capture {
     Position(usize),
 }
 
+/// Matches one pattern against one text, for `string.find`, `match`, `gmatch` and `gsub`.
 pub(super) struct Matcher<'a> {
     native: &'a Native<'a>,
     text: &'a [u8],
@@ -137,6 +139,8 @@ impl<'a> Matcher<'a> {
         depth: usize,
     ) -> Result<Option<usize>> {
         let mut end = at;
+
+        // `-` is lazy: it tries the fewest repetitions first.
         if repeat == b'-' {
             loop {
                 let found = self.attempt(end, rest, depth + 1)?;
@@ -146,6 +150,8 @@ impl<'a> Matcher<'a> {
                 end += 1;
             }
         }
+
+        // `?`, `*` and `+` are greedy: take as many bytes as possible, then backtrack one by one.
         while (repeat != b'?' || end == at) && self.is_at(end, class)? {
             end += 1;
         }
@@ -157,6 +163,7 @@ impl<'a> Matcher<'a> {
         Ok(None)
     }
 
+    /// Starts the capture `new` and matches `rest`. Removes the capture again if that fails.
     fn open(
         &mut self,
         new: Capture,
@@ -175,6 +182,8 @@ impl<'a> Matcher<'a> {
         Ok(found)
     }
 
+    /// Ends the innermost open capture at `at` and matches `rest`. Reopens the capture if that
+    /// fails.
     fn close(&mut self, at: usize, rest: &[u8], depth: usize) -> Result<Option<usize>> {
         let innermost = self.captures.iter().enumerate().rev().find_map(|(index, it)| match it {
             Capture::Open(start) => Some((index, *start)),

@@ -22,22 +22,25 @@ pub(super) fn add(math: &Library<'_>, state: &Arc<RunState>) -> Result<()> {
     let state = Arc::clone(state);
     math.add("random", move |native| {
         let fraction = next(native, &state);
-        let (least, most) = match native.arguments.len() {
+        let (low, high) = match native.arguments.len() {
             0 => return Ok(fraction),
             1 => (1, native.integer(1)?),
             2 => (native.integer(1)?, native.integer(2)?),
             _ => return Err(native.error("wrong number of arguments")),
         };
-        if least > most {
+        if low > high {
             return Err(native.bad_argument(native.arguments.len(), "interval is empty"));
         }
-        Ok((fraction * (most as f64 - least as f64 + 1.0)).floor() + least as f64)
+        Ok((fraction * (high as f64 - low as f64 + 1.0)).floor() + low as f64)
     })
 }
 
 /// Returns the next random number, which is at least 0 and less than 1.
 fn next(native: &Native<'_>, state: &RunState) -> f64 {
     let mut last = state.random.load(Relaxed);
+
+    // The script has not called `math.randomseed`. Pick a random seed, or a reproducible one if the
+    // meter counts steps instead of real time.
     if last == 0 {
         let mut hasher = match native.meter.ignores_the_clock() {
             true => DefaultHasher::new(),
@@ -46,6 +49,8 @@ fn next(native: &Native<'_>, state: &RunState) -> f64 {
         hasher.write_u64(state.runs.load(Relaxed));
         last = hasher.finish();
     }
+
+    // Advance the linear congruential generator of `lrand48`, whose output is the top 31 bits.
     let next = last.wrapping_mul(0x5_DEEC_E66D).wrapping_add(0xB) % SEEDED;
     state.random.store(SEEDED | next, Relaxed);
     ((next >> 17) % i32::MAX as u64) as f64 / f64::from(i32::MAX)

@@ -1,4 +1,8 @@
-//! The `redis` library.
+//! The `redis` table that Lua scripts see: `redis.call`, `redis.error_reply`, `redis.sha1hex` and
+//! so on.
+//!
+//! This crate does not execute commands. `redis.call` passes them to a callback, which
+//! [`with_commands`] installs for the duration of one run.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -33,8 +37,8 @@ const PROTECTED: LightUserData = LightUserData(std::ptr::dangling_mut());
 
 const WRONG_ARGUMENTS: &str = "ERR wrong number or type of arguments";
 
-/// Command arguments of up to `SHORT_WORD_BYTES` share one buffer, which is created with
-/// `USUAL_WORD_BYTES` of capacity per argument.
+/// Command arguments of up to `MAX_SHORT_ARG_BYTES` share one buffer, which is created with
+/// `TYPICAL_ARG_BYTES` of capacity per argument.
 const SHORT_WORD_BYTES: usize = 128;
 const USUAL_WORD_BYTES: usize = 32;
 
@@ -50,8 +54,8 @@ pub(super) fn add(redis: &Library<'_>, helpers: &Library<'_>, state: &Arc<RunSta
     helpers.table.set("protected", PROTECTED)?;
     redis.table.set("REDIS_VERSION", REDIS_VERSION)?;
     CONSTANTS.into_iter().try_for_each(|(name, value)| redis.table.set(name, value))?;
-    let of_run = Arc::clone(state);
-    redis.add("call", move |native| call(native, &of_run))?;
+    let call_state = Arc::clone(state);
+    redis.add("call", move |native| call(native, &call_state))?;
     redis.add("error_reply", error_reply)?;
     redis.add("status_reply", |native| match (native.arguments.len(), native.value(1)) {
         (1, text @ Value::String(_)) => native.new_record("ok", text.clone()),
@@ -121,24 +125,24 @@ fn call(native: &Native<'_>, state: &RunState) -> Result<Value> {
 fn words(native: &Native<'_>, skipped: usize) -> Result<Option<Vec<Bytes>>> {
     let mut words = Vec::with_capacity(native.arguments.len());
     let mut bytes = 0;
-    let mut short = BytesMut::with_capacity(USUAL_WORD_BYTES * native.arguments.len());
+    let mut shared_buffer = BytesMut::with_capacity(USUAL_WORD_BYTES * native.arguments.len());
     for argument in native.arguments.iter().skip(skipped) {
-        let word = match (argument, as_number(argument)) {
+        let arg = match (argument, as_number(argument)) {
             (Value::String(string), _) => match &*string.as_bytes() {
                 long if long.len() > SHORT_WORD_BYTES => Bytes::copy_from_slice(long),
-                word => {
-                    short.extend_from_slice(word);
-                    short.split().freeze()
+                arg => {
+                    shared_buffer.extend_from_slice(arg);
+                    shared_buffer.split().freeze()
                 }
             },
             (_, Some(number)) => numbers::argument(number).into(),
             _ => return Ok(None),
         };
-        bytes += word.len();
+        bytes += arg.len();
         // `allow` accepts a quarter of the memory limit, so the arguments may use three quarters in
         // total. This leaves space for the longest allowed string and other arguments.
         native.allow(bytes / 3)?;
-        words.push(word);
+        words.push(arg);
     }
     native.spend_bytes(bytes)?;
     Ok(Some(words))

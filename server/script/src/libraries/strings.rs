@@ -1,4 +1,5 @@
-//! Metered replacements for the Lua functions that search strings or build long ones.
+//! Replacements for the Lua functions that search strings or build long ones. Lua's own versions
+//! cannot be interrupted, whereas these check the script's time and memory limits as they work.
 
 use std::ops::Range;
 
@@ -92,7 +93,7 @@ fn next_match(native: &Native<'_>) -> Result<MultiValue> {
 fn gsub(native: &Native<'_>) -> Result<(Value, i64)> {
     let text = native.string(1)?.as_bytes();
     let pattern = native.string(2)?.as_bytes();
-    let most = native.integer_or(4, i64::MAX)?;
+    let max_matches = native.integer_or(4, i64::MAX)?;
     let Some(replacement) = native.text_of(native.value(3))?.map(|it| it.as_bytes()) else {
         return Err(native.bad_argument(3, "string/function/table expected"));
     };
@@ -101,10 +102,13 @@ fn gsub(native: &Native<'_>) -> Result<(Value, i64)> {
     let mut matches = 0;
     let mut copied = 0;
     let mut from = 0;
-    while matches < most
+    while matches < max_matches
         && let Some(found) = matcher.find(from)?
     {
         native.append(&mut out, &text[copied..found.start])?;
+
+        // Expand the replacement. `%0` is the entire match, `%1` to `%9` are captures, and `%`
+        // before any other character stands for that character.
         let mut rest = &*replacement;
         while let Some(percent) = memchr::memchr(b'%', rest) {
             native.append(&mut out, &rest[..percent])?;
@@ -120,6 +124,8 @@ fn gsub(native: &Native<'_>) -> Result<(Value, i64)> {
             rest = rest.get(percent + 2..).unwrap_or_default();
         }
         native.append(&mut out, rest)?;
+
+        // Advance by at least one byte, so that an empty match is not found again.
         (matches, copied, from) = (matches + 1, found.end, found.end.max(found.start + 1));
         if matcher.is_anchored {
             break;
@@ -138,6 +144,7 @@ fn rep(native: &Native<'_>) -> Result<Value> {
     native.new_string(text.repeat(count))
 }
 
+/// Returns a copy of the first argument, a string, with `change` applied to its bytes.
 fn changed(native: &Native<'_>, change: fn(&mut [u8])) -> Result<Value> {
     let mut bytes = native.string(1)?.as_bytes().to_vec();
     change(&mut bytes);

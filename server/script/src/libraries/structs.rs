@@ -44,6 +44,7 @@ impl<'a> Format<'a> {
         Format { native, rest, is_big_endian: false, alignment: 1 }
     }
 
+    /// Consumes the decimal number after a format letter, or returns `default` if there is none.
     fn number_or(&mut self, default: usize) -> Result<usize> {
         let (digits, rest) =
             self.rest.split_at(self.rest.iter().take_while(|it| it.is_ascii_digit()).count());
@@ -82,14 +83,16 @@ impl<'a> Format<'a> {
                     continue;
                 }
             };
-            // If the size is not a power of 2, the result is not a multiple of it. Valkey behaves
-            // the same way.
+
+            // Align the field to its size, or to the format's alignment if that is smaller. If the
+            // size is not a power of 2, the result is not a multiple of it, as in Valkey.
             let mask = size.min(self.alignment) - 1;
             return Ok(Some((kind, offset + ((mask + 1 - (offset & mask)) & mask), size)));
         }
         Ok(None)
     }
 
+    /// Applies a format character that sets the byte order or the alignment. Spaces are ignored.
     fn set(&mut self, letter: u8) -> Result<()> {
         match letter {
             b' ' => {}
@@ -103,8 +106,8 @@ impl<'a> Format<'a> {
                 }
             },
             other => {
-                let why = format!("invalid format option '{}'", other.escape_ascii());
-                return Err(self.native.bad_argument(1, why));
+                let message = format!("invalid format option '{}'", other.escape_ascii());
+                return Err(self.native.bad_argument(1, message));
             }
         }
         Ok(())
@@ -161,6 +164,9 @@ fn unpack(native: &Native<'_>) -> Result<MultiValue> {
     let too_short = || native.bad_argument(2, "data string too short");
     while let Some((kind, start, mut size)) = format.next(offset)? {
         let rest = data.get(start..).ok_or_else(too_short)?;
+
+        // Two fields have no size in the format. `s` extends to the next zero byte, and `c0`
+        // consumes the previously unpacked value as its size.
         if kind == Field::Terminated {
             let end = memchr::memchr(0, rest);
             size = 1 + end.ok_or_else(|| native.error("unfinished string in data"))?;

@@ -1,4 +1,9 @@
 //! The entire state as of one entry: freezing it for a checkpoint, and restoring it from one.
+//!
+//! The hash table of items is divided into *groups*, each of which holds several *shards*. A
+//! [`Frozen`] snapshot shares the groups with the live keystore instead of copying their items, and
+//! a [`Restorer`] rebuilds them. The *sums* are running totals of the items' count, memory and
+//! content hashes.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -233,7 +238,7 @@ impl LivingGroup {
     }
 }
 
-/// A counter of the memory that snapshots keep alive. See [`Frozen::kept`].
+/// A counter of the memory that snapshots keep alive. See [`Frozen::retained_bytes`].
 #[derive(Clone)]
 pub struct Kept {
     counter: Arc<AtomicU64>,
@@ -279,6 +284,7 @@ impl Restorer {
     /// `group`.
     pub fn put(&mut self, group: Option<usize>, bytes: &[u8]) -> Result<(), &'static str> {
         let (item, tree) = match self.growing.take() {
+            // A new item. Unless it has a tree, whose pieces follow, it is already complete.
             None => {
                 let usage = UsageCell::default();
                 let item = ItemRef::decode(bytes, &usage).ok_or("these bytes are no item")?;
@@ -293,6 +299,8 @@ impl Restorer {
                 (item, tree)
             }
         };
+
+        // The item records the totals of its complete tree, which show whether more pieces follow.
         match item.borrowed().totals() {
             Some(totals) if totals == tree.totals() => {
                 self.insert(group, NewItem::Boxed(Item::copy_of(item.borrowed(), Some(&tree))))

@@ -70,5 +70,5 @@ impl Digest {
 
 /// Encodes the settings for a checkpoint. Returns `None` if they have never been changed.
 pub fn encode_settings(settings: &ClusterSettings) -> Option<Vec<u8>> {
-    (settings.version() > 0).then(|| serde_json::to_vec(settings).expect("they are plain data"))
+    (settings.version() > 0).then(|| serde_json::to_vec(settings).expect("settings are valid JSON"))
 }

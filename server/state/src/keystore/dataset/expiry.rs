@@ -33,7 +33,7 @@ use crate::keystore::items::{BYTES_PER_SLOT, Due, HashedKey, Item, ItemRef, SHAR
 const SLOTS_PER_LOCK: usize = 8;
 
 /// The number of items that one call to `advance_frontier` adds to the sums of their expiry steps.
-/// Each item costs `SLOTS_PER_SUMMED`.
+/// Each item costs `SLOTS_PER_FRONTIER_ITEM`.
 const SUMMED_AT_A_TIME: usize = if cfg!(test) { 2 } else { 32 };
 const SLOTS_PER_SUMMED: usize = 4;
 
@@ -83,10 +83,14 @@ impl Dataset {
         if clock_ms <= self.keyspace.position.alive.clock_ms {
             return;
         }
+
+        // Complete the sums of the steps that are about to end.
         while let Some(frontier) = self.keyspace.sums.frontier_before(clock_ms) {
             let cost = self.advance_frontier(frontier);
             self.budget.extend(cost);
         }
+
+        // Record the expiry events now, while the old clock still shows the items as live.
         if self.indexes.deadlines.next_ms().is_some_and(|next_ms| next_ms <= clock_ms) {
             let deadlines = &mut self.indexes.deadlines;
             let source =
@@ -99,6 +103,8 @@ impl Dataset {
         self.feeds.prepared = None;
         self.indexes.deadlines.skip_to(clock_ms);
         self.keyspace.position.alive.clock_ms = clock_ms;
+
+        // Subtract each ended step from the totals. Its items stay in the table until the sweep.
         while let Some(sum) = self.keyspace.sums.expire(clock_ms) {
             self.keyspace.position.sum.subtract(sum);
             self.sweeper.dead = self.sweeper.dead.saturating_add(sum.items);
@@ -124,6 +130,9 @@ impl Dataset {
         } else if db == SCRIPTS_DB {
             self.indexes.script_cache.clear(&mut self.sweeper.garbage);
         }
+
+        // Recording the index of the flush hides all older items at once. Clearing the database's
+        // sums also drops the locks from them, so add those back.
         Arc::make_mut(&mut self.keyspace.tombstones).clear(database);
         *self.keyspace.position.alive.flushed.entry(database) = self.keyspace.position.applied;
         let sum = self.keyspace.sums.clear(database);
@@ -175,14 +184,15 @@ impl Dataset {
         items.filter(|item| item.view().is_lock()).map(ItemRef::to_item).collect()
     }
 
+    /// Moves the deadlines of all items and hash fields, and any delayed flush, `by_ms` later.
     pub(crate) fn postpone(&mut self, by_ms: u64) {
         // Round up, because deadlines in format 1 are whole steps.
         let by_ms = by_ms.next_multiple_of(EXPIRY_STEP_MS);
         let groups = self.keyspace.table.occupied_groups().flat_map(|(_, group)| group.items());
-        let mortal =
+        let expiring =
             groups.filter(|item| item.deadline_ms() != 0 || item.field_deadlines().is_some());
         let keys: Vec<(Db, Box<[u8]>)> =
-            mortal.map(|item| (self.keyspace.table.db_of(item), item.key().into())).collect();
+            expiring.map(|item| (self.keyspace.table.db_of(item), item.key().into())).collect();
         for (db, key) in keys {
             let hash = self.keyspace.table.hash_in(db, &key);
             let at = HashedKey { db, key: &key, hash };
@@ -207,21 +217,22 @@ impl Dataset {
         self.store(None, hash, head, NewValue::Whole(&tree.totals().encode()));
     }
 
-    /// Sweeps the next shard. Returns the cost in slots.
+    /// Frees the expired, flushed and prefix-deleted items in the next shard of the table. Returns
+    /// the cost in slots.
     pub(crate) fn sweep_shard(&mut self) -> usize {
         let swept =
             self.keyspace.table.sweep(self.sweeper.swept, |item| !self.keyspace.keeps(item));
         let mut cost = swept.looked.max(1);
         for &hash in &swept.gone {
             let keyspace = &self.keyspace;
-            let is_it =
+            let is_dead_item =
                 |item: ItemRef<'_>| !keyspace.keeps(item) && keyspace.table.hash_of(item) == hash;
-            let Some((place, item)) = keyspace.table.find(hash, is_it) else { continue };
+            let Some((place, item)) = keyspace.table.find(hash, is_dead_item) else { continue };
             cost += 1 + item.encoded_bytes() / BYTES_PER_SLOT;
-            let why = keyspace.position.alive.why_gone(item);
-            let is_unread = why != Missing::Absent && !item.usage.get().was_read();
+            let reason = keyspace.position.alive.why_gone(item);
+            let is_unread = reason != Missing::Absent && !item.usage.get().was_read();
             self.sweeper.reclaimed.unread += u64::from(is_unread);
-            self.indexes.miss_reasons.note(hash, why);
+            self.indexes.miss_reasons.note(hash, reason);
             self.remove_at(place);
         }
         self.keyspace.table.swept(&swept);

@@ -1,5 +1,8 @@
 //! The dataset: the items, together with the indexes and feeds that must be updated when items
 //! change. Sessions are handled elsewhere.
+//!
+//! The *feeds* are the event history for watches and the message ring for subscribers. The *sweep*
+//! is a background pass over the table, one shard at a time, that frees expired and flushed items.
 
 pub(super) mod digest;
 pub(super) mod eviction;
@@ -101,8 +104,8 @@ impl Dataset {
         let Some(item) = self.keyspace.table.get(hash, key).filter(|item| item.is_plain()) else {
             return Err(self.indexes.miss_reasons.why(hash));
         };
-        let is_seen = self.keyspace.shows(item) || also(item);
-        if is_seen { Ok(item) } else { Err(self.keyspace.position.alive.why_gone(item)) }
+        let is_visible = self.keyspace.shows(item) || also(item);
+        if is_visible { Ok(item) } else { Err(self.keyspace.position.alive.why_gone(item)) }
     }
 }
 
@@ -151,6 +154,7 @@ pub struct Reclaimed {
     pub unread: u64,
 }
 
+/// The progress and counters of the background sweep. None of this is replicated.
 #[derive(Default)]
 pub(crate) struct Sweeper {
     /// The number of expired and flushed items that are still in the table.
@@ -159,7 +163,7 @@ pub(crate) struct Sweeper {
     pub(crate) expired: u64,
     /// The number of shards swept so far, across all rounds.
     pub(crate) swept: usize,
-    /// The sweep defragments items until `swept` reaches this value.
+    /// The sweep defragments items until `swept_shards` reaches this value.
     pub(crate) defragments_until: usize,
     /// The number of items that defragmentation has moved, and the number that it could not move.
     pub(crate) moves: [u64; 2],

@@ -1,5 +1,8 @@
 //! The rules for how a write changes items. The keystore and the lookahead (the leader's view of
 //! entries that are not yet applied) both run this code, so they always agree.
+//!
+//! A large collection or string is stored as a [`Tree`] of entries. A transaction changes a tree
+//! with *splices*, each of which replaces a range of entries. A *token* is an item's cas value.
 
 use bytes::Bytes;
 use collections::types::Chunks;
@@ -64,8 +67,10 @@ pub(crate) trait WriteTarget {
     /// `None`.
     fn wipe(&mut self, prefix: Option<&[u8]>);
 
+    /// Schedules a flush of database 0 for the time `at_ms`.
     fn flush_at(&mut self, at_ms: u64);
 
+    /// Swaps databases.
     fn swap(&mut self, swap: Swap<'_>);
 
     /// Publishes a message. No item is changed.
@@ -128,6 +133,8 @@ pub(crate) trait WriteTarget {
         let has_collection = old.is_some_and(|it| !it.is_plain());
         match change {
             Change::Keep => {}
+            // The operation saw no item, but the key holds one that memcached clients cannot see.
+            // Only `set` may overwrite that item.
             Change::Put { .. }
                 if has_collection && stamp.version >= COLLECTIONS && !operation.is_set() =>
             {
@@ -169,6 +176,9 @@ pub(crate) trait WriteTarget {
         if more.is_empty() || length + more.len() < Chunks::LEAST_BYTES {
             return self.store(event, at.hash, head, NewValue::Appended(more));
         }
+
+        // The string is long enough for chunks. Append to a clone of its tree only to learn the
+        // splices, then drop the clone so that the item's own tree can be changed in place.
         let mut chunks = Chunks(Journaled::new(self.shared_tree(at), Some(Default::default())));
         chunks.write(length, more);
         let encoded = chunks.0.encoded_splices().into_owned();
@@ -188,6 +198,8 @@ pub(crate) trait WriteTarget {
         let old = old.without_bytes();
         let event = (old.deadline_ms != deadline_ms).then_some(EventKind::Deadline);
         let head = ItemView { key: at.key, deadline_ms, marks: marks.unwrap_or(old.marks), ..old };
+
+        // Move a long value out of the item, so that later metadata changes need not copy it.
         let may_detach = self.dataset().keyspace.position.version >= LARGE_VALUES;
         if is_long && may_detach {
             let tree = detached::detach(self.item(at).map_or(b"", |old| old.view().value));
@@ -199,24 +211,26 @@ pub(crate) trait WriteTarget {
 
     /// Applies one change of a transaction. `hash` is the hash of the change's key.
     #[inline(always)]
-    fn edit(&mut self, Effect { db, key, edit }: Effect<'_>, hash: u64, of: &mut EditContext) {
+    fn edit(&mut self, Effect { db, key, edit }: Effect<'_>, hash: u64, context: &mut EditContext) {
         let at = HashedKey { db, key, hash };
         match edit {
             Edit::Remove => self.delete(at),
             Edit::Deadline(deadline_ms) => self.mark(at, deadline_ms, None),
             Edit::Put(put @ Put { deadline_ms, item_type, flags, token, .. }) => {
-                let cas = self.take_token(of, token);
+                let cas = self.take_token(context, token);
                 let head =
                     ItemView { db, key, item_type, flags, cas, deadline_ms, ..ItemView::default() };
                 if (put.front, put.back) == (0, 0) {
                     let value = NewValue::Whole(put.middle);
                     return self.store(Some(EventKind::Set), hash, head, value);
                 }
+
+                // The new value reuses the first `front` and last `back` bytes of the old one.
                 let value = put.value(self.item(at).map_or(b"", |old| old.view().value));
                 self.store(Some(EventKind::Set), hash, head, NewValue::Whole(&value));
             }
-            Edit::Hold => of.held.push(self.shared_tree(at)),
-            Edit::Splice(spliced) => self.splice(at, &spliced, of),
+            Edit::Hold => context.held.push(self.shared_tree(at)),
+            Edit::Splice(spliced) => self.splice(at, &spliced, context),
             Edit::Swap(swap) => self.swap(swap),
             Edit::Configure(value) => self.set_by_client(key, value),
             Edit::Publish(audience, payload) => self.publish(audience, key, payload),
@@ -226,19 +240,19 @@ pub(crate) trait WriteTarget {
     /// Applies a transaction's splices to the tree that `spliced.base` selects, and stores the
     /// result under `at`. Only the last splices for an item produce an event.
     #[inline(never)]
-    fn splice(&mut self, at: HashedKey<'_>, spliced: &Spliced<'_>, of: &mut EditContext) {
+    fn splice(&mut self, at: HashedKey<'_>, spliced: &Spliced<'_>, context: &mut EditContext) {
         let Spliced { deadline_ms, item_type, flags, token, base, is_last, splices, .. } = *spliced;
         let HashedKey { db, key, hash } = at;
-        let cas = self.take_token(of, token);
+        let cas = self.take_token(context, token);
         let head = ItemView { db, key, item_type, flags, cas, deadline_ms, ..ItemView::default() };
         let mut tree = match base {
             Base::Empty => Tree::default(),
             Base::Own if item_type == ItemType::String => self.own_tree(at, splices),
             Base::Own if is_last && self.defer(head, splices) => return,
             Base::Own => self.take_tree(at, splices).unwrap_or_default(),
-            Base::Held(number) => of.held.get_mut(number).map(std::mem::take).unwrap_or_default(),
+            Base::Held(number) => context.held.get_mut(number).map(std::mem::take).unwrap_or_default(),
         };
-        self.edit_tree(&mut tree, splices, of.owner.as_ref());
+        self.edit_tree(&mut tree, splices, context.owner.as_ref());
         self.store_tree(is_last.then_some(EventKind::Set), hash, head, &tree);
     }
 
@@ -277,9 +291,11 @@ pub(crate) trait WriteTarget {
         }
     }
 
+    /// Converts `token`, which is relative to the start of the transaction, to a cas token, and
+    /// raises the counter to at least that value.
     #[inline]
-    fn take_token(&mut self, of: &EditContext, token: u32) -> u64 {
-        let cas = of.cas_counter + u64::from(token);
+    fn take_token(&mut self, context: &EditContext, token: u32) -> u64 {
+        let cas = context.cas_counter + u64::from(token);
         *self.last_token() = cas.max(*self.last_token());
         cas
     }

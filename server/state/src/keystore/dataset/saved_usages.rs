@@ -49,11 +49,12 @@ impl SavedUsages {
     pub(crate) fn decode(mut bytes: Bytes, keyspace: &Keyspace) -> Option<Self> {
         let seed = bytes.try_get_u64_le().ok()?;
         let applied = bytes.try_get_u64_le().ok()?;
-        let fits =
+        let is_valid =
             seed == keyspace.table.hasher().seed() && bytes.len().is_multiple_of(RECORD_BYTES);
-        fits.then_some(SavedUsages { applied, records: bytes })
+        is_valid.then_some(SavedUsages { applied, records: bytes })
     }
 
+    /// Returns whether usages remain to be restored and the server has caught up to their index.
     #[inline]
     pub(crate) fn is_due(&self, keyspace: &Keyspace) -> bool {
         !self.records.is_empty() && keyspace.position.applied >= self.applied
@@ -68,6 +69,7 @@ impl SavedUsages {
             if let Some(item) = keyspace.table.get_by_hash(hash)
                 && item.index() <= self.applied
             {
+                // If the item has been read since the restart, count that on top of the old usage.
                 let was_read = item.usage.get().was_read();
                 item.usage.set(if was_read {
                     usage.after_use(keyspace.now_ms(), true)

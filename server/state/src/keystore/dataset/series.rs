@@ -40,6 +40,7 @@ pub(crate) struct Series {
     applying: Option<Applying>,
 }
 
+/// The state of a complete series whose parts are being applied.
 pub(crate) struct Applying {
     pub(crate) id: Option<RequestId>,
     context: EditContext,
@@ -67,6 +68,8 @@ impl Applying {
         if fragment.left > fragment.bytes.len() {
             return;
         }
+
+        // The change is complete. Hand its buffer to the message ring or the tree without copying.
         let collected = std::mem::take(&mut self.collected);
         let first = effects_in(&collected).iter().next();
         if let Some(Effect { key, edit: Edit::Publish(audience, payload), .. }) = first {
@@ -112,13 +115,13 @@ impl Series {
 
     /// Applies the next part. After the last part, returns the request id and the complete reply.
     pub(crate) fn apply_next(&mut self, data: &mut Dataset) -> Option<Applying> {
-        let applying = self.applying.as_mut().expect("an entry is unfinished");
-        let encoded = self.parts.pop_front().expect("the last part finishes it");
+        let applying = self.applying.as_mut().expect("a series should be in progress");
+        let encoded = self.parts.pop_front().expect("a series in progress should have a part left");
         if let Some(fragment) = Fragment::decode(&encoded) {
             applying.collect(fragment, data);
             return None;
         }
-        let effects = Effects::decode(&encoded).expect("they were checked");
+        let effects = Effects::decode(&encoded).expect("parts are validated when decoded");
         applying.apply(&effects, data);
         if applying.reply.is_empty() {
             // The reply follows all changes and is split into pieces of equal length. Reserve space

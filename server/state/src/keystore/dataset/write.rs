@@ -1,4 +1,8 @@
 //! Changes individual items in the table and keeps the sums and indexes consistent with them.
+//!
+//! This is the storage side of [`WriteTarget`], whose rules are in `rules.rs`. The *sums* are
+//! running totals of the live items' count, memory and content hashes. A *dead* item has expired or
+//! been flushed, and stays in the table until the background sweep frees it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -71,6 +75,8 @@ impl WriteTarget for Dataset {
     fn take_tree(&mut self, at: HashedKey<'_>, splices: Splices<'_>) -> Option<Tree> {
         let table = &mut self.keyspace.table;
         let place = table.place_of(at.hash, at.key)?;
+
+        // Move the tree out only if neither the history nor a snapshot needs the old version.
         if self.feeds.history.needs(table.at(place)) {
             self.feeds.history.versions.expect(splices);
         } else if let Some(item) = table.boxed_mut(place) {
@@ -112,6 +118,9 @@ impl WriteTarget for Dataset {
         let usage = old.usage.after_use(self.keyspace.now_ms(), false);
         let Dataset { keyspace, indexes, feeds, sweeper, scratch, budget, .. } = self;
         let table = &mut keyspace.table;
+
+        // Try to overwrite the old item in place. That requires a value that does not build on the
+        // old one, and an old item that neither the history nor a snapshot needs.
         let is_whole = matches!(value, NewValue::Whole(_) | NewValue::Number(_));
         let overwritten = place.filter(|place| {
             let overwrite = |item: &mut Item| {
@@ -119,9 +128,14 @@ impl WriteTarget for Dataset {
             };
             is_whole && !old.is_needed && table.boxed_mut(*place).is_some_and(overwrite)
         });
+
+        // Otherwise build a new item. In both cases, `item` is the result of the write.
         let previous = place.map(|place| table.at(place));
         let new = overwritten.is_none().then(|| scratch.following(previous, (&head, usage), value));
-        let item = new.as_ref().map(NewItem::borrowed).or(previous).expect("one of them is there");
+        let item = new.as_ref().map(NewItem::borrowed).or(previous).expect("new or overwritten item");
+
+        // If an old item is about to be replaced, save its version for the history if needed, and
+        // count its memory if a snapshot keeps it alive.
         if let Some((place, previous)) = place.zip(previous).filter(|_| new.is_some()) {
             if old.is_needed {
                 let next = Some(item).filter(|_| event.is_some());
@@ -133,6 +147,8 @@ impl WriteTarget for Dataset {
                 sweeper.keep(previous);
             }
         }
+
+        // Update the indexes and the history, then the table, and finally the sums.
         indexes.stored(hash, item, &head.item, old.indexed);
         if let Some(kind) = event {
             let new =
@@ -195,9 +211,9 @@ impl Dataset {
     }
 
     #[inline(always)]
-    pub(crate) fn apply_effect(&mut self, effect: Effect<'_>, hash: u64, of: &mut EditContext) {
+    pub(crate) fn apply_effect(&mut self, effect: Effect<'_>, hash: u64, context: &mut EditContext) {
         self.budget.extend(SLOTS_PER_CHANGE);
-        self.edit(effect, hash, of);
+        self.edit(effect, hash, context);
         if matches!(effect.edit, Edit::Remove) {
             // Record the removal with this entry's index, as if the item had been stored now. The
             // same transaction may have created the item, and `WATCH` must notice that.
@@ -220,6 +236,9 @@ impl Dataset {
             Target::Items(keys) => packed_keys(keys).collect(),
             Target::Prefix(_) | Target::All(_) | Target::Session(_) => Vec::new(),
         };
+
+        // Derive the notifications by comparing each key before and after the operation. A new cas
+        // token shows that a value was stored.
         let before: BTreeMap<_, _> =
             keys.into_iter().map(|key| (key, deadline_of(self, key))).collect();
         let last_token = *self.last_token();
@@ -233,12 +252,12 @@ impl Dataset {
         outcome
     }
 
-    /// Removes an item. If clients could see it, records the event `why` in the history.
-    pub(crate) fn remove(&mut self, why: EventKind, hash: u64, key: &[u8]) {
+    /// Removes an item. If clients could see it, records `event` in the history.
+    pub(crate) fn remove(&mut self, event: EventKind, hash: u64, key: &[u8]) {
         self.indexes.miss_reasons.note(hash, Missing::Absent);
         if let Some((place, item)) = self.keyspace.table.find(hash, |item| item.key() == key) {
             if self.keyspace.shows(item) {
-                self.feeds.history.removed(why, self.keyspace.table.db_of(item), key);
+                self.feeds.history.removed(event, self.keyspace.table.db_of(item), key);
             }
             self.remove_at(place);
         }
@@ -315,6 +334,9 @@ impl Dataset {
         // Record a gap in the event history of each swapped database. A watch fails when it reaches
         // the gap, so no watcher sees the temporary removal of the locks above.
         swap.changed().for_each(|db| self.feeds.history.leave_out_database(db as u8));
+
+        // Discard the key index if it covers a swapped database. The first byte of its prefix is
+        // the database number.
         let is_swapped = |prefix: &[u8]| {
             prefix.first().is_none_or(|&db| swap.origin(db.into()) != u16::from(db))
         };

@@ -84,6 +84,9 @@ impl Expiries {
         let ExpirySource { keyspace, deadlines, budget } = source;
         let mut left =
             deadlines.starting_at(self.next).take_while(|due| due.ms <= self.clock_ms).peekable();
+
+        // Collect all items that share a deadline into `found`, then record them in sorted order
+        // before moving on to the next deadline.
         for _ in 0..steps {
             if let Some(due) = left.next_if(|due| self.found.is_empty() || due.ms == self.found_ms)
             {

@@ -74,6 +74,9 @@ impl Feeds {
                 .nth(steps.saturating_sub(1) / 2)
                 .is_none()
         };
+
+        // There is nothing to prepare if the expiries are not recorded, or if they are few enough
+        // to be recorded within the budget when the entry is applied.
         if prepared.is_none() && (!self.records_expiries(&source, stamp.clock_ms) || are_few()) {
             return;
         }
@@ -88,6 +91,7 @@ impl Feeds {
         self.prepared = Some(prepared);
     }
 
+    /// Takes the prepared feeds, or discards them if they were prepared for a different entry.
     fn take_prepared(&mut self, index: u64, clock_ms: u64) -> Option<Box<Prepared>> {
         self.prepared
             .take()

@@ -12,7 +12,8 @@ use super::ring::Ring;
 use crate::keystore::items::{ItemRef, Keyspace};
 
 /// Calls `notify` with the notifications for one changed key. `deadlines` holds the deadlines of
-/// the old and the new item, with `None` where there is no item.
+/// the old and the new item, with `None` where there is no item. `stored_as` is the event name
+/// from [`event_of`] if the operation stored a value.
 pub(crate) fn notify_change(
     deadlines: [Option<u64>; 2],
     stored_as: Option<&str>,
@@ -30,6 +31,8 @@ pub(crate) fn notify_change(
     if let Some(event) = stored_as {
         notify(Class::String, event);
     }
+
+    // A `set` implicitly clears the deadline, so only a deadline other than 0 is a change there.
     let kept_ms = if stored_as == Some("set") { 0 } else { old_ms };
     if new_ms != kept_ms {
         notify(Class::Generic, if new_ms == 0 { "persist" } else { "expire" });

@@ -5,8 +5,8 @@
 //! an omission marker in its place. Checkpoints include the ring, so a port can resume at any new
 //! leader, even one that has just started.
 //!
-//! The ring always keeps [`IDLE_BYTES`] of messages. Beyond that, it keeps only what a port may
-//! still fetch, according to the replicated registry of subscriptions:
+//! The ring always keeps [`MIN_RETAINED_BYTES`] of messages. Beyond that, it keeps only what a port
+//! may still fetch, according to the replicated registry of subscriptions:
 //!
 //! - If no port is registered, it keeps nothing more.
 //! - If all registered ports are polling, it keeps the last minute of messages. Only time with a
@@ -200,6 +200,7 @@ impl Ring {
         false
     }
 
+    /// Returns the id for the next message published by the entry at `index`.
     fn next_id(&self, index: u64) -> EventId {
         let number = if self.newest.revision == index { self.newest.number + 1 } else { 0 };
         EventId { revision: index, number }
@@ -237,10 +238,10 @@ impl Ring {
         self.drop_oldest(MESSAGE_RING_BYTES + self.large_bytes, u64::MAX);
     }
 
-    /// Drops the oldest chunks completed no later than `ended_ms`, until at most `most_bytes`
+    /// Drops the oldest chunks completed no later than `ended_ms`, until at most `max_bytes`
     /// remain.
-    fn drop_oldest(&mut self, most_bytes: usize, ended_ms: u64) {
-        while self.chunk_bytes > most_bytes
+    fn drop_oldest(&mut self, max_bytes: usize, ended_ms: u64) {
+        while self.chunk_bytes > max_bytes
             && self.chunks.front().is_some_and(|chunk| chunk.ended_ms <= ended_ms)
             && let Some(chunk) = self.chunks.pop_front()
         {
@@ -253,12 +254,14 @@ impl Ring {
     /// messages that no port needs any more.
     pub(crate) fn age(&mut self, keyspace: &Keyspace, elapsed_ms: u64) {
         self.age_ms += elapsed_ms;
-        let has = |key: &[u8]| keyspace.get(CHANNELS_DB, key).is_some();
+        let is_registered = |key: &[u8]| keyspace.get(CHANNELS_DB, key).is_some();
+
+        // `SILENT_PORT` exists if a port has stopped polling, and `PORTS` if any is registered.
         if self.chunk_bytes > IDLE_BYTES
             && keyspace.position.version >= UNWATCHED_FEEDS
-            && !has(&SILENT_PORT)
+            && !is_registered(&SILENT_PORT)
         {
-            let kept_ms = if has(&PORTS) { FETCHED_WITHIN_MS } else { 0 };
+            let kept_ms = if is_registered(&PORTS) { FETCHED_WITHIN_MS } else { 0 };
             self.age_ms
                 .checked_sub(kept_ms)
                 .into_iter()
@@ -270,10 +273,10 @@ impl Ring {
 // Burst control, which keeps a flood of messages from pushing the messages of other channels out of
 // the ring.
 //
-// - In each second, the first `CALM_BYTES` of messages are kept.
+// - In each second, the first `UNFILTERED_BYTES_PER_SECOND` of messages are kept.
 // - Further messages in that second are kept only if the registry has a subscriber for them.
-// - Once the messages of a single log entry exceed `MAX_ENTRY_MESSAGE_BYTES`, only `TOPIC_BYTES`
-//   more are kept for each subscribed channel or pattern.
+// - Once the messages of a single log entry exceed `MAX_ENTRY_MESSAGE_BYTES`, only
+// `MAX_BURST_BYTES_PER_TOPIC`   more are kept for each subscribed channel or pattern.
 //
 // **Invariant.** If a port may want an omitted message, it reads an `Omission` marker before it
 // passes that message's id. Omitted messages still consume their ids, so servers need not agree on
@@ -336,10 +339,10 @@ impl Burst {
         // message, so that message does not push out others.
         let bytes = HEAD_BYTES + message.channel.len() + message.payload.len().min(MAX_ITEM_BYTES);
         self.second_bytes += bytes;
-        let is_calm =
+        let is_within_limits =
             self.second_bytes <= CALM_BYTES && self.entry_bytes + bytes <= MAX_ENTRY_MESSAGE_BYTES;
         let may_omit = message.audience != Audience::Port && keyspace.position.version >= OMISSIONS;
-        let topics = (!is_calm && may_omit).then(|| topics_of(keyspace, message)).flatten();
+        let topics = (!is_within_limits && may_omit).then(|| topics_of(keyspace, message)).flatten();
         let decision = topics.map_or(BurstDecision::Keep, |topics| self.judge_for(topics, bytes));
         if let BurstDecision::Keep = decision {
             self.entry_bytes += bytes;
@@ -347,9 +350,9 @@ impl Burst {
         decision
     }
 
-    #[cold]
     /// Decides on a message of `bytes` bytes that exceeds one of the limits, given the subscribed
     /// topics that match it.
+    #[cold]
     fn judge_for(&mut self, mut topics: Vec<Topic>, bytes: usize) -> BurstDecision {
         topics.retain(|topic| self.topics.get(topic) != Some(&None));
         if topics.is_empty() {
@@ -358,11 +361,14 @@ impl Burst {
         if self.entry_bytes + bytes <= MAX_ENTRY_MESSAGE_BYTES {
             return BurstDecision::Keep;
         }
+
+        // The entry is over its limit. Keep the message only if one of its topics is still within
+        // its own allowance. Otherwise report the omission, once per topic.
         let mut is_wanted = false;
         for topic in &topics {
-            let got = self.topics.entry(topic.clone()).or_default().get_or_insert(0);
-            *got += bytes;
-            is_wanted |= *got <= TOPIC_BYTES;
+            let topic_bytes = self.topics.entry(topic.clone()).or_default().get_or_insert(0);
+            *topic_bytes += bytes;
+            is_wanted |= *topic_bytes <= TOPIC_BYTES;
         }
         if is_wanted {
             return BurstDecision::Keep;
@@ -379,13 +385,13 @@ fn topics_of(keyspace: &Keyspace, message: &Message<'_>) -> Option<Vec<Topic>> {
     let Message { audience, channel, payload, .. } = *message;
     let hash =
         |key: &[u8]| keyspace.get(CHANNELS_DB, key).map(|it| Hash::of(it.view().collection()));
-    let named = if audience == Audience::Shard { TopicKind::Shard } else { TopicKind::Channel };
+    let exact_kind = if audience == Audience::Shard { TopicKind::Shard } else { TopicKind::Channel };
     let mut topics = Vec::new();
     let mut work_bytes = 0;
     let ports = hash(&PORTS);
     for (port, _) in ports.iter().flat_map(Hash::fields) {
-        if hash(&subscriptions_key(port, named)).is_some_and(|it| it.get(channel).is_some()) {
-            topics.push((named, channel.to_vec()));
+        if hash(&subscriptions_key(port, exact_kind)).is_some_and(|it| it.get(channel).is_some()) {
+            topics.push((exact_kind, channel.to_vec()));
         }
         let patterns = hash(&subscriptions_key(port, TopicKind::Pattern))
             .filter(|_| audience == Audience::Channel);

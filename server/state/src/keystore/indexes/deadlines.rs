@@ -1,7 +1,7 @@
 //! An index of items by deadline, which allows each expiry event to be emitted on time.
 //!
 //! **Invariant.** The index contains exactly the items in the table that have a deadline, including
-//! dead items.
+//! dead items, which have expired or been flushed but are not freed yet.
 //!
 //! Deadlines are packed into sorted leaves, so each takes about 14 bytes regardless of their
 //! distribution.
@@ -97,7 +97,7 @@ impl Deadlines {
         (self.passed_ms, self.next_ms) = (clock_ms, next_ms);
     }
 
-    /// Like [`Deadlines::pass`], for a time before the next deadline.
+    /// Like [`Deadlines::advance_to`], for a time before the next deadline.
     #[inline]
     pub(crate) fn skip_to(&mut self, clock_ms: u64) {
         self.passed_ms = clock_ms;
@@ -170,7 +170,7 @@ impl Deadlines {
         }
     }
 
-    /// Merges in the index of a disjoint set of items. Call [`Deadlines::pass`] afterwards.
+    /// Merges in the index of a disjoint set of items. Call [`Deadlines::advance_to`] afterwards.
     pub(crate) fn merge(&mut self, other: Deadlines) {
         if self.leaves.is_empty() {
             self.leaves = other.leaves;

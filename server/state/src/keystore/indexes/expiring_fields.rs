@@ -77,14 +77,16 @@ impl ExpiringFields {
         self.by_deadline.first().map(|(first_ms, _)| *first_ms)
     }
 
+    /// Returns the databases and keys of the hashes with a field that expires by `until_ms`,
+    /// earliest first. Examines up to `max_hashes` hashes, and drops the dead ones from the index.
     pub(crate) fn due(
         &mut self,
         keyspace: &Keyspace,
         until_ms: u64,
-        most: usize,
+        max_hashes: usize,
     ) -> Vec<(Db, Bytes)> {
         let due = self.by_deadline.range(..=(until_ms, u64::MAX));
-        let due: Vec<u64> = due.take(most).map(|(_, hash)| *hash).collect();
+        let due: Vec<u64> = due.take(max_hashes).map(|(_, hash)| *hash).collect();
         let mut keys = Vec::new();
         for hash in due {
             match keyspace.table.get_by_hash(hash).filter(|item| keyspace.is_alive(*item)) {

@@ -59,7 +59,7 @@ enum IndexState {
     Absent,
     /// The index has the keys of the shards before `next_shard`, and receives all new keys.
     Building { next_shard: usize },
-    /// The index accepts new keys until it holds `most_keys`. Without a limit, short-lived keys
+    /// The index accepts new keys until it holds `max_keys`. Without a limit, short-lived keys
     /// would make it grow forever.
     Complete { most_keys: usize },
     /// The index lacks new keys, so it only serves the page that is in progress.
@@ -136,7 +136,7 @@ impl KeyIndex {
     fn insert(&mut self, db: Db, key: &[u8]) -> usize {
         // The internal databases are never listed.
         let Ok(db) = u8::try_from(db) else { return 0 };
-        if self.prefix.split_first().is_some_and(|(of, rest)| *of != db || !key.starts_with(rest)) {
+        if self.prefix.split_first().is_some_and(|(prefix_db, rest)| *prefix_db != db || !key.starts_with(rest)) {
             return 0;
         }
         if matches!(self.state, IndexState::Complete { most_keys } if self.keys >= most_keys) {
@@ -150,6 +150,8 @@ impl KeyIndex {
         if leaf.keys < LEAF_KEYS {
             return SLOTS_PER_ADDED;
         }
+
+        // The leaf is full. Sort it, which also removes duplicates, and split it.
         let full = std::mem::take(leaf);
         let sorted = full.sorted();
         self.keys -= full.keys - sorted.len();
@@ -162,12 +164,12 @@ impl KeyIndex {
         SLOTS_PER_ADDED + LEAF_KEYS * SLOTS_PER_SORTED
     }
 
-    /// Calls `stays` for each key from `from` to the end of its leaf, in order, and drops the keys
+    /// Calls `keep` for each key from `from` to the end of its leaf, in order, and drops the keys
     /// for which it returns `false`. Returns the cost in slots and the bound of the next leaf.
     pub(crate) fn visit(
         &mut self,
         from: &[u8],
-        mut stays: impl FnMut(&[u8]) -> bool,
+        mut keep: impl FnMut(&[u8]) -> bool,
     ) -> (usize, Option<Box<[u8]>>) {
         let next = self.leaves.range::<[u8], _>((Excluded(from), Unbounded)).next();
         let next = next.map(|(bound, _)| bound.clone());
@@ -176,7 +178,7 @@ impl KeyIndex {
             true => (1, leaf.iter().collect()),
             false => (1 + leaf.keys * SLOTS_PER_SORTED, leaf.sorted()),
         };
-        keys.retain(|key| *key < from || stays(key));
+        keys.retain(|key| *key < from || keep(key));
         self.keys -= leaf.keys - keys.len();
         if keys.is_empty() && !bound.is_empty() {
             let bound = bound.to_vec();

@@ -96,14 +96,14 @@ impl Longest {
     fn stored_queue(&mut self, hash: u64, item: ItemRef<'_>) {
         let Some(place) = self.place(hash, item) else { return };
         let per_element = if item.item_type() == ItemType::SortedSet { 2 } else { 1 };
-        let of_tree = item.tree().map(|tree| tree.len() / per_element);
+        let tree_length = item.tree().map(|tree| tree.len() / per_element);
         // Check for an existing candidate first, to avoid counting the packed entries of a busy
         // queue on every write.
         if let Some(known) = self.bucket(place).iter_mut().find(|it| it.hash == hash) {
-            known.weight.length = of_tree.unwrap_or(known.weight.length);
+            known.weight.length = tree_length.unwrap_or(known.weight.length);
             return;
         }
-        let length = of_tree.unwrap_or_else(|| Entries(item.view().value).count());
+        let length = tree_length.unwrap_or_else(|| Entries(item.view().value).count());
         self.offer(
             place,
             Candidate { hash, weight: Weight { behind: 0, length }, marks: Vec::new() },
@@ -125,8 +125,8 @@ impl Longest {
 
     /// Returns the index of a queue's bucket. The buckets of public queues are in the upper half.
     fn place(&self, hash: u64, item: ItemRef<'_>) -> Option<usize> {
-        let of_type = TYPES.iter().position(|it| *it == item.item_type())?;
-        let table = usize::from(self.is_public(item.key())) * TYPES.len() + of_type;
+        let type_index = TYPES.iter().position(|it| *it == item.item_type())?;
+        let table = usize::from(self.is_public(item.key())) * TYPES.len() + type_index;
         // Use hash bits that also depend on the database.
         let place = table * BUCKETS_PER_TABLE + (hash >> 47) as usize % BUCKETS_PER_TABLE;
         (!item.database().is_internal()).then_some(place)
@@ -139,13 +139,15 @@ impl Longest {
         &mut self.buckets[place]
     }
 
+    /// Adds or updates a candidate in the bucket `place`. A full bucket keeps its heaviest
+    /// candidates, and restarts the walk so that the displaced queue is offered again later.
     fn offer(&mut self, place: usize, new: Candidate) {
         let is_public = place >= BUCKETS / 2;
-        let most = if is_public { PUBLIC_CANDIDATES_PER_BUCKET } else { CANDIDATES_PER_BUCKET };
+        let capacity = if is_public { PUBLIC_CANDIDATES_PER_BUCKET } else { CANDIDATES_PER_BUCKET };
         let bucket = self.bucket(place);
         if let Some(known) = bucket.iter_mut().find(|it| it.hash == new.hash) {
             known.weight = new.weight;
-        } else if bucket.len() < most {
+        } else if bucket.len() < capacity {
             bucket.push(new);
         } else {
             let lightest = bucket.iter_mut().min_by_key(|it| it.weight);
@@ -192,6 +194,7 @@ impl Longest {
         }
     }
 
+    /// Continues the walk over the table for one step, offering each visible queue as a candidate.
     fn walk_for_candidates(&mut self, keyspace: &Keyspace) {
         let mut work = 0;
         while self.shards_to_walk > 0 && work < WORK_PER_STEP {
@@ -299,12 +302,14 @@ struct Mark {
 /// new ones.
 fn measure(db: Db, item: ItemRef<'_>, marks: &mut Vec<Mark>, now_ms: u64) -> Measured {
     let old = std::mem::take(marks);
+
+    // Records a new mark, and returns for how many seconds the consumers have been at its position.
     let mut undrained_secs = |new: Mark| {
-        let has_stood = |old: &&Mark| {
+        let is_stalled = |old: &&Mark| {
             let keeps_an_end = old.ends[0] == new.ends[0] || old.ends[1] == new.ends[1];
             old.group == new.group && old.count <= new.count && keeps_an_end
         };
-        let since_ms = old.iter().find(has_stood).map_or(now_ms, |old| old.since_ms.min(now_ms));
+        let since_ms = old.iter().find(is_stalled).map_or(now_ms, |old| old.since_ms.min(now_ms));
         marks.push(Mark { since_ms, ..new });
         (now_ms - since_ms) / 1000
     };
@@ -334,6 +339,9 @@ fn of_sorted_set(
 ) -> (usize, Backlog) {
     let count = set.len();
     let (first, score) = set.at(0).unwrap_or_default();
+
+    // Treat the scores as times if the lowest is within a factor of two of the current time in one
+    // of the known units.
     let mut times = TIME_SCALES.iter().map(|scale| now_ms as f64 * scale);
     let now = times.find(|now| (now / 2.0..now * 2.0).contains(&score));
     let waiting = now.map_or(count, |now| set.count_below_score(now, true)) as u64;
@@ -346,7 +354,7 @@ fn of_sorted_set(
 /// tie, lags the most.
 fn of_stream(stream: &Stream, mut undrained_secs: impl FnMut(Mark) -> u64) -> (usize, Backlog) {
     let groups = stream.groups().len() as u64;
-    let each = stream.groups().take(MAX_GROUPS).map(|(name, group)| {
+    let per_group = stream.groups().take(MAX_GROUPS).map(|(name, group)| {
         let lag = group.last_id.next().map_or(0, |next| stream.len() - stream.count_below(next));
         let count = stream.pending_count(&group, None);
         let place = group.last_id.ms ^ group.last_id.sequence.reverse_bits();
@@ -354,7 +362,7 @@ fn of_stream(stream: &Stream, mut undrained_secs: impl FnMut(Mark) -> u64) -> (u
         let waiting = (lag + count) as u64;
         (if waiting == 0 { 0 } else { undrained_secs(mark) }, waiting, count as u64, name)
     });
-    let slowest = each.max().map(|(undrained_secs, waiting, pending, name)| {
+    let slowest = per_group.max().map(|(undrained_secs, waiting, pending, name)| {
         let group = Some(String::from_utf8_lossy(&name[..name.len().min(COMPARED_BYTES)]).into());
         Backlog { waiting, undrained_secs, groups, pending, group }
     });

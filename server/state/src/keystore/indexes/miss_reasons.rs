@@ -5,7 +5,7 @@
 //! should still count toward `get_expired`.
 //!
 //! This is a direct-mapped cache in which the latest key wins its slot, so it takes little memory
-//! and remembers roughly the last [`PLACES`] removals. It is not part of the replicated state.
+//! and remembers roughly the last [`SLOTS`] removals. It is not part of the replicated state.
 
 use model::response::Missing;
 
@@ -45,6 +45,7 @@ impl MissReasons {
     pub(crate) fn why(&self, hash: u64) -> Missing {
         let (part, at) = locate(hash);
         let entry = self.0.get(part).and_then(|part| part.get(at));
+        // The XOR leaves only the reason bits if the entry belongs to this hash.
         match entry.map(|entry| entry ^ hash & !REASON) {
             Some(EXPIRED) => Missing::Expired,
             Some(FLUSHED) => Missing::Flushed,

@@ -51,6 +51,7 @@ impl Bucket {
         self.keys.contains(&key).then(|| self.keys.iter().position(|known| *known == key))?
     }
 
+    /// Records that `key` was stored at `index`. A full bucket drops the key with the lowest index.
     fn note(&mut self, key: u32, index: u64, max_keys: usize) {
         if let Some(at) = self.find(key) {
             self.indexes[at] = self.indexes[at].max(index);

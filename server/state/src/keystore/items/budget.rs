@@ -5,11 +5,9 @@
 //! All such work is done in small steps, and a step starts only while its [`Share`] of the budget
 //! lasts:
 //!
-//! ```text
-//! choosing victims       |-----|
-//! freeing, listings      |-----------------|
-//! applying entries       |-----------------------|      so the others cannot starve it
-//! ```
+//! - Choosing items to evict stops once a quarter of the budget is spent.
+//! - Freeing memory and serving listings stop at three quarters.
+//! - Applying entries may use the entire budget, so the other kinds of work cannot starve it.
 //!
 //! **Invariant.** No step starts once the budget is spent. [`Work::overdraft`] counts violations.
 
@@ -55,6 +53,7 @@ impl Default for Budget {
 }
 
 impl Budget {
+    /// Returns the number of slots that this kind of work may still use in the current turn.
     #[inline]
     pub(crate) fn left(&self, share: Share) -> usize {
         (self.slots / 4 * share as usize).saturating_sub(self.work.spent)
@@ -92,6 +91,7 @@ const FEW_PARTS: usize = 256;
 pub(crate) struct Garbage(Vec<Box<dyn Iterator<Item = usize> + Send + Sync>>);
 
 impl Garbage {
+    /// Queues `parts` for the sweep to drop one by one, or drops them now if there are few.
     pub(crate) fn add(
         &mut self,
         parts: impl ExactSizeIterator + Send + Sync + 'static,
@@ -102,6 +102,7 @@ impl Garbage {
         }
     }
 
+    /// Takes over the nodes removed from a tree, leaving most of a large removal to the sweep.
     pub(crate) fn add_remains(&mut self, mut remains: Remains) {
         // A replaced version of a tree shares all but one path of nodes with the new version. Free
         // such a path immediately, because writes would produce these paths faster than the sweep

@@ -16,9 +16,10 @@ impl Due {
         Due { ms: ms.saturating_add(1), hash: 0 }
     }
 
+    /// Finds the item with this deadline and key hash, whether or not it is still alive.
     pub(crate) fn item_in(self, table: &Table) -> Option<ItemRef<'_>> {
-        let is_it =
+        let is_match =
             |item: ItemRef<'_>| item.deadline_ms() == self.ms && table.hash_of(item) == self.hash;
-        table.find(self.hash, is_it).map(|(_, item)| item)
+        table.find(self.hash, is_match).map(|(_, item)| item)
     }
 }

@@ -198,7 +198,7 @@ impl Group {
         let parts = self.open();
         let Parts { shards, base, fresh, .. } = parts;
         let shard = Arc::make_mut(&mut shards[shard_of(hash)]);
-        shard.find_entry(hash, |it| *it == old).expect("its shard names it").remove();
+        shard.find_entry(hash, |it| *it == old).expect("item should be in its shard").remove();
         if shard.len() <= shard.capacity() / 5 {
             shard.shrink_to(shard.len() * 3 / 2, |it| hash_at(*it, base, fresh, hasher));
         }
@@ -212,13 +212,13 @@ impl Group {
     }
 
     /// Frees dead slots and moves fresh items into the base, unless the base is frozen. Returns the
-    /// number of slots merged, which is at most `most`.
+    /// number of slots merged, which is at most `max_slots`.
     #[inline(never)]
-    pub(super) fn merge(&mut self, most: usize, hasher: KeyHasher, garbage: &mut Garbage) -> usize {
+    pub(super) fn merge(&mut self, max_slots: usize, hasher: KeyHasher, garbage: &mut Garbage) -> usize {
         let Some(parts) = Arc::get_mut(&mut self.0).filter(|it| it.base.is_unique()) else {
             return 0;
         };
-        (0..most).take_while(|_| parts.merge_one(hasher, garbage)).count()
+        (0..max_slots).take_while(|_| parts.merge_one(hasher, garbage)).count()
     }
 
     /// Reallocates a shard, its boxed items and its share of the pages, unless they are shared.
@@ -232,11 +232,11 @@ impl Group {
         let mut work =
             1 + base.move_pages(|page| page % SHARDS_PER_GROUP == shard) / BYTES_PER_SLOT;
         for handle in handles.iter().filter(|handle| !handle.is_fresh()) {
-            let stays = base.boxed_mut(*handle).is_some_and(|item| {
+            let is_unmovable = base.boxed_mut(*handle).is_some_and(|item| {
                 work += 1 + item.borrowed().encoded_bytes() / BYTES_PER_SLOT;
                 item.moved().map(|moved| *item = moved).is_none()
             });
-            moves[usize::from(stays)] += 1;
+            moves[usize::from(is_unmovable)] += 1;
         }
         if !handles.is_empty() {
             parts.shards[shard] = Arc::new(handles);
@@ -316,6 +316,8 @@ impl Parts {
 
     /// Merges one slot. Returns `false` if none is left. The base must not be shared.
     fn merge_one(&mut self, hasher: KeyHasher, garbage: &mut Garbage) -> bool {
+        // Free the dead slots first. The list may be stale, so check that the slot still exists and
+        // is unused.
         if let Some(slot) = self.dead.pop() {
             let is_referenced = || {
                 let hash = hash_at(slot, &self.base, &self.fresh, hasher);
@@ -329,6 +331,8 @@ impl Parts {
             }
             return true;
         }
+
+        // Move a fresh item into the base. Taking the last of its slab moves no other item.
         let Some(last) = self.fresh.any_last().map(Handle::fresh) else { return false };
         let item = self.fresh.get(last);
         let hash = hasher.hash(item.key());

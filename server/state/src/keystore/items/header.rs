@@ -43,9 +43,11 @@ pub(super) const TREE: u8 = 0x80;
 
 /// The bit of `type` that holds the ninth bit of the database id.
 const NINTH_ID_BIT: u8 = 0x40;
+/// The bit of `type` that holds the 17th bit of the key length.
 const TOP_LENGTH_BIT: u8 = 0x20;
 pub(super) const TYPE_BITS: u8 = TOP_LENGTH_BIT - 1;
 
+/// Reads the database id from the `db` and `type` bytes of a header's extension.
 #[inline(always)]
 pub(super) fn id_of(db: u8, code: u8) -> DatabaseId {
     DatabaseId(u16::from_le_bytes([db, u8::from(code & NINTH_ID_BIT != 0)]))
@@ -61,7 +63,7 @@ impl Layout {
     pub(super) const DEADLINE: u8 = 1 << 7;
 
     pub(super) const INDEX_AT: usize = 2;
-    /// The longest header, plus the extra bytes that [`Header::number`] may write after it.
+    /// The longest header, plus the extra bytes that [`Header::put_number`] may write after it.
     const MAX_HEADER_BYTES: usize = 36;
     /// The length of the header's extension (`db`, `type` and `klen`), which most plain items omit.
     pub(super) const EXTENSION_BYTES: usize = 4;
@@ -141,6 +143,8 @@ impl Header {
             header.put(&item.flags.to_le_bytes());
             header.put(&[marks]);
         }
+
+        // Store the deadline as a step alone, as a step with `early_ms`, or in full.
         match steps(item.deadline_ms) {
             Some((deadline, 0)) => header.deadline = deadline,
             Some((deadline, early_ms)) => {
@@ -154,6 +158,9 @@ impl Header {
             }
         }
         header.bytes[0] = layout;
+
+        // A plain item without a tree needs only its key length. Any other item leaves that byte 0
+        // and gets the extension.
         if (ItemView { db: database.0, ..*item }).is_plain() && item.tree.is_none() {
             header.bytes[1] = item.key.len() as u8;
         } else {

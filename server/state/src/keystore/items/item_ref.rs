@@ -35,7 +35,9 @@ impl<'a> ItemRef<'a> {
         let deadline = u32::from_le_bytes(*deadline);
         let layout = Layout(*bytes.first()?, deadline);
         let key = usize::from(*bytes.get(1)?);
-        let whole = match (key, bytes.get(layout.extension_at()..)?) {
+
+        // A key length of 0 means that the header has the extension, which holds the real length.
+        let is_valid = match (key, bytes.get(layout.extension_at()..)?) {
             (0, [db, code, low, high, rest @ ..]) => {
                 let key = long_key_bytes(&[*db, *code, *low, *high]);
                 let is_known = id_of(*db, *code).0 < ALL_DATABASES
@@ -47,7 +49,7 @@ impl<'a> ItemRef<'a> {
             }
             (key, rest) => (1..=MAX_KEY_BYTES.min(rest.len())).contains(&key),
         };
-        whole.then_some(ItemRef { deadline, bytes, usage, owner: None })
+        is_valid.then_some(ItemRef { deadline, bytes, usage, owner: None })
     }
 
     /// Appends the item to `out` in the checkpoint format.

@@ -1,4 +1,7 @@
 //! The table together with the state that determines which of its items are alive.
+//!
+//! Expiry, flushes and prefix deletes leave their items in the table until the background sweep
+//! frees them. Lookups for clients therefore go through [`Keyspace`], which filters them out.
 
 use std::sync::Arc;
 
@@ -26,11 +29,14 @@ impl Keyspace {
         Keyspace { table, position, tombstones: Arc::default(), sums, seen_ms: 0 }
     }
 
+    /// Returns whether `item` must stay in the table. An expired item does until its half-second
+    /// expiry step ends, although clients can no longer see it.
     #[inline]
     pub(crate) fn keeps(&self, item: ItemRef<'_>) -> bool {
         self.position.alive.keeps(item, &self.tombstones)
     }
 
+    /// Returns whether clients can see `item`.
     #[inline]
     pub(crate) fn shows(&self, item: ItemRef<'_>) -> bool {
         self.position.alive.shows(item, &self.tombstones)
@@ -64,11 +70,14 @@ impl Keyspace {
         self.position.sum.items.wrapping_sub(internal)
     }
 
+    /// Returns the replicated clock, which only log entries advance.
     #[inline]
     pub(crate) fn clock_ms(&self) -> u64 {
         self.position.alive.clock_ms
     }
 
+    /// Returns this server's estimate of the current time, which is never before the replicated
+    /// clock. It does not affect which items are alive.
     #[inline]
     pub(crate) fn now_ms(&self) -> u64 {
         self.clock_ms().max(self.seen_ms)
@@ -83,8 +92,8 @@ impl Keyspace {
     /// comes first. Returns `None` if neither will happen or the item is already gone.
     pub(crate) fn end_of(&self, db: Db, key: &[u8]) -> Option<u64> {
         let item = self.table.get_in(db, key)?;
-        let stays = db != 0 || (self.position.keeps_locks() && item.view().is_lock());
-        let ends = [item.deadline_ms(), if stays { 0 } else { self.position.flush_at_ms }];
+        let survives_flush = db != 0 || (self.position.keeps_locks() && item.view().is_lock());
+        let ends = [item.deadline_ms(), if survives_flush { 0 } else { self.position.flush_at_ms }];
         let end_ms = ends.into_iter().filter(|end_ms| *end_ms != 0).min();
         end_ms.filter(|end_ms| *end_ms > self.clock_ms() && self.keeps(item))
     }

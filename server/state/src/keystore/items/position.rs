@@ -81,6 +81,7 @@ impl Position {
         Some(self.flush_at_ms).filter(|at_ms| *at_ms != 0)
     }
 
+    /// Returns whether locks survive flushes and prefix deletes in the current format version.
     pub(crate) fn keeps_locks(&self) -> bool {
         self.version >= LOCKS_STAY_SINCE
     }
@@ -118,7 +119,8 @@ pub struct Hidden {
 }
 
 impl Alive {
-    /// Returns whether the item is counted in the sums.
+    /// Returns whether the item is counted in the sums, the running totals of the live items. It is
+    /// counted until it is flushed or the half-second step in which it expires has ended.
     #[inline(always)]
     pub(crate) fn holds(&self, item: ItemRef<'_>) -> bool {
         let step_ms = item.step_ms();

@@ -1,12 +1,17 @@
 //! Storage for the items of one group. Small items are packed into *slabs*, with one slab per size
 //! class.
 //!
-//! ```text
-//! slab of 60 bytes   page 0: [a][b][c][d]   tail: [e][f]       remove b
-//!                    page 0: [a][f][c][d]   tail: [e]          f has another handle now
+//! A *group* is one of the parts of the keystore's hash table (see `group.rs`). A slab stores slots
+//! of equal size in full pages and one partial page, its tail. Removing an item moves the slab's
+//! last item into the hole, which changes that item's [`Handle`]:
 //!
-//! slot   spare:7 bits has_deadline:1 bit  [deadline:u32]  item  spare bytes
+//! ```text
+//! before removing b   page 0: [a][b][c][d]   tail: [e][f]
+//! after               page 0: [a][f][c][d]   tail: [e]
 //! ```
+//!
+//! A slot starts with one byte. Its upper seven bits count the unused bytes at the end of the slot,
+//! and its lowest bit says whether a `u32` deadline follows. The item's bytes come next.
 //!
 //! **Invariant.** A slab has no holes, so removals free memory immediately and no compaction is
 //! needed.
@@ -102,25 +107,25 @@ fn allocated(bytes: usize) -> usize {
 /// Reserves space for `more` elements, rounded up only to the allocator's block size. Doubling
 /// would leave a quarter of the memory unused.
 #[inline]
-fn grow<T>(all: &mut Vec<T>, more: usize) {
-    if all.capacity() - all.len() < more {
-        all.reserve_exact(
-            allocated((all.len() + more) * size_of::<T>()) / size_of::<T>() - all.len(),
+fn grow<T>(vec: &mut Vec<T>, more: usize) {
+    if vec.capacity() - vec.len() < more {
+        vec.reserve_exact(
+            allocated((vec.len() + more) * size_of::<T>()) / size_of::<T>() - vec.len(),
         );
     }
 }
 
 /// Shrinks the vector if a smaller block can hold its elements plus `more` additional ones.
 #[inline]
-fn shrink<T>(all: &mut Vec<T>, more: usize) {
-    let wanted = if all.is_empty() { 0 } else { all.len() + all.len() / 16 + more };
-    if all.capacity() > allocated(wanted * size_of::<T>()) / size_of::<T>() {
+fn shrink<T>(vec: &mut Vec<T>, more: usize) {
+    let wanted = if vec.is_empty() { 0 } else { vec.len() + vec.len() / 16 + more };
+    if vec.capacity() > allocated(wanted * size_of::<T>()) / size_of::<T>() {
         // Copy into a new vector, because the allocator would keep a half-full block if it were
         // asked to shrink.
         let mut smaller = Vec::new();
         grow(&mut smaller, wanted);
-        smaller.append(all);
-        *all = smaller;
+        smaller.append(vec);
+        *vec = smaller;
     }
 }
 

@@ -4,7 +4,7 @@
 //! time for any number of items. All empty groups share one allocation.
 //!
 //! All databases share the table. The same key falls into a different group in each database
-//! ([`in_db`]), so the items within a group can be distinguished by key alone.
+//! ([`hash_in_db`]), so the items within a group can be distinguished by key alone.
 
 use std::hint::black_box;
 
@@ -181,6 +181,7 @@ impl Table {
         self.after_write(group_of(hash), garbage);
     }
 
+    /// Marks a shard as holding an item of `database`, so that sweeps and scans visit it.
     #[inline(always)]
     fn occupy(&mut self, database: DatabaseId, shard: usize) {
         self.occupied.insert(shard);
@@ -206,12 +207,12 @@ impl Table {
         }
     }
 
-    /// Merges up to `most` slots of a group that is no longer frozen. Returns the number of slots
-    /// merged, or `None` if no such group needs merging.
-    pub(crate) fn merge(&mut self, most: usize, garbage: &mut Garbage) -> Option<usize> {
+    /// Merges up to `max_slots` slots of a group that is no longer frozen. Returns the number of
+    /// slots merged, or `None` if no such group needs merging.
+    pub(crate) fn merge(&mut self, max_slots: usize, garbage: &mut Garbage) -> Option<usize> {
         let number = self.mergeable()?;
         let group = &mut self.groups[number];
-        let merged = group.merge(most, self.hasher, garbage);
+        let merged = group.merge(max_slots, self.hasher, garbage);
         if !group.has_unmerged() {
             self.unmerged.remove(number);
         }
@@ -247,9 +248,9 @@ impl Table {
     /// Like `next_items`, but finds the next shard that may have live items of `database`. The
     /// result includes the shard's other items.
     ///
-    /// `at` is the same for a key in every database: it is the [position](position_of) of the key's
-    /// hash before [`in_db`] mixes in the database. All databases thus list their keys in the same
-    /// order, and a scan can continue after `SWAPDB`.
+    /// `at` is the same for a key in every database: it is the [position](table_shard_of) of the
+    /// key's hash before [`hash_in_db`] mixes in the database. All databases thus list their keys
+    /// in the same order, and a scan can continue after `SWAPDB`.
     pub(crate) fn next_items_of(
         &self,
         database: DatabaseId,
@@ -268,7 +269,7 @@ impl Table {
 
     /// Starts a step of the sweep by finding the items that satisfy `is_gone` in the next occupied
     /// shard at or after `at`. Stops at the end of the table. The caller must remove those items
-    /// and then call [`Table::swept`].
+    /// and then call [`Table::finish_sweep_step`].
     pub(crate) fn sweep(&self, at: usize, is_gone: impl Fn(ItemRef<'_>) -> bool) -> Swept {
         let at = at % SHARDS;
         let (shards, items) = self.next_items(at);
@@ -288,6 +289,8 @@ impl Table {
             self.scanned.values_mut().for_each(|shards| shards.remove(*last));
             group.shard(shard).for_each(|item| self.scanned.entry(item.database()).insert(*last));
         }
+
+        // Let later sweeps skip an empty shard, and release the memory of an empty group.
         if group.shard_len(shard) == 0 {
             self.occupied.remove(*last);
             if group.is_empty() && !group.has_unmerged() {
@@ -307,6 +310,7 @@ impl Table {
     pub(crate) fn put_group(&mut self, number: usize, group: Group, ids: &[u64; SHARDS_PER_GROUP]) {
         for (shard, ids) in ids.iter().enumerate() {
             let at = number * SHARDS_PER_GROUP + shard;
+            // The highest bit stands for all ids from 63 on, so read those from the items.
             if ids.leading_zeros() == 0 {
                 group.shard(shard).for_each(|item| self.occupy(item.database(), at));
             } else {

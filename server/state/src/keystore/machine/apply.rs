@@ -7,11 +7,12 @@
 //! a hash of all skipped entries, and the effects carry the hash that the leader expected as their
 //! *guard*:
 //!
-//! ```text
-//! entry  7  incr n          skipped: its session has just been evicted by another one
-//! entry  8  n = 6           guard: nothing skipped. It is outdated, and the leader runs it again
-//! entry  9  n = 5           guard: 7 skipped
-//! ```
+//! 1. `n` is 4, and entry 7 increments it. The entry is skipped, because its session has just been
+//!    evicted by another one.
+//! 2. Entry 8 holds the effects of a second increment, `n = 6`. Its guard says that nothing was
+//!    skipped, so the entry is *outdated* and is not applied.
+//! 3. The leader runs that transaction again. Entry 9 sets `n = 5`, and its guard includes the skip
+//!    of entry 7.
 //!
 //! **Invariant.** Effects are applied only to exactly the state from which they were computed. Once
 //! an entry is outdated, all later entries that the leader proposed with the same prediction are
@@ -51,7 +52,7 @@ pub enum Applied {
     /// The transaction may be run again.
     Outdated,
     /// The entry is the last of a *series*, a transaction that is split across several entries.
-    /// Call [`Keystore::apply_more`] until it returns a different result.
+    /// Call [`Keystore::apply_next_part`] until it returns a different result.
     Unfinished,
 }
 
@@ -95,6 +96,8 @@ impl Keystore {
     /// again in the next turn.
     #[inline]
     pub fn prepare(&mut self, index: u64, command: &Command<'_>) -> bool {
+        // Do the two kinds of work that advancing the clock would otherwise do all at once:
+        // completing the sums of the expiry steps that end, and recording the expiry events.
         while self.data.budget.left(Share::Applying) > 0
             && let Some(frontier) = self.data.keyspace.sums.frontier_before(command.clock_ms)
         {
@@ -137,7 +140,7 @@ impl Keystore {
     /// Performs the second half of [`Keystore::apply`]. `hash` must be the command's
     /// [`Keystore::hash_of`].
     pub fn apply_begun(&mut self, command: &Command<'_>, hash: u64) -> Applied {
-        debug_assert_eq!(hash, self.hash_of(command), "the hash is from before a swap");
+        debug_assert_eq!(hash, self.hash_of(command), "stale key hash after a database swap");
         self.is_begun = false;
         let index = self.data.keyspace.position.applied;
         let clock_ms = self.clock_ms();
@@ -158,6 +161,9 @@ impl Keystore {
             | Action::Resign { .. }
             | Action::Verdict { .. } => return Applied::Noted,
         };
+
+        // Execute a client's operation unless it must be skipped, and record its outcome in the
+        // session so that a retry gets the same one.
         if let Some(skipped) = self.skip(command) {
             return skipped;
         }
@@ -175,7 +181,7 @@ impl Keystore {
         applied
     }
 
-    /// Like [`Keystore::apply_begun`], for the next [transaction](Command::unbundle) of a bundle.
+    /// Like [`Keystore::finish_apply`], for the next [transaction](Command::unbundle) of a bundle.
     #[inline]
     pub fn apply_bundled(&mut self, bundled: &Command<'_>, hash: u64) -> Applied {
         self.last_skipped = 0;
@@ -224,15 +230,14 @@ impl Keystore {
         self.clock_ms().max(stamp.clock_ms - uncounted_ms(self.clock_ms(), stamp))
     }
 
-    /// Executes an operation. `own` is the entry's stamp, and `hash` is the hash of the operation's
-    /// key if it has exactly one.
+    /// Executes a memcached operation. `hash` is the hash of its key if it has exactly one.
     #[inline]
-    fn execute(&mut self, own: Stamp, operation: &Operation<&[u8]>, hash: u64) -> Applied {
+    fn execute(&mut self, entry_stamp: Stamp, operation: &Operation<&[u8]>, hash: u64) -> Applied {
         let clock_ms = self.clock_ms();
-        let stamp = Stamp { clock_ms, ..own };
+        let stamp = Stamp { clock_ms, ..entry_stamp };
         let applied = self.data.keyspace.position.applied;
         if let Operation::OpenSession(OpenSession { session }) = *operation
-            && !self.sessions.open(session, own.clock_ms, clock_ms, applied)
+            && !self.sessions.open(session, entry_stamp.clock_ms, clock_ms, applied)
         {
             return Applied::NoSession;
         }
@@ -267,6 +272,8 @@ impl Keystore {
         {
             return Applied::Done(Outcome::NonNumeric);
         }
+
+        // A stored item records the applied index, so substitute format 0's index for this write.
         let applied = std::mem::replace(&mut self.data.keyspace.position.applied, ITEM_INDEX);
         let result = self.execute(stamp, operation, hash);
         self.data.keyspace.position.applied = applied;
@@ -288,6 +295,8 @@ impl Keystore {
         if has_reference {
             self.resolve_reference(effects, hash);
         }
+
+        // Apply the changes. The caller has already hashed the first key.
         let mut context = EditContext::after(self.data.keyspace.position.cas_counter);
         let mut first_hash = Some(hash);
         let mut has_changed = effects.flushed().any(|db| db < DATABASES);
@@ -297,8 +306,8 @@ impl Keystore {
             let hash = first_hash.take().unwrap_or_else(|| table.hash_in(effect.db, effect.key));
             self.data.apply_effect(effect, hash, &mut context);
         }
-        let is_of_client = command.id.is_some() || effects.reply != HOUSEKEEPING_REPLY;
-        self.data.keyspace.position.count_write(has_changed && is_of_client);
+        let is_client_write = command.id.is_some() || effects.reply != HOUSEKEEPING_REPLY;
+        self.data.keyspace.position.count_write(has_changed && is_client_write);
         if has_reference {
             return self.end_referring(command.id);
         }

@@ -1,5 +1,9 @@
 //! The local work that each server does between entries: enforcing limits, eviction, sweeping, and
 //! maintaining the key index.
+//!
+//! The *sweep* is a background pass over the table that frees expired, flushed and prefix-deleted
+//! items. Each turn of the server's loop has a budget for such work. It is measured in *slots*,
+//! where one slot is the time needed to examine one slot of the table (see `items/budget.rs`).
 
 use std::io;
 
@@ -133,9 +137,9 @@ impl Keystore {
     }
 
     /// Returns the databases and keys of the hashes with fields that expire by `until_ms`, earliest
-    /// first. Examines up to `most` hashes, and drops the dead ones among them from the index.
-    pub fn hashes_to_prune(&mut self, until_ms: u64, most: usize) -> Vec<(Db, Bytes)> {
-        self.data.indexes.expiring_fields.due(&self.data.keyspace, until_ms, most)
+    /// first. Examines up to `max_hashes` hashes, and drops the dead ones from the index.
+    pub fn hashes_to_prune(&mut self, until_ms: u64, max_hashes: usize) -> Vec<(Db, Bytes)> {
+        self.data.indexes.expiring_fields.due(&self.data.keyspace, until_ms, max_hashes)
     }
 
     /// Returns the number of bytes by which the items would exceed the memory limit after growing
@@ -145,13 +149,13 @@ impl Keystore {
         self.eviction.excess_after(&self.data.keyspace, change)
     }
 
-    /// Chooses items to evict in order to free all or part of `missing_bytes`. `stored` is the key
-    /// being written, which is never chosen.
+    /// Chooses items to evict in order to free all or part of `missing_bytes`. `protected_key` is
+    /// the key being written, which is never chosen.
     ///
     /// Returns `None` if this server does not evict, if the turn's budget is spent, or if this step
     /// found no item (see [`Keystore::may_find_victims`]).
-    pub fn choose_victims(&mut self, missing_bytes: u64, stored: &[u8]) -> Option<Victims> {
-        self.eviction.choose_victims(&mut self.data, missing_bytes, stored)
+    pub fn choose_victims(&mut self, missing_bytes: u64, protected_key: &[u8]) -> Option<Victims> {
+        self.eviction.choose_victims(&mut self.data, missing_bytes, protected_key)
     }
 
     /// Returns whether another call to `choose_victims` might find an item to evict.
@@ -176,7 +180,7 @@ impl Keystore {
         self.data.indexes.script_cache.bytes
     }
 
-    /// Returns whether [`Keystore::choose_scripts`] should be called.
+    /// Returns whether [`Keystore::choose_scripts_to_evict`] should be called.
     #[inline]
     pub fn has_too_many_scripts(&self) -> bool {
         self.data.indexes.script_cache.needs_eviction()
@@ -228,11 +232,13 @@ impl Keystore {
         })
     }
 
+    /// Sweeps the next shard, and also defragments the shards passed if a round of defragmentation
+    /// is in progress. Returns the cost in slots.
     fn sweep_and_move(&mut self) -> usize {
-        let moves = self.is_defragmenting();
+        let is_defragmenting = self.is_defragmenting();
         let first = self.data.sweeper.swept;
         let cost = self.data.sweep_shard();
-        let passed = (first..self.data.sweeper.swept).take_while(|_| moves);
+        let passed = (first..self.data.sweeper.swept).take_while(|_| is_defragmenting);
         let defragment = |shard| {
             self.data.keyspace.table.defragment(shard % SHARDS, &mut self.data.sweeper.moves)
         };
@@ -307,7 +313,7 @@ impl Keystore {
         std::mem::take(&mut self.data.sweeper.reclaimed)
     }
 
-    /// Keeps [`Keystore::longest`] up to date. Call this several times a second.
+    /// Keeps [`Keystore::longest_queues`] up to date. Call this several times a second.
     pub fn survey_longest(&mut self) {
         if !self.is_half_applied() {
             let public = self.data.settings.entry(model::settings::PUBLIC_QUEUES);

@@ -106,7 +106,7 @@ impl Keystore {
     /// Returns a copy with everything that a transaction can read, for use on another thread. Like
     /// [`Keystore::freeze`], this takes the same short time for any number of items.
     pub fn fork(&self) -> Keystore {
-        assert!(!self.is_half_applied(), "half a transaction is never read");
+        assert!(!self.is_half_applied(), "cannot fork while a transaction is half applied");
         let draws = self.draws.fetch_add(DRAWS_PER_FORK, Ordering::Relaxed).into();
         Keystore { draws, ..Keystore::with(self.data.fork(), self.limits()) }
     }
@@ -114,7 +114,7 @@ impl Keystore {
     /// Takes a snapshot that later writes do not affect. This costs one reference per group of the
     /// table, not per item.
     pub fn freeze(&self) -> Frozen {
-        assert!(!self.is_half_applied(), "half a transaction is never frozen");
+        assert!(!self.is_half_applied(), "cannot freeze while a transaction is half applied");
         let sections = Sections {
             sessions: self.sessions.clone(),
             settings: Arc::clone(self.settings()),
@@ -158,7 +158,7 @@ impl Keystore {
     /// restored from the state saved here.
     ///
     /// # Errors
-    /// Fails like [`Keystore::run`].
+    /// Fails like [`Keystore::attach_program`].
     pub fn succeed(&mut self, old: &mut Keystore) -> Result<(), String> {
         self.data.feeds.history.starts_small = old.history().starts_small;
         self.limit_history(old.history().own_limit_bytes);

@@ -254,7 +254,7 @@ impl Keystore {
     }
 
     /// Returns the hash of the first key that `command` changes, or an arbitrary number if there is
-    /// none. The hash is valid until a [swap](Command::swaps) is applied.
+    /// none. The hash is valid until a [swap](Command::swaps_databases) is applied.
     #[inline]
     pub fn hash_of(&self, command: &Command<'_>) -> u64 {
         if let Action::Write(operation) | Action::Format0(operation) = &command.action {

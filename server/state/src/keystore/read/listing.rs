@@ -72,6 +72,7 @@ impl Listing {
     /// the page is complete.
     pub fn go_on(&mut self, keystore: &mut Keystore, slots: usize, out: &mut impl Page) -> bool {
         let starts_again = match self.way {
+            // Switch to the faster walk once the index has been built.
             Way::Scan(_) => keystore.is_indexed(&index_key(0, &self.query.list.prefix)),
             // Restart if a snapshot or a swap has discarded the index.
             Way::Walk(_) => keystore.index_prefix().is_none(),
@@ -123,7 +124,7 @@ impl Walk {
         Walk { cursor, last: Vec::new(), lines: 0, bytes: 0, skipped: 0 }
     }
 
-    /// Like [`Listing::go_on`](Listing::go_on), but also returns the cost in slots.
+    /// Like [`Listing::advance`](Listing::advance), but also returns the cost in slots.
     fn go_on(
         &mut self,
         query: &Query,
@@ -191,7 +192,7 @@ impl Cursor {
         let mut cost = 0;
         let mut has_more = None;
         while cost < slots && has_more.is_none() {
-            let (of_leaf, next) = data.indexes.keys.visit(&self.from, |indexed| {
+            let (leaf_cost, next) = data.indexes.keys.visit(&self.from, |indexed| {
                 if has_more.is_some() || !indexed.starts_with(&self.prefix) {
                     has_more.get_or_insert(false);
                     return true;
@@ -203,7 +204,7 @@ impl Cursor {
                 // Returning `false` drops the key of a removed item from the index.
                 item.is_some() || table.get(hash, key).is_some()
             });
-            cost += of_leaf;
+            cost += leaf_cost;
             match next {
                 Some(next) => self.from = next,
                 None => has_more = has_more.or(Some(false)),
@@ -232,7 +233,7 @@ struct Scan {
 }
 
 impl Scan {
-    /// Like [`Listing::go_on`](Listing::go_on), but also returns the cost in slots.
+    /// Like [`Listing::advance`](Listing::advance), but also returns the cost in slots.
     fn go_on(&mut self, query: &Query, slots: usize, out: &mut impl Page) -> (bool, usize) {
         let mut cost = 0;
         while cost < slots {
@@ -342,6 +343,8 @@ impl ItemListing {
             let kind = EventKind::Set;
             let event =
                 Event { id, kind, db, key, item_type, flags, cas, deadline_ms, value, omits_value };
+
+            // Skip an item that the watcher's event format cannot express as a `Set`.
             if event.in_format(self.list.format).kind != kind {
                 return false;
             }

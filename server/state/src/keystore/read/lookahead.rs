@@ -65,7 +65,7 @@ pub struct Lookahead {
     pub(crate) cas_counter: u64,
     skips: u64,
     /// The last change of each key, per database. Databases are identified by number (via
-    /// `DatabaseId::first_of`), regardless of their current id.
+    /// `DatabaseId::initial_for`), regardless of their current id.
     changed: PerDatabase<Unapplied<Changed>>,
     wipes: Vec<Wipe>,
     /// The cluster settings and the keyspace notifications that they enable, if an entry changes
@@ -73,8 +73,8 @@ pub struct Lookahead {
     pub(crate) settings: Option<(ClusterSettings, KeyspaceEvents)>,
     /// The log indexes of the included writes, by session and sequence number.
     ids: Unapplied<WriteId>,
-    /// The approximate memory of `changed`, `wipes` and `ids`. `pruned_bytes` is its value after
-    /// applied changes were last dropped.
+    /// The approximate memory of `changed`, `bulk_deletes` and `ids`. `pruned_bytes` is its value
+    /// after applied changes were last dropped.
     bytes: u64,
     pruned_bytes: u64,
     /// The memory of the tree leaves that the lookahead has copied or added. `first_copied_bytes`
@@ -121,20 +121,22 @@ impl Lookahead {
 
     /// Prepares for the entries after [`Lookahead::through`] and drops the changes that `keystore`
     /// has applied. Changes are dropped only occasionally, unless the lookahead exceeds
-    /// `most_bytes`.
-    pub fn follow(&mut self, keystore: &Keystore, most_bytes: u64) {
+    /// `max_bytes`.
+    pub fn follow(&mut self, keystore: &Keystore, max_bytes: u64) {
         let applied = keystore.applied();
         let first_bytes = *self.first_copied_bytes.get_or_insert(self.copied_bytes);
-        let has_drifted = self.copied_bytes > 2 * first_bytes + MIN_COPIED_BYTES
-            || (self.copied_bytes > 0 && self.bytes() > most_bytes);
+        let needs_rebuild = self.copied_bytes > 2 * first_bytes + MIN_COPIED_BYTES
+            || (self.copied_bytes > 0 && self.bytes() > max_bytes);
         // Rebuild only after an entry has been applied, because the prediction must not change
         // within a batch.
-        if has_drifted && self.followed != applied {
+        if needs_rebuild && self.followed != applied {
             self.clear();
         }
         self.followed = applied;
-        let is_done = self.through <= applied;
-        if is_done {
+
+        // Once the keystore has applied every included entry, restart from its counters.
+        let is_all_applied = self.through <= applied;
+        if is_all_applied {
             let position = &keystore.data.keyspace.position;
             (self.through, self.clock_ms) = (applied, position.alive.clock_ms);
             self.flush_at_ms = position.flush_at_ms;
@@ -142,8 +144,11 @@ impl Lookahead {
             self.settings = None;
             (self.cas_counter, self.skips) = (position.cas_counter, position.skips);
         }
+
+        // Drop the applied changes, but usually only after the lookahead has doubled in size, so
+        // that the cost of pruning is amortized.
         let limit =
-            if is_done { 0 } else { most_bytes.min(2 * self.pruned_bytes + MIN_GROWTH_BYTES) };
+            if is_all_applied { 0 } else { max_bytes.min(2 * self.pruned_bytes + MIN_GROWTH_BYTES) };
         if self.bytes > limit {
             self.wipes.retain(|wipe| wipe.index > applied);
             self.ids.prune(applied);
@@ -237,6 +242,9 @@ impl Lookahead {
             Some(changed) => changed.value.item(&keyspace.table)?,
             None => keyspace.table.get_in(db, key).filter(|item| keyspace.keeps(*item))?,
         };
+
+        // The item may still be removed by its deadline, by a delayed flush that becomes due, or by
+        // a later flush or prefix delete. Locks survive all but their deadline.
         let wipes = |wipe: &Wipe| {
             let is_covered =
                 item.index() < wipe.index && wipe.db == db && key.starts_with(&wipe.prefix);
@@ -270,6 +278,7 @@ impl Lookahead {
         (1..=clock_ms).contains(&self.flush_at_ms)
     }
 
+    /// Predicts whether the keystore will skip the write, as a duplicate or for lack of a session.
     fn is_skipped(&self, keystore: &Keystore, command: &Command<'_>) -> bool {
         command.id.is_some_and(|id| {
             self.ids.get(WriteId::from(id).key()).is_some()
@@ -359,7 +368,7 @@ impl WriteTarget for Ahead<'_> {
     }
 
     fn swap(&mut self, _: Swap<'_>) {
-        unreachable!("the lookahead waits until a swap is applied");
+        unreachable!("a swap of databases must not be pushed to the lookahead");
     }
 
     fn defer(&mut self, item: ItemView<'_>, splices: Splices<'_>) -> bool {
@@ -464,7 +473,7 @@ impl<T: Keyed> Unapplied<T> {
         self.rows.find(self.hasher.hash(key), |row| row.value.key() == key)
     }
 
-    /// Returns the keys whose [positions](position_of) are in `range`, and the number of rows that
+    /// Returns the keys whose [shards](table_shard_of) are in `range`, and the number of rows that
     /// had to be sorted to find them.
     pub(super) fn keys_at(&self, range: Range<usize>) -> (impl Iterator<Item = &[u8]>, usize) {
         let mut sorted = 0;

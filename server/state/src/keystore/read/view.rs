@@ -1,5 +1,8 @@
 //! The view through which a transaction reads the keystore, optionally combined with a leader's
-//! [`Lookahead`].
+//! [`Lookahead`], which predicts the effects of the entries that are proposed but not yet applied.
+//!
+//! The leader also uses the view to prepare the transaction's log entry: to encode its reply, to
+//! estimate how much memory it adds, and to split effects that are too large for one entry.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
@@ -123,6 +126,9 @@ impl View<'_> {
         let swap = effects.swap().unwrap_or(Swap::NONE);
         let mut bytes = 0;
         let mut work_bytes = 0;
+
+        // `last` holds everything that is not in a part yet. The part being built consists of the
+        // first `bytes` bytes of its changes. A very large change gets fragments of its own.
         for (effect, length) in effects.sized() {
             let is_large =
                 length > MAX_PARTS_PER_CHANGE * part_bytes && self.now.version >= LARGE_VALUES;
@@ -143,6 +149,8 @@ impl View<'_> {
                 work_bytes += self.work_bytes(Effect { db: swap.origin(effect.db), ..effect });
             }
         }
+
+        // Split a long reply too. The last part keeps its end, the guard and the flushes.
         while last.reply.len() > part_bytes {
             let reply = &last.reply[..part_bytes];
             parts.push(Piece::Effects(Effects { reply, ..Effects::default() }));
@@ -282,9 +290,12 @@ impl Source for View<'_> {
         let Self { keystore, lookahead, now, .. } = *self;
         let is_flushed = lookahead.is_some_and(|it| it.flushes(keystore, db, now.clock_ms));
         let mut size = if is_flushed { Size::default() } else { keystore.size(db) };
-        let mut spared = if is_flushed && db == 0 { self.locks() } else { BTreeSet::new() };
-        spared.retain(|key| lookahead.is_some_and(|it| it.change_of(0, key).is_none()));
-        for key in self.changed(db).chain(spared.iter().map(|key| &key[..])) {
+
+        // Correct the applied size for each key that the lookahead has changed, and for each lock
+        // that survives a pending flush: add the predicted item, and subtract the one counted.
+        let mut surviving_locks = if is_flushed && db == 0 { self.locks() } else { BTreeSet::new() };
+        surviving_locks.retain(|key| lookahead.is_some_and(|it| it.change_of(0, key).is_none()));
+        for key in self.changed(db).chain(surviving_locks.iter().map(|key| &key[..])) {
             let counts = |item: &ItemRef<'_>| {
                 !is_flushed && keystore.data.keyspace.position.alive.holds(*item)
             };

@@ -121,6 +121,8 @@ fn keep_lowest(sample: &mut Sample<'_>, percent: usize, needed_bytes: u64) {
         candidates.sort_unstable_by_key(sort_key);
         return;
     }
+
+    // Keep the lowest-ranked candidates, and shuffle them so that the victims are a random subset.
     candidates.truncate(count);
     for index in 1..count {
         candidates.swap(index, cursor.random.below(index + 1));
@@ -128,6 +130,8 @@ fn keep_lowest(sample: &mut Sample<'_>, percent: usize, needed_bytes: u64) {
 }
 
 impl Eviction {
+    /// Returns the number of bytes by which the items would exceed the memory limit if they grew by
+    /// `change` bytes. Scripts, subscriptions and already chosen victims do not count.
     #[inline]
     pub(crate) fn excess_after(&self, keyspace: &Keyspace, change: i64) -> u64 {
         let Some(limit) = self.limits.memory_bytes else { return 0 };
@@ -136,32 +140,38 @@ impl Eviction {
         used.saturating_add_signed(change).saturating_sub(limit)
     }
 
-    /// Samples the items and chooses victims that free all or part of `missing_bytes`. The key
-    /// `stored` is being written and is never chosen. The victims count as removed from now on.
+    /// Samples the items and chooses victims that free all or part of `missing_bytes`. The victims
+    /// count as removed from now on. `protected_key` is being written and is never chosen.
     pub(crate) fn choose_victims(
         &mut self,
         data: &mut Dataset,
         missing_bytes: u64,
-        stored: &[u8],
+        protected_key: &[u8],
     ) -> Option<Victims> {
         let order = self.limits.policy.order()?;
         let limit = self.limits.memory_bytes.filter(|_| data.budget.left(Share::Choosing) > 0)?;
+
+        // After a restart, finish restoring the saved usages first, because ranks depend on them.
         if self.saved_usages.is_due(&data.keyspace) {
             data.budget.spend(self.saved_usages.restore_some(&data.keyspace));
             return None;
         }
+
+        // Only `percent` of the sample may become victims, so sample correspondingly more memory.
         let needed = missing_bytes.min(MAX_BYTES_PER_ENTRY);
-        let at_most = needed + (limit / 64).min(MAX_EXTRA_BYTES);
+        let max_bytes = needed + (limit / 64).min(MAX_EXTRA_BYTES);
         let percent = victim_percent(order);
-        let wanted_bytes = at_most * 100 / percent as u64;
-        let mut sample = sample::collect(data, self, order, needed, wanted_bytes, stored);
+        let wanted_bytes = max_bytes * 100 / percent as u64;
+        let mut sample = sample::collect(data, self, order, needed, wanted_bytes, protected_key);
         keep_lowest(&mut sample, percent, needed);
         let Sample { candidates, cursor, examined, is_exhaustive, has_wrapped } = sample;
+
+        // Take victims until enough is freed, and then for as long as they fit within `max_bytes`.
         let mut keys = Vec::new();
         let mut chosen = Vec::new();
         let mut bytes = 0;
         for candidate in candidates {
-            if bytes >= needed && bytes + candidate.bytes > at_most {
+            if bytes >= needed && bytes + candidate.bytes > max_bytes {
                 break;
             }
             bytes += candidate.bytes;
@@ -179,6 +189,9 @@ impl Eviction {
             self.chosen_bytes += bytes;
             self.chosen_bytes -= self.chosen.insert(hash, bytes).unwrap_or(0);
         }
+
+        // Nothing is left to evict if the search covered every item, or if searches have wrapped
+        // around twice, and have thus made a full round, without finding a victim.
         if keys.is_empty() {
             self.fruitless_ends = self.fruitless_ends.saturating_add(has_wrapped.into());
             self.exhausted_at = (is_exhaustive || self.fruitless_ends >= 2).then_some(up_to);
@@ -198,6 +211,8 @@ impl Eviction {
         }
     }
 
+    /// Returns `false` if the policy covers no items, or if a complete search has found no victim
+    /// since the last applied entry.
     pub(crate) fn may_find_victims(&self, data: &Dataset) -> bool {
         self.evictable_items(data) > 0 && self.exhausted_at != Some(data.keyspace.position.applied)
     }

@@ -1,4 +1,5 @@
-//! Collects the candidates for one choice of victims.
+//! Collects the candidates for one choice of eviction victims. `Eviction::choose_victims` ranks
+//! them and evicts some of the lowest.
 //!
 //! The search normally skips a random seven eighths of the items. If it examined every item in
 //! turn, it would reach each new key after a fixed number of writes, and could evict it then. A key
@@ -95,18 +96,21 @@ pub(super) struct Sample<'a> {
 }
 
 /// Collects candidates until their memory reaches `wanted_bytes`, with the aim of freeing
-/// `needed_bytes`. The key `stored` is never a candidate.
+/// `needed_bytes`. `protected_key` is never a candidate.
 pub(super) fn collect<'a>(
     data: &'a Dataset,
     eviction: &Eviction,
     order: EvictionOrder,
     needed_bytes: u64,
     wanted_bytes: u64,
-    stored: &[u8],
+    protected_key: &[u8],
 ) -> Sample<'a> {
     let sample = Sample { cursor: eviction.cursor, ..Sample::default() };
-    let mut search = Search { data, eviction, order, stored, wanted_bytes, bytes: 0, sample };
+    let mut search = Search { data, eviction, order, stored: protected_key, wanted_bytes, bytes: 0, sample };
     let covered = eviction.evictable_items(data);
+
+    // `average_bytes` is `Some` only if the search may skip items. The `skim_` methods skip, and
+    // the `scan_` methods do not.
     let average_bytes = eviction.cursor.average_bytes.filter(|bytes| {
         covered >= MIN_ITEMS_TO_SKIP
             && covered.saturating_mul(*bytes) / MIN_PARTS_TO_SKIP >= needed_bytes
@@ -204,6 +208,8 @@ impl<'a> Search<'a, '_> {
         let max_gap = 2 * stride.max(SKIPPED_PER_EXAMINED);
         let first = Due::first_after(self.data.keyspace.clock_ms());
         let start = self.sample.cursor.due.max(first);
+
+        // Go from the cursor to the end of the index, then wrap around and stop at the cursor.
         for (mut position, end) in [(start, None), (first, Some(start))] {
             // After the first step, `position` is the item that was just examined.
             let mut min_step = 0;
@@ -225,6 +231,7 @@ impl<'a> Search<'a, '_> {
         }
     }
 
+    /// Counts `item` as examined, and adds it to the candidates if it may be evicted.
     fn examine(&mut self, item: ItemRef<'a>) {
         let keyspace = &self.data.keyspace;
         self.sample.examined += 1;

@@ -128,6 +128,9 @@ impl History {
             return false;
         }
         let from = self.burst_from.max(EventId { number: 0, ..self.next });
+
+        // Unless this burst already ends in a gap, measure the segments that it has filled, and
+        // start a gap if they take three quarters of the history.
         if self.gaps.last().is_none_or(|gap| gap.last != self.newest || gap.last < from) {
             let first = self.sealed.get(self.sealed.partition_point(|segment| segment.last < from));
             let bytes = first.map_or(0, |it| self.sealed_bytes - it.end + it.events.len() as u64);

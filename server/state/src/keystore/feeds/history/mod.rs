@@ -55,6 +55,7 @@ const SLOTS_PER_SEGMENT: usize = 8;
 /// A bounded buffer of the most recent changes to items, which watches read.
 #[derive(Clone, Default, Debug)]
 pub struct History {
+    /// The finished, immutable segments, oldest first.
     sealed: VecDeque<Segment>,
     /// The events after the sealed segments.
     open: Vec<u8>,
@@ -73,7 +74,7 @@ pub struct History {
     limit_bytes: u64,
     /// This server's size limit, which applies unless the cluster's settings specify one.
     pub(crate) own_limit_bytes: u64,
-    /// Whether `own_limit_bytes` applies in full only after the cluster's first watch.
+    /// Whether `local_limit_bytes` applies in full only after the cluster's first watch.
     pub(crate) starts_small: bool,
     /// Whether the history has held events that were recorded before format `UNWATCHED_FEEDS`.
     /// Those formats did not record whether anybody watches, so a watcher may still ask for these
@@ -301,7 +302,7 @@ impl History {
     pub(crate) fn configure(
         &mut self,
         settings: &ClusterSettings,
-        at: &Position,
+        position: &Position,
         garbage: &mut Garbage,
     ) {
         self.offset = settings.get(REVISION_OFFSET).unwrap_or(0);
@@ -310,20 +311,24 @@ impl History {
             // cluster may have had later events that are missing here, so start with an empty
             // history.
             let History { offset, own_limit_bytes, starts_small, .. } = *self;
-            let oldest = EventId::end_of(self.revision_of(at.applied));
+            let oldest = EventId::end_of(self.revision_of(position.applied));
             let new = History { offset, own_limit_bytes, starts_small, ..History::after(oldest) };
             std::mem::replace(self, new).discard(garbage);
         }
-        self.defers_hashes = at.version >= COLLECTIONS;
+        self.defers_hashes = position.version >= COLLECTIONS;
         self.most_value_bytes = settings.get(MAX_ITEM_SIZE).unwrap_or(DEFAULT_MAX_VALUE_BYTES);
+
+        // A size in the cluster's settings takes precedence. Otherwise use this server's limit, or
+        // a fraction of it until the first watch.
         self.awaits_watch = self.starts_small
-            && at.version >= UNWATCHED_FEEDS
+            && position.version >= UNWATCHED_FEEDS
             && [HISTORY_SIZE, WATCHED].iter().all(|name| settings.entry(name).is_none());
         let own_bytes =
             self.own_limit_bytes / if self.is_unwatched() { UNWATCHED_SHARE } else { 1 };
         self.limit_bytes = settings.get(HISTORY_SIZE).unwrap_or(own_bytes);
         garbage.add_remains(self.versions.trim(self.limit_bytes.try_into().unwrap_or(usize::MAX)));
         if self.bytes() > self.limit_bytes {
+            // Hand a clone to the sweep, so that trimming does not free many segments at once.
             self.clone().discard(garbage);
             self.seal();
             self.trim(0);
@@ -349,10 +354,12 @@ impl History {
         let deadline_ms = stamp.deadline_in_unix_ms(item.deadline_ms);
         let event = Event { deadline_ms, ..Event::new(kind, db, key) };
         if (1..=stamp.clock_ms).contains(&item.deadline_ms) {
+            // The new deadline has already passed, so watchers see only the old item expire.
             if was_shown {
                 self.removed(EventKind::Expire, item.db, key);
             }
         } else if (item_type != ItemType::String || item.tree.is_some()) && kind == EventKind::Set {
+            // The event of a collection or chunked string may omit the value (see `versions.rs`).
             let value = &self.recorded_value(item);
             let omits_value = item_type == ItemType::String;
             self.push_collection(Event { item_type, flags, cas, value, omits_value, ..event });
@@ -466,30 +473,32 @@ impl History {
             Excerpt { encoded: Vec::new(), through: position, is_last: false, examined: 0 };
         let mut count = 0;
         let mut is_expiry = false;
-        let mut wanted_revision = 0;
-        let most = if poll.count == 0 { u32::MAX } else { poll.count };
+        let mut matched_revision = 0;
+        let max_events = if poll.count == 0 { u32::MAX } else { poll.count };
         for event in self.events_after(position)? {
             let Excerpt { encoded, through, examined, .. } = &mut excerpt;
-            let is_between = event.id.revision > through.revision;
-            if is_between {
+            let starts_revision = event.id.revision > through.revision;
+            if starts_revision {
                 *through = EventId::end_of(event.id.revision - 1);
             }
             let has_enough =
-                count >= most || encoded.len() >= ENOUGH_BYTES || *examined >= ENOUGH_EXAMINED;
+                count >= max_events || encoded.len() >= ENOUGH_BYTES || *examined >= ENOUGH_EXAMINED;
             // Expiries are not part of a transaction, so an excerpt may end after any of them.
-            if has_enough && (is_between || is_expiry) {
+            if has_enough && (starts_revision || is_expiry) {
                 return Ok(excerpt);
             }
             // Stop in the middle of a long transaction if none of its events has matched so far.
-            if *examined >= 2 * ENOUGH_EXAMINED && wanted_revision != event.id.revision {
+            if *examined >= 2 * ENOUGH_EXAMINED && matched_revision != event.id.revision {
                 return Ok(excerpt);
             }
             if poll.matches(event) {
-                wanted_revision = event.id.revision;
+                matched_revision = event.id.revision;
                 let before = encoded.len();
                 let work_bytes = self
                     .encode_event(table, event, poll.format, encoded)
                     .ok_or(TooOld { oldest: event.id })?;
+
+                // Leave an event that overflows the page for the next excerpt, unless it is first.
                 if count > 0 && encoded.len() > MAX_PAGE_BYTES {
                     encoded.truncate(before);
                     return Ok(excerpt);

@@ -49,7 +49,9 @@ pub(super) enum Version<'a> {
 /// The earlier versions of items from which the values of deferred events are reconstructed.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct Versions {
+    /// The versions that are stored as bytes, each starting with its tag.
     copied: Tree,
+    /// The versions that are large trees, which are shared instead of copied.
     shared: BTreeMap<Key, Tree>,
     shared_bytes: usize,
     /// The splices of the change that is being applied.
@@ -112,22 +114,27 @@ impl Versions {
         self.copied.search(&key).err().filter(|_| !self.shared.contains_key(&key))
     }
 
-    /// Drops the oldest versions until at most `most_bytes` remain.
-    pub(super) fn trim(&mut self, most_bytes: usize) -> Remains {
+    /// Drops the oldest versions until at most `max_bytes` remain.
+    pub(super) fn trim(&mut self, max_bytes: usize) -> Remains {
         let mut remains = Remains::default();
         let Versions { copied, shared, shared_bytes, .. } = self;
-        while copied.totals().bytes + *shared_bytes > most_bytes {
-            let older = shared.keys().next().and_then(|key| copied.search(key).err());
-            if older == Some(0)
+        while copied.totals().bytes + *shared_bytes > max_bytes {
+            // Count the copied versions that are older than the oldest shared tree. If there are
+            // none, drop that tree.
+            let older_copies = shared.keys().next().and_then(|key| copied.search(key).err());
+            if older_copies == Some(0)
                 && let Some((_, tree)) = shared.pop_first()
             {
                 *shared_bytes -= tree.totals().bytes;
                 remains.add(tree);
                 continue;
             }
+
+            // Drop copied versions in bulk: at least one leaf, and more if they are far over the
+            // limit, but none that is newer than the oldest shared tree.
             let in_first_leaf = Entries(copied.pieces().next().unwrap_or_default()).count();
-            let share = copied.len() / (copied.totals().bytes / most_bytes.max(1)).max(1);
-            let removed = in_first_leaf.max(copied.len() - share).min(older.unwrap_or(usize::MAX));
+            let kept_count = copied.len() / (copied.totals().bytes / max_bytes.max(1)).max(1);
+            let removed = in_first_leaf.max(copied.len() - kept_count).min(older_copies.unwrap_or(usize::MAX));
             copied.apply(Splice { at: 0, removed, inserted: b"" }, &mut remains);
         }
         remains
@@ -197,16 +204,16 @@ const DEFERRED: &[u8] = &[0xff];
 const SHORT_BYTES: usize = LEAF_BYTES;
 
 /// Controls how often a version is kept in full instead of as an undo record. For a value of `n`
-/// bytes, this happens about once in `n / WHOLE_BYTES_PER_CHANGE` changes, so full versions cost
-/// about this many bytes per change on average.
+/// bytes, this happens about once in `n / FULL_VERSION_BYTES_PER_CHANGE` changes, so full versions
+/// cost about this many bytes per change on average.
 const WHOLE_BYTES_PER_CHANGE: usize = 128;
 
 /// Returns the value that watchers receive for an item: the bytes of a string or the packed fields
-/// of a hash. The value is empty for other types and for trees larger than `most_bytes`.
-pub(crate) fn event_value(item: ItemView<'_>, most_bytes: usize) -> Cow<'_, [u8]> {
+/// of a hash. The value is empty for other types and for trees larger than `max_bytes`.
+pub(crate) fn event_value(item: ItemView<'_>, max_bytes: usize) -> Cow<'_, [u8]> {
     match (item.item_type, item.tree) {
         (ItemType::String | ItemType::Hash, None) => item.value.into(),
-        _ if deferrable_bytes(item, most_bytes).is_none() => Cow::default(),
+        _ if deferrable_bytes(item, max_bytes).is_none() => Cow::default(),
         (ItemType::String, _) => item.string().whole(),
         _ => Hash::of(item.collection()).to_packed().into(),
     }
@@ -214,12 +221,12 @@ pub(crate) fn event_value(item: ItemView<'_>, most_bytes: usize) -> Cow<'_, [u8]
 
 /// Returns the size of a hash or chunked string, or `None` if the item is neither or is too large
 /// for watchers to receive its value.
-fn deferrable_bytes(item: ItemView<'_>, most_bytes: usize) -> Option<usize> {
+fn deferrable_bytes(item: ItemView<'_>, max_bytes: usize) -> Option<usize> {
     match (item.item_type, item.tree) {
-        (ItemType::String, Some(_)) => Some(item.string().len()).filter(|it| *it <= most_bytes),
+        (ItemType::String, Some(_)) => Some(item.string().len()).filter(|it| *it <= max_bytes),
         (ItemType::Hash, None) => Some(item.value.len()),
         (ItemType::Hash, Some(_)) => {
-            Some(Hash::of(item.collection()).packed_bytes()).filter(|bytes| *bytes <= most_bytes)
+            Some(Hash::of(item.collection()).packed_bytes()).filter(|bytes| *bytes <= max_bytes)
         }
         _ => None,
     }
@@ -266,7 +273,7 @@ impl History {
     ) -> usize {
         let old = old.view();
         let splices = std::mem::take(&mut self.versions.expected);
-        let most_bytes = usize::try_from(self.limit_bytes).unwrap_or(usize::MAX);
+        let max_bytes = usize::try_from(self.limit_bytes).unwrap_or(usize::MAX);
         // An unchanged token normally means an unchanged value. However, a memcached client may
         // reuse the old token for a new value. Such a value is always contiguous, so detect this
         // case by the missing tree.
@@ -274,22 +281,25 @@ impl History {
         let is_same = old.cas == token && !has_lost_tree;
         // If this entry alone has exceeded the size limit, another version would only push out one
         // that the same entry added.
-        if is_same || self.versions.added_bytes > most_bytes {
+        if is_same || self.versions.added_bytes > max_bytes {
             return 0;
         }
         let bytes = old.tree.map_or(old.value.len(), |tree| tree.totals().bytes);
-        let chain = (bytes / WHOLE_BYTES_PER_CHANGE) as u64;
-        let ends_chain = hash::chained(&old.cas.to_le_bytes(), 0).is_multiple_of(chain);
+
+        // Prefer an undo record, but keep about one in `chain_length` versions in full. The choice
+        // depends only on the token and the size.
+        let chain_length = (bytes / WHOLE_BYTES_PER_CHANGE) as u64;
+        let ends_chain = hash::chained(&old.cas.to_le_bytes(), 0).is_multiple_of(chain_length);
         let next = next
             .map(ItemRef::view)
             .filter(|next| !ends_chain && next.item_type == old.item_type && self.defers(*next));
-        let undone = next.and_then(|next| undo(old, next, Splices(&splices)));
-        let copied_bytes = match (undone, old.tree) {
-            (Some(undone), _) => self.versions.insert(old.cas, &[&undone]),
+        let undo_record = next.and_then(|next| undo(old, next, Splices(&splices)));
+        let copied_bytes = match (undo_record, old.tree) {
+            (Some(undo_record), _) => self.versions.insert(old.cas, &[&undo_record]),
             (None, None) => self.versions.insert(old.cas, &[&[PACKED], old.value]),
             (None, Some(tree)) => self.versions.insert_tree(old.cas, tree),
         };
-        let freed_bytes = self.versions.trim(most_bytes).bytes();
+        let freed_bytes = self.versions.trim(max_bytes).bytes();
         LEAF_BYTES + 2 * copied_bytes + freed_bytes / 8
     }
 
@@ -332,6 +342,8 @@ impl History {
         let stored = table.get_in(db.into(), key).map(ItemRef::view).filter(|it| {
             it.item_type == item_type && (item_type == ItemType::Hash || it.tree.is_some())
         });
+
+        // Follow the undo records to newer tokens until reaching a complete version.
         let mut undos = Vec::new();
         let (mut packed, mut tree) = loop {
             if let Some(item) = stored.filter(|it| it.cas == token) {
@@ -346,6 +358,8 @@ impl History {
                 }
             }
         };
+
+        // Apply the undo records from newest to oldest, to get back to the event's version.
         for mut undo in undos.iter().rev().copied() {
             if let Some(tree) = &mut tree {
                 Splices(undo).for_each(|splice| tree.apply(splice, &mut Remains::default()));
@@ -377,7 +391,7 @@ fn undo(old: ItemView<'_>, next: ItemView<'_>, splices: Splices<'_>) -> Option<V
         }
         (Some(tree), Some(_)) if !splices.0.is_empty() => {
             let mut tree = tree.clone();
-            let mut undoings = Vec::new();
+            let mut inverse_splices = Vec::new();
             // To undo a splice, we need the entries that it removes from the tree. Earlier splices
             // do not affect those entries if they all lie further back in the tree, so apply the
             // pending splices only when the next one reaches past the start of the last.
@@ -389,10 +403,10 @@ fn undo(old: ItemView<'_>, next: ItemView<'_>, splices: Splices<'_>) -> Option<V
                     unapplied.drain(..).for_each(|it| tree.apply(it, &mut Remains::default()));
                 }
                 tree.range(at..end).for_each(|entry| entry.pack(&mut lost));
-                undoings.push((at, Entries(inserted).count(), lost));
+                inverse_splices.push((at, Entries(inserted).count(), lost));
                 unapplied.push(splice);
             }
-            for (at, removed, lost) in undoings.into_iter().rev() {
+            for (at, removed, lost) in inverse_splices.into_iter().rev() {
                 Splice { at, removed, inserted: &lost }.encode(&mut version);
             }
         }
