@@ -27,8 +27,8 @@ async fn main() -> ExitCode {
     };
     match election::run(rounds, Duration::from_secs(5)).await {
         Ok(()) => ExitCode::SUCCESS,
-        Err(why) => {
-            eprintln!("failed: {why}");
+        Err(error) => {
+            eprintln!("failed: {error}");
             ExitCode::FAILURE
         }
     }

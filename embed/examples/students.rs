@@ -29,8 +29,8 @@ async fn main() -> ExitCode {
     };
     match students::run(requests, Duration::from_secs(5), 1).await {
         Ok(()) => ExitCode::SUCCESS,
-        Err(why) => {
-            eprintln!("failed: {why}");
+        Err(error) => {
+            eprintln!("failed: {error}");
             ExitCode::FAILURE
         }
     }

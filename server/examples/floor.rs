@@ -47,17 +47,17 @@ type Items = HashMap<Vec<u8>, Vec<u8>, RandomState>;
 
 fn main() -> io::Result<()> {
     let arguments: Vec<_> = std::env::args().skip(1).collect();
-    let [port, folder] = &arguments[..] else { panic!("usage: floor PORT DIR") };
-    let folder = Path::new(folder);
+    let [port, dir] = &arguments[..] else { panic!("usage: floor PORT DIR") };
+    let dir = Path::new(dir);
     // The followers are threads of this process. They share nothing with the leader, not even items.
     let followers = ["follower-1", "follower-2"].map(|name| {
         let port = std::net::TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("a free port");
-        let address = port.local_addr().expect("it is bound");
-        let log = Log::create(&folder.join(name)).expect("a directory that can be written");
-        thread::spawn(move || follow(port.accept().expect("the leader comes").0, log));
+        let address = port.local_addr().expect("the listener is bound");
+        let log = Log::create(&dir.join(name)).expect("a directory that can be written");
+        thread::spawn(move || follow(port.accept().expect("accept failed").0, log));
         address
     });
-    let log = Log::create(&folder.join("leader"))?;
+    let log = Log::create(&dir.join("leader"))?;
     let port = port.parse().expect("a port is a number");
     let runtime = tokio::runtime::Builder::new_current_thread().enable_io().build()?;
     tokio::task::LocalSet::new().block_on(&runtime, lead(port, log, followers))
@@ -80,25 +80,26 @@ impl Log {
         if self.end + batch.len() as u64 > LOG_BYTES {
             self.end = 0;
         }
-        self.file.write_all_at(batch, self.end).expect("the disk has room");
-        self.file.sync_data().expect("the disk works");
+        self.file.write_all_at(batch, self.end).expect("cannot write the log");
+        self.file.sync_data().expect("cannot sync the log");
         self.end += batch.len() as u64;
     }
 }
 
+/// Runs a follower, which syncs each batch to its log, acknowledges it, and then executes it.
 fn follow(mut leader: std::net::TcpStream, mut log: Log) {
     let mut items = Items::default();
     let mut batch = Vec::new();
     let mut header = [0; HEADER_BYTES];
-    leader.set_nodelay(true).expect("the link works");
+    leader.set_nodelay(true).expect("cannot set TCP_NODELAY");
     while leader.read_exact(&mut header).is_ok() {
         let [number, length] = [0, 8].map(|at| header[at..at + 8].try_into().expect("8 bytes"));
         batch.resize(u64::from_le_bytes(length) as usize, 0);
-        leader.read_exact(&mut batch).expect("the leader goes on");
+        leader.read_exact(&mut batch).expect("lost the connection to the leader");
         if !batch.is_empty() {
             log.append(&batch);
         }
-        leader.write_all(&number).expect("the leader goes on");
+        leader.write_all(&number).expect("lost the connection to the leader");
         execute(&batch, &mut items, &mut Vec::new());
     }
 }
@@ -116,7 +117,7 @@ struct Batch {
 #[derive(Default)]
 struct Leader {
     items: Items,
-    /// The batches being collected. Here and in `under_way`, index 0 is for batches with writes,
+    /// The batches being collected. Here and in `in_flight`, index 0 is for batches with writes,
     /// and index 1 for read-only batches.
     next: [Batch; 2],
     under_way: [Option<Batch>; 2],
@@ -128,23 +129,27 @@ async fn lead(port: u16, mut log: Log, followers: [SocketAddr; 2]) -> io::Result
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, port)).await?;
     let leader = Rc::new(RefCell::new(Leader::default()));
     let work = Rc::new(Notify::new());
+
+    // Connect to the followers, and count their acknowledgements.
     let mut links = Vec::new();
     for follower in followers {
         let link = TcpStream::connect(follower).await?;
         link.set_nodelay(true)?;
-        let (mut answers, to_follower) = link.into_split();
+        let (mut replies, to_follower) = link.into_split();
         let (sender, frames) = unbounded_channel();
         links.push(sender);
         tokio::task::spawn_local(send(to_follower, frames));
         let leader = Rc::clone(&leader);
         let work = Rc::clone(&work);
         tokio::task::spawn_local(async move {
-            while let Ok(number) = answers.read_u64_le().await {
+            while let Ok(number) = replies.read_u64_le().await {
                 leader.borrow_mut().acknowledged(number);
                 work.notify_one();
             }
         });
     }
+
+    // Write the leader's log on a thread. Its sync counts as an acknowledgement too.
     let (to_log, batches) = mpsc::channel::<(u64, Vec<u8>)>();
     let (synced, mut is_synced) = unbounded_channel();
     thread::spawn(move || {
@@ -154,20 +159,22 @@ async fn lead(port: u16, mut log: Log, followers: [SocketAddr; 2]) -> io::Result
         }
     });
     let own = Rc::clone(&leader);
-    let rings = Rc::clone(&work);
+    let wake = Rc::clone(&work);
     tokio::task::spawn_local(async move {
         while let Some(number) = is_synced.recv().await {
             own.borrow_mut().acknowledged(number);
-            rings.notify_one();
+            wake.notify_one();
         }
     });
+
+    // Accept clients.
     let served = Rc::clone(&leader);
-    let rings = Rc::clone(&work);
+    let wake = Rc::clone(&work);
     tokio::task::spawn_local(async move {
         while let Ok((client, _)) = listener.accept().await {
             let _ = client.set_nodelay(true);
             let leader = Rc::clone(&served);
-            let work = Rc::clone(&rings);
+            let work = Rc::clone(&wake);
             tokio::task::spawn_local(serve(Rc::new(client), leader, work));
         }
     });
@@ -177,6 +184,7 @@ async fn lead(port: u16, mut log: Log, followers: [SocketAddr; 2]) -> io::Result
     }
 }
 
+/// Reads a client's requests, and adds the complete ones to the next batch.
 async fn serve(client: Rc<TcpStream>, leader: Rc<RefCell<Leader>>, work: Rc<Notify>) {
     let mut input = Vec::with_capacity(READ_BYTES);
     while client.readable().await.is_ok() {
@@ -186,16 +194,16 @@ async fn serve(client: Rc<TcpStream>, leader: Rc<RefCell<Leader>>, work: Rc<Noti
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => continue,
             Err(_) => return,
         }
-        let mut whole = 0;
+        let mut parsed = 0;
         let mut only_reads = true;
-        while let Some((request, length)) = parse(&input[whole..]) {
-            whole += length;
+        while let Some((request, length)) = parse(&input[parsed..]) {
+            parsed += length;
             only_reads &= !matches!(request, Request::Set { .. });
         }
-        if whole > 0 {
+        if parsed > 0 {
             let batch = &mut leader.borrow_mut().next[usize::from(only_reads)];
-            batch.bytes.extend(input.drain(..whole));
-            batch.clients.push((Rc::clone(&client), whole));
+            batch.bytes.extend(input.drain(..parsed));
+            batch.clients.push((Rc::clone(&client), parsed));
             work.notify_one();
         }
     }
@@ -217,12 +225,12 @@ impl Leader {
                 self.last += 1;
                 let batch = Batch { number: self.last, ..std::mem::take(&mut self.next[kind]) };
                 if kind == 0 {
-                    log.send((batch.number, batch.bytes.clone())).expect("the log's thread runs");
+                    log.send((batch.number, batch.bytes.clone())).expect("the log thread has stopped");
                 }
                 let bytes = if kind == 0 { &batch.bytes[..] } else { &[] };
                 let head = [batch.number, bytes.len() as u64].map(u64::to_le_bytes).concat();
                 for follower in followers {
-                    follower.send([&head, bytes].concat()).expect("the followers run");
+                    follower.send([&head, bytes].concat()).expect("a follower has stopped");
                 }
                 self.under_way[kind] = Some(batch);
             }
@@ -250,7 +258,7 @@ async fn send(
     mut frames: UnboundedReceiver<Vec<u8>>,
 ) {
     while let Some(frame) = frames.recv().await {
-        follower.write_all(&frame).await.expect("the followers run");
+        follower.write_all(&frame).await.expect("a follower has stopped");
     }
 }
 
@@ -263,12 +271,12 @@ enum Request<'a> {
 /// Parses the first request, and returns it with its length. Returns `None` if it is incomplete.
 fn parse(input: &[u8]) -> Option<(Request<'_>, usize)> {
     let end = input.iter().position(|byte| *byte == b'\n')? + 1;
-    let mut words = input[..end].trim_ascii_end().split(|byte| *byte == b' ');
-    let command = words.next();
-    let key = words.next().unwrap_or_default();
+    let mut args = input[..end].trim_ascii_end().split(|byte| *byte == b' ');
+    let command = args.next();
+    let key = args.next().unwrap_or_default();
     match command {
         Some(b"set") => {
-            let digits = words.nth(2).unwrap_or_default();
+            let digits = args.nth(2).unwrap_or_default();
             let bytes = digits.iter().fold(0, |sum, digit| 10 * sum + usize::from(digit & 15));
             let value = input.get(end..end + bytes + 2)?;
             Some((Request::Set { key, value: &value[..bytes] }, end + bytes + 2))

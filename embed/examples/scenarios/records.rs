@@ -88,7 +88,7 @@ impl Students {
         let Some(record) = self.records.get_mut(&student) else { return Answer::NotFound };
         match operation {
             Operation::Create => {}
-            Operation::Fill(all) => *record = all.clone(),
+            Operation::Fill(fields) => *record = fields.clone(),
             Operation::ChangeRoll(roll) => record.roll = *roll,
             Operation::ChangeAddress(address) => record.address.clone_from(address),
             Operation::ChangePhone(phone) => record.phone.clone_from(phone),

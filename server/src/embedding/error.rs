@@ -96,11 +96,11 @@ impl Failure {
     pub(super) fn of(ending: Ending) -> Result<(), Self> {
         match ending {
             Ending::Stopped | Ending::Rejoins(_) => Ok(()),
-            Ending::Restart(why) => Err(Failure::Disk(why.to_string())),
+            Ending::Restart(reason) => Err(Failure::Disk(reason.to_string())),
             Ending::Superseded { by, .. } => {
                 Err(Failure::Refused(format!("cluster {by} has taken its place")))
             }
-            Ending::Removed(why) | Ending::Refused(why) => Err(Failure::Refused(why)),
+            Ending::Removed(reason) | Ending::Refused(reason) => Err(Failure::Refused(reason)),
         }
     }
 }

@@ -1,4 +1,8 @@
-//! The handle of a running replica.
+//! [`Replica`], the handle through which a program proposes commands to its replicated state
+//! machine and reads it.
+//!
+//! Each replica runs a store server on its own thread. A command is submitted to that server as a
+//! `set` of a fixed key, and is passed to the state machine when its log entry is applied.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -93,7 +97,7 @@ impl<M: StateMachine> Replica<M> {
         machine: M,
         Hooks { tune, observe }: Hooks,
     ) -> Result<Self, StartError> {
-        let seat = config.network.join(id)?;
+        let reservation = config.network.join(id)?;
         let mut settings = config.of_server(id);
         tune(&mut settings);
         let deadline = config.deadline.min(LONGEST_TIMEOUT);
@@ -111,13 +115,16 @@ impl<M: StateMachine> Replica<M> {
         let (end, ended) = watch::channel(None);
         let (started, outcome) = std::sync::mpsc::channel();
         let stopping = stop.clone();
+
+        // The replica's thread reports whether the server has started, runs it until it stops, and
+        // publishes the outcome after releasing its resources.
         let run = move || {
             let (runtime, server) = match start(settings, embedding) {
                 Ok(running) => running,
                 Err(error) => {
                     // Release the id before reporting the error, because the caller may retry
                     // immediately.
-                    drop(seat);
+                    drop(reservation);
                     return drop(started.send(Err(error)));
                 }
             };
@@ -130,7 +137,7 @@ impl<M: StateMachine> Replica<M> {
             }
             // Dropping the runtime closes the socket and waits for pending disk I/O.
             drop(runtime);
-            drop(seat);
+            drop(reservation);
             announce.send_modify(|status| {
                 (status.state, status.leader) = (State::Stopped, None);
             });
@@ -193,7 +200,7 @@ impl<M: StateMachine> Replica<M> {
         let outcome = async {
             match answer.await? {
                 Ok(()) => (&mut pending.reply).await.ok().map(Ok),
-                Err(why) if why.can_be_repeated() => Some(Err(ProposeError::NotExecuted)),
+                Err(refusal) if refusal.can_be_repeated() => Some(Err(ProposeError::NotExecuted)),
                 Err(_) => Some(Err(ProposeError::OutcomeUnknown)),
             }
         };

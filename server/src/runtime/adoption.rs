@@ -1,5 +1,6 @@
 //! The event loop of a server that is not a member yet. It feeds events to a [`PendingMember`] and
-//! carries out its decisions.
+//! carries out its decisions. The loop ends with the server's *adoption*, when a load balancer
+//! assigns it to a cluster.
 
 use std::net::SocketAddr;
 
@@ -71,6 +72,8 @@ pub(super) async fn wait_for_adoption(
     }
 }
 
+/// Handles a message from the load balancer `lb`. Returns the cluster and this server's ID if the
+/// message assigns the server to a cluster.
 fn handle_lb_message(
     resources: &mut Resources,
     pending: &mut PendingMember,

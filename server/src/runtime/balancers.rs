@@ -57,6 +57,7 @@ impl Resources {
 
     /// Registers with the load balancer at `lb`, too, unless it is already known.
     pub(super) fn register_with(&mut self, lb: SocketAddr) {
+        // Forget the introduced load balancers whose registration task has ended.
         for ended in self.to_lbs.extract_if(.., |it| it.is_introduced && it.sender.is_closed()) {
             let address = Remote::from(ended.addresses.borrow()[0]);
             self.config.lbs.retain(|lb| *lb != address);

@@ -1,4 +1,5 @@
-//! The queue of all events that arrive at a server.
+//! The queue of all events that arrive at a server. Links, client connections and background
+//! threads push events into the [`Inbox`], and the server's event loop takes them out.
 
 use std::collections::VecDeque;
 use std::net::SocketAddr;
@@ -116,6 +117,7 @@ pub(crate) struct Inbox {
 
 #[derive(Default)]
 struct Queues {
+    /// The events that are handled before any client request.
     first: Vec<Arrival>,
     /// Client requests, and events that must not overtake them.
     clients: VecDeque<Arrival>,

@@ -120,17 +120,17 @@ impl Member {
         let sleep = sleep_until(self.devices.resources.clock.moment(wakes_at));
         tokio::pin!(sleep);
         self.devices.report(self.replica.driver());
-        let mut goes_on = false;
+        let mut has_more_work = false;
         let mut share = Share::default();
         loop {
-            if !goes_on {
+            if !has_more_work {
                 tokio::select! {
                     biased;
                     () = self.devices.resources.inbox.wait() => {}
                     () = &mut sleep => {}
                 }
             }
-            goes_on = self.devices.resources.inbox.take_share(&share, &mut events);
+            has_more_work = self.devices.resources.inbox.take_share(&share, &mut events);
             // Read the clock only after taking the events. Otherwise, if the process stalled in
             // between, messages and reads that arrived during the stall would get an earlier
             // timestamp, which would break leases.
@@ -142,21 +142,21 @@ impl Member {
             if let Some(direct) = &self.devices.resources.config.direct {
                 direct.set_alone(turn.is_continue() && self.replica.is_alone());
             }
-            let on_disk = match turn {
-                ControlFlow::Continue(on_disk) => on_disk,
+            let disk_time = match turn {
+                ControlFlow::Continue(disk_time) => disk_time,
                 ControlFlow::Break(ending) => return ending,
             };
             let ended = self.devices.resources.clock.now();
             let due = self.replica.poll_timeout();
-            share.took(ended.mono().saturating_sub(now.mono() + on_disk));
+            share.took(ended.mono().saturating_sub(now.mono() + disk_time));
             // If a timeout is already due, do not sleep: a timer fires only at the next
             // millisecond.
-            goes_on |= due <= ended.mono_us;
-            if !goes_on && wakes_at != due {
+            has_more_work |= due <= ended.mono_us;
+            if !has_more_work && wakes_at != due {
                 wakes_at = due;
                 sleep.as_mut().reset(self.devices.resources.clock.moment(wakes_at));
             }
-            if goes_on || !on_disk.is_zero() {
+            if has_more_work || !disk_time.is_zero() {
                 // Yield, so that acknowledgements are sent before the next inputs are taken, and
                 // heartbeats can arrive.
                 tokio::task::yield_now().await;
@@ -168,12 +168,12 @@ impl Member {
     /// the replica has stopped.
     async fn turn(&mut self, now: Now) -> ControlFlow<Ending, Duration> {
         let Member { replica, devices, .. } = self;
-        let mut on_disk = Duration::ZERO;
+        let mut disk_time = Duration::ZERO;
         replica.handle_timeout(now, devices);
         let mut turn = replica.poll_turn(now, devices);
         loop {
             turn = match turn {
-                Turn::Rest => return ControlFlow::Continue(on_disk),
+                Turn::Rest => return ControlFlow::Continue(disk_time),
                 Turn::Ended(ending) => return ControlFlow::Break(ending),
                 Turn::Send => {
                     tokio::task::yield_now().await;
@@ -189,7 +189,7 @@ impl Member {
                 Turn::Sync(persist, commit) => {
                     let before = Instant::now();
                     let wrote = devices.write_here(persist, commit);
-                    on_disk += before.elapsed();
+                    disk_time += before.elapsed();
                     let now = devices.resources.clock.now();
                     replica.handle_wrote(now, wrote, devices);
                     replica.poll_turn(now, devices)
@@ -343,7 +343,8 @@ impl Member {
         Ok(resources)
     }
 
-    /// Closes the devices, and writes a last checkpoint.
+    /// Closes the devices, and writes a last checkpoint. If `ships_log` is set, also copies the
+    /// rest of the log to the backup location.
     fn close(self, ships_log: bool) -> Resources {
         let Member { mut replica, mut devices, .. } = self;
         let checkpoint =

@@ -41,9 +41,9 @@ pub fn run_in_memory(
     Box::pin(async move {
         let Sockets { client, peer, http, client_address, peer_address, .. } = sockets;
         let addresses = Addresses { client: client_address, peer: peer_address };
-        let folder = Folder::in_memory();
+        let dir = Folder::in_memory();
         let mut resources =
-            Resources::with_folder(folder, config, &key, peer, addresses, progress)?;
+            Resources::with_folder(dir, config, &key, peer, addresses, progress)?;
         resources.serve_clients(client, http, key)?;
         let stopping =
             stop_on(shutdown, Arc::clone(&resources.inbox), resources.config.direct.clone());

@@ -70,6 +70,7 @@ pub use memory_only::run_in_memory;
 /// The parts of a server that exist before it is a member of a cluster.
 struct Resources {
     config: ServerConfig,
+    /// The server's directory, with the identity that is recorded in it.
     folder: Folder,
     info: MemberInfo,
     endpoint: Endpoint,
@@ -79,6 +80,7 @@ struct Resources {
     access: Arc<Access>,
     /// The backup schedule currently in effect.
     backups: Option<BackupPlan>,
+    /// The server's latest status report, which is sent to the load balancers.
     reports: tokio::sync::watch::Sender<Report>,
     to_lbs: Vec<balancers::Registration>,
     is_registering: bool,
@@ -86,6 +88,7 @@ struct Resources {
     progress: ProgressFn,
     clock: Clock,
     started_ms: u64,
+    /// Cancelling this closes the client port.
     close_port: CancellationToken,
     /// The task that serves the client port.
     port: Option<AbortOnDropHandle<()>>,
@@ -137,6 +140,8 @@ async fn serve(
 /// Joins a cluster and serves in it, rejoining under a new id whenever the server is readmitted.
 async fn join_and_serve(mut resources: Resources) -> anyhow::Result<()> {
     loop {
+        // Determine the cluster and load the data. If the directory cannot be trusted, start over
+        // as a new server.
         let (cluster, id, disk) = loop {
             let (cluster, id) = match resources.membership()? {
                 Some(member) => member,
@@ -332,6 +337,7 @@ fn files_of(config: &ServerConfig) -> Vec<PathBuf> {
     std::iter::once(config.dir.clone()).chain(outside).collect()
 }
 
+/// Accepts links from other nodes, and passes them to the event loop.
 async fn accept(endpoint: Endpoint, inbox: Arc<Inbox>) {
     while let Some((link, hello)) = endpoint.accept().await {
         match hello.from {
@@ -355,6 +361,7 @@ async fn close_after_hello(link: Link, why: &'static str) {
     link.close(why);
 }
 
+/// Tells the event loop to stop once `shutdown` is cancelled.
 async fn stop_on(shutdown: CancellationToken, inbox: Arc<Inbox>, direct: Option<Arc<Direct>>) {
     shutdown.cancelled().await;
     // Disconnect the in-process load balancer first, so that its router keeps new batches and can

@@ -35,10 +35,10 @@ pub(crate) fn plan(resources: &Resources, settings: &ClusterSettings) -> Option<
     let own = config.backups.as_ref();
     let to = match settings.get::<String>(BACKUP_TO) {
         None => own?.to.clone(),
-        Some(nowhere) if nowhere.is_empty() => return None,
-        Some(place) => {
+        Some(location) if location.is_empty() => return None,
+        Some(location) => {
             let warn = |why: &String| tracing::warn!(why, "this server writes no backups");
-            place.parse().inspect_err(warn).ok()?
+            location.parse().inspect_err(warn).ok()?
         }
     };
     let every = settings.at(&config.options, BACKUP_EVERY).map(Duration::from_millis);
@@ -126,6 +126,7 @@ pub(crate) fn barrier(resources: &Resources, asker: Asker) -> Input {
     Input::Client(Batch::new(Vec::new(), BytesMut::new(), 0, origin))
 }
 
+/// Reports to whoever requested a backup that it cannot be written.
 pub(crate) fn refuse(resources: &Resources, asker: &Asker, why: &str) {
     match asker {
         Asker::Operator(asked) => asked.refuse(why, true),
@@ -198,6 +199,7 @@ pub(crate) fn write(resources: &Resources, driver: &Driver, asker: Asker) {
 /// up.
 const STALLED_AFTER: Duration = Duration::from_secs(5);
 
+/// Copies committed log entries to the backup repository.
 #[derive(Clone)]
 pub(crate) struct LogShipper {
     cluster: ClusterId,

@@ -1,4 +1,5 @@
-//! Writes checkpoints on a background thread.
+//! Writes checkpoints on a background thread. A *checkpoint* is a copy of the keystore on disk,
+//! which makes the log entries up to its index unnecessary.
 //!
 //! The thread must exit before the server releases its directory. Otherwise, it could finish while
 //! the next process is writing a checkpoint in the same directory. Both use `keystore-file.tmp`, so
@@ -31,6 +32,7 @@ pub(crate) struct CheckpointWriter {
     path: PathBuf,
     inbox: Arc<Inbox>,
     counters: Arc<Counters>,
+    /// Set to abort the current checkpoint.
     stops: Arc<AtomicBool>,
     /// Set to lift the rate limit of the current checkpoint.
     hurries: Arc<AtomicBool>,
@@ -112,9 +114,9 @@ impl CheckpointWriter {
             // so the old file could reappear after a power failure.
             let old = old.ok().filter(|_| result.is_ok());
             inbox.push(Input::Checkpointed(result));
-            let has_no_time =
+            let must_hurry =
                 || stops.load(Ordering::Relaxed) || has_successor.load(Ordering::Relaxed);
-            if let Some(Err(error)) = old.map(|old| old.free_slowly(has_no_time)) {
+            if let Some(Err(error)) = old.map(|old| old.free_slowly(must_hurry)) {
                 tracing::debug!(%error, "the rest of the old checkpoint is freed at once");
             }
         };

@@ -67,7 +67,7 @@ impl DiskGauge {
     }
 
     fn measure(&self) -> Option<DiskSpace> {
-        let folder = folder_of(&self.keystore_file);
+        let dir = folder_of(&self.keystore_file);
         let incoming = snapshot_files::side_path(&self.keystore_file);
         let paths = [&self.keystore_file, &incoming, &self.reserve];
         let own_bytes = || {
@@ -77,11 +77,11 @@ impl DiskGauge {
         // Measure the files both before and after the free space, so that a log segment that is
         // created or deleted in between counts as either free or used.
         let own_before = own_bytes();
-        let free_bytes = free_bytes(folder)?.min(free_bytes(&self.log_file)?);
+        let free_bytes = free_bytes(dir)?.min(free_bytes(&self.log_file)?);
         Some(DiskSpace {
             free_bytes,
             total_bytes: free_bytes.saturating_add(own_before.max(own_bytes())),
-            is_one_disk: files::is_same_disk(&self.log_file, folder),
+            is_one_disk: files::is_same_disk(&self.log_file, dir),
         })
     }
 }

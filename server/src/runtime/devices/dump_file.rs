@@ -1,5 +1,5 @@
 //! Maintains the `dump.rdb` of a server that has replaced a Redis. The leader writes it for `SAVE`,
-//! `BGSAVE` and save points, just before a checkpoint.
+//! `BGSAVE` and *save points* (Redis's `save` rules), just before a checkpoint.
 //!
 //! This module also maintains the *guard*, a placeholder for the AOF that keeps a Redis with
 //! `appendonly` from starting with stale or missing data.
@@ -160,6 +160,8 @@ impl DumpFile {
             return Ok(());
         }
         let mut ledger = self.ledger()?;
+
+        // Log each of the two warnings only when its condition begins.
         let foreign = ledger.foreign(Some(self.cluster));
         let had_foreign =
             self.status(|it| std::mem::replace(&mut it.has_foreign_files, !foreign.is_empty()));
@@ -176,6 +178,8 @@ impl DumpFile {
             last.is_written = false;
             return outdate(&ledger, &self.server);
         }
+
+        // Request a save if a save point is reached, or if there is no RDB file at all.
         let seconds = (unix_ms() / 1000).saturating_sub(last.tried_at_s);
         let writes = if last.is_written {
             self.status(|it| it.writes.abs_diff(last.writes))

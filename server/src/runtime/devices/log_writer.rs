@@ -96,6 +96,7 @@ impl LogWriter {
 
 impl Drop for LogWriter {
     fn drop(&mut self) {
+        // Drop the sender, so that the thread exits after the queued work.
         let (closed, _) = mpsc::channel();
         self.work = closed;
         if let Some(thread) = self.thread.take() {
@@ -141,15 +142,16 @@ fn write_beside(
     Ok(())
 }
 
+/// The main loop of the log thread. It ends when the `LogWriter` is dropped or an operation fails.
 fn run(log: &Arc<Mutex<LogFile>>, queue: &mpsc::Receiver<Work>, inbox: &Arc<Inbox>) {
     let mut syncers = Syncers::new(Arc::clone(log), Arc::clone(inbox));
-    let mut unnoted = None;
-    while let Some(work) = next_work(queue, unnoted) {
+    let mut pending_commit = None;
+    while let Some(work) = next_work(queue, pending_commit) {
         let done = match work {
             Work::NoteCommit(commit) => {
                 let noted = locked(log).note_commit(commit);
-                unnoted = matches!(noted, Err(LogError::NoRoom { .. })).then_some(commit);
-                if unnoted.is_some() { Ok(()) } else { noted }
+                pending_commit = matches!(noted, Err(LogError::NoRoom { .. })).then_some(commit);
+                if pending_commit.is_some() { Ok(()) } else { noted }
             }
             Work::Write(persist, commit) => retry_until_space(log, queue, inbox, || {
                 // Wait for earlier syncs before reporting a failure. Otherwise, their success would
@@ -174,10 +176,10 @@ fn run(log: &Arc<Mutex<LogFile>>, queue: &mpsc::Receiver<Work>, inbox: &Arc<Inbo
     }
 }
 
-/// Waits for the next task. `unnoted` is a commit index that could not be recorded for lack of
-/// space, which is retried when the queue is idle.
-fn next_work(queue: &mpsc::Receiver<Work>, unnoted: Option<Index>) -> Option<Work> {
-    let Some(commit) = unnoted else { return queue.recv().ok() };
+/// Waits for the next task. `pending_commit` is a commit index that could not be recorded for lack
+/// of space, which is retried when the queue is idle.
+fn next_work(queue: &mpsc::Receiver<Work>, pending_commit: Option<Index>) -> Option<Work> {
+    let Some(commit) = pending_commit else { return queue.recv().ok() };
     match queue.recv_timeout(RETRY_LOG_AFTER) {
         Err(mpsc::RecvTimeoutError::Timeout) => Some(Work::NoteCommit(commit)),
         received => received.ok(),

@@ -32,6 +32,8 @@ impl Reserve {
     pub(super) fn tend(&mut self, is_needed: bool) -> bool {
         self.length = self.job.poll().unwrap_or(self.length);
         let is_filled = self.length.is_some_and(|length| length > 0);
+
+        // There is work to do if the reserve is filled but needed, or empty and no longer needed.
         if is_filled == is_needed {
             let dir = self.dir.clone();
             let has_started = self.job.start(move || {

@@ -233,6 +233,7 @@ struct Side {
     runtime: Option<Handle>,
 }
 
+/// The partly written file of an incoming snapshot.
 struct Incoming {
     meta: SnapshotMeta,
     file: File,
@@ -272,6 +273,8 @@ impl Side {
                 Ok(next_offset) => next_offset,
                 Err(error) => self.give_up(index, &error.to_string(), FULL_PAUSE),
             };
+
+            // Unless this was the last chunk and it was written, report where to continue.
             if !done || next_offset != offset + data.len() as u64 {
                 inbox.push(Input::ChunkWritten { index, next_offset });
                 continue;
@@ -305,6 +308,8 @@ impl Side {
             self.open = self.resume(meta)?;
         }
         let Some(open) = &mut self.open else { return Ok(0) };
+
+        // A chunk beyond the end would leave a gap, so ask for the missing data instead.
         if offset > open.length {
             return Ok(open.length);
         }
@@ -350,6 +355,8 @@ impl Side {
             return Err("the snapshot does not match the one that was announced".to_owned());
         }
         open.file.sync_all().map_err(|error| error.to_string())?;
+
+        // Take the old state from the replica and free it, so that the new one can use its memory.
         let (sender, old) = mpsc::channel();
         inbox.push(Input::ReleaseState(sender));
         self.wait_for(&old).into_iter().for_each(|old| self.free(old));
@@ -389,6 +396,8 @@ impl Side {
         }
     }
 
+    /// Discards the incoming snapshot after `error`, and sleeps for `pause`. Returns the offset at
+    /// which the transfer restarts, which is 0.
     fn give_up(&mut self, index: Index, error: &str, pause: Duration) -> u64 {
         // Log each error once, not every second.
         if self.given_up.replace(error.to_owned()).as_deref() != Some(error) {

@@ -1,4 +1,6 @@
-//! Threads that overlap the log syncs on a slow disk.
+//! Threads that overlap the log syncs on a slow disk. The log thread (`log_writer.rs`) writes each
+//! batch of entries and hands its sync to one of these threads, so that it can write the next batch
+//! before that sync has finished.
 //!
 //! **Invariant.** Batches are reported as durable in order, and never after a batch whose sync
 //! failed. To ensure this, each thread waits until the previous batch has been reported before it
@@ -33,6 +35,7 @@ struct SyncJob {
     began: Instant,
     /// This channel closes once the previous batch is reported.
     previous: Receiver<()>,
+    /// Dropped once this batch is reported, which closes the next job's `previous` channel.
     _next: Sender<()>,
 }
 
@@ -45,18 +48,20 @@ struct Shared {
 }
 
 impl Shared {
-    fn finish(&self, order: &SyncJob) {
-        let result = order.sync.run();
-        let took = order.began.elapsed();
-        let _ = order.previous.recv();
-        let ended = locked(&self.log).end_sync(&order.sync, result);
+    /// Syncs a batch, and reports the result once the previous batch has been reported.
+    fn finish(&self, job: &SyncJob) {
+        let result = job.sync.run();
+        let took = job.began.elapsed();
+        let _ = job.previous.recv();
+        let ended = locked(&self.log).end_sync(&job.sync, result);
         match ended {
-            Ok(()) => self.report(order.mark, took),
+            Ok(()) => self.report(job.mark, took),
             Err(error) => self.inbox.push(Input::LogFailed(error.to_string())),
         }
     }
 
     fn report(&self, mark: DurableMark, took: Duration) {
+        // Let the minimum rise a little with each sync, so that old measurements fade.
         let risen_us = self.fastest_us.load(Relaxed) * 9 / 8 + 20;
         self.fastest_us.store(risen_us.min(took.as_micros() as u64), Relaxed);
         self.inbox.push(Input::Synced { mark, took });
@@ -90,18 +95,18 @@ impl Syncers {
     pub(super) fn begin(&mut self, sync: PendingSync, mark: DurableMark, began: Instant) {
         let (_next, newest) = mpsc::channel();
         let previous = std::mem::replace(&mut self.newest, newest);
-        let order = SyncJob { sync, mark, began, previous, _next };
+        let job = SyncJob { sync, mark, began, previous, _next };
         if self.threads.len() < THREADS {
-            let (orders, queue) = mpsc::sync_channel(0);
+            let (jobs, queue) = mpsc::sync_channel(0);
             let shared = Arc::clone(&self.shared);
-            let work = move || queue.into_iter().for_each(|order| shared.finish(&order));
+            let work = move || queue.into_iter().for_each(|job| shared.finish(&job));
             let thread = std::thread::Builder::new().name("log-sync".to_owned()).spawn(work);
-            self.threads.extend(thread.map(|thread| (orders, thread)));
+            self.threads.extend(thread.map(|thread| (jobs, thread)));
         }
         match self.threads.get(self.begun % THREADS) {
             // The send cannot fail: a thread ends only after its sender is dropped.
-            Some((orders, _)) => drop(orders.send(order)),
-            None => self.shared.finish(&order),
+            Some((jobs, _)) => drop(jobs.send(job)),
+            None => self.shared.finish(&job),
         }
         self.begun += 1;
     }
@@ -119,8 +124,8 @@ impl Syncers {
 
 impl Drop for Syncers {
     fn drop(&mut self) {
-        for (orders, thread) in self.threads.drain(..) {
-            drop(orders);
+        for (jobs, thread) in self.threads.drain(..) {
+            drop(jobs);
             let _ = thread.join();
         }
     }

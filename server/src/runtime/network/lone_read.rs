@@ -26,8 +26,11 @@ pub(crate) struct LoneRead {
 /// What to do with a lone read that has arrived.
 #[derive(PartialEq, Eq, Debug)]
 pub(crate) enum Treatment {
+    /// The read is new, so execute it.
     Execute,
+    /// Send this earlier reply again, on a reliable lane.
     Answer(Bytes),
+    /// The read is outdated, or its reply is sent on a reliable lane anyway.
     Ignore,
 }
 

@@ -58,6 +58,7 @@ const LATE: Duration = Duration::from_millis(10);
 /// The counter from which links to load balancers get their numbers.
 static LINKS: AtomicU64 = AtomicU64::new(0);
 
+/// Receives the frames of one link to a load balancer, and passes them to the inbox.
 struct LbReceiver {
     inbox: Arc<Inbox>,
     lb: SocketAddr,
@@ -220,7 +221,7 @@ pub(crate) async fn keep_registered(
     } = lb;
     let listed_at = remote.address();
     let started = Instant::now();
-    let mut answered = started;
+    let mut last_connected = started;
     let mut is_reported = false;
     let mut lookups = Lookups::default();
     // Since when this name has resolved to a load balancer that already has another link.
@@ -236,7 +237,7 @@ pub(crate) async fn keep_registered(
         }
         let to_dial = addresses.borrow().clone();
         let mut pause = REDIAL_PAUSE;
-        match dial(&endpoint, &to_dial, answered.elapsed()).await {
+        match dial(&endpoint, &to_dial, last_connected.elapsed()).await {
             // A load balancer that predates standbys would have this server admitted as a voter.
             Ok((_, link, hello))
                 if reports.borrow().info.standby && hello.versions.newest < STANDBYS =>
@@ -248,6 +249,8 @@ pub(crate) async fn keep_registered(
                 report_failure_once(&progress, &mut is_reported, lb, true, why);
                 pause = KNOWN_PAUSE;
             }
+            // The name now resolves to another address, which may change which load balancer may
+            // found a cluster. A server without a cluster therefore restarts all registrations.
             Ok((at, link, Hello { from: Party::LoadBalancer { .. }, .. }))
                 if at != listed_at && has_others && knows_no_cluster(&reports.borrow()) =>
             {
@@ -270,6 +273,7 @@ pub(crate) async fn keep_registered(
                 duplicate_since.get_or_insert_with(Instant::now);
                 pause = if remote.host().is_empty() { KNOWN_PAUSE } else { REFUSED_PAUSE };
             }
+            // The normal case: receive from the link and send reports until it closes.
             Ok((
                 _,
                 link,
@@ -299,7 +303,7 @@ pub(crate) async fn keep_registered(
                 linked.remove_closed();
                 // Do not clear the receiver if a newer link to the same process has set its own.
                 direct.filter(|_| !linked.has(process)).inspect(|it| it.set_server(None));
-                answered = Instant::now();
+                last_connected = Instant::now();
             }
             Ok((_, link, _)) => {
                 pause = REFUSED_PAUSE;
@@ -312,6 +316,7 @@ pub(crate) async fn keep_registered(
                     format!("{lb} is not a load balancer"),
                 );
             }
+            // Report a permanent refusal immediately, and other failures only after a while.
             Err(errors) => {
                 tracing::debug!(%lb, ?errors, "load balancer not reached");
                 let soonest = errors.iter().map(ConnectError::retry_after).min();
@@ -389,6 +394,7 @@ fn report_failure_once(
     }
 }
 
+/// Sends this server's reports and the queued `messages` until the link closes or a send fails.
 async fn report_while_open(
     link: &Link,
     may_found: bool,

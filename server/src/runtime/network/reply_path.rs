@@ -58,14 +58,14 @@ const ROOM_PAUSE: Duration = Duration::from_millis(20);
 
 /// Sends the replies to a forwarder's batch `number`. Large replies use a separate lane, so that a
 /// small reply does not wait behind megabytes that other clients requested.
-fn answer(link: &Link, number: u64, answered: BatchAnswer) {
-    let (lane, sent) = if answered.replies.len() <= SMALL_BYTES {
-        let encode = |out: &mut BytesMut| answered.encode(number, out);
+fn answer(link: &Link, number: u64, reply: BatchAnswer) {
+    let (lane, sent) = if reply.replies.len() <= SMALL_BYTES {
+        let encode = |out: &mut BytesMut| reply.encode(number, out);
         (Lane::Request, link.send_with(Lane::Request, encode))
     } else {
         let mut head = BytesMut::with_capacity(forward::HEAD_BYTES);
-        answered.encode_head(number, &mut head);
-        (Lane::Large, link.send_long(Lane::Large, head.chain(answered.replies)))
+        reply.encode_head(number, &mut head);
+        (Lane::Large, link.send_long(Lane::Large, head.chain(reply.replies)))
     };
     if let Err(error) = sent {
         refuse_later(link, lane, number, Rejection::Lost, error);
@@ -73,14 +73,14 @@ fn answer(link: &Link, number: u64, answered: BatchAnswer) {
 }
 
 /// Sends the replies to a lone read, as a datagram if possible.
-fn answer_lone(lb: &LbLink, number: u64, answered: BatchAnswer) {
-    let bytes = answered.frame_bytes();
+fn answer_lone(lb: &LbLink, number: u64, reply: BatchAnswer) {
+    let bytes = reply.frame_bytes();
     let mut read = locked(&lb.lone_read);
     if bytes > MAX_DATAGRAM_BYTES || !read.may_lose(number) {
-        return answer(&lb.link, number, answered);
+        return answer(&lb.link, number, reply);
     }
     let mut frame = BytesMut::with_capacity(bytes);
-    answered.encode(number, &mut frame);
+    reply.encode(number, &mut frame);
     // A failure is handled like a lost datagram: the load balancer retransmits the read.
     let _ = lb.link.send_unreliably(Lane::Urgent, |out| out.extend_from_slice(&frame));
     read.keep(frame.freeze());

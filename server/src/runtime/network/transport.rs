@@ -53,6 +53,7 @@ pub(crate) struct Transport {
     me: Me,
     endpoint: Endpoint,
     inbox: Arc<Inbox>,
+    /// Decides which servers may open a link.
     gate: Gate,
     /// The addresses of the current members, including this server.
     addresses: BTreeMap<NodeId, SocketAddr>,
@@ -73,6 +74,7 @@ struct Peer {
     /// Whether the peer has appeared in the membership. A peer may connect before this server has
     /// learned of it.
     is_known: bool,
+    /// The current link, with its number.
     link: Option<(u64, Link)>,
     /// The task that dials the peer, and the address that it dials.
     dialler: Option<(tokio_util::task::AbortOnDropHandle<()>, SocketAddr)>,
@@ -141,8 +143,8 @@ impl Transport {
     /// Updates the set of members with which to keep links.
     ///
     /// - Dials the members that this server is responsible for dialing.
-    /// - Closes the links to removed members, except those in `supplied`, to which the Raft core is
-    ///   still replicating so that they learn of their removal.
+    /// - Closes the links to removed members, except those in `replicating_to`, to which the Raft
+    ///   core is still replicating so that they learn of their removal.
     /// - Closes the links to members whose directories are now known to be copies or rolled back,
     ///   and returns those members.
     ///
@@ -151,7 +153,7 @@ impl Transport {
         &mut self,
         members: &[MemberRecord],
         next_id: u64,
-        supplied: &[NodeId],
+        replicating_to: &[NodeId],
     ) -> Vec<NodeId> {
         let outdated = self.gate.set_members(members, next_id);
         let addresses =
@@ -161,7 +163,7 @@ impl Transport {
             self.whereabouts.clear();
             self.addresses = addresses;
         }
-        self.let_go(supplied);
+        self.let_go(replicating_to);
         for member in members.iter().filter(|member| member.id.0 != self.me.id.0) {
             self.peers.entry(NodeId(member.id.0)).or_default().is_known = true;
         }
@@ -181,15 +183,15 @@ impl Transport {
         self.gate.incarnation_of(peer)
     }
 
-    /// Closes the links to removed members, except those in `supplied`.
-    pub(crate) fn let_go(&mut self, supplied: &[NodeId]) {
+    /// Closes the links to removed members, except those in `replicating_to`.
+    pub(crate) fn let_go(&mut self, replicating_to: &[NodeId]) {
         let addresses = &self.addresses;
         self.peers.retain(|id, peer| {
-            let stays = !peer.is_known || addresses.contains_key(id) || supplied.contains(id);
-            if let (false, Some((_, link))) = (stays, &peer.link) {
+            let keep = !peer.is_known || addresses.contains_key(id) || replicating_to.contains(id);
+            if let (false, Some((_, link))) = (keep, &peer.link) {
                 link.close(&no_member(*id));
             }
-            stays
+            keep
         });
     }
 
@@ -372,6 +374,7 @@ impl Transport {
     }
 }
 
+/// Closes a link that the gate has refused, and tells the peer if the refusal is permanent.
 fn turn_away(link: &Link, why: &TurnedAway) {
     let (TurnedAway::Now(text) | TurnedAway::ForGood(text)) = why;
     let for_good = matches!(why, TurnedAway::ForGood(_));

@@ -48,6 +48,8 @@ pub(crate) fn convert(config: &ServerConfig, cluster: &FixedCluster) -> anyhow::
     let old_log = beside(log, ".format-0");
     let snapshot = dir.join("snapshot");
     let is_converted = || anyhow::Ok(Folder::look(dir)?.is_some());
+
+    // If the renamed log exists, an earlier conversion was interrupted and must be completed.
     let is_moved = old_log.try_exists()?;
     if !is_moved && (is_converted()? || !log_file::has_format0(log)?) {
         return Ok(());
@@ -140,7 +142,7 @@ fn write(
     state: &ReplayedState,
     found: LogScan<Payload>,
 ) -> anyhow::Result<()> {
-    let mut folder = Folder::open(&config.dir)?;
+    let mut dir = Folder::open(&config.dir)?;
     let (mut log, _) = LogFile::open(&config.log_file, config.log_options(), 0)?;
     log.append(Some(found.hard_state), &[], 0)?;
     log.reset(Position { index: state.meta.index, term: state.meta.term })?;
@@ -155,7 +157,7 @@ fn write(
     keystore_file::write_members(&config.keystore_file, &state.meta.membership)?;
     let own = cluster.members.iter().find(|member| member.id == cluster.id);
     let own = &own.context("the replica is not a member of its network")?.info;
-    Ok(folder.save(Identity {
+    Ok(dir.save(Identity {
         folder: own.folder,
         cluster: Some(cluster.cluster),
         server: Some(cluster.id),

@@ -1,5 +1,9 @@
 //! Establishes a server's identity at startup, and builds the greetings and reports that present it
 //! to other nodes.
+//!
+//! The *identity* is a file in the server's directory that records the directory's id, its cluster
+//! and its *incarnations*, one for each start. Peers use the incarnations to detect a directory
+//! that was copied or rolled back.
 
 use std::net::SocketAddr;
 
@@ -21,9 +25,9 @@ pub(crate) fn open_folder(config: &ServerConfig, progress: &ProgressFn) -> anyho
     let why = match Folder::open(&config.dir) {
         Err(error @ FolderError::Damaged { .. }) => error.to_string(),
         opened => {
-            let folder = opened?;
-            match super::older_than_its_log(&folder, &config.log_file)? {
-                None => return Ok(folder),
+            let dir = opened?;
+            match super::older_than_its_log(&dir, &config.log_file)? {
+                None => return Ok(dir),
                 Some(why) => why,
             }
         }
@@ -52,14 +56,14 @@ pub(crate) fn quarantine_folder(
 /// Records the start of an incarnation, with the server's current name and addresses. The directory
 /// id and the cluster, if any, are preserved.
 pub(crate) fn identify(
-    folder: &mut Folder,
+    dir: &mut Folder,
     config: &ServerConfig,
     peer: SocketAddr,
     client: SocketAddr,
 ) -> anyhow::Result<MemberInfo> {
     let lbs = config.lbs.iter().map(Remote::address).collect();
     let new = Identity::new(&config.name, peer, client, lbs);
-    let mut identity = match folder.identity() {
+    let mut identity = match dir.identity() {
         Some(known) => {
             let known = known.clone();
             let Identity { folder, cluster, server, incarnations, log, .. } = known;
@@ -73,13 +77,15 @@ pub(crate) fn identify(
             None => new,
         },
     };
+
+    // A process that has restarted itself keeps its incarnation. Any other start begins a new one.
     let last = identity.incarnations.last().filter(|_| config.goes_on);
     let mut incarnation = Some(last.unwrap_or_else(|| identity.incarnations.begin(rand::random())));
     let name = config.name.clone();
     let own = identity.folder;
-    if let Err(error) = folder.save(identity) {
+    if let Err(error) = dir.save(identity) {
         // Tolerate a full disk, so that the server can still serve reads.
-        let Some(known) = folder.identity().filter(|_| error.is_want_of_room()) else {
+        let Some(known) = dir.identity().filter(|_| error.is_want_of_room()) else {
             return Err(error.into());
         };
         incarnation = known.incarnations.last();
@@ -89,41 +95,43 @@ pub(crate) fn identify(
 }
 
 /// Returns the cluster that a directory belongs to, and the server's id in it.
-pub(crate) fn member_of(folder: &Folder) -> Option<(ClusterId, ServerId)> {
-    let identity = folder.identity()?;
+pub(crate) fn member_of(dir: &Folder) -> Option<(ClusterId, ServerId)> {
+    let identity = dir.identity()?;
     identity.cluster.zip(identity.server)
 }
 
 /// Returns the incarnations of a directory, oldest first.
-pub(crate) fn incarnations_of(folder: &Folder) -> Vec<Incarnation> {
-    folder.identity().map_or_else(Vec::new, |identity| identity.incarnations.chain())
+pub(crate) fn incarnations_of(dir: &Folder) -> Vec<Incarnation> {
+    dir.identity().map_or_else(Vec::new, |identity| identity.incarnations.chain())
 }
 
 /// Builds the greeting of a server that is not in a cluster. Returns `None` for a member, which has
 /// no greeting until it has read its disk.
-pub(crate) fn fresh_hello(folder: &Folder, info: &MemberInfo) -> Option<Hello> {
-    member_of(folder).is_none().then(|| Hello::new(Party::Fresh { folder: info.folder }))
+pub(crate) fn fresh_hello(dir: &Folder, info: &MemberInfo) -> Option<Hello> {
+    member_of(dir).is_none().then(|| Hello::new(Party::Fresh { folder: info.folder }))
 }
 
 /// Builds the greeting of a member. Peers detect a rolled-back directory from the log position in
 /// the greeting, so this needs the driver, which exists only after the disk has been read.
-pub(crate) fn member_hello(folder: &Folder, driver: &Driver) -> Hello {
+pub(crate) fn member_hello(dir: &Folder, driver: &Driver) -> Hello {
     let ProcessInfo { info, cluster, .. } = driver.process();
     Hello::new(Party::Member {
         cluster: *cluster,
         id: ServerId(driver.node().id().0),
         folder: info.folder,
         peer: info.peer,
-        incarnations: incarnations_of(folder),
+        incarnations: incarnations_of(dir),
         disk: Some(reached(driver)),
     })
 }
 
-pub(crate) fn fresh_report(config: &ServerConfig, folder: &Folder, info: &MemberInfo) -> Report {
+/// Builds the report of a server that is not in a cluster. It lists all load balancers except the
+/// [founder](config::founder) as not heard from yet.
+pub(crate) fn fresh_report(config: &ServerConfig, dir: &Folder, info: &MemberInfo) -> Report {
     let founder = config::founder(&config.lbs);
     let others = config.lbs.iter().map(Remote::address).filter(|lb| Some(*lb) != founder);
     Report {
-        incarnations: incarnations_of(folder),
+        incarnations: incarnations_of(dir),
         unheard: others.collect(),
         ..Report::fresh(info.clone(), std::process::id())
     }

@@ -170,7 +170,7 @@ pub(crate) fn read(
     report_progress: &dyn Fn(Progress),
 ) -> anyhow::Result<Read> {
     let (state, mut checkpoint) = read_checkpoint(config)?;
-    let lost = state.is_none();
+    let is_checkpoint_lost = state.is_none();
     let log_file = &config.log_file;
     let mut state = state.map(|state| Replaying::new(state, newest_bytes));
     let (scan, opener) = replay::read_log(&mut state, &mut checkpoint, log_file, log_end)?;
@@ -187,6 +187,8 @@ pub(crate) fn read(
                  acknowledged"
         );
     }
+
+    // Decide whether the server can start from what was found, and which repairs that needs.
     let mut found = match recovery::decide(Found { id: NodeId(id.0), checkpoint, log }) {
         Decision::Start(found) => found,
         Decision::Amnesia(why) => return Ok(Read::Amnesia(why)),
@@ -195,18 +197,22 @@ pub(crate) fn read(
                  backup with `store restore`"
         ),
     };
-    if lost {
+    if is_checkpoint_lost {
         found.notes.push(format!(
             "{} is lost: the state is rebuilt from the log and, if necessary, from other \
                  servers",
             config.keystore_file.display()
         ));
     }
+
+    // An earlier run found that its data differs from that of the other servers, so discard it.
     if let Some(why) = quarantine::wanted_refetch(&config.dir)? {
         found.notes.push(format!("{why}: all data is fetched again from the other servers"));
         forget_state(config, &mut found)?;
         state = None;
     }
+
+    // Report the repairs, and carry them out.
     if !found.notes.is_empty() || found.restored.floor.is_some() {
         for note in &found.notes {
             tracing::warn!("repairing the server's files: {note}");
@@ -220,7 +226,7 @@ pub(crate) fn read(
     let log = opener.repair(options, repair, &mut restored)?;
     quarantine::refetched(&config.dir)?;
     let data_bytes = state.as_ref().map_or(0, Replaying::data_bytes);
-    let mut found = control::Found::new(&restored, data_bytes, lost);
+    let mut found = control::Found::new(&restored, data_bytes, is_checkpoint_lost);
     found.log_bytes = log.bytes();
     let mut replayed = restored.entries.len() as u64;
     let mut keystore = match state {
@@ -308,6 +314,7 @@ fn forget_state(config: &ServerConfig, found: &mut Recovery<Payload>) -> anyhow:
     Ok(())
 }
 
+/// Builds the Raft core's configuration from the server's settings.
 pub(super) fn raft_config(resources: &Resources, id: ServerId) -> raft::Config {
     let micros = |duration: Duration| duration.as_micros() as u64;
     raft::Config {

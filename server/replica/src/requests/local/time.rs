@@ -87,6 +87,7 @@ pub(crate) struct Clock {
     leading: Leading,
     /// The wall clock and the cluster time at the last comparison, both in Unix milliseconds.
     compared: (u64, u64),
+    /// Whether the wall clock was far from the cluster time at the last comparison.
     is_far: bool,
 }
 
@@ -95,10 +96,11 @@ pub(crate) struct Clock {
 struct Leading {
     poll: Poll,
     asks_at: Time,
-    /// Newly connected peers, which are queried without waiting for `asks_at`.
+    /// Newly connected peers, which are queried without waiting for `next_query_at`.
     new_peers: BTreeSet<NodeId>,
     /// When a majority first responded.
     majority_at: Option<Time>,
+    /// Whether the leader has stopped waiting for more voters, and uses the time that it has.
     is_decided: bool,
 }
 
@@ -225,7 +227,7 @@ impl Clock {
         self.leading.new_peers.insert(peer);
     }
 
-    /// Returns whether [`Clock::ask`] has work to do.
+    /// Returns whether [`Clock::query_peers`] has work to do.
     #[inline]
     pub(crate) fn wants_to_ask(&self, now: Now, node: &Node) -> bool {
         let Leading { asks_at, new_peers, .. } = &self.leading;
@@ -361,12 +363,12 @@ impl Clock {
         now: Now,
         context: Context<'_>,
     ) -> Result<Option<u64>, OrderOutcome> {
-        let silent = || {
+        let no_majority = || {
             OrderOutcome::Pending(
                 "a majority of the servers has not reported its clocks yet".to_owned(),
             )
         };
-        let time_ms = self.time_ms(now, context).ok_or_else(silent)?;
+        let time_ms = self.time_ms(now, context).ok_or_else(no_majority)?;
         let within_ms = RESET_WITHIN_MS.cast_signed();
         let Some(wall_ms) = self.leading.poll.agreed_wall_ms(now.mono_us, now.wall_ms, within_ms)
         else {
@@ -423,12 +425,15 @@ impl Reading {
     }
 }
 
+/// Returns the offset of `time_ms` from the monotonic clock, in milliseconds. Unlike the times,
+/// such offsets can be compared even if they were measured at different moments.
 fn distance(time_ms: u64, mono_us: Time) -> i64 {
     i64::try_from(time_ms).unwrap_or(i64::MAX) - (mono_us / 1000).cast_signed()
 }
 
-fn time_at(distance: i64, mono_us: Time) -> u64 {
-    (mono_us / 1000).saturating_add_signed(distance)
+/// Returns the time of a clock that is `offset_ms` ahead of the monotonic clock.
+fn time_at(offset_ms: i64, mono_us: Time) -> u64 {
+    (mono_us / 1000).saturating_add_signed(offset_ms)
 }
 
 /// The voters, grouped by how a poll counts them.
@@ -454,7 +459,7 @@ struct Poll {
 }
 
 impl Poll {
-    /// Records a reading. [`Poll::count`] must be called afterward.
+    /// Records a reading. [`Poll::recount`] must be called afterward.
     fn note(&mut self, peer: NodeId, reading: Reading) {
         let newest = self.readings.entry(peer).or_insert(reading);
         if reading.asked_at >= newest.asked_at {
@@ -483,7 +488,7 @@ impl Poll {
     }
 
     /// Returns the `rank`th highest value, counting from 1, among `others` and one copy of `own`
-    /// for each voter that shares the leader's clock.
+    /// for each voter that shares the leader's clock. `others` must be in descending order.
     fn ranked<T: Ord + Copy>(&self, rank: usize, own: T, others: &[T]) -> Option<T> {
         let at_least = others.get(rank - 1).map_or(own, |other| own.max(*other));
         match (rank - 1).checked_sub(self.voters.own) {

@@ -1,6 +1,10 @@
 //! Tells client ports which keys have changed, so that they can invalidate their clients' caches.
-//! The leader reads the changes from the history, which all servers have, and keeps no state per
-//! port. The next leader can therefore continue from the same position.
+//! A *client port* is the listener of a server or load balancer. It sends one long poll at a time
+//! on behalf of all its clients, and the poll is parked here until there is a change.
+//!
+//! The leader reads the changes from the *history*, the keystore's buffer of recent events, which
+//! all servers have. It keeps no state per port, so the next leader can continue from the same
+//! position.
 
 use model::operation::EventId;
 use model::request::poll::{Answer, Changed, ChangesAnswer, ChangesPoll};
@@ -32,6 +36,7 @@ pub(crate) struct Changes {
 }
 
 impl Changes {
+    /// Returns when the next poll is due, or `Time::MAX` if none is parked.
     #[inline]
     pub(crate) fn next(&self) -> Time {
         self.table.next_deadline().map_or(Time::MAX, |(at, _)| if self.is_behind { 0 } else { at })
@@ -64,13 +69,13 @@ impl Changes {
             self.table.select(|it| it.poll.after.is_none_or(has_news) || it.deadline <= due_by);
         let mut bytes = 0;
         for id in ready {
-            let Parked { job, poll, .. } = self.table.remove(id).expect("it is parked");
+            let Parked { job, poll, .. } = self.table.remove(id).expect("selected polls are parked");
             match answer(local, poll) {
                 Ok(changes) => {
                     bytes += changes.encoded.len();
                     job.finish_with(&Answer::Changes(changes).into_reply());
                 }
-                Err(why) => job.give_up(why),
+                Err(refusal) => job.give_up(refusal),
             }
             if bytes >= ANSWER_BYTES {
                 break;
@@ -80,6 +85,7 @@ impl Changes {
     }
 }
 
+/// Builds the reply to `poll`. A poll without a position gets only the position to start from.
 fn answer(local: &LocalState, poll: ChangesPoll) -> Result<ChangesAnswer, Refusal> {
     // After its first reply, a client port sends transactions with key tracking to any server.
     // Refuse the poll until all servers support tracking.
@@ -114,6 +120,8 @@ fn answer(local: &LocalState, poll: ChangesPoll) -> Result<ChangesAnswer, Refusa
 fn read(keystore: &Keystore, after: EventId, out: &mut Vec<u8>) -> Option<EventId> {
     let history = keystore.history();
     let after = in_history(keystore, after);
+
+    // If some events are no longer available, report that any key may have changed.
     let has_gap = history.gaps_after(after).next().is_some();
     let Some(events) = history.events_after(after).ok().filter(|_| !has_gap) else {
         Changed::everything(keystore.applied()).encode(out);
@@ -129,6 +137,7 @@ fn read(keystore: &Keystore, after: EventId, out: &mut Vec<u8>) -> Option<EventI
     None
 }
 
-fn in_history(keystore: &Keystore, place: EventId) -> EventId {
-    EventId { revision: keystore.history().revision_of(place.revision), ..place }
+/// Converts a poll's position, which holds a log index, to the history's, which holds a revision.
+fn in_history(keystore: &Keystore, position: EventId) -> EventId {
+    EventId { revision: keystore.history().revision_of(position.revision), ..position }
 }

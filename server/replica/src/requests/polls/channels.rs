@@ -95,7 +95,7 @@ impl Channels {
         let due_by = if local.node.is_leader() { now.mono_us } else { Time::MAX };
         let mut bytes = 0;
         for id in self.table.select(|it| it.poll < ring.newest() || it.deadline <= due_by) {
-            let Parked { job, poll: after, .. } = self.table.remove(id).expect("it is parked");
+            let Parked { job, poll: after, .. } = self.table.remove(id).expect("selected polls are parked");
             // This server has applied everything that was committed before the poll arrived. A
             // cursor beyond the applied index must therefore belong to a different log.
             let is_known = after.revision <= local.keystore.applied();
@@ -114,6 +114,8 @@ impl Channels {
         self.is_behind = bytes >= ANSWER_BYTES;
     }
 
+    /// On the leader, counts a missed check for each registered port, and proposes to drop the
+    /// ports whose lease has expired. A new term or a changed registration restarts the count.
     #[cold]
     fn check_leases(&mut self, now: Now, local: &mut LocalState, executor: &mut Executor) {
         self.next_check = now.mono_us + LEASE.as_micros() as Time / CHECKS_PER_LEASE;

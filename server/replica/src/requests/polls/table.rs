@@ -1,4 +1,6 @@
-//! The table in which polls are parked. It tracks their batches, deadlines and total size.
+//! The table in which long polls are *parked*, that is, wait until there is something to report or
+//! their deadline passes. It tracks their batches, deadlines and total size. Each kind of poll in
+//! the [parent module](super) has its own table.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 

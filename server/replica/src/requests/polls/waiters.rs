@@ -5,6 +5,10 @@
 //! A waiter that pops is woken as soon as the push is proposed, based on the lookahead (the state
 //! at the end of the leader's log). Its pop follows that push in the log, so it cannot receive an
 //! element that is never committed. A waiter that only reads is woken when the entry is applied.
+//!
+//! [`Waiters`] is the driver's interface. The rest of the file has three parts, each with its own
+//! introduction: the queues of each key (`Queues`), the grouping of waiters that wait for the same
+//! keys (`Groups`), and a way for a push and its pop to share one disk sync (`SharedSync`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -91,6 +95,8 @@ impl Waiters {
         let KeysPoll { ticket, db, stay, tag, .. } = *poll;
         let db = Db::from(db);
         ticket.into_iter().for_each(|ticket| self.queues.remove(ticket));
+
+        // A poll without a demand only announces that the waiter has left.
         let Some(mut demand) = poll.demand() else {
             return job.finish_with(&Answer::Left.into_reply());
         };
@@ -104,6 +110,9 @@ impl Waiters {
         answer.knows_pop = has_receipts && tag != 0;
         let stays_until =
             (has_receipts && !stay.is_zero()).then(|| now.mono_us + stay.as_micros() as Time);
+
+        // Reply immediately if the command can run now, or if the keys of a new waiter are empty
+        // and its poll cannot stay parked after a receipt.
         if answer.is_ready || (answer.was_empty && stays_until.is_none()) {
             return job.finish_with(&Answer::Keys(answer).into_reply());
         }
@@ -172,6 +181,7 @@ impl Waiters {
         self.queues.has_ready_keys() && !local.blocks_writes() && !forwarding.opens_session(local)
     }
 
+    /// Returns when [`Waiters::serve`] next has work to do.
     #[inline]
     pub(crate) fn next(&self, local: &LocalState, forwarding: &Forwarding) -> Time {
         let Some((at, _)) = self.queues.next_deadline() else { return Time::MAX };
@@ -212,9 +222,10 @@ fn read<T>(
 // keeps other waiters asleep, and any client can still pop the element.
 //
 // ```text
-// RPUSH jobs a b       waiting: 7 8 9       -->  7 and 8 are woken, with a claim each
-// 7 pops               1 element, 1 claim   -->  9 sleeps on
-// 8 is silent          its claim is late    -->  9 is asked to poll again, and then woken
+// Event                  State                      Result
+// RPUSH jobs a b         waiters 7, 8 and 9 wait    7 and 8 are woken, with a claim each
+// waiter 7 pops          1 element, claimed by 8    9 keeps waiting
+// waiter 8 does not pop  its claim is late          9 is asked to poll again, and then woken
 // ```
 //
 // A load balancer that dies leaves many polls behind. When a claim is late, the leader therefore
@@ -270,6 +281,7 @@ fn bytes_of(job: &Job) -> usize {
     job.poll().map_or(0, |poll| poll.bytes())
 }
 
+/// Replies to a waiter's poll. `is_ready` tells the waiter whether to run its command now.
 fn answer(Parked { job, poll, .. }: Parked<Waiter>, is_ready: bool) {
     job.finish_with(&Answer::Keys(KeysAnswer { is_ready, ..poll.terms.answer }).into_reply());
 }
@@ -439,6 +451,8 @@ impl Queues {
         (db, key, want): (Db, &Bytes, &Want),
         elements: usize,
     ) -> Option<usize> {
+        // A group's rank may be the ticket of a waiter that has left. Correct the rank of the first
+        // group until it belongs to a waiter that is still there.
         let ticket = loop {
             let (rank, id) = *self.by_key.get(&db)?.get(key)?.get(want)?.waiting.first()?;
             if self.groups.get(id).waiting.contains(&rank) {
@@ -475,12 +489,16 @@ impl Queues {
             let Some((_, ticket)) = self.next_deadline().filter(|(at, _)| *at <= now) else {
                 return;
             };
+
+            // A poll is answered or gets its receipt, and a claim that was already late ends.
             let Some(claim) = self.claims.get_mut(&ticket).filter(|claim| !claim.is_late) else {
                 if !self.let_stay(now, ticket) {
                     self.remove(ticket);
                 }
                 continue;
             };
+
+            // The claim has just become late. Extend it once, and check who is still waiting.
             claim.is_late = true;
             self.claim_deadlines.remove(&(claim.until, ticket));
             claim.until = now + CLAIM_US;
@@ -518,7 +536,7 @@ impl Queues {
             let each_us = ROLL_CALL_US_PER_POLL + wanted.wants.len() as Time * ROLL_CALL_US_PER_KEY;
             self.roll_calls_until += waiting.len() as Time * each_us;
             for ticket in waiting.iter() {
-                let waiter = self.table.remove(*ticket).expect("a queue has only waiters");
+                let waiter = self.table.remove(*ticket).expect("queued tickets are parked");
                 self.table.park(*ticket, Parked { deadline: now, ..waiter });
             }
         }
@@ -663,9 +681,9 @@ impl Groups {
 // An optimization that lets a push and its waiter's pop share one sync.
 //
 // ```text
-// at once     push | sync ........ | sync ........ | reply
-//                   wake --> pop --^
-// held back   push  wake --> pop | sync ........ | reply
+// without holding:  push | sync of the push      | sync of the pop | reply
+//                          wake --> pop arrives
+// with holding:     push   wake --> pop arrives | sync of both | reply
 // ```
 //
 // A leader that has woken a waiter holds back the Raft core's output until the pop arrives. It does

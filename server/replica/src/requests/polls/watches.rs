@@ -1,12 +1,13 @@
 //! Answers the polls of watches from the event history. See `model::request::watch` for the design.
 //!
-//! ```text
-//! confirmed like a read --> ready --> reads the history --> answered
-//!                             ^              | no event so far
-//!                             |              v
-//!                             +--------- waiting
-//!          an event of its prefix; its time is up; its cursor is at risk; another leader
-//! ```
+//! A poll names key prefixes and a *cursor*, the position in the history after which it wants
+//! events. Once its read index is applied, it is *ready*, and the history is searched for it. If
+//! there is no matching event yet, the poll is *waiting* until one of these things happens:
+//!
+//! - An event matches one of its prefixes.
+//! - Its deadline passes.
+//! - Its cursor is *at risk*, that is, about to fall out of the history.
+//! - The leader changes.
 //!
 //! **Invariant.** No event up to [`Watches::seen`] matches a waiting poll. A woken poll can
 //! therefore resume from there, and waiting has no per-poll cost.
@@ -74,6 +75,7 @@ impl Watches {
         self.waiting.table.len()
     }
 
+    /// Returns when [`Watches::serve`] next has work to do.
     #[inline]
     pub(crate) fn next(&self) -> Time {
         match self.waiting.table.next_deadline() {
@@ -87,6 +89,8 @@ impl Watches {
         let Some(mut job) = self.waiting.table.admit(job, MAX_POLLS) else { return };
         let bytes = job.batch.bytes.max(job.poll().map_or(0, |it| it.bytes()));
         job.batch.bytes = bytes;
+
+        // A poll without prefixes cannot match any event, so it is answered without waiting.
         let deadline = if request.prefixes.is_empty() { 0 } else { deadline };
         let poll = Watch { cursor: request.after, request };
         self.waiting.table.push_ready(Parked { job, poll, deadline, bytes });
@@ -162,6 +166,8 @@ impl Watches {
                 self.wake(watch);
             }
         }
+
+        // If unmatched events have already left the history, any poll may have missed one.
         let Ok(mut events) = history.events_after(self.seen) else {
             self.wake_all();
             return false;
@@ -275,6 +281,8 @@ impl Waiting {
     #[inline]
     fn take_concerned(&mut self, event: Event<'_>) -> Option<Parked<Watch>> {
         let prefixes = self.by_prefix.get(&event.db)?;
+
+        // An event about a whole prefix also matches the watches of longer prefixes within it.
         let within = || {
             let next = prefixes.range::<[u8], _>((Included(event.key), Unbounded)).next();
             next.filter(|(prefix, _)| prefix.starts_with(event.key)).map(|(_, numbers)| numbers)

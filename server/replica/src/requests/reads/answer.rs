@@ -1,4 +1,6 @@
-//! Answers the requests of a batch that need no log entry, in order.
+//! Answers the requests of a batch that need no log entry, in order: reads, read-only transactions
+//! and refused writes. A [`Job`] holds the batch, and its *cursor* is the position of the first
+//! request that has no reply yet.
 
 use std::collections::BTreeSet;
 
@@ -66,6 +68,8 @@ pub(crate) fn answer_each(
             prefetch::of_next_reads(&local.keystore, job);
         }
         let refusal = if request.is_write() { job.refusal() } else { None };
+
+        // Run a read-only transaction, unless it is so long that it needs a thread.
         if !is_past && request.transaction().is_some_and(|it| !it.needs().entry) {
             if job.is_at_long_read() {
                 break;
@@ -78,11 +82,12 @@ pub(crate) fn answer_each(
         let limit = job.reply_limit();
         let to = &mut job.batch.responder(job.cursor);
         match to.request {
+            // A read-only transaction gets here only if it needs the state before an earlier write.
             Request::Transaction(transaction) if !transaction.needs().entry => {
                 to.send(Response::Refused(Refusal::NoLeader));
             }
             Request::Write { .. } | Request::Transaction(_) => match refusal {
-                Some(why) => to.send(Response::Refused(why)),
+                Some(reason) => to.send(Response::Refused(reason)),
                 None => break,
             },
             Request::Get { .. } | Request::MetaGet { .. } if is_past => {
@@ -111,17 +116,20 @@ pub(crate) fn answer_each(
 /// time, leaves all remaining requests for later instead. Returns whether it answered. It does not
 /// answer a [long](Job::is_at_long_read) transaction.
 fn answer_transaction(local: &mut LocalState, executor: &mut Executor, job: &mut Job) -> bool {
-    let has_had_enough = job.has_many_replies() || executor.pacing.is_spent(false);
-    if has_had_enough && job.can_end_here() {
+    let is_over_budget = job.has_many_replies() || executor.pacing.is_spent(false);
+    if is_over_budget && job.can_end_here() {
         job.split_at_cursor();
         return false;
     }
-    let room = job.reply_room();
-    if answer_get(local, job, room.min(executor.thresholds.turn.reply_bytes)).is_some() {
+    let space = job.reply_room();
+    if answer_get(local, job, space.min(executor.thresholds.turn.reply_bytes)).is_some() {
         return true;
     }
     if let Request::Transaction(transaction) = &job.batch.requests[job.cursor] {
         let done = executor.run(local, transaction, local.keystore.present(), false);
+
+        // The transaction exceeded one turn's budget. Leave it for a later batch if this one can be
+        // split here, and otherwise mark it to run on a thread.
         if done.is_unfinished && (job.can_end_here() || !job.has_writes()) {
             match job.can_end_here() {
                 true => job.split_at_cursor(),
@@ -130,7 +138,7 @@ fn answer_transaction(local: &mut LocalState, executor: &mut Executor, job: &mut
             return false;
         }
         local.telemetry.counts.add_get(done.keys_read, done.hits);
-        let reply = if done.reply.bytes() <= room { done.reply } else { REPLY_TOO_LARGE };
+        let reply = if done.reply.bytes() <= space { done.reply } else { REPLY_TOO_LARGE };
         job.batch.responder(job.cursor).send(Response::Replied(&reply));
     }
     true
@@ -140,11 +148,11 @@ fn answer_transaction(local: &mut LocalState, executor: &mut Executor, job: &mut
 /// directly from the item to the replies. Returns `None` for anything else, which must run as a
 /// transaction.
 #[inline]
-fn answer_get(local: &mut LocalState, job: &mut Job, room: usize) -> Option<()> {
+fn answer_get(local: &mut LocalState, job: &mut Job, space: usize) -> Option<()> {
     let mut to = job.batch.responder(job.cursor);
     let get = to.request.transaction().filter(|it| it.form != ReplyForm::Packed && !it.peeks)?;
     let key = get.key_of_get()?;
-    let found = &local.keystore.look(key, true).ok().filter(|found| bytes_of(found) <= room)?;
+    let found = &local.keystore.look(key, true).ok().filter(|found| bytes_of(found) <= space)?;
     to.send(Response::Item(Hit { found, share: &|| local.keystore.share(key) }));
     local.telemetry.counts.add_get(1, 1);
     Some(())

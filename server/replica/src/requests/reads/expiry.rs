@@ -1,5 +1,5 @@
 //! Handles reads of items or fields that have expired in real time, but not yet by the replicated
-//! clock.
+//! clock, which only the timestamps of log entries advance.
 //!
 //! Such a read must miss, and every later read on any server must miss too, whichever server leads
 //! next. The expiry is therefore decided through the log, and only these reads pay that cost:
@@ -50,6 +50,8 @@ pub(crate) fn check_expiry(
     if !reads_expiring(&local.keystore, &job, 0, time_ms.unwrap_or(u64::MAX)) {
         return Ok(job);
     }
+
+    // The batch may read something that has expired, which only the leader can decide.
     if local.node.leader() != Some(local.node.id()) {
         return Err(Step::Forward(job));
     }
@@ -106,11 +108,15 @@ fn is_stuck(now: Now, local: &mut LocalState) -> bool {
 /// time that a majority has received.
 fn without_the_log(local: &mut LocalState, job: Box<Job>, time_ms: u64) -> Result<Box<Job>, Step> {
     let promised_ms = local.clock.promised_ms();
+
+    // Whether the batch reads this key, and its item or one of its fields has expired by then.
     let matters = |db: Db, key: &[u8]| {
         let ends = [local.keystore.end_of(db, key), local.keystore.next_field_end(db, key, 0)];
         ends.into_iter().flatten().any(|at| at <= promised_ms)
             && (reads_any_key(&job) || named_keys(&job).any(|read| read == (db, key)))
     };
+
+    // Whether a command that is stuck in the log could still extend the life of such an item.
     let may_prolong = |command: Command<'_>| match &command.action {
         Action::Write(operation) => match operation.target() {
             Target::Item(key) => matters(0, key),
@@ -127,6 +133,8 @@ fn without_the_log(local: &mut LocalState, job: Box<Job>, time_ms: u64) -> Resul
         Action::Part(_) => true,
         _ => false,
     };
+
+    // Also wait if the batch reads something that expires after the time that a majority has.
     let is_too_early = reads_expiring(&local.keystore, &job, promised_ms, time_ms);
     if is_too_early || unapplied(local).any(may_prolong) {
         return Err(Step::AwaitTime(job));

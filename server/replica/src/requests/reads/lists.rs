@@ -180,6 +180,8 @@ impl Lists {
         // above. After that page, stop for this slice, so that the index is chosen again before the
         // next page starts.
         let is_last = self.in_progress.is_some();
+
+        // Scan until this slice has used its slots from the turn's budget for background work.
         let end = keystore.slots_left(Share::Background).saturating_sub(SLOTS);
         while let slots @ 1.. = keystore.slots_left(Share::Background).saturating_sub(end)
             && let Some((mut waiting, mut scan)) =
@@ -221,6 +223,8 @@ impl Lists {
             let needed = self.needed.get_or_insert_with(|| prefix.clone());
             needed.truncate(common_prefix(prefix, needed).len());
         }
+
+        // At the end of a period, keep the index only if its prefix is the one that was needed.
         if self.period_ends_at.take_if(|at| *at <= now.mono_us).is_some()
             && self.needed.take().as_deref() != keystore.index_prefix()
         {

@@ -88,6 +88,9 @@ impl Reads {
         if index.is_none() {
             return Step::Retry(job);
         }
+
+        // Insert the batch after the confirmed groups, so that it waits for no heartbeat round.
+        // Join the last of them if it has the same read index.
         let place = self.groups.iter().take_while(|group| group.index.is_some()).count();
         match self.groups.range_mut(..place).next_back() {
             Some(last) if last.index == index && !last.is_sifted => last.jobs.push_back(job),
@@ -289,6 +292,7 @@ impl Mandates {
         node.leader().is_some() && self.holds(node, mandate)
     }
 
+    /// Returns whether `mandate` names this server's term and voters, and this server is a voter.
     fn holds(&mut self, node: &Node, mandate: Mandate) -> bool {
         node.term() == mandate.term && self.voters(node) == Some(mandate.voters)
     }
@@ -299,8 +303,8 @@ impl Mandates {
         self.known.take_if(|(known, _)| !std::ptr::eq(&**known, membership));
         let (_, digest) = self.known.get_or_insert_with(|| {
             let records = records(membership);
-            let is_whole = records.len() == membership.members.len();
-            (node.shared_membership(), is_whole.then(|| Mandate::digest_of(&records)))
+            let is_complete = records.len() == membership.members.len();
+            (node.shared_membership(), is_complete.then(|| Mandate::digest_of(&records)))
         });
         digest.filter(|_| membership.is_voter(node.id()))
     }

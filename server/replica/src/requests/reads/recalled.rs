@@ -72,7 +72,7 @@ struct Past<'a>(BTreeMap<&'a [u8], &'a Kept>);
 impl Items for Past<'_> {
     fn look(&self, key: &[u8], _: bool) -> Result<Found<'_>, Missing> {
         let (key, kept) = self.0.get_key_value(key).ok_or(Missing::Absent)?;
-        let (found, value, tree) = kept.as_ref().map_err(|why| *why)?;
+        let (found, value, tree) = kept.as_ref().map_err(|missing| *missing)?;
         Ok(Found { item: ItemView { key, value, tree: tree.as_deref(), ..found.item }, ..*found })
     }
 
@@ -85,9 +85,12 @@ impl Items for Past<'_> {
 }
 
 impl Recalled {
+    /// Retains `seen`, the items that were read before the write `id`.
     fn keep(&mut self, now: Duration, id: RequestId, seen: RecalledItems) {
         let session = self.sessions.entry(id.session).or_default();
         session.used_at = now;
+
+        // Free the items of the writes whose replies the sender has received.
         while let Some(first) = session.writes.first_entry()
             && *first.key() < id.done_below
         {
@@ -95,6 +98,8 @@ impl Recalled {
         }
         self.bytes += seen.bytes;
         self.bytes -= session.writes.insert(id.sequence, seen).map_or(0, |old| old.bytes);
+
+        // Above the size limit, drop the oldest writes of the least recently used session.
         while self.bytes > MAX_RETAINED_BYTES
             && let Some((&id, oldest)) = self.sessions.iter_mut().min_by_key(|(_, it)| it.used_at)
         {
@@ -105,6 +110,7 @@ impl Recalled {
         }
     }
 
+    /// Returns the items that were read before the write `id`, if they are still retained.
     fn before(&self, id: RequestId) -> Option<Past<'_>> {
         let seen = self.sessions.get(&id.session)?.writes.get(&id.sequence)?;
         Some(Past(packed_keys(&seen.packed_keys).zip(&seen.items).collect()))

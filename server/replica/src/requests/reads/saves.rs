@@ -79,7 +79,7 @@ impl PendingSaves {
         match saves.outcome_of_save(number) {
             Some(is_written) => {
                 job.finish_with(&match saves.dump_error() {
-                    Some(why) => Reply::error(format!("ERR {why}")),
+                    Some(error) => Reply::error(format!("ERR {error}")),
                     None if is_written => Reply::OK,
                     None => NOT_WRITTEN,
                 });

@@ -106,13 +106,16 @@ impl InDoubt {
 /// requeued.
 fn settle_overdue(mut overdue: Vec<UnackedPop<'_>>, keystore: &Keystore) -> (Settlements, usize) {
     let prefixes: Prefixes = keystore.settings().get(RETURN_IN_DOUBT).unwrap_or_default();
-    let returns = |pop: &UnackedPop<'_>| {
+    let should_requeue = |pop: &UnackedPop<'_>| {
         let has_its_type = || {
             let item = keystore.get_in(pop.db, pop.key);
             item.is_none_or(|item| item.item_type == pop.origin.item_type())
         };
         prefixes.cover(pop.key) && has_its_type()
     };
+
+    // Visit the newest pops first, so that the oldest are the ones that exceed the limits. A pop is
+    // dropped by acknowledging it.
     overdue.sort_unstable_by_key(|pop| std::cmp::Reverse(pop.revision));
     let mut settlements = Settlements::default();
     let mut returned_bytes = 0;
@@ -122,7 +125,7 @@ fn settle_overdue(mut overdue: Vec<UnackedPop<'_>>, keystore: &Keystore) -> (Set
         if settlements.len() == MAX_POPS_PER_CHECK || returned_bytes > MAX_BYTES_PER_CHECK {
             break;
         }
-        if returns(pop) {
+        if should_requeue(pop) {
             returned_bytes += pop.bytes();
             settlements.requeued.push(pop.tag);
             continue;

@@ -2,7 +2,8 @@
 //! `model::transaction` for the design.
 //!
 //! Writes run against the *lookahead*, the state at the end of the leader's log, so that they need
-//! not wait for earlier entries to be applied.
+//! not wait for earlier entries to be applied. The resulting entry carries a *guard*, with which
+//! the keystore detects that the entry was computed from a different state than it is applied to.
 //!
 //! A transaction first runs on the event loop, within one turn's budget. If it needs more, it is
 //! *long*: that run is discarded, and the transaction runs again as a [`Task`] on a thread, against
@@ -196,7 +197,9 @@ impl Executor {
         position: usize,
         stamp: Stamp,
     ) -> Task {
-        let transaction = job.batch.requests[position].transaction().expect("it has run before");
+        let transaction = job.batch.requests[position]
+            .transaction()
+            .expect("only a transaction can become a task");
         let whole = Budget::whole(stamp.version, script_time(local));
         Task {
             number: TASKS.fetch_add(1, Ordering::Relaxed),
@@ -239,6 +242,7 @@ pub(super) fn script_time(local: &LocalState) -> Duration {
     set.unwrap_or(DEFAULT_SCRIPT_TIME).min(MAX_SCRIPT_TIME)
 }
 
+/// Collects the facts about this server that commands such as `INFO` report.
 fn facts(local: &LocalState) -> Facts {
     let LocalState { node, keystore, telemetry, obstacles, clock, process, .. } = local;
     let totals =
@@ -293,6 +297,7 @@ fn facts(local: &LocalState) -> Facts {
     }
 }
 
+/// Collects the statistics of background work, such as sweeps, defragmentation and checkpoints.
 fn upkeep(LocalState { keystore, telemetry, process, .. }: &LocalState) -> Upkeep {
     let written = process.counters.written_to_disk();
     Upkeep {

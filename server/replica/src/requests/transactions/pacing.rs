@@ -68,6 +68,7 @@ impl Pacing {
         *paid_at = self.now.max(*paid_at).saturating_add(if us >= LONG_US { 2 * us } else { us });
     }
 
+    /// Returns the earliest time at which waiting transactions may continue.
     pub(crate) fn next(&self) -> Option<Time> {
         self.next.into_iter().flatten().min()
     }

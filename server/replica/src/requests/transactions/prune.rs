@@ -73,7 +73,7 @@ impl Pruning {
         }
         let transaction =
             Transaction::new(builder.body(Shape::Exec, 0), ReplyForm::Packed, MAX_ITEM_BYTES)
-                .expect("it is small and well-formed");
+                .expect("a pruning transaction is small and well-formed");
         // Propose the entry even if it has no effects. If an entire hash has expired, there are no
         // fields to remove, but the entry still advances the replicated clock past the hash's
         // deadline.

@@ -1,5 +1,6 @@
 //! The part of a long transaction that runs on a thread, which covers all work that scales with its
-//! size.
+//! size. A transaction is *long* if it exceeds the budget of one turn of the event loop. The driver
+//! then creates a [`Task`] with a copy of the state, and the control loop starts it on a thread.
 
 use std::collections::VecDeque;
 
@@ -78,6 +79,9 @@ impl Task {
         let Done { keys_read, hits, needs_room, .. } = done;
         let mut ran = Ran { number: self.number, keys_read, hits, needs_room, ..Ran::default() };
         ran.leaves_no_trace = done.leaves_no_trace();
+
+        // A write has a lookahead, and needs log entries. If it changed nothing and its reply is
+        // too large to log, a single entry without the reply is enough.
         if let Some(lookahead) = lookahead
             && !self.is_exposed
             && is_large_read(&done)
@@ -122,7 +126,7 @@ impl Task {
                 Piece::Fragment(fragment) => fragment.encode(&mut encoded),
             }
             let is_last = number as usize + 1 == parts.len();
-            let part = Part::new(number, is_last, &encoded).expect("these are effects");
+            let part = Part::new(number, is_last, &encoded).expect("an encoded piece is a valid part");
             payload(&Command::new(self.stamp, self.id.filter(|_| is_last), Action::Part(part)))
         };
         (0..).zip(&parts).map(entry).collect()
@@ -149,6 +153,7 @@ pub(crate) fn stored_by(effects: &Effects<'_>) -> usize {
         .count()
 }
 
+/// Encodes `command` as the payload of a log entry.
 pub(crate) fn payload(command: &Command<'_>) -> Payload {
     let mut bytes = Vec::new();
     command.encode(&mut bytes);

@@ -17,7 +17,7 @@
 //! Deleting a key prefix frees memory gradually, as a background *sweep* visits the keystore. Until
 //! the sweep is complete, the amount of free memory is unknown. A store that needs space advances
 //! the sweep itself. If that frees too little, the store does not wait for the rest of the sweep,
-//! and may exceed the limit slightly instead. See [`CREDIT`].
+//! and may exceed the limit slightly instead. See [`OVERSHOOT_DIVISOR`].
 
 use std::collections::{BTreeSet, VecDeque};
 
@@ -45,13 +45,13 @@ pub(crate) struct Admission {
 }
 
 impl Admission {
-    /// Refuses the writes of a batch that exceed a limit. `under_way` is the cost of the writes
+    /// Refuses the writes of a batch that exceed a limit. `in_flight` is the cost of the writes
     /// that are proposed but not yet applied, which count as applied.
     pub(crate) fn admit(
         &mut self,
         now: Now,
         local: &mut LocalState,
-        under_way: Cost,
+        in_flight: Cost,
         job: &mut Job,
     ) -> Admitted {
         let LocalState { node, keystore, telemetry, .. } = local;
@@ -61,12 +61,12 @@ impl Admission {
             let is_spared = |last: u64| idle_through.is_none_or(|idle| last > idle);
             let clock_ms =
                 keystore.session_clock_ms(Stamp { clock_ms: now.wall_ms, ..keystore.stamp() });
-            cost.opens = refuse_sessions(clock_ms, keystore.sessions(), is_spared, under_way, job);
+            cost.opens = refuse_sessions(clock_ms, keystore.sessions(), is_spared, in_flight, job);
         }
         let mut admitted = Admitted::all(cost);
         // A write that may have been executed before can no longer be refused.
         if keystore.limits().memory_bytes.is_some() && !job.attempt.is_exposed() {
-            let refused = self.beyond_memory(keystore, under_way.growth, job, &mut admitted);
+            let refused = self.beyond_memory(keystore, in_flight.growth, job, &mut admitted);
             if !refused.is_empty() {
                 telemetry.count_out_of_memory(now, refused.len() as u64, keystore);
             }
@@ -80,16 +80,16 @@ impl Admission {
     }
 
     /// Returns whether there is space for a transaction that grows the keystore by `growth` bytes,
-    /// in addition to the `under_way` bytes in flight. Both values are negative if they free
-    /// memory.
+    /// in addition to the `in_flight` bytes of unapplied writes. Both values are negative if they
+    /// free memory.
     pub(crate) fn admit_effects(
         &mut self,
         keystore: &mut Keystore,
         growth: i64,
-        under_way: i64,
+        in_flight: i64,
     ) -> bool {
         let need = Need { key: b"", item_bytes: growth.unsigned_abs(), growth };
-        growth <= 0 || self.make_room(keystore, need, under_way)
+        growth <= 0 || self.make_room(keystore, need, in_flight)
     }
 
     /// Returns the positions of the stores for which there is no memory, and adds the others to
@@ -97,7 +97,7 @@ impl Admission {
     fn beyond_memory(
         &mut self,
         keystore: &mut Keystore,
-        under_way: u64,
+        in_flight: u64,
         job: &Job,
         admitted: &mut Admitted,
     ) -> Vec<usize> {
@@ -125,10 +125,11 @@ impl Admission {
             let Some(item_bytes) = new else { continue };
             let growth = item_bytes.saturating_sub(old.unwrap_or(0));
             let need = Need { key, item_bytes, growth: growth.cast_signed() };
-            let under_way = (under_way + admitted.cost.growth).cast_signed();
-            if growth == 0 || self.make_room(keystore, need, under_way) {
+            let in_flight = (in_flight + admitted.cost.growth).cast_signed();
+            if growth == 0 || self.make_room(keystore, need, in_flight) {
                 admitted.cost.growth += growth;
             } else if may_free {
+                // An earlier write of the batch may free space, so postpone the rest of the batch.
                 admitted.end = position;
                 break;
             } else {
@@ -138,21 +139,21 @@ impl Admission {
         refused
     }
 
-    /// Returns whether there is space for a write in addition to the `under_way` bytes in flight,
-    /// possibly on credit. Deleted items are swept first, while the turn's budget lasts.
-    fn make_room(&mut self, keystore: &mut Keystore, need: Need<'_>, under_way: i64) -> bool {
+    /// Returns whether there is space for a write in addition to the `in_flight` bytes of unapplied
+    /// writes, possibly on credit. Deleted items are swept first, while the turn's budget lasts.
+    fn make_room(&mut self, keystore: &mut Keystore, need: Need<'_>, in_flight: i64) -> bool {
         let KeystoreLimits { memory_bytes: Some(limit), policy } = keystore.limits() else {
             return true;
         };
         loop {
-            match keystore.excess_after(need.growth + under_way) {
+            match keystore.excess_after(need.growth + in_flight) {
                 0 => return true,
                 _ if !keystore.is_settled() && keystore.slots_left(Share::Background) > 0 => {
                     keystore.sweep(SWEPT_SLOTS);
                 }
                 // Evict nothing for an item that is larger than the entire memory limit.
                 _ if policy.evicts() && need.item_bytes <= limit => {
-                    return self.evictions.make_room(keystore, need.key, need.growth, under_way);
+                    return self.evictions.make_room(keystore, need.key, need.growth, in_flight);
                 }
                 missing => return !keystore.is_settled() && missing <= limit / CREDIT,
             }
@@ -183,25 +184,25 @@ fn refuse_sessions(
     clock_ms: u64,
     sessions: &Sessions,
     is_spared: impl Fn(u64) -> bool,
-    under_way: Cost,
+    in_flight: Cost,
     job: &mut Job,
 ) -> usize {
     // A server or load balancer that forwards requests uses one session for the writes of many
     // clients, so its session is never refused.
     let is_forwarder = job.forwarded.is_some() && !job.attempt.is_named();
-    let goes_first = is_forwarder || job.attempt.is_exposed();
+    let is_exempt = is_forwarder || job.attempt.is_exposed();
     // Computed at most once, and only when no slot is free.
-    let mut room = None;
-    let mut has_room_for = |count: usize| {
-        let look = || sessions.room(clock_ms, &is_spared);
-        count <= sessions.free() || count <= *room.get_or_insert_with(look)
+    let mut capacity = None;
+    let mut has_capacity_for = |count: usize| {
+        let count_slots = || sessions.room(clock_ms, &is_spared);
+        count <= sessions.free() || count <= *capacity.get_or_insert_with(count_slots)
     };
     let mut opens = 0;
     let mut refused = Vec::new();
     for (position, write) in job.writes() {
         match opened_by(write) {
             Some(session) if !sessions.is_open(session, clock_ms) => {
-                if goes_first || has_room_for(under_way.opens + opens + 1) {
+                if is_exempt || has_capacity_for(in_flight.opens + opens + 1) {
                     opens += 1;
                 } else {
                     refused.push(position);
@@ -214,8 +215,8 @@ fn refuse_sessions(
     opens
 }
 
-/// While the keystore is not [settled](Keystore::is_settled), stores may exceed the memory limit by one
-/// part in this many.
+/// While the keystore is not [settled](Keystore::is_settled), stores may exceed the memory limit by
+/// one part in this many.
 const CREDIT: u64 = 64;
 
 /// The memory that a write needs.
@@ -264,21 +265,24 @@ pub(crate) struct Evictions {
 }
 
 impl Evictions {
-    /// Returns whether a write to `key` may add `growth` bytes, in addition to the `under_way`
-    /// bytes in flight.
+    /// Returns whether a write to `key` may add `growth` bytes, in addition to the `in_flight`
+    /// bytes of unapplied writes.
     fn make_room(
         &mut self,
         keystore: &mut Keystore,
         key: &[u8],
         growth: i64,
-        under_way: i64,
+        in_flight: i64,
     ) -> bool {
         loop {
-            let missing = keystore.excess_after(growth + under_way);
+            let missing = keystore.excess_after(growth + in_flight);
             if missing == 0 {
                 self.balance = 0;
                 return true;
             }
+
+            // Admit the write if earlier victims cover it, or on credit if this turn has no budget
+            // left for choosing more.
             let has_time = keystore.slots_left(Share::Choosing) > 0;
             if self.balance >= growth || (!has_time && keystore.may_find_victims()) {
                 self.balance -= growth;
@@ -327,15 +331,15 @@ impl Evictions {
 
     /// Continues evicting, and proposes the victims that were chosen since the last call.
     #[inline]
-    pub(crate) fn evict(&mut self, now: Now, local: &mut LocalState, under_way: Cost) {
+    pub(crate) fn evict(&mut self, now: Now, local: &mut LocalState, in_flight: Cost) {
         let keystore = &local.keystore;
         let has_begun = !self.victims.is_empty() || self.balance != 0 || self.next.is_some();
         if has_begun || keystore.excess_after(0) > 0 || keystore.has_too_many_scripts() {
-            self.evict_more(now, local, under_way);
+            self.evict_more(now, local, in_flight);
         }
     }
 
-    fn evict_more(&mut self, now: Now, local: &mut LocalState, under_way: Cost) {
+    fn evict_more(&mut self, now: Now, local: &mut LocalState, in_flight: Cost) {
         if local.blocks_writes() {
             self.next = None;
             return;
@@ -345,7 +349,10 @@ impl Evictions {
             self.victims.push(local.keystore.choose_scripts());
         }
         let keystore = &mut local.keystore;
-        let owed = (-self.balance).clamp(0, under_way.growth.cast_signed());
+
+        // Choose more victims while the keystore, plus the writes admitted on credit, exceeds the
+        // limit.
+        let owed = (-self.balance).clamp(0, in_flight.growth.cast_signed());
         if may_evict && keystore.excess_after(owed) > 0 && keystore.may_find_victims() {
             if self.choose_if_due(now, keystore) && self.is_behind() {
                 local.note_progress(now);
@@ -381,6 +388,8 @@ pub(crate) fn refuse_overtaken(local: &LocalState, stamp: Stamp, job: &mut Job) 
         return Some(false);
     }
     let session = job.attempt.ids().session;
+
+    // Collect the sequence numbers of the session's writes that are logged but not applied yet.
     let mut unapplied = BTreeSet::new();
     for index in keystore.applied() + 1..=node.last_index() {
         let entry = node.entry(index).or_else(|| committed.get(index))?;
@@ -475,6 +484,7 @@ impl SessionActivity {
     }
 }
 
+/// Returns how long after its last use a session is protected from eviction.
 fn spared_us(keystore: &Keystore) -> Time {
     keystore.sessions().limits().spared_us
 }

@@ -48,9 +48,9 @@ const SWEEP_INTERVAL_US: Time = 2000;
 #[derive(Default)]
 pub(crate) struct Expiry {
     proposed_at: Option<Time>,
-    /// When the leader will propose the next entry for expiry events. `rests_until` is the earliest
-    /// time at which it may.
+    /// When the leader will propose the next entry for expiry events. 
     reports_at: Option<Time>,
+    /// The earliest time at which the leader may propose that entry.
     rests_until: Time,
     swept_at: Time,
     /// The applied index at the last sweep step.
@@ -64,12 +64,12 @@ impl Expiry {
     /// Returns whether to move the clock now, because an item expires.
     pub(crate) fn tick(&mut self, now: Now, node: &Node, keystore: &Keystore) -> bool {
         let is_due = keystore.next_deadline_ms().is_some_and(|at| at <= keystore.now_ms());
-        let lately = |at: Time| now.mono_us < at + AGAIN_AFTER_US;
-        let moves = is_due && node.is_leader() && !self.proposed_at.is_some_and(lately);
-        if moves {
+        let is_recent = |at: Time| now.mono_us < at + AGAIN_AFTER_US;
+        let should_advance = is_due && node.is_leader() && !self.proposed_at.is_some_and(is_recent);
+        if should_advance {
             self.proposed_at = Some(now.mono_us);
         }
-        moves
+        should_advance
     }
 
     /// Returns when [`Expiry::report_expiries`] next has work to do.

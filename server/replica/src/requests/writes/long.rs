@@ -2,6 +2,9 @@
 //! proposed a few at a time. Until the last entry is proposed, the transaction is known not to have
 //! been executed.
 //!
+//! A transaction is *long* if its first run, on the event loop, exceeds the budget of one turn. In
+//! the diagram, time runs from left to right, and the effects need three entries (*parts*):
+//!
 //! ```text
 //! loop    first run | reads, heartbeats ... | part 0 | part 1 | last part | the writes that waited
 //! thread            | second run            |
@@ -46,18 +49,22 @@ const GRACE: Duration = Duration::from_secs(10);
 /// ended.
 const MAX_RUNNING_TASKS: usize = 4;
 
+/// A long write in progress.
 struct Write {
     job: Box<Job>,
+    /// The transaction's position in its batch.
     position: usize,
     term: Term,
     stamp: Stamp,
     id: Option<RequestId>,
+    /// Identifies the state that the transaction runs against.
     guard: u64,
     stage: Stage,
     script: Option<KillSwitch>,
 }
 
 enum Stage {
+    /// The task `number` is running on a thread. It is abandoned at `stalled_at`.
     Running {
         number: u64,
         stalled_at: Duration,
@@ -65,6 +72,8 @@ enum Stage {
     /// The memory limit has refused the script's writes. The script runs again, so that it can
     /// catch that error.
     Refused,
+    /// The remaining `entries` are being proposed. `was_refused` is set if Raft refused the last
+    /// attempt.
     Proposing {
         entries: VecDeque<Payload>,
         growth: u64,
@@ -89,6 +98,7 @@ impl Write {
     }
 }
 
+/// Returns whether few enough entries are uncommitted that another part may be proposed.
 fn has_room(node: &Node) -> bool {
     node.last_index() < node.commit() + WINDOW
 }
@@ -101,6 +111,7 @@ pub(crate) struct LongWrites {
     pub(crate) blocked: Jobs,
     /// The interpreter for the next write, with the scripts that it has compiled.
     scripts: Option<Scripts>,
+    /// Whether scripts are limited by their steps instead of their time, for repeatable runs.
     pub(crate) ignores_the_clock: bool,
 }
 
@@ -183,34 +194,39 @@ impl LongWrites {
     }
 
     /// Handles the result of a task. `admit` frees memory for the keystore's growth and returns
-    /// whether it fits. `under_way` is the number of bytes that earlier, unapplied writes will add.
+    /// whether it fits. `in_flight` is the number of bytes that earlier, unapplied writes will add.
     pub(crate) fn handle_ran(
         &mut self,
         now: Now,
         local: &mut LocalState,
         ran: Ran,
-        under_way: i64,
+        in_flight: i64,
         unlogged: &mut Unlogged,
         admit: impl FnOnce(&mut Keystore, i64) -> bool,
     ) {
         self.scripts = Some(ran.scripts);
-        let is_meant = |write: &mut Box<Write>| {
+        let is_for_this_task = |write: &mut Box<Write>| {
             matches!(write.stage, Stage::Running { number, .. } if number == ran.number)
                 && write.is_current(&local.node)
         };
-        let Some(mut write) = self.write.take_if(is_meant) else { return };
+        let Some(mut write) = self.write.take_if(is_for_this_task) else { return };
+
         if ran.entries.is_empty() {
             write.abort(&NO_THREAD);
         } else if let Some(error) = write.script.as_ref().and_then(KillSwitch::error).cloned() {
             write.abort(&error);
         } else if ran.leaves_no_trace && may_go_unlogged(local, &write.job, write.stamp) {
+            // The transaction changed nothing, so it needs no entry. Its reply waits until the
+            // state that it saw is confirmed.
             self.unlock(local);
             write.job.encoded_reply = Some(Box::new(ran.reply));
             let seen = ObservedState::at_end(&local.node, write.stamp, Some(write.guard));
             return unlogged.wait(now, &mut local.node, write.job, Results::Long, seen);
-        } else if ran.needs_room && !disk_limit::allows(local, ran.growth, under_way) {
+        } else if ran.needs_room && !disk_limit::allows(local, ran.growth, in_flight) {
             write.abort(&DISK_FULL);
         } else if admit(&mut local.keystore, ran.growth) || !ran.needs_room {
+            // The write is admitted. For a series or an unlogged reply, keep the reply that the
+            // task has encoded.
             if ran.entries.len() > 1 || ran.is_reply_unlogged {
                 write.job.encoded_reply = Some(Box::new(ran.reply));
                 local.telemetry.counts.add(Counted::TotalItems, ran.stored as u64);

@@ -61,13 +61,16 @@ impl Writes {
         }
         job.split_by_reply_size(&local.keystore);
         claim_stale(local, &mut job);
-        if let Some(why) = local.obstacles.to_commits()
+
+        // While entries cannot commit, refuse the writes. If an earlier attempt may have executed
+        // them, a refusal could be wrong, so have the batch retried instead.
+        if let Some(refusal) = local.obstacles.to_commits()
             && !local.obstacles.admits_to_reserve(&job)
         {
             if job.attempt.is_exposed() {
                 return Err(Step::Retry(job));
             }
-            job.refuse_writes(why);
+            job.refuse_writes(refusal);
         }
         Ok((stamp, job))
     }
@@ -82,6 +85,7 @@ impl Writes {
         stamp: Stamp,
         mut job: Box<Job>,
     ) -> Step {
+        // In a resent batch, a store that was refused must not run after a later, logged write.
         if job.attempt.is_exposed() && local.keystore.limits().memory_bytes.is_some() {
             match admission::refuse_overtaken(local, stamp, &mut job) {
                 Some(true) => return Step::Route(job),
@@ -91,12 +95,12 @@ impl Writes {
         }
         // Use the stamp's time, because the keystore's clock does not advance between writes.
         let now_here = Now { wall_ms: stamp.clock_ms, ..now };
-        let under_way = self.proposals.cost();
+        let in_flight = self.proposals.cost();
         let growth = local
             .obstacles
             .disk_limit
-            .map(|_| disk_limit::admit(local, under_way.growth, &mut job));
-        let mut admitted = self.admission.admit(now_here, local, under_way, &mut job);
+            .map(|_| disk_limit::admit(local, in_flight.growth, &mut job));
+        let mut admitted = self.admission.admit(now_here, local, in_flight, &mut job);
         if local.keystore.limits().memory_bytes.is_none() {
             admitted.cost.growth = growth.unwrap_or(0);
         }
@@ -114,9 +118,9 @@ impl Writes {
 
     /// Handles the result of a long write, unless that write was abandoned.
     pub(super) fn handle_ran(&mut self, now: Now, local: &mut LocalState, ran: Ran) {
-        let under_way = self.proposals.cost().growth.cast_signed();
-        self.long.handle_ran(now, local, ran, under_way, &mut self.unlogged, |keystore, growth| {
-            self.admission.admit_effects(keystore, growth, under_way)
+        let in_flight = self.proposals.cost().growth.cast_signed();
+        self.long.handle_ran(now, local, ran, in_flight, &mut self.unlogged, |keystore, growth| {
+            self.admission.admit_effects(keystore, growth, in_flight)
         });
     }
 
@@ -180,9 +184,9 @@ fn answer_effects(local: &mut LocalState, job: &mut Job, command: &Command<'_>, 
         return job.answer_encoded(*reply);
     }
     let reply = local.keystore.reply_to(command, effects, outcome);
-    let room = job.reply_room();
+    let space = job.reply_room();
     job.batch.responder(job.cursor).send(match &reply {
-        Some(reply) if reply.is_error() || reply.bytes() <= room => Response::Replied(reply),
+        Some(reply) if reply.is_error() || reply.bytes() <= space => Response::Replied(reply),
         Some(_) | None => Response::Refused(Refusal::OutcomeUnknown),
     });
     job.pass();

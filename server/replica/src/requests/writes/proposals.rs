@@ -93,6 +93,9 @@ impl Proposals {
         let mut next = job.after_last_write();
         for (position, operation) in job.writes().take_while(|(at, _)| *at < admitted.end) {
             let mut command = Command::write(stamp, job.id_of(position), operation.borrowed());
+
+            // Log the keys of the reads before this write, so that every server retains their
+            // items for a retry (`reads/recalled.rs`).
             if next < position && command.id.is_some() && stamp.version >= LONG_WORK {
                 reads.clear();
                 job.pack_reads(next..position, &mut reads);
@@ -154,6 +157,7 @@ impl Proposals {
     /// lost if it waited for a different entry at this index, or for an entry of an earlier term.
     /// Its remaining entries can never be committed, so their writes were not executed.
     pub(crate) fn take_lost(&mut self, entry: &Entry<Payload>) -> Option<Box<Job>> {
+        // First find the batches of earlier terms, wherever they are in the queue.
         while self.least_term < entry.term {
             match self.waiting.iter().position(|it| it.span.term < entry.term) {
                 Some(at) => {
@@ -164,6 +168,8 @@ impl Proposals {
                 None => self.least_term = entry.term,
             }
         }
+
+        // Then those at the front that the log has reached, unless this is their own entry.
         loop {
             let front = self.waiting.front()?;
             let is_its_own = entry.index <= front.span.last && entry.term == front.span.term;
@@ -197,6 +203,8 @@ impl Proposals {
             }
             _ => {
                 self.pop_front();
+
+                // For the latency statistics, find the first sync that covered this entry.
                 let covering = self.synced.iter().rev().take_while(|(synced, _)| *synced >= index);
                 if let Some((_, time)) = covering.last() {
                     job.waits.synced(*time);

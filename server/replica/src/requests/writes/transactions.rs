@@ -157,6 +157,8 @@ impl Proposer<'_> {
             self.writes.proposals.wait(now, span, job, proposed.cost);
             return Step::Done;
         }
+
+        // No transaction needed an entry. Their replies wait until the state they saw is confirmed.
         if !proposed.unlogged.is_empty() {
             let guard = is_guarded.then(|| self.executor.lookahead.guard());
             let seen = ObservedState::at_end(&self.local.node, stamp, guard);
@@ -164,6 +166,8 @@ impl Proposer<'_> {
             self.writes.unlogged.wait(now, &mut self.local.node, job, results, seen);
             return Step::Done;
         }
+
+        // Not even the first transaction was completed, so the reason decides the next step.
         match stop {
             Stop::Misplaced => {
                 job.needs_entries = true;
@@ -202,18 +206,26 @@ impl Proposer<'_> {
             if is_guarded && end > job.cursor + 1 {
                 prefetcher.step(&self.local.keystore);
             }
+
+            // Run the transaction. If its entry can refer to a key instead of holding the reply,
+            // the limit on logged reads does not apply.
             let mut done = self.executor.run(self.local, transaction, stamp, is_guarded);
-            let refers = is_guarded && referred_key(transaction, &done, stamp).is_some();
-            if !refers && !reads.admit(transaction, &done) {
+            let refers_to_key = is_guarded && referred_key(transaction, &done, stamp).is_some();
+            if !refers_to_key && !reads.admit(transaction, &done) {
                 return Stop::LargeRead;
             }
+
+            // A transaction that changes nothing may skip the log, unless an earlier one is logged.
             let may_omit = |local: &LocalState, done: &Done| {
                 done.leaves_no_trace()
                     && proposed.span.is_none()
                     && proposed.bundle.is_none()
                     && (!proposed.unlogged.is_empty() || may_go_unlogged(local, job, stamp))
             };
-            let is_large = !refers && is_large_read(&done) && !job.attempt.is_exposed();
+
+            // Move a long transaction to a thread. That is unnecessary for a retry of a write that
+            // has taken effect, because its new entry is skipped.
+            let is_large = !refers_to_key && is_large_read(&done) && !job.attempt.is_exposed();
             let is_long = done.is_unfinished || (is_large && !may_omit(self.local, &done));
             if is_long && !self.is_repeat(stamp, job.id_of(position)) {
                 return Stop::Long(position);
@@ -221,6 +233,9 @@ impl Proposer<'_> {
             if proposed.reply_bytes + done.reply.bytes() > job.reply_room() {
                 done.abort(REPLY_TOO_LARGE);
             }
+
+            // Enforce the memory and disk limits. If the memory limit refuses a script, run it
+            // again with its writes refused, so that it can catch the error.
             let mut growth = self.admit(now, stamp, &mut done, net_growth);
             if growth.is_none() && interpreter && !self.is_repeat(stamp, job.id_of(position)) {
                 done = self.executor.run_in_full_store(self.local, transaction, stamp);
@@ -240,6 +255,8 @@ impl Proposer<'_> {
                 }
                 continue;
             }
+
+            // This transaction needs an entry, so the ones before it must be logged too.
             if !proposed.unlogged.is_empty()
                 && let Err(stop) = self.log_earlier(now, stamp, job, &done, proposed)
             {
@@ -293,15 +310,21 @@ impl Proposer<'_> {
         self.local.telemetry.counts.add_get(done.keys_read, done.hits);
         let id = job.id_of(position);
         let effects = done.effects(None, &[]);
-        let is_alone = (proposed.bundle.is_none() && position + 1 == proposed.planned_end)
+
+        // Do not bundle a transaction that would be the only one in its bundle, that depends on its
+        // log index, or that is large.
+        let needs_own_entry = (proposed.bundle.is_none() && position + 1 == proposed.planned_end)
             || stamp.version < BUNDLES
             || effects.change_databases()
             || done.knows_revision
             || effects.changes.len() + done.reply.bytes() > BUNDLED_BYTES;
-        if is_alone {
+        if needs_own_entry {
             self.close_bundle(now, stamp, proposed)?;
         }
         let guard = proposed.is_guarded.then(|| self.executor.lookahead.guard());
+
+        // Encode the reply for the entry. A guarded entry can refer to the state instead of
+        // copying values from it.
         let reply = &mut self.writes.reply;
         reply.clear();
         match (guard, &done.reply) {
@@ -318,12 +341,15 @@ impl Proposer<'_> {
         let effects = done.effects(guard, reply);
         let command = Command::new(stamp, id, Action::Effects(effects));
         self.waiters.signal_keys(&command.action);
-        if is_alone {
+        if needs_own_entry {
             let encode = |out: &mut BytesMut| command.encode(out);
             let payload = self.writes.proposals.payload(effects.encoded_bytes(), encode);
             reply.shrink_to(REPLY_PART_BYTES);
             return proposed.add(now, &mut self.local.node, payload, position);
         }
+
+        // The bundle is not in the log yet, so add the effects to the lookahead directly. The next
+        // transaction must see them.
         let lookahead = &mut self.executor.lookahead;
         match (guard, &proposed.bundle) {
             (None, _) => {}
@@ -391,8 +417,8 @@ impl Proposer<'_> {
     /// has not connected to that member yet, the batch waits briefly instead of being refused.
     fn await_upgrade(&self, now: Now, mut job: Box<Job>) -> Step {
         let mut members = self.local.node.membership().members.keys();
-        let may_come = members.all(|member| self.local.versions.may_share(*member, TRANSACTIONS));
-        if job.attempt.is_exposed() || (may_come && now.mono() + LAST_MOMENT < job.deadline) {
+        let may_be_upgraded = members.all(|member| self.local.versions.may_share(*member, TRANSACTIONS));
+        if job.attempt.is_exposed() || (may_be_upgraded && now.mono() + LAST_MOMENT < job.deadline) {
             return Step::Throttle(job);
         }
         job.refuse_writes(Refusal::NotUpgraded);
@@ -415,13 +441,13 @@ impl Proposer<'_> {
         }
         let view = view_of(self.local, Some(&self.executor.lookahead), stamp);
         let growth = view.growth_by(&done.effects(None, &[]));
-        let under_way = self.writes.proposals.cost().growth.cast_signed() + earlier;
-        if done.needs_room && !disk_limit::allows(self.local, growth, under_way) {
+        let in_flight = self.writes.proposals.cost().growth.cast_signed() + earlier;
+        if done.needs_room && !disk_limit::allows(self.local, growth, in_flight) {
             done.abort(DISK_FULL);
             return Some(0);
         }
         let LocalState { keystore, telemetry, .. } = self.local;
-        if self.writes.admission.admit_effects(keystore, growth, under_way) || !done.needs_room {
+        if self.writes.admission.admit_effects(keystore, growth, in_flight) || !done.needs_room {
             return Some(growth);
         }
         telemetry.count_out_of_memory(now, 1, keystore);

@@ -98,6 +98,7 @@ impl ObservedState {
         }
     }
 
+    /// Returns whether the keystore is now in the state that the transactions saw.
     fn is(&self, keystore: &Keystore) -> bool {
         keystore.applied() == self.through
             && self.guard.is_none_or(|guard| guard == keystore.position().skips)
@@ -119,6 +120,7 @@ pub(crate) struct Unlogged {
     checked: VecDeque<Waiting>,
     /// The batches that have seen entries which are not applied yet.
     unchecked: VecDeque<Waiting>,
+    /// The number of read index requests made so far.
     asked: u64,
     /// The last read index request that Raft has confirmed. It confirms the earlier requests of its
     /// term, too.
@@ -167,14 +169,14 @@ impl Unlogged {
         self.check(&local.keystore);
         let first = self.checked.front().or(self.unchecked.front())?;
         let is_deposed = !local.node.is_leader() || local.node.term() != first.seen.term;
-        let is_void = is_deposed || first.job.needs_entries;
+        let must_run_again = is_deposed || first.job.needs_entries;
         let is_confirmed = first.request <= self.confirmed;
         let is_applied = !self.checked.is_empty();
-        if !(is_void || (is_confirmed && is_applied)) {
+        if !(must_run_again || (is_confirmed && is_applied)) {
             return None;
         }
         let first = self.checked.pop_front().or_else(|| self.unchecked.pop_front())?;
-        Some((first.job, (!is_void).then_some(first.results)))
+        Some((first.job, (!must_run_again).then_some(first.results)))
     }
 
     /// Removes and returns the matching batches, which were not executed.
