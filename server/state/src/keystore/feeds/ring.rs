@@ -276,7 +276,7 @@ impl Ring {
 // - In each second, the first `UNFILTERED_BYTES_PER_SECOND` of messages are kept.
 // - Further messages in that second are kept only if the registry has a subscriber for them.
 // - Once the messages of a single log entry exceed `MAX_ENTRY_MESSAGE_BYTES`, only
-// `MAX_BURST_BYTES_PER_TOPIC`   more are kept for each subscribed channel or pattern.
+//   `MAX_BURST_BYTES_PER_TOPIC` more are kept for each subscribed channel or pattern.
 //
 // **Invariant.** If a port may want an omitted message, it reads an `Omission` marker before it
 // passes that message's id. Omitted messages still consume their ids, so servers need not agree on
