@@ -1,4 +1,8 @@
-//! The replication state that a leader keeps for each peer.
+//! The replication state that a leader keeps for each peer: how much of the log the peer has, and
+//! what is in flight to it. `replicate.rs` uses this state to decide what to send next.
+//!
+//! The *driver* is the code that embeds this crate and performs its I/O. A *read round* is a number
+//! that the leader sends and its peers echo, which confirms its leadership before it serves reads.
 
 use alloc::collections::VecDeque;
 
@@ -78,8 +82,11 @@ pub(crate) enum Supply {
 /// An append sent to find out where the logs agree.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Probing {
+    /// The index that precedes the probe's entries.
     pub(crate) prev: Index,
+    /// The index of the probe's last entry, or `prev` if it has no entries.
     pub(crate) last: Index,
+    /// The time at which the probe was sent.
     pub(crate) at: Time,
 }
 
@@ -92,7 +99,9 @@ pub(crate) struct Sending {
     /// The offset of the first byte that the peer has not acknowledged.
     pub(crate) offset: u64,
     pub(crate) wait: Wait,
+    /// The time at which the current wait began.
     pub(crate) since: Time,
+    /// The number of retries of the current chunk, which determines the backoff.
     pub(crate) retries: u32,
     /// The number of times that the peer has lost data that it had acknowledged in this transfer.
     pub(crate) restarts: u32,
@@ -146,8 +155,8 @@ impl Peer {
 
     /// Records the peer's reply to a heartbeat of `round`, and updates `alive_at`.
     pub(crate) fn answers_heartbeat(&mut self, round: u64) {
-        if let Some((_, left)) = self.asked.take_if(|(asked, _)| *asked <= round) {
-            self.alive_at = Some(left);
+        if let Some((_, sent_at)) = self.asked.take_if(|(asked, _)| *asked <= round) {
+            self.alive_at = Some(sent_at);
         }
     }
 
@@ -159,6 +168,8 @@ impl Peer {
         is_news
     }
 
+    /// Switches to probing at `next`, but never at or before `matched`, and forgets everything that
+    /// is in flight. If `bare` is set, the probes carry no entries.
     pub(crate) fn probe_from(&mut self, next: Index, bare: bool) {
         self.next = next.max(self.matched + 1);
         self.supply = Supply::Probe { sent: None, bare };

@@ -1,5 +1,6 @@
 //! Sends appends, probes and snapshot chunks to the peers, once per turn. A *probe* is an append
-//! that finds out where a peer's log agrees with the leader's.
+//! that finds out where a peer's log agrees with the leader's. A *turn* is one iteration of the
+//! event loop of the *driver*, the code that embeds this crate and performs its I/O.
 
 use alloc::vec::Vec;
 
@@ -79,6 +80,8 @@ impl<P: Payload> Node<P> {
         at
     }
 
+    /// Returns the earliest time at which the leader has timed work to do, or `Time::MAX` if this
+    /// node is not the leader.
     pub(crate) fn leader_deadline(&self) -> Time {
         let Role::Leader(leader) = &self.role else { return Time::MAX };
         let transfer = leader.transfer.as_ref().map_or(Time::MAX, |transfer| transfer.deadline);
@@ -128,6 +131,8 @@ impl<P: Payload> Supplier<'_, P> {
             self.log.entries(peer.next, self.config.max_append_bytes)
         };
         let last = prev + entries.len() as u64;
+
+        // If `prev` has been compacted, only a snapshot can bring the peer up to date.
         if !self.append(peer.id, prev, entries) {
             peer.start_snapshot();
             self.read_chunk(peer);
@@ -142,8 +147,9 @@ impl<P: Payload> Supplier<'_, P> {
     /// Sends as many appends as the window and the rule of `Config::append_full_bytes` allow.
     fn stream(&mut self, peer: &mut Peer) {
         while peer.next <= self.log.last().index {
-            let waits = |(_, asked)| self.now < fetch_retry_at(self.config, asked);
-            if peer.fetch.is_some_and(waits) {
+            // Wait for an outstanding fetch from disk, unless it has timed out.
+            let is_outstanding = |(_, asked)| self.now < fetch_retry_at(self.config, asked);
+            if peer.fetch.is_some_and(is_outstanding) {
                 return;
             }
             peer.fetch = None;
@@ -201,10 +207,10 @@ impl<P: Payload> Supplier<'_, P> {
             }
             return;
         }
-        let genuine = entries.iter().zip(from..).all(|(entry, index)| {
+        let matches_log = entries.iter().zip(from..).all(|(entry, index)| {
             entry.index == index && self.log.term_at(index) == Some(entry.term)
         });
-        if genuine {
+        if matches_log {
             peer.fetch = None;
             let bytes = entries.iter().map(entry_bytes).sum();
             self.send_entries(peer, entries, bytes);
@@ -247,6 +253,7 @@ impl<P: Payload> Supplier<'_, P> {
 // it receives several batches at once:
 //
 // ```text
+// (Time runs to the right, and each digit is a batch.)
 // leader     1    2    3    4    5    6       syncs each batch
 // quick      1    2    3    4    5    6       syncs each batch, and decides its commit
 // spared     1                   2345         syncs once for many
@@ -289,14 +296,14 @@ impl CommitRate {
     /// overdue.
     fn committed(&mut self, config: &Config, now: Time) -> Option<Time> {
         let heartbeat = config.heartbeat_us;
-        let longest = config.heartbeat_us / BUSY_SHARE;
-        let usual = self.commits.map_or(heartbeat, |(last, usual)| {
+        let busy_threshold = config.heartbeat_us / BUSY_SHARE;
+        let average = self.commits.map_or(heartbeat, |(last, average)| {
             let interval = now.saturating_sub(last).min(heartbeat);
-            usual - usual / AVERAGE_OF + interval / AVERAGE_OF
+            average - average / AVERAGE_OF + interval / AVERAGE_OF
         });
-        self.commits = Some((now, usual));
-        self.is_busy = usual < longest;
-        self.is_busy.then(|| now.saturating_add(longest.min(OVERDUE_AFTER * usual)))
+        self.commits = Some((now, average));
+        self.is_busy = average < busy_threshold;
+        self.is_busy.then(|| now.saturating_add(busy_threshold.min(OVERDUE_AFTER * average)))
     }
 }
 

@@ -1,5 +1,8 @@
 //! Snapshot transfer. A peer that needs compacted entries receives a snapshot instead, one chunk at
-//! a time. Its driver writes the chunks to a temporary file.
+//! a time. This module implements both the sending and the receiving side.
+//!
+//! The *driver*, the code that embeds this crate, performs the I/O as [`SnapshotTask`]s. The
+//! leader's driver reads the chunks, and the peer's driver writes them to a temporary file.
 
 use alloc::vec::Vec;
 
@@ -64,6 +67,7 @@ impl<P: Payload> Node<P> {
         }
         let term = self.term();
         let incoming = match &mut self.incoming {
+            // Ignore a delayed chunk of an older snapshot from the same sender.
             Some(before) if before.from == from && before.meta.index > meta.index => return,
             // Resume a transfer only if the sender, the term and the snapshot are the same. A
             // snapshot with the same index may have different bytes on another server, or after the
@@ -85,6 +89,9 @@ impl<P: Payload> Node<P> {
                 })
             }
         };
+
+        // Write one chunk at a time, in order. If the chunk is not the expected one, tell the
+        // leader where to continue.
         if incoming.writing.is_some() {
             return;
         }
@@ -160,6 +167,8 @@ impl<P: Payload> Node<P> {
         }
     }
 
+    /// Resets the log and the membership to a snapshot that the driver has installed, and
+    /// acknowledges the snapshot to the leader.
     fn install(&mut self, meta: SnapshotMeta) {
         self.incoming = None;
         if meta.index <= self.applied {
@@ -210,6 +219,9 @@ impl<P: Payload> Node<P> {
             sending.reset(Wait::Read, now);
             return;
         }
+
+        // A chunk of a different snapshot restarts the transfer, and can be sent only if it is the
+        // first chunk. A chunk of the current snapshot is stale unless it has the expected offset.
         if (sending.index, sending.term) != (meta.index, meta.term) {
             let wait = if offset == 0 { Wait::Read } else { Wait::Nothing };
             sending.reset(wait, now);

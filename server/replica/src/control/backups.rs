@@ -1,15 +1,15 @@
 //! Decides which server writes the next scheduled backup, and when.
 //!
-//! ```text
-//! srv-1 leads    "my newest is of 12:00, each hour one"  <-  srv-2, srv-3
-//! 13:00          "back up"                               ->  srv-3, which is furthest along
-//!                "I am writing", ..., "of 13:00"         <-  srv-3
-//! ```
+//! For example, with hourly backups and srv-1 as the leader:
+//!
+//! 1. srv-2 and srv-3 report to srv-1 that the newest backup was taken at 12:00.
+//! 2. At 13:00, srv-1 orders a backup from srv-3, the follower with the longest log.
+//! 3. srv-3 reports that it is writing a backup, and later that the newest one is from 13:00.
 //!
 //! The leader chooses, because it knows which servers are alive and up to date. It prefers a
 //! follower, since the leader is the busiest server, and it orders a backup only while no other
 //! backup is in progress. If the chosen server dies or fails, the leader chooses again after
-//! [`AGAIN_AFTER`] and prefers a server that has not failed. This state is not replicated. Instead,
+//! [`RETRY_AFTER`] and prefers a server that has not failed. This state is not replicated. Instead,
 //! a new leader waits for [`COLLECT_REPORTS_FOR`] to collect the other servers' reports.
 //!
 //! A server that is partitioned from the cluster while writing a backup still finishes it. Two
@@ -54,6 +54,7 @@ pub(super) struct Backups {
     reported_at: Option<Time>,
     /// When this server became leader, or `None` if it is not the leader.
     leads_since: Option<Time>,
+    /// The latest report from each other server, and when it arrived.
     others: BTreeMap<NodeId, (Time, control::Backups)>,
     /// The servers that are writing a backup, and when the leader first noticed each of them.
     writers: BTreeMap<NodeId, Time>,
@@ -65,6 +66,7 @@ pub(super) struct Backups {
     shipping: Shipping,
 }
 
+/// The leader's most recent order to write a scheduled backup.
 #[derive(Clone, Copy)]
 struct Order {
     at: Time,
@@ -198,15 +200,22 @@ impl Backups {
     fn due_after(&mut self, now: Now, driver: &Driver) -> Option<Option<u64>> {
         let own = driver.published().backups.as_ref();
         let others = self.others.values();
-        let all = control::Backups::together(others.map(|(_, backups)| backups).chain(own))?;
+        let merged = control::Backups::together(others.map(|(_, backups)| backups).chain(own))?;
+
+        // Wait while a recent order has not produced a backup yet, or a backup is being written.
         let is_ordered = self.ordered.is_some_and(|order| {
-            order.newest_ms == all.last_ms && elapsed(now, order.at) < AGAIN_AFTER
+            order.newest_ms == merged.last_ms && elapsed(now, order.at) < AGAIN_AFTER
         });
-        let waits = is_ordered || self.is_backup_in_progress(now, driver);
-        let known = self.newest.filter(|(newest_ms, _)| *newest_ms == all.last_ms);
-        let (_, since) = *self.newest.insert(known.unwrap_or((all.last_ms, now.mono_us)));
-        let every = Duration::from_secs(all.every_secs);
-        let has_come = self.ordered.is_some_and(|order| {
+        let must_wait = is_ordered || self.is_backup_in_progress(now, driver);
+
+        // Track when this leader first learned of the newest backup, on its own clock.
+        let known = self.newest.filter(|(newest_ms, _)| *newest_ms == merged.last_ms);
+        let (_, since) = *self.newest.insert(known.unwrap_or((merged.last_ms, now.mono_us)));
+
+        // If the last order produced a backup within the current interval, no scheduled backup is
+        // due, whatever timestamp the writer's clock gave it.
+        let every = Duration::from_secs(merged.every_secs);
+        let is_order_fulfilled = self.ordered.is_some_and(|order| {
             let known_ms = self.known_to(order.chosen, driver).and_then(|known| known.last_ms);
             // Compare whole seconds. A restarted server also knows of the backups that other
             // servers wrote, but only to the second.
@@ -214,9 +223,10 @@ impl Backups {
             let is_new = |before| known_ms.is_some() && second(known_ms) != second(before);
             is_new(order.known_ms) && is_new(order.newest_ms) && elapsed(now, order.at) < every
         });
-        let is_time = now.wall_ms >= all.due_ms() || elapsed(now, since) >= every;
-        let is_due = self.is_wanted || (is_time && !has_come);
-        (!waits && is_due).then_some(all.last_ms)
+
+        let is_time = now.wall_ms >= merged.due_ms() || elapsed(now, since) >= every;
+        let is_due = self.is_wanted || (is_time && !is_order_fulfilled);
+        (!must_wait && is_due).then_some(merged.last_ms)
     }
 
     /// Returns the last known backup state of `server`, which may be this server.
@@ -258,6 +268,7 @@ impl Backups {
     /// 4. It is a follower rather than the leader.
     /// 5. It has the longest log.
     fn choose_for_backup(&self, now: Now, driver: &Driver) -> Option<NodeId> {
+        // Each candidate becomes a tuple of these criteria, and the smallest tuple wins.
         let peers = driver.node().status().peers;
         let followers = peers.iter().filter_map(|peer| {
             let (at, backups) = self.others.get(&peer.id)?;
@@ -281,8 +292,8 @@ impl Backups {
         shutdown: &Shutdown,
         devices: &mut impl BackupStore,
     ) {
-        let may = driver.published().backups.as_ref().is_some_and(|own| !own.is_busy);
-        if may && !shutdown.takes_nothing() {
+        let is_idle = driver.published().backups.as_ref().is_some_and(|own| !own.is_busy);
+        if is_idle && !shutdown.takes_nothing() {
             self.update_own_state(driver, |own| own.is_busy = true);
             devices.back_up();
         }
@@ -346,11 +357,11 @@ const SHIP_EVERY: Duration = Duration::from_secs(60);
 /// entries are then still in the log when it returns.
 const TAIL_BYTES: u64 = 1024 * 1024 * 1024;
 
-/// Returns how many bytes of log to keep after writing a checkpoint. `least_bytes` is the amount
+/// Returns how many bytes of log to keep after writing a checkpoint. `min_bytes` is the amount
 /// that lagging servers need.
-pub(crate) fn tail_bytes(driver: &Driver, least_bytes: u64) -> u64 {
+pub(crate) fn tail_bytes(driver: &Driver, min_bytes: u64) -> u64 {
     let keeps_log = driver.published().backups.as_ref().is_some_and(|own| own.log_ms.is_some());
-    if keeps_log { least_bytes.max(TAIL_BYTES) } else { least_bytes }
+    if keeps_log { min_bytes.max(TAIL_BYTES) } else { min_bytes }
 }
 
 /// The leader's log shipping state.

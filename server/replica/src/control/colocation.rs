@@ -25,6 +25,7 @@ const AFTER_SLOWNESS_US: Time = 20 * SECOND_US;
 /// The maximum backoff between moves. The backoff also resets after this long without a move.
 const CALM_US: Time = 600 * SECOND_US;
 
+/// The state from which a leader decides when to move leadership to the master's host.
 #[derive(Default, Debug)]
 pub(super) struct Colocation {
     /// The term in which this server leads, the time at which it became leader, and the epoch of
@@ -97,6 +98,9 @@ impl Colocation {
         if term == self.offered && now >= since + AFTER_SLOWNESS_US {
             return false;
         }
+
+        // The previous leader counts as still running unless its link was lost after the election,
+        // or up to a second before it.
         let lost_at = self.lost_at.get(&NodeId(from.0));
         epoch == first_epoch && lost_at.is_none_or(|at| at + SECOND_US < since)
     }
@@ -105,6 +109,8 @@ impl Colocation {
     fn due(&mut self, now: Time, candidate: Option<NodeId>) -> Option<NodeId> {
         self.candidate.take_if(|(known, _)| Some(*known) != candidate);
         let (to, since) = *self.candidate.get_or_insert((candidate?, now));
+
+        // Each recent move doubles the delay.
         let moves = if since < self.moved.0 + CALM_US { self.moved.1 } else { 0 };
         (now >= since + (STEADY_US << moves.min(8)).min(CALM_US)).then(|| {
             (self.candidate, self.moved) = (None, (now, moves + 1));

@@ -95,7 +95,7 @@ pub trait Peers {
     fn set_whereabouts(&mut self, members: &[(cluster::ids::ServerId, SocketAddr)]);
 
     /// Dials an address once. If a server of a rival cluster is there, both ends receive
-    /// [`Input::Rival`].
+    /// [`Input::Rival`]. See `control/rivals.rs` for what makes two clusters rivals.
     fn seek_rival(&mut self, _address: SocketAddr) {}
 
     /// Watches the process of `leader`, replacing any previous watch. [`Input::LeaderGone`] reports

@@ -1,4 +1,6 @@
-//! The inputs of a replica.
+//! The events that drive a replica's event loop. The runtime or the simulator passes them to
+//! `Replica::handle_input`. They are client requests, messages from the network, and the results of
+//! I/O that the replica requested through the traits in `devices.rs`.
 
 use std::net::SocketAddr;
 use std::sync::mpsc::Sender;

@@ -32,7 +32,9 @@ pub(crate) struct Joining {
     leader_commit: Index,
     reported_member: bool,
     reported_progress: Option<(Time, Progress)>,
+    /// The predecessors of this server: earlier members with the same address or name.
     replaces: Vec<ServerId>,
+    /// Whether the final report has been sent.
     is_over: bool,
 }
 
@@ -93,6 +95,7 @@ impl Joining {
         let own = members.iter().find(|member| member.id == id);
         self.note_replaced(id, &members);
         let applied = driver.keystore().applied();
+
         // Determine the index that this server must apply to be in sync. A follower asks the leader
         // for a read index. It cannot use the commit index in heartbeats, because the leader caps
         // that at the entries the follower is known to have. A leader uses its own commit index,
@@ -104,6 +107,9 @@ impl Joining {
         };
         let commit = self.leader_commit.max(needed.unwrap_or(0));
         let is_in_sync = needed.is_some() && applied >= commit;
+
+        // Send the final report if this server is in sync in its final role. It names only the
+        // predecessors that have actually been removed.
         let format = driver.keystore().stamp().version;
         if own.is_some_and(|own| own.voter) && is_in_sync {
             self.is_over = true;

@@ -13,24 +13,21 @@
 //! A *turn* is one pass of the loop. The caller passes inputs to the `handle_*` methods, and learns
 //! what to do next from the `poll_*` methods:
 //!
-//! ```text
-//! take everything that has arrived    Replica::handle_input, once for each
-//! then the timer, if it is due        Replica::handle_timeout
-//! send what may leave at once   \
-//! hand a batch to the log        |    Replica::poll_turn, until it rests or ends
-//! apply committed entries        |
-//! repeat, if that led to more   /
-//! wait for the next input             at most until Replica::poll_timeout
-//! ```
+//! 1. Call [`Replica::handle_input`] for each input that has arrived.
+//! 2. Call [`Replica::handle_timeout`] to run any timed work that is due.
+//! 3. Call [`Replica::poll_turn`] until it returns [`Turn::Idle`] or [`Turn::Ended`]. It sends the
+//!    messages that are ready, passes a batch to the log and applies committed entries, and repeats
+//!    these steps as long as they produce more work.
+//! 4. Wait for the next input, at most until [`Replica::poll_timeout`].
 //!
 //! The timer is handled after all pending inputs, so that a pause of this process is not mistaken
 //! for silence of its peers.
 //!
 //! A leader's log batches are written by a background thread, and [`Input::Synced`] reports when
 //! they are durable. A follower blocks on its disk instead, unless the disk is slow: the caller
-//! receives the batch as [`Turn::Sync`] and passes the result to [`Replica::handle_wrote`]. Before
-//! applying many entries, the replica returns [`Turn::Send`] so that the links can flush their
-//! queues and the other servers can work in the meantime.
+//! receives the batch as [`Turn::Sync`] and passes the result to [`Replica::handle_write_outcome`].
+//! Before applying many entries, the replica returns [`Turn::Send`] so that the links can flush
+//! their queues and the other servers can work in the meantime.
 //!
 //! # Components
 //!
@@ -167,8 +164,8 @@ impl Found {
 pub enum Turn {
     /// Wait until an input arrives or [`Replica::poll_timeout`] is reached.
     Rest,
-    /// Write and sync this batch with this commit index, call [`Replica::handle_wrote`], and poll
-    /// again.
+    /// Write and sync this batch with this commit index, call [`Replica::handle_write_outcome`],
+    /// and poll again.
     Sync(Persist<Payload>, Index),
     /// Let the links flush their queues, and poll again.
     Send,
@@ -291,6 +288,8 @@ impl Replica {
 
     /// Handles an input. The resulting work is done by the next call to `poll_turn`.
     pub fn handle_input<D: Devices>(&mut self, now: Now, input: Input, devices: &mut D) {
+        // An idle single server sleeps longer between ticks. Return to the normal interval as soon
+        // as there is activity.
         if !matches!(input, Input::FromLb { .. }) && !std::mem::replace(&mut self.had_input, true) {
             self.rings_at = self.rings_at.min(now.mono_us + LONGEST_SLEEP.as_micros() as Time);
         }
@@ -427,6 +426,8 @@ impl Replica {
             self.driver.poll_actions(now, &mut self.actions, observe);
             let sends = !self.actions.send.is_empty();
             self.send(now, devices);
+
+            // Write the next batch, either on a thread or by returning it to the caller.
             let log = &mut self.files.log;
             if log.takes_batch()
                 && let Some(persist) = self.actions.persist.take()
@@ -438,6 +439,8 @@ impl Replica {
                 }
                 devices.write(persist, commit);
             }
+
+            // Let the queued messages leave before a long apply, so that the peers can work too.
             if sends && self.driver.has_much_to_apply() {
                 self.applies_next = true;
                 return Turn::Send;
@@ -454,6 +457,7 @@ impl Replica {
         self.driver.wants_poll(&self.actions)
     }
 
+    /// Runs the work that is done once per turn, and checks whether the replica has shut down.
     fn end_turn<D: Devices>(&mut self, now: Now, devices: &mut D) -> Turn {
         let Replica { driver, actions, reporter, shutdown, .. } = self;
         driver.end_turn();

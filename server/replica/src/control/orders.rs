@@ -23,7 +23,7 @@ impl Replica {
         order: ToServer,
         devices: &mut D,
     ) {
-        let answer = match self.driver.local.other_leader() {
+        let reply = match self.driver.local.other_leader() {
             // A leader of an earlier release would ignore the standby flag and make the server a
             // voter.
             Some(leader)
@@ -39,8 +39,8 @@ impl Replica {
             }
             None => self.carry_out(now, &order, devices),
         };
-        if let Some(answer) = answer {
-            devices.tell_lb(lb, answer);
+        if let Some(reply) = reply {
+            devices.tell_lb(lb, reply);
         }
     }
 
@@ -62,13 +62,16 @@ impl Replica {
         {
             return Some(ToLb::Operated { number: *number, outcome });
         }
+
+        // The remaining orders concern the membership. If an operator has removed a voter, also
+        // lower the configured number of voters.
         let voters = |replica: &Self| replica.driver.node().membership().voters().count();
         let before = voters(self);
-        let answer = self.members.order(&mut self.driver, now, order);
+        let reply = self.members.order(&mut self.driver, now, order);
         if matches!(order, ToServer::Operate { .. }) && voters(self) < before {
             self.settings().want_fewer_voters(now);
         }
-        answer
+        reply
     }
 
     fn switch_over(&mut self, now: Now, to: &[String], force: bool) -> OrderOutcome {

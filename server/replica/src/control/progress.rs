@@ -1,4 +1,5 @@
-//! The progress reports that a server sends while it starts.
+//! The progress reports that a starting server sends to the command that started it, so that the
+//! command can show them and knows when startup is complete.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;

@@ -1,4 +1,7 @@
 //! Decides when load balancers receive a report, and which trouble the report names.
+//!
+//! A server's *trouble* is the single condition that it reports while it is unhealthy. If several
+//! conditions apply at once, the most severe one is reported.
 
 use std::time::Duration;
 

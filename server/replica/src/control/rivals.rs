@@ -109,10 +109,10 @@ impl RivalsHandler<'_> {
     ) {
         let own = claim(self.driver, self.in_force);
         let node = self.driver.node();
-        let knows_all = node.is_leader() && own.knows_forks && own.applied == node.last_index();
+        let is_up_to_date = node.is_leader() && own.knows_forks && own.applied == node.last_index();
         match own.verdict(&rival) {
             Verdict::Stays => {}
-            Verdict::GivesWayIfUnwritten if !knows_all && !is_decided => {
+            Verdict::GivesWayIfUnwritten if !is_up_to_date && !is_decided => {
                 self.rivals.undecided = Some((at, rival));
             }
             Verdict::GivesWay | Verdict::GivesWayIfUnwritten => self.give_way(rival, links),
@@ -154,6 +154,7 @@ impl RivalsHandler<'_> {
         }
     }
 
+    /// Dials the former peers that are not members of this cluster, in case they belong to a rival.
     fn search(&self, peers: &mut impl Peers) {
         let forks: Vec<Fork> = rivals::decode(self.in_force.settings().get(FORKS));
         for address in BTreeSet::from_iter(forks.into_iter().flat_map(|fork| fork.peers)) {
@@ -188,7 +189,7 @@ impl RivalsHandler<'_> {
         for rival in unrecorded {
             merge(&mut all, rival.clone());
         }
-        let json = serde_json::to_string(&all).expect("they are plain data");
+        let json = serde_json::to_string(&all).expect("a list of stopped rivals always serializes to JSON");
         let change = Change::of(Source::Membership, STOPPED_RIVALS, Some(json));
         if self.driver.local.configure(now, &change).is_ok() {
             tracing::error!(rivals = ?all, "a rival cluster has yielded to this one: see `store status`");
@@ -197,11 +198,11 @@ impl RivalsHandler<'_> {
     }
 }
 
-/// Adds a stopped rival to `all`. The list has one record per cluster: the one that reports the
+/// Adds a stopped rival to `list`. The list has one record per cluster: the one that reports the
 /// largest loss of data.
-fn merge(all: &mut Vec<StoppedRival>, new: StoppedRival) {
-    if !all.iter().any(|known| known.covers(&new)) {
-        all.retain(|known| known.cluster != new.cluster);
-        all.push(new);
+fn merge(list: &mut Vec<StoppedRival>, new: StoppedRival) {
+    if !list.iter().any(|known| known.covers(&new)) {
+        list.retain(|known| known.cluster != new.cluster);
+        list.push(new);
     }
 }

@@ -1,11 +1,10 @@
 //! Applies the cluster's [settings](model::settings) to this server, and lets the cluster adopt the
 //! options that its servers were started with.
 //!
-//! ```text
-//! follower   "I have version 7, and my options differ from it: memory-limit 64m"   each second
-//! leader     a majority of the voters says so: proposes that change
-//! leader     "these are the settings"      to a server that has just started, or is behind
-//! ```
+//! 1. Each second, a follower reports to the leader which version of the settings it has, and which
+//!    of its options differ from those settings.
+//! 2. If a majority of the voters has the same differing option, the leader proposes that change.
+//! 3. The leader sends the settings to each server that has just started or has an older version.
 //!
 //! **A server serves no data until a leader has confirmed its settings.** The server could already
 //! forward requests, but its own state may be empty or outdated. The leader confirms the settings
@@ -59,11 +58,11 @@ pub(super) struct InForce {
     /// The leader to which this follower last reported its options, and when.
     last_report: Option<(NodeId, Time)>,
     leading: Leading,
-    /// Whether the settings were reapplied since the last [`InForce::take_change`].
+    /// Whether the settings were reapplied since the last [`EffectiveSettings::take_change`].
     has_changed: bool,
 }
 
-/// The state that a leader keeps for the duration of its term. `heard` holds the options that
+/// The state that a leader keeps for the duration of its term. `reports` holds the options that
 /// each follower last reported.
 #[derive(Default)]
 struct Leading {
@@ -76,6 +75,7 @@ struct Leading {
     order: Option<Source>,
 }
 
+/// A follower's latest report of its options.
 struct OptionsReport {
     at: Time,
     options: Options,
@@ -212,6 +212,7 @@ impl SettingsHandler<'_> {
         self.reporter.report(now, self.driver, devices);
     }
 
+    /// Reports to the leader the options that differ from the settings, if a report is due.
     fn tell_options(&mut self, now: Now, leader: NodeId, devices: &mut impl Links) {
         let InForce { settings, is_confirmed, options, last_report, .. } = &mut self.in_force;
         let every = if *is_confirmed { TELL_EVERY } else { ASK_EVERY };
@@ -251,6 +252,7 @@ impl SettingsHandler<'_> {
         }
     }
 
+    /// Returns this leader's state, after resetting it if the term has changed.
     fn leading(&mut self, now: Now) -> &mut Leading {
         let term = self.driver.node().term();
         let leading = &mut self.in_force.leading;
@@ -269,18 +271,22 @@ impl SettingsHandler<'_> {
         leading.heard.retain(|_, heard| elapsed(now, heard.at) < OPTIONS_VALID_FOR);
         leading.proposed.take_if(|(index, _)| *index <= applied);
         let since = leading.since;
-        let is_free = leading.proposed.is_none();
+        let has_no_proposal = leading.proposed.is_none();
         if !leads_with_all_applied(self.driver) {
             return;
         }
+
+        // Propose the changes that are due, unless an earlier proposal is not applied yet.
         let mut is_decided = self.has_heard_a_majority();
-        if is_free && self.driver.local.version() >= SINCE_VERSION {
+        if has_no_proposal && self.driver.local.version() >= SINCE_VERSION {
             is_decided &= self.adoption().is_none_or(|change| self.propose(now, &change).is_ok());
             if let Some(change) = self.more_voters(now) {
                 // If this fails, the next call retries.
                 let _ = self.propose(now, &change);
             }
         }
+
+        // Delay the confirmation while a proposal is pending or a majority has not reported.
         let waits_since = match self.in_force.leading.proposed {
             Some((_, at)) => Some(at),
             None => (!is_decided).then_some(since),
@@ -288,10 +294,13 @@ impl SettingsHandler<'_> {
         if waits_since.is_some_and(|since| elapsed(now, since) < DECISION_TIMEOUT) {
             return;
         }
+
+        // Confirm the effective settings. The default settings are never newer, so passing them
+        // changes no value. Then reply to the followers whose settings are unconfirmed or older.
         self.take_settings(now, Arc::default(), true, devices);
         let InForce { settings, leading, .. } = &mut self.in_force;
         for (peer, heard) in &mut leading.heard {
-            if !heard.is_answered && heard.confirmed.is_none_or(|has| has < settings.version()) {
+            if !heard.is_answered && heard.confirmed.is_none_or(|version| version < settings.version()) {
                 let settings = Box::new(ClusterSettings::clone(settings));
                 tell_peer(*peer, &ToPeer::Settings { settings }, devices);
             }
@@ -361,8 +370,8 @@ impl SettingsHandler<'_> {
 
     /// Lowers the desired number of voters by one after an operator has removed a voter.
     pub(super) fn want_fewer_voters(&mut self, now: Now) {
-        let left = self.driver.node().membership().voters().count();
-        if let Some(wanted) = self.in_force.settings.get::<usize>(VOTERS).filter(|it| *it > left) {
+        let remaining = self.driver.node().membership().voters().count();
+        if let Some(wanted) = self.in_force.settings.get::<usize>(VOTERS).filter(|it| *it > remaining) {
             let change = Change::of(Source::Membership, VOTERS, Some((wanted - 1).to_string()));
             // If this fails, `store status` explains how to accept the lower number.
             let _ = self.propose(now, &change);
@@ -396,6 +405,8 @@ impl SettingsHandler<'_> {
                 "the cluster has {live} voters that are alive: `store removesrv NAME` removes one"
             ));
         }
+
+        // Propose the change only once, although the order is repeated.
         if self.leading(now).order.as_ref() != Some(&change.source) {
             if let Err(outcome) = self.propose(now, change) {
                 return outcome;
@@ -421,6 +432,7 @@ impl SettingsHandler<'_> {
     }
 }
 
+/// Writes a settings change and its source to the audit log.
 fn audit(change: &Change) {
     let by = change.source.in_words();
     tracing::info!(target: base::telemetry::audit::TARGET, by, "{}", change.in_words());

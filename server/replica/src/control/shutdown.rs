@@ -79,6 +79,7 @@ impl NeedsRestart {
     }
 }
 
+/// The progress of a shutdown. All fields are `None` while the replica runs normally.
 #[derive(Default, Debug)]
 pub(crate) struct Shutdown {
     /// While leadership is being transferred, the deadline for stopping even if no other server

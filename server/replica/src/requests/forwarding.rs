@@ -1,5 +1,8 @@
 //! Forwards batches to the leader, and resends them if the leader changes.
 //!
+//! A batch that cannot be sent yet is *parked* until there is a leader. A *session* numbers one
+//! sender's writes, and these *write IDs* let the servers recognize a retry.
+//!
 //! **After each attempt**, the table in `common/cluster/src/forward/attempt.rs` decides what
 //! happens next, as it does in a load balancer and in the client library. A write is sent under the
 //! IDs that its client assigned, or else under IDs from this server's session. That session is
@@ -108,6 +111,8 @@ impl Forwarding {
         {
             return job.give_up(Refusal::NotUpgraded);
         }
+
+        // Determine the write IDs to send, unless the batch cannot be forwarded.
         let requests = job.left().len();
         let ids = match job.forwarded.map(|id| id.from) {
             Some(Forwarder::Peer(_)) => return self.retry(now, local, job),
@@ -133,6 +138,8 @@ impl Forwarding {
                 }
             },
         };
+
+        // A batch that waits past its deadline for the outcome gets a new one for this attempt.
         if job.persists(now.mono()) {
             job.deadline = now.mono() + job.batch.time_limit();
         }
@@ -196,6 +203,7 @@ impl Forwarding {
     /// Retries or fails a batch whose attempt ended without replies. The attempt went either to the
     /// leader or into this server's own log.
     pub(super) fn ended(&mut self, now: Now, local: &LocalState, mut job: Box<Job>, how: Ended) {
+        // If the batch was forwarded to this server, its sender decides whether to retry.
         if let Some(id) = job.forwarded {
             if how == Ended::NotExecuted && job.is_done_in_part() {
                 return job.finish_in_part();

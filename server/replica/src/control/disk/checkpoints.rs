@@ -1,4 +1,8 @@
 //! Decides when a checkpoint is written, and how much of the log it replaces.
+//!
+//! A *checkpoint* is a copy of the keystore (the replicated state machine) on disk. Once it is
+//! written, the log before it can be removed, except for a *tail* that is kept for lagging servers.
+//! `Files` in `mod.rs` calls this module from the event loop.
 
 use std::time::Duration;
 
@@ -33,6 +37,7 @@ const LIGHT_LOAD: (Duration, u64) = (Duration::from_secs(60), 8 * 1024 * 1024);
 /// one server, and the others still form a majority.
 const STAGES: u64 = 3;
 
+/// The state of the checkpoint scheduler.
 #[derive(Debug)]
 pub(crate) struct Checkpoints {
     /// The index of the last entry in the newest checkpoint.
@@ -130,6 +135,8 @@ impl Checkpoints {
                 driver.saves().begin(self.dump.as_ref().map_or(driver.changes(), |it| it.changes));
             }
         }
+
+        // Start writing once the local log has caught up with the frozen state.
         if let Some((state, meta)) = self.frozen.take_if(|(_, meta)| is_durable(driver, meta)) {
             (self.is_writing, self.began) = (true, Some(now.mono_us));
             (self.renew, self.delay_bytes) = (false, 0);
@@ -144,14 +151,14 @@ impl Checkpoints {
     /// files and they would make up most of it. In both cases, they remain in memory.
     fn trim_to_fit(&self, state: Frozen, driver: &Driver) -> Frozen {
         let keystore = driver.keystore();
-        let room = match () {
+        let max_bytes = match () {
             () if self.is_disk_full => LEAST_BYTES,
             () if driver.saves().is_rewriting() => {
                 keystore.memory_bytes().clamp(LEAST_BYTES, self.space(driver).for_tail_or_history())
             }
             () => self.space(driver).for_tail_or_history(),
         };
-        if keystore.history().bytes() + keystore.ring().bytes() > room {
+        if keystore.history().bytes() + keystore.ring().bytes() > max_bytes {
             state.without_history()
         } else {
             state
@@ -170,27 +177,31 @@ impl Checkpoints {
     /// unless the log is running out of space or the data has shrunk.
     fn is_due(&self, now: Now, driver: &Driver, log: &Log) -> bool {
         let keystore = driver.keystore();
-        let left = keystore.memory_bytes();
-        let has_shrunk = left < self.data_bytes / 4
-            && (self.is_disk_full || left + SHRUNK_BYTES < self.data_bytes);
-        let is_light = log.grown_bytes() > LIGHT_LOAD.1.max(4 * left)
+
+        // Check whether a checkpoint would free enough disk space to be worth writing early.
+        let live_bytes = keystore.memory_bytes();
+        let has_shrunk = live_bytes < self.data_bytes / 4
+            && (self.is_disk_full || live_bytes + SHRUNK_BYTES < self.data_bytes);
+        let is_light = log.grown_bytes() > LIGHT_LOAD.1.max(4 * live_bytes)
             && self.began.is_some_and(|at| elapsed(now, at) > LIGHT_LOAD.0);
-        let makes_room =
+        let frees_space =
             has_shrunk || is_light || (self.is_disk_full && log.grown_bytes() > LEAST_BYTES);
+
         let due = match keystore.checkpoint_after() {
             // The size of an embedding program's state is unknown, so count entries instead.
             Some(entries) => keystore.applied() >= self.newest.saturating_add(entries),
             None => {
-                (makes_room || log.grown_bytes() >= self.due_bytes(driver)) && keystore.applied() > self.newest
+                (frees_space || log.grown_bytes() >= self.due_bytes(driver)) && keystore.applied() > self.newest
                     // A series is a large write that is split over several log entries. While it is
                     // unfinished, every checkpoint would have to store all of its parts again.
                     && !keystore.has_large_series()
             }
         };
-        let pauses = !has_shrunk
+
+        let is_backing_off = !has_shrunk
             && !self.is_urgent(driver, log)
             && self.failed.is_some_and(|at| elapsed(now, at) < RETRY_AFTER);
-        !pauses && (due || self.renew || self.failed.is_some() || driver.saves().is_pending())
+        !is_backing_off && (due || self.renew || self.failed.is_some() || driver.saves().is_pending())
     }
 
     /// Returns whether a checkpoint is still being written although the log has already grown by a

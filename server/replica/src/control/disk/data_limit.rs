@@ -45,6 +45,7 @@ impl DataLimits {
         driver: &mut Driver,
         links: &mut impl Links,
     ) {
+        // Ignore this server's limit while the data is far below it.
         let near = driver.keystore().memory_bytes() + NEAR_BYTES;
         let own = disk.and_then(DiskSpace::data_limit).filter(|limit| *limit < near);
         driver.local.obstacles.own_disk_limit = own;
@@ -53,6 +54,8 @@ impl DataLimits {
         {
             tell_peer(leader, &ToPeer::DiskLimit { bytes }, links);
         }
+
+        // Combine the limits of the connected voters. A voter without a recent report has no limit.
         self.0.retain(|_, (_, at)| elapsed(now, *at) < REPORT_LASTS);
         if own.is_none() && self.0.is_empty() {
             driver.local.obstacles.disk_limit = None;

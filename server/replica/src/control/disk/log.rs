@@ -49,6 +49,7 @@ struct Unsynced {
     is_syncing: bool,
 }
 
+/// The event loop's bookkeeping for the log-file. The writes themselves go through `LogStore`.
 #[derive(Debug)]
 pub(crate) struct Log {
     /// The batches that are not durable yet, oldest first.
@@ -139,11 +140,11 @@ impl Log {
         self.grown_bytes += bytes;
         self.written_bytes += bytes;
         // This batch's sync also has to wait for the remaining bytes of the previous batch.
-        let left = |it: &Unsynced| {
+        let remaining = |it: &Unsynced| {
             it.allowance.saturating_sub(Duration::from_micros(now.saturating_sub(it.began)))
         };
         let allowance = Duration::from_micros(bytes / BYTES_PER_US)
-            + self.unsynced.back().map_or(Duration::ZERO, left);
+            + self.unsynced.back().map_or(Duration::ZERO, remaining);
         self.unsynced.push_back(Unsynced {
             mark: persist.mark,
             began: now,
@@ -165,9 +166,9 @@ impl Log {
     /// Records that the oldest batch has become durable.
     pub(crate) fn done(&mut self, took: Duration) {
         let allowance = self.unsynced.pop_front().map_or(Duration::ZERO, |it| it.allowance);
-        let moved = |average, newest| (average * (AVERAGE_OF - 1) + newest) / AVERAGE_OF;
-        self.average = moved(self.average, took);
-        self.latency = moved(self.latency, took.saturating_sub(allowance));
+        let update_average = |average, newest| (average * (AVERAGE_OF - 1) + newest) / AVERAGE_OF;
+        self.average = update_average(self.average, took);
+        self.latency = update_average(self.latency, took.saturating_sub(allowance));
     }
 
     /// Returns the average time to write and sync a batch, excluding the time attributable to its
@@ -185,7 +186,7 @@ impl Log {
 
     /// Records that a snapshot ending at index `end` is about to replace the log.
     pub(crate) fn begin_placing(&mut self, end: Index) {
-        assert!(!self.is_busy(), "no batch is out");
+        assert!(!self.is_busy(), "a snapshot may replace the log only while the log is idle");
         self.is_placing = true;
         self.last = end;
         self.tail.restart(end);
@@ -220,10 +221,10 @@ impl Log {
     }
 
     /// Records the start of a checkpoint that covers the entire log. New batches may use
-    /// `room_bytes` until it ends.
-    pub(crate) fn begin_checkpoint(&mut self, room_bytes: u64) {
+    /// `max_bytes` until it ends.
+    pub(crate) fn begin_checkpoint(&mut self, max_bytes: u64) {
         self.grown_bytes = 0;
-        self.max_grown_bytes = room_bytes;
+        self.max_grown_bytes = max_bytes;
     }
 
     /// Records that the checkpoint has completed or failed.
@@ -241,7 +242,7 @@ impl Log {
 }
 
 /// Tracks the index at which the last `length` bytes of the log begin, with a precision of about
-/// one part in [`PARTS`].
+/// one part in [`TAIL_MARKS`].
 #[derive(Debug)]
 struct Tail {
     length: u64,
@@ -277,6 +278,8 @@ impl Tail {
     /// Records that `bytes` were written and that the log now ends at `last`.
     fn written(&mut self, last: Index, bytes: u64) {
         self.bytes += bytes;
+
+        // Drop the marks of entries that this write has truncated.
         while self.marks.back().is_some_and(|&(index, _)| index > last) {
             self.marks.pop_back();
         }
@@ -294,6 +297,7 @@ impl Tail {
         self.bytes - at >= self.length
     }
 
+    /// Returns the first index of the tail, or 0 if the log is shorter than the tail.
     fn first(&self) -> Index {
         let begins = self.marks.front().filter(|mark| self.is_before_tail(mark));
         begins.map_or(0, |&(index, _)| index + 1)
@@ -333,11 +337,13 @@ pub(crate) struct WriteErrors {
     trouble: Option<Trouble>,
     /// When the current `trouble` began.
     since: Time,
+    /// Whether the log is using the disk space that was reserved for deletes.
     is_on_reserve: bool,
     /// The last time at which this server was not the leader. Followers report their trouble only
     /// to the leader. The absence of reports is therefore meaningful only once this server has led
     /// for a while.
     followed_at: Time,
+    /// When this server last tried to transfer leadership because it cannot write its log.
     handed_over: Option<Time>,
     /// The trouble that this server last reported to its leader.
     reported_trouble: Option<Trouble>,
@@ -451,6 +457,8 @@ impl WriteErrors {
             self.followed_at = now.mono_us;
         }
         self.hand_over_if_stuck(now, driver);
+
+        // Report to the leader while the trouble lasts, and once more when it has ended.
         if self.trouble().or(self.reported_trouble).is_some()
             && let Some(leader) = driver.local.other_leader()
             && driver.local.versions.shares(leader, LOG_TROUBLE)
@@ -470,10 +478,10 @@ impl WriteErrors {
     /// follower that still accepts deletes counts as healthy.
     fn trouble_of_majority(&self, driver: &Driver, for_deletes: bool) -> Option<Trouble> {
         let membership = driver.node().membership();
-        let spare = membership.voters().count().saturating_sub(1) / 2;
+        let tolerated_failures = membership.voters().count().saturating_sub(1) / 2;
         let reports = membership.voters().filter_map(|voter| self.followers.get(&voter));
         let mut reports = reports.filter(|(.., takes_deletes)| !(for_deletes && *takes_deletes));
-        reports.nth(spare).map(|(_, trouble, _)| *trouble)
+        reports.nth(tolerated_failures).map(|(_, trouble, _)| *trouble)
     }
 
     /// Transfers leadership if this leader cannot write its log and there is evidence that other
@@ -488,12 +496,12 @@ impl WriteErrors {
             return;
         };
         let status = driver.node().status();
-        let tried = self.handed_over.is_some_and(|at| elapsed(now, at) < HAND_OVER_EVERY);
-        let others_have_room = self.is_on_reserve
+        let tried_recently = self.handed_over.is_some_and(|at| elapsed(now, at) < HAND_OVER_EVERY);
+        let others_have_space = self.is_on_reserve
             && self.followers.keys().all(|id| driver.roster().is_standby(*id))
             && status.peers.iter().any(|peer| !driver.roster().is_standby(peer.id))
             && elapsed(now, self.followed_at) >= REPORT_LASTS;
-        if (status.commit > status.durable || others_have_room) && !tried {
+        if (status.commit > status.durable || others_have_space) && !tried_recently {
             self.handed_over = Some(now.mono_us);
             match driver.local.transfer(now, None, HandOver::Trouble(trouble)) {
                 Ok(()) => tracing::warn!("leadership is handed over: the log cannot be written"),

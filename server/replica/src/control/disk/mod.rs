@@ -1,5 +1,9 @@
 //! Manages a server's files: the log, checkpoints, and snapshots exchanged with peers. This module
-//! coordinates the operations that involve more than one of them.
+//! coordinates the operations that involve more than one of them. The replica's event loop calls
+//! it, and the actual I/O goes through the traits in `control/devices.rs`.
+//!
+//! The log's *tail* is the part that a checkpoint leaves in place for lagging servers. The
+//! *reserve* is disk space that is set aside so that deletes can still be logged on a full disk.
 
 mod checkpoints;
 mod data_limit;
@@ -78,6 +82,7 @@ impl Files {
         let disk = devices.disk_space();
         self.checkpoints.disk = disk;
         self.data_limits.tick(now, disk, driver, devices);
+
         let space = self.checkpoints.space(driver);
         let is_little = disk.is_some_and(DiskSpace::is_little);
         if is_little || self.write_errors.is_on_reserve() {
@@ -86,6 +91,9 @@ impl Files {
         let is_full =
             is_little && (self.write_errors.is_disk_full() || self.checkpoints.have_failed());
         self.checkpoints.is_disk_full = is_full;
+
+        // The log is removed in whole segments, so use the smallest segments while as much of it as
+        // possible must be removable.
         let bytes = if is_full || driver.saves().is_rewriting() {
             space::LEAST_BYTES
         } else {
@@ -94,6 +102,8 @@ impl Files {
         if std::mem::replace(&mut self.segment_bytes, bytes) != bytes {
             devices.limit_segments(bytes);
         }
+
+        // On a full disk, give up the tail. This is done once per checkpoint.
         let newest = self.checkpoints.newest();
         if is_full
             && !driver.node().is_installing()
@@ -153,17 +163,20 @@ impl Files {
         driver.saves().end(result.is_ok());
         match result {
             Ok(index) => {
+                // Find the first index of the tail. If checkpoints are scheduled by entry count,
+                // the tail has that many entries. A requested rewrite of the files leaves no tail,
+                // unless old entries are still needed. Otherwise the tail is limited in bytes.
                 let tail = match driver.keystore().checkpoint_after() {
                     Some(entries) => (index + 1).saturating_sub(entries),
                     None if is_rewrite && !driver.needs_old_entries() => index + 1,
                     None => {
                         let is_lone = driver.node().membership().members.len() == 1
                             && !driver.needs_old_entries();
-                        let room = self.checkpoints.space(driver).for_tail_or_history();
+                        let max_bytes = self.checkpoints.space(driver).for_tail_or_history();
                         self.log.first_of_tail(if is_lone {
-                            room.min(LONE_TAIL_BYTES)
+                            max_bytes.min(LONE_TAIL_BYTES)
                         } else {
-                            room
+                            max_bytes
                         })
                     }
                 };
@@ -202,7 +215,7 @@ impl Files {
     /// Returns the state for a final checkpoint at shutdown, unless the keystore-file is already
     /// being written or replaced.
     pub(super) fn last_checkpoint(&self, driver: &Driver) -> Option<(Frozen, SnapshotMeta)> {
-        let free = !self.checkpoints.is_writing() && !driver.node().is_installing();
-        if free { self.checkpoints.last(driver) } else { None }
+        let is_idle = !self.checkpoints.is_writing() && !driver.node().is_installing();
+        if is_idle { self.checkpoints.last(driver) } else { None }
     }
 }

@@ -1,4 +1,5 @@
-//! Sends snapshots to peers and installs snapshots received from them.
+//! Sends snapshots to peers and installs snapshots received from them. A snapshot is the sender's
+//! checkpoint, that is, its keystore-file. The Raft core decides when a peer needs one.
 //!
 //! **Sending.** While a checkpoint is being sent, both the checkpoint and the log after it are
 //! retained. They are released if the peer goes silent or stops making progress, because the log
@@ -128,6 +129,7 @@ fn is_silent(driver: &Driver, now: Now, peer: NodeId) -> bool {
     status.is_none_or(|status| now.mono_us.saturating_sub(status.last_contact) > limit)
 }
 
+/// The state of this server's outgoing and incoming snapshot transfers.
 #[derive(Default, Debug)]
 pub(crate) struct Snapshots {
     sending: BTreeMap<NodeId, Sending>,
@@ -177,11 +179,11 @@ impl Snapshots {
         devices: &mut impl SnapshotStore,
     ) -> Option<Index> {
         self.sending.retain(|peer, sending| {
-            let stays = sending.is_reading || sending.is_active(now);
-            if !stays {
+            let keep = sending.is_reading || sending.is_active(now);
+            if !keep {
                 devices.forget_snapshot(*peer);
             }
-            stays
+            keep
         });
         let needed = self.sending.iter_mut().filter_map(|(peer, sending)| {
             sending.checkpoints += 1;
@@ -200,8 +202,8 @@ impl Snapshots {
         driver: &Driver,
         devices: &mut impl SnapshotStore,
     ) {
-        let is_left = self.received.is_none_or(|at| elapsed(now, at) > FORGET_AFTER);
-        if is_left && !driver.node().is_installing() {
+        let is_abandoned = self.received.is_none_or(|at| elapsed(now, at) > FORGET_AFTER);
+        if is_abandoned && !driver.node().is_installing() {
             devices.remove_leftover();
         }
     }
@@ -264,6 +266,8 @@ impl Snapshots {
         }
     }
 
+    /// Passes a chunk that was read for `peer` to the Raft core. A failed read is passed on as an
+    /// empty chunk, which makes the core retry later.
     pub(crate) fn chunk_read(
         &mut self,
         now: Now,
@@ -308,8 +312,8 @@ impl Snapshots {
         checkpoints: &Checkpoints,
         devices: &mut impl SnapshotStore,
     ) {
-        let free = !log.is_busy() && !has_batch && !checkpoints.is_writing();
-        if free && let Some(arrived) = self.arrived.take() {
+        let is_disk_idle = !log.is_busy() && !has_batch && !checkpoints.is_writing();
+        if is_disk_idle && let Some(arrived) = self.arrived.take() {
             log.begin_placing(arrived.meta.index);
             devices.place_snapshot(&arrived.meta);
             self.placing = Some(arrived);

@@ -74,6 +74,7 @@ impl Space {
         Space { spare_bytes, data_bytes }
     }
 
+    /// Returns the maximum log growth while a checkpoint is being written.
     pub(super) fn during_checkpoint(self) -> u64 {
         self.between_checkpoints() / 3
     }
@@ -84,6 +85,7 @@ impl Space {
         (self.spare_bytes / 3).max(self.data_bytes / 8).max(LEAST_BYTES)
     }
 
+    /// Returns the maximum size of the log tail, and likewise of a checkpoint's watch history.
     pub(super) fn for_tail_or_history(self) -> u64 {
         (self.spare_bytes / 10).max(LEAST_BYTES)
     }

@@ -1,4 +1,7 @@
 //! Handles the discovery that this server's data or log differs from the other servers'.
+//!
+//! The driver detects the difference, either by comparing hashes of the data or because the leader
+//! contradicts a committed entry. This module then tells the load balancers and stops the server.
 
 use std::time::Duration;
 

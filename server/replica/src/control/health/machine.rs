@@ -1,4 +1,5 @@
-//! Measures the responsiveness of this server's process and disk.
+//! Measures the responsiveness of this server's process and disk. `Health` in `mod.rs` uses these
+//! measurements to decide whether the server is too slow to lead.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -32,8 +33,8 @@ const LATE_US: Time = 30_000;
 /// leadership, so one pause alone never causes a transfer.
 const LONGEST_PAUSE_US: Time = 300_000;
 
-/// If the timer is this late on average, it fires every [`OFTEN_US`]. For comparison, system timers
-/// are normally one millisecond late.
+/// If the timer is this late on average, it fires every [`FAST_TIMER_INTERVAL_US`]. For comparison,
+/// system timers are normally one millisecond late.
 const MOSTLY_LATE_US: Time = 3_000;
 const OFTEN_US: Time = 10_000;
 
@@ -52,10 +53,10 @@ pub(super) struct Process {
     pub(super) recent_us: u64,
     /// The part of `recent_us` that was spent waiting for a CPU.
     recent_queued_us: u64,
-    /// The total pause time in roughly the last [`LASTING_US`].
+    /// The total pause time in roughly the last [`LONG_WINDOW_US`].
     lasting_us: u64,
     /// The average wait for a CPU each time the process becomes runnable, over roughly the last
-    /// second and over roughly the last [`LASTING_US`].
+    /// second and over roughly the last [`LONG_WINDOW_US`].
     queued_ns: [u64; 2],
     /// The moving average of how late the timer fires.
     pub(super) late_us: u64,
@@ -72,6 +73,7 @@ impl Process {
         let (since, before) = std::mem::replace(&mut self.woke, (now, used));
         let passed = now.saturating_sub(since);
         let queued = used.queued.saturating_sub(before.queued);
+
         // Count only the time in which the loop was not running as a pause. The timer also fires
         // late when the loop is busy with requests. Transferring leadership would not help in that
         // case, because the next leader would be just as busy.
@@ -81,15 +83,21 @@ impl Process {
         if pause > 0 {
             self.last_pause = now - late..now;
         }
+
+        // Add the pause to the decaying totals.
         self.recent_us = decayed(self.recent_us, passed, SECOND_US) + pause;
         self.recent_queued_us =
             decayed(self.recent_queued_us, passed, SECOND_US) + pause.min(queued);
         self.lasting_us = decayed(self.lasting_us, passed, LASTING_US) + pause;
+
+        // Update both averages of the wait for a CPU, weighted by the elapsed time.
         let each_ns = queued * 1000 / used.runs.saturating_sub(before.runs).max(1);
         for (queued_ns, within) in self.queued_ns.iter_mut().zip([SECOND_US, LASTING_US]) {
             *queued_ns =
                 decayed(*queued_ns, passed, within) + each_ns * passed.min(within) / within;
         }
+
+        // Update the average lateness of the timer, over a window of eight timer intervals.
         let weight = passed.min(TIMER_INTERVAL_US);
         self.late_us = decayed(self.late_us, weight, 8 * TIMER_INTERVAL_US)
             + now.saturating_sub(due.max(since)) * weight / (8 * TIMER_INTERVAL_US);
@@ -169,6 +177,8 @@ impl Disk {
         }
     }
 
+    /// Returns whether writes have recently been slow, or the write in progress appears to hang.
+    /// Time in which the whole `process` was paused does not count toward a hang.
     pub(super) fn is_slow(&self, now: Time, process: &Process) -> bool {
         let was_slow = self.slow_since.is_some() && now.saturating_sub(self.slow_at) < RECENT_US;
         let paused_us = self.began.map_or(0, |began| process.paused_after_us(began));

@@ -188,7 +188,8 @@ impl Health {
         self.slow_network_since.is_some_and(|since| now.saturating_sub(since) >= at_least)
     }
 
-    /// Returns whether this server is too slow to lead, or was within the last `NAMED_AFTER_US`.
+    /// Returns whether this server is too slow to lead, or was within the last
+    /// `REPORT_SLOW_AFTER_US`.
     fn was_slow(&mut self, now: Time) -> bool {
         if self.too_slow(now).is_some() {
             self.avoided_until = now + NAMED_AFTER_US;
@@ -215,20 +216,22 @@ impl Health {
     /// Returns whether `peer` recently reported that it is healthy enough to replace this server,
     /// which is slow because of `trouble`.
     fn is_healthy(&self, now: Time, peer: NodeId, trouble: Trouble) -> bool {
-        let needs_processor =
+        // If this server is slow because it waits for a CPU, and not because it was suspended, the
+        // peer must be on a machine that is not overloaded.
+        let needs_cpu =
             trouble == Trouble::SlowCpu && self.process.suspended_us() < SLOW_PROCESS_US;
         self.peers.get(&peer).is_some_and(|(at, pace)| {
             let is_recent = now.saturating_sub(*at) <= MAX_AGE_US;
             let sync = Duration::from_micros(pace.sync_us);
             let is_healthy = pace.stalled_us < HEALTHY_STALLS_US && sync < SLOW_SYNC / 2;
-            let has_processor = !needs_processor || pace.queued_us < CROWDED_US;
+            let has_cpu = !needs_cpu || pace.queued_us < CROWDED_US;
             let has_network = match trouble == Trouble::SlowNetwork {
                 // Check the peer's own report too. If latency varies on all links, a few pings can
                 // be fast by chance.
                 true => self.pings.prefer(now, peer) && pace.majority_us < SLOW_NETWORK_US / 2,
                 false => pace.majority_us <= self.majority_us.max(SLOW_NETWORK_US / 2),
             };
-            is_recent && is_healthy && has_processor && has_network
+            is_recent && is_healthy && has_cpu && has_network
         })
     }
 
@@ -266,6 +269,8 @@ impl Health {
     ) {
         let at = now.mono_us;
         self.measure_network(at, driver, devices);
+
+        // Report the beginning and the end of persistent slowness.
         let trouble = self.slow_for_long(at);
         if trouble != self.trouble {
             self.trouble = trouble;
@@ -280,6 +285,7 @@ impl Health {
         if !driver.node().is_leader() {
             return self.report_pace(at, driver, log, devices);
         }
+
         // A series is a large write that is split over several log entries. It slows down any
         // leader, and the next leader would have to start it over, so postpone the transfer.
         if driver.keystore().has_large_series() {
@@ -302,6 +308,8 @@ impl Health {
         }
     }
 
+    /// Sends this server's *pace*, its process, disk and network measurements, to the leader if a
+    /// report is due.
     fn report_pace(&mut self, now: Time, driver: &Driver, log: &Log, devices: &mut impl Links) {
         let is_due = now >= self.reported + REPORT_INTERVAL.as_micros() as Time;
         if let Some(leader) = driver.node().leader().filter(|_| is_due) {

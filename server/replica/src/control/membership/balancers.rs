@@ -1,10 +1,8 @@
 //! Maintains and distributes the [list of load balancers](LbList).
 //!
-//! ```text
-//! load balancer   "I am live, and this is the newest list that I know"   to all servers
-//! leader          changes the list by the rules below, and tells its followers
-//! each server     reports its newest list to all load balancers
-//! ```
+//! 1. Each load balancer sends its own state and the newest list that it knows to all servers.
+//! 2. The leader updates the list by the rules in `ListKeeper`, and sends it to its followers.
+//! 3. Each server reports its newest list to all load balancers.
 //!
 //! The *master* is the load balancer that is advertised to Sentinel clients. The choice is only a
 //! hint, because all load balancers serve the same data. It therefore needs no log entry, and can
@@ -103,8 +101,8 @@ impl Balancers {
             self.publish(driver, devices);
             return OrderOutcome::Done(format!("{name} is removed"));
         }
-        let all = &self.keeper.list.balancers;
-        match all.iter().find(|lb| lb.name == name).map(|lb| lb.state) {
+        let balancers = &self.keeper.list.balancers;
+        match balancers.iter().find(|lb| lb.name == name).map(|lb| lb.state) {
             Some(LbState::Live) => OrderOutcome::Refused(format!(
                 "{name} is running: to remove it, just run `store stop {name}` on its host"
             )),
@@ -203,43 +201,47 @@ impl ListKeeper {
     /// Handles a load balancer's report of its own state. `leads` is this server's term, if it is
     /// the leader. Returns whether the list has changed.
     fn handle_report(&mut self, now: Duration, leads: Option<Term>, own: &ListedLb) -> bool {
-        let mut all = self.list.balancers.clone();
-        let known = all.iter_mut().find(|lb| lb.is(own));
+        let mut balancers = self.list.balancers.clone();
+        let known = balancers.iter_mut().find(|lb| lb.is(own));
         if known.is_some() {
             self.heard_at.insert(key(own), now);
         }
+
+        // Only the leader changes the list. It updates a known load balancer and adds a new live
+        // one, evicting a silent one if the list is full.
         let Some(term) = leads else { return false };
         if let Some(known) = known {
             *known = ListedLb { is_master: known.is_master, ..own.clone() };
         } else if own.state == LbState::Live {
-            if all.len() >= MAX_LISTED {
-                let Some(at) = all.iter().position(is_silent) else { return false };
-                all.remove(at);
+            if balancers.len() >= MAX_LISTED {
+                let Some(at) = balancers.iter().position(is_silent) else { return false };
+                balancers.remove(at);
             }
             self.heard_at.insert(key(own), now);
-            for lb in &mut all {
+            for lb in &mut balancers {
                 lb.may_have_moved |= lb.name == own.name || lb.client == own.client;
             }
-            all.push(ListedLb { is_master: false, ..own.clone() });
-            all.sort_by_key(key);
+            balancers.push(ListedLb { is_master: false, ..own.clone() });
+            balancers.sort_by_key(key);
         }
-        self.update_list(term, all)
+        self.update_list(term, balancers)
     }
 
     /// Handles a sentinel's report that the process at `client` has ended. Returns whether the list
     /// has changed.
     fn handle_gone(&mut self, now: Duration, term: Term, client: SocketAddr) -> bool {
-        let mut all = self.list.balancers.clone();
-        for lb in all.iter_mut().filter(|lb| lb.client == client && lb.state == LbState::Live) {
+        let mut balancers = self.list.balancers.clone();
+        for lb in balancers.iter_mut().filter(|lb| lb.client == client && lb.state == LbState::Live) {
             if now >= self.last_heard(now, lb) + GONE_AFTER {
                 lb.state = LbState::Silent;
             }
         }
-        self.update_list(term, all)
+        self.update_list(term, balancers)
     }
 
     /// Marks overdue load balancers as silent or stopped. Returns whether the list has changed.
     fn handle_tick(&mut self, now: Duration, leads: Option<Term>) -> bool {
+        // This process cannot receive reports while it is stalled, so restart all silence timers.
         if now > std::mem::replace(&mut self.ticked_at, now) + STALL {
             self.heard_at.values_mut().for_each(|heard_at| *heard_at = now);
         }
@@ -250,25 +252,25 @@ impl ListKeeper {
         self.leading.take_if(|(term, _)| Some(*term) != leads);
         let Some(term) = leads else { return false };
         let (_, since) = *self.leading.get_or_insert((term, now));
-        let mut all = self.list.balancers.clone();
-        for lb in &mut all {
-            let (limit, then) = match lb.state {
+        let mut balancers = self.list.balancers.clone();
+        for lb in &mut balancers {
+            let (limit, overdue_state) = match lb.state {
                 LbState::Restarting => (RESTART_WITHIN, LbState::Silent),
                 LbState::Draining | LbState::Stopped => (LB_SILENT_AFTER, LbState::Stopped),
                 LbState::Live | LbState::Silent => (LB_SILENT_AFTER, LbState::Silent),
             };
             if now >= (self.last_heard(now, lb) + limit).max(since + GRACE) {
-                lb.state = then;
+                lb.state = overdue_state;
             }
         }
-        self.update_list(term, all)
+        self.update_list(term, balancers)
     }
 
     /// Forgets the silent load balancers of this name. Returns whether the list has changed.
     fn remove(&mut self, term: Term, name: &str) -> bool {
-        let mut all = self.list.balancers.clone();
-        all.retain(|lb| lb.name != name || !is_silent(lb));
-        self.update_list(term, all)
+        let mut balancers = self.list.balancers.clone();
+        balancers.retain(|lb| lb.name != name || !is_silent(lb));
+        self.update_list(term, balancers)
     }
 
     /// Returns when this server last heard from `lb`. If no time is recorded yet, records `now`, so
@@ -277,29 +279,33 @@ impl ListKeeper {
         *self.heard_at.entry(key(lb)).or_insert(now)
     }
 
-    /// Replaces the list with `all`, and chooses a master if needed and one qualifies. Returns
-    /// whether the list has changed.
-    fn update_list(&mut self, term: Term, mut all: Vec<ListedLb>) -> bool {
-        all.retain(|lb| lb.state != LbState::Stopped && !has_moved(lb));
-        for lb in &mut all {
+    /// Replaces the list with `balancers`, and chooses a master if needed and one qualifies.
+    /// Returns whether the list has changed.
+    fn update_list(&mut self, term: Term, mut balancers: Vec<ListedLb>) -> bool {
+        balancers.retain(|lb| lb.state != LbState::Stopped && !has_moved(lb));
+        for lb in &mut balancers {
             lb.is_master &= lb.may_be_master && !is_silent(lb);
             lb.is_standby = self.standby_hosts.contains(&lb.client.ip());
         }
-        if all.iter().any(|lb| lb.may_be_master && lb.state == LbState::Live && !lb.is_standby) {
-            all.iter_mut().for_each(|lb| lb.is_master &= !lb.is_standby);
+
+        // A master on a standby's host loses that role once a live candidate exists elsewhere.
+        if balancers.iter().any(|lb| lb.may_be_master && lb.state == LbState::Live && !lb.is_standby) {
+            balancers.iter_mut().for_each(|lb| lb.is_master &= !lb.is_standby);
         }
-        if !all.iter().any(|lb| lb.is_master) {
-            let fit = all.iter_mut().filter(|lb| lb.may_be_master && lb.state == LbState::Live);
+
+        // Choose a new master, avoiding standbys' hosts first and loopback addresses second.
+        if !balancers.iter().any(|lb| lb.is_master) {
+            let fit = balancers.iter_mut().filter(|lb| lb.may_be_master && lb.state == LbState::Live);
             if let Some(next) = fit.min_by_key(|lb| (lb.is_standby, lb.client.ip().is_loopback())) {
                 next.is_master = true;
                 self.list.epoch += 1;
             }
         }
-        let has_changed = all != self.list.balancers;
+        let has_changed = balancers != self.list.balancers;
         if has_changed {
             let (newest_term, changes) = self.list.version;
             self.list.version = (term.max(newest_term), changes + 1);
-            self.list.balancers = all;
+            self.list.balancers = balancers;
         }
         has_changed
     }

@@ -105,28 +105,30 @@ impl Gate {
         acknowledged: Option<Reached>,
         lives_at: Option<String>,
     ) -> Result<NodeId, TurnedAway> {
-        let now = |why| Err(TurnedAway::Now(why));
+        let refuse_for_now = |why| Err(TurnedAway::Now(why));
         let (server, folder, incarnations, disk) = match caller {
             Party::Member { cluster, .. } if *cluster != self.cluster => {
                 let own = self.cluster;
-                return now(format!("this server belongs to cluster {own}, not to {cluster}"));
+                return refuse_for_now(format!("this server belongs to cluster {own}, not to {cluster}"));
             }
             // Releases with format 6 may connect before they have read their disk.
             Party::Member { disk: None, .. } => {
-                return now("the caller has not read its disk yet".to_owned());
+                return refuse_for_now("the caller has not read its disk yet".to_owned());
             }
             Party::Member { id, folder, incarnations, disk, .. } => {
                 (*id, folder, incarnations, disk)
             }
-            Party::Fresh { .. } => return now("the caller is not a member yet".to_owned()),
+            Party::Fresh { .. } => return refuse_for_now("the caller is not a member yet".to_owned()),
             Party::LoadBalancer { .. } => {
-                return now("servers dial load balancers, not the reverse".to_owned());
+                return refuse_for_now("servers dial load balancers, not the reverse".to_owned());
             }
-            Party::Operator { name } => return now(format!("`{name}` is not a peer")),
+            Party::Operator { name } => return refuse_for_now(format!("`{name}` is not a peer")),
         };
+
+        // Check the caller's ID and directory against the membership.
         let id = NodeId(server.0);
         if id == self.id {
-            return now(format!("this server has the id {server} itself"));
+            return refuse_for_now(format!("this server has the id {server} itself"));
         }
         match self.members.get(&id) {
             // The entry that assigns this ID is not committed, so a later leader may have replaced
@@ -137,27 +139,28 @@ impl Gate {
             }
             Some(known) if known.folder != *folder => {
                 let known = known.folder;
-                return now(format!(
+                return refuse_for_now(format!(
                     "id {server} belongs to the directory {known}, not to {folder}"
                 ));
             }
             // IDs are never reused, so an unknown low ID belongs to a removed member. An ID higher
             // than any known here is accepted, because it may be the leader's.
-            None if id.0 < self.next_id => return now(no_member(id)),
+            None if id.0 < self.next_id => return refuse_for_now(no_member(id)),
             _ => {}
         }
+
         // Only compare the disk position of a newly started process. A process that merely
         // reconnects has progressed beyond the position it had at startup.
-        let starts = self.processes.get(&id).is_some_and(|last| {
+        let is_new_process = self.processes.get(&id).is_some_and(|last| {
             let last_one = last.incarnations.last();
             last_one.is_some() && (last_one, last.disk) != (incarnations.last(), *disk)
         });
-        let lacks = starts && disk.is_some_and(|disk| Some(disk) < acknowledged);
-        if let Some(turned_away) = self.outdated(id, incarnations, lacks) {
+        let lacks_entries = is_new_process && disk.is_some_and(|disk| Some(disk) < acknowledged);
+        if let Some(turned_away) = self.outdated(id, incarnations, lacks_entries) {
             return Err(turned_away);
         }
-        match lives_at.filter(|_| starts) {
-            Some(at) => now(format!("server {server} is alive at {at}")),
+        match lives_at.filter(|_| is_new_process) {
+            Some(at) => refuse_for_now(format!("server {server} is alive at {at}")),
             None => Ok(id),
         }
     }
@@ -174,18 +177,21 @@ impl Gate {
     }
 
     /// Returns a refusal if the directory with these incarnations is a copy or an older state of
-    /// the member's directory. `lacks` is whether it lacks entries that the member has
+    /// the member's directory. `lacks_entries` is whether it lacks entries that the member has
     /// acknowledged.
     fn outdated(
         &self,
         id: NodeId,
         incarnations: &[Incarnation],
-        lacks: bool,
+        lacks_entries: bool,
     ) -> Option<TurnedAway> {
         let member = self.members.get(&id)?;
         let explain = |stale: Stale| stale.explain(&member.name, ServerId(id.0));
+
+        // Evidence from the committed membership or from acknowledged entries is final. Evidence
+        // from the uncommitted membership may be rolled back, so the caller may retry.
         let noted = stale(self.noted.get(&id).copied().flatten(), incarnations);
-        if let Some(stale) = noted.or(lacks.then_some(Stale::Older)) {
+        if let Some(stale) = noted.or(lacks_entries.then_some(Stale::Older)) {
             return Some(TurnedAway::ForGood(explain(stale)));
         }
         let why = explain(stale(member.incarnation, incarnations)?);

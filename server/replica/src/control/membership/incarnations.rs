@@ -109,8 +109,8 @@ impl HeardIncarnations {
     /// whether it proposed one. Call it repeatedly until all are recorded. `status` is the status
     /// of the driver's Raft node.
     pub(super) fn note_newer(&mut self, driver: &mut Driver, status: &Status, now: Now) -> bool {
-        let this = (status.term, status.membership_index);
-        if self.noted_in == Some(this) {
+        let position = (status.term, status.membership_index);
+        if self.noted_in == Some(position) {
             return false;
         }
         self.peers.retain(|id, _| status.membership.members.contains_key(id));
@@ -139,7 +139,7 @@ impl HeardIncarnations {
             refused = true;
         }
         if !refused {
-            self.noted_in = Some(this);
+            self.noted_in = Some(position);
         }
         false
     }

@@ -115,6 +115,7 @@ impl Members {
         // The Raft core keeps replicating to removed members for a while.
         status.peers.retain(|peer| status.membership.members.contains_key(&peer.id));
         let voters = status.membership.voters().count();
+
         // Removals come before promotions, so that fewer voters have to agree to the next change.
         // The core rejects a change while another is in flight, and rejects promoting a learner
         // that is too far behind. Both are retried on the next call.
@@ -143,9 +144,14 @@ impl Members {
                 ),
             };
         }
+
+        // Record a member's restart, if one is not in the membership yet.
         if self.incarnations.note_newer(driver, &status, now) {
             return;
         }
+
+        // Promote a live learner. A learner that replaces a voter waits for that voter's removal,
+        // unless there are too few voters to remove one.
         let learners = status
             .peers
             .iter()
@@ -238,8 +244,8 @@ impl Members {
 /// server itself, never from a load balancer's request.
 fn note_addresses(driver: &mut Driver, now: Now, info: &MemberInfo, incarnations: &[Incarnation]) {
     let members = driver.roster().in_force();
-    let is_it = |member: &&MemberRecord| member.info.folder == info.folder;
-    let Some(member) = members.iter().find(is_it) else { return };
+    let has_same_dir = |member: &&MemberRecord| member.info.folder == info.folder;
+    let Some(member) = members.iter().find(has_same_dir) else { return };
     let noted = member.info.incarnation;
     if !member.info.is_found_like(info) && stale(noted, incarnations).is_none() {
         update_addresses(driver, now, member, info);
@@ -303,12 +309,14 @@ fn gone(
         dead_after => dead_after,
     };
     let lately = HEARD_LATELY.min(dead_after);
-    let votes = |peer: &&PeerStatus| peer.suffrage == Suffrage::Voter;
-    let is_left = |peer: &&PeerStatus| is_there(now, peer, ALIVE_JUST_NOW.min(dead_after / 2));
+    let is_voter = |peer: &&PeerStatus| peer.suffrage == Suffrage::Voter;
+    let is_alive = |peer: &&PeerStatus| is_there(now, peer, ALIVE_JUST_NOW.min(dead_after / 2));
     // Add one for the leader itself.
-    let there = 1 + peers.iter().filter(votes).filter(is_left).count();
-    let longest = |voter: bool| {
-        let within = |peer: &PeerStatus| match voter {
+    let live_count = 1 + peers.iter().filter(is_voter).filter(is_alive).count();
+
+    // Finds the longest-silent voter or learner among those that have exceeded their timeout.
+    let longest_silent = |voter: bool| {
+        let timeout = |peer: &PeerStatus| match voter {
             _ if replaced.contains(&peer.id) => lately,
             true if voters <= kept_voters => NEVER,
             true => dead_after,
@@ -316,11 +324,11 @@ fn gone(
             false => dead_after.max(LEARNER_GONE_AFTER),
         };
         let silent =
-            |peer: &&PeerStatus| votes(peer) == voter && !is_heard(now, peer, within(peer));
+            |peer: &&PeerStatus| is_voter(peer) == voter && !is_heard(now, peer, timeout(peer));
         peers.iter().filter(silent).min_by_key(|peer| peer.last_contact).map(|peer| peer.id)
     };
-    let voter = longest(true).filter(|_| voters > MIN_VOTERS && there > (voters - 1) / 2);
-    voter.or_else(|| longest(false).filter(|_| there > voters / 2))
+    let voter = longest_silent(true).filter(|_| voters > MIN_VOTERS && live_count > (voters - 1) / 2);
+    voter.or_else(|| longest_silent(false).filter(|_| live_count > voters / 2))
 }
 
 /// The cluster and ID that a load balancer assigns to a server.
@@ -365,6 +373,8 @@ pub(crate) fn live_voters(driver: &Driver, now: Now) -> usize {
     1 + voters.filter(|peer| is_there(now, peer, HEARD_LATELY)).count()
 }
 
+/// Returns whether a message from the peer arrived within the last `within`. Unlike
+/// `was_alive_within`, this is no proof of liveness, because the message may have been delayed.
 fn is_heard(now: Now, peer: &PeerStatus, within: Duration) -> bool {
     now.mono_us.saturating_sub(peer.last_contact) <= within.as_micros() as Time
 }

@@ -44,6 +44,8 @@ impl Members {
         }
     }
 
+    /// Proposes the removal of `server`, which is a name or an ID. Unless `force` is set, a voter
+    /// is removed only if enough live voters would remain.
     fn remove(
         &self,
         driver: &mut Driver,
@@ -155,9 +157,11 @@ fn removal_outcome(record: MemberRecord) -> OrderOutcome {
     OrderOutcome::Removes { id, folder, name }
 }
 
+/// Transfers leadership to the named server or, if `to` is `None`, to the responsive voter with the
+/// longest log.
 fn hand_over(driver: &mut Driver, now: Now, to: Option<&str>) -> OrderOutcome {
     let status = driver.node().status();
-    let there = |peer: &&PeerStatus| is_heard(now, peer, HEARD_LATELY);
+    let is_responsive = |peer: &&PeerStatus| is_heard(now, peer, HEARD_LATELY);
     let (to, name) = match to {
         Some(server) => {
             let mut found = find(&driver.roster().in_force(), server);
@@ -175,7 +179,7 @@ fn hand_over(driver: &mut Driver, now: Now, to: Option<&str>) -> OrderOutcome {
         }
         None => {
             let voters = status.peers.iter().filter(|peer| peer.suffrage == Suffrage::Voter);
-            match voters.filter(there).max_by_key(|peer| peer.matched) {
+            match voters.filter(is_responsive).max_by_key(|peer| peer.matched) {
                 Some(peer) => (peer.id, name_of(driver, peer.id)),
                 None => {
                     return OrderOutcome::Refused(
@@ -188,7 +192,7 @@ fn hand_over(driver: &mut Driver, now: Now, to: Option<&str>) -> OrderOutcome {
     if to == driver.node().id() {
         return OrderOutcome::Done(format!("{name} leads"));
     }
-    if !status.peers.iter().filter(there).any(|peer| peer.id == to) {
+    if !status.peers.iter().filter(is_responsive).any(|peer| peer.id == to) {
         return OrderOutcome::Refused(format!(
             "{name} has not responded recently: start it first, or name another server"
         ));
@@ -268,20 +272,20 @@ pub(super) fn few_voters(
         let why = format!("only {voters} server would vote: the next loss would stop the cluster");
         return Some(FewVoters::For(why));
     }
-    let stays = |peer: &&PeerStatus| peer.suffrage == Suffrage::Voter && peer.id != leaving;
+    let is_remaining_voter = |peer: &&PeerStatus| peer.suffrage == Suffrage::Voter && peer.id != leaving;
     // Add one for the leader itself.
-    let count = |is: fn(Now, &PeerStatus, Duration) -> bool| {
-        1 + peers.iter().filter(stays).filter(|peer| is(now, peer, HEARD_LATELY)).count()
+    let count = |check: fn(Now, &PeerStatus, Duration) -> bool| {
+        1 + peers.iter().filter(is_remaining_voter).filter(|peer| check(now, peer, HEARD_LATELY)).count()
     };
-    let there = count(is_there);
-    let perhaps = count(is_heard);
-    if there > voters / 2 {
+    let alive = count(is_there);
+    let heard = count(is_heard);
+    if alive > voters / 2 {
         None
-    } else if perhaps > voters / 2 {
+    } else if heard > voters / 2 {
         Some(FewVoters::Perhaps)
     } else {
         Some(FewVoters::For(format!(
-            "{there} of the {voters} remaining voters would be live, which is not a majority"
+            "{alive} of the {voters} remaining voters would be live, which is not a majority"
         )))
     }
 }
@@ -289,6 +293,7 @@ pub(super) fn few_voters(
 /// The reason why a voter should not be removed.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) enum FewVoters {
+    /// Too few voters, or too few live ones, would remain. Holds the explanation for the operator.
     For(String),
     /// The leader was elected so recently that it has not heard from the other voters yet.
     Perhaps,

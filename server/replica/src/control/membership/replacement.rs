@@ -1,6 +1,8 @@
 //! Replaces a server that has lost its disk. The server rejoins as a new member, the *successor* of
 //! its old membership entry.
 //!
+//! The membership goes through these steps when C' replaces C:
+//!
 //! ```text
 //! voters    A B C  ->  A B C             ->  A B  ->  A B C'
 //! learner              C' (catches up)       C'

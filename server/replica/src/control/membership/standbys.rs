@@ -82,6 +82,8 @@ impl LagMeter {
         }
     }
 
+    /// Appends a mark, replacing those at the same or a later index. If there are too many marks,
+    /// thins them out so that older marks are further apart.
     fn note(&mut self, mark: Mark) {
         self.marks.truncate(self.marks.partition_point(|known| known.last < mark.last));
         if self.marks.len() >= MAX_MARKS {

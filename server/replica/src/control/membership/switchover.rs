@@ -92,6 +92,8 @@ impl Switchover<'_> {
         if !self.settings.are_settled(now) {
             return Err(OrderOutcome::Pending(COMMITTING.to_owned()));
         }
+
+        // If this switchover is already recorded, the order is a repetition, so continue it.
         let record = record_of(&chosen, &members);
         if self.record().as_ref() == Some(&record) {
             return Err(OrderOutcome::Pending(self.step(now, &chosen)));
@@ -99,6 +101,9 @@ impl Switchover<'_> {
         if let Some(why) = self.obstacle(now, &chosen) {
             return Err(OrderOutcome::Pending(why));
         }
+
+        // The switchover is complete if no record remains and every member has its wanted role.
+        // Otherwise, start it by proposing the record.
         let has_role =
             |it: &MemberRecord| if chosen.contains(it) { it.voter } else { it.info.standby };
         let wanted = self.settings.driver.keystore().settings().get(VOTERS);
@@ -146,18 +151,24 @@ impl Switchover<'_> {
             return why;
         }
         let driver = &mut *self.settings.driver;
+
+        // First promote the chosen members, and then move leadership to one of them.
         if let Some(member) = chosen.iter().find(|member| !member.voter) {
             return assign(now, member, false, driver);
         }
         if chosen.iter().all(|member| member.id.0 != driver.node().id().0) {
             return self.hand_over(now, chosen);
         }
+
+        // Turn all other members into standbys.
         let members = driver.roster().in_force();
-        let left = members.iter().filter(|it| !it.info.standby && !chosen.contains(it));
+        let to_demote = members.iter().filter(|it| !it.info.standby && !chosen.contains(it));
         // Demote the silent members first, so that the live voters stay a majority.
-        if let Some(member) = left.min_by_key(|member| is_live(driver, now, member)) {
+        if let Some(member) = to_demote.min_by_key(|member| is_live(driver, now, member)) {
             return assign(now, member, true, driver);
         }
+
+        // Finally, remove the record and store the new number of voters.
         let mut end = Change::of(Source::Membership, SWITCHOVER, None);
         end.values.insert(VOTERS.to_owned(), Some(chosen.len().to_string()));
         // If this fails, the next tick tries again.
@@ -213,6 +224,7 @@ fn unfit(now: Now, member: &MemberRecord, driver: &Driver, lags: &LagMeter) -> O
     (!keeps_up).then(|| format!("waiting for {name} to catch up"))
 }
 
+/// Proposes making `member` a standby or a voter. Returns a progress message for the operator.
 fn assign(now: Now, member: &MemberRecord, standby: bool, driver: &mut Driver) -> String {
     let change = driver.roster().assignment_of(member, standby);
     if driver.node_mut().change(now.mono_us, change).is_err() {

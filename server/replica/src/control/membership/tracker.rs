@@ -1,4 +1,7 @@
-//! Reacts to changes in the membership and in this server's role.
+//! Reacts to changes in the membership and in this server's role. At the end of each turn of the
+//! event loop, a change updates the links to the peers and is reported to the load balancers.
+//!
+//! An *incarnation* identifies one start of a server on its data directory. See `incarnations.rs`.
 
 use cluster::control::{MemberRecord, ToServer};
 use cluster::ids::ServerId;
@@ -44,6 +47,8 @@ impl Tracker {
         for peer in devices.set_members(driver) {
             driver.handle_link_lost(now, peer);
         }
+
+        // Stop if the committed membership shows that this directory is a stale copy.
         let incarnations = devices.incarnations();
         if let Some(why) = stale_here(driver, &incarnations) {
             shutdown.refuse(format!("the log says: {why}"));

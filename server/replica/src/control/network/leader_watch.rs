@@ -65,6 +65,7 @@ impl Watch {
     pub fn after(&mut self, dialled: Dialled) -> Option<Duration> {
         let may_hurry = self.short_ones < QUICK_DIALS;
         match dialled {
+            // A refusal proves an exit only if the address was reachable before.
             Dialled::Refused if self.has_reached => return None,
             Dialled::Closed(lasted) if lasted >= STEADY_AFTER => {
                 *self = Watch { has_reached: true, ..Watch::default() };
@@ -88,8 +89,8 @@ impl Watch {
 pub(crate) fn leader_to_watch(driver: &Driver) -> Option<Leader> {
     let id = driver.local.other_leader()?;
     let client = driver.roster().info_of(id)?.client;
-    let is_one_place = !client.ip().is_unspecified();
-    is_one_place.then_some(Leader { id, term: driver.node().term(), client })
+    let is_specific = !client.ip().is_unspecified();
+    is_specific.then_some(Leader { id, term: driver.node().term(), client })
 }
 
 /// Tells Raft that the process of the leader of `term` has exited, and closes the link to it.

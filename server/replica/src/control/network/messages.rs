@@ -282,6 +282,7 @@ impl Replica {
         }
     }
 
+    /// Closes the link on which an invalid frame arrived.
     pub(crate) fn refuse_frame<D: Devices>(
         &mut self,
         now: Now,
@@ -316,17 +317,17 @@ impl Forwarders {
     /// Sends a progress frame to all forwarders if there was progress since the last call.
     pub(crate) fn tell(&mut self, driver: &Driver, links: &mut impl Links) {
         let progress = driver.local.progress;
-        let works = std::mem::replace(&mut self.reported_progress_at, progress.at) != progress.at;
-        let syncs = std::mem::replace(&mut self.reported_syncing_at, progress.syncing_at)
+        let has_progressed = std::mem::replace(&mut self.reported_progress_at, progress.at) != progress.at;
+        let is_syncing = std::mem::replace(&mut self.reported_syncing_at, progress.syncing_at)
             != progress.syncing_at;
-        if !works && !syncs {
+        if !has_progressed && !is_syncing {
             return;
         }
-        let frame = if works { PROGRESS_FRAME } else { SYNCING_FRAME };
-        let mut tell = |to| links.say(to, Lane::Request, |out| out.extend_from_slice(frame));
+        let frame = if has_progressed { PROGRESS_FRAME } else { SYNCING_FRAME };
+        let mut send = |to| links.say(to, Lane::Request, |out| out.extend_from_slice(frame));
         for peer in driver.local.followers_to_tell() {
-            tell(Forwarder::Peer(peer));
+            send(Forwarder::Peer(peer));
         }
-        self.lbs.retain(|link| tell(Forwarder::LoadBalancer(*link)));
+        self.lbs.retain(|link| send(Forwarder::LoadBalancer(*link)));
     }
 }

@@ -1,4 +1,7 @@
 //! Link management: which side dials, how frames are handled, and whether the leader is gone.
+//!
+//! A *link* is the connection between two servers, or between a server and a load balancer. It
+//! consists of several streams, called *lanes*, so that small messages do not wait for large ones.
 
 pub mod leader_watch;
 pub(crate) mod messages;

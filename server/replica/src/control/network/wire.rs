@@ -2,7 +2,7 @@
 //! still validated. Forwarded requests are encoded in `cluster::forward`.
 //!
 //! ```text
-//! raft      kind:u8 from:u64 to:u64 term:u64, then the fields of the message
+//! message   kind:u8 from:u64 to:u64 term:u64, then the fields of the message
 //! entries   count:u32, then for each: term:u64 body:u8 length:u32 bytes
 //! ```
 //!

@@ -3,6 +3,9 @@
 //!
 //! Each handler removes the affected batches from the components that hold them, and states what is
 //! known about their outcome. `forwarding` then decides whether to retry or fail them.
+//!
+//! A `Job` is a batch of requests with its processing state. A *parked* batch waits for a leader,
+//! and a *pop* is a request that removes an element and returns it, so its reply must not be lost.
 
 use cluster::control::HandOver;
 use cluster::forward::Ended;
@@ -27,6 +30,10 @@ impl Driver {
         local.progress.tick(now, &local.node, &local.obstacles);
         reads.recalled.tick(now.mono());
         let progress = local.progress;
+
+        // A batch is late once its deadline has passed. It is overdue, and must end, if its outcome
+        // is not worth waiting for any longer or if it has lapsed (see `Batch::lapses_at`). A
+        // forwarded batch that is late but not overdue is treated as lost.
         let is_late = |job: &Job| progress.deadline_of(job) <= now.mono();
         let lacks_leader = local.node.leader().is_none();
         let has_lapsed = |job: &Job| job.lapses_at <= now.mono() && (lacks_leader || is_late(job));
@@ -35,6 +42,7 @@ impl Driver {
         let late_pops = forwarding.take_sent(|_, job| is_late(job) && !is_overdue(job));
         forwarding.all_ended(now, local, late_pops, Ended::Lost);
 
+        // End the overdue batches. Those that wait as unlogged writes were not executed.
         let mut overdue = writes.proposals.take_if(|_, job| is_overdue(job));
         overdue.extend(forwarding.take_sent(|_, job| is_overdue(job)));
         take_matching(deferred, is_overdue, &mut overdue);
@@ -56,6 +64,8 @@ impl Driver {
                 forwarding.forward(now, local, job);
             }
         }
+
+        // A former leader that is cut off from the other servers does not wait for the deadlines.
         if local.obstacles.cut_off.is_certain(now, &local.node) {
             let parked = forwarding.parked.take_all();
             forwarding.give_up(now, local, parked, Refusal::NoLeader);

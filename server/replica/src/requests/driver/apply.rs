@@ -1,4 +1,8 @@
-//! Applies committed entries, and answers the requests that waited for them.
+//! Applies committed entries to the keystore, and answers the requests that waited for them.
+//!
+//! A `Job` is a batch of requests with its processing state. Most entries hold one command. A
+//! *bundle* is an entry that holds several transactions, and a *series* is one large write that
+//! spans several entries. A batch is *exposed* if an earlier attempt may have executed it.
 
 use base::telemetry::counts::Counted;
 use cluster::forward::{Ended, Rejection};
@@ -52,13 +56,18 @@ impl Driver {
 
     fn apply_committed(&mut self, now: Now) {
         let mut entries = self.local.committed.take(max_entries_to_apply(&self.local));
-        assert!(entries.is_empty() || !self.local.awaits_state, "the core returns none for now");
+        assert!(
+            entries.is_empty() || !self.local.awaits_state,
+            "the Raft core must not return committed entries while a snapshot is being installed"
+        );
         let mut parts = entries.chunks(PREFETCH_KEYS);
         if let Err(Stop::Unreadable(why)) =
             parts.try_for_each(|entries| self.apply_entries(now, entries))
         {
             self.local.committed.end(why);
         }
+
+        // Return the entries that were not applied to the queue.
         let applied = self.local.keystore.applied();
         entries.drain(..entries.partition_point(|entry| entry.index <= applied));
         if !entries.is_empty() {
@@ -182,10 +191,13 @@ impl Driver {
                 self.local.keystore.apply_bundled(bundled, hashes[number % PREFETCH_KEYS]);
             self.polls.waiters.signal_keys(&bundled.action);
             self.local.telemetry.changes += u64::from(bundled.may_change_items());
-            let leaves = |job: &Job| job.has_outlived_its_session() || job.batch.needs_outcome();
+
+            // An outdated transaction interrupts the batch. So does an unknown session, if the
+            // batch is then handed back or retried (see `answer_applied`).
+            let is_interrupted = |job: &Job| job.has_outlived_its_session() || job.batch.needs_outcome();
             let is_decisive = number + 1 == bundle.len()
                 || applied == Applied::Outdated
-                || (applied == Applied::NoSession && job.as_deref().is_some_and(leaves));
+                || (applied == Applied::NoSession && job.as_deref().is_some_and(is_interrupted));
             if is_decisive {
                 decisive.get_or_insert((bundled, applied));
             } else if let (Some(job), None) = (&mut job, &decisive) {
@@ -349,6 +361,7 @@ impl Driver {
         }
     }
 
+    /// Answers a batch's unlogged writes, which needed no log entry, with their computed `results`.
     fn answer_with(&mut self, job: &mut Job, results: Results) {
         match results {
             Results::Short(results) => {
@@ -366,7 +379,7 @@ impl Driver {
             Results::Long => {
                 self.answer_reads(job, false);
                 self.local.telemetry.counts.add(Counted::CmdSet, job.is_at_write().into());
-                let reply = job.encoded_reply.take().expect("its task has left it");
+                let reply = job.encoded_reply.take().expect("a long transaction's task stores its reply");
                 job.answer_encoded(*reply);
             }
         }

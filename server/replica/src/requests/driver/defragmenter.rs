@@ -25,6 +25,8 @@ impl Defragmenter {
     pub(super) fn is_due(&mut self, now: Duration, item_bytes: u64, resident_bytes: u64) -> bool {
         let waste_bytes = resident_bytes.saturating_sub(item_bytes);
         self.waste_bytes = self.waste_bytes.min(waste_bytes);
+
+        // Repeat a pass only if the waste has grown, or the items have shrunk, by a quarter.
         let has_changed =
             waste_bytes > self.waste_bytes / 4 * 5 || item_bytes < self.item_bytes / 4 * 3;
         let is_due = has_changed

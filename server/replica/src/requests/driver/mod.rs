@@ -53,7 +53,9 @@ pub struct Driver {
     unfinished: Option<(Entry<Payload>, Option<Box<Job>>)>,
     /// The Raft core's output, kept so that its buffers are reused.
     output: Output<Payload>,
+    /// The background work that the keystore did in the last turn.
     last_work: Work,
+    /// When `handle_tick` last ran.
     ticked_at: raft::Time,
 }
 

@@ -1,4 +1,9 @@
 //! Routes a batch between the driver's components until one of them answers it or holds it.
+//!
+//! This is where requests enter the driver. Each batch is wrapped in a `Job`, which tracks how far
+//! it has been answered. A batch with writes is proposed on the leader and forwarded elsewhere. A
+//! batch of reads normally waits for a *read index*, the log index that this server must have
+//! applied for the reads to be linearizable.
 
 use std::time::Duration;
 
@@ -72,11 +77,11 @@ impl Driver {
     /// Returns the deadline for answering a batch. A batch that has already waited a long time
     /// behind others still gets a short grace period, unless no leader is known.
     fn deadline(&self, now: Now, batch: &Batch) -> Duration {
-        let left = match self.local.node.leader() {
+        let remaining = match self.local.node.leader() {
             Some(_) => batch.time_left().max(batch.late_chance()),
             None => batch.time_left(),
         };
-        now.mono() + left
+        now.mono() + remaining
     }
 
     /// Handles the leader's reply to a forwarded batch.
@@ -218,6 +223,7 @@ impl Driver {
         Step::Done
     }
 
+    /// Proposes a batch's writes on the leader, either as plain operations or as transactions.
     fn propose(&mut self, now: Now, job: Box<Job>) -> Step {
         let Driver { local, forwarding, executor, polls, writes, .. } = self;
         polls.waiters.note_write(&job);
@@ -228,6 +234,9 @@ impl Driver {
         if !job.proposes_transactions() {
             return writes.propose(now, local, stamp, job);
         }
+
+        // A leader proposes its own clients' writes without IDs. The exception is a pop, whose
+        // outcome must be recoverable after a leader change.
         if !job.batch.needs_outcome() {
             job.forget_own_ids();
         } else if !forwarding.name_own_pop(now, local, &mut job) {
@@ -256,6 +265,9 @@ impl Driver {
     #[inline(always)]
     fn read(&mut self, now: Now, job: Box<Job>) -> Result<(), Step> {
         let Driver { local, executor, reads, polls, .. } = self;
+
+        // Each of the following steps may take over the batch, for example if it is a poll, a
+        // listing or a save.
         let job = check_expiry(now, local, job)?;
         if is_first_watch(local, &job) {
             polls.record_watch(now, local);
@@ -272,6 +284,8 @@ impl Driver {
             }
             reads.refresh_time(now, local);
         }
+
+        // A read that claims a stale item counts as a write, so the batch must be routed again.
         if claim_stale(local, &mut job) {
             return Err(Step::Route(job));
         }

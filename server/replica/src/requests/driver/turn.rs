@@ -1,4 +1,7 @@
 //! The driver's timers, and the output that it produces in each turn.
+//!
+//! A *turn* is one iteration of the event loop in `control`. That loop calls the timer methods,
+//! collects the driver's output with [`Driver::poll_actions`], and performs the resulting I/O.
 
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -77,6 +80,8 @@ impl Driver {
         if let Some(batch) = self.in_doubt.long.take() {
             self.handle_client(now, batch);
         }
+
+        // Advance the cluster time, and propose the internal entries that are due.
         let local = &mut self.local;
         let (clock, context) = local.clock();
         let time_ms = clock.tick(now, context);
@@ -98,7 +103,9 @@ impl Driver {
         }
         self.work_in_background(now);
         let LocalState { node, keystore, telemetry, process, .. } = &mut self.local;
-        // Items cannot be moved while a checkpoint shares them.
+
+        // Defragment on request or when enough memory is wasted. Items cannot be moved while a
+        // checkpoint shares them.
         if !keystore.is_defragmenting()
             && !process.counters.is_checkpointing()
             && (telemetry.wants_purge.swap(false, Relaxed)
@@ -110,6 +117,8 @@ impl Driver {
         {
             keystore.defragment();
         }
+
+        // The remaining work mostly samples statistics for reports.
         telemetry.defragmenting.tick(now, keystore.is_defragmenting());
         telemetry.checkpointing.tick(now, process.counters.is_checkpointing());
         telemetry.over_limit.tick(
@@ -137,6 +146,8 @@ impl Driver {
         telemetry.recent.waits_after(waits.then(|| node.commit()));
     }
 
+    /// Advances the long write in progress, if any. Once it no longer blocks other writes, resumes
+    /// the work that waited for it.
     #[inline]
     pub(crate) fn advance_long_transactions(&mut self, now: Now) {
         if self.reads.long.is_running() {
@@ -183,6 +194,9 @@ impl Driver {
             // This fails if there is no candidate, but the control loop stops serving either way.
             let _ = self.local.transfer(now, None, HandOver::Trouble(Trouble::DataDiffer));
         }
+
+        // First do the work that can add to the Raft core's output, starting with the batches that
+        // were parked while they could not be sent to a leader.
         if std::mem::take(&mut self.forwarding.unpark) && self.local.node.leader().is_some() {
             for job in self.forwarding.parked.take_all() {
                 self.route(now, job);
@@ -193,6 +207,7 @@ impl Driver {
         }
         self.writes.evict(now, &mut self.local);
         self.reads.ask(now, &mut self.local.node);
+
         // While the disk cannot accept another batch, the Raft core holds that batch back. It also
         // holds back any output that must not be acted on before the batch is written.
         self.output.persist = actions.persist.take();
@@ -205,6 +220,9 @@ impl Driver {
             let (clock, context) = self.local.clock();
             clock.ask(now, context, &mut actions.tell);
         }
+
+        // Distribute the output: I/O goes to the control loop, and committed entries and read
+        // results go to the driver's own components.
         let output = &mut self.output;
         actions.send.append(&mut output.send);
         actions.persist = output.persist.take();
@@ -232,7 +250,7 @@ impl Driver {
     fn note_events(&mut self, now: Now, actions: &mut Actions) {
         let local = &mut self.local;
         actions.changed |= std::mem::take(&mut local.telemetry.succession.is_news);
-        let mut leads = None;
+        let mut new_leader = None;
         for event in self.output.events.drain(..) {
             match event {
                 Event::Role { role, term, leader } => {
@@ -240,7 +258,7 @@ impl Driver {
                     local.telemetry.succession.note(now, &local.node, role, leader);
                     actions.changed = true;
                     self.forwarding.unpark |= leader.is_some();
-                    leads = leader.or(leads);
+                    new_leader = leader.or(new_leader);
                     local.keystore.forget_victims();
                     local.obstacles.cut_off.note_role(now, &local.node, (role, term, leader));
                 }
@@ -270,7 +288,7 @@ impl Driver {
                 }
             }
         }
-        if let Some(leader) = leads {
+        if let Some(leader) = new_leader {
             self.writes.admission.activity.note_leading(now, &local.node, &local.keystore);
             self.follow_leader(now, leader);
         }
@@ -280,13 +298,13 @@ impl Driver {
     /// entries remain to be applied, because the next turn then follows immediately and handles new
     /// inputs first. Output that waits for the disk to accept the current batch does not count.
     pub fn wants_poll(&self, actions: &Actions) -> bool {
-        let core = match actions.persist.is_some() || actions.log_is_busy {
+        let core_has_output = match actions.persist.is_some() || actions.log_is_busy {
             _ if self.polls.waiters.held_until().is_some() => false,
             true => self.local.node.has_output_beside_batch(),
             false => self.local.node.has_output(),
         };
-        let parts = || self.forwarding.has_output() || self.local.integrity.has_output();
-        !self.local.has_more_to_apply() && (core || parts() || !self.executor.tasks.is_empty())
+        let others_have_output = || self.forwarding.has_output() || self.local.integrity.has_output();
+        !self.local.has_more_to_apply() && (core_has_output || others_have_output() || !self.executor.tasks.is_empty())
     }
 
     /// Ends the turn and records the background work that it did.
@@ -315,7 +333,7 @@ pub struct Actions {
     pub tell: Vec<(NodeId, ToPeer)>,
     /// Entries to read from the log-file and pass to the core.
     pub fetch: Vec<Fetch>,
-    /// Long transactions, each to be run on a thread. Call `handle_ran` with each result.
+    /// Long transactions, each to be run on a thread. Pass each result to `handle_task_result`.
     pub tasks: Vec<Task>,
     /// Snapshot chunks to read or write.
     pub snapshots: Vec<SnapshotTask>,

@@ -1,4 +1,5 @@
-//! Looks up the items that a request asks for, and responds with them.
+//! Looks up the items that a memcached request asks for, and responds with them. An *item* is a key
+//! with its value and expiry time.
 
 use frontend::Responder;
 use model::limits::MAX_ITEM_BYTES;
@@ -99,6 +100,8 @@ fn answer_one(
     lookups
 }
 
+/// Replies with the item or a miss for each key. If any item does not fit, the entire reply is
+/// replaced by a refusal, but the remaining keys are still looked up.
 fn answer_keys<'k>(
     items: &impl Items,
     keys: impl Iterator<Item = &'k [u8]>,
@@ -107,18 +110,18 @@ fn answer_keys<'k>(
 ) -> Lookups {
     let before = to.mark();
     let mut lookups = Lookups::default();
-    let mut is_whole = true;
+    let mut is_complete = true;
     for key in keys {
         match &lookups.note(items.look(key, true)) {
-            _ if !is_whole => {}
+            _ if !is_complete => {}
             Some(found) if is_readable(found) && to.has_room(bytes_of(found), limit) => {
                 to.send(Response::Item(Hit { found, share: &|| items.share(key) }));
             }
-            Some(_) => is_whole = false,
+            Some(_) => is_complete = false,
             None => to.send(Response::Miss),
         }
     }
-    if is_whole {
+    if is_complete {
         to.send(Response::End);
     } else {
         to.take_back(before);

@@ -5,6 +5,9 @@
 //!
 //! A batch is *exposed* if an earlier attempt may already have executed it. Its writes must then
 //! keep their IDs, so that they take effect only once.
+//!
+//! A job's *cursor* is the position of its first unanswered request. *Splitting* a batch ends it
+//! early and leaves the remaining requests for their sender to send again.
 
 pub(super) mod early_reads;
 pub(super) mod items;
@@ -537,15 +540,15 @@ impl Items for NoItems {
     }
 }
 
-/// Finds where to split a batch so that its reply has at most about `room` bytes and [`MAX_KEYS`]
+/// Finds where to split a batch so that its reply has at most about `target` bytes and [`MAX_KEYS`]
 /// keys. Returns the part that is left for later, or `None` if everything fits.
 ///
-/// The first request is kept even if its reply exceeds `room`. If it is a multi-key `get`, it is
+/// The first request is kept even if its reply exceeds `target`. If it is a multi-key `get`, it is
 /// split between two keys once its reply exceeds `limit`.
 fn split_point(
     requests: &[Request],
     items: &impl Items,
-    (room, limit): (usize, usize),
+    (target, limit): (usize, usize),
 ) -> Option<Left> {
     if let [Request::Get { keys: Keys::One(_), .. }] = requests {
         return None;
@@ -557,18 +560,18 @@ fn split_point(
         answer_bytes(items, key)
     };
     let mut bytes = 0;
-    let mut looked = 0;
+    let mut key_count = 0;
     for (position, request) in requests.iter().enumerate() {
         let left = requests.len() - position;
         match request {
             Request::Get { keys, .. } => {
                 for (answered, key) in keys.iter().enumerate() {
                     bytes += size(key);
-                    looked += 1;
-                    if position > 0 && (bytes > room || looked > MAX_KEYS) {
+                    key_count += 1;
+                    if position > 0 && (bytes > target || key_count > MAX_KEYS) {
                         return Some(Left { requests: left, keys: 0 });
                     }
-                    if answered > 0 && (bytes > limit || looked > MAX_KEYS) {
+                    if answered > 0 && (bytes > limit || key_count > MAX_KEYS) {
                         return Some(Left { requests: left, keys: keys.iter().count() - answered });
                     }
                 }
@@ -591,7 +594,7 @@ fn split_point(
             | Request::Quit
             | Request::Answered { .. } => {}
         }
-        if position > 0 && bytes > room {
+        if position > 0 && bytes > target {
             return Some(Left { requests: left, keys: 0 });
         }
     }

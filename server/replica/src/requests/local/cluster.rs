@@ -1,4 +1,7 @@
 //! A replica's knowledge of its cluster: the leader, the members and their protocol versions.
+//!
+//! The *effective* membership is the latest one in the log, whether or not it is committed. A
+//! *standby* is a learner that is never promoted automatically.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -325,7 +328,7 @@ impl Versions {
             return newest.version;
         }
         let others = node.membership().members.keys().filter(|id| **id != node.id());
-        let spoken = others.map(|id| self.others.get(id).copied().unwrap_or(OLDEST));
-        spoken.fold(self.own, u32::min).max(newest.version)
+        let supported = others.map(|id| self.others.get(id).copied().unwrap_or(OLDEST));
+        supported.fold(self.own, u32::min).max(newest.version)
     }
 }

@@ -76,7 +76,7 @@ impl Obstacles {
                 };
             }
             request.transaction().is_some_and(|it| {
-                it.parts().commands().all(|mut words| words.next().is_some_and(frees))
+                it.parts().commands().all(|mut args| args.next().is_some_and(frees))
             })
         });
         if is_admitted {
@@ -190,11 +190,8 @@ impl CutOff {
 // A request's deadline counts only time without a leader or without progress, not time spent in a
 // queue that is moving.
 //
-// ```text
-// leader         | a script runs for 5 s              | SET
-// its progress     x  x  x  x  x  x  x  x  x  x  x  x
-// a SET             arrives      its first deadline     answered
-// ```
+// For example, a `SET` arrives while the leader runs a script for 5 s. The leader signals progress
+// throughout, so the `SET` outlives its original deadline and is answered after the script.
 //
 // After each sign of progress, all batches get their full time limit again, so a batch that has
 // waited a long time can still survive a failover. Forwarders have their own deadlines, and are

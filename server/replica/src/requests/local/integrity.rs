@@ -69,6 +69,7 @@ pub struct IntegrityFailure {
     pub agreed: u64,
 }
 
+/// One replica's state in the integrity checks.
 #[derive(Default)]
 pub(crate) struct Integrity {
     pub(crate) options: IntegrityOptions,

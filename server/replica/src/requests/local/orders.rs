@@ -1,4 +1,7 @@
 //! Proposes the entries that change the settings, or the offset between cluster time and Unix time.
+//!
+//! The *cluster time* is derived from the voters' wall clocks, but never goes backward (see
+//! `time`). Each entry's *stamp* holds that time, its offset from Unix time, and a format version.
 
 use cluster::control::OrderOutcome;
 use model::operation::Stamp;
@@ -18,6 +21,9 @@ impl LocalState {
         let name = self.process.info.name.clone();
         let pending = |why: &str| Err(OrderOutcome::Pending(format!("{name} {why}")));
         let Some(stamp) = self.stamp(now) else { return pending("does not lead yet") };
+
+        // Every member must support the change. Wait if that is merely unknown, and refuse if a
+        // member is known to be too old.
         let needed = change.least_version();
         if stamp.version < needed {
             if self.node.membership().members.keys().all(|id| self.versions.may_share(*id, needed))
@@ -30,6 +36,8 @@ impl LocalState {
         if self.obstacles.to_writes().is_some() {
             return pending("cannot write its log");
         }
+
+        // Limit the number of users that operators' orders store in the settings.
         let settings = self.keystore.settings();
         let is_new_user = |(name, value): (&String, &Option<String>)| {
             name.starts_with(USER) && value.is_some() && settings.entry(name).is_none()
@@ -42,7 +50,7 @@ impl LocalState {
                  a file that each node gets with --auth-file"
             )));
         }
-        let change = serde_json::to_vec(change).expect("a change is plain data");
+        let change = serde_json::to_vec(change).expect("a settings change always serializes to JSON");
         match self.propose_stamped(now, stamp, Action::Configure { change: &change }) {
             true => Ok(()),
             false => pending("takes no entries now"),
@@ -56,6 +64,8 @@ impl LocalState {
             return OrderOutcome::Pending(format!("{} does not lead", self.process.info.name));
         }
         let pending = || OrderOutcome::Pending("the new time is being committed".to_owned());
+
+        // Wait until an earlier change of the offset has been applied.
         if self.newest_stamp().offset_ms != self.keystore.stamp().offset_ms {
             return pending();
         }
@@ -110,7 +120,7 @@ impl LocalState {
             return self.propose_stamped(now, stamp, Action::Clock);
         }
         let change = Change::of(Source::Membership, VOTE_OFFSET, value.map(|ms| ms.to_string()));
-        let change = serde_json::to_vec(&change).expect("a change is plain data");
+        let change = serde_json::to_vec(&change).expect("a settings change always serializes to JSON");
         // Wait while a long write holds the write lock. `propose_stamped` would replace `stamp`
         // with that write's stamp, which has the old offset. The entry would then change the
         // setting without changing the offset.

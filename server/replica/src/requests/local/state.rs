@@ -1,4 +1,6 @@
-//! Defines `LocalState`, and proposes the entries that do not originate from a client.
+//! Defines `LocalState`, which holds the Raft core and the keystore (the replicated state machine)
+//! for all of the driver's components. It also proposes the entries that do not originate from a
+//! client, such as clock updates and integrity checks.
 
 use bytes::BytesMut;
 use cluster::control::{HandOver, Trouble};
@@ -304,9 +306,9 @@ impl Committed {
         self.entries.first().is_some_and(|first| first.term == term)
     }
 
-    /// Removes and returns up to `most` entries from the front of the queue.
-    pub(crate) fn take(&mut self, most: usize) -> Vec<Entry<Payload>> {
-        let rest = self.entries.split_off(self.len().min(most));
+    /// Removes and returns up to `max` entries from the front of the queue.
+    pub(crate) fn take(&mut self, max: usize) -> Vec<Entry<Payload>> {
+        let rest = self.entries.split_off(self.len().min(max));
         std::mem::replace(&mut self.entries, rest)
     }
 

@@ -150,6 +150,7 @@ impl Telemetry {
 /// How often the commit index is sampled. A healthy follower applies an entry in much less time.
 const NOTE_EVERY_US: Time = 5_000_000;
 
+/// Recent commit progress and out-of-memory refusals, for the server's reports.
 #[derive(Default)]
 pub(crate) struct Recent {
     /// The time of the last tick.
@@ -177,6 +178,8 @@ impl Recent {
         if now_us >= self.noted.1 + NOTE_EVERY_US {
             self.earlier_commit = std::mem::replace(&mut self.noted, (commit, now_us)).0;
         }
+
+        // Forget the refusal once memory has been freed or the limit has changed.
         self.refusal.take_if(|then| {
             keystore.memory_bytes() < then.items_bytes
                 || keystore.limits().memory_bytes != then.limit_bytes
