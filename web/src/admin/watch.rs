@@ -97,7 +97,7 @@ async fn follow(
         poll.wait = if permit.is_ok() { MAX_POLL_WAIT } else { Duration::ZERO };
     }
 
-    // Only the first poll waits. Further polls fetch the rest, until the history is exhausted.
+    // Only the first poll waits. Further polls fetch the remaining events, up to the present.
     let mut bytes = 0;
     for _ in 0..MAX_POLLS {
         let waits = !poll.wait.is_zero();

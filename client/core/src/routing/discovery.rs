@@ -1,8 +1,8 @@
 //! Server discovery, shared by all connections of a client.
 //!
-//! A lookup sends `get-servers` to the load balancers and known servers until one of them replies.
-//! Only one lookup runs at a time, and all connections use its result. This module does the I/O,
-//! and `known_servers.rs` makes the decisions.
+//! A lookup sends `get-servers` to the load balancers and known servers until one of them gives a
+//! usable reply. Only one lookup runs at a time, and all connections use its result. This module
+//! does the I/O, and `known_servers.rs` makes the decisions.
 
 use std::io;
 use std::net::SocketAddr;

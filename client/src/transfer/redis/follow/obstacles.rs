@@ -49,8 +49,9 @@ pub(super) async fn obstacles(
     // The snapshot is received into a temporary file on this machine.
     found.extend(check_room(bytes).err().map(|error| CopyError::Unfit(error.to_string())));
 
-    // The cluster must be empty and able to release held expiry times (see `hold.rs`). This
-    // harmless command is refused by earlier releases and for users without full permissions.
+    // The followed databases must be empty in the cluster, and the cluster must be able to release
+    // held expiry times (see `hold.rs`). This harmless command is refused by earlier releases and
+    // for users without full permissions.
     let release =
         shared.cluster.command_in_database(shared.url.db.unwrap_or(0), [RELEASE_EXPIRIES, ""]);
     let sizes = shared.in_each("dbsize").await;
