@@ -59,7 +59,7 @@ fn read() -> anyhow::Result<Access> {
 }
 
 /// Reads the credentials from the environment. Parsing an empty command line makes clap take every
-/// option of `client` from its environment variable.
+/// option of [`AccessArgs`] from its environment variable.
 fn of_variables() -> anyhow::Result<Access> {
     let variables = AccessArgs::augment_args(clap::Command::new("variables").no_binary_name(true));
     let variables = variables.try_get_matches_from([""; 0])?;

@@ -1,5 +1,5 @@
-//! The life cycle of a *host*: the process of `store redis-server` or `store up --foreground`,
-//! which supervises the nodes of one data directory.
+//! The life cycle of the process of `store redis-server` or `store up --foreground`. It supervises
+//! a *host*, which consists of the nodes of one data directory.
 //!
 //! ```text
 //! Locating --> Loading --> Joining --> Serving --> Stopping

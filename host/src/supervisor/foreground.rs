@@ -220,8 +220,8 @@ impl Foreground {
         }
     }
 
-    /// Begins the shutdown when a signal arrives. SIGHUP only reopens the log files if the process
-    /// has no terminal, or was started with that signal ignored.
+    /// Begins the shutdown when a signal arrives. If standard input is not a terminal, or the
+    /// process was started with SIGHUP ignored, SIGHUP reopens the log files instead.
     fn wait_for_signal(&self, signals: SigSet) {
         let ends_with_terminal = io::stdin().is_terminal() && !state::ignores(Signal::SIGHUP);
         while let Ok(signal) = signals.wait() {

@@ -1,5 +1,5 @@
-//! `store restore --replace`, which replaces the data of a stopped *single host*: a `store
-//! redis-server` whose one server is the entire cluster.
+//! `store restore --replace`, which replaces the data of a stopped *single host*, whose one server
+//! is the entire cluster.
 //!
 //! Only a data directory with a [`Ledger`] qualifies. That file records which of Redis's files the
 //! store has loaded or written.

@@ -58,8 +58,8 @@ pub(crate) fn examine(
         );
     }
 
-    // `source` is the file that Redis would load. A new store loads it, and an existing single
-    // server compares it with its own data.
+    // `source` is the file that Redis would load. A new store loads it unless it joins other hosts,
+    // and an existing single server compares it with its own data.
     match (ledger.layout.source(), server) {
         (Some(source), _) if !has_store && !joins => {
             refuse_guard(&source, data_dir)?;
