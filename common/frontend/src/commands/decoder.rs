@@ -1,9 +1,9 @@
 //! The decoder of a Redis client, with accessors for the connection state that its handler needs.
 //!
 //! [`RedisDecoder`] parses RESP and passes each command to the `Dispatcher`, which turns it into a
-//! request. The *handler* is the task that serves the connection. The decoder *pauses* before a
-//! command that must wait for the replies to all earlier ones: it leaves the command in the input
-//! and handles it at the start of the next batch.
+//! request. The *handler* is the connection's state machine, which owns the decoder. The decoder
+//! *pauses* before a command that must wait for the replies to all earlier ones: it leaves the
+//! command in the input and handles it at the start of the next batch.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

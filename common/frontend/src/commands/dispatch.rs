@@ -226,7 +226,8 @@ impl Dispatcher {
     }
 
     /// Refuses the command if the user's permissions forbid it. Returns `None` if they do not, or
-    /// if the command is invalid and will be refused later anyway.
+    /// if the command is invalid and will be refused later anyway. While `takes_only_data` is set,
+    /// pauses before a forbidden command instead of refusing it.
     fn deny(&mut self, command: Command<'_>) -> Option<Parsed> {
         let scope = self
             .scope

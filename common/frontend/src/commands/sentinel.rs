@@ -130,7 +130,7 @@ impl Sentinel {
 }
 
 /// Runs one command. `SENTINEL`, `INFO` and `ROLE` are answered from `view`. Connection commands go
-/// to the client port's dispatcher, and all other commands are rejected.
+/// to this connection's dispatcher, and all other commands are rejected.
 fn handle(state: &mut Dispatcher, command: Command<'_>, view: &SentinelView) -> Parsed {
     let name = command.name().to_ascii_lowercase();
     let verb = commands::check(command.words()).map(|spec| spec.verb);

@@ -298,7 +298,8 @@ const MAX_CONNECTIONS: usize = 32;
 /// libraries send a command immediately.
 const FIRST_BYTE_WITHIN: Duration = Duration::from_millis(50);
 
-/// How long to wait for a server's `WATCHING` response.
+/// How long to wait for a connection above the limit to send a server's `WATCHING` response or, if
+/// it is a Redis client, to close.
 const ANSWER_WITHIN: Duration = Duration::from_millis(250);
 
 /// The connections above the limit that are still open.

@@ -53,7 +53,8 @@ struct Cursor {
     undelivered: Bytes,
     /// The pattern at which delivery of the first undelivered message resumes.
     next_pattern: Option<Bytes>,
-    /// Identifies the cluster whose ring is being read. `None` until the first reply.
+    /// Identifies the cluster whose ring is being read. `None` until a reply, or a subscriber
+    /// inherited from the previous process, names it.
     cluster: Option<Bytes>,
     poller: Poller,
 }
