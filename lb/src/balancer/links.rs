@@ -22,7 +22,7 @@ const FIRST_REPORT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The maximum number of open links. Only peers that have the cluster key can open one.
 const MAX_LINKS: usize = 2048;
 
-/// An open link to a server. Times are measured from the start of this process.
+/// An open link to a server. Times are measured from the start of this load balancer.
 #[derive(Debug)]
 pub(super) struct OpenLink {
     pub(super) remote: SocketAddr,
