@@ -1,6 +1,6 @@
 //! Verifies every byte of a server's files, without modifying them.
 //!
-//! [`server`] checks a data directory and [`backup_file()`] checks a backup. Both return a
+//! [`server`] checks one server's files and [`backup_file()`] checks a backup. Both return a
 //! [`Finding`] for each healthy file and for each problem.
 //!
 //! No lock is taken, so the server may be running. In that case, data that is still being written

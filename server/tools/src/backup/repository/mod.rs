@@ -319,7 +319,8 @@ impl Repository {
             }
         }
 
-        // Never remove the backup that marks the start of the generation, or the one just written.
+        // Never remove the backup just written, or the one that distinguishes this generation from
+        // an earlier one.
         obsolete.retain(|kept| Some(*kept) != generation.proof() && kept.taken_ms / 1000 != newest_second);
         self.remove_all(obsolete.iter().map(|kept| kept.name()))?;
         if let Some(error) = read_error {

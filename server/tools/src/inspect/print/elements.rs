@@ -174,8 +174,8 @@ pub(super) struct TreeEdits<'a> {
 }
 
 impl<'a> TreeEdits<'a> {
-    /// Records an `Edit::Hold`, which sets an item's collection aside so that a later change can
-    /// start from it, as in `RENAME`.
+    /// Records an `Edit::Hold`, which leaves the item unchanged and lets a later change start from
+    /// the item's tree.
     pub(super) fn hold(&mut self, db: Db, key: &'a [u8]) {
         self.held.push((db, key));
     }
