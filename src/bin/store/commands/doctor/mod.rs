@@ -1,11 +1,11 @@
 //! `store doctor`: checks this machine, its data directory and the cluster, and suggests fixes.
 //!
 //! ```text
-//! ok       folder  /srv/store-data: it can be written, and only its owner can read it
-//! hint     files   srv-1 may open 1024 files, so it serves 896 clients at a time, not 10000
-//!                  -> raise the limit ...
+//! ok       folder  /srv/store-data is writable, and other users cannot read it
+//! hint     files   srv-1 may open 1024 files: it serves 896 clients at a time, not 10000
+//!                  -> before it starts, run `ulimit -n 10128`; for systemd, set LimitNOFILE=10128
 //! PROBLEM  srv-2   srv-2 is down: it is silent
-//!                  -> look at the end of its server.log, then `store addsrv --name srv-2`
+//!                  -> look at the end of its server.log, then start it: `store start srv-2`
 //! ```
 //!
 //! Each submodule checks one subject. A check first gathers data, and then grades it in a function

@@ -1,6 +1,6 @@
 //! Finds the nodes that could take over from this pod, and checks their readiness.
 //!
-//! `store pre-stop` repeats this check until the cluster can do without the pod.
+//! `store pre-stop` repeats this check until [`decision`](super::decision) lets the pod stop.
 
 use std::net::IpAddr;
 

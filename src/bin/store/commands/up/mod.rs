@@ -101,7 +101,7 @@ pub(super) fn start_cluster(
 fn start(config: &HostConfig, data_dir: &DataDir) -> CommandResult<(SocketAddr, Vec<Background>)> {
     let supervisor = Supervisor::lock(data_dir)?;
 
-    // Nothing runs in this directory, so forget the launcher, such as a systemd unit, that started
+    // If nothing runs in this directory, forget the launcher, such as a systemd unit, that started
     // it before. Suggested commands are chosen to suit the recorded launcher.
     if data_dir.nodes()?.iter().all(|it| it.running().is_none())
         && lifeline::listener(data_dir.dir()).is_none()
