@@ -119,7 +119,7 @@ pub struct Event<'a> {
     pub kind: EventKind,
     /// The database that was changed.
     pub db: u8,
-    /// The key, or [a prefix](EventKind::has_prefix_key).
+    /// The key, or [a prefix](EventKind::is_of_prefix).
     pub key: &'a [u8],
     /// The item's type, which determines how the value is interpreted.
     pub item_type: ItemType,

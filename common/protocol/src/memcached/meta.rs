@@ -227,7 +227,8 @@ pub(super) fn write_outcome<B: AsRef<[u8]>>(
         return write_number(flags, key, number, found, out);
     }
 
-    // Only a storage command can return the cas token (`c`) and the size (`s`).
+    // Of the remaining writes, only a storage command returns the cas token (`c`) and the size
+    // (`s`).
     let (Some(store), found) = (operation.store(), found.filter(|_| is_new)) else {
         return write_line(status, flags, key, |_| None, out);
     };

@@ -118,7 +118,8 @@ impl Encoder<'_> {
         self.put("\"")
     }
 
-    /// Encodes a table as an array if its keys are positive integers, and otherwise as an object.
+    /// Encodes a non-empty table whose keys are positive integers as an array, and any other table
+    /// as an object. Depending on the settings, a sparse array becomes an object or an error.
     fn table(&mut self, table: &Table, depth: usize) -> Result<()> {
         let address = table.to_pointer().addr();
         self.open.truncate(depth - 1);

@@ -1,8 +1,8 @@
 //! Flushes, measures and swaps entire databases, for commands such as `FLUSHDB` and `SWAPDB`.
 //!
 //! These operations work on a [`Draft`], which overlays a transaction's changes on the stored
-//! state. A *lock* is an item in database 0 that `client lock` created. Locks survive flushes and
-//! stay in database 0 during swaps.
+//! state. A *lock* is an item in database 0 whose key, value and expiry time have the form that
+//! `client lock` writes. Locks survive flushes and stay in database 0 during swaps.
 
 use std::collections::BTreeSet;
 

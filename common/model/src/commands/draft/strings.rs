@@ -71,8 +71,8 @@ impl Draft<'_> {
         let length = ends.fold(old_length, usize::max);
         self.check(key, length)?;
 
-        // Rewrite the string in a single buffer if it is short, or if the cluster's format has no
-        // chunks. Otherwise change only the affected chunks.
+        // Rewrite an unchunked string in a single buffer if the result is short, or if the
+        // cluster's format has no chunks. Otherwise change only the affected chunks.
         if item.tree.is_none() && (length < Chunks::LEAST_BYTES || self.version() < LARGE_VALUES) {
             let mut value = vec![0; length];
             value[..old_length].copy_from_slice(&item.value);

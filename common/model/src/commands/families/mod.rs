@@ -1,6 +1,6 @@
 //! Command implementations, grouped by what they operate on.
 //!
-//! Each module exports a table of command specifications, usually named `COMMANDS`. A typical
+//! Most modules export a table of command specifications, usually named `COMMANDS`. A typical
 //! handler takes the transaction's `Draft`, through which it reads and writes items, and the
 //! command's arguments, of which the first is the command name.
 

@@ -186,7 +186,8 @@ fn load(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
         default.passwords = find(draft, DEFAULT_USER).map(|it| it.passwords).unwrap_or_default();
     }
 
-    // Users who remain keep their creation revision. Those missing from the file are deleted.
+    // Users who remain keep their creation revision. Those missing from the file are deleted,
+    // except for `default`.
     let mut users = Vec::new();
     for (name, old) in settings.acl_users(settings.redis_conf()) {
         match new.get_mut(name) {

@@ -226,8 +226,8 @@ impl KeysPoll {
     pub fn waiting(command: &Blocking, ticket: Option<QueueTicket>, time: Duration) -> Self {
         let time = Duration::from_millis(time.min(MAX_POLL_WAIT).as_micros().div_ceil(1000) as u64);
 
-        // A first poll is answered at once, and may then be held for `time`. A later poll simply
-        // waits for that long.
+        // A first poll gets its receipt at once, and may then be held for `time`. A later poll
+        // simply waits for that long.
         let wait = if ticket.is_some() { time } else { Duration::ZERO };
         let db = command.transaction.parts().db;
         KeysPoll { ticket, wait, stay: time - wait, tag: 0, db, words: command.words.clone() }

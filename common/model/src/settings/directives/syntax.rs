@@ -18,7 +18,7 @@ pub enum Syntax {
     YesNo,
     /// A number, with a unit if it is a size.
     Number,
-    /// A size, as parsed by [`parse_bytes`].
+    /// A size, as parsed by [`bytes()`].
     Bytes,
     /// A size of at least this many bytes.
     BytesFrom(u64),

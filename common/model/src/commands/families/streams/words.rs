@@ -151,8 +151,8 @@ pub(super) fn id_reply(draft: &mut Draft<'_>, id: StreamId) -> Answer {
 
 /// Formats an entry as its ID followed by an array of alternating field names and values.
 pub(super) fn entry_reply(draft: &mut Draft<'_>, entry: StreamEntry<'_>) -> Answer {
-    let args = entry.fields().flat_map(|(name, value)| [name, value]);
-    let fields = array(draft, args, Draft::bulk)?;
+    let names_and_values = entry.fields().flat_map(|(name, value)| [name, value]);
+    let fields = array(draft, names_and_values, Draft::bulk)?;
     Ok(Reply::Array(vec![id_reply(draft, entry.id)?, fields]))
 }
 
