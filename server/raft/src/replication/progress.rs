@@ -101,7 +101,8 @@ pub(crate) struct Sending {
     pub(crate) wait: Wait,
     /// The time at which the current wait began.
     pub(crate) since: Time,
-    /// The number of retries of the current chunk, which determines the backoff.
+    /// The number of retries of the current chunk, which determines the backoff. It starts at
+    /// `restarts` instead of 0 when the peer has lost its progress again.
     pub(crate) retries: u32,
     /// The number of times that the peer has lost data that it had acknowledged in this transfer.
     pub(crate) restarts: u32,

@@ -172,8 +172,8 @@ pub enum Wrote {
         /// The time that writing and syncing took.
         took: Duration,
     },
-    /// The disk temporarily rejects writes. The devices keep retrying in the background, and
-    /// [`Input::Synced`] reports success.
+    /// The write continues in the background, and [`Input::Synced`] reports success. Either the
+    /// disk temporarily rejects writes, or the caller chose not to block on it.
     Waits,
     /// The log has failed permanently, for the given reason.
     Failed(String),

@@ -179,7 +179,7 @@ impl DumpFile {
             return outdate(&ledger, &self.server);
         }
 
-        // Request a save if a save point is reached, or if there is no RDB file at all.
+        // Request a save if a save point is reached, and once if no RDB file existed at startup.
         let seconds = (unix_ms() / 1000).saturating_sub(last.tried_at_s);
         let writes = if last.is_written {
             self.status(|it| it.writes.abs_diff(last.writes))

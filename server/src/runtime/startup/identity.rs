@@ -2,8 +2,8 @@
 //! to other nodes.
 //!
 //! The *identity* is a file in the server's directory that records the directory's id, its cluster
-//! and its *incarnations*, one for each start. Peers use the incarnations to detect a directory
-//! that was copied or rolled back.
+//! and its *incarnations*, one for each start other than a self-restart. Peers use the incarnations
+//! to detect a directory that was copied or rolled back.
 
 use std::net::SocketAddr;
 

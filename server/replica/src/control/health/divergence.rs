@@ -2,6 +2,7 @@
 //!
 //! The driver detects the difference, either by comparing hashes of the data or because the leader
 //! contradicts a committed entry. This module then tells the load balancers and stops the server.
+//! The exception is a cluster's only voter, which continues after a hash mismatch.
 
 use std::time::Duration;
 

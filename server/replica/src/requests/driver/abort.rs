@@ -4,8 +4,9 @@
 //! Each handler removes the affected batches from the components that hold them, and states what is
 //! known about their outcome. `forwarding` then decides whether to retry or fail them.
 //!
-//! A `Job` is a batch of requests with its processing state. A *parked* batch waits for a leader,
-//! and a *pop* is a request that removes an element and returns it, so its reply must not be lost.
+//! A `Job` is a batch of requests with its processing state. A *parked* batch waits until it can be
+//! sent to a leader. A *pop* is the write of a client that is blocked in a command such as `BRPOP`.
+//! It removes the element that it returns, so its reply must not be lost.
 
 use cluster::control::HandOver;
 use cluster::forward::Ended;
@@ -31,9 +32,10 @@ impl Driver {
         reads.recalled.tick(now.mono());
         let progress = local.progress;
 
-        // A batch is late once its deadline has passed. It is overdue, and must end, if its outcome
-        // is not worth waiting for any longer or if it has lapsed (see `Batch::lapses_at`). A
-        // forwarded batch that is late but not overdue is treated as lost.
+        // A batch is late once its deadline has passed. A late batch is overdue, and must end,
+        // unless its outcome is worth waiting for. Past `Batch::lapses_at`, a batch is overdue as
+        // soon as it is late or no leader is known. If a batch that was sent to the leader is late
+        // but not overdue, that attempt is treated as lost.
         let is_late = |job: &Job| progress.deadline_of(job) <= now.mono();
         let lacks_leader = local.node.leader().is_none();
         let has_lapsed = |job: &Job| job.lapses_at <= now.mono() && (lacks_leader || is_late(job));

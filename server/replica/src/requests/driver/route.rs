@@ -1,9 +1,9 @@
 //! Routes a batch between the driver's components until one of them answers it or holds it.
 //!
 //! This is where requests enter the driver. Each batch is wrapped in a `Job`, which tracks how far
-//! it has been answered. A batch with writes is proposed on the leader and forwarded elsewhere. A
-//! batch of reads normally waits for a *read index*, the log index that this server must have
-//! applied for the reads to be linearizable.
+//! it has been answered. The leader proposes a batch with writes, and any other server forwards it
+//! to the leader. A batch of reads normally waits for a *read index*, the log index that this
+//! server must have applied for the reads to be linearizable.
 
 use std::time::Duration;
 
@@ -235,8 +235,9 @@ impl Driver {
             return writes.propose(now, local, stamp, job);
         }
 
-        // A leader proposes its own clients' writes without IDs. The exception is a pop, whose
-        // outcome must be recoverable after a leader change.
+        // Drop the IDs that this server assigned for forwarding, unless the batch may already have
+        // been executed. A blocked client's pop needs IDs even on the leader, because its outcome
+        // must be recoverable after a leader change.
         if !job.batch.needs_outcome() {
             job.forget_own_ids();
         } else if !forwarding.name_own_pop(now, local, &mut job) {

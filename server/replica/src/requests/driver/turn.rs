@@ -118,7 +118,6 @@ impl Driver {
             keystore.defragment();
         }
 
-        // The remaining work mostly samples statistics for reports.
         telemetry.defragmenting.tick(now, keystore.is_defragmenting());
         telemetry.checkpointing.tick(now, process.counters.is_checkpointing());
         telemetry.over_limit.tick(

@@ -4,10 +4,10 @@
 //! events. Once its read index is applied, it is *ready*, and the history is searched for it. If
 //! there is no matching event yet, the poll is *waiting* until one of these things happens:
 //!
-//! - An event matches one of its prefixes.
+//! - An event matches one of its prefixes, or a gap in the history may hide such an event.
 //! - Its deadline passes.
 //! - Its cursor is *at risk*, that is, about to fall out of the history.
-//! - The leader changes.
+//! - The leader changes, or this server becomes able or unable to serve reads.
 //!
 //! **Invariant.** No event up to [`Watches::seen`] matches a waiting poll. A woken poll can
 //! therefore resume from there, and waiting has no per-poll cost.

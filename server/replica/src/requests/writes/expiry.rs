@@ -48,7 +48,7 @@ const SWEEP_INTERVAL_US: Time = 2000;
 #[derive(Default)]
 pub(crate) struct Expiry {
     proposed_at: Option<Time>,
-    /// When the leader will propose the next entry for expiry events. 
+    /// When the leader will propose the next entry for expiry events.
     reports_at: Option<Time>,
     /// The earliest time at which the leader may propose that entry.
     rests_until: Time,

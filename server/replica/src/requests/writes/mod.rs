@@ -62,8 +62,9 @@ impl Writes {
         job.split_by_reply_size(&local.keystore);
         claim_stale(local, &mut job);
 
-        // While entries cannot commit, refuse the writes. If an earlier attempt may have executed
-        // them, a refusal could be wrong, so have the batch retried instead.
+        // While entries cannot commit, refuse the writes, except for deletes that may use the disk
+        // reserve. If an earlier attempt may have executed the writes, a refusal could be wrong, so
+        // have the batch retried instead.
         if let Some(refusal) = local.obstacles.to_commits()
             && !local.obstacles.admits_to_reserve(&job)
         {

@@ -167,7 +167,7 @@ impl Proposer<'_> {
             return Step::Done;
         }
 
-        // Not even the first transaction was completed, so the reason decides the next step.
+        // Nothing was proposed and no result was kept, so `stop` decides the next step.
         match stop {
             Stop::Misplaced => {
                 job.needs_entries = true;
