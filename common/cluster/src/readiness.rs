@@ -3,8 +3,7 @@
 //! A server is ready when it is safe to stop the next server: it votes, it has applied and synced
 //! every acknowledged write, its disk accepts writes, and it serves clients. A follower cannot tell
 //! from its own indexes that it has caught up, because it only learns about commits of entries that
-//! it already has. The check therefore asks it for a linearizable report
-//! ([`STATS_JSON_CURRENT`]).
+//! it already has. The check therefore asks it for a linearizable report ([`CURRENT`]).
 //!
 //! A server with a full disk stays ready as long as it keeps up, because clients must be able to
 //! reach it to delete data.

@@ -2,7 +2,8 @@
 //! stream for each class of traffic).
 //!
 //! Sending only appends to the lane's queue, which the link's writer task passes to QUIC. A second
-//! task reads all lanes and delivers their frames to a [`Receive`].
+//! task reads all lanes and delivers their frames to a [`Receive`]. The exception is
+//! [`Link::send_unreliably`], which may bypass both tasks by sending a datagram.
 
 use std::fmt;
 use std::future::poll_fn;

@@ -18,7 +18,7 @@ use super::sync::locked;
 const LOCK: &str = "lock";
 
 /// How long to retry before reporting that the directory is in use. Retrying is needed because a
-/// process that only checks the lock ([`holder_pid`]) also holds it briefly.
+/// process that only checks the lock ([`holder`]) also holds it briefly.
 const ACQUIRE_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// The lock files that this process holds through `lock_for_life` or a `NodeLock`.
@@ -75,7 +75,7 @@ pub fn lock_for_life(dir: &Path) -> Result<(), FolderLockError> {
     Ok(())
 }
 
-/// A lock like that of [`lock_until_exit`], but released on drop, for a node that may stop before
+/// A lock like that of [`lock_for_life`], but released on drop, for a node that may stop before
 /// its process exits.
 #[derive(Debug)]
 pub struct NodeLock(RawFd);

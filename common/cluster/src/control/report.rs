@@ -109,8 +109,8 @@ pub struct Report {
     /// The members that operators have removed, according to the committed membership. Their
     /// processes must stop, and are not readmitted (see [`MemberRecord::was`]).
     pub dismissed: Vec<MemberRecord>,
-    /// The [incarnations](crate::incarnations) of the data directory, one for each start of a
-    /// server on it, oldest first and ending with the current one.
+    /// The data directory's recent [incarnations](crate::incarnations), which identify the starts
+    /// of a server on it, oldest first and ending with the current one.
     pub incarnations: Vec<Incarnation>,
     /// Measurements of the server's process.
     #[serde(default)]

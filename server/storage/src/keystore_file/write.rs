@@ -290,7 +290,8 @@ fn stream<W: Write>(
 struct Blocks<'a, W> {
     file: W,
     pace: &'a mut dyn FnMut(Progress) -> io::Result<()>,
-    /// Counts the bytes of items that have been replaced since the keystore was frozen.
+    /// Counts the bytes of items that have been overwritten or deleted since the keystore was
+    /// frozen, but that a snapshot keeps alive.
     kept: Kept,
     /// The finished blocks that have not been written yet, followed by the current block.
     buffer: Vec<u8>,

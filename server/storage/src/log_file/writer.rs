@@ -1,9 +1,9 @@
 //! Appends records to the write-ahead log, and moves to the next segment file when the active one
 //! is full.
 //!
-//! Besides entries, the log holds *promises* (the server's term and vote) and *marks*, which record
-//! the commit index and compactions. See the [parent module](super) for the record kinds and for
-//! the high-water files, which record how far the log has reached.
+//! Besides entries, the log holds *promises* (the server's term, vote and floor) and *marks*, which
+//! record the commit index and compactions. See the [parent module](super) for the record kinds and
+//! for the high-water files, which record how far the log has reached.
 
 use std::path::PathBuf;
 use std::sync::Arc;

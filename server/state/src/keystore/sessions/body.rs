@@ -100,9 +100,9 @@ impl Eq for Body {}
 //
 // The session keeps a shared pointer to the item. Checkpoints and digests use the full reply.
 //
-// **Invariant.** A log entry with such a reply contains no flush, and it has a guard: a check that
-// the state is the one that the leader predicted. Just before the entry is applied, the key
-// therefore holds exactly the string that the leader omitted.
+// **Invariant.** A transaction with such a reply contains no flush, and its log entry has a guard:
+// a check that the state is the one that the leader predicted. Just before the transaction is
+// applied, the key therefore holds exactly the string that the leader omitted.
 
 /// The first byte of a reply with a reference. No ordinary reply begins with either code.
 const CODE: u8 = 255;
