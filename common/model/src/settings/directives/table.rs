@@ -14,7 +14,7 @@ use super::syntax::Syntax::{
 
 // The manual's descriptions for directives that take effect.
 const SAME: &str = "as in Redis";
-const FILES: &str = "chooses [Redis's files](redis-files.md)";
+const FILES: &str = "affects how the store loads and saves [Redis's files](redis-files.md)";
 const ACLS: &str = "see [ACLs](acls.md#files)";
 const CLIENTS: &str = "see [limits for clients](client-memory.md)";
 const TLS: &str = "as in Redis, with `tls-port`";
@@ -141,27 +141,27 @@ pub static ALL: &[Directive] = &[
     used("unixsocketgroup", Text, "", SAME).option("unix-group"),
     used("unixsocketperm", Text, "0", SAME).option("unix-mask"),
     used("user", List, "", ACLS).scope(File),
-    refused("bind-source-addr", "", &["", "0"], "nodes send from the address of --ip"),
-    refused("cluster-enabled", "no", &["no"], "the setting cluster-clients serves cluster clients"),
-    refused("import-mode", "no", &["no"], "the command migrate holds expiries during a move")
+    refused("bind-source-addr", "", &["", "0"], "set the nodes' source address with --ip"),
+    refused("cluster-enabled", "no", &["no"], "enable the setting cluster-clients to serve Redis Cluster clients"),
+    refused("import-mode", "no", &["no"], "import data with `store migrate`")
         .lenient(),
     refused("loadmodule", "", &[], "there are no modules").scope(File),
     refused(
         "locale-collate",
         "",
         &["", "c", "posix", "c.utf-8", "c.utf8"],
-        "texts are ordered by their bytes",
+        "strings are always sorted by byte value",
     )
     .lenient(),
     refused("rdma-port", "0", &["0"], "clients use TCP").lenient(),
     refused("replicaof", "", &["no one"], "--join adds this host to a cluster").alias("slaveof"),
-    refused("sentinel", "", &[], "--sentinel-port answers Sentinel's clients").scope(File),
-    refused("socket-mark-id", "0", &["", "0"], "nodes send from the address of --ip"),
+    refused("sentinel", "", &[], "use --sentinel-port to serve Sentinel clients").scope(File),
+    refused("socket-mark-id", "0", &["", "0"], "set the nodes' source address with --ip"),
     refused("tls-auth-clients-user", "off", &["off"], "users log in with passwords"),
-    refused("tls-ca-cert-dir", "", &[""], "put the authorities into the file of tls-ca-cert-file"),
+    refused("tls-ca-cert-dir", "", &[""], "put the CA certificates into one file and set tls-ca-cert-file"),
     refused("tls-ciphers", "", &[""], "the ciphers are AES-GCM and ChaCha20"),
     refused("tls-ciphersuites", "", &[""], "the ciphers are AES-GCM and ChaCha20"),
-    refused("tls-key-file-pass", "", &[""], "give a key that is not encrypted"),
+    refused("tls-key-file-pass", "", &[""], "use an unencrypted private key"),
     refused(
         "tls-protocols",
         "",

@@ -14,7 +14,7 @@ This page describes how the store handles each directive of a
 
 ## With an effect
 
-| directive | [`CONFIG SET`](settings.md#config-set) | here |
+| directive | [`CONFIG SET`](settings.md#config-set) can change it | behavior in this store |
 | --- | --- | --- |
 ";
 
@@ -24,7 +24,7 @@ const REFUSED: &str = "
 Silently ignoring these directives would weaken access control or change results, so the store fails to start or prints
 a warning. It accepts a value that leaves the feature turned off.
 
-| directive | a start | instead |
+| directive | result at startup | alternative, or the store's behavior |
 | --- | --- | --- |
 ";
 
@@ -34,7 +34,7 @@ const IGNORED: &str = "
 The store accepts these directives but ignores them. At startup, it lists the ignored directives once, and warns about
 invalid values. `CONFIG SET` validates and stores their values.
 
-| because | directives |
+| why they are ignored | directives |
 | --- | --- |
 ";
 

@@ -12,12 +12,12 @@ const INTRODUCTION: &str = "\
 
 # Options
 
-Every option of [`store`](#store) and [`client`](#client). Options that several commands share stand
-once. A command's `--help` also has examples.
+This page lists every option of [`store`](#store) and [`client`](#client). Options that several
+commands share are listed once. A command's `--help` also has examples.
 
-An option with a key can also be set by that key in the [configuration file](configuration.md). Keys
-and their variables count only for commands that start nodes; `STORE_DIR` counts wherever there is
-`--dir`.
+The column "variable, key" gives the environment variable and the key in the
+[configuration file](configuration.md) that can also set an option. These keys and their variables
+apply only to commands that start nodes, except that `STORE_DIR` applies to every command with `--dir`.
 ";
 
 /// The minimum number of options that the same commands must share for those options to get their
