@@ -55,7 +55,8 @@ impl Starter {
                     || is_among(&[&IP, &CPORT, &SPORT, &JOIN, &HOST_NAME])
             }
             Starter::Add(kind) => {
-                let kind_specific = if kind == NodeKind::Server { IDLE_WHEN_REMOVED } else { NEW_KEY };
+                let kind_specific =
+                    if kind == NodeKind::Server { IDLE_WHEN_REMOVED } else { NEW_KEY };
                 option.is_of(kind)
                     || option.scope == Scope::Address
                     || is_among(&[&DIR, &FOREGROUND, &LOG_FORMAT, &NAME, &ANNOUNCE, &kind_specific])

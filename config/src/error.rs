@@ -11,5 +11,8 @@ pub(crate) type Result<T = ()> = std::result::Result<T, Error>;
 /// enough.
 pub(crate) fn meant<'a>(wrong: &str, known: impl Iterator<Item = &'a str>) -> Option<&'a str> {
     let distances = known.map(|known| (strsim::damerau_levenshtein(wrong, known), known));
-    distances.filter(|(edits, known)| *edits <= 2 && edits * 4 <= known.len()).min().map(|(_, it)| it)
+    distances
+        .filter(|(edits, known)| *edits <= 2 && edits * 4 <= known.len())
+        .min()
+        .map(|(_, it)| it)
 }

@@ -86,7 +86,9 @@ fn merge_recorded(
 ) -> Result<Config> {
     let mut config = now.clone();
     for option in options_of(kind).filter(|it| !now.values.contains_key(it.name)) {
-        let Some(origin) = before.origin(option.name).filter(|it| is_inherited(*it)) else { continue };
+        let Some(origin) = before.origin(option.name).filter(|it| is_inherited(*it)) else {
+            continue;
+        };
         let text = match now.resets.contains(&option.name) {
             // The option is being reset. If it is also a cluster setting, leaving it unset is not
             // enough: the cluster keeps the value that it adopted until its servers report a

@@ -225,7 +225,8 @@ impl Leader {
                 self.last += 1;
                 let batch = Batch { number: self.last, ..std::mem::take(&mut self.next[kind]) };
                 if kind == 0 {
-                    log.send((batch.number, batch.bytes.clone())).expect("the log thread has stopped");
+                    log.send((batch.number, batch.bytes.clone()))
+                        .expect("the log thread has stopped");
                 }
                 let bytes = if kind == 0 { &batch.bytes[..] } else { &[] };
                 let head = [batch.number, bytes.len() as u64].map(u64::to_le_bytes).concat();

@@ -99,7 +99,8 @@ fn find_sources(out: &Path) -> PathBuf {
     child.env_clear().env("CC", &this).env("OUT_DIR", out).env(LINK, &link);
     let output = child.output();
     let sources = fs::read_link(&link);
-    let sources = sources.unwrap_or_else(|_| panic!("cannot locate the sources of lua-src: {output:?}"));
+    let sources =
+        sources.unwrap_or_else(|_| panic!("cannot locate the sources of lua-src: {output:?}"));
     fs::remove_file(link).expect("cannot remove the symlink to the Lua sources");
     sources
 }

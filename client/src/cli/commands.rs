@@ -232,7 +232,8 @@ impl Executor<'_, '_> {
             (Some(path), _) => {
                 let file_error = |error| Stop::Usage(format!("{}: {error}", path.display()));
                 let mut file = File::open(path).map_err(file_error)?;
-                let bytes = file.metadata().map_err(file_error)?.len().try_into().unwrap_or(usize::MAX);
+                let bytes =
+                    file.metadata().map_err(file_error)?.len().try_into().unwrap_or(usize::MAX);
                 if bytes > limit {
                     return Err(Error::TooLarge { bytes, limit: None }.into());
                 }
@@ -348,7 +349,8 @@ impl Executor<'_, '_> {
             self.console.stdout.flush()?;
             sleep(every).await;
             let current = self.database.cluster.stats(&what).await?;
-            let changed: Vec<_> = current.iter().filter(|stat| !previous.contains(stat)).cloned().collect();
+            let changed: Vec<_> =
+                current.iter().filter(|stat| !previous.contains(stat)).cloned().collect();
             if !self.json {
                 writeln!(self.console.stdout)?;
             }

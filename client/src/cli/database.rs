@@ -151,7 +151,7 @@ impl Database {
                 ))
             })?;
         }
-        
+
         // memcached's `add` would treat a collection as missing and overwrite it.
         if self.is_plain(&[key]).await?
             && !(verb == StoreVerb::Add && self.has_transactions().await?)
@@ -165,7 +165,8 @@ impl Database {
 
         // Emulate the memcached command with a transaction.
         self.cluster.check_size(value)?;
-        let to_outcome = |changed: Option<_>| changed.map_or(Outcome::NotStored, |_| Outcome::Stored);
+        let to_outcome =
+            |changed: Option<_>| changed.map_or(Outcome::NotStored, |_| Outcome::Stored);
         let condition = match verb {
             StoreVerb::Set => None,
             StoreVerb::Add => Some(Condition::missing(key)),
@@ -279,7 +280,9 @@ impl Database {
     /// memcached commands can see.
     pub(super) async fn has_transactions(&self) -> Result<bool, Stop> {
         let known = self.has_transactions.get();
-        if let Some((is_supported, _)) = known.filter(|(is_supported, at)| *is_supported || at.elapsed() < ASK_AGAIN_AFTER) {
+        if let Some((is_supported, _)) =
+            known.filter(|(is_supported, at)| *is_supported || at.elapsed() < ASK_AGAIN_AFTER)
+        {
             return Ok(is_supported);
         }
 

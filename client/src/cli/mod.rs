@@ -65,7 +65,10 @@ pub fn run(arguments: impl IntoIterator<Item = OsString>, console: &mut Console<
     let console = &mut Console {
         stdin: console.stdin,
         stdout: &mut Output::new(&mut console.stdout, is_process && io::stdout().is_terminal()),
-        stderr: &mut Output::new(Messages(console.stderr), is_process && io::stderr().is_terminal()),
+        stderr: &mut Output::new(
+            Messages(console.stderr),
+            is_process && io::stderr().is_terminal(),
+        ),
         ..*console
     };
     let code = match execute(&arguments, console) {

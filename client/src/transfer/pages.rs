@@ -125,8 +125,9 @@ impl Items<'_> {
 
         // Request the first page of each collection whose contents were not included.
         let needs_page = |it: &Page| it.contents.is_none() && it.item_type != ItemType::String;
-        let unread =
-            Vec::from_iter((0..found.len()).filter(|at| found[*at].as_ref().is_some_and(needs_page)));
+        let unread = Vec::from_iter(
+            (0..found.len()).filter(|at| found[*at].as_ref().is_some_and(needs_page)),
+        );
         if let Some(bytes) = FIRST_PAGES_BYTES.checked_div(unread.len()) {
             let pages = unread.iter().map(|at| Page::ask(&keys[*at], bytes.min(PART_BYTES), None));
             for (output, at) in self.run(pages.collect()).await?.into_iter().zip(unread) {

@@ -482,7 +482,8 @@ impl<'a> Mover<'a> {
     /// Decides what to do with a key, given the misplaced original and the owner's item.
     fn step(&self, key: &[u8], original: Option<&Found>, owned: Option<&Found>) -> Step {
         let is_copy = |owned: &Found| self.copies.get(key) == Some(&owned.1);
-        let is_not_expiring = |it: &Found| it.0.last.end_ms().is_none_or(|at| at > unix_ms() + CLOCK_SKEW_MS);
+        let is_not_expiring =
+            |it: &Found| it.0.last.end_ms().is_none_or(|at| at > unix_ms() + CLOCK_SKEW_MS);
         match (original, owned) {
             (None, Some(owned)) if is_copy(owned) && is_not_expiring(owned) => Step::Orphaned,
             (None, _) => Step::Nothing,

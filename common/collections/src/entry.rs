@@ -65,7 +65,11 @@ impl<'a> Entries<'a> {
     /// starts. If the entries are equally long, as ids, scores and numbers often are, their offsets
     /// are known in advance and it can read many in parallel.
     #[inline]
-    pub(crate) fn skip_alike(&mut self, max_count: usize, should_skip: impl Fn(&[u8]) -> bool) -> usize {
+    pub(crate) fn skip_alike(
+        &mut self,
+        max_count: usize,
+        should_skip: impl Fn(&[u8]) -> bool,
+    ) -> usize {
         // Handle only keys and values shorter than 128 bytes, whose lengths take one byte each.
         let Some(first @ &[key_bytes @ ..0x80, ..]) = self.0.first_chunk::<LEAST_ALIKE_BYTES>()
         else {

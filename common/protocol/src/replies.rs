@@ -335,7 +335,11 @@ impl Buf for Replies {
     /// Avoids a copy if the bytes lie within a single chunk.
     fn copy_to_bytes(&mut self, count: usize) -> Bytes {
         if count > self.chunk().len() {
-            assert!(count <= self.len(), "cannot consume {count} bytes: only {} remain", self.len());
+            assert!(
+                count <= self.len(),
+                "cannot consume {count} bytes: only {} remain",
+                self.len()
+            );
             let mut bytes = BytesMut::with_capacity(count);
             bytes.put(self.take(count));
             return bytes.freeze();

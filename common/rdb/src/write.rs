@@ -21,7 +21,6 @@ use crate::packed::Listpack;
 use crate::snapshot::{AUXILIARY, DATABASE, DATABASE_SIZES, END, EXPIRY_MS, LIBRARY};
 use crate::stream::{COMMON_NAMES, estimate_entries_read};
 
-
 const BUFFER_BYTES: usize = 64 * 1024;
 
 /// Compressing a string takes up to twice its size in memory, so longer strings stay uncompressed.

@@ -103,7 +103,8 @@ impl Directives {
             };
             let so_far = Renames::parse(all.iter().map(String::as_str));
             let exists = |name: &str| {
-                let original = so_far.resolve(name.as_bytes()).and_then(|it| str::from_utf8(it).ok());
+                let original =
+                    so_far.resolve(name.as_bytes()).and_then(|it| str::from_utf8(it).ok());
                 original.is_some_and(|it| is_command(it) && !it.contains('|'))
             };
             if !exists(old) {

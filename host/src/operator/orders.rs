@@ -113,7 +113,9 @@ fn with_order_channel(
     advice: &str,
     send_orders: impl AsyncFnOnce(OrderChannel) -> CommandResult<String>,
 ) -> CommandResult<String> {
-    query::wait_for(async { OrderChannel::connect(lbs, key, advice).await?.hold(send_orders).await })?
+    query::wait_for(async {
+        OrderChannel::connect(lbs, key, advice).await?.hold(send_orders).await
+    })?
 }
 
 /// A link for sending an order, with the order's deadline.

@@ -229,7 +229,9 @@ impl<'a> Host<'a> {
 
             // Restart dead nodes. A failure that repeats is logged only once.
             let check_result = self.watchdog.look();
-            if let Some(failure) = check_result.as_ref().err().filter(|_| check_result != last_result) {
+            if let Some(failure) =
+                check_result.as_ref().err().filter(|_| check_result != last_result)
+            {
                 error!("cannot start dead nodes: {failure}");
             }
             last_result = check_result;

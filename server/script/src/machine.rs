@@ -74,7 +74,8 @@ impl Machine {
             |source: &'static str| lua.load(source).set_name(format!("={}", errors::SANDBOX_NAME));
         let (script_environment, globals): (Table, Table) =
             load_builtin(include_str!("sandbox.lua")).call(&helpers)?;
-        let library_environment = load_builtin(include_str!("functions.lua")).call((&helpers, &globals))?;
+        let library_environment =
+            load_builtin(include_str!("functions.lua")).call((&helpers, &globals))?;
         let sources = |environment: Table, wrap: &str| {
             helpers.get(wrap).map(|wrap| Sources { compiled: BTreeMap::new(), environment, wrap })
         };

@@ -228,8 +228,10 @@ impl Meter {
         lua.set_memory_limit(readings.max_bytes)?;
 
         // Choose an interval that leaves space for the garbage created before the next check.
-        let interval =
-            1 << (self.limits.memory_bytes / script_bytes.max(1)).clamp(1, self.limits.interval).ilog2();
+        let interval = 1
+            << (self.limits.memory_bytes / script_bytes.max(1))
+                .clamp(1, self.limits.interval)
+                .ilog2();
         if interval != readings.interval {
             readings.interval = interval;
             let meter = Arc::clone(self);
@@ -263,7 +265,6 @@ fn collect(lua: &Lua) -> Result<usize> {
 fn next_collection(used_bytes: usize) -> usize {
     used_bytes + used_bytes.max(GARBAGE_BYTES)
 }
-
 
 /// A transaction that finishes within this time never reads the CPU clock.
 const SHORT: Duration = Duration::from_millis(1);

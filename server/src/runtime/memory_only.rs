@@ -42,8 +42,7 @@ pub fn run_in_memory(
         let Sockets { client, peer, http, client_address, peer_address, .. } = sockets;
         let addresses = Addresses { client: client_address, peer: peer_address };
         let dir = Folder::in_memory();
-        let mut resources =
-            Resources::with_folder(dir, config, &key, peer, addresses, progress)?;
+        let mut resources = Resources::with_folder(dir, config, &key, peer, addresses, progress)?;
         resources.serve_clients(client, http, key)?;
         let stopping =
             stop_on(shutdown, Arc::clone(&resources.inbox), resources.config.direct.clone());

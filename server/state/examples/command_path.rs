@@ -144,7 +144,8 @@ fn transaction(template: &str, numbers: std::ops::Range<u64>, bound: u64) -> Tra
 
 /// Returns the number that follows `label` in the given file of `/proc/self`.
 fn read_number(file: &str, label: &str) -> f64 {
-    let text = std::fs::read_to_string(format!("/proc/self/{file}")).expect("/proc/self should be readable (Linux only)");
+    let text = std::fs::read_to_string(format!("/proc/self/{file}"))
+        .expect("/proc/self should be readable (Linux only)");
     let word = text.split_once(label).and_then(|(_, rest)| rest.split_whitespace().next());
     word.and_then(|word| word.parse().ok()).expect("a number should follow the label")
 }

@@ -600,8 +600,9 @@ impl<'a> Command<'a> {
             let bundled = rest.as_mut()?;
             let Action::Bundle(bundle) = &mut bundled.action else { return rest.take() };
             let (distance, effects) = bundle.take_first()?;
-            let id =
-                bundled.id.map(|id| RequestId { sequence: id.sequence.wrapping_add(distance), ..id });
+            let id = bundled
+                .id
+                .map(|id| RequestId { sequence: id.sequence.wrapping_add(distance), ..id });
             Some(Command { id, action: Action::Effects(effects), ..*bundled })
         })
     }

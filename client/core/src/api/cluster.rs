@@ -286,7 +286,11 @@ impl Cluster {
         loop {
             let began = Instant::now();
             let call = self.read_call("get", &[&key])?;
-            router.run(vec![call]).await.pop().expect("the router returns one result per request")?;
+            router
+                .run(vec![call])
+                .await
+                .pop()
+                .expect("the router returns one result per request")?;
             match router.connected_to() {
                 Some(server) if previous == Some(server) => return Ok((server, began.elapsed())),
                 // The client had to connect first, so measure again.

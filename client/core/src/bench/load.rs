@@ -285,7 +285,8 @@ impl<'a> Load<'a> {
                 Err(error) if error.kind() == ErrorKind::Interrupted => continue,
                 Err(error) => return self.lose(index, &format!("connection lost: {error}")),
             };
-            let is_drained = kept + received < self.input.len() && socket.is_empty_after_short_read();
+            let is_drained =
+                kept + received < self.input.len() && socket.is_empty_after_short_read();
             let now = Instant::now();
             let filled = kept + received;
             let has_sent_waitaof = self.lanes[index].scanner.is_before_waitaof();

@@ -106,8 +106,9 @@ pub struct Sampler {
 impl Sampler {
     /// Creates a sampler with the seed, keys and operations of `plan`.
     pub fn new(plan: &Plan, shape: &Shape) -> Self {
-        let shares_or =
-            |shares: &Option<Shares>, default| shares.clone().map_or(vec![(default, 1.0)], |it| it.0);
+        let shares_or = |shares: &Option<Shares>, default| {
+            shares.clone().map_or(vec![(default, 1.0)], |it| it.0)
+        };
 
         // Sizes and TTLs are independent, so a combination's weight is the product of their shares.
         let mut kinds = Vec::new();

@@ -56,7 +56,10 @@ where
         // Every address has been tried and has failed.
         if in_flight.is_empty() {
             failed.sort_by_key(|(index, _)| *index);
-            return Err(failed.into_iter().map(|(index, error)| (addresses[index], error)).collect());
+            return Err(failed
+                .into_iter()
+                .map(|(index, error)| (addresses[index], error))
+                .collect());
         }
         tokio::select! {
             biased;

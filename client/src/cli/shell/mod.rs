@@ -59,7 +59,8 @@ fn run_lines(
     let mut is_stdout_closed = false;
     let mut session = Session::new();
     loop {
-        is_stdout_closed |= unless_closed(executor.console.stdout.flush().map_err(Stop::Io))?.is_none();
+        is_stdout_closed |=
+            unless_closed(executor.console.stdout.flush().map_err(Stop::Io))?.is_none();
         let Some(line) = next_line(&prompt_text(&executor.database, &session))? else { break };
         let typed = line.trim_ascii();
         let line = &with_lower_case_command(typed)[..];

@@ -97,7 +97,9 @@ impl Survey {
                  {stream}"
             )
         }));
-        if let Some(free_space) = MemoryStats::of(to).await?.room().filter(|free_space| *free_space < bytes) {
+        if let Some(free_space) =
+            MemoryStats::of(to).await?.room().filter(|free_space| *free_space < bytes)
+        {
             let free_space = size_text(free_space);
             problems.push(format!(
                 "the cluster has space for only {free_space}; raise its memory limit (-m)"
@@ -110,7 +112,8 @@ impl Survey {
         // Test the write permission on the smallest and largest key. The conditions contradict
         // each other, so nothing is deleted.
         for key in ends.iter().flatten() {
-            let unsatisfiable = Transaction::new().when([Condition::exists(key), Condition::missing(key)]);
+            let unsatisfiable =
+                Transaction::new().when([Condition::exists(key), Condition::missing(key)]);
             match to.transact(&unsatisfiable.then([Op::delete(key)])).await.map_err(Error::from) {
                 Ok(_) => continue,
                 Err(error) if !error.is_refusal() => return Err(error.into()),
@@ -212,7 +215,8 @@ pub(super) async fn compare_settings(
     let settings = to.stats("settings").await?;
     let setting = |wanted| settings.iter().find(|(name, _)| name == wanted).map(|it| &*it.1);
     let max_clients = setting("maxconns").and_then(|max_clients| max_clients.parse::<u64>().ok());
-    if let Some((clients, max_clients)) = info.number("connected_clients").zip(max_clients).filter(|(a, b)| a > b)
+    if let Some((clients, max_clients)) =
+        info.number("connected_clients").zip(max_clients).filter(|(a, b)| a > b)
     {
         problems.push(format!(
             "it has {clients} clients, but a node accepts only {max_clients}: raise \

@@ -103,14 +103,19 @@ impl Comparer<'_> {
         let [theirs, ours] = [&wanted.digest, &found.digest];
         if theirs.sum != ours.sum
             || theirs.outliving(soon_ms).any(|(field, _)| !ours.expiring.contains_key(field))
-            || ours.outliving(to_stored(soon_ms)).any(|(field, _)| !theirs.expiring.contains_key(field))
+            || ours
+                .outliving(to_stored(soon_ms))
+                .any(|(field, _)| !theirs.expiring.contains_key(field))
         {
             return Some("has a different value");
         }
 
         // Find the largest difference between expiry times, of the key or of any hash field.
-        let key_gap_ms =
-            wanted.last.expires_ms.map_or(0, to_stored).abs_diff(found.last.expires_ms.unwrap_or(0));
+        let key_gap_ms = wanted
+            .last
+            .expires_ms
+            .map_or(0, to_stored)
+            .abs_diff(found.last.expires_ms.unwrap_or(0));
         let gap =
             |(field, at_ms): (_, &u64)| Some(ours.expiring.get(field)?.abs_diff(to_stored(*at_ms)));
         let gap_ms = theirs.expiring.iter().filter_map(gap).fold(key_gap_ms, u64::max);

@@ -114,7 +114,8 @@ impl Source {
         progress: impl Fn(u64) + Clone + Send + 'static,
     ) -> Result<Report, CopyError> {
         let limit = Limit::of(to).await?;
-        let policy = if keep || self.is_cluster_node() { ExtraKeys::Ignore } else { self.extra_keys };
+        let policy =
+            if keep || self.is_cluster_node() { ExtraKeys::Ignore } else { self.extra_keys };
         let mut sweeper = Sweeper::begin(to, &self.name, self.reader.only, policy).await?;
         let (out, wholes) = Outlet::new(Purpose::Copy);
         let copying = async {

@@ -141,7 +141,8 @@ impl Pages<'_> {
                 Err(stop) => return Err(stop),
                 // The contents are consistent if they came in one reply or match the last pass.
                 Ok(())
-                    if pass.requests == 1 || previous_digest.as_ref().is_some_and(|it| pass.repeats(it)) =>
+                    if pass.requests == 1
+                        || previous_digest.as_ref().is_some_and(|it| pass.repeats(it)) =>
                 {
                     return Ok(pass.gathered);
                 }

@@ -60,7 +60,9 @@ impl Address {
         let input = text.trim();
         if let Some((_, host_port)) = input.rsplit_once('@') {
             // The text before the `@` may be a password, so leave it out of the error.
-            return Err(format!("`...@{host_port}` has a user, which only a redis:// URL may have"));
+            return Err(format!(
+                "`...@{host_port}` has a user, which only a redis:// URL may have"
+            ));
         }
         let host_port = match input.split_once("://") {
             Some((scheme, _)) if !schemes.iter().any(|it| it.eq_ignore_ascii_case(scheme)) => {
@@ -160,8 +162,8 @@ pub fn list(mut text: &str) -> impl Iterator<Item = &str> {
         // password may contain separators.
         let url = text.split_once("://").filter(|(scheme, _)| !scheme.contains(separates));
         let host_start = url.map_or(0, |(_, rest)| text.len() - rest.len() + login_bytes(rest));
-        let (item, rest) =
-            text.split_at(text[host_start..].find(separates).map_or(text.len(), |at| host_start + at));
+        let (item, rest) = text
+            .split_at(text[host_start..].find(separates).map_or(text.len(), |at| host_start + at));
         text = rest;
         Some(item).filter(|item| !item.is_empty())
     })

@@ -193,7 +193,9 @@ fn splice_leaf(node: &mut Node, ranks: Range<usize>, new: &Inserted<'_>) -> Vec<
         _ if used.max(used - removed.len() + inserted.len()) <= FULL_BYTES => {
             let old = front.len()..front.len() + removed.len();
             node.totals = node.totals.minus(Totals::of(removed)).plus(Totals::of(inserted));
-            let Body::Leaf(leaf, stride) = &mut node.body else { unreachable!("a large entry exceeds FULL_BYTES") };
+            let Body::Leaf(leaf, stride) = &mut node.body else {
+                unreachable!("a large entry exceeds FULL_BYTES")
+            };
             *stride = stride.filter(|old| inserted.is_empty() || stride_of(inserted) == Some(*old));
             leaf::replace(leaf, used, old, inserted);
             node.first = first_prefix(leaf);

@@ -109,7 +109,10 @@ impl Translator {
             _ => {
                 // `MOVE` and `COPY` may involve two databases, of which only one may be followed.
                 // Moving a key out of the followed database is a deletion.
-                let commands = match (follows_selected_db, destination(&args).map_or(follows_selected_db, is_followed)) {
+                let commands = match (
+                    follows_selected_db,
+                    destination(&args).map_or(follows_selected_db, is_followed),
+                ) {
                     (true, true) => rewrite(args, now_ms).ok_or_else(unsupported)?,
                     (true, false) if name == b"move" => vec![join(&[b"del", &args[1]], &[])],
                     (_, false) => return Ok(Vec::new()),

@@ -337,8 +337,7 @@ impl Spec {
     #[cold]
     fn add_reads(&self, args: &[Bytes], footprint: &mut Footprint) {
         if self.access == Access::Read {
-            self.keys_of(args.iter().map(|arg| &arg[..]))
-                .for_each(|key| footprint.add_read(key));
+            self.keys_of(args.iter().map(|arg| &arg[..])).for_each(|key| footprint.add_read(key));
         }
     }
 

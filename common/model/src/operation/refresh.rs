@@ -95,7 +95,8 @@ impl<B: AsRef<[u8]>> Refresh<B> {
         });
         let wins = !old.marks.claimed && (old.marks.stale || expires_soon);
         let marks = Marks { claimed: old.marks.claimed || wins, ..old.marks };
-        let new_deadline_ms = self.exptime.map_or(old.deadline_ms, |exptime| deadline_ms(exptime, stamp));
+        let new_deadline_ms =
+            self.exptime.map_or(old.deadline_ms, |exptime| deadline_ms(exptime, stamp));
         let change = match (new_deadline_ms, marks) == (old.deadline_ms, old.marks) {
             true => Change::Keep,
             false => Change::Mark { deadline_ms: new_deadline_ms, marks },

@@ -96,7 +96,13 @@ impl Sampler {
             }
         } else if let Request::Write { operation, .. } = request {
             let description = operation.describe();
-            self.add(description.key.into_iter().chain(packed_keys(description.keys)).map(|key| (0, key)));
+            self.add(
+                description
+                    .key
+                    .into_iter()
+                    .chain(packed_keys(description.keys))
+                    .map(|key| (0, key)),
+            );
         } else {
             self.add(request.keys_to_read().map(|key| (0, key)));
         }

@@ -113,7 +113,8 @@ pub(super) fn parse(
     words: Words<'_>,
 ) -> Option<Result<(Vec<Bytes>, Demand), Reply>> {
     let spec = Spec::of(words)?;
-    let is_huge = words.len() > 3 * MAX_AWAITED_KEYS || transaction.body().len() > 2 * MAX_AWAITED_BYTES;
+    let is_huge =
+        words.len() > 3 * MAX_AWAITED_KEYS || transaction.body().len() > 2 * MAX_AWAITED_BYTES;
     if is_huge
         || spec.keys_of(words).count() > MAX_AWAITED_KEYS
         || spec.keys_of(words).map(<[u8]>::len).sum::<usize>() > MAX_AWAITED_BYTES

@@ -170,16 +170,17 @@ impl Change {
 
     /// Describes the change as the equivalent commands, omitting password hashes.
     pub fn in_words(&self) -> String {
-        let commands = self.values.iter().map(|(name, value)| match (name.strip_prefix(USER), value) {
-            (Some(user), Some(value)) if value.is_empty() || value == DELETED_USER => {
-                format!("user remove {user}")
-            }
-            (Some(user), Some(_)) => format!("user set {user}"),
-            (_, None) if name == SWITCHOVER => "end of the switchover".to_owned(),
-            (_, Some(to)) if name == SWITCHOVER => format!("switchover {to}"),
-            (_, None) => format!("config unset {name}"),
-            (None, Some(value)) => format!("config set {name} {}", catalog::show(name, value)),
-        });
+        let commands =
+            self.values.iter().map(|(name, value)| match (name.strip_prefix(USER), value) {
+                (Some(user), Some(value)) if value.is_empty() || value == DELETED_USER => {
+                    format!("user remove {user}")
+                }
+                (Some(user), Some(_)) => format!("user set {user}"),
+                (_, None) if name == SWITCHOVER => "end of the switchover".to_owned(),
+                (_, Some(to)) if name == SWITCHOVER => format!("switchover {to}"),
+                (_, None) => format!("config unset {name}"),
+                (None, Some(value)) => format!("config set {name} {}", catalog::show(name, value)),
+            });
         commands.collect::<Vec<_>>().join(", ").replace(char::is_control, " ")
     }
 }
@@ -243,7 +244,9 @@ impl ClusterSettings {
             .iter()
             .filter(|(name, it)| it.value.starts_with(ACL_USER) && self.entry(name).is_none());
         let changed = changed.map(|(name, entry)| (name.clone(), Some(entry.value.clone())));
-        let values = changed.chain(removed_users.map(|(name, _)| (name.clone(), Some(String::new())))).collect();
+        let values = changed
+            .chain(removed_users.map(|(name, _)| (name.clone(), Some(String::new()))))
+            .collect();
         Change { source: Source::client(), values }
     }
 
@@ -320,7 +323,8 @@ impl ClusterSettings {
         // Setting either of these options changes behavior even if the value equals the default.
         let unset = [MAX_ITEM_SIZE, DEAD_AFTER].into_iter().filter(|it| self.entry(it).is_none());
         let given = unset.filter_map(|name| options.get_key_value(name));
-        let candidates = self.differing(options).chain(given).filter(|(it, _)| !self.is_by_operator(it));
+        let candidates =
+            self.differing(options).chain(given).filter(|(it, _)| !self.is_by_operator(it));
         candidates.map(|(name, value)| (name.clone(), value.clone())).collect()
     }
 

@@ -168,7 +168,8 @@ impl ClusterSettings {
             |name: &str| adopted.get(name).filter(|_| self.is_restored()).map_or("", |it| it);
         // After a restore, the users given at the first start replace the backup's users of the
         // same names.
-        let replaced = definitions(first_start_value(AUTH_FILE), RedisConf(first_start_value(REDIS_CONF)));
+        let replaced =
+            definitions(first_start_value(AUTH_FILE), RedisConf(first_start_value(REDIS_CONF)));
 
         // Drop the backup's redis.conf rules for those users, because the rules would take
         // precedence over the new users file.

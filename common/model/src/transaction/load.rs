@@ -48,11 +48,12 @@ impl SnapshotPart {
         for _ in 0..SECTIONS {
             match snapshot.section().map_err(|error| error.to_string())? {
                 Some(Section::Key(key)) => {
-                    let is_stored = load_key(&mut draft, snapshot, &key, holds).map_err(|reason| {
-                        let name = key.name.as_deref().unwrap_or_default();
-                        let name = name[..name.len().min(SHOWN_BYTES)].escape_ascii();
-                        format!("the key `{name}` in database {}: {reason}", key.db)
-                    })?;
+                    let is_stored =
+                        load_key(&mut draft, snapshot, &key, holds).map_err(|reason| {
+                            let name = key.name.as_deref().unwrap_or_default();
+                            let name = name[..name.len().min(SHOWN_BYTES)].escape_ascii();
+                            format!("the key `{name}` in database {}: {reason}", key.db)
+                        })?;
                     part.keys += u64::from(is_stored);
                 }
                 Some(other) => part.others.push(other),

@@ -601,7 +601,12 @@ impl Transaction {
 
 /// Returns whether a format 3 program would reject a transaction of this size as malformed.
 #[inline]
-fn exceeds_format_3(commands: usize, arg_count: usize, bytes: usize, max_value_bytes: usize) -> bool {
+fn exceeds_format_3(
+    commands: usize,
+    arg_count: usize,
+    bytes: usize,
+    max_value_bytes: usize,
+) -> bool {
     commands > 10_000
         || arg_count > 100_000
         || (bytes > 4 << 20 && bytes - (64 << 10) > Sizes::of(max_value_bytes, TRANSACTIONS).item)

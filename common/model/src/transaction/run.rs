@@ -227,13 +227,14 @@ impl Transaction {
 
             // Keep the popped elements until the reply is known to have reached the client.
             if self.delivery_tag != 0 {
-                commands::keep_unacked(draft, self.delivery_tag, &args, &reply)
-                    .map_err(Aborted)?;
+                commands::keep_unacked(draft, self.delivery_tag, &args, &reply).map_err(Aborted)?;
             }
             draft.within_limits()?;
             total_reply_bytes += reply.bytes();
             match shape {
-                _ if total_reply_bytes > draft.budget().reply_bytes => return Err(Aborted(REPLY_TOO_LARGE)),
+                _ if total_reply_bytes > draft.budget().reply_bytes => {
+                    return Err(Aborted(REPLY_TOO_LARGE));
+                }
                 _ if self.needs.interpreter && interpreter.has_exceeded() => {
                     return Err(Aborted(reply));
                 }

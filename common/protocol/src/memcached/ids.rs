@@ -110,9 +110,7 @@ pub(super) fn token(word: &[u8]) -> Option<WriteIds> {
     let done_below = number(parts.next()?, 10)?;
     let is_valid = parts.next().is_none()
         && (1..SEQUENCE_END).contains(&first_sequence)
-        && first_sequence
-            .checked_sub(done_below)
-            .is_some_and(|gap| gap < MAX_UNANSWERED_WRITES);
+        && first_sequence.checked_sub(done_below).is_some_and(|gap| gap < MAX_UNANSWERED_WRITES);
     is_valid.then_some(WriteIds { session, first_sequence, done_below, again })
 }
 

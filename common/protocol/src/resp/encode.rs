@@ -69,7 +69,9 @@ pub(crate) fn encode(request: &Request, response: Response<'_>, out: &mut Replie
         | Response::Servers(_)
         | Response::Voters { .. }
         | Response::Unsupported
-        | Response::BadArguments => debug_assert!(false, "RESP cannot encode the response to {request:?}"),
+        | Response::BadArguments => {
+            debug_assert!(false, "RESP cannot encode the response to {request:?}")
+        }
     }
 }
 

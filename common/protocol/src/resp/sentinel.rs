@@ -142,8 +142,10 @@ impl SentinelView {
             shard.replicas.len(),
             self.others.len() + 1
         );
-        let is_requested = |name: &str| sections.iter().any(|it| it.eq_ignore_ascii_case(name.as_bytes()));
-        let wants_all = sections.is_empty() || ["all", "default", "everything"].into_iter().any(is_requested);
+        let is_requested =
+            |name: &str| sections.iter().any(|it| it.eq_ignore_ascii_case(name.as_bytes()));
+        let wants_all =
+            sections.is_empty() || ["all", "default", "everything"].into_iter().any(is_requested);
         let all = [("server", server), ("sentinel", sentinel)].into_iter();
         let wanted = all.filter(|(name, _)| wants_all || is_requested(name)).map(|(_, text)| text);
         Reply::Text(wanted.collect::<Vec<_>>().join("\r\n").into())

@@ -173,7 +173,8 @@ impl Xread {
         let events = |stream| self.events_of(stream, polled.events());
 
         // Select the streams that have events or need a bookmark, each with its event count.
-        let mut to_report: Vec<_> = self.streams.iter().map(|it| (it, events(it).count())).collect();
+        let mut to_report: Vec<_> =
+            self.streams.iter().map(|it| (it, events(it).count())).collect();
         let has_events = to_report.iter().any(|(_, count)| *count > 0);
         to_report.retain(|(stream, count)| {
             let is_at_risk = polled.is_current && stream.after() < polled.at_risk_before;

@@ -96,8 +96,11 @@ pub fn save_final(data_dir: &DataDir, has_run: bool) -> CommandResult {
     if let Some(appendonly) = RedisConf(&directives).saved().get("appendonly") {
         ledger.layout.appendonly = appendonly == "yes";
     }
-    match write(&mut ledger, &server, if keeps_file { FinalSave::Never } else { shutdown::final_save() })
-    {
+    match write(
+        &mut ledger,
+        &server,
+        if keeps_file { FinalSave::Never } else { shutdown::final_save() },
+    ) {
         Err(error) if !is_expected => {
             complain!("store: warning: no files are written for Redis: {error:#}");
         }

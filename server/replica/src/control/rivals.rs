@@ -189,7 +189,8 @@ impl RivalsHandler<'_> {
         for rival in unrecorded {
             merge(&mut all, rival.clone());
         }
-        let json = serde_json::to_string(&all).expect("a list of stopped rivals always serializes to JSON");
+        let json = serde_json::to_string(&all)
+            .expect("a list of stopped rivals always serializes to JSON");
         let change = Change::of(Source::Membership, STOPPED_RIVALS, Some(json));
         if self.driver.local.configure(now, &change).is_ok() {
             tracing::error!(rivals = ?all, "a rival cluster has yielded to this one: see `store status`");

@@ -300,7 +300,9 @@ impl SettingsHandler<'_> {
         self.take_settings(now, Arc::default(), true, devices);
         let InForce { settings, leading, .. } = &mut self.in_force;
         for (peer, heard) in &mut leading.heard {
-            if !heard.is_answered && heard.confirmed.is_none_or(|version| version < settings.version()) {
+            if !heard.is_answered
+                && heard.confirmed.is_none_or(|version| version < settings.version())
+            {
                 let settings = Box::new(ClusterSettings::clone(settings));
                 tell_peer(*peer, &ToPeer::Settings { settings }, devices);
             }
@@ -371,7 +373,9 @@ impl SettingsHandler<'_> {
     /// Lowers the desired number of voters by one after an operator has removed a voter.
     pub(super) fn want_fewer_voters(&mut self, now: Now) {
         let remaining = self.driver.node().membership().voters().count();
-        if let Some(wanted) = self.in_force.settings.get::<usize>(VOTERS).filter(|it| *it > remaining) {
+        if let Some(wanted) =
+            self.in_force.settings.get::<usize>(VOTERS).filter(|it| *it > remaining)
+        {
             let change = Change::of(Source::Membership, VOTERS, Some((wanted - 1).to_string()));
             // If this fails, `store status` explains how to accept the lower number.
             let _ = self.propose(now, &change);

@@ -219,7 +219,8 @@ fn next(bytes: &[u8], from: usize, is_match: impl Fn(usize) -> bool) -> Option<u
         // Skip runs of zeros, because no record has kind 0.
         if !is_zero(&bytes[kind_at..end]) {
             let plausible = |at: &usize| (1..=LAST_KIND).contains(&bytes[at + KIND_AT]);
-            let found = (kind_at - KIND_AT..end - KIND_AT).filter(plausible).find(|at| is_match(*at));
+            let found =
+                (kind_at - KIND_AT..end - KIND_AT).filter(plausible).find(|at| is_match(*at));
             if found.is_some() {
                 return found;
             }

@@ -155,7 +155,8 @@ impl Replay {
         let may_hide_change = other_bytes.is_none_or(|other_bytes| other_bytes >= CHANGE_BYTES);
         if may_hide_change && !open.kind.is_some_and(is_harmless) {
             self.end_stretch();
-            let max_hidden = if open.kind.is_some_and(is_entry) { 1 } else { open.bytes / CHANGE_BYTES };
+            let max_hidden =
+                if open.kind.is_some_and(is_entry) { 1 } else { open.bytes / CHANGE_BYTES };
             self.hidden = self.hidden.saturating_add(max_hidden as u64);
         }
         Ok(())

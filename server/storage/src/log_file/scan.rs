@@ -239,8 +239,10 @@ pub(super) fn scan_taking(
     let needed = replay.first_segment.max(first)..next_number;
     let has_intact_header = |opening: &&Opening| matches!(opening.header, HeaderFound::Good(_));
     let spare = openings.get(&next_number).filter(has_intact_header).and_then(Opening::segment);
-    let is_leftover = |number: &u64| !needed.contains(number) && (spare.is_none() || *number != next_number);
-    let leftovers = listing.segments.iter().filter(|(number, _)| is_leftover(number)).cloned().collect();
+    let is_leftover =
+        |number: &u64| !needed.contains(number) && (spare.is_none() || *number != next_number);
+    let leftovers =
+        listing.segments.iter().filter(|(number, _)| is_leftover(number)).cloned().collect();
     let scan = LogScan {
         hard_state: replay.promise.hard_state,
         hard_state_certain: replay.promise_certain,

@@ -38,10 +38,7 @@ pub(super) struct Yard {
 #[derive(Debug)]
 enum Task {
     /// Prepare segment `number` with at least `capacity` bytes.
-    Make {
-        number: u64,
-        capacity: usize,
-    },
+    Make { number: u64, capacity: usize },
     /// Change the full segment size.
     Resize(usize),
     /// Remove these segments.

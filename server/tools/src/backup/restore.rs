@@ -331,7 +331,9 @@ impl Survivor {
     pub fn last(&self) -> Position {
         let Restored { snapshot, entries, .. } = &self.recovery.restored;
         let snapshot_position = Position { index: snapshot.index, term: snapshot.term };
-        entries.last().map_or(snapshot_position, |entry| Position { index: entry.index, term: entry.term })
+        entries
+            .last()
+            .map_or(snapshot_position, |entry| Position { index: entry.index, term: entry.term })
     }
 
     /// Returns the highest index that the server knows to be committed.

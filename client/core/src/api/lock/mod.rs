@@ -284,7 +284,8 @@ impl Contender {
                 Ok(Some(lock)) => return Ok(lock),
                 Ok(None) => has_reached_store = true,
                 // The outage may be temporary, so keep waiting.
-                Err(Error::Unreachable { .. } | Error::OutcomeUnknown { .. }) if has_reached_store => {}
+                Err(Error::Unreachable { .. } | Error::OutcomeUnknown { .. })
+                    if has_reached_store => {}
                 Err(error) => return Err(error),
             }
             self.lookout.wait(&mut self.queue).await;
@@ -316,7 +317,7 @@ impl Contender {
         if let Some(held) = held {
             self.holder = holder_of(held);
         }
-        
+
         // A client that will not wait any longer may take a free lock out of turn, because the
         // clients ahead of it may be dead.
         self.is_early = !self.queue.is_my_turn(held.is_none(), queue);

@@ -38,8 +38,7 @@ impl Unit {
     pub(super) fn decode(mut bytes: &[u8]) -> Option<Unit> {
         let mut unit = Unit { offset: take_number(&mut bytes)?, commands: Vec::new() };
         while let Some(db) = bytes.split_off_first() {
-            let args =
-                (0..take_number(&mut bytes)?).map(|_| take_bytes(&mut bytes).map(Vec::from));
+            let args = (0..take_number(&mut bytes)?).map(|_| take_bytes(&mut bytes).map(Vec::from));
             unit.commands.push((*db, args.collect::<Option<_>>()?));
         }
         Some(unit)

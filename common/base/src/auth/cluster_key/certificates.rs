@@ -99,7 +99,11 @@ impl Certificates {
             Err(rustls::Error::InvalidCertificate(reason)) => pki::explain(&reason, Usage::Client),
             Err(error) => error.to_string(),
         };
-        Err(format!("{} would be refused by {}: {reason}", cert.path().display(), ca.path().display()))
+        Err(format!(
+            "{} would be refused by {}: {reason}",
+            cert.path().display(),
+            ca.path().display()
+        ))
     }
 
     fn check(&self, chain: &[CertificateDer<'_>], at: UnixTime) -> Result<(), rustls::Error> {

@@ -51,7 +51,9 @@ pub fn subject<'a>(channel: &'a [u8], payload: &'a [u8]) -> &'a [u8] {
         let rest = channel.strip_prefix(start)?;
         rest[rest.iter().take_while(|byte| byte.is_ascii_digit()).count()..].strip_prefix(b"__:")
     };
-    after_header(b"__keyspace@").or_else(|| after_header(b"__keyevent@").map(|_| payload)).unwrap_or(channel)
+    after_header(b"__keyspace@")
+        .or_else(|| after_header(b"__keyevent@").map(|_| payload))
+        .unwrap_or(channel)
 }
 
 // Keyspace notifications. Each command emits its events in the same order as Redis, and only once

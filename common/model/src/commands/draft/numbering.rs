@@ -126,7 +126,8 @@ impl Numbering {
         let locks = self.0.as_ref().map_or(0, |swapped| swapped.locks.len() as i64);
         let gained_locks = locks * (i64::from(db == 0) - i64::from(origin == 0));
         let Size { items, expiring, bytes } = source.size(origin);
-        let [items, expiring] = [items, expiring].map(|count| count.saturating_add_signed(gained_locks));
+        let [items, expiring] =
+            [items, expiring].map(|count| count.saturating_add_signed(gained_locks));
         Size { items, expiring, bytes }
     }
 

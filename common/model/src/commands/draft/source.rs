@@ -331,8 +331,10 @@ impl Baseline {
     pub fn since<'a>(&self, mut counters: Vec<(&'a str, u64)>) -> Vec<(&'a str, u64)> {
         let at_reset = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         for (name, number) in &mut counters {
-            let baseline =
-                at_reset.iter().find(|(total, _)| total == name).map_or(0, |(_, baseline)| *baseline);
+            let baseline = at_reset
+                .iter()
+                .find(|(total, _)| total == name)
+                .map_or(0, |(_, baseline)| *baseline);
             *number = number.saturating_sub(baseline);
         }
         counters

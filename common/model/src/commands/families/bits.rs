@@ -157,9 +157,9 @@ fn bitop(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
         name if is(name, "and") => (0xff, |output, input| {
             output.iter_mut().zip(input).for_each(|(output, input)| *output &= input);
         }),
-        name if is(name, "or") => {
-            (0, |output, input| output.iter_mut().zip(input).for_each(|(output, input)| *output |= input))
-        }
+        name if is(name, "or") => (0, |output, input| {
+            output.iter_mut().zip(input).for_each(|(output, input)| *output |= input)
+        }),
         name if is(name, "xor") => (0, xor),
         name if is(name, "not") && keys.len() == 1 => (0xff, xor),
         name if is(name, "not") => return Err(ONE_SOURCE),

@@ -259,10 +259,13 @@ fn register(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
         }
 
         // Apply the counts. A count of 0 removes the field.
-        let is_named = |kind: &TopicKind| counts.iter().any(|[kind_name, ..]| kind_name == kind.name());
+        let is_named =
+            |kind: &TopicKind| counts.iter().any(|[kind_name, ..]| kind_name == kind.name());
         for kind in TopicKind::ALL.into_iter().filter(is_named) {
             let mut table = draft.open::<Hash>(&subscriptions_key(port, kind))?;
-            for [_, field, count] in counts.iter().filter(|[kind_name, ..]| kind_name == kind.name()) {
+            for [_, field, count] in
+                counts.iter().filter(|[kind_name, ..]| kind_name == kind.name())
+            {
                 draft.step()?;
                 match count == "0" {
                     true => table.remove(field),

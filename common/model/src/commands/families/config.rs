@@ -151,7 +151,9 @@ fn config_set(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
 
 /// Returns the error for a `CONFIG SET` that failed because of the parameter `name`.
 pub fn failed(name: &str, reason: &str) -> Reply {
-    Reply::error(format!("ERR CONFIG SET failed (possibly related to argument '{name}') - {reason}"))
+    Reply::error(format!(
+        "ERR CONFIG SET failed (possibly related to argument '{name}') - {reason}"
+    ))
 }
 
 /// Returns the setting and value that must be written to change a parameter from `old` to `new`, or
@@ -189,7 +191,8 @@ fn change(
         if asks_for_file && name == "appendonly" {
             draft.facts().saves.turn_aof_on();
         }
-        let value = directive.updated(draft.settings().parameter(name), &directive.syntax.check(&[new])?);
+        let value =
+            directive.updated(draft.settings().parameter(name), &directive.syntax.check(&[new])?);
         let is_new = draft.settings().parameter(name) != Some(&value);
         return Ok(is_new.then(|| (format!("{BY_CLIENT}{name}"), value)));
     };
@@ -201,7 +204,8 @@ fn change(
     if let Some(policy) = value.parse::<EvictionPolicy>().ok().filter(|_| setting == EVICT) {
         value = policy.in_format(draft.version()).to_string();
     }
-    let old_value_is = |value: &str| matches!(setting_for(name, old), Some((_, Ok(old))) if old == value);
+    let old_value_is =
+        |value: &str| matches!(setting_for(name, old), Some((_, Ok(old))) if old == value);
     let client_may_change = match draft.setting(setting) {
         // Without an entry, any non-default value must come from this server's options.
         None => old_value_is(default_of(setting)),

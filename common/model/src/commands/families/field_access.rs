@@ -118,9 +118,7 @@ impl Fate {
 /// rest.
 fn counted(args: &[Bytes], width: usize) -> Result<(&[Bytes], &[Bytes]), Reply> {
     let count = usize::try_from(number(&args[0])?).ok().filter(|count| *count > 0);
-    count
-        .and_then(|count| args[1..].split_at_checked(count.checked_mul(width)?))
-        .ok_or(WRONG_COUNT)
+    count.and_then(|count| args[1..].split_at_checked(count.checked_mul(width)?)).ok_or(WRONG_COUNT)
 }
 
 /// Reads the values of `fields` and then applies `action` to each. Also returns whether any field

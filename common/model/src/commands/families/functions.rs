@@ -94,7 +94,11 @@ fn load(draft: &mut Draft<'_>, interpreter: &mut dyn Interpreter, args: &[Bytes]
 }
 
 /// `FUNCTION LOAD [REPLACE] code`
-fn load_library(draft: &mut Draft<'_>, interpreter: &mut dyn Interpreter, args: &[Bytes]) -> Answer {
+fn load_library(
+    draft: &mut Draft<'_>,
+    interpreter: &mut dyn Interpreter,
+    args: &[Bytes],
+) -> Answer {
     let options = &args[2..args.len() - 1];
     if let Some(unknown) = options.iter().find(|option| !is(option, "replace")) {
         return Err(quoting("ERR Unknown option given: ", unknown, ""));
@@ -123,7 +127,11 @@ fn restore(draft: &mut Draft<'_>, interpreter: &mut dyn Interpreter, args: &[Byt
 }
 
 /// `FUNCTION RESTORE payload [APPEND | REPLACE | FLUSH]`
-fn restore_libraries(draft: &mut Draft<'_>, interpreter: &mut dyn Interpreter, args: &[Bytes]) -> Answer {
+fn restore_libraries(
+    draft: &mut Draft<'_>,
+    interpreter: &mut dyn Interpreter,
+    args: &[Bytes],
+) -> Answer {
     const WRONG_POLICY: Reply = Reply::fixed_error(
         "ERR Wrong restore policy given, value should be either FLUSH, APPEND or REPLACE.",
     );
@@ -281,11 +289,7 @@ fn check_rights(draft: &Draft<'_>) -> Result<(), Reply> {
 
 fn check_length(args: &[Bytes], max: usize) -> Result<(), Reply> {
     const WRONG: &str = "ERR unknown subcommand or wrong number of arguments for '";
-    if args.len() > max {
-        Err(quoting(WRONG, &args[1], "'. Try FUNCTION HELP."))
-    } else {
-        Ok(())
-    }
+    if args.len() > max { Err(quoting(WRONG, &args[1], "'. Try FUNCTION HELP.")) } else { Ok(()) }
 }
 
 fn map(fields: impl IntoIterator<Item = (&'static str, Reply)>) -> Reply {

@@ -145,7 +145,8 @@ fn search(draft: &mut Draft<'_>, args: &[Bytes], form: Form, may_store: bool) ->
     let query = Query::parse(draft, &set, args, form, may_store)?;
     let count = query.count.unwrap_or(usize::MAX);
     let scan_limit = if query.takes_any { count } else { usize::MAX };
-    let mut found = query.area().map_or(Ok(Vec::new()), |area| find(draft, &set, &area, scan_limit))?;
+    let mut found =
+        query.area().map_or(Ok(Vec::new()), |area| find(draft, &set, &area, scan_limit))?;
 
     // `COUNT` without `ANY` implies `ASC`.
     let wants_nearest = query.count.is_some() && !query.takes_any;

@@ -131,8 +131,7 @@ fn options(mut args: &[Bytes]) -> Result<(bool, Unit), Reply> {
             // `IDLETIME` and `FREQ` are mutually exclusive, but either may be repeated.
             let found = USES.into_iter().find(|(name, ..)| is(option, name));
             let found = found.filter(|(name, ..)| usage_option.get_or_insert(*name) == name);
-            let ((_, max, error), arg) =
-                found.zip(args.split_off_first()).ok_or(SYNTAX_ERROR)?;
+            let ((_, max, error), arg) = found.zip(args.split_off_first()).ok_or(SYNTAX_ERROR)?;
             if !(0..=max).contains(&number(arg)?) {
                 return Err(Reply::fixed_error(error));
             }

@@ -131,7 +131,8 @@ fn scan(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
     loop {
         cursor = found.add_part(draft, cursor, &options)?;
         let has_enough = found.keys.len() >= options.count || found.bytes >= REPLY_PART_BYTES;
-        let is_at_work_limit = found.examined >= max_examined || draft.work_bytes() >= max_work_bytes;
+        let is_at_work_limit =
+            found.examined >= max_examined || draft.work_bytes() >= max_work_bytes;
         if cursor == 0 || has_enough || is_at_work_limit {
             return Ok(page(cursor, found.keys));
         }

@@ -296,9 +296,7 @@ fn sintercard(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
     let mut limit = 0;
     for option in options.chunks(2) {
         limit = match option {
-            [name, arg] if is(name, "limit") => {
-                count_from(0, arg, "ERR LIMIT can't be negative")?
-            }
+            [name, arg] if is(name, "limit") => count_from(0, arg, "ERR LIMIT can't be negative")?,
             _ => return Err(SYNTAX_ERROR),
         };
     }

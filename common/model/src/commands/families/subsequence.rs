@@ -112,13 +112,17 @@ fn table(first: &[u8], second: &[u8]) -> Vec<u8> {
     // `match_masks` gives the columns in which each byte value occurs.
     for (strip, columns) in second.chunks(64).enumerate() {
         let mut match_masks = [0_u64; 256];
-        columns.iter().enumerate().for_each(|(at, byte)| match_masks[usize::from(*byte)] |= 1 << at);
+        columns
+            .iter()
+            .enumerate()
+            .for_each(|(at, byte)| match_masks[usize::from(*byte)] |= 1 << at);
         let mut no_increase = u64::MAX;
         let width = columns.len().div_ceil(8);
         for ((byte, carry), row) in first.iter().zip(&mut carries).zip(table.chunks_mut(row_bytes))
         {
             let equal = match_masks[usize::from(*byte)];
-            let sum = u128::from(no_increase) + u128::from(no_increase & equal) + u128::from(*carry);
+            let sum =
+                u128::from(no_increase) + u128::from(no_increase & equal) + u128::from(*carry);
             (no_increase, *carry) = (sum as u64 | no_increase & !equal, sum >> 64 != 0);
             row[8 * strip..][..width].copy_from_slice(&(!no_increase).to_le_bytes()[..width]);
         }

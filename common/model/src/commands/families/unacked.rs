@@ -58,7 +58,8 @@ fn settle(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
     let unacked = open(draft)?;
 
     // A requeue may overtake its pop. Remember such tags, so that the late pop takes nothing.
-    let unknown_tags = requeued.iter().copied().filter(|tag| unacked.get(&tag.to_be_bytes()).is_none());
+    let unknown_tags =
+        requeued.iter().copied().filter(|tag| unacked.get(&tag.to_be_bytes()).is_none());
     withdrawn::note(draft, &Vec::from_iter(unknown_tags))?;
     drop(unacked);
     settle_pops(draft, &acked, &requeued).map(Reply::count)

@@ -118,7 +118,9 @@ pub(super) fn store(draft: &mut Draft<'_>, users: Vec<(String, Option<User>)>) -
     }
 
     // Deletions, and changes that do not increase the size, are allowed even above the limit.
-    if new_bytes > MAX_USERS_BYTES.max(old_bytes) && entries.iter().any(|it| it.1.starts_with(ACL_USER)) {
+    if new_bytes > MAX_USERS_BYTES.max(old_bytes)
+        && entries.iter().any(|it| it.1.starts_with(ACL_USER))
+    {
         return Err(Reply::fixed_error(
             "STORELIMIT the users would take more than 4 MiB, not executed: delete some",
         ));
@@ -134,7 +136,8 @@ pub(super) fn store(draft: &mut Draft<'_>, users: Vec<(String, Option<User>)>) -
 }
 
 fn setuser(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
-    let name = User::check_name(&args[2]).map_err(|reason| Reply::error(format!("ERR {reason}")))?;
+    let name =
+        User::check_name(&args[2]).map_err(|reason| Reply::error(format!("ERR {reason}")))?;
     let rules = || args[3..].iter().map(|arg| &arg[..]);
     let all_channels = draft.settings().gives_all_channels();
     let user = find(draft, name).unwrap_or_else(|| {
@@ -150,7 +153,9 @@ fn setuser(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
     let hashes = (salted * rules().filter(|it| it.starts_with(b"<")).count()).min(1 << 20);
     draft.spend(hashes * HASH_BYTES + RULE_BYTES * rules().map(<[u8]>::len).sum::<usize>())?;
     let user = user.with_rules(rules(), all_channels).map_err(|(rule, reason)| match reason {
-        Some(reason) => quoting("ERR Error in ACL SETUSER modifier '", &rule, &format!("': {reason}")),
+        Some(reason) => {
+            quoting("ERR Error in ACL SETUSER modifier '", &rule, &format!("': {reason}"))
+        }
         None => quoting("ERR Unmatched parenthesis in acl selector starting at '", &rule, "'."),
     })?;
     store(draft, vec![(name.to_owned(), Some(user))])
@@ -173,8 +178,9 @@ fn deluser(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
 fn load(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
     draft.spend(RULE_BYTES * args[1].len())?;
     let settings = draft.settings();
-    let mut new = parse_file(&args[1], settings.gives_all_channels())
-        .map_err(|reason| Reply::error(format!("ERR the ACL file, {reason}. No user was changed")))?;
+    let mut new = parse_file(&args[1], settings.gives_all_channels()).map_err(|reason| {
+        Reply::error(format!("ERR the ACL file, {reason}. No user was changed"))
+    })?;
     // As at startup, `nopass` does not disable authentication that is required by users defined
     // elsewhere.
     let has_other_logins = settings.has_file_of_users() || settings.added_users().next().is_some();

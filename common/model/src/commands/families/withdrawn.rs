@@ -31,7 +31,8 @@ pub(super) fn note(draft: &mut Draft<'_>, tags: &[u64]) -> Result<(), Reply> {
             draft.step()?;
             withdrawn.insert(&tag.to_be_bytes(), now_ms);
         }
-        let expired = withdrawn.count_below_score(now_ms - 2.0 * SESSION_TTL.as_millis() as f64, false);
+        let expired =
+            withdrawn.count_below_score(now_ms - 2.0 * SESSION_TTL.as_millis() as f64, false);
         let forgotten = expired.max(withdrawn.len().saturating_sub(MAX_TAGS));
         if forgotten > 0 {
             withdrawn.remove_range(0..forgotten);

@@ -52,7 +52,8 @@ impl Answer {
             Answer::Messages(answer) => Array(vec![Bulk(answer.encoded), Bulk(answer.cluster)]),
             Answer::Missed => MISSED,
             Answer::Changes(changes) => {
-                let mut parts = vec![Bulk(changes.encoded), id_reply(changes.through), Bulk(changes.log)];
+                let mut parts =
+                    vec![Bulk(changes.encoded), id_reply(changes.through), Bulk(changes.log)];
                 parts.extend(changes.newest.map(id_reply));
                 Array(parts)
             }

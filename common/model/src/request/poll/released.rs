@@ -74,8 +74,13 @@ impl Poll {
                 // release's.
                 let command =
                     transaction(0, &[MESSAGES.as_bytes(), port, after.to_string().as_bytes()])?;
-                Transaction::of_origin(*origin, command.body().clone(), command.form, command.max_value_bytes)
-                    .map_err(|_| MALFORMED)
+                Transaction::of_origin(
+                    *origin,
+                    command.body().clone(),
+                    command.form,
+                    command.max_value_bytes,
+                )
+                .map_err(|_| MALFORMED)
             }
             Poll::Changes(ChangesPoll { after: None }) => transaction(0, &[CHANGES.as_bytes()]),
             Poll::Changes(ChangesPoll { after: Some(after) }) => {

@@ -49,8 +49,9 @@ impl Syntax {
     pub fn check(self, values: &[&str]) -> Result<String, String> {
         use Syntax::*;
         let words = Vec::from_iter(values.iter().flat_map(|value| value.split_whitespace()));
-        let is_one_of =
-            |word: &str, keywords: &str| keywords.split(' ').any(|it| it.eq_ignore_ascii_case(word));
+        let is_one_of = |word: &str, keywords: &str| {
+            keywords.split(' ').any(|it| it.eq_ignore_ascii_case(word))
+        };
         let normalize =
             |word: &str| bytes(word).map_or_else(|| word.to_ascii_lowercase(), |it| it.to_string());
 
@@ -76,7 +77,9 @@ impl Syntax {
             {
                 format!("write whole numbers, {group} at a time")
             }
-            (ListOf(keywords), _) if !words.iter().all(|it| is_number(it) || is_one_of(it, keywords)) => {
+            (ListOf(keywords), _)
+                if !words.iter().all(|it| is_number(it) || is_one_of(it, keywords)) =>
+            {
                 "one of its values is not known".to_owned()
             }
             (Numbers(_) | ListOf(_) | List, _) => {

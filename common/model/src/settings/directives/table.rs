@@ -142,9 +142,13 @@ pub static ALL: &[Directive] = &[
     used("unixsocketperm", Text, "0", SAME).option("unix-mask"),
     used("user", List, "", ACLS).scope(File),
     refused("bind-source-addr", "", &["", "0"], "set the nodes' source address with --ip"),
-    refused("cluster-enabled", "no", &["no"], "enable the setting cluster-clients to serve Redis Cluster clients"),
-    refused("import-mode", "no", &["no"], "import data with `store migrate`")
-        .lenient(),
+    refused(
+        "cluster-enabled",
+        "no",
+        &["no"],
+        "enable the setting cluster-clients to serve Redis Cluster clients",
+    ),
+    refused("import-mode", "no", &["no"], "import data with `store migrate`").lenient(),
     refused("loadmodule", "", &[], "there are no modules").scope(File),
     refused(
         "locale-collate",
@@ -158,7 +162,12 @@ pub static ALL: &[Directive] = &[
     refused("sentinel", "", &[], "use --sentinel-port to serve Sentinel clients").scope(File),
     refused("socket-mark-id", "0", &["", "0"], "set the nodes' source address with --ip"),
     refused("tls-auth-clients-user", "off", &["off"], "users log in with passwords"),
-    refused("tls-ca-cert-dir", "", &[""], "put the CA certificates into one file and set tls-ca-cert-file"),
+    refused(
+        "tls-ca-cert-dir",
+        "",
+        &[""],
+        "put the CA certificates into one file and set tls-ca-cert-file",
+    ),
     refused("tls-ciphers", "", &[""], "the ciphers are AES-GCM and ChaCha20"),
     refused("tls-ciphersuites", "", &[""], "the ciphers are AES-GCM and ChaCha20"),
     refused("tls-key-file-pass", "", &[""], "use an unencrypted private key"),

@@ -201,7 +201,8 @@ impl Checkpoints {
         let is_backing_off = !has_shrunk
             && !self.is_urgent(driver, log)
             && self.failed.is_some_and(|at| elapsed(now, at) < RETRY_AFTER);
-        !is_backing_off && (due || self.renew || self.failed.is_some() || driver.saves().is_pending())
+        !is_backing_off
+            && (due || self.renew || self.failed.is_some() || driver.saves().is_pending())
     }
 
     /// Returns whether a checkpoint is still being written although the log has already grown by a

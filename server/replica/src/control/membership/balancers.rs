@@ -231,7 +231,8 @@ impl ListKeeper {
     /// has changed.
     fn handle_gone(&mut self, now: Duration, term: Term, client: SocketAddr) -> bool {
         let mut balancers = self.list.balancers.clone();
-        for lb in balancers.iter_mut().filter(|lb| lb.client == client && lb.state == LbState::Live) {
+        for lb in balancers.iter_mut().filter(|lb| lb.client == client && lb.state == LbState::Live)
+        {
             if now >= self.last_heard(now, lb) + GONE_AFTER {
                 lb.state = LbState::Silent;
             }
@@ -289,13 +290,17 @@ impl ListKeeper {
         }
 
         // A master on a standby's host loses that role once a live candidate exists elsewhere.
-        if balancers.iter().any(|lb| lb.may_be_master && lb.state == LbState::Live && !lb.is_standby) {
+        if balancers
+            .iter()
+            .any(|lb| lb.may_be_master && lb.state == LbState::Live && !lb.is_standby)
+        {
             balancers.iter_mut().for_each(|lb| lb.is_master &= !lb.is_standby);
         }
 
         // Choose a new master, avoiding standbys' hosts first and loopback addresses second.
         if !balancers.iter().any(|lb| lb.is_master) {
-            let fit = balancers.iter_mut().filter(|lb| lb.may_be_master && lb.state == LbState::Live);
+            let fit =
+                balancers.iter_mut().filter(|lb| lb.may_be_master && lb.state == LbState::Live);
             if let Some(next) = fit.min_by_key(|lb| (lb.is_standby, lb.client.ip().is_loopback())) {
                 next.is_master = true;
                 self.list.epoch += 1;

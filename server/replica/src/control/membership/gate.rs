@@ -109,7 +109,9 @@ impl Gate {
         let (server, folder, incarnations, disk) = match caller {
             Party::Member { cluster, .. } if *cluster != self.cluster => {
                 let own = self.cluster;
-                return refuse_for_now(format!("this server belongs to cluster {own}, not to {cluster}"));
+                return refuse_for_now(format!(
+                    "this server belongs to cluster {own}, not to {cluster}"
+                ));
             }
             // Releases with format 6 may connect before they have read their disk.
             Party::Member { disk: None, .. } => {
@@ -118,7 +120,9 @@ impl Gate {
             Party::Member { id, folder, incarnations, disk, .. } => {
                 (*id, folder, incarnations, disk)
             }
-            Party::Fresh { .. } => return refuse_for_now("the caller is not a member yet".to_owned()),
+            Party::Fresh { .. } => {
+                return refuse_for_now("the caller is not a member yet".to_owned());
+            }
             Party::LoadBalancer { .. } => {
                 return refuse_for_now("servers dial load balancers, not the reverse".to_owned());
             }

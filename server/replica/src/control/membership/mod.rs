@@ -327,7 +327,8 @@ fn gone(
             |peer: &&PeerStatus| is_voter(peer) == voter && !is_heard(now, peer, timeout(peer));
         peers.iter().filter(silent).min_by_key(|peer| peer.last_contact).map(|peer| peer.id)
     };
-    let voter = longest_silent(true).filter(|_| voters > MIN_VOTERS && live_count > (voters - 1) / 2);
+    let voter =
+        longest_silent(true).filter(|_| voters > MIN_VOTERS && live_count > (voters - 1) / 2);
     voter.or_else(|| longest_silent(false).filter(|_| live_count > voters / 2))
 }
 

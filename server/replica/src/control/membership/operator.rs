@@ -272,10 +272,15 @@ pub(super) fn few_voters(
         let why = format!("only {voters} server would vote: the next loss would stop the cluster");
         return Some(FewVoters::For(why));
     }
-    let is_remaining_voter = |peer: &&PeerStatus| peer.suffrage == Suffrage::Voter && peer.id != leaving;
+    let is_remaining_voter =
+        |peer: &&PeerStatus| peer.suffrage == Suffrage::Voter && peer.id != leaving;
     // Add one for the leader itself.
     let count = |check: fn(Now, &PeerStatus, Duration) -> bool| {
-        1 + peers.iter().filter(is_remaining_voter).filter(|peer| check(now, peer, HEARD_LATELY)).count()
+        1 + peers
+            .iter()
+            .filter(is_remaining_voter)
+            .filter(|peer| check(now, peer, HEARD_LATELY))
+            .count()
     };
     let alive = count(is_there);
     let heard = count(is_heard);

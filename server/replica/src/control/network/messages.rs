@@ -317,7 +317,8 @@ impl Forwarders {
     /// Sends a progress frame to all forwarders if there was progress since the last call.
     pub(crate) fn tell(&mut self, driver: &Driver, links: &mut impl Links) {
         let progress = driver.local.progress;
-        let has_progressed = std::mem::replace(&mut self.reported_progress_at, progress.at) != progress.at;
+        let has_progressed =
+            std::mem::replace(&mut self.reported_progress_at, progress.at) != progress.at;
         let is_syncing = std::mem::replace(&mut self.reported_syncing_at, progress.syncing_at)
             != progress.syncing_at;
         if !has_progressed && !is_syncing {

@@ -194,7 +194,8 @@ impl Driver {
 
             // An outdated transaction interrupts the batch. So does an unknown session, if the
             // batch is then handed back or retried (see `answer_applied`).
-            let is_interrupted = |job: &Job| job.has_outlived_its_session() || job.batch.needs_outcome();
+            let is_interrupted =
+                |job: &Job| job.has_outlived_its_session() || job.batch.needs_outcome();
             let is_decisive = number + 1 == bundle.len()
                 || applied == Applied::Outdated
                 || (applied == Applied::NoSession && job.as_deref().is_some_and(is_interrupted));
@@ -379,7 +380,8 @@ impl Driver {
             Results::Long => {
                 self.answer_reads(job, false);
                 self.local.telemetry.counts.add(Counted::CmdSet, job.is_at_write().into());
-                let reply = job.encoded_reply.take().expect("a long transaction's task stores its reply");
+                let reply =
+                    job.encoded_reply.take().expect("a long transaction's task stores its reply");
                 job.answer_encoded(*reply);
             }
         }

@@ -302,8 +302,10 @@ impl Driver {
             true => self.local.node.has_output_beside_batch(),
             false => self.local.node.has_output(),
         };
-        let others_have_output = || self.forwarding.has_output() || self.local.integrity.has_output();
-        !self.local.has_more_to_apply() && (core_has_output || others_have_output() || !self.executor.tasks.is_empty())
+        let others_have_output =
+            || self.forwarding.has_output() || self.local.integrity.has_output();
+        !self.local.has_more_to_apply()
+            && (core_has_output || others_have_output() || !self.executor.tasks.is_empty())
     }
 
     /// Ends the turn and records the background work that it did.

@@ -50,7 +50,8 @@ impl LocalState {
                  a file that each node gets with --auth-file"
             )));
         }
-        let change = serde_json::to_vec(change).expect("a settings change always serializes to JSON");
+        let change =
+            serde_json::to_vec(change).expect("a settings change always serializes to JSON");
         match self.propose_stamped(now, stamp, Action::Configure { change: &change }) {
             true => Ok(()),
             false => pending("takes no entries now"),
@@ -120,7 +121,8 @@ impl LocalState {
             return self.propose_stamped(now, stamp, Action::Clock);
         }
         let change = Change::of(Source::Membership, VOTE_OFFSET, value.map(|ms| ms.to_string()));
-        let change = serde_json::to_vec(&change).expect("a settings change always serializes to JSON");
+        let change =
+            serde_json::to_vec(&change).expect("a settings change always serializes to JSON");
         // Wait while a long write holds the write lock. `propose_stamped` would replace `stamp`
         // with that write's stamp, which has the old offset. The entry would then change the
         // setting without changing the offset.

@@ -69,7 +69,8 @@ impl Changes {
             self.table.select(|it| it.poll.after.is_none_or(has_news) || it.deadline <= due_by);
         let mut bytes = 0;
         for id in ready {
-            let Parked { job, poll, .. } = self.table.remove(id).expect("selected polls are parked");
+            let Parked { job, poll, .. } =
+                self.table.remove(id).expect("selected polls are parked");
             match answer(local, poll) {
                 Ok(changes) => {
                     bytes += changes.encoded.len();

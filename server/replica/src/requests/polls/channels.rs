@@ -95,7 +95,8 @@ impl Channels {
         let due_by = if local.node.is_leader() { now.mono_us } else { Time::MAX };
         let mut bytes = 0;
         for id in self.table.select(|it| it.poll < ring.newest() || it.deadline <= due_by) {
-            let Parked { job, poll: after, .. } = self.table.remove(id).expect("selected polls are parked");
+            let Parked { job, poll: after, .. } =
+                self.table.remove(id).expect("selected polls are parked");
             // This server has applied everything that was committed before the poll arrived. A
             // cursor beyond the applied index must therefore belong to a different log.
             let is_known = after.revision <= local.keystore.applied();

@@ -126,7 +126,8 @@ impl Task {
                 Piece::Fragment(fragment) => fragment.encode(&mut encoded),
             }
             let is_last = number as usize + 1 == parts.len();
-            let part = Part::new(number, is_last, &encoded).expect("an encoded piece is a valid part");
+            let part =
+                Part::new(number, is_last, &encoded).expect("an encoded piece is a valid part");
             payload(&Command::new(self.stamp, self.id.filter(|_| is_last), Action::Part(part)))
         };
         (0..).zip(&parts).map(entry).collect()

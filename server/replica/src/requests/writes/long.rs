@@ -65,20 +65,13 @@ struct Write {
 
 enum Stage {
     /// The task `number` is running on a thread. It is abandoned at `stalled_at`.
-    Running {
-        number: u64,
-        stalled_at: Duration,
-    },
+    Running { number: u64, stalled_at: Duration },
     /// The memory limit has refused the script's writes. The script runs again, so that it can
     /// catch that error.
     Refused,
     /// The remaining `entries` are being proposed. `was_refused` is set if Raft refused the last
     /// attempt.
-    Proposing {
-        entries: VecDeque<Payload>,
-        growth: u64,
-        was_refused: bool,
-    },
+    Proposing { entries: VecDeque<Payload>, growth: u64, was_refused: bool },
 }
 
 impl Write {

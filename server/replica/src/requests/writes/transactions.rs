@@ -417,8 +417,10 @@ impl Proposer<'_> {
     /// has not connected to that member yet, the batch waits briefly instead of being refused.
     fn await_upgrade(&self, now: Now, mut job: Box<Job>) -> Step {
         let mut members = self.local.node.membership().members.keys();
-        let may_be_upgraded = members.all(|member| self.local.versions.may_share(*member, TRANSACTIONS));
-        if job.attempt.is_exposed() || (may_be_upgraded && now.mono() + LAST_MOMENT < job.deadline) {
+        let may_be_upgraded =
+            members.all(|member| self.local.versions.may_share(*member, TRANSACTIONS));
+        if job.attempt.is_exposed() || (may_be_upgraded && now.mono() + LAST_MOMENT < job.deadline)
+        {
             return Step::Throttle(job);
         }
         job.refuse_writes(Refusal::NotUpgraded);

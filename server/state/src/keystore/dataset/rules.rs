@@ -250,7 +250,9 @@ pub(crate) trait WriteTarget {
             Base::Own if item_type == ItemType::String => self.own_tree(at, splices),
             Base::Own if is_last && self.defer(head, splices) => return,
             Base::Own => self.take_tree(at, splices).unwrap_or_default(),
-            Base::Held(number) => context.held.get_mut(number).map(std::mem::take).unwrap_or_default(),
+            Base::Held(number) => {
+                context.held.get_mut(number).map(std::mem::take).unwrap_or_default()
+            }
         };
         self.edit_tree(&mut tree, splices, context.owner.as_ref());
         self.store_tree(is_last.then_some(EventKind::Set), hash, head, &tree);

@@ -132,7 +132,8 @@ impl WriteTarget for Dataset {
         // Otherwise build a new item. In both cases, `item` is the result of the write.
         let previous = place.map(|place| table.at(place));
         let new = overwritten.is_none().then(|| scratch.following(previous, (&head, usage), value));
-        let item = new.as_ref().map(NewItem::borrowed).or(previous).expect("new or overwritten item");
+        let item =
+            new.as_ref().map(NewItem::borrowed).or(previous).expect("new or overwritten item");
 
         // If an old item is about to be replaced, save its version for the history if needed, and
         // count its memory if a snapshot keeps it alive.
@@ -211,7 +212,12 @@ impl Dataset {
     }
 
     #[inline(always)]
-    pub(crate) fn apply_effect(&mut self, effect: Effect<'_>, hash: u64, context: &mut EditContext) {
+    pub(crate) fn apply_effect(
+        &mut self,
+        effect: Effect<'_>,
+        hash: u64,
+        context: &mut EditContext,
+    ) {
         self.budget.extend(SLOTS_PER_CHANGE);
         self.edit(effect, hash, context);
         if matches!(effect.edit, Edit::Remove) {

@@ -342,7 +342,8 @@ impl Burst {
         let is_within_limits =
             self.second_bytes <= CALM_BYTES && self.entry_bytes + bytes <= MAX_ENTRY_MESSAGE_BYTES;
         let may_omit = message.audience != Audience::Port && keyspace.position.version >= OMISSIONS;
-        let topics = (!is_within_limits && may_omit).then(|| topics_of(keyspace, message)).flatten();
+        let topics =
+            (!is_within_limits && may_omit).then(|| topics_of(keyspace, message)).flatten();
         let decision = topics.map_or(BurstDecision::Keep, |topics| self.judge_for(topics, bytes));
         if let BurstDecision::Keep = decision {
             self.entry_bytes += bytes;
@@ -385,7 +386,8 @@ fn topics_of(keyspace: &Keyspace, message: &Message<'_>) -> Option<Vec<Topic>> {
     let Message { audience, channel, payload, .. } = *message;
     let hash =
         |key: &[u8]| keyspace.get(CHANNELS_DB, key).map(|it| Hash::of(it.view().collection()));
-    let exact_kind = if audience == Audience::Shard { TopicKind::Shard } else { TopicKind::Channel };
+    let exact_kind =
+        if audience == Audience::Shard { TopicKind::Shard } else { TopicKind::Channel };
     let mut topics = Vec::new();
     let mut work_bytes = 0;
     let ports = hash(&PORTS);

@@ -136,7 +136,11 @@ impl KeyIndex {
     fn insert(&mut self, db: Db, key: &[u8]) -> usize {
         // The internal databases are never listed.
         let Ok(db) = u8::try_from(db) else { return 0 };
-        if self.prefix.split_first().is_some_and(|(prefix_db, rest)| *prefix_db != db || !key.starts_with(rest)) {
+        if self
+            .prefix
+            .split_first()
+            .is_some_and(|(prefix_db, rest)| *prefix_db != db || !key.starts_with(rest))
+        {
             return 0;
         }
         if matches!(self.state, IndexState::Complete { most_keys } if self.keys >= most_keys) {

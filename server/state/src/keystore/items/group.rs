@@ -214,7 +214,12 @@ impl Group {
     /// Frees dead slots and moves fresh items into the base, unless the base is frozen. Returns the
     /// number of slots merged, which is at most `max_slots`.
     #[inline(never)]
-    pub(super) fn merge(&mut self, max_slots: usize, hasher: KeyHasher, garbage: &mut Garbage) -> usize {
+    pub(super) fn merge(
+        &mut self,
+        max_slots: usize,
+        hasher: KeyHasher,
+        garbage: &mut Garbage,
+    ) -> usize {
         let Some(parts) = Arc::get_mut(&mut self.0).filter(|it| it.base.is_unique()) else {
             return 0;
         };

@@ -147,8 +147,11 @@ impl Lookahead {
 
         // Drop the applied changes, but usually only after the lookahead has doubled in size, so
         // that the cost of pruning is amortized.
-        let limit =
-            if is_all_applied { 0 } else { max_bytes.min(2 * self.pruned_bytes + MIN_GROWTH_BYTES) };
+        let limit = if is_all_applied {
+            0
+        } else {
+            max_bytes.min(2 * self.pruned_bytes + MIN_GROWTH_BYTES)
+        };
         if self.bytes > limit {
             self.wipes.retain(|wipe| wipe.index > applied);
             self.ids.prune(applied);

@@ -293,7 +293,8 @@ impl Source for View<'_> {
 
         // Correct the applied size for each key that the lookahead has changed, and for each lock
         // that survives a pending flush: add the predicted item, and subtract the one counted.
-        let mut surviving_locks = if is_flushed && db == 0 { self.locks() } else { BTreeSet::new() };
+        let mut surviving_locks =
+            if is_flushed && db == 0 { self.locks() } else { BTreeSet::new() };
         surviving_locks.retain(|key| lookahead.is_some_and(|it| it.change_of(0, key).is_none()));
         for key in self.changed(db).chain(surviving_locks.iter().map(|key| &key[..])) {
             let counts = |item: &ItemRef<'_>| {

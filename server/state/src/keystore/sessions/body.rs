@@ -17,10 +17,7 @@ const SHORT_BYTES: usize = 22;
 #[derive(Clone, Debug)]
 pub(crate) enum Body {
     /// A reply of at most [`SHORT_BYTES`] bytes, stored inline.
-    Short {
-        length: u8,
-        bytes: [u8; SHORT_BYTES],
-    },
+    Short { length: u8, bytes: [u8; SHORT_BYTES] },
     /// A longer reply, which frozen keystores share.
     Long(Arc<[u8]>),
     /// The reply of a transaction that spans several log entries. It may be too long to copy in one

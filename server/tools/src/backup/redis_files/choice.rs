@@ -44,7 +44,8 @@ pub fn choose<E>(
     progress: impl FnOnce() -> Result<Progress, E>,
 ) -> Result<Choice, E> {
     let fingerprint = source.fingerprint();
-    let is_listed_in = |fingerprints: &[u64]| fingerprint.is_some_and(|it| fingerprints.contains(&it));
+    let is_listed_in =
+        |fingerprints: &[u64]| fingerprint.is_some_and(|it| fingerprints.contains(&it));
     let is_ahead = log_end.is_some_and(|it| source.is_ahead_of(it));
 
     // The normal case: the store wrote this file itself, and its log still reaches that state.

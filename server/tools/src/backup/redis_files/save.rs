@@ -54,7 +54,9 @@ impl Saver<'_> {
         let path = self.ledger.layout.snapshot();
         let max_bytes = self.max_snapshot_bytes(&path);
         self.replace(Source::Snapshot, &path, |this, temp_path| {
-            this.write(temp_path, max_bytes, |out| Items::Frozen(this.state).write(&this.outline(true)?, out))
+            this.write(temp_path, max_bytes, |out| {
+                Items::Frozen(this.state).write(&this.outline(true)?, out)
+            })
         })?;
         let _ = files::remove_file(&beside(&path, OUTDATED));
         Ok(path)
@@ -81,7 +83,9 @@ impl Saver<'_> {
         // A single-file AOF holds the snapshot, followed by the commands.
         if let Source::Aof(_) = target {
             self.replace(Source::Aof, path, |this, temp_path| {
-                this.write(temp_path, u64::MAX, |out| write_base(out).and_then(|()| write_expiries(out)))
+                this.write(temp_path, u64::MAX, |out| {
+                    write_base(out).and_then(|()| write_expiries(out))
+                })
             })?;
             return Ok(path.to_owned());
         }
@@ -121,7 +125,8 @@ impl Saver<'_> {
     /// both while the snapshot is written and afterwards.
     fn max_snapshot_bytes(&self, path: &Path) -> u64 {
         let server_dir = self.ledger.data_dir.join(self.server);
-        let Some(free) = free_bytes(&server_dir).filter(|_| files::is_same_disk(folder_of(path), &server_dir))
+        let Some(free) =
+            free_bytes(&server_dir).filter(|_| files::is_same_disk(folder_of(path), &server_dir))
         else {
             return u64::MAX;
         };

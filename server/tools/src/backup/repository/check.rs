@@ -56,7 +56,9 @@ impl Repository {
         {
             let existing_paths = names.iter().map(|(name, _)| self.location.path(name));
             let existing_paths: std::collections::BTreeSet<_> = existing_paths.collect();
-            findings.retain(|finding| !is_unreadable(finding) || existing_paths.contains(&finding.file));
+            findings.retain(|finding| {
+                !is_unreadable(finding) || existing_paths.contains(&finding.file)
+            });
         }
         findings
     }

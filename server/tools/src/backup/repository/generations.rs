@@ -137,12 +137,16 @@ fn split(cluster: ClusterId, backups: Vec<Listed>, excerpts: Vec<Excerpt>) -> Ve
     }
     generations.push(current);
     if generations.len() > 1 {
-        (1..).zip(&mut generations).for_each(|(number, generation)| generation.number = Some(number));
+        (1..)
+            .zip(&mut generations)
+            .for_each(|(number, generation)| generation.number = Some(number));
     }
 
     // An excerpt belongs to the latest generation that had begun when it was written.
     for excerpt in excerpts {
-        if let Some(generation) = generations.iter_mut().rfind(|one| one.had_begun(excerpt.written_ms)) {
+        if let Some(generation) =
+            generations.iter_mut().rfind(|one| one.had_begun(excerpt.written_ms))
+        {
             generation.excerpts.push(excerpt);
         }
     }

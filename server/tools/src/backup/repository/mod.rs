@@ -296,7 +296,12 @@ impl Repository {
 
     /// Removes all but `keep` backups of `generation`, and the log that precedes the remaining
     /// ones.
-    fn prune_generation(&self, generation: &Generation, newest: &Kept, keep: usize) -> anyhow::Result<()> {
+    fn prune_generation(
+        &self,
+        generation: &Generation,
+        newest: &Kept,
+        keep: usize,
+    ) -> anyhow::Result<()> {
         let newest_second = newest.taken_ms / 1000;
         let mut obsolete = generation.by_index();
         // If several backups end at the same entry, one whose date is later than that of `newest`
@@ -321,14 +326,19 @@ impl Repository {
 
         // Never remove the backup just written, or the one that distinguishes this generation from
         // an earlier one.
-        obsolete.retain(|kept| Some(*kept) != generation.proof() && kept.taken_ms / 1000 != newest_second);
+        obsolete.retain(|kept| {
+            Some(*kept) != generation.proof() && kept.taken_ms / 1000 != newest_second
+        });
         self.remove_all(obsolete.iter().map(|kept| kept.name()))?;
         if let Some(error) = read_error {
             anyhow::bail!("{error}; this backup and the log are kept until you remove the backup");
         }
         // If no backup was removed, all of the log is still needed.
-        let Some((_, oldest)) = retained.first().filter(|_| !obsolete.is_empty()) else { return Ok(()) };
-        let obsolete_log = generation.excerpts.iter().filter(|excerpt| excerpt.last <= oldest.index);
+        let Some((_, oldest)) = retained.first().filter(|_| !obsolete.is_empty()) else {
+            return Ok(());
+        };
+        let obsolete_log =
+            generation.excerpts.iter().filter(|excerpt| excerpt.last <= oldest.index);
         self.remove_all(obsolete_log.map(|excerpt| excerpt.name()))
     }
 

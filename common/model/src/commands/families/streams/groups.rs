@@ -82,8 +82,7 @@ fn existing(draft: &mut Draft<'_>, key: &Bytes) -> Result<Open<Stream>, Reply> {
 
 fn create(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
     let Options { makes_stream, entries_read } = Options::parse(args, true)?;
-    let mut stream =
-        if makes_stream { open(draft, &args[2]) } else { existing(draft, &args[2]) }?;
+    let mut stream = if makes_stream { open(draft, &args[2]) } else { existing(draft, &args[2]) }?;
     if args.len() > 8 {
         return Err(subcommand_syntax(args));
     }

@@ -138,7 +138,8 @@ impl Claim {
             let invalid = || Reply::error(format!("ERR Invalid {name} option argument for XCLAIM"));
             integer(arg).ok_or_else(invalid)
         };
-        let clamp_to_past = |ms| if (0..=now_ms).contains(&ms) { ms } else { now_ms }.cast_unsigned();
+        let clamp_to_past =
+            |ms| if (0..=now_ms).contains(&ms) { ms } else { now_ms }.cast_unsigned();
         while let Some(name) = args.split_off_first() {
             if is(name, "force") || is(name, "justid") {
                 *if is(name, "force") { &mut self.is_forced } else { &mut self.is_just_id } = true;
@@ -148,7 +149,9 @@ impl Claim {
                 Some(ms) if is(name, "idle") => {
                     self.delivered_ms = clamp_to_past(now_ms.saturating_sub(number(ms, "IDLE")?));
                 }
-                Some(ms) if is(name, "time") => self.delivered_ms = clamp_to_past(number(ms, "TIME")?),
+                Some(ms) if is(name, "time") => {
+                    self.delivered_ms = clamp_to_past(number(ms, "TIME")?)
+                }
                 Some(count) if is(name, "retrycount") => {
                     self.deliveries = number(count, "RETRYCOUNT")?.try_into().ok();
                 }
@@ -184,7 +187,8 @@ impl Claim {
         let reply = if self.is_just_id { id_reply(draft, id) } else { entry_reply(draft, entry) }?;
 
         // `RETRYCOUNT` overrides the delivery count, and `JUSTID` does not count as a delivery.
-        let deliveries = self.deliveries.unwrap_or(old_deliveries.wrapping_add((!self.is_just_id).into()));
+        let deliveries =
+            self.deliveries.unwrap_or(old_deliveries.wrapping_add((!self.is_just_id).into()));
         stream.store_pending(group, &consumer.pending(id, self.delivered_ms, deliveries));
         consumer.active_ms = Some(consumer.seen_ms);
         Ok(Claimed::Taken(reply))
@@ -265,5 +269,7 @@ pub(super) fn xautoclaim(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
     // The cursor is the next pending ID, or `0-0` if the scan is complete.
     let next = id_reply(draft, ids.next().unwrap_or_default())?;
     draft.keep_consumer((&args[1], &mut stream), &group, &args[3], &consumer);
-    draft.save(stream).map(|()| Reply::Array(vec![next, Reply::Array(taken), Reply::Array(deleted)]))
+    draft
+        .save(stream)
+        .map(|()| Reply::Array(vec![next, Reply::Array(taken), Reply::Array(deleted)]))
 }

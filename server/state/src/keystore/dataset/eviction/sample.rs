@@ -106,7 +106,8 @@ pub(super) fn collect<'a>(
     protected_key: &[u8],
 ) -> Sample<'a> {
     let sample = Sample { cursor: eviction.cursor, ..Sample::default() };
-    let mut search = Search { data, eviction, order, stored: protected_key, wanted_bytes, bytes: 0, sample };
+    let mut search =
+        Search { data, eviction, order, stored: protected_key, wanted_bytes, bytes: 0, sample };
     let covered = eviction.evictable_items(data);
 
     // `average_bytes` is `Some` only if the search may skip items. The `skim_` methods skip, and

@@ -481,8 +481,9 @@ impl History {
             if starts_revision {
                 *through = EventId::end_of(event.id.revision - 1);
             }
-            let has_enough =
-                count >= max_events || encoded.len() >= ENOUGH_BYTES || *examined >= ENOUGH_EXAMINED;
+            let has_enough = count >= max_events
+                || encoded.len() >= ENOUGH_BYTES
+                || *examined >= ENOUGH_EXAMINED;
             // Expiries are not part of a transaction, so an excerpt may end after any of them.
             if has_enough && (starts_revision || is_expiry) {
                 return Ok(excerpt);

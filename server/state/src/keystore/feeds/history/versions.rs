@@ -134,7 +134,9 @@ impl Versions {
             // limit, but none that is newer than the oldest shared tree.
             let in_first_leaf = Entries(copied.pieces().next().unwrap_or_default()).count();
             let kept_count = copied.len() / (copied.totals().bytes / max_bytes.max(1)).max(1);
-            let removed = in_first_leaf.max(copied.len() - kept_count).min(older_copies.unwrap_or(usize::MAX));
+            let removed = in_first_leaf
+                .max(copied.len() - kept_count)
+                .min(older_copies.unwrap_or(usize::MAX));
             copied.apply(Splice { at: 0, removed, inserted: b"" }, &mut remains);
         }
         remains
