@@ -15,7 +15,7 @@ const INTRODUCTION: &str = "\
 This page lists every option of [`store`](#store) and [`client`](#client). Options that several
 commands share are listed once. A command's `--help` also has examples.
 
-The column "variable, key" gives the environment variable and the key in the
+The third column gives the environment variable and the key in the
 [configuration file](configuration.md) that can also set an option. These keys and their variables
 apply only to commands that start nodes, except that `STORE_DIR` applies to every command with `--dir`.
 ";
