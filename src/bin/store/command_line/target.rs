@@ -136,7 +136,11 @@ impl Invocation {
             self.command.cluster().is_some() && !lbs::typed_names(&self.lbs()).is_empty();
         let is_default_dir_unreadable = std::fs::read_dir(DEFAULT_DIR)
             .is_err_and(|it| it.kind() == std::io::ErrorKind::PermissionDenied);
-        if has_lb_option || is_default_dir_unreadable || self.dir().is_some() || has_nodes(Path::new(DEFAULT_DIR)) {
+        if has_lb_option
+            || is_default_dir_unreadable
+            || self.dir().is_some()
+            || has_nodes(Path::new(DEFAULT_DIR))
+        {
             return Ok(());
         }
         let may_guess = self.command.may_guess();

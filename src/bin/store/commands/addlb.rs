@@ -28,7 +28,8 @@ pub(crate) fn run(options: &Config) -> CommandResult {
     let plan = load_balancer::plan(options, &data_dir, &node)?;
 
     // Find the cluster's existing load balancers, through which its servers will learn of this one.
-    let mut other_lbs = load_balancer::others(&options.join(), &node, &data_dir, plan.place.peer.0)?;
+    let mut other_lbs =
+        load_balancer::others(&options.join(), &node, &data_dir, plan.place.peer.0)?;
     if other_lbs.is_empty() && plan.is_new {
         other_lbs.extend(hosts::lbs_in_use(&data_dir)?.iter().flat_map(Remote::addresses));
     }
@@ -74,10 +75,12 @@ pub(crate) fn run(options: &Config) -> CommandResult {
 /// Prints the next steps for the case that the load balancer at `lb` has not been introduced to any
 /// server.
 fn advise(data_dir: &DataDir, lb: SocketAddr, plan: &Plan) -> CommandResult {
-    let knows_lb = |settings: &ServerSettings| settings.lbs.iter().any(|known| known.address() == lb);
+    let knows_lb =
+        |settings: &ServerSettings| settings.lbs.iter().any(|known| known.address() == lb);
     let unaware = data_dir.servers()?.into_iter();
-    let mut unaware =
-        unaware.filter(|(node, settings)| !knows_lb(settings) && node.running().is_some()).peekable();
+    let mut unaware = unaware
+        .filter(|(node, settings)| !knows_lb(settings) && node.running().is_some())
+        .peekable();
     if unaware.peek().is_some() {
         say!(
             "The running servers do not know this load balancer yet. Restart them one at a \

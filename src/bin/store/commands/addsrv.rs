@@ -116,7 +116,8 @@ fn check_host(options: &Config, data_dir: &DataDir, name: &str, plan: &Plan) -> 
     let lbs: Vec<_> = plan.lbs.iter().flat_map(Remote::addresses).collect();
     let Some(status) = hosts::status_at(data_dir, &lbs) else { return Ok(()) };
     if let Some(namesake) = status.servers.get(name).filter(|it| it.peer.ip() != own_ip) {
-        let conflict = format!("the cluster has a server {name} on the host {}", namesake.peer.ip());
+        let conflict =
+            format!("the cluster has a server {name} on the host {}", namesake.peer.ip());
         if [CIP, SIP].into_iter().all(|it| options.origin(it) != Some(Origin::Typed)) {
             return Err(Failure::refused(format!(
                 "{conflict}, so nothing was changed: `store start {name}` starts it there. For a new \

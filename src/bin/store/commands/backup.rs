@@ -183,7 +183,8 @@ fn write<W: Write>(
     let metadata = match source {
         Source::Stopped { files, last } => of_files(files, *last, format, out)?,
         Source::Backup(path, format) => {
-            let metadata = backup_file::about(path).map_err(|it| Failure::refused(it.to_string()))?;
+            let metadata =
+                backup_file::about(path).map_err(|it| Failure::refused(it.to_string()))?;
             let rdb = write_rdb(Items::Backup(path), &metadata, *format, out)?;
             (metadata, Some(rdb))
         }

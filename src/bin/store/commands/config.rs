@@ -48,9 +48,11 @@ pub(crate) fn run(args: &SettingsArgs) -> CommandResult {
             // A client may have given the user `default` ACL rules without a password. Remove that
             // entry when an auth file is set, or it would still admit clients without a login.
             let default = format!("{USER}{DEFAULT_USER}");
-            let admits_without_login = |it: ClusterSettings| !it.needs_login() && it.entry(&default).is_some();
-            let removes_default_user =
-                name == AUTH_FILE && !value.is_empty() && admits_without_login(settings(&args.cluster)?);
+            let admits_without_login =
+                |it: ClusterSettings| !it.needs_login() && it.entry(&default).is_some();
+            let removes_default_user = name == AUTH_FILE
+                && !value.is_empty()
+                && admits_without_login(settings(&args.cluster)?);
             let values = [(name.to_owned(), Some(value))]
                 .into_iter()
                 .chain(removes_default_user.then_some((default, None)));
@@ -222,9 +224,13 @@ fn as_json(status: &Status, name: Option<&str>) -> serde_json::Value {
     let conflicts: BTreeMap<_, _> = nodes(status).map(|(node, all, _)| (node, all)).collect();
     let settings = shown(status, name).map(|Shown { name, value, source }| {
         let conflicting_value = |(node, node_options): (&&str, &&[Conflict])| {
-            Some((node.to_string(), json!(node_options.iter().find(|it| it.setting == *name)?.node)))
+            Some((
+                node.to_string(),
+                json!(node_options.iter().find(|it| it.setting == *name)?.node),
+            ))
         };
-        let conflicts: serde_json::Map<_, _> = conflicts.iter().filter_map(conflicting_value).collect();
+        let conflicts: serde_json::Map<_, _> =
+            conflicts.iter().filter_map(conflicting_value).collect();
         (name.clone(), json!({ "value": value, "source": source, "conflicts": conflicts }))
     });
     settings.collect::<serde_json::Map<_, _>>().into()
@@ -318,7 +324,8 @@ pub(super) fn change(
     let lbs = cluster.clients().unwrap_or_default();
     let deadline = Instant::now() + PROPAGATION_TIMEOUT;
     loop {
-        let lagging = status(&cluster).map(|status| (lagging_nodes(&lbs, &status, version), status));
+        let lagging =
+            status(&cluster).map(|status| (lagging_nodes(&lbs, &status, version), status));
         match lagging {
             Ok((lagging, status)) if lagging.is_empty() => return Ok(status),
             _ if Instant::now() < deadline => std::thread::sleep(POLL),

@@ -36,7 +36,8 @@ pub(crate) fn run(args: &DownArgs) -> CommandResult {
         // node afterwards.
         let is_last_pass = lock.is_some() || !data_dir.lock_file().exists();
         // A daemon that was still starting may have begun to listen since the first attempt.
-        stopped_any |= is_last_pass && !had_foreground && lifeline::tell(data_dir.dir(), &Greeting::Down);
+        stopped_any |=
+            is_last_pass && !had_foreground && lifeline::tell(data_dir.dir(), &Greeting::Down);
         stopped_any |= end_all(&data_dir)?;
         if is_last_pass {
             break;

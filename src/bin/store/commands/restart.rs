@@ -129,7 +129,11 @@ fn background_format(node: &Node) -> CommandResult<Option<LogFormat>> {
 
     // Only a process that another `store` command started has `--announce`.
     if has_arg(b"--announce") {
-        return Ok(Some(if has_arg(b"--log-format=json") { LogFormat::Json } else { LogFormat::Text }));
+        return Ok(Some(if has_arg(b"--log-format=json") {
+            LogFormat::Json
+        } else {
+            LogFormat::Text
+        }));
     }
     let name = &node.name;
     let unit = if has_arg(b"addlb") { "store-lb" } else { "store-server" };

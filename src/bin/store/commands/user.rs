@@ -26,7 +26,8 @@ pub(crate) fn run(args: &UserArgs) -> CommandResult {
     let settings = config::settings(&args.cluster)?;
     let name = args.name.as_deref().unwrap_or_default();
     // A user has one entry per password, with the old password last.
-    let existing_logins: Vec<_> = settings.users().filter(|user| user.name == name.as_bytes()).collect();
+    let existing_logins: Vec<_> =
+        settings.users().filter(|user| user.name == name.as_bytes()).collect();
     let (logins, outcome) = match args.action {
         UserAction::List => {
             list(&settings, args.json);
@@ -35,7 +36,9 @@ pub(crate) fn run(args: &UserArgs) -> CommandResult {
         _ if settings.acl_users(settings.redis_conf()).any(|it| it.0 == name) => {
             return change_acl_user(args, name, &settings);
         }
-        UserAction::Add if existing_logins.is_empty() => (vec![new_user(args, name)?], "is added".to_owned()),
+        UserAction::Add if existing_logins.is_empty() => {
+            (vec![new_user(args, name)?], "is added".to_owned())
+        }
         UserAction::Add => {
             let why =
                 format!("{name} already exists: `store user passwd {name}` changes the password");

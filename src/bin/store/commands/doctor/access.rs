@@ -11,15 +11,16 @@ const ABOUT: &str = "access";
 /// warning.
 pub(super) fn check(data_dir: &DataDir) -> Vec<Finding> {
     let mut findings = Vec::new();
-    let with_duplicates = access::files(data_dir).into_iter().flat_map(|files| match files.warnings() {
-        Ok(warnings) => warnings.into_iter().map(hint).collect(),
-        Err(error) => vec![Finding::problem(
-            ABOUT,
-            error.to_string(),
-            "fix the file: running nodes keep using the version that they last read, but \
+    let with_duplicates =
+        access::files(data_dir).into_iter().flat_map(|files| match files.warnings() {
+            Ok(warnings) => warnings.into_iter().map(hint).collect(),
+            Err(error) => vec![Finding::problem(
+                ABOUT,
+                error.to_string(),
+                "fix the file: running nodes keep using the version that they last read, but \
                  no node can start with this one",
-        )],
-    });
+            )],
+        });
 
     // Several nodes may share a file, so report each finding only once.
     for finding in with_duplicates {

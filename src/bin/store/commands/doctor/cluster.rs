@@ -109,7 +109,8 @@ fn listed(status: &Status, health_findings: &[health::Finding]) -> Vec<Finding> 
         version(status),
         backup_schedule::describe(status).map(|text| Finding::ok("backups", text)),
     ];
-    let has_no_finding = |summary: &Finding| health_findings.iter().all(|finding| finding.about() != summary.about);
+    let has_no_finding =
+        |summary: &Finding| health_findings.iter().all(|finding| finding.about() != summary.about);
     let summaries = summaries.into_iter().flatten().filter(has_no_finding);
     health_findings.iter().cloned().map(Finding::from).chain(summaries).collect()
 }
@@ -160,7 +161,8 @@ impl Clock {
         let own_ahead_ms = number("clock_ahead_ms").unwrap_or(0);
         let cluster_ahead_ms = number("clock_behind_ms").map(|it| it.saturating_sub(own_ahead_ms));
         let ahead_ms = number("time").map_or(0, |time_s| {
-            let node_time_ms = time_s.saturating_mul(1000).saturating_sub(cluster_ahead_ms.unwrap_or(0));
+            let node_time_ms =
+                time_s.saturating_mul(1000).saturating_sub(cluster_ahead_ms.unwrap_or(0));
             let offset_at_reply = node_time_ms - answered_ms.cast_signed();
             let offset_at_request = node_time_ms - sent_ms.cast_signed();
 

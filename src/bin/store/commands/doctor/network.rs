@@ -110,12 +110,15 @@ pub(super) fn check(
 ) -> CommandResult<Vec<Finding>> {
     let key = ClusterKey::load(&data_dir.key_file()).ok();
     let has_finding = |name: &str, kind| {
-        health_findings.iter().any(|finding| finding.id == kind && finding.node.as_deref() == Some(name))
+        health_findings
+            .iter()
+            .any(|finding| finding.id == kind && finding.node.as_deref() == Some(name))
     };
 
     // Skip the TCP probe of a node that is already reported as serving no clients.
     let mut targets = targets(nodes, status);
-    for target in targets.values_mut().filter(|target| has_finding(&target.name, Kind::NodeClosed)) {
+    for target in targets.values_mut().filter(|target| has_finding(&target.name, Kind::NodeClosed))
+    {
         target.client = None;
     }
     // A node without a client address can only be probed with the cluster key. A missing key is

@@ -44,9 +44,9 @@ pub(super) async fn run(
     {
         let mut signals = listen(SignalKind::from_raw(stop_signal as i32))?;
         let sender = sender.clone();
-        tokio::spawn(
-            async move { while signals.recv().await.is_some() && sender.send(stop_signal).is_ok() {} },
-        );
+        tokio::spawn(async move {
+            while signals.recv().await.is_some() && sender.send(stop_signal).is_ok() {}
+        });
     }
     let switch = listen(SignalKind::user_defined1())?;
     say!("Copying {} keys from {url}, as its replica.", follower.keys());

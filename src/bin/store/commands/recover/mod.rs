@@ -150,7 +150,9 @@ fn advise(data_dir: &DataDir, name: &str, lbs: &[Node]) {
                 Launcher::read(&lb.dir).map_or_else(by_hand, |it| it.to_string())
             );
         }
-        return say!("Start {name} by {server_launcher}. Servers that you add later copy all data from it.");
+        return say!(
+            "Start {name} by {server_launcher}. Servers that you add later copy all data from it."
+        );
     }
     say!(
         "Type next:\n  {}\n  {}\nand for each additional server, which copies all data from \

@@ -225,8 +225,10 @@ async fn ask(
 ) -> Result<(Party, ToServer), String> {
     let endpoint = Endpoint::of_operator(address, &key?).map_err(|error| error.to_string())?;
     let connect_timeout = if address.ip().is_loopback() { LOCAL_LINK_WITHIN } else { LINK_WITHIN };
-    let (link, hello) =
-        endpoint.connect_with_timeout(address, connect_timeout).await.map_err(|error| error.to_string())?;
+    let (link, hello) = endpoint
+        .connect_with_timeout(address, connect_timeout)
+        .await
+        .map_err(|error| error.to_string())?;
     let request = match hello.versions.newest >= RIVALS {
         true => ToLb::Survey,
         false => ToLb::Operate(Order::ReadSettings),

@@ -28,9 +28,10 @@ pub(super) fn print(data_dir: &DataDir, lb: SocketAddr) {
         (runnable(&format!("client set{options} {key} world")), "store a value"),
         match writes {
             true => (runnable(&format!("client get{options} {key}")), "read it"),
-            false => {
-                (runnable(&format!("client ping{options} {key}")), "log in as a user who only reads")
-            }
+            false => (
+                runnable(&format!("client ping{options} {key}")),
+                "log in as a user who only reads",
+            ),
         },
         (redis, "use it as Redis"),
         (runnable("store status"), "see what each server does"),

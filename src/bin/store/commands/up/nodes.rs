@@ -178,7 +178,8 @@ fn check_address_unchanged(
     pid: u32,
     settings: &LbSettings,
 ) -> CommandResult {
-    let port = |requested: Option<u16>| requested.filter(|port| *port != 0).map(|port| port.to_string());
+    let port =
+        |requested: Option<u16>| requested.filter(|port| *port != 0).map(|port| port.to_string());
     let client = settings.client;
     let server = settings.server;
     for (requested, current, option) in [

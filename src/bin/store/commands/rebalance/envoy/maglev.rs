@@ -47,7 +47,9 @@ pub(super) fn first_slot(hash_key: &str) -> u64 {
 /// Finds a `hash_key` of the form `NAME-NUMBER` whose first slot is `slot`.
 pub(super) fn hash_key_for(name: &str, slot: u64) -> String {
     let mut candidates = (0_u64..).map(|number| format!("{name}-{number}"));
-    candidates.find(|it| first_slot(it) == slot % SLOTS).expect("some candidate hashes to each slot")
+    candidates
+        .find(|it| first_slot(it) == slot % SLOTS)
+        .expect("some candidate hashes to each slot")
 }
 
 /// Hashes a key with MurmurHash64A, using the seed of libstdc++.
