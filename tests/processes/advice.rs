@@ -85,3 +85,37 @@ fn hosts_rejoin_by_following_the_advice_of_recover() {
     shows("2 of 2 voters");
     Redis::open((lost, 6379).into()).unwrap().expect(&[("GET color", "blue")]);
 }
+
+#[test]
+fn up_reports_the_lost_directory_of_its_only_server() {
+    let home = Background::new();
+    home.up(1);
+    home.client("set color blue").expect(0);
+    home.store("backup copy").expect(0);
+    let (server, moved) = (home.home().join("srv-1"), home.cwd().join("moved"));
+    // The load balancer keeps running in the first round, and is restarted in the second.
+    for stop in ["stop srv-1", "down"] {
+        home.store(stop).expect(0);
+        fs::rename(&server, &moved).unwrap();
+        for up in ["up --servers 1", "up"] {
+            home.store(up).expect(3).complains("srv-1 are missing").complains("`store restore`");
+            assert!(!server.exists(), "a new directory would be in the way of the old one");
+        }
+        fs::rename(&moved, &server).unwrap();
+        home.up(1);
+        home.client("get color").expect(0).says("blue");
+    }
+
+    home.store("down").expect(0);
+    fs::remove_dir_all(&server).unwrap();
+    home.store("start lb-1").expect(0);
+    home.store("addsrv").expect(0);
+    let status = home.store("status").says("`store restore`").says("no voter is in contact");
+    assert!(!status.out.contains("caught up"), "{status:#?}");
+
+    home.store("down").expect(0);
+    fs::rename(home.home(), &moved).unwrap();
+    home.store(&format!("restore copy --cip {0} --sip {0}", home.lb.ip())).expect(0);
+    home.up(1);
+    home.client("get color").expect(0).says("blue");
+}

@@ -246,6 +246,12 @@ impl<'a> Launch<'a> {
             {
                 Err(failure)
             }
+            // A host in the foreground, or with --join, keeps waiting for other hosts instead.
+            (Action::Serve, Some(_))
+                if !self.supervisor.is_host() && !self.config.options.has(JOIN) =>
+            {
+                redis_files::refuse_lost_directory(self.supervisor.data_dir)
+            }
             _ => Ok(()),
         }
     }

@@ -131,7 +131,10 @@ fn server(status: &Status, name: &str, server: &Server) -> Option<Finding> {
         return None;
     }
     if server.vote != Some(Vote::Voter) {
-        let advice = "it will vote once it has caught up; if this persists, look at its server.log";
+        let advice = match status.voters() {
+            (0, ..) => "it needs the cluster's data from a voter, but no voter is in contact",
+            _ => "it will vote once it has caught up; if this persists, look at its server.log",
+        };
         return Some(Finding::new(
             Kind::ServerJoining,
             format!("{name} does not vote yet"),
@@ -307,6 +310,12 @@ fn prevents_writing(trouble: Trouble) -> bool {
 
 fn no_leader(status: &Status) -> Finding {
     let (live, all, needed) = status.voters();
+    if status.servers.values().all(|server| server.id.is_none()) {
+        let advice = "no server with the cluster's data is in contact: start these servers, and \
+             check that they can reach the load balancers over UDP; if their directories are \
+             lost, put them back, or create a new cluster from a backup with `store restore`";
+        return Finding::new(Kind::NoLeader, "no leader is known", advice);
+    }
     if all == 0 || !status.has_all_reports() {
         let advice = "more than half of the voters must be running, and must be able to reach each \
              other and the load balancers over UDP";

@@ -21,7 +21,7 @@ use super::restore::NO_DATA;
 use super::{replay, restore_command, state_of};
 use crate::data_dir::{DataDir, Node, RESTORING, ServerSettings};
 use crate::node::server::lone_settings;
-use crate::operator::Cluster;
+use crate::operator::{Cluster, hosts};
 use crate::output::{CommandResult, Failure, complain, suggestions};
 
 /// How long to wait for a server that failed to start to unlock its directory.
@@ -112,6 +112,38 @@ pub(super) fn refusal(data_dir: &DataDir, ledger: &Ledger) -> CommandResult<Fail
          were moved, or their disk is not mounted, put them back and start again. Otherwise, {}",
         server.dir.display(),
         remedies(data_dir, &server, Some(ledger))
+    )))
+}
+
+/// Fails if a host that does not use Redis's files has lost its only server's directory. A new
+/// server would wait forever for the old cluster. The host's load balancer must be running, so that
+/// members on other hosts can register with it.
+pub(crate) fn refuse_lost_directory(data_dir: &DataDir) -> CommandResult {
+    // A server that still has some of its data reports the damage itself when it starts.
+    let has_data = subdirectories(data_dir).iter().any(|dir| has_server_data(dir));
+    if has_data || !is_server_lost(data_dir) || !hosts::is_single(data_dir)? {
+        return Ok(());
+    }
+    // A load balancer that has kept running still lists the lost server, so a single member counts
+    // only if it is live.
+    let has_other_members = || {
+        let status = Cluster::of_folder(data_dir).ok().and_then(|it| it.status().ok());
+        let servers = status.into_iter().flat_map(|it| it.servers.into_values());
+        let members = Vec::from_iter(servers.filter(|it| it.id.is_some()));
+        members.len() > 1 || members.iter().any(|it| it.state.is_live())
+    };
+    if wait_until(2 * BOOTSTRAP_WAIT, has_other_members) {
+        return Ok(());
+    }
+    let (server, _) = lone_server(data_dir)?;
+    Err(Failure::unreachable(format!(
+        "the files in {} are missing, and no other server with the cluster's data is running. If \
+         the files were moved, or their disk is not mounted, put them back and start again. If \
+         the cluster has servers on other hosts, start those first. Otherwise, run `store down`, \
+         move {} away, and create a new cluster: from a backup with `store restore`, or without \
+         data by repeating this command",
+        server.dir.display(),
+        data_dir.dir().display()
     )))
 }
 

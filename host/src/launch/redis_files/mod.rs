@@ -26,7 +26,7 @@ use anyhow::Context as _;
 use cluster::ids::ClusterId;
 pub use load::read;
 pub(super) use load::{Load, in_memory};
-pub(super) use loss::{has_other_servers, with_advice};
+pub(super) use loss::{has_other_servers, refuse_lost_directory, with_advice};
 pub(super) use replacement::finish;
 pub use restore::restore;
 pub(super) use start::{Action, examine};
