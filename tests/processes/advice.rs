@@ -119,3 +119,24 @@ fn up_reports_the_lost_directory_of_its_only_server() {
     home.up(1);
     home.client("get color").expect(0).says("blue");
 }
+
+#[test]
+fn only_server_names_its_damaged_checkpoint() {
+    let home = Background::new();
+    home.up(1);
+    home.store("backup copy").expect(0);
+    home.store("down").expect(0);
+    // The log of a restored server starts after its checkpoint, so it cannot replace it.
+    fs::remove_dir_all(home.home()).unwrap();
+    let ip = home.lb.ip();
+    home.store(&format!("restore copy --cip {ip} --sip {ip}")).expect(0);
+    let file = home.home().join("srv-1/keystore-file");
+    let mut bytes = fs::read(&file).unwrap();
+    let middle = bytes.len() / 2;
+    bytes[middle] ^= 0xff;
+    fs::write(&file, bytes).unwrap();
+    for state in ["srv-1/keystore-file is damaged at byte", "srv-1/keystore-file is missing"] {
+        let up = home.store(&format!("up --servers 1 --ip {ip}")).expect(1);
+        up.complains(state).complains("keystore-file.damaged").complains("`store restore`");
+    }
+}

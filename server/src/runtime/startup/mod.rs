@@ -169,7 +169,7 @@ pub(crate) fn read(
     (options, newest_bytes): (LogOptions, u64),
     report_progress: &dyn Fn(Progress),
 ) -> anyhow::Result<Read> {
-    let (state, mut checkpoint) = read_checkpoint(config)?;
+    let (state, mut checkpoint, loss) = read_checkpoint(config)?;
     let is_checkpoint_lost = state.is_none();
     let log_file = &config.log_file;
     let mut state = state.map(|state| Replaying::new(state, newest_bytes));
@@ -193,8 +193,9 @@ pub(crate) fn read(
         Decision::Start(found) => found,
         Decision::Amnesia(why) => return Ok(Read::Amnesia(why)),
         Decision::Refuse(why) => anyhow::bail!(
-            "{why}. Restore the damaged files from a copy, or create a new cluster from a \
-                 backup with `store restore`"
+            "{}{why}. Restore the damaged files from a copy, or create a new cluster from a \
+                 backup with `store restore`",
+            loss.map(|loss| format!("{loss}; ")).unwrap_or_default()
         ),
     };
     if is_checkpoint_lost {
@@ -258,26 +259,29 @@ fn limit_history(keystore: &mut Keystore, config: &ServerConfig) {
 
 /// Reads the checkpoint. The returned state is `None` if the checkpoint is missing or damaged. A
 /// damaged file is renamed with the suffix `.damaged`.
+///
+/// If the members file stands in for a lost checkpoint, [`recovery`] cannot report the loss. The
+/// returned string then describes it.
 fn read_checkpoint(
     config: &ServerConfig,
-) -> anyhow::Result<(Option<ReplayedState>, FoundCheckpoint)> {
+) -> anyhow::Result<(Option<ReplayedState>, FoundCheckpoint, Option<String>)> {
     let path = &config.keystore_file;
     let damage = match keystore_file::read(path) {
         Ok(Some((mut keystore, meta))) => {
             // Apply the history limit now, so that it also holds during log replay.
             limit_history(&mut keystore, config);
             let found = FoundCheckpoint::Whole(meta.clone());
-            return Ok((Some(ReplayedState { keystore, meta }), found));
+            return Ok((Some(ReplayedState { keystore, meta }), found, None));
         }
         Ok(None) => None,
         Err(KeystoreFileError::Damaged { offset, what, .. }) => Some((offset, what)),
         Err(KeystoreFileError::Truncated { offset, .. }) => Some((offset, "its end is missing")),
         Err(error) => return Err(error.into()),
     };
-    let mut found = match damage {
+    let aside = beside(path, ".damaged");
+    let found = match damage {
         None => FoundCheckpoint::Missing(path.clone()),
         Some((offset, what)) => {
-            let aside = beside(path, ".damaged");
             tracing::warn!(file = %path.display(), offset, what, kept = %aside.display(), "damaged");
             files::rename(path, &aside)
                 .with_context(|| format!("cannot move {} out of the way", path.display()))?;
@@ -289,7 +293,21 @@ fn read_checkpoint(
     // The checkpoint is lost, so read the membership from the members file, which holds a copy of
     // the last checkpoint's membership.
     match keystore_file::load(&beside(path, keystore_file::MEMBERS)) {
-        Ok(Some((_, meta))) => found = FoundCheckpoint::Whole(meta),
+        Ok(Some((_, meta))) => {
+            let (file, kept) = (path.display(), aside.display());
+            let loss = match damage {
+                Some((offset, what)) => {
+                    format!(
+                        "{file} is damaged at byte {offset} ({what}), and was renamed to {kept}"
+                    )
+                }
+                None if aside.exists() => {
+                    format!("{file} is missing (an earlier start renamed a damaged one to {kept})")
+                }
+                None => format!("{file} is missing"),
+            };
+            return Ok((None, FoundCheckpoint::Whole(meta), Some(loss)));
+        }
         // The error is transient, so the members file may be intact and must not be treated as
         // lost.
         Err(KeystoreFileError::Io { file, source }) if judge(&source).meaning == Meaning::Wait => {
@@ -297,7 +315,7 @@ fn read_checkpoint(
         }
         _ => {}
     }
-    Ok((None, found))
+    Ok((None, found, None))
 }
 
 /// Discards the state, but keeps the server's votes and acknowledgements.
