@@ -140,3 +140,13 @@ fn only_server_names_its_damaged_checkpoint() {
         up.complains(state).complains("keystore-file.damaged").complains("`store restore`");
     }
 }
+
+#[test]
+fn removesrv_advises_a_transfer_only_if_there_is_another_voter() {
+    let home = Background::new();
+    home.up(1);
+    let alone = home.store("removesrv srv-1").expect(1).complains("`store addsrv`");
+    assert!(!alone.err.contains("transfer"), "{alone:#?}");
+    home.store("addsrv").expect(0).says("srv-2 is a voter");
+    home.store("removesrv srv-1").expect(1).complains("`store transfer`");
+}

@@ -62,6 +62,12 @@ impl Members {
         };
         let id = NodeId(record.id.0);
         let name = record.info.name.clone();
+        if driver.node().membership().voters().all(|voter| voter == id) {
+            return OrderOutcome::Refused(format!(
+                "{name} is the only voter, and a cluster needs at least one: to replace it, \
+                 first add a server with `store addsrv`; to stop the cluster, use `store down`"
+            ));
+        }
         if id == driver.node().id() {
             return OrderOutcome::Refused(format!(
                 "{name} leads: move the leadership with `store transfer`, then remove it"
