@@ -85,7 +85,11 @@ fn items(status: &Status) -> Option<Finding> {
     let (kind, cause) = if refuses || used.saturating_add(NO_ROOM_BYTES) > limit {
         (Kind::StoreFull, format!("the store is full, and refuses writes: {taken}"))
     } else if is_near(used, limit) {
-        (Kind::StoreNearlyFull, format!("the store will soon refuse writes: {taken}"))
+        // Do not imply that writes still succeed. A large one may not fit any more, and a refusal
+        // shows up only in the server's next report.
+        let cause =
+            format!("the store is nearly full, and refuses writes that do not fit: {taken}");
+        (Kind::StoreNearlyFull, cause)
     } else {
         return None;
     };

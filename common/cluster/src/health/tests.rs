@@ -305,6 +305,7 @@ fn a_store_is_full_if_it_has_no_room_or_has_just_refused_a_write() {
     };
     assert_eq!(ids(&with(8 * MIB, false, None)), HEALTHY);
     assert_eq!(ids(&with(9 * MIB, false, None)), ["store-nearly-full"]);
+    assert_first_finding_mentions(&with(9 * MIB, false, None), &["writes that do not fit"]);
     assert_eq!(ids(&with(10 * MIB - 100, false, None)), ["store-full"]);
     assert_eq!(ids(&with(8 * MIB, false, Some(299))), ["store-full"]);
     assert_eq!(ids(&with(8 * MIB, false, Some(300))), HEALTHY);
