@@ -93,9 +93,10 @@ impl DataDir {
     pub fn create(dir: &Path) -> CommandResult<Self> {
         let data_dir = DataDir::at(dir)?;
         files::make_dirs(&data_dir.dir).map_err(|error| {
-            let advice = owner::advice(&data_dir.dir, &error);
+            let advice =
+                owner::advice_on_data_dir(&data_dir.dir, &error, "choose another with --dir");
             Failure::usage(format!(
-                "cannot create the directory {}: {error}; choose another with --dir{advice}",
+                "cannot create the directory {}: {error}; {advice}",
                 data_dir.dir.display()
             ))
         })?;

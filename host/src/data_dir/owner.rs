@@ -24,6 +24,15 @@ pub fn advice(path: &Path, error: &io::Error) -> String {
     }
 }
 
+/// Returns the advice for a data directory that cannot be created or written. It is `otherwise`,
+/// unless the cause is that another user owns `path`.
+pub fn advice_on_data_dir(path: &Path, error: &io::Error, otherwise: &str) -> String {
+    match advice(path, error).strip_prefix("; ") {
+        Some(as_owner) => format!("{as_owner}, or choose another directory with --dir"),
+        None => otherwise.to_owned(),
+    }
+}
+
 /// Fails if a node's directory belongs to another user. The node would otherwise run as the current
 /// user, and create files that the owner cannot read.
 pub fn expect_own(dir: &Path) -> CommandResult {
@@ -59,4 +68,22 @@ pub(super) fn run_as(uid: u32) -> String {
         "user {name}: run this as that user, `sudo -u {sudo} {}`",
         suggestions::own_command_line()
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn data_dir_of_another_user_gets_one_piece_of_advice() {
+        let temp = tempfile::tempdir().unwrap();
+        let denied = ErrorKind::PermissionDenied.into();
+        assert_eq!(advice_on_data_dir(temp.path(), &denied, "otherwise"), "otherwise");
+        // Only root can give a directory away. For other users, `/` belongs to someone else.
+        let is_given_away = std::os::unix::fs::chown(temp.path(), Some(65_533), None).is_ok();
+        let foreign = if is_given_away { temp.path() } else { Path::new("/") };
+        let advice = advice_on_data_dir(foreign, &denied, "otherwise");
+        assert!(advice.starts_with(&format!("{} belongs to user", foreign.display())), "{advice}");
+        assert!(advice.ends_with("`, or choose another directory with --dir"), "{advice}");
+    }
 }

@@ -43,8 +43,8 @@ fn permissions(data_dir: &DataDir, nodes: &[LocalNode]) -> Finding {
     let shown = dir.display();
     let place = existing(dir);
     if let Err(errno) = access(place, AccessFlags::W_OK | AccessFlags::X_OK) {
-        let advice = owner::advice(place, &io::Error::from(errno));
-        let advice = format!("make it writable, or choose another directory with --dir{advice}");
+        let otherwise = "make it writable, or choose another directory with --dir";
+        let advice = owner::advice_on_data_dir(place, &io::Error::from(errno), otherwise);
         return Finding::problem(
             ABOUT,
             format!("{} cannot be written: {}", place.display(), errno.desc()),
