@@ -132,7 +132,7 @@ fn documented_multi_host_cluster_survives_host_restarts() {
 
     // A host starts what it had, and neither more servers nor another load balancer.
     hosts.store(2, "down").expect(0);
-    hosts.store(0, "doctor").says(&format!("on its host, {c}: look at the end of its server.log"));
+    hosts.store(0, "doctor").says(&format!("on its host, {c}: start it: `store start srv-2"));
     hosts.store(2, "up").expect(0).says("srv-2").says("restarted");
     hosts.store(0, "down").expect(0);
     hosts.store(0, "up").expect(0).says("lb-1").says("restarted");

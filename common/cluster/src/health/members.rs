@@ -118,8 +118,8 @@ fn unlinked(status: &Status) -> Option<Finding> {
 /// Returns the most important finding about one server.
 fn server(status: &Status, name: &str, server: &Server) -> Option<Finding> {
     match server.state {
-        State::Silent => return Some(away(status, name, "it is silent")),
-        State::Stopped => return Some(away(status, name, "it was stopped")),
+        State::Silent => return Some(away(status, name, false)),
+        State::Stopped => return Some(away(status, name, true)),
         State::Live | State::Fresh => {}
     }
     let said = server.said.as_ref()?;
@@ -150,15 +150,18 @@ fn server(status: &Status, name: &str, server: &Server) -> Option<Finding> {
     ))
 }
 
-fn away(status: &Status, name: &str, how: &str) -> Finding {
+fn away(status: &Status, name: &str, was_stopped: bool) -> Finding {
+    let (how, first) = match was_stopped {
+        true => ("it was stopped", ""),
+        false => ("it is silent", "look at the end of its server.log, then "),
+    };
     let place = status.host_of(name).map(|ip| format!("on its host, {ip}: ")).unwrap_or_default();
     let cause = format!("{name} is down: {how}");
     // If another server has taken over the name, `removesrv` would remove that successor, so do not
     // suggest it. The leader removes the old server by itself.
     let shares_name = name.contains('#');
     let name = name.split('#').next().unwrap_or_default();
-    let mut advice =
-        format!("{place}look at the end of its server.log, then start it: `store start {name}`");
+    let mut advice = format!("{place}{first}start it: `store start {name}`");
     if status.is_on_several_hosts() && !shares_name {
         advice += &format!("; if another host has replaced that one: `store removesrv {name}`");
     }
@@ -324,6 +327,10 @@ fn no_leader(status: &Status) -> Finding {
     let cause =
         format!("no server leads: {live} of {all} voters are live, and a leader needs {needed}");
     let advice = match live < needed {
+        true if all == 1 => {
+            "start the only voter; if its directory is lost, create a new cluster from a backup \
+                 with `store restore`"
+        }
         true => {
             "start the others; only if they are permanently lost, use `store recover` to \
                  create a new single-server cluster"

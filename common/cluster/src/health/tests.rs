@@ -150,7 +150,10 @@ fn missing_voters_and_lack_of_a_spare_are_reported() {
     );
     let away = two.servers.get_mut("srv-2").unwrap();
     (away.peer, away.state) = ("10.0.0.2:6002".parse().unwrap(), State::Stopped);
-    assert_first_finding_mentions(&two, &["it was stopped -> on its host, 10.0.0.2: "]);
+    assert_first_finding_mentions(
+        &two,
+        &["it was stopped -> on its host, 10.0.0.2: start it: `store start srv-2`"],
+    );
     let last = findings(&cluster(3, &[1], |_, _| {})).pop().unwrap();
     assert!(last.cause.contains("unless the leader reaches 2"), "{last:?}");
     let alone = cluster(1, &[1], |_, _| {});
@@ -166,6 +169,9 @@ fn missing_cluster_or_leader_is_reported() {
         &none,
         &["0 of 3 servers have registered", "`store addsrv --join 127.0.0.1:5001`"],
     );
+    let mut alone = cluster(1, &[1], |_, report| report.leader = None);
+    alone.servers.get_mut("srv-1").unwrap().state = State::Stopped;
+    assert_first_finding_mentions(&alone, &["start the only voter", "`store restore`"]);
     let minority = cluster(3, &[3], |_, report| report.leader = None);
     assert_eq!(ids(&minority), ["no-leader", "server-away srv-1", "server-away srv-2"]);
     assert_first_finding_mentions(
