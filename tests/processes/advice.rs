@@ -150,3 +150,16 @@ fn removesrv_advises_a_transfer_only_if_there_is_another_voter() {
     home.store("addsrv").expect(0).says("srv-2 is a voter");
     home.store("removesrv srv-1").expect(1).complains("`store transfer`");
 }
+
+#[test]
+fn access_errors_name_the_missing_login_or_the_wrong_key() {
+    let home = Background::new();
+    fs::write(home.cwd().join("users"), "alice:secret\n").unwrap();
+    home.store(&format!("up --servers 1 --ip {} --auth-file users", home.lb.ip())).expect(0);
+    let anonymous = home.client("get color").expect(3).complains("--login");
+    assert!(!anonymous.err.contains("--tls-ca"), "{anonymous:#?}");
+    fs::create_dir(home.cwd().join("other")).unwrap();
+    fs::write(home.cwd().join("other/cluster.key"), "7".repeat(64)).unwrap();
+    let status = home.store(&format!("status --dir other --lb {}", home.lb)).expect(3);
+    status.complains("(it has a different cluster key): copy the cluster's");
+}

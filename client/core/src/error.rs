@@ -194,6 +194,8 @@ pub(crate) const WRONG_PASSWORD: &str = "the name or the password is wrong";
 pub(crate) const BAD_CERTIFICATE: &str = "invalid peer certificate";
 /// The prefix of error messages about this client's certificate.
 pub(crate) const OWN_CERTIFICATE: &str = "it refuses this client's certificate";
+/// The error message for a node that cannot prove that it has this client's cluster key.
+pub(crate) const OTHER_KEY: &str = "it has a different cluster key";
 
 /// Returns whether an error message describes an access problem: the port requires a login or TLS
 /// that the client lacks, or one side rejects the other's certificate. Retrying does not help in
@@ -202,7 +204,14 @@ pub fn is_about_access(why: &str) -> bool {
     is_text_of(why, UNAUTHENTICATED)
         || is_text_of(why, SPEAK_TLS)
         || why.split(':').next().is_some_and(|before| is_text_of(before, PORT_CLOSED))
-        || [WRONG_PASSWORD, BAD_CERTIFICATE, OWN_CERTIFICATE].iter().any(|it| why.starts_with(it))
+        || [WRONG_PASSWORD, BAD_CERTIFICATE, OWN_CERTIFICATE, OTHER_KEY]
+            .iter()
+            .any(|it| why.starts_with(it))
+}
+
+/// Returns whether an error message says that the port requires a login.
+pub(crate) fn is_missing_login(why: &str) -> bool {
+    is_text_of(why, UNAUTHENTICATED)
 }
 
 /// Returns whether `line` is `CLIENT_ERROR` followed by `text`.
@@ -213,6 +222,9 @@ pub(crate) fn is_text_of(text: &str, line: &str) -> bool {
 /// The advice given when a port denies this client access.
 pub(crate) const ADVICE_ACCESS: &str = "use --login to specify a file with the user's credentials, and --tls-ca to specify a \
          file with the certificate authority";
+
+/// The advice given when a port requires a login, and this client has none.
+pub(crate) const ADVICE_LOGIN: &str = "use --login to specify a file with the user's credentials";
 
 /// The advice given when a port rejects the login.
 pub(crate) const ADVICE_PASSWORD: &str = "correct the credentials in the --login file or the URL, or ask the store's operator \
@@ -275,7 +287,7 @@ mod tests {
         assert_eq!(said(&[down, WRONG_PASSWORD]), "the store refuses the login");
         assert_eq!(said(&[BAD_CERTIFICATE]), "this client does not trust the store");
         let [login, tls] = [UNAUTHENTICATED, SPEAK_TLS].map(|it| &it["CLIENT_ERROR ".len()..]);
-        for why in [login, tls, OWN_CERTIFICATE] {
+        for why in [login, tls, OWN_CERTIFICATE, OTHER_KEY] {
             assert_eq!(said(&[why, down]), "the store does not let this client in");
         }
     }

@@ -33,7 +33,7 @@ use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 use tokio_util::either::Either;
 
-use crate::error::{BAD_CERTIFICATE, OWN_CERTIFICATE, WRONG_PASSWORD};
+use crate::error::{BAD_CERTIFICATE, OTHER_KEY, OWN_CERTIFICATE, WRONG_PASSWORD};
 
 /// The TLS alerts with which a server rejects a missing or unacceptable client certificate.
 const REFUSALS: [AlertDescription; 9] = [
@@ -261,10 +261,14 @@ impl Access {
     /// Adds the cause and the remedy to an error about the certificate of either side.
     #[doc(hidden)]
     pub fn explain(&self, error: io::Error) -> io::Error {
+        let inner = error.get_ref().and_then(|inner| inner.downcast_ref());
+        let unknown_key = Error::from(CertificateError::ApplicationVerificationFailure);
+        if self.is_by_key && inner == Some(&unknown_key) {
+            return io::Error::new(error.kind(), OTHER_KEY);
+        }
         if self.authorities.is_none() {
             return error;
         }
-        let inner = error.get_ref().and_then(|inner| inner.downcast_ref());
         if let Some(rustls::Error::InvalidCertificate(refusal)) = inner {
             let why = pki::explain(refusal, Usage::Server);
             return io::Error::new(error.kind(), format!("{BAD_CERTIFICATE}: {why}"));

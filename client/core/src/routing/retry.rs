@@ -12,7 +12,10 @@ use cluster::status::NodeKind;
 use rand::RngExt;
 use tokio::time::Instant;
 
-use crate::error::{ADVICE_ACCESS, ADVICE_PASSWORD, Error, Tried, WRONG_PASSWORD, is_about_access};
+use crate::error::{
+    ADVICE_ACCESS, ADVICE_LOGIN, ADVICE_PASSWORD, Error, Tried, WRONG_PASSWORD, is_about_access,
+    is_missing_login,
+};
 
 const FIRST_WAIT: Duration = Duration::from_millis(5);
 const MAX_WAIT: Duration = Duration::from_millis(200);
@@ -136,6 +139,7 @@ impl Attempts {
         let said = || self.tried.iter().map(|tried| tried.said.as_str());
         match said().any(|said| said.starts_with(WRONG_PASSWORD)) {
             true => Some(ADVICE_PASSWORD),
+            false if said().any(is_missing_login) => Some(ADVICE_LOGIN),
             false => said().any(is_about_access).then_some(ADVICE_ACCESS),
         }
     }
