@@ -214,7 +214,11 @@ impl Definition {
     /// Parses a value from any source.
     pub(crate) fn parse(&self, raw: &OsStr, origin: Origin) -> Result<Value, String> {
         let mut text = raw.to_string_lossy().into_owned();
-        let invalid = |why: &str| self.invalid(&raw.to_string_lossy(), why);
+        let invalid = |why: &str| match origin {
+            // The user did not type this option, so the caller names the directive instead.
+            Origin::Redis => why.to_owned(),
+            _ => self.invalid(&raw.to_string_lossy(), why),
+        };
         match self.form {
             // Reject control characters, except on the command line and in switches.
             _ if origin != Origin::Typed

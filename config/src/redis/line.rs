@@ -64,9 +64,15 @@ impl Line {
         let fail = |why: &str| Error(format!("{place}: {why}"));
         let mut words = split_arguments(text).map_err(fail)?.into_iter();
         let Some(name) = words.next() else { return Ok(None) };
-        let line = Line::new(&name, words.collect(), Some(place.to_owned()));
-        line.map(Some)
-            .ok_or_else(|| fail(&unknown(&name, "remove the line. A TOML file needs --config")))
+        let values = Vec::from_iter(words);
+        // Name an unknown directive only if the line looks like one. A single word, or one with
+        // other characters, may be a password that has slipped onto a line of its own.
+        let is_named =
+            !values.is_empty() && name.bytes().all(|it| it.is_ascii_lowercase() || it == b'-');
+        Line::new(&name, values, Some(place.to_owned())).map(Some).ok_or_else(|| {
+            let why = unknown(&name, "remove the line. A TOML file needs --config");
+            fail(&if is_named { format!("{name}: {why}") } else { why })
+        })
     }
 
     /// Validates the values, even if the directive has no effect or is overridden. Returns `false`

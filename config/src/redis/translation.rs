@@ -103,7 +103,10 @@ impl Translation<'_> {
     fn set_default(&mut self, option: &Definition, value: impl AsRef<OsStr>) -> Result {
         match self.options.values.contains_key(option.name) {
             true => Ok(()),
-            false => self.options.parse(option, value, Origin::Redis),
+            false => self
+                .options
+                .parse(option, value, Origin::Redis)
+                .map_err(|why| Error(format!("--{}: {why}", option.name))),
         }
     }
 

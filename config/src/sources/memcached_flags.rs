@@ -158,6 +158,10 @@ pub(super) fn reword(line: &mut Line<'_>) -> Result<Vec<String>> {
             if line.option(name).is_none() {
                 return Err(refuse("this command does not choose addresses"));
             }
+            // Check the port here, because clap's error would name `--cport` instead of `flag`.
+            if name == "cport" {
+                crate::values::port(&value).map_err(|why| Error(format!("{flag}: {why}")))?;
+            }
             line.parts.push(Part::new(name, Some(OsStr::new(&value))));
         }
     }

@@ -111,6 +111,9 @@ fn invalid_directives_are_rejected_without_echoing_secrets() {
     for (text, wanted) in [
         ("requirpass secret", "did you mean `requirepass`?"),
         ("secret", "not known"),
+        ("secret#1 word", "not known"),
+        ("no-such-thing secret", "no-such-thing: this directive is not known"),
+        ("port 99999", "port: write a port from 0 to 65535"),
         ("requirepass my secret", "one value"),
         ("requirepass \"secret", "unbalanced"),
         ("requirepass \"secret\\nother:user\"", "control character"),

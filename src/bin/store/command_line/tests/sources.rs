@@ -248,6 +248,8 @@ fn memcached_flags_are_translated_or_rejected_with_advice() {
         ("up -F", "--auth-file"),
         ("up -l 127.0.0.1,::1", "--listen 0.0.0.0"),
         ("up -p", "-p needs a value"),
+        ("up --port 99999", "--port: write a port"),
+        ("addsrv --port 99999", "--port: write a port"),
         ("addsrv -d --foreground", "runs in the foreground"),
         ("run 1 c l k -p 1", "does not choose addresses"),
         ("-p 11211", "`store up`"),
