@@ -163,3 +163,12 @@ fn access_errors_name_the_missing_login_or_the_wrong_key() {
     let status = home.store(&format!("status --dir other --lb {}", home.lb)).expect(3);
     status.complains("(it has a different cluster key): copy the cluster's");
 }
+
+#[test]
+fn restore_without_a_backup_suggests_a_next_step() {
+    let home = Background::new();
+    fs::create_dir(home.cwd().join("empty")).unwrap();
+    fs::write(home.cwd().join("junk"), "junk").unwrap();
+    home.store("restore --from empty").expect(1).complains("backup-to setting");
+    home.store("restore junk").expect(1).complains("is not a backup").complains("decompress");
+}

@@ -252,6 +252,9 @@ fn of_file(file: &Path, data_dir: &DataDir) -> CommandResult<(ReplayedState, Opt
     }
     let read = backup_file::read(&file).map_err(|error| match error {
         KeystoreFileError::Io { .. } => Failure::usage(error.to_string()),
+        KeystoreFileError::Foreign { .. } => Failure::refused(format!(
+            "{error}. Choose another file, or decompress this one first if it is compressed"
+        )),
         error => Failure::refused(error.to_string()),
     })?;
     if spooled.is_some() {

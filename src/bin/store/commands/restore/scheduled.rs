@@ -21,6 +21,10 @@ use tools::backup::restore::Until;
 use super::replay::{self, Outcome};
 use crate::command_line::RestoreArgs;
 
+/// The advice for a location without scheduled backups.
+const ADVICE_FROM: &str = "give --from the directory or bucket of the cluster's backup-to setting, \
+     or name a file that `store backup` wrote, without --from";
+
 /// Loads the newest backup that contains nothing later than `--until`, and applies the log that
 /// follows it.
 pub(super) fn state(location: &Location, args: &RestoreArgs) -> CommandResult<ReplayedState> {
@@ -164,8 +168,10 @@ fn choose(
     };
     if found.is_empty() {
         return Err(Failure::refused(match location {
-            Location::Folder(dir) if !dir.exists() => format!("{location} does not exist"),
-            _ => format!("{location} has no intact backup"),
+            Location::Folder(dir) if !dir.exists() => {
+                format!("{location} does not exist: {ADVICE_FROM}")
+            }
+            _ => format!("{location} has no intact backup: {ADVICE_FROM}"),
         }));
     }
     found.sort_by_key(|one| one.backups.last().map(|listed| listed.kept.taken_ms));
