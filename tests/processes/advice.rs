@@ -172,3 +172,10 @@ fn restore_without_a_backup_suggests_a_next_step() {
     home.store("restore --from empty").expect(1).complains("backup-to setting");
     home.store("restore junk").expect(1).complains("is not a backup").complains("decompress");
 }
+
+#[test]
+fn missing_tls_file_is_reported_with_a_next_step() {
+    let home = Background::new();
+    let up = home.store(&format!("up --ip {} --tls-cert no.pem --tls-key no.key", home.lb.ip()));
+    up.expect(1).complains("no.pem: No such file").complains("correct the path");
+}

@@ -99,7 +99,10 @@ impl PkiFile {
     /// # Errors
     /// Fails if the file cannot be read.
     pub fn read(path: &Path) -> Result<Self, FileError> {
-        let bytes = text_file::read(path)?;
+        let bytes = text_file::read(path).map_err(|error| match path.try_exists() {
+            Ok(false) => error.with_advice("correct the path, or put the PEM file there"),
+            _ => error,
+        })?;
         // PEM is often indented, or concatenated with `cat` from files that lack a final newline.
         let text = String::from_utf8_lossy(&text_file::decode(&bytes))
             .replace('\u{feff}', "")

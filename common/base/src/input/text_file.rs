@@ -28,6 +28,11 @@ impl FileError {
     pub fn new(path: &Path, why: impl Into<String>) -> Self {
         FileError { path: path.to_owned(), why: why.into() }
     }
+
+    /// Appends what the user should do about the error.
+    pub(crate) fn with_advice(self, advice: &str) -> Self {
+        FileError { why: format!("{}; {advice}", self.why), ..self }
+    }
 }
 
 /// Reads an entire file.
