@@ -20,9 +20,9 @@ use protocol::memcached::Parser;
 use protocol::{BatchEnd, Decoder, Parsed, Protocol, Replies};
 use state::command::Command;
 use state::keystore::{Keystore, KeystoreLimits};
-use storage::identity::{Folder, Identity};
+use storage::identity::{Identity, ServerDir};
 use storage::keystore_file::{self, CheckpointMeta};
-use storage::log_file::{LogFile, LogOptions, look};
+use storage::log_file::{LogFile, LogOptions, open_read_only};
 use transport::ClusterKey;
 
 use fuzzing::{Dice, corpus, fuzz, mutate};
@@ -126,7 +126,7 @@ fn resp_parser_survives_fuzzing() {
                 requests += 1;
                 assert!(requests <= input.len(), "the parser makes requests of nothing");
                 if let Some(awaited) = codec.awaited() {
-                    awaited.read(&mut replies.clone());
+                    awaited.process_reply(&mut replies.clone());
                 }
                 if codec.ends_batch() == Some(BatchEnd::Closes) {
                     return;
@@ -197,7 +197,7 @@ fn small_file_loaders_survive_fuzzing() {
     let identities = [serde_json::to_vec(&identity).expect("is JSON")];
     fuzz("identity", &identities, 2_000, FIXED_BYTES, |input| {
         put(&dir.path().join("identity"), input);
-        let _ = Folder::look(dir.path());
+        let _ = ServerDir::read_identity(dir.path());
     });
 }
 
@@ -265,7 +265,7 @@ fn log_segment_recovery_survives_fuzzing() {
             }
             fs::write(dir.path().join(name), bytes).expect("writable");
         }
-        let _ = look(dir.path());
+        let _ = open_read_only(dir.path());
         if let Ok((_, recovered)) = LogFile::open(dir.path(), options, 0) {
             recovered_parts += 1;
             let same = recovered.entries.iter().zip(&written).all(|(found, entry)| found == entry);

@@ -8,7 +8,7 @@ use cluster::forward::{ForwardFrame, decode_forward};
 use frontend::Batch;
 use lb::cluster::registry::LinkId;
 use lb::config::Policy;
-use lb::routing::{Job, Router, Routes, Wire, proceed};
+use lb::routing::{Job, Router, Routes, Wire, advance_jobs};
 use model::version::NEWEST;
 use replica::control::Input;
 use transport::SendError;
@@ -70,6 +70,6 @@ impl Balancer {
             job.into_iter().for_each(|job| self.router.handle_job(now, job));
             self.router.poll_answered()
         };
-        proceed(next, |_| unreachable!("all requests are for data"), exchange);
+        advance_jobs(next, |_| unreachable!("all requests are for data"), exchange);
     }
 }

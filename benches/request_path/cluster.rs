@@ -10,9 +10,9 @@ use bytes::Bytes;
 use cluster::control::MemberInfo;
 use cluster::ids::{ClusterId, FolderId};
 use model::version::NEWEST;
-use raft::{Config, Membership, NodeId, Restored, SnapshotMeta};
-use replica::control::{Found, Input, Replica, Settings, Turn, Wrote};
-use replica::requests::{Driver, Node, Now, ProcessInfo, info_bytes};
+use raft::{Config, Membership, NodeId, RestoredState, SnapshotMeta};
+use replica::control::{Input, Replica, Settings, StartupFiles, Turn, WriteOutcome};
+use replica::requests::{Driver, Node, Now, ProcessInfo, encode_raft_info};
 use state::keystore::{Keystore, KeystoreLimits};
 use storage::log_file::{LogFile, LogOptions};
 
@@ -103,20 +103,20 @@ impl Cluster {
                 turn = match turn {
                     Turn::Sync(persist, commit) => {
                         let wrote = devices.log(&persist, commit);
-                        replica.handle_wrote(now, wrote, devices);
+                        replica.handle_write_outcome(now, wrote, devices);
                         replica.poll_turn(now, devices)
                     }
                     Turn::Send => replica.poll_turn(now, devices),
-                    Turn::Rest if replica.poll_timeout() == 0 => {
+                    Turn::Idle if replica.poll_timeout() == 0 => {
                         replica.handle_timeout(now, devices);
                         replica.poll_turn(now, devices)
                     }
-                    Turn::Rest => break,
+                    Turn::Idle => break,
                     Turn::Ended(ending) => panic!("a replica ends: {ending:?}"),
                 };
             }
             let Some((persist, commit)) = devices.batch.take() else { return };
-            if let Wrote::Synced { mark, took } = devices.log(&persist, commit) {
+            if let WriteOutcome::Synced { mark, took } = devices.log(&persist, commit) {
                 replica.handle_input(now, Input::Synced { mark, took }, devices);
             }
         }
@@ -134,12 +134,13 @@ fn replica(now: Now, id: NodeId) -> Replica {
         incarnation: None,
         standby: false,
     };
-    let voters = (1..=SERVERS).map(|id| (NodeId(id), info_bytes(&info(NodeId(id)))));
-    let membership = Membership::of_voters(voters);
+    let voters = (1..=SERVERS).map(|id| (NodeId(id), encode_raft_info(&info(NodeId(id)))));
+    let membership = Membership::from_voters(voters);
     let (hard_state, spans, memberships) = Default::default();
     let (entries, commit, floor) = Default::default();
     let snapshot = SnapshotMeta { index: 0, term: 0, membership };
-    let restored = Restored { hard_state, snapshot, spans, memberships, entries, commit, floor };
+    let restored =
+        RestoredState { hard_state, snapshot, spans, memberships, entries, commit, floor };
     let facts = ProcessInfo {
         info: info(id),
         cluster: ClusterId(7),
@@ -157,5 +158,5 @@ fn replica(now: Now, id: NodeId) -> Replica {
         lbs: 0,
         is_fixed: true,
     };
-    Replica::new(now, driver, settings, Found::default())
+    Replica::new(now, driver, settings, StartupFiles::default())
 }

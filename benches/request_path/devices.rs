@@ -10,28 +10,28 @@ use bytes::{Bytes, BytesMut};
 use cluster::control::{Incarnation, ToLb};
 use cluster::forward;
 use cluster::ids::ServerId;
-use frontend::{Finish, Finished};
+use frontend::{BatchOrigin, FinishedBatch};
 use raft::{Envelope, Fetch, Index, NodeId, Persist, SnapshotMeta};
 use replica::control::network::wire;
-use replica::control::progress::{Arriving, Progress};
+use replica::control::progress::{SnapshotProgress, StartupStep};
 use replica::control::{
-    BackupStore, CheckpointStore, ClientPort, Leader, Links, LoadBalancers, LogStore, Monitor,
-    Peers, ProcessorUse, ServerFolder, SnapshotStore, Threads, Wrote,
+    BackupStore, CheckpointStore, ClientPort, CpuUsage, DataDirMetadata, Leader, Links,
+    LoadBalancers, LogStore, Monitor, Peers, SnapshotStore, Threads, WriteOutcome,
 };
 use replica::requests::{Driver, DumpState, ForwardId, Forwarder, Task};
 use state::command::Payload;
-use state::keystore::{Frozen, Keystore};
+use state::keystore::{FrozenKeystore, Keystore};
 use storage::log_file::LogFile;
 use transport::{Lane, PathStats};
 
 /// Sends the replies to the batch with this number to the load balancer.
 struct WayBack(u64, Sender<Bytes>);
 
-impl Finish for WayBack {
-    fn finish(&self, finished: Finished) {
+impl BatchOrigin for WayBack {
+    fn finish(&self, finished: FinishedBatch) {
         assert!(finished.complete, "no batch is dropped");
-        let mut frame = BytesMut::with_capacity(forward::HEAD_BYTES + finished.out.len());
-        finished.into_answer().encode(self.0, &mut frame);
+        let mut frame = BytesMut::with_capacity(forward::MAX_HEADER_BYTES + finished.out.len());
+        finished.into_forward_reply().encode(self.0, &mut frame);
         self.1.send(frame.freeze()).expect("the cluster listens");
     }
 }
@@ -57,11 +57,11 @@ impl Memory {
         Memory { log, to_lb, batch: None, sent: VecDeque::new() }
     }
 
-    pub(crate) fn log(&mut self, persist: &Persist<Payload>, commit: Index) -> Wrote {
+    pub(crate) fn log(&mut self, persist: &Persist<Payload>, commit: Index) -> WriteOutcome {
         let written = self.log.append(persist.hard_state, &persist.entries, commit);
         match written.and_then(|()| self.log.sync()) {
-            Ok(()) => Wrote::Synced { mark: persist.mark, took: Duration::ZERO },
-            Err(error) => Wrote::Failed(error.to_string()),
+            Ok(()) => WriteOutcome::Synced { mark: persist.mark, took: Duration::ZERO },
+            Err(error) => WriteOutcome::Failed(error.to_string()),
         }
     }
 }
@@ -74,20 +74,20 @@ impl Links for Memory {
         let lane = wire::lane_of(&envelope.message);
         self.sent.push_back(Sent { to, lane, frame: frame.freeze() });
     }
-    fn say(&mut self, to: Forwarder, lane: Lane, write: impl FnOnce(&mut BytesMut)) -> bool {
+    fn send_frame(&mut self, to: Forwarder, lane: Lane, write: impl FnOnce(&mut BytesMut)) -> bool {
         let Forwarder::Peer(to) = to else { return false };
         let mut frame = BytesMut::new();
         write(&mut frame);
         self.sent.push_back(Sent { to, lane, frame: frame.freeze() });
         true
     }
-    fn way_back(&mut self, id: ForwardId) -> Option<Arc<dyn Finish>> {
+    fn reply_handle(&mut self, id: ForwardId) -> Option<Arc<dyn BatchOrigin>> {
         Some(Arc::new(WayBack(id.number, self.to_lb.clone())))
     }
     fn close_link(&mut self, _: Forwarder, why: &str) -> bool {
         unreachable!("{why}")
     }
-    fn path(&self, _: NodeId) -> Option<PathStats> {
+    fn path_stats(&self, _: NodeId) -> Option<PathStats> {
         None
     }
 }
@@ -97,12 +97,12 @@ impl Peers for Memory {
         Vec::new()
     }
     fn prune_links(&mut self, _: &Driver) {}
-    fn set_whereabouts(&mut self, _: &[(ServerId, SocketAddr)]) {}
+    fn set_member_addresses(&mut self, _: &[(ServerId, SocketAddr)]) {}
     fn watch(&mut self, _: Option<Leader>) {}
 }
 
 impl LoadBalancers for Memory {
-    fn tell_lb(&mut self, _: SocketAddr, _: ToLb) {}
+    fn send_to_lb(&mut self, _: SocketAddr, _: ToLb) {}
     fn report(&mut self, _: &Driver) {}
 }
 
@@ -111,25 +111,25 @@ impl ClientPort for Memory {
 }
 
 impl Monitor for Memory {
-    fn processor(&self) -> ProcessorUse {
-        ProcessorUse::default()
+    fn cpu_usage(&self) -> CpuUsage {
+        CpuUsage::default()
     }
-    fn tell(&mut self, _: Progress) {}
+    fn report_progress(&mut self, _: StartupStep) {}
 }
 
 impl LogStore for Memory {
     fn write(&mut self, persist: Persist<Payload>, commit: Index) {
         self.batch = Some((persist, commit));
     }
-    fn note_commit(&mut self, commit: Index) -> bool {
-        self.log.note_commit(commit).is_ok()
+    fn record_commit(&mut self, commit: Index) -> bool {
+        self.log.record_commit(commit).is_ok()
     }
     fn fetch(&mut self, _: Fetch) {}
     fn compact(&mut self, _: Index) {}
 }
 
 impl CheckpointStore for Memory {
-    fn write_checkpoint(&mut self, _: Frozen, _: SnapshotMeta, _: Option<DumpState>) {}
+    fn write_checkpoint(&mut self, _: FrozenKeystore, _: SnapshotMeta, _: Option<DumpState>) {}
     fn hurry_checkpoint(&mut self) {}
 }
 
@@ -137,12 +137,12 @@ impl SnapshotStore for Memory {
     fn read_chunk(&mut self, _: NodeId, _: Index, _: u64) {}
     fn forget_snapshot(&mut self, _: NodeId) {}
     fn write_chunk(&mut self, _: SnapshotMeta, _: u64, _: Vec<u8>, _: bool) {}
-    fn arriving(&self) -> Option<Arriving> {
+    fn snapshot_progress(&self) -> Option<SnapshotProgress> {
         None
     }
     fn place_snapshot(&mut self, _: &SnapshotMeta) {}
-    fn remove_leftover(&mut self) {}
-    fn let_go(&mut self, _: Keystore) {}
+    fn remove_partial(&mut self) {}
+    fn drop_in_background(&mut self, _: Keystore) {}
 }
 
 impl Threads for Memory {
@@ -153,12 +153,12 @@ impl Threads for Memory {
 
 impl BackupStore for Memory {}
 
-impl ServerFolder for Memory {
+impl DataDirMetadata for Memory {
     fn incarnations(&self) -> Vec<Incarnation> {
         Vec::new()
     }
     fn confirm_incarnation(&mut self, _: Incarnation) {}
-    fn want_refetch(&mut self, _: &str) -> bool {
+    fn request_refetch(&mut self, _: &str) -> bool {
         false
     }
 }

@@ -17,7 +17,7 @@ use base::telemetry::commands::ErrorStats;
 use clap::Parser;
 use frontend::connection::Step;
 use frontend::handler::{Delivery, Handler};
-use frontend::{ClientAddress, Finish, Finished, PortConfig};
+use frontend::{BatchOrigin, ClientAddress, FinishedBatch, PortConfig};
 use protocol::Protocol;
 use replica::control::Input;
 
@@ -79,10 +79,10 @@ fn play(protocol: Protocol, fill: &str, options: &Options) -> anyhow::Result<()>
 
 /// Where a batch returns.
 #[derive(Default)]
-struct Origin(Mutex<Option<Finished>>);
+struct Origin(Mutex<Option<FinishedBatch>>);
 
-impl Finish for Origin {
-    fn finish(&self, finished: Finished) {
+impl BatchOrigin for Origin {
+    fn finish(&self, finished: FinishedBatch) {
         *self.0.lock().expect("no panic") = Some(finished);
     }
 }

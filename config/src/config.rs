@@ -12,12 +12,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use base::os::dns::Remote;
-use frontend::{AccessFiles, Entrances, MAX_PAUSE, PortOptions, TlsFiles, UnixSocketFile};
+use frontend::{AccessFiles, MAX_PAUSE, PortOptions, SocketRules, TlsFiles, UnixSocketFile};
 use model::limits::REQUEST_DEADLINE;
 use model::settings::{self, EvictionPolicy, KeyspaceEvents};
 use tools::backup::repository::Location;
 
-use crate::commands::Starter;
+use crate::commands::StartCommand;
 use crate::config_file::ConfigFile;
 use crate::error::{Error, Result};
 use crate::key::{Definition, Key, NodeKind, Origin, Value};
@@ -39,29 +39,31 @@ pub struct Config {
     /// Whether to ignore recorded values that came from environment variables. This is set under a
     /// supervisor, which passes the complete environment at every start. A variable that is missing
     /// there has been removed, so its old value must not return.
-    pub(crate) has_all_variables: bool,
+    pub(crate) has_complete_environment: bool,
     /// The options whose values from earlier starts are discarded.
     pub(crate) resets: Vec<&'static str>,
     /// The origins of the address options that were given at earlier starts.
     pub(crate) earlier_addresses: BTreeMap<&'static str, Origin>,
     /// Whether no other host knows the addresses of these nodes. If so, a node may move to another
     /// port, unless the user chose its port.
-    pub is_alone: bool,
+    pub is_standalone: bool,
 }
 
 impl Config {
     /// Returns the value of an option if any source sets it, ignoring the default.
     pub fn given<T: Any + Clone>(&self, key: Key<T>) -> Option<T> {
-        self.values.get(key.name)?.as_a().cloned()
+        self.values.get(key.name)?.downcast_ref().cloned()
     }
 
     /// Returns the value of an option, or its default. Panics if it has neither.
     pub fn get<T: Any + Clone>(&self, key: Key<T>) -> T {
-        self.value_or_default(&key).and_then(|it| it.as_a().cloned()).expect("no value or default")
+        self.value_or_default(&key)
+            .and_then(|it| it.downcast_ref().cloned())
+            .expect("no value or default")
     }
 
     fn value_or_default(&self, option: &Definition) -> Option<Value> {
-        let default = || option.parse(option.default?.as_ref(), Origin::Typed).ok();
+        let default = || option.parse(option.default?.as_ref(), Origin::CommandLine).ok();
         self.values.get(option.name).cloned().or_else(default)
     }
 
@@ -71,7 +73,7 @@ impl Config {
     }
 
     /// Returns whether any source sets this option.
-    pub fn has<T>(&self, key: Key<T>) -> bool {
+    pub fn is_set<T>(&self, key: Key<T>) -> bool {
         self.values.contains_key(key.name)
     }
 
@@ -123,7 +125,8 @@ impl Config {
         text: String,
         value: T,
     ) {
-        self.values.insert(key.name, Value { typed: Arc::new(value), text, origin: Origin::Typed });
+        self.values
+            .insert(key.name, Value { typed: Arc::new(value), text, origin: Origin::CommandLine });
     }
 
     /// Parses `raw` and stores it as the value of `option`.
@@ -146,8 +149,9 @@ impl Config {
     pub fn for_node(&self, kind: NodeKind, is_first: bool) -> Config {
         let mut node = self.clone();
         node.values.retain(|name, _| {
-            find(name)
-                .is_some_and(|it| Starter::Add(kind).takes(it) && (is_first || !it.is_exclusive))
+            find(name).is_some_and(|it| {
+                StartCommand::Add(kind).accepts(it) && (is_first || !it.is_exclusive)
+            })
         });
         // The caller that starts the node sets these options itself.
         node.values.retain(|name, _| {
@@ -194,7 +198,7 @@ impl Config {
     /// given, the port would not use TLS at all.
     pub(crate) fn check_tls(&self) -> Result {
         let needs = [(TLS_CERT, TLS_KEY), (TLS_KEY, TLS_CERT), (TLS_CLIENT_CA, TLS_CERT)];
-        match needs.into_iter().find(|(one, other)| self.has(*one) && !self.has(*other)) {
+        match needs.into_iter().find(|(one, other)| self.is_set(*one) && !self.is_set(*other)) {
             Some((one, other)) => Err(Error(format!("--{} needs --{}", one.name, other.name))),
             None => Ok(()),
         }
@@ -226,8 +230,8 @@ impl Config {
                 mode: self.get(UNIX_MASK),
                 group: self.given(UNIX_GROUP),
             }),
-            entrances: Entrances {
-                plain_port: self.get(PLAIN_PORT).map(|it| it.place),
+            entrances: SocketRules {
+                plain_port: self.get(PLAIN_PORT).map(|it| it.value),
                 is_unix_plain: self.get(UNIX_PLAIN),
                 is_unix_only: self.get(UNIX_ONLY),
                 is_internal: false,
@@ -243,12 +247,12 @@ impl Config {
     pub fn settings(&self) -> settings::Options {
         let value = |name: &str| match name {
             settings::REQUIRE_TLS => {
-                self.has(TLS_CERT).then(|| self.access_files().required_tls().to_string())
+                self.is_set(TLS_CERT).then(|| self.access_files().required_tls().to_string())
             }
             // An empty `--auth-file` clears the users from an earlier file, so it is reported as an
             // empty setting. If a file is given, the node adds its users to the settings later.
             settings::AUTH_FILE => (self.given(AUTH_FILE) == Some(None)).then(String::new),
-            name => self.values.get(name).map(stored),
+            name => self.values.get(name).map(canonical_text),
         };
         settings::ALL.iter().filter_map(|it| Some((it.name.to_owned(), value(it.name)?))).collect()
     }
@@ -256,13 +260,13 @@ impl Config {
 
 /// Formats a value in the canonical form that the cluster stores, so that equal values compare
 /// equal as text.
-fn stored(value: &Value) -> String {
-    (value.as_a::<Duration>().map(|time| time.as_millis().to_string()))
-        .or_else(|| value.as_a().map(u64::to_string))
-        .or_else(|| value.as_a().map(usize::to_string))
-        .or_else(|| value.as_a().map(Location::to_string))
-        .or_else(|| value.as_a().map(EvictionPolicy::to_string))
-        .or_else(|| value.as_a().map(KeyspaceEvents::to_string))
+fn canonical_text(value: &Value) -> String {
+    (value.downcast_ref::<Duration>().map(|time| time.as_millis().to_string()))
+        .or_else(|| value.downcast_ref().map(u64::to_string))
+        .or_else(|| value.downcast_ref().map(usize::to_string))
+        .or_else(|| value.downcast_ref().map(Location::to_string))
+        .or_else(|| value.downcast_ref().map(EvictionPolicy::to_string))
+        .or_else(|| value.downcast_ref().map(KeyspaceEvents::to_string))
         .unwrap_or_else(|| value.text.to_lowercase())
 }
 
@@ -272,7 +276,7 @@ mod tests {
 
     fn settings_of(name: &str, text: &str) -> settings::Options {
         let mut config = Config::default();
-        config.parse(find(name).unwrap(), text, Origin::Typed).unwrap();
+        config.parse(find(name).unwrap(), text, Origin::CommandLine).unwrap();
         config.settings()
     }
 

@@ -16,9 +16,9 @@ use std::path::{Path, PathBuf};
 use base::input::text_file;
 use toml::de::{DeTable, DeValue};
 
-use crate::commands::Starter;
-use crate::error::{Error, Result, meant};
-use crate::key::{Definition, Form, NodeKind, Origin, Value};
+use crate::commands::StartCommand;
+use crate::error::{Error, Result, closest_match};
+use crate::key::{Definition, NodeKind, OptionSyntax, Origin, Value};
 use crate::options::{ALL, CIP, IP, SIP, UNIX_MASK};
 
 /// The maximum size of the file. A file that lists every option with its comment is about 1% of
@@ -31,7 +31,7 @@ type Table = Option<NodeKind>;
 /// Returns the options that may appear in `table`.
 fn options_of(table: Table) -> impl Iterator<Item = &'static Definition> {
     let fits = move |it: &Definition| {
-        it.name == IP.name || table.is_none_or(|kind| Starter::Add(kind).takes(it))
+        it.name == IP.name || table.is_none_or(|kind| StartCommand::Add(kind).accepts(it))
     };
     ALL.iter().copied().filter(move |it| !it.is_hidden && fits(it))
 }
@@ -97,10 +97,14 @@ impl ConfigFile {
                 continue;
             }
             let option = options_of(table).find(|option| option.name == key);
-            let option = option.ok_or_else(|| self.error(line, &unknown(&key, table)))?;
-            let value =
-                word(entry.get_ref(), option, matches!(option.form, Form::List(_)).then_some(','))
-                    .map_err(|why| self.error(line, &format!("`{key}` {why}")))?;
+            let option =
+                option.ok_or_else(|| self.error(line, &unknown_key_message(&key, table)))?;
+            let value = to_argument(
+                entry.get_ref(),
+                option,
+                matches!(option.form, OptionSyntax::List(_)).then_some(','),
+            )
+            .map_err(|why| self.error(line, &format!("`{key}` {why}")))?;
             let name = (table, option.name);
             if let Some((_, first)) = self.values.insert(name, (value, line)) {
                 return Err(self.error(line, &format!("`{key}` is already set in line {first}")));
@@ -134,7 +138,7 @@ impl ConfigFile {
         let value = parse(text.as_ref())?;
 
         // Only local paths need further treatment.
-        if !matches!(option.form, Form::Path(_) | Form::DataDir)
+        if !matches!(option.form, OptionSyntax::Path(_) | OptionSyntax::DataDir)
             || text.is_empty()
             || text.contains("://")
         {
@@ -158,7 +162,7 @@ fn line_at(text: &str, offset: usize) -> usize {
 }
 
 /// Converts a TOML value to command-line form. Only options with a `delimiter` take lists.
-fn word(
+fn to_argument(
     value: &DeValue<'_>,
     option: &Definition,
     delimiter: Option<char>,
@@ -186,7 +190,7 @@ fn word(
         (DeValue::Boolean(is), _) => Ok(is.to_string()),
         (DeValue::Array(list), Some(delimiter)) => {
             let words: std::result::Result<Vec<_>, _> =
-                list.iter().map(|it| word(it.get_ref(), option, None)).collect();
+                list.iter().map(|it| to_argument(it.get_ref(), option, None)).collect();
             Ok(words?.join(&delimiter.to_string()))
         }
         (DeValue::Array(_), None) => Err("takes one value, not a list"),
@@ -195,7 +199,7 @@ fn word(
 }
 
 /// Returns the error message for a `key` that is not allowed in `table`, with a suggestion.
-fn unknown(key: &str, table: Table) -> String {
+fn unknown_key_message(key: &str, table: Table) -> String {
     let known = |table: Table| options_of(table).map(|it| it.name);
     let has = |table| known(table).any(|known| known == key);
 
@@ -211,7 +215,7 @@ fn unknown(key: &str, table: Table) -> String {
 
     // Suggest the equivalent of a memcached option, a similar name, or a name that contains `key`.
     let has_word = || known(table).filter(|known| key.len() > 3 && known.contains(key)).min();
-    let meant = counterpart(key).or_else(|| meant(key, known(table)));
+    let meant = memcached_equivalent(key).or_else(|| closest_match(key, known(table)));
     match meant.or_else(has_word) {
         Some(meant) => format!("there is no option `{key}`: did you mean `{meant}`?"),
         None => {
@@ -221,7 +225,7 @@ fn unknown(key: &str, table: Table) -> String {
 }
 
 /// Maps the name of one of memcached's long options to the equivalent option of `store`.
-fn counterpart(long: &str) -> Option<&'static str> {
+fn memcached_equivalent(long: &str) -> Option<&'static str> {
     match long {
         "port" => Some("cport"),
         "conn-limit" => Some("max-connections"),

@@ -9,7 +9,10 @@ pub(crate) type Result<T = ()> = std::result::Result<T, Error>;
 
 /// Returns the name in `known` that `wrong` is most likely a misspelling of, if any is close
 /// enough.
-pub(crate) fn meant<'a>(wrong: &str, known: impl Iterator<Item = &'a str>) -> Option<&'a str> {
+pub(crate) fn closest_match<'a>(
+    wrong: &str,
+    known: impl Iterator<Item = &'a str>,
+) -> Option<&'a str> {
     let distances = known.map(|known| (strsim::damerau_levenshtein(wrong, known), known));
     distances
         .filter(|(edits, known)| *edits <= 2 && edits * 4 <= known.len())

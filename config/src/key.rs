@@ -16,7 +16,7 @@ use clap::{Arg, ArgAction, Command, ValueHint};
 use serde::{Deserialize, Serialize};
 use tools::backup::repository::Location;
 
-use crate::values::data_folder;
+use crate::values::resolve_data_dir;
 
 /// The two kinds of nodes.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
@@ -32,7 +32,7 @@ pub enum NodeKind {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Origin {
     /// The command line of this start or of an earlier one.
-    Typed,
+    CommandLine,
     /// A `STORE_*` environment variable.
     Variable,
     /// The TOML configuration file.
@@ -45,7 +45,7 @@ impl Origin {
     /// Returns the one-word name under which the origin is recorded.
     pub fn name(self) -> &'static str {
         match self {
-            Origin::Typed => "typed",
+            Origin::CommandLine => "typed",
             Origin::Variable => "variable",
             Origin::File => "file",
             Origin::Redis => "redis",
@@ -54,16 +54,16 @@ impl Origin {
 
     pub(crate) fn named(name: &str) -> Origin {
         let others = [Origin::Variable, Origin::File, Origin::Redis];
-        others.into_iter().find(|it| it.name() == name).unwrap_or(Origin::Typed)
+        others.into_iter().find(|it| it.name() == name).unwrap_or(Origin::CommandLine)
     }
 }
 
 /// A type-erased option value that can be compared for equality.
-pub(crate) trait Typed: Any + Debug + Send + Sync {
+pub(crate) trait AnyValue: Any + Debug + Send + Sync {
     fn equals(&self, other: &dyn Any) -> bool;
 }
 
-impl<T: Any + Debug + PartialEq + Send + Sync> Typed for T {
+impl<T: Any + Debug + PartialEq + Send + Sync> AnyValue for T {
     fn equals(&self, other: &dyn Any) -> bool {
         other.downcast_ref() == Some(self)
     }
@@ -72,7 +72,7 @@ impl<T: Any + Debug + PartialEq + Send + Sync> Typed for T {
 /// The value of an option. Equality compares the parsed values, so `1m` equals `60s`.
 #[derive(Clone, Debug)]
 pub struct Value {
-    pub(crate) typed: Arc<dyn Typed>,
+    pub(crate) typed: Arc<dyn AnyValue>,
     /// The textual form that is recorded, displayed and passed to other processes.
     pub text: String,
     /// The source that set the value.
@@ -80,7 +80,7 @@ pub struct Value {
 }
 
 impl Value {
-    pub(crate) fn as_a<T: Any>(&self) -> Option<&T> {
+    pub(crate) fn downcast_ref<T: Any>(&self) -> Option<&T> {
         (&*self.typed as &dyn Any).downcast_ref()
     }
 }
@@ -106,7 +106,7 @@ pub(crate) enum Scope {
 
 /// The syntax of an option on the command line.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Form {
+pub(crate) enum OptionSyntax {
     /// Takes one value. The string is its placeholder in the help.
     Value(&'static str),
     /// Takes a comma-separated list. The flag may be repeated.
@@ -129,7 +129,7 @@ pub struct Definition {
     pub name: &'static str,
     pub(crate) help: &'static str,
     pub(crate) scope: Scope,
-    pub(crate) form: Form,
+    pub(crate) form: OptionSyntax,
     pub(crate) short: Option<char>,
     pub(crate) default: Option<&'static str>,
     /// Whether only one node of a host can use the value, as with a port. `store up` gives such
@@ -142,7 +142,7 @@ pub struct Definition {
     /// Whether the option is internal. A hidden option is left out of the help, and cannot be set
     /// by an environment variable or in the file.
     pub is_hidden: bool,
-    pub(crate) parser: fn(&str) -> Result<Arc<dyn Typed>, String>,
+    pub(crate) parser: fn(&str) -> Result<Arc<dyn AnyValue>, String>,
 }
 
 /// A typed handle to an option whose values have type `T`.
@@ -165,11 +165,11 @@ impl<T> Deref for Key<T> {
 }
 
 /// Starts a row of the options table. The `options!` macro fills in the help and the parser.
-pub(crate) const fn row(name: &'static str, scope: Scope, form: Form) -> Definition {
+pub(crate) const fn row(name: &'static str, scope: Scope, form: OptionSyntax) -> Definition {
     let default = match form {
-        Form::Switch | Form::Flag => Some("false"),
-        Form::List(_) | Form::Path(_) => Some(""),
-        Form::Value(_) | Form::DataDir => None,
+        OptionSyntax::Switch | OptionSyntax::Flag => Some("false"),
+        OptionSyntax::List(_) | OptionSyntax::Path(_) => Some(""),
+        OptionSyntax::Value(_) | OptionSyntax::DataDir => None,
     };
     Definition {
         name,
@@ -207,7 +207,7 @@ impl Definition {
     }
 
     /// Returns whether nodes of the given kind take this option and record it for later starts.
-    pub fn is_of(&self, kind: NodeKind) -> bool {
+    pub fn applies_to(&self, kind: NodeKind) -> bool {
         self.scope == Scope::Node || self.scope == Scope::Only(kind)
     }
 
@@ -221,7 +221,7 @@ impl Definition {
         };
         match self.form {
             // Reject control characters, except on the command line and in switches.
-            _ if origin != Origin::Typed
+            _ if origin != Origin::CommandLine
                 && self.default != Some("false")
                 && text.contains(char::is_control) =>
             {
@@ -230,17 +230,17 @@ impl Definition {
                     self.name
                 ));
             }
-            Form::DataDir if raw.is_empty() => return Err(invalid("name a directory")),
-            Form::DataDir => {
-                return Ok(Value { typed: Arc::new(data_folder(raw.into())), text, origin });
+            OptionSyntax::DataDir if raw.is_empty() => return Err(invalid("name a directory")),
+            OptionSyntax::DataDir => {
+                return Ok(Value { typed: Arc::new(resolve_data_dir(raw.into())), text, origin });
             }
             _ if raw.to_str().is_none() => return Err(invalid("it is not UTF-8")),
             // Make a local path absolute, but leave the URL of a bucket as it is.
-            Form::Path(_) => {
+            OptionSyntax::Path(_) => {
                 let typed = (self.parser)(&text).map_err(|why| invalid(&why))?;
                 let path = match (&*typed as &dyn Any).downcast_ref() {
                     Some(Location::Bucket { .. }) => None,
-                    Some(Location::Folder(dir)) => Some(dir.as_os_str()),
+                    Some(Location::Dir(dir)) => Some(dir.as_os_str()),
                     None => Some(raw),
                 };
                 if let Some(Ok(path)) = path.map(std::path::absolute) {
@@ -253,7 +253,7 @@ impl Definition {
         let value = Value { typed, text, origin };
 
         // Normalize the different spellings of a boolean to `true` and `false`.
-        Ok(match value.as_a::<bool>() {
+        Ok(match value.downcast_ref::<bool>() {
             Some(is_on) => Value { text: is_on.to_string(), ..value },
             None => value,
         })
@@ -261,7 +261,7 @@ impl Definition {
 
     fn invalid(&self, text: &str, why: &str) -> String {
         match self.form {
-            Form::Value(shape) | Form::List(shape) => {
+            OptionSyntax::Value(shape) | OptionSyntax::List(shape) => {
                 format!("invalid value '{text}' for '--{} <{shape}>': {why}", self.name)
             }
             // Do not echo the value, because a URL may contain a password.
@@ -275,12 +275,12 @@ impl Definition {
         let flag = flag.help(self.help.trim()).value_parser(FlagParser(self));
         let shown_default = self.default.filter(|it| !it.is_empty());
         match self.form {
-            Form::Value(shape) => flag.value_name(shape).default_value(shown_default),
-            Form::List(shape) => flag.value_name(shape).action(ArgAction::Append),
-            Form::Path(shape) => flag.value_name(shape).value_hint(ValueHint::FilePath),
-            Form::DataDir => flag.value_name("DIR").value_hint(ValueHint::DirPath),
-            Form::Flag => flag.action(ArgAction::SetTrue),
-            Form::Switch => flag
+            OptionSyntax::Value(shape) => flag.value_name(shape).default_value(shown_default),
+            OptionSyntax::List(shape) => flag.value_name(shape).action(ArgAction::Append),
+            OptionSyntax::Path(shape) => flag.value_name(shape).value_hint(ValueHint::FilePath),
+            OptionSyntax::DataDir => flag.value_name("DIR").value_hint(ValueHint::DirPath),
+            OptionSyntax::Flag => flag.action(ArgAction::SetTrue),
+            OptionSyntax::Switch => flag
                 .value_name("BOOL")
                 .num_args(0..=1)
                 .require_equals(true)
@@ -302,7 +302,7 @@ impl TypedValueParser for FlagParser {
         _: Option<&Arg>,
         raw: &OsStr,
     ) -> Result<Value, clap::Error> {
-        self.0.parse(raw, Origin::Typed).map_err(|why| {
+        self.0.parse(raw, Origin::CommandLine).map_err(|why| {
             let message = format!("{why}\n\nFor more information, try '--help'.\n");
             clap::Error::raw(ErrorKind::ValueValidation, message).with_cmd(command)
         })

@@ -34,7 +34,7 @@ mod redis;
 pub mod sources;
 pub mod values;
 
-pub use commands::Starter;
+pub use commands::StartCommand;
 pub use config::Config;
 pub use error::Error;
 pub use key::{Definition, Key, NodeKind, Origin, Value};

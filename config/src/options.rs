@@ -14,15 +14,17 @@ use std::time::Duration;
 
 use base::input::{duration, memory_limit};
 use base::os::dns::Remote;
-use frontend::ProxyPlace;
+use frontend::ProxySource;
 use lb::config::Policy;
 use model::settings::{EvictionPolicy, KeyspaceEvents};
 use tools::backup::repository::Location;
 
-use crate::key::Form::{DataDir, Flag, List, Path, Switch, Value};
+use crate::key::OptionSyntax::{DataDir, Flag, List, Path, Switch, Value};
 use crate::key::Scope::{self, Address, Command, Node};
 use crate::key::{Definition, Key, NodeKind, row};
-use crate::values::{self, HttpAddress, LogFormat, Reads, Wanted, boolean, file, parsed};
+use crate::values::{
+    self, BindTarget, HttpAddress, LogFormat, ReadConfirmation, boolean, file, parsed,
+};
 
 const SERVER: Scope = Scope::Only(NodeKind::Server);
 const LB: Scope = Scope::Only(NodeKind::LoadBalancer);
@@ -88,7 +90,7 @@ options! {
     /// and other supervisors that restart any process that exits
     IDLE_WHEN_REMOVED: bool = boolean, row("idle-when-removed", Command, Flag);
     /// Log format: text or json
-    LOG_FORMAT: LogFormat = values::word, row("log-format", Command, Value("FORMAT")).default("text");
+    LOG_FORMAT: LogFormat = values::enum_variant, row("log-format", Command, Value("FORMAT")).default("text");
     /// Internal, for background processes: report each startup step as a JSON object on standard
     /// output
     ANNOUNCE: bool = boolean, row("announce", Command, Flag).hidden();
@@ -107,7 +109,7 @@ options! {
         row("election-timeout-limit", SERVER, Value("TIME")).default("2s");
     /// How the leader confirms reads: `index` checks with a majority for each read; `lease` skips
     /// that check, but relies on the machines' clocks
-    READS: Reads = values::word, row("reads", SERVER, Value("HOW")).default("index");
+    READS: ReadConfirmation = values::enum_variant, row("reads", SERVER, Value("HOW")).default("index");
     /// Remove a voter that has been unreachable for this long, provided that three voters remain
     /// (two if you set this option explicitly); 0: never
     DEAD_AFTER: Duration = duration, row("dead-after", SERVER, Value("TIME")).default("30s");
@@ -152,15 +154,15 @@ options! {
     /// Which server answers reads: leader, round-robin or least-loaded
     POLICY: Policy = parsed, row("policy", LB, Value("POLICY")).default("leader");
     /// Port where the load balancer serves Redis Sentinel clients, usually 26379
-    SENTINEL_PORT: HttpAddress = values::optional,
+    SENTINEL_PORT: HttpAddress = values::port_or_off,
         row("sentinel-port", LB, Value("PORT")).default("off").exclusive();
     /// Additional addresses where the load balancer serves clients, e.g. 127.0.0.1,::1. An address
     /// with a leading dash is skipped if it is unavailable
-    ALSO_LISTEN: Vec<Wanted<IpAddr>> = values::wanted_ips,
+    ALSO_LISTEN: Vec<BindTarget<IpAddr>> = values::bind_ips,
         row("also-listen", LB, List("IP")).exclusive().follows_redis();
     /// Additional port where the load balancer serves clients without TLS; 0: none. A port with a
     /// leading dash is skipped if it is in use
-    PLAIN_PORT: Option<Wanted<u16>> = values::wanted_port,
+    PLAIN_PORT: Option<BindTarget<u16>> = values::bind_port,
         row("plain-port", LB, Value("PORT")).default("0").exclusive().follows_redis();
     /// Internal: keep refusing clients without TLS on Redis's `port`, as this host did before
     KEEP_TLS_ONLY: bool = boolean, row("keep-tls-only", LB, Switch).hidden();
@@ -193,7 +195,7 @@ options! {
     /// Reply to each request within this time (100ms to 10s), with an error if necessary. A request
     /// that is queued behind a long-running one may take longer; auto: 2300ms, but during an
     /// outage, requests of Redis clients wait for up to 50s instead of failing
-    ANSWER_WITHIN: values::AnswerWithin = values::answer_within,
+    ANSWER_WITHIN: values::ReplyTimeout = values::reply_timeout,
         row("answer-within", Node, Value("TIME")).default("auto");
     /// Log requests that take longer than this, with their keys; 0: never
     LOG_SLOW: Duration = duration, row("log-slow", Node, Value("TIME")).default("100ms");
@@ -212,7 +214,7 @@ options! {
     UNIX_ONLY: bool = boolean, row("unix-only", Node, Switch).follows_redis();
     /// Proxies that are trusted to pass on client addresses with the PROXY protocol, e.g.
     /// 10.0.0.7,10.0.1.0/24,unix
-    PROXY_PROTOCOL: Vec<ProxyPlace> = values::proxies, row("proxy-protocol", Node, List("FROM"));
+    PROXY_PROTOCOL: Vec<ProxySource> = values::proxies, row("proxy-protocol", Node, List("FROM"));
     /// Allow clients to stop this node with the `shutdown` command, as `store redis-server` does by
     /// default; `=false` forbids it
     ENABLE_SHUTDOWN: bool = boolean, row("enable-shutdown", Node, Switch).short('A');

@@ -33,8 +33,8 @@ pub fn resolve(now: &Config, before: &Record, kind: NodeKind) -> Result<(Config,
         given.values.retain(|name, value| *name != option.name || value.origin != Origin::File);
     }
     let mut config = merge_recorded(&given, before, kind, |origin| match origin {
-        Origin::Typed | Origin::Redis => true,
-        Origin::Variable => !now.has_all_variables,
+        Origin::CommandLine | Origin::Redis => true,
+        Origin::Variable => !now.has_complete_environment,
         Origin::File => false,
     })?;
 
@@ -123,5 +123,5 @@ fn options_of(kind: NodeKind) -> impl Iterator<Item = &'static Definition> {
     let is_address = move |it: &Definition| {
         it.scope == Scope::Address && (kind == NodeKind::Server || it.name != JOIN.name)
     };
-    ALL.iter().copied().filter(move |it| it.is_of(kind) || is_address(it))
+    ALL.iter().copied().filter(move |it| it.applies_to(kind) || is_address(it))
 }

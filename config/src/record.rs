@@ -54,8 +54,8 @@ fn origin_note(name: &str) -> String {
 
 impl Record {
     /// Builds the record that a node stores for later starts.
-    pub fn of_node(config: &Config, kind: NodeKind) -> Record {
-        let mut record = Record::of(config, |it| it.is_of(kind));
+    pub fn for_node(config: &Config, kind: NodeKind) -> Record {
+        let mut record = Record::of(config, |it| it.applies_to(kind));
         let given = config.iter().filter(|(option, _)| option.scope == Scope::Address);
         let given = given.map(|(option, value)| (option.name, value.origin));
         // Record the origins of addresses, so that an address from the command line keeps
@@ -65,7 +65,7 @@ impl Record {
                 record.0.insert(origin_note(name), origin.name().to_owned());
             }
         }
-        record.note(JSON_LOG, config.get(LOG_FORMAT) == LogFormat::Json);
+        record.set_note_if(JSON_LOG, config.get(LOG_FORMAT) == LogFormat::Json);
         record
     }
 
@@ -102,7 +102,7 @@ impl Record {
     /// options.
     pub fn of_start(config: &Config) -> Record {
         let mut record = Record::of(config, |_| true);
-        record.note(ALL_VARIABLES, config.has_all_variables);
+        record.set_note_if(ALL_VARIABLES, config.has_complete_environment);
         if !config.resets.is_empty() {
             record.0.insert(RESETS.to_owned(), field(&config.resets.join(",")));
         }
@@ -113,16 +113,16 @@ impl Record {
         let mut record = Record::default();
         for (option, value) in config.iter().filter(|(option, _)| is_wanted(option)) {
             record.0.insert(field(option.name), value.text.clone());
-            if value.origin != Origin::Typed {
+            if value.origin != Origin::CommandLine {
                 record.0.insert(origin_note(option.name), value.origin.name().to_owned());
             }
         }
         record.0.extend(config.file_path.clone().map(|path| (FILE_PATH.to_owned(), path)));
-        record.note(SHARES_FILE, config.shares_file);
+        record.set_note_if(SHARES_FILE, config.shares_file);
         record
     }
 
-    fn note(&mut self, name: &str, is_true: bool) {
+    fn set_note_if(&mut self, name: &str, is_true: bool) {
         self.0.extend(is_true.then(|| (name.to_owned(), true.to_string())));
     }
 
@@ -148,7 +148,9 @@ impl Record {
     pub fn config(&self) -> Result<Config> {
         let mut config = Config::default();
         for option in ALL {
-            self.text(option).map(|it| config.parse(option, it, Origin::Typed)).transpose()?;
+            self.text(option)
+                .map(|it| config.parse(option, it, Origin::CommandLine))
+                .transpose()?;
         }
         self.annotate(&mut config);
         Ok(config)
@@ -157,11 +159,11 @@ impl Record {
     /// Copies the record's notes into `config`: origins, the file's path, and resets.
     pub(crate) fn annotate(&self, config: &mut Config) {
         for (name, value) in &mut config.values {
-            value.origin = self.origin(name).unwrap_or(Origin::Typed);
+            value.origin = self.origin(name).unwrap_or(Origin::CommandLine);
         }
         config.file_path = self.file_path().map(str::to_owned);
         config.shares_file = self.shares_file();
-        config.has_all_variables = self.0.contains_key(ALL_VARIABLES);
+        config.has_complete_environment = self.0.contains_key(ALL_VARIABLES);
         let resets = self.0.get(RESETS).map_or("", String::as_str);
         let is_reset = |name: &&str| resets.split(',').any(|it| it == field(name));
         config.resets = ALL.iter().map(|it| it.name).filter(is_reset).collect();
@@ -169,7 +171,7 @@ impl Record {
 
     /// Returns the recorded value of an option, or `None` if it is missing or invalid.
     pub fn given<T: Any + Clone>(&self, key: Key<T>) -> Option<T> {
-        key.parse(self.text(&key)?.as_ref(), Origin::Typed).ok()?.as_a().cloned()
+        key.parse(self.text(&key)?.as_ref(), Origin::CommandLine).ok()?.downcast_ref().cloned()
     }
 
     /// Returns the log format that the node used at its last start.
@@ -186,7 +188,7 @@ impl Record {
     /// address, only the origin is recorded, not the value.
     pub(crate) fn origin(&self, name: &str) -> Option<Origin> {
         let noted = self.0.get(&origin_note(name)).map(|it| Origin::named(it));
-        noted.or(self.0.contains_key(&field(name)).then_some(Origin::Typed))
+        noted.or(self.0.contains_key(&field(name)).then_some(Origin::CommandLine))
     }
 
     pub(crate) fn file_path(&self) -> Option<&str> {

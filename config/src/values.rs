@@ -9,11 +9,11 @@ use std::time::Duration;
 
 use base::input::{Address, duration, size};
 use base::os::dns::Remote;
-use base::os::usage::usable_bytes;
+use base::os::usage::usable_memory_bytes;
 use clap::builder::{BoolishValueParser, TypedValueParser};
 use clap::error::ErrorKind;
 use clap::{Arg, Command, ValueEnum};
-use frontend::ProxyPlace;
+use frontend::ProxySource;
 use model::limits::{
     DEFAULT_MAX_BUFFER_BYTES, MAX_HISTORY_BYTES, MAX_ITEM_BYTES, MAX_REQUEST_DEADLINE,
 };
@@ -84,16 +84,16 @@ pub fn parse_secret<T>(
 
 /// The time limit for replies to clients. `None` selects the protocol's default.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct AnswerWithin(pub Option<Duration>);
+pub struct ReplyTimeout(pub Option<Duration>);
 
 /// Parses the time limit for replies to clients, or `auto`.
-pub fn answer_within(text: &str) -> Result<AnswerWithin, String> {
+pub fn reply_timeout(text: &str) -> Result<ReplyTimeout, String> {
     if text == "auto" {
-        return Ok(AnswerWithin(None));
+        return Ok(ReplyTimeout(None));
     }
     match duration(text)? {
-        limit if (MIN_ANSWER_WITHIN..=MAX_REQUEST_DEADLINE).contains(&limit) => {
-            Ok(AnswerWithin(Some(limit)))
+        limit if (MIN_REPLY_TIMEOUT..=MAX_REQUEST_DEADLINE).contains(&limit) => {
+            Ok(ReplyTimeout(Some(limit)))
         }
         _ => Err(format!("`{text}` is out of bounds: from 100ms to 10s, or auto")),
     }
@@ -120,7 +120,7 @@ pub const DEFAULT_DIR: &str = "store-data";
 /// Returns the data directory that the user means by `dir`. Users may name either the data
 /// directory itself, or Redis's `dir`, which has the data directory as its subdirectory
 /// `store-data`.
-pub fn data_folder(dir: PathBuf) -> PathBuf {
+pub fn resolve_data_dir(dir: PathBuf) -> PathBuf {
     let inner = dir.join(DEFAULT_DIR);
     if has_nodes(&inner) && !has_nodes(&dir) { inner } else { dir }
 }
@@ -128,11 +128,11 @@ pub fn data_folder(dir: PathBuf) -> PathBuf {
 /// Returns whether `dir` contains at least one node directory, even a partly created one.
 pub fn has_nodes(dir: &Path) -> bool {
     let mut folders = std::fs::read_dir(dir).into_iter().flatten().flatten().map(|it| it.path());
-    folders.any(|node| is_node(&node))
+    folders.any(|node| is_node_dir(&node))
 }
 
 /// Returns whether `dir` is the directory of a node, even a partly created one.
-pub fn is_node(dir: &Path) -> bool {
+pub fn is_node_dir(dir: &Path) -> bool {
     ["settings.json.copy", "keystore-file", "log-file"].iter().any(|file| dir.join(file).exists())
 }
 
@@ -161,7 +161,7 @@ pub(crate) fn servers(text: &str) -> Result<usize, String> {
 }
 
 /// Parses the name of one of the variants of `T`.
-pub(crate) fn word<T: ValueEnum>(text: &str) -> Result<T, String> {
+pub(crate) fn enum_variant<T: ValueEnum>(text: &str) -> Result<T, String> {
     T::from_str(text, true).map_err(|_| {
         let all = T::value_variants().iter().filter_map(T::to_possible_value);
         format!("write {}", Vec::from_iter(all.map(|it| it.get_name().to_owned())).join(" or "))
@@ -183,7 +183,7 @@ pub(crate) fn load_balancers(text: &str) -> Result<Vec<Remote>, String> {
 
 /// How a leader confirms that it is still the leader before it replies to reads.
 #[derive(ValueEnum, Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Reads {
+pub enum ReadConfirmation {
     /// Each read is confirmed by a majority.
     Index,
     /// Reads rely on the leader's lease, and therefore on clocks.
@@ -211,7 +211,7 @@ const MIN_ITEM_BYTES: usize = 1024;
 
 /// The lowest allowed time limit for replies. With a lower limit, clients would see an error
 /// whenever a disk is slow.
-const MIN_ANSWER_WITHIN: Duration = Duration::from_millis(100);
+const MIN_REPLY_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// The smallest allowed growth of the log between checkpoints. With a lower value, the disk would
 /// do nothing but write checkpoints.
@@ -348,7 +348,7 @@ pub fn join(text: &str) -> Result<Remote, String> {
 /// Like [`join`], but with the given default port.
 pub fn load_balancer(text: &str, default_port: u16) -> Result<Remote, String> {
     let remote = Address::parse(text).and_then(|address| match address.remote(default_port) {
-        Some(remote) => Ok(remote.looked_up()),
+        Some(remote) => Ok(remote.resolved()),
         // The system resolver accepts additional notations for IP addresses.
         None => Ok(address.resolve(default_port)?[0].into()),
     });
@@ -376,44 +376,44 @@ pub fn host_name(text: &str) -> Result<String, String> {
 
 /// Parses the port of an optional listener, or `off`. The listener uses the node's IP address for
 /// clients, so an address is not accepted.
-pub(crate) fn optional(text: &str) -> Result<HttpAddress, String> {
+pub(crate) fn port_or_off(text: &str) -> Result<HttpAddress, String> {
     let place = http(text).ok().filter(|it| !matches!(it, HttpAddress::At(_)));
     place.ok_or_else(|| format!("`{text}` is not a port: write it like 26379, or off"))
 }
 
 /// An address or port to listen on, which may be optional.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Wanted<T> {
+pub struct BindTarget<T> {
     /// The address or the port.
-    pub place: T,
+    pub value: T,
     /// Whether the node may start even if binding fails. As in Redis's `bind`, this is written as a
     /// leading dash.
     pub is_optional: bool,
 }
 
-impl<T> Wanted<T> {
+impl<T> BindTarget<T> {
     pub(crate) fn parse(
         text: &str,
         read: impl Fn(&str) -> Result<T, String>,
     ) -> Result<Self, String> {
         let rest = text.trim().strip_prefix('-');
-        Ok(Wanted { place: read(rest.unwrap_or(text.trim()))?, is_optional: rest.is_some() })
+        Ok(BindTarget { value: read(rest.unwrap_or(text.trim()))?, is_optional: rest.is_some() })
     }
 }
 
-impl<T: Display> Display for Wanted<T> {
+impl<T: Display> Display for BindTarget<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}{}", if self.is_optional { "-" } else { "" }, self.place)
+        write!(f, "{}{}", if self.is_optional { "-" } else { "" }, self.value)
     }
 }
 
-pub(crate) fn wanted_ips(text: &str) -> Result<Vec<Wanted<IpAddr>>, String> {
-    list(text, |ip| Wanted::parse(ip, listen))
+pub(crate) fn bind_ips(text: &str) -> Result<Vec<BindTarget<IpAddr>>, String> {
+    list(text, |ip| BindTarget::parse(ip, listen))
 }
 
 /// Parses a port, which a leading dash makes optional. Returns `None` for port 0.
-pub(crate) fn wanted_port(text: &str) -> Result<Option<Wanted<u16>>, String> {
-    Ok(Some(Wanted::parse(text, port)?).filter(|it| it.place != 0))
+pub(crate) fn bind_port(text: &str) -> Result<Option<BindTarget<u16>>, String> {
+    Ok(Some(BindTarget::parse(text, port)?).filter(|it| it.value != 0))
 }
 
 /// Parses the name or the id of a Unix group.
@@ -422,7 +422,7 @@ pub(crate) fn group(text: &str) -> Result<u32, String> {
     named.or(text.trim().parse().ok()).ok_or_else(|| format!("this machine has no group `{text}`"))
 }
 
-pub(crate) fn proxies(text: &str) -> Result<Vec<ProxyPlace>, String> {
+pub(crate) fn proxies(text: &str) -> Result<Vec<ProxySource>, String> {
     list(text, str::parse)
 }
 
@@ -440,10 +440,10 @@ pub(crate) fn mode(text: &str) -> Result<u32, String> {
 
 /// Parses the memory limit for client buffers: a size, or `auto`.
 pub fn buffers(text: &str) -> Result<u64, String> {
-    if text == "auto" { Ok(buffers_within(usable_bytes())) } else { size(text) }
+    if text == "auto" { Ok(auto_buffer_limit(usable_memory_bytes())) } else { size(text) }
 }
 
-fn buffers_within(usable_bytes: Option<u64>) -> u64 {
+fn auto_buffer_limit(usable_bytes: Option<u64>) -> u64 {
     (usable_bytes.unwrap_or(u64::MAX) / 4).min(DEFAULT_MAX_BUFFER_BYTES)
 }
 
@@ -466,10 +466,10 @@ mod tests {
 
     #[test]
     fn answer_within_enforces_its_bounds() {
-        assert_eq!(answer_within("400ms"), Ok(AnswerWithin(Some(Duration::from_millis(400)))));
-        assert_eq!(answer_within("auto"), Ok(AnswerWithin(None)));
+        assert_eq!(reply_timeout("400ms"), Ok(ReplyTimeout(Some(Duration::from_millis(400)))));
+        assert_eq!(reply_timeout("auto"), Ok(ReplyTimeout(None)));
         for bad in ["", "0", "99ms", "11s"] {
-            assert!(answer_within(bad).is_err(), "{bad}");
+            assert!(reply_timeout(bad).is_err(), "{bad}");
         }
     }
 
@@ -482,7 +482,7 @@ mod tests {
         for (text, name) in [("localhost", "localhost:5001"), ("localhost:7", "localhost:7")] {
             assert_eq!(join(text).unwrap().to_string(), name);
         }
-        assert!(!join("no.such.name.invalid").unwrap().is_found());
+        assert!(!join("no.such.name.invalid").unwrap().is_resolved());
         for bad in ["127.0.0.1:x", "300.1.1.1", "a:b"] {
             assert!(join(bad).unwrap_err().contains("like 192.168.1.10:5001"), "{bad}");
         }
@@ -580,7 +580,7 @@ mod tests {
 
     #[test]
     fn buffers_default_to_a_capped_share_of_memory() {
-        let found = [Some(512 << 20), Some(64 << 30), None].map(buffers_within);
+        let found = [Some(512 << 20), Some(64 << 30), None].map(auto_buffer_limit);
         assert_eq!(found, [128 << 20, DEFAULT_MAX_BUFFER_BYTES, DEFAULT_MAX_BUFFER_BYTES]);
         assert_eq!(buffers("900g"), Ok(900 << 30));
     }

@@ -92,7 +92,7 @@ pub struct LbConfig {
 
 impl LbConfig {
     /// Returns the data directory, or `None` if the load balancer runs without files.
-    pub(crate) fn folder(&self) -> Option<&Path> {
+    pub(crate) fn data_dir(&self) -> Option<&Path> {
         self.key_in_memory.is_none().then_some(&self.dir)
     }
 
@@ -108,7 +108,7 @@ impl LbConfig {
             is_key_new: false,
             policy: Policy::default(),
             clients: PortOptions::default(),
-            http: HttpAccess { follows_clients: true, ..HttpAccess::default() },
+            http: HttpAccess { private_if_login_required: true, ..HttpAccess::default() },
             max_value_bytes: DEFAULT_MAX_VALUE_BYTES,
             options: Default::default(),
             direct: None,

@@ -36,7 +36,7 @@ pub fn status(balancer: &Balancer, counters: &Counters, routing: Routing, now: D
     let cluster = balancer.cluster();
     let members = cluster.map_or(&[][..], |cluster| registry.membership(cluster));
     let leading = cluster.and_then(|cluster| known_leader(registry, cluster));
-    let leader = leading.as_ref().and_then(|leading| leading.seen);
+    let leader = leading.as_ref().and_then(|leading| leading.entry);
     let relay = leading.as_ref().and_then(KnownLeader::relay);
     let mut entries: Vec<&Entry> = registry.iter().collect();
     entries.sort_by_key(|entry| entry.order);
@@ -79,18 +79,18 @@ pub fn status(balancer: &Balancer, counters: &Counters, routing: Routing, now: D
             settings_version: balancer.cluster_settings().0.version(),
             conflicts: balancer.conflicts(),
             overridden: counters.overridden(),
-            closed: counters.closed_because(),
+            closed: counters.closed_reason(),
             vitals: counters.vitals(),
             routing,
         }),
         load_balancers: balancer.lb_list().balancers.clone(),
-        other_lb_ports: status::lb_ports(&heard, balancer.process()),
+        other_lb_ports: status::lb_ports(&heard, balancer.process_id()),
         servers: status::servers(&heard, members, leader.map(|leader| &leader.report)),
     }
 }
 
 /// The load balancer fields that also appear in plain `stats`, matching release b67f1a9.
-const GENERAL: [&str; 11] = [
+const GENERAL_FIELDS: [&str; 11] = [
     "name",
     "pid",
     "uptime_secs",
@@ -117,7 +117,7 @@ fn own_fields(status: &Status) -> Value {
 pub fn general(status: &Status, out: &mut Statistics) {
     let mut fields = own_fields(status);
     if let Some(fields) = fields.as_object_mut() {
-        fields.retain(|name, _| GENERAL.contains(&name.as_str()));
+        fields.retain(|name, _| GENERAL_FIELDS.contains(&name.as_str()));
     }
     put_fields(out, "lb", &fields);
 }
@@ -161,7 +161,7 @@ pub fn stats(status: &Status) -> Statistics {
 /// Returns the sum of all servers' request counters since the last `stats reset`, and the report to
 /// use for item statistics. Among the reports with the highest term, that is the leader's, or else
 /// the one with the highest applied index.
-pub fn sums(balancer: &Balancer) -> (Counts, Option<&Report>) {
+pub fn total_counts(balancer: &Balancer) -> (Counts, Option<&Report>) {
     let mut counts = Counts::default();
     let reports = || balancer.registry().iter().map(|entry| &entry.report);
     for entry in balancer.registry().iter() {
@@ -191,10 +191,10 @@ fn put_fields(out: &mut Statistics, of: &str, fields: &impl Serialize) {
 
 /// Returns the most recent events as structured data, oldest first.
 pub fn event_list(balancer: &Balancer, now: Duration) -> Vec<ClusterEvent> {
-    balancer.events().iter().map(|event| as_data(event, now)).collect()
+    balancer.events().iter().map(|event| to_cluster_event(event, now)).collect()
 }
 
-fn as_data(event: &Event, now: Duration) -> ClusterEvent {
+fn to_cluster_event(event: &Event, now: Duration) -> ClusterEvent {
     ClusterEvent {
         number: event.number,
         ago_ms: now.saturating_sub(event.at).as_millis() as u64,
@@ -202,7 +202,7 @@ fn as_data(event: &Event, now: Duration) -> ClusterEvent {
         // A peer's reason may contain line breaks, but each event must stay on one line.
         text: event.text.replace(char::is_control, " "),
         is_failover: event.is_failover,
-        steps: event.steps.iter().map(|step| as_data(step, now)).collect(),
+        steps: event.steps.iter().map(|step| to_cluster_event(step, now)).collect(),
     }
 }
 

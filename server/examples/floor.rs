@@ -120,7 +120,7 @@ struct Leader {
     /// The batches being collected. Here and in `in_flight`, index 0 is for batches with writes,
     /// and index 1 for read-only batches.
     next: [Batch; 2],
-    under_way: [Option<Batch>; 2],
+    in_flight: [Option<Batch>; 2],
     /// The number of the last batch.
     last: u64,
 }
@@ -212,7 +212,7 @@ async fn serve(client: Rc<TcpStream>, leader: Rc<RefCell<Leader>>, work: Rc<Noti
 impl Leader {
     fn acknowledged(&mut self, number: u64) {
         // The last acknowledgement may arrive after its batch has completed.
-        let batches = self.under_way.iter_mut().flatten();
+        let batches = self.in_flight.iter_mut().flatten();
         batches.filter(|batch| batch.number == number).for_each(|batch| batch.acknowledged += 1);
     }
 
@@ -220,8 +220,8 @@ impl Leader {
     fn turn(&mut self, followers: &[UnboundedSender<Vec<u8>>], log: &mpsc::Sender<(u64, Vec<u8>)>) {
         // Writes need two synced logs. Reads need the confirmation of one follower.
         for (kind, needed) in [(0, 2), (1, 1)] {
-            let done = self.under_way[kind].take_if(|batch| batch.acknowledged >= needed);
-            if self.under_way[kind].is_none() && !self.next[kind].clients.is_empty() {
+            let done = self.in_flight[kind].take_if(|batch| batch.acknowledged >= needed);
+            if self.in_flight[kind].is_none() && !self.next[kind].clients.is_empty() {
                 self.last += 1;
                 let batch = Batch { number: self.last, ..std::mem::take(&mut self.next[kind]) };
                 if kind == 0 {
@@ -233,7 +233,7 @@ impl Leader {
                 for follower in followers {
                     follower.send([&head, bytes].concat()).expect("a follower has stopped");
                 }
-                self.under_way[kind] = Some(batch);
+                self.in_flight[kind] = Some(batch);
             }
             if let Some(batch) = done {
                 self.answer(&batch);

@@ -9,7 +9,7 @@ use std::process::{Command, ExitCode};
 use std::{env, fs};
 
 /// The files to patch, each with a list of texts and their replacements.
-const CORRECTIONS: &[(&str, &[(&str, &str)])] = &[
+const PATCHES: &[(&str, &[(&str, &str)])] = &[
     // Lua hashes at most 32 bytes of a string. Long strings that differ only in the remaining bytes
     // all collide, so interning them takes quadratic time.
     ("lstring.c", &[("for (l1=l; l1>=step; l1-=step)", HASH_ALL_BYTES)]),
@@ -72,7 +72,7 @@ fn main() -> ExitCode {
     let out = PathBuf::from(env::var_os("OUT_DIR").expect("Cargo sets OUT_DIR for build scripts"));
     let sources = find_sources(&out);
     let mut build = cc::Build::new();
-    for (name, replacements) in CORRECTIONS {
+    for (name, replacements) in PATCHES {
         let mut text = fs::read_to_string(sources.join(name)).expect(name);
         for (old, new) in *replacements {
             assert_eq!(text.matches(old).count(), 1, "lua-src has changed `{old}` in {name}");

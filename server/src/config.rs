@@ -15,7 +15,7 @@ use model::settings::{EvictionPolicy, Options};
 use storage::log_file::LogOptions;
 use tools::backup::repository::Location;
 
-pub use replica::control::progress::{Arriving, Progress};
+pub use replica::control::progress::{SnapshotProgress, StartupStep};
 pub use web::HttpAccess;
 
 /// Settings of one server process.
@@ -194,7 +194,7 @@ impl FixedCluster {
 }
 
 /// A callback that receives progress reports during startup.
-pub type ProgressFn = Arc<dyn Fn(Progress) + Send + Sync>;
+pub type ProgressFn = Arc<dyn Fn(StartupStep) + Send + Sync>;
 
 #[cfg(test)]
 mod tests {

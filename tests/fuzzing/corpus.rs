@@ -9,16 +9,16 @@ use cluster::control::{
     Hello, Incarnation, MemberInfo, MemberRecord, Party, Reached, Report, Role, ToLb, ToPeer,
     ToServer,
 };
-use cluster::forward::{self, Pace, Rejection, WriteIds, encode_requests};
+use cluster::forward::{self, Rejection, ServerLatency, WriteIds, encode_requests};
 use cluster::ids::{ClusterId, FolderId, ServerId};
 use model::operation::{Arithmetic, Delete, Delta, OpenSession, Operation, Store, StoreVerb};
-use model::request::Left;
+use model::request::DeferredCount;
 use model::request::poll::{ChangesPoll, EventsPoll, KeysPoll, MessagesPoll, Poll};
 use raft::{Body, Entry, Envelope, Member, Membership, Message, NodeId, SnapshotMeta, Suffrage};
 use state::command::{Action, Command, Payload, RequestId};
 
 pub(crate) fn membership() -> Membership {
-    let mut membership = Membership::of_voters([
+    let mut membership = Membership::from_voters([
         (NodeId(1), b"one".as_slice().into()),
         (NodeId(2), b"".as_slice().into()),
     ]);
@@ -182,11 +182,11 @@ pub(crate) fn batches() -> Vec<Vec<u8>> {
         })
     };
     let after = model::operation::EventId { revision: 9, number: 1 };
-    let words = vec!["brpop".into(), "jobs".into(), "0".into()];
-    let (wait, stay) = Default::default();
+    let args = vec!["brpop".into(), "jobs".into(), "0".into()];
+    let (wait, hold) = Default::default();
     let polls = [
         Poll::Events(EventsPoll { prefixes: vec!["a/".into()], ..EventsPoll::default() }),
-        Poll::Keys(KeysPoll { ticket: None, wait, stay, tag: 7, db: 1, words }),
+        Poll::Keys(KeysPoll { ticket: None, wait, hold, tag: 7, db: 1, args }),
         Poll::Messages(MessagesPoll { port: "p".into(), origin: 6, after }),
         Poll::Changes(ChangesPoll { after: Some(after) }),
     ];
@@ -197,21 +197,22 @@ pub(crate) fn batches() -> Vec<Vec<u8>> {
 
 pub(crate) fn forwards() -> Vec<Bytes> {
     let mut frames = vec![Vec::new(); 11];
-    let ids = WriteIds { session: 3, first_sequence: 5, done_below: 4, again: false };
-    forward::encode_requests_head(7, &ids, &mut frames[0]);
+    let ids = WriteIds { session: 3, first_sequence: 5, done_below: 4, is_retry: false };
+    forward::encode_requests_header(7, &ids, &mut frames[0]);
     frames[0].extend_from_slice(&batches()[1]);
-    forward::encode_done(7, Left::default(), &b"STORED\r\n"[..], &mut frames[1]);
+    forward::encode_done(7, DeferredCount::default(), &b"STORED\r\n"[..], &mut frames[1]);
     forward::encode_rejection(7, Rejection::NotLeader, &mut frames[2]);
     forward::encode_rejection(7, Rejection::SessionUnknown, &mut frames[3]);
     forward::encode_open_session(7, 3, &mut frames[4]);
     forward::encode_rejection(7, Rejection::Lost, &mut frames[5]);
-    forward::encode_requests_head(8, &WriteIds { again: true, ..ids }, &mut frames[6]);
+    forward::encode_requests_header(8, &WriteIds { is_retry: true, ..ids }, &mut frames[6]);
     frames[6].extend_from_slice(&batches()[2]);
     forward::encode_digest(7, 9, &mut frames[7]);
-    forward::encode_done(7, Left { requests: 1, keys: 2 }, &b"VALUE"[..], &mut frames[8]);
-    let pace = Pace { stalled_us: 7, queued_us: 8, sync_us: 9, majority_us: 11, lossy_us: 13 };
+    forward::encode_done(7, DeferredCount { requests: 1, keys: 2 }, &b"VALUE"[..], &mut frames[8]);
+    let pace =
+        ServerLatency { stalled_us: 7, queued_us: 8, sync_us: 9, majority_us: 11, lossy_us: 13 };
     forward::encode_pace(pace, &mut frames[9]);
-    let mut answer = forward::BatchAnswer { has_causes: true, ..Default::default() };
+    let mut answer = forward::BatchReply { has_causes: true, ..Default::default() };
     let busy = model::response::Response::Refused(model::response::Refusal::Busy);
     protocol::Protocol::Resp.encode(&model::request::Request::Quit, busy, &mut answer.replies);
     answer.encode(7, &mut frames[10]);

@@ -29,7 +29,7 @@ use ring::digest::{Digest, SHA256, digest};
 const MIN_TOKEN_BYTES: usize = 16;
 
 /// The delay before a request with a wrong token is answered.
-const PENALTY: Duration = Duration::from_millis(500);
+const WRONG_TOKEN_DELAY: Duration = Duration::from_millis(500);
 
 /// The minimum interval between audit log lines about wrong tokens, so that they cannot flood the
 /// log.
@@ -50,7 +50,7 @@ struct WrongTokens {
 
 impl Token {
     /// Creates a token that is backed by `file`, without reading it yet.
-    pub(crate) fn of(file: PathBuf) -> Self {
+    pub(crate) fn new(file: PathBuf) -> Self {
         Token { file, wrong: Mutex::default() }
     }
 
@@ -74,18 +74,22 @@ impl Token {
     }
 
     /// Records a wrong token in the audit log, subject to a rate limit.
-    fn note_wrong(&self, from: SocketAddr) {
+    fn log_wrong_token(&self, from: SocketAddr) {
         let mut wrong = self.wrong.lock().unwrap_or_else(PoisonError::into_inner);
         wrong.count += 1;
         if wrong.last_line.is_none_or(|last| last.elapsed() >= WRONG_TOKEN_LOG_INTERVAL) {
-            audit::note("http", from, &format!("wrong token, {} since the last line", wrong.count));
+            audit::record(
+                "http",
+                from,
+                &format!("wrong token, {} since the last line", wrong.count),
+            );
             *wrong = WrongTokens { count: 0, last_line: Some(Instant::now()) };
         }
     }
 }
 
 /// Middleware that rejects requests without the correct token.
-pub(crate) async fn demand_token(
+pub(crate) async fn require_token(
     State(token): State<Arc<Token>>,
     Extension(from): Extension<SocketAddr>,
     request: Request,
@@ -102,8 +106,8 @@ pub(crate) async fn demand_token(
             next.run(request).await
         }
         Ok(_) => {
-            token.note_wrong(from);
-            tokio::time::sleep(PENALTY).await;
+            token.log_wrong_token(from);
+            tokio::time::sleep(WRONG_TOKEN_DELAY).await;
             refuse("The token is wrong.\n")
         }
         Err(error) => {
@@ -133,18 +137,18 @@ fn bearer(headers: &HeaderMap) -> Option<&[u8]> {
 
 /// Middleware that rejects requests from pages served by another site. `allowed` lists the
 /// additional names of this site.
-pub(crate) async fn refuse_others(
+pub(crate) async fn reject_cross_site(
     State(allowed): State<Arc<[String]>>,
     request: Request,
     next: Next,
 ) -> Response {
     let headers = request.headers();
-    if !is_own_host(&allowed, headers, request.uri()) {
+    if !is_allowed_host(&allowed, headers, request.uri()) {
         let why = "Open the dashboard by its IP address or by a name without dots. To open it by \
                    another name, start this node with --http-host NAME.\n";
         return (StatusCode::FORBIDDEN, why).into_response();
     }
-    if !is_own_page(&allowed, headers) {
+    if !is_allowed_origin(&allowed, headers) {
         let why = "Cross-site requests are not allowed. If the page is served through a proxy, start \
              this node with --http-host and the host name of the page.\n";
         return (StatusCode::FORBIDDEN, why).into_response();
@@ -155,20 +159,20 @@ pub(crate) async fn refuse_others(
 /// Like `reject_cross_site`, but only for browsers, since programs such as Prometheus may address a
 /// node by any name. Browsers are recognized by the `Accept-Language` header, which only they send
 /// and which a page cannot suppress.
-pub(crate) async fn refuse_other_pages(
+pub(crate) async fn reject_cross_site_browsers(
     allowed: State<Arc<[String]>>,
     request: Request,
     next: Next,
 ) -> Response {
     match request.headers().contains_key(ACCEPT_LANGUAGE) {
-        true => refuse_others(allowed, request, next).await,
+        true => reject_cross_site(allowed, request, next).await,
         false => next.run(request).await,
     }
 }
 
 /// Returns whether the request addresses this port by an IP address, a name without dots, or an
 /// `allowed` name.
-fn is_own_host(allowed: &[String], headers: &HeaderMap, uri: &Uri) -> bool {
+fn is_allowed_host(allowed: &[String], headers: &HeaderMap, uri: &Uri) -> bool {
     let host = headers.get(HOST).and_then(|host| host.to_str().ok()?.parse::<Authority>().ok());
     host.as_ref().or(uri.authority()).is_some_and(|authority| {
         let name = authority.host().trim_start_matches('[').trim_end_matches(']');
@@ -178,7 +182,7 @@ fn is_own_host(allowed: &[String], headers: &HeaderMap, uri: &Uri) -> bool {
 }
 
 /// Returns whether the request comes from a page of this site, or from no page at all.
-fn is_own_page(allowed: &[String], headers: &HeaderMap) -> bool {
+fn is_allowed_origin(allowed: &[String], headers: &HeaderMap) -> bool {
     headers.get(ORIGIN).is_none_or(|origin| {
         let site = origin.to_str().ok().and_then(|origin| Some(origin.split_once("://")?.1));
         site.is_some_and(|site| {
@@ -199,7 +203,7 @@ mod tests {
     #[test]
     fn a_token_that_could_be_guessed_is_refused() {
         let file = std::env::temp_dir().join(format!("store-token-{}", std::process::id()));
-        let token = Token::of(file.clone());
+        let token = Token::new(file.clone());
         assert!(token.read().unwrap_err().to_string().contains("store-token"), "there is no file");
         for (text, is_good) in [
             ("0123456789abcdef\n", true),
@@ -223,7 +227,7 @@ mod tests {
     fn other_sites_cannot_read_the_dashboard() {
         let is_own = |host: &str, allowed: &[String]| {
             let headers = HeaderMap::from_iter([(HOST, host.parse().unwrap())]);
-            is_own_host(allowed, &headers, &Uri::from_static("/"))
+            is_allowed_host(allowed, &headers, &Uri::from_static("/"))
         };
         for host in ["127.0.0.1:5080", "localhost:5080", "lb", "[::1]:5080", "10.0.0.1"] {
             assert!(is_own(host, &[]), "{host}");
@@ -243,7 +247,7 @@ mod tests {
         ] {
             assert!(!is_own(host, &allowed()), "{host}");
         }
-        assert!(!is_own_host(&allowed(), &HeaderMap::new(), &Uri::from_static("/")), "no host");
+        assert!(!is_allowed_host(&allowed(), &HeaderMap::new(), &Uri::from_static("/")), "no host");
     }
 
     #[test]
@@ -251,9 +255,9 @@ mod tests {
         let is_own = |origin: &str, host: &str| {
             let headers = [(HOST, host), (ORIGIN, origin)];
             let headers = headers.map(|(name, value)| (name, value.parse().unwrap()));
-            is_own_page(&allowed(), &HeaderMap::from_iter(headers))
+            is_allowed_origin(&allowed(), &HeaderMap::from_iter(headers))
         };
-        assert!(is_own("http://lb:5080", "lb:5080") && is_own_page(&[], &HeaderMap::new()));
+        assert!(is_own("http://lb:5080", "lb:5080") && is_allowed_origin(&[], &HeaderMap::new()));
         // A proxy may forward the name without its port, or replace it with this port's address.
         for host in ["store.example.com", "127.0.0.1:5080"] {
             assert!(is_own("https://store.example.com", host), "{host}");

@@ -33,7 +33,7 @@ const RETRY: Duration = Duration::from_secs(1);
 
 /// The maximum number of open dashboards. The port's remaining connections are reserved for metrics
 /// and health checks.
-const MAX_PAGES: usize = 48;
+const MAX_OPEN_DASHBOARDS: usize = 48;
 
 /// Expands to the path, media type and contents of a static file.
 macro_rules! asset {
@@ -74,32 +74,32 @@ const UNBUFFERED: [(&str, &str); 1] = [("x-accel-buffering", "no")];
 
 /// The dashboard's shared state.
 pub(crate) struct Dashboard {
-    current: Mutex<Current>,
+    current: Mutex<DashboardState>,
     /// See [`HttpAccess::hosts`](crate::HttpAccess::hosts).
     hosts: Arc<[String]>,
 }
 
 impl Dashboard {
     /// Creates the dashboard for `node`.
-    pub(crate) fn of(node: &Node) -> Self {
-        let current = Mutex::new(Current::new(node.token.is_some()));
+    pub(crate) fn new(node: &Node) -> Self {
+        let current = Mutex::new(DashboardState::new(node.token.is_some()));
         Dashboard { current, hosts: Arc::clone(&node.hosts) }
     }
 
     /// Polls the state of the cluster and publishes updates. Never returns.
-    pub(crate) async fn follow(&self, node: &Node) {
+    pub(crate) async fn poll_cluster(&self, node: &Node) {
         let mut ticks = interval(INTERVAL);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             ticks.tick().await;
             let status = node.status().await;
-            let events = node.data("json events", "events").await.unwrap_or_default();
+            let events = node.stats_json("json events", "events").await.unwrap_or_default();
             self.current().update(status, events, unix_ms());
         }
     }
 
     /// Returns the routes for the static files and the event stream.
-    pub(crate) fn paths(self: &Arc<Self>) -> Router {
+    pub(crate) fn routes(self: &Arc<Self>) -> Router {
         let files = FILES.iter().fold(Router::new(), |router, (path, media_type, content)| {
             router.route(path, get(([(CONTENT_TYPE, *media_type)], *content)))
         });
@@ -108,10 +108,10 @@ impl Dashboard {
             .route("/api/stream", get(open))
             .with_state(Arc::clone(self))
             .fallback(move || async move { nothing })
-            .layer(from_fn_with_state(Arc::clone(&self.hosts), auth::refuse_others))
+            .layer(from_fn_with_state(Arc::clone(&self.hosts), auth::reject_cross_site))
     }
 
-    fn current(&self) -> MutexGuard<'_, Current> {
+    fn current(&self) -> MutexGuard<'_, DashboardState> {
         // Ignore poisoning, because no panic within a critical section can leave the state
         // inconsistent.
         self.current.lock().unwrap_or_else(PoisonError::into_inner)
@@ -121,8 +121,8 @@ impl Dashboard {
 /// Handles `/api/stream`, which sends the complete state, and then an update every second.
 async fn open(State(dashboard): State<Arc<Dashboard>>) -> Response {
     let mut current = dashboard.current();
-    if current.pages() >= MAX_PAGES {
-        let why = format!("{MAX_PAGES} dashboards are open already\n");
+    if current.subscriber_count() >= MAX_OPEN_DASHBOARDS {
+        let why = format!("{MAX_OPEN_DASHBOARDS} dashboards are open already\n");
         return (StatusCode::SERVICE_UNAVAILABLE, why).into_response();
     }
     (UNBUFFERED, Sse::new(updates(&mut current))).into_response()
@@ -130,8 +130,8 @@ async fn open(State(dashboard): State<Arc<Dashboard>>) -> Response {
 
 /// Returns a stream of the complete state followed by all updates. The stream ends if the browser
 /// reads too slowly, and the browser then reconnects.
-fn updates(current: &mut Current) -> impl Stream<Item = Result<Event, Infallible>> + use<> {
-    let (whole, updates) = current.open();
+fn updates(current: &mut DashboardState) -> impl Stream<Item = Result<Event, Infallible>> + use<> {
+    let (whole, updates) = current.subscribe();
     let updates = stream::unfold(updates, |mut updates| async move {
         Some((updates.recv().await.ok()?, updates))
     });
@@ -193,7 +193,7 @@ struct Update<'a> {
 }
 
 /// The current state, and the channel to the browsers that follow it.
-struct Current {
+struct DashboardState {
     status: Option<Status>,
     events: Vec<DatedEvent>,
     samples: Samples,
@@ -201,10 +201,10 @@ struct Current {
     updates: broadcast::Sender<Arc<str>>,
 }
 
-impl Current {
+impl DashboardState {
     /// Creates an empty state. `administered` says whether administrators can log in.
     fn new(administered: bool) -> Self {
-        Current {
+        DashboardState {
             status: None,
             events: Vec::new(),
             samples: Samples::default(),
@@ -214,12 +214,12 @@ impl Current {
     }
 
     /// Returns the number of open dashboards.
-    fn pages(&self) -> usize {
+    fn subscriber_count(&self) -> usize {
         self.updates.receiver_count()
     }
 
     /// Returns the complete state for a new browser, and a subscription to later updates.
-    fn open(&self) -> (Arc<str>, broadcast::Receiver<Arc<str>>) {
+    fn subscribe(&self) -> (Arc<str>, broadcast::Receiver<Arc<str>>) {
         let samples = self.samples.list().iter().collect();
         (self.to_json(&self.events, samples), self.updates.subscribe())
     }
@@ -231,7 +231,7 @@ impl Current {
         let new: Vec<_> = new.map(|event| DatedEvent::new(event, now_ms)).collect();
         let sample = status.as_ref().map(|status| self.samples.add(status, now_ms));
         self.status = status;
-        if self.pages() > 0 {
+        if self.subscriber_count() > 0 {
             // Sending fails only if the last browser has just disconnected.
             let _ = self.updates.send(self.to_json(&new, sample.iter().collect()));
         }
@@ -249,7 +249,7 @@ impl Current {
         let status = self.status.as_ref();
         let update = Update {
             status,
-            findings: status.map_or_else(|| vec![health::no_answer()], health::findings),
+            findings: status.map_or_else(|| vec![health::no_reply_finding()], health::findings),
             backups: status.and_then(Status::backups),
             events,
             samples,
@@ -272,9 +272,9 @@ mod tests {
 
     #[test]
     fn page_receives_the_full_state_and_then_only_new_events() {
-        let mut current = Current::new(false);
+        let mut current = DashboardState::new(false);
         current.update(None, vec![event(1)], 1000);
-        let (whole, mut updates) = current.open();
+        let (whole, mut updates) = current.subscribe();
         assert!(whole.contains(r#""number":1,"at_ms":995"#), "{whole}");
         current.update(None, vec![event(1), event(2)], 2000);
         let update = updates.try_recv().unwrap();
@@ -283,31 +283,31 @@ mod tests {
 
     #[test]
     fn failover_event_replaces_its_steps() {
-        let mut current = Current::new(false);
+        let mut current = DashboardState::new(false);
         current.update(None, vec![event(1), event(2)], 1000);
         let failover = ClusterEvent { is_failover: true, steps: vec![event(2)], ..event(3) };
         current.update(None, vec![event(1), failover], 2000);
         let numbers: Vec<_> = current.events.iter().map(|event| event.number).collect();
         assert_eq!(numbers, [1, 3]);
-        let (whole, _) = current.open();
+        let (whole, _) = current.subscribe();
         assert!(whole.contains(r#""is_failover":true,"steps":[{"number":2,"#), "{whole}");
     }
 
     #[test]
     fn a_load_balancer_that_does_not_answer_is_a_finding() {
-        let (whole, _) = Current::new(false).open();
+        let (whole, _) = DashboardState::new(false).subscribe();
         assert!(whole.contains(r#""findings":[{"id":"no-answer""#), "{whole}");
     }
 
     #[test]
     fn a_page_that_does_not_read_loses_the_stream() {
-        let mut current = Current::new(false);
-        let (_, mut updates) = current.open();
+        let mut current = DashboardState::new(false);
+        let (_, mut updates) = current.subscribe();
         for _ in 0..=MAX_QUEUED_UPDATES {
             current.update(None, Vec::new(), 0);
         }
         assert_eq!(updates.try_recv(), Err(TryRecvError::Lagged(1)));
         drop(updates);
-        assert_eq!(current.pages(), 0);
+        assert_eq!(current.subscriber_count(), 0);
     }
 }

@@ -22,7 +22,7 @@ pub(crate) async fn status(node: &Node) -> Option<Status> {
 
 /// Returns the findings for `status`, or a single finding that the node does not reply.
 pub(crate) fn findings(status: Option<&Status>) -> Vec<Finding> {
-    status.map_or_else(|| vec![health::no_answer()], health::findings)
+    status.map_or_else(|| vec![health::no_reply_finding()], health::findings)
 }
 
 /// Handles `/health/cluster`. This is separate from `/health`, which must not fail because of
@@ -31,7 +31,7 @@ pub(crate) async fn cluster(
     State(node): State<Arc<Node>>,
 ) -> (StatusCode, [(HeaderName, &'static str); 1], String) {
     let findings = findings(status(&node).await.as_ref());
-    let is_well = health::is_well(&findings);
+    let is_well = health::is_healthy(&findings);
     let code = if is_well { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
     let body = json!({ "well": is_well, "findings": findings });
     (code, [(CONTENT_TYPE, "application/json")], format!("{body}\n"))

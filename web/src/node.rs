@@ -10,9 +10,9 @@ use base::os::systemd;
 use bytes::{Bytes, BytesMut};
 use cluster::control::{Order, OrderOutcome, Report};
 use cluster::json::Json;
-use cluster::readiness::{self, Needs, NotReady};
+use cluster::readiness::{self, NotReady, WaitingFor};
 use cluster::status::{NodeKind, Status, read_json};
-use frontend::{Batch, Counters, Finished, Service, return_channel};
+use frontend::{Batch, Counters, FinishedBatch, Service, return_channel};
 use model::request::Request;
 use tokio::sync::{Semaphore, mpsc};
 
@@ -20,7 +20,7 @@ use crate::auth::Token;
 
 /// How long after its deadline a request is abandoned. The node replies sooner unless its thread is
 /// busy, as when a starting server reads its disk.
-const ANSWER_MARGIN: Duration = Duration::from_millis(500);
+const REPLY_MARGIN: Duration = Duration::from_millis(500);
 
 /// How long a reply from the node is cached, so that frequent scrapes put almost no load on it.
 const CACHE_TTL: Duration = Duration::from_millis(200);
@@ -40,7 +40,7 @@ pub struct HttpAccess {
     pub hosts: Vec<String>,
     /// If true, the dashboard and the metrics are restricted to this machine whenever clients of
     /// the store must log in.
-    pub follows_clients: bool,
+    pub private_if_login_required: bool,
 }
 
 impl HttpAccess {
@@ -49,7 +49,7 @@ impl HttpAccess {
     /// # Errors
     /// Fails if the token file is unreadable or its token is invalid.
     pub fn check(&self) -> std::io::Result<()> {
-        self.token_file.iter().try_for_each(|file| Token::of(file.clone()).read().map(drop))
+        self.token_file.iter().try_for_each(|file| Token::new(file.clone()).read().map(drop))
     }
 }
 
@@ -74,13 +74,13 @@ pub struct Node {
     /// See [`HttpAccess::hosts`].
     pub(crate) hosts: Arc<[String]>,
     /// See [`HttpAccess::private_if_login_required`].
-    follows_clients: bool,
+    private_if_login_required: bool,
     /// The channel that hands administrators' orders to the load balancer.
     pub(crate) orders: Option<mpsc::Sender<Administrator>>,
     /// The permits for key browsers that wait for changes.
     pub(crate) watchers: Semaphore,
     /// The cached reply to each `stats WHAT`, and when it arrived.
-    answers: tokio::sync::Mutex<HashMap<&'static str, (Instant, Bytes)>>,
+    stats_cache: tokio::sync::Mutex<HashMap<&'static str, (Instant, Bytes)>>,
     /// The cached result of [`Node::ready`], and when it was computed.
     readiness: tokio::sync::Mutex<Option<(Instant, Readiness)>>,
 }
@@ -88,7 +88,7 @@ pub struct Node {
 impl Node {
     /// Creates a handle from the service and the counters behind the node's client port.
     pub fn new(kind: NodeKind, service: Arc<dyn Service>, counters: Arc<Counters>) -> Self {
-        let (hosts, follows_clients, answers, readiness) = Default::default();
+        let (hosts, private_if_login_required, stats_cache, readiness) = Default::default();
         let token = None;
         let orders = None;
         let watchers = Semaphore::new(MAX_WATCHERS);
@@ -98,10 +98,10 @@ impl Node {
             counters,
             token,
             hosts,
-            follows_clients,
+            private_if_login_required,
             orders,
             watchers,
-            answers,
+            stats_cache,
             readiness,
         }
     }
@@ -109,30 +109,34 @@ impl Node {
     /// Applies the `access` settings. A load balancer also passes the channel on which it receives
     /// administrators' `orders`.
     #[must_use]
-    pub fn open_to(self, access: HttpAccess, orders: Option<mpsc::Sender<Administrator>>) -> Self {
-        let HttpAccess { token_file, hosts, follows_clients } = access;
-        let token = token_file.map(|file| Arc::new(Token::of(file)));
-        Node { token, hosts: hosts.into(), follows_clients, orders, ..self }
+    pub fn with_access(
+        self,
+        access: HttpAccess,
+        orders: Option<mpsc::Sender<Administrator>>,
+    ) -> Self {
+        let HttpAccess { token_file, hosts, private_if_login_required } = access;
+        let token = token_file.map(|file| Arc::new(Token::new(file)));
+        Node { token, hosts: hosts.into(), private_if_login_required, orders, ..self }
     }
 
     /// Returns whether the dashboard and the metrics are currently restricted to this machine.
     pub(crate) fn is_private(&self) -> bool {
-        self.follows_clients
-            && (self.counters.needs_login() || self.counters.closed_because().is_some())
+        self.private_if_login_required
+            && (self.counters.needs_login() || self.counters.closed_reason().is_some())
     }
 
     /// Returns a server's report on itself and its cluster, or `None` if it does not reply.
     pub(crate) async fn report(&self) -> Option<Report> {
-        self.data("json", "report").await
+        self.stats_json("json", "report").await
     }
 
     /// Returns a load balancer's view of the cluster, or `None` if it does not reply.
     pub(crate) async fn status(&self) -> Option<Status> {
-        self.data("json", "status").await
+        self.stats_json("json", "status").await
     }
 
     /// Parses the JSON value called `name` in the reply to `stats WHAT`.
-    pub(crate) async fn data<T: Json>(&self, what: &'static str, name: &str) -> Option<T> {
+    pub(crate) async fn stats_json<T: Json>(&self, what: &'static str, name: &str) -> Option<T> {
         read_json(name, &self.stats(what).await)
     }
 
@@ -140,7 +144,7 @@ impl Node {
     /// not reply.
     async fn stats(&self, what: &'static str) -> Bytes {
         // Hold the lock during the request, so that concurrent callers wait and share the reply.
-        let mut answers = self.answers.lock().await;
+        let mut answers = self.stats_cache.lock().await;
         if let Some((at, reply)) = answers.get(what)
             && at.elapsed() < CACHE_TTL
         {
@@ -157,10 +161,10 @@ impl Node {
     pub(crate) async fn call(&self, request: Request) -> Option<Bytes> {
         let (origin, answered) = return_channel();
         let batch = Batch::new(vec![request], BytesMut::new(), 0, origin);
-        let timeout = batch.time_left() + ANSWER_MARGIN;
+        let timeout = batch.time_left() + REPLY_MARGIN;
         self.service.call(batch);
         match tokio::time::timeout(timeout, answered).await {
-            Ok(Finished { out, complete: true, .. }) => Some(out.into_text().freeze()),
+            Ok(FinishedBatch { out, complete: true, .. }) => Some(out.into_text().freeze()),
             _ => None,
         }
     }
@@ -171,7 +175,10 @@ impl Node {
     /// Returns the reason if the node is not ready.
     pub(crate) async fn ready(&self) -> Readiness {
         if systemd::is_stopping() {
-            return Err(NotReady { needs: Needs::Time, why: "the node is stopping".to_owned() });
+            return Err(NotReady {
+                needs: WaitingFor::Time,
+                why: "the node is stopping".to_owned(),
+            });
         }
         // Hold the lock during the check, so that concurrent callers wait and share the result.
         let mut latest = self.readiness.lock().await;
@@ -181,12 +188,12 @@ impl Node {
             return result.clone();
         }
         let result = match self.kind {
-            NodeKind::Server => readiness::server(|what| self.new_report(what)).await,
+            NodeKind::Server => readiness::check_server(|what| self.fresh_report(what)).await,
             NodeKind::LoadBalancer => match self.status().await {
-                Some(status) => readiness::balancer(&status),
+                Some(status) => readiness::check_balancer(&status),
                 None => {
                     let why = "the load balancer does not answer".to_owned();
-                    Err(NotReady { needs: Needs::Time, why })
+                    Err(NotReady { needs: WaitingFor::Time, why })
                 }
             },
         };
@@ -194,7 +201,7 @@ impl Node {
     }
 
     /// Requests a fresh report from the server with `stats WHAT`, bypassing the cache.
-    async fn new_report(&self, what: &'static str) -> Result<Report, String> {
+    async fn fresh_report(&self, what: &'static str) -> Result<Report, String> {
         let request = Request::Stats { what: Bytes::from_static(what.as_bytes()) };
         let reply = self.call(request).await.unwrap_or_default();
         read_json("report", &reply).ok_or_else(|| "it is starting or stopping".to_owned())

@@ -42,20 +42,20 @@ const HEADER_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The maximum lifetime of a connection, so that clients that read nothing cannot hold all
 /// connections forever. A dashboard reconnects by itself.
-const LIFETIME: Duration = Duration::from_secs(120);
+const MAX_CONNECTION_LIFETIME: Duration = Duration::from_secs(120);
 
 /// The pause before each accept. A connection carries only one request, so this limits greedy
 /// clients to a few hundred responses per second and leaves the CPU to the node.
-const PACE: Duration = Duration::from_millis(2);
+const ACCEPT_INTERVAL: Duration = Duration::from_millis(2);
 
 /// The pause after a failed accept. The most likely reason is a lack of file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
 /// How often an open connection from another machine checks whether the node has become *private*.
 /// A private node serves its dashboard and metrics only to its own machine.
-const REVIEW_EVERY: Duration = Duration::from_millis(250);
+const PRIVACY_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
-const PRIVATE: &str = "Clients of this cluster must log in, so this page is only served to the load balancer's \
+const PRIVATE_MESSAGE: &str = "Clients of this cluster must log in, so this page is only served to the load balancer's \
      own machine. Use ssh -L, or open it to everyone with the option --http.\n";
 
 /// The time that already accepted connections get to finish at a restart.
@@ -87,7 +87,7 @@ impl HttpPort {
             let _within = runtime.enter();
             tokio::net::TcpListener::from_std(listener)?
         };
-        let listening = handover::listening(&listener);
+        let listening = handover::register_listener(&listener);
         let port = listener.local_addr()?.port();
         let stop = CancellationToken::new();
         let stopped = stop.clone();
@@ -118,18 +118,20 @@ impl Drop for HttpPort {
 async fn serve(listener: &tokio::net::TcpListener, node: Node) {
     let node = Arc::new(node);
     match node.kind {
-        NodeKind::Server => accept(listener, &node, &paths(&node).fallback(no_dashboard)).await,
+        NodeKind::Server => {
+            accept(listener, &node, &common_routes(&node).fallback(no_dashboard)).await
+        }
         NodeKind::LoadBalancer => {
-            let dashboard = Arc::new(Dashboard::of(&node));
-            let paths = paths(&node).merge(dashboard.paths());
-            tokio::join!(dashboard.follow(&node), accept(listener, &node, &paths));
+            let dashboard = Arc::new(Dashboard::new(&node));
+            let paths = common_routes(&node).merge(dashboard.routes());
+            tokio::join!(dashboard.poll_cluster(&node), accept(listener, &node, &paths));
         }
     }
 }
 
 /// Returns the routes that every node has.
-fn paths(node: &Arc<Node>) -> Router {
-    let own_pages = from_fn_with_state(Arc::clone(&node.hosts), auth::refuse_other_pages);
+fn common_routes(node: &Arc<Node>) -> Router {
+    let own_pages = from_fn_with_state(Arc::clone(&node.hosts), auth::reject_cross_site_browsers);
     Router::new()
         .route(
             "/health/cluster",
@@ -137,18 +139,18 @@ fn paths(node: &Arc<Node>) -> Router {
         )
         .route("/metrics", get(metrics::scrape).layer(own_pages))
         .with_state(Arc::clone(node))
-        .merge(public_paths(node))
+        .merge(public_routes(node))
 }
 
 /// Returns the routes that other machines can still use while the node is private: the probes, and
 /// those that require the token.
-fn public_paths(node: &Arc<Node>) -> Router {
+fn public_routes(node: &Arc<Node>) -> Router {
     Router::new()
         // HAProxy's health checks use OPTIONS by default.
         .route("/health", get("alive\n").options("alive\n"))
         .route("/ready", get(ready).options(ready))
         .with_state(Arc::clone(node))
-        .merge(admin::paths(node))
+        .merge(admin::routes(node))
 }
 
 async fn ready(State(node): State<Arc<Node>>) -> (StatusCode, String) {
@@ -182,13 +184,13 @@ async fn add_security_headers(mut response: Response) -> Response {
 /// Accepts connections forever, and serves each on its own task. While the node is private, clients
 /// on other machines get only `public_routes`.
 async fn accept(listener: &tokio::net::TcpListener, node: &Arc<Node>, paths: &Router) {
-    let public = public_paths(node)
-        .fallback((StatusCode::FORBIDDEN, PRIVATE))
+    let public = public_routes(node)
+        .fallback((StatusCode::FORBIDDEN, PRIVATE_MESSAGE))
         .layer(map_response(add_security_headers));
     let paths = paths.clone().layer(map_response(add_security_headers));
     let mut open = VecDeque::<AbortHandle>::new();
     loop {
-        tokio::time::sleep(PACE).await;
+        tokio::time::sleep(ACCEPT_INTERVAL).await;
         match listener.accept().await {
             Ok((socket, mut from)) => {
                 // On a `[::]` listener, an IPv4 client has an IPv4-mapped address.
@@ -202,13 +204,13 @@ async fn accept(listener: &tokio::net::TcpListener, node: &Arc<Node>, paths: &Ro
                     oldest.abort();
                 }
                 let task = if is_local(&socket, from) {
-                    tokio::spawn(serve_one(socket, from, paths.clone()))
+                    tokio::spawn(serve_connection(socket, from, paths.clone()))
                 } else if node.is_private() {
-                    tokio::spawn(serve_one(socket, from, public.clone()))
+                    tokio::spawn(serve_connection(socket, from, public.clone()))
                 } else {
                     tokio::spawn(until_private(
                         Arc::clone(node),
-                        serve_one(socket, from, paths.clone()),
+                        serve_connection(socket, from, paths.clone()),
                     ))
                 };
                 open.push_back(task.abort_handle());
@@ -231,10 +233,12 @@ fn is_local(socket: &TcpStream, from: SocketAddr) -> bool {
 /// otherwise keep receiving updates.
 async fn until_private(node: Arc<Node>, serving: impl Future<Output = ()>) {
     let mut serving = std::pin::pin!(serving);
-    while tokio::time::timeout(REVIEW_EVERY, &mut serving).await.is_err() && !node.is_private() {}
+    while tokio::time::timeout(PRIVACY_CHECK_INTERVAL, &mut serving).await.is_err()
+        && !node.is_private()
+    {}
 }
 
-async fn serve_one(socket: TcpStream, from: SocketAddr, paths: Router) {
+async fn serve_connection(socket: TcpStream, from: SocketAddr, paths: Router) {
     let paths = paths.layer(Extension(from));
     let serving = http1::Builder::new()
         .timer(TokioTimer::new())
@@ -244,7 +248,7 @@ async fn serve_one(socket: TcpStream, from: SocketAddr, paths: Router) {
         .serve_connection(TokioIo::new(socket), TowerToHyperService::new(paths));
     // Malformed, oversized or slow requests end the connection. Only administrators may send a
     // body.
-    if let Ok(Err(error)) = tokio::time::timeout(LIFETIME, serving).await {
+    if let Ok(Err(error)) = tokio::time::timeout(MAX_CONNECTION_LIFETIME, serving).await {
         tracing::debug!(%error, "an HTTP connection ended early");
     }
 }

@@ -17,7 +17,7 @@
 use std::time::{Duration, Instant};
 
 use base::os::systemd;
-use cluster::readiness::Needs;
+use cluster::readiness::WaitingFor;
 
 use crate::node::Node;
 
@@ -36,20 +36,21 @@ const POLL: Duration = Duration::from_secs(1);
 pub async fn report_start(node: Node) {
     let mut last_status = String::new();
     let mut start = Start::default();
-    while systemd::listens() {
+    while systemd::is_supervised() {
         let (needs, status) = match node.ready().await {
             Ok(()) => (None, "takes clients".to_owned()),
             Err(not_ready) => (Some(not_ready.needs), not_ready.why),
         };
-        systemd::set_stuck(needs == Some(Needs::Operator));
-        if systemd::waits() && start.is_complete(Instant::now(), needs) {
+        systemd::set_stuck(needs == Some(WaitingFor::Operator));
+        if systemd::is_waiting_for_startup() && start.is_complete(Instant::now(), needs) {
             systemd::started(&status);
             last_status = status;
         } else if status != last_status {
             systemd::status(&status);
             last_status = status;
         }
-        tokio::time::sleep(if systemd::waits() { POLL_AT_START } else { POLL }).await;
+        tokio::time::sleep(if systemd::is_waiting_for_startup() { POLL_AT_START } else { POLL })
+            .await;
     }
 }
 
@@ -62,13 +63,13 @@ struct Start {
 impl Start {
     /// Returns whether the start counts as complete, given what the node `needs` now. `None` means
     /// that it is ready.
-    fn is_complete(&mut self, now: Instant, needs: Option<Needs>) -> bool {
+    fn is_complete(&mut self, now: Instant, needs: Option<WaitingFor>) -> bool {
         let since = self.alone_since.take().unwrap_or(now);
         let timeout = match needs {
             None => return true,
-            Some(Needs::Time | Needs::Operator) => return false,
-            Some(Needs::Cluster) => CLUSTER_TIMEOUT,
-            Some(Needs::Leader) => LEADER_TIMEOUT,
+            Some(WaitingFor::Time | WaitingFor::Operator) => return false,
+            Some(WaitingFor::Cluster) => CLUSTER_TIMEOUT,
+            Some(WaitingFor::Leader) => LEADER_TIMEOUT,
         };
         self.alone_since = Some(since);
         now - since > timeout
@@ -84,15 +85,15 @@ mod tests {
         let began = Instant::now();
         let mut start = Start::default();
         for (second, needs, expected) in [
-            (0, Needs::Leader, false),
-            (1, Needs::Time, false),
-            (600, Needs::Time, false),
-            (700, Needs::Operator, false),
+            (0, WaitingFor::Leader, false),
+            (1, WaitingFor::Time, false),
+            (600, WaitingFor::Time, false),
+            (700, WaitingFor::Operator, false),
             // Time spent catching up does not count toward the timeout.
-            (701, Needs::Cluster, false),
-            (704, Needs::Leader, false),
-            (711, Needs::Leader, false),
-            (712, Needs::Leader, true),
+            (701, WaitingFor::Cluster, false),
+            (704, WaitingFor::Leader, false),
+            (711, WaitingFor::Leader, false),
+            (712, WaitingFor::Leader, true),
         ] {
             let now = began + Duration::from_secs(second);
             assert_eq!(start.is_complete(now, Some(needs)), expected, "{second}");

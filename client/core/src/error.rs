@@ -6,14 +6,14 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use cluster::status::NodeKind;
 use model::operation::FIRST_HIGH_DB;
 use model::response::Refusal;
-use protocol::memcached::{PORT_CLOSED, SPEAK_TLS, UNAUTHENTICATED, refusal_of};
+use protocol::memcached::{PORT_CLOSED, TLS_REQUIRED, UNAUTHENTICATED, parse_refusal};
 
 /// The reason why a request failed.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum Error {
     /// No server replied within the deadline, or none granted this client access. The request was
     /// either a read or was definitely not executed.
-    #[error("{}: {}; {advice}", obstacle(tried), list(tried))]
+    #[error("{}: {}; {advice}", summarize_failure(tried), format_tried(tried))]
     Unreachable {
         /// The addresses that were tried, in order of first attempt.
         tried: Vec<Tried>,
@@ -101,7 +101,9 @@ impl Error {
     #[doc(hidden)]
     pub fn of_value(self, bytes: usize) -> Self {
         match self {
-            Error::ServerError(text) if refusal_of(text.as_bytes()) == Some(Refusal::TooLarge) => {
+            Error::ServerError(text)
+                if parse_refusal(text.as_bytes()) == Some(Refusal::TooLarge) =>
+            {
                 Error::TooLarge { bytes, limit: None }
             }
             error => error,
@@ -191,9 +193,9 @@ impl fmt::Display for Tried {
 /// The error message for a rejected login.
 pub(crate) const WRONG_PASSWORD: &str = "the name or the password is wrong";
 /// The prefix of error messages about a server's certificate.
-pub(crate) const BAD_CERTIFICATE: &str = "invalid peer certificate";
+pub(crate) const SERVER_CERTIFICATE_INVALID: &str = "invalid peer certificate";
 /// The prefix of error messages about this client's certificate.
-pub(crate) const OWN_CERTIFICATE: &str = "it refuses this client's certificate";
+pub(crate) const CLIENT_CERTIFICATE_REJECTED: &str = "it refuses this client's certificate";
 /// The error message for a node that cannot prove that it has this client's cluster key.
 pub(crate) const OTHER_KEY: &str = "it has a different cluster key";
 
@@ -201,21 +203,21 @@ pub(crate) const OTHER_KEY: &str = "it has a different cluster key";
 /// that the client lacks, or one side rejects the other's certificate. Retrying does not help in
 /// these cases.
 pub fn is_about_access(why: &str) -> bool {
-    is_text_of(why, UNAUTHENTICATED)
-        || is_text_of(why, SPEAK_TLS)
-        || why.split(':').next().is_some_and(|before| is_text_of(before, PORT_CLOSED))
-        || [WRONG_PASSWORD, BAD_CERTIFICATE, OWN_CERTIFICATE, OTHER_KEY]
+    is_client_error_text(why, UNAUTHENTICATED)
+        || is_client_error_text(why, TLS_REQUIRED)
+        || why.split(':').next().is_some_and(|before| is_client_error_text(before, PORT_CLOSED))
+        || [WRONG_PASSWORD, SERVER_CERTIFICATE_INVALID, CLIENT_CERTIFICATE_REJECTED, OTHER_KEY]
             .iter()
             .any(|it| why.starts_with(it))
 }
 
 /// Returns whether an error message says that the port requires a login.
 pub(crate) fn is_missing_login(why: &str) -> bool {
-    is_text_of(why, UNAUTHENTICATED)
+    is_client_error_text(why, UNAUTHENTICATED)
 }
 
 /// Returns whether `line` is `CLIENT_ERROR` followed by `text`.
-pub(crate) fn is_text_of(text: &str, line: &str) -> bool {
+pub(crate) fn is_client_error_text(text: &str, line: &str) -> bool {
     line.strip_prefix("CLIENT_ERROR ") == Some(text)
 }
 
@@ -244,11 +246,11 @@ pub(crate) const ADVICE_SERVER: &str = "check that more than half of the servers
 
 /// Summarizes why the client could not use the store. A denial from one port is more informative
 /// than other ports being down, so it takes precedence.
-fn obstacle(tried: &[Tried]) -> &'static str {
+fn summarize_failure(tried: &[Tried]) -> &'static str {
     let any = |predicate: fn(&str) -> bool| tried.iter().any(|tried| predicate(&tried.said));
     if any(|message| message.starts_with(WRONG_PASSWORD)) {
         "the store refuses the login"
-    } else if any(|message| message.starts_with(BAD_CERTIFICATE)) {
+    } else if any(|message| message.starts_with(SERVER_CERTIFICATE_INVALID)) {
         "this client does not trust the store"
     } else if any(is_about_access) {
         "the store does not let this client in"
@@ -257,7 +259,7 @@ fn obstacle(tried: &[Tried]) -> &'static str {
     }
 }
 
-fn list(tried: &[Tried]) -> String {
+fn format_tried(tried: &[Tried]) -> String {
     if tried.is_empty() {
         return "no address is known".into();
     }
@@ -285,9 +287,9 @@ mod tests {
         let down = "Connection refused";
         assert_eq!(said(&[down]), "cannot reach the store");
         assert_eq!(said(&[down, WRONG_PASSWORD]), "the store refuses the login");
-        assert_eq!(said(&[BAD_CERTIFICATE]), "this client does not trust the store");
-        let [login, tls] = [UNAUTHENTICATED, SPEAK_TLS].map(|it| &it["CLIENT_ERROR ".len()..]);
-        for why in [login, tls, OWN_CERTIFICATE, OTHER_KEY] {
+        assert_eq!(said(&[SERVER_CERTIFICATE_INVALID]), "this client does not trust the store");
+        let [login, tls] = [UNAUTHENTICATED, TLS_REQUIRED].map(|it| &it["CLIENT_ERROR ".len()..]);
+        for why in [login, tls, CLIENT_CERTIFICATE_REJECTED, OTHER_KEY] {
             assert_eq!(said(&[why, down]), "the store does not let this client in");
         }
     }

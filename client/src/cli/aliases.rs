@@ -30,13 +30,13 @@ pub(super) fn parse(words: &[OsString]) -> Result<Arguments, clap::Error> {
         if !error.use_stderr() {
             return Err(error);
         }
-        let (words, json_file) = reword(words);
+        let (words, json_file) = translate_old_args(words);
         Ok(Arguments { json_file, ..Arguments::try_parse_from(words)? })
     })
 }
 
 /// Returns the arguments in the current syntax, and the file from `bench --json FILE`, if any.
-fn reword(words: &[OsString]) -> (Vec<OsString>, Option<PathBuf>) {
+fn translate_old_args(words: &[OsString]) -> (Vec<OsString>, Option<PathBuf>) {
     let with_values = options_with_values();
     let takes_value = |name: &str| with_values.iter().any(|known| known == name);
     let mut line = CommandLine::new(words, takes_value);
@@ -74,14 +74,14 @@ fn reword(words: &[OsString]) -> (Vec<OsString>, Option<PathBuf>) {
 
     // Rewrite durations that only the old parser accepts.
     for option in ["timeout", "duration", "warmup"] {
-        line.reword(option, |text| {
+        line.rewrite_values(option, |text| {
             let old = time(text).ok().filter(|_| values::duration(text).is_err())?;
             Some(format!("{}us", old.as_micros()))
         });
     }
 
     // `--json -` becomes the plain `--json` flag.
-    let mut words = line.into_words();
+    let mut words = line.into_args();
     if json_file.take_if(|file| file.as_os_str() == "-").is_some() {
         words.insert(1, "--json".into());
     }

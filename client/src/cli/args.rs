@@ -96,7 +96,7 @@ pub(crate) struct Target {
     /// and load]
     #[arg(long, global = true, value_parser = input::positive_duration, value_name = "TIME")]
     timeout: Option<Duration>,
-    /// See [`Command::may_guess`].
+    /// See [`Command::may_guess_cluster`].
     #[arg(skip)]
     pub(super) may_guess: bool,
 }
@@ -110,25 +110,27 @@ pub(crate) enum Addresses {
 
 impl Target {
     /// Returns the addresses as the user entered them.
-    fn typed(&self) -> Vec<String> {
+    fn addresses_as_entered(&self) -> Vec<String> {
         match self.server.is_empty() {
             true => lbs::typed_names(&self.lbs),
-            false => input::list(&self.server.join(",")).map(str::to_owned).collect(),
+            false => input::split_list(&self.server.join(",")).map(str::to_owned).collect(),
         }
     }
 
     /// Returns the database given in a URL, unless it is the default database.
     pub(super) fn db(&self) -> Option<u8> {
         // Ignore a malformed URL here, because `options` reports it.
-        let url = RedisUrl::among(&self.typed()).ok().flatten()?;
+        let url = RedisUrl::first_in(&self.addresses_as_entered()).ok().flatten()?;
         url.db.filter(|db| *db != 0 && self.unix_socket.is_none())
     }
 
     /// Builds the options for the client library.
     pub(super) fn options(&self) -> Result<Options, Stop> {
         let access = match self.unix_socket {
-            Some(_) => self.access.read().map(|access| access.with_host_names(self.typed())),
-            None => self.access.read_for(&self.typed()),
+            Some(_) => {
+                self.access.read().map(|access| access.with_host_names(self.addresses_as_entered()))
+            }
+            None => self.access.read_for(&self.addresses_as_entered()),
         };
         let access = access.map_err(|error| Stop::Usage(error.to_string()))?;
         let access = match &self.unix_socket {
@@ -219,7 +221,7 @@ impl Command {
     /// Returns whether the command may default to the only host on this machine when no cluster is
     /// specified. This is not allowed for commands that delete keys or that can write arbitrary
     /// amounts of data, because the guess might be wrong.
-    pub(super) fn may_guess(&self) -> bool {
+    pub(super) fn may_guess_cluster(&self) -> bool {
         match self {
             Command::Request(request) => !matches!(request, Request::Delete(_) | Request::Flush(_)),
             Command::Redis { words } => Spec::of(words.iter().map(|it| it.as_encoded_bytes()))
@@ -235,7 +237,7 @@ impl Command {
     /// Writes keep running, because their exit code reports whether they took effect. `client
     /// shell` also keeps running when it reads a script, because the script may contain writes. A
     /// watch keeps running if it runs a command for each event.
-    pub(crate) fn ends_with_reader(&self, is_interactive: bool) -> bool {
+    pub(crate) fn exits_on_closed_stdout(&self, is_interactive: bool) -> bool {
         match self {
             Command::Request(request) => !request.is_write(),
             Command::Dump(_) => true,

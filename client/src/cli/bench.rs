@@ -13,7 +13,7 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 use super::args::{Addresses, Target};
 use super::closed_pipe;
 use super::console::Console;
-use super::exit::{DONE, Stop, UNREACHABLE, by_signal};
+use super::exit::{SUCCESS, Stop, UNREACHABLE, signal_exit_code};
 
 /// Runs the benchmark and prints the report. If `json_file` is set, the report is also written
 /// there as JSON.
@@ -52,7 +52,7 @@ pub(super) fn run(
     Ok(match ends.get() {
         Some(code) => *code,
         None if report.ops == 0 => UNREACHABLE,
-        None => DONE,
+        None => SUCCESS,
     })
 }
 
@@ -79,7 +79,7 @@ fn listen_for_interrupts() -> io::Result<Arc<Ends>> {
     let shared_ends = ends.clone();
     closed_pipe::when_nobody_reads(move || {
         // This has no effect if a signal has already set the exit code.
-        let _ = shared_ends.set(DONE);
+        let _ = shared_ends.set(SUCCESS);
     });
     Ok(ends)
 }
@@ -90,7 +90,8 @@ struct Signals(Vec<(Signal, u8)>);
 impl Signals {
     /// Installs the signal handlers. Must be called within a tokio runtime.
     fn listen(kinds: &[SignalKind]) -> io::Result<Self> {
-        let each = kinds.iter().map(|&kind| Ok((signal(kind)?, by_signal(kind.as_raw_value()))));
+        let each =
+            kinds.iter().map(|&kind| Ok((signal(kind)?, signal_exit_code(kind.as_raw_value()))));
         each.collect::<io::Result<_>>().map(Signals)
     }
 

@@ -18,13 +18,13 @@ use model::operation::ItemType;
 use super::console::Console;
 use super::database::{Database, refusal};
 use super::exit::Stop;
-use super::text::{ItemLine, shown};
+use super::text::{ItemLine, display_bytes};
 use crate::transfer::lines::Line;
 use crate::transfer::{Contents, DumpedElement, PART_BYTES, Page};
 
 /// Returns the command that counts a type's elements, and the singular and plural noun for those
 /// elements.
-fn names(item_type: ItemType) -> (&'static str, &'static str, &'static str) {
+fn length_command_and_nouns(item_type: ItemType) -> (&'static str, &'static str, &'static str) {
     match item_type {
         ItemType::String => ("strlen", "byte", "bytes"),
         ItemType::Hash => ("hlen", "field", "fields"),
@@ -44,7 +44,7 @@ pub(super) struct Printer<'a, 'c> {
 
 impl Printer<'_, '_> {
     /// Prints the item found under `key`, fetching its elements if `found` does not include them.
-    pub(super) async fn collection(
+    pub(super) async fn print_collection(
         mut self,
         database: &Database,
         key: &[u8],
@@ -53,29 +53,29 @@ impl Printer<'_, '_> {
         match &found.content {
             Content::Hash(_) if self.json => {
                 let token = self.with_tokens.then_some(found.token);
-                Ok(ItemLine::of(key, found, token).write(self.console.stdout)?)
+                Ok(ItemLine::from_item(key, found, token).write(self.console.stdout)?)
             }
             Content::Hash(fields) => {
-                self.head(key, ItemType::Hash, found.token, fields.len() as i64)?;
+                self.print_header(key, ItemType::Hash, found.token, fields.len() as i64)?;
                 let out = &mut *self.console.stdout;
                 Ok(fields
                     .iter()
                     .try_for_each(|(name, value)| print_element(&[name, value], out))?)
             }
-            content => self.pages(database, key, content.item_type()).await,
+            content => self.print_pages(database, key, content.item_type()).await,
         }
     }
 
     /// Fetches and prints a collection page by page, and warns if it changed in the meantime.
-    async fn pages(
+    async fn print_pages(
         &mut self,
         database: &Database,
         key: &[u8],
         item_type: ItemType,
     ) -> Result<(), Stop> {
         // Read the length and the first page in one transaction, so that they agree.
-        let length = Op::command([names(item_type).0.as_bytes(), key]);
-        let first = Page::ask(key, PART_BYTES, None);
+        let length = Op::command([length_command_and_nouns(item_type).0.as_bytes(), key]);
+        let first = Page::request(key, PART_BYTES, None);
         let mut results = database.run(database.begin().then([length, first])).await?.results;
         let mut output = results.swap_remove(1);
         let mut first_token = None;
@@ -90,7 +90,10 @@ impl Printer<'_, '_> {
                 ..
             }) = page
             else {
-                return Err(refusal(format!("`{}` was removed while it was read", shown(key))));
+                return Err(refusal(format!(
+                    "`{}` was removed while it was read",
+                    display_bytes(key)
+                )));
             };
 
             // Each page carries the item's cas token, which changes if the collection is modified.
@@ -110,34 +113,49 @@ impl Printer<'_, '_> {
                 line.write(&mut *self.console.stdout)?;
             } else {
                 if part == 1 {
-                    self.head(key, item_type, token, results[0].number().unwrap_or_default())?;
+                    self.print_header(
+                        key,
+                        item_type,
+                        token,
+                        results[0].number().unwrap_or_default(),
+                    )?;
                 }
                 elements
                     .iter()
-                    .try_for_each(|it| print_element(&words(it), self.console.stdout))?;
+                    .try_for_each(|it| print_element(&element_parts(it), self.console.stdout))?;
             }
             let Some(cursor) = next else { break };
-            output = database.one(Page::ask(key, PART_BYTES, Some(&cursor))).await?;
+            output = database.run_one(Page::request(key, PART_BYTES, Some(&cursor))).await?;
         }
         if has_changed {
             let what = "has changed while it was read, so elements may be missing or repeated";
-            writeln!(self.console.stderr, "Warning: `{}` {what}", shown(key))?;
+            writeln!(self.console.stderr, "Warning: `{}` {what}", display_bytes(key))?;
         }
         Ok(())
     }
 
     /// Prints the first line: the key, its token if requested, its type and its length.
-    fn head(&mut self, key: &[u8], item_type: ItemType, token: u64, length: i64) -> io::Result<()> {
+    fn print_header(
+        &mut self,
+        key: &[u8],
+        item_type: ItemType,
+        token: u64,
+        length: i64,
+    ) -> io::Result<()> {
         let token = if self.with_tokens { format!(" {token}") } else { String::new() };
-        let (_, one, several) = names(item_type);
+        let (_, one, several) = length_command_and_nouns(item_type);
         let type_name = item_type.name();
         let noun = if length == 1 { one } else { several };
-        writeln!(self.console.stdout, "{}{token} ({type_name}, {length} {noun})", shown(key))
+        writeln!(
+            self.console.stdout,
+            "{}{token} ({type_name}, {length} {noun})",
+            display_bytes(key)
+        )
     }
 }
 
 fn print_element(parts: &[impl AsRef<[u8]>], out: &mut dyn Write) -> io::Result<()> {
-    let parts: Vec<_> = parts.iter().map(|part| shown(part.as_ref())).collect();
+    let parts: Vec<_> = parts.iter().map(|part| display_bytes(part.as_ref())).collect();
     // With an odd number of parts, the first is a standalone value or id. The remaining parts form
     // pairs.
     let (single, pairs) = parts.split_at(parts.len() % 2);
@@ -147,7 +165,7 @@ fn print_element(parts: &[impl AsRef<[u8]>], out: &mut dyn Write) -> io::Result<
 
 /// Returns the parts of an element: either a single value or member, or a field, member or id
 /// followed by its data.
-fn words(element: &DumpedElement) -> Vec<&[u8]> {
+fn element_parts(element: &DumpedElement) -> Vec<&[u8]> {
     let mut words = Vec::from_iter(element.texts().into_iter().map(|text| &text[..]));
     match element {
         DumpedElement::Scored(_, score) => words.push(score.as_bytes()),

@@ -21,10 +21,10 @@ use tokio::time::sleep;
 
 use super::collection::Printer;
 use super::console::Console;
-use super::database::{Database, Hit, missing, no_string};
-use super::exit::{DONE, SAID_NO, Stop};
+use super::database::{Database, Hit, missing_keys, not_a_string_error};
+use super::exit::{REFUSED, SUCCESS, Stop};
 use super::request::{Request, StatsArgs, StoreArgs, Style, ValueArgs, bytes};
-use super::text::{ItemLine, is_plain_text, shown};
+use super::text::{ItemLine, display_bytes, is_plain_text};
 use crate::transfer::lines;
 
 /// Runs requests and prints their results.
@@ -118,12 +118,12 @@ impl Executor<'_, '_> {
             Request::Ttl { key } => self.ttl(&bytes(key)).await,
             Request::Incr(args) => {
                 let key = bytes(&args.key);
-                let number = self.database.count(&key, Delta::Incr(args.delta)).await?;
+                let number = self.database.incr_or_decr(&key, Delta::Incr(args.delta)).await?;
                 self.print_number(&key, number)
             }
             Request::Decr(args) => {
                 let key = bytes(&args.key);
-                let number = self.database.count(&key, Delta::Decr(args.delta)).await?;
+                let number = self.database.incr_or_decr(&key, Delta::Decr(args.delta)).await?;
                 self.print_number(&key, number)
             }
             Request::Stats(args) => self.stats(args).await,
@@ -155,7 +155,7 @@ impl Executor<'_, '_> {
         // Print at least 1, because 0 would mean "never" if it were reused as an expiry time.
         let seconds = ttl.map(|ttl| ttl.as_secs().max(1));
         let text = seconds.map_or_else(|| "never".to_owned(), |seconds| seconds.to_string());
-        self.print(text, || [lines::name(key), ("ttl", seconds.into())])
+        self.print(text, || [lines::key_member(key), ("ttl", seconds.into())])
     }
 
     async fn store(&mut self, verb: StoreVerb, args: &StoreArgs) -> Result<u8, Stop> {
@@ -176,11 +176,11 @@ impl Executor<'_, '_> {
             let limit = limit.unwrap_or(self.database.cluster.options().max_value_bytes);
             let why = format!("it has more than {limit} bytes; store it in parts");
             writeln!(self.console.stderr, "Error: the value is too large: {why}")?;
-            return Ok(SAID_NO);
+            return Ok(REFUSED);
         };
         // Outside database 0, values are stored with transactions, which allow larger values.
         // Enforce the item size limit here, so that all databases behave alike.
-        if self.database.chosen.is_some_and(|db| db != 0)
+        if self.database.selected.is_some_and(|db| db != 0)
             && value.len() > DEFAULT_MAX_VALUE_BYTES
             && let Some(limit) = self.value_limit().await.filter(|limit| value.len() > *limit)
         {
@@ -201,18 +201,18 @@ impl Executor<'_, '_> {
         };
         let name = key.escape_ascii();
         match (outcome, verb) {
-            (Outcome::Stored, _) => self.print_outcome(key, "stored", DONE, "Success"),
+            (Outcome::Stored, _) => self.print_outcome(key, "stored", SUCCESS, "Success"),
             (Outcome::NotStored, StoreVerb::Add) => {
                 let text = format!("not stored: `{name}` exists already");
-                self.print_outcome(key, "not_stored", SAID_NO, text)
+                self.print_outcome(key, "not_stored", REFUSED, text)
             }
             (Outcome::NotStored, _) => {
                 let text = format!("not stored: there is no `{name}`");
-                self.print_outcome(key, "not_stored", SAID_NO, text)
+                self.print_outcome(key, "not_stored", REFUSED, text)
             }
             (Outcome::Exists, _) => {
                 let why = "was changed since that token; `gets` prints the new one";
-                self.print_outcome(key, "exists", SAID_NO, format!("not stored: `{name}` {why}"))
+                self.print_outcome(key, "exists", REFUSED, format!("not stored: `{name}` {why}"))
             }
             (Outcome::NotFound, _) => self.print_found(key, false, "", ""),
         }
@@ -259,7 +259,7 @@ impl Executor<'_, '_> {
                 writeln!(out, "{}", Json::Object(members.collect()))?;
             }
         }
-        Ok(DONE)
+        Ok(SUCCESS)
     }
 
     /// Prints the outcome for `key`. Without `--json`, negative outcomes go to standard error.
@@ -270,8 +270,8 @@ impl Executor<'_, '_> {
         code: u8,
         text: impl Display,
     ) -> Result<u8, Stop> {
-        if code == DONE || self.json {
-            self.print(text, || [lines::name(key), ("outcome", outcome.into())])?;
+        if code == SUCCESS || self.json {
+            self.print(text, || [lines::key_member(key), ("outcome", outcome.into())])?;
         } else {
             writeln!(self.console.stderr, "{text}")?;
         }
@@ -287,21 +287,23 @@ impl Executor<'_, '_> {
         text: &str,
     ) -> Result<u8, Stop> {
         match existed {
-            true => self.print_outcome(key, outcome, DONE, text),
+            true => self.print_outcome(key, outcome, SUCCESS, text),
             false => {
                 let text = format!("not found: {}", key.escape_ascii());
-                self.print_outcome(key, "not_found", SAID_NO, text)
+                self.print_outcome(key, "not_found", REFUSED, text)
             }
         }
     }
 
     fn print_number(&mut self, key: &[u8], number: Option<u64>) -> Result<u8, Stop> {
         match number {
-            Some(number) => self.print(number, || [lines::name(key), ("number", number.into())]),
+            Some(number) => {
+                self.print(number, || [lines::key_member(key), ("number", number.into())])
+            }
             None => {
                 let text = "not found: set the key to a number first, or use Redis's INCR and \
                          DECR, which start from 0";
-                self.print_outcome(key, "not_found", SAID_NO, text)
+                self.print_outcome(key, "not_found", REFUSED, text)
             }
         }
     }
@@ -325,20 +327,20 @@ impl Executor<'_, '_> {
             let out = &mut *self.console.stdout;
             let token = with_tokens.then_some(found.token);
             match found.value() {
-                Some(_) if self.json => ItemLine::of(key, found, token).write(out)?,
+                Some(_) if self.json => ItemLine::from_item(key, found, token).write(out)?,
                 Some(value) => print_string(key, token, value, style, out)?,
-                None if style.value_only => return Err(no_string(key, &found.content)),
+                None if style.value_only => return Err(not_a_string_error(key, &found.content)),
                 None => {
                     let printer = Printer { json: self.json, with_tokens, console: self.console };
-                    printer.collection(&self.database, key, found).await?;
+                    printer.print_collection(&self.database, key, found).await?;
                 }
             }
         }
-        let missing = missing(keys, hits);
+        let missing = missing_keys(keys, hits);
         for key in &missing {
             writeln!(self.console.stderr, "not found: {}", key.escape_ascii())?;
         }
-        Ok(if missing.is_empty() { DONE } else { SAID_NO })
+        Ok(if missing.is_empty() { SUCCESS } else { REFUSED })
     }
 
     async fn stats(&mut self, args: &StatsArgs) -> Result<u8, Stop> {
@@ -357,7 +359,7 @@ impl Executor<'_, '_> {
             self.print_stats(&changed)?;
             previous = current;
         }
-        Ok(DONE)
+        Ok(SUCCESS)
     }
 
     fn print_stats(&mut self, stats: &[(String, String)]) -> io::Result<()> {
@@ -383,7 +385,7 @@ fn print_string(
     }
     match check_key(key).is_ok() || style.raw {
         true => out.write_all(key)?,
-        false => out.write_all(shown(key).as_bytes())?,
+        false => out.write_all(display_bytes(key).as_bytes())?,
     }
     out.write_all(b" ")?;
     if let Some(token) = token {

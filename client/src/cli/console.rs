@@ -19,9 +19,9 @@ pub struct Console<'a> {
 
 /// A wrapper for standard error that ignores write errors, so that a failed message never changes a
 /// command's result.
-pub(super) struct Messages<'a>(pub(super) &'a mut dyn Write);
+pub(super) struct IgnoreErrors<'a>(pub(super) &'a mut dyn Write);
 
-impl Write for Messages<'_> {
+impl Write for IgnoreErrors<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         let _ = self.0.write_all(bytes);
         Ok(bytes.len())

@@ -12,7 +12,7 @@ use std::cell::Cell;
 use std::collections::HashSet;
 use std::time::{Duration, SystemTime};
 
-use base::input::expiry::LONGEST_RELATIVE_S;
+use base::input::expiry::MAX_RELATIVE_EXPTIME_S;
 use client_core::api::cluster::{Cluster, Outcome};
 use client_core::api::transaction::{
     Condition, Content, Done, Expiry, Found, Op, Output, Reply, Transaction, TransactionError,
@@ -24,18 +24,18 @@ use client_core::error::{Error, Tried};
 use model::limits::MAX_ITEM_BYTES;
 use model::operation::{Delta, StoreVerb, unsigned};
 use model::response::Refusal;
-use protocol::memcached::refusal_of;
+use protocol::memcached::parse_refusal;
 use tokio::time::{Instant, sleep};
 
 use super::exit::Stop;
-use super::text::shown;
+use super::text::display_bytes;
 
 /// The time after which a store without transactions is probed again, in case it has been upgraded.
-const ASK_AGAIN_AFTER: Duration = Duration::from_secs(10);
+const PROBE_INTERVAL: Duration = Duration::from_secs(10);
 
 /// If a `get` is still pending after this time, the client checks whether one of the strings is too
 /// large for a memcached reply. Most reads finish sooner and so take only one request.
-const SUSPECT_LONG_AFTER: Duration = Duration::from_millis(300);
+const LONG_STRING_CHECK_DELAY: Duration = Duration::from_millis(300);
 
 /// A key with its item.
 pub(super) type Hit = (Vec<u8>, Found);
@@ -44,18 +44,18 @@ pub(super) type Hit = (Vec<u8>, Found);
 pub(super) struct Database {
     pub(super) cluster: Cluster,
     /// The database number, or `None` if the user has not chosen one.
-    pub(super) chosen: Option<u8>,
+    pub(super) selected: Option<u8>,
     /// Whether the store supports transactions, and when that was determined.
     has_transactions: Cell<Option<(bool, Instant)>>,
 }
 
 impl Database {
-    pub(super) fn new(cluster: Cluster, chosen: Option<u8>) -> Self {
-        Database { cluster, chosen, has_transactions: Cell::new(None) }
+    pub(super) fn new(cluster: Cluster, selected: Option<u8>) -> Self {
+        Database { cluster, selected, has_transactions: Cell::new(None) }
     }
 
     pub(super) fn number(&self) -> u8 {
-        self.chosen.unwrap_or(0)
+        self.selected.unwrap_or(0)
     }
 
     /// Reads the items that exist, from a single snapshot.
@@ -70,36 +70,37 @@ impl Database {
                 }
             };
             let hits = tokio::select! {
-                values = values => self.unless_too_long(values).await?,
+                values = values => self.hits_unless_too_large(values).await?,
                 true = self.has_long_string(keys) => None,
             };
             if let Some(hits) = hits
-                && !self.has_collection(&missing(keys, &hits)).await?
+                && !self.has_collection(&missing_keys(keys, &hits)).await?
             {
                 return Ok(hits);
             }
         }
         let done = self.run(self.begin().then(keys.iter().map(Op::get))).await?;
-        Ok(found(keys, done.results))
+        Ok(hits_from_outputs(keys, done.results))
     }
 
     /// Reads the items that exist and sets their expiry time.
     pub(super) async fn gat(&self, keys: &[Vec<u8>], exptime: i64) -> Result<Vec<Hit>, Stop> {
         let mut hits = Vec::new();
         if self.is_plain(keys).await?
-            && let Some(plain) = self.unless_too_long(self.cluster.gat(exptime, keys).await).await?
+            && let Some(plain) =
+                self.hits_unless_too_large(self.cluster.gat(exptime, keys).await).await?
         {
             hits = plain;
-            if !self.has_collection(&missing(keys, &hits)).await? {
+            if !self.has_collection(&missing_keys(keys, &hits)).await? {
                 return Ok(hits);
             }
         }
 
         // Handle the remaining keys in a transaction, then restore the order of `keys`.
-        let others = missing(keys, &hits);
+        let others = missing_keys(keys, &hits);
         let touches = others.iter().map(|key| Op::touch(key, expiry(exptime)));
         let done = self.run(self.begin().then(others.iter().map(Op::get)).then(touches)).await?;
-        hits.extend(found(&others, done.results));
+        hits.extend(hits_from_outputs(&others, done.results));
         hits.sort_by_cached_key(|(key, _)| keys.iter().position(|asked| asked == key));
         Ok(hits)
     }
@@ -108,7 +109,7 @@ impl Database {
     /// memcached reply. A `get` cannot detect this by itself, because the server just closes the
     /// connection, which looks the same as an outage.
     async fn has_long_string(&self, keys: &[Vec<u8>]) -> bool {
-        sleep(SUSPECT_LONG_AFTER).await;
+        sleep(LONG_STRING_CHECK_DELAY).await;
         let lengths = keys.iter().map(|key| Op::command([b"item.get", &key[..], b"0"]));
         let is_long = |output: &Output| {
             let Output::Reply(Reply::Array(parts)) = output else { return false };
@@ -121,17 +122,17 @@ impl Database {
 
     /// Converts the result of a memcached read. Returns `None` if the reply is so large that only a
     /// transaction can return it.
-    async fn unless_too_long(
+    async fn hits_unless_too_large(
         &self,
         values: Result<Vec<Value>, Error>,
     ) -> Result<Option<Vec<Hit>>, Stop> {
         if let Err(Error::ServerError(text)) = &values
-            && refusal_of(text.as_bytes()) == Some(Refusal::ReplyTooLarge)
+            && parse_refusal(text.as_bytes()) == Some(Refusal::ReplyTooLarge)
             && self.has_transactions().await?
         {
             return Ok(None);
         }
-        Ok(Some(hits_of(values?)))
+        Ok(Some(hits_from_values(values?)))
     }
 
     /// Runs a storage command. `set`, `replace` and `cas` replace an item of any type.
@@ -143,7 +144,7 @@ impl Database {
         exptime: i64,
         value: &[u8],
     ) -> Result<Outcome, Stop> {
-        if self.chosen.is_none() && matches!(verb, StoreVerb::Set | StoreVerb::Add) {
+        if self.selected.is_none() && matches!(verb, StoreVerb::Set | StoreVerb::Add) {
             // Such a key is usually a mistake, and memcached clients could not read the item.
             check_key(key).map_err(|error| {
                 Stop::Usage(format!(
@@ -193,7 +194,7 @@ impl Database {
     }
 
     /// Increments or decrements with memcached semantics. Returns `None` if the key is missing.
-    pub(super) async fn count(&self, key: &[u8], delta: Delta) -> Result<Option<u64>, Stop> {
+    pub(super) async fn incr_or_decr(&self, key: &[u8], delta: Delta) -> Result<Option<u64>, Stop> {
         if self.is_plain(&[key]).await? {
             let number = match delta {
                 Delta::Incr(by) => self.cluster.incr(key, by).await?,
@@ -223,7 +224,7 @@ impl Database {
                 return Ok(existed);
             }
         }
-        Ok(self.one(Op::delete(key)).await? == Output::Existed(true))
+        Ok(self.run_one(Op::delete(key)).await? == Output::Existed(true))
     }
 
     /// Sets the expiry time of `key` and returns whether the key exists.
@@ -234,7 +235,7 @@ impl Database {
                 return Ok(exists);
             }
         }
-        Ok(self.one(Op::touch(key, expiry(exptime))).await? == Output::Existed(true))
+        Ok(self.run_one(Op::touch(key, expiry(exptime))).await? == Output::Existed(true))
     }
 
     /// Like [`Cluster::ttl`], but for items of any type.
@@ -246,7 +247,7 @@ impl Database {
             }
         }
         // `PTTL` returns -2 for a missing key and -1 for a key that never expires.
-        let ms = self.one(Op::command([b"pttl", key])).await?.number().filter(|ms| *ms != -2);
+        let ms = self.run_one(Op::command([b"pttl", key])).await?.number().filter(|ms| *ms != -2);
         Ok(ms.map(|ms| ms.try_into().ok().map(Duration::from_millis)))
     }
 
@@ -281,7 +282,7 @@ impl Database {
     pub(super) async fn has_transactions(&self) -> Result<bool, Stop> {
         let known = self.has_transactions.get();
         if let Some((is_supported, _)) =
-            known.filter(|(is_supported, at)| *is_supported || at.elapsed() < ASK_AGAIN_AFTER)
+            known.filter(|(is_supported, at)| *is_supported || at.elapsed() < PROBE_INTERVAL)
         {
             return Ok(is_supported);
         }
@@ -315,7 +316,7 @@ impl Database {
     }
 
     /// Runs a single operation as a transaction and returns its result.
-    pub(super) async fn one(&self, operation: Op) -> Result<Output, Stop> {
+    pub(super) async fn run_one(&self, operation: Op) -> Result<Output, Stop> {
         let output = self.run(self.begin().then([operation])).await?.results.pop();
         Ok(output.ok_or_else(TransactionError::misfit)?)
     }
@@ -328,9 +329,9 @@ impl Database {
         change: impl Fn(&[u8]) -> Result<Vec<u8>, Stop>,
     ) -> Result<Option<Vec<u8>>, Stop> {
         let until = Instant::now() + self.cluster.options().deadline;
-        let mut read = self.one(Op::get(key)).await?;
+        let mut read = self.run_one(Op::get(key)).await?;
         while let Some(old) = read.item() {
-            let value = change(old.value().ok_or_else(|| no_string(key, &old.content))?)?;
+            let value = change(old.value().ok_or_else(|| not_a_string_error(key, &old.content))?)?;
             let write = match old.flags {
                 // Another client may have changed the expiry time since the read. That does not
                 // change the token, so the condition would not notice. `KEEPTTL` preserves the new
@@ -362,14 +363,14 @@ pub(super) fn expiry(exptime: i64) -> Expiry {
     match exptime {
         ..0 => Expiry::At(SystemTime::UNIX_EPOCH),
         0 => Expiry::Never,
-        1..=LONGEST_RELATIVE_S => Expiry::In(seconds),
+        1..=MAX_RELATIVE_EXPTIME_S => Expiry::In(seconds),
         _ => SystemTime::UNIX_EPOCH.checked_add(seconds).map_or(Expiry::Never, Expiry::At),
     }
 }
 
 /// Returns the error for finding a collection where a string is required.
-pub(super) fn no_string(key: &[u8], content: &Content) -> Stop {
-    refusal(format!("`{}` is a {}, not a string", shown(key), content.type_name()))
+pub(super) fn not_a_string_error(key: &[u8], content: &Content) -> Stop {
+    refusal(format!("`{}` is a {}, not a string", display_bytes(key), content.type_name()))
 }
 
 /// Returns an error that is reported as a refused request, with exit code 1.
@@ -378,7 +379,7 @@ pub(super) fn refusal(why: impl Into<String>) -> Stop {
 }
 
 /// Returns the keys that have no hit.
-pub(super) fn missing<'k>(keys: &'k [Vec<u8>], hits: &[Hit]) -> Vec<&'k [u8]> {
+pub(super) fn missing_keys<'k>(keys: &'k [Vec<u8>], hits: &[Hit]) -> Vec<&'k [u8]> {
     let found: HashSet<_> = hits.iter().map(|(key, _)| key).collect();
     keys.iter().filter(|key| !found.contains(key)).map(Vec::as_slice).collect()
 }
@@ -389,7 +390,7 @@ fn has_hung_up(tried: &Tried) -> bool {
     tried.said.contains("closed the connection") || tried.said.contains("connection lost")
 }
 
-fn hits_of(values: Vec<Value>) -> Vec<Hit> {
+fn hits_from_values(values: Vec<Value>) -> Vec<Hit> {
     let hit = |Value { key, flags, cas, value }| {
         (key, Found::of_string(value, flags, cas.unwrap_or_default()))
     };
@@ -397,7 +398,7 @@ fn hits_of(values: Vec<Value>) -> Vec<Hit> {
 }
 
 /// Extracts the hits from the results of one `get` per key.
-fn found(keys: &[impl AsRef<[u8]>], results: Vec<Output>) -> Vec<Hit> {
+fn hits_from_outputs(keys: &[impl AsRef<[u8]>], results: Vec<Output>) -> Vec<Hit> {
     let hits = keys.iter().zip(results).filter_map(|(key, output)| match output {
         Output::Item(item) => Some((key.as_ref().to_vec(), item?)),
         _ => None,

@@ -4,23 +4,23 @@ use std::io;
 use std::os::unix::process::ExitStatusExt;
 use std::process::ExitStatus;
 
-use base::input::without_passwords;
+use base::input::redact_urls;
 use client_core::api::transaction::TransactionError;
 use client_core::error::Error;
 
 use super::console::Console;
 
 /// The command succeeded.
-pub(crate) const DONE: u8 = 0;
+pub(crate) const SUCCESS: u8 = 0;
 /// The store gave a negative reply, such as "not found" or "not stored".
-pub(crate) const SAID_NO: u8 = 1;
+pub(crate) const REFUSED: u8 = 1;
 /// The command line is invalid, or a file that it names cannot be read or written.
 pub(crate) const USAGE: u8 = 2;
 /// The store cannot be reached, or the outcome of a write is unknown.
 pub(crate) const UNREACHABLE: u8 = 3;
 /// The exit codes that shells use for a command that cannot be run and for one that does not exist.
-pub(crate) const NOT_RUN: u8 = 126;
-pub(crate) const NOT_THERE: u8 = 127;
+pub(crate) const CANNOT_EXECUTE: u8 = 126;
+pub(crate) const COMMAND_NOT_FOUND: u8 = 127;
 
 /// The reason why a command ends early.
 #[derive(Debug)]
@@ -55,30 +55,30 @@ impl From<io::Error> for Stop {
 pub(crate) fn exit_code(error: &Error) -> u8 {
     match error {
         Error::InvalidKey { .. } => USAGE,
-        error if error.is_refusal() => SAID_NO,
+        error if error.is_refusal() => REFUSED,
         _ => UNREACHABLE,
     }
 }
 
 /// Returns the exit code that a shell reports for a process terminated by this signal.
-pub(super) fn by_signal(number: i32) -> u8 {
+pub(super) fn signal_exit_code(number: i32) -> u8 {
     128 + number as u8
 }
 
 /// Returns the exit code that propagates a child command's exit status.
-pub(super) fn code_of_command(status: ExitStatus) -> u8 {
-    let by_signal = status.signal().map(by_signal);
+pub(super) fn child_exit_code(status: ExitStatus) -> u8 {
+    let by_signal = status.signal().map(signal_exit_code);
     by_signal.unwrap_or_else(|| status.code().unwrap_or_default() as u8)
 }
 
 /// Prints the help text or the usage error, and returns the exit code.
-pub(super) fn explain(error: &clap::Error, console: &mut Console<'_>) -> u8 {
+pub(super) fn print_clap_error(error: &clap::Error, console: &mut Console<'_>) -> u8 {
     if error.use_stderr() {
-        let _ = write!(console.stderr, "{}", without_passwords(&error.to_string()));
+        let _ = write!(console.stderr, "{}", redact_urls(&error.to_string()));
         USAGE
     } else {
         let _ = write!(console.stdout, "{error}");
         let _ = console.stdout.flush();
-        DONE
+        SUCCESS
     }
 }

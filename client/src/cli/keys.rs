@@ -9,14 +9,14 @@ use model::operation::ItemType;
 
 use super::commands::Executor;
 use super::database::Database;
-use super::exit::{DONE, SAID_NO, Stop};
+use super::exit::{REFUSED, SUCCESS, Stop};
 use super::request::{FlushArgs, ListArgs, bytes};
-use super::text::shown;
+use super::text::display_bytes;
 use crate::transfer::lines;
 
 /// The maximum number of keys deleted in one transaction. This many keys of the maximum length fit
 /// in a transaction in every release.
-const DELETED_AT_ONCE: usize = 500;
+const DELETE_BATCH_SIZE: usize = 500;
 
 /// A paged listing of the keys with a prefix, in byte order.
 struct Keys<'a> {
@@ -60,18 +60,18 @@ impl Executor<'_, '_> {
         while !keys.has_ended {
             for (key, item_type) in keys.page(&self.database).await? {
                 is_empty = false;
-                let name = shown(&key);
+                let name = display_bytes(&key);
                 let type_name = item_type.name();
                 if args.types || self.json && item_type != ItemType::String {
-                    let members = || [lines::name(&key), ("type", type_name.into())];
+                    let members = || [lines::key_member(&key), ("type", type_name.into())];
                     self.print(format_args!("{type_name} {name}"), members)?;
                 } else {
-                    self.print(name, || [lines::name(&key)])?;
+                    self.print(name, || [lines::key_member(&key)])?;
                 }
             }
         }
         if !is_empty {
-            return Ok(DONE);
+            return Ok(SUCCESS);
         }
         self.console.warn(prefix_warning(&prefix))?;
         let why = match prefix.is_empty() {
@@ -79,7 +79,7 @@ impl Executor<'_, '_> {
             false => format!("no key begins with `{}`", prefix.escape_ascii()),
         };
         writeln!(self.console.stderr, "{why} in database {}", self.database.number())?;
-        Ok(SAID_NO)
+        Ok(REFUSED)
     }
 
     /// Deletes all keys that begin with `prefix`. The deletion is atomic only if `mx` can be used.
@@ -93,9 +93,9 @@ impl Executor<'_, '_> {
         } else {
             let mut keys = Keys::begin(database, prefix).await?;
             while !keys.has_ended {
-                for part in keys.page(database).await?.chunks(DELETED_AT_ONCE) {
+                for part in keys.page(database).await?.chunks(DELETE_BATCH_SIZE) {
                     let part = part.iter().map(|(key, _)| &key[..]);
-                    database.one(Op::command([&b"del"[..]].into_iter().chain(part))).await?;
+                    database.run_one(Op::command([&b"del"[..]].into_iter().chain(part))).await?;
                 }
             }
         }
@@ -116,12 +116,12 @@ impl Executor<'_, '_> {
             self.console.stdin.read_line(&mut answer)?;
             if !answer.trim().eq_ignore_ascii_case("yes") {
                 writeln!(self.console.stderr, "nothing is deleted")?;
-                return Ok(SAID_NO);
+                return Ok(REFUSED);
             }
         }
         match db {
             0 => self.database.cluster.flush_all(0).await?,
-            _ => drop(self.database.one(Op::command(["flushdb"])).await?),
+            _ => drop(self.database.run_one(Op::command(["flushdb"])).await?),
         }
         self.print("Deleted", || [("outcome", "deleted".into())])
     }

@@ -27,8 +27,9 @@ pub const VARIABLE: &str = "STORE_LB";
 /// # Errors
 /// Fails if the name is malformed or does not resolve.
 pub fn resolve(name: &str, default_port: u16) -> Result<Vec<SocketAddr>, String> {
-    let found = Address::for_clients(name).and_then(|address| address.resolve(default_port));
-    if RedisUrl::is_meant(name) {
+    let found =
+        Address::parse_client_address(name).and_then(|address| address.resolve(default_port));
+    if RedisUrl::has_scheme(name) {
         return found;
     }
     found.map_err(|why| format!("{why}; write it like 192.168.1.10:{default_port}"))
@@ -39,7 +40,7 @@ pub(crate) fn resolve_each(lists: &[String], port: u16) -> Result<Vec<Vec<Socket
     // The command line was split at every comma, including any inside a password, so rejoin it
     // first.
     let all = lists.join(",");
-    let mut names: Vec<_> = input::list(&all).collect();
+    let mut names: Vec<_> = input::split_list(&all).collect();
     if names.is_empty() {
         names.push("");
     }
@@ -90,7 +91,7 @@ impl LbNames {
         match (&self.lbip, self.lbport) {
             (None, None) if self.lb.is_empty() => None,
             (None, None) => Some(self.lb.join(",")),
-            (Some(url), _) if RedisUrl::is_meant(url) => Some(url.clone()),
+            (Some(url), _) if RedisUrl::has_scheme(url) => Some(url.clone()),
             (host, port) => {
                 let host = host.as_deref().unwrap_or("127.0.0.1");
                 let typed = |it: Address| Address { port: it.port.or(port), ..it }.to_string();
@@ -104,7 +105,7 @@ impl LbNames {
 /// that, in `STORE_LB`.
 pub fn typed_names(names: &LbNames) -> Vec<String> {
     let typed = names.typed().or_else(|| std::env::var(VARIABLE).ok());
-    typed.iter().flat_map(|typed| input::list(typed)).map(str::to_owned).collect()
+    typed.iter().flat_map(|typed| input::split_list(typed)).map(str::to_owned).collect()
 }
 
 /// Resolves the load balancers in `STORE_LB`. Returns `None` if the variable is unset or empty.

@@ -27,16 +27,16 @@ mod watch;
 use std::ffi::OsString;
 use std::io::{self, IsTerminal};
 
-use base::input::without_passwords;
+use base::input::redact_urls;
 use base::os::terminal::Output;
 use clap::CommandFactory;
 use tokio::runtime::Runtime;
 
 use args::{Arguments, Command};
 use commands::Executor;
-use console::Messages;
+use console::IgnoreErrors;
 use database::Database;
-use exit::{DONE, Stop, USAGE, exit_code, explain};
+use exit::{SUCCESS, Stop, USAGE, exit_code, print_clap_error};
 use shell::redis::with_suggestion;
 use values::double_dashes;
 
@@ -54,11 +54,14 @@ pub fn command_line() -> clap::Command {
 /// command line, and 3 if the store is unreachable or the outcome is unknown.
 pub fn run(arguments: impl IntoIterator<Item = OsString>, console: &mut Console<'_>) -> u8 {
     let words = double_dashes(&args::SINGLE_DASH_NAMES, arguments);
-    let mut arguments = match aliases::parse(&redis_line::reword(&words).unwrap_or(words)) {
-        Ok(arguments) => arguments,
-        Err(error) => return explain(&with_suggestion(error, command_line()), console),
-    };
-    arguments.target.may_guess = arguments.command.may_guess();
+    let mut arguments =
+        match aliases::parse(&redis_line::insert_redis_prefix(&words).unwrap_or(words)) {
+            Ok(arguments) => arguments,
+            Err(error) => {
+                return print_clap_error(&with_suggestion(error, command_line()), console);
+            }
+        };
+    arguments.target.may_guess = arguments.command.may_guess_cluster();
 
     // Wrap the streams so that control characters are escaped on a terminal.
     let is_process = console.is_process;
@@ -66,7 +69,7 @@ pub fn run(arguments: impl IntoIterator<Item = OsString>, console: &mut Console<
         stdin: console.stdin,
         stdout: &mut Output::new(&mut console.stdout, is_process && io::stdout().is_terminal()),
         stderr: &mut Output::new(
-            Messages(console.stderr),
+            IgnoreErrors(console.stderr),
             is_process && io::stderr().is_terminal(),
         ),
         ..*console
@@ -74,7 +77,7 @@ pub fn run(arguments: impl IntoIterator<Item = OsString>, console: &mut Console<
     let code = match execute(&arguments, console) {
         Ok(code) => code,
         Err(Stop::Usage(text)) => {
-            let _ = writeln!(console.stderr, "Error: {}", without_passwords(&text));
+            let _ = writeln!(console.stderr, "Error: {}", redact_urls(&text));
             USAGE
         }
         Err(Stop::Store(error)) => {
@@ -82,7 +85,7 @@ pub fn run(arguments: impl IntoIterator<Item = OsString>, console: &mut Console<
             exit_code(&error)
         }
         // The reader of the output pipe has closed it.
-        Err(Stop::Io(error)) if error.kind() == io::ErrorKind::BrokenPipe => DONE,
+        Err(Stop::Io(error)) if error.kind() == io::ErrorKind::BrokenPipe => SUCCESS,
         Err(Stop::Io(error)) => {
             let _ = writeln!(console.stderr, "Error: {error}");
             USAGE
@@ -101,7 +104,7 @@ fn execute(arguments: &Arguments, console: &mut Console<'_>) -> Result<u8, Stop>
     let Arguments { target, json, db, json_file, command } = arguments;
     let db = db.or_else(|| target.db());
     let database = || target.cluster().map(|cluster| Database::new(cluster, db));
-    if console.is_process && command.ends_with_reader(console.interactive) {
+    if console.is_process && command.exits_on_closed_stdout(console.interactive) {
         closed_pipe::end_with_reader();
     }
     match command {
@@ -114,7 +117,7 @@ fn execute(arguments: &Arguments, console: &mut Console<'_>) -> Result<u8, Stop>
             let mut executor =
                 Executor { database: database()?, console, json: *json, is_shell: false };
             let words: Vec<_> = words.iter().map(request::bytes).collect();
-            runtime()?.block_on(shell::redis::run_alone(&words, &mut executor))
+            runtime()?.block_on(shell::redis::run_single(&words, &mut executor))
         }
         Command::Shell => shell::run(&runtime()?, database()?, *json, console),
         Command::Txn(args) => txn::run(args, &runtime()?, database()?, *json, console),
@@ -133,7 +136,7 @@ fn execute(arguments: &Arguments, console: &mut Console<'_>) -> Result<u8, Stop>
         }
         Command::Lock(args) => runtime()?.block_on(lock::run(args, &database()?, console)),
         Command::SuperviseLocked(args) => lock::supervise(args),
-        Command::RunLocked(args) => lock::become_command(args, console),
+        Command::RunLocked(args) => lock::exec_command(args, console),
         Command::Bench { plan, shape, redis } => {
             let db = if redis.db == 0 { target.db().unwrap_or(0) } else { redis.db };
             if db != 0 && !plan.redis {

@@ -15,7 +15,7 @@ use super::shell::redis::is_command;
 /// Inserts `redis --` before the command if it is a Redis command, and returns `None` otherwise.
 /// The client's own options are moved to the front. Other arguments with a single dash, such as
 /// `-inf`, belong to the Redis command.
-pub(super) fn reword(words: &[OsString]) -> Option<Vec<OsString>> {
+pub(super) fn insert_redis_prefix(words: &[OsString]) -> Option<Vec<OsString>> {
     let client = Arguments::command();
     let takes_value = |word: &[u8]| {
         let options = client.get_arguments().filter(|it| it.get_action().takes_values());
@@ -60,7 +60,7 @@ mod tests {
 
     fn reworded(line: &str) -> Option<String> {
         let words: Vec<_> = ["client"].into_iter().chain(line.split(' ')).map(Into::into).collect();
-        reword(&words)?[1..].join(" ".as_ref()).into_string().ok()
+        insert_redis_prefix(&words)?[1..].join(" ".as_ref()).into_string().ok()
     }
 
     #[test]

@@ -16,7 +16,7 @@ pub(super) fn is_plain_text(value: &[u8]) -> bool {
 }
 
 /// Formats bytes as a single line of text, escaping them if necessary.
-pub(super) fn shown(bytes: &[u8]) -> String {
+pub(super) fn display_bytes(bytes: &[u8]) -> String {
     match is_plain_text(bytes) {
         true => String::from_utf8_lossy(bytes).into_owned(),
         false => bytes.escape_ascii().to_string(),
@@ -26,9 +26,11 @@ pub(super) fn shown(bytes: &[u8]) -> String {
 /// Formats a value on one line, or its type if the value was not read.
 pub(super) fn content_text(content: &Content) -> String {
     match content {
-        Content::String(value) => shown(value),
+        Content::String(value) => display_bytes(value),
         Content::Hash(fields) => {
-            let fields = fields.iter().map(|(name, value)| [shown(name), shown(value)].join("="));
+            let fields = fields
+                .iter()
+                .map(|(name, value)| [display_bytes(name), display_bytes(value)].join("="));
             fields.collect::<Vec<_>>().join(" ")
         }
         other => format!("({})", other.type_name()),
@@ -52,23 +54,23 @@ struct Summary {
 }
 
 impl<'a> ItemLine<'a> {
-    pub(super) fn of(key: &'a [u8], found: &'a Found, cas: Option<u64>) -> Self {
+    pub(super) fn from_item(key: &'a [u8], found: &'a Found, cas: Option<u64>) -> Self {
         if matches!(found.content, Content::String(_) | Content::Hash(_)) {
             let line = Line::of_content(key, &found.content, found.flags, cas);
             return ItemLine { line, summary: None };
         }
         let summary = Summary { r#type: found.content.type_name(), cas };
-        ItemLine { line: Line::of_key(key), summary: Some(summary) }
+        ItemLine { line: Line::from_key(key), summary: Some(summary) }
     }
 
     /// Creates a line for a key that has no item.
-    pub(super) fn of_key(key: &'a [u8]) -> Self {
-        ItemLine { line: Line::of_key(key), summary: None }
+    pub(super) fn from_key(key: &'a [u8]) -> Self {
+        ItemLine { line: Line::from_key(key), summary: None }
     }
 
     /// Sets the expiry time, in milliseconds since the Unix epoch.
     pub(super) fn expiring(self, expires_ms: Option<u64>) -> Self {
-        ItemLine { line: self.line.expiring(expires_ms), ..self }
+        ItemLine { line: self.line.with_expiry(expires_ms), ..self }
     }
 
     pub(super) fn write(&self, out: &mut dyn Write) -> io::Result<()> {

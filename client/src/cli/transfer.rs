@@ -14,9 +14,9 @@ use tokio::sync::mpsc;
 
 use super::args::{DumpArgs, LoadArgs};
 use super::console::Console;
-use super::exit::{DONE, SAID_NO, Stop};
+use super::exit::{REFUSED, SUCCESS, Stop};
 use super::request::bytes;
-use crate::transfer::{self, Batch, Progress, Record, WAITING, Written, lines};
+use crate::transfer::{self, Batch, CHANNEL_CAPACITY, Progress, Record, Written, lines};
 
 type Batches = mpsc::Sender<Vec<Record>>;
 
@@ -34,7 +34,7 @@ pub(super) fn dump(
     // If the items go to a terminal, a progress bar would garble them.
     let is_drawn = !std::io::stdout().is_terminal();
     let progress = Progress::new("dump", total);
-    let (out, batches) = mpsc::channel(WAITING);
+    let (out, batches) = mpsc::channel(CHANNEL_CAPACITY);
     thread::scope(|scope| {
         // Move the receiver into the scope so that an early return drops it, which stops the other
         // thread.
@@ -55,17 +55,17 @@ pub(super) fn dump(
             }
         }
         progress.finish();
-        let skipped = joined(reading).inspect_err(|_| {
+        let skipped = join_thread(reading).inspect_err(|_| {
             let _ =
                 writeln!(console.stderr, "The dump is incomplete: it ends after {items} items.");
         })?;
         console.warn(prefix_warning(&prefix).filter(|_| items == 0))?;
-        name_refused(&skipped, console)?;
+        print_refused(&skipped, console)?;
         if skipped.refused == 0 {
-            return Ok(DONE);
+            return Ok(SUCCESS);
         }
         writeln!(console.stderr, "{items} items dumped, {} were refused", skipped.refused)?;
-        Ok(SAID_NO)
+        Ok(REFUSED)
     })
 }
 
@@ -97,14 +97,14 @@ pub(super) fn load(
         }
     };
     let progress = Progress::new("load", size);
-    let (out, batches) = mpsc::channel(WAITING);
+    let (out, batches) = mpsc::channel(CHANNEL_CAPACITY);
     let keep = args.keep;
     let (read, written) = thread::scope(|scope| {
         let writing = transfer::write_records(cluster, batches, keep, |_| {});
         let writing = scope.spawn(move || runtime.block_on(writing));
         let read = read_lines(input, limit, &out, &progress);
         drop(out);
-        (read, joined(writing))
+        (read, join_thread(writing))
     });
     progress.finish();
     let (written, evicted) = written?;
@@ -117,7 +117,7 @@ pub(super) fn load(
         )?;
     }
     match read {
-        Ok(()) => Ok(if written.refused + evicted == 0 { DONE } else { SAID_NO }),
+        Ok(()) => Ok(if written.refused + evicted == 0 { SUCCESS } else { REFUSED }),
         Err((line, why)) => {
             let text = format!(
                 "{name}, line {line}: {why}; this line and the rest were not \
@@ -128,7 +128,7 @@ pub(super) fn load(
     }
 }
 
-fn joined<T>(thread: thread::ScopedJoinHandle<'_, Result<T, Error>>) -> Result<T, Error> {
+fn join_thread<T>(thread: thread::ScopedJoinHandle<'_, Result<T, Error>>) -> Result<T, Error> {
     thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
 }
 
@@ -180,7 +180,7 @@ fn read_into(
 }
 
 /// Prints the first few items that were refused.
-fn name_refused(written: &Written, console: &mut Console<'_>) -> std::io::Result<()> {
+fn print_refused(written: &Written, console: &mut Console<'_>) -> std::io::Result<()> {
     for refused in &written.first_refused {
         writeln!(console.stderr, "Error: {refused}")?;
     }
@@ -189,7 +189,7 @@ fn name_refused(written: &Written, console: &mut Console<'_>) -> std::io::Result
 
 /// Prints the summary and the first few items that were refused.
 fn report(written: &Written, json: bool, console: &mut Console<'_>) -> std::io::Result<()> {
-    name_refused(written, console)?;
+    print_refused(written, console)?;
     match json {
         true => writeln!(console.stdout, "{}", serde_json::to_string(written)?),
         false => writeln!(console.stdout, "{written}"),

@@ -18,10 +18,10 @@ use tokio::runtime::Runtime;
 use super::commands::Executor;
 use super::console::Console;
 use super::database::{Database, expiry};
-use super::exit::{DONE, SAID_NO, Stop};
+use super::exit::{REFUSED, SUCCESS, Stop};
 use super::request::{GetArgs, NumberArgs, Request, StoreArgs, bytes};
-use super::shell::line::{self, Line, is_quoted, split_word, with_lower_case_command, words};
-use super::text::{ItemLine, bytes_json, content_text, reply_json, shown};
+use super::shell::line::{self, Line, is_quoted, split_args, split_word, with_lower_case_command};
+use super::text::{ItemLine, bytes_json, content_text, display_bytes, reply_json};
 use crate::transfer::lines;
 
 /// The maximum line length, which leaves space for the largest value.
@@ -89,7 +89,7 @@ pub(super) fn run(
         Err(TransactionError::Store(error)) => return Err(error.into()),
         Err(refusal) => {
             writeln!(console.stderr, "Error: {refusal}")?;
-            return Ok(SAID_NO);
+            return Ok(REFUSED);
         }
     };
     let labels = &labels[if done.is_met { Branch::Then } else { Branch::Else } as usize];
@@ -99,7 +99,7 @@ pub(super) fn run(
     match print_results(&done, labels, json, console.stdout) {
         // The exit code must show which branch ran, even if nobody reads the results.
         Err(error) if error.kind() != std::io::ErrorKind::BrokenPipe => Err(error.into()),
-        _ => Ok(if done.is_met { DONE } else { SAID_NO }),
+        _ => Ok(if done.is_met { SUCCESS } else { REFUSED }),
     }
 }
 
@@ -119,7 +119,7 @@ fn read_arguments(
                 None => parser.condition(text, executor),
                 Some(branch) => parser.operation(branch, text, executor),
             };
-            added.map_err(|why| unsent(&format!("{option} number {number}"), &why))?;
+            added.map_err(|why| syntax_error(&format!("{option} number {number}"), &why))?;
         }
     }
     Ok(())
@@ -137,13 +137,13 @@ fn read_lines(
             Ok(None) => break,
             Err(error) => Err(error.to_string()),
         };
-        added.map_err(|why| unsent(&format!("line {number}"), &why))?;
+        added.map_err(|why| syntax_error(&format!("line {number}"), &why))?;
     }
     Ok(())
 }
 
 /// Returns the usage error for the line or option at `place`.
-fn unsent(place: &str, why: &str) -> Stop {
+fn syntax_error(place: &str, why: &str) -> Stop {
     Stop::Usage(format!("{place}: {why}; nothing was sent"))
 }
 
@@ -158,15 +158,15 @@ fn unsent(place: &str, why: &str) -> Stop {
 // else get alice           an operation may follow `then` and `else` in their lines
 // ```
 
-const CONDITIONS: &str =
+const CONDITION_HELP: &str =
     "a condition is `exists KEY`, `missing KEY`, `token KEY TOKEN` or `value KEY VALUE`";
 
-const OPERATIONS: &str = "an operation is get, gets, set, delete, touch, ttl, incr or decr, or \
+const OPERATION_HELP: &str = "an operation is get, gets, set, delete, touch, ttl, incr or decr, or \
     `redis` before any Redis command; in place of add, replace and cas, use set with a condition";
 
-const QUOTES_COUNT: &str = "in a condition, quotes are part of the key or value";
+const LITERAL_QUOTES_WARNING: &str = "in a condition, quotes are part of the key or value";
 
-const TWO_READINGS: &str = "unlike redis-cli, a transaction keeps these backslashes or inner quotes: put the argument \
+const AMBIGUOUS_QUOTING_WARNING: &str = "unlike redis-cli, a transaction keeps these backslashes or inner quotes: put the argument \
      in single quotes if you want to keep them, or else use MULTI in the shell";
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -231,8 +231,8 @@ impl Parser {
             }
             _ => None,
         };
-        let condition = condition.ok_or(CONDITIONS)?;
-        warn(executor, (is_quoted(key) || is_quoted(rest)).then_some(QUOTES_COUNT))?;
+        let condition = condition.ok_or(CONDITION_HELP)?;
+        warn(executor, (is_quoted(key) || is_quoted(rest)).then_some(LITERAL_QUOTES_WARNING))?;
         self.has_conditions = true;
         self.add(|transaction| transaction.when([condition]))
     }
@@ -247,17 +247,17 @@ impl Parser {
         let operations = match split_word(&text) {
             (b"redis", command) => {
                 vec![(
-                    Op::command(redis_words(command, executor)?),
+                    Op::command(split_redis_args(command, executor)?),
                     Label::new(Verb::Redis, Vec::new()),
                 )]
             }
             (b"get" | b"gets" | b"set" | b"delete" | b"touch" | b"ttl" | b"incr" | b"decr", _) => {
                 warn(executor, line::warning(&text))?;
-                operations_of(&self.request(&text)?, executor)?
+                to_operations(&self.request(&text)?, executor)?
             }
             (word, _) => {
                 let word = word[..word.len().min(40)].escape_ascii();
-                return Err(format!("`{word}` is unknown here: {OPERATIONS}"));
+                return Err(format!("`{word}` is unknown here: {OPERATION_HELP}"));
             }
         };
         let (operations, labels): (Vec<_>, Vec<_>) = operations.into_iter().unzip();
@@ -286,7 +286,7 @@ impl Parser {
     }
 
     fn request(&mut self, text: &[u8]) -> Result<Request, String> {
-        let matches = self.shell.try_get_matches_from_mut(words(text));
+        let matches = self.shell.try_get_matches_from_mut(split_args(text));
         let line = matches.and_then(|matches| Line::from_arg_matches(&matches));
         line.map(|line| line.request).map_err(|error| {
             // Keep only the first paragraph, which describes the problem. The rest is usage text.
@@ -298,15 +298,15 @@ impl Parser {
 }
 
 /// Translates a shell command into operations, each with the label for printing its result.
-fn operations_of(
+fn to_operations(
     request: &Request,
     executor: &mut Executor<'_, '_>,
 ) -> Result<Vec<(Op, Label)>, String> {
     let (operation, verb, key) = match request {
-        Request::Get(args) => return reads(args, Verb::Get),
-        Request::Gets(args) => return reads(args, Verb::Gets),
+        Request::Get(args) => return get_operations(args, Verb::Get),
+        Request::Gets(args) => return get_operations(args, Verb::Gets),
         Request::Ttl { key } => (Op::get(bytes(key)), Verb::Ttl, bytes(key)),
-        Request::Set(args) => (set(args, executor)?, Verb::Write, args.key()),
+        Request::Set(args) => (set_operation(args, executor)?, Verb::Write, args.key()),
         Request::Delete(args) if args.prefix().is_some() => {
             return Err("a transaction cannot delete a prefix: list the keys individually".into());
         }
@@ -315,21 +315,21 @@ fn operations_of(
             let exptime = executor.exptime(args.exptime).map_err(|error| error.to_string())?;
             (Op::touch(bytes(&args.key), expiry(exptime)), Verb::Touch, bytes(&args.key))
         }
-        Request::Incr(args) => (count(args, 1)?, Verb::Write, bytes(&args.key)),
-        Request::Decr(args) => (count(args, -1)?, Verb::Write, bytes(&args.key)),
-        _ => return Err(OPERATIONS.into()),
+        Request::Incr(args) => (incr_operation(args, 1)?, Verb::Write, bytes(&args.key)),
+        Request::Decr(args) => (incr_operation(args, -1)?, Verb::Write, bytes(&args.key)),
+        _ => return Err(OPERATION_HELP.into()),
     };
     Ok(vec![(operation, Label::new(verb, key))])
 }
 
-fn reads(args: &GetArgs, verb: Verb) -> Result<Vec<(Op, Label)>, String> {
+fn get_operations(args: &GetArgs, verb: Verb) -> Result<Vec<(Op, Label)>, String> {
     if args.style.raw || args.style.value_only {
         return Err("a transaction does not support --raw or --value-only: use --json".into());
     }
     Ok(args.keys().into_iter().map(|key| (Op::get(&key), Label::new(verb, key))).collect())
 }
 
-fn set(args: &StoreArgs, executor: &mut Executor<'_, '_>) -> Result<Op, String> {
+fn set_operation(args: &StoreArgs, executor: &mut Executor<'_, '_>) -> Result<Op, String> {
     let value = match executor.read_value(args.value(), &args.with) {
         Ok(Some(value)) => value,
         Ok(None) => return Err("the value is too large".into()),
@@ -341,7 +341,7 @@ fn set(args: &StoreArgs, executor: &mut Executor<'_, '_>) -> Result<Op, String> 
     Ok(Op::set_with(args.key(), value, args.with.flags, expiry(exptime)))
 }
 
-fn count(args: &NumberArgs, sign: i64) -> Result<Op, String> {
+fn incr_operation(args: &NumberArgs, sign: i64) -> Result<Op, String> {
     let delta = i64::try_from(args.delta).map_err(|_| format!("N must be at most {}", i64::MAX))?;
     Ok(Op::incr(bytes(&args.key), sign * delta))
 }
@@ -350,19 +350,22 @@ fn warn(executor: &mut Executor<'_, '_>, warning: Option<&str>) -> Result<(), St
     executor.console.warn(warning).map_err(|error| error.to_string())
 }
 
-/// Splits a Redis command into arguments. This first tries [`words_without_escapes`], because
+/// Splits a Redis command into arguments. This first tries [`split_without_escapes`], because
 /// existing scripts rely on its rules, and warns if `client shell` would split the text
 /// differently. If that fails, the shell's rules apply.
-fn redis_words(text: &[u8], executor: &mut Executor<'_, '_>) -> Result<Vec<Vec<u8>>, String> {
-    let in_shell = line::quoted_words(text);
-    let Some(words) = words_without_escapes(text) else { return Ok(in_shell?) };
-    warn(executor, in_shell.is_ok_and(|other| other != words).then_some(TWO_READINGS))?;
+fn split_redis_args(text: &[u8], executor: &mut Executor<'_, '_>) -> Result<Vec<Vec<u8>>, String> {
+    let in_shell = line::split_quoted_args(text);
+    let Some(words) = split_without_escapes(text) else { return Ok(in_shell?) };
+    warn(
+        executor,
+        in_shell.is_ok_and(|other| other != words).then_some(AMBIGUOUS_QUOTING_WARNING),
+    )?;
     Ok(words.into_iter().map(<[u8]>::to_vec).collect())
 }
 
 /// Splits arguments without interpreting escapes. An argument in single or double quotes may
 /// contain spaces or be empty. Returns `None` if the quotes are malformed.
-fn words_without_escapes(mut text: &[u8]) -> Option<Vec<&[u8]>> {
+fn split_without_escapes(mut text: &[u8]) -> Option<Vec<&[u8]>> {
     let mut words = Vec::new();
     while let [first, inner @ ..] = text {
         let (word, rest) = match first {
@@ -413,15 +416,15 @@ impl Label {
 
 /// The JSON output for a transaction.
 #[derive(Serialize)]
-struct All<'a> {
+struct JsonOutput<'a> {
     outcome: &'static str,
-    results: Vec<One<'a>>,
+    results: Vec<JsonResult<'a>>,
 }
 
 /// The JSON output for one operation.
 #[derive(Serialize)]
 #[serde(untagged)]
-enum One<'a> {
+enum JsonResult<'a> {
     Item(Box<ItemLine<'a>>),
     Other(Json),
 }
@@ -432,15 +435,15 @@ fn print_results(done: &Done, labels: &[Label], json: bool, out: &mut dyn Write)
         return results.try_for_each(|(text, _)| writeln!(out, "{text}"));
     }
     let outcome = if done.is_met { "met" } else { "not_met" };
-    let all = All { outcome, results: results.map(|(_, json)| json).collect() };
+    let all = JsonOutput { outcome, results: results.map(|(_, json)| json).collect() };
     writeln!(out, "{}", serde_json::to_string(&all)?)
 }
 
 /// Formats a result both as text and as JSON.
-fn describe<'a>(Label { verb, key }: &'a Label, output: &'a Output) -> (String, One<'a>) {
+fn describe<'a>(Label { verb, key }: &'a Label, output: &'a Output) -> (String, JsonResult<'a>) {
     let with_key = |member: &str, value: Json| {
-        let (name, key) = lines::name(key);
-        One::Other(json!({ name: key, member: value }))
+        let (name, key) = lines::key_member(key);
+        JsonResult::Other(json!({ name: key, member: value }))
     };
     let outcome =
         |text: &str, outcome: &str| (text.to_owned(), with_key("outcome", outcome.into()));
@@ -452,26 +455,28 @@ fn describe<'a>(Label { verb, key }: &'a Label, output: &'a Output) -> (String, 
         }
         (_, Output::Item(Some(found))) => {
             let token = (*verb == Verb::Gets).then_some(found.token);
-            let line = ItemLine::of(key, found, token);
-            (item_text(key, found, token), One::Item(Box::new(line)))
+            let line = ItemLine::from_item(key, found, token);
+            (item_text(key, found, token), JsonResult::Item(Box::new(line)))
         }
         (_, Output::Item(None) | Output::Existed(false) | Output::Value(None)) => {
-            outcome(&format!("not found: {}", shown(key)), "not_found")
+            outcome(&format!("not found: {}", display_bytes(key)), "not_found")
         }
         (Verb::Touch, Output::Existed(true)) => outcome("Touched", "touched"),
         (_, Output::Existed(true)) => outcome("Deleted", "deleted"),
         (_, Output::Stored { .. }) => outcome("Success", "stored"),
         (_, Output::Number(number)) => (number.to_string(), with_key("number", (*number).into())),
-        (_, Output::Value(Some(value))) => (shown(value), with_key("value", bytes_json(value))),
+        (_, Output::Value(Some(value))) => {
+            (display_bytes(value), with_key("value", bytes_json(value)))
+        }
         (_, Output::Reply(reply)) => {
             let json = reply_json(reply);
             let text = match reply {
                 Reply::Nil => "(nil)".to_owned(),
-                Reply::Status(word) => shown(word.as_bytes()),
-                Reply::Bytes(value) => shown(value),
+                Reply::Status(word) => display_bytes(word.as_bytes()),
+                Reply::Bytes(value) => display_bytes(value),
                 _ => json.to_string(),
             };
-            (text, One::Other(json!({ "reply": json })))
+            (text, JsonResult::Other(json!({ "reply": json })))
         }
         (_, other) => outcome(&format!("{other:?}"), "unknown"),
     }
@@ -483,7 +488,7 @@ fn seconds_until(at: SystemTime) -> u64 {
 }
 
 fn item_text(key: &[u8], found: &Found, token: Option<u64>) -> String {
-    let mut words = vec![shown(key)];
+    let mut words = vec![display_bytes(key)];
     words.extend(token.map(|token| token.to_string()));
     words.push(content_text(&found.content));
     words.join(" ")

@@ -18,15 +18,15 @@ use tokio::process::Command;
 
 use super::console::Console;
 use super::database::Database;
-use super::exit::{DONE, NOT_RUN, NOT_THERE, SAID_NO, Stop, code_of_command};
-use super::text::{ItemLine, content_text, shown};
+use super::exit::{CANNOT_EXECUTE, COMMAND_NOT_FOUND, REFUSED, SUCCESS, Stop, child_exit_code};
+use super::text::{ItemLine, content_text, display_bytes};
 
 /// The reason why the watch ends.
 enum End {
     Watch(WatchError),
     Output(io::Error),
     /// The command failed while handling the described event.
-    Command(Failed, String),
+    Command(CommandFailure, String),
 }
 
 pub(super) async fn run(
@@ -36,20 +36,20 @@ pub(super) async fn run(
     console: &mut Console<'_>,
 ) -> Result<u8, Stop> {
     let mut watcher = Watcher { args, json, console, printed: None, handled: None };
-    let Err(end) = watcher.follow(database).await else { return Ok(DONE) };
+    let Err(end) = watcher.follow(database).await else { return Ok(SUCCESS) };
     let (code, text) = match end {
         End::Output(error) => return Err(error.into()),
         End::Watch(WatchError::Store(error)) => return Err(error.into()),
         End::Watch(WatchError::TooOld { oldest, .. }) => (
-            SAID_NO,
+            REFUSED,
             format!(
                 "the watch is too old: the history has only the events after {oldest}. \
                      Start again with --list; the setting history-size controls how much \
                      history is kept"
             ),
         ),
-        End::Watch(error) => (SAID_NO, error.to_string()),
-        End::Command(Failed { code, why }, event) => {
+        End::Watch(error) => (REFUSED, error.to_string()),
+        End::Command(CommandFailure { code, why }, event) => {
             let option = watcher.handled.map_or("--list".to_owned(), |id| format!("--from {id}"));
             (code, format!("{why}, at {event}. To resume from that event, use {option}"))
         }
@@ -108,23 +108,23 @@ impl Watcher<'_, '_> {
                 _ => {}
             }
             was_stalled = is_stalled;
-            self.take(&update, prefix).await?;
+            self.handle_update(&update, prefix).await?;
         }
         Ok(())
     }
 
     /// Handles each item, event or bookmark in an update.
-    async fn take(&mut self, update: &Update, prefix: &[u8]) -> Result<(), End> {
+    async fn handle_update(&mut self, update: &Update, prefix: &[u8]) -> Result<(), End> {
         match update {
             Update::Items(snapshot) => {
                 for (key, item) in snapshot.items() {
-                    self.handle(Record::of_item(key, item)).await?;
+                    self.handle(Record::from_item(key, item)).await?;
                 }
                 self.handle(Record::bookmark(EventId::end_of(snapshot.revision()), prefix)).await?;
             }
             Update::Events(events) => {
                 for event in events {
-                    self.handle(Record::of_event(event)).await?;
+                    self.handle(Record::from_event(event)).await?;
                 }
             }
             // Print a bookmark so that the last id in the output never becomes too old to resume
@@ -148,7 +148,7 @@ impl Watcher<'_, '_> {
             self.print(&record).map_err(End::Output)?;
         } else if record.kind.is_some() {
             run_command(&self.args.command, &record, self.json).await.map_err(|failed| {
-                End::Command(failed, format!("`{} {}`", record.name(), word(record.key)))
+                End::Command(failed, format!("`{} {}`", record.name(), escape_key(record.key)))
             })?;
         }
         (self.printed, self.handled) = (record.id, record.id);
@@ -205,13 +205,17 @@ pub(crate) struct WatchArgs {
 
 /// The failure of the command that was run for an event.
 #[derive(Debug)]
-struct Failed {
+struct CommandFailure {
     code: u8,
     why: String,
 }
 
 /// Runs the command for one record and waits for it to exit.
-async fn run_command(words: &[OsString], record: &Record<'_>, json: bool) -> Result<(), Failed> {
+async fn run_command(
+    words: &[OsString],
+    record: &Record<'_>,
+    json: bool,
+) -> Result<(), CommandFailure> {
     let name = words[0].display();
     let status = async {
         let mut command = Command::new(&words[0]);
@@ -228,13 +232,17 @@ async fn run_command(words: &[OsString], record: &Record<'_>, json: bool) -> Res
     };
     match status.await {
         Ok(status) if status.success() => Ok(()),
-        Ok(status) => Err(Failed {
-            code: code_of_command(status),
+        Ok(status) => Err(CommandFailure {
+            code: child_exit_code(status),
             why: format!("{name} has failed ({status})"),
         }),
         Err(error) => {
-            let code = if error.kind() == ErrorKind::NotFound { NOT_THERE } else { NOT_RUN };
-            Err(Failed { code, why: format!("cannot run {name}: {error}") })
+            let code = if error.kind() == ErrorKind::NotFound {
+                COMMAND_NOT_FOUND
+            } else {
+                CANNOT_EXECUTE
+            };
+            Err(CommandFailure { code, why: format!("cannot run {name}: {error}") })
         }
     }
 }
@@ -281,7 +289,7 @@ struct Record<'a> {
 }
 
 #[derive(Serialize)]
-struct Members<'a> {
+struct JsonRecord<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     id: Option<String>,
     event: String,
@@ -290,12 +298,12 @@ struct Members<'a> {
 }
 
 impl<'a> Record<'a> {
-    fn of_event(event: &'a Event) -> Self {
+    fn from_event(event: &'a Event) -> Self {
         let Event { id, kind, key, item, expires, .. } = event;
         Record { id: Some(*id), kind: Some(*kind), key, item: item.as_ref(), expires: *expires }
     }
 
-    fn of_item(key: &'a [u8], item: &'a Found) -> Self {
+    fn from_item(key: &'a [u8], item: &'a Found) -> Self {
         Record {
             id: None,
             kind: Some(EventKind::Set),
@@ -323,7 +331,7 @@ impl<'a> Record<'a> {
     /// form a single word.
     fn text(&self) -> Vec<u8> {
         let id = self.id.map_or_else(|| "-".to_owned(), |id| id.to_string());
-        let mut words = vec![id, self.name(), word(self.key)];
+        let mut words = vec![id, self.name(), escape_key(self.key)];
         match self.item.map(|item| &item.content) {
             Some(content) => words.push(content_text(content)),
             None if self.kind == Some(EventKind::Deadline) => {
@@ -337,18 +345,18 @@ impl<'a> Record<'a> {
     /// Formats the record as a JSON line, including the newline. The item is in the dump format.
     fn json(&self) -> io::Result<Vec<u8>> {
         let line = match self.item {
-            Some(item) => ItemLine::of(self.key, item, Some(item.token)),
-            None => ItemLine::of_key(self.key),
+            Some(item) => ItemLine::from_item(self.key, item, Some(item.token)),
+            None => ItemLine::from_key(self.key),
         };
         let id = self.id.map(|id| id.to_string());
         let line = line.expiring(self.expires_ms());
-        let mut json = serde_json::to_vec(&Members { id, event: self.name(), line })?;
+        let mut json = serde_json::to_vec(&JsonRecord { id, event: self.name(), line })?;
         json.push(b'\n');
         Ok(json)
     }
 }
 
 /// Escapes a key so that it forms a single word.
-fn word(key: &[u8]) -> String {
-    if key.is_empty() { "\"\"".to_owned() } else { shown(key).replace(' ', "\\x20") }
+fn escape_key(key: &[u8]) -> String {
+    if key.is_empty() { "\"\"".to_owned() } else { display_bytes(key).replace(' ', "\\x20") }
 }

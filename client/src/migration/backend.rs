@@ -17,7 +17,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Clone, Default, Debug)]
 pub(super) struct Backend {
-    pub(super) at: Vec<SocketAddr>,
+    pub(super) addresses: Vec<SocketAddr>,
     /// The settings for connecting to the store. Connections made on behalf of a client use only
     /// the TLS settings, because each client supplies its own login.
     pub(super) access: Access,
@@ -25,9 +25,9 @@ pub(super) struct Backend {
 
 /// The properties of a store, as found by `Backend::check`.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Checked {
+pub(super) struct BackendInfo {
     /// The local address that this host uses to reach the store.
-    pub(super) own: IpAddr,
+    pub(super) local_ip: IpAddr,
     pub(super) asks_for_login: bool,
 }
 
@@ -45,7 +45,7 @@ impl Backend {
 
     async fn dial(&self) -> io::Result<(Stream, IpAddr)> {
         let dialled = timeout(CONNECT_TIMEOUT, async {
-            let store = TcpStream::connect(&self.at[..]).await?;
+            let store = TcpStream::connect(&self.addresses[..]).await?;
             store.set_nodelay(true)?;
             let own = store.local_addr()?.ip().to_canonical();
             let address = store.peer_addr()?;
@@ -58,16 +58,16 @@ impl Backend {
     ///
     /// # Errors
     /// Returns a description of the problem, phrased as the end of a sentence.
-    pub(super) async fn check(&self) -> Result<Checked, String> {
-        let at = self.at.first().ok_or("has no address")?;
+    pub(super) async fn check(&self) -> Result<BackendInfo, String> {
+        let at = self.addresses.first().ok_or("has no address")?;
         let dialled = self.dial().await;
-        let (mut store, own) =
+        let (mut store, local_ip) =
             dialled.map_err(|error| format!("at {at} cannot be reached: {error}"))?;
         let end = Sentinel::new(b'm');
         match login::ask(&mut store, &end.request).await {
-            Ok(reply) if reply == end.reply => Ok(Checked { own, asks_for_login: false }),
+            Ok(reply) if reply == end.reply => Ok(BackendInfo { local_ip, asks_for_login: false }),
             Ok(reply) if reply.starts_with(UNAUTHENTICATED.as_bytes()) => {
-                Ok(Checked { own, asks_for_login: true })
+                Ok(BackendInfo { local_ip, asks_for_login: true })
             }
             Ok(_) => Err(format!("at {at} is too old, or demands TLS")),
             Err(error) => Err(format!(

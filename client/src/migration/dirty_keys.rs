@@ -9,7 +9,7 @@ use model::operation::{Operation, Target, packed_keys};
 
 /// The timing tolerance of a delayed `flush_all`. memcached counts whole seconds, so the flush may
 /// take effect up to this much early or late.
-const INEXACT_MS: u64 = 2_000;
+const FLUSH_TOLERANCE_MS: u64 = 2_000;
 
 /// The items that have changed since they were last copied.
 #[derive(Default, Debug)]
@@ -29,7 +29,7 @@ impl DirtyKeys {
     /// Removes and returns the changes that must be copied now. A delayed `flush_all` that is not
     /// yet due stays behind.
     pub(super) fn take(&mut self, now_ms: u64) -> Self {
-        let later = self.flushed_at_ms.filter(|at| now_ms < at + INEXACT_MS);
+        let later = self.flushed_at_ms.filter(|at| now_ms < at + FLUSH_TOLERANCE_MS);
         let is_flushed = later != self.flushed_at_ms;
         let DirtyKeys { keys, everything, .. } =
             std::mem::replace(self, DirtyKeys { flushed_at_ms: later, ..DirtyKeys::default() });
@@ -38,7 +38,7 @@ impl DirtyKeys {
 
     /// Returns whether a delayed `flush_all` may be taking effect right now.
     pub(super) fn is_flushing(&self, now_ms: u64) -> bool {
-        self.flushed_at_ms.is_some_and(|at| now_ms.abs_diff(at) < INEXACT_MS)
+        self.flushed_at_ms.is_some_and(|at| now_ms.abs_diff(at) < FLUSH_TOLERANCE_MS)
     }
 
     pub(super) fn has_everything(&self) -> bool {
@@ -50,7 +50,7 @@ impl DirtyKeys {
     }
 
     /// Records the items that a request may have changed.
-    pub(super) fn note(&mut self, operation: &Operation<impl AsRef<[u8]>>, now_ms: u64) {
+    pub(super) fn record_write(&mut self, operation: &Operation<impl AsRef<[u8]>>, now_ms: u64) {
         match operation.target() {
             Target::Item(key) => self.keys.extend([key.to_vec()]),
             Target::Items(keys) => self.keys.extend(packed_keys(keys).map(<[u8]>::to_vec)),
@@ -64,7 +64,7 @@ impl DirtyKeys {
     }
 
     /// Merges in later changes, or changes that could not be copied.
-    pub(super) fn add(&mut self, other: DirtyKeys) {
+    pub(super) fn merge(&mut self, other: DirtyKeys) {
         self.keys.extend(other.keys);
         self.everything |= other.everything;
         self.flushed_at_ms = other.flushed_at_ms.or(self.flushed_at_ms);
@@ -83,8 +83,8 @@ mod tests {
         let flush: Operation<&[u8]> = Operation::Flush(Flush { exptime: 30 });
         let mut changed = DirtyKeys::default();
         let mut noted = DirtyKeys::default();
-        noted.note(&flush, NOON_MS);
-        changed.add(noted);
+        noted.record_write(&flush, NOON_MS);
+        changed.merge(noted);
         assert!(!changed.take(NOON_MS + 29_000).has_everything());
         assert!(!changed.is_flushing(NOON_MS + 20_000) && changed.is_flushing(NOON_MS + 29_000));
         assert!(!changed.take(NOON_MS + 31_000).has_everything(), "it may take effect after that");

@@ -26,7 +26,7 @@ const REPLY_TIMEOUT: Duration = Duration::from_secs(5);
 /// requests before it are rejected, and any bytes after it remain in `input`.
 pub(super) async fn next(client: &mut TcpStream, input: &mut BytesMut) -> io::Result<BytesMut> {
     loop {
-        let line = line_bytes(client, input).await?;
+        let line = buffer_line(client, input).await?;
         let words = input[..line].split(u8::is_ascii_whitespace).filter(|word| !word.is_empty());
         let value = match words.collect::<Vec<_>>()[..] {
             [b"set", _, _, _, bytes, ..] => parse_number(bytes),
@@ -54,7 +54,7 @@ pub(super) async fn ask(store: &mut Stream, request: &[u8]) -> io::Result<BytesM
         store.write_all(request).await?;
         store.flush().await?;
         let mut reply = BytesMut::new();
-        line_bytes(store, &mut reply).await?;
+        buffer_line(store, &mut reply).await?;
         Ok(reply)
     });
     asked
@@ -68,7 +68,7 @@ pub(super) fn is_accepted(reply: &[u8]) -> bool {
 }
 
 /// Reads until `input` begins with a complete line, and returns that line's length.
-async fn line_bytes(
+async fn buffer_line(
     from: &mut (impl AsyncRead + Unpin),
     input: &mut BytesMut,
 ) -> io::Result<usize> {

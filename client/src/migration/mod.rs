@@ -44,13 +44,13 @@ use model::operation::migration_mark;
 use tokio::sync::RwLock;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
-use crate::transfer::{self, Copied, MemoryStats, Progress, Which, Written};
+use crate::transfer::{self, EvictionTracker, MemoryStats, Progress, Which, Written};
 use backend::Backend;
 use dirty_keys::DirtyKeys;
 
 /// How long the switch waits for in-flight requests to finish. All clients are held back during
 /// this time.
-const HOLD: Duration = Duration::from_secs(1);
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The switch proceeds only after a copy round that took no longer than this. Clients are held back
 /// during the final round, and a short round suggests that the next one will be short too.
@@ -58,7 +58,7 @@ const MAX_FINAL_ROUND_TIME: Duration = Duration::from_millis(250);
 
 /// The pause after a failed copy round. A write that got no reply may still execute for a few
 /// seconds, and it must not overwrite a later write.
-const AFTER_FAILURE: Duration = Duration::from_secs(5);
+const RETRY_DELAY: Duration = Duration::from_secs(5);
 
 /// The maximum number of copy rounds before the switch. Needing more means that clients write
 /// faster than items can be copied.
@@ -84,7 +84,7 @@ pub struct Migration {
     to_cluster: Backend,
     asks_for_login: bool,
     /// This host's address as seen by the memcached server.
-    own: IpAddr,
+    local_ip: IpAddr,
     /// The current upstream. Each connection holds the read lock while it has requests in flight,
     /// so holding the write lock guarantees that there are none.
     upstream: RwLock<Upstream>,
@@ -132,20 +132,21 @@ impl Migration {
         cluster_at: Vec<SocketAddr>,
         access: Access,
     ) -> Result<Self, String> {
-        let to_memcached = Backend { at: memcached_at.clone(), access: source.clone() };
-        let to_cluster = Backend { at: cluster_at.clone(), access: Access::default() };
+        let to_memcached = Backend { addresses: memcached_at.clone(), access: source.clone() };
+        let to_cluster = Backend { addresses: cluster_at.clone(), access: Access::default() };
         let checked = to_cluster.check().await.map_err(|why| format!("the load balancer {why}"))?;
         let options = |access| Options { access, ..Options::default() };
         let memcached = Cluster::with_servers(memcached_at, options(source));
         let cluster = Cluster::new(cluster_at, options(access));
-        let marks = cluster.get(&[mark(&to_memcached.at)]).await;
-        let (upstream, own) = match marks.map_err(|error| error.to_string())?.is_empty() {
+        let marks = cluster.get(&[marker_key(&to_memcached.addresses)]).await;
+        let (upstream, local_ip) = match marks.map_err(|error| error.to_string())?.is_empty() {
             // An earlier run has already switched, so the memcached server is no longer needed.
             false => (Upstream::Cluster, Ipv4Addr::UNSPECIFIED.into()),
             true => {
                 check_empty(&cluster).await?;
-                let own = check_logins(&to_memcached, &to_cluster, checked.asks_for_login).await?;
-                (Upstream::Memcached, own)
+                let local_ip =
+                    check_logins(&to_memcached, &to_cluster, checked.asks_for_login).await?;
+                (Upstream::Memcached, local_ip)
             }
         };
         Ok(Migration {
@@ -154,7 +155,7 @@ impl Migration {
             to_memcached,
             to_cluster,
             asks_for_login: checked.asks_for_login,
-            own,
+            local_ip,
             upstream: RwLock::new(upstream),
             changed: Mutex::new(DirtyKeys::everything()),
             failed_at: Mutex::default(),
@@ -179,20 +180,26 @@ impl Migration {
     pub async fn copy(&self) -> Result<Written, Error> {
         let failed_at = *locked(&self.failed_at);
         if let Some(failed_at) = failed_at {
-            sleep_until(failed_at + AFTER_FAILURE).await;
+            sleep_until(failed_at + RETRY_DELAY).await;
         }
         let changed = locked(&self.changed).take(unix_ms());
         let copied = match changed.has_everything() {
             true => self.copy_all().await,
             false => {
                 let which = Which::Keys(changed.keys().cloned().collect());
-                transfer::mirror(&self.memcached, &self.cluster, which, &Copied::default(), |_| {})
-                    .await
+                transfer::mirror(
+                    &self.memcached,
+                    &self.cluster,
+                    which,
+                    &EvictionTracker::default(),
+                    |_| {},
+                )
+                .await
             }
         };
         *locked(&self.failed_at) = copied.is_err().then(Instant::now);
         if copied.is_err() {
-            locked(&self.changed).add(changed);
+            locked(&self.changed).merge(changed);
         }
         copied
     }
@@ -212,7 +219,7 @@ impl Migration {
             done += more;
             progress.show(done, done);
         };
-        let copied = Copied::watch(&to).await?;
+        let copied = EvictionTracker::watch(&to).await?;
         let written = transfer::mirror(&from, &to, which, &copied, show).await;
         progress.finish();
         let written = written?;
@@ -252,10 +259,10 @@ impl Migration {
 
             // Taking the write lock waits for in-flight requests and holds back new ones.
             let began = Instant::now();
-            let Ok(mut upstream) = timeout(HOLD, self.upstream.write()).await else {
+            let Ok(mut upstream) = timeout(DRAIN_TIMEOUT, self.upstream.write()).await else {
                 // Some client is slow to read its replies. Let the others proceed for a while
                 // before trying again.
-                sleep(HOLD).await;
+                sleep(DRAIN_TIMEOUT).await;
                 continue;
             };
 
@@ -263,20 +270,21 @@ impl Migration {
             // flushed yet, so postpone the switch.
             if locked(&self.changed).is_flushing(unix_ms()) {
                 drop(upstream);
-                sleep(HOLD).await;
+                sleep(DRAIN_TIMEOUT).await;
                 continue;
             }
 
             // Copy the remaining changes, and record the switch in the cluster.
             let last = self.copy().await?;
-            let switched = match self.cluster.set(mark(&self.to_memcached.at), "").await {
-                // The marker may have been stored, so the switch cannot be undone.
-                Ok(()) | Err(Error::OutcomeUnknown { .. }) => {
-                    *upstream = Upstream::Cluster;
-                    Ok(Some(began.elapsed()))
-                }
-                Err(error) => Err(error),
-            };
+            let switched =
+                match self.cluster.set(marker_key(&self.to_memcached.addresses), "").await {
+                    // The marker may have been stored, so the switch cannot be undone.
+                    Ok(()) | Err(Error::OutcomeUnknown { .. }) => {
+                        *upstream = Upstream::Cluster;
+                        Ok(Some(began.elapsed()))
+                    }
+                    Err(error) => Err(error),
+                };
             // Release the clients first, so that they do not wait for terminal output.
             drop(upstream);
             on_round(&last);
@@ -291,7 +299,7 @@ impl Migration {
     /// # Errors
     /// Fails if the cluster cannot be reached.
     pub async fn remember(&self) -> Result<(), Error> {
-        let mark = mark(&self.to_memcached.at);
+        let mark = marker_key(&self.to_memcached.addresses);
         match self.cluster.get(&[&mark]).await?.is_empty() {
             true => self.cluster.set(mark, "").await,
             false => Ok(()),
@@ -314,10 +322,10 @@ impl Migration {
         // An address looks like `tcp:10.0.0.7:51034`. Entries with the memcached server's own port
         // are listeners.
         let remote = addresses.filter_map(|(_, at)| at.split_once(':')?.1.parse().ok());
-        let port = self.to_memcached.at[0].port();
+        let port = self.to_memcached.addresses[0].port();
         let hosts =
             remote.filter(|at: &SocketAddr| at.port() != port).map(|at| at.ip().to_canonical());
-        Ok(hosts.filter(|host| *host != self.own).collect())
+        Ok(hosts.filter(|host| *host != self.local_ip).collect())
     }
 
     /// Returns the backend for `upstream`.
@@ -338,15 +346,15 @@ async fn check_logins(
     cluster_asks: bool,
 ) -> Result<IpAddr, String> {
     let checked = memcached.check().await.map_err(|why| format!("the memcached {why}"))?;
-    let at = memcached.at[0];
-    let lb = cluster.at[0];
+    let at = memcached.addresses[0];
+    let lb = cluster.addresses[0];
     if !checked.asks_for_login {
         return match cluster_asks {
             true => Err(format!(
                 "the load balancer at {lb} demands a login, which the clients of the memcached do \
                  not have: start it without --auth-file"
             )),
-            false => Ok(checked.own),
+            false => Ok(checked.local_ip),
         };
     }
 
@@ -370,7 +378,7 @@ async fn check_logins(
              in: start the cluster with the same file, as --auth-file"
         ));
     }
-    Ok(checked.own)
+    Ok(checked.local_ip)
 }
 
 /// Rejects a cluster that already has items. They would be mixed with the memcached server's items,
@@ -390,7 +398,7 @@ async fn check_empty(cluster: &Cluster) -> Result<(), String> {
 /// Returns the key of the marker item. The marker is stored in the cluster and records that this
 /// memcached server's clients have been switched. Without it, a second run would start over with
 /// the old items. The key's suffix protects the item from eviction.
-fn mark(memcached_at: &[SocketAddr]) -> String {
+fn marker_key(memcached_at: &[SocketAddr]) -> String {
     migration_mark(memcached_at[0])
 }
 
@@ -407,7 +415,7 @@ mod tests {
             to_memcached: Backend::default(),
             to_cluster: Backend::default(),
             asks_for_login: false,
-            own: Ipv4Addr::UNSPECIFIED.into(),
+            local_ip: Ipv4Addr::UNSPECIFIED.into(),
             upstream: RwLock::new(Upstream::Memcached),
             changed: Mutex::new(DirtyKeys::everything()),
             failed_at: Mutex::default(),
@@ -416,6 +424,6 @@ mod tests {
         migration.copy().await.unwrap_err();
         let failed = Instant::now();
         migration.switch(|_| {}).await.unwrap_err();
-        assert!(failed.elapsed() >= AFTER_FAILURE);
+        assert!(failed.elapsed() >= RETRY_DELAY);
     }
 }

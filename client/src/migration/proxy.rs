@@ -14,7 +14,7 @@ use client_core::connection::access::Stream;
 use model::request::Request;
 use model::response::Refusal;
 use protocol::Parsed;
-use protocol::memcached::{Parser, refusal_of_line};
+use protocol::memcached::{Parser, parse_refusal_line};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt, ReadHalf};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::{sleep, timeout};
@@ -32,7 +32,7 @@ const STORE_READ_TIMEOUT: Duration = Duration::from_secs(20);
 const CLIENT_WRITE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The maximum length of a cluster's error line.
-const LINE_BYTES: usize = 64;
+const MAX_ERROR_LINE_BYTES: usize = 64;
 
 /// The buffer capacity to reserve for one read from the store.
 const READ_BYTES: usize = 16 * 1024;
@@ -62,7 +62,7 @@ async fn serve(migration: &Migration, mut client: TcpStream) -> io::Result<()> {
     client.set_nodelay(true)?;
     let mut received = BytesMut::new();
     let login = match migration.asks_for_login {
-        true => Some(admit(migration, &mut client, &mut received).await?),
+        true => Some(authenticate(migration, &mut client, &mut received).await?),
         false => None,
     };
     let mut requests = Requests::new(received);
@@ -89,12 +89,12 @@ async fn serve(migration: &Migration, mut client: TcpStream) -> io::Result<()> {
         };
         let answered = exchange(&mut store, &mut client, &bytes, &end.reply).await;
         if answered.is_err() {
-            settle(&mut store).await;
+            shutdown_and_drain(&mut store).await;
         }
 
         // Record the written keys even after an error, because the writes may have executed.
         if *upstream == Upstream::Memcached {
-            super::locked(&migration.changed).add(changed);
+            super::locked(&migration.changed).merge(changed);
         }
         answered?;
         connected = Some((*upstream, store));
@@ -102,7 +102,7 @@ async fn serve(migration: &Migration, mut client: TcpStream) -> io::Result<()> {
 }
 
 /// Forwards the client's login attempts until the store accepts one, and returns that login.
-async fn admit(
+async fn authenticate(
     migration: &Migration,
     client: &mut TcpStream,
     received: &mut BytesMut,
@@ -144,12 +144,12 @@ async fn exchange(
         // The TLS layer buffers whatever the socket did not accept immediately.
         out.flush().await
     };
-    tokio::try_join!(sending, pass_on(&mut replies, client, end))?;
+    tokio::try_join!(sending, forward_replies(&mut replies, client, end))?;
     Ok(())
 }
 
 /// Forwards the store's replies to the client, up to but excluding the sentinel reply.
-async fn pass_on(
+async fn forward_replies(
     store: &mut ReadHalf<&mut Stream>,
     client: &mut TcpStream,
     end: &[u8],
@@ -162,7 +162,7 @@ async fn pass_on(
             return Err(io::ErrorKind::ConnectionAborted.into());
         }
         // Hold back the last bytes, which may be the beginning of `end` or of an error line.
-        let kept = if is_end { end.len() } else { end.len().max(LINE_BYTES) };
+        let kept = if is_end { end.len() } else { end.len().max(MAX_ERROR_LINE_BYTES) };
         let kept = if is_closed { 0 } else { kept.min(replies.len()) };
         let ready = replies.split_to(replies.len() - kept);
         for part in ready.chunks(READ_BYTES) {
@@ -184,12 +184,12 @@ async fn pass_on(
 fn ends_with_failure(replies: &[u8]) -> bool {
     let Some(replies) = replies.strip_suffix(b"\r\n") else { return false };
     let line = replies.rsplit(|byte| *byte == b'\n').next().unwrap_or_default();
-    refusal_of_line(line).is_some_and(|why| why == Refusal::OutcomeUnknown || why.can_be_repeated())
+    parse_refusal_line(line).is_some_and(|why| why == Refusal::OutcomeUnknown || why.is_retryable())
 }
 
 /// After an interrupted exchange, waits until the store closes its side, which means that it will
 /// execute no more of this connection's requests.
-async fn settle(store: &mut Stream) {
+async fn shutdown_and_drain(store: &mut Stream) {
     let mut rest = [0; 4096];
     if store.shutdown().await.is_ok() {
         while matches!(store.read(&mut rest).await, Ok(1..)) {}
@@ -248,7 +248,7 @@ impl Requests {
         loop {
             match self.parser.next(&mut self.unparsed) {
                 Parsed::Request(Request::Write { operation, .. }) => {
-                    self.changed.note(&operation, unix_ms());
+                    self.changed.record_write(&operation, unix_ms());
                 }
                 Parsed::Broken | Parsed::Request(Request::Answered { close: true, .. }) => {
                     return Err(io::ErrorKind::InvalidData.into());
@@ -258,7 +258,7 @@ impl Requests {
             }
         }
         // Discard the parser's framing details, which are only needed to write replies.
-        drop(self.parser.take_asked());
+        drop(self.parser.take_heads());
         Ok(())
     }
 }

@@ -9,7 +9,7 @@ use super::record::Entry;
 pub(super) const LANES: usize = 4;
 
 /// The maximum number of batches queued in a channel.
-pub(crate) const WAITING: usize = 4;
+pub(crate) const CHANNEL_CAPACITY: usize = 4;
 
 /// A batch is full once it reaches this many items or `BATCH_BYTES` bytes.
 pub(super) const BATCH_ITEMS: usize = 1024;
@@ -21,7 +21,7 @@ pub type Batches = mpsc::Sender<Vec<Entry>>;
 /// Creates a channel that connects [`read`](super::read()) to [`write`](super::write()), or either
 /// of them to a file.
 pub fn channel() -> (Batches, mpsc::Receiver<Vec<Entry>>) {
-    mpsc::channel(WAITING)
+    mpsc::channel(CHANNEL_CAPACITY)
 }
 
 /// Collects items into batches.

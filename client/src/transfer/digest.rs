@@ -81,7 +81,8 @@ impl Digest {
     /// Returns whether the digests are equal, ignoring fields that expire by `now_ms`.
     pub(super) fn equals_at(&self, other: &Digest, now_ms: u64) -> bool {
         let is_within = |one: &Digest, other: &Digest| {
-            one.outliving(now_ms).all(|(field, at_ms)| other.expiring.get(field) == Some(at_ms))
+            one.fields_expiring_after(now_ms)
+                .all(|(field, at_ms)| other.expiring.get(field) == Some(at_ms))
         };
         (self.sum, self.details) == (other.sum, other.details)
             && is_within(self, other)
@@ -95,7 +96,10 @@ impl Digest {
     }
 
     /// Returns the fields that expire after `unix_ms`.
-    pub(super) fn outliving(&self, unix_ms: u64) -> impl Iterator<Item = (&u128, &u64)> {
+    pub(super) fn fields_expiring_after(
+        &self,
+        unix_ms: u64,
+    ) -> impl Iterator<Item = (&u128, &u64)> {
         self.expiring.iter().filter(move |(_, at_ms)| **at_ms > unix_ms)
     }
 

@@ -31,7 +31,7 @@ pub(crate) enum DumpedElement {
     Group(Group),
     Consumer(Consumer),
     Pending(Pending),
-    Past(Past),
+    Past(StreamMetadata),
 }
 
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
@@ -75,16 +75,16 @@ pub(crate) struct Pending {
 
 /// A stream's metadata about entries that no longer exist.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
-pub(crate) struct Past {
+pub(crate) struct StreamMetadata {
     pub(super) last_id: String,
     pub(super) entries_added: Option<u64>,
     pub(super) max_deleted_id: Option<String>,
 }
 
 impl DumpedElement {
-    /// Copies `element`, mapping each field's expiry time through `expiry_here` to the value that
+    /// Copies `element`, mapping each field's expiry time through `map_expiry` to the value that
     /// the cluster should store.
-    pub(super) fn of(element: Element<'_>, expiry_here: fn(u64) -> u64) -> Self {
+    pub(super) fn of(element: Element<'_>, map_expiry: fn(u64) -> u64) -> Self {
         let text = |bytes: &[u8]| Text(bytes.to_vec());
         match element {
             Element::Member(member) => DumpedElement::Member(text(member)),
@@ -92,7 +92,7 @@ impl DumpedElement {
                 DumpedElement::Scored(text(member), double_text(score))
             }
             Element::Field(name, value, expires_ms) => {
-                DumpedElement::Field(text(name), text(value), expires_ms.map(expiry_here))
+                DumpedElement::Field(text(name), text(value), expires_ms.map(map_expiry))
             }
             Element::Entry(id, fields) => DumpedElement::Entry(StreamEntry {
                 id: id.to_string(),
@@ -120,11 +120,13 @@ impl DumpedElement {
                     deliveries,
                 })
             }
-            Element::Past { last_id, entries_added, max_deleted_id } => DumpedElement::Past(Past {
-                last_id: last_id.to_string(),
-                entries_added: Some(entries_added),
-                max_deleted_id: Some(max_deleted_id.to_string()),
-            }),
+            Element::Past { last_id, entries_added, max_deleted_id } => {
+                DumpedElement::Past(StreamMetadata {
+                    last_id: last_id.to_string(),
+                    entries_added: Some(entries_added),
+                    max_deleted_id: Some(max_deleted_id.to_string()),
+                })
+            }
         }
     }
 
@@ -165,7 +167,7 @@ impl DumpedElement {
 
     /// Returns the separate command that this element needs, if any. Every stream element needs
     /// one, as does a hash field that expires.
-    pub(super) fn own_command(&self, key: &[u8]) -> Option<Op> {
+    pub(super) fn separate_command(&self, key: &[u8]) -> Option<Op> {
         let digits = |it: Option<u64>| it.map_or("-1".into(), |it| it.to_string()).into_bytes();
         let command = |args: &[&[u8]]| Some(Op::command(args));
         match self {
@@ -193,7 +195,7 @@ impl DumpedElement {
                 let [time, count] = [*delivered_ms, Some(*deliveries)].map(digits);
                 command(&[b"stream.pending", key, group, consumer, id.as_bytes(), &time, &count])
             }
-            DumpedElement::Past(Past { last_id, entries_added, max_deleted_id }) => {
+            DumpedElement::Past(StreamMetadata { last_id, entries_added, max_deleted_id }) => {
                 let mut args = vec![b"xsetid", key, last_id.as_bytes()];
                 let added = entries_added.map(|count| count.to_string());
                 for (name, arg) in [("entriesadded", &added), ("maxdeletedid", max_deleted_id)] {
@@ -235,5 +237,8 @@ pub(super) fn add(key: &[u8], item_type: ItemType, elements: &[DumpedElement]) -
         }
         Op::command(args)
     });
-    bulk_insert.into_iter().chain(elements.iter().filter_map(|it| it.own_command(key))).collect()
+    bulk_insert
+        .into_iter()
+        .chain(elements.iter().filter_map(|it| it.separate_command(key)))
+        .collect()
 }

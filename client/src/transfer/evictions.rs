@@ -13,11 +13,11 @@ use client_core::error::Error;
 
 use super::batch::Batch;
 use super::fetch::get_valid;
-use super::record::{Extended, exist, now};
+use super::record::{ExtendedItem, keys_exist, now};
 use super::spool::{Spool, spool_failed};
 
 /// The tolerance for expiry times, in seconds.
-const INEXACT_S: u64 = 2;
+const EXPIRY_TOLERANCE_S: u64 = 2;
 
 /// The length of the prefix that precedes each recorded key. The first byte says whether the item
 /// is *plain*, which means a string in database 0 that meta commands can read. The second byte is
@@ -29,10 +29,10 @@ const PLAIN: [u8; PREFIX_BYTES] = [1, 0];
 
 /// Tracks the items copied into a store. Clones share the same state.
 #[derive(Clone, Default, Debug)]
-pub(crate) struct Copied(Option<Arc<Mutex<Watched>>>);
+pub(crate) struct EvictionTracker(Option<Arc<Mutex<TrackerState>>>);
 
 #[derive(Debug)]
-struct Watched {
+struct TrackerState {
     evictions_before: u64,
     /// The copied keys, or `None` if they could not be recorded.
     keys: Option<Spool>,
@@ -61,7 +61,7 @@ impl MemoryStats {
     }
 
     /// Returns the number of free bytes, if the store has a memory limit.
-    pub(super) fn room(self) -> Option<u64> {
+    pub(super) fn free_bytes(self) -> Option<u64> {
         (self.limit > 0).then(|| self.limit.saturating_sub(self.bytes))
     }
 
@@ -73,7 +73,7 @@ impl MemoryStats {
     }
 }
 
-impl Copied {
+impl EvictionTracker {
     /// Starts tracking, if the store reports that eviction is enabled.
     pub(crate) async fn watch(store: &Cluster) -> Result<Self, Error> {
         let settings = match store.stats("settings").await {
@@ -81,20 +81,20 @@ impl Copied {
             settings => settings?,
         };
         if !settings.iter().any(|(name, value)| name == "evictions" && value == "on") {
-            return Ok(Copied(None));
+            return Ok(EvictionTracker(None));
         }
         let evictions_before = MemoryStats::of(store).await?.evictions;
-        let watched = Watched { evictions_before, keys: Some(Spool::new()), largest: 0 };
-        Ok(Copied(Some(Arc::new(Mutex::new(watched)))))
+        let watched = TrackerState { evictions_before, keys: Some(Spool::new()), largest: 0 };
+        Ok(EvictionTracker(Some(Arc::new(Mutex::new(watched)))))
     }
 
     /// Records that a plain item has been stored.
-    pub(super) fn note(&self, key: &[u8], bytes: usize, expires: Option<u64>) {
+    pub(super) fn record_plain(&self, key: &[u8], bytes: usize, expires: Option<u64>) {
         self.record(PLAIN, key, bytes, expires);
     }
 
     /// Records that an item of any type or database has been stored.
-    pub(super) fn note_extended(&self, item: &Extended) {
+    pub(super) fn record_extended(&self, item: &ExtendedItem) {
         self.record([0, item.db], &item.key, item.bytes(), item.end_ms().map(|ms| ms / 1000));
     }
 
@@ -143,8 +143,8 @@ async fn count_missing(store: &Cluster, keys: Vec<Listed>) -> Result<u64, Error>
     let mut found: Vec<_> = get_valid(store, &plain).await?.iter().map(Option::is_some).collect();
     let with_databases: Vec<_> =
         others.iter().map(|it| (it.key[1], &it.key[PREFIX_BYTES..])).collect();
-    found.extend(exist(store, &with_databases).await?);
-    let expired_up_to = now() + INEXACT_S;
+    found.extend(keys_exist(store, &with_databases).await?);
+    let expired_up_to = now() + EXPIRY_TOLERANCE_S;
     let missing = plain.iter().chain(&others).zip(found).filter(|(_, is_found)| !is_found);
     let early = missing.filter(|(listed, _)| listed.expires.is_none_or(|at| at > expired_up_to));
     Ok(early.count() as u64)

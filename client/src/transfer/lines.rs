@@ -37,8 +37,8 @@ use client_core::api::transaction::Content;
 use model::operation::ItemType;
 use serde::{Deserialize, Serialize};
 
-use super::element::{Consumer, DumpedElement, Group, Past, Pending, StreamEntry};
-use super::record::{Contents, Entry, Extended, Part, Record};
+use super::element::{Consumer, DumpedElement, Group, Pending, StreamEntry, StreamMetadata};
+use super::record::{Contents, Entry, ExtendedItem, Part, Record};
 use super::text::{Pairs, Text};
 
 /// The JSON members of one line.
@@ -99,10 +99,10 @@ impl<'a> Line<'a> {
         flags: u32,
         cas: Option<u64>,
     ) -> Self {
-        let (key, key_base64) = texts(key);
+        let (key, key_base64) = text_or_base64(key);
         let mut line = Line { key, key_base64, flags, cas, ..Line::default() };
         if let Content::String(value) = content {
-            (line.value, line.value_base64) = texts(value);
+            (line.value, line.value_base64) = text_or_base64(value);
         } else if let Content::Hash(fields) = content {
             let fields = fields.iter().cloned();
             let fields =
@@ -119,7 +119,7 @@ impl<'a> Line<'a> {
         part: Option<u64>,
         cas: Option<u64>,
     ) -> Self {
-        let (key, key_base64) = texts(key);
+        let (key, key_base64) = text_or_base64(key);
         let mut line = Line::of_contents(page);
         for stream in [&mut line.stream, &mut line.stream_base64].into_iter().flatten() {
             stream.entries.get_or_insert_default();
@@ -130,7 +130,7 @@ impl<'a> Line<'a> {
     fn of_contents(contents: &'a Contents) -> Self {
         let mut line = Line::default();
         match contents {
-            Contents::String(value) => (line.value, line.value_base64) = texts(value),
+            Contents::String(value) => (line.value, line.value_base64) = text_or_base64(value),
             Contents::Collection(item_type, all) => line.set_elements(*item_type, all.clone()),
         }
         line
@@ -140,7 +140,8 @@ impl<'a> Line<'a> {
         fn either<T>(is_base64: bool, member: T) -> (Option<T>, Option<T>) {
             if is_base64 { (None, Some(member)) } else { (Some(member), None) }
         }
-        let Sorted { is_base64, members, scores, fields, expiries, stream } = Sorted::of(elements);
+        let GroupedElements { is_base64, members, scores, fields, expiries, stream } =
+            GroupedElements::of(elements);
         self.field_expires_ms = (!expiries.is_empty()).then_some(Pairs(expiries));
         match item_type {
             ItemType::String => {}
@@ -153,7 +154,7 @@ impl<'a> Line<'a> {
     }
 
     /// Returns the names of the members that hold contents. A valid line has exactly one.
-    fn holders(&self) -> impl Iterator<Item = &'static str> + use<> {
+    fn content_members(&self) -> impl Iterator<Item = &'static str> + use<> {
         let members = [
             ("value", self.value.is_some()),
             ("value_base64", self.value_base64.is_some()),
@@ -173,25 +174,25 @@ impl<'a> Line<'a> {
 
     /// Validates the line's value or collection and converts it, decoding base64 if necessary.
     fn into_contents(self) -> Result<Contents, String> {
-        let mut holders = self.holders();
+        let mut holders = self.content_members();
         let holder = holders.next().unwrap_or_default();
         if let Some(other) = holders.next() {
             return Err(format!("there are both `{holder}` and `{other}`"));
         }
         let (item_type, mut elements) = if let Some(fields) = self.hash.or(self.hash_base64) {
-            (ItemType::Hash, of_fields(fields, self.field_expires_ms)?)
+            (ItemType::Hash, hash_elements(fields, self.field_expires_ms)?)
         } else if self.field_expires_ms.is_some() {
             return Err("only a hash has `field_expires_ms`".into());
         } else if let Some(members) = self.list.or(self.list_base64) {
-            (ItemType::List, of_members(members))
+            (ItemType::List, member_elements(members))
         } else if let Some(members) = self.set.or(self.set_base64) {
-            (ItemType::Set, of_members(members))
+            (ItemType::Set, member_elements(members))
         } else if let Some(scores) = self.zset.or(self.zset_base64) {
-            (ItemType::SortedSet, of_scores(scores))
+            (ItemType::SortedSet, sorted_set_elements(scores))
         } else if let Some(stream) = self.stream.or(self.stream_base64) {
-            (ItemType::Stream, of_stream(stream)?)
+            (ItemType::Stream, stream_elements(stream)?)
         } else {
-            return bytes(self.value, self.value_base64, "value").map(Contents::String);
+            return decode_member(self.value, self.value_base64, "value").map(Contents::String);
         };
         if holder.ends_with("_base64") {
             decode_collection(&mut elements).map_err(|error| format!("{holder}: {error}"))?;
@@ -218,17 +219,17 @@ impl<'a> Line<'a> {
     }
 
     fn is_string(&self) -> bool {
-        self.holders().all(|name| name.starts_with("value"))
+        self.content_members().all(|name| name.starts_with("value"))
     }
 
     /// Creates a line for a key that has no item.
-    pub(crate) fn of_key(key: &'a [u8]) -> Self {
-        let (key, key_base64) = texts(key);
+    pub(crate) fn from_key(key: &'a [u8]) -> Self {
+        let (key, key_base64) = text_or_base64(key);
         Line { key, key_base64, ..Line::default() }
     }
 
     /// Sets the expiry time, in Unix milliseconds.
-    pub(crate) fn expiring(self, expires_ms: Option<u64>) -> Self {
+    pub(crate) fn with_expiry(self, expires_ms: Option<u64>) -> Self {
         Line { expires_ms, ..self }
     }
 
@@ -250,7 +251,7 @@ impl<'a> Line<'a> {
     /// Rejects an expiry time that was probably meant as a duration or in another unit, because the
     /// item would be silently skipped as expired. The value 1 is allowed, because it is a common
     /// way to say "long ago".
-    fn check_deadlines(&self) -> Result<(), String> {
+    fn check_expiry_times(&self) -> Result<(), String> {
         let check = |name, unit, per_second: u64, at: u64| {
             if at == 1 || at / per_second >= FIRST_UNIX_TIME.unsigned_abs() {
                 return Ok(());
@@ -285,7 +286,7 @@ fn is_zero(flags: &u32) -> bool {
 }
 
 /// Returns the bytes as text if they are UTF-8, and in base64 otherwise.
-fn texts(bytes: &[u8]) -> (Option<Cow<'_, str>>, Option<String>) {
+fn text_or_base64(bytes: &[u8]) -> (Option<Cow<'_, str>>, Option<String>) {
     match std::str::from_utf8(bytes) {
         Ok(text) => (Some(text.into()), None),
         Err(_) => (None, Some(STANDARD.encode(bytes))),
@@ -294,7 +295,7 @@ fn texts(bytes: &[u8]) -> (Option<Cow<'_, str>>, Option<String>) {
 
 /// Returns the bytes of the JSON member `what` or of its `_base64` form. Exactly one of the two
 /// must be present.
-fn bytes(
+fn decode_member(
     text: Option<Cow<'_, str>>,
     base64: Option<String>,
     what: &str,
@@ -310,8 +311,8 @@ fn bytes(
 }
 
 /// Returns the name and value of the JSON member for `key`.
-pub(crate) fn name(key: &[u8]) -> (&'static str, serde_json::Value) {
-    match texts(key) {
+pub(crate) fn key_member(key: &[u8]) -> (&'static str, serde_json::Value) {
+    match text_or_base64(key) {
         (Some(text), _) => ("key", text.into()),
         (None, base64) => ("key_base64", base64.into()),
     }
@@ -322,8 +323,8 @@ pub(crate) fn name(key: &[u8]) -> (&'static str, serde_json::Value) {
 /// # Errors
 /// Fails if writing to `out` fails.
 pub fn print(entry: &Entry, cas: Option<u64>, out: impl Write) -> io::Result<()> {
-    let (key, key_base64) = texts(&entry.key);
-    let (value, value_base64) = texts(&entry.value);
+    let (key, key_base64) = text_or_base64(&entry.key);
+    let (value, value_base64) = text_or_base64(&entry.value);
     let flags = entry.flags;
     let expires = entry.expires;
     Line { key, key_base64, value, value_base64, flags, expires, cas, ..Line::default() }.write(out)
@@ -336,7 +337,7 @@ pub(crate) fn print_record(record: &Record, out: impl Write) -> io::Result<()> {
         Record::Extended(item) => {
             let mut line = Line::of_contents(&item.contents);
             line.db = Some(item.db).filter(|db| *db > 0);
-            (line.key, line.key_base64) = texts(&item.key);
+            (line.key, line.key_base64) = text_or_base64(&item.key);
             (line.part, line.parts) = item.part.map(|it| (it.number, it.parts)).unzip();
             Line { flags: item.flags, expires_ms: item.expires_ms, ..line }.write(out)
         }
@@ -363,8 +364,8 @@ pub fn parse(line: &[u8]) -> Result<Entry, String> {
         return Err("only `client load` reads collections, `db` and `expires_ms`".into());
     }
     Ok(Entry {
-        key: bytes(line.key, line.key_base64, "key")?,
-        value: bytes(line.value, line.value_base64, "value")?,
+        key: decode_member(line.key, line.key_base64, "key")?,
+        value: decode_member(line.value, line.value_base64, "value")?,
         flags: line.flags,
         expires: line.expires,
         line: 0,
@@ -375,11 +376,11 @@ pub fn parse(line: &[u8]) -> Result<Entry, String> {
 /// file.
 pub(crate) fn parse_record(line: &[u8], number: u64) -> Result<Record, String> {
     let mut line = Line::read(line)?;
-    line.check_deadlines()?;
+    line.check_expiry_times()?;
     let is_entry = line.is_entry();
     let part = line.part()?;
     let Line { db, flags, expires, expires_ms, .. } = line;
-    let key = bytes(line.key.take(), line.key_base64.take(), "key")?;
+    let key = decode_member(line.key.take(), line.key_base64.take(), "key")?;
     let contents = line.into_contents()?;
     if expires.is_some() && expires_ms.is_some() {
         return Err("there are both `expires` and `expires_ms`".into());
@@ -391,7 +392,15 @@ pub(crate) fn parse_record(line: &[u8], number: u64) -> Result<Record, String> {
         }
         contents => {
             let expires_ms = expires_ms.or(expires.map(|at| at.saturating_mul(1000)));
-            Record::Extended(Extended { db, key, contents, part, flags, expires_ms, line: number })
+            Record::Extended(ExtendedItem {
+                db,
+                key,
+                contents,
+                part,
+                flags,
+                expires_ms,
+                line: number,
+            })
         }
     })
 }
@@ -426,7 +435,7 @@ struct Stream {
 
 /// A collection's elements, grouped by kind. Only the fields for one collection type are filled.
 #[derive(Default)]
-struct Sorted {
+struct GroupedElements {
     is_base64: bool,
     members: Vec<Text>,
     scores: Vec<(Text, Score)>,
@@ -435,9 +444,9 @@ struct Sorted {
     stream: Stream,
 }
 
-impl Sorted {
+impl GroupedElements {
     /// Groups the elements. If any name or value is not UTF-8, all of them are encoded in base64.
-    fn of(mut elements: Vec<DumpedElement>) -> Sorted {
+    fn of(mut elements: Vec<DumpedElement>) -> GroupedElements {
         let is_base64 =
             elements.iter().flat_map(DumpedElement::texts).any(|it| str::from_utf8(it).is_err());
         if is_base64 {
@@ -445,7 +454,7 @@ impl Sorted {
                 text.0 = STANDARD.encode(&text.0).into_bytes();
             }
         }
-        let mut sorted = Sorted { is_base64, ..Sorted::default() };
+        let mut sorted = GroupedElements { is_base64, ..GroupedElements::default() };
         elements.into_iter().for_each(|element| sorted.push(element));
         sorted
     }
@@ -479,11 +488,11 @@ fn decode_collection(elements: &mut [DumpedElement]) -> Result<(), base64::Decod
     Ok(())
 }
 
-fn of_members(members: Vec<Text>) -> Vec<DumpedElement> {
+fn member_elements(members: Vec<Text>) -> Vec<DumpedElement> {
     members.into_iter().map(DumpedElement::Member).collect()
 }
 
-fn of_scores(scores: Pairs<Score>) -> Vec<DumpedElement> {
+fn sorted_set_elements(scores: Pairs<Score>) -> Vec<DumpedElement> {
     let element = |(member, score)| match score {
         Score::Text(score) => DumpedElement::Scored(member, score),
         Score::Number(score) => DumpedElement::Scored(member, score.to_string()),
@@ -493,7 +502,7 @@ fn of_scores(scores: Pairs<Score>) -> Vec<DumpedElement> {
 
 /// Converts fields and their expiry times to elements, or explains why they do not form a valid
 /// hash.
-fn of_fields(
+fn hash_elements(
     fields: Pairs<Text>,
     expiries: Option<Pairs<u64>>,
 ) -> Result<Vec<DumpedElement>, String> {
@@ -516,12 +525,13 @@ fn of_fields(
 }
 
 /// Converts a stream to elements, or explains why it is invalid.
-fn of_stream(stream: Stream) -> Result<Vec<DumpedElement>, String> {
+fn stream_elements(stream: Stream) -> Result<Vec<DumpedElement>, String> {
     let Stream { entries_added, max_deleted_id, .. } = stream;
     if stream.last_id.is_none() && (entries_added.is_some() || max_deleted_id.is_some()) {
         return Err("`entries_added` and `max_deleted_id` need a `last_id`".into());
     }
-    let past = stream.last_id.map(|last_id| Past { last_id, entries_added, max_deleted_id });
+    let past =
+        stream.last_id.map(|last_id| StreamMetadata { last_id, entries_added, max_deleted_id });
     let mut elements: Vec<_> =
         stream.entries.into_iter().flatten().map(DumpedElement::Entry).collect();
     elements.extend(stream.groups.into_iter().map(DumpedElement::Group));

@@ -16,13 +16,13 @@ use client_core::connection::protocol::{Listed, parse_number};
 use client_core::connection::{Connection, NoReply};
 use client_core::error::Error;
 use model::operation::ItemType;
-use protocol::memcached::refusal_of_line;
+use protocol::memcached::parse_refusal_line;
 use tokio::time::{Instant, sleep};
 
 use super::digest::fingerprint;
 use super::parts::is_staging;
 use super::record::select;
-use super::spool::{Spool, Spooled, spool_failed};
+use super::spool::{Spool, SpoolReader, spool_failed};
 
 /// The maximum number of attempts at a listing of all keys at once. An interrupted listing starts
 /// over.
@@ -42,7 +42,7 @@ pub(super) struct Listing<'a> {
 enum Received {
     Nothing,
     Page { items: std::vec::IntoIter<Listed>, next: Option<Vec<u8>> },
-    All(Spooled),
+    All(SpoolReader),
 }
 
 impl<'a> Listing<'a> {
@@ -105,7 +105,7 @@ impl<'a> Listing<'a> {
 const SCAN_COUNT: &[u8] = b"2000";
 
 /// A scan over the keys of one database. The scan starts over if the leader changes.
-pub(super) struct Keys<'a> {
+pub(super) struct KeyScan<'a> {
     store: &'a Cluster,
     db: u8,
     pub(super) pattern: Vec<u8>,
@@ -114,19 +114,19 @@ pub(super) struct Keys<'a> {
     cursor: Option<Vec<u8>>,
 }
 
-impl<'a> Keys<'a> {
+impl<'a> KeyScan<'a> {
     pub(super) fn new(store: &'a Cluster, db: u8) -> Self {
-        Keys { store, db, pattern: b"*".into(), item_type: None, cursor: Some(b"0".into()) }
+        KeyScan { store, db, pattern: b"*".into(), item_type: None, cursor: Some(b"0".into()) }
     }
 
     pub(super) async fn next(&mut self) -> Result<Option<Vec<Vec<u8>>>, Error> {
         let Some(cursor) = self.cursor.take() else { return Ok(None) };
         let mut words = vec![b"scan", &cursor[..], b"match", &self.pattern, b"count", SCAN_COUNT];
         words.extend(self.item_type.iter().flat_map(|it| [b"type", it.name().as_bytes()]));
-        let (next, mut keys) = page(self.store.command_in_database(self.db, words).await?)
-            .ok_or_else(|| Error::ListingBroken {
-                cause: "the reply to SCAN is not a page of keys".into(),
-            })?;
+        let (next, mut keys) =
+            parse_scan_reply(self.store.command_in_database(self.db, words).await?).ok_or_else(
+                || Error::ListingBroken { cause: "the reply to SCAN is not a page of keys".into() },
+            )?;
         self.cursor = Some(next).filter(|next| next != b"0");
         keys.retain(|key| !is_staging(key));
         Ok(Some(keys))
@@ -134,7 +134,7 @@ impl<'a> Keys<'a> {
 }
 
 /// Splits a reply to `SCAN` into the next cursor and the keys.
-fn page(reply: Reply) -> Option<(Vec<u8>, Vec<Vec<u8>>)> {
+fn parse_scan_reply(reply: Reply) -> Option<(Vec<u8>, Vec<Vec<u8>>)> {
     let Reply::Array(parts) = reply else { return None };
     let [Reply::Bytes(cursor), Reply::Array(keys)] = <[_; 2]>::try_from(parts).ok()? else {
         return None;
@@ -145,9 +145,9 @@ fn page(reply: Reply) -> Option<(Vec<u8>, Vec<Vec<u8>>)> {
 
 /// The set of keys or names seen so far, stored as 16-byte fingerprints.
 #[derive(Default, Debug)]
-pub(super) struct Known(HashSet<u128>);
+pub(super) struct FingerprintSet(HashSet<u128>);
 
-impl Known {
+impl FingerprintSet {
     /// Adds `name` and returns whether it was new.
     pub(super) fn insert(&mut self, name: &[u8]) -> bool {
         self.0.insert(fingerprint(name))
@@ -211,15 +211,15 @@ pub(super) async fn last_database(cluster: &Cluster) -> Result<u8, TransactionEr
 // anything else is done.
 
 /// The timeout for one line of the listing. It is long because memcached scans all of its memory.
-const LINE_WAIT: Duration = Duration::from_secs(60);
+const LINE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The pause before retrying while another client is listing keys or memcached's own crawler is
 /// running.
-const BUSY_AGAIN: Duration = Duration::from_millis(100);
+const BUSY_RETRY_DELAY: Duration = Duration::from_millis(100);
 /// How long to keep retrying while the server replies `BUSY`.
-const BUSY_FOR: Duration = Duration::from_secs(60);
+const BUSY_TIMEOUT: Duration = Duration::from_secs(60);
 
-fn parse(line: &[u8]) -> Option<Listed> {
+fn parse_metadump_line(line: &[u8]) -> Option<Listed> {
     let mut listed = Listed::default();
     for word in line.split(|byte| *byte == b' ') {
         let at = memchr::memchr(b'=', word)?;
@@ -241,9 +241,9 @@ fn parse(line: &[u8]) -> Option<Listed> {
 async fn receive_metadump(
     cluster: &Cluster,
     is_wanted: impl Fn(&[u8]) -> bool,
-) -> Result<Result<Spooled, String>, Error> {
+) -> Result<Result<SpoolReader, String>, Error> {
     let mut connection = cluster.open().await?;
-    let mut next = begin(&mut connection).await;
+    let mut next = request_metadump(&mut connection).await;
     let mut spool = Spool::new();
     let mut is_first = true;
     loop {
@@ -253,11 +253,13 @@ async fn receive_metadump(
             Err(failure) => return Ok(Err(failure.cause)),
         };
         let escaped_line = line.escape_ascii();
-        match parse(&line) {
+        match parse_metadump_line(&line) {
             Some(listed) if is_wanted(&listed.key) => spool.push(&listed).map_err(spool_failed)?,
             Some(_) => {}
             // A temporary refusal, for example from a cluster that has no leader.
-            None if refusal_of_line(&line).is_some() => return Ok(Err(escaped_line.to_string())),
+            None if parse_refusal_line(&line).is_some() => {
+                return Ok(Err(escaped_line.to_string()));
+            }
             None if is_first => {
                 return Err(Error::ServerError(format!(
                     "{escaped_line} (it does not list its keys; memcached supports listing from \
@@ -271,20 +273,20 @@ async fn receive_metadump(
             }
         }
         is_first = false;
-        next = connection.line(Instant::now() + LINE_WAIT).await;
+        next = connection.line(Instant::now() + LINE_TIMEOUT).await;
     }
 }
 
 /// Requests the listing and returns its first line.
-async fn begin(connection: &mut Connection) -> Result<Vec<u8>, NoReply> {
-    let until = Instant::now() + BUSY_FOR;
+async fn request_metadump(connection: &mut Connection) -> Result<Vec<u8>, NoReply> {
+    let until = Instant::now() + BUSY_TIMEOUT;
     loop {
-        connection.send(b"lru_crawler metadump hash\r\n", Instant::now() + LINE_WAIT).await?;
-        let first = connection.line(Instant::now() + LINE_WAIT).await?;
+        connection.send(b"lru_crawler metadump hash\r\n", Instant::now() + LINE_TIMEOUT).await?;
+        let first = connection.line(Instant::now() + LINE_TIMEOUT).await?;
         if !first.starts_with(b"BUSY") || Instant::now() >= until {
             return Ok(first);
         }
-        sleep(BUSY_AGAIN).await;
+        sleep(BUSY_RETRY_DELAY).await;
     }
 }
 
@@ -296,13 +298,14 @@ mod tests {
     fn parse_reads_metadump_lines() {
         let line = b"key=a%20b%0a exp=1767225600 la=1767139200 cas=17 fetch=yes cls=1 size=72";
         let listed = Listed { key: b"a b\n".to_vec(), expires: Some(1_767_225_600), bytes: 72 };
-        assert_eq!(parse(line), Some(listed));
-        let forever = parse(b"key=a exp=-1 la=1 cas=0 fetch=no cls=1 size=1").unwrap();
+        assert_eq!(parse_metadump_line(line), Some(listed));
+        let forever =
+            parse_metadump_line(b"key=a exp=-1 la=1 cas=0 fetch=no cls=1 size=1").unwrap();
         assert_eq!(forever.expires, None);
         for garbage in
             [&b""[..], b"END x", b"key=", b"key=%", b"key=%g0", b"key=a size=x", b"\xff="]
         {
-            assert_eq!(parse(garbage), None, "{}", garbage.escape_ascii());
+            assert_eq!(parse_metadump_line(garbage), None, "{}", garbage.escape_ascii());
         }
     }
 }

@@ -10,8 +10,8 @@ use client_core::error::Error;
 use model::operation::StoreVerb;
 use tokio::sync::mpsc;
 
-use super::batch::WAITING;
-use super::evictions::Copied;
+use super::batch::CHANNEL_CAPACITY;
+use super::evictions::EvictionTracker;
 use super::fetch::get_valid;
 use super::read::{Which, list};
 use super::record::{Entry, now};
@@ -31,10 +31,10 @@ pub(crate) async fn mirror(
     from: &Cluster,
     to: &Cluster,
     which: Which,
-    copied: &Copied,
+    copied: &EvictionTracker,
     mut progress: impl FnMut(u64),
 ) -> Result<Written, Error> {
-    let (keys, mut batches) = mpsc::channel::<Vec<Listed>>(WAITING);
+    let (keys, mut batches) = mpsc::channel::<Vec<Listed>>(CHANNEL_CAPACITY);
     // This future owns `batches`, so the listing stops if writing fails.
     let writing = async move {
         let mut written = Written::default();
@@ -56,7 +56,7 @@ async fn mirror_batch(
     from: &Cluster,
     to: &Cluster,
     keys: &[Listed],
-    copied: &Copied,
+    copied: &EvictionTracker,
     written: &mut Written,
 ) -> Result<(), Error> {
     if keys.is_empty() {
@@ -88,7 +88,7 @@ async fn mirror_batch(
                 written.stored += 1;
                 if let Some(item) = item {
                     let expires = item.ttl.map(|ttl| now + ttl.as_secs());
-                    copied.note(&listed.key, item.value.len(), expires);
+                    copied.record_plain(&listed.key, item.value.len(), expires);
                 }
             }
             Err(error) if error.is_refusal() => {

@@ -51,10 +51,10 @@ mod whole;
 mod write;
 mod written;
 
-pub(crate) use batch::{Batch, WAITING};
+pub(crate) use batch::{Batch, CHANNEL_CAPACITY};
 pub use batch::{Batches, channel};
 pub(crate) use element::DumpedElement;
-pub(crate) use evictions::{Copied, MemoryStats};
+pub(crate) use evictions::{EvictionTracker, MemoryStats};
 pub(crate) use mirror::mirror;
 pub(crate) use pages::Page;
 pub use progress::Progress;

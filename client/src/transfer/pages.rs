@@ -11,10 +11,10 @@ use model::collections::Entries;
 use model::operation::ItemType;
 
 use super::digest::{CLOCK_SKEW_MS, Digest};
-use super::element::{Consumer, DumpedElement, Group, Past, Pending, StreamEntry};
-use super::record::{Contents, Extended};
+use super::element::{Consumer, DumpedElement, Group, Pending, StreamEntry, StreamMetadata};
+use super::record::{Contents, ExtendedItem};
 use super::text::{Pairs, Text};
-use super::whole::{Gathered, PART_BYTES, Purpose, STRING_PART_BYTES, Whole};
+use super::whole::{CompleteItem, ItemBuilder, PART_BYTES, Purpose, STRING_PART_BYTES};
 
 /// The page size for each successive attempt to read a collection. An attempt fails if the
 /// collection changes between two pages. Later attempts use larger pages, because fewer pages make
@@ -34,7 +34,7 @@ pub(super) const KEEPS_CHANGING: &str = "clients keep changing it; stop them";
 pub(super) enum FoundItem {
     Missing,
     /// An item with its cas token.
-    Item(Box<Whole>, u64),
+    Item(Box<CompleteItem>, u64),
     /// An item that has not been read completely.
     Unfinished(ItemType),
 }
@@ -45,14 +45,14 @@ pub(crate) struct Page {
     /// The contents, or `None` if the reply includes only their size.
     pub(crate) contents: Option<Contents>,
     /// The item without its contents.
-    head: Extended,
+    head: ExtendedItem,
     pub(crate) token: u64,
     pub(crate) next: Option<Vec<u8>>,
 }
 
 impl Page {
     /// Returns the operation that reads one page of a collection.
-    pub(crate) fn ask(key: &[u8], bytes: usize, cursor: Option<&[u8]>) -> Op {
+    pub(crate) fn request(key: &[u8], bytes: usize, cursor: Option<&[u8]>) -> Op {
         let bytes = bytes.to_string();
         Op::command([b"item.page", key, bytes.as_bytes()].into_iter().chain(cursor))
     }
@@ -65,14 +65,14 @@ impl Page {
             let name = text(name)?;
             let item_type = ItemType::ALL.into_iter().find(|it| it.name().as_bytes() == &*name)?;
             let Reply::Integer(token) = token else { return None };
-            let head = Extended {
+            let head = ExtendedItem {
                 flags: number(&flags)?.try_into().ok()?,
                 expires_ms: number(&expires_ms),
-                ..Extended::new(db, key.to_vec())
+                ..ExtendedItem::new(db, key.to_vec())
             };
             let contents = match value {
                 Reply::Integer(_) => None,
-                value => Some(contents(item_type, value)?),
+                value => Some(decode_contents(item_type, value)?),
             };
             Some(Page { item_type, contents, head, token: token.cast_unsigned(), next })
         };
@@ -88,13 +88,13 @@ impl Page {
 
 /// Reads the items of one database.
 #[derive(Clone, Copy)]
-pub(super) struct Items<'a> {
+pub(super) struct ItemReader<'a> {
     pub(super) store: &'a Cluster,
     pub(super) db: u8,
     pub(super) purpose: Purpose,
 }
 
-impl Items<'_> {
+impl ItemReader<'_> {
     /// Reads the items under `keys`, including the contents of strings and hashes of up to `bytes`
     /// bytes.
     pub(super) async fn heads(
@@ -129,7 +129,8 @@ impl Items<'_> {
             (0..found.len()).filter(|at| found[*at].as_ref().is_some_and(needs_page)),
         );
         if let Some(bytes) = FIRST_PAGES_BYTES.checked_div(unread.len()) {
-            let pages = unread.iter().map(|at| Page::ask(&keys[*at], bytes.min(PART_BYTES), None));
+            let pages =
+                unread.iter().map(|at| Page::request(&keys[*at], bytes.min(PART_BYTES), None));
             for (output, at) in self.run(pages.collect()).await?.into_iter().zip(unread) {
                 found[at] = Page::of(self.db, &keys[at], output)?;
             }
@@ -139,7 +140,7 @@ impl Items<'_> {
         let to_found_item = |page| match page {
             None => Ok(FoundItem::Missing),
             Some(Page { item_type, contents: Some(contents), head, token, next: None }) => {
-                let mut gathered = Gathered::new(item_type, self.purpose);
+                let mut gathered = ItemBuilder::new(item_type, self.purpose);
                 gathered.add(contents)?;
                 Ok(gathered
                     .finish(head)?
@@ -164,14 +165,14 @@ impl Items<'_> {
         let FoundItem::Unfinished(item_type) = seen else { return Ok(seen) };
         let mut previous_digest: Option<Digest> = None;
         'attempts: for bytes in PAGE_BYTES {
-            let mut gathered = Gathered::new(item_type, self.purpose);
+            let mut gathered = ItemBuilder::new(item_type, self.purpose);
             let mut first_token = None;
             let mut cursor = None;
             for number in 0.. {
                 let page = match item_type {
                     ItemType::String => self.page_of_string(key, number).await?,
                     _ => {
-                        let read = vec![Page::ask(key, bytes, cursor.as_deref())];
+                        let read = vec![Page::request(key, bytes, cursor.as_deref())];
                         Page::of(self.db, key, self.run(read).await?.swap_remove(0))?
                     }
                 };
@@ -230,10 +231,10 @@ impl Items<'_> {
 
 /// Returns an operation whose result includes the [token](token_in) of a collection or a very large
 /// string.
-pub(super) fn ask_token(item: &Extended) -> Op {
+pub(super) fn token_request(item: &ExtendedItem) -> Op {
     match item.contents {
         Contents::String(_) => get(&item.key, 0),
-        Contents::Collection(..) => Page::ask(&item.key, 0, None),
+        Contents::Collection(..) => Page::request(&item.key, 0, None),
     }
 }
 
@@ -249,7 +250,7 @@ fn get(key: &[u8], max_bytes: usize) -> Op {
     Op::command([b"item.get", key, max_bytes.to_string().as_bytes()])
 }
 
-fn contents(item_type: ItemType, value: Reply) -> Option<Contents> {
+fn decode_contents(item_type: ItemType, value: Reply) -> Option<Contents> {
     let field = |(name, value): (&[u8], &[u8])| {
         DumpedElement::Field(Text(name.into()), Text(value.into()), None)
     };
@@ -259,7 +260,7 @@ fn contents(item_type: ItemType, value: Reply) -> Option<Contents> {
         }
         Reply::Bytes(packed) => Entries(&packed).pairs().map(field).collect(),
         Reply::Array(all) => {
-            all.into_iter().map(|it| element(item_type, it)).collect::<Option<_>>()?
+            all.into_iter().map(|it| decode_element(item_type, it)).collect::<Option<_>>()?
         }
         _ => return None,
     };
@@ -268,7 +269,7 @@ fn contents(item_type: ItemType, value: Reply) -> Option<Contents> {
 
 /// Decodes one element of a page, which is an array of strings followed by numbers. In a stream,
 /// the first string names the kind of element.
-fn element(item_type: ItemType, parts: Reply) -> Option<DumpedElement> {
+fn decode_element(item_type: ItemType, parts: Reply) -> Option<DumpedElement> {
     let Reply::Array(mut parts) = parts else { return None };
     let numbers = parts.split_off(parts.partition_point(|it| matches!(it, Reply::Bytes(_))));
     let nth = |at: usize| number(numbers.get(at)?);
@@ -300,7 +301,7 @@ fn element(item_type: ItemType, parts: Reply) -> Option<DumpedElement> {
             delivered_ms: nth(0),
             deliveries: nth(1)?,
         }),
-        (_, b"past") => DumpedElement::Past(Past {
+        (_, b"past") => DumpedElement::Past(StreamMetadata {
             last_id: word(texts.next())?,
             max_deleted_id: word(texts.next()),
             entries_added: nth(0),
@@ -345,7 +346,7 @@ mod tests {
             false => acts.next().unwrap(),
         });
         let cluster = Cluster::with_servers(vec![store.address], Options::default());
-        let items = Items { store: &cluster, db: 0, purpose: Purpose::Copy };
+        let items = ItemReader { store: &cluster, db: 0, purpose: Purpose::Copy };
         items.finish(b"k", FoundItem::Unfinished(item_type)).await.unwrap()
     }
 

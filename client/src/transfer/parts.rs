@@ -16,17 +16,17 @@ use model::limits::MAX_PREFIX_BYTES;
 use model::operation::ItemType;
 
 use super::element::{self, DumpedElement};
-use super::evictions::Copied;
-use super::record::{Contents, Extended, Part, exist};
+use super::evictions::EvictionTracker;
+use super::record::{Contents, ExtendedItem, Part, keys_exist};
 use super::text::Text;
 use super::written::Written;
 
 /// Writes items part by part, and tracks those whose last part has not arrived yet.
-pub(super) struct Unfinished<'a> {
+pub(super) struct MultipartWriter<'a> {
     store: &'a Cluster,
     /// Whether existing items are kept rather than replaced.
-    keep: bool,
-    copied: &'a Copied,
+    keep_existing: bool,
+    copied: &'a EvictionTracker,
     loads: HashMap<(u8, Vec<u8>), Load>,
 }
 
@@ -48,15 +48,19 @@ enum Outcome {
     Expired,
 }
 
-impl<'a> Unfinished<'a> {
-    pub(super) fn new(store: &'a Cluster, keep: bool, copied: &'a Copied) -> Self {
-        Unfinished { store, keep, copied, loads: HashMap::new() }
+impl<'a> MultipartWriter<'a> {
+    pub(super) fn new(
+        store: &'a Cluster,
+        keep_existing: bool,
+        copied: &'a EvictionTracker,
+    ) -> Self {
+        MultipartWriter { store, keep_existing, copied, loads: HashMap::new() }
     }
 
     /// Processes one part of an item.
     pub(super) async fn add(
         &mut self,
-        item: &Extended,
+        item: &ExtendedItem,
         part: Part,
         written: &mut Written,
     ) -> Result<(), Error> {
@@ -66,11 +70,15 @@ impl<'a> Unfinished<'a> {
         let mut staging = match self.loads.remove(&place) {
             Some(load) if load.next == part => load.staging,
             Some(load) => {
-                self.give_up(&item.key, load, written).await?;
+                self.abandon(&item.key, load, written).await?;
                 None
             }
             None if part.number > 1 => {
-                written.refuse_key(&item.key, item.line, missing(Part { number: 1, ..part }));
+                written.refuse_key(
+                    &item.key,
+                    item.line,
+                    missing_part_error(Part { number: 1, ..part }),
+                );
                 None
             }
             None => None,
@@ -83,7 +91,7 @@ impl<'a> Unfinished<'a> {
         if let Some(open) = &mut staging
             && let Some(ended) = self.store_part(open, item, part).await.transpose()
         {
-            self.count(item, ended, written)?;
+            self.record_outcome(item, ended, written)?;
             staging = None;
         }
         if part.number < part.parts {
@@ -96,7 +104,7 @@ impl<'a> Unfinished<'a> {
     /// Reports every item that is still missing parts as refused.
     pub(super) async fn end(mut self, written: &mut Written) -> Result<(), Error> {
         for ((_, key), load) in std::mem::take(&mut self.loads) {
-            self.give_up(&key, load, written).await?;
+            self.abandon(&key, load, written).await?;
         }
         Ok(())
     }
@@ -105,35 +113,35 @@ impl<'a> Unfinished<'a> {
     async fn store_part(
         &self,
         staging: &mut Staging,
-        item: &Extended,
+        item: &ExtendedItem,
         part: Part,
     ) -> Result<Option<Outcome>, TransactionError> {
         if item.has_expired(unix_ms()) {
             return staging.discard(self.store).await.map(|()| Some(Outcome::Expired));
-        } else if self.keep
+        } else if self.keep_existing
             && part.number == 1
-            && exist(self.store, &[(item.db, &item.key)]).await? == [true]
+            && keys_exist(self.store, &[(item.db, &item.key)]).await? == [true]
         {
             return Ok(Some(Outcome::Kept));
         } else if part.number < part.parts {
             return staging.add(self.store, item).await.map(|()| None);
         }
-        let key_is_free = self.keep.then(|| Condition::missing(&item.key));
+        let key_is_free = self.keep_existing.then(|| Condition::missing(&item.key));
         let conditions = Transaction::in_database(item.db).when(key_is_free);
         let done = staging.finish(self.store, item, conditions, None).await?;
         Ok(Some(if done.is_met { Outcome::Stored } else { Outcome::Kept }))
     }
 
-    fn count(
+    fn record_outcome(
         &self,
-        item: &Extended,
+        item: &ExtendedItem,
         ended: Result<Outcome, TransactionError>,
         written: &mut Written,
     ) -> Result<(), Error> {
         match ended.map_err(Error::from) {
             Ok(Outcome::Stored) => {
                 written.stored += 1;
-                self.copied.note_extended(item);
+                self.copied.record_extended(item);
             }
             Ok(Outcome::Kept) => written.kept += 1,
             Ok(Outcome::Expired) => written.expired += 1,
@@ -143,16 +151,16 @@ impl<'a> Unfinished<'a> {
         Ok(())
     }
 
-    async fn give_up(&self, key: &[u8], load: Load, written: &mut Written) -> Result<(), Error> {
+    async fn abandon(&self, key: &[u8], load: Load, written: &mut Written) -> Result<(), Error> {
         if let Some(staging) = load.staging {
-            written.refuse_key(key, load.line, missing(load.next));
+            written.refuse_key(key, load.line, missing_part_error(load.next));
             staging.discard(self.store).await?;
         }
         Ok(())
     }
 }
 
-fn missing(Part { number, parts }: Part) -> Error {
+fn missing_part_error(Part { number, parts }: Part) -> Error {
     Error::ClientError(format!(
         "part {number} of {parts} is missing or out of order, so nothing of this key is stored"
     ))
@@ -165,11 +173,11 @@ fn missing(Part { number, parts }: Part) -> Error {
 // key's prefix. It also expires, so a killed program leaves nothing behind.
 
 /// A temporary key consists of the final key, this marker and a random number.
-const MARK: &str = ":store-loading-";
+const STAGING_MARKER: &str = ":store-loading-";
 const DIGITS: usize = 16;
 
 /// The TTL of a temporary key, which limits the time between two parts.
-const LIFETIME: Duration = Duration::from_secs(5 * 60);
+const STAGING_TTL: Duration = Duration::from_secs(5 * 60);
 
 /// The reason reported when the staged parts of an item have disappeared.
 const VANISHED: &str =
@@ -177,7 +185,9 @@ const VANISHED: &str =
 
 /// Returns whether `key` is the temporary key of an unfinished item.
 pub(super) fn is_staging(key: &[u8]) -> bool {
-    let number = key.split_last_chunk::<DIGITS>().filter(|(key, _)| key.ends_with(MARK.as_bytes()));
+    let number = key
+        .split_last_chunk::<DIGITS>()
+        .filter(|(key, _)| key.ends_with(STAGING_MARKER.as_bytes()));
     number.is_some_and(|(_, digits)| digits.iter().all(u8::is_ascii_hexdigit))
 }
 
@@ -193,8 +203,8 @@ pub(super) struct Staging {
 }
 
 impl Staging {
-    pub(super) fn new(item: &Extended) -> Self {
-        let suffix = format!("{MARK}{:0DIGITS$x}", rand::random::<u64>()).into_bytes();
+    pub(super) fn new(item: &ExtendedItem) -> Self {
+        let suffix = format!("{STAGING_MARKER}{:0DIGITS$x}", rand::random::<u64>()).into_bytes();
         let kept = item.key.len().min(MAX_PREFIX_BYTES - suffix.len());
         Staging {
             db: item.db,
@@ -208,7 +218,7 @@ impl Staging {
     pub(super) async fn add(
         &mut self,
         store: &Cluster,
-        part: &Extended,
+        part: &ExtendedItem,
     ) -> Result<(), TransactionError> {
         let key = &self.key;
         let operations = match &part.contents {
@@ -221,13 +231,17 @@ impl Staging {
                         None,
                     ));
                 }
-                Extended { contents, flags: part.flags, ..Extended::new(self.db, key.clone()) }
-                    .put()
+                ExtendedItem {
+                    contents,
+                    flags: part.flags,
+                    ..ExtendedItem::new(self.db, key.clone())
+                }
+                .put()
             }
             Contents::String(bytes) => vec![Op::command([b"append", &key[..], bytes])],
             Contents::Collection(item_type, elements) => element::add(key, *item_type, elements),
         };
-        let renew = Op::touch(key, Expiry::In(LIFETIME));
+        let renew = Op::touch(key, Expiry::In(STAGING_TTL));
         self.run(store, Transaction::in_database(self.db).then(operations).then([renew])).await?;
         self.has_begun = true;
         Ok(())
@@ -238,7 +252,7 @@ impl Staging {
     pub(super) async fn finish(
         &mut self,
         store: &Cluster,
-        last: &Extended,
+        last: &ExtendedItem,
         conditions: Transaction,
         then: Option<Op>,
     ) -> Result<Done, TransactionError> {

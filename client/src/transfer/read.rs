@@ -10,7 +10,7 @@ use model::limits::MAX_ITEM_BYTES;
 use tokio::sync::{Mutex, mpsc};
 use tokio::task::JoinSet;
 
-use super::batch::{Batch, Batches, LANES, WAITING};
+use super::batch::{Batch, Batches, CHANNEL_CAPACITY, LANES};
 use super::fetch::fetch;
 use super::listing::Listing;
 use super::parts::is_staging;
@@ -36,7 +36,7 @@ pub enum Which {
 
 /// How to handle items that a meta command cannot carry.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum OddKeys {
+enum UnsupportedItems {
     Refuse,
     /// Skip them, because they are read with transactions instead.
     Skip,
@@ -59,7 +59,7 @@ pub async fn count(cluster: &Cluster) -> Result<Option<u64>, Error> {
 /// Fails if the store cannot be reached or does not support listing its keys. Items sent before the
 /// error are valid.
 pub async fn read(from: &Cluster, which: Which, out: Batches) -> Result<Written, Error> {
-    Ok(read_plain(from, which, OddKeys::Refuse, out).await?.0)
+    Ok(read_plain(from, which, UnsupportedItems::Refuse, out).await?.0)
 }
 
 /// Like [`read()`], but reads the items of all types and databases whose keys begin with `prefix`.
@@ -70,9 +70,9 @@ pub(crate) async fn read_records(
 ) -> Result<Written, Error> {
     let which = Which::Listed { prefix: prefix.to_vec() };
     if !has_transactions(from).await? {
-        return Ok(read_plain(from, which, OddKeys::Refuse, out).await?.0);
+        return Ok(read_plain(from, which, UnsupportedItems::Refuse, out).await?.0);
     }
-    let (_, large) = read_plain(from, which, OddKeys::Skip, out.clone()).await?;
+    let (_, large) = read_plain(from, which, UnsupportedItems::Skip, out.clone()).await?;
     read_extended(from, prefix, large, out).await
 }
 
@@ -83,10 +83,10 @@ pub(crate) async fn read_records(
 async fn read_plain<T: From<Entry> + Send + 'static>(
     from: &Cluster,
     which: Which,
-    odd_keys: OddKeys,
+    odd_keys: UnsupportedItems,
     out: mpsc::Sender<Vec<T>>,
 ) -> Result<(Written, Vec<Vec<u8>>), Error> {
-    let (keys, batches) = mpsc::channel::<Vec<Listed>>(WAITING);
+    let (keys, batches) = mpsc::channel::<Vec<Listed>>(CHANNEL_CAPACITY);
     let batches = Arc::new(Mutex::new(batches));
     let mut tasks = JoinSet::new();
 
@@ -101,7 +101,7 @@ async fn read_plain<T: From<Entry> + Send + 'static>(
             let mut large = Vec::new();
             loop {
                 let Some(mut keys) = batches.lock().await.recv().await else { break };
-                if odd_keys == OddKeys::Skip {
+                if odd_keys == UnsupportedItems::Skip {
                     keys.retain(|it| !is_staging(&it.key));
                     large.extend(
                         keys.extract_if(.., |it| it.bytes > MAX_ITEM_BYTES).map(|it| it.key),

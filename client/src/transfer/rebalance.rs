@@ -12,14 +12,14 @@ use client_core::api::transaction::{Condition, Done, Op, Output, Transaction, Tr
 use client_core::error::Error;
 
 use super::digest::CLOCK_SKEW_MS;
-use super::evictions::Copied;
-use super::listing::{Keys, Known};
-use super::pages::{FoundItem, Items, KEEPS_CHANGING, ask_token, token_in};
+use super::evictions::EvictionTracker;
+use super::listing::{FingerprintSet, KeyScan};
+use super::pages::{FoundItem, ItemReader, KEEPS_CHANGING, token_in, token_request};
 use super::parts::Staging;
 use super::progress::Progress;
 use super::record::expiry_at;
-use super::scan::keys_at_once;
-use super::whole::{Purpose, Whole};
+use super::scan::next_batch_size;
+use super::whole::{CompleteItem, Purpose};
 
 impl Plan {
     /// Moves each item to the cluster whose index `owner` returns for its key.
@@ -33,7 +33,7 @@ impl Plan {
         let mut report = Report { items: self.check().await?, ..Report::default() };
         let mut copied = Vec::new();
         for (at, (_, cluster)) in self.clusters.iter().enumerate() {
-            copied.push(Copied::watch(cluster).await.map_err(self.blame(at))?);
+            copied.push(EvictionTracker::watch(cluster).await.map_err(self.cluster_error(at))?);
         }
         let progress = Progress::new("rebalance", None);
         let moved = self.move_all(&owner, &copied, &progress, &mut report).await;
@@ -43,7 +43,8 @@ impl Plan {
             return Ok(report);
         }
         for (at, copied) in copied.into_iter().enumerate() {
-            report.evicted += copied.evicted(&self.clusters[at].1).await.map_err(self.blame(at))?;
+            report.evicted +=
+                copied.evicted(&self.clusters[at].1).await.map_err(self.cluster_error(at))?;
         }
         // Scan again, because a proxy with the old configuration may have written keys that the
         // first scan had already passed.
@@ -66,9 +67,10 @@ impl Plan {
             for db in &self.databases {
                 let size = Transaction::in_database(*db).then([Op::command(["dbsize"])]);
                 let done = cluster.transact(&size).await.map_err(Error::from);
-                items += done.map_err(self.blame(at))?.results[0].number().unwrap_or(0) as u64;
+                items +=
+                    done.map_err(self.cluster_error(at))?.results[0].number().unwrap_or(0) as u64;
             }
-            let stats = cluster.stats("").await.map_err(self.blame(at))?;
+            let stats = cluster.stats("").await.map_err(self.cluster_error(at))?;
             let id = stats.into_iter().find(|(stat, _)| stat == "lb.cluster" || stat == "cluster");
             let (_, id) = id.ok_or_else(|| RebalanceError::NoCluster(name.clone()))?;
             if let Some(twin) = ids.iter().position(|other| *other == id) {
@@ -83,12 +85,12 @@ impl Plan {
     async fn move_all(
         &self,
         owner: &impl Fn(&[u8]) -> usize,
-        copied: &[Copied],
+        copied: &[EvictionTracker],
         progress: &Progress,
         report: &mut Report,
     ) -> Result<(), RebalanceError> {
         for mut scan in self.scans() {
-            let mover = |(to, copied)| Mover::new(self, scan.db, (scan.at, to), copied);
+            let mover = |(to, copied)| Mover::new(self, scan.db, (scan.cluster_index, to), copied);
             let mut movers: Vec<_> = copied.iter().enumerate().map(mover).collect();
             while let Some(keys) = scan.next(self, owner).await? {
                 let mut by_owner = vec![Vec::new(); movers.len()];
@@ -104,10 +106,10 @@ impl Plan {
     }
 
     fn scans(&self) -> impl Iterator<Item = Scan<'_>> {
-        (0..self.clusters.len()).flat_map(move |at| {
+        (0..self.clusters.len()).flat_map(move |cluster_index| {
             self.databases.iter().map(move |&db| {
-                let keys = Keys::new(&self.clusters[at].1, db);
-                Scan { at, db, keys, known: Known::default() }
+                let keys = KeyScan::new(&self.clusters[cluster_index].1, db);
+                Scan { cluster_index, db, keys, known: FingerprintSet::default() }
             })
         })
     }
@@ -115,10 +117,10 @@ impl Plan {
 
 /// Lists the misplaced keys in one database of one cluster, returning each key once.
 struct Scan<'a> {
-    at: usize,
+    cluster_index: usize,
     db: u8,
-    keys: Keys<'a>,
-    known: Known,
+    keys: KeyScan<'a>,
+    known: FingerprintSet,
 }
 
 impl Scan<'_> {
@@ -127,9 +129,9 @@ impl Scan<'_> {
         plan: &Plan,
         owner: &impl Fn(&[u8]) -> usize,
     ) -> Result<Option<Vec<Vec<u8>>>, RebalanceError> {
-        let page = self.keys.next().await.map_err(plan.blame(self.at))?;
+        let page = self.keys.next().await.map_err(plan.cluster_error(self.cluster_index))?;
         let Some(mut keys) = page else { return Ok(None) };
-        keys.retain(|key| owner(key) != self.at && self.known.insert(key));
+        keys.retain(|key| owner(key) != self.cluster_index && self.known.insert(key));
         Ok(Some(keys))
     }
 }
@@ -211,7 +213,7 @@ pub enum RebalanceError {
 }
 
 impl Report {
-    fn note(&mut self, db: u8, key: &[u8], why: &str) {
+    fn add_problem(&mut self, db: u8, key: &[u8], why: &str) {
         if self.problems.len() < PROBLEMS_SHOWN {
             self.problems.push(format!("`{}` in database {db}: {why}", key.escape_ascii()));
         }
@@ -220,7 +222,7 @@ impl Report {
 
 impl Plan {
     /// Returns a function that attributes an error to the cluster at index `at`.
-    fn blame(&self, at: usize) -> impl Fn(Error) -> RebalanceError {
+    fn cluster_error(&self, at: usize) -> impl Fn(Error) -> RebalanceError {
         move |error| RebalanceError::Cluster { name: self.clusters[at].0.clone(), error }
     }
 }
@@ -247,14 +249,14 @@ const ATTEMPTS: usize = 8;
 type Failed = (usize, TransactionError);
 
 /// An item with its cas token.
-type Found = (Box<Whole>, u64);
+type Found = (Box<CompleteItem>, u64);
 
 /// An item whose original is to be deleted.
 struct Moving {
-    original: Box<Whole>,
+    original: Box<CompleteItem>,
     token: u64,
     /// The cas token of the owner's item, if it has one.
-    owned: Option<u64>,
+    owner_token: Option<u64>,
     step: Step,
 }
 
@@ -286,16 +288,21 @@ struct Mover<'a> {
     db: u8,
     from: usize,
     to: usize,
-    copied: &'a Copied,
+    copied: &'a EvictionTracker,
     /// The cas tokens of the copies whose originals have not been deleted yet.
     copies: HashMap<Vec<u8>, u64>,
     /// The number of keys in the next batch, which adapts to the size of the items.
-    keys_at_once: usize,
+    batch_size: usize,
 }
 
 impl<'a> Mover<'a> {
-    fn new(plan: &'a Plan, db: u8, (from, to): (usize, usize), copied: &'a Copied) -> Self {
-        Mover { plan, db, from, to, copied, copies: HashMap::new(), keys_at_once: 1 }
+    fn new(
+        plan: &'a Plan,
+        db: u8,
+        (from, to): (usize, usize),
+        copied: &'a EvictionTracker,
+    ) -> Self {
+        Mover { plan, db, from, to, copied, copies: HashMap::new(), batch_size: 1 }
     }
 
     async fn move_keys(
@@ -304,7 +311,7 @@ impl<'a> Mover<'a> {
         report: &mut Report,
     ) -> Result<(), RebalanceError> {
         while !keys.is_empty() {
-            let (batch, rest) = keys.split_at(keys.len().min(self.keys_at_once));
+            let (batch, rest) = keys.split_at(keys.len().min(self.batch_size));
             self.move_batch(batch, report).await?;
             self.copies.clear();
             keys = rest;
@@ -324,8 +331,8 @@ impl<'a> Mover<'a> {
         while let Some((part, attempts)) = parts.pop() {
             let reason = match self.attempt(part, report).await {
                 Ok(true) => continue,
-                Err((at, error)) if ends_run(&error, part.len()) => {
-                    return Err(self.plan.blame(at)(error.into()));
+                Err((at, error)) if is_fatal(&error, part.len()) => {
+                    return Err(self.plan.cluster_error(at)(error.into()));
                 }
                 Ok(false) | Err(_) if part.len() > 1 => {
                     let (first, second) = part.split_at(part.len() / 2);
@@ -340,7 +347,7 @@ impl<'a> Mover<'a> {
                 Err((at, error)) => format!("cluster {}: {error}", self.name(at)),
             };
             report.failed += 1;
-            report.note(self.db, &part[0], &reason);
+            report.add_problem(self.db, &part[0], &reason);
         }
         Ok(())
     }
@@ -352,23 +359,23 @@ impl<'a> Mover<'a> {
         let Some(originals) = self.read(self.from, keys).await? else { return Ok(false) };
         let Some(owned) = self.read(self.to, keys).await? else { return Ok(false) };
         let bytes = originals.iter().flatten().map(|(whole, _)| whole.bytes).sum();
-        self.keys_at_once = keys_at_once(self.keys_at_once, keys.len(), bytes);
+        self.batch_size = next_batch_size(self.batch_size, keys.len(), bytes);
 
         // Decide what to do with each key, and collect the originals that will be deleted.
         let mut steps = Vec::new();
         let mut moving = Vec::new();
         for ((key, original), owned) in keys.iter().zip(originals).zip(owned) {
-            let step = self.step(key, original.as_ref(), owned.as_ref());
+            let step = self.choose_step(key, original.as_ref(), owned.as_ref());
             steps.push(step);
             if let Some((original, token)) = original.filter(|_| step != Step::Conflict) {
-                moving.push(Moving { original, token, owned: owned.map(|it| it.1), step });
+                moving.push(Moving { original, token, owner_token: owned.map(|it| it.1), step });
             }
         }
         let has_work = !self.plan.is_dry_run && !moving.is_empty();
         if has_work && !(self.copy(&mut moving).await? && self.delete(&moving).await?) {
             return Ok(false);
         }
-        keys.iter().zip(steps).for_each(|(key, step)| self.count(key, step, report));
+        keys.iter().zip(steps).for_each(|(key, step)| self.record_step(key, step, report));
         Ok(true)
     }
 
@@ -381,7 +388,7 @@ impl<'a> Mover<'a> {
     ) -> Result<Option<Vec<Option<Found>>>, Failed> {
         let is_copied = at == self.from && !self.plan.is_dry_run;
         let purpose = if is_copied { Purpose::Copy } else { Purpose::Measure };
-        let items = Items { store: &self.plan.clusters[at].1, db: self.db, purpose };
+        let items = ItemReader { store: &self.plan.clusters[at].1, db: self.db, purpose };
         let mut all = items.read_small(keys).await.map_err(|error| (at, error))?;
         if let [key] = keys {
             all = vec![items.finish(key, all.remove(0)).await.map_err(|error| (at, error))?];
@@ -398,9 +405,9 @@ impl<'a> Mover<'a> {
     /// Performs step 2, storing the copies. Returns whether its conditions were met.
     async fn copy(&mut self, moving: &mut [Moving]) -> Result<bool, Failed> {
         // Require every key at the owner to be as it was read, even if nothing is copied to it.
-        let conditions = moving.iter().map(|Moving { original, owned, .. }| {
+        let conditions = moving.iter().map(|Moving { original, owner_token, .. }| {
             let key = &original.last.key;
-            owned.map_or(Condition::missing(key), |token| Condition::token(key, token))
+            owner_token.map_or(Condition::missing(key), |token| Condition::token(key, token))
         });
         let mut copy = self.begin().when(conditions);
         let wanted = moving.iter_mut().filter(|it| matches!(it.step, Step::Move | Step::Replace));
@@ -413,10 +420,10 @@ impl<'a> Mover<'a> {
         // For each item, the index of the result that contains its token.
         let mut count = 0;
         let mut tokens_at = Vec::new();
-        for Whole { last: item, .. } in &wanted {
+        for CompleteItem { last: item, .. } in &wanted {
             let mut operations = item.put();
             if operations.len() > 1 {
-                operations.push(ask_token(item));
+                operations.push(token_request(item));
             }
             count += operations.len();
             tokens_at.push(count - 1);
@@ -424,7 +431,7 @@ impl<'a> Mover<'a> {
         }
         let copied = self.send(self.to, &copy).await?;
         for (whole, at) in wanted.into_iter().zip(tokens_at) {
-            self.note_copy(whole, copied.results.get(at));
+            self.record_copy(whole, copied.results.get(at));
         }
         Ok(copied.is_met)
     }
@@ -434,22 +441,23 @@ impl<'a> Mover<'a> {
     async fn copy_large(
         &mut self,
         copy: Transaction,
-        large: &mut Whole,
+        large: &mut CompleteItem,
     ) -> Result<bool, TransactionError> {
         let store = &self.plan.clusters[self.to].1;
         let mut staging = Staging::new(&large.last);
-        while let Some(part) = large.next_earlier()? {
+        while let Some(part) = large.next_spooled_part()? {
             staging.add(store, &part).await?;
         }
-        let done = staging.finish(store, &large.last, copy, Some(ask_token(&large.last))).await?;
-        self.note_copy(large, done.results.last().filter(|_| done.is_met));
+        let done =
+            staging.finish(store, &large.last, copy, Some(token_request(&large.last))).await?;
+        self.record_copy(large, done.results.last().filter(|_| done.is_met));
         Ok(done.is_met)
     }
 
-    fn note_copy(&mut self, whole: &Whole, result: Option<&Output>) {
+    fn record_copy(&mut self, whole: &CompleteItem, result: Option<&Output>) {
         if let Some(token) = result.cloned().and_then(token_in) {
             self.copies.insert(whole.last.key.clone(), token);
-            self.copied.note_extended(&whole.last);
+            self.copied.record_extended(&whole.last);
         }
     }
 
@@ -469,7 +477,7 @@ impl<'a> Mover<'a> {
             let item = &moved.original.last;
             let last_ms = results[0].number().and_then(|ms| u64::try_from(ms).ok());
             let has_changed = last_ms != item.expires_ms && moved.step != Step::Discard;
-            let token = self.copies.get(&item.key).copied().or(moved.owned);
+            let token = self.copies.get(&item.key).copied().or(moved.owner_token);
             if let Some(token) = token.filter(|_| has_changed) {
                 let touch = Op::touch(&item.key, expiry_at(last_ms));
                 let touch = self.begin().when([Condition::token(&item.key, token)]).then([touch]);
@@ -480,7 +488,7 @@ impl<'a> Mover<'a> {
     }
 
     /// Decides what to do with a key, given the misplaced original and the owner's item.
-    fn step(&self, key: &[u8], original: Option<&Found>, owned: Option<&Found>) -> Step {
+    fn choose_step(&self, key: &[u8], original: Option<&Found>, owned: Option<&Found>) -> Step {
         let is_copy = |owned: &Found| self.copies.get(key) == Some(&owned.1);
         let is_not_expiring =
             |it: &Found| it.0.last.end_ms().is_none_or(|at| at > unix_ms() + CLOCK_SKEW_MS);
@@ -498,7 +506,7 @@ impl<'a> Mover<'a> {
         }
     }
 
-    fn count(&self, key: &[u8], step: Step, report: &mut Report) {
+    fn record_step(&self, key: &[u8], step: Step, report: &mut Report) {
         let from = self.name(self.from);
         let to = self.name(self.to);
         match step {
@@ -510,7 +518,7 @@ impl<'a> Mover<'a> {
             Step::Discard => report.resolved += 1,
             Step::Conflict => {
                 report.conflicts += 1;
-                report.note(
+                report.add_problem(
                     self.db,
                     key,
                     &format!("{from} and its owner {to} have different values"),
@@ -520,7 +528,7 @@ impl<'a> Mover<'a> {
                 report.failed += 1;
                 let why =
                     format!("it was deleted in {from} during the move; its copy in {to} stays");
-                report.note(self.db, key, &why);
+                report.add_problem(self.db, key, &why);
             }
         }
     }
@@ -538,13 +546,13 @@ impl<'a> Mover<'a> {
     }
 }
 
-fn are_equal(one: &Whole, other: &Whole) -> bool {
+fn are_equal(one: &CompleteItem, other: &CompleteItem) -> bool {
     (one.last.flags, one.last.expires_ms) == (other.last.flags, other.last.expires_ms)
         && one.digest.equals_at(&other.digest, unix_ms())
 }
 
 /// Returns whether the error should end the run, because other keys would fail in the same way.
-fn ends_run(error: &TransactionError, keys: usize) -> bool {
+fn is_fatal(error: &TransactionError, keys: usize) -> bool {
     match error {
         TransactionError::Store(error) => !error.is_refusal(),
         TransactionError::OutOfMemory => keys == 1,
@@ -598,7 +606,7 @@ mod tests {
         let clusters = fakes.iter().map(|(name, fake)| (name.to_string(), cluster(fake))).collect();
         let plan = Plan { clusters, ..Plan::default() };
         let mut report = Report::default();
-        let copied = Copied::default();
+        let copied = EvictionTracker::default();
         Mover::new(&plan, 0, (0, 1), &copied)
             .move_keys(&[b"k".to_vec()], &mut report)
             .await

@@ -19,7 +19,7 @@ use model::operation::ItemType;
 use super::element::{self, DumpedElement};
 
 /// The maximum number of keys in one transaction. This many keys of the maximum length fit in one.
-pub(super) const MOST_KEYS: usize = 512;
+pub(super) const MAX_TRANSACTION_KEYS: usize = 512;
 
 /// An item, classified by how it is read and written.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -27,12 +27,12 @@ pub(crate) enum Record {
     /// An item accessed with meta commands, which memcached also supports.
     Plain(Entry),
     /// An item accessed with transactions.
-    Extended(Extended),
+    Extended(ExtendedItem),
 }
 
 /// An item that may be a collection, belong to any database, and have any key.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) struct Extended {
+pub(crate) struct ExtendedItem {
     pub(crate) db: u8,
     pub(crate) key: Vec<u8>,
     pub(crate) contents: Contents,
@@ -73,12 +73,12 @@ impl From<Entry> for Record {
     }
 }
 
-impl From<Entry> for Extended {
+impl From<Entry> for ExtendedItem {
     fn from(Entry { key, value, flags, expires, line }: Entry) -> Self {
         // Convert to the last millisecond in which the item exists.
         let expires_ms = expires.map(|at| at.saturating_mul(1000).saturating_sub(1));
         let contents = Contents::String(value);
-        Extended { contents, flags, expires_ms, line, ..Extended::new(0, key) }
+        ExtendedItem { contents, flags, expires_ms, line, ..ExtendedItem::new(0, key) }
     }
 }
 
@@ -106,16 +106,16 @@ impl Record {
 
     /// Returns whether this record is the last or only part of its item.
     pub(crate) fn ends_item(&self) -> bool {
-        let Record::Extended(Extended { part: Some(part), .. }) = self else { return true };
+        let Record::Extended(ExtendedItem { part: Some(part), .. }) = self else { return true };
         part.number == part.parts
     }
 }
 
-impl Extended {
+impl ExtendedItem {
     /// Creates an empty string with no flags and no expiry.
     pub(super) fn new(db: u8, key: Vec<u8>) -> Self {
         let contents = Contents::String(Vec::new());
-        Extended { db, key, contents, part: None, flags: 0, expires_ms: None, line: 0 }
+        ExtendedItem { db, key, contents, part: None, flags: 0, expires_ms: None, line: 0 }
     }
 
     /// Returns the approximate size of the contents.
@@ -161,7 +161,7 @@ impl Extended {
                 for text in fields.iter().flat_map(DumpedElement::texts) {
                     model::collections::packing::put_bytes(text, &mut packed);
                 }
-                let expiries = fields.iter().filter_map(|field| field.own_command(key));
+                let expiries = fields.iter().filter_map(|field| field.separate_command(key));
                 [put(ItemType::Hash, &packed)].into_iter().chain(expiries).collect()
             }
             Contents::Collection(item_type, elements) => {
@@ -184,7 +184,7 @@ pub(super) fn expiry_at(unix_ms: Option<u64>) -> Expiry {
 /// `keep` is set and any of the keys already exists, none is stored.
 pub(super) async fn put_all(
     store: &Cluster,
-    items: &[Extended],
+    items: &[ExtendedItem],
     keep: bool,
 ) -> Result<bool, TransactionError> {
     let conditions = items.iter().filter(|_| keep).map(|item| Condition::missing(&item.key));
@@ -196,13 +196,17 @@ pub(super) async fn put_all(
 
 /// Returns the operations that store items with distinct keys. Strings without flags or expiry
 /// share one `MSET`. That is faster, because the leader does not have to look up their keys.
-fn put_each(items: &[Extended]) -> Vec<Op> {
+fn put_each(items: &[ExtendedItem]) -> Vec<Op> {
     let mut bare = vec![&b"mset"[..]];
     let mut operations = Vec::new();
     for item in items {
         match item {
-            Extended {
-                key, contents: Contents::String(value), flags: 0, expires_ms: None, ..
+            ExtendedItem {
+                key,
+                contents: Contents::String(value),
+                flags: 0,
+                expires_ms: None,
+                ..
             } => {
                 bare.extend([&key[..], value]);
             }
@@ -214,9 +218,9 @@ fn put_each(items: &[Extended]) -> Vec<Op> {
 }
 
 /// Returns whether each of these keys exists in its database.
-pub(super) async fn exist(store: &Cluster, keys: &[(u8, &[u8])]) -> Result<Vec<bool>, Error> {
+pub(super) async fn keys_exist(store: &Cluster, keys: &[(u8, &[u8])]) -> Result<Vec<bool>, Error> {
     let mut found = Vec::with_capacity(keys.len());
-    for keys in keys.chunks(MOST_KEYS) {
+    for keys in keys.chunks(MAX_TRANSACTION_KEYS) {
         let exists = |(db, key): &(u8, &[u8])| [select(*db), Op::command([b"exists", *key])];
         let done = store.transact(&Transaction::new().then(keys.iter().flat_map(exists))).await?;
         found.extend(done.results.chunks(2).map(|pair| pair[1].number() == Some(1)));

@@ -7,10 +7,10 @@ use client_core::error::Error;
 use model::operation::ItemType;
 use tokio::sync::mpsc;
 
-use super::listing::{Keys, Known, databases_in_use};
-use super::pages::{FoundItem, Items, KEEPS_CHANGING};
-use super::record::{MOST_KEYS, Record};
-use super::whole::{Outlet, Purpose, send_parts};
+use super::listing::{FingerprintSet, KeyScan, databases_in_use};
+use super::pages::{FoundItem, ItemReader, KEEPS_CHANGING};
+use super::record::{MAX_TRANSACTION_KEYS, Record};
+use super::whole::{ItemSender, Purpose, send_parts};
 use super::written::Written;
 
 /// The target size of a reply that carries items. It is small enough to arrive within one attempt,
@@ -19,12 +19,12 @@ const REPLY_BYTES: usize = 512 * 1024;
 
 /// Reads one database.
 struct Scanner<'a> {
-    items: Items<'a>,
-    out: &'a mut Outlet,
-    known: Known,
+    items: ItemReader<'a>,
+    out: &'a mut ItemSender,
+    known: FingerprintSet,
     /// The number of items to read in the next transaction. It adapts, because the items' sizes are
     /// not known in advance.
-    keys_at_once: usize,
+    batch_size: usize,
     unread: &'a mut Written,
 }
 
@@ -40,14 +40,14 @@ pub(super) async fn read_extended(
     mut large: Vec<Vec<u8>>,
     records: mpsc::Sender<Vec<Record>>,
 ) -> Result<Written, Error> {
-    let (mut out, wholes) = Outlet::new(Purpose::Copy);
+    let (mut out, wholes) = ItemSender::new(Purpose::Copy);
     let reading = async move {
         let mut unread = Written::default();
         for db in databases_in_use(store).await? {
-            let items = Items { store, db, purpose: out.purpose };
-            let known = Known::default();
+            let items = ItemReader { store, db, purpose: out.purpose };
+            let known = FingerprintSet::default();
             let mut scanner =
-                Scanner { items, out: &mut out, known, keys_at_once: 1, unread: &mut unread };
+                Scanner { items, out: &mut out, known, batch_size: 1, unread: &mut unread };
             if db > 0 {
                 scanner.scan(prefix, None).await?;
                 continue;
@@ -73,7 +73,7 @@ impl Scanner<'_> {
     /// command cannot carry are included.
     async fn scan(&mut self, prefix: &[u8], item_type: Option<ItemType>) -> Result<(), Error> {
         let only_long_keys = item_type == Some(ItemType::String);
-        let mut key_scan = Keys::new(self.items.store, self.items.db);
+        let mut key_scan = KeyScan::new(self.items.store, self.items.db);
         key_scan.pattern = pattern(prefix, if only_long_keys { ENCODED_KEY_BYTES + 1 } else { 0 });
         key_scan.item_type = item_type;
         while self.out.is_open()
@@ -90,13 +90,13 @@ impl Scanner<'_> {
         keys.retain(|key| self.known.insert(key));
         let mut rest = &keys[..];
         while !rest.is_empty() && self.out.is_open() {
-            let keys = &rest[..rest.len().min(self.keys_at_once)];
+            let keys = &rest[..rest.len().min(self.batch_size)];
             match self.items.read_small(keys).await.map_err(Error::from) {
                 Ok(all) => self.send(keys, all).await?,
                 // The reply may have been too large for the server or the network, so retry with a
                 // single key.
                 Err(_) if keys.len() > 1 => {
-                    self.keys_at_once = 1;
+                    self.batch_size = 1;
                     continue;
                 }
                 Err(error) if error.is_refusal() => self.unread.refuse_key(&keys[0], 0, error),
@@ -126,7 +126,7 @@ impl Scanner<'_> {
                 Err(error) => return Err(error),
             }
         }
-        self.keys_at_once = keys_at_once(self.keys_at_once, keys.len(), bytes);
+        self.batch_size = next_batch_size(self.batch_size, keys.len(), bytes);
         self.out.flush().await;
         Ok(())
     }
@@ -135,8 +135,8 @@ impl Scanner<'_> {
 /// Returns how many items to read in the next request. The last request was allowed `before` items,
 /// and it read `keys` items with a total size of `bytes`. The result aims at a reply of
 /// `REPLY_BYTES`, but is at most twice `before`.
-pub(super) fn keys_at_once(before: usize, keys: usize, bytes: usize) -> usize {
-    (keys * REPLY_BYTES / bytes.max(1)).clamp(1, MOST_KEYS.min(2 * before))
+pub(super) fn next_batch_size(before: usize, keys: usize, bytes: usize) -> usize {
+    (keys * REPLY_BYTES / bytes.max(1)).clamp(1, MAX_TRANSACTION_KEYS.min(2 * before))
 }
 
 /// Returns a `SCAN` pattern for keys that begin with `prefix` and are at least `min_bytes` long.

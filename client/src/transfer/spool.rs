@@ -9,7 +9,7 @@ use std::io::{self, BufRead, BufReader, Cursor, Read, Seek, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
-use base::os::usage::free_bytes;
+use base::os::usage::free_disk_bytes;
 use client_core::connection::protocol::Listed;
 use client_core::error::Error;
 
@@ -20,7 +20,7 @@ pub(super) const MEMORY_BYTES: usize = 1024 * 1024;
 /// its item's expiry time and the key's length.
 #[derive(Debug)]
 pub(super) struct Spool {
-    folder: PathBuf,
+    dir: PathBuf,
     file: Option<File>,
     /// The data that follows the contents of the file.
     buffer: Vec<u8>,
@@ -29,7 +29,7 @@ pub(super) struct Spool {
 impl Spool {
     /// Creates an empty spool that uses the system's temporary directory.
     pub(super) fn new() -> Self {
-        Spool { folder: std::env::temp_dir(), file: None, buffer: Vec::new() }
+        Spool { dir: std::env::temp_dir(), file: None, buffer: Vec::new() }
     }
 
     /// Appends a key. An error's message tells the user how to fix the problem.
@@ -47,13 +47,13 @@ impl Spool {
         if self.buffer.len() < MEMORY_BYTES {
             return Ok(());
         }
-        self.write_out().map_err(|error| cannot_write(&self.folder, &error))
+        self.write_out().map_err(|error| temp_file_error(&self.dir, &error))
     }
 
     fn write_out(&mut self) -> io::Result<()> {
         let file = match &mut self.file {
             Some(file) => file,
-            None => self.file.insert(nameless_file(&self.folder)?),
+            None => self.file.insert(create_unlinked_file(&self.dir)?),
         };
         file.write_all(&self.buffer)?;
         self.buffer.clear();
@@ -61,9 +61,9 @@ impl Spool {
     }
 
     /// Returns a reader that yields the entries in the order in which they were added.
-    pub(super) fn read(self) -> io::Result<Spooled> {
+    pub(super) fn read(self) -> io::Result<SpoolReader> {
         let rest = Cursor::new(self.buffer);
-        Ok(Spooled(match self.file {
+        Ok(SpoolReader(match self.file {
             Some(mut file) => {
                 file.rewind()?;
                 Box::new(BufReader::new(file).chain(rest))
@@ -74,7 +74,7 @@ impl Spool {
 }
 
 /// Creates an empty, unlinked file that disappears when its handle is closed.
-pub(super) fn nameless_file(dir: &Path) -> io::Result<File> {
+pub(super) fn create_unlinked_file(dir: &Path) -> io::Result<File> {
     let path = dir.join(format!("store-keys-{:016x}", rand::random::<u64>()));
     let file =
         OpenOptions::new().read(true).write(true).create_new(true).mode(0o600).open(&path)?;
@@ -82,10 +82,10 @@ pub(super) fn nameless_file(dir: &Path) -> io::Result<File> {
 }
 
 /// Fails unless the temporary directory is writable and has `bytes` of free space.
-pub(super) fn check_room(bytes: u64) -> io::Result<()> {
+pub(super) fn check_temp_space(bytes: u64) -> io::Result<()> {
     let dir = std::env::temp_dir();
-    let written = nameless_file(&dir).and_then(|mut file| file.write_all(b"\n"));
-    let fits = written.and_then(|()| match free_bytes(&dir).filter(|free| *free < bytes) {
+    let written = create_unlinked_file(&dir).and_then(|mut file| file.write_all(b"\n"));
+    let fits = written.and_then(|()| match free_disk_bytes(&dir).filter(|free| *free < bytes) {
         Some(free) => Err(io::Error::other(format!(
             "{} MiB are free, and up to {} MiB are needed",
             free >> 20,
@@ -93,11 +93,11 @@ pub(super) fn check_room(bytes: u64) -> io::Result<()> {
         ))),
         None => Ok(()),
     });
-    fits.map_err(|error| cannot_write(&dir, &error))
+    fits.map_err(|error| temp_file_error(&dir, &error))
 }
 
 /// Adds advice to an error from writing a temporary file.
-pub(super) fn cannot_write(dir: &Path, error: &io::Error) -> io::Error {
+pub(super) fn temp_file_error(dir: &Path, error: &io::Error) -> io::Error {
     io::Error::other(format!(
         "cannot write a temporary file in {}: {error}; set TMPDIR to a directory with \
              enough free space",
@@ -106,9 +106,9 @@ pub(super) fn cannot_write(dir: &Path, error: &io::Error) -> io::Error {
 }
 
 /// A reader over the remaining entries of a [`Spool`].
-pub(super) struct Spooled(Box<dyn BufRead + Send + Sync>);
+pub(super) struct SpoolReader(Box<dyn BufRead + Send + Sync>);
 
-impl Spooled {
+impl SpoolReader {
     pub(super) fn next(&mut self) -> io::Result<Option<Listed>> {
         if self.0.fill_buf()?.is_empty() {
             return Ok(None);
@@ -151,7 +151,7 @@ mod tests {
     #[test]
     fn many_keys_take_little_memory_and_leave_no_file() {
         let folder = tempfile::TempDir::new().unwrap();
-        let mut spool = Spool { folder: folder.path().to_owned(), ..Spool::new() };
+        let mut spool = Spool { dir: folder.path().to_owned(), ..Spool::new() };
         for n in 0..30_000 {
             spool.push(&listed(n)).unwrap();
             assert!(spool.buffer.len() < MEMORY_BYTES);
@@ -167,7 +167,7 @@ mod tests {
     #[test]
     fn missing_directory_fails_with_advice_only_beyond_memory_limit() {
         let folder = tempfile::TempDir::new().unwrap();
-        let mut spool = Spool { folder: folder.path().join("missing"), ..Spool::new() };
+        let mut spool = Spool { dir: folder.path().join("missing"), ..Spool::new() };
         let failed = (0..30_000).find_map(|n| Some((n, spool.push(&listed(n)).err()?)));
         let (n, error) = failed.unwrap();
         assert!(n > 5000 && error.to_string().contains("set TMPDIR"), "{n}: {error}");

@@ -25,7 +25,8 @@ pub(super) async fn has_transactions(store: &Cluster) -> Result<bool, Error> {
         Err(TransactionError::Unsupported) => {
             let stats = store.stats("").await?;
             let is_load_balancer = stats.iter().any(|(name, _)| name.starts_with("lb."));
-            match is_load_balancer && format_behind(store).await.is_none_or(|it| it >= TRANSACTIONS)
+            match is_load_balancer
+                && cluster_format_version(store).await.is_none_or(|it| it >= TRANSACTIONS)
             {
                 true => Err(Error::ClientError(OLD_LOAD_BALANCER.into())),
                 false => Ok(false),
@@ -37,7 +38,7 @@ pub(super) async fn has_transactions(store: &Cluster) -> Result<bool, Error> {
 
 /// Returns the format version of the cluster behind a load balancer, or `None` if no server can be
 /// asked.
-async fn format_behind(lb: &Cluster) -> Option<u32> {
+async fn cluster_format_version(lb: &Cluster) -> Option<u32> {
     let mut options = lb.options().clone();
     let servers = lb.open().await.ok()?.discover(Instant::now() + options.deadline).await.ok()?;
     options.access.unix_socket = None;

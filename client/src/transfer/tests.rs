@@ -109,9 +109,10 @@ async fn unencodable_key_is_refused_and_others_are_read() {
     assert_eq!(batches.recv().await, Some(vec![entry("a", "x", None)]));
     let these = Which::Keys(vec![vec![b' '; 187], b"a".to_vec()]);
     for which in [everything(), these] {
-        let written = mirror(&cluster(&old), &cluster(&new), which, &Copied::default(), |_| {})
-            .await
-            .unwrap();
+        let written =
+            mirror(&cluster(&old), &cluster(&new), which, &EvictionTracker::default(), |_| {})
+                .await
+                .unwrap();
         assert_eq!((written.stored, written.refused), (1, 1));
     }
 }
@@ -372,9 +373,15 @@ async fn invalidated_items_are_skipped_and_stay_invalidated() {
 
     let old = with_invalidated();
     let new = Fake::start(|_, _| reply("HD\r\n"));
-    mirror(&cluster(&old), &cluster(&new), these(&IN_EACH_STATE), &Copied::default(), |_| {})
-        .await
-        .unwrap();
+    mirror(
+        &cluster(&old),
+        &cluster(&new),
+        these(&IN_EACH_STATE),
+        &EvictionTracker::default(),
+        |_| {},
+    )
+    .await
+    .unwrap();
     assert_eq!(commands(&new, "ms"), ["ms valid 1 c F7 T0 E6"]);
     assert_eq!(commands(&new, "md").len(), 4, "an older value is deleted");
     assert_eq!(commands(&old, "md"), ["md invalid C7 I"]);
@@ -390,7 +397,9 @@ async fn a_refused_item_leaves_no_older_value() {
     });
     let which = these(&["full", "fits"]);
     let written =
-        mirror(&cluster(&old), &cluster(&new), which, &Copied::default(), |_| {}).await.unwrap();
+        mirror(&cluster(&old), &cluster(&new), which, &EvictionTracker::default(), |_| {})
+            .await
+            .unwrap();
     assert_eq!((written.stored, written.refused), (1, 1));
     assert_eq!(commands(&new, "md"), ["md full"]);
 }

@@ -18,8 +18,8 @@ use super::batch::Batch;
 use super::digest::Digest;
 use super::element::DumpedElement;
 use super::lines;
-use super::record::{Contents, Extended, Part, Record};
-use super::spool::{Spool, Spooled, spool_failed};
+use super::record::{Contents, ExtendedItem, Part, Record};
+use super::spool::{Spool, SpoolReader, spool_failed};
 
 /// A part of a collection is closed once it reaches this size.
 pub(crate) const PART_BYTES: usize = 256 * 1024;
@@ -37,7 +37,7 @@ pub(super) enum Purpose {
 }
 
 /// The contents of an item that have been read so far.
-pub(super) struct Gathered {
+pub(super) struct ItemBuilder {
     purpose: Purpose,
     /// The finished parts. They are kept only for [`Purpose::Copy`].
     earlier: Option<Spool>,
@@ -51,14 +51,14 @@ pub(super) struct Gathered {
     pub(super) digest: Digest,
 }
 
-impl Gathered {
+impl ItemBuilder {
     pub(super) fn new(item_type: ItemType, purpose: Purpose) -> Self {
         let last = match item_type {
             ItemType::String => Contents::String(Vec::new()),
             _ => Contents::Collection(item_type, Vec::new()),
         };
         let digest = Digest::default();
-        Gathered { purpose, earlier: None, parts: 1, last, last_bytes: 0, bytes: 0, digest }
+        ItemBuilder { purpose, earlier: None, parts: 1, last, last_bytes: 0, bytes: 0, digest }
     }
 
     /// Adds a page. Every page of a string must have exactly [`STRING_PART_BYTES`], except that the
@@ -68,7 +68,7 @@ impl Gathered {
             Contents::Collection(_, all) => all.into_iter().try_for_each(|it| self.push(it))?,
             Contents::String(bytes) if bytes.is_empty() && self.bytes > 0 => {}
             Contents::String(bytes) => {
-                self.make_room(bytes.len())?;
+                self.account_for_bytes(bytes.len())?;
                 self.digest.add_bytes(&bytes);
                 self.last = Contents::String(bytes);
             }
@@ -78,7 +78,7 @@ impl Gathered {
 
     /// Adds an element to a collection.
     pub(super) fn push(&mut self, element: DumpedElement) -> Result<(), Error> {
-        self.make_room(element.bytes())?;
+        self.account_for_bytes(element.bytes())?;
         if let Contents::Collection(item_type, elements) = &mut self.last {
             self.digest.add_element(*item_type, &element);
             elements.push(element);
@@ -87,7 +87,7 @@ impl Gathered {
     }
 
     /// Accounts for `bytes` more bytes, first starting a new part if the current one is full.
-    fn make_room(&mut self, bytes: usize) -> Result<(), Error> {
+    fn account_for_bytes(&mut self, bytes: usize) -> Result<(), Error> {
         if self.last_bytes >= PART_BYTES {
             let part = match &mut self.last {
                 Contents::String(bytes) => Contents::String(take(bytes)),
@@ -110,30 +110,30 @@ impl Gathered {
     }
 
     /// Combines the contents with the metadata in `head`. Returns `None` for an empty collection.
-    pub(super) fn finish(self, head: Extended) -> Result<Option<Whole>, Error> {
-        let Gathered { parts, digest, bytes, .. } = self;
+    pub(super) fn finish(self, head: ExtendedItem) -> Result<Option<CompleteItem>, Error> {
+        let ItemBuilder { parts, digest, bytes, .. } = self;
         let exists = bytes > 0 || self.last.item_type() == ItemType::String;
         let part = (parts > 1).then_some(Part { number: parts, parts });
-        let last = Extended { contents: self.last, part, ..head };
+        let last = ExtendedItem { contents: self.last, part, ..head };
         let earlier = self.earlier.map(Spool::read).transpose().map_err(spool_failed)?;
-        Ok(exists.then_some(Whole { last, digest, bytes, earlier, taken: 0 }))
+        Ok(exists.then_some(CompleteItem { last, digest, bytes, earlier, taken: 0 }))
     }
 }
 
 /// A complete item as it was at one point in time.
-pub(super) struct Whole {
+pub(super) struct CompleteItem {
     /// The item's last part, or the entire item if it has only one.
-    pub(super) last: Extended,
+    pub(super) last: ExtendedItem,
     pub(super) digest: Digest,
     pub(super) bytes: usize,
     /// The parts before the last one. `taken` counts how many have been read back.
-    earlier: Option<Spooled>,
+    earlier: Option<SpoolReader>,
     taken: u64,
 }
 
-impl Whole {
+impl CompleteItem {
     /// Returns the next of the parts that precede the last one.
-    pub(super) fn next_earlier(&mut self) -> Result<Option<Extended>, Error> {
+    pub(super) fn next_spooled_part(&mut self) -> Result<Option<ExtendedItem>, Error> {
         let Some(spooled) = &mut self.earlier else { return Ok(None) };
         let Some(packed) = spooled.next_bytes().map_err(spool_failed)? else { return Ok(None) };
         let contents = match self.last.contents.item_type() {
@@ -142,7 +142,7 @@ impl Whole {
         };
         self.taken += 1;
         let part = self.last.part.map(|last| Part { number: self.taken, ..last });
-        Ok(Some(Extended { key: self.last.key.clone(), contents, part, ..self.last }))
+        Ok(Some(ExtendedItem { key: self.last.key.clone(), contents, part, ..self.last }))
     }
 }
 
@@ -151,27 +151,27 @@ impl Whole {
 // Send errors are ignored, because a receiver that is gone has failed and reports the reason
 // itself.
 
-pub(super) type Wholes = mpsc::Receiver<Vec<Whole>>;
+pub(super) type ItemReceiver = mpsc::Receiver<Vec<CompleteItem>>;
 
 /// The sending half of the channel, which collects complete items into batches.
-pub(super) struct Outlet {
+pub(super) struct ItemSender {
     pub(super) purpose: Purpose,
-    batch: Batch<Whole>,
-    out: mpsc::Sender<Vec<Whole>>,
+    batch: Batch<CompleteItem>,
+    out: mpsc::Sender<Vec<CompleteItem>>,
 }
 
-impl Outlet {
-    pub(super) fn new(purpose: Purpose) -> (Outlet, Wholes) {
+impl ItemSender {
+    pub(super) fn new(purpose: Purpose) -> (ItemSender, ItemReceiver) {
         // Queue only one batch, because each may hold a large temporary file open.
         let (out, wholes) = mpsc::channel(1);
-        (Outlet { purpose, batch: Batch::new(), out }, wholes)
+        (ItemSender { purpose, batch: Batch::new(), out }, wholes)
     }
 
     pub(super) fn is_open(&self) -> bool {
         !self.out.is_closed()
     }
 
-    pub(super) async fn put(&mut self, item: Whole) {
+    pub(super) async fn put(&mut self, item: CompleteItem) {
         let bytes = item.last.key.len() + item.bytes;
         if let Some(full) = self.batch.push(item, bytes) {
             let _ = self.out.send(full).await;
@@ -186,14 +186,14 @@ impl Outlet {
 /// Converts items to records for a file or a store. `note` is called with the last part of each
 /// item.
 pub(super) async fn send_parts(
-    mut wholes: Wholes,
+    mut wholes: ItemReceiver,
     out: mpsc::Sender<Vec<Record>>,
-    mut note: impl FnMut(&Extended),
+    mut note: impl FnMut(&ExtendedItem),
 ) -> Result<(), Error> {
     while let Some(batch) = wholes.recv().await.filter(|_| !out.is_closed()) {
         let mut records = Vec::with_capacity(batch.len());
         for mut whole in batch {
-            while let Some(part) = whole.next_earlier()?.filter(|_| !out.is_closed()) {
+            while let Some(part) = whole.next_spooled_part()?.filter(|_| !out.is_closed()) {
                 records.push(Record::Extended(part));
                 let _ = out.send(std::mem::take(&mut records)).await;
             }

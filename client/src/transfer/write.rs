@@ -17,9 +17,9 @@ use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
 use super::batch::LANES;
-use super::evictions::Copied;
-use super::parts::Unfinished;
-use super::record::{Entry, Extended, MOST_KEYS, Record, exist, put_all};
+use super::evictions::EvictionTracker;
+use super::parts::MultipartWriter;
+use super::record::{Entry, ExtendedItem, MAX_TRANSACTION_KEYS, Record, keys_exist, put_all};
 use super::support::has_transactions;
 use super::written::Written;
 
@@ -37,7 +37,7 @@ pub async fn write(
     progress: impl Fn(u64) + Clone + Send + 'static,
 ) -> Result<Written, Error> {
     let existing = if keep { Existing::Keep } else { Existing::Replace };
-    write_all(to, batches, existing, &Copied::default(), progress).await
+    write_all(to, batches, existing, &EvictionTracker::default(), progress).await
 }
 
 /// Like [`write()`], but also returns how many of the items the store has evicted by the end
@@ -61,7 +61,7 @@ pub(crate) async fn write_records(
     keep: bool,
     progress: impl Fn(u64) + Clone + Send + 'static,
 ) -> Result<(Written, u64), Error> {
-    let copied = Copied::watch(to).await?;
+    let copied = EvictionTracker::watch(to).await?;
     let existing = match keep {
         false => Existing::Replace,
         true if has_transactions(to).await? => Existing::KeepAnyType,
@@ -76,7 +76,7 @@ async fn write_all(
     to: &Cluster,
     mut batches: mpsc::Receiver<Vec<impl Into<Record>>>,
     existing: Existing,
-    copied: &Copied,
+    copied: &EvictionTracker,
     progress: impl Fn(u64) + Clone + Send + 'static,
 ) -> Result<Written, Error> {
     let mut tasks = JoinSet::new();
@@ -89,14 +89,15 @@ async fn write_all(
         let progress = progress.clone();
         tasks.spawn(async move {
             let mut written = Written::default();
-            let mut unfinished = Unfinished::new(&cluster, existing != Existing::Replace, &copied);
+            let mut unfinished =
+                MultipartWriter::new(&cluster, existing != Existing::Replace, &copied);
             while let Some(batch) = batches.recv().await {
                 let before = written.all();
                 let mut unsplit = Vec::new();
                 for record in batch {
                     match record {
                         // Store the preceding items before this part, to preserve the order.
-                        Record::Extended(item @ Extended { part: Some(part), .. }) => {
+                        Record::Extended(item @ ExtendedItem { part: Some(part), .. }) => {
                             let earlier = std::mem::take(&mut unsplit);
                             store(&cluster, earlier, existing, &copied, &mut written).await?;
                             unfinished.add(&item, part, &mut written).await?;
@@ -148,7 +149,7 @@ async fn store(
     cluster: &Cluster,
     mut records: Vec<Record>,
     existing: Existing,
-    copied: &Copied,
+    copied: &EvictionTracker,
     written: &mut Written,
 ) -> Result<(), Error> {
     let all = records.len();
@@ -174,7 +175,7 @@ async fn store(
     while !records.is_empty() {
         let mut entries = Vec::new();
         let mut items = Vec::new();
-        for record in records.drain(..reorderable(&records)) {
+        for record in records.drain(..reorderable_prefix_len(&records)) {
             match record {
                 Record::Plain(entry) => entries.push(entry),
                 Record::Extended(item) => items.push(item),
@@ -182,7 +183,9 @@ async fn store(
         }
         store_plain(cluster, entries, keep, copied, written).await?;
         items.sort_by_key(|item| item.db);
-        for items in items.chunk_by(|a, b| a.db == b.db).flat_map(|all| all.chunks(MOST_KEYS)) {
+        for items in
+            items.chunk_by(|a, b| a.db == b.db).flat_map(|all| all.chunks(MAX_TRANSACTION_KEYS))
+        {
             store_extended(cluster, items, keep, copied, written).await?;
         }
     }
@@ -193,7 +196,7 @@ async fn store(
 /// regroups these by kind and database. The count stops before the first repeated key, because
 /// writes to one key must stay in order. If all records are plain strings, regrouping does not
 /// reorder them, so all are counted.
-fn reorderable(records: &[Record]) -> usize {
+fn reorderable_prefix_len(records: &[Record]) -> usize {
     if records.iter().all(|record| matches!(record, Record::Plain(_))) {
         return records.len();
     }
@@ -205,7 +208,7 @@ async fn store_plain(
     cluster: &Cluster,
     entries: Vec<Entry>,
     keep: bool,
-    copied: &Copied,
+    copied: &EvictionTracker,
     written: &mut Written,
 ) -> Result<(), Error> {
     let verb = if keep { StoreVerb::Add } else { StoreVerb::Set };
@@ -230,7 +233,7 @@ async fn store_plain(
         match reply.and_then(meta::outcome) {
             Ok((Outcome::Stored, _)) => {
                 written.stored += 1;
-                copied.note(&entry.key, entry.value.len(), entry.expires);
+                copied.record_plain(&entry.key, entry.value.len(), entry.expires);
             }
             Ok(_) => written.kept += 1,
             Err(error) if error.is_refusal() => {
@@ -247,9 +250,9 @@ async fn store_plain(
 /// retried until the responsible items are found.
 async fn store_extended(
     cluster: &Cluster,
-    items: &[Extended],
+    items: &[ExtendedItem],
     keep: bool,
-    copied: &Copied,
+    copied: &EvictionTracker,
     written: &mut Written,
 ) -> Result<(), Error> {
     let mut parts = vec![items];
@@ -257,11 +260,11 @@ async fn store_extended(
         match put_all(cluster, part, keep).await {
             Ok(true) => {
                 written.stored += part.len() as u64;
-                part.iter().for_each(|item| copied.note_extended(item));
+                part.iter().for_each(|item| copied.record_extended(item));
             }
             Err(TransactionError::Store(error)) if !error.is_refusal() => return Err(error),
             Ok(false) if part.len() == 1 => written.kept += 1,
-            Err(error) if part.len() == 1 || is_about_store(&error) => {
+            Err(error) if part.len() == 1 || lacks_transactions(&error) => {
                 let error = Error::from(error);
                 part.iter().for_each(|it| written.refuse_key(&it.key, it.line, error.clone()));
             }
@@ -275,7 +278,7 @@ async fn store_extended(
 }
 
 /// Returns whether the error is about the store itself, so that any other items would get it too.
-fn is_about_store(error: &TransactionError) -> bool {
+fn lacks_transactions(error: &TransactionError) -> bool {
     matches!(error, TransactionError::Unsupported | TransactionError::NotUpgraded)
 }
 
@@ -285,7 +288,7 @@ async fn drop_existing(cluster: &Cluster, records: &mut Vec<Record>) -> Result<u
     let mut found = Vec::with_capacity(keys.len());
     let mut parts = vec![&keys[..]];
     while let Some(part) = parts.pop() {
-        match exist(cluster, part).await {
+        match keys_exist(cluster, part).await {
             Ok(replies) => found.extend(replies),
             Err(error) if !error.is_refusal() => return Err(error),
             // The user may not access this key, so the write will be refused as well.

@@ -22,7 +22,7 @@ pub struct ServerList {
 
 impl ServerList {
     /// Builds the list from a committed membership, whose `members` must be sorted by id.
-    pub fn of(version: u64, members: &[MemberRecord]) -> Self {
+    pub fn from_members(version: u64, members: &[MemberRecord]) -> Self {
         let voters = members.iter().filter(|member| member.voter);
         ServerList { version, servers: voters.map(|member| member.info.client).collect() }
     }

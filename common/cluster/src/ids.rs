@@ -85,24 +85,24 @@ impl ClusterId {
     /// Returns the id for a recovered cluster that replaces this one.
     #[must_use]
     pub fn successor(self, random: u64) -> ClusterId {
-        let (generation, family) = self.descent();
+        let (generation, family) = self.generation_and_family();
         let generation = u128::from(generation.wrapping_add(1));
         ClusterId(u128::from(random) << 80 | generation << 64 | u128::from(family))
     }
 
     /// Returns whether this cluster has replaced `other` through one or more recoveries.
     pub fn supersedes(self, other: ClusterId) -> bool {
-        let (own, family) = self.descent();
-        let (theirs, their_family) = other.descent();
+        let (own, family) = self.generation_and_family();
+        let (theirs, their_family) = other.generation_and_family();
         family == their_family && own.wrapping_sub(theirs).cast_signed() > 0
     }
 
     /// Returns whether `other` is a different cluster with the same original ancestor.
     pub fn is_rival_of(self, other: ClusterId) -> bool {
-        self != other && self.descent().1 == other.descent().1
+        self != other && self.generation_and_family().1 == other.generation_and_family().1
     }
 
-    fn descent(self) -> (u16, u64) {
+    fn generation_and_family(self) -> (u16, u64) {
         ((self.0 >> 64) as u16, self.0 as u64)
     }
 }

@@ -50,7 +50,7 @@ const MAX_CHAIN: usize = MAX_CONFIRMED + MAX_UNCONFIRMED;
 
 /// Advice for clusters without load balancers. No server can join such a cluster, so a server that
 /// has lost its files cannot return to it.
-pub const FIXED_WAY_ON: &str = "In a cluster without load balancers no server can join: take a \
+pub const FIXED_CLUSTER_ADVICE: &str = "In a cluster without load balancers no server can join: take a \
     backup of a healthy server (`store backup`), and begin a new cluster, with load \
      balancers, from it (`store restore`)";
 
@@ -74,7 +74,7 @@ impl Stale {
             "this directory is {what} that has since run as server {id} ({name}): it may lack writes \
              that were acknowledged there, and is turned away. Start the other one; if that is \
              lost and the other servers are healthy, move this directory away and start the server \
-             again, and it joins as a new one and fetches everything from them. {FIXED_WAY_ON}"
+             again, and it joins as a new one and fetches everything from them. {FIXED_CLUSTER_ADVICE}"
         )
     }
 }
@@ -84,7 +84,7 @@ impl Stale {
 ///
 /// A recorded incarnation that predates the whole chain proves nothing: either the membership is
 /// outdated, or no later start was recorded.
-pub fn stale(noted: Option<Incarnation>, chain: &[Incarnation]) -> Option<Stale> {
+pub fn detect_stale(noted: Option<Incarnation>, chain: &[Incarnation]) -> Option<Stale> {
     let noted = noted?;
     let chain = newest(chain);
     match (chain.first(), chain.last()) {
@@ -252,12 +252,16 @@ mod tests {
         let mut incarnations = folder(100);
         incarnations.begin(1_000);
         let chain = incarnations.chain();
-        assert_eq!(stale(None, &chain), None);
+        assert_eq!(detect_stale(None, &chain), None);
         for count in 1..=100 {
             // A recorded incarnation that predates the chain proves nothing.
-            assert_eq!(stale(Some(Incarnation { count, nonce: count }), &chain), None, "{count}");
+            assert_eq!(
+                detect_stale(Some(Incarnation { count, nonce: count }), &chain),
+                None,
+                "{count}"
+            );
         }
-        assert_eq!(stale(Some(Incarnation { count: 101, nonce: 1_000 }), &chain), None);
+        assert_eq!(detect_stale(Some(Incarnation { count: 101, nonce: 1_000 }), &chain), None);
     }
 
     #[test]
@@ -267,27 +271,27 @@ mod tests {
             let mut other = folder(starts);
             let noted = one.begin(1_000);
             other.begin(2_000);
-            assert_eq!(stale(Some(noted), &one.chain()), None);
-            assert_eq!(stale(Some(noted), &other.chain()), Some(Stale::Copy));
+            assert_eq!(detect_stale(Some(noted), &one.chain()), None);
+            assert_eq!(detect_stale(Some(noted), &other.chain()), Some(Stale::Copy));
             // The copy stays rejected however often it is restarted, because the point of
             // divergence stays in its chain.
             for nonce in 3_000..3_100 {
                 other.begin(nonce);
-                assert_eq!(stale(Some(noted), &other.chain()), Some(Stale::Copy));
+                assert_eq!(detect_stale(Some(noted), &other.chain()), Some(Stale::Copy));
             }
             // The copy also stays rejected after the original has been restarted.
             for nonce in 4_000..4_100 {
                 let noted = one.begin(nonce);
                 one.confirm(noted);
-                assert!(stale(Some(noted), &other.chain()).is_some());
+                assert!(detect_stale(Some(noted), &other.chain()).is_some());
             }
             // A copy taken before the recorded incarnation is reported as older, and as a copy once
             // it has been started.
             let mut copy = one.clone();
             let noted = one.begin(5_000);
-            assert_eq!(stale(Some(noted), &copy.chain()), Some(Stale::Older));
+            assert_eq!(detect_stale(Some(noted), &copy.chain()), Some(Stale::Older));
             copy.begin(6_000);
-            assert_eq!(stale(Some(noted), &copy.chain()), Some(Stale::Copy));
+            assert_eq!(detect_stale(Some(noted), &copy.chain()), Some(Stale::Copy));
         }
     }
 
@@ -300,10 +304,14 @@ mod tests {
             incarnations.confirm(noted);
         }
         let noted = incarnations.last();
-        assert_eq!(stale(noted, &before.chain()), Some(Stale::Older));
+        assert_eq!(detect_stale(noted, &before.chain()), Some(Stale::Older));
         before.begin(200);
-        assert_eq!(stale(noted, &before.chain()), Some(Stale::Older));
-        assert_eq!(stale(noted, &[]), Some(Stale::Older), "one that knows of no incarnations");
+        assert_eq!(detect_stale(noted, &before.chain()), Some(Stale::Older));
+        assert_eq!(
+            detect_stale(noted, &[]),
+            Some(Stale::Older),
+            "one that knows of no incarnations"
+        );
     }
 
     #[test]
@@ -314,7 +322,7 @@ mod tests {
         let first = Incarnation { count: 1, nonce: 1 };
         let third = Incarnation { count: 3, nonce: 3 };
         assert_eq!(
-            stale(Some(Incarnation { count: 2, nonce: 2 }), &[first, third]),
+            detect_stale(Some(Incarnation { count: 2, nonce: 2 }), &[first, third]),
             Some(Stale::Copy)
         );
     }

@@ -22,10 +22,10 @@ use super::status::{CURRENT, Server, State, Status};
 
 /// The time limit for one readiness check of a server. Kubernetes probes time out after one second
 /// by default.
-pub const LOOK_WITHIN: Duration = Duration::from_millis(800);
+pub const CHECK_TIMEOUT: Duration = Duration::from_millis(800);
 
 /// The prefix of the reason given when a server cannot be queried.
-pub const NO_ANSWER: &str = "the server does not answer";
+pub const NO_REPLY: &str = "the server does not answer";
 
 /// The polling interval while waiting for a server's disk to catch up.
 const SYNC_POLL: Duration = Duration::from_millis(20);
@@ -34,14 +34,14 @@ const SYNC_POLL: Duration = Duration::from_millis(20);
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct NotReady {
     /// What the node is waiting for.
-    pub needs: Needs,
+    pub needs: WaitingFor,
     /// A human-readable explanation.
     pub why: String,
 }
 
 /// What a node that is not ready waits for.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Needs {
+pub enum WaitingFor {
     /// The node is reading its disk or catching up, and will become ready by itself.
     Time,
     /// The node knows of no cluster. It depends on other nodes, which might only be started after
@@ -53,8 +53,8 @@ pub enum Needs {
     Operator,
 }
 
-impl Needs {
-    fn because<T>(self, why: impl Into<String>) -> Result<T, NotReady> {
+impl WaitingFor {
+    fn not_ready<T>(self, why: impl Into<String>) -> Result<T, NotReady> {
         Err(NotReady { needs: self, why: why.into() })
     }
 }
@@ -70,24 +70,24 @@ impl fmt::Display for NotReady {
 ///
 /// # Errors
 /// Returns the reason why the server is not ready.
-pub async fn server<F>(ask: impl Fn(&'static str) -> F) -> Result<(), NotReady>
+pub async fn check_server<F>(ask: impl Fn(&'static str) -> F) -> Result<(), NotReady>
 where
     F: Future<Output = Result<Report, String>>,
 {
-    let until = Instant::now() + LOOK_WITHIN;
+    let until = Instant::now() + CHECK_TIMEOUT;
     let report = match timeout_at(until, ask("json")).await {
         Ok(Ok(report)) => report,
-        Ok(Err(why)) => return Needs::Time.because(format!("{NO_ANSWER}: {why}")),
+        Ok(Err(why)) => return WaitingFor::Time.not_ready(format!("{NO_REPLY}: {why}")),
         Err(_) => {
-            let why = format!("{NO_ANSWER} yet: it may be reading its disk");
-            return Needs::Time.because(why);
+            let why = format!("{NO_REPLY} yet: it may be reading its disk");
+            return WaitingFor::Time.not_ready(why);
         }
     };
-    takes_part(&report)?;
-    match keeps_up(&report, until, ask).await {
+    check_participation(&report)?;
+    match wait_until_caught_up(&report, until, ask).await {
         // A server that falls behind because its disk is full needs an operator, not more time.
         Err(_) if report.trouble == Some(Trouble::DiskFull) => cannot_write(Trouble::DiskFull),
-        current => serves_clients("server", current?.closed.as_deref()),
+        current => check_serves_clients("server", current?.closed.as_deref()),
     }
 }
 
@@ -106,11 +106,11 @@ pub fn is_reported_ready(server: &Server, committed: u64, within: Duration) -> b
 }
 
 fn cannot_write(trouble: Trouble) -> Result<(), NotReady> {
-    Needs::Operator.because(format!("the server cannot write its log: {}", trouble.name()))
+    WaitingFor::Operator.not_ready(format!("the server cannot write its log: {}", trouble.name()))
 }
 
 /// Waits for a report that shows all acknowledged writes as applied and synced.
-async fn keeps_up<F>(
+async fn wait_until_caught_up<F>(
     report: &Report,
     until: Instant,
     ask: impl Fn(&'static str) -> F,
@@ -120,29 +120,30 @@ where
 {
     let Ok(Ok(mut report)) = timeout_at(until, ask(CURRENT)).await else {
         let applied = report.applied_index;
-        return Needs::Time.because(format!("the server is catching up: it is at entry {applied}"));
+        return WaitingFor::Time
+            .not_ready(format!("the server is catching up: it is at entry {applied}"));
     };
     // Check the durable index too, because a server can apply committed entries while its own disk
     // is stalled.
     let acknowledged = report.applied_index;
     while let Some(durable) = report.durable_index.filter(|durable| *durable < acknowledged) {
-        takes_part(&report)?;
+        check_participation(&report)?;
         let again = async {
             sleep(SYNC_POLL).await;
             ask("json").await
         };
         let Ok(Ok(later)) = timeout_at(until, again).await else {
             let why = format!("the server's disk is behind: at entry {durable} of {acknowledged}");
-            return Needs::Time.because(why);
+            return WaitingFor::Time.not_ready(why);
         };
         report = later;
     }
-    takes_part(&report)?;
+    check_participation(&report)?;
     Ok(report)
 }
 
 /// Checks that the server is a voter or a standby, knows a leader, and can write its log.
-fn takes_part(report: &Report) -> Result<(), NotReady> {
+fn check_participation(report: &Report) -> Result<(), NotReady> {
     let is_refetching = |trouble| matches!(trouble, Trouble::DataDiffer | Trouble::Repairing);
     let trouble = report.trouble.filter(|trouble| trouble.prevents_leading());
     // Tolerate a full disk while the server has a leader. The caller goes on to check that the
@@ -152,14 +153,16 @@ fn takes_part(report: &Report) -> Result<(), NotReady> {
         return cannot_write(trouble);
     }
     let Some((_, id)) = report.member else {
-        let needs = if report.heard_of.is_some() { Needs::Leader } else { Needs::Cluster };
-        return needs.because("the server is in no cluster yet");
+        let needs =
+            if report.heard_of.is_some() { WaitingFor::Leader } else { WaitingFor::Cluster };
+        return needs.not_ready("the server is in no cluster yet");
     };
     if report.leader.is_none() {
-        return Needs::Leader.because("the server knows no leader");
+        return WaitingFor::Leader.not_ready("the server knows no leader");
     }
     if let Some(name) = trouble.map(Trouble::name) {
-        return Needs::Time.because(format!("the server is fetching its data again: {name}"));
+        return WaitingFor::Time
+            .not_ready(format!("the server is fetching its data again: {name}"));
     }
     if report.members.iter().any(|member| member.id == id && member.info.standby) {
         return Ok(());
@@ -167,7 +170,7 @@ fn takes_part(report: &Report) -> Result<(), NotReady> {
     // Require a committed promotion, because an uncommitted one can be lost with its leader.
     let votes = report.members.iter().any(|member| member.id == id && member.voter);
     if report.role == Role::Learner || !votes {
-        return Needs::Time.because("the server does not vote yet: it is catching up");
+        return WaitingFor::Time.not_ready("the server does not vote yet: it is catching up");
     }
     Ok(())
 }
@@ -176,22 +179,22 @@ fn takes_part(report: &Report) -> Result<(), NotReady> {
 ///
 /// # Errors
 /// Returns the reason why the load balancer is not ready.
-pub fn balancer(status: &Status) -> Result<(), NotReady> {
+pub fn check_balancer(status: &Status) -> Result<(), NotReady> {
     let Some(lb) = &status.lb else {
-        return Needs::Time.because("the load balancer does not answer");
+        return WaitingFor::Time.not_ready("the load balancer does not answer");
     };
     if !lb.leader_seen && lb.relay.is_none() {
-        let needs = if status.cluster.is_some() { Needs::Leader } else { Needs::Cluster };
-        return needs.because("the load balancer reaches no leader");
+        let needs = if status.cluster.is_some() { WaitingFor::Leader } else { WaitingFor::Cluster };
+        return needs.not_ready("the load balancer reaches no leader");
     }
-    serves_clients("load balancer", lb.closed.as_deref())
+    check_serves_clients("load balancer", lb.closed.as_deref())
 }
 
 /// Checks that the node serves clients. Call this last, because a node without a leader may not
 /// know the cluster's settings yet.
-fn serves_clients(kind: &str, closed: Option<&str>) -> Result<(), NotReady> {
+fn check_serves_clients(kind: &str, closed: Option<&str>) -> Result<(), NotReady> {
     let Some(why) = closed else { return Ok(()) };
-    Needs::Operator.because(format!("the {kind} serves no clients: {why}"))
+    WaitingFor::Operator.not_ready(format!("the {kind} serves no clients: {why}"))
 }
 
 #[cfg(test)]
@@ -227,8 +230,8 @@ mod tests {
     }
 
     /// Returns what a server is waiting for if it replies to every query with `report`.
-    async fn needs(report: Report) -> Option<Needs> {
-        server(|_| async { Ok(report.clone()) }).await.err().map(|not| not.needs)
+    async fn needs(report: Report) -> Option<WaitingFor> {
+        check_server(|_| async { Ok(report.clone()) }).await.err().map(|not| not.needs)
     }
 
     #[tokio::test(start_paused = true)]
@@ -244,25 +247,25 @@ mod tests {
             (Report { durable_index: None, ..follower() }, None),
             (in_trouble(Trouble::SlowDisk), None),
             (in_trouble(Trouble::NoCheckpoint), None),
-            (fresh(), Some(Needs::Cluster)),
-            (Report { heard_of: Some(ClusterId(9)), ..fresh() }, Some(Needs::Leader)),
-            (Report { leader: None, ..follower() }, Some(Needs::Leader)),
-            (Report { leader: None, ..closed.clone() }, Some(Needs::Leader)),
-            (Report { leader: None, ..in_trouble(Trouble::Repairing) }, Some(Needs::Leader)),
-            (Report { role: Role::Learner, ..follower() }, Some(Needs::Time)),
-            (Report { durable_index: Some(2), ..follower() }, Some(Needs::Time)),
-            (promoted, Some(Needs::Time)),
-            (in_trouble(Trouble::Repairing), Some(Needs::Time)),
-            (in_trouble(Trouble::DataDiffer), Some(Needs::Time)),
+            (fresh(), Some(WaitingFor::Cluster)),
+            (Report { heard_of: Some(ClusterId(9)), ..fresh() }, Some(WaitingFor::Leader)),
+            (Report { leader: None, ..follower() }, Some(WaitingFor::Leader)),
+            (Report { leader: None, ..closed.clone() }, Some(WaitingFor::Leader)),
+            (Report { leader: None, ..in_trouble(Trouble::Repairing) }, Some(WaitingFor::Leader)),
+            (Report { role: Role::Learner, ..follower() }, Some(WaitingFor::Time)),
+            (Report { durable_index: Some(2), ..follower() }, Some(WaitingFor::Time)),
+            (promoted, Some(WaitingFor::Time)),
+            (in_trouble(Trouble::Repairing), Some(WaitingFor::Time)),
+            (in_trouble(Trouble::DataDiffer), Some(WaitingFor::Time)),
             (in_trouble(Trouble::DiskFull), None),
             (
                 Report { durable_index: Some(2), ..in_trouble(Trouble::DiskFull) },
-                Some(Needs::Operator),
+                Some(WaitingFor::Operator),
             ),
-            (in_trouble(Trouble::ReadOnly), Some(Needs::Operator)),
-            (Report { leader: None, ..in_trouble(Trouble::OverQuota) }, Some(Needs::Operator)),
+            (in_trouble(Trouble::ReadOnly), Some(WaitingFor::Operator)),
+            (Report { leader: None, ..in_trouble(Trouble::OverQuota) }, Some(WaitingFor::Operator)),
             (full, None),
-            (closed, Some(Needs::Operator)),
+            (closed, Some(WaitingFor::Operator)),
         ] {
             assert_eq!(needs(report.clone()).await, expected, "{report:?}");
         }
@@ -272,7 +275,7 @@ mod tests {
     async fn follower_is_not_ready_without_a_linearizable_report() {
         let ask =
             |what| async move { if what == CURRENT { pending().await } else { Ok(follower()) } };
-        let why = server(ask).await.unwrap_err().why;
+        let why = check_server(ask).await.unwrap_err().why;
         assert_eq!(why, "the server is catching up: it is at entry 3");
     }
 
@@ -283,6 +286,6 @@ mod tests {
             let applied_index = applied.replace(applied.get() + 10);
             Ok(Report { applied_index, durable_index: Some(applied_index - 15), ..follower() })
         };
-        assert_eq!(server(ask).await, Ok(()));
+        assert_eq!(check_server(ask).await, Ok(()));
     }
 }

@@ -73,11 +73,11 @@ pub struct Claim {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Verdict {
     /// The cluster keeps running.
-    Stays,
+    KeepRunning,
     /// The cluster stops permanently.
-    GivesWay,
+    Yield,
     /// The cluster stops permanently if its leader confirms that it has accepted no write.
-    GivesWayIfUnwritten,
+    YieldIfNoWrites,
 }
 
 /// The surviving cluster's record of a rival that has yielded. It is kept until an operator clears
@@ -109,7 +109,7 @@ impl Claim {
     /// Decides whether this server's cluster yields to `rival`.
     pub fn verdict(&self, rival: &Claim) -> Verdict {
         if !self.cluster.is_rival_of(rival.cluster) || rival.has_stopped {
-            return Verdict::Stays;
+            return Verdict::KeepRunning;
         }
 
         // The later generation ranks higher. Within one generation, the higher id does.
@@ -118,7 +118,7 @@ impl Claim {
         let is_outranked = is_earlier || (!is_later && self.cluster < rival.cluster);
         let rival_has_written = rival.has_written_since(self);
         if is_outranked && rival_has_written {
-            return Verdict::GivesWay;
+            return Verdict::Yield;
         }
 
         // A copy without writes loses nothing by stopping, provided that the rival has a leader. It
@@ -127,8 +127,8 @@ impl Claim {
         let is_dispensable =
             !is_earlier && rival.leader.is_some() && !self.has_written_since(rival);
         match is_dispensable && (is_later || is_outranked || rival_has_written) {
-            true => Verdict::GivesWayIfUnwritten,
-            false => Verdict::Stays,
+            true => Verdict::YieldIfNoWrites,
+            false => Verdict::KeepRunning,
         }
     }
 
@@ -183,7 +183,7 @@ impl StoppedRival {
 
 #[cfg(test)]
 mod tests {
-    use super::Verdict::{GivesWay, GivesWayIfUnwritten, Stays};
+    use super::Verdict::{KeepRunning, Yield, YieldIfNoWrites};
     use super::*;
 
     /// Returns the claim of an original cluster with one log entry per write.
@@ -226,29 +226,32 @@ mod tests {
     fn a_copy_stays_only_with_a_write_or_without_a_leading_rival() {
         let old = original(9);
         let [unwritten, written] = [0, 1].map(|more| copy(&original(5), 1, more));
-        assert_eq!(verdicts(&old, &unwritten), [Stays, GivesWayIfUnwritten]);
-        assert_eq!(verdicts(&old, &copy(&unwritten, 1, 0)), [Stays, GivesWayIfUnwritten]);
-        assert_eq!(verdicts(&old, &written), [GivesWay, Stays]);
-        assert_eq!(verdicts(&old, &copy(&written, 1, 0)), [GivesWay, Stays]);
-        assert_eq!(verdicts(&Claim { leader: None, ..old }, &unwritten), [Stays, Stays]);
+        assert_eq!(verdicts(&old, &unwritten), [KeepRunning, YieldIfNoWrites]);
+        assert_eq!(verdicts(&old, &copy(&unwritten, 1, 0)), [KeepRunning, YieldIfNoWrites]);
+        assert_eq!(verdicts(&old, &written), [Yield, KeepRunning]);
+        assert_eq!(verdicts(&old, &copy(&written, 1, 0)), [Yield, KeepRunning]);
+        assert_eq!(
+            verdicts(&Claim { leader: None, ..old }, &unwritten),
+            [KeepRunning, KeepRunning]
+        );
     }
 
     #[test]
     fn copy_without_forks_stays_only_if_its_settings_are_confirmed() {
         let old = original(9);
         let released = Claim { forks: Vec::new(), ..copy(&old, 1, 0) };
-        assert_eq!(verdicts(&old, &released), [GivesWay, Stays]);
-        assert_eq!(verdicts(&old, &copy(&released, 1, 0)), [GivesWay, Stays]);
-        assert_eq!(old.verdict(&Claim { knows_forks: false, ..released }), Stays);
+        assert_eq!(verdicts(&old, &released), [Yield, KeepRunning]);
+        assert_eq!(verdicts(&old, &copy(&released, 1, 0)), [Yield, KeepRunning]);
+        assert_eq!(old.verdict(&Claim { knows_forks: false, ..released }), KeepRunning);
     }
 
     #[test]
     fn exactly_one_of_two_copies_gives_way() {
         let twins = |low, high| verdicts(&copy(&original(5), 1, low), &copy(&original(3), 2, high));
-        assert_eq!(twins(0, 0), [GivesWayIfUnwritten, Stays]);
-        assert_eq!(twins(1, 0), [Stays, GivesWayIfUnwritten]);
-        assert_eq!(twins(0, 1), [GivesWay, Stays]);
-        assert_eq!(twins(1, 1), [GivesWay, Stays]);
+        assert_eq!(twins(0, 0), [YieldIfNoWrites, KeepRunning]);
+        assert_eq!(twins(1, 0), [KeepRunning, YieldIfNoWrites]);
+        assert_eq!(twins(0, 1), [Yield, KeepRunning]);
+        assert_eq!(twins(1, 1), [Yield, KeepRunning]);
     }
 
     #[test]

@@ -45,8 +45,8 @@ pub struct Sample {
 }
 
 /// A server's report at the previous sample, and the time at which it was made.
-struct Before {
-    said: Said,
+struct PreviousReport {
+    report: Said,
     at_ms: u64,
 }
 
@@ -54,7 +54,7 @@ struct Before {
 #[derive(Default)]
 pub struct Samples {
     list: VecDeque<Sample>,
-    servers: HashMap<FolderId, Before>,
+    servers: HashMap<FolderId, PreviousReport>,
     /// The latency histogram of this load balancer's client port at the previous sample.
     lb_times: Option<Durations>,
     /// The error count of this load balancer's client port at the previous sample, and the time of
@@ -124,12 +124,12 @@ impl Samples {
             // Skip servers that have just appeared, whose counters cover more than this interval,
             // and servers that have restarted, whose counters were reset.
             if let Some(before) = self.servers.get(&server.folder)
-                && before.said.pid == said.pid
+                && before.report.pid == said.pid
                 && at_ms > before.at_ms
             {
                 let seconds = (at_ms - before.at_ms) as f64 / 1e3;
                 let rate = |of: fn(&Said) -> u64| {
-                    of(said).saturating_sub(of(&before.said)) as f64 / seconds
+                    of(said).saturating_sub(of(&before.report)) as f64 / seconds
                 };
                 reads += rate(|said| said.reads);
                 writes += rate(|said| said.writes);
@@ -137,9 +137,9 @@ impl Samples {
                 hits += rate(|said| said.hits);
                 let written = rate(|said| said.disk.log_written_bytes);
                 log_written_bytes = log_written_bytes.max(written);
-                times.add_all(&said.request_times.since(&before.said.request_times));
+                times.add_all(&said.request_times.since(&before.report.request_times));
             }
-            servers.insert(server.folder, Before { said: said.clone(), at_ms });
+            servers.insert(server.folder, PreviousReport { report: said.clone(), at_ms });
         }
         (self.servers, self.lb_times, self.lb_errors) = (servers, lb_times, lb_errors);
 

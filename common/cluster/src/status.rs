@@ -450,7 +450,7 @@ pub fn servers(
     let all = heard.iter().map(|heard| {
         let info = &heard.report.info;
         let record = members.iter().find(|member| member.info.folder == info.folder);
-        (info, Server::new(info, record).heard(heard, !members.is_empty(), leader))
+        (info, Server::new(info, record).with_report(heard, !members.is_empty(), leader))
     });
     let mut all: Vec<_> = all.chain(unheard).collect();
     // Insert live servers first, so that they keep their plain name even if another server had it
@@ -497,7 +497,12 @@ impl Server {
 
     /// Adds what the server has reported. If the membership is known (`has_members`), a server that
     /// has an id but is not in the membership is marked as removed.
-    fn heard(mut self, heard: &Heard<'_>, has_members: bool, leader: Option<&Report>) -> Server {
+    fn with_report(
+        mut self,
+        heard: &Heard<'_>,
+        has_members: bool,
+        leader: Option<&Report>,
+    ) -> Server {
         let report = heard.report;
         self.state = heard.state;
         self.role = heard.state.is_live().then_some(report.role);
@@ -520,7 +525,7 @@ impl Server {
             disk_bytes: report.disk_bytes,
             disk: report.disk,
             vitals: report.vitals,
-            condition: Condition::of(report),
+            condition: Condition::from_report(report),
             watches: report.driver.watches,
             longest: report.longest.clone(),
             reads: report.counts.of(Counted::CmdGet),
@@ -588,7 +593,7 @@ pub struct Condition {
 }
 
 impl Condition {
-    fn of(report: &Report) -> Condition {
+    fn from_report(report: &Report) -> Condition {
         let driver = &report.driver;
         Condition {
             limit_bytes: report.limit_bytes,

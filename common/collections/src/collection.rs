@@ -13,7 +13,7 @@ use bytes::Bytes;
 use crate::entry::{Entries, Entry};
 use crate::journal::Journaled;
 use crate::splice::Splice;
-use crate::tree::{LEAF_BYTES, Range, Tree, search_packed};
+use crate::tree::{MAX_LEAF_BYTES, Range, Tree, search_packed};
 
 /// The entries of a list, a set or another collection type. Cloning is cheap, and a clone is not
 /// affected by later changes.
@@ -53,7 +53,7 @@ impl From<Contents> for Collection {
 impl Collection {
     /// Creates a collection from a stored item, using the item's tree if it has one and its packed
     /// `value` otherwise.
-    pub fn of_item(value: &[u8], tree: Option<&Tree>) -> Self {
+    pub fn from_item(value: &[u8], tree: Option<&Tree>) -> Self {
         Collection::from(match tree {
             Some(tree) => Contents::Tree(Journaled::new(tree.clone(), None)),
             None => Contents::Packed(Bytes::copy_from_slice(value)),
@@ -122,7 +122,7 @@ impl Collection {
     pub fn range(&self, ranks: Ranks<usize>) -> Range<'_> {
         match &self.contents {
             Contents::Packed(packed) => {
-                Range::of_packed(packed, ranks.start..ranks.end.min(self.len))
+                Range::from_packed(packed, ranks.start..ranks.end.min(self.len))
             }
             Contents::Tree(journaled) => journaled.tree().range(ranks),
         }
@@ -172,7 +172,7 @@ impl Collection {
                     removed: ranks.len(),
                     inserted: &inserted,
                 });
-                self.work_bytes += LEAF_BYTES + 2 * inserted.len();
+                self.work_bytes += MAX_LEAF_BYTES + 2 * inserted.len();
             }
         }
     }
@@ -183,24 +183,24 @@ impl Collection {
     }
 
     /// Converts a packed collection to a tree if it is larger than a leaf.
-    pub fn unpack_if_long(&mut self) {
+    pub fn convert_to_tree_if_large(&mut self) {
         if let Contents::Packed(packed) = &self.contents
-            && packed.len() > LEAF_BYTES
+            && packed.len() > MAX_LEAF_BYTES
         {
-            self.unpack_as(Tree::of(packed));
+            self.replace_with_tree(Tree::from_packed(packed));
         }
     }
 
     /// Replaces the contents with a new tree of `entries`, sorted by key.
-    pub fn unpack_sorted(&mut self, mut entries: Vec<(Vec<u8>, Vec<u8>)>) {
+    pub fn replace_with_sorted_tree(&mut self, mut entries: Vec<(Vec<u8>, Vec<u8>)>) {
         entries.sort_unstable();
         let mut packed = Vec::new();
         entries.iter().for_each(|(key, value)| Entry::new(key, value).pack(&mut packed));
         self.work_bytes += 512 * entries.len();
-        self.unpack_as(Tree::of(&packed));
+        self.replace_with_tree(Tree::from_packed(&packed));
     }
 
-    fn unpack_as(&mut self, tree: Tree) {
+    fn replace_with_tree(&mut self, tree: Tree) {
         self.len = tree.len();
         self.work_bytes += 64 + 2 * tree.totals().bytes;
         self.contents = Contents::Tree(Journaled::new(tree, None));
@@ -231,7 +231,7 @@ impl Collection {
     }
 
     /// Returns the ranks of the keys that start with `prefix`.
-    pub fn section(&self, prefix: &[u8]) -> Ranks<usize> {
+    pub fn prefix_ranks(&self, prefix: &[u8]) -> Ranks<usize> {
         // Find the smallest key after all keys with this prefix by incrementing the prefix's last
         // byte that is not 0xff. Without such a byte, the range extends to the end.
         let end = prefix.iter().rposition(|byte| *byte < u8::MAX).map(|last| {
@@ -252,7 +252,7 @@ impl Collection {
     /// Returns a lookup function that must be called with ascending keys. If the next key is
     /// nearby, it scans forward instead of searching again.
     pub fn seeker<'a>(&'a self) -> impl FnMut(&[u8]) -> Option<(usize, &'a [u8])> {
-        const MOST_STEPS: usize = 16;
+        const MAX_SCAN_STEPS: usize = 16;
         let mut ahead = None;
         move |key| {
             let mut steps = 0;
@@ -261,7 +261,7 @@ impl Collection {
                     ahead.get_or_insert_with(|| self.range(self.rank(key)..self.len).peekable());
                 let entry = *rest.peek()?;
                 match entry.key.cmp(key) {
-                    Ordering::Less if steps == MOST_STEPS => ahead = None,
+                    Ordering::Less if steps == MAX_SCAN_STEPS => ahead = None,
                     Ordering::Less => _ = rest.next(),
                     Ordering::Equal => return Some((self.len - rest.len(), entry.value)),
                     Ordering::Greater => return None,

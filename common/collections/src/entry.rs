@@ -13,7 +13,7 @@ use crate::packing::{put_bytes, take_bytes};
 
 /// The minimum buffer length for [fast skipping](Entries::skip_same_length). In shorter buffers,
 /// entries are skipped one by one.
-const LEAST_ALIKE_BYTES: usize = 256;
+const MIN_FAST_SKIP_BYTES: usize = 256;
 
 /// A key and a value. Their meaning depends on the type of the collection.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
@@ -47,7 +47,7 @@ impl<'a> Entries<'a> {
     #[inline]
     pub fn split_off(&mut self, count: usize) -> &'a [u8] {
         let packed = self.0;
-        let skipped = if count > 2 { self.skip_alike(count, |_| true) } else { 0 };
+        let skipped = if count > 2 { self.skip_same_length(count, |_| true) } else { 0 };
         let mut at = packed.len() - self.0.len();
         for _ in skipped..count {
             let Some(end) = end_of_entry(packed, at) else { break };
@@ -65,13 +65,13 @@ impl<'a> Entries<'a> {
     /// starts. If the entries are equally long, as ids, scores and numbers often are, their offsets
     /// are known in advance and it can read many in parallel.
     #[inline]
-    pub(crate) fn skip_alike(
+    pub(crate) fn skip_same_length(
         &mut self,
         max_count: usize,
         should_skip: impl Fn(&[u8]) -> bool,
     ) -> usize {
         // Handle only keys and values shorter than 128 bytes, whose lengths take one byte each.
-        let Some(first @ &[key_bytes @ ..0x80, ..]) = self.0.first_chunk::<LEAST_ALIKE_BYTES>()
+        let Some(first @ &[key_bytes @ ..0x80, ..]) = self.0.first_chunk::<MIN_FAST_SKIP_BYTES>()
         else {
             return 0;
         };
@@ -118,7 +118,7 @@ impl<'a> Entries<'a> {
     }
 
     /// Returns whether the buffer consists entirely of complete entries.
-    pub fn are_whole(mut self) -> bool {
+    pub fn are_valid(mut self) -> bool {
         self.split_off(usize::MAX);
         self.0.is_empty()
     }
@@ -142,7 +142,7 @@ impl<'a> Iterator for Entries<'a> {
     }
 
     fn count(mut self) -> usize {
-        let alike = self.skip_alike(usize::MAX, |_| true);
+        let alike = self.skip_same_length(usize::MAX, |_| true);
         let mut at = 0;
         alike + std::iter::from_fn(|| end_of_entry(self.0, at).map(|end| at = end)).count()
     }

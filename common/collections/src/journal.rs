@@ -17,10 +17,10 @@ use triomphe::Arc;
 
 use crate::entry::Entries;
 use crate::splice::{Splice, Splices};
-use crate::tree::{Remains, Tree};
+use crate::tree::{DetachedNodes, Tree};
 
 /// The maximum number of deferred splices, which bounds the work that a read must do first.
-const MOST_DEFERRED: usize = 4;
+const MAX_DEFERRED_SPLICES: usize = 4;
 
 /// The capacity of a journal record in bytes, which is enough for the splices of most commands.
 const RECORD_BYTES: usize = 128;
@@ -74,7 +74,7 @@ impl Record {
             earlier.replay(start, tree);
         }
         let own = Splices(&self.splices[start.saturating_sub(earlier_bytes)..]);
-        own.for_each(|splice| tree.apply(splice, &mut Remains::default()));
+        own.for_each(|splice| tree.apply(splice, &mut DetachedNodes::default()));
     }
 }
 
@@ -165,7 +165,7 @@ impl Journaled {
     pub(crate) fn apply(&mut self, splice: Splice<'_>) {
         // A new tree needs no journal, because there is no stored tree to apply the splices to.
         if self.origin.is_none() {
-            return self.base.apply(splice, &mut Remains::default());
+            return self.base.apply(splice, &mut DetachedNodes::default());
         }
         self.apply_or_defer(splice);
 
@@ -192,20 +192,22 @@ impl Journaled {
     /// `splice` does not lie before them.
     fn apply_or_defer(&mut self, splice @ Splice { at, removed, inserted }: Splice<'_>) {
         if let Some(Deferred { count, lowest_rank, applied, .. }) = self.deferred.as_deref()
-            && (*count == MOST_DEFERRED || at + removed > *lowest_rank || applied.get().is_some())
+            && (*count == MAX_DEFERRED_SPLICES
+                || at + removed > *lowest_rank
+                || applied.get().is_some())
         {
             self.base = self.tree().clone();
             self.deferred = None;
         }
         if self.deferred.is_none() && !self.base.is_shared() {
-            return self.base.apply(splice, &mut Remains::default());
+            return self.base.apply(splice, &mut DetachedNodes::default());
         }
         let new = Deferred {
             count: 1 + self.deferred.as_ref().map_or(0, |deferred| deferred.count),
             start: self.deferred.as_ref().map_or(self.changed_bytes(), |deferred| deferred.start),
             lowest_rank: at,
             len: self.len() - removed + Entries(inserted).count(),
-            bytes: self.bytes() - self.base.bytes_of(at..at + removed) + inserted.len(),
+            bytes: self.bytes() - self.base.bytes_in(at..at + removed) + inserted.len(),
             applied: OnceLock::new(),
         };
         match self.deferred.as_mut().and_then(Arc::get_mut) {
@@ -224,7 +226,7 @@ mod tests {
 
     fn stored() -> Tree {
         let entry = |number| [&[1, number, 100][..], &[number; 100]].concat();
-        Tree::of(&Vec::from_iter((0..60).flat_map(entry)))
+        Tree::from_packed(&Vec::from_iter((0..60).flat_map(entry)))
     }
 
     #[test]
@@ -252,7 +254,7 @@ mod tests {
                 let inserted = &[1, then, 0].repeat(count);
                 let splice = Splice { at, removed: removed.min(twin.len() - at), inserted };
                 journaled.apply(splice);
-                twin.apply(splice, &mut Remains::default());
+                twin.apply(splice, &mut DetachedNodes::default());
                 assert_eq!((journaled.len(), journaled.bytes()), (twin.len(), twin.totals().bytes));
                 match then {
                     0 => assert_eq!(*journaled.tree(), twin),
@@ -263,7 +265,7 @@ mod tests {
             }
             for (journaled, twin) in versions.into_iter().chain([(journaled, twin)]) {
                 let mut replica = stored();
-                journaled.splices().for_each(|it| replica.apply(it, &mut Remains::default()));
+                journaled.splices().for_each(|it| replica.apply(it, &mut DetachedNodes::default()));
                 assert_eq!([journaled.tree(), &replica], [&twin; 2]);
                 assert!(Splices(&journaled.encoded_splices()).eq(journaled.splices()));
             }

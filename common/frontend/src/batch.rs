@@ -15,12 +15,12 @@ use std::time::Duration;
 
 use base::os::sync::locked;
 use bytes::BytesMut;
-use cluster::forward::{BatchAnswer, EncodedWrites, Failure};
+use cluster::forward::{BatchReply, EncodedWrites, Failure};
 use model::limits::{
-    LATE_CHANCE, LIST_DEADLINE, MAX_BATCH_BYTES, MAX_REPLY_BYTES, REQUEST_DEADLINE,
+    LATE_BATCH_GRACE, LIST_DEADLINE, MAX_BATCH_BYTES, MAX_REPLY_BYTES, REQUEST_DEADLINE,
 };
-use model::request::poll::{KeysAnswer, Poll};
-use model::request::{Kind, Left, Request, TraceId, WriteIds};
+use model::request::poll::{KeysReply, Poll};
+use model::request::{DeferredCount, Request, RequestKind, TraceId, WriteIds};
 use model::response::{Refusal, Response};
 use model::transaction::Reply;
 use protocol::{Mark, Protocol, Relayed, Replies, memcached};
@@ -41,7 +41,7 @@ pub trait Service: Send + Sync + 'static {
 /// [`Batch::finish`]. If it drops the batch instead, the connection is closed, so that no client
 /// waits for a reply that will never come.
 ///
-/// A service may also defer requests with [`Batch::leave`], for example because their replies are
+/// A service may also defer requests with [`Batch::defer`], for example because their replies are
 /// too large. They are submitted again as a new batch once the client has read the earlier replies.
 pub struct Batch {
     /// The requests, in the order in which they were sent.
@@ -60,7 +60,7 @@ pub struct Batch {
     /// How long the batch has waited behind other batches that were read at the same time.
     pub waited: Duration,
     /// Whether a server that is not the leader must fail the batch instead of forwarding it.
-    pub stays_here: bool,
+    pub must_not_forward: bool,
     /// Set while the batch travels from a load balancer to a single-member server in the same
     /// process, until the server accepts it. If the batch is dropped in that time, it is [given
     /// back](Batch::give_back).
@@ -74,31 +74,31 @@ pub struct Batch {
     /// Set for a follow-up, which is a batch sent before its predecessor was answered. Holds the
     /// predecessor's place in the log. If this batch cannot be logged after that place, it must be
     /// [given back](Batch::give_back).
-    pub follows: Option<LogPlace>,
+    pub follows: Option<LogPosition>,
     /// Whether the origin is waiting for the batch's [place in the log](Batch::report_place).
     pub(crate) wants_place: bool,
     /// The time limit for the reply.
-    answer_within: Duration,
+    reply_timeout: Duration,
     /// The requests that were left for later.
-    pub(crate) rest: Rest,
+    pub(crate) rest: DeferredRequests,
     /// Whether the connection must close if the first reply is an error.
-    pub(crate) breaks_on_error: bool,
+    pub(crate) closes_on_error: bool,
     /// Set for a waiter's request. The waiter holds the matching `Arc` as long as it wants the
     /// request to be sent.
     pub(crate) interest: Option<Weak<()>>,
-    /// Set for the request of a waiter with a timeout. See [`Batch::lapses_at`].
+    /// Set for the request of a waiter with a timeout. See [`Batch::leader_wait_deadline`].
     pub(crate) lapses_after: Option<Duration>,
     /// Set if the client waits through outages. Holds a token that lives until the client
     /// disconnects, and the client's remaining waiting time.
-    patience: Option<(Weak<()>, Duration)>,
-    origin: Option<Arc<dyn Finish>>,
+    outage_wait: Option<(Weak<()>, Duration)>,
+    origin: Option<Arc<dyn BatchOrigin>>,
 }
 
 /// Identifies where a leader has logged all requests of a batch. A later entry with the same term
 /// and guard takes effect only if those requests did. A follow-up batch relies on this to stay in
 /// order.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct LogPlace {
+pub struct LogPosition {
     /// The leader's term.
     pub term: u64,
     /// The *guard* of the entries, if they have one. It identifies the earlier entries that the
@@ -108,88 +108,90 @@ pub struct LogPlace {
 
 /// Requests that a service has left unanswered.
 #[derive(Default, Debug)]
-pub struct Rest {
+pub struct DeferredRequests {
     /// The unanswered requests, in their original order.
     pub requests: Vec<Request>,
     /// Whether the first request is the second half of a `get` or `gat` whose first half has been
     /// answered. The reply's terminator has not been sent yet.
-    pub is_halved: bool,
+    pub is_split: bool,
 }
 
-impl Rest {
+impl DeferredRequests {
     /// Drops the second half of a request whose first half was refused.
     pub(crate) fn drop_second_half(&mut self) {
         self.requests.remove(0);
-        self.is_halved = false;
+        self.is_split = false;
     }
 }
 
 /// The origin of a batch, to which the batch returns.
-pub trait Finish: Send + Sync {
+pub trait BatchOrigin: Send + Sync {
     /// Receives the buffers of a batch, whether or not it was answered.
-    fn finish(&self, finished: Finished);
+    fn finish(&self, finished: FinishedBatch);
 
     /// Receives the [receipt](model::request::waiter) for a waiter's first poll. Returns false if
     /// this origin cannot accept receipts.
-    fn take_receipt(&self, _: &KeysAnswer) -> bool {
+    fn take_receipt(&self, _: &KeysReply) -> bool {
         false
     }
 
     /// Receives the batch's place in the leader's log, before the batch itself returns.
-    fn take_place(&self, _: LogPlace) {}
+    fn take_position(&self, _: LogPosition) {}
 }
 
 /// Creates an origin, and a future that resolves when a batch returns to it.
-pub fn return_channel() -> (Arc<dyn Finish>, Returning) {
-    detour(None)
+pub fn return_channel() -> (Arc<dyn BatchOrigin>, FinishedFuture) {
+    return_channel_via(None)
 }
 
 /// Like `return_channel`, but also passes the batch's log place straight on to `origin`.
-pub(crate) fn detour(origin: Option<Arc<dyn Finish>>) -> (Arc<dyn Finish>, Returning) {
-    struct Back(Mutex<Option<oneshot::Sender<Finished>>>, Option<Arc<dyn Finish>>);
+pub(crate) fn return_channel_via(
+    origin: Option<Arc<dyn BatchOrigin>>,
+) -> (Arc<dyn BatchOrigin>, FinishedFuture) {
+    struct Back(Mutex<Option<oneshot::Sender<FinishedBatch>>>, Option<Arc<dyn BatchOrigin>>);
 
-    impl Finish for Back {
-        fn finish(&self, finished: Finished) {
+    impl BatchOrigin for Back {
+        fn finish(&self, finished: FinishedBatch) {
             if let Some(back) = locked(&self.0).take() {
                 let _ = back.send(finished);
             }
         }
 
-        fn take_place(&self, place: LogPlace) {
-            self.1.iter().for_each(|origin| origin.take_place(place));
+        fn take_position(&self, place: LogPosition) {
+            self.1.iter().for_each(|origin| origin.take_position(place));
         }
     }
 
     let (back, finished) = oneshot::channel();
-    (Arc::new(Back(Some(back).into(), origin)), Returning(finished))
+    (Arc::new(Back(Some(back).into(), origin)), FinishedFuture(finished))
 }
 
 /// Resolves when the batch of a [`return_channel`] is finished or dropped.
-pub struct Returning(oneshot::Receiver<Finished>);
+pub struct FinishedFuture(oneshot::Receiver<FinishedBatch>);
 
-impl Future for Returning {
-    type Output = Finished;
+impl Future for FinishedFuture {
+    type Output = FinishedBatch;
 
-    fn poll(mut self: Pin<&mut Self>, cx: &mut task::Context<'_>) -> task::Poll<Finished> {
+    fn poll(mut self: Pin<&mut Self>, cx: &mut task::Context<'_>) -> task::Poll<FinishedBatch> {
         Pin::new(&mut self.0).poll(cx).map(|back| back.expect("a batch returns even if dropped"))
     }
 }
 
 /// The parts of a finished batch that return to its origin.
-pub struct Finished {
+pub struct FinishedBatch {
     /// The requests. The vector can be cleared and reused.
     pub requests: Vec<Request>,
     /// The encoded replies.
     pub out: Replies,
     /// The requests that were left for later.
-    pub rest: Rest,
+    pub rest: DeferredRequests,
     /// How long the batch spent in each kind of wait.
-    pub waits: Waits,
+    pub waits: WaitTimes,
     /// Whether the service finished the batch normally. False if the batch was dropped.
     pub complete: bool,
 }
 
-impl Finished {
+impl FinishedBatch {
     /// Returns whether the batch was [given back](Batch::give_back), meaning that nothing in it was
     /// executed or answered.
     pub fn is_given_back(&self) -> bool {
@@ -200,8 +202,8 @@ impl Finished {
     ///
     /// # Errors
     /// Returns the refusal if the write was refused.
-    pub fn result_of_write(self) -> Result<(), Refusal> {
-        memcached::result_of_write(&self.out.into_text())
+    pub fn write_result(self) -> Result<(), Refusal> {
+        memcached::parse_write_reply(&self.out.into_text())
     }
 
     /// Returns the result of a batch with a single transaction whose reply is packed. For
@@ -209,27 +211,27 @@ impl Finished {
     /// this method hides from the rest of the port.
     pub(crate) fn result_of_transaction(self) -> Result<Reply, Refusal> {
         match self.complete && !self.is_given_back() {
-            true => memcached::result_of_transaction(self.out),
+            true => memcached::parse_transaction_reply(self.out),
             false => Err(Refusal::NoLeader),
         }
     }
 
     /// Converts this into the reply for the node that forwarded the batch.
     #[inline]
-    pub fn into_answer(self) -> BatchAnswer {
-        let has_causes = self.requests.iter().any(Request::wants_causes);
-        BatchAnswer { left: self.left(), replies: self.out, has_causes }
+    pub fn into_forward_reply(self) -> BatchReply {
+        let has_causes = self.requests.iter().any(Request::accepts_error_causes);
+        BatchReply { left: self.left(), replies: self.out, has_causes }
     }
 
-    /// Counts the unanswered requests, so that the sender of the batch can call [`Batch::leave`].
-    pub fn left(&self) -> Left {
+    /// Counts the unanswered requests, so that the sender of the batch can call [`Batch::defer`].
+    pub fn left(&self) -> DeferredCount {
         let mut keys = 0;
-        if self.rest.is_halved
+        if self.rest.is_split
             && let Some(Request::Get { keys: second, .. }) = self.rest.requests.first()
         {
             keys = second.iter().count();
         }
-        Left { requests: self.rest.requests.len(), keys }
+        DeferredCount { requests: self.rest.requests.len(), keys }
     }
 }
 
@@ -240,60 +242,60 @@ impl Batch {
         mut requests: Vec<Request>,
         out: BytesMut,
         bytes: usize,
-        origin: Arc<dyn Finish>,
+        origin: Arc<dyn BatchOrigin>,
     ) -> Self {
         if let [only] = &mut requests[..]
-            && let Some(poll) = only.transaction().and_then(Poll::of)
+            && let Some(poll) = only.transaction().and_then(Poll::from_transaction)
         {
-            *only = poll.map_or_else(|error| answered(only, &error), Request::from);
+            *only = poll.map_or_else(|error| error_reply_request(only, &error), Request::from);
         }
         Batch {
-            protocol: Protocol::of_requests(&requests),
+            protocol: Protocol::from_requests(&requests),
             requests,
             encoded: EncodedWrites::default(),
             out: out.into(),
             bytes,
             ids: WriteIds::default(),
             waited: Duration::ZERO,
-            stays_here: false,
+            must_not_forward: false,
             is_direct: false,
             needs_one_frame: false,
             waits_for_disk: true,
             follows: None,
             wants_place: false,
-            answer_within: REQUEST_DEADLINE,
-            rest: Rest::default(),
-            breaks_on_error: false,
+            reply_timeout: REQUEST_DEADLINE,
+            rest: DeferredRequests::default(),
+            closes_on_error: false,
             interest: None,
             lapses_after: None,
-            patience: None,
+            outage_wait: None,
             origin: Some(origin),
         }
     }
 
     /// Creates a batch that nobody waits for. Its replies stay in `out`.
-    pub fn unheard(requests: Vec<Request>) -> Self {
+    pub fn detached(requests: Vec<Request>) -> Self {
         Batch::new(requests, BytesMut::new(), 0, return_channel().0)
     }
 
     /// Sets the write ids that the client assigned.
     #[must_use]
-    pub fn named(mut self, ids: WriteIds) -> Self {
+    pub fn with_write_ids(mut self, ids: WriteIds) -> Self {
         self.ids = ids;
         self
     }
 
     /// Sets how long the batch has already waited behind others.
     #[must_use]
-    pub fn after(mut self, waited: Duration) -> Self {
+    pub fn with_waited(mut self, waited: Duration) -> Self {
         self.waited = waited;
         self
     }
 
     /// Sets the time limit for the reply.
     #[must_use]
-    pub fn within(mut self, limit: Duration) -> Self {
-        self.answer_within = limit;
+    pub fn with_time_limit(mut self, limit: Duration) -> Self {
+        self.reply_timeout = limit;
         self
     }
 
@@ -302,12 +304,12 @@ impl Batch {
     /// could each wait out the full limit, one after another.
     pub fn time_left(&self) -> Duration {
         let deadline = match &self.requests[..] {
-            [Request::Poll(poll)] => self.answer_within + poll.wait(),
+            [Request::Poll(poll)] => self.reply_timeout + poll.wait(),
             [Request::Transaction(only)] if only.is_standalone() || only.lists_keys() => {
                 LIST_DEADLINE
             }
             [Request::List(_)] => LIST_DEADLINE,
-            [..] => self.answer_within,
+            [..] => self.reply_timeout,
         };
         deadline.saturating_sub(self.waited)
     }
@@ -316,7 +318,7 @@ impl Batch {
     /// while waiting through an outage. Such a batch must not be sent again.
     #[inline]
     pub fn is_abandoned(&self) -> bool {
-        let client = self.patience.as_ref().map(|(presence, _)| presence);
+        let client = self.outage_wait.as_ref().map(|(presence, _)| presence);
         self.interest.as_ref().or(client).is_some_and(|interest| interest.strong_count() == 0)
     }
 
@@ -324,14 +326,14 @@ impl Batch {
     /// executed. The connection itself retries requests that certainly were not.
     #[inline]
     pub fn overtime(&self) -> Option<Duration> {
-        self.patience.as_ref().map(|(_, left)| *left)
+        self.outage_wait.as_ref().map(|(_, left)| *left)
     }
 
     /// Records that the client will wait for an additional `overtime`, as long as `presence` is
     /// alive.
     #[inline]
-    pub fn set_patience(&mut self, presence: &Arc<()>, overtime: Duration) {
-        self.patience = Some((Arc::downgrade(presence), overtime));
+    pub fn set_outage_wait(&mut self, presence: &Arc<()>, overtime: Duration) {
+        self.outage_wait = Some((Arc::downgrade(presence), overtime));
     }
 
     /// Returns whether this is the pop of a waiter that is still present. Once such a pop may have
@@ -347,21 +349,22 @@ impl Batch {
     /// Returns the time after which a batch arriving at `now` stops waiting for a leader, even if
     /// it may have been executed.
     #[inline]
-    pub fn lapses_at(&self, now: Duration) -> Duration {
+    pub fn leader_wait_deadline(&self, now: Duration) -> Duration {
         self.lapses_after.map_or(Duration::MAX, |after| now.saturating_add(after))
     }
 
     /// Returns how long the batch may wait without any progress.
     pub fn time_limit(&self) -> Duration {
-        self.answer_within
+        self.reply_timeout
     }
 
     /// Returns the minimum time that the batch gets while there is a leader, however long it has
     /// already waited. A batch with a large value gets more, because it is slower to process and
     /// has queued behind the large values of other clients.
-    pub fn late_chance(&self) -> Duration {
-        let minimum = if self.bytes > MAX_BATCH_BYTES { REQUEST_DEADLINE } else { LATE_CHANCE };
-        minimum.min(self.answer_within)
+    pub fn min_time_limit(&self) -> Duration {
+        let minimum =
+            if self.bytes > MAX_BATCH_BYTES { REQUEST_DEADLINE } else { LATE_BATCH_GRACE };
+        minimum.min(self.reply_timeout)
     }
 
     /// If the batch is a `gat` of more than `max_items` items, defers the excess. This keeps
@@ -370,11 +373,11 @@ impl Batch {
     /// The request is split before it is executed, and always at the same position, so a retried
     /// part touches the same items and takes effect only once.
     #[must_use]
-    pub(crate) fn with_items(mut self, max_items: usize) -> Self {
+    pub(crate) fn with_max_items(mut self, max_items: usize) -> Self {
         if let [request] = &self.requests[..]
             && let keys @ 1.. = request.touched_items().saturating_sub(max_items)
         {
-            self.leave(Left { requests: 1, keys });
+            self.defer(DeferredCount { requests: 1, keys });
         }
         self
     }
@@ -382,8 +385,8 @@ impl Batch {
     /// Removes trailing requests from `requests` and leaves them for later. If `left` splits a
     /// `get`, the first half stays in `requests` and its reply gets no terminator. After such a
     /// split, this method must not be called again.
-    pub fn leave(&mut self, left: Left) {
-        debug_assert!(!self.rest.is_halved, "{:?}", self.rest);
+    pub fn defer(&mut self, left: DeferredCount) {
+        debug_assert!(!self.rest.is_split, "{:?}", self.rest);
         let at = self.requests.len().saturating_sub(left.requests);
         let mut rest = self.requests.split_off(at);
         // The first half of a `gat` differs from the write that was received, so its original
@@ -396,13 +399,13 @@ impl Batch {
             self.requests.push(std::mem::replace(request, second));
         }
         rest.append(&mut self.rest.requests);
-        self.rest = Rest { requests: rest, is_halved: left.keys > 0 };
+        self.rest = DeferredRequests { requests: rest, is_split: left.keys > 0 };
     }
 
     /// Passes the batch to `call` and waits for it to finish. The current task then returns it to
     /// its origin, regardless of which thread finished it.
     pub(crate) async fn finish_here(mut self, call: impl FnOnce(Batch)) {
-        let (back, finished) = detour(self.origin.clone().filter(|_| self.wants_place));
+        let (back, finished) = return_channel_via(self.origin.clone().filter(|_| self.wants_place));
         let origin = self.origin.replace(back);
         call(self);
         if let Some(origin) = origin {
@@ -411,13 +414,13 @@ impl Batch {
     }
 
     /// Returns whether any requests were left for later.
-    pub fn has_rest(&self) -> bool {
+    pub fn has_deferred(&self) -> bool {
         !self.rest.requests.is_empty()
     }
 
     /// Returns whether the second half of the last request was left for later.
-    pub fn is_halved(&self) -> bool {
-        self.rest.is_halved
+    pub fn is_split(&self) -> bool {
+        self.rest.is_split
     }
 
     /// Handles the receipt with which the leader acknowledges a waiter's first poll. Passes it to
@@ -426,7 +429,7 @@ impl Batch {
     /// The receipt contains a ticket, which is the waiter's position in the queue. The ticket is
     /// copied into the poll, so that the poll keeps that position if it is sent again. The batch's
     /// [time limit](Batch::time_left) restarts.
-    pub fn pass_receipt(&mut self, receipt: &KeysAnswer) -> bool {
+    pub fn pass_receipt(&mut self, receipt: &KeysReply) -> bool {
         let [Request::Poll(poll)] = &mut self.requests[..] else { return false };
         let Poll::Keys(poll) = &mut **poll else { return false };
         let Some(next) = poll.after_receipt(receipt) else { return false };
@@ -441,36 +444,36 @@ impl Batch {
     /// place may already be in flight. Reporting a second place would allow another follow-up,
     /// which could overtake that one.
     #[inline]
-    pub fn report_place(&mut self, place: LogPlace) {
+    pub fn report_place(&mut self, place: LogPosition) {
         if std::mem::take(&mut self.wants_place)
             && let Some(origin) = &self.origin
         {
-            origin.take_place(place);
+            origin.take_position(place);
         }
     }
 
     /// Returns the batch to its origin with all requests left for later.
     #[cold]
-    pub fn give_back(mut self) {
-        self.leave(Left { requests: self.requests.len(), keys: 0 });
+    pub fn defer_all(mut self) {
+        self.defer(DeferredCount { requests: self.requests.len(), keys: 0 });
         self.finish();
     }
 
     /// Returns the batch to its origin. `out` must hold the replies to all of `requests`.
     pub fn finish(self) {
-        self.finish_after(Waits::default());
+        self.finish_with_waits(WaitTimes::default());
     }
 
     /// Like [`Batch::finish`], but also reports what the batch waited for, for the slow request
     /// log.
-    pub fn finish_after(mut self, waits: Waits) {
+    pub fn finish_with_waits(mut self, waits: WaitTimes) {
         self.return_to_origin(true, waits);
     }
 
-    fn return_to_origin(&mut self, complete: bool, waits: Waits) {
+    fn return_to_origin(&mut self, complete: bool, waits: WaitTimes) {
         if let Some(origin) = self.origin.take() {
-            let is_broken = self.breaks_on_error && self.protocol.begins_with_refusal(&self.out);
-            origin.finish(Finished {
+            let is_broken = self.closes_on_error && self.protocol.begins_with_refusal(&self.out);
+            origin.finish(FinishedBatch {
                 requests: std::mem::take(&mut self.requests),
                 out: std::mem::take(&mut self.out),
                 rest: std::mem::take(&mut self.rest),
@@ -483,7 +486,7 @@ impl Batch {
 
 /// Returns a pre-answered request that replies to a packed transaction with `error`.
 #[cold]
-fn answered(request: &Request, error: &Reply) -> Request {
+fn error_reply_request(request: &Request, error: &Reply) -> Request {
     let mut out = Replies::default();
     Protocol::Memcached.encode(request, Response::Replied(error), &mut out);
     Request::Replied(out.into_text().freeze())
@@ -493,9 +496,9 @@ impl Drop for Batch {
     fn drop(&mut self) {
         // The server never accepted this batch, so give it back instead of failing the connection.
         if self.is_direct {
-            self.leave(Left { requests: self.requests.len(), keys: 0 });
+            self.defer(DeferredCount { requests: self.requests.len(), keys: 0 });
         }
-        self.return_to_origin(self.is_direct, Waits::default());
+        self.return_to_origin(self.is_direct, WaitTimes::default());
     }
 }
 
@@ -515,7 +518,7 @@ pub struct Responder<'a> {
     protocol: Protocol,
     out: &'a mut Replies,
     /// The requests left for later, if they begin with the second half of this request.
-    second_half: Option<&'a mut Rest>,
+    second_half: Option<&'a mut DeferredRequests>,
 }
 
 impl Responder<'_> {
@@ -538,18 +541,18 @@ impl Responder<'_> {
 
     /// Returns whether the batch's replies can grow by `bytes` without exceeding `limit`.
     #[inline]
-    pub fn has_room(&self, bytes: usize, limit: usize) -> bool {
+    pub fn has_capacity(&self, bytes: usize, limit: usize) -> bool {
         self.out.len() + bytes <= limit && self.out.own_bytes() <= MAX_REPLY_BYTES
     }
 
-    /// Returns the current end of the replies, for use with [`Responder::take_back`].
+    /// Returns the current end of the replies, for use with [`Responder::truncate_to`].
     #[inline]
     pub fn mark(&self) -> Mark {
         self.out.mark()
     }
 
     /// Discards the responses appended since `mark`.
-    pub fn take_back(&mut self, mark: Mark) {
+    pub fn truncate_to(&mut self, mark: Mark) {
         self.out.reset(mark);
     }
 }
@@ -558,7 +561,7 @@ impl Batch {
     /// Returns the responder for the request at `position`. Requests must be answered in order.
     #[inline]
     pub fn responder(&mut self, position: usize) -> Responder<'_> {
-        let is_halved = self.rest.is_halved && position + 1 == self.requests.len();
+        let is_halved = self.rest.is_split && position + 1 == self.requests.len();
         Responder {
             request: &self.requests[position],
             protocol: self.protocol,
@@ -574,18 +577,18 @@ impl Batch {
         for position in positions {
             let mut responder = self.responder(position);
             responder.send(match responder.request.kind() {
-                Kind::Local => Response::Done,
-                Kind::Write => Response::Refused(failure.writes),
-                Kind::Read | Kind::Cluster => Response::Refused(failure.others),
+                RequestKind::Local => Response::Done,
+                RequestKind::Write => Response::Refused(failure.writes),
+                RequestKind::Read | RequestKind::Cluster => Response::Refused(failure.others),
             });
         }
     }
 
     /// Appends replies that another node has encoded. If that node left requests for later, call
-    /// [`Batch::leave`] afterwards.
+    /// [`Batch::defer`] afterwards.
     pub fn relay(&mut self, mut replies: Relayed) {
-        if self.rest.is_halved {
-            match self.protocol.without_end(&replies.bytes) {
+        if self.rest.is_split {
+            match self.protocol.strip_end_line(&replies.bytes) {
                 Some(half) => replies.bytes = half,
                 None => self.rest.drop_second_half(),
             }
@@ -596,7 +599,7 @@ impl Batch {
     /// Like `relay`, but for replies from a node in this process. Large values are shared rather
     /// than copied.
     pub fn relay_direct(&mut self, replies: Replies) {
-        if self.rest.is_halved {
+        if self.rest.is_split {
             self.relay(replies.into_text().freeze().into());
         } else if self.out.is_empty() {
             self.out = replies;
@@ -622,8 +625,8 @@ pub enum Wait {
 
 /// A breakdown of a batch's latency, as reported by its service.
 #[derive(Clone, Copy, Default, Debug)]
-pub struct Waits {
-    now: Wait,
+pub struct WaitTimes {
+    current: Wait,
     /// When the current wait began, on the service's clock. `None` until the service reports a
     /// wait.
     since: Option<Duration>,
@@ -637,10 +640,10 @@ pub struct Waits {
     pub(crate) trace: Option<TraceId>,
 }
 
-impl Waits {
+impl WaitTimes {
     /// Creates the record for a batch that another node sent with `ids`.
-    pub fn of(ids: &WriteIds) -> Waits {
-        Waits { trace: ids.trace(), ..Waits::default() }
+    pub fn of(ids: &WriteIds) -> WaitTimes {
+        WaitTimes { trace: ids.trace(), ..WaitTimes::default() }
     }
 
     /// Records that the batch was sent to another node with `ids`, and is waiting for the reply as
@@ -653,11 +656,11 @@ impl Waits {
     /// Ends the current wait and starts `next` at `now`.
     pub fn begin(&mut self, next: Wait, now: Duration) {
         if let Some(since) = self.since {
-            let spent = &mut self.spent_us[self.now as usize];
+            let spent = &mut self.spent_us[self.current as usize];
             *spent = spent.saturating_add(micros(now.saturating_sub(since)));
         }
         self.has_lacked_leader |= next == Wait::Leader;
-        (self.now, self.since) = (next, Some(now));
+        (self.current, self.since) = (next, Some(now));
     }
 
     /// Records that this server's own disk synced the writes at `time`. Call this while the batch
@@ -673,7 +676,7 @@ impl Waits {
 
         // Attribute the time that is not accounted for to the wait that was still in progress.
         let known_us: u64 = spent_us.iter().sum();
-        spent_us[self.now as usize] += u64::from(micros(took)).saturating_sub(known_us);
+        spent_us[self.current as usize] += u64::from(micros(took)).saturating_sub(known_us);
 
         // The local disk sync is part of the wait for a majority, so don't count it twice.
         let majority_us = &mut spent_us[Wait::Majority as usize];

@@ -11,19 +11,19 @@ use base::os::sync::locked;
 use model::limits::{
     DEFAULT_MAX_BUFFER_BYTES, DEFAULT_MAX_CONNECTIONS, DEFAULT_MAX_VALUE_BYTES,
     MAX_FORWARDED_REPLY_BYTES, MAX_KEY_BYTES, MAX_PIPELINE_BYTES, MAX_STRING_BYTES,
-    REQUEST_DEADLINE, SESSION_REFRESHED_AFTER, SESSION_RENEWED_AFTER, SESSION_TTL, Sizes,
+    REQUEST_DEADLINE, SESSION_REFRESHED_AFTER, SESSION_RENEWED_AFTER, SESSION_TTL, SizeLimits,
 };
 use model::settings::{MAX_ITEM_SIZE, Options};
 use model::version::NEWEST;
 use tokio::net::TcpListener;
 
 use crate::access::{
-    Access, AccessError, AccessFiles, Directives, Entrances, Parameter, Proxies, ProxyPlace,
+    Access, AccessError, AccessFiles, Directives, Parameter, Proxies, ProxySource, SocketRules,
     UnixSocket, UnixSocketFile,
 };
 use crate::batch::RdbSource;
 use crate::eviction::ClientMemory;
-use crate::introspection::{Counters, ShardSource, most_clients};
+use crate::introspection::{Counters, ShardSource, max_clients_for_fd_limit};
 use crate::isolation::Isolation;
 use crate::polls::Acks;
 use crate::polls::channels::Channels;
@@ -34,18 +34,18 @@ use crate::polls::tracking::Tracker;
 pub(crate) const INITIAL_BYTES: usize = 4 * 1024;
 
 /// The initial capacity of a batch's reply buffer, per request.
-pub(crate) const USUAL_REPLY_BYTES: usize = 128;
+pub(crate) const TYPICAL_REPLY_BYTES: usize = 128;
 /// The size up to which a connection's buffers count as small. No more than this is reserved for
 /// one read, for one chunk of waiting input, or initially for the replies of a batch. If more than
 /// this many bytes of a value are still to be read, the connection must first get a permit (see
 /// `task/large_requests.rs`).
-pub const KEEP_BYTES: usize = 64 * 1024;
+pub const SMALL_BUFFER_BYTES: usize = 64 * 1024;
 
 /// How long the connections of a [draining](PortConfig::drains) port may start new batches.
-pub const DRAIN_WITHIN: Duration = Duration::from_secs(2);
+pub const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How long a restarting port waits for late replies, such as those delayed by a slow script.
-pub const LATE_REPLIES_WITHIN: Duration = Duration::from_secs(7);
+pub const LATE_REPLY_TIMEOUT: Duration = Duration::from_secs(7);
 
 /// The default limit on how long a Redis client waits through an outage. It is chosen to be below
 /// PHP's one-minute timeout.
@@ -98,11 +98,11 @@ pub struct PortOptions {
     /// The file that holds the validated directives of the host's redis.conf.
     pub directives: Option<PathBuf>,
     /// Which sockets allow plaintext, and which are closed to clients.
-    pub entrances: Entrances,
+    pub entrances: SocketRules,
     /// A Unix socket on which clients are served in addition to TCP.
     pub unix_socket: Option<UnixSocketFile>,
     /// The proxies that may report client addresses through the PROXY protocol.
-    pub proxies: Vec<ProxyPlace>,
+    pub proxies: Vec<ProxySource>,
 }
 
 impl Default for PortOptions {
@@ -118,7 +118,7 @@ impl Default for PortOptions {
             allow_shutdown: false,
             access: AccessFiles::default(),
             directives: None,
-            entrances: Entrances::default(),
+            entrances: SocketRules::default(),
             unix_socket: None,
             proxies: Vec::new(),
         }
@@ -132,7 +132,7 @@ pub struct PortConfig {
     pub threads: usize,
     /// The maximum number of connections. Further clients get an error and are disconnected.
     pub max_connections: usize,
-    /// The maximum value size unless the cluster sets one (see [`Sizes::of`]). Larger values are
+    /// The maximum value size unless the cluster sets one (see [`SizeLimits::new`]). Larger values are
     /// refused and their data is skipped.
     pub max_value_bytes: usize,
     /// The port's authentication and authorization rules.
@@ -154,7 +154,7 @@ pub struct PortConfig {
     /// A Unix socket on which clients are served in addition to TCP.
     pub unix_socket: Option<Arc<UnixSocket>>,
     /// Additional TCP listeners on which clients are served.
-    pub further_sockets: Vec<Arc<TcpListener>>,
+    pub extra_listeners: Vec<Arc<TcpListener>>,
     /// The proxies that may report client addresses.
     pub proxies: Arc<Proxies>,
     /// The limit in bytes on the queued requests and unread replies of one client.
@@ -182,7 +182,7 @@ pub struct PortConfig {
     pub pending_subscriptions: Arc<PendingSubscriptions>,
     /// Whether the port drains at shutdown, meaning that each connection continues until it is idle
     /// or moves to the next process. The service must then keep working for another
-    /// [`DRAIN_WITHIN`].
+    /// [`DRAIN_TIMEOUT`].
     pub drains: bool,
     /// During a restart, each connection that is waiting for the service holds a weak reference to
     /// this, so the weak count is the number of such connections.
@@ -216,7 +216,7 @@ impl PortConfig {
         PortConfig {
             threads: threads_for(options.threads),
             unix_socket: None,
-            further_sockets: Vec::new(),
+            extra_listeners: Vec::new(),
             proxies: Arc::new(Proxies::new(options.proxies.clone())),
             max_connections: options.max_connections,
             idle_timeout: options.idle_timeout,
@@ -246,7 +246,7 @@ impl PortConfig {
     /// Copies the port's current limits into its counters.
     pub(crate) fn publish_limits(&self) {
         let counters = &self.counters;
-        counters.slow().set(self.log_slow);
+        counters.slow().set_threshold(self.log_slow);
         let [slower_than, length] = [
             const { Parameter::named("slowlog-log-slower-than") },
             const { Parameter::named("slowlog-max-len") },
@@ -268,7 +268,7 @@ impl PortConfig {
         else {
             return self.max_connections;
         };
-        (wanted as usize).min(most_clients().max(self.max_connections))
+        (wanted as usize).min(max_clients_for_fd_limit().max(self.max_connections))
     }
 
     /// Returns the current idle timeout, taking the `timeout` directive into account.
@@ -288,12 +288,12 @@ impl PortConfig {
 
     /// Returns the maximum value size for memcached's commands.
     pub(crate) fn item_size(&self) -> usize {
-        Sizes::of(self.value_limit(), NEWEST).item
+        SizeLimits::new(self.value_limit(), NEWEST).item
     }
 
     /// Returns how many maximum-size items fit in one reply between servers, including their keys
     /// and header lines.
-    pub(crate) fn items_in_an_answer(&self) -> usize {
+    pub(crate) fn max_items_per_reply(&self) -> usize {
         (MAX_FORWARDED_REPLY_BYTES / (self.item_size() + 2 * MAX_KEY_BYTES)).max(1)
     }
 }

@@ -25,7 +25,7 @@ use crate::batch::{Batch, Service};
 pub trait DirectServer: Service {
     /// Returns the id of the server's data directory, by which the load balancer identifies the
     /// server's link.
-    fn folder(&self) -> FolderId;
+    fn dir_id(&self) -> FolderId;
 
     /// Accepts a batch as attempt `number`, as if it had arrived over the link. Never blocks.
     fn forward(&self, number: u64, ids: WriteIds, batch: Batch);

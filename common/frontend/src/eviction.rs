@@ -14,10 +14,10 @@ use base::os::sync::locked;
 
 /// The buffer sizes of a port's clients. Clones share the same state.
 #[derive(Clone, Default, Debug)]
-pub struct ClientMemory(Arc<Mutex<Books>>);
+pub struct ClientMemory(Arc<Mutex<Accounting>>);
 
 #[derive(Default, Debug)]
-struct Books {
+struct Accounting {
     total_bytes: u64,
     /// The clients that may be evicted, ordered by size and account id. Between two of equal size,
     /// the one that has held its buffers longer is evicted first.
@@ -41,7 +41,7 @@ impl ClientMemory {
     }
 }
 
-impl Books {
+impl Accounting {
     fn release(&mut self, account: &Account) {
         // An evictable client that is missing here was chosen for eviction, and no longer counts.
         let key = (account.bytes, Reverse(account.id));

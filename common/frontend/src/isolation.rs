@@ -11,7 +11,7 @@ use crate::introspection::counters::Counters;
 
 /// Whether a load balancer can reach a leader and, if not, whether its clients have an alternative.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Reach {
+pub enum Reachability {
     /// A leader is reachable, or has been unreachable so briefly that clients should stay.
     Leader,
     /// No leader is reachable, and it is unknown whether clients can find another load balancer.
@@ -20,7 +20,7 @@ pub enum Reach {
     OthersMay,
 }
 
-/// Publishes a port's [`Reach`] to its connections. Clones share the same state.
+/// Publishes a port's [`Reachability`] to its connections. Clones share the same state.
 #[derive(Clone, Default, Debug)]
 pub struct Isolation(Arc<Shared>);
 
@@ -36,24 +36,24 @@ struct Shared {
 impl Isolation {
     /// Sets the reach and returns whether it changed. A change wakes the connections of the port
     /// that owns `counters`. Only one task may call this method.
-    pub fn set(&self, reach: Reach, counters: &Counters) -> bool {
+    pub fn set(&self, reach: Reachability, counters: &Counters) -> bool {
         let before = self.reach();
         if before == reach {
             return false;
         }
-        self.0.has_others.store(reach == Reach::OthersMay, Ordering::Relaxed);
-        let is_change = before == Reach::Leader || reach == Reach::Leader;
+        self.0.has_others.store(reach == Reachability::OthersMay, Ordering::Relaxed);
+        let is_change = before == Reachability::Leader || reach == Reachability::Leader;
         self.0.changes.fetch_add(is_change.into(), Ordering::Release);
         counters.wake_connections();
         true
     }
 
     #[inline]
-    pub(crate) fn reach(&self) -> Reach {
+    pub(crate) fn reach(&self) -> Reachability {
         match self.period() {
-            None => Reach::Leader,
-            Some(_) if self.0.has_others.load(Ordering::Relaxed) => Reach::OthersMay,
-            Some(_) => Reach::Nothing,
+            None => Reachability::Leader,
+            Some(_) if self.0.has_others.load(Ordering::Relaxed) => Reachability::OthersMay,
+            Some(_) => Reachability::Nothing,
         }
     }
 

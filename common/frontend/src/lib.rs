@@ -51,7 +51,7 @@
 //! maximum size, or a transaction. The commands of a `MULTI` count as an incomplete request until
 //! `EXEC`. Large values in replies use no extra memory on a server, which shares them with its
 //! keystore ([`Replies`](protocol::Replies)). Forwarded batches are answered in parts
-//! ([`Batch::leave`]).
+//! ([`Batch::defer`]).
 //!
 //! # Fairness
 //!
@@ -87,21 +87,21 @@ mod task;
 mod tests;
 
 pub use access::{
-    Access, AccessError, AccessFiles, ClientAddress, Entrances, PasswordCheck, Proxies, ProxyPlace,
-    Servers, TlsFiles, UnixSocket, UnixSocketFile, copy_of_users,
+    Access, AccessError, AccessFiles, ClientAddress, PasswordCheck, Proxies, ProxySource, Servers,
+    SocketRules, TlsFiles, UnixSocket, UnixSocketFile, hashed_users_file,
 };
 pub use batch::{
-    Batch, Finish, Finished, LogPlace, RdbSource, Responder, Rest, Returning, Service, Wait, Waits,
-    return_channel,
+    Batch, BatchOrigin, DeferredRequests, FinishedBatch, FinishedFuture, LogPosition, RdbSource,
+    Responder, Service, Wait, WaitTimes, return_channel,
 };
 pub use config::{
-    DRAIN_WITHIN, KEEP_BYTES, LATE_REPLIES_WITHIN, MAX_PAUSE, PortConfig, PortOptions,
+    DRAIN_TIMEOUT, LATE_REPLY_TIMEOUT, MAX_PAUSE, PortConfig, PortOptions, SMALL_BUFFER_BYTES,
 };
 pub use direct::{Direct, DirectServer};
 pub use eviction::ClientMemory;
 pub use introspection::{
     Counters, Sender, ShardSource, SlowLog, set_config_file, statistics, stats, usage,
 };
-pub use isolation::{Isolation, Reach};
+pub use isolation::{Isolation, Reachability};
 pub use listener::{Listener, OVER_LIMIT, WATCHING, serve_sentinel};
 pub use polls::{Acks, Call, Unacked, Waiter, WaiterStep, channels, tracking, unsent_acks};

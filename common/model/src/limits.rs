@@ -39,7 +39,7 @@ pub const MAX_ELEMENT_BYTES: usize = 128 * 1024 * 1024;
 
 /// The size limits that apply to a client, in bytes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Sizes {
+pub struct SizeLimits {
     /// The *item size*, which is the maximum length of a value in memcached commands and in events.
     pub item: usize,
     /// The maximum length of a string in a transaction.
@@ -50,23 +50,23 @@ pub struct Sizes {
     pub transaction: usize,
 }
 
-impl Sizes {
+impl SizeLimits {
     /// Returns the limits for a client port whose value limit is `limit`, in a cluster that writes
     /// format `version`. `limit` is `max-item-size` if that is set, and [`MAX_STRING_BYTES`]
     /// otherwise.
     #[inline]
-    pub const fn of(limit: usize, version: u32) -> Sizes {
+    pub const fn new(limit: usize, version: u32) -> SizeLimits {
         let is_set = limit != MAX_STRING_BYTES;
         let item = if is_set { limit } else { DEFAULT_MAX_VALUE_BYTES };
         if is_set || version < LARGE_VALUES {
-            return Sizes {
+            return SizeLimits {
                 item,
                 string: item,
                 element: item,
                 transaction: MAX_PLAIN_TRANSACTION_BYTES,
             };
         }
-        Sizes {
+        SizeLimits {
             item,
             string: limit,
             element: MAX_ELEMENT_BYTES,
@@ -81,7 +81,7 @@ pub const ITEM_OVERHEAD_BYTES: u64 = 64;
 
 /// The minimum overhead charged for an item, which covers its header, its usage data for eviction,
 /// and its slot in the table.
-pub const LEAST_OVERHEAD_BYTES: u64 = 28;
+pub const MIN_ITEM_OVERHEAD_BYTES: u64 = 28;
 
 /// Returns the memory charged for an item whose key and value total `key_and_value` bytes.
 ///
@@ -93,7 +93,7 @@ pub const fn item_bytes(key_and_value: usize, expires: bool) -> u64 {
     const DEADLINE_BYTES: u64 = 20;
     let bytes = key_and_value as u64;
     // Add one sixteenth to account for rounding up to slot and page sizes.
-    let overhead = LEAST_OVERHEAD_BYTES + bytes / 16 + if expires { DEADLINE_BYTES } else { 0 };
+    let overhead = MIN_ITEM_OVERHEAD_BYTES + bytes / 16 + if expires { DEADLINE_BYTES } else { 0 };
     bytes + if overhead < ITEM_OVERHEAD_BYTES { overhead } else { ITEM_OVERHEAD_BYTES }
 }
 
@@ -102,7 +102,7 @@ pub const MAX_COMMANDS: usize = 1_000_000;
 
 /// The maximum total number of arguments in a transaction. Each condition or watched key counts as
 /// one.
-pub const MAX_WORDS: usize = 8 * MAX_COMMANDS;
+pub const MAX_TRANSACTION_ARGS: usize = 8 * MAX_COMMANDS;
 
 /// The maximum size of a transaction, which matches Redis's `client-query-buffer-limit`.
 pub const MAX_TRANSACTION_BYTES: usize = 1024 * 1024 * 1024;
@@ -111,7 +111,7 @@ pub const MAX_TRANSACTION_BYTES: usize = 1024 * 1024 * 1024;
 /// large values: 64 MiB, plus space for keys and commands.
 ///
 /// A node's queues count an even larger batch as only this size. A batch of this size exceeds
-/// [`MAX_LARGE_BYTES`], so a port has only one such batch in flight at a time.
+/// [`MAX_LARGE_IN_FLIGHT_BYTES`], so a port has only one such batch in flight at a time.
 pub const MAX_PLAIN_TRANSACTION_BYTES: usize = 65 * 1024 * 1024;
 
 /// The maximum combined size of a transaction's effects and reply, which are both stored in the
@@ -167,11 +167,11 @@ pub const MAX_BATCH_BYTES: usize = 256 * 1024;
 
 /// The maximum size at which a batch or its replies count as small. Small batches and replies do
 /// not wait behind large ones.
-pub const SMALL_BYTES: usize = 4 * 1024;
+pub const MAX_SMALL_BATCH_BYTES: usize = 4 * 1024;
 
 /// Values of at least this size are shared with the queue of a link or connection instead of being
 /// copied into it.
-pub const SHARED_FROM_BYTES: usize = 8 * 1024;
+pub const MIN_SHARED_VALUE_BYTES: usize = 8 * 1024;
 
 /// The maximum total size of the large batches that one port's clients have in flight. Further
 /// batches wait.
@@ -179,11 +179,11 @@ pub const SHARED_FROM_BYTES: usize = 8 * 1024;
 /// A leader sends at most this much unacknowledged data to a follower. Admitting more batches at
 /// once would therefore not speed up replication, and each batch would only take longer. On a slow
 /// network, the batches would then miss [`REQUEST_DEADLINE`].
-pub const MAX_LARGE_BYTES: usize = 4 * 1024 * 1024;
+pub const MAX_LARGE_IN_FLIGHT_BYTES: usize = 4 * 1024 * 1024;
 
 /// The maximum number of keys read in one step, which takes a few milliseconds. A larger `get` is
 /// answered in parts so that heartbeats and other clients can be served in between.
-pub const MAX_KEYS: usize = 10_000;
+pub const MAX_KEYS_PER_STEP: usize = 10_000;
 
 /// The maximum memory used by the replies to one batch, excluding values shared with the keystore.
 /// As in memcached, a `get` that exceeds it is rejected.
@@ -222,7 +222,7 @@ pub const MAX_POLLS: usize = 131_072;
 pub const MAX_POLLS_BYTES: usize = 64 * 1024 * 1024;
 
 /// The maximum number of keys in a blocking command. The leader examines all of them in one step.
-pub const MAX_AWAITED_KEYS: usize = MAX_KEYS;
+pub const MAX_AWAITED_KEYS: usize = MAX_KEYS_PER_STEP;
 
 /// The maximum total size of the keys in a blocking command.
 pub const MAX_AWAITED_BYTES: usize = 1024 * 1024;
@@ -281,7 +281,7 @@ pub const REQUEST_DEADLINE: Duration = Duration::from_millis(2300);
 
 /// The time without a leader after which a failover counts as an outage. During an outage, a
 /// blocking command whose own timeout has passed ends instead of waiting for the next leader.
-pub const LONGEST_FAILOVER: Duration = REQUEST_DEADLINE;
+pub const MAX_FAILOVER_TIME: Duration = REQUEST_DEADLINE;
 
 /// The longest deadline that `--answer-within` may set.
 pub const MAX_REQUEST_DEADLINE: Duration = Duration::from_secs(10);
@@ -292,7 +292,7 @@ pub const MAX_REQUEST_DEADLINE: Duration = Duration::from_secs(10);
 /// The wait may have used up most of the batch's deadline. The batch will most likely execute
 /// promptly once it is sent, so it should not fail with an unknown outcome just because the earlier
 /// batches were slow.
-pub const LATE_CHANCE: Duration = Duration::from_millis(500);
+pub const LATE_BATCH_GRACE: Duration = Duration::from_millis(500);
 
 /// Replaces [`REQUEST_DEADLINE`] for a key listing, which examines all keys.
 pub const LIST_DEADLINE: Duration = Duration::from_secs(15);
@@ -361,7 +361,7 @@ pub const REPORT_INTERVAL: Duration = Duration::from_millis(250);
 pub const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// A load balancer takes a server out of its rotation after this time without a report.
-pub const SILENT_AFTER: Duration = Duration::from_millis(1000);
+pub const SERVER_SILENCE_TIMEOUT: Duration = Duration::from_millis(1000);
 
 /// The time without a report from a load balancer after which the leader lists that load balancer
 /// as silent.
@@ -369,14 +369,14 @@ pub const SILENT_AFTER: Duration = Duration::from_millis(1000);
 /// The load balancer applies the same limit: if it has not reached a leader for this long, it stops
 /// reporting a master to Sentinel clients. An election takes less time, so it triggers neither
 /// rule.
-pub const LB_SILENT_AFTER: Duration = Duration::from_secs(3);
+pub const LB_SILENCE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The delay before a load balancer reports that it cannot reach the leader. During a failover,
 /// followers may briefly name a leader that the load balancer has not heard from yet.
-pub const UNSEEN_AFTER: Duration = Duration::from_secs(2);
+pub const LEADER_UNREACHABLE_AFTER: Duration = Duration::from_secs(2);
 
 /// A certificate counts as expiring soon if it expires within this time.
-pub const EXPIRES_SOON: Duration = Duration::from_secs(14 * 24 * 60 * 60);
+pub const CERT_EXPIRY_WARNING: Duration = Duration::from_secs(14 * 24 * 60 * 60);
 
 const _: () = assert!(
     SESSION_REFRESHED_AFTER.as_secs()

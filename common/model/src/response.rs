@@ -43,7 +43,7 @@ pub enum Response<'a> {
     /// An item on a page of a listing.
     Listed {
         /// The listed item and its usage data.
-        found: &'a Found<'a>,
+        found: &'a ItemWithUsage<'a>,
         /// The time at which the page was read, in Unix milliseconds.
         now_ms: u64,
     },
@@ -77,7 +77,7 @@ pub enum Response<'a> {
 #[derive(Clone, Copy)]
 pub struct Hit<'a> {
     /// The item and its usage data.
-    pub found: &'a Found<'a>,
+    pub found: &'a ItemWithUsage<'a>,
     /// Returns the item's value without copying it. The returned bytes are unaffected by later
     /// changes to the item.
     pub share: &'a dyn Fn() -> Bytes,
@@ -101,7 +101,7 @@ impl Statistics {
 
 /// An item together with this server's usage data for it.
 #[derive(Clone, Copy, Debug)]
-pub struct Found<'a> {
+pub struct ItemWithUsage<'a> {
     /// The stored item.
     pub item: ItemView<'a>,
     /// Whether a client has read the item on this server.
@@ -114,7 +114,7 @@ pub struct Found<'a> {
 
 /// The reason why a key has no item.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Missing {
+pub enum MissReason {
     /// The item was never stored, or was deleted or evicted.
     Absent,
     /// The item has expired.
@@ -139,26 +139,29 @@ pub struct Lookups {
 impl Lookups {
     /// Counts the result of a lookup, and returns the item if it was found.
     #[inline]
-    pub fn note<'a>(&mut self, found: Result<Found<'a>, Missing>) -> Option<Found<'a>> {
+    pub fn record<'a>(
+        &mut self,
+        found: Result<ItemWithUsage<'a>, MissReason>,
+    ) -> Option<ItemWithUsage<'a>> {
         self.keys += 1;
         match &found {
             Ok(_) => self.hits += 1,
-            Err(Missing::Absent) => {}
-            Err(Missing::Expired) => self.expired += 1,
-            Err(Missing::Flushed) => self.flushed += 1,
+            Err(MissReason::Absent) => {}
+            Err(MissReason::Expired) => self.expired += 1,
+            Err(MissReason::Flushed) => self.flushed += 1,
         }
         found.ok()
     }
 }
 
 /// A source of items.
-pub trait Items {
+pub trait ItemSource {
     /// Looks up the item at `key`. `counts_as_read` indicates whether the lookup counts as a read
     /// by a client.
     ///
     /// # Errors
     /// Returns the reason why there is no item.
-    fn look(&self, key: &[u8], counts_as_read: bool) -> Result<Found<'_>, Missing>;
+    fn lookup(&self, key: &[u8], counts_as_read: bool) -> Result<ItemWithUsage<'_>, MissReason>;
 
     /// Returns the [value](ItemView::value) at `key` without copying it. The returned bytes are
     /// unaffected by later changes to the item.
@@ -172,7 +175,7 @@ pub trait Items {
 /// The number of keys that are prefetched together.
 pub const PREFETCH_KEYS: usize = 32;
 
-/// [Prefetches](Items::prefetch) a sequence of keys in groups, ahead of looking them up in order.
+/// [Prefetches](ItemSource::prefetch) a sequence of keys in groups, ahead of looking them up in order.
 pub struct Prefetcher<I> {
     keys: I,
     looked_up: usize,
@@ -186,7 +189,7 @@ impl<'k, I: Iterator<Item = &'k [u8]>> Prefetcher<I> {
 
     /// Prefetches the next group of keys if needed. Call this before each lookup.
     #[inline]
-    pub fn step(&mut self, items: &impl Items) {
+    pub fn step(&mut self, items: &impl ItemSource) {
         if self.looked_up.is_multiple_of(PREFETCH_KEYS) {
             items.prefetch(self.keys.by_ref().take(PREFETCH_KEYS));
         }
@@ -242,11 +245,11 @@ impl Refusal {
     /// leader is available. This excludes a leader that cannot write its log, which needs an
     /// operator.
     pub fn is_outage(self) -> bool {
-        self.can_be_repeated() && !matches!(self, Refusal::DiskFull | Refusal::NotLogged)
+        self.is_retryable() && !matches!(self, Refusal::DiskFull | Refusal::NotLogged)
     }
 
     /// Returns whether the request was definitely not executed and may succeed if retried.
-    pub fn can_be_repeated(self) -> bool {
+    pub fn is_retryable(self) -> bool {
         match self {
             Refusal::NoLeader
             | Refusal::ShuttingDown

@@ -13,7 +13,7 @@ const SIZE_UNITS: [&str; 5] = ["k", "m", "g", "t", "p"];
 
 /// A memory limit without a unit that is at least this large was surely meant as bytes. Read as
 /// MiB, it would be 8 TiB or more.
-const ABSURD_MIB: u64 = 8 << 20;
+const IMPLAUSIBLE_MIB: u64 = 8 << 20;
 
 /// The number of fractional digits that are parsed. Further digits are ignored.
 const MAX_DECIMALS: usize = 18;
@@ -36,7 +36,7 @@ pub fn size(text: &str) -> Result<u64, String> {
     let Some(unit) = unit else {
         return Err(format!("`{text}` is not a size: write it like 512k, 64m or 1.5g"));
     };
-    times(whole, decimals, unit).ok_or_else(|| format!("`{text}` is too large"))
+    multiply_decimal(whole, decimals, unit).ok_or_else(|| format!("`{text}` is too large"))
 }
 
 /// Returns the number of bytes in a unit such as `k`, `MB` or `GiB`, or `None` if it is unknown.
@@ -54,7 +54,7 @@ fn unit_bytes(unit: &str) -> Option<u64> {
 
 /// Multiplies the decimal number `whole.decimals` by `unit`. Rounds up so that a small size does
 /// not become 0, which often means unlimited.
-fn times(whole: &str, decimals: &str, unit: u64) -> Option<u64> {
+fn multiply_decimal(whole: &str, decimals: &str, unit: u64) -> Option<u64> {
     let whole = format!("0{whole}").parse::<u64>().ok()?.checked_mul(unit)?;
     let decimals = &decimals[..decimals.len().min(MAX_DECIMALS)];
     let part = format!("0{decimals}").parse::<u128>().ok()? * u128::from(unit);
@@ -63,7 +63,7 @@ fn times(whole: &str, decimals: &str, unit: u64) -> Option<u64> {
 
 /// Formats a size in the largest unit that represents it exactly, such as `64m`, `1536k` or `1000`.
 /// [`size`] parses the result.
-pub fn size_text(bytes: u64) -> String {
+pub fn format_exact_size(bytes: u64) -> String {
     match (bytes.trailing_zeros() as usize / 10).min(SIZE_UNITS.len()) {
         steps if steps == 0 || bytes == 0 => bytes.to_string(),
         steps => format!("{}{}", bytes >> (10 * steps), SIZE_UNITS[steps - 1]),
@@ -80,7 +80,7 @@ pub fn memory_limit(text: &str) -> Result<u64, String> {
     let typed = text.trim();
     let bytes = size(text)?;
     match (typed.contains(char::is_alphabetic), bytes) {
-        (false, ABSURD_MIB..) => Err(format!(
+        (false, IMPLAUSIBLE_MIB..) => Err(format!(
             "a number without a unit counts MiB, so `{typed}` is more memory than a machine has: \
              for {typed} bytes, write {}",
             memory_limit_text(bytes)
@@ -95,7 +95,7 @@ pub fn memory_limit(text: &str) -> Result<u64, String> {
 /// `1500000b` or `0`.
 pub fn memory_limit_text(bytes: u64) -> String {
     match bytes.is_multiple_of(1024) {
-        true => size_text(bytes),
+        true => format_exact_size(bytes),
         false => format!("{bytes}b"),
     }
 }
@@ -104,7 +104,7 @@ pub fn memory_limit_text(bytes: u64) -> String {
 // Timestamps: `2026-03-01T12:00:00Z`, `@1772366400`.
 
 /// The maximum duration of an option, which keeps sums of durations from overflowing.
-const LONGEST: Duration = Duration::from_secs(366 * 24 * 3600);
+const MAX_DURATION: Duration = Duration::from_secs(366 * 24 * 3600);
 
 /// The units used for formatting, with their lengths in nanoseconds.
 const TIME_UNITS: [(&str, u128); 7] = [
@@ -123,7 +123,7 @@ const TIME_UNITS: [(&str, u128); 7] = [
 /// Fails if the text is not a duration or exceeds one year.
 pub fn duration(text: &str) -> Result<Duration, String> {
     match long_duration(text)? {
-        duration if duration <= LONGEST => Ok(duration),
+        duration if duration <= MAX_DURATION => Ok(duration),
         _ => Err(format!("`{text}` is more than a year")),
     }
 }
@@ -144,14 +144,14 @@ pub fn long_duration(text: &str) -> Result<Duration, String> {
     }
     let zero = if typed.starts_with('.') { "0" } else { "" };
     let plain = format!("{zero}{}", typed.to_ascii_lowercase());
-    let signed = plain.parse::<SignedDuration>().ok().or_else(|| with_days(&plain));
+    let signed = plain.parse::<SignedDuration>().ok().or_else(|| parse_with_days(&plain));
     let duration = signed.and_then(|signed| Duration::try_from(signed).ok());
     duration.ok_or_else(|| format!("`{text}` is not a time: write it like 50ms, 5s, 2m, 1h or 7d"))
 }
 
 /// Parses a duration that includes days or weeks, such as `1d12h` or `1.5d`. Months and years are
 /// rejected because their length varies.
-fn with_days(text: &str) -> Option<SignedDuration> {
+fn parse_with_days(text: &str) -> Option<SignedDuration> {
     if let Ok(span) = text.parse::<Span>() {
         return span.to_duration(SpanRelativeTo::days_are_24_hours()).ok();
     }
@@ -167,7 +167,7 @@ fn with_days(text: &str) -> Option<SignedDuration> {
 
 /// Formats a duration in the largest unit that represents it exactly, such as `90s`, `2h` or `0`.
 /// [`duration`] parses the result.
-pub fn duration_text(duration: Duration) -> String {
+pub fn format_exact_duration(duration: Duration) -> String {
     let nanos = duration.as_nanos();
     match TIME_UNITS.iter().find(|(_, length)| nanos > 0 && nanos.is_multiple_of(*length)) {
         Some((unit, length)) => format!("{}{unit}", nanos / length),
@@ -177,7 +177,7 @@ pub fn duration_text(duration: Duration) -> String {
 
 /// Parses a timestamp, either in RFC 3339 format or as `@` followed by Unix seconds with an
 /// optional fraction.
-pub fn point_in_time(text: &str) -> Option<Timestamp> {
+pub fn parse_timestamp(text: &str) -> Option<Timestamp> {
     let Some(seconds) = text.trim().strip_prefix('@') else { return text.trim().parse().ok() };
     let is_number = seconds.bytes().all(|byte| byte.is_ascii_digit() || byte == b'.');
     let seconds: SignedDuration = format!("{seconds}s").parse().ok().filter(|_| is_number)?;
@@ -255,7 +255,7 @@ mod tests {
         #[test]
         fn sizes_round_trip(number: u64, shift in 0..64) {
             let bytes = number << shift;
-            prop_assert_eq!(size(&size_text(bytes)), Ok(bytes));
+            prop_assert_eq!(size(&format_exact_size(bytes)), Ok(bytes));
             let limit = bytes.max(MIB);
             prop_assert_eq!(memory_limit(&memory_limit_text(limit)), Ok(limit));
         }
@@ -325,8 +325,8 @@ mod tests {
         #[test]
         fn durations_round_trip(count in 0..u64::MAX, unit in 0..TIME_UNITS.len()) {
             let length = TIME_UNITS[unit].1 as u64;
-            let time = Duration::from_nanos(count % (LONGEST.as_nanos() as u64 / length) * length);
-            prop_assert_eq!(duration(&duration_text(time)), Ok(time));
+            let time = Duration::from_nanos(count % (MAX_DURATION.as_nanos() as u64 / length) * length);
+            prop_assert_eq!(duration(&format_exact_duration(time)), Ok(time));
         }
     }
 }

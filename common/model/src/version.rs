@@ -202,7 +202,7 @@ pub struct Versions {
 impl Versions {
     /// Returns the versions that this program supports.
     pub fn own() -> Versions {
-        Versions { oldest: OLDEST, newest: NEWEST + u32::from(rehearses()) }
+        Versions { oldest: OLDEST, newest: NEWEST + u32::from(is_rehearsing()) }
     }
 
     /// Returns the newest version in both ranges, or `None` if they do not overlap.
@@ -225,7 +225,7 @@ impl fmt::Display for Versions {
 /// `STORE_REHEARSE=1` is set. The process then supports one additional version, whose log entries
 /// use different codes.
 #[cfg(debug_assertions)]
-pub fn rehearses() -> bool {
+pub fn is_rehearsing() -> bool {
     static REHEARSES: std::sync::LazyLock<bool> =
         std::sync::LazyLock::new(|| std::env::var_os("STORE_REHEARSE").is_some_and(|it| it == "1"));
     *REHEARSES
@@ -234,7 +234,7 @@ pub fn rehearses() -> bool {
 /// Returns whether this process simulates a later release for a test. Always `false` in release
 /// builds.
 #[cfg(not(debug_assertions))]
-pub fn rehearses() -> bool {
+pub fn is_rehearsing() -> bool {
     false
 }
 

@@ -76,12 +76,12 @@ pub trait Decoder {
 
     /// Returns a request whose reply informs the client of `notice`. If `silent` is set, the client
     /// has asked for no reply.
-    fn answer(&mut self, notice: Notice, silent: bool) -> Request;
+    fn notice_request(&mut self, notice: Notice, silent: bool) -> Request;
 
     /// Returns a request whose reply tells the client that its user lacks permission. If `silent`
     /// is set, the client has asked for no reply.
     fn deny(&mut self, _denial: &Denial, silent: bool) -> Request {
-        self.answer(Notice::NotPermitted, silent)
+        self.notice_request(Notice::NotPermitted, silent)
     }
 }
 
@@ -95,7 +95,7 @@ pub enum Parsed {
     /// The client asked this process to shut down.
     Shutdown {
         /// Whether the arguments of `shutdown` are valid.
-        understood: bool,
+        is_valid: bool,
     },
     /// More bytes are needed.
     Incomplete,
@@ -184,7 +184,7 @@ pub enum Notice {
 /// Reserves capacity in `input` for a request whose announced size is `bytes`, to avoid repeated
 /// reallocation. For a very large request, the full size is reserved only after the client has sent
 /// part of it.
-pub(crate) fn make_room(bytes: usize, input: &mut BytesMut) {
+pub(crate) fn reserve_for_request(bytes: usize, input: &mut BytesMut) {
     /// Extra capacity, so that the last read is a short read, which shows that the socket is
     /// drained.
     const SLACK_BYTES: usize = 256;

@@ -16,7 +16,7 @@ use base::telemetry::commands::ErrorStats;
 use bytes::Bytes;
 use model::request::{List, Request};
 use model::response::Response;
-use model::transaction::ReplyForm;
+use model::transaction::ReplyEncoding;
 
 use memcached::Memcached;
 
@@ -50,17 +50,17 @@ impl Protocol {
     /// Returns the protocol in which one client sent these requests. A [`Request::Replied`] is
     /// ignored, because it carries no protocol and is answered identically in all of them.
     #[inline]
-    pub fn of_requests(requests: &[Request]) -> Protocol {
+    pub fn from_requests(requests: &[Request]) -> Protocol {
         let first = requests.iter().find(|request| !matches!(request, Request::Replied(_)));
         match first.and_then(Request::transaction).map(|transaction| transaction.form) {
-            Some(ReplyForm::Resp2 | ReplyForm::Resp3) => Protocol::Resp,
-            Some(ReplyForm::Packed) | None => Protocol::Memcached,
+            Some(ReplyEncoding::Resp2 | ReplyEncoding::Resp3) => Protocol::Resp,
+            Some(ReplyEncoding::Packed) | None => Protocol::Memcached,
         }
     }
 
     /// Formats the error line that rejects a client whose first bytes were `input`. `error` is the
     /// reason in memcached's format, and is converted for a Redis client.
-    pub fn turning_away(input: &[u8], error: &str) -> String {
+    pub fn rejection_line(input: &[u8], error: &str) -> String {
         match input.first() {
             Some(&resp::ARRAY) => format!("{}\r\n", error.replacen("CLIENT_ERROR", "-ERR", 1)),
             _ => format!("{error}\r\n"),
@@ -78,8 +78,8 @@ impl Protocol {
 
     /// Returns the maximum number of bytes that an item with this key occupies on a page of `list`.
     /// Only memcached clients send such list requests.
-    pub fn listed_bytes(self, list: &List, key: &[u8]) -> usize {
-        Memcached::listed_bytes(list, key)
+    pub fn max_list_entry_bytes(self, list: &List, key: &[u8]) -> usize {
+        Memcached::max_list_entry_bytes(list, key)
     }
 
     /// Counts the framed replies that report a failure of the store or a reached limit.
@@ -115,8 +115,8 @@ impl Protocol {
     /// Strips the `END` line from a relayed reply. A memcached request can be split in two. The
     /// node that answers the first half treats it as a complete request, so its reply ends with
     /// `END`, which the client must not see yet. Returns `None` if the reply is a refusal.
-    pub fn without_end(self, relayed: &Bytes) -> Option<Bytes> {
-        Memcached::without_end(relayed)
+    pub fn strip_end_line(self, relayed: &Bytes) -> Option<Bytes> {
+        Memcached::strip_end_line(relayed)
     }
 
     /// Appends replies relayed from another node. If that node uses a format older than 6, the

@@ -67,9 +67,9 @@ pub enum Invalidation {
 impl Invalidation {
     /// The memory overhead of each key that is queued for a client, in addition to the key's own
     /// bytes.
-    pub const KEY_BYTES: usize = 64;
+    pub const KEY_OVERHEAD_BYTES: usize = 64;
 
     /// The maximum number of bytes queued for one client. Beyond this, the queue is replaced by
     /// [`Invalidation::Everything`].
-    pub const MOST_UNREAD_BYTES: usize = 4 * 1024 * 1024;
+    pub const MAX_QUEUED_BYTES: usize = 4 * 1024 * 1024;
 }

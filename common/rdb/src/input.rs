@@ -98,12 +98,12 @@ impl<R: BufRead> Input<R> {
 
     /// Reads a string. If it is longer than `max_len` bytes, skips it and returns `None`.
     pub(crate) fn string(&mut self, max_len: usize) -> Result<Option<Vec<u8>>> {
-        self.announced_string(max_len, |_| Ok(()))
+        self.string_with_expand_check(max_len, |_| Ok(()))
     }
 
     /// Reads a string, or skips it if it is too long. Before a compressed string is expanded, the
     /// callback receives the expanded length and may refuse it.
-    fn announced_string(
+    fn string_with_expand_check(
         &mut self,
         max_len: usize,
         expanding: impl FnOnce(usize) -> Result,
@@ -123,7 +123,7 @@ impl<R: BufRead> Input<R> {
                 let is_checked = length <= max_len.max(MAX_NODE_BYTES) as u64;
                 let Some(stored) = self.raw(stored, is_checked)? else { return Ok(None) };
                 if length > max_len as u64 {
-                    let is_valid = runs(&stored, length as usize, |_| ()).is_some();
+                    let is_valid = visit_runs(&stored, length as usize, |_| ()).is_some();
                     return require(is_valid, BAD_LZF).map(|()| None);
                 }
                 expanding(length as usize)?;
@@ -187,7 +187,7 @@ impl<R: BufRead> Input<R> {
 }
 
 /// One instruction of an LZF stream.
-enum Run<'a> {
+enum LzfOp<'a> {
     Literal(&'a [u8]),
     /// Copies earlier output, starting at offset `from`, until the output has the length `end`.
     Reference {
@@ -198,18 +198,18 @@ enum Run<'a> {
 
 /// Visits the instructions of a compressed string. Returns `None` unless they produce exactly
 /// `length` bytes.
-fn runs(mut stored: &[u8], length: usize, mut visit: impl FnMut(Run<'_>)) -> Option<()> {
+fn visit_runs(mut stored: &[u8], length: usize, mut visit: impl FnMut(LzfOp<'_>)) -> Option<()> {
     let mut end: usize = 0;
     while let Some(control) = stored.split_off_first().copied().map(usize::from) {
         let run = if control < 32 {
             end += control + 1;
-            Run::Literal(stored.split_off(..=control)?)
+            LzfOp::Literal(stored.split_off(..=control)?)
         } else {
             let mut next = || stored.split_off_first().copied().map(usize::from);
             let count = 2 + if control >> 5 == 7 { 7 + next()? } else { control >> 5 };
             let from = end.checked_sub(((control & 31) << 8) + next()? + 1)?;
             end += count;
-            Run::Reference { from, end }
+            LzfOp::Reference { from, end }
         };
         (end <= length).then(|| visit(run))?;
     }
@@ -219,10 +219,10 @@ fn runs(mut stored: &[u8], length: usize, mut visit: impl FnMut(Run<'_>)) -> Opt
 /// Decompresses LZF data. Returns `None` unless it is valid and expands to exactly `length` bytes.
 pub(crate) fn expand(stored: &[u8], length: usize) -> Option<Vec<u8>> {
     let mut out = Vec::with_capacity(length);
-    runs(stored, length, |run| match run {
-        Run::Literal(bytes) => out.extend_from_slice(bytes),
+    visit_runs(stored, length, |run| match run {
+        LzfOp::Literal(bytes) => out.extend_from_slice(bytes),
         // A reference may overlap the output that it produces.
-        Run::Reference { from, end } => {
+        LzfOp::Reference { from, end } => {
             while out.len() < end {
                 out.extend_from_within(from..out.len().min(from + end - out.len()));
             }
@@ -237,16 +237,16 @@ pub(crate) fn expand(stored: &[u8], length: usize) -> Option<Vec<u8>> {
 /// reading can continue with the next key. That rest is still validated. A caller may check a file
 /// first in a pass that skips all values, and that pass must find every error that would stop the
 /// real one.
-pub(crate) struct Reading<'a, R> {
+pub(crate) struct ValueReader<'a, R> {
     pub(crate) input: &'a mut Input<R>,
     pub(crate) visitor: &'a mut dyn Visitor,
     /// The maximum length of an element in bytes.
     pub(crate) limit: usize,
     /// Whether no element so far has exceeded the limit.
-    pub(crate) fits: bool,
+    pub(crate) is_within_limit: bool,
 }
 
-impl<R: BufRead> Reading<'_, R> {
+impl<R: BufRead> ValueReader<'_, R> {
     pub(crate) fn element(&mut self) -> Result<Vec<u8>> {
         self.string(self.limit).map(Option::unwrap_or_default)
     }
@@ -256,13 +256,14 @@ impl<R: BufRead> Reading<'_, R> {
     }
 
     fn string(&mut self, max_len: usize) -> Result<Option<Vec<u8>>> {
-        let string = self.input.announced_string(max_len, |bytes| self.visitor.expanding(bytes))?;
-        self.fits &= string.is_some();
+        let string =
+            self.input.string_with_expand_check(max_len, |bytes| self.visitor.expanding(bytes))?;
+        self.is_within_limit &= string.is_some();
         Ok(string)
     }
 
     pub(crate) fn visit(&mut self, element: Element<'_>) -> Result {
-        element.for_each_text(|text| self.fits &= text.len() <= self.limit);
-        if self.fits { self.visitor.element(element) } else { Ok(()) }
+        element.for_each_string(|text| self.is_within_limit &= text.len() <= self.limit);
+        if self.is_within_limit { self.visitor.element(element) } else { Ok(()) }
     }
 }

@@ -82,21 +82,23 @@ impl<'a> Node<'a> {
         require(self.has_more()?, MALFORMED)?;
         self.left = self.left.map(|left| left - 1);
         match self.packing {
-            Packing::Listpack => self.of_listpack(),
-            Packing::Ziplist => self.of_ziplist(),
+            Packing::Listpack => self.read_listpack_atom(),
+            Packing::Ziplist => self.read_ziplist_atom(),
             Packing::Intset => self.signed(self.width),
         }
     }
 
-    fn of_listpack(&mut self) -> Result<Atom<'a>> {
+    fn read_listpack_atom(&mut self) -> Result<Atom<'a>> {
         let before = self.rest.len();
         let code = self.unsigned(1)?;
         let atom = match code {
             ..0x80 => Atom::Integer(code.cast_signed()),
-            0x80..0xc0 => self.text_of(code & 0x3f)?,
+            0x80..0xc0 => self.read_text(code & 0x3f)?,
             0xc0..0xe0 => Atom::Integer(sign_extended(code << 8 | self.unsigned(1)?, 13)),
-            0xe0..0xf0 => self.unsigned(1).and_then(|low| self.text_of((code & 15) << 8 | low))?,
-            0xf0 => self.unsigned(4).and_then(|length| self.text_of(length))?,
+            0xe0..0xf0 => {
+                self.unsigned(1).and_then(|low| self.read_text((code & 15) << 8 | low))?
+            }
+            0xf0 => self.unsigned(4).and_then(|length| self.read_text(length))?,
             0xf1..=0xf4 => self.signed([2, 3, 4, 8][code as usize - 0xf1])?,
             _ => return Err(Error::Damaged(MALFORMED)),
         };
@@ -109,17 +111,17 @@ impl<'a> Node<'a> {
         require(own == length, MALFORMED).map(|()| atom)
     }
 
-    fn of_ziplist(&mut self) -> Result<Atom<'a>> {
+    fn read_ziplist_atom(&mut self) -> Result<Atom<'a>> {
         // Skip the length of the previous element, which is one byte, or 0xfe and four more.
         if self.unsigned(1)? == 0xfe {
             self.take(4)?;
         }
         match self.unsigned(1)? {
-            code @ ..0x40 => self.text_of(code),
+            code @ ..0x40 => self.read_text(code),
             code @ 0x40..0x80 => {
-                self.unsigned(1).and_then(|it| self.text_of((code & 63) << 8 | it))
+                self.unsigned(1).and_then(|it| self.read_text((code & 63) << 8 | it))
             }
-            0x80 => self.unsigned(4).and_then(|length| self.text_of(length.swap_bytes() >> 32)),
+            0x80 => self.unsigned(4).and_then(|length| self.read_text(length.swap_bytes() >> 32)),
             0xc0 => self.signed(2),
             0xd0 => self.signed(4),
             0xe0 => self.signed(8),
@@ -134,7 +136,7 @@ impl<'a> Node<'a> {
         self.rest.split_off(..bytes).ok_or(Error::Damaged(MALFORMED))
     }
 
-    fn text_of(&mut self, length: u64) -> Result<Atom<'a>> {
+    fn read_text(&mut self, length: u64) -> Result<Atom<'a>> {
         self.take(length as usize).map(Atom::Text)
     }
 
@@ -159,17 +161,17 @@ pub(crate) struct Listpack {
     /// Whether a trailing length in `AMBIGUOUS_LENGTHS` is written with a leading zero.
     pads: bool,
     /// Whether any element's length equals one of the `AMBIGUOUS_LENGTHS`.
-    pub(crate) is_at_border: bool,
+    pub(crate) has_ambiguous_length: bool,
 }
 
 /// The element lengths for which servers disagree on the encoding. A listpack element ends with its
 /// own length. For these values, Redis 7 writes that length with one more byte than newer servers
 /// do, and no encoding works for both.
-const BORDERS: [usize; 3] = [(1 << 14) - 1, (1 << 21) - 1, (1 << 28) - 1];
+const AMBIGUOUS_LENGTHS: [usize; 3] = [(1 << 14) - 1, (1 << 21) - 1, (1 << 28) - 1];
 
 impl Listpack {
     pub(crate) fn new(pads: bool) -> Self {
-        Listpack { bytes: vec![0; 6], count: 0, pads, is_at_border: false }
+        Listpack { bytes: vec![0; 6], count: 0, pads, has_ambiguous_length: false }
     }
 
     pub(crate) fn integer(&mut self, integer: u64) {
@@ -192,8 +194,8 @@ impl Listpack {
 
     fn push(&mut self, encoding: &[u8], data: &[u8]) {
         let length = encoding.len() + data.len();
-        let is_at_border = BORDERS.contains(&length);
-        self.is_at_border |= is_at_border;
+        let is_at_border = AMBIGUOUS_LENGTHS.contains(&length);
+        self.has_ambiguous_length |= is_at_border;
 
         // The trailing length has 7 bits per byte, most significant first. Every byte except the
         // first has its high bit set.

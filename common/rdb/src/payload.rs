@@ -31,7 +31,7 @@ impl<'a> Payload<'a> {
     /// Returns the type of the payload's value.
     pub fn value_type(&self) -> Result<ValueType> {
         let mut input = Input::new(self.body);
-        Ok(value::begin(input.byte()?, self.dialect, &mut input)?.0)
+        Ok(value::read_type(input.byte()?, self.dialect, &mut input)?.0)
     }
 
     /// Returns the code of the payload's libraries, or `None` if they would use more than `limit`
@@ -54,7 +54,7 @@ impl<'a> Payload<'a> {
     /// Reads the payload's value, like [`Snapshot::value`](crate::Snapshot::value).
     pub fn value(&self, limit: usize, visitor: &mut dyn Visitor) -> Result<bool> {
         let mut input = Input::new(self.body);
-        let (_, layout) = value::begin(input.byte()?, self.dialect, &mut input)?;
+        let (_, layout) = value::read_type(input.byte()?, self.dialect, &mut input)?;
         let fits = value::read(layout, &mut input, limit, visitor)?;
         require(input.is_at_end()?, "more data follow the value").map(|()| fits)
     }

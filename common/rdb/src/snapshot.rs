@@ -63,7 +63,7 @@ pub struct Snapshot<R> {
     dialect: Dialect,
     db: u64,
     /// The layout of the most recent key's value, until that value has been read.
-    unread: Option<Layout>,
+    unread_value: Option<Layout>,
     /// Whether the snapshot is the start of an append-only file, so that more data may follow.
     is_preamble: bool,
     /// Whether a wrong checksum is accepted, as with `rdbchecksum no`.
@@ -86,7 +86,7 @@ impl<R: BufRead> Snapshot<R> {
             version,
             dialect: Dialect::of_version(version)?,
             db: 0,
-            unread: None,
+            unread_value: None,
             is_preamble: false,
             skips_checksum: false,
         })
@@ -155,8 +155,8 @@ impl<R: BufRead> Snapshot<R> {
                     let name = input.string(MAX_TEXT_BYTES);
                     // Report an unknown type code before any error in the name. After such a code,
                     // the next bytes may not be a name at all.
-                    let (value_type, layout) = value::begin(code, self.dialect, input)?;
-                    self.unread = Some(layout);
+                    let (value_type, layout) = value::read_type(code, self.dialect, input)?;
+                    self.unread_value = Some(layout);
                     let key = Key { db: self.db, name: name?, expires_ms, value_type };
                     return Ok(Some(Section::Key(key)));
                 }
@@ -167,7 +167,7 @@ impl<R: BufRead> Snapshot<R> {
     /// Reads the value of the most recent key. Returns `false` if an element is larger than `limit`
     /// bytes, in which case the visitor has received only part of the value.
     pub fn value(&mut self, limit: usize, visitor: &mut dyn Visitor) -> Result<bool> {
-        let layout = self.unread.take();
+        let layout = self.unread_value.take();
         layout.map_or(Ok(true), |layout| value::read(layout, &mut self.input, limit, visitor))
     }
 

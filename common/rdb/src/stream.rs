@@ -22,7 +22,7 @@ use std::io::BufRead;
 use collections::types::StreamId;
 
 use crate::error::{Error, Result, require};
-use crate::input::{Input, Reading};
+use crate::input::{Input, ValueReader};
 use crate::packed::{Node, Packing};
 use crate::visitor::Element;
 
@@ -42,39 +42,42 @@ const BAD_PENDING: &str = "the pending entries of a stream do not fit its consum
 struct EntriesSoFar {
     count: u64,
     first_id: Option<StreamId>,
-    top_id: StreamId,
+    max_id: StreamId,
 }
 
 /// A group's pending entries, sorted by id. The file lists them first with their delivery times and
 /// counts, and names their consumers later. An entry's details become `None` once its consumer has
 /// been read.
-type Unowned = [(StreamId, Option<(u64, u64)>)];
+type PendingEntries = [(StreamId, Option<(u64, u64)>)];
 
-pub(crate) fn read(value: &mut Reading<'_, impl BufRead>, version: u8) -> Result {
+pub(crate) fn read(value: &mut ValueReader<'_, impl BufRead>, version: u8) -> Result {
     let mut seen = EntriesSoFar::default();
     let nodes = value.input.number()?;
     for _ in 0..nodes {
         let base = value.input.string(16)?.and_then(|bytes| bytes.try_into().ok());
         let base = raw_id(base.ok_or(Error::Damaged(BAD_ENTRIES))?);
         if let Some(bytes) = value.node()? {
-            entries(value, Node::new(Packing::Listpack, &bytes)?, base, &mut seen)?;
+            read_entries(value, Node::new(Packing::Listpack, &bytes)?, base, &mut seen)?;
         }
     }
     // Redis loads a stream whose length is wrong, unless it has no node at all.
     require(value.input.number()? == 0 || nodes > 0, BAD_ENTRIES)?;
 
     // Read the stream's metadata, and check it against the entries.
-    let last_id = id(value.input)?;
+    let last_id = read_stream_id(value.input)?;
     let (max_deleted_id, entries_added) = match version {
         1 => (StreamId::MIN, 0),
-        _ => (id(value.input).and_then(|_first| id(value.input))?, value.input.number()?),
+        _ => (
+            read_stream_id(value.input).and_then(|_first| read_stream_id(value.input))?,
+            value.input.number()?,
+        ),
     };
     let entries_added = entries_added.max(seen.count);
-    require(seen.top_id.max(max_deleted_id) <= last_id, BAD_ENTRIES)?;
+    require(seen.max_id.max(max_deleted_id) <= last_id, BAD_ENTRIES)?;
     require(entries_added < 1 << 63, BAD_ENTRIES)?;
     let first_id = seen.first_id.unwrap_or_default();
     for _ in 0..value.input.number()? {
-        group(value, version, |id| estimate_entries_read(seen.count, first_id, last_id, id))?;
+        read_group(value, version, |id| estimate_entries_read(seen.count, first_id, last_id, id))?;
     }
     if version >= 4 {
         skip_producers(value.input)?;
@@ -97,7 +100,7 @@ pub fn estimate_entries_read(
     (read_id <= first_id).then_some(u64::from(read_id == first_id))
 }
 
-fn id(input: &mut Input<impl BufRead>) -> Result<StreamId> {
+fn read_stream_id(input: &mut Input<impl BufRead>) -> Result<StreamId> {
     Ok(StreamId { ms: input.number()?, sequence: input.number()? })
 }
 
@@ -106,7 +109,7 @@ fn raw_id(bytes: [u8; 16]) -> StreamId {
     StreamId { ms: (both >> 64) as u64, sequence: both as u64 }
 }
 
-fn texts<'a>(node: &mut Node<'a>, count: u64) -> Result<Vec<Cow<'a, [u8]>>> {
+fn read_texts<'a>(node: &mut Node<'a>, count: u64) -> Result<Vec<Cow<'a, [u8]>>> {
     if count > MAX_TEXTS {
         return Err(Error::Unsupported(format!("an entry with over {} fields", MAX_TEXTS / 2)));
     }
@@ -114,15 +117,15 @@ fn texts<'a>(node: &mut Node<'a>, count: u64) -> Result<Vec<Cow<'a, [u8]>>> {
 }
 
 /// Visits the entries of one node, skipping those that are marked as deleted.
-fn entries(
-    value: &mut Reading<'_, impl BufRead>,
+fn read_entries(
+    value: &mut ValueReader<'_, impl BufRead>,
     mut node: Node<'_>,
     base: StreamId,
     seen: &mut EntriesSoFar,
 ) -> Result {
     // The node's header: the numbers of live and deleted entries, the common names, and a 0.
     let entry_count = node.count()? + node.count()?;
-    let names = node.count().and_then(|count| texts(&mut node, count))?;
+    let names = node.count().and_then(|count| read_texts(&mut node, count))?;
     require(node.count()? == 0, BAD_ENTRIES)?;
 
     for _ in 0..entry_count {
@@ -134,16 +137,16 @@ fn entries(
         // trailing count also includes the flags, the two parts of the id, and any pair count.
         let is_common = flags & COMMON_NAMES != 0;
         let count = if is_common { names.len() as u64 } else { 2 * node.count()? };
-        let own = texts(&mut node, count)?;
+        let own = read_texts(&mut node, count)?;
         require(count > 0 && node.count()? == count + 3 + u64::from(!is_common), BAD_ENTRIES)?;
         if flags & DELETED != 0 {
             continue;
         }
-        require(id > seen.top_id, BAD_ENTRIES)?;
+        require(id > seen.max_id, BAD_ENTRIES)?;
         *seen = EntriesSoFar {
             count: seen.count + 1,
             first_id: seen.first_id.or(Some(id)),
-            top_id: id,
+            max_id: id,
         };
         let fields: Vec<_> = match is_common {
             true => names.iter().zip(&own).map(|(name, text)| [&**name, &**text]).collect(),
@@ -155,13 +158,13 @@ fn entries(
 }
 
 /// Reads a consumer group with its consumers and their pending entries.
-fn group(
-    value: &mut Reading<'_, impl BufRead>,
+fn read_group(
+    value: &mut ValueReader<'_, impl BufRead>,
     version: u8,
     estimate: impl Fn(StreamId) -> Option<u64>,
 ) -> Result {
     let group = &value.element()?;
-    let last_id = id(value.input)?;
+    let last_id = read_stream_id(value.input)?;
     let read = if version >= 2 { Some(value.input.number()?) } else { estimate(last_id) };
     let entries_read = read.filter(|read| read.cast_signed() >= 0);
     value.visit(Element::Group { name: group, last_id, entries_read })?;
@@ -178,23 +181,24 @@ fn group(
         let seen_ms = value.input.time()?.unwrap_or(0);
         let active_ms = if version >= 3 { value.input.time()? } else { Some(seen_ms) };
         value.visit(Element::Consumer { group, name: &name, seen_ms, active_ms })?;
-        (0..value.input.number()?).try_for_each(|_| own(value, (group, &name), &mut pending))?;
+        (0..value.input.number()?)
+            .try_for_each(|_| read_pending_id(value, (group, &name), &mut pending))?;
     }
     // Entries released by `XNACK` have no owner. Redis shows them under an empty consumer name.
     if version >= 5
         && let released @ 1.. = value.input.number()?
     {
         value.visit(Element::Consumer { group, name: b"", seen_ms: 0, active_ms: None })?;
-        (0..released).try_for_each(|_| own(value, (group, b""), &mut pending))?;
+        (0..released).try_for_each(|_| read_pending_id(value, (group, b""), &mut pending))?;
     }
     require(pending.iter().all(|(_, delivery)| delivery.is_none()), BAD_PENDING)
 }
 
 /// Reads the id of an entry that is pending for `consumer`, and visits that entry.
-fn own(
-    value: &mut Reading<'_, impl BufRead>,
+fn read_pending_id(
+    value: &mut ValueReader<'_, impl BufRead>,
     (group, consumer): (&[u8], &[u8]),
-    pending: &mut Unowned,
+    pending: &mut PendingEntries,
 ) -> Result {
     let id = raw_id(value.input.array()?);
     let found = pending.binary_search_by_key(&id, |(id, _)| *id).ok();

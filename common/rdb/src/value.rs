@@ -6,7 +6,7 @@
 use std::io::BufRead;
 
 use crate::error::{Error, Result, require};
-use crate::input::{Input, Reading};
+use crate::input::{Input, ValueReader};
 use crate::packed::Packing::{Intset, Listpack, Ziplist};
 use crate::packed::{Node, Packing};
 use crate::stream;
@@ -66,7 +66,7 @@ pub(crate) enum Row {
 
 /// Maps a type code to the value's type and layout. For a module type, this also reads the type's
 /// name from the start of the value.
-pub(crate) fn begin(
+pub(crate) fn read_type(
     code: u8,
     dialect: Dialect,
     input: &mut Input<impl BufRead>,
@@ -116,24 +116,24 @@ pub(crate) fn read(
     limit: usize,
     visitor: &mut dyn Visitor,
 ) -> Result<bool> {
-    let value = &mut Reading { input, visitor, limit, fits: true };
+    let value = &mut ValueReader { input, visitor, limit, is_within_limit: true };
     let earliest_ms = match layout {
         Layout::Rows(Row::RedisField) | Layout::Packed(_, Row::RedisField) => value.input.time()?,
         _ => None,
     };
     match layout {
-        Layout::String => row(value, Row::Member, None),
+        Layout::String => read_row(value, Row::Member, None),
         Layout::Rows(of) => {
-            (0..value.input.number()?).try_for_each(|_| row(value, of, earliest_ms))
+            (0..value.input.number()?).try_for_each(|_| read_row(value, of, earliest_ms))
         }
-        Layout::Packed(packing, of) => node(value, packing, of),
+        Layout::Packed(packing, of) => read_node(value, packing, of),
         Layout::Quicklist => {
-            (0..value.input.number()?).try_for_each(|_| node(value, Ziplist, Row::Member))
+            (0..value.input.number()?).try_for_each(|_| read_node(value, Ziplist, Row::Member))
         }
         Layout::Quicklist2 => {
             (0..value.input.number()?).try_for_each(|_| match value.input.number()? {
-                1 => row(value, Row::Member, None),
-                2 => node(value, Listpack, Row::Member),
+                1 => read_row(value, Row::Member, None),
+                2 => read_node(value, Listpack, Row::Member),
                 _ => Err(Error::Damaged("a node of a list has an unknown form")),
             })
         }
@@ -141,11 +141,15 @@ pub(crate) fn read(
         Layout::Module => value.input.skip_module_data().map(drop),
         Layout::Array => skip_array(value.input),
     }?;
-    Ok(value.fits)
+    Ok(value.is_within_limit)
 }
 
 /// Reads and visits one element that is not in a packed node.
-fn row(value: &mut Reading<'_, impl BufRead>, row: Row, earliest_ms: Option<u64>) -> Result {
+fn read_row(
+    value: &mut ValueReader<'_, impl BufRead>,
+    row: Row,
+    earliest_ms: Option<u64>,
+) -> Result {
     // Redis stores a field's expiry as its offset from `earliest_ms` plus 1, or 0 if it has none.
     let later_ms = if row == Row::RedisField { value.input.number()?.checked_sub(1) } else { None };
     let name = value.element()?;
@@ -156,7 +160,7 @@ fn row(value: &mut Reading<'_, impl BufRead>, row: Row, earliest_ms: Option<u64>
                 253 => return Err(Error::Damaged(BAD_SCORE)),
                 254 => f64::INFINITY,
                 255 => f64::NEG_INFINITY,
-                length => score(&value.input.raw(length.into(), true)?.unwrap_or_default())?,
+                length => parse_score(&value.input.raw(length.into(), true)?.unwrap_or_default())?,
             };
             value.visit(Element::Scored(&name, score))
         }
@@ -177,7 +181,7 @@ fn row(value: &mut Reading<'_, impl BufRead>, row: Row, earliest_ms: Option<u64>
 }
 
 /// Reads one packed node and visits its elements.
-fn node(value: &mut Reading<'_, impl BufRead>, packing: Packing, row: Row) -> Result {
+fn read_node(value: &mut ValueReader<'_, impl BufRead>, packing: Packing, row: Row) -> Result {
     let Some(bytes) = value.node()? else { return Ok(()) };
     let mut node = Node::new(packing, &bytes)?;
     while node.has_more()? {
@@ -185,7 +189,7 @@ fn node(value: &mut Reading<'_, impl BufRead>, packing: Packing, row: Row) -> Re
         match row {
             Row::Member => value.visit(Element::Member(&name)),
             Row::TextScore | Row::BinaryScore => {
-                value.visit(Element::Scored(&name, score(&node.text()?)?))
+                value.visit(Element::Scored(&name, parse_score(&node.text()?)?))
             }
             Row::Field => value.visit(Element::Field(&name, &node.text()?, None)),
             Row::RedisField | Row::ValkeyField => {
@@ -201,7 +205,7 @@ fn node(value: &mut Reading<'_, impl BufRead>, packing: Packing, row: Row) -> Re
     Ok(())
 }
 
-fn score(text: &[u8]) -> Result<f64> {
+fn parse_score(text: &[u8]) -> Result<f64> {
     let score = str::from_utf8(text).ok().and_then(|text| text.parse::<f64>().ok());
     score.filter(|score| !score.is_nan()).ok_or(Error::Damaged(BAD_SCORE))
 }

@@ -103,7 +103,7 @@ impl Outline {
     /// If `has_field_expiry` is `false`, hash fields are written without their TTLs. This suits the
     /// snapshot at the start of an append-only file, because later commands in that file can set
     /// the TTLs.
-    pub fn of_file(format: Format, has_field_expiry: bool) -> Self {
+    pub fn for_file(format: Format, has_field_expiry: bool) -> Self {
         let mut outline = Outline { is_compressed: true, ..Outline::new(format) };
         outline.body.out.has_field_expiry = has_field_expiry;
         outline
@@ -144,7 +144,7 @@ impl Outline {
     }
 
     /// Returns a description, for users, of the servers that can load the snapshot.
-    pub fn readers(&self) -> &'static str {
+    pub fn compatible_servers(&self) -> &'static str {
         match self.body.out.version {
             REDIS_5 => "Redis from 5 on, and Valkey",
             REDIS_7_0 => "Redis from 7.0 on, and Valkey",
@@ -158,12 +158,12 @@ impl Outline {
 
 /// Writes the keys of an [`Outline`].
 #[derive(Debug)]
-pub struct SnapshotWriter<W: Write>(Body<BufWriter<Summed<W>>>);
+pub struct SnapshotWriter<W: Write>(Body<BufWriter<ChecksumWriter<W>>>);
 
 impl<W: Write> SnapshotWriter<W> {
     /// Writes the header.
     pub fn new(outline: &Outline, out: W) -> Result<Self> {
-        let buffered = BufWriter::with_capacity(BUFFER_BYTES, Summed { out, checksum: 0 });
+        let buffered = BufWriter::with_capacity(BUFFER_BYTES, ChecksumWriter { out, checksum: 0 });
         let mut out = Output::new(buffered, outline.body.out.format);
         let header = match outline.body.out.version {
             VALKEY_9 => format!("VALKEY{VALKEY_9:03}"),
@@ -189,7 +189,7 @@ impl<W: Write> SnapshotWriter<W> {
     /// Writes the end marker and the checksum, without which no server loads the snapshot.
     pub fn finish(mut self) -> Result<()> {
         self.0.out.raw(&[END])?;
-        let Summed { mut out, checksum } = self.0.out.out.into_inner()?;
+        let ChecksumWriter { mut out, checksum } = self.0.out.out.into_inner()?;
         out.write_all(&checksum.to_le_bytes())?;
         out.flush()
     }
@@ -197,12 +197,12 @@ impl<W: Write> SnapshotWriter<W> {
 
 /// A writer that computes the checksum of everything written to it.
 #[derive(Debug)]
-struct Summed<W> {
+struct ChecksumWriter<W> {
     out: W,
     checksum: u64,
 }
 
-impl<W: Write> Write for Summed<W> {
+impl<W: Write> Write for ChecksumWriter<W> {
     fn write(&mut self, bytes: &[u8]) -> Result<usize> {
         let written = self.out.write(bytes)?;
         self.checksum = crc64(self.checksum, &bytes[..written]);
@@ -308,7 +308,7 @@ impl Value<'_> {
             && string.len() <= MAX_COMPRESSED_BYTES
         {
             out.begin((0, REDIS_5), key)?;
-            return out.text(&string.whole());
+            return out.text(&string.full_slice());
         }
         let mut begin = |code, count| {
             out.begin((code, REDIS_5), key)?;
@@ -426,11 +426,11 @@ fn write_stream(stream: &Stream, key: Option<&[u8]>, out: &mut Output<impl Write
     out.begin([(15, REDIS_5), (19, REDIS_7_0), (21, REDIS_7_2)][usize::from(version) - 1], key)?;
     out.count(nodes(stream).count())?;
     for entries in nodes(stream) {
-        let node = node(&entries, out.format);
+        let node = build_node(&entries, out.format);
         // Raise the RDB version, so that older servers refuse a node that they would misread.
         match out.format {
-            Format::Valkey if node.is_at_border => out.version = VALKEY_9,
-            Format::Redis88 if node.is_at_border => out.version = REDIS_8_8,
+            Format::Valkey if node.has_ambiguous_length => out.version = VALKEY_9,
+            Format::Redis88 if node.has_ambiguous_length => out.version = REDIS_8_8,
             _ => {}
         }
         out.text(&raw_id(entries[0].id))?;
@@ -505,7 +505,7 @@ fn raw_id(id: StreamId) -> [u8; 16] {
 }
 
 /// Builds the listpack for `entries`. The first entry provides the base id and the common names.
-fn node(entries: &[StreamEntry<'_>], format: Format) -> Listpack {
+fn build_node(entries: &[StreamEntry<'_>], format: Format) -> Listpack {
     let base = entries[0].id;
     let names: Vec<_> = entries[0].fields().map(|(name, _)| name).collect();
     let mut node =

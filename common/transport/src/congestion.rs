@@ -36,7 +36,7 @@ impl ControllerFactory for LossTolerant {
         // Start as if one window of bytes had been acknowledged. Otherwise the first lost packet
         // alone could exceed the tolerated percentage.
         let path = Path { acked_bytes: cubic.initial_window(), ..Path::default() };
-        Box::new(Filtered { cubic, path })
+        Box::new(LossTolerantCubic { cubic, path })
     }
 }
 
@@ -45,15 +45,15 @@ impl ControllerFactory for LossTolerant {
 struct Path {
     /// Whether the minimum round trip is long and the current one is less than 50% above it, which
     /// suggests that no queue is building up.
-    is_long_and_empty: bool,
+    is_long_and_uncongested: bool,
     acked_packets: u32,
     acked_bytes: u64,
     lost_bytes: u64,
 }
 
 impl Path {
-    fn acked(&mut self, bytes: u64, round_trip: Duration, best: Duration) {
-        self.is_long_and_empty = best >= LONG_ROUND_TRIP && round_trip < best + best / 2;
+    fn record_ack(&mut self, bytes: u64, round_trip: Duration, best: Duration) {
+        self.is_long_and_uncongested = best >= LONG_ROUND_TRIP && round_trip < best + best / 2;
         self.acked_packets += 1;
         self.acked_bytes += bytes;
         // Halve the counters, so that the loss rate reflects recent packets.
@@ -66,22 +66,22 @@ impl Path {
 
     /// Records a loss, and returns whether it means congestion. If `bytes` is 0, nothing was lost,
     /// but a router has signaled congestion through ECN, so the result is true.
-    fn lost(&mut self, bytes: u64) -> bool {
+    fn record_loss(&mut self, bytes: u64) -> bool {
         self.lost_bytes += bytes;
         bytes == 0
-            || !self.is_long_and_empty
+            || !self.is_long_and_uncongested
             || self.lost_bytes * 100 > self.acked_bytes * TOLERATED_PERCENT
     }
 }
 
 /// A CUBIC controller that is only told about the losses that indicate congestion.
 #[derive(Clone)]
-struct Filtered {
+struct LossTolerantCubic {
     cubic: Cubic,
     path: Path,
 }
 
-impl Controller for Filtered {
+impl Controller for LossTolerantCubic {
     fn on_ack(
         &mut self,
         now: Instant,
@@ -90,7 +90,7 @@ impl Controller for Filtered {
         app_limited: bool,
         rtt: &RttEstimator,
     ) {
-        self.path.acked(bytes, rtt.get(), rtt.min());
+        self.path.record_ack(bytes, rtt.get(), rtt.min());
         self.cubic.on_ack(now, sent, bytes, app_limited, rtt);
     }
 
@@ -101,7 +101,7 @@ impl Controller for Filtered {
         is_persistent: bool,
         lost_bytes: u64,
     ) {
-        if self.path.lost(lost_bytes) || is_persistent {
+        if self.path.record_loss(lost_bytes) || is_persistent {
             self.cubic.on_congestion_event(now, sent, is_persistent, lost_bytes);
         }
     }
@@ -135,19 +135,23 @@ mod tests {
     /// as congestion.
     fn is_congested(path: &mut Path, every: u32, round_trip_ms: u64, best_ms: u64) -> bool {
         for packet in 1..=5_000 {
-            path.acked(1_400, Duration::from_millis(round_trip_ms), Duration::from_millis(best_ms));
+            path.record_ack(
+                1_400,
+                Duration::from_millis(round_trip_ms),
+                Duration::from_millis(best_ms),
+            );
             if packet % every == 0 {
-                path.lost(1_400);
+                path.record_loss(1_400);
             }
         }
-        path.lost(1_400)
+        path.record_loss(1_400)
     }
 
     #[test]
     fn only_rare_losses_on_a_long_path_without_a_queue_are_ignored() {
         let path = &mut Path::default();
         assert!(!is_congested(path, 100, 105, 100));
-        assert!(path.lost(0), "a router's mark");
+        assert!(path.record_loss(0), "a router's mark");
         assert!(is_congested(path, 100, 160, 100), "a queue");
         assert!(is_congested(path, 100, 2, 2), "a short path");
         assert!(is_congested(path, 10, 105, 100), "many losses");

@@ -41,10 +41,10 @@ use super::lanes::Lane;
 use super::read::Receive;
 
 /// How long frames may be sent as datagrams after one was sent on its QUIC lane.
-const AFTER_LANE: Duration = Duration::from_millis(20);
+const DATAGRAM_WINDOW: Duration = Duration::from_millis(20);
 
 /// How long datagrams are disabled after QUIC has lost a packet or a probe was lost.
-const AFTER_LOSS: Duration = Duration::from_secs(10);
+const LOSS_BACKOFF: Duration = Duration::from_secs(10);
 
 /// The interval between probes while there are frames to send as datagrams.
 const PROBE_EVERY: Duration = Duration::from_millis(50);
@@ -62,7 +62,7 @@ const INTEGRITY_LIMIT: u64 = 1 << 36;
 /// The kinds of datagrams.
 const FRAME: u8 = 0;
 const PROBE: u8 = 1;
-const ANSWER: u8 = 2;
+const PROBE_REPLY: u8 = 2;
 
 const ID_BYTES: usize = 8;
 const HEADER_BYTES: usize = ID_BYTES + 8;
@@ -81,7 +81,7 @@ pub(crate) struct Cipher {
 
 impl Cipher {
     /// Derives the cipher for the datagrams that `sender` sends over `connection`.
-    pub(crate) fn of(connection: &Connection, sender: Side) -> Option<Cipher> {
+    pub(crate) fn derive(connection: &Connection, sender: Side) -> Option<Cipher> {
         let mut secret = [0; ID_BYTES + 32];
         let side = [u8::from(sender.is_server())];
         connection.export_keying_material(&mut secret, b"EXPORTER-store-datagrams", &side).ok()?;
@@ -113,7 +113,7 @@ impl Cipher {
     /// Decrypts a datagram. Returns `None` if it is malformed, forged, replayed or reordered, or if
     /// the key has reached its integrity limit.
     fn open(&mut self, datagram: &[u8]) -> Option<Bytes> {
-        if self.is_used_up() {
+        if self.is_exhausted() {
             return None;
         }
         let (number, sealed) = datagram.get(ID_BYTES..)?.split_first_chunk()?;
@@ -126,7 +126,7 @@ impl Cipher {
         Some(frame.into())
     }
 
-    fn is_used_up(&self) -> bool {
+    fn is_exhausted(&self) -> bool {
         self.failures >= INTEGRITY_LIMIT
     }
 }
@@ -139,27 +139,27 @@ fn nonce(number: u64) -> Nonce {
 
 /// Decides whether a frame is sent as a datagram or on its QUIC lane.
 #[derive(Default)]
-struct Choice {
+struct RouteSelector {
     /// When a frame was last sent on its lane.
-    by_lane_at: Option<Instant>,
-    /// The number of packets that QUIC had lost at `by_lane_at`. `lost_at` is when that number was
+    last_lane_send: Option<Instant>,
+    /// The number of packets that QUIC had lost at `last_lane_send`. `lost_at` is when that number was
     /// last seen to grow.
     lost: u64,
     lost_at: Option<Instant>,
 }
 
-impl Choice {
+impl RouteSelector {
     /// Returns whether the next frame may be a datagram. `lost` returns the number of packets that
     /// QUIC has lost so far, and is only called when the last frame on the lane is too long ago.
     fn is_datagram(&mut self, now: Instant, lost: impl FnOnce() -> u64) -> bool {
-        if self.by_lane_at.is_some_and(|at| now - at < AFTER_LANE) {
-            return self.lost_at.is_none_or(|at| now - at >= AFTER_LOSS);
+        if self.last_lane_send.is_some_and(|at| now - at < DATAGRAM_WINDOW) {
+            return self.lost_at.is_none_or(|at| now - at >= LOSS_BACKOFF);
         }
         let lost = lost();
         if lost > self.lost {
             (self.lost, self.lost_at) = (lost, Some(now));
         }
-        self.by_lane_at = Some(now);
+        self.last_lane_send = Some(now);
         false
     }
 }
@@ -179,7 +179,7 @@ impl Probes {
     fn take_due(&mut self, now: Instant) -> bool {
         let pause = match (self.is_answered, self.was_answered) {
             (true, _) => PROBE_EVERY,
-            (false, true) => AFTER_LOSS,
+            (false, true) => LOSS_BACKOFF,
             (false, false) => PROBE_AGAIN_AFTER,
         };
         let is_due = self.sent_at.is_none_or(|at| now - at >= pause);
@@ -202,7 +202,7 @@ pub(crate) struct Sender {
     /// The template for packets to the peer: addresses, but no contents.
     route: Transmit<'static>,
     buffer: BytesMut,
-    choice: Choice,
+    choice: RouteSelector,
     probes: Probes,
     /// Weak, because a handle of a closed link must not keep the port bound.
     socket: Weak<dyn AsyncUdpSocket>,
@@ -213,12 +213,12 @@ impl Sender {
         let destination = connection.remote_address();
         let src_ip = connection.local_ip();
         let route = Transmit { destination, src_ip, ecn: None, contents: &[], segment_size: None };
-        let cipher = Cipher::of(connection, connection.side())?;
+        let cipher = Cipher::derive(connection, connection.side())?;
         Some(Sender {
             cipher,
             route,
             buffer: BytesMut::new(),
-            choice: Choice::default(),
+            choice: RouteSelector::default(),
             probes: Probes::default(),
             socket,
         })
@@ -256,8 +256,8 @@ impl Sender {
     /// Handles a probe from the peer, or the peer's answer to a probe.
     fn handle(&mut self, kind: u8) {
         match kind {
-            PROBE => _ = self.transmit(ANSWER, |_| {}),
-            ANSWER => self.probes.is_answered = true,
+            PROBE => _ = self.transmit(PROBE_REPLY, |_| {}),
+            PROBE_REPLY => self.probes.is_answered = true,
             _ => {}
         }
     }
@@ -278,7 +278,7 @@ pub(crate) struct Receivers(Mutex<BTreeMap<Id, Receiver>>);
 type Receiver = (Cipher, Arc<dyn Owner>, Arc<dyn Receive>);
 
 /// A guard that keeps a link registered for datagrams until it is dropped.
-pub(crate) struct Receiving<'a>(&'a Receivers, Id);
+pub(crate) struct ReceiverGuard<'a>(&'a Receivers, Id);
 
 impl Receivers {
     pub(crate) fn add(
@@ -286,10 +286,10 @@ impl Receivers {
         cipher: Cipher,
         link: Arc<dyn Owner>,
         receive: Arc<dyn Receive>,
-    ) -> Receiving<'_> {
+    ) -> ReceiverGuard<'_> {
         let id = cipher.id;
         locked(&self.0).insert(id, (cipher, link, receive));
-        Receiving(self, id)
+        ReceiverGuard(self, id)
     }
 
     /// Delivers a packet as a frame of [`Lane::Urgent`] if it is authentic and not a replay.
@@ -311,14 +311,14 @@ impl Receivers {
             }
             // The key has reached its integrity limit. Close the link, so that the next one gets
             // fresh keys.
-            None if cipher.is_used_up() => link.end("too many forged datagrams have arrived"),
+            None if cipher.is_exhausted() => link.end("too many forged datagrams have arrived"),
             None => {}
         }
         true
     }
 }
 
-impl Drop for Receiving<'_> {
+impl Drop for ReceiverGuard<'_> {
     fn drop(&mut self) {
         locked(&self.0.0).remove(&self.1);
     }
@@ -347,7 +347,7 @@ mod tests {
     #[test]
     fn datagrams_require_recent_lane_traffic_without_loss() {
         let start = Instant::now();
-        let mut choice = Choice::default();
+        let mut choice = RouteSelector::default();
         for (ms, lost, is_datagram) in [
             (0, 0, false),
             (19, 0, true),
@@ -400,7 +400,7 @@ mod tests {
             assert_eq!(receiver.open(&genuine[..genuine.len() - 1]), None);
             assert_eq!(receiver.open(&genuine), expected);
         }
-        assert!(receiver.is_used_up());
+        assert!(receiver.is_exhausted());
     }
 
     #[test]

@@ -20,9 +20,9 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep_until, timeout_at};
 
 use super::error::ConnectError;
-use super::handshake::{self, Setback};
-use super::link::{CODE_SUPERSEDED, CODE_VERSION, Link, describe};
-use super::settings::{self, SILENCE_LIMIT};
+use super::handshake::{self, HandshakeError};
+use super::link::{CODE_SUPERSEDED, CODE_VERSION, Link, describe_close};
+use super::settings::{self, LINK_IDLE_TIMEOUT};
 use super::shared::{Identity, Shared};
 use super::socket::Socket;
 use super::tls::{self, SERVER_NAME};
@@ -58,7 +58,7 @@ impl Endpoint {
     /// Fails if the socket cannot be queried or configured.
     pub fn new(socket: UdpSocket, key: &ClusterKey, hello: Hello) -> io::Result<Self> {
         let address = socket.local_addr()?;
-        Self::reached_at(address, socket, key, hello)
+        Self::with_advertised_addr(address, socket, key, hello)
     }
 
     /// Like [`new`](Self::new), for a socket that peers reach at `address`. If `hello` is `None`,
@@ -66,14 +66,14 @@ impl Endpoint {
     ///
     /// # Errors
     /// Fails if the socket cannot be queried or configured.
-    pub fn reached_at(
+    pub fn with_advertised_addr(
         address: SocketAddr,
         socket: UdpSocket,
         key: &ClusterKey,
         hello: impl Into<Option<Hello>>,
     ) -> io::Result<Self> {
         settings::enlarge_buffers(&socket);
-        let (client, server) = settings::sides(key);
+        let (client, server) = settings::client_and_server_configs(key);
         let socket = Arc::new(Socket::new(socket)?);
         let quinn = quinn::Endpoint::new_with_abstract_socket(
             settings::endpoint(key, address),
@@ -85,7 +85,7 @@ impl Endpoint {
             quinn,
             socket: Arc::downgrade(&socket),
             refusals: LimitedLog::default(),
-            identity: watch::Sender::new(Identity::of(key, client, server)),
+            identity: watch::Sender::new(Identity::new(key, client, server)),
             hello: watch::Sender::new(hello.into().map(Arc::new)),
             quiet_host: Default::default(),
         });
@@ -100,13 +100,13 @@ impl Endpoint {
     ///
     /// # Errors
     /// Fails if the socket cannot be bound or configured.
-    pub fn of_operator(peer: SocketAddr, key: &ClusterKey) -> io::Result<Self> {
+    pub fn for_operator(peer: SocketAddr, key: &ClusterKey) -> io::Result<Self> {
         let from = match peer.ip() {
             ip if ip.is_loopback() => ip,
             IpAddr::V4(_) => Ipv4Addr::UNSPECIFIED.into(),
             IpAddr::V6(_) => Ipv6Addr::UNSPECIFIED.into(),
         };
-        let hello = Hello::new(Party::Operator { name: audit::who() });
+        let hello = Hello::new(Party::Operator { name: audit::current_user_and_host() });
         Self::new(UdpSocket::bind((from, 0))?, key, hello)
     }
 
@@ -117,24 +117,24 @@ impl Endpoint {
     /// reset. That works only if the old and the new process started with the same key. Peers
     /// therefore detect the first restart after a key change only by timeout.
     pub fn set_key(&self, key: &ClusterKey) {
-        let (client, server) = settings::sides(key);
+        let (client, server) = settings::client_and_server_configs(key);
         self.0.shared.quinn.set_server_config(Some(server.clone()));
-        self.0.shared.identity.send_replace(Identity::of(key, client, server));
+        self.0.shared.identity.send_replace(Identity::new(key, client, server));
         *locked(&self.0.key) = key.clone();
     }
 
     /// Raises the idle timeout of links dialled from now on, so that they survive a pause of
     /// several seconds.
-    pub(crate) fn tolerate_pauses(&self) {
+    pub(crate) fn use_long_idle_timeout(&self) {
         let mut client = self.0.shared.identity().client.clone();
-        client.transport_config(settings::transport(settings::LONG_SILENCE_LIMIT));
+        client.transport_config(settings::transport(settings::LONG_IDLE_TIMEOUT));
         let server = self.0.shared.identity().server.clone();
-        self.0.shared.identity.send_replace(Identity::of(&self.key(), client, server));
+        self.0.shared.identity.send_replace(Identity::new(&self.key(), client, server));
     }
 
     /// Makes future links with `host` send fewer keep-alive packets while idle. This is meant for
     /// nodes that share a process, where neither can vanish without the other.
-    pub fn quiet_within(&self, host: IpAddr) {
+    pub fn set_quiet_host(&self, host: IpAddr) {
         let _ = self.0.shared.quiet_host.set(host);
     }
 
@@ -231,7 +231,7 @@ const MAX_DOUBLINGS: u64 = 4;
 
 /// The maximum number of concurrent outgoing handshakes. It equals the number that are started
 /// before the first one times out.
-const MAX_ATTEMPTS: usize = (SILENCE_LIMIT.as_millis() / ATTEMPT_INTERVAL.as_millis()) as usize;
+const MAX_ATTEMPTS: usize = (LINK_IDLE_TIMEOUT.as_millis() / ATTEMPT_INTERVAL.as_millis()) as usize;
 
 /// The minimum time allowed for exchanging hellos after the handshake.
 const HELLO_TIMEOUT: Duration = Duration::from_millis(500);
@@ -245,7 +245,7 @@ pub(crate) async fn dial(
 ) -> Result<(Link, Hello), ConnectError> {
     let deadline = Instant::now() + timeout;
     let result = match open_connection(shared, addr, deadline, timeout, attempt_interval).await {
-        Ok(connection) => greet(shared, addr, connection, deadline, timeout).await,
+        Ok(connection) => exchange_hellos(shared, addr, connection, deadline, timeout).await,
         Err(error) => Err(error),
     };
     if let Err(error @ (ConnectError::DifferentKey { .. } | ConnectError::Refused { .. })) = &result
@@ -274,15 +274,15 @@ async fn open_connection(
                 let connecting = shared
                     .quinn
                     .connect_with(shared.for_dialling(addr), addr, SERVER_NAME)
-                    .map_err(|error| unusable(addr, &error))?;
+                    .map_err(|error| to_dial_error(addr, &error))?;
                 attempts.spawn(connecting);
             }
             Some(done) = attempts.join_next() => match done {
                 Ok(Ok(connection)) => {
-                    supersede(attempts);
+                    close_slower_attempts(attempts);
                     return Ok(connection);
                 }
-                Ok(Err(error)) => match failure(shared, addr, &error) {
+                Ok(Err(error)) => match to_connect_error(shared, addr, &error) {
                     // Another attempt may still succeed. Report this error only if none does.
                     Some(failure @ ConnectError::Broken { .. }) => last_error = Some(failure),
                     Some(final_failure) => return Err(final_failure),
@@ -300,7 +300,7 @@ async fn open_connection(
 }
 
 /// Closes the slower attempts. Dropping those that are still in progress also notifies the peer.
-fn supersede(mut attempts: JoinSet<Result<Connection, ConnectionError>>) {
+fn close_slower_attempts(mut attempts: JoinSet<Result<Connection, ConnectionError>>) {
     while let Some(done) = attempts.try_join_next() {
         if let Ok(Ok(connection)) = done {
             connection.close(CODE_SUPERSEDED, b"another attempt was faster");
@@ -310,7 +310,7 @@ fn supersede(mut attempts: JoinSet<Result<Connection, ConnectionError>>) {
 
 /// Exchanges hellos on a dialled connection. Allows at least [`HELLO_TIMEOUT`] for that, even if it
 /// exceeds `deadline`.
-async fn greet(
+async fn exchange_hellos(
     shared: &Shared,
     addr: SocketAddr,
     connection: Connection,
@@ -323,17 +323,19 @@ async fn greet(
             shared.close_if_revoked(&link.0);
             Ok(link)
         }
-        Ok(Err(Setback::Refused(why))) => Err(ConnectError::Refused { addr, why }),
-        Ok(Err(Setback::Lost(error))) => {
-            Err(failure(shared, addr, &error)
-                .unwrap_or(ConnectError::Timeout { addr, after: timeout }))
-        }
+        Ok(Err(HandshakeError::Refused(why))) => Err(ConnectError::Refused { addr, why }),
+        Ok(Err(HandshakeError::Lost(error))) => Err(to_connect_error(shared, addr, &error)
+            .unwrap_or(ConnectError::Timeout { addr, after: timeout })),
         Err(_) => Err(ConnectError::Timeout { addr, after: timeout }),
     }
 }
 
 /// Converts a connection error to the error for the caller. Returns `None` if no peer answered.
-fn failure(shared: &Shared, addr: SocketAddr, error: &ConnectionError) -> Option<ConnectError> {
+fn to_connect_error(
+    shared: &Shared,
+    addr: SocketAddr,
+    error: &ConnectionError,
+) -> Option<ConnectError> {
     if let Some(why) = tls::certificate_refusal(error) {
         return Some(ConnectError::Refused { addr, why: why.to_owned() });
     }
@@ -345,13 +347,13 @@ fn failure(shared: &Shared, addr: SocketAddr, error: &ConnectionError) -> Option
             fingerprint: shared.identity().fingerprint.clone(),
         }),
         ConnectionError::ApplicationClosed(close) if close.error_code == CODE_VERSION => {
-            Some(ConnectError::Refused { addr, why: describe(error) })
+            Some(ConnectError::Refused { addr, why: describe_close(error) })
         }
-        other => Some(ConnectError::Broken { addr, why: describe(other) }),
+        other => Some(ConnectError::Broken { addr, why: describe_close(other) }),
     }
 }
 
-fn unusable(addr: SocketAddr, error: &quinn::ConnectError) -> ConnectError {
+fn to_dial_error(addr: SocketAddr, error: &quinn::ConnectError) -> ConnectError {
     match error {
         quinn::ConnectError::EndpointStopping => ConnectError::Closed,
         other => ConnectError::Unusable { addr, why: other.to_string() },
@@ -394,18 +396,18 @@ pub(crate) async fn accept_links(shared: Arc<Shared>, links: mpsc::Sender<(Link,
             continue;
         }
         if in_flight >= MAX_HANDSHAKES {
-            handshakes.end_oldest();
+            handshakes.abort_oldest();
         }
         let shared = shared.clone();
         let links = links.clone();
         handshakes.add(|pending_auth| {
-            tokio::spawn(take(pending_auth, shared, incoming, links)).abort_handle()
+            tokio::spawn(handle_incoming(pending_auth, shared, incoming, links)).abort_handle()
         });
     }
 }
 
 /// Performs the handshake with an incoming peer and queues the link for the caller.
-async fn take(
+async fn handle_incoming(
     _pending_auth: PendingAuth,
     shared: Arc<Shared>,
     incoming: Incoming,
@@ -413,7 +415,7 @@ async fn take(
 ) {
     let remote = incoming.remote_address();
     let done = async {
-        if let Some(link) = answer(&shared, incoming).await {
+        if let Some(link) = accept_handshake(&shared, incoming).await {
             // This fails only if the endpoint has been dropped, which closes the link anyway.
             let _ = links.send(link).await;
         }
@@ -424,13 +426,13 @@ async fn take(
 }
 
 /// Authenticates an incoming peer and exchanges hellos. On failure, logs why and returns `None`.
-async fn answer(shared: &Shared, incoming: Incoming) -> Option<(Link, Hello)> {
+async fn accept_handshake(shared: &Shared, incoming: Incoming) -> Option<(Link, Hello)> {
     let remote = incoming.remote_address();
     let accepted = async { incoming.accept_with(shared.for_accepting(remote))?.await };
     let connection = match accepted.await {
         Ok(connection) => connection,
         Err(error) => {
-            refused(shared, remote, &error);
+            log_handshake_failure(shared, remote, &error);
             return None;
         }
     };
@@ -439,25 +441,25 @@ async fn answer(shared: &Shared, incoming: Incoming) -> Option<(Link, Hello)> {
             shared.close_if_revoked(&link.0);
             Some(link)
         }
-        Err(Setback::Refused(reason)) => {
+        Err(HandshakeError::Refused(reason)) => {
             shared.refusals.warn(remote, &reason);
             None
         }
         // The peer detected the version mismatch first.
-        Err(Setback::Lost(ConnectionError::ApplicationClosed(close)))
+        Err(HandshakeError::Lost(ConnectionError::ApplicationClosed(close)))
             if close.error_code == CODE_VERSION =>
         {
             shared.refusals.warn(remote, &String::from_utf8_lossy(&close.reason));
             None
         }
-        Err(Setback::Lost(error)) => {
-            tracing::debug!(%remote, reason = describe(&error), "a peer left before its hello");
+        Err(HandshakeError::Lost(error)) => {
+            tracing::debug!(%remote, reason = describe_close(&error), "a peer left before its hello");
             None
         }
     }
 }
 
-fn refused(shared: &Shared, remote: SocketAddr, error: &ConnectionError) {
+fn log_handshake_failure(shared: &Shared, remote: SocketAddr, error: &ConnectionError) {
     if let Some(why) = tls::certificate_refusal(error) {
         return shared.refusals.warn(remote, why);
     }
@@ -475,6 +477,6 @@ fn refused(shared: &Shared, remote: SocketAddr, error: &ConnectionError) {
                 .warn(remote, &format!("it does not prove that it has our key: {error}"));
         }
         // A dialling peer drops its other attempts once one has succeeded.
-        other => tracing::debug!(%remote, reason = describe(other), "a handshake failed"),
+        other => tracing::debug!(%remote, reason = describe_close(other), "a handshake failed"),
     }
 }

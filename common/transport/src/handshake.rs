@@ -9,15 +9,15 @@ use quinn::{Connection, ConnectionError, RecvStream};
 use serde::{Deserialize, Serialize};
 
 use super::lanes::Lane;
-use super::link::{CODE_RULES, CODE_VERSION, Link};
-use super::read::{self, Fault};
+use super::link::{CODE_PROTOCOL_VIOLATION, CODE_VERSION, Link};
+use super::read::{self, LaneError};
 use super::shared::Shared;
 
 /// The maximum size of a hello, in bytes.
 const MAX_HELLO_BYTES: usize = 16 * 1024;
 
 /// The reason why the exchange of hellos failed between two authenticated peers.
-pub(crate) enum Setback {
+pub(crate) enum HandshakeError {
     /// The connection ended before the exchange was complete.
     Lost(ConnectionError),
     /// This side closed the connection, for this reason.
@@ -25,7 +25,7 @@ pub(crate) enum Setback {
 }
 
 /// The reason given for rejecting a peer that runs the first release. Both sides log it.
-const FORMAT_0: &str = "one side is of the release b67f1a9, which cannot run in one cluster with \
+const FORMAT_0_MESSAGE: &str = "one side is of the release b67f1a9, which cannot run in one cluster with \
     later ones: stop all nodes, then start all with the newer program; their data is kept \
     (docs/reference/upgrades.md)";
 
@@ -58,9 +58,9 @@ struct Greeting {
 pub(crate) async fn exchange(
     connection: Connection,
     shared: &Shared,
-) -> Result<(Link, Hello), Setback> {
+) -> Result<(Link, Hello), HandshakeError> {
     let ours = &*shared.hello().await;
-    let open = || async { connection.open_uni().await.map_err(Setback::Lost) };
+    let open = || async { connection.open_uni().await.map_err(HandshakeError::Lost) };
     // Open the streams in the order of `Lane::ALL`, because the peer treats the first as the
     // control lane.
     let mut opening = pin!(async {
@@ -76,7 +76,7 @@ pub(crate) async fn exchange(
             .expect("a hello always serializes to JSON");
         Ok(Link::new(connection.clone(), shared.socket.clone(), streams, &text))
     });
-    let mut listening = pin!(listen(&connection, ours));
+    let mut listening = pin!(read_peer_hello(&connection, ours));
     // Read the peer's hello while opening the streams. A peer of another version may allow fewer
     // streams, so that opening them never completes. Its hello then reveals the version mismatch.
     let (link, peer_hello) = tokio::select! {
@@ -94,48 +94,56 @@ pub(crate) async fn exchange(
             };
             link.inner().keep_control(control);
             if !theirs.probes {
-                link.inner().forbid_datagrams();
+                link.inner().disable_datagrams();
             }
             return Ok((link, theirs.hello));
         }
         Err(BadHello::Version(reason)) => (CODE_VERSION, reason),
-        Err(BadHello::Fault(Fault::Rules(reason))) => (CODE_RULES, reason),
-        Err(BadHello::Fault(Fault::Lost)) => {
-            return Err(Setback::Lost(connection.closed().await));
+        Err(BadHello::Fault(LaneError::ProtocolViolation(reason))) => {
+            (CODE_PROTOCOL_VIOLATION, reason)
+        }
+        Err(BadHello::Fault(LaneError::Lost)) => {
+            return Err(HandshakeError::Lost(connection.closed().await));
         }
     };
     match link {
         Some(link) => link.inner().close(code, &reason),
         None => connection.close(code, reason.as_bytes()),
     }
-    Err(Setback::Refused(reason))
+    Err(HandshakeError::Refused(reason))
 }
 
 enum BadHello {
     Version(String),
-    Fault(Fault),
+    Fault(LaneError),
 }
 
-impl From<Fault> for BadHello {
-    fn from(fault: Fault) -> Self {
+impl From<LaneError> for BadHello {
+    fn from(fault: LaneError) -> Self {
         Self::Fault(fault)
     }
 }
 
 /// Reads the peer's hello, and returns it with the stream that it arrived on.
-async fn listen(connection: &Connection, ours: &Hello) -> Result<(Greeting, RecvStream), BadHello> {
-    let mut control = connection.accept_uni().await.map_err(|_| Fault::Lost)?;
+async fn read_peer_hello(
+    connection: &Connection,
+    ours: &Hello,
+) -> Result<(Greeting, RecvStream), BadHello> {
+    let mut control = connection.accept_uni().await.map_err(|_| LaneError::Lost)?;
     let lane = read::lane(&mut control).await?;
     if lane != Lane::Control {
-        return Err(Fault::Rules(format!("the first stream is lane {lane:?}, not Control")).into());
+        return Err(LaneError::ProtocolViolation(format!(
+            "the first stream is lane {lane:?}, not Control"
+        ))
+        .into());
     }
     let text = read::frame(&mut control, MAX_HELLO_BYTES).await?;
     let unreadable = |error: serde_json::Error| {
-        BadHello::Fault(Fault::Rules(format!("the hello is unreadable: {error}")))
+        BadHello::Fault(LaneError::ProtocolViolation(format!("the hello is unreadable: {error}")))
     };
     // Check the versions first, because the hello of another version may have a different format.
     let AnyHello::Range { versions } = serde_json::from_slice(&text).map_err(unreadable)? else {
-        return Err(BadHello::Version(FORMAT_0.to_owned()));
+        return Err(BadHello::Version(FORMAT_0_MESSAGE.to_owned()));
     };
     if versions.shared(ours.versions).is_none() {
         return Err(BadHello::Version(format!(

@@ -14,7 +14,7 @@ use super::Endpoint;
 
 /// Watches `file` and uses its keys for new links whenever they change. `key` holds the keys
 /// currently in use. If the file cannot be read or parsed, the current keys remain. Never returns.
-pub async fn follow(
+pub async fn watch_key_file(
     file: PathBuf,
     key: ClusterKey,
     endpoint: Endpoint,
@@ -44,5 +44,9 @@ pub async fn follow(
         }
         Ok(())
     };
-    reload::regularly(read, "cannot reload the cluster key, so the current key stays in use").await;
+    reload::run_periodically(
+        read,
+        "cannot reload the cluster key, so the current key stays in use",
+    )
+    .await;
 }

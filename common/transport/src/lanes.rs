@@ -6,7 +6,7 @@ use std::pin::{Pin, pin};
 use std::task::{Context, Poll};
 
 use bytes::{Buf, BufMut as _, Bytes, BytesMut};
-use model::limits::{MAX_FRAME_BYTES, MAX_LANE_QUEUE_BYTES, SHARED_FROM_BYTES};
+use model::limits::{MAX_FRAME_BYTES, MAX_LANE_QUEUE_BYTES, MIN_SHARED_VALUE_BYTES};
 use quinn::{SendStream, WriteError};
 
 use super::error::SendError;
@@ -78,11 +78,11 @@ impl Lane {
 pub(crate) const HEADER_BYTES: usize = 4;
 
 /// A queue that has grown beyond this size frees its memory once it is empty.
-const KEPT_CAPACITY_BYTES: usize = 256 * 1024;
+const MAX_RETAINED_BYTES: usize = 256 * 1024;
 
-/// Replaces `KEPT_CAPACITY_BYTES` while frames are large, because allocating memory from the OS
+/// Replaces `MAX_RETAINED_BYTES` while frames are large, because allocating memory from the OS
 /// takes longer than filling it.
-const KEPT_FOR_LARGE_BYTES: usize = 8 * 1024 * 1024;
+const MAX_RETAINED_LARGE_BYTES: usize = 8 * 1024 * 1024;
 
 /// The send queue of one lane's stream. It holds the frames queued since the writer last ran and,
 /// if the peer is slow, those that QUIC has not accepted yet.
@@ -149,7 +149,7 @@ impl Outgoing {
     }
 
     /// Like [`Outgoing::append`], but shares the large chunks of `frame` instead of copying them.
-    pub(crate) fn share(&mut self, mut frame: impl Buf) -> Result<bool, SendError> {
+    pub(crate) fn append_shared(&mut self, mut frame: impl Buf) -> Result<bool, SendError> {
         let before = self.len();
         let bytes = frame.remaining();
         if self.closed {
@@ -161,9 +161,9 @@ impl Outgoing {
         }
         self.queue.put_u32_le(u32::try_from(bytes).expect("MAX_FRAME_BYTES fits in a u32"));
         while let length @ 1.. = frame.chunk().len() {
-            let is_shared = length >= SHARED_FROM_BYTES;
+            let is_shared = length >= MIN_SHARED_VALUE_BYTES;
             // Split off a long queue, because a single buffer would be copied every time it grows.
-            if is_shared || self.queue.len() >= KEPT_CAPACITY_BYTES {
+            if is_shared || self.queue.len() >= MAX_RETAINED_BYTES {
                 let copied = self.queue.split().freeze();
                 self.add_part(copied);
             }
@@ -192,7 +192,7 @@ impl Outgoing {
     pub(crate) fn flush(&mut self, cx: &mut Context<'_>) {
         self.write(cx);
         if !self.long.is_empty() && self.len() == 0 {
-            self.long.cut(&mut self.queue);
+            self.long.write_next_piece(&mut self.queue);
             // Yield between pieces so that other tasks can run.
             cx.waker().wake_by_ref();
         }
@@ -214,8 +214,8 @@ impl Outgoing {
         }
         let kept = match self.queue.len() {
             0 => return,
-            1..KEPT_CAPACITY_BYTES => KEPT_CAPACITY_BYTES,
-            _ => KEPT_FOR_LARGE_BYTES,
+            1..MAX_RETAINED_BYTES => MAX_RETAINED_BYTES,
+            _ => MAX_RETAINED_LARGE_BYTES,
         };
         while !self.queue.is_empty() {
             match Pin::new(&mut self.stream).poll_write(cx, &self.queue) {
@@ -236,11 +236,11 @@ impl Outgoing {
         if !matches!(error, WriteError::ConnectionLost(_)) {
             tracing::debug!(%error, "a lane was stopped by the peer");
         }
-        self.shut();
+        self.close();
     }
 
     /// Rejects all further frames and drops the queued ones.
-    pub(crate) fn shut(&mut self) {
+    pub(crate) fn close(&mut self) {
         self.closed = true;
         (self.parts, self.part_bytes, self.queue, self.long) = Default::default();
     }

@@ -29,7 +29,7 @@
 //! A restarted peer is detected at the next send. Its new process cannot decrypt the packets of the
 //! old link and responds with a stateless reset. This side recognizes the reset because the reset
 //! key is derived from the cluster key and the address, instead of being generated for each
-//! process. A peer that vanishes is detected by a timeout (see [`SILENCE_LIMIT`]).
+//! process. A peer that vanishes is detected by a timeout (see [`LINK_IDLE_TIMEOUT`]).
 //!
 //! # Wire format
 //!
@@ -71,5 +71,5 @@ pub use error::{ConnectError, SendError};
 pub use lanes::Lane;
 pub use link::{Link, MAX_DATAGRAM_BYTES, PathStats};
 pub use read::Receive;
-pub use saves::ask_to_save;
-pub use settings::{KEEP_ALIVE_INTERVAL, SILENCE_LIMIT};
+pub use saves::request_save;
+pub use settings::{KEEP_ALIVE_INTERVAL, LINK_IDLE_TIMEOUT};

@@ -21,8 +21,8 @@ use quinn::{Connection, ConnectionError, RecvStream, SendStream, VarInt};
 use super::datagrams::{self, Cipher};
 use super::error::SendError;
 use super::lanes::{LANES, Lane, Outgoing};
-use super::read::{self, Fault, Receive};
-use super::settings::SILENCE_LIMIT;
+use super::read::{self, LaneError, Receive};
+use super::settings::LINK_IDLE_TIMEOUT;
 use super::socket::Socket;
 
 /// The code for a normal close. Close codes are meant for the peer's program, and the reason text
@@ -31,11 +31,11 @@ pub(crate) const CODE_CLOSED: VarInt = VarInt::from_u32(0);
 /// The peers have no protocol version in common.
 pub(crate) const CODE_VERSION: VarInt = VarInt::from_u32(1);
 /// The peer violated the protocol.
-pub(crate) const CODE_RULES: VarInt = VarInt::from_u32(2);
+pub(crate) const CODE_PROTOCOL_VIOLATION: VarInt = VarInt::from_u32(2);
 /// Another handshake of the same dial attempt completed first.
 pub(crate) const CODE_SUPERSEDED: VarInt = VarInt::from_u32(3);
 /// The peer is not allowed to participate under the identity that it claims.
-pub(crate) const CODE_TURNED_AWAY: VarInt = VarInt::from_u32(4);
+pub(crate) const CODE_REJECTED: VarInt = VarInt::from_u32(4);
 
 /// The maximum frame size for [`Link::send_unreliably`].
 pub const MAX_DATAGRAM_BYTES: usize = 1024;
@@ -114,7 +114,7 @@ impl Link {
         let link = Self(Arc::new(Handle(inner.clone())));
         // A new link accepts any frame. If the link is already closed, the reader will detect it.
         let _ = link.send(Lane::Control, hello);
-        tokio::spawn(write(inner));
+        tokio::spawn(write_task(inner));
         link
     }
 
@@ -124,7 +124,7 @@ impl Link {
         let Some(control) = locked(&self.0.0.control).take() else {
             return;
         };
-        tokio::spawn(deliver(self.clone(), control, receive));
+        tokio::spawn(read_task(self.clone(), control, receive));
     }
 
     /// Queues a frame. Never blocks.
@@ -149,7 +149,7 @@ impl Link {
         encode: impl FnOnce(&mut BytesMut),
     ) -> Result<(), SendError> {
         let was_idle = locked(&self.0.0.lanes[lane.index()]).append(encode)?;
-        self.queued(was_idle);
+        self.wake_writer_if_idle(was_idle);
         Ok(())
     }
 
@@ -159,8 +159,8 @@ impl Link {
     /// # Errors
     /// Returns a [`SendError`] if the frame cannot be queued, in which case no part of it is sent.
     pub fn send_shared(&self, lane: Lane, frame: impl Buf) -> Result<(), SendError> {
-        let was_idle = locked(&self.0.0.lanes[lane.index()]).share(frame)?;
-        self.queued(was_idle);
+        let was_idle = locked(&self.0.0.lanes[lane.index()]).append_shared(frame)?;
+        self.wake_writer_if_idle(was_idle);
         Ok(())
     }
 
@@ -175,7 +175,7 @@ impl Link {
             return self.send_shared(lane, frame);
         }
         locked(&self.0.0.lanes[Lane::Snapshot.index()]).push_long(Box::new(frame))?;
-        self.queued(true);
+        self.wake_writer_if_idle(true);
         Ok(())
     }
 
@@ -200,7 +200,7 @@ impl Link {
         self.send_with(lane, encode)
     }
 
-    fn queued(&self, was_idle: bool) {
+    fn wake_writer_if_idle(&self, was_idle: bool) {
         // If the queue was not empty, the writer is already awake or QUIC will wake it. If the
         // writer has not run yet, it checks all lanes when it does.
         if was_idle && let Some(writer) = self.0.0.writer.get() {
@@ -222,23 +222,23 @@ impl Link {
 
     /// Closes the link and rejects the peer permanently. The peer must shut down with `reason` (see
     /// [`Link::is_rejected`]).
-    pub fn turn_away(&self, reason: &str) {
-        self.0.0.close(CODE_TURNED_AWAY, reason);
+    pub fn reject_peer(&self, reason: &str) {
+        self.0.0.close(CODE_REJECTED, reason);
     }
 
     /// Returns whether the peer closed the link with [`Link::reject_peer`].
     #[must_use]
-    pub fn is_turned_away(&self) -> bool {
+    pub fn is_rejected(&self) -> bool {
         let reason = self.0.0.connection.close_reason();
         matches!(reason, Some(ConnectionError::ApplicationClosed(close))
-            if close.error_code == CODE_TURNED_AWAY)
+            if close.error_code == CODE_REJECTED)
     }
 
     /// Waits until the link is closed, and returns the reason.
     pub async fn closed(&self) -> String {
         let inner = &*self.0.0;
         let error = inner.connection.closed().await;
-        inner.reason_of(&error)
+        inner.close_reason(&error)
     }
 
     /// Returns whether the link is closed.
@@ -289,7 +289,7 @@ impl Inner {
     }
 
     /// Permanently disables sending datagrams on this link.
-    pub(crate) fn forbid_datagrams(&self) {
+    pub(crate) fn disable_datagrams(&self) {
         locked(&self.datagrams).take();
     }
 
@@ -304,23 +304,23 @@ impl Inner {
         if self.connection.close_reason().is_none() {
             let reason = self.reason.get_or_init(|| reason.to_owned());
             self.connection.close(code, reason.as_bytes());
-            self.shut();
+            self.stop_sending();
         }
     }
 
-    fn shut(&self) {
-        self.forbid_datagrams();
+    fn stop_sending(&self) {
+        self.disable_datagrams();
         for lane in &self.lanes {
-            locked(lane).shut();
+            locked(lane).close();
         }
     }
 
-    fn reason_of(&self, error: &ConnectionError) -> String {
+    fn close_reason(&self, error: &ConnectionError) -> String {
         match error {
             ConnectionError::LocallyClosed => {
                 self.reason.get().cloned().unwrap_or_else(|| "this process ends".to_owned())
             }
-            other => describe(other),
+            other => describe_close(other),
         }
     }
 
@@ -344,13 +344,13 @@ impl datagrams::Owner for Inner {
 }
 
 /// Returns a human-readable reason for the end of a link.
-pub(crate) fn describe(error: &ConnectionError) -> String {
+pub(crate) fn describe_close(error: &ConnectionError) -> String {
     match error {
         ConnectionError::ApplicationClosed(close) => {
             String::from_utf8_lossy(&close.reason).into_owned()
         }
         ConnectionError::TimedOut => {
-            format!("nothing heard for {} ms or more", SILENCE_LIMIT.as_millis())
+            format!("nothing heard for {} ms or more", LINK_IDLE_TIMEOUT.as_millis())
         }
         // A reset does not say why it was sent. A restart is the usual cause. A reset also results
         // if one side closed the link but could not send its close packet, because its congestion
@@ -365,7 +365,7 @@ pub(crate) fn describe(error: &ConnectionError) -> String {
 /// The alternative would be to write directly in `send`. Measurements show that this task is just
 /// as fast for a single frame, because QUIC's own task must run in both cases. When several frames
 /// are queued together, this task combines them into one write, which uses 10% less CPU time.
-async fn write(inner: Arc<Inner>) {
+async fn write_task(inner: Arc<Inner>) {
     let closed = inner.connection.clone();
     let mut closed = std::pin::pin!(closed.closed());
     poll_fn(|cx| {
@@ -378,23 +378,23 @@ async fn write(inner: Arc<Inner>) {
         Poll::Pending
     })
     .await;
-    inner.shut();
+    inner.stop_sending();
 }
 
 /// The task that delivers incoming frames. One task reads all lanes, so `closed` is called after
 /// the last frame of each.
-async fn deliver(link: Link, mut control: RecvStream, receive: Arc<dyn Receive>) {
+async fn read_task(link: Link, mut control: RecvStream, receive: Arc<dyn Receive>) {
     let inner = link.inner();
-    let checked = |end: Result<(), Fault>| {
-        if let Err(Fault::Rules(reason)) = end {
+    let checked = |end: Result<(), LaneError>| {
+        if let Err(LaneError::ProtocolViolation(reason)) = end {
             tracing::warn!(remote = %inner.remote, reason, "link closed: the peer violated the protocol");
-            inner.close(CODE_RULES, &reason);
+            inner.close(CODE_PROTOCOL_VIOLATION, &reason);
         }
     };
 
     // Register for the peer's datagrams for as long as the lanes are being read.
     let receivers = inner.socket.upgrade().map(|socket| Arc::clone(&socket.receivers));
-    let cipher = Cipher::of(&inner.connection, !inner.connection.side());
+    let cipher = Cipher::derive(&inner.connection, !inner.connection.side());
     let receiving = receivers
         .as_ref()
         .zip(cipher)
@@ -414,13 +414,13 @@ async fn deliver(link: Link, mut control: RecvStream, receive: Arc<dyn Receive>)
 }
 
 /// Accepts the next lane that the peer opens, and delivers its frames.
-async fn next_lane(inner: &Inner, receive: &dyn Receive) -> Result<(), Fault> {
+async fn next_lane(inner: &Inner, receive: &dyn Receive) -> Result<(), LaneError> {
     let Ok(mut stream) = inner.connection().accept_uni().await else {
-        return Err(Fault::Lost);
+        return Err(LaneError::Lost);
     };
     let lane = read::lane(&mut stream).await?;
     if !inner.mark_opened(lane) {
-        return Err(Fault::Rules(format!("a second stream for lane {lane:?}")));
+        return Err(LaneError::ProtocolViolation(format!("a second stream for lane {lane:?}")));
     }
     read::frames(lane, &mut stream, receive).await
 }

@@ -50,7 +50,7 @@ impl Queue {
     }
 
     /// Appends the next piece with its header, if there is one.
-    pub(crate) fn cut(&mut self, out: &mut BytesMut) {
+    pub(crate) fn write_next_piece(&mut self, out: &mut BytesMut) {
         let Some(frame) = self.0.front_mut() else { return };
         let left = frame.remaining();
         let bytes = left.min(PIECE_BYTES);
@@ -71,12 +71,12 @@ impl fmt::Debug for Queue {
 
 /// Reassembles the long frame that is arriving.
 #[derive(Default)]
-pub(crate) struct Collector {
+pub(crate) struct Reassembler {
     frame: Vec<u8>,
     missing: usize,
 }
 
-impl Collector {
+impl Reassembler {
     /// Adds a piece, and returns the frame if the piece completes it. An error holds the reason why
     /// the link must be closed.
     pub(crate) fn push(&mut self, mut piece: &[u8]) -> Result<Option<Bytes>, String> {
@@ -111,9 +111,9 @@ mod tests {
         for first in
             [vec![1], piece(5, b""), piece(1, b"ab"), piece(MAX_LONG_FRAME_BYTES + 1, b"a")]
         {
-            assert!(Collector::default().push(&first).is_err(), "{first:?}");
+            assert!(Reassembler::default().push(&first).is_err(), "{first:?}");
         }
-        let mut collector = Collector::default();
+        let mut collector = Reassembler::default();
         assert_eq!(collector.push(&piece(3, b"a")), Ok(None));
         assert!(collector.push(&piece(3, b"b")).is_err());
     }

@@ -7,7 +7,7 @@ use model::limits::MAX_FRAME_BYTES;
 use quinn::{ReadError, ReadExactError, RecvStream};
 
 use super::lanes::{HEADER_BYTES, Lane};
-use super::long_frames::{Collector, PIECE};
+use super::long_frames::{PIECE, Reassembler};
 
 /// Receives the frames of a link. Within a lane, frames arrive in the order in which they were
 /// sent. The methods are called on the endpoint's tasks, so they must not block.
@@ -24,42 +24,47 @@ pub trait Receive: Send + Sync {
 }
 
 /// The error that ended a lane.
-pub(crate) enum Fault {
+pub(crate) enum LaneError {
     /// The link is closed. The connection records the reason.
     Lost,
     /// The peer violated the protocol. The link must be closed with this reason.
-    Rules(String),
+    ProtocolViolation(String),
 }
 
-impl From<ReadError> for Fault {
+impl From<ReadError> for LaneError {
     fn from(error: ReadError) -> Self {
         match error {
             ReadError::ConnectionLost(_) => Self::Lost,
-            other => Self::Rules(format!("a lane ended within its stream: {other}")),
+            other => Self::ProtocolViolation(format!("a lane ended within its stream: {other}")),
         }
     }
 }
 
-impl From<ReadExactError> for Fault {
+impl From<ReadExactError> for LaneError {
     fn from(error: ReadExactError) -> Self {
         match error {
             ReadExactError::ReadError(error) => error.into(),
-            ReadExactError::FinishedEarly(_) => Self::Rules("a lane ended within a frame".into()),
+            ReadExactError::FinishedEarly(_) => {
+                Self::ProtocolViolation("a lane ended within a frame".into())
+            }
         }
     }
 }
 
 /// Reads the byte that identifies a stream's lane.
-pub(crate) async fn lane(stream: &mut RecvStream) -> Result<Lane, Fault> {
+pub(crate) async fn lane(stream: &mut RecvStream) -> Result<Lane, LaneError> {
     let mut tag = [0];
     stream.read_exact(&mut tag).await?;
     Lane::from_tag(tag[0]).ok_or_else(|| {
-        Fault::Rules(format!("a stream starts with {:#04x}, which is no lane", tag[0]))
+        LaneError::ProtocolViolation(format!(
+            "a stream starts with {:#04x}, which is no lane",
+            tag[0]
+        ))
     })
 }
 
 /// Reads exactly one frame of at most `limit` bytes.
-pub(crate) async fn frame(stream: &mut RecvStream, limit: usize) -> Result<Vec<u8>, Fault> {
+pub(crate) async fn frame(stream: &mut RecvStream, limit: usize) -> Result<Vec<u8>, LaneError> {
     let mut header = [0; HEADER_BYTES];
     stream.read_exact(&mut header).await?;
     let length = u32::from_le_bytes(header) as usize;
@@ -74,32 +79,34 @@ pub(crate) async fn frames(
     lane: Lane,
     stream: &mut RecvStream,
     receive: &dyn Receive,
-) -> Result<(), Fault> {
-    let mut frames = Frames::default();
-    let mut long = Collector::default();
+) -> Result<(), LaneError> {
+    let mut frames = FrameDecoder::default();
+    let mut long = Reassembler::default();
     // An ordered read yields the chunks in the order they were sent, in whatever sizes they
     // arrived.
     while let Some(chunk) = stream.read_chunk(usize::MAX, true).await? {
         frames.push(chunk.bytes, |frame| receive.frame(lane, frame))?;
         while let Some(piece) = frames.pieces.pop_front() {
             if lane != Lane::Snapshot {
-                return Err(Fault::Rules(format!("a piece of a long frame on lane {lane:?}")));
+                return Err(LaneError::ProtocolViolation(format!(
+                    "a piece of a long frame on lane {lane:?}"
+                )));
             }
-            match long.push(&piece).map_err(Fault::Rules)? {
+            match long.push(&piece).map_err(LaneError::ProtocolViolation)? {
                 Some(frame) => receive.frame(Lane::Request, frame),
                 None => receive.piece(),
             }
         }
     }
     if frames.is_within_frame() {
-        return Err(Fault::Rules("a lane ended within a frame".into()));
+        return Err(LaneError::ProtocolViolation("a lane ended within a frame".into()));
     }
     Ok(())
 }
 
-fn check_length(length: usize, limit: usize) -> Result<(), Fault> {
+fn check_length(length: usize, limit: usize) -> Result<(), LaneError> {
     if length > limit {
-        return Err(Fault::Rules(format!(
+        return Err(LaneError::ProtocolViolation(format!(
             "a frame of {length} bytes, where {limit} are the limit"
         )));
     }
@@ -109,7 +116,7 @@ fn check_length(length: usize, limit: usize) -> Result<(), Fault> {
 /// Splits the chunks of a stream into frames. A frame within one chunk is a slice of that chunk. A
 /// frame that spans several chunks is copied once, into a buffer of exactly its size.
 #[derive(Default)]
-pub(crate) struct Frames {
+pub(crate) struct FrameDecoder {
     /// The part of the current header or body that has been received so far.
     partial: BytesMut,
     /// The length of the body being received, once its header is complete.
@@ -120,7 +127,7 @@ pub(crate) struct Frames {
     pieces: VecDeque<Bytes>,
 }
 
-impl Frames {
+impl FrameDecoder {
     /// Returns whether a frame has been only partly received.
     pub(crate) fn is_within_frame(&self) -> bool {
         self.length.is_some() || !self.partial.is_empty()
@@ -131,11 +138,11 @@ impl Frames {
         &mut self,
         mut chunk: Bytes,
         mut deliver: impl FnMut(Bytes),
-    ) -> Result<(), Fault> {
+    ) -> Result<(), LaneError> {
         loop {
             let length = match self.length {
                 Some(length) => length,
-                None => match self.header(&mut chunk)? {
+                None => match self.read_header(&mut chunk)? {
                     Some(length) => length,
                     None => return Ok(()),
                 },
@@ -167,9 +174,9 @@ impl Frames {
     }
 
     /// Returns the length of the next frame, or `None` if the chunk ends within the header.
-    fn header(&mut self, chunk: &mut Bytes) -> Result<Option<usize>, Fault> {
+    fn read_header(&mut self, chunk: &mut Bytes) -> Result<Option<usize>, LaneError> {
         if self.partial.is_empty() && chunk.len() >= HEADER_BYTES {
-            return self.begin(chunk.get_u32_le() as usize);
+            return self.parse_header(chunk.get_u32_le() as usize);
         }
         let missing = (HEADER_BYTES - self.partial.len()).min(chunk.len());
         self.partial.extend_from_slice(&chunk[..missing]);
@@ -179,11 +186,11 @@ impl Frames {
         }
         let length = self.partial.get_u32_le() as usize;
         self.partial = BytesMut::new();
-        self.begin(length)
+        self.parse_header(length)
     }
 
     /// Splits a complete header into the piece flag, which it stores, and the length of the body.
-    fn begin(&mut self, header: usize) -> Result<Option<usize>, Fault> {
+    fn parse_header(&mut self, header: usize) -> Result<Option<usize>, LaneError> {
         self.is_piece = (PIECE..=PIECE + MAX_FRAME_BYTES).contains(&header);
         let length = if self.is_piece { header - PIECE } else { header };
         check_length(length, MAX_FRAME_BYTES)?;

@@ -16,31 +16,31 @@ use crate::lanes::Lane;
 use crate::read::Receive;
 
 /// How long to wait for the reply. The server syncs two files before it replies.
-const ANSWER_WITHIN: Duration = Duration::from_secs(10);
+const REPLY_TIMEOUT: Duration = Duration::from_secs(10);
 
-type Answer = Result<OrderOutcome, String>;
+type SaveResult = Result<OrderOutcome, String>;
 
 /// Asks the server at `peer` to save a file, and blocks until it replies.
 ///
 /// # Errors
 /// Returns the reason if no reply was received.
-pub fn ask_to_save(peer: SocketAddr, key: &ClusterKey, save: &Save) -> Answer {
+pub fn request_save(peer: SocketAddr, key: &ClusterKey, save: &Save) -> SaveResult {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     runtime.map_err(|error| error.to_string())?.block_on(async {
-        let endpoint = Endpoint::of_operator(peer, key).map_err(|error| error.to_string())?;
-        let answer = tokio::time::timeout(ANSWER_WITHIN, ask(&endpoint, peer, save)).await;
+        let endpoint = Endpoint::for_operator(peer, key).map_err(|error| error.to_string())?;
+        let answer = tokio::time::timeout(REPLY_TIMEOUT, send_request(&endpoint, peer, save)).await;
         endpoint.close().await;
         answer.map_err(|_| "it has not answered in time")?
     })
 }
 
-async fn ask(endpoint: &Endpoint, peer: SocketAddr, save: &Save) -> Answer {
+async fn send_request(endpoint: &Endpoint, peer: SocketAddr, save: &Save) -> SaveResult {
     let (link, hello) = endpoint.connect(peer).await.map_err(|error| error.to_string())?;
     if hello.versions.newest < SAVED_FILES {
         return Err("its release cannot do that: upgrade it".to_owned());
     }
     let (sender, mut answers) = unbounded_channel();
-    link.start(Arc::new(Answers(sender)));
+    link.start(Arc::new(ReplyReceiver(sender)));
     let json = ToLb::Save(Box::new(save.clone())).to_json().into_bytes();
     link.send(Lane::Control, &json).map_err(|error| error.to_string())?;
     answers.recv().await.ok_or("the link has ended")?
@@ -48,9 +48,9 @@ async fn ask(endpoint: &Endpoint, peer: SocketAddr, save: &Save) -> Answer {
 
 /// Passes the server's reply to the caller. Send errors are ignored, because the caller may have
 /// given up.
-struct Answers(UnboundedSender<Answer>);
+struct ReplyReceiver(UnboundedSender<SaveResult>);
 
-impl Receive for Answers {
+impl Receive for ReplyReceiver {
     fn frame(&self, _: Lane, frame: Bytes) {
         if let Ok(ToServer::Operated(outcome)) = ToServer::from_json(&frame) {
             let _ = self.0.send(Ok(outcome));

@@ -22,16 +22,16 @@ use super::tls;
 ///
 /// A process that stalls for less than this limit keeps its links, for example on a suspended
 /// machine or a starved CPU.
-pub const SILENCE_LIMIT: Duration = Duration::from_millis(1000);
+pub const LINK_IDLE_TIMEOUT: Duration = Duration::from_millis(1000);
 
 /// The idle timeout for a transfer that cannot be resumed, such as a backup. The accepting side
 /// offers this to every peer. QUIC uses the lower of the two offers, so the dialling side decides.
-pub(crate) const LONG_SILENCE_LIMIT: Duration = Duration::from_secs(10);
+pub(crate) const LONG_IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The interval between keep-alive packets on an idle link.
 pub const KEEP_ALIVE_INTERVAL: Duration = Duration::from_millis(150);
 
-/// The keep-alive interval of a [quiet](crate::Endpoint::quiet_within) link. Nodes send their
+/// The keep-alive interval of a [quiet](crate::Endpoint::set_quiet_host) link. Nodes send their
 /// status reports more often than this, so such a link needs no keep-alive packets in practice.
 pub(crate) const QUIET_INTERVAL: Duration = Duration::from_millis(400);
 
@@ -58,7 +58,7 @@ const INITIAL_WINDOW_BYTES: u64 = 128 * 1024;
 /// With the default of 3, a path that reorders packets appears to lose many of them. The window
 /// then collapses, and 100 kB take seconds. This is the largest useful value, because quinn's
 /// receiver treats a packet as a duplicate once 129 others have overtaken it.
-const LOST_BEHIND_PACKETS: u32 = 129;
+const LOSS_PACKET_THRESHOLD: u32 = 129;
 
 /// A packet also counts as lost this many round trips after it was sent, once any later packet has
 /// been acknowledged.
@@ -76,7 +76,7 @@ const LOST_BEHIND_PACKETS: u32 = 129;
 ///
 /// The cost is that a packet that really is lost is retransmitted later, which is not noticeable
 /// between nearby hosts.
-const LOST_AFTER_ROUND_TRIPS: f32 = 4.0;
+const LOSS_TIME_THRESHOLD_RTTS: f32 = 4.0;
 
 /// The largest UDP payload that is probed for and accepted.
 ///
@@ -106,11 +106,11 @@ const MIN_RESET_INTERVAL: Duration = Duration::from_millis(1);
 
 /// The maximum number of incoming handshakes that QUIC buffers before this program has accepted
 /// them.
-const MAX_UNSEEN_HANDSHAKES: usize = 256;
+const MAX_PENDING_HANDSHAKES: usize = 256;
 /// The maximum number of bytes buffered for one handshake that has not been accepted yet.
-const UNSEEN_BYTES: u64 = 16 * 1024;
+const PENDING_HANDSHAKE_BYTES: u64 = 16 * 1024;
 /// The maximum number of bytes buffered for all handshakes that have not been accepted yet.
-const UNSEEN_TOTAL_BYTES: u64 = 1024 * 1024;
+const PENDING_HANDSHAKE_TOTAL_BYTES: u64 = 1024 * 1024;
 
 /// Returns the configuration of an endpoint that peers reach at `address`.
 pub(crate) fn endpoint(key: &ClusterKey, address: SocketAddr) -> EndpointConfig {
@@ -154,8 +154,8 @@ pub(crate) fn with_keep_alive(silence_limit: Duration, interval: Duration) -> Ar
         .datagram_receive_buffer_size(None)
         .congestion_controller_factory(Arc::new(LossTolerant(Arc::new(congestion))))
         .initial_rtt(INITIAL_RTT)
-        .packet_threshold(LOST_BEHIND_PACKETS)
-        .time_threshold(LOST_AFTER_ROUND_TRIPS)
+        .packet_threshold(LOSS_PACKET_THRESHOLD)
+        .time_threshold(LOSS_TIME_THRESHOLD_RTTS)
         .keep_alive_interval(Some(interval))
         .max_idle_timeout(Some(IdleTimeout::try_from(silence_limit).expect("within QUIC's bounds")))
         .mtu_discovery_config(Some(mtu));
@@ -163,17 +163,19 @@ pub(crate) fn with_keep_alive(silence_limit: Duration, interval: Duration) -> Ar
 }
 
 /// Returns the configurations for dialling and for accepting.
-pub(crate) fn sides(key: &ClusterKey) -> (quinn::ClientConfig, quinn::ServerConfig) {
+pub(crate) fn client_and_server_configs(
+    key: &ClusterKey,
+) -> (quinn::ClientConfig, quinn::ServerConfig) {
     let (client_tls, server_tls) = tls::configs(key);
     let mut client = quinn::ClientConfig::new(client_tls);
-    client.transport_config(transport(SILENCE_LIMIT));
+    client.transport_config(transport(LINK_IDLE_TIMEOUT));
     let mut server = quinn::ServerConfig::with_crypto(server_tls);
     server
-        .transport_config(transport(LONG_SILENCE_LIMIT))
+        .transport_config(transport(LONG_IDLE_TIMEOUT))
         .migration(false)
-        .max_incoming(MAX_UNSEEN_HANDSHAKES)
-        .incoming_buffer_size(UNSEEN_BYTES)
-        .incoming_buffer_size_total(UNSEEN_TOTAL_BYTES);
+        .max_incoming(MAX_PENDING_HANDSHAKES)
+        .incoming_buffer_size(PENDING_HANDSHAKE_BYTES)
+        .incoming_buffer_size_total(PENDING_HANDSHAKE_TOTAL_BYTES);
     (client, server)
 }
 

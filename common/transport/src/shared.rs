@@ -12,7 +12,7 @@ use rustls::pki_types::CertificateDer;
 use tokio::sync::watch;
 
 use super::link::{CODE_CLOSED, Link};
-use super::settings::{LONG_SILENCE_LIMIT, QUIET_INTERVAL, SILENCE_LIMIT, with_keep_alive};
+use super::settings::{LINK_IDLE_TIMEOUT, LONG_IDLE_TIMEOUT, QUIET_INTERVAL, with_keep_alive};
 use super::socket::Socket;
 
 /// The state that dialling and accepting share.
@@ -24,7 +24,7 @@ pub(crate) struct Shared {
     pub(crate) identity: watch::Sender<Arc<Identity>>,
     /// The hello for new links. Handshakes wait while it is `None`.
     pub(crate) hello: watch::Sender<Option<Arc<Hello>>>,
-    /// Links with this host are [quiet](crate::Endpoint::quiet_within).
+    /// Links with this host are [quiet](crate::Endpoint::set_quiet_host).
     pub(crate) quiet_host: OnceLock<IpAddr>,
 }
 
@@ -40,7 +40,7 @@ pub(crate) struct Identity {
 }
 
 impl Identity {
-    pub(crate) fn of(
+    pub(crate) fn new(
         key: &ClusterKey,
         client: quinn::ClientConfig,
         server: quinn::ServerConfig,
@@ -66,7 +66,7 @@ impl Shared {
     pub(crate) fn for_dialling(&self, peer: SocketAddr) -> quinn::ClientConfig {
         let mut config = self.identity().client.clone();
         if self.is_quiet(peer) {
-            config.transport_config(with_keep_alive(SILENCE_LIMIT, QUIET_INTERVAL));
+            config.transport_config(with_keep_alive(LINK_IDLE_TIMEOUT, QUIET_INTERVAL));
         }
         config
     }
@@ -75,7 +75,7 @@ impl Shared {
     pub(crate) fn for_accepting(&self, peer: SocketAddr) -> Arc<quinn::ServerConfig> {
         let mut config = self.identity().server.clone();
         if self.is_quiet(peer) {
-            config.transport_config(with_keep_alive(LONG_SILENCE_LIMIT, QUIET_INTERVAL));
+            config.transport_config(with_keep_alive(LONG_IDLE_TIMEOUT, QUIET_INTERVAL));
         }
         Arc::new(config)
     }

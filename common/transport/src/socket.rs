@@ -29,7 +29,7 @@ use super::settings::MAX_PAYLOAD_BYTES;
 /// The most that the kernel coalesces from one sender into a single read (GRO), which is the
 /// maximum size of a UDP datagram. quinn would instead reserve space for 64 maximum-size packets,
 /// which takes 11 MiB more per process.
-const JOINED_BYTES: usize = u16::MAX as usize;
+const MAX_COALESCED_BYTES: usize = u16::MAX as usize;
 
 /// The delay before retrying a send if the runtime cannot watch a full socket for writability.
 const RETRY_AFTER: Duration = Duration::from_millis(1);
@@ -53,7 +53,7 @@ impl Socket {
             // This also makes the socket non-blocking.
             state: UdpSocketState::new((&socket).into())?,
             address: socket.local_addr()?,
-            readable: RwLock::new(Some(watch(socket.into(), Interest::READABLE)?)),
+            readable: RwLock::new(Some(register_fd(socket.into(), Interest::READABLE)?)),
             is_full: AtomicBool::new(false),
             receivers: Arc::default(),
         })
@@ -138,7 +138,7 @@ impl AsyncUdpSocket for Socket {
     }
 
     fn max_receive_segments(&self) -> usize {
-        self.state.gro_segments().min(JOINED_BYTES.div_ceil(MAX_PAYLOAD_BYTES.into()))
+        self.state.gro_segments().min(MAX_COALESCED_BYTES.div_ceil(MAX_PAYLOAD_BYTES.into()))
     }
 }
 
@@ -176,13 +176,13 @@ impl std::fmt::Debug for Sender {
 /// can register each descriptor only once. A process that has run out of descriptors sleeps briefly
 /// instead.
 async fn until_writable(copy: io::Result<OwnedFd>) {
-    match copy.and_then(|copy| watch(copy, Interest::WRITABLE)) {
+    match copy.and_then(|copy| register_fd(copy, Interest::WRITABLE)) {
         Ok(copy) if copy.writable().await.is_ok() => {}
         _ => tokio::time::sleep(RETRY_AFTER).await,
     }
 }
 
-fn watch(socket: OwnedFd, interest: Interest) -> io::Result<AsyncFd<OwnedFd>> {
+fn register_fd(socket: OwnedFd, interest: Interest) -> io::Result<AsyncFd<OwnedFd>> {
     // tokio warns against descriptors that are closed or replaced while registered, which cannot
     // happen to an owned descriptor that is only borrowed. The replacement API is `unsafe`, which
     // this project forbids.
@@ -255,7 +255,7 @@ mod tests {
         ours.set_nonblocking(true).unwrap();
         let sent =
             std::iter::repeat_with(|| ours.send(&[0; 1200])).take_while(Result::is_ok).count();
-        let readable = RwLock::new(Some(watch(ours.into(), Interest::READABLE).unwrap()));
+        let readable = RwLock::new(Some(register_fd(ours.into(), Interest::READABLE).unwrap()));
         let socket = Arc::new(Socket { readable, ..Arc::into_inner(bound()).unwrap() });
         let mut link = Arc::clone(&socket).create_io_poller();
         let mut may_send = async || poll_fn(|cx| link.as_mut().poll_writable(cx)).await.unwrap();

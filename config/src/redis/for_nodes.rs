@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 
 use base::input::text_file;
-use model::commands::acl::{Password, Renames, User, is_command, lines_for_nodes, parse_file};
+use model::commands::acl::{Password, Renames, User, format_user_lines, is_command, parse_file};
 use model::settings::{CONFIG_FILE, DEFAULT_USER};
 
 use super::Directives;
@@ -13,7 +13,7 @@ use crate::error::Result;
 
 /// The default user that `CONFIG REWRITE` writes in Redis before 6.2 if no users are configured.
 /// Those versions had no channel rules.
-const BEFORE_CHANNELS: &str = "default on nopass ~* +@all";
+const LEGACY_DEFAULT_USER: &str = "default on nopass ~* +@all";
 
 /// Commands that cannot be renamed. Renames are stored as part of a user's permissions, so they
 /// apply only after a login. Clients need these commands in order to log in.
@@ -65,7 +65,7 @@ impl Directives {
                 "the line `user default` overrides it, as in Redis: change the password there";
             notes.push(format!("warning: requirepass has no effect, because {why}"));
         }
-        let users = lines_for_nodes(users, password);
+        let users = format_user_lines(users, password);
         let renames = self.renames()?.into_iter().map(|it| format!("rename-command {it}"));
         Ok(values
             .iter()
@@ -79,14 +79,14 @@ impl Directives {
     fn declared_users(&self, all_channels: bool) -> Result<BTreeMap<String, User>> {
         let mut users = BTreeMap::new();
         for line in self
-            .named("user")
-            .filter(|it| !it.values.join(" ").eq_ignore_ascii_case(BEFORE_CHANNELS))
+            .lines_named("user")
+            .filter(|it| !it.values.join(" ").eq_ignore_ascii_case(LEGACY_DEFAULT_USER))
         {
             let words: Vec<&str> = match &line.values[..] {
-                [_] => line.words().collect(),
+                [_] => line.list_elements().collect(),
                 values => values.iter().map(String::as_str).collect(),
             };
-            User::declare(words.into_iter().map(str::as_bytes), all_channels, &mut users)
+            User::parse_user_line(words.into_iter().map(str::as_bytes), all_channels, &mut users)
                 .map_err(|why| line.error(&why))?;
         }
         Ok(users)
@@ -95,7 +95,7 @@ impl Directives {
     /// Validates the `rename-command` lines in order, and returns each as `OLD NEW`.
     fn renames(&self) -> Result<Vec<String>> {
         let mut all: Vec<String> = Vec::new();
-        for line in self.named("rename-command").filter(|it| it.values != [""]) {
+        for line in self.lines_named("rename-command").filter(|it| it.values != [""]) {
             let [old, new] =
                 &Vec::from_iter(line.values.iter().map(|it| it.to_ascii_lowercase()))[..]
             else {

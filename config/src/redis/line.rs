@@ -4,7 +4,7 @@
 use model::settings::directives::{self, Directive, Effect, Syntax};
 use protocol::resp::split_words;
 
-use crate::error::{Error, Result, meant};
+use crate::error::{Error, Result, closest_match};
 
 /// Prefixes of Redis's tuning directives. An unknown name with one of these prefixes only causes a
 /// warning, because Redis keeps adding such directives. Any other unknown name is an error, since
@@ -22,7 +22,7 @@ pub(super) struct Line {
     pub(super) row: Option<&'static Directive>,
     pub(super) values: Vec<String>,
     /// The file and line number, or the variable, that gave the directive. `None` for a flag.
-    pub(super) place: Option<String>,
+    pub(super) location: Option<String>,
     /// The values as `CONFIG GET` shows them. Empty until the line has been checked.
     pub(super) shown: String,
 }
@@ -30,7 +30,7 @@ pub(super) struct Line {
 impl Line {
     /// Creates a line for the directive `name`. Returns `None` if `name` is unknown and has none of
     /// the prefixes in `TUNING_PREFIXES`.
-    pub(super) fn new(name: &str, values: Vec<String>, place: Option<String>) -> Option<Line> {
+    pub(super) fn new(name: &str, values: Vec<String>, location: Option<String>) -> Option<Line> {
         let name = name.to_ascii_lowercase();
         let row = directives::find(&name);
         let is_tuning = name.bytes().all(|it| it.is_ascii_alphanumeric() || b"-_".contains(&it))
@@ -39,7 +39,7 @@ impl Line {
             name,
             row,
             values,
-            place,
+            location,
             shown: String::new(),
         })
     }
@@ -57,7 +57,7 @@ impl Line {
     }
 
     /// Parses a line of a file. Returns `None` for an empty line or a comment.
-    pub(super) fn of_file(text: &[u8], place: &str) -> Result<Option<Line>> {
+    pub(super) fn parse_file_line(text: &[u8], place: &str) -> Result<Option<Line>> {
         if text.trim_ascii().starts_with(b"#") {
             return Ok(None);
         }
@@ -70,7 +70,8 @@ impl Line {
         let is_named =
             !values.is_empty() && name.bytes().all(|it| it.is_ascii_lowercase() || it == b'-');
         Line::new(&name, values, Some(place.to_owned())).map(Some).ok_or_else(|| {
-            let why = unknown(&name, "remove the line. A TOML file needs --config");
+            let why =
+                unknown_directive_message(&name, "remove the line. A TOML file needs --config");
             fail(&if is_named { format!("{name}: {why}") } else { why })
         })
     }
@@ -101,7 +102,7 @@ impl Line {
         let is_password = syntax == Some(Syntax::Password) && checked.is_ok();
         if !is_password
             && self
-                .words()
+                .list_elements()
                 .skip(usize::from(self.values.first().is_some_and(|it| !it.is_empty())))
                 .any(is_directive)
         {
@@ -125,7 +126,7 @@ impl Line {
     /// Validates the values, and returns them as `CONFIG GET` shows them. A directive that the
     /// store refuses is accepted only with one of its harmless values.
     fn checked_values(&self) -> std::result::Result<String, String> {
-        let row = self.row.ok_or_else(|| unknown(&self.name, "remove it"))?;
+        let row = self.row.ok_or_else(|| unknown_directive_message(&self.name, "remove it"))?;
         let values = Vec::from_iter(self.values.iter().map(String::as_str));
         let Effect::Refused { harmless, instead } = row.effect else {
             return row.syntax.check(&values);
@@ -137,7 +138,7 @@ impl Line {
     }
 
     pub(super) fn error(&self, why: &str) -> Error {
-        Error(match &self.place {
+        Error(match &self.location {
             Some(place) => format!("{place}: {}: {why}", self.name),
             None => format!("--{}: {why}", self.name),
         })
@@ -150,7 +151,7 @@ impl Line {
 
     /// Iterates over the elements of a list directive. A single quoted value may contain several
     /// elements.
-    pub(super) fn words(&self) -> impl Iterator<Item = &str> {
+    pub(super) fn list_elements(&self) -> impl Iterator<Item = &str> {
         self.values.iter().flat_map(|value| value.split_whitespace())
     }
 
@@ -167,8 +168,8 @@ fn split_arguments(line: &[u8]) -> std::result::Result<Vec<String>, &'static str
     words.collect::<Option<_>>().ok_or("it is not UTF-8: save the file as UTF-8")
 }
 
-fn unknown(name: &str, advice: &str) -> String {
-    match meant(&name.to_ascii_lowercase(), directives::ALL.iter().map(|it| it.name)) {
+fn unknown_directive_message(name: &str, advice: &str) -> String {
+    match closest_match(&name.to_ascii_lowercase(), directives::ALL.iter().map(|it| it.name)) {
         Some(meant) => format!("this directive is not known: did you mean `{meant}`?"),
         None => format!("this directive is not known: {advice}"),
     }

@@ -19,13 +19,13 @@ use glob::{MatchOptions, Pattern};
 use line::Line;
 use tools::backup::redis_files::Layout;
 
-use crate::commands::Starter;
+use crate::commands::StartCommand;
 use crate::error::{Error, Result};
-use crate::values::Wanted;
+use crate::values::BindTarget;
 use crate::{options, piped};
 
 /// The maximum nesting depth of `include` directives.
-const MAX_DEPTH: usize = 8;
+const MAX_INCLUDE_DEPTH: usize = 8;
 
 /// The settings from Redis directives that have no equivalent among the options of `store`.
 #[derive(Clone, Default, Debug)]
@@ -49,7 +49,7 @@ pub struct RedisConfig {
     /// The directives for the nodes, as a [`RedisConf`](model::settings::RedisConf).
     pub directives: Option<String>,
     /// The loopback addresses at which Redis would serve.
-    pub loopback: Vec<Wanted<IpAddr>>,
+    pub loopback: Vec<BindTarget<IpAddr>>,
     /// The path given by the `pidfile` directive.
     pub pidfile: Option<PathBuf>,
     /// The path given by the `logfile` directive.
@@ -60,7 +60,7 @@ pub struct RedisConfig {
 #[derive(Default, Debug)]
 pub(crate) struct Directives {
     /// The directives from flags, until [`Directives::read`] has appended them to `lines`.
-    typed: Vec<Line>,
+    flag_lines: Vec<Line>,
     /// The checked lines, from the lowest precedence to the highest.
     lines: Vec<Line>,
     config_file: Option<PathBuf>,
@@ -93,13 +93,14 @@ pub(crate) fn arguments(words: &[OsString]) -> Option<&[OsString]> {
 impl Directives {
     /// Extracts Redis's flags from the `arguments` that follow the name of the command `starter`.
     /// Returns the remaining arguments and the directives.
-    pub(crate) fn take(
-        starter: Starter,
+    pub(crate) fn extract_from_args(
+        starter: StartCommand,
         arguments: &[OsString],
     ) -> Result<(Vec<OsString>, Directives)> {
         let mut taken = Directives::default();
         let is_ours = |name: &str| {
-            options::find(name).is_some() && !(name == "dir" && starter == Starter::RedisServer)
+            options::find(name).is_some()
+                && !(name == "dir" && starter == StartCommand::RedisServer)
         };
         let mut left = Vec::new();
         let mut rest = arguments.iter().peekable();
@@ -125,7 +126,7 @@ impl Directives {
                 let value = value.to_str().ok_or_else(|| line.error("it is not UTF-8"))?;
                 line.values.push(value.to_owned());
             }
-            taken.typed.push(line);
+            taken.flag_lines.push(line);
         }
         Ok((left, taken))
     }
@@ -148,7 +149,8 @@ impl Directives {
         for file in files {
             if piped::is_piped(file) {
                 let inherited = find_variable(piped::OPTION).map(|(_, text)| text);
-                let text = piped::read(file, inherited).map_err(|it| unreadable(file, &it))?;
+                let text =
+                    piped::read(file, inherited).map_err(|it| unreadable_file_error(file, &it))?;
                 self.add_text(file, text.as_encoded_bytes(), 0)?;
                 self.piped = Some(text);
             } else {
@@ -156,19 +158,20 @@ impl Directives {
                 self.config_file = std::path::absolute(file).ok();
             }
         }
-        let typed = std::mem::take(&mut self.typed);
+        let typed = std::mem::take(&mut self.flag_lines);
         variable("requirepass").into_iter().chain(typed).try_for_each(|line| self.add(line, 0))
     }
 
     fn read_file(&mut self, path: &Path, depth: usize) -> Result {
-        let text = text_file::read_decoded(path).map_err(|it| unreadable(path, &it))?;
+        let text = text_file::read_decoded(path).map_err(|it| unreadable_file_error(path, &it))?;
         self.add_text(path, &text, depth)
     }
 
     fn add_text(&mut self, path: &Path, text: &[u8], depth: usize) -> Result {
         self.has_file = true;
         for (number, text) in (1..).zip(text.split(|byte| *byte == b'\n')) {
-            if let Some(line) = Line::of_file(text, &format!("{}, line {number}", path.display()))?
+            if let Some(line) =
+                Line::parse_file_line(text, &format!("{}, line {number}", path.display()))?
             {
                 self.add(line, depth)?;
             }
@@ -186,16 +189,16 @@ impl Directives {
             self.lines.push(line);
             return Ok(());
         }
-        if depth == MAX_DEPTH {
+        if depth == MAX_INCLUDE_DEPTH {
             return Err(line.error("the files include each other"));
         }
         self.has_file = true;
-        self.included(&line)?.iter().try_for_each(|it| self.read_file(it, depth + 1))
+        self.expand_include(&line)?.iter().try_for_each(|it| self.read_file(it, depth + 1))
     }
 
     /// Returns the files that an `include` directive names, sorted by name. A wildcard may match no
     /// files.
-    fn included(&self, include: &Line) -> Result<Vec<PathBuf>> {
+    fn expand_include(&self, include: &Line) -> Result<Vec<PathBuf>> {
         let named = include.value();
         if !named.contains(['*', '?', '[']) || self.path(named).exists() {
             return Ok(vec![self.path(named)]);
@@ -211,13 +214,13 @@ impl Directives {
         paths.filter(|path| !path.as_ref().is_ok_and(|it| it.is_dir())).collect()
     }
 
-    fn named(&self, name: &str) -> impl Iterator<Item = &Line> {
+    fn lines_named(&self, name: &str) -> impl Iterator<Item = &Line> {
         self.lines.iter().filter(move |it| it.name == name)
     }
 
     /// Returns the last line with this directive, which overrides earlier ones.
     fn get(&self, name: &str) -> Option<&Line> {
-        self.named(name).last()
+        self.lines_named(name).last()
     }
 
     /// Returns a directive's value, or `None` if it is missing or empty.
@@ -235,13 +238,13 @@ impl Directives {
     }
 }
 
-fn unreadable(path: &Path, error: &std::io::Error) -> Error {
+fn unreadable_file_error(path: &Path, error: &std::io::Error) -> Error {
     Error(format!("{}: {error}; specify the path of a readable redis.conf", path.display()))
 }
 
 /// Returns whether the file given by `--config` is a redis.conf. The extension is not enough,
 /// because the TOML file may also be named `*.conf`.
-pub(crate) fn is_of_redis(path: &Path) -> bool {
+pub(crate) fn is_redis_conf(path: &Path) -> bool {
     let is_toml = |bytes: &[u8]| toml::de::DeTable::parse(&String::from_utf8_lossy(bytes)).is_ok();
     path.extension().is_some_and(|extension| extension == "conf")
         && text_file::read_decoded(path).is_ok_and(|bytes| !is_toml(&bytes))

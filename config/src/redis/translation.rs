@@ -19,23 +19,23 @@ use tools::backup::redis_files::{Layout, SavePoint};
 use super::bind::{self, BindAddresses};
 use super::line::Line;
 use super::{Directives, RedisConfig};
-use crate::commands::Starter;
+use crate::commands::StartCommand;
 use crate::config::Config;
 use crate::error::{Error, Result};
 use crate::key::{Definition, Origin};
 use crate::options::*;
 use crate::values::{DEFAULT_DIR, has_nodes};
 
-const PROTECTED: &str = "protected mode: without a password, only this host is served. Give \
+const PROTECTED_MODE_MESSAGE: &str = "protected mode: without a password, only this host is served. Give \
                          --requirepass, or --protected-mode no";
 
 struct Translation<'a> {
-    all: &'a Directives,
-    starter: Starter,
+    directives: &'a Directives,
+    starter: StartCommand,
     options: &'a mut Config,
     redis: RedisConfig,
     /// Whether the directives are a complete configuration, in which case Redis's defaults apply.
-    is_whole: bool,
+    is_complete_config: bool,
     /// The directives without effect, grouped by the reason.
     ignored: BTreeMap<&'static str, BTreeSet<&'a str>>,
     notes: Vec<String>,
@@ -49,14 +49,14 @@ impl Directives {
     /// difference from Redis.
     pub(crate) fn translate(
         &self,
-        starter: Starter,
+        starter: StartCommand,
         options: &mut Config,
         is_demo: bool,
         notes: &mut Vec<String>,
     ) -> Result<RedisConfig> {
         notes.extend_from_slice(&self.warnings);
         let mut it = Translation {
-            all: self,
+            directives: self,
             starter,
             options,
             redis: RedisConfig {
@@ -64,23 +64,23 @@ impl Directives {
                 piped: self.piped.clone(),
                 ..RedisConfig::default()
             },
-            is_whole: starter == Starter::RedisServer || self.has_file,
+            is_complete_config: starter == StartCommand::RedisServer || self.has_file,
             ignored: BTreeMap::new(),
             notes: Vec::new(),
             for_nodes: self.for_nodes(notes)?.join("\n"),
         };
-        it.rows()?;
-        it.files()?;
-        it.process(is_demo)?;
-        it.password()?;
-        it.ports()?;
-        it.addresses()?;
-        it.keyspace()?;
+        it.translate_simple_directives()?;
+        it.translate_files()?;
+        it.translate_process(is_demo)?;
+        it.translate_password()?;
+        it.translate_ports()?;
+        it.translate_addresses()?;
+        it.translate_keyspace()?;
         for (why, names) in it.ignored {
             notes.push(format!("no effect, as {why}: {}", Vec::from_iter(names).join(", ")));
         }
         notes.extend(it.notes);
-        let is_needed = it.is_whole || !RedisConf(&it.for_nodes).rights().is_empty();
+        let is_needed = it.is_complete_config || !RedisConf(&it.for_nodes).rights().is_empty();
         Ok(RedisConfig { directives: is_needed.then_some(it.for_nodes), ..it.redis })
     }
 }
@@ -92,7 +92,7 @@ impl Translation<'_> {
     fn set(&mut self, from: &Line, option: &Definition, value: impl AsRef<OsStr>) -> Result {
         let value = option.parse(value.as_ref(), Origin::Redis).map_err(|why| from.error(&why))?;
         match self.options.values.get(option.name) {
-            Some(own) if own.origin == Origin::Typed || from.place.is_some() => {
+            Some(own) if own.origin == Origin::CommandLine || from.location.is_some() => {
                 self.notes.push(format!("--{} overrides Redis's {}", option.name, from.name));
             }
             _ => drop(self.options.values.insert(option.name, value)),
@@ -112,14 +112,14 @@ impl Translation<'_> {
 
     /// Sets an option to the path given by `directive`, unless that is missing or empty.
     fn set_file(&mut self, directive: &str, option: &Definition) -> Result {
-        match self.all.get(directive).filter(|it| !it.value().is_empty()) {
-            Some(line) => self.set(line, option, self.all.path(line.value())),
+        match self.directives.get(directive).filter(|it| !it.value().is_empty()) {
+            Some(line) => self.set(line, option, self.directives.path(line.value())),
             None => Ok(()),
         }
     }
 
     fn has_login(&self) -> bool {
-        self.all.value("requirepass").is_some()
+        self.directives.value("requirepass").is_some()
             || self.options.get(AUTH_FILE).is_some()
             || ClusterSettings::default().needs_login_by(RedisConf(&self.for_nodes))
     }
@@ -127,26 +127,27 @@ impl Translation<'_> {
     /// Returns whether `--ip`, `--listen` or `--join` determines the address. Protected mode does
     /// not restrict such an address.
     fn has_explicit_address(&self) -> bool {
-        self.options.has(IP) || self.options.has(LISTEN) || self.options.has(JOIN)
+        self.options.is_set(IP) || self.options.is_set(LISTEN) || self.options.is_set(JOIN)
     }
 
     fn ignore(&mut self, name: &str, why: &'static str) {
-        if let Some(line) = self.all.get(name) {
+        if let Some(line) = self.directives.get(name) {
             self.ignored.entry(why).or_default().insert(&line.name);
         }
     }
 
     /// Translates the directives that need no special handling beyond their row in the directive
     /// table.
-    fn rows(&mut self) -> Result {
-        if self.is_whole {
+    fn translate_simple_directives(&mut self) -> Result {
+        if self.is_complete_config {
             self.options.resets.extend(ALL.iter().filter(|it| it.follows_redis).map(|it| it.name));
         }
         for row in directives::ALL {
             if let Effect::Ignored(why) = row.effect {
                 row.names().for_each(|name| self.ignore(name, why));
             }
-            let Some((line, option)) = self.all.get(row.name).zip(row.option.and_then(find)) else {
+            let Some((line, option)) = self.directives.get(row.name).zip(row.option.and_then(find))
+            else {
                 continue;
             };
             match row.syntax {
@@ -163,8 +164,8 @@ impl Translation<'_> {
 
     /// Chooses the data directory from Redis's `dir`. For a complete configuration, also records
     /// which RDB and AOF files Redis would use.
-    fn files(&mut self) -> Result {
-        let all = self.all;
+    fn translate_files(&mut self) -> Result {
+        let all = self.directives;
         // Collecting the components drops a trailing `.`, which would show in messages.
         let outer = PathBuf::from_iter(all.path(".").components());
         let inner = all.path(DEFAULT_DIR);
@@ -173,7 +174,7 @@ impl Translation<'_> {
         // `store restore` and `store up` put the nodes directly into `dir`, which is `outer`.
         let is_outer =
             (has_nodes(&outer) || self.joins_with_key_in(&outer, &inner)) && !has_nodes(&inner);
-        if self.is_whole && has_nodes(&outer) && !is_outer {
+        if self.is_complete_config && has_nodes(&outer) && !is_outer {
             let inner = inner.display();
             self.notes.push(format!(
                 "warning: {inner} is served, not the store in the directory that contains it"
@@ -181,14 +182,14 @@ impl Translation<'_> {
         }
         match all.get("dir") {
             Some(dir) => self.set(dir, &DIR, if is_outer { &outer } else { &inner })?,
-            None if is_outer && self.starter == Starter::RedisServer => {
+            None if is_outer && self.starter == StartCommand::RedisServer => {
                 self.set_default(&DIR, &outer)?;
             }
             None => {}
         }
 
         // RDB and AOF files are used only with a complete configuration.
-        if !self.is_whole {
+        if !self.is_complete_config {
             let names =
                 "aof-load-truncated appenddirname appendfilename appendonly dbfilename save";
             names.split(' ').for_each(|name| self.ignore(name, DURABLE));
@@ -207,7 +208,7 @@ impl Translation<'_> {
             aof_load_truncated: all.is_yes("aof-load-truncated").unwrap_or(true),
             skips_checksum: all.is_yes("rdbchecksum") == Some(false),
             databases: all.value("databases").and_then(|it| it.parse().ok()).unwrap_or(16),
-            save: RedisConf(&self.for_nodes).get("save").map(SavePoint::all_of),
+            save: RedisConf(&self.for_nodes).get("save").map(SavePoint::parse_list),
             rename_command: Vec::from_iter(
                 RedisConf(&self.for_nodes).all("rename-command").map(str::to_owned),
             ),
@@ -220,23 +221,24 @@ impl Translation<'_> {
     /// directory.
     fn joins_with_key_in(&self, dir: &Path, default_data_dir: &Path) -> bool {
         let has_key = |dir: &Path| dir.join("cluster.key").exists();
-        self.options.has(JOIN)
-            && self.all.get("dir").is_some()
-            && !self.all.has_key_variable
+        self.options.is_set(JOIN)
+            && self.directives.get("dir").is_some()
+            && !self.directives.has_key_variable
             && has_key(dir)
             && !has_key(default_data_dir)
     }
 
     /// Translates the directives about the process itself: whether it moves into the background,
     /// its pid file and its log.
-    fn process(&mut self, is_demo: bool) -> Result {
-        let all = self.all;
+    fn translate_process(&mut self, is_demo: bool) -> Result {
+        let all = self.directives;
         let detaches = all.is_yes("daemonize");
-        if self.starter == Starter::RedisServer {
+        if self.starter == StartCommand::RedisServer {
             self.set_default(&SERVERS, "1")?;
             self.redis.is_one_process = self.options.given(SERVERS) == Some(1) && !is_demo;
             let is_systemd = |it: &Line| ["systemd", "auto"].contains(&&*it.shown);
-            let is_supervised = all.get("supervised").is_some_and(is_systemd) && systemd::listens();
+            let is_supervised =
+                all.get("supervised").is_some_and(is_systemd) && systemd::is_supervised();
             // Process 1 never detaches, because a container ends with its first process.
             if !is_demo && (detaches != Some(true) || is_supervised || std::process::id() == 1) {
                 self.options.set(FOREGROUND, true);
@@ -265,10 +267,10 @@ impl Translation<'_> {
         }
     }
 
-    fn password(&mut self) -> Result {
-        let Some(line) = self.all.get("requirepass") else { return Ok(()) };
+    fn translate_password(&mut self) -> Result {
+        let Some(line) = self.directives.get("requirepass") else { return Ok(()) };
         let password = line.value();
-        if self.options.has(AUTH_FILE) && !password.is_empty() {
+        if self.options.is_set(AUTH_FILE) && !password.is_empty() {
             return Err(
                 line.error("--auth-file is also given: add the user `default` to that file")
             );
@@ -280,34 +282,35 @@ impl Translation<'_> {
         if password.contains(char::is_control) {
             return Err(line.error("it contains a line break or another control character"));
         }
-        self.redis.password = (!self.options.has(AUTH_FILE)).then(|| password.to_owned());
+        self.redis.password = (!self.options.is_set(AUTH_FILE)).then(|| password.to_owned());
         Ok(())
     }
 
     /// Translates `port` and the TLS directives. An empty `bind` closes TCP to clients.
-    fn ports(&mut self) -> Result {
-        let all = self.all;
+    fn translate_ports(&mut self) -> Result {
+        let all = self.directives;
         if let Some(bind) = all.get("bind").filter(|it| it.shown.is_empty()) {
             return self.close_tcp(bind);
         }
         if let Some(port) = all.get("tls-port").filter(|it| it.value() != "0") {
-            return self.tls(port).and_then(|()| self.plain());
+            return self.enable_tls(port).and_then(|()| self.open_plaintext_listeners());
         }
 
         // TLS is off. A TLS flag without any `tls-port` is an error, but a line in a file is not.
         for name in ["tls-cert-file", "tls-key-file", "tls-ca-cert-file", "tls-auth-clients"] {
-            match all.get(name).filter(|it| it.place.is_none() && all.get("tls-port").is_none()) {
+            match all.get(name).filter(|it| it.location.is_none() && all.get("tls-port").is_none())
+            {
                 Some(typed) => return Err(typed.error("TLS also needs --tls-port")),
                 None => self.ignore(name, "there is no tls-port"),
             }
         }
         // `--port 0` closes TCP only in a complete Redis configuration, or together with
         // `unixsocket`. Otherwise it is memcached's flag, and means any free port.
-        let is_of_redis = self.is_whole || all.get("unixsocket").is_some();
+        let is_of_redis = self.is_complete_config || all.get("unixsocket").is_some();
         match all.get("port") {
             Some(port) if is_of_redis && port.value().parse() == Ok(0_u16) => self.close_tcp(port),
             Some(port) => self.set(port, &CPORT, port.value()),
-            None if self.is_whole => self.set_default(&CPORT, "6379"),
+            None if self.is_complete_config => self.set_default(&CPORT, "6379"),
             None => Ok(()),
         }
     }
@@ -325,12 +328,12 @@ impl Translation<'_> {
     }
 
     /// Opens `port` and the Unix socket without TLS. As in Redis, only `tls-port` has TLS.
-    fn plain(&mut self) -> Result {
-        if self.all.value("unixsocket").is_some() {
+    fn open_plaintext_listeners(&mut self) -> Result {
+        if self.directives.value("unixsocket").is_some() {
             self.set_default(&UNIX_PLAIN, "true")?;
         }
-        let given = self.all.get("port");
-        let port = given.map_or(if self.is_whole { "6379" } else { "0" }, Line::value);
+        let given = self.directives.get("port");
+        let port = given.map_or(if self.is_complete_config { "6379" } else { "0" }, Line::value);
         if port == "0" || port.parse().ok() == self.options.given(CPORT) {
             return Ok(());
         }
@@ -356,14 +359,14 @@ impl Translation<'_> {
 
     /// Enables TLS at the port given by the `tls-port` directive. As in Redis, clients need
     /// certificates unless `tls-auth-clients` is `no` or `optional`.
-    fn tls(&mut self, port: &Line) -> Result {
+    fn enable_tls(&mut self, port: &Line) -> Result {
         self.set(port, &CPORT, port.value())?;
         self.set_file("tls-cert-file", &TLS_CERT)?;
         self.set_file("tls-key-file", &TLS_KEY)?;
         if self.options.access_files().tls.is_none() {
             return Err(port.error("it needs tls-cert-file and tls-key-file"));
         }
-        if let Some(clients) = self.all.get("tls-auth-clients")
+        if let Some(clients) = self.directives.get("tls-auth-clients")
             && (clients.value().eq_ignore_ascii_case("optional") || !clients.is_yes()?)
         {
             self.ignore("tls-ca-cert-file", "clients need no certificates");
@@ -379,10 +382,10 @@ impl Translation<'_> {
     /// Translates `bind` and `protected-mode` into the addresses to listen on. In protected mode, a
     /// host that requires no login listens only on loopback, unless an option of `store` gives its
     /// address.
-    fn addresses(&mut self) -> Result {
-        let bind = self.all.get("bind");
-        let is_protected = self.all.is_yes("protected-mode").unwrap_or(true);
-        if bind.is_none() && !self.is_whole {
+    fn translate_addresses(&mut self) -> Result {
+        let bind = self.directives.get("bind");
+        let is_protected = self.directives.is_yes("protected-mode").unwrap_or(true);
+        if bind.is_none() && !self.is_complete_config {
             if is_protected {
                 self.ignore("protected-mode", "--ip and --listen choose who is served");
             }
@@ -400,7 +403,9 @@ impl Translation<'_> {
             return if has_explicit_address { Ok(()) } else { self.set_default(&IP, "127.0.0.1") };
         }
         let mut addresses = match bind {
-            Some(bind) => BindAddresses::parse(bind.words()).map_err(|why| bind.error(&why))?,
+            Some(bind) => {
+                BindAddresses::parse(bind.list_elements()).map_err(|why| bind.error(&why))?
+            }
             None => BindAddresses::parse(bind::DEFAULT).map_err(Error)?,
         };
         self.redis.loopback = addresses.loopback();
@@ -411,38 +416,39 @@ impl Translation<'_> {
         // Without a login, protected mode restricts the addresses to loopback.
         if is_protected && !self.has_login() && addresses.are_reachable() {
             if let Some(bind) =
-                bind.filter(|_| has_explicit_address && !addresses.first.is_loopback())
+                bind.filter(|_| has_explicit_address && !addresses.primary.is_loopback())
             {
-                return Err(bind.error(PROTECTED));
+                return Err(bind.error(PROTECTED_MODE_MESSAGE));
             }
-            self.notes.push(PROTECTED.to_owned());
-            addresses = addresses.local();
+            self.notes.push(PROTECTED_MODE_MESSAGE.to_owned());
+            addresses = addresses.restrict_to_loopback();
         }
 
         // Other hosts cannot connect to a wildcard address, so it sets `--listen` and not `--ip`.
         // The remaining addresses apply only if no other source has overridden the first.
-        let key = if addresses.first.is_unspecified() { LISTEN } else { IP };
+        let key = if addresses.primary.is_unspecified() { LISTEN } else { IP };
         match bind {
-            Some(bind) => self.set(bind, &key, addresses.first.to_string())?,
-            None => self.set_default(&key, addresses.first.to_string())?,
+            Some(bind) => self.set(bind, &key, addresses.primary.to_string())?,
+            None => self.set_default(&key, addresses.primary.to_string())?,
         }
-        match addresses.also_listen().filter(|_| self.options.given(key) == Some(addresses.first)) {
+        match addresses.also_listen().filter(|_| self.options.given(key) == Some(addresses.primary))
+        {
             Some(further) => self.set_default(&ALSO_LISTEN, further),
             None => Ok(()),
         }
     }
 
     /// Translates `maxmemory-policy`, and warns if `databases` asks for more than the store has.
-    fn keyspace(&mut self) -> Result {
+    fn translate_keyspace(&mut self) -> Result {
         let exceeds = |it: &&Line| it.value().parse().is_ok_and(|it: u32| it > DATABASES.into());
-        if let Some(line) = self.all.get("databases").filter(exceeds) {
+        if let Some(line) = self.directives.get("databases").filter(exceeds) {
             let why = format!(
                 "there are only {DATABASES}, and SELECT of any other database closes the \
                      connection"
             );
             self.notes.push(format!("warning: {}", line.error(&why)));
         }
-        match self.all.get("maxmemory-policy") {
+        match self.directives.get("maxmemory-policy") {
             Some(policy) => self.set(policy, &EVICT, policy.value().to_ascii_lowercase()),
             None => Ok(()),
         }

@@ -24,7 +24,7 @@ pub(super) struct Part {
     pub(super) value: Option<OsString>,
     /// The arguments to pass to clap. They are the original ones, unless several short flags were
     /// combined in one argument.
-    words: Vec<OsString>,
+    args: Vec<OsString>,
 }
 
 #[derive(Clone, PartialEq, Eq)]
@@ -41,7 +41,7 @@ impl Part {
     pub(super) fn new(name: &str, value: Option<&OsStr>) -> Part {
         let mut word = OsString::from(format!("--{name}"));
         word.extend(value.into_iter().flat_map(|value| [OsStr::new("="), value]));
-        Part { kind: Kind::Known(name.into()), value: value.map(Into::into), words: vec![word] }
+        Part { kind: Kind::Known(name.into()), value: value.map(Into::into), args: vec![word] }
     }
 }
 
@@ -60,7 +60,7 @@ impl<'a> Line<'a> {
                     line.push(flag, halves.next(), word.clone(), &mut words);
                 }
                 [b'-', letters @ ..] if !letters.is_empty() => line.push_short(letters, &mut words),
-                _ => line.parts.push(Part { kind: Kind::Operand, value: None, words: vec![word] }),
+                _ => line.parts.push(Part { kind: Kind::Operand, value: None, args: vec![word] }),
             }
         }
         line
@@ -71,7 +71,7 @@ impl<'a> Line<'a> {
         let [letter, rest @ ..] = letters else { return };
         let flag = format!("-{}", letter.escape_ascii());
         let is_whole = self.takes_value(&flag) || rest.starts_with(b"=");
-        if is_whole || (self.find(&flag).is_none() && !memcached_flags::has(&flag)) {
+        if is_whole || (self.find(&flag).is_none() && !memcached_flags::is_known(&flag)) {
             let value = (!rest.is_empty()).then(|| rest.strip_prefix(b"=").unwrap_or(rest));
             let word = OsStr::from_bytes(&[b"-", letters].concat()).to_owned();
             return self.push(flag, value, word, words);
@@ -95,7 +95,7 @@ impl<'a> Line<'a> {
             Some(option) => Kind::Known(option.get_id().to_string()),
             None => Kind::Unknown(flag),
         };
-        self.parts.push(Part { kind, value, words: [word].into_iter().chain(next).collect() });
+        self.parts.push(Part { kind, value, args: [word].into_iter().chain(next).collect() });
     }
 
     fn find(&self, flag: &str) -> Option<&'a Arg> {
@@ -123,16 +123,16 @@ impl<'a> Line<'a> {
         options.find(|option| option.get_id() == name && !option.is_positional())
     }
 
-    pub(super) fn has(&self, name: &str) -> bool {
-        self.parts.iter().any(|part| is(part, name))
+    pub(super) fn has_option(&self, name: &str) -> bool {
+        self.parts.iter().any(|part| is_option(part, name))
     }
 
-    pub(super) fn into_words(self) -> Vec<OsString> {
-        let parts = self.parts.into_iter().flat_map(|part| part.words);
+    pub(super) fn into_args(self) -> Vec<OsString> {
+        let parts = self.parts.into_iter().flat_map(|part| part.args);
         self.head.into_iter().chain(parts).chain(self.tail).collect()
     }
 }
 
-fn is(part: &Part, name: &str) -> bool {
+fn is_option(part: &Part, name: &str) -> bool {
     matches!(&part.kind, Kind::Known(known) if known == name)
 }

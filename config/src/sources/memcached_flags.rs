@@ -13,7 +13,7 @@ use crate::error::{Error, Result};
 #[derive(Clone, Copy)]
 enum Handling {
     /// Translated to the named option.
-    Is(&'static str),
+    Alias(&'static str),
     /// Translated to `--evict none`.
     NoEviction,
     /// Translated to `--ip`, `--cip` or `--listen`, plus `--cport` if the address has a port.
@@ -23,37 +23,37 @@ enum Handling {
     Background,
     /// Accepted only with the given value, which is the default. Other values are rejected with the
     /// given reason.
-    Only(&'static str, &'static str),
+    OnlyDefault(&'static str, &'static str),
     /// Ignored with a note that gives this reason.
-    Needless(&'static str),
+    Ignored(&'static str),
     /// Rejected with this advice, because the node would not do what the flag promises.
     Refused(&'static str),
 }
 
-use Handling::{Address, Background, Is, Needless, NoEviction, Only, Refused};
+use Handling::{Address, Alias, Background, Ignored, NoEviction, OnlyDefault, Refused};
 
-const NO_SLABS: Handling = Needless("there are no slabs");
-const BY_USERS: Handling = Refused("restrict the permissions of users in --auth-file");
+const NO_SLABS: Handling = Ignored("there are no slabs");
+const USE_PERMISSIONS: Handling = Refused("restrict the permissions of users in --auth-file");
 
 /// memcached's flags: the short name, the long name, whether the flag takes a value, and its
 /// handling.
 const FLAGS: [(char, &str, bool, Handling); 26] = [
-    ('p', "port", true, Is("cport")),
-    ('c', "conn-limit", true, Is("max-connections")),
+    ('p', "port", true, Alias("cport")),
+    ('c', "conn-limit", true, Alias("max-connections")),
     ('l', "listen", true, Address),
     ('d', "daemon", false, Background),
     ('M', "disable-evictions", false, NoEviction),
-    ('U', "udp-port", true, Only("0", "clients use TCP or --unix-socket, not UDP")),
-    ('B', "protocol", true, Only("auto", "every port speaks both protocols")),
+    ('U', "udp-port", true, OnlyDefault("0", "clients use TCP or --unix-socket, not UDP")),
+    ('B', "protocol", true, OnlyDefault("auto", "every port speaks both protocols")),
     ('f', "slab-growth-factor", true, NO_SLABS),
     ('n', "slab-min-size", true, NO_SLABS),
     ('L', "enable-largepages", false, NO_SLABS),
-    ('R', "max-reqs-per-event", true, Needless("connections take turns anyway")),
-    ('b', "listen-backlog", true, Needless("the backlog is 4096, or the system's limit")),
-    ('C', "disable-cas", false, Needless("every item has a CAS token")),
-    ('W', "disable-watch", false, Needless("there is no command `watch`")),
-    ('D', "", true, Needless("there are no statistics by prefix")),
-    ('r', "enable-coredumps", false, Needless("`ulimit -c` controls core files")),
+    ('R', "max-reqs-per-event", true, Ignored("connections take turns anyway")),
+    ('b', "listen-backlog", true, Ignored("the backlog is 4096, or the system's limit")),
+    ('C', "disable-cas", false, Ignored("every item has a CAS token")),
+    ('W', "disable-watch", false, Ignored("there is no command `watch`")),
+    ('D', "", true, Ignored("there are no statistics by prefix")),
+    ('r', "enable-coredumps", false, Ignored("`ulimit -c` controls core files")),
     (
         'v',
         "verbose",
@@ -76,8 +76,8 @@ const FLAGS: [(char, &str, bool, Handling); 26] = [
         true,
         Refused("all items survive a restart anyway, in the directory --dir"),
     ),
-    ('F', "disable-flush-all", false, BY_USERS),
-    ('X', "disable-dumping", false, BY_USERS),
+    ('F', "disable-flush-all", false, USE_PERMISSIONS),
+    ('X', "disable-dumping", false, USE_PERMISSIONS),
     (
         'o',
         "extended",
@@ -98,7 +98,7 @@ fn find(flag: &str) -> Option<(bool, Handling)> {
 }
 
 /// Returns whether `flag`, such as `-p` or `--port`, is in the table of memcached's flags.
-pub(super) fn has(flag: &str) -> bool {
+pub(super) fn is_known(flag: &str) -> bool {
     find(flag).is_some()
 }
 
@@ -110,7 +110,7 @@ pub(super) fn takes_value(flag: &str) -> bool {
 pub(super) fn refuse_without_command(words: &[OsString]) -> Result {
     let first = words.get(1).and_then(|word| word.to_str()).unwrap_or_default();
     let flag = first.get(..2).unwrap_or_default();
-    match has(flag) || ["-m", "-I", "-s", "-Y"].contains(&flag) {
+    match is_known(flag) || ["-m", "-I", "-s", "-Y"].contains(&flag) {
         true => Err(Error(format!(
             "a command must come before {flag}: `store up` starts a cluster, and takes memcached's flags"
         ))),
@@ -120,9 +120,9 @@ pub(super) fn refuse_without_command(words: &[OsString]) -> Result {
 
 /// Replaces memcached's flags with options of `store`. Returns a note for each flag that has no
 /// effect.
-pub(super) fn reword(line: &mut Line<'_>) -> Result<Vec<String>> {
+pub(super) fn translate(line: &mut Line<'_>) -> Result<Vec<String>> {
     let mut notes = Vec::new();
-    let is_in_foreground = line.has("foreground") || line.command().get_name() == "run";
+    let is_in_foreground = line.has_option("foreground") || line.command().get_name() == "run";
     for part in std::mem::take(&mut line.parts) {
         let found = match &part.kind {
             Kind::Unknown(flag) => find(flag).map(|found| (flag.clone(), found)),
@@ -138,21 +138,21 @@ pub(super) fn reword(line: &mut Line<'_>) -> Result<Vec<String>> {
         }
         let value = part.value.unwrap_or_default().to_string_lossy().into_owned();
         let options = match handling {
-            Is(name) => vec![(name, value)],
+            Alias(name) => vec![(name, value)],
             // A load balancer stores no items, so it has no `--evict`.
             NoEviction if line.option("evict").is_none() => vec![],
             NoEviction => vec![("evict", "none".to_owned())],
-            Address => address(&value, line.option("ip").is_some()).map_err(refuse)?,
+            Address => translate_address(&value, line.option("ip").is_some()).map_err(refuse)?,
             Background if is_in_foreground => {
                 return Err(refuse("this node runs in the foreground"));
             }
             Background => vec![],
-            Only(default, _) if value == default => vec![],
-            Needless(why) => {
+            OnlyDefault(default, _) if value == default => vec![],
+            Ignored(why) => {
                 notes.push(format!("{flag} has no effect: {why}"));
                 vec![]
             }
-            Only(_, why) | Refused(why) => return Err(refuse(why)),
+            OnlyDefault(_, why) | Refused(why) => return Err(refuse(why)),
         };
         for (name, value) in options {
             if line.option(name).is_none() {
@@ -170,7 +170,7 @@ pub(super) fn reword(line: &mut Line<'_>) -> Result<Vec<String>> {
 
 /// Translates the value of memcached's `-l` into options. A specific address is also used as the
 /// address where others reach the node.
-fn address(
+fn translate_address(
     text: &str,
     has_ip: bool,
 ) -> std::result::Result<Vec<(&'static str, String)>, &'static str> {

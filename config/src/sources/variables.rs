@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::ffi::{OsStr, OsString};
 
-use crate::error::{Error, Result, meant};
+use crate::error::{Error, Result, closest_match};
 use crate::key::{Definition, Origin, Value};
 use crate::options::{ALL, CIP, IP, SIP};
 
@@ -14,7 +14,7 @@ const PREFIX: &str = "STORE_";
 #[derive(Default, Debug)]
 pub struct Variables(BTreeMap<String, OsString>);
 
-fn in_capitals(option: &str) -> String {
+fn variable_suffix(option: &str) -> String {
     option.to_ascii_uppercase().replace('-', "_")
 }
 
@@ -30,7 +30,7 @@ impl Variables {
 
     /// Returns the name and value of the variable that corresponds to `option`, if it is set.
     pub fn find(&self, option: &str) -> Option<(&str, &OsStr)> {
-        let found = self.0.get_key_value(&format!("{PREFIX}{}", in_capitals(option)));
+        let found = self.0.get_key_value(&format!("{PREFIX}{}", variable_suffix(option)));
         found.map(|(name, text)| (name.as_str(), text.as_os_str()))
     }
 
@@ -47,12 +47,12 @@ impl Variables {
     /// Returns warnings for variables that look like misspelled options. Other unknown variables
     /// may be meant for other programs: Kubernetes, for example, sets `STORE_PORT` for a service
     /// named `store`.
-    pub(super) fn misspelt(&self) -> Vec<String> {
+    pub(super) fn typo_warnings(&self) -> Vec<String> {
         let options = ALL.iter().filter(|it| !it.is_hidden).map(|it| it.name).chain(["config"]);
-        let known = Vec::from_iter(options.filter(|name| name.len() > 5).map(in_capitals));
+        let known = Vec::from_iter(options.filter(|name| name.len() > 5).map(variable_suffix));
         let warning = |name: &String| {
             let own = &name[PREFIX.len()..];
-            let meant = meant(&own.to_ascii_uppercase(), known.iter().map(String::as_str))?;
+            let meant = closest_match(&own.to_ascii_uppercase(), known.iter().map(String::as_str))?;
             let name = name.escape_debug();
             (own != meant)
                 .then(|| format!("warning: {name} has no effect: did you mean {PREFIX}{meant}?"))

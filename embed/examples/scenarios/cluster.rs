@@ -15,7 +15,7 @@ use super::library::{Network, NodeId, Replica, ReplicaConfig, State, StateMachin
 pub(crate) type Result<T> = std::result::Result<T, String>;
 
 /// Converts any error to its message.
-pub(crate) fn text(error: impl Display) -> String {
+pub(crate) fn error_message(error: impl Display) -> String {
     error.to_string()
 }
 
@@ -34,16 +34,16 @@ struct Seen {
 }
 
 impl Timeline {
-    pub(crate) fn say(&self, what: impl Display) {
+    pub(crate) fn print(&self, what: impl Display) {
         println!("{:7.3} s  {what}", self.started.elapsed().as_secs_f64());
     }
 
     fn note(&self, id: NodeId, status: Status) {
         let Status { state, term, .. } = status;
         match state {
-            State::Leader => self.say(format_args!("term {term:<3} {id} leads")),
-            State::Candidate => self.say(format_args!("term {term:<3} {id} asks for votes")),
-            State::Stopped => self.say(format_args!("term {term:<3} {id} is dead")),
+            State::Leader => self.print(format_args!("term {term:<3} {id} leads")),
+            State::Candidate => self.print(format_args!("term {term:<3} {id} asks for votes")),
+            State::Stopped => self.print(format_args!("term {term:<3} {id} is dead")),
             State::Follower => {}
         }
         if state == State::Leader {
@@ -66,7 +66,7 @@ pub(crate) struct Cluster<M: StateMachine> {
     pub(crate) network: Network,
     pub(crate) timeline: Arc<Timeline>,
     replicas: Mutex<BTreeMap<NodeId, Arc<Replica<M>>>>,
-    folder: tempfile::TempDir,
+    dir: tempfile::TempDir,
     /// The maximum time that an election may take.
     elected_within: Duration,
     deadline: Duration,
@@ -76,14 +76,14 @@ impl<M: StateMachine + Default> Cluster<M> {
     /// Starts `size` replicas, each with its own directory. `deadline` is the timeout for a
     /// proposal.
     pub(crate) fn start(size: u64, elected_within: Duration, deadline: Duration) -> Result<Self> {
-        let network = Network::in_process((1..=size).map(NodeId)).map_err(text)?;
+        let network = Network::in_process((1..=size).map(NodeId)).map_err(error_message)?;
         let timeline =
             Timeline { started: Instant::now(), seen: Mutex::default(), changed: Notify::new() };
         let cluster = Cluster {
             network,
             timeline: Arc::new(timeline),
             replicas: Mutex::default(),
-            folder: tempfile::tempdir().map_err(text)?,
+            dir: tempfile::tempdir().map_err(error_message)?,
             elected_within,
             deadline,
         };
@@ -98,9 +98,9 @@ impl<M: StateMachine + Default> Cluster<M> {
         let config = ReplicaConfig {
             deadline: self.deadline,
             snapshot_entries: 100,
-            ..ReplicaConfig::new(self.network.clone(), self.folder.path().join(id.to_string()))
+            ..ReplicaConfig::new(self.network.clone(), self.dir.path().join(id.to_string()))
         };
-        let replica = Replica::start(id, config, M::default()).map_err(text)?;
+        let replica = Replica::start(id, config, M::default()).map_err(error_message)?;
         let timeline = Arc::clone(&self.timeline);
         let mut changes = replica.changes();
         tokio::spawn(async move {
@@ -120,7 +120,7 @@ impl<M: StateMachine + Default> Cluster<M> {
     pub(crate) async fn kill(&self, id: NodeId) -> Result<()> {
         let replica = self.lock().remove(&id).ok_or_else(|| format!("{id} does not run"))?;
         replica.stop();
-        replica.stopped().await.map_err(text)
+        replica.stopped().await.map_err(error_message)
     }
 
     /// Returns the running replicas, ordered by id.
@@ -134,7 +134,7 @@ impl<M: StateMachine + Default> Cluster<M> {
 
     /// Waits until all running replicas selected by `include` agree on a leader among them, and
     /// returns that leader.
-    pub(crate) async fn elected(
+    pub(crate) async fn wait_for_leader(
         &self,
         include: impl Fn(NodeId) -> bool,
     ) -> Result<Arc<Replica<M>>> {

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use super::cluster::{Cluster, Result, text};
+use super::cluster::{Cluster, Result, error_message};
 use super::library::{Index, ProposeError, RestoreError, StateMachine};
 
 /// A state machine that counts the commands applied to it.
@@ -33,21 +33,21 @@ impl StateMachine for Count {
 /// Fails if an election takes too long, a term has two leaders, or a command is lost.
 pub(crate) async fn run(rounds: u32, elected_within: Duration) -> Result<()> {
     let cluster: Cluster<Count> = Cluster::start(5, elected_within, Duration::from_secs(2))?;
-    let mut leader = cluster.elected(|_| true).await?;
+    let mut leader = cluster.wait_for_leader(|_| true).await?;
     let mut slowest = Duration::ZERO;
     for round in 1..=rounds {
         let killed = leader.id();
         drop(leader);
-        cluster.timeline.say(format_args!("-- round {round}: kill the leader {killed}"));
+        cluster.timeline.print(format_args!("-- round {round}: kill the leader {killed}"));
         let began = Instant::now();
         cluster.kill(killed).await?;
-        leader = cluster.elected(|_| true).await?;
+        leader = cluster.wait_for_leader(|_| true).await?;
         let took = began.elapsed();
         slowest = slowest.max(took);
         let id = leader.id();
         let term = leader.status().term;
-        let count = leader.propose("round").await.map_err(text)?;
-        cluster.timeline.say(format_args!(
+        let count = leader.propose("round").await.map_err(error_message)?;
+        cluster.timeline.print(format_args!(
             "-- round {round}: {id} elected in term {term} after {} ms, {count} commands applied",
             took.as_millis()
         ));
@@ -72,19 +72,19 @@ pub(crate) async fn run(rounds: u32, elected_within: Duration) -> Result<()> {
 /// The old leader still considers itself the leader for a while after the others have elected a new
 /// one. That is legal, because the two lead in different terms.
 async fn partition(cluster: &Cluster<Count>, before: u64) -> Result<()> {
-    let old = cluster.elected(|_| true).await?;
+    let old = cluster.wait_for_leader(|_| true).await?;
     let old_id = old.id();
     let old_term = old.status().term;
-    cluster.timeline.say(format_args!("-- cut the leader {old_id} off"));
+    cluster.timeline.print(format_args!("-- cut the leader {old_id} off"));
     cluster.network.isolate(old_id);
     let doomed = tokio::spawn({
         let old = std::sync::Arc::clone(&old);
         async move { old.propose("given to a leader without followers").await }
     });
-    let new = cluster.elected(|id| id != old_id).await?;
+    let new = cluster.wait_for_leader(|id| id != old_id).await?;
     let term = new.status().term;
     let state = old.status().state;
-    cluster.timeline.say(format_args!(
+    cluster.timeline.print(format_args!(
         "-- {} leads term {term}; {old_id} is {state:?} in term {}",
         new.id(),
         old.status().term,
@@ -92,19 +92,19 @@ async fn partition(cluster: &Cluster<Count>, before: u64) -> Result<()> {
     if term <= old_term {
         return Err(format!("{} leads in term {term}, not after term {old_term}", new.id()));
     }
-    let count = new.propose("given to the new leader").await.map_err(text)?;
+    let count = new.propose("given to the new leader").await.map_err(error_message)?;
     if count != before + 1 {
         return Err(format!("the new leader sees {count} commands, not {}", before + 1));
     }
-    match doomed.await.map_err(text)? {
+    match doomed.await.map_err(error_message)? {
         Err(ProposeError::NotExecuted | ProposeError::OutcomeUnknown) => {}
         other => return Err(format!("the command of the deposed leader ended as {other:?}")),
     }
-    cluster.timeline.say(format_args!("-- heal the links of {old_id}"));
+    cluster.timeline.print(format_args!("-- heal the links of {old_id}"));
     cluster.network.heal_all();
-    cluster.elected(|_| true).await?;
+    cluster.wait_for_leader(|_| true).await?;
     for replica in cluster.alive() {
-        let count = replica.read(|count| count.0).await.map_err(text)?;
+        let count = replica.read(|count| count.0).await.map_err(error_message)?;
         if count != before + 1 {
             return Err(format!("{} has {count} commands, not {}", replica.id(), before + 1));
         }

@@ -53,7 +53,7 @@ impl Request {
 /// The reply to a command.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub(crate) enum Answer {
+pub(crate) enum RecordReply {
     Done,
     Record(Record),
     /// The student has no record.
@@ -71,46 +71,46 @@ pub(crate) enum Answer {
 pub(crate) struct Students {
     pub(crate) records: BTreeMap<u32, Record>,
     /// The number of each client's last request, and the reply to that request.
-    last: BTreeMap<u32, (u64, Answer)>,
+    last: BTreeMap<u32, (u64, RecordReply)>,
 }
 
 impl Students {
     /// Executes one operation. Clients also call this on a local copy to compute the reply that
     /// they expect.
-    pub(crate) fn execute(&mut self, student: u32, operation: &Operation) -> Answer {
+    pub(crate) fn execute(&mut self, student: u32, operation: &Operation) -> RecordReply {
         if *operation == Operation::Create {
             if self.records.contains_key(&student) {
-                return Answer::Exists;
+                return RecordReply::Exists;
             }
             self.records.insert(student, Record::default());
-            return Answer::Done;
+            return RecordReply::Done;
         }
-        let Some(record) = self.records.get_mut(&student) else { return Answer::NotFound };
+        let Some(record) = self.records.get_mut(&student) else { return RecordReply::NotFound };
         match operation {
             Operation::Create => {}
             Operation::Fill(fields) => *record = fields.clone(),
             Operation::ChangeRoll(roll) => record.roll = *roll,
             Operation::ChangeAddress(address) => record.address.clone_from(address),
             Operation::ChangePhone(phone) => record.phone.clone_from(phone),
-            Operation::Get => return Answer::Record(record.clone()),
+            Operation::Get => return RecordReply::Record(record.clone()),
             Operation::Delete => {
                 self.records.remove(&student);
             }
         }
-        Answer::Done
+        RecordReply::Done
     }
 }
 
 impl StateMachine for Students {
-    type Reply = Answer;
+    type Reply = RecordReply;
 
-    fn apply(&mut self, _index: Index, command: &[u8]) -> Answer {
+    fn apply(&mut self, _index: Index, command: &[u8]) -> RecordReply {
         let Ok(request) = serde_json::from_slice::<Request>(command) else {
-            return Answer::Nonsense;
+            return RecordReply::Nonsense;
         };
         match self.last.get(&request.client) {
             Some((number, answer)) if *number == request.number => return answer.clone(),
-            Some((number, _)) if *number > request.number => return Answer::Outdated,
+            Some((number, _)) if *number > request.number => return RecordReply::Outdated,
             _ => {}
         }
         let answer = self.execute(request.student, &request.operation);

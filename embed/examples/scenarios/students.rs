@@ -7,9 +7,9 @@ use std::time::{Duration, Instant};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
-use super::cluster::{Cluster, Result, text};
+use super::cluster::{Cluster, Result, error_message};
 use super::library::NodeId;
-use super::records::{Answer, Operation, Record, Request, Students};
+use super::records::{Operation, Record, RecordReply, Request, Students};
 
 const REPLICAS: u64 = 7;
 
@@ -20,7 +20,7 @@ const STUDENTS: u32 = 20;
 const DEADLINE: Duration = Duration::from_secs(1);
 
 /// The time after which a client that has received no reply gives up.
-const GIVE_UP_AFTER: Duration = Duration::from_secs(20);
+const REPLY_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The pause before each round of kills, and before the killed replicas restart.
 const KILL_PAUSE: Duration = Duration::from_millis(300);
@@ -46,7 +46,7 @@ struct Client {
 pub(crate) async fn run(requests: u64, elected_within: Duration, seed: u64) -> Result<()> {
     let cluster: Arc<Cluster<Students>> =
         Arc::new(Cluster::start(REPLICAS, elected_within, DEADLINE)?);
-    cluster.elected(|_| true).await?;
+    cluster.wait_for_leader(|_| true).await?;
     let clients = [1, 2].map(|number| {
         let client = Client {
             number,
@@ -58,15 +58,16 @@ pub(crate) async fn run(requests: u64, elected_within: Duration, seed: u64) -> R
         };
         tokio::spawn(client.work(requests))
     });
-    let kills = trouble(&cluster, || clients.iter().all(|client| client.is_finished())).await?;
+    let kills =
+        kill_and_restart(&cluster, || clients.iter().all(|client| client.is_finished())).await?;
     let mut expected = Students::default();
     let mut repeated = 0;
     for client in clients {
-        let client = client.await.map_err(text)??;
+        let client = client.await.map_err(error_message)??;
         expected.records.extend(client.expected.records);
         repeated += client.repeated;
     }
-    cluster.timeline.say(format_args!(
+    cluster.timeline.print(format_args!(
         "-- both clients are done: {} requests, {kills} replicas killed meanwhile, {repeated} \
          requests proposed again, {} students",
         2 * requests,
@@ -81,17 +82,17 @@ pub(crate) async fn run(requests: u64, elected_within: Duration, seed: u64) -> R
 
 /// Kills and restarts either the leader or replicas 1 and 3 until `done` returns true. Returns the
 /// number of kills.
-async fn trouble(cluster: &Cluster<Students>, done: impl Fn() -> bool) -> Result<u32> {
+async fn kill_and_restart(cluster: &Cluster<Students>, done: impl Fn() -> bool) -> Result<u32> {
     let mut kills = 0;
     while !done() {
         tokio::time::sleep(KILL_PAUSE).await;
-        let leader = cluster.elected(|_| true).await?.id();
+        let leader = cluster.wait_for_leader(|_| true).await?.id();
         let victims = match kills % 3 {
             0 => vec![leader],
             _ => vec![NodeId(1), NodeId(3)],
         };
         for &victim in &victims {
-            cluster.timeline.say(format_args!("-- kill {victim}"));
+            cluster.timeline.print(format_args!("-- kill {victim}"));
             cluster.kill(victim).await?;
             kills += 1;
         }
@@ -139,10 +140,10 @@ impl Client {
     }
 
     /// Proposes the operation to random replicas until one of them replies.
-    async fn request(&mut self, student: u32, operation: Operation) -> Result<Answer> {
+    async fn request(&mut self, student: u32, operation: Operation) -> Result<RecordReply> {
         self.requests += 1;
         let request = Request { client: self.number, number: self.requests, student, operation };
-        let until = Instant::now() + GIVE_UP_AFTER;
+        let until = Instant::now() + REPLY_TIMEOUT;
         loop {
             let alive = self.cluster.alive();
             let replica = &alive[self.random.random_range(0..alive.len())];
@@ -159,10 +160,10 @@ impl Client {
 
 /// Kills four of the seven replicas, checks that no write succeeds, and restarts them.
 async fn without_majority(cluster: &Cluster<Students>) -> Result<()> {
-    let leader = cluster.elected(|_| true).await?.id();
+    let leader = cluster.wait_for_leader(|_| true).await?.id();
     let others = cluster.network.members().into_iter().filter(|id| *id != leader);
     let victims: Vec<NodeId> = others.take(3).chain([leader]).collect();
-    cluster.timeline.say(format_args!("-- kill {victims:?}: three of seven are left"));
+    cluster.timeline.print(format_args!("-- kill {victims:?}: three of seven are left"));
     for &victim in &victims {
         cluster.kill(victim).await?;
     }
@@ -175,11 +176,11 @@ async fn without_majority(cluster: &Cluster<Students>) -> Result<()> {
         attempts.spawn(async move { (replica.id(), replica.propose(command).await) });
     }
     while let Some(attempt) = attempts.join_next().await {
-        if let (id, Ok(answer)) = attempt.map_err(text)? {
+        if let (id, Ok(answer)) = attempt.map_err(error_message)? {
             return Err(format!("{id} wrote without a majority: {answer:?}"));
         }
     }
-    cluster.timeline.say("-- nothing could be written; restart the dead");
+    cluster.timeline.print("-- nothing could be written; restart the dead");
     for victim in victims {
         cluster.revive(victim)?;
     }
@@ -188,14 +189,14 @@ async fn without_majority(cluster: &Cluster<Students>) -> Result<()> {
 
 /// Checks that every replica has exactly the records that the clients expect.
 async fn compare(cluster: &Cluster<Students>, expected: &Students) -> Result<()> {
-    cluster.elected(|_| true).await?;
+    cluster.wait_for_leader(|_| true).await?;
     for replica in cluster.alive() {
-        let until = Instant::now() + GIVE_UP_AFTER;
+        let until = Instant::now() + REPLY_TIMEOUT;
         let records = loop {
             // A recently restarted replica may still be catching up, so retry the read.
             match replica.read(|students| students.records.clone()).await {
                 Ok(records) => break records,
-                Err(error) if Instant::now() >= until => return Err(text(error)),
+                Err(error) if Instant::now() >= until => return Err(error_message(error)),
                 Err(_) => {}
             }
         };
@@ -204,6 +205,6 @@ async fn compare(cluster: &Cluster<Students>, expected: &Students) -> Result<()>
             return Err(format!("{id} has {records:?}, not {:?}", expected.records));
         }
     }
-    cluster.timeline.say("-- all seven have the same records, and the right ones");
+    cluster.timeline.print("-- all seven have the same records, and the right ones");
     Ok(())
 }

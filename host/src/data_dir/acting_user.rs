@@ -20,9 +20,9 @@ use std::ops::RangeInclusive;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use base::os::container::is_image;
-use base::os::files::{Disk, FileSystem as _, copy_of};
-use config::values::{data_folder, is_node};
+use base::os::container::runs_in_image;
+use base::os::files::{Disk, FileSystem as _, copy_path};
+use config::values::{is_node_dir, resolve_data_dir};
 use nix::sys::prctl;
 use nix::unistd::{
     Gid, Uid, User, getgroups, initgroups, setegid, seteuid, setgid, setgroups, setuid,
@@ -70,7 +70,7 @@ struct Owner {
 /// Fails if the system does not allow this process to change its user.
 pub fn become_owner(dir: &Path, intent: Intent) -> CommandResult {
     // The container image has chosen its user already; see `process::image_user`.
-    if !Uid::current().is_root() || is_image() {
+    if !Uid::current().is_root() || runs_in_image() {
         return Ok(());
     }
     return_to_root().map_err(|error| Failure::refused(format!("cannot act as root: {error}")))?;
@@ -89,7 +89,7 @@ pub fn become_owner(dir: &Path, intent: Intent) -> CommandResult {
         Failure::refused(format!(
             "cannot act as the owner of {} ({error}). It belongs to {}",
             dir.display(),
-            owner::run_as(owner.uid.as_raw())
+            owner::run_as_advice(owner.uid.as_raw())
         ))
     })
 }
@@ -98,7 +98,8 @@ pub fn become_owner(dir: &Path, intent: Intent) -> CommandResult {
 /// ancestor that exists. Returns `None` if the command stays root.
 fn choose_owner(dir: &Path, existing: &Path, intent: Intent) -> Option<Owner> {
     let dir_meta = existing.metadata().ok()?;
-    let store = if intent == Intent::WriteFile { data_folder(dir.to_owned()) } else { dir.into() };
+    let store =
+        if intent == Intent::WriteFile { resolve_data_dir(dir.to_owned()) } else { dir.into() };
     let nodes = node_directories(&store);
 
     // Decide whether the directory's own owner is a candidate, in case no node supplies one.
@@ -115,17 +116,17 @@ fn choose_owner(dir: &Path, existing: &Path, intent: Intent) -> Option<Owner> {
     };
     let node_owners = nodes.iter().filter_map(|node| node.metadata().ok()).filter(can_write);
     let mut candidates = node_owners.chain(inherits_owner.then(|| dir_meta.clone()));
-    let owner = Owner::of(&candidates.find(|candidate| candidate.uid() != 0)?);
+    let owner = Owner::of_file(&candidates.find(|candidate| candidate.uid() != 0)?);
 
     // A file that belongs to root shows that root has run these nodes before.
-    if let Some(file) = nodes.iter().find_map(|node| find_file_of_root(node)) {
+    if let Some(file) = nodes.iter().find_map(|node| find_root_owned_file(node)) {
         complain!(
             "store: warning: {} belongs to root, so this command runs as root, too. If \
                  user {name} runs this store, make that user the owner of all files \
                  afterwards: `chown -R {name}:{} {}`",
             file.display(),
             owner.gid,
-            suggestions::path(dir),
+            suggestions::quoted_path(dir),
             name = owner.label(),
         );
         return None;
@@ -144,10 +145,10 @@ fn is_in_unit_dir(dir: &Path) -> bool {
 /// Returns the node directories in `dir`, or `dir` itself if it belongs to a server of a fixed
 /// cluster.
 fn node_directories(dir: &Path) -> Vec<PathBuf> {
-    if copy_of(&dir.join(SETTINGS)).exists() {
+    if copy_path(&dir.join(SETTINGS)).exists() {
         return vec![dir.to_owned()];
     }
-    children(dir).filter(|child| is_node(child)).collect()
+    children(dir).filter(|child| is_node_dir(child)).collect()
 }
 
 fn children(dir: &Path) -> impl Iterator<Item = PathBuf> + use<> {
@@ -156,7 +157,7 @@ fn children(dir: &Path) -> impl Iterator<Item = PathBuf> + use<> {
 
 /// Searches a tree for a file or directory that belongs to root. Symbolic links and the
 /// `lost+found` of a mounted disk are skipped.
-fn find_file_of_root(path: &Path) -> Option<PathBuf> {
+fn find_root_owned_file(path: &Path) -> Option<PathBuf> {
     let found = path.symlink_metadata().ok()?;
     if found.is_symlink() || path.ends_with(super::LOST_FOUND) {
         return None;
@@ -164,7 +165,7 @@ fn find_file_of_root(path: &Path) -> Option<PathBuf> {
     if found.uid() == 0 {
         return Some(path.to_owned());
     }
-    found.is_dir().then(|| children(path).find_map(|child| find_file_of_root(&child)))?
+    found.is_dir().then(|| children(path).find_map(|child| find_root_owned_file(&child)))?
 }
 
 /// Returns whether the file system reports another owner even for files that root creates, as
@@ -185,7 +186,7 @@ fn return_to_root() -> nix::Result<()> {
 }
 
 impl Owner {
-    fn of(file: &Metadata) -> Owner {
+    fn of_file(file: &Metadata) -> Owner {
         let uid = Uid::from_raw(file.uid());
         let account = User::from_uid(uid).ok().flatten();
         let gid = account.as_ref().map_or(Gid::from_raw(file.gid()), |account| account.gid);

@@ -33,12 +33,12 @@ use crate::process::state;
 const NOTICE_AFTER: Duration = Duration::from_millis(500);
 
 /// The interval between attempts to take the lock.
-const POLL: Duration = Duration::from_millis(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// The kind of change that the lock holder makes to the data directory.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", tag = "work")]
-pub enum Work {
+pub enum LockPurpose {
     /// The command starts nodes.
     Starts,
     /// The command creates a server's directory, which gets its final name only once it is
@@ -58,12 +58,12 @@ pub enum Work {
 
 /// The contents of `commands.lock`.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-struct Note {
+struct LockInfo {
     pid: u32,
     /// The command line, as it was typed.
     command: String,
     #[serde(flatten)]
-    work: Work,
+    work: LockPurpose,
 }
 
 /// A guard that grants exclusive permission to change a data directory until it is dropped.
@@ -82,14 +82,14 @@ impl CommandLock {
     /// # Errors
     /// Fails if the directory cannot be used, if an unfinished command must be run again first, or
     /// if nodes are still running whose directories were deleted.
-    pub fn to_start(data_dir: &DataDir) -> CommandResult<CommandLock> {
-        let mut lock = Self::wait(data_dir)?;
+    pub fn acquire_for_start(data_dir: &DataDir) -> CommandResult<CommandLock> {
+        let mut lock = Self::acquire(data_dir)?;
         super::refuse_orphans(data_dir)?;
-        if let Some(note) = Note::read(data_dir) {
-            note.refuse(data_dir)?;
+        if let Some(note) = LockInfo::read(data_dir) {
+            note.refuse_if_unfinished(data_dir)?;
             note.report_killed(data_dir)?;
         }
-        lock.note(Work::Starts)?;
+        lock.record_work(LockPurpose::Starts)?;
         Ok(lock)
     }
 
@@ -103,7 +103,7 @@ impl CommandLock {
 
     /// Closes this process's inherited descriptor of the lock file, if its standard input is that
     /// file. The lock is released once all processes have closed their descriptors.
-    pub(crate) fn release_share(data_dir: &DataDir) {
+    pub(crate) fn release_inherited(data_dir: &DataDir) {
         let input =
             io::stdin().as_fd().try_clone_to_owned().and_then(|it| File::from(it).metadata());
         let [input, lock] = [input, data_dir.lock_file().metadata()]
@@ -120,22 +120,22 @@ impl CommandLock {
 
     /// Waits until no other command holds the lock, and takes it. Reports what it is waiting for if
     /// that takes long.
-    pub fn wait(data_dir: &DataDir) -> CommandResult<CommandLock> {
+    pub fn acquire(data_dir: &DataDir) -> CommandResult<CommandLock> {
         let mut waited = Duration::ZERO;
         loop {
-            if let Some(lock) = Self::try_take(data_dir)? {
+            if let Some(lock) = Self::try_acquire(data_dir)? {
                 return Ok(lock);
             }
-            std::thread::sleep(POLL);
-            waited += POLL;
+            std::thread::sleep(POLL_INTERVAL);
+            waited += POLL_INTERVAL;
             if waited == NOTICE_AFTER {
-                complain!("store: {}", Self::whose(data_dir));
+                complain!("store: {}", Self::waiting_message(data_dir));
             }
         }
     }
 
     /// Takes the lock, or returns `None` if another process holds it.
-    pub fn try_take(data_dir: &DataDir) -> CommandResult<Option<CommandLock>> {
+    pub fn try_acquire(data_dir: &DataDir) -> CommandResult<Option<CommandLock>> {
         let path = data_dir.lock_file();
         let failed = |error: io::Error| {
             let advice = owner::advice(&path, &error);
@@ -158,13 +158,13 @@ impl CommandLock {
     }
 
     /// Returns a message for the user that says which command holds the lock.
-    pub fn whose(data_dir: &DataDir) -> String {
+    pub fn waiting_message(data_dir: &DataDir) -> String {
         let dir = data_dir.dir().display();
-        match Note::read(data_dir) {
-            Some(Note { pid, command, .. }) if state::exists(pid) => {
+        match LockInfo::read(data_dir) {
+            Some(LockInfo { pid, command, .. }) if state::exists(pid) => {
                 format!("waiting for `{command}` (pid {pid}), which is changing {dir}")
             }
-            Some(Note { command, .. }) => {
+            Some(LockInfo { command, .. }) => {
                 format!("waiting for nodes that `{command}` had started before it was killed")
             }
             None => format!("waiting for another command, which is changing {dir}"),
@@ -173,28 +173,32 @@ impl CommandLock {
 
     /// Fails if a killed command must be run again first.
     pub(crate) fn refuse_unfinished(&self) -> CommandResult {
-        Note::read(&self.data_dir).map_or(Ok(()), |note| note.refuse(&self.data_dir))
+        LockInfo::read(&self.data_dir)
+            .map_or(Ok(()), |note| note.refuse_if_unfinished(&self.data_dir))
     }
 
     /// Returns the cluster that the server with this `folder` id belonged to before an interrupted
     /// recovery, if there was one.
     pub fn interrupted_recovery(&self, folder: FolderId) -> Option<ClusterId> {
-        let Work::Recovers { lost } = Note::read(&self.data_dir)?.work else { return None };
+        let LockPurpose::Recovers { lost } = LockInfo::read(&self.data_dir)?.work else {
+            return None;
+        };
         lost.filter(|(noted, _)| *noted == folder).map(|(_, cluster)| cluster)
     }
 
     /// Records the work that is about to begin, so that the next command finds the note if this one
-    /// is killed. Except for `Work::Starts`, the note is synced to disk.
-    pub fn note(&mut self, work: Work) -> CommandResult {
+    /// is killed. Except for `LockPurpose::Starts`, the note is synced to disk.
+    pub fn record_work(&mut self, work: LockPurpose) -> CommandResult {
         let file = &self.file;
         let dir = self.data_dir.dir();
-        let note = Note { pid: std::process::id(), command: suggestions::own_command_line(), work };
+        let note =
+            LockInfo { pid: std::process::id(), command: suggestions::own_command_line(), work };
         let text = serde_json::to_string(&note).context("cannot encode a command")? + "\n";
         let written = file.set_len(0).and_then(|()| file.write_all_at(text.as_bytes(), 0));
-        self.clears_note = note.work == Work::Starts;
+        self.clears_note = note.work == LockPurpose::Starts;
         // Ignore write errors for a start, because a full disk must not prevent nodes from
         // starting.
-        if note.work != Work::Starts {
+        if note.work != LockPurpose::Starts {
             written
                 .and_then(|()| file.sync_all())
                 .and_then(|()| Disk::sync_dir(dir))
@@ -220,25 +224,25 @@ impl Drop for CommandLock {
     }
 }
 
-impl Note {
+impl LockInfo {
     /// Reads the note of the command that holds the lock, or of one that was killed.
-    fn read(data_dir: &DataDir) -> Option<Note> {
+    fn read(data_dir: &DataDir) -> Option<LockInfo> {
         serde_json::from_slice(&fs::read(data_dir.lock_file()).ok()?).ok()
     }
 
     /// Fails if the note describes a `restore` or `recover` that did not finish.
-    fn refuse(&self, data_dir: &DataDir) -> CommandResult {
+    fn refuse_if_unfinished(&self, data_dir: &DataDir) -> CommandResult {
         let command = &self.command;
         let dir = data_dir.dir().display();
         Err(Failure::refused(match &self.work {
-            Work::Starts => return Ok(()),
-            Work::Restores { node } if data_dir.node(node).dir.exists() => return Ok(()),
-            Work::Restores { .. } => format!(
+            LockPurpose::Starts => return Ok(()),
+            LockPurpose::Restores { node } if data_dir.node(node).dir.exists() => return Ok(()),
+            LockPurpose::Restores { .. } => format!(
                 "`{command}` did not finish, so {dir} does not hold the data: run it \
                      again. For an empty cluster, choose another directory with --dir, or \
                      remove this one"
             ),
-            Work::Recovers { .. } => format!(
+            LockPurpose::Recovers { .. } => format!(
                 "`{command}` did not finish: run it again before you start anything on \
                      {dir}"
             ),
@@ -248,7 +252,7 @@ impl Note {
     /// Warns that the command in this note was killed, and lists the nodes that are still running.
     fn report_killed(&self, data_dir: &DataDir) -> CommandResult {
         let nodes = data_dir.nodes()?;
-        let running = nodes.iter().filter_map(|node| Some((&node.name, node.running()?)));
+        let running = nodes.iter().filter_map(|node| Some((&node.name, node.running_pid()?)));
         let each: Vec<_> = running.map(|(name, pid)| format!("{name} (pid {pid})")).collect();
         let running = if each.is_empty() { "nothing".to_owned() } else { each.join(", ") };
         complain!(

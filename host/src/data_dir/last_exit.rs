@@ -32,7 +32,7 @@ fn path(node: &Node) -> PathBuf {
 
 /// Records why the node exited, and the `pause` before it restarts. Errors are ignored, because the
 /// disk itself may have failed.
-pub fn note(node: &Node, why: &str, pause: Option<Duration>) {
+pub fn record(node: &Node, why: &str, pause: Option<Duration>) {
     let at_ms = unix_ms();
     let again_ms = pause.map(|pause| at_ms + pause.as_millis() as u64);
     let ended = LastExit { why: why.to_owned(), at_ms, again_ms };
@@ -40,13 +40,13 @@ pub fn note(node: &Node, why: &str, pause: Option<Duration>) {
 }
 
 /// Removes the note, after the node has begun to serve again or was asked to stop.
-pub(crate) fn forget(node: &Node) {
+pub(crate) fn clear(node: &Node) {
     // Ignore errors, because usually there is no note.
     let _ = fs::remove_file(path(node));
 }
 
 /// Returns the notes of all nodes in the data directory that have one.
-pub fn all(data_dir: &DataDir) -> CommandResult<Vec<(Node, LastExit)>> {
+pub fn read_all(data_dir: &DataDir) -> CommandResult<Vec<(Node, LastExit)>> {
     let noted = |node: Node| {
         let text = fs::read(path(&node)).ok()?;
         Some((node, serde_json::from_slice(&text).ok()?))
@@ -55,15 +55,15 @@ pub fn all(data_dir: &DataDir) -> CommandResult<Vec<(Node, LastExit)>> {
 }
 
 /// Formats the notes for the user, one per line.
-pub fn lines(ended: &[(Node, LastExit)]) -> String {
-    lines_at(ended, unix_ms())
+pub fn format_lines(ended: &[(Node, LastExit)]) -> String {
+    format_lines_at(ended, unix_ms())
 }
 
-fn lines_at(ended: &[(Node, LastExit)], now: u64) -> String {
+fn format_lines_at(ended: &[(Node, LastExit)], now: u64) -> String {
     let line = |(node, ended): &(Node, LastExit)| {
         let name = &node.name;
         let why = &ended.why;
-        match ended.again_ms.filter(|_| node.running().is_some()) {
+        match ended.again_ms.filter(|_| node.running_pid().is_some()) {
             Some(again) => {
                 let wait = uptime(again.saturating_sub(now).div_ceil(1000));
                 format!("{name} restarts in {wait}: {why}\n")
@@ -89,18 +89,18 @@ mod tests {
         let node = data_dir.node("srv-1");
         fs::create_dir(&node.dir).unwrap();
         let lock = base::os::folder_lock::FolderLock::acquire(&node.dir).unwrap();
-        assert_eq!(lines(&all(&data_dir).unwrap()), "");
+        assert_eq!(format_lines(&read_all(&data_dir).unwrap()), "");
         let at_once = || {
-            let notes = all(&data_dir).unwrap();
+            let notes = read_all(&data_dir).unwrap();
             assert!((began_ms..=unix_ms()).contains(&notes[0].1.at_ms));
-            lines_at(&notes, notes[0].1.at_ms)
+            format_lines_at(&notes, notes[0].1.at_ms)
         };
-        note(&node, "its disk fails", Some(Duration::from_secs(20)));
+        record(&node, "its disk fails", Some(Duration::from_secs(20)));
         assert_eq!(at_once(), "srv-1 restarts in 20 s: its disk fails\n");
         drop(lock);
-        note(&node, "its key is wrong", None);
+        record(&node, "its key is wrong", None);
         assert_eq!(at_once(), "srv-1 ended 0 s ago: its key is wrong\n");
-        forget(&node);
-        assert_eq!(all(&data_dir).unwrap(), []);
+        clear(&node);
+        assert_eq!(read_all(&data_dir).unwrap(), []);
     }
 }

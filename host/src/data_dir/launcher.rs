@@ -67,14 +67,14 @@ impl fmt::Display for Launcher {
 
 impl Launcher {
     /// Returns the container or systemd unit that runs this process, if any.
-    pub(crate) fn of_process() -> Option<Launcher> {
-        if container::is_image() {
+    pub(crate) fn detect() -> Option<Launcher> {
+        if container::runs_in_image() {
             return Some(Launcher::Container);
         }
         // A shell or a CI job may also be inside a unit, so check that this is the unit's main
         // process. Only newer versions of systemd set `SYSTEMD_EXEC_PID`.
         let is_main = std::env::var("SYSTEMD_EXEC_PID")
-            .map_or(systemd::listens(), |pid| pid.parse() == Ok(std::process::id()));
+            .map_or(systemd::is_supervised(), |pid| pid.parse() == Ok(std::process::id()));
         Self::of_cgroups(&fs::read_to_string("/proc/self/cgroup").ok().filter(|_| is_main)?)
     }
 
@@ -91,7 +91,7 @@ impl Launcher {
     /// this process runs in it, or by the package's systemd unit if the directory is that unit's.
     /// Returns `None` otherwise.
     pub fn expected(data_dir: &DataDir) -> Option<Launcher> {
-        if container::is_image() {
+        if container::runs_in_image() {
             return Some(Launcher::Container);
         }
         let within = data_dir.dir().strip_prefix(UNIT_DIR).ok()?;
@@ -117,17 +117,17 @@ impl Launcher {
 }
 
 /// Makes all later messages suggest the launcher with which this data directory was started.
-pub fn fit_advice(data_dir: &DataDir) {
+pub fn customize_suggestions(data_dir: &DataDir) {
     let data_dir = data_dir.clone();
-    suggestions::replace_by(Box::new(move |command| instead_of(&data_dir, command)));
+    suggestions::set_replacement_hook(Box::new(move |command| replacement_for(&data_dir, command)));
 }
 
 /// Returns the advice to give instead of `command`, or `None` if the command suits this data
 /// directory.
-fn instead_of(data_dir: &DataDir, command: &str) -> Option<String> {
+fn replacement_for(data_dir: &DataDir, command: &str) -> Option<String> {
     let host = Launcher::read(data_dir.dir());
     match command.split(' ').collect::<Vec<_>>()[..] {
-        ["store", "up"] => for_all(data_dir),
+        ["store", "up"] => describe_all_launchers(data_dir),
         ["store", "addsrv", ..] if !command.contains("--name") => host.map(|_| {
             "an additional host that names this one in --join (see high-availability.md in \
                  the manual)"
@@ -144,7 +144,7 @@ fn instead_of(data_dir: &DataDir, command: &str) -> Option<String> {
             }
 
             // If the host's foreground process is still running, its launcher cannot run again.
-            let host = host.filter(|_| lifeline::listener(data_dir.dir()).is_none());
+            let host = host.filter(|_| lifeline::listener_pid(data_dir.dir()).is_none());
             Launcher::read(&dir).or(host).map(|it| it.to_string())
         }
         _ => None,
@@ -152,7 +152,7 @@ fn instead_of(data_dir: &DataDir, command: &str) -> Option<String> {
 }
 
 /// Describes the launchers that together start all nodes of the data directory.
-fn for_all(data_dir: &DataDir) -> Option<String> {
+fn describe_all_launchers(data_dir: &DataDir) -> Option<String> {
     let nodes = data_dir.nodes().ok()?;
     let mut each = Vec::from_iter(nodes.iter().filter_map(|it| Launcher::read(&it.dir)));
     each.dedup();

@@ -56,7 +56,7 @@ pub const LOST_FOUND: &str = "lost+found";
 
 /// The maximum time to wait for a killed process to exit. The wait is bounded because its disk may
 /// hang.
-const ENDING: Duration = Duration::from_secs(5);
+const EXIT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The environment variable that gives the path of the cluster key, if the key is not in the data
 /// directory.
@@ -64,7 +64,7 @@ const KEY_VARIABLE: &str = "STORE_KEY_FILE";
 
 /// The suffix of a server's directory while `restore` is creating it. Such a directory is not yet a
 /// node.
-pub const RESTORING: &str = ".restoring";
+pub const RESTORING_SUFFIX: &str = ".restoring";
 
 /// A data directory, identified by its absolute path.
 #[derive(Clone, Debug)]
@@ -92,7 +92,7 @@ impl DataDir {
     /// Returns the data directory at `dir`, creating it if necessary.
     pub fn create(dir: &Path) -> CommandResult<Self> {
         let data_dir = DataDir::at(dir)?;
-        files::make_dirs(&data_dir.dir).map_err(|error| {
+        files::create_dirs(&data_dir.dir).map_err(|error| {
             let advice =
                 owner::advice_on_data_dir(&data_dir.dir, &error, "choose another with --dir");
             Failure::usage(format!(
@@ -118,13 +118,13 @@ impl DataDir {
 
     /// Returns the path at which to create a new key for all nodes of this directory. In the
     /// container image without a mounted key, that is in the data volume.
-    pub(crate) fn place_for_key(&self) -> PathBuf {
+    pub(crate) fn new_key_path(&self) -> PathBuf {
         if image::lacks_key() { self.own_key_file() } else { self.key_file() }
     }
 
     /// Creates the cluster key if there is none, and returns its path.
     pub(crate) fn ensure_key(&self) -> CommandResult<PathBuf> {
-        ClusterKey::load_or_create(&self.key_file()).map_err(Failure::usage_of)?;
+        ClusterKey::load_or_create(&self.key_file()).map_err(Failure::usage_from_error)?;
         Ok(self.key_file())
     }
 
@@ -148,7 +148,7 @@ impl DataDir {
         let entries = match fs::read_dir(&self.dir) {
             Ok(entries) => entries,
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Vec::new()),
-            Err(error) => return Err(unreadable(&self.dir, &error)),
+            Err(error) => return Err(read_failure(&self.dir, &error)),
         };
         let mut nodes = Vec::new();
         for entry in entries {
@@ -163,11 +163,11 @@ impl DataDir {
             let has_file = |file| match fs::File::open(node.dir.join(file)) {
                 Ok(_) => Ok(true),
                 Err(error) if error.kind() == ErrorKind::PermissionDenied => {
-                    Err(unreadable(&node.dir, &error))
+                    Err(read_failure(&node.dir, &error))
                 }
                 Err(_) => Ok(false),
             };
-            if !name.ends_with(RESTORING) && (has_file(SETTINGS)? || has_file(LOCK)?) {
+            if !name.ends_with(RESTORING_SUFFIX) && (has_file(SETTINGS)? || has_file(LOCK)?) {
                 nodes.push(node);
             }
         }
@@ -190,7 +190,7 @@ impl DataDir {
     }
 
     /// Returns the nodes whose recorded settings are damaged, so that their kind is unknown.
-    pub fn unreadable(&self) -> CommandResult<Vec<Node>> {
+    pub fn nodes_with_damaged_settings(&self) -> CommandResult<Vec<Node>> {
         Ok(self.nodes()?.into_iter().filter(|node| node.settings().is_err()).collect())
     }
 
@@ -198,7 +198,7 @@ impl DataDir {
     pub fn servers(&self) -> CommandResult<Vec<(Node, ServerSettings)>> {
         let mut servers = Vec::new();
         for node in self.nodes()? {
-            if let Some(Settings::Server(settings)) = node.readable_settings() {
+            if let Some(Settings::Server(settings)) = node.settings_or_warn() {
                 servers.push((node, settings));
             }
         }
@@ -209,7 +209,7 @@ impl DataDir {
     pub fn load_balancers(&self) -> CommandResult<Vec<(Node, LbSettings)>> {
         let mut lbs = Vec::new();
         for node in self.nodes()? {
-            if let Some(Settings::LoadBalancer(settings)) = node.readable_settings() {
+            if let Some(Settings::LoadBalancer(settings)) = node.settings_or_warn() {
                 lbs.push((node, settings));
             }
         }
@@ -239,7 +239,7 @@ impl DataDir {
                 Ok(Some(Settings::Server(server))) => !server.registered,
                 Ok(Some(Settings::LoadBalancer(_) | Settings::Fixed(_))) | Err(_) => false,
             };
-            if !node.dir.exists() || (unused && node.running().is_none()) {
+            if !node.dir.exists() || (unused && node.running_pid().is_none()) {
                 return Ok(node.name);
             }
         }
@@ -253,8 +253,8 @@ impl Node {
     ///
     /// If the process is exiting, this waits for it. After `kill -9`, the kernel may have to close
     /// thousands of connections before it releases the lock.
-    pub fn running(&self) -> Option<u32> {
-        let until = Instant::now() + ENDING;
+    pub fn running_pid(&self) -> Option<u32> {
+        let until = Instant::now() + EXIT_TIMEOUT;
         loop {
             let pid = folder_lock::holder(&self.dir)?;
             if ProcessState::of(pid) != ProcessState::Exiting || Instant::now() > until {
@@ -267,10 +267,10 @@ impl Node {
     /// Checks whether the node really runs as the local process `pid`, which its lock file names.
     /// If a process in a container or on another host holds the lock instead, returns a message
     /// that explains this. Returns `None` if the process is local, or if that cannot be determined.
-    pub fn elsewhere(&self, pid: u32) -> Option<String> {
+    pub fn explain_foreign_holder(&self, pid: u32) -> Option<String> {
         let is_here = folder_lock::is_held_by(&self.dir, pid).unwrap_or(true);
         // Check the lock again, because the process may have exited in the meantime.
-        (!is_here && self.running() == Some(pid)).then(|| {
+        (!is_here && self.running_pid() == Some(pid)).then(|| {
             format!(
                 "{} runs in a container or on another host that shares {}: its lock names \
                      process {pid}, but no process here holds the directory. Stop it there",
@@ -290,7 +290,7 @@ impl Node {
 ///
 /// # Errors
 /// Fails if that cannot be determined, for example because the path belongs to another user.
-pub fn is_folder(path: &Path) -> CommandResult<bool> {
+pub fn is_dir(path: &Path) -> CommandResult<bool> {
     match fs::metadata(path) {
         Ok(found) => Ok(found.is_dir()),
         Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => {
@@ -301,7 +301,7 @@ pub fn is_folder(path: &Path) -> CommandResult<bool> {
 }
 
 /// Returns the failure for a directory that cannot be read, with advice if another user owns it.
-pub fn unreadable(dir: &Path, error: &std::io::Error) -> Failure {
+pub fn read_failure(dir: &Path, error: &std::io::Error) -> Failure {
     let advice = owner::advice(dir, error);
     Failure::usage(format!("cannot read {}: {error}{advice}", dir.display()))
 }
@@ -379,7 +379,7 @@ pub(crate) mod tests {
         for name in ["srv-10", "srv-2", "lb-1"] {
             let node = data_dir.node(name);
             fs::create_dir(&node.dir).unwrap();
-            node.record(&server(true)).unwrap();
+            node.save_settings(&server(true)).unwrap();
             assert_eq!(node.settings().unwrap(), Some(server(true)));
         }
         let names: Vec<_> = data_dir.nodes().unwrap().into_iter().map(|node| node.name).collect();
@@ -392,9 +392,9 @@ pub(crate) mod tests {
         let data_dir = DataDir::create(temp.path()).unwrap();
         assert_eq!(data_dir.next_server_name(&[]).unwrap(), "srv-1");
         fs::create_dir(data_dir.node("srv-1").dir).unwrap();
-        data_dir.node("srv-1").record(&server(true)).unwrap();
+        data_dir.node("srv-1").save_settings(&server(true)).unwrap();
         fs::create_dir(data_dir.node("srv-2").dir).unwrap();
-        data_dir.node("srv-2").record(&server(false)).unwrap();
+        data_dir.node("srv-2").save_settings(&server(false)).unwrap();
         assert_eq!(data_dir.next_server_name(&[]).unwrap(), "srv-2");
         assert_eq!(data_dir.next_server_name(&["srv-2".to_owned()]).unwrap(), "srv-3");
     }
@@ -403,12 +403,12 @@ pub(crate) mod tests {
     fn running_ignores_the_pid_in_an_unlocked_file() {
         let temp = tempfile::tempdir().unwrap();
         let node = DataDir::create(temp.path()).unwrap().node("srv-1");
-        assert_eq!(node.running(), None);
+        assert_eq!(node.running_pid(), None);
         fs::create_dir(&node.dir).unwrap();
         fs::write(node.dir.join(LOCK), "4711\n").unwrap();
-        assert_eq!(node.running(), None, "a stale pid");
+        assert_eq!(node.running_pid(), None, "a stale pid");
         let held = File::options().write(true).open(node.dir.join(LOCK)).unwrap();
         held.lock().unwrap();
-        assert_eq!(node.running(), Some(4711));
+        assert_eq!(node.running_pid(), Some(4711));
     }
 }

@@ -18,7 +18,7 @@ pub fn advice(path: &Path, error: &io::Error) -> String {
     let seen = path.ancestors().find_map(|path| Some((path, path.metadata().ok()?.uid())));
     match seen {
         Some((path, uid)) if uid != Uid::effective().as_raw() => {
-            format!("; {} belongs to {}", path.display(), run_as(uid))
+            format!("; {} belongs to {}", path.display(), run_as_advice(uid))
         }
         _ => String::new(),
     }
@@ -35,12 +35,12 @@ pub fn advice_on_data_dir(path: &Path, error: &io::Error, otherwise: &str) -> St
 
 /// Fails if a node's directory belongs to another user. The node would otherwise run as the current
 /// user, and create files that the owner cannot read.
-pub fn expect_own(dir: &Path) -> CommandResult {
+pub fn ensure_owned(dir: &Path) -> CommandResult {
     // Allow world-writable directories, because on some network shares all files belong to root and
     // everybody may use them.
     match dir.metadata().map(|found| (found.uid(), found.mode() & 0o7)) {
         Ok((uid, ..0o7)) if uid != Uid::effective().as_raw() => {
-            Err(Failure::refused(format!("{} belongs to {}", dir.display(), run_as(uid))))
+            Err(Failure::refused(format!("{} belongs to {}", dir.display(), run_as_advice(uid))))
         }
         _ => Ok(()),
     }
@@ -48,16 +48,16 @@ pub fn expect_own(dir: &Path) -> CommandResult {
 
 /// Explains that a process cannot be stopped because it belongs to another user, and who can stop
 /// it.
-pub(crate) fn of_process(pid: u32) -> String {
+pub(crate) fn explain_process_owner(pid: u32) -> String {
     match Path::new("/proc").join(pid.to_string()).metadata() {
-        Ok(process) => format!("process {pid} belongs to {}", run_as(process.uid())),
+        Ok(process) => format!("process {pid} belongs to {}", run_as_advice(process.uid())),
         Err(_) => format!("process {pid} belongs to another user"),
     }
 }
 
 /// Returns advice to rerun the command as the user `uid`, such as `user alice: run this as that
 /// user, ...`.
-pub(super) fn run_as(uid: u32) -> String {
+pub(super) fn run_as_advice(uid: u32) -> String {
     let user = User::from_uid(Uid::from_raw(uid)).ok().flatten();
     // `sudo` also accepts a numeric uid, written as `#uid`.
     let (name, sudo) = match user {

@@ -16,7 +16,7 @@ use base::os::files::{self, Disk, FileSystem as _};
 use config::{NodeKind, Record};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
-use storage::identity::Folder;
+use storage::identity::ServerDir;
 use tracing::warn;
 
 use super::{Node, SETTINGS};
@@ -129,13 +129,13 @@ impl Node {
     /// Returns the paths of `settings.json` and its copy.
     pub fn settings_files(&self) -> [PathBuf; 2] {
         let path = self.dir.join(SETTINGS);
-        [path.clone(), files::copy_of(&path)]
+        [path.clone(), files::copy_path(&path)]
     }
 
     /// Reads the recorded settings, or returns `None` if there are none. If a server's settings are
     /// lost, everything except the options is recovered from its identity file.
     pub fn settings(&self) -> CommandResult<Option<Settings>> {
-        let lost = match files::either(&self.dir.join(SETTINGS), Self::read_settings) {
+        let lost = match files::read_with_fallback(&self.dir.join(SETTINGS), Self::read_settings) {
             Ok(Some(settings)) => return Ok(Some(settings)),
             Ok(None) => None,
             Err(failure) => Some(failure),
@@ -161,7 +161,7 @@ impl Node {
     }
 
     fn settings_from_identity(&self) -> Option<ServerSettings> {
-        let identity = Folder::look(&self.dir).ok()??;
+        let identity = ServerDir::read_identity(&self.dir).ok()??;
         let registered = identity.cluster.is_some();
         let lbs = identity.lbs.into_iter().map(Remote::Address).collect();
         let settings = ServerSettings::new(identity.client, identity.peer, lbs);
@@ -184,7 +184,7 @@ impl Node {
         serde_json::from_slice(&text)
             .and_then(|mut settings| {
                 convert_format0(&mut settings);
-                keep_memory_limit(&mut settings);
+                migrate_memory_limit(&mut settings);
                 serde_json::from_value(settings)
             })
             .map(Some)
@@ -193,7 +193,7 @@ impl Node {
 
     /// Like `settings`, but prints a warning and returns `None` if the settings are damaged, so
     /// that one node does not make a command fail for all nodes.
-    pub fn readable_settings(&self) -> Option<Settings> {
+    pub fn settings_or_warn(&self) -> Option<Settings> {
         self.settings().unwrap_or_else(|failure| {
             self.warn_once(&failure.message);
             None
@@ -214,24 +214,24 @@ impl Node {
         if let Some(Settings::Server(server)) = self.settings()?
             && !server.removed
         {
-            self.record(&Settings::Server(ServerSettings { removed: true, ..server }))?;
+            self.save_settings(&Settings::Server(ServerSettings { removed: true, ..server }))?;
         }
         Ok(())
     }
 
     /// Writes both copies of the settings. An unreadable `settings.json` is first renamed with the
     /// suffix `.damaged`.
-    pub fn record(&self, settings: &Settings) -> anyhow::Result<()> {
+    pub fn save_settings(&self, settings: &Settings) -> anyhow::Result<()> {
         let path = self.dir.join(SETTINGS);
         let mut text = serde_json::to_vec_pretty(settings)?;
         text.push(b'\n');
         if Self::read_settings(&path).is_err() {
-            let aside = files::beside(&path, ".damaged");
+            let aside = files::with_suffix(&path, ".damaged");
             warn!(kept = %aside.display(), "{} was damaged and is being rewritten", path.display());
             fs::rename(&path, &aside)
                 .with_context(|| format!("cannot move {} out of the way", path.display()))?;
         }
-        Disk::replace_twice(&path, &text)
+        Disk::replace_with_copy(&path, &text)
             .with_context(|| format!("cannot write {}", path.display()))
     }
 }
@@ -239,7 +239,7 @@ impl Node {
 /// Appends the unit `m` to a recorded memory limit that this release would reject. Earlier releases
 /// read every plain number as MiB. This release rejects a large plain number, because the user
 /// probably meant bytes. With the unit, the node can still start with the limit that it had.
-fn keep_memory_limit(settings: &mut serde_json::Value) {
+fn migrate_memory_limit(settings: &mut serde_json::Value) {
     if let Some(serde_json::Value::String(limit)) = settings.pointer_mut("/options/memory_limit")
         && limit.parse::<u32>().is_ok()
         && base::input::memory_limit(limit).is_err()
@@ -250,8 +250,8 @@ fn keep_memory_limit(settings: &mut serde_json::Value) {
 
 /// Restricts the node's files at `path` to their owner, including existing files with wider
 /// permissions.
-pub(crate) fn keep_private(path: &Path) {
-    match files::narrow(path) {
+pub(crate) fn restrict_permissions(path: &Path) {
+    match files::restrict_to_owner(path) {
         Ok(0) => {}
         Ok(open) => {
             warn!(open, "others could read files in {}: now only their owner can", path.display());
@@ -265,7 +265,7 @@ pub(crate) fn keep_private(path: &Path) {
 
 /// For each option of format 0: its field, its current name, its unit, and its default in that
 /// format.
-const OPTIONS: [(&str, &str, &str, &str); 9] = [
+const FORMAT0_OPTIONS: [(&str, &str, &str, &str); 9] = [
     ("dead_after_ms", "dead_after", "ms", "30000ms"),
     ("heartbeat_ms", "heartbeat", "ms", "50ms"),
     ("election_timeout", "election_timeout", "", "200ms..400ms"),
@@ -285,7 +285,7 @@ fn convert_format0(settings: &mut Value) {
         return;
     }
     let mut options = Map::new();
-    for (field, name, unit, default) in OPTIONS {
+    for (field, name, unit, default) in FORMAT0_OPTIONS {
         let typed = match fields.remove(field) {
             None => continue,
             Some(Value::String(word)) => word,
@@ -316,7 +316,7 @@ mod tests {
         let data_dir = DataDir::create(temp.path()).unwrap();
         for name in ["srv-1", "srv-2", "srv-3"] {
             fs::create_dir(data_dir.node(name).dir).unwrap();
-            data_dir.node(name).record(&server(true)).unwrap();
+            data_dir.node(name).save_settings(&server(true)).unwrap();
         }
         let servers = || -> Vec<_> {
             data_dir.servers().unwrap().into_iter().map(|(node, _)| node.name).collect()
@@ -326,7 +326,7 @@ mod tests {
         assert_eq!(servers(), ["srv-1", "srv-2", "srv-3"], "its copy counts");
         fs::write(copy, "").unwrap();
         assert_eq!(servers(), ["srv-1", "srv-3"]);
-        assert_eq!(data_dir.unreadable().unwrap(), [data_dir.node("srv-2")]);
+        assert_eq!(data_dir.nodes_with_damaged_settings().unwrap(), [data_dir.node("srv-2")]);
         assert!(data_dir.load_balancers().unwrap().is_empty());
         assert_eq!(data_dir.next_server_name(&[]).unwrap(), "srv-4", "it is not free");
         let failure = data_dir.node("srv-2").settings().unwrap_err().to_string();
@@ -335,9 +335,9 @@ mod tests {
             "{failure}"
         );
         // The next start writes the settings again.
-        data_dir.node("srv-2").record(&server(true)).unwrap();
+        data_dir.node("srv-2").save_settings(&server(true)).unwrap();
         assert_eq!(servers(), ["srv-1", "srv-2", "srv-3"]);
-        assert_eq!(fs::read(files::beside(&first, ".damaged")).unwrap(), b"{");
+        assert_eq!(fs::read(files::with_suffix(&first, ".damaged")).unwrap(), b"{");
     }
 
     #[test]
@@ -347,7 +347,7 @@ mod tests {
         let Settings::Server(known) = server(false) else { unreachable!() };
         let lbs = known.lbs.iter().map(Remote::address).collect();
         let identity = Identity::new("srv-1", known.peer, known.client, lbs);
-        Folder::open(&node.dir).unwrap().save(identity).unwrap();
+        ServerDir::open(&node.dir).unwrap().save(identity).unwrap();
         for path in node.settings_files() {
             fs::write(path, "").unwrap();
         }

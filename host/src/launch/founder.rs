@@ -9,13 +9,13 @@ use lb::cluster::saved_state::{self, SavedState};
 use storage::replay::ReplayedState;
 use tools::backup::restore::{self, Founder};
 
-use crate::data_dir::{DataDir, Node, RESTORING, ServerSettings, Settings};
+use crate::data_dir::{DataDir, Node, RESTORING_SUFFIX, ServerSettings, Settings};
 use crate::output::{CommandResult, Failure};
 
 /// Creates the directory of a new cluster's first server, and returns the cluster's id. The
 /// directory is renamed into place as the last step, after `prepare`, so it is either complete or
 /// absent.
-pub fn found(
+pub fn create(
     data_dir: &DataDir,
     founder: &Founder,
     state: &ReplayedState,
@@ -25,7 +25,7 @@ pub fn found(
     let settings = ServerSettings::new(founder.client, founder.peer, Vec::new());
     let (staged, cluster) = build(data_dir, founder, state, settings)?;
     prepare(cluster)?;
-    Disk::place(&staged.dir, &node.dir).map_err(|error| {
+    Disk::rename_durably(&staged.dir, &node.dir).map_err(|error| {
         Failure::refused(format!("cannot create the directory {}: {error}", node.dir.display()))
     })?;
     Ok(cluster)
@@ -38,19 +38,19 @@ pub(super) fn build(
     state: &ReplayedState,
     settings: ServerSettings,
 ) -> CommandResult<(Node, ClusterId)> {
-    let staged = data_dir.node(&format!("{}{RESTORING}", founder.name));
+    let staged = data_dir.node(&format!("{}{RESTORING_SUFFIX}", founder.name));
     // A killed command may have left the temporary directory behind.
     let _ = fs::remove_dir_all(&staged.dir);
     let cluster = restore::found(&staged.dir, founder, state)
         .inspect_err(|_| _ = fs::remove_dir_all(&staged.dir))?;
-    staged.record(&Settings::Server(ServerSettings { registered: true, ..settings }))?;
+    staged.save_settings(&Settings::Server(ServerSettings { registered: true, ..settings }))?;
     Ok((staged, cluster))
 }
 
 /// Records in the saved state of the load balancer `name` that it belongs to `cluster`.
-pub fn remember(data_dir: &DataDir, name: &str, cluster: ClusterId) -> CommandResult {
+pub fn record_cluster_in_lb(data_dir: &DataDir, name: &str, cluster: ClusterId) -> CommandResult {
     let dir = data_dir.node(name).dir;
-    files::make_dirs(&dir)
+    files::create_dirs(&dir)
         .map_err(|error| Failure::refused(format!("cannot make {}: {error}", dir.display())))?;
     Ok(saved_state::save(&dir, &SavedState { cluster: Some(cluster), ..SavedState::default() })?)
 }

@@ -16,7 +16,7 @@ use crate::operator::orders;
 use crate::output::CommandResult;
 
 /// The pause before a name without an address is looked up again.
-const LOOK_UP_EVERY: Duration = Duration::from_millis(250);
+const LOOKUP_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Waits until enough of the names in `hosts` resolve. A name may not resolve yet because, for
 /// example, its container has not started.
@@ -26,34 +26,34 @@ const LOOK_UP_EVERY: Duration = Duration::from_millis(250);
 /// from `hosts` instead. They announce themselves to the cluster when they start.
 pub(crate) fn wait_for_names(hosts: &mut Vec<Remote>, data_dir: &DataDir) -> CommandResult {
     let known: Vec<_> = data_dir.servers()?.into_iter().flat_map(|(_, it)| it.lbs).collect();
-    for host in hosts.iter_mut().filter(|host| !host.is_found()) {
+    for host in hosts.iter_mut().filter(|host| !host.is_resolved()) {
         if let Some(before) = known.iter().find(|it| it.to_string() == host.to_string()) {
             *host = before.clone();
         } else {
             warn!("{host} in --join cannot be looked up yet: a new cluster waits for it");
         }
     }
-    while !hosts.iter().all(Remote::is_found) {
-        if can_start_with_found(hosts, data_dir)? {
-            hosts.retain(Remote::is_found);
+    while !hosts.iter().all(Remote::is_resolved) {
+        if can_skip_unresolved(hosts, data_dir)? {
+            hosts.retain(Remote::is_resolved);
             break;
         }
-        std::thread::sleep(LOOK_UP_EVERY);
-        *hosts = hosts.drain(..).map(Remote::looked_up).collect();
+        std::thread::sleep(LOOKUP_INTERVAL);
+        *hosts = hosts.drain(..).map(Remote::resolved).collect();
     }
     Ok(())
 }
 
 /// Returns whether this host can start without waiting for the unresolved hosts. It can if the
 /// cluster already exists, either in this data directory or on one of the resolved hosts.
-fn can_start_with_found(hosts: &[Remote], data_dir: &DataDir) -> CommandResult<bool> {
+fn can_skip_unresolved(hosts: &[Remote], data_dir: &DataDir) -> CommandResult<bool> {
     if location::brings_cluster(data_dir)? {
         // Only the first host of --join may contribute an existing cluster, so its address must be
         // known.
-        return Ok(hosts.first().is_some_and(Remote::is_found));
+        return Ok(hosts.first().is_some_and(Remote::is_resolved));
     }
-    let is_member = location::cluster_of_folder(data_dir)?.is_some();
-    let mut found = hosts.iter().filter(|host| host.is_found());
+    let is_member = location::local_cluster_id(data_dir)?.is_some();
+    let mut found = hosts.iter().filter(|host| host.is_resolved());
     Ok(found.any(|host| is_member || orders::reaches_leader(data_dir, host.address())))
 }
 
@@ -62,7 +62,7 @@ pub(super) struct JoinList(Vec<(Remote, Vec<SocketAddr>)>);
 
 impl JoinList {
     /// Looks up all names in parallel. A name that does not resolve keeps its last address.
-    pub(super) fn look_up(hosts: &[Remote]) -> Self {
+    pub(super) fn resolve_all(hosts: &[Remote]) -> Self {
         std::thread::scope(|scope| {
             let lookups = Vec::from_iter(hosts.iter().map(|host| scope.spawn(|| host.addresses())));
             let found = lookups.into_iter().map(|lookup| lookup.join().unwrap_or_default());
@@ -113,7 +113,11 @@ impl JoinList {
 
             // Otherwise keep the name, and prefer an address of the same family as `own`.
             let usable = addresses.iter().find(|at| at.is_ipv4() == own.is_ipv4());
-            host.note(if is_own { own } else { usable.copied().unwrap_or(host.address()) });
+            host.set_resolved_address(if is_own {
+                own
+            } else {
+                usable.copied().unwrap_or(host.address())
+            });
             host
         };
         self.0.into_iter().map(place).collect()
@@ -122,7 +126,7 @@ impl JoinList {
 
 /// Returns the number of hosts, including the one at `own`. Two names count as two hosts, even
 /// while they resolve to the same address.
-pub(super) fn count(hosts: &[Remote], own: Option<SocketAddr>) -> usize {
+pub(super) fn count_hosts(hosts: &[Remote], own: Option<SocketAddr>) -> usize {
     let named = || hosts.iter().filter(|it| !it.host().is_empty());
     let addresses = hosts.iter().map(Remote::address).chain(own);
     let unnamed = addresses.filter(|at| named().all(|it| it.address() != *at));
@@ -165,10 +169,10 @@ mod tests {
     #[test]
     fn names_with_one_address_count_as_several_hosts() {
         let own = Some(at("10.0.0.1"));
-        assert_eq!(count(&["a", "b", "c"].map(|name| named(name, "10.0.0.1")), own), 3);
-        assert_eq!(count(&["a", "A."].map(|name| named(name, "10.0.0.1")), own), 1);
-        assert_eq!(count(&[named("b", "10.0.0.2"), at("10.0.0.2").into()], own), 2);
-        assert_eq!(count(&[], None), 1);
+        assert_eq!(count_hosts(&["a", "b", "c"].map(|name| named(name, "10.0.0.1")), own), 3);
+        assert_eq!(count_hosts(&["a", "A."].map(|name| named(name, "10.0.0.1")), own), 1);
+        assert_eq!(count_hosts(&[named("b", "10.0.0.2"), at("10.0.0.2").into()], own), 2);
+        assert_eq!(count_hosts(&[], None), 1);
     }
 
     #[test]
@@ -179,7 +183,7 @@ mod tests {
         let address = at("127.0.0.1");
         let known = vec![named("a.test", "127.0.0.1")];
         std::fs::create_dir(&node.dir).unwrap();
-        node.record(&Settings::Server(ServerSettings::new(address, address, known.clone())))
+        node.save_settings(&Settings::Server(ServerSettings::new(address, address, known.clone())))
             .unwrap();
         let mut hosts = vec![Remote::named("a.test", 5001)];
         wait_for_names(&mut hosts, &data_dir).unwrap();

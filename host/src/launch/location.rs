@@ -12,11 +12,11 @@ use base::os::dns::Remote;
 use cluster::ids::ClusterId;
 use config::Config;
 use config::options::{ALSO_LISTEN, HOST_NAME, IP, JOIN, LISTEN, SPORT, STANDBY};
+use config::values::BindTarget;
 use config::values::LB_SERVER_PORT;
-use config::values::Wanted;
 use nix::ifaddrs::getifaddrs;
 use nix::net::if_::InterfaceFlags;
-use storage::identity::Folder;
+use storage::identity::ServerDir;
 
 use super::join::{self, JoinList};
 use crate::data_dir::{DataDir, Node, Settings};
@@ -29,7 +29,7 @@ use crate::output::{CommandResult, Failure};
 const MAX_UNCHECKED_ADDRESSES: usize = 8;
 
 /// Returns whether this host can bind `ip`.
-pub(crate) fn has(ip: IpAddr) -> bool {
+pub(crate) fn can_bind(ip: IpAddr) -> bool {
     !UdpSocket::bind((ip, 0)).is_err_and(|error| error.kind() == ErrorKind::AddrNotAvailable)
 }
 
@@ -42,7 +42,7 @@ fn external_addresses() -> Vec<IpAddr> {
         let v6 = address.as_sockaddr_in6().map(|it| it.ip());
         v4.map(IpAddr::V4).or(v6.filter(|ip| !ip.is_unicast_link_local()).map(IpAddr::V6))
     });
-    let mut all: Vec<_> = all.filter(|ip| !ip.is_loopback() && has(*ip)).collect();
+    let mut all: Vec<_> = all.filter(|ip| !ip.is_loopback() && can_bind(*ip)).collect();
     all.sort_by_key(IpAddr::is_ipv6);
     all
 }
@@ -57,8 +57,8 @@ pub(crate) struct Location {
 impl Location {
     /// Looks up the hosts of `--join`, and finds this host's address unless it is given.
     pub(crate) fn find(options: &Config, data_dir: &DataDir) -> CommandResult<Self> {
-        let list = JoinList::look_up(&options.join());
-        let ip = address(options.given(IP), &list, options, data_dir)?;
+        let list = JoinList::resolve_all(&options.join());
+        let ip = choose_address(options.given(IP), &list, options, data_dir)?;
         let own =
             SocketAddr::new(ip.unwrap_or(LOOPBACK), options.given(SPORT).unwrap_or(LB_SERVER_PORT));
         Ok(Location { ip, join: list.with_own(own, is_local) })
@@ -66,16 +66,16 @@ impl Location {
 
     /// Returns the `given` options with these addresses filled in. `loopback` lists the addresses
     /// at which Redis would also listen.
-    pub(crate) fn apply(self, given: &Config, loopback: &[Wanted<IpAddr>]) -> Config {
+    pub(crate) fn apply(self, given: &Config, loopback: &[BindTarget<IpAddr>]) -> Config {
         let mut options = given.clone();
         options.set_list(JOIN, self.join);
         let Some(ip) = self.ip else { return options };
-        if !given.has(IP) {
+        if !given.is_set(IP) {
             options.set(IP, ip);
         }
         // With Redis's default `bind`, only the client port listens on IPv6. A host that the others
         // know by an IPv6 address needs all its ports on IPv6.
-        let serves_ipv6 = given.get(ALSO_LISTEN).iter().any(|it| it.place == Ipv6Addr::UNSPECIFIED);
+        let serves_ipv6 = given.get(ALSO_LISTEN).iter().any(|it| it.value == Ipv6Addr::UNSPECIFIED);
         if ip.is_ipv6() && serves_ipv6 && given.given(LISTEN) == Some(Ipv4Addr::UNSPECIFIED.into())
         {
             options.set(LISTEN, Ipv6Addr::UNSPECIFIED.into());
@@ -83,7 +83,7 @@ impl Location {
         // Also listen on Redis's loopback addresses, unless this host is itself at a loopback
         // address such as 127.0.0.2. It must then leave 127.0.0.1 to another host on the same
         // machine.
-        if !ip.is_loopback() && !given.has(LISTEN) && !given.has(ALSO_LISTEN) {
+        if !ip.is_loopback() && !given.is_set(LISTEN) && !given.is_set(ALSO_LISTEN) {
             options.set_list(ALSO_LISTEN, loopback.to_vec());
         }
         options
@@ -94,8 +94,8 @@ impl Location {
     /// those by themselves.
     pub(crate) fn contradicts(&self, options: &Config) -> bool {
         self.ip != options.given(IP)
-            || listed(&self.join) != listed(&options.join())
-            || join::count(&self.join, own(options)) != count(options)
+            || format_hosts(&self.join) != format_hosts(&options.join())
+            || join::count_hosts(&self.join, own_join_address(options)) != host_count(options)
     }
 }
 
@@ -115,14 +115,14 @@ pub(crate) fn is_local(ip: IpAddr) -> bool {
 /// 4. one of the host's current addresses, if the nodes listen on all of them.
 ///
 /// `None` means that the nodes keep their recorded addresses.
-fn address(
+fn choose_address(
     given: Option<IpAddr>,
     hosts: &JoinList,
     options: &Config,
     data_dir: &DataDir,
 ) -> CommandResult<Option<IpAddr>> {
     let external = external_addresses();
-    let recorded = data_dir.nodes()?.iter().find_map(Node::readable_settings);
+    let recorded = data_dir.nodes()?.iter().find_map(Node::settings_or_warn);
     let recorded = recorded.map(|settings| settings.peer().ip());
 
     // Nodes that listen on a wildcard address can be reached at any address of this host.
@@ -135,14 +135,14 @@ fn address(
 
     // Prefer the recorded address only if this host is a cluster member. An earlier start that
     // never joined a cluster may have recorded the wrong one.
-    let is_member = cluster_of_folder(data_dir)?.is_some();
+    let is_member = local_cluster_id(data_dir)?.is_some();
     let kept = recorded.filter(|ip| is_member && external.contains(ip));
 
     // If `--join` lists several of this host's addresses, prefer `kept`, then `source`.
     let listed = hosts.ips().filter(|ip| external.contains(ip));
     let listed = listed.min_by_key(|ip| (Some(*ip) != kept, Some(*ip) != source));
     let chosen = given.or(listed).or(source.map(|source| kept.unwrap_or(source))).or(any);
-    if !options.has(JOIN) {
+    if !options.is_set(JOIN) {
         return Ok(chosen);
     }
 
@@ -157,30 +157,30 @@ fn address(
 }
 
 /// Returns this host's address as `--join` would list it, or `None` if `--join` is not given.
-pub(crate) fn own(options: &Config) -> Option<SocketAddr> {
-    let ip = options.given(IP).filter(|_| options.has(JOIN))?;
+pub(crate) fn own_join_address(options: &Config) -> Option<SocketAddr> {
+    let ip = options.given(IP).filter(|_| options.is_set(JOIN))?;
     Some(SocketAddr::new(ip, options.given(SPORT).unwrap_or(LB_SERVER_PORT)))
 }
 
 /// Returns the suffix for the names of new nodes, such as `10-0-0-2`. Sequence numbers would not
 /// work, because hosts that start at the same time cannot agree on them.
-pub(crate) fn name(options: &Config) -> Option<String> {
-    if options.has(HOST_NAME) {
+pub(crate) fn node_name_suffix(options: &Config) -> Option<String> {
+    if options.is_set(HOST_NAME) {
         return options.given(HOST_NAME);
     }
-    let own = own(options)?;
+    let own = own_join_address(options)?;
     let ip = own.ip().to_string().replace(['.', ':'], "-");
     Some(if own.port() == LB_SERVER_PORT { ip } else { format!("{ip}-{}", own.port()) })
 }
 
 /// Returns the number of hosts, including this one.
-pub(crate) fn count(options: &Config) -> usize {
-    join::count(&options.join(), own(options))
+pub(crate) fn host_count(options: &Config) -> usize {
+    join::count_hosts(&options.join(), own_join_address(options))
 }
 
 /// Rejects a new standby that has no cluster to follow.
 pub(crate) fn check_standby(options: &Config, data_dir: &DataDir) -> CommandResult {
-    match options.get(STANDBY) && !options.has(JOIN) && data_dir.servers()?.is_empty() {
+    match options.get(STANDBY) && !options.is_set(JOIN) && data_dir.servers()?.is_empty() {
         true => Err(Failure::usage(
             "a standby follows a cluster: name that cluster's hosts with --join",
         )),
@@ -191,11 +191,12 @@ pub(crate) fn check_standby(options: &Config, data_dir: &DataDir) -> CommandResu
 /// Fails unless this host may create a cluster key. With `--join`, only the first host in the list
 /// may do so. A key created on any other host would differ from the cluster's key, so that host
 /// could never connect.
-pub(crate) fn may_make_key(options: &Config, data_dir: &DataDir) -> CommandResult {
-    match options.join().first().filter(|first| Some(first.address()) != own(options)) {
+pub(crate) fn check_may_create_key(options: &Config, data_dir: &DataDir) -> CommandResult {
+    match options.join().first().filter(|first| Some(first.address()) != own_join_address(options))
+    {
         Some(first) => Err(Failure::usage(format!(
             "this host has no cluster key: copy cluster.key from the data directory of {first} to {}",
-            data_dir.place_for_key().display()
+            data_dir.new_key_path().display()
         ))),
         None => Ok(()),
     }
@@ -211,22 +212,25 @@ pub(crate) fn load_balancers(
     server: &Node,
     new_lbs: &[SocketAddr],
 ) -> CommandResult<Vec<Remote>> {
-    let is_alone = options.is_alone;
+    let is_alone = options.is_standalone;
     let recorded = data_dir.load_balancers()?.into_iter().map(|(_, lb)| lb.server);
     let own = Vec::from_iter(recorded.chain(new_lbs.iter().copied()));
     let mut more: Vec<_> = own.iter().copied().map(Remote::from).collect();
 
     // Add the load balancers that the server has recorded, except for this host's own at its
     // previous address.
-    if let Some(Settings::Server(before)) = server.readable_settings().filter(|_| !is_alone) {
+    if let Some(Settings::Server(before)) = server.settings_or_warn().filter(|_| !is_alone) {
         let was_own =
             |at| own.iter().any(|own| at == SocketAddr::new(before.peer.ip(), own.port()));
         // A server without a cluster drops its recorded hosts in favor of --join. Otherwise it
         // would wait forever for a host that was once mistyped.
-        let is_member = matches!(Folder::look(&server.dir), Ok(Some(it)) if it.cluster.is_some());
+        let is_member =
+            matches!(ServerDir::read_identity(&server.dir), Ok(Some(it)) if it.cluster.is_some());
         let kept = before.lbs.iter().filter(|lb| !was_own(lb.address()));
-        let mut kept = kept.filter(|_| is_member || !options.has(JOIN)).cloned().collect();
-        prune_stale_addresses(&mut kept, &options.join(), |lbs| hosts::answering(data_dir, lbs));
+        let mut kept = kept.filter(|_| is_member || !options.is_set(JOIN)).cloned().collect();
+        prune_stale_addresses(&mut kept, &options.join(), |lbs| {
+            hosts::responsive_lbs(data_dir, lbs)
+        });
         more.extend(kept);
     }
 
@@ -266,7 +270,7 @@ fn prune_stale_addresses(
 }
 
 /// Formats the hosts as a comma-separated option value, or returns `None` if there are none.
-pub(crate) fn listed(hosts: &[Remote]) -> Option<String> {
+pub(crate) fn format_hosts(hosts: &[Remote]) -> Option<String> {
     hosts.iter().map(Remote::to_string).reduce(|list, host| format!("{list},{host}"))
 }
 
@@ -277,26 +281,29 @@ pub(crate) fn listed(hosts: &[Remote]) -> Option<String> {
 // therefore bring a cluster. Because the hosts' lists may differ, each host with data also asks the
 // others which cluster they have.
 
-const ADVICE: &str = "Keep the data on one host, and list that host first in --join everywhere. On each other \
+const CLUSTER_CONFLICT_ADVICE: &str = "Keep the data on one host, and list that host first in --join everywhere. On each other \
      host, move the data directory away, and copy only the first host's cluster.key into a new \
      one. Those hosts then fetch the data automatically";
 
 /// Returns the cluster to which the servers of this data directory belong, if any.
-pub(crate) fn cluster_of_folder(data_dir: &DataDir) -> CommandResult<Option<ClusterId>> {
+pub(crate) fn local_cluster_id(data_dir: &DataDir) -> CommandResult<Option<ClusterId>> {
     let servers = data_dir.servers()?;
     let mut members = servers.iter().filter(|(_, settings)| !settings.removed);
-    Ok(members.find_map(|(node, _)| Folder::look(&node.dir).ok()??.cluster))
+    Ok(members.find_map(|(node, _)| ServerDir::read_identity(&node.dir).ok()??.cluster))
 }
 
 /// Returns whether this host would bring an existing cluster of its own into a `--join`. That is
 /// the case if its servers belong to a cluster, but it has never known another host's load
 /// balancer: it was restored, or has run alone.
 pub(crate) fn brings_cluster(data_dir: &DataDir) -> CommandResult<bool> {
-    Ok(cluster_of_folder(data_dir)?.is_some() && hosts::other_lbs(data_dir).is_empty())
+    Ok(local_cluster_id(data_dir)?.is_some() && hosts::other_lbs(data_dir).is_empty())
 }
 
 /// Rejects a host that brings its own cluster, unless it is the first host of `--join`.
-pub(crate) fn check_first(options: &Config, data_dir: &DataDir) -> CommandResult {
+pub(crate) fn check_only_first_brings_cluster(
+    options: &Config,
+    data_dir: &DataDir,
+) -> CommandResult {
     // After a restart at a new address, this host's own name may still resolve to the old one.
     let known = Vec::from_iter(data_dir.servers()?.into_iter().flat_map(|(_, it)| it.lbs));
     let was_own = |first: &Remote| {
@@ -305,11 +312,11 @@ pub(crate) fn check_first(options: &Config, data_dir: &DataDir) -> CommandResult
     match options
         .join()
         .first()
-        .filter(|first| Some(first.address()) != own(options) && !was_own(first))
+        .filter(|first| Some(first.address()) != own_join_address(options) && !was_own(first))
     {
         Some(first) if brings_cluster(data_dir)? => Err(Failure::refused(format!(
             "{} has a cluster of its own, because it was restored or has run alone, but \
-                 the first host of --join is {first}. {ADVICE}",
+                 the first host of --join is {first}. {CLUSTER_CONFLICT_ADVICE}",
             data_dir.dir().display()
         ))),
         _ => Ok(()),
@@ -318,8 +325,8 @@ pub(crate) fn check_first(options: &Config, data_dir: &DataDir) -> CommandResult
 
 /// Fails if a host of `--join` belongs to a different cluster. This host's load balancer must
 /// already be running, so that two hosts that start at the same moment see each other.
-pub(crate) fn check_others(options: &Config, data_dir: &DataDir) -> CommandResult {
-    let Some(own) = cluster_of_folder(data_dir)? else { return Ok(()) };
+pub(crate) fn check_same_cluster(options: &Config, data_dir: &DataDir) -> CommandResult {
+    let Some(own) = local_cluster_id(data_dir)? else { return Ok(()) };
     // Compare keys only if this host brings a cluster, because keys can differ within one cluster
     // during a rotation.
     let needs_key = brings_cluster(data_dir)?;
@@ -337,12 +344,12 @@ pub(crate) fn check_others(options: &Config, data_dir: &DataDir) -> CommandResul
         .join()
         .into_iter()
         .map(|it| it.address())
-        .filter(|it| Some(*it) != self::own(options));
+        .filter(|it| Some(*it) != self::own_join_address(options));
     let found = std::thread::scope(|scope| {
         let asked = Vec::from_iter(others.map(|other| scope.spawn(move || difference(other))));
         asked.into_iter().find_map(|answer| answer.join().ok()?)
     });
-    found.map_or(Ok(()), |what| Err(Failure::refused(format!("{what}. {ADVICE}"))))
+    found.map_or(Ok(()), |what| Err(Failure::refused(format!("{what}. {CLUSTER_CONFLICT_ADVICE}"))))
 }
 
 #[cfg(test)]

@@ -19,7 +19,7 @@ pub mod redis_files;
 use std::net::SocketAddr;
 
 use base::os::loading::Loading;
-use base::os::usage::disk_bytes;
+use base::os::usage::disk_usage_bytes;
 use config::options::{EXPECT, FOREGROUND, IP, JOIN, LISTEN, LOG_FORMAT, NEW_KEY, SERVERS};
 use config::values::LogFormat;
 use config::{Config, HostConfig, NodeKind};
@@ -62,7 +62,7 @@ pub struct Launch<'a> {
     supervisor: &'a Supervisor<'a>,
     /// Whether this host is only part of its cluster, so that missing nodes are assumed to run on
     /// other hosts.
-    is_part: bool,
+    is_partial_host: bool,
     /// The names of the servers that should run.
     pub servers: Vec<String>,
 }
@@ -70,13 +70,17 @@ pub struct Launch<'a> {
 /// Returns whether the rest of the cluster should be assumed to run on other hosts, so that no
 /// nodes are added here. That is the case if the cluster may span several hosts, and neither
 /// `--servers` nor `--ip` is given.
-pub fn is_part(options: &Config, data_dir: &DataDir) -> CommandResult<bool> {
-    Ok(!options.has(SERVERS) && !options.has(IP) && operator::is_spread(data_dir)?)
+pub fn is_partial_host(options: &Config, data_dir: &DataDir) -> CommandResult<bool> {
+    Ok(!options.is_set(SERVERS) && !options.is_set(IP) && operator::may_span_hosts(data_dir)?)
 }
 
 /// Returns the number of servers whose recorded settings are damaged.
 fn count_damaged_servers(data_dir: &DataDir) -> CommandResult<usize> {
-    Ok(data_dir.unreadable()?.iter().filter(|it| it.name.starts_with("srv-")).count())
+    Ok(data_dir
+        .nodes_with_damaged_settings()?
+        .iter()
+        .filter(|it| it.name.starts_with("srv-"))
+        .count())
 }
 
 impl<'a> Launch<'a> {
@@ -84,19 +88,19 @@ impl<'a> Launch<'a> {
     pub fn plan(
         config: &'a HostConfig,
         supervisor: &'a Supervisor<'a>,
-        is_part: bool,
+        is_partial_host: bool,
     ) -> CommandResult<Self> {
         let options = &config.options;
         let data_dir = supervisor.data_dir;
         if supervisor.memory().is_none() {
-            redis_files::finish(data_dir)?;
+            redis_files::finish_replacement(data_dir)?;
         }
 
         // Keep the existing servers that are running, or that were accepted and never removed.
         let mut servers = Vec::new();
         let mut removed = Vec::new();
         for (node, settings) in data_dir.servers()? {
-            let runs = node.running().is_some();
+            let runs = node.running_pid().is_some();
             if settings.removed && !runs {
                 removed.push(node.name);
             } else if settings.registered || runs {
@@ -105,8 +109,8 @@ impl<'a> Launch<'a> {
         }
         // Servers that an operator removed are replaced only if --servers explicitly asks for that.
         let wanted = match options.given(SERVERS) {
-            Some(wanted) if !options.get(FOREGROUND) && !options.has(JOIN) => wanted,
-            None if is_part => 0,
+            Some(wanted) if !options.get(FOREGROUND) && !options.is_set(JOIN) => wanted,
+            None if is_partial_host => 0,
             // In the foreground or with --join, every start repeats the same command line.
             // --servers is then not a request to replace removed servers, so subtract them.
             wanted => wanted.unwrap_or(DEFAULT_SERVERS).saturating_sub(removed.len()),
@@ -115,7 +119,7 @@ impl<'a> Launch<'a> {
         let wanted = wanted.saturating_sub(count_damaged_servers(data_dir)?);
 
         // With `--join` or `--host-name`, name new servers after this host.
-        if let Some(host) = location::name(options) {
+        if let Some(host) = location::node_name_suffix(options) {
             let further = (2..).map(|number| format!("srv-{host}_{number}"));
             let all = std::iter::once(format!("srv-{host}")).chain(further);
             let free = all.filter(|name| !servers.contains(name) && !removed.contains(name));
@@ -125,12 +129,12 @@ impl<'a> Launch<'a> {
 
         // Otherwise number them, skipping the names that servers on other hosts use.
         let taken =
-            if servers.len() < wanted { hosts::names_elsewhere(data_dir)? } else { Vec::new() };
+            if servers.len() < wanted { hosts::remote_server_names(data_dir)? } else { Vec::new() };
         while servers.len() < wanted {
             options.check_server()?;
             servers.push(data_dir.next_server_name(&[&servers[..], &taken].concat())?);
         }
-        Ok(Launch { config, supervisor, is_part, servers })
+        Ok(Launch { config, supervisor, is_partial_host, servers })
     }
 
     /// Starts all nodes that are not running. The load balancers come first, so that clients wait
@@ -142,7 +146,7 @@ impl<'a> Launch<'a> {
         let layout = self.config.redis.files.as_ref();
 
         // Decide whether the data come from Redis's files or from the store's own.
-        let joins = location::count(options) > 1;
+        let joins = location::host_count(options) > 1;
         let servers = self.servers.len() + count_damaged_servers(data_dir)?;
         let is_single = layout.is_some() && !joins && servers == 1 && hosts::is_single(data_dir)?;
         let action = match layout.filter(|_| memory.is_none()) {
@@ -152,10 +156,10 @@ impl<'a> Launch<'a> {
 
         // If reading the data may take long, tell clients in the meantime that they are loading.
         let is_large = |name: &String| {
-            disk_bytes(&data_dir.node(name).dir.join("keystore-file")) > LONG_LOAD_BYTES
+            disk_usage_bytes(&data_dir.node(name).dir.join("keystore-file")) > LONG_LOAD_BYTES
         };
         let is_loading = match memory {
-            Some(_) => layout.is_some_and(|it| it.source().is_some()),
+            Some(_) => layout.is_some_and(|it| it.startup_source().is_some()),
             None => {
                 !matches!(action, Action::Serve) || is_single && self.servers.iter().any(is_large)
             }
@@ -163,20 +167,21 @@ impl<'a> Launch<'a> {
         let _loading = is_loading.then(Loading::begin);
 
         // Start the load balancers, and check that all hosts of `--join` share one cluster.
-        location::check_first(options, data_dir)?;
+        location::check_only_first_brings_cluster(options, data_dir)?;
         let mut started = self.start_lbs()?;
-        location::check_others(options, data_dir)?;
+        location::check_same_cluster(options, data_dir)?;
 
         // Load the initial data, if there are any, and then start the servers.
         if let Some(memory) = memory {
-            memory.begin_with(redis_files::in_memory(layout)?);
+            memory.set_initial_state(redis_files::load_in_memory(layout)?);
         } else if let Err(failure) = self.perform(action) {
             started.into_iter().flat_map(|it| it.process).for_each(Background::terminate);
             return Err(failure);
         }
         let new_lbs = Vec::from_iter(started.iter().filter_map(|it| Some(it.addresses?[1])));
-        let advise =
-            |failure| if is_single { redis_files::with_advice(failure, data_dir) } else { failure };
+        let advise = |failure| {
+            if is_single { redis_files::with_recovery_advice(failure, data_dir) } else { failure }
+        };
         let servers = self.start_servers(&self.servers, &new_lbs)?.into_iter();
         started.extend(servers.map(|it| Started { process: it.process.map_err(advise), ..it }));
         Ok(started)
@@ -191,8 +196,9 @@ impl<'a> Launch<'a> {
             && self.supervisor.memory().is_none()
             && !data_dir.key_file().exists()
         {
-            location::may_make_key(&options, data_dir)?;
-            ClusterKey::load_or_create(&data_dir.place_for_key()).map_err(Failure::usage_of)?;
+            location::check_may_create_key(&options, data_dir)?;
+            ClusterKey::load_or_create(&data_dir.new_key_path())
+                .map_err(Failure::usage_from_error)?;
             // A new key tells the load balancer that no existing cluster can be using it. That
             // holds only if the directory has no nodes yet, because existing servers would get this
             // key too.
@@ -203,23 +209,25 @@ impl<'a> Launch<'a> {
         let is_new = nodes.is_empty();
         // Recompute the expected number of servers, because the --join list may have been corrected
         // since a start that formed no cluster.
-        if is_new || options.has(JOIN) {
-            options.set(EXPECT, self.servers.len().max(1) * location::count(&options));
+        if is_new || options.is_set(JOIN) {
+            options.set(EXPECT, self.servers.len().max(1) * location::host_count(&options));
         }
-        if is_new && !self.is_part {
-            let name = format!("lb-{}", location::name(&options).as_deref().unwrap_or("1"));
+        if is_new && !self.is_partial_host {
+            let name =
+                format!("lb-{}", location::node_name_suffix(&options).as_deref().unwrap_or("1"));
             if let Some(cluster) =
-                location::cluster_of_folder(data_dir)?.filter(|_| options.has(JOIN))
+                location::local_cluster_id(data_dir)?.filter(|_| options.is_set(JOIN))
             {
                 // Record the servers' cluster. Otherwise the new load balancer would adopt the
                 // cluster of whichever host reports first.
-                founder::remember(data_dir, &name, cluster)?;
+                founder::record_cluster_in_lb(data_dir, &name, cluster)?;
             }
             nodes.push(data_dir.node(&name));
         }
         let kind = NodeKind::LoadBalancer;
         let mut started = Vec::new();
-        for (index, node) in nodes.into_iter().enumerate().filter(|(_, it)| it.running().is_none())
+        for (index, node) in
+            nodes.into_iter().enumerate().filter(|(_, it)| it.running_pid().is_none())
         {
             let mut process =
                 self.supervisor.start(kind, &node.name, &options.for_node(kind, index == 0))?;
@@ -248,7 +256,7 @@ impl<'a> Launch<'a> {
             }
             // A host in the foreground, or with --join, keeps waiting for other hosts instead.
             (Action::Serve, Some(_))
-                if !self.supervisor.is_host() && !self.config.options.has(JOIN) =>
+                if !self.supervisor.is_host() && !self.config.options.is_set(JOIN) =>
             {
                 redis_files::refuse_lost_directory(self.supervisor.data_dir)
             }
@@ -260,7 +268,7 @@ impl<'a> Launch<'a> {
     fn load(&self, files: Load, name: &str) -> CommandResult {
         let data_dir = self.supervisor.data_dir;
         let node = data_dir.node(name);
-        if node.running().is_some() {
+        if node.running_pid().is_some() {
             return Err(Failure::refused(format!(
                 "{name} runs without data: `store down` stops it"
             )));
@@ -271,15 +279,18 @@ impl<'a> Launch<'a> {
             // The server has never been in a cluster, so its directory holds at most the log of a
             // failed start.
             let _ = std::fs::remove_dir_all(&node.dir);
-            let sockets =
-                plan.place.bind(plan.options.given(LISTEN), sockets::choose_another, &[])?;
+            let sockets = plan.addresses.bind(
+                plan.options.given(LISTEN),
+                sockets::another_port_advice,
+                &[],
+            )?;
             let founder = Founder {
                 name: name.to_owned(),
                 peer: sockets.peer_address,
                 client: sockets.client_address,
                 keeps_revisions: false,
             };
-            founder::found(data_dir, &founder, state, |_| Ok(())).map(drop)
+            founder::create(data_dir, &founder, state, |_| Ok(())).map(drop)
         })
     }
 
@@ -294,7 +305,8 @@ impl<'a> Launch<'a> {
         let data_dir = self.supervisor.data_dir;
         let kind = NodeKind::Server;
         let mut starting = Vec::new();
-        for node in names.iter().map(|it| data_dir.node(it)).filter(|it| it.running().is_none()) {
+        for node in names.iter().map(|it| data_dir.node(it)).filter(|it| it.running_pid().is_none())
+        {
             let mut options = host.for_node(kind, false);
             if self.supervisor.is_host() {
                 options.set_list(JOIN, location::load_balancers(host, data_dir, &node, new_lbs)?);
@@ -311,8 +323,11 @@ impl<'a> Launch<'a> {
         // The first failure determines the exit status. Put servers that never served first,
         // because they may have caused the other failures.
         serving.sort_by_key(|(_, _, startup)| startup.is_ok());
-        let accepted =
-            if host.has(JOIN) { Startup::wait_accepted_patiently } else { Startup::wait_accepted };
+        let accepted = if host.is_set(JOIN) {
+            Startup::wait_accepted_with_long_timeout
+        } else {
+            Startup::wait_accepted
+        };
         let started = serving.into_iter().map(|(name, is_new, startup)| {
             let addresses = startup.as_ref().ok().map(|it| [it.client, it.peer]);
             Started { name, kind, is_new, addresses, process: startup.and_then(accepted) }

@@ -40,13 +40,14 @@ pub fn prepare(
     let lbs = data_dir.load_balancers()?;
     let knows_others =
         lbs.len() > 1 || data_dir.servers()?.len() > 1 || !hosts::other_lbs(data_dir).is_empty();
-    let is_down = data_dir.nodes()?.iter().all(|node| node.running().is_none());
-    options.is_alone = redis.is_one_process && !options.has(JOIN) && is_down && !knows_others;
+    let is_down = data_dir.nodes()?.iter().all(|node| node.running_pid().is_none());
+    options.is_standalone =
+        redis.is_one_process && !options.is_set(JOIN) && is_down && !knows_others;
     let ip = options.given(LISTEN).or(options.given(IP)).unwrap_or(LOOPBACK);
-    let is_new = redis.files.is_some() && lbs.is_empty() && !options.has(JOIN);
+    let is_new = redis.files.is_some() && lbs.is_empty() && !options.is_set(JOIN);
     if is_new
-        && !options.is_alone
-        && !options.has(SPORT)
+        && !options.is_standalone
+        && !options.is_set(SPORT)
         && UdpSocket::bind((ip, LB_SERVER_PORT)).is_err()
     {
         options.set(SPORT, 0);
@@ -60,7 +61,7 @@ fn set_password(options: &mut Config, password: Option<&str>, data_dir: &DataDir
     let file = data_dir.dir().join("requirepass");
     let is_in_use = || access::files(data_dir).iter().any(|it| it.users.as_ref() == Some(&file));
     match password {
-        None if !options.has(AUTH_FILE) && is_in_use() => {
+        None if !options.is_set(AUTH_FILE) && is_in_use() => {
             complain!(
                 "store: the password of an earlier start still applies. To remove it, use \
                  --requirepass ''"
@@ -104,7 +105,7 @@ fn check_plain_port(options: &mut Config, data_dir: &DataDir) -> CommandResult {
                  --unix-plain to serve it without TLS"
         );
     }
-    match options.get(PLAIN_PORT).filter(|_| !is_asked).map(|it| it.place) {
+    match options.get(PLAIN_PORT).filter(|_| !is_asked).map(|it| it.value) {
         Some(port) if stays_closed => {
             options.unset(PLAIN_PORT);
             complain!(

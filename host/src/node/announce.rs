@@ -8,7 +8,7 @@ use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use serde::{Deserialize, Serialize};
-use server::config::Progress;
+use server::config::StartupStep;
 
 static IS_ENABLED: AtomicBool = AtomicBool::new(false);
 
@@ -19,7 +19,7 @@ pub enum Announcement {
     /// A server has made progress.
     Server {
         /// The step that the server has reached.
-        progress: Progress,
+        progress: StartupStep,
     },
     /// A load balancer has begun to serve.
     LoadBalancer(LbAddresses),

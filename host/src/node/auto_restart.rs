@@ -28,33 +28,33 @@ use super::announce::Announcement;
 use crate::data_dir::{Node, last_exit};
 use crate::output::{CommandResult, Failure};
 use crate::process::logging::{FOREGROUND, writer};
-use crate::process::reexec::{self, SERVES_SINCE, exec, last_restart};
+use crate::process::reexec::{self, SERVING_SINCE, exec, last_restart};
 use crate::process::{program, signals};
 
 /// The pause after the first failure. It doubles with each further one.
-const FIRST_PAUSE: Duration = Duration::from_millis(100);
+const MIN_BACKOFF: Duration = Duration::from_millis(100);
 
 /// The maximum pause. It limits the wear on a permanently broken disk.
-const LONGEST_PAUSE: Duration = Duration::from_secs(30);
+const MAX_PAUSE: Duration = Duration::from_secs(30);
 
 /// The time that a node must serve before its failure count is reset to zero.
-pub(crate) const CALM: Duration = Duration::from_secs(60);
+pub(crate) const STABLE_AFTER: Duration = Duration::from_secs(60);
 
 /// The maximum number of restarts while a supervisor is waiting for the start. Their pauses add up
 /// to three seconds.
 const MAX_RESTARTS_AT_START: u32 = 5;
 
 /// Records that the node has begun to serve. From now on, it is restarted when it fails.
-pub fn serves(node: &Node) {
-    if SERVES_SINCE.set(Instant::now()).is_ok() {
-        last_exit::forget(node);
+pub fn mark_serving(node: &Node) {
+    if SERVING_SINCE.set(Instant::now()).is_ok() {
+        last_exit::clear(node);
         handover::close_unused();
     }
 }
 
 /// Returns the number of consecutive failures, or `None` if the node has never served.
-fn failures(node: &Node) -> Option<u32> {
-    if SERVES_SINCE.get().is_some_and(|since| since.elapsed() >= CALM) {
+fn consecutive_failures(node: &Node) -> Option<u32> {
+    if SERVING_SINCE.get().is_some_and(|since| since.elapsed() >= STABLE_AFTER) {
         return Some(0);
     }
     // Settings are recorded only once a node serves, so even unreadable ones prove that it has
@@ -65,7 +65,7 @@ fn failures(node: &Node) -> Option<u32> {
 
 /// Returns the pause before a restart, given the number of earlier consecutive failures.
 pub(crate) fn pause_after(failures: u32) -> Duration {
-    FIRST_PAUSE.saturating_mul(2u32.saturating_pow(failures)).min(LONGEST_PAUSE)
+    MIN_BACKOFF.saturating_mul(2u32.saturating_pow(failures)).min(MAX_PAUSE)
 }
 
 /// Installs a panic hook that logs a panic in any thread and calls `restart` with its message. If
@@ -86,29 +86,30 @@ fn restart_on_panic(name: String, restart: impl Fn(&str) + Send + Sync + 'static
 /// Installs a panic hook that re-executes the host's process. The new process has no nodes, so its
 /// watchdog starts them again. If the current process is itself the result of such a re-exec, this
 /// first sleeps for a time that grows with the number of consecutive panics.
-pub(crate) fn guard_host() {
-    let panics = reexec::began_empty().unwrap_or(0);
+pub(crate) fn install_host_panic_hook() {
+    let panics = reexec::resumed_panic_count().unwrap_or(0);
     if let Some(earlier) = panics.checked_sub(1) {
         std::thread::sleep(pause_after(earlier));
     }
     let began = Instant::now();
     restart_on_panic(FOREGROUND.to_owned(), move |_| {
-        let panics = if began.elapsed() < CALM { panics + 1 } else { 1 };
-        let _ = program::own().map(|program| reexec::empty(&program, panics).exec());
+        let panics = if began.elapsed() < STABLE_AFTER { panics + 1 } else { 1 };
+        let _ = program::own_path()
+            .map(|program| reexec::command_without_nodes(&program, panics).exec());
     });
 }
 
 /// Makes a panic in a node's own process count as a failure of that node. If this process was
 /// re-executed after a panic, returns that panic as a failure.
-pub(crate) fn guard_node(node: &Node) -> CommandResult {
+pub(crate) fn install_node_panic_hook(node: &Node) -> CommandResult {
     let node = node.clone();
     restart_on_panic(node.name.clone(), move |why| {
-        let _ = failures(&node).map(|failures| exec(&node.name, failures, Some(why)));
+        let _ = consecutive_failures(&node).map(|failures| exec(&node.name, failures, Some(why)));
     });
-    match reexec::panicked() {
+    match reexec::panic_message() {
         None => Ok(()),
         Some(why) => Err(Failure {
-            heals: true,
+            is_transient: true,
             ..Failure::refused(format!("{why}: this is a bug in `store`, please report it"))
         }),
     }
@@ -116,14 +117,15 @@ pub(crate) fn guard_node(node: &Node) -> CommandResult {
 
 /// Handles a node's `failure` by pausing and then re-executing the program. Returns `Ok` if the
 /// node was asked to stop during the pause, or an error if it must stay down.
-pub fn after(node: &Node, failure: Failure) -> CommandResult {
+pub fn handle_failure(node: &Node, failure: Failure) -> CommandResult {
     // Keep the lock during the pause, so that others see the node as running. If another process
     // holds the lock, this one must not write a note in its directory.
     let lock = folder_lock::lock_for_life(&node.dir);
-    let may_wait = |failures: &u32| *failures < MAX_RESTARTS_AT_START || !systemd::waits();
-    let failures = failures(node).filter(|_| failure.heals).filter(may_wait);
+    let may_wait =
+        |failures: &u32| *failures < MAX_RESTARTS_AT_START || !systemd::is_waiting_for_startup();
+    let failures = consecutive_failures(node).filter(|_| failure.is_transient).filter(may_wait);
     if lock.is_ok() {
-        last_exit::note(node, &failure.message, failures.map(pause_after));
+        last_exit::record(node, &failure.message, failures.map(pause_after));
     }
     let Some(failures) = failures else {
         systemd::status(&failure.message);

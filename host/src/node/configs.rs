@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use base::os::sync::locked;
 use config::options::*;
-use config::values::{HttpAddress, Reads};
+use config::values::{HttpAddress, ReadConfirmation};
 use config::{Config, NodeKind, Record};
 use frontend::PortOptions;
 use lb::config::LbConfig;
@@ -43,13 +43,13 @@ pub(super) fn resolve(
 /// Builds the configuration of the server `name`, whose files are in `dir`. The caller adds the
 /// other nodes.
 pub(super) fn server(options: &Config, name: &str, dir: &Path, key_file: PathBuf) -> ServerConfig {
-    let backup_to = options.given(BACKUP_TO).filter(|it| *it != Location::Folder(PathBuf::new()));
+    let backup_to = options.given(BACKUP_TO).filter(|it| *it != Location::Dir(PathBuf::new()));
     let keep_log = options.get(KEEP_LOG);
     ServerConfig {
         heartbeat: options.get(HEARTBEAT).min(MAX_HEARTBEAT),
         election_timeout: options.get(ELECTION_TIMEOUT),
         election_timeout_limit: options.get(ELECTION_TIMEOUT_LIMIT),
-        lease_reads: options.get(READS) == Reads::Lease,
+        lease_reads: options.get(READS) == ReadConfirmation::Lease,
         dead_after: options.get(DEAD_AFTER),
         standby: options.get(STANDBY),
         max_value_bytes: options.get(MAX_ITEM_SIZE),
@@ -84,7 +84,10 @@ pub(super) fn load_balancer(
         policy: options.get(POLICY),
         max_value_bytes: options.get(MAX_ITEM_SIZE),
         clients: client_port(options, ports),
-        http: HttpAccess { follows_clients: !options.has(HTTP), ..http_access(options) },
+        http: HttpAccess {
+            private_if_login_required: !options.is_set(HTTP),
+            ..http_access(options)
+        },
         options: options.settings(),
         ..LbConfig::new(name, dir, key_file)
     }
@@ -94,7 +97,7 @@ pub(super) fn http_access(options: &Config) -> HttpAccess {
     HttpAccess {
         token_file: options.get(HTTP_TOKEN_FILE),
         hosts: options.get(HTTP_HOST),
-        follows_clients: false,
+        private_if_login_required: false,
     }
 }
 
@@ -103,7 +106,7 @@ pub(super) fn http_access(options: &Config) -> HttpAccess {
 fn client_port(options: &Config, ports: usize) -> PortOptions {
     let wanted = options.get(MAX_CONNECTIONS).saturating_mul(ports);
     PortOptions {
-        max_connections: open_files::for_clients(wanted) / ports,
+        max_connections: open_files::reserve_for_clients(wanted) / ports,
         ..options.client_port()
     }
 }
@@ -129,8 +132,8 @@ mod tests {
     #[test]
     fn a_long_heartbeat_is_shortened_and_backups_have_their_defaults() {
         let mut options = Config::default();
-        options.parse(&HEARTBEAT, "2s", Origin::Typed).unwrap();
-        options.parse(&BACKUP_TO, "/b", Origin::Typed).unwrap();
+        options.parse(&HEARTBEAT, "2s", Origin::CommandLine).unwrap();
+        options.parse(&BACKUP_TO, "/b", Origin::CommandLine).unwrap();
         let config = server(&options, "a", Path::new("a"), PathBuf::new());
         assert_eq!(config.heartbeat, MAX_HEARTBEAT);
         assert_eq!(config.backups, Some(BackupPlan::to("/b".parse().unwrap())));

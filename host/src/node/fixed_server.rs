@@ -12,14 +12,14 @@ use cluster::control::{MemberInfo, MemberRecord};
 use cluster::ids::{ClusterId, FolderId, ServerId};
 use config::Config;
 use config::options::{DEAD_AFTER, ELECTION_TIMEOUT, HEARTBEAT, HTTP, LISTEN, STANDBY};
-use server::config::{FixedCluster, NamedMember, Progress, ServerConfig};
-use storage::identity::{Folder, Identity};
+use server::config::{FixedCluster, NamedMember, ServerConfig, StartupStep};
+use storage::identity::{Identity, ServerDir};
 use tracing::warn;
 use transport::ClusterKey;
 
 use super::sockets::{self, ListenAddresses};
 use super::{auto_restart, configs, lifecycle};
-use crate::data_dir::settings::keep_private;
+use crate::data_dir::settings::restrict_permissions;
 use crate::data_dir::{FixedSettings, Node, Settings};
 use crate::output::{CommandResult, Failure, say};
 use crate::process::{signals, spawn_without_signals};
@@ -28,7 +28,7 @@ use crate::process::{signals, spawn_without_signals};
 const MAX_QUEUED_LINES: usize = 16;
 
 /// The pause before an unresolved name is looked up again.
-const LOOK_UP_EVERY: Duration = Duration::from_secs(1);
+const LOOKUP_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Runs the server that has the number `pid` in the `cluster` file. In this module, `pid` is always
 /// such a member number, not an operating system process id.
@@ -41,17 +41,17 @@ pub fn serve_member(
     node: &Node,
 ) -> CommandResult {
     cluster.server(pid).map_err(|e| Failure::usage(e.to_string()))?;
-    lifecycle::claim(node)?;
-    let Some(cluster) = look_up(cluster, pid, node)? else { return Ok(()) };
+    lifecycle::claim_dir(node)?;
+    let Some(cluster) = resolve_members(cluster, pid, node)? else { return Ok(()) };
     let own = cluster.server(pid).map_err(|e| Failure::usage(e.to_string()))?;
     let client = own.client.address();
     let peer = own.address.address();
-    keep_private(&paths.log);
-    keep_private(&paths.keystore);
+    restrict_permissions(&paths.log);
+    restrict_permissions(&paths.keystore);
 
     // Check the key and the options, and bind the ports.
     let key_file = key.unwrap_or_else(|| paths.config.with_file_name("cluster.key"));
-    ClusterKey::load_or_create(&key_file).map_err(Failure::usage_of)?;
+    ClusterKey::load_or_create(&key_file).map_err(Failure::usage_from_error)?;
     let advice = |_: &str| format!("its address comes from {}", paths.config.display());
     let (heartbeat, election_timeout) = timing(options, &cluster, &own)?;
     if options.get(STANDBY) {
@@ -76,9 +76,9 @@ pub fn serve_member(
     let node = node.clone();
     let line_channel = spawn_printer();
     let print_line = move |line: String| drop(line_channel.try_send(line));
-    let progress = Arc::new(move |progress: Progress| match progress {
-        Progress::Serving { client, peer, .. } => {
-            auto_restart::serves(&node);
+    let progress = Arc::new(move |progress: StartupStep| match progress {
+        StartupStep::Serving { client, peer, .. } => {
+            auto_restart::mark_serving(&node);
             // Record the settings only now that the directory's lock is held.
             let settings = Settings::Fixed(FixedSettings {
                 client,
@@ -86,7 +86,7 @@ pub fn serve_member(
                 log_file: paths.log.clone(),
                 keystore_file: paths.keystore.clone(),
             });
-            if let Err(error) = node.record(&settings) {
+            if let Err(error) = node.save_settings(&settings) {
                 warn!("`store log` will not find the files: {error:#}");
             }
             print_line(format!(
@@ -94,20 +94,20 @@ pub fn serve_member(
                 node.name
             ));
         }
-        Progress::Member { id, role, .. } => {
+        StartupStep::Member { id, role, .. } => {
             print_line(format!("{} is server {id} of its cluster, {}.", node.name, role.name()));
         }
-        Progress::Repairing { what } => {
+        StartupStep::Repairing { what } => {
             print_line(format!("{} is repairing its files: {what}", node.name));
         }
-        Progress::Registered { .. }
-        | Progress::Rejoins { .. }
-        | Progress::Syncing { .. }
-        | Progress::Voter { .. }
-        | Progress::Standby { .. }
-        | Progress::Removed
-        | Progress::NotRegistered { .. }
-        | Progress::SetAside { .. } => {}
+        StartupStep::Registered { .. }
+        | StartupStep::Rejoins { .. }
+        | StartupStep::Syncing { .. }
+        | StartupStep::Voter { .. }
+        | StartupStep::Standby { .. }
+        | StartupStep::Removed
+        | StartupStep::NotRegistered { .. }
+        | StartupStep::SetAside { .. } => {}
     });
     let run = |shutdown| signals::as_task(server::run(config, sockets, progress, shutdown));
     Ok(signals::block_on(run)?)
@@ -127,24 +127,28 @@ fn spawn_printer() -> SyncSender<String> {
 /// Resolves the names of the members, waiting until that is possible. The first start needs all of
 /// them. Later starts need only the server's own, because it remembers the other addresses. Returns
 /// `None` if the server is asked to stop while waiting.
-fn look_up(cluster: ClusterFile, pid: u64, node: &Node) -> CommandResult<Option<ClusterFile>> {
+fn resolve_members(
+    cluster: ClusterFile,
+    pid: u64,
+    node: &Node,
+) -> CommandResult<Option<ClusterFile>> {
     let is_member = |folder| matches!(folder, Ok(Some(Identity { cluster: Some(_), .. })));
-    let needs_all = !is_member(Folder::look(&node.dir));
-    let mut cluster = cluster.looked_up();
+    let needs_all = !is_member(ServerDir::read_identity(&node.dir));
+    let mut cluster = cluster.resolved();
     let mut waits_for = None;
     loop {
         let mut remotes = cluster.servers.iter().chain(&cluster.clients);
         let needed =
-            |(of, remote): &(&u64, &Remote)| !remote.is_found() && (needs_all || **of == pid);
+            |(of, remote): &(&u64, &Remote)| !remote.is_resolved() && (needs_all || **of == pid);
         let Some((_, missing)) = remotes.find(needed) else { return Ok(Some(cluster)) };
         if waits_for.as_ref() != Some(missing) {
             warn!("waiting until the address of {missing} can be found");
             waits_for = Some(missing.clone());
         }
-        if signals::is_stopped_within(LOOK_UP_EVERY)? {
+        if signals::is_stopped_within(LOOKUP_INTERVAL)? {
             return Ok(None);
         }
-        cluster = cluster.looked_up();
+        cluster = cluster.resolved();
     }
 }
 
@@ -155,7 +159,7 @@ fn timing(
     cluster: &ClusterFile,
     own: &ClusterServer,
 ) -> CommandResult<(Duration, (Duration, Duration))> {
-    if options.has(DEAD_AFTER) {
+    if options.is_set(DEAD_AFTER) {
         return Err(Failure::usage(
             "--dead-after is for clusters with a load balancer: the members of this one are fixed",
         ));
@@ -256,7 +260,7 @@ mod tests {
     fn cluster_id_does_not_depend_on_resolved_addresses() {
         let file = file(r#"{"Ser": {"1": "localhost:6001", "2": "127.0.0.1:6002"}}"#);
         let before = fixed_cluster(&file, 2);
-        let now = fixed_cluster(&file.looked_up(), 2);
+        let now = fixed_cluster(&file.resolved(), 2);
         assert_eq!(before.cluster, now.cluster);
         assert_ne!(before.members[0].info.peer, now.members[0].info.peer);
         assert_eq!(now.named.iter().map(|member| member.id).collect::<Vec<_>>(), [ServerId(1)]);

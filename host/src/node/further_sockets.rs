@@ -7,7 +7,7 @@ use std::net::{IpAddr, SocketAddr, TcpListener, UdpSocket};
 use base::os::handover;
 use config::Config;
 use config::options::{ALSO_LISTEN, PLAIN_PORT};
-use config::values::Wanted;
+use config::values::BindTarget;
 use socket2::{Domain, Socket, Type};
 use tracing::{info, warn};
 
@@ -22,30 +22,30 @@ use crate::output::{CommandResult, Failure};
 pub(super) fn addresses(
     options: &Config,
     first: SocketAddr,
-) -> CommandResult<Vec<Wanted<SocketAddr>>> {
-    if options.get(PLAIN_PORT).is_some_and(|it| it.place == first.port()) {
+) -> CommandResult<Vec<BindTarget<SocketAddr>>> {
+    if options.get(PLAIN_PORT).is_some_and(|it| it.value == first.port()) {
         return Err(Failure::usage("--plain-port is the same as --cport: choose another"));
     }
 
     // Collect the distinct IP addresses, except those that a wildcard `first` already serves.
     let is_covered = |ip: IpAddr| first.ip().is_unspecified() && (first.is_ipv6() || ip.is_ipv4());
-    let mut ips = vec![Wanted { place: first.ip(), is_optional: false }];
-    for ip in options.get(ALSO_LISTEN).into_iter().filter(|it| !is_covered(it.place)) {
-        if ips.iter().all(|known| known.place != ip.place) {
+    let mut ips = vec![BindTarget { value: first.ip(), is_optional: false }];
+    for ip in options.get(ALSO_LISTEN).into_iter().filter(|it| !is_covered(it.value)) {
+        if ips.iter().all(|known| known.value != ip.value) {
             // Treat an address that this host lacks as optional, because configuration files name
             // ::1 even on hosts without IPv6.
-            let is_absent = UdpSocket::bind((ip.place, 0)).is_err();
-            ips.push(Wanted { is_optional: ip.is_optional || is_absent, ..ip });
+            let is_absent = UdpSocket::bind((ip.value, 0)).is_err();
+            ips.push(BindTarget { is_optional: ip.is_optional || is_absent, ..ip });
         }
     }
 
     // Combine each port with each address. The first combination is the main socket itself.
-    let ports = [Wanted { place: first.port(), is_optional: false }]
+    let ports = [BindTarget { value: first.port(), is_optional: false }]
         .into_iter()
         .chain(options.get(PLAIN_PORT));
     let all = ports.flat_map(|port| {
-        ips.iter().map(move |ip| Wanted {
-            place: SocketAddr::new(ip.place, port.place),
+        ips.iter().map(move |ip| BindTarget {
+            value: SocketAddr::new(ip.value, port.value),
             is_optional: ip.is_optional || port.is_optional,
         })
     });
@@ -55,21 +55,21 @@ pub(super) fn addresses(
 /// Binds the additional sockets. Optional addresses that cannot be bound are logged and skipped.
 pub(super) fn bind(options: &Config, first: SocketAddr) -> CommandResult<Vec<TcpListener>> {
     let mut bound = Vec::new();
-    for Wanted { place, is_optional } in addresses(options, first)? {
+    for BindTarget { value, is_optional } in addresses(options, first)? {
         // `--listen ::` also accepts IPv4. As an additional address, `::` is IPv6-only and leaves
         // IPv4 to the other sockets.
-        let listen = |address| listen_at(address, place.ip() != first.ip());
+        let listen = |address| listen_at(address, value.ip() != first.ip());
         if !is_optional {
-            let place = (place.ip(), Port::Exactly(place.port()));
-            bound.push(sockets::bind(place, Purpose::FURTHER, |_| None, listen)?);
+            let value = (value.ip(), Port::Exactly(value.port()));
+            bound.push(sockets::bind(value, Purpose::EXTRA_CLIENTS, |_| None, listen)?);
             continue;
         }
-        match listen(place) {
+        match listen(value) {
             Ok(socket) => bound.push(socket),
-            Err(error) if place.is_ipv6() && error.kind() != ErrorKind::AddrInUse => {
-                info!("no clients are served at {place}: {error}");
+            Err(error) if value.is_ipv6() && error.kind() != ErrorKind::AddrInUse => {
+                info!("no clients are served at {value}: {error}");
             }
-            Err(error) => warn!("no clients are served at {place}: {error}"),
+            Err(error) => warn!("no clients are served at {value}: {error}"),
         }
     }
     Ok(bound)

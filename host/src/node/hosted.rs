@@ -11,7 +11,7 @@ use config::{Config, NodeKind};
 use tracing::error;
 
 use super::announce::Announcement;
-use super::auto_restart::{CALM, pause_after};
+use super::auto_restart::{STABLE_AFTER, pause_after};
 use super::placement::{Hosting, Placement};
 use super::{lifecycle, load_balancer, server};
 use crate::data_dir::launcher::Launcher;
@@ -36,13 +36,13 @@ pub fn run(
 
     // A node without a disk is not restarted, and has no directory to keep records in.
     if hosting.memory.is_some() {
-        return lifecycle::report_end(node, &serve(), placement);
+        return lifecycle::report_exit(node, &serve(), placement);
     }
     Launcher::record(&node.dir, None);
-    handover::take_kept(&node.dir);
+    handover::take_from_keeper(&node.dir);
     let result = keep_running(node, hosting, serve);
     handover::finish(&node.dir);
-    lifecycle::report_end(node, &result, placement);
+    lifecycle::report_exit(node, &result, placement);
 }
 
 /// Calls `serve`, and calls it again after each transient failure, with a growing pause. Returns
@@ -54,12 +54,15 @@ fn keep_running(
 ) -> CommandResult {
     let mut failures = 0;
     while let Err(failure) = serve() {
-        if locked(&hosting.serves_since).take().is_some_and(|since| since.elapsed() >= CALM) {
+        if locked(&hosting.serving_since)
+            .take()
+            .is_some_and(|since| since.elapsed() >= STABLE_AFTER)
+        {
             failures = 0;
         }
         let has_ever_served = reexec::has_served() || !matches!(node.settings(), Ok(None));
-        let pause = (failure.heals && has_ever_served).then(|| pause_after(failures));
-        last_exit::note(node, &failure.message, pause);
+        let pause = (failure.is_transient && has_ever_served).then(|| pause_after(failures));
+        last_exit::record(node, &failure.message, pause);
         let Some(pause) = pause else { return Err(failure) };
         error!(name = node.name, ?pause, "restarts after a pause: {failure}");
         let _ = hosting.announcements.send(Announcement::Waits { why: failure.message });

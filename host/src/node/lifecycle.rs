@@ -2,7 +2,7 @@
 //! reporting the exit.
 
 use anyhow::Context;
-use base::os::files::make_dirs;
+use base::os::files::create_dirs;
 use base::os::{folder_lock, systemd};
 use config::values::LogFormat;
 use tracing::{error, info};
@@ -36,26 +36,26 @@ pub fn run(
         .and_then(|()| attach().map_err(Failure::from))
         .and_then(|()| Ok(systemd::extend_start().context("cannot start a thread")?))
         .and_then(|()| open_files::raise_limit().map_err(Failure::usage))
-        .and_then(|()| auto_restart::guard_node(node))
+        .and_then(|()| auto_restart::install_node_panic_hook(node))
         .and_then(|()| {
             handover::inherit(&node.dir);
             let ended = body();
             handover::finish(&node.dir);
             ended
         })
-        .or_else(|failure| auto_restart::after(node, failure));
-    report_end(node, &result, &Placement::OwnProcess);
+        .or_else(|failure| auto_restart::handle_failure(node, failure));
+    report_exit(node, &result, &Placement::OwnProcess);
     systemd::flush();
     writer::flush();
     result
 }
 
 /// Logs why a node has ended, and reports a failure to the command that started it.
-pub(super) fn report_end(node: &Node, result: &CommandResult, placement: &Placement) {
+pub(super) fn report_exit(node: &Node, result: &CommandResult, placement: &Placement) {
     let name = &node.name;
     match result {
         Ok(()) => {
-            last_exit::forget(node);
+            last_exit::clear(node);
             info!(name, "stopped");
         }
         Err(failure) => {
@@ -70,26 +70,23 @@ pub(super) fn report_end(node: &Node, result: &CommandResult, placement: &Placem
 
 /// Creates the node's directory and locks it for the life of this process. Fails if another process
 /// is using it.
-pub fn claim(node: &Node) -> CommandResult {
-    make_dirs(&node.dir)
+pub fn claim_dir(node: &Node) -> CommandResult {
+    create_dirs(&node.dir)
         .with_context(|| format!("cannot create the directory {}", node.dir.display()))
-        .map_err(Failure::usage_of)?;
+        .map_err(Failure::usage_from_error)?;
     // This process may still hold the lock from before a re-exec.
     let is_ours = folder_lock::is_held_by(&node.dir, std::process::id()) == Some(true);
     if !is_ours {
-        expect_stopped(node)?;
+        ensure_stopped(node)?;
     }
     folder_lock::lock_for_life(&node.dir).map_err(anyhow::Error::from)?;
-    Launcher::record(
-        &node.dir,
-        Launcher::of_process().filter(|_| !announce::is_enabled()).as_ref(),
-    );
+    Launcher::record(&node.dir, Launcher::detect().filter(|_| !announce::is_enabled()).as_ref());
     Ok(())
 }
 
 /// Fails if the node is already running.
-pub fn expect_stopped(node: &Node) -> CommandResult {
-    let Some(pid) = node.running() else { return Ok(()) };
+pub fn ensure_stopped(node: &Node) -> CommandResult {
+    let Some(pid) = node.running_pid() else { return Ok(()) };
     // `store stop` looks for a directory with the node's name, but the directory of a fixed
     // cluster's server is named differently.
     let stop = match node.dir.ends_with(&node.name) {

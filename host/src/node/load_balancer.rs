@@ -24,13 +24,13 @@ use crate::output::{CommandResult, Failure};
 use crate::process::{reexec, spawn_without_signals};
 
 /// The pause before a failed introduction is retried.
-const INTRODUCE_EVERY: Duration = Duration::from_secs(10);
+const INTRODUCTION_RETRY_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The settings with which a load balancer will start.
 #[derive(Debug)]
 pub struct Plan {
     /// The addresses at which the load balancer will listen.
-    pub place: ListenAddresses,
+    pub addresses: ListenAddresses,
     /// The effective options.
     pub options: Config,
     /// Whether the load balancer has never run before.
@@ -39,7 +39,7 @@ pub struct Plan {
 
 /// Chooses the settings of a load balancer that is `given` these options now.
 pub fn plan(given: &Config, data_dir: &DataDir, node: &Node) -> CommandResult<Plan> {
-    let recorded = match node.readable_settings() {
+    let recorded = match node.settings_or_warn() {
         None => None,
         Some(Settings::LoadBalancer(lb)) => Some(lb),
         Some(Settings::Server(_) | Settings::Fixed(_)) => {
@@ -51,13 +51,13 @@ pub fn plan(given: &Config, data_dir: &DataDir, node: &Node) -> CommandResult<Pl
     };
     let options =
         configs::resolve(given, recorded.as_ref().map(|it| &it.options), NodeKind::LoadBalancer)?;
-    let place = recorded.map(|lb| [lb.client, lb.server]);
-    let is_new = place.is_none();
-    let mut place = ListenAddresses::choose(&options, place, data_dir, LB_PORTS);
-    if options.is_alone {
-        place.peer.1 = place.peer.1.giving_way(options.given(SPORT));
+    let addresses = recorded.map(|lb| [lb.client, lb.server]);
+    let is_new = addresses.is_none();
+    let mut addresses = ListenAddresses::choose(&options, addresses, data_dir, LB_PORTS);
+    if options.is_standalone {
+        addresses.peer.1 = addresses.peer.1.with_fallback(options.given(SPORT));
     }
-    Ok(Plan { place, options, is_new })
+    Ok(Plan { addresses, options, is_new })
 }
 
 /// Runs the load balancer in this process.
@@ -67,12 +67,12 @@ pub fn run(given: &Config, data_dir: &DataDir, node: &Node) -> CommandResult {
             true => CommandLock::inherit(data_dir),
             // Do not wait for the lock, because after a reboot, servers may hold it for a long time
             // while they read their files.
-            false => CommandLock::try_take(data_dir)?,
+            false => CommandLock::try_acquire(data_dir)?,
         };
         if let Some(lock) = &lock {
             lock.refuse_unfinished()?;
         }
-        lifecycle::claim(node)?;
+        lifecycle::claim_dir(node)?;
         serve(given, data_dir, node, &Placement::OwnProcess, lock)
     })
 }
@@ -86,15 +86,19 @@ pub(super) fn serve(
     placement: &Placement,
     lock: Option<CommandLock>,
 ) -> CommandResult {
-    let Plan { place, options, is_new: _ } = plan(given, data_dir, node)?;
-    let (sockets, key_file) =
-        placement.open((data_dir, node), &place, options.given(LISTEN), sockets::choose_another)?;
-    let sockets = bind_others(sockets, &options)?;
+    let Plan { addresses, options, is_new: _ } = plan(given, data_dir, node)?;
+    let (sockets, key_file) = placement.bind_sockets(
+        (data_dir, node),
+        &addresses,
+        options.given(LISTEN),
+        sockets::another_port_advice,
+    )?;
+    let sockets = bind_extra_sockets(sockets, &options)?;
     let http = sockets.http_address;
     let settings = LbSettings {
         client: sockets.client_address,
         server: sockets.peer_address,
-        options: Record::of_node(&options, NodeKind::LoadBalancer),
+        options: Record::for_node(&options, NodeKind::LoadBalancer),
     };
     let mut config = LbConfig {
         is_key_new: options.get(NEW_KEY) && !reexec::has_served(),
@@ -104,11 +108,11 @@ pub(super) fn serve(
     };
     let is_hosted = matches!(placement, Placement::Hosted(_));
     // Where the store replaces Redis, init scripts and test fixtures rely on `SHUTDOWN`.
-    config.clients.allow_shutdown |= is_hosted && !options.has(ENABLE_SHUTDOWN);
+    config.clients.allow_shutdown |= is_hosted && !options.is_set(ENABLE_SHUTDOWN);
     // In all other cases, the command that started this node introduces it to the servers.
-    let introduces_itself = !(is_hosted || options.get(ANNOUNCE)) || options.has(JOIN);
+    let introduces_itself = !(is_hosted || options.get(ANNOUNCE)) || options.is_set(JOIN);
     let join = options.join();
-    let own = place.peer.0;
+    let own = addresses.peer.0;
     let data_dir = data_dir.clone();
     let node = node.clone();
     let placed = placement.clone();
@@ -120,7 +124,7 @@ pub(super) fn serve(
         let announcement = Announcement::LoadBalancer(LbAddresses { client, server, http });
         placed.record(&node, &Settings::LoadBalancer(settings));
         drop(lock);
-        placed.serves(&node);
+        placed.mark_serving(&node);
         placed.announce(announcement);
         if introduces_itself {
             spawn_without_signals("introduction", move || {
@@ -134,10 +138,10 @@ pub(super) fn serve(
 }
 
 /// Binds the additional client sockets, and those for Sentinel and HTTP.
-fn bind_others(mut sockets: Sockets, options: &Config) -> CommandResult<Sockets> {
+fn bind_extra_sockets(mut sockets: Sockets, options: &Config) -> CommandResult<Sockets> {
     let listen = options.given(LISTEN).unwrap_or(sockets.client_address.ip());
     let first = SocketAddr::new(listen, sockets.client_address.port());
-    sockets.further = further_sockets::bind(options, first)?;
+    sockets.extra_clients = further_sockets::bind(options, first)?;
     sockets.sentinel = sockets::bind_sentinel(options.get(SENTINEL_PORT), listen)?;
     let http = match options.given(HTTP) {
         Some(http) => sockets::bind_http(http, listen)?,
@@ -151,7 +155,7 @@ fn bind_others(mut sockets: Sockets, options: &Config) -> CommandResult<Sockets>
 /// cluster. Each is given by the address at which it listens for servers. They come from `join` or,
 /// if that is empty, are the other running load balancers in the data directory. `own` is the IP
 /// address of `node`.
-pub fn others(
+pub fn introducers(
     join: &[Remote],
     node: &Node,
     data_dir: &DataDir,
@@ -159,7 +163,8 @@ pub fn others(
 ) -> CommandResult<Vec<SocketAddr>> {
     if join.is_empty() {
         let here = data_dir.load_balancers()?.into_iter();
-        let others = here.filter(|(other, _)| other.name != node.name && other.running().is_some());
+        let others =
+            here.filter(|(other, _)| other.name != node.name && other.running_pid().is_some());
         return Ok(others.map(|(_, settings)| settings.server).collect());
     }
     let others: Vec<_> = join.iter().flat_map(Remote::addresses).collect();
@@ -190,8 +195,8 @@ fn introduce_to_each(
     // Retry with backoff until all have succeeded, or until this load balancer has restarted at
     // another address.
     let has_moved =
-        || matches!(node.readable_settings(), Some(Settings::LoadBalancer(it)) if it.server != own);
-    let mut pause = INTRODUCE_EVERY / 8;
+        || matches!(node.settings_or_warn(), Some(Settings::LoadBalancer(it)) if it.server != own);
+    let mut pause = INTRODUCTION_RETRY_INTERVAL / 8;
     while !others.is_empty() && !has_moved() {
         others.retain(|&other| {
             orders::introduce(data_dir, own, &[other])
@@ -199,7 +204,7 @@ fn introduce_to_each(
                 .is_err()
         });
         std::thread::sleep(pause);
-        pause = (pause * 2).min(INTRODUCE_EVERY * 3);
+        pause = (pause * 2).min(INTRODUCTION_RETRY_INTERVAL * 3);
     }
 }
 
@@ -207,7 +212,7 @@ fn introduce_to_each(
 /// until that succeeds: the others may be down for now, and their names may not resolve.
 fn introduce(join: &[Remote], node: &Node, data_dir: &DataDir, server: SocketAddr, own: IpAddr) {
     loop {
-        let introduction = others(join, node, data_dir, own).and_then(|mut others| {
+        let introduction = introducers(join, node, data_dir, own).and_then(|mut others| {
             // Hosts may share one configuration, so the list may include this load balancer.
             others.retain(|other| *other != server);
             if others.is_empty() {
@@ -229,6 +234,6 @@ fn introduce(join: &[Remote], node: &Node, data_dir: &DataDir, server: SocketAdd
                 warn!("could not introduce this load balancer to any server: {failure}");
             }
         }
-        std::thread::sleep(INTRODUCE_EVERY);
+        std::thread::sleep(INTRODUCTION_RETRY_INTERVAL);
     }
 }

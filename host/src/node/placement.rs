@@ -20,7 +20,7 @@ use transport::ClusterKey;
 use super::announce::Announcement;
 use super::auto_restart;
 use super::sockets::{ListenAddresses, Reserved};
-use crate::data_dir::settings::keep_private;
+use crate::data_dir::settings::restrict_permissions;
 use crate::data_dir::{DataDir, Node, Settings, last_exit};
 use crate::output::CommandResult;
 use crate::process::{reexec, signals};
@@ -50,41 +50,41 @@ pub struct Hosting {
     /// Carries the node's announcements to whoever started it.
     pub(crate) announcements: Sender<Announcement>,
     /// The substitute for the data directory, if the host has no disk.
-    pub(crate) memory: Option<Arc<Memory>>,
+    pub(crate) memory: Option<Arc<InMemoryState>>,
     /// When the node began to serve, or `None` if it has not served since its latest start.
-    pub(crate) serves_since: Mutex<Option<Instant>>,
+    pub(crate) serving_since: Mutex<Option<Instant>>,
 }
 
 /// The state that a host without a disk keeps in memory instead of in a data directory.
-pub struct Memory {
+pub struct InMemoryState {
     /// The cluster key, which only this process knows.
     pub(crate) key: ClusterKey,
-    first_state: Mutex<Option<ReplayedState>>,
+    initial_state: Mutex<Option<ReplayedState>>,
 }
 
-impl Memory {
+impl InMemoryState {
     pub(crate) fn new() -> Self {
-        Memory { key: ClusterKey::generate(), first_state: Mutex::default() }
+        InMemoryState { key: ClusterKey::generate(), initial_state: Mutex::default() }
     }
 
     /// Sets the server's initial data.
-    pub(crate) fn begin_with(&self, state: ReplayedState) {
-        *locked(&self.first_state) = Some(state);
+    pub(crate) fn set_initial_state(&self, state: ReplayedState) {
+        *locked(&self.initial_state) = Some(state);
     }
 
     pub(super) fn take_state(&self) -> ReplayedState {
-        locked(&self.first_state).take().unwrap_or_else(ReplayedState::empty)
+        locked(&self.initial_state).take().unwrap_or_else(ReplayedState::empty)
     }
 }
 
 impl Placement {
-    pub(super) fn memory(&self) -> Option<&Memory> {
+    pub(super) fn memory(&self) -> Option<&InMemoryState> {
         let Placement::Hosted(hosting) = self else { return None };
         hosting.memory.as_deref()
     }
 
     /// Binds a node's ports, and returns the sockets and the path of its cluster key.
-    pub(super) fn open(
+    pub(super) fn bind_sockets(
         &self,
         (data_dir, node): (&DataDir, &Node),
         place: &ListenAddresses,
@@ -92,9 +92,9 @@ impl Placement {
         advice: impl Fn(&str) -> String,
     ) -> CommandResult<(Sockets, PathBuf)> {
         if self.memory().is_some() {
-            return Ok((place.bind_alone(listen)?, PathBuf::new()));
+            return Ok((place.bind_memory_only(listen)?, PathBuf::new()));
         }
-        keep_private(&node.dir);
+        restrict_permissions(&node.dir);
         let key_file = data_dir.ensure_key()?;
         Ok((place.bind(listen, advice, &Reserved::others(data_dir, node)?)?, key_file))
     }
@@ -102,7 +102,7 @@ impl Placement {
     /// Records the node's settings for its next start, unless the host has no disk.
     pub(super) fn record(&self, node: &Node, settings: &Settings) {
         if self.memory().is_none()
-            && let Err(error) = node.record(settings)
+            && let Err(error) = node.save_settings(settings)
         {
             tracing::warn!(
                 "cannot record the node's settings, so a restart will need its addresses on \
@@ -126,10 +126,10 @@ impl Placement {
     }
 
     /// Records that the node has begun to serve. From now on, it is restarted when it fails.
-    pub(super) fn serves(&self, node: &Node) {
-        let Placement::Hosted(hosting) = self else { return auto_restart::serves(node) };
-        if locked(&hosting.serves_since).replace(Instant::now()).is_none() {
-            last_exit::forget(node);
+    pub(super) fn mark_serving(&self, node: &Node) {
+        let Placement::Hosted(hosting) = self else { return auto_restart::mark_serving(node) };
+        if locked(&hosting.serving_since).replace(Instant::now()).is_none() {
+            last_exit::clear(node);
             handover::close_unused();
         }
     }
@@ -150,7 +150,7 @@ impl Placement {
         // The node starts and ends on this thread, so its file IO never blocks the other node. It
         // spawns its loop on the shared thread.
         let ended = hosting.runtime.block_on(node(hosting.stop.child_token()));
-        if locked(&hosting.serves_since).is_some() {
+        if locked(&hosting.serving_since).is_some() {
             reexec::HOSTED_HAS_SERVED.set(true);
         }
         udp.into_iter().for_each(await_release);

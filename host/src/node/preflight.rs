@@ -19,20 +19,20 @@ use crate::process::logging::writer::append_to;
 use crate::process::{logging, open_files, state};
 
 /// The addresses and options that a node's next start will use.
-pub struct Needs {
-    place: ListenAddresses,
+pub struct StartRequirements {
+    addresses: ListenAddresses,
     options: Config,
     port: PortOptions,
 }
 
 /// The ports and Unix sockets that the nodes checked so far will use, each with its node's name.
 #[derive(Default)]
-pub struct Claimed {
+pub struct ClaimedAddresses {
     ports: Vec<(SocketAddr, Purpose<'static>, String)>,
     paths: Vec<(UnixSocketFile, String)>,
 }
 
-impl Needs {
+impl StartRequirements {
     /// Computes what `node` will need when it starts with the `changed` options.
     pub fn of(
         kind: NodeKind,
@@ -40,21 +40,21 @@ impl Needs {
         data_dir: &DataDir,
         node: &Node,
     ) -> CommandResult<Self> {
-        let (place, options) = match kind {
+        let (addresses, options) = match kind {
             NodeKind::LoadBalancer => super::load_balancer::plan(changed, data_dir, node)
-                .map(|it| (it.place, it.options))?,
+                .map(|it| (it.addresses, it.options))?,
             NodeKind::Server => {
-                super::server::plan(changed, data_dir, node).map(|it| (it.place, it.options))?
+                super::server::plan(changed, data_dir, node).map(|it| (it.addresses, it.options))?
             }
         };
-        Ok(Needs { place, port: options.client_port(), options })
+        Ok(StartRequirements { addresses, port: options.client_port(), options })
     }
 
     /// Checks the user file, the TLS files and the Unix socket settings of the client port.
     pub fn check_access(&self) -> CommandResult {
-        self.port.access.warnings().map_err(Failure::usage_of)?;
+        self.port.access.warnings().map_err(Failure::usage_from_error)?;
         let socket = self.port.unix_socket.as_ref();
-        socket.map(UnixSocketFile::check).transpose().map(drop).map_err(Failure::usage_of)
+        socket.map(UnixSocketFile::check).transpose().map(drop).map_err(Failure::usage_from_error)
     }
 
     /// Runs all checks other than `check_access`. `before` holds the node's current settings.
@@ -62,7 +62,7 @@ impl Needs {
         &self,
         data_dir: &DataDir,
         (node, before): (&Node, &Settings),
-        claimed: &mut Claimed,
+        claimed: &mut ClaimedAddresses,
     ) -> CommandResult {
         logging::check_levels().and_then(|()| open_files::raise_limit()).map_err(Failure::usage)?;
         let log = node.log_path();
@@ -73,21 +73,21 @@ impl Needs {
             lb::cluster::saved_state::check(&node.dir)?;
         }
         if is_lb || self.options.get(HTTP) != HttpAddress::Off {
-            configs::http_access(&self.options).check().map_err(Failure::usage_of)?;
+            configs::http_access(&self.options).check().map_err(Failure::usage_from_error)?;
         }
         check_key(data_dir, node, before.peer())?;
         self.check_ports(data_dir, node, claimed)?;
-        self.check_reached(before)?;
+        self.check_still_reachable(before)?;
         self.check_unix_socket(node, claimed)
     }
 
     /// Checks that a new `--listen` does not move the node away from a local address at which other
     /// nodes expect it.
-    fn check_reached(&self, before: &Settings) -> CommandResult {
+    fn check_still_reachable(&self, before: &Settings) -> CommandResult {
         let earlier = before.options().and_then(|it| it.given(LISTEN));
         let new =
             self.options.given(LISTEN).filter(|ip| !ip.is_unspecified() && Some(*ip) != earlier);
-        let (known, _) = self.place.peer;
+        let (known, _) = self.addresses.peer;
         match new.filter(|ip| *ip != known && UdpSocket::bind((known, 0)).is_ok()) {
             Some(ip) => Err(Failure::usage(format!(
                 "it would listen at {ip}, but the other nodes expect it at {known}: choose \
@@ -99,30 +99,38 @@ impl Needs {
 
     /// Checks that the node will be able to bind all its required ports, and that no node checked
     /// earlier needs one of them. Adds the ports to `claimed`.
-    fn check_ports(&self, data_dir: &DataDir, node: &Node, claimed: &mut Claimed) -> CommandResult {
+    fn check_ports(
+        &self,
+        data_dir: &DataDir,
+        node: &Node,
+        claimed: &mut ClaimedAddresses,
+    ) -> CommandResult {
         let reserved = Reserved::others(data_dir, node)?;
         let at = |(ip, port): (IpAddr, Port)| (self.options.given(LISTEN).unwrap_or(ip), port);
-        let client = at(self.place.client);
+        let client = at(self.addresses.client);
         let mut wanted = vec![
             (Some(client), Purpose::CLIENTS),
-            (Some(at(self.place.peer)), Purpose::SERVERS),
-            (sockets::place_of(self.options.get(SENTINEL_PORT), client.0), Purpose::SENTINEL),
-            (sockets::place_of(self.options.get(HTTP), client.0), Purpose::HTTP),
+            (Some(at(self.addresses.peer)), Purpose::SERVERS),
+            (
+                sockets::listener_address(self.options.get(SENTINEL_PORT), client.0),
+                Purpose::SENTINEL,
+            ),
+            (sockets::listener_address(self.options.get(HTTP), client.0), Purpose::HTTP),
         ];
 
-        let first = sockets::probe(client, Purpose::CLIENTS, &reserved, node.running())?;
+        let first = sockets::probe(client, Purpose::CLIENTS, &reserved, node.running_pid())?;
         let needed = further_sockets::addresses(&self.options, first)?
             .into_iter()
             .filter(|it| !it.is_optional);
-        let places = needed.map(|it| Some((it.place.ip(), Port::Exactly(it.place.port()))));
-        wanted.extend(places.map(|place| (place, Purpose::FURTHER)));
+        let places = needed.map(|it| Some((it.value.ip(), Port::Exactly(it.value.port()))));
+        wanted.extend(places.map(|place| (place, Purpose::EXTRA_CLIENTS)));
         for (place, purpose) in wanted {
             let Some(place) = place else { continue };
-            let address = sockets::probe(place, purpose, &reserved, node.running())?;
+            let address = sockets::probe(place, purpose, &reserved, node.running_pid())?;
             // An additional socket binds only its own address family.
             let collides = |other: SocketAddr| {
                 overlap(other, address)
-                    && (purpose != Purpose::FURTHER || other.is_ipv4() == address.is_ipv4())
+                    && (purpose != Purpose::EXTRA_CLIENTS || other.is_ipv4() == address.is_ipv4())
             };
             let mut alike = claimed.ports.iter().filter(|it| it.1.protocol == purpose.protocol);
             if let Some((_, other, name)) = alike.find(|it| collides(it.0)) {
@@ -138,7 +146,7 @@ impl Needs {
 
     /// Checks that no node checked earlier needs the same Unix socket, and that the path is usable.
     /// The path is not probed if the node's current process may be listening there.
-    fn check_unix_socket(&self, node: &Node, claimed: &mut Claimed) -> CommandResult {
+    fn check_unix_socket(&self, node: &Node, claimed: &mut ClaimedAddresses) -> CommandResult {
         let Some(file) = &self.port.unix_socket else { return Ok(()) };
         if let Some((_, name)) = claimed.paths.iter().find(|(other, _)| other.path == file.path) {
             return Err(Failure::usage(format!(
@@ -148,11 +156,11 @@ impl Needs {
         }
         claimed.paths.push((file.clone(), node.name.clone()));
         match node
-            .running()
+            .running_pid()
             .is_some_and(|pid| state::has_unix_socket(pid, &file.path) != Some(false))
         {
             true => Ok(()),
-            false => query::wait_for(async { file.probe() })?.map_err(Failure::usage_of),
+            false => query::block_on(async { file.probe() })?.map_err(Failure::usage_from_error),
         }
     }
 }
@@ -160,13 +168,13 @@ impl Needs {
 /// Checks that the cluster key is readable, and that the running node at `peer` uses the same key.
 fn check_key(data_dir: &DataDir, node: &Node, peer: SocketAddr) -> CommandResult {
     let file = data_dir.key_file();
-    let key = ClusterKey::load(&file).map_err(Failure::usage_of)?;
+    let key = ClusterKey::load(&file).map_err(Failure::usage_from_error)?;
     let greeting = async {
         let (endpoint, ..) = query::greet(peer, &key).await?;
         endpoint.close().await;
         Ok(())
     };
-    match node.running().map(|_| query::wait_for(greeting)).transpose()? {
+    match node.running_pid().map(|_| query::block_on(greeting)).transpose()? {
         Some(Err(ConnectError::DifferentKey { .. })) => Err(Failure::usage(format!(
             "it runs with another cluster key than {}: name its file with STORE_KEY_FILE. To \
              change the key immediately, stop the node and start it again",

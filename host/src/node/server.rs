@@ -13,7 +13,7 @@ use config::options::*;
 use config::values::LB_SERVER_PORT;
 use config::{Config, NodeKind, Record};
 use model::version::OLDEST;
-use server::config::{Progress, ServerConfig};
+use server::config::{ServerConfig, StartupStep};
 use tracing::warn;
 
 use super::announce::Announcement;
@@ -30,7 +30,7 @@ use crate::process::reexec;
 #[derive(Debug)]
 pub struct Plan {
     /// The addresses at which the server will listen.
-    pub place: ListenAddresses,
+    pub addresses: ListenAddresses,
     /// The load balancers with which the server registers.
     pub lbs: Vec<Remote>,
     /// The effective options.
@@ -42,7 +42,7 @@ pub struct Plan {
 /// Chooses the settings of a server. Given values take precedence over recorded ones, and those
 /// over the defaults.
 pub fn plan(given: &Config, data_dir: &DataDir, node: &Node) -> CommandResult<Plan> {
-    let settings = match node.readable_settings() {
+    let settings = match node.settings_or_warn() {
         None => None,
         Some(Settings::Server(server)) => Some(server),
         Some(Settings::LoadBalancer(_) | Settings::Fixed(_)) => {
@@ -56,25 +56,25 @@ pub fn plan(given: &Config, data_dir: &DataDir, node: &Node) -> CommandResult<Pl
     let recorded = settings.as_ref().filter(|server| server.registered);
     let options = configs::resolve(given, recorded.map(|it| &it.options), NodeKind::Server)?;
     options.check_server()?;
-    let place = recorded.map(|server| [server.client, server.peer]);
-    let [client, peer] = Port::of_server(&node.name);
-    let client = if options.is_alone { sockets::LONE_SERVER_PORT } else { client };
-    let mut place = ListenAddresses::choose(&options, place, data_dir, [client, peer]);
-    if options.is_alone {
-        place.client.1 = place.client.1.giving_way(options.given(CPORT));
-        place.peer.1 = place.peer.1.giving_way(options.given(SPORT));
+    let addresses = recorded.map(|server| [server.client, server.peer]);
+    let [client, peer] = Port::server_defaults(&node.name);
+    let client = if options.is_standalone { sockets::LONE_SERVER_PORT } else { client };
+    let mut addresses = ListenAddresses::choose(&options, addresses, data_dir, [client, peer]);
+    if options.is_standalone {
+        addresses.client.1 = addresses.client.1.with_fallback(options.given(CPORT));
+        addresses.peer.1 = addresses.peer.1.with_fallback(options.given(SPORT));
     }
     let lbs = load_balancers(&options, data_dir, recorded)?;
-    Ok(Plan { place, lbs, options, registered: recorded.is_some() })
+    Ok(Plan { addresses, lbs, options, registered: recorded.is_some() })
 }
 
 /// Returns default settings for the server of a single host, for use when its recorded settings are
 /// lost. The server starts on the default ports, or moves to others if they are taken.
 pub(crate) fn lone_settings(data_dir: &DataDir, name: &str) -> ServerSettings {
-    let ports = [sockets::LONE_SERVER_PORT, Port::of_server(name)[1]];
+    let ports = [sockets::LONE_SERVER_PORT, Port::server_defaults(name)[1]];
     let place = ListenAddresses::choose(&Config::default(), None, data_dir, ports);
     let address = |(ip, port)| {
-        let (Port::Exactly(port) | Port::Own(port) | Port::From(port)) = port;
+        let (Port::Exactly(port) | Port::Recorded(port) | Port::FirstFreeFrom(port)) = port;
         SocketAddr::new(ip, port)
     };
     ServerSettings::new(address(place.client), address(place.peer), Vec::new())
@@ -95,8 +95,10 @@ pub fn load_balancers(
 ) -> CommandResult<Vec<Remote>> {
     let recorded = recorded.map_or(&[][..], |server| &server.lbs);
     if let Some(join) = options.given(JOIN) {
-        let mut named: Vec<_> =
-            join.iter().map(|lb| resolve_or_recall(lb, recorded)).collect::<CommandResult<_>>()?;
+        let mut named: Vec<_> = join
+            .iter()
+            .map(|lb| resolved_or_recorded(lb, recorded))
+            .collect::<CommandResult<_>>()?;
         // A server that restarts by itself also keeps the load balancers that were introduced to
         // it.
         for lb in recorded.iter().filter(|_| reexec::has_served()) {
@@ -110,7 +112,7 @@ pub fn load_balancers(
         }
         return Ok(named);
     }
-    let mut known: Vec<_> = recorded.iter().cloned().map(Remote::looked_up).collect();
+    let mut known: Vec<_> = recorded.iter().cloned().map(Remote::resolved).collect();
     // Load balancers in this data directory may have been added or moved since the last start.
     for (_, lb) in data_dir.load_balancers()? {
         if !known.iter().any(|known| known.address() == lb.server) {
@@ -124,15 +126,17 @@ pub fn load_balancers(
         return Ok(known);
     }
     match lbs::each_of_environment().map_err(Failure::usage)? {
-        Some(named) => Ok(operator::registration(&named)?.into_iter().map(Remote::from).collect()),
+        Some(named) => {
+            Ok(operator::registration_addresses(&named)?.into_iter().map(Remote::from).collect())
+        }
         None => Ok(vec![SocketAddr::new(LOOPBACK, LB_SERVER_PORT).into()]),
     }
 }
 
 /// Returns `lb` with an address. If its name does not resolve now, the `recorded` address is used:
 /// a member must be able to serve without its load balancers and without DNS.
-fn resolve_or_recall(lb: &Remote, recorded: &[Remote]) -> CommandResult<Remote> {
-    if lb.is_found() {
+fn resolved_or_recorded(lb: &Remote, recorded: &[Remote]) -> CommandResult<Remote> {
+    if lb.is_resolved() {
         return Ok(lb.clone());
     }
     let before = recorded.iter().find(|known| known.to_string() == lb.to_string());
@@ -152,7 +156,7 @@ pub fn run(
     lock: Option<CommandLock>,
 ) -> CommandResult {
     lifecycle::run(node, given.get(LOG_FORMAT), given.get(ANNOUNCE), || {
-        lifecycle::claim(node)?;
+        lifecycle::claim_dir(node)?;
         match serve(given, data_dir, node, &Placement::OwnProcess, lock) {
             Err(failure) if given.get(IDLE_WHEN_REMOVED) && failure.code == REMOVED => {
                 auto_restart::stay_idle(node, &failure)
@@ -177,13 +181,14 @@ pub(super) fn serve(
         format!("`store addsrv --name {} {option}=0` starts it on a free port", node.name)
     };
     let listen = plan.options.given(LISTEN);
-    let (sockets, key_file) = placement.open((data_dir, node), &plan.place, listen, port_advice)?;
-    let listen = listen.unwrap_or(plan.place.client.0);
+    let (sockets, key_file) =
+        placement.bind_sockets((data_dir, node), &plan.addresses, listen, port_advice)?;
+    let listen = listen.unwrap_or(plan.addresses.client.0);
     let sockets = sockets.with_http(sockets::bind_http(plan.options.get(HTTP), listen)?);
 
     // A host whose `--join` lists only itself is also alone, since it has no other server to fetch
     // lost data from.
-    let may_be_alone = given.is_alone
+    let may_be_alone = given.is_standalone
         || placement.direct().is_some()
             && placement.memory().is_none()
             && operator::hosts::has_started_single(data_dir);
@@ -192,7 +197,7 @@ pub(super) fn serve(
         goes_on: reexec::has_served(),
         is_alone: may_be_alone && operator::hosts::is_single(data_dir)?,
         direct: placement.direct(),
-        history_starts_small: placement.direct().is_some() && !plan.options.has(HISTORY_SIZE),
+        history_starts_small: placement.direct().is_some() && !plan.options.is_set(HISTORY_SIZE),
         data_dir: placement.memory().is_none().then(|| data_dir.dir().to_owned()),
         ..configs::server(&plan.options, &node.name, &node.dir, key_file)
     };
@@ -201,9 +206,11 @@ pub(super) fn serve(
         // its own. A firewall that was set up for Redis does not cover that port. On a single host,
         // therefore, other machines must present the cluster key there, unless the user chose the
         // port with `--cport`.
-        let is_single =
-            plan.lbs.iter().all(|lb| [LOOPBACK, plan.place.peer.0].contains(&lb.address().ip()));
-        let is_internal = is_single && !listen.is_loopback() && !plan.options.has(CPORT);
+        let is_single = plan
+            .lbs
+            .iter()
+            .all(|lb| [LOOPBACK, plan.addresses.peer.0].contains(&lb.address().ip()));
+        let is_internal = is_single && !listen.is_loopback() && !plan.options.is_set(CPORT);
         config.clients.entrances.is_internal = is_internal;
         direct.set_internal_port(is_internal);
     }
@@ -225,7 +232,7 @@ pub(super) fn serve(
         }
     });
     let end = steps.clone();
-    let progress = Arc::new(move |progress: Progress| drop(steps.send(Some(progress))));
+    let progress = Arc::new(move |progress: StartupStep| drop(steps.send(Some(progress))));
     let udp = sockets.peer.local_addr().ok();
     let ended = match placement.memory() {
         Some(memory) => placement.block_on(udp, |shutdown| {
@@ -266,17 +273,17 @@ struct Recorder {
 }
 
 impl Recorder {
-    fn record_progress(&mut self, progress: &Progress) {
+    fn record_progress(&mut self, progress: &StartupStep) {
         match progress {
-            Progress::Serving { client, peer, format, .. } => {
+            StartupStep::Serving { client, peer, format, .. } => {
                 // `Serving` is reported again once a cluster has accepted the server.
                 self.serving = Some((*client, *peer));
                 self.format = *format;
-                self.placement.serves(&self.node);
+                self.placement.mark_serving(&self.node);
                 self.record(self.recorded.as_ref().is_some_and(|settings| settings.registered));
                 self.lock = None;
             }
-            Progress::Registered { lb, .. } => {
+            StartupStep::Registered { lb, .. } => {
                 // This load balancer may be unknown so far, if another load balancer introduced it.
                 let is_known = self.plan.lbs.iter().any(|known| known.address() == *lb);
                 if !is_known && !lb.ip().is_unspecified() {
@@ -284,11 +291,11 @@ impl Recorder {
                 }
                 self.record(true);
             }
-            Progress::Voter { format, .. } | Progress::Standby { format, .. } => {
+            StartupStep::Voter { format, .. } | StartupStep::Standby { format, .. } => {
                 self.format = *format;
                 self.record(true);
             }
-            Progress::Removed => {
+            StartupStep::Removed => {
                 if let Err(error) = self.node.record_removed() {
                     warn!(
                         "cannot record that this server was removed, so `store up` will start \
@@ -296,12 +303,12 @@ impl Recorder {
                     );
                 }
             }
-            Progress::NotRegistered { .. }
-            | Progress::Member { .. }
-            | Progress::Rejoins { .. }
-            | Progress::Syncing { .. }
-            | Progress::Repairing { .. }
-            | Progress::SetAside { .. } => {}
+            StartupStep::NotRegistered { .. }
+            | StartupStep::Member { .. }
+            | StartupStep::Rejoins { .. }
+            | StartupStep::Syncing { .. }
+            | StartupStep::Repairing { .. }
+            | StartupStep::SetAside { .. } => {}
         }
     }
 
@@ -314,7 +321,8 @@ impl Recorder {
             return;
         }
         let settings = ServerSettings {
-            options: Record::of_node(&self.plan.options, NodeKind::Server).readable_in(self.format),
+            options: Record::for_node(&self.plan.options, NodeKind::Server)
+                .readable_in(self.format),
             registered: accepted,
             ..ServerSettings::new(client, peer, self.plan.lbs.clone())
         };
@@ -335,7 +343,7 @@ mod tests {
 
     fn recorder(node: &Node, registered: bool) -> Recorder {
         let plan = Plan {
-            place: ListenAddresses::at(lb(), lb()),
+            addresses: ListenAddresses::at(lb(), lb()),
             lbs: vec![lb().into()],
             options: Config::default(),
             registered,
@@ -355,10 +363,10 @@ mod tests {
         SocketAddr::new(LOOPBACK, 5001)
     }
 
-    fn serving(port: u16) -> Progress {
+    fn serving(port: u16) -> StartupStep {
         let client = SocketAddr::new(LOOPBACK, port);
         let peer = SocketAddr::new(LOOPBACK, port);
-        Progress::Serving { client, peer, replayed: 0, format: OLDEST }
+        StartupStep::Serving { client, peer, replayed: 0, format: OLDEST }
     }
 
     /// Returns the recorded client port, and whether a load balancer has accepted the server.
@@ -373,9 +381,9 @@ mod tests {
     fn unresolvable_load_balancer_keeps_its_recorded_address() {
         let lost = Remote::named("lb.test", 5001);
         let known = Remote::Named { name: "lb.test:5001".to_owned(), address: lb() };
-        assert_eq!(resolve_or_recall(&lost, &[lb().into(), known.clone()]).unwrap(), known);
-        assert!(resolve_or_recall(&lost, &[lb().into()]).is_err());
-        assert_eq!(resolve_or_recall(&lb().into(), &[]).unwrap(), lb().into());
+        assert_eq!(resolved_or_recorded(&lost, &[lb().into(), known.clone()]).unwrap(), known);
+        assert!(resolved_or_recorded(&lost, &[lb().into()]).is_err());
+        assert_eq!(resolved_or_recorded(&lb().into(), &[]).unwrap(), lb().into());
     }
 
     #[test]
@@ -383,7 +391,7 @@ mod tests {
         let temp = tempfile::tempdir().unwrap();
         let node = DataDir::create(temp.path()).unwrap().node("srv-1");
         std::fs::create_dir(&node.dir).unwrap();
-        let registered = Progress::Registered { lb: lb(), waiting_for: None };
+        let registered = StartupStep::Registered { lb: lb(), waiting_for: None };
         // A new server claims its ports at once.
         let mut first = recorder(&node, false);
         first.record_progress(&serving(1));
@@ -394,7 +402,7 @@ mod tests {
         let mut second = recorder(&node, true);
         second.record_progress(&serving(2));
         let why = "another key".to_owned();
-        second.record_progress(&Progress::NotRegistered { lb: lb(), refuses: true, why });
+        second.record_progress(&StartupStep::NotRegistered { lb: lb(), refuses: true, why });
         assert_eq!(recorded(&node), Some((1, true)));
         second.record_progress(&registered);
         second.record_progress(&serving(2));
@@ -402,7 +410,7 @@ mod tests {
         // Without a load balancer, acceptance by the server's peers is enough.
         let mut third = recorder(&node, true);
         third.record_progress(&serving(3));
-        third.record_progress(&Progress::Voter {
+        third.record_progress(&StartupStep::Voter {
             id: ServerId(1),
             role: Role::Leader,
             replaces: vec![],

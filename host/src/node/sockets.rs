@@ -34,7 +34,7 @@ const LB_HTTP_PORT: u16 = 5080;
 
 /// The default client port of the server inside a single `store redis-server`. It avoids 7001 and
 /// the following ports, where people run additional Redis instances.
-pub(super) const LONE_SERVER_PORT: Port = Port::From(27001);
+pub(super) const LONE_SERVER_PORT: Port = Port::FirstFreeFrom(27001);
 
 /// The number of following ports to try when searching for a free one.
 const PORT_SEARCH_RANGE: u16 = 200;
@@ -45,18 +45,20 @@ pub enum Port {
     /// Use this port or fail. 0 means any free port.
     Exactly(u16),
     /// Use the port that the node had before or fail, even if a stopped node has reserved it.
-    Own(u16),
+    Recorded(u16),
     /// Use this port, or else the next free one.
-    From(u16),
+    FirstFreeFrom(u16),
 }
 
 impl Port {
     /// Allows falling back to the next free port, unless the user `asked` for a specific one.
-    pub(super) fn giving_way(self, asked: Option<u16>) -> Port {
+    pub(super) fn with_fallback(self, asked: Option<u16>) -> Port {
         match self {
             // A node that restarts by itself must keep its ports, because others already know them.
-            Port::Exactly(port) | Port::Own(port) if asked.is_none() && !reexec::has_served() => {
-                Port::From(port)
+            Port::Exactly(port) | Port::Recorded(port)
+                if asked.is_none() && !reexec::has_served() =>
+            {
+                Port::FirstFreeFrom(port)
             }
             same => same,
         }
@@ -64,12 +66,12 @@ impl Port {
 
     /// Returns the default client and peer ports of the server `name`. For srv-N, the search begins
     /// at `7000 + N` and `6000 + N`.
-    pub fn of_server(name: &str) -> [Port; 2] {
+    pub fn server_defaults(name: &str) -> [Port; 2] {
         let number = match split_number(name) {
             ("srv-", number @ 1..=999) => number as u16,
             _ => 1,
         };
-        [Port::From(7000 + number), Port::From(6000 + number)]
+        [Port::FirstFreeFrom(7000 + number), Port::FirstFreeFrom(6000 + number)]
     }
 }
 
@@ -92,10 +94,10 @@ impl ListenAddresses {
         data_dir: &DataDir,
         default: [Port; 2],
     ) -> Self {
-        let default_ips = beside(data_dir);
+        let default_ips = sibling_ips(data_dir);
         let choose = |which: usize, ip: Option<IpAddr>, port: Option<u16>| {
             let recorded = recorded.map(|recorded| recorded[which]);
-            let own = recorded.map(|address| Port::Own(address.port()));
+            let own = recorded.map(|address| Port::Recorded(address.port()));
             (
                 ip.or(recorded.map(|address| address.ip())).unwrap_or(default_ips[which]),
                 port.map(Port::Exactly).or(own).unwrap_or(default[which]),
@@ -133,24 +135,26 @@ impl ListenAddresses {
         let sockets = Sockets::new(client, peer).map_err(|error| {
             Failure::refused(format!("cannot use the node's listening ports: {error}"))
         })?;
-        Ok(sockets.reached_at(self.client.0, self.peer.0))
+        Ok(sockets.with_advertised_ips(self.client.0, self.peer.0))
     }
 
     /// Binds the sockets of a node of a `--memory-only` host, which no node outside this process
     /// can join. Its socket for other nodes gets any free loopback port.
-    pub(super) fn bind_alone(&self, listen: Option<IpAddr>) -> CommandResult<Sockets> {
+    pub(super) fn bind_memory_only(&self, listen: Option<IpAddr>) -> CommandResult<Sockets> {
         let (ip, port) = self.client;
         let own = ListenAddresses {
             client: (listen.unwrap_or(ip), port),
             peer: (LOOPBACK, Port::Exactly(0)),
         };
-        Ok(own.bind(None, |_| choose_another("--port"), &[])?.reached_at(ip, LOOPBACK))
+        Ok(own
+            .bind(None, |_| another_port_advice("--port"), &[])?
+            .with_advertised_ips(ip, LOOPBACK))
     }
 }
 
 /// Binds a node's HTTP port, unless it is off. `client` is the node's IP address for clients.
 pub(crate) fn bind_http(place: HttpAddress, client: IpAddr) -> CommandResult<Option<TcpListener>> {
-    place_of(place, client)
+    listener_address(place, client)
         .map(|at| bind(at, Purpose::HTTP, |_| None, listen_at_any_family))
         .transpose()
 }
@@ -161,12 +165,14 @@ pub(crate) fn bind_sentinel(
     place: HttpAddress,
     client: IpAddr,
 ) -> CommandResult<Option<TcpListener>> {
-    place_of(place, client).map(|at| bind(at, Purpose::SENTINEL, |_| None, listen_at)).transpose()
+    listener_address(place, client)
+        .map(|at| bind(at, Purpose::SENTINEL, |_| None, listen_at))
+        .transpose()
 }
 
 /// Returns the address to bind for an optional listener, or `None` if it is off. A bare port is
 /// combined with `client`, the node's IP address for clients.
-pub(super) fn place_of(place: HttpAddress, client: IpAddr) -> Option<(IpAddr, Port)> {
+pub(super) fn listener_address(place: HttpAddress, client: IpAddr) -> Option<(IpAddr, Port)> {
     match place {
         HttpAddress::Off => None,
         HttpAddress::Port(port) => Some((client, Port::Exactly(port))),
@@ -185,7 +191,7 @@ pub(super) fn probe(
     let is_udp = purpose == Purpose::SERVERS;
     let owner = |at| reserved.iter().find(|it| at == if is_udp { it.peer } else { it.client });
     bind(place, purpose, owner, |address| {
-        let is_own = |pid| state::is_only_of(pid, purpose.protocol, address) != Some(false);
+        let is_own = |pid| state::is_sole_listener(pid, purpose.protocol, address) != Some(false);
         let bound = match is_udp {
             true => UdpSocket::bind(address).map(drop),
             false => listen_at_any_family(address).map(drop),
@@ -225,28 +231,30 @@ fn listen_at_any_family(address: SocketAddr) -> io::Result<TcpListener> {
 pub(crate) fn bind_default_http(client: IpAddr, clients: &PortOptions) -> Option<TcpListener> {
     let ip = if clients.access.are_open() { client } else { LOOPBACK };
     let purpose = Purpose { protocol: "TCP", audience: "HTTP", advice: "choose one with --http" };
-    let bound = bind((ip, Port::From(LB_HTTP_PORT)), purpose, |_| None, listen_at);
+    let bound = bind((ip, Port::FirstFreeFrom(LB_HTTP_PORT)), purpose, |_| None, listen_at);
     bound.inspect_err(|failure| warn!("no dashboard and no metrics: {failure}")).ok()
 }
 
 /// Returns the client and peer IP addresses of the data directory's first node, which also work for
 /// a new node.
-fn beside(data_dir: &DataDir) -> [IpAddr; 2] {
+fn sibling_ips(data_dir: &DataDir) -> [IpAddr; 2] {
     let nodes = data_dir.nodes().unwrap_or_default();
-    let first = nodes.iter().find_map(Node::readable_settings);
+    let first = nodes.iter().find_map(Node::settings_or_warn);
     first.map_or([LOOPBACK; 2], |first| [first.client().ip(), first.peer().ip()])
 }
 
 /// Returns the advice to choose another port with `option` of the same command.
-pub fn choose_another(option: &str) -> String {
+pub fn another_port_advice(option: &str) -> String {
     format!("choose another with {option}")
 }
 
 /// Formats a requested address for the user.
-pub fn shown((ip, port): (IpAddr, Port)) -> String {
+pub fn format_address((ip, port): (IpAddr, Port)) -> String {
     match port {
-        Port::Exactly(port) | Port::Own(port) => SocketAddr::new(ip, port).to_string(),
-        Port::From(port) => format!("{} (or the next free port)", SocketAddr::new(ip, port)),
+        Port::Exactly(port) | Port::Recorded(port) => SocketAddr::new(ip, port).to_string(),
+        Port::FirstFreeFrom(port) => {
+            format!("{} (or the next free port)", SocketAddr::new(ip, port))
+        }
     }
 }
 
@@ -262,8 +270,8 @@ impl Reserved {
     /// Returns the reservations of all stopped nodes in the data directory except `own`.
     pub fn others(data_dir: &DataDir, own: &Node) -> CommandResult<Vec<Reserved>> {
         let nodes = data_dir.nodes()?.into_iter().filter(|node| node != own);
-        let reserved = nodes.filter(|node| node.running().is_none()).filter_map(|node| {
-            let settings = node.readable_settings()?;
+        let reserved = nodes.filter(|node| node.running_pid().is_none()).filter_map(|node| {
+            let settings = node.settings_or_warn()?;
             // No other node knows a server that never registered, so its addresses are not
             // reserved.
             let is_known = !matches!(&settings, Settings::Server(server) if !server.registered);
@@ -289,7 +297,7 @@ pub(super) struct Purpose<'a> {
 impl Purpose<'static> {
     pub(super) const CLIENTS: Self =
         Purpose { protocol: "TCP", audience: "clients", advice: "choose another `cport`" };
-    pub(super) const FURTHER: Self =
+    pub(super) const EXTRA_CLIENTS: Self =
         Purpose { advice: "choose another port, or leave this address out", ..Purpose::CLIENTS };
     pub(super) const SERVERS: Self =
         Purpose { protocol: "UDP", audience: "servers", advice: "choose another `sport`" };
@@ -308,9 +316,9 @@ impl fmt::Display for Purpose<'_> {
     }
 }
 
-/// Binds a socket by calling `bind`. For `Port::From`, tries the following ports until one is free.
+/// Binds a socket by calling `bind`. For `Port::FirstFreeFrom`, tries the following ports until one is free.
 /// `owner` returns the stopped node that has reserved an address, if any. A reserved address counts
-/// as taken, except for `Port::Own`.
+/// as taken, except for `Port::Recorded`.
 pub(super) fn bind<'a, S>(
     (ip, port): (IpAddr, Port),
     purpose: Purpose<'_>,
@@ -318,11 +326,11 @@ pub(super) fn bind<'a, S>(
     bind: impl Fn(SocketAddr) -> io::Result<S>,
 ) -> CommandResult<S> {
     let (first, last) = match port {
-        Port::Exactly(port) | Port::Own(port) => (port, port),
-        Port::From(port) => (port, port.saturating_add(PORT_SEARCH_RANGE)),
+        Port::Exactly(port) | Port::Recorded(port) => (port, port),
+        Port::FirstFreeFrom(port) => (port, port.saturating_add(PORT_SEARCH_RANGE)),
     };
     let advice = purpose.advice;
-    let is_own = matches!(port, Port::Own(_));
+    let is_own = matches!(port, Port::Recorded(_));
     for port in first..=last {
         let address = SocketAddr::new(ip, port);
         if let Some(Reserved { node, .. }) = owner(address).filter(|_| !is_own) {
@@ -348,7 +356,7 @@ pub(super) fn bind<'a, S>(
                     _ => format!("{error}; {advice}"),
                 };
                 let why = format!("cannot listen on {address} ({purpose}): {why}");
-                return Err(Failure { heals: reexec::has_served(), ..Failure::usage(why) });
+                return Err(Failure { is_transient: reexec::has_served(), ..Failure::usage(why) });
             }
         }
     }
@@ -356,18 +364,18 @@ pub(super) fn bind<'a, S>(
     // Every candidate port is in use.
     let taken = if first == last {
         let address = SocketAddr::new(ip, first);
-        let holder = holder(address, purpose);
+        let holder = describe_port_holder(address, purpose);
         format!("{address} ({purpose}) is taken by {holder}; {advice}")
     } else {
         format!("{ip}, ports {first} to {last} ({purpose}) are all taken; {advice}")
     };
-    Err(Failure { heals: reexec::has_served(), ..Failure::usage(taken) })
+    Err(Failure { is_transient: reexec::has_served(), ..Failure::usage(taken) })
 }
 
 /// Describes the process that listens at `address`, if it is a node that identifies itself.
-fn holder(address: SocketAddr, purpose: Purpose<'_>) -> String {
+fn describe_port_holder(address: SocketAddr, purpose: Purpose<'_>) -> String {
     let asked = (purpose.protocol == "TCP").then(|| {
-        query::wait_for(status::ask(address, Duration::from_millis(300), &access::access()))
+        query::block_on(status::ask(address, Duration::from_millis(300), &access::access()))
     });
     match asked {
         Some(Ok(Ok(peer))) => peer.to_string(),
@@ -387,7 +395,7 @@ mod tests {
 
     fn peer_at(ip: IpAddr, port: Port, reserved: &[Reserved]) -> CommandResult<SocketAddr> {
         let place = ListenAddresses { client: (ip, Port::Exactly(0)), peer: (ip, port) };
-        Ok(place.bind(None, choose_another, reserved)?.peer_address)
+        Ok(place.bind(None, another_port_advice, reserved)?.peer_address)
     }
 
     #[test]
@@ -398,15 +406,16 @@ mod tests {
         assert_eq!(failure.code, crate::output::USAGE);
         assert!(failure.message.contains(&format!("127.0.0.1:{port}")), "{failure}");
         assert!(failure.message.contains("--sport"), "{failure}");
-        assert!(peer(Port::From(port), &[]).unwrap().port() > port);
+        assert!(peer(Port::FirstFreeFrom(port), &[]).unwrap().port() > port);
     }
 
     #[test]
     fn foreign_ip_address_is_not_reported_as_a_port_conflict() {
         // No machine has an address in TEST-NET-1.
         let elsewhere = SocketAddr::from(([192, 0, 2, 1], 0));
-        let failure =
-            ListenAddresses::at(elsewhere, elsewhere).bind(None, choose_another, &[]).unwrap_err();
+        let failure = ListenAddresses::at(elsewhere, elsewhere)
+            .bind(None, another_port_advice, &[])
+            .unwrap_err();
         assert!(failure.message.contains("does not have the address 192.0.2.1"), "{failure}");
         assert!(!failure.message.contains("--cport"), "{failure}");
     }
@@ -424,10 +433,10 @@ mod tests {
             failure.contains("belongs to srv-2") && failure.contains("/data/srv-2"),
             "{failure}"
         );
-        assert!(peer(Port::From(taken.port()), &reserved).unwrap().port() > taken.port());
+        assert!(peer(Port::FirstFreeFrom(taken.port()), &reserved).unwrap().port() > taken.port());
         // Copies of a node's directory record the same addresses, so a node's own port overrides a
         // reservation.
-        assert!(peer(Port::Own(taken.port()), &reserved).is_ok());
+        assert!(peer(Port::Recorded(taken.port()), &reserved).is_ok());
     }
 
     #[test]
@@ -439,16 +448,18 @@ mod tests {
         let data_dir = DataDir::at(dir.path()).unwrap();
         let place = ListenAddresses::choose(&asked, Some(recorded), &data_dir, LB_PORTS);
         assert_eq!(place.client, (recorded[0].ip(), Port::Exactly(1)));
-        assert_eq!(place.peer, (recorded[1].ip(), Port::Own(3)));
-        let fresh = ListenAddresses::choose(&asked, None, &data_dir, Port::of_server("srv-12"));
-        assert_eq!(fresh.peer, (LOOPBACK, Port::From(6012)));
+        assert_eq!(place.peer, (recorded[1].ip(), Port::Recorded(3)));
+        let fresh =
+            ListenAddresses::choose(&asked, None, &data_dir, Port::server_defaults("srv-12"));
+        assert_eq!(fresh.peer, (LOOPBACK, Port::FirstFreeFrom(6012)));
         // A new node uses the IP address of an existing one.
         let [client, peer] = recorded;
         let first = Settings::Server(ServerSettings::new(client, peer, Vec::new()));
         let node = data_dir.node("srv-1");
         std::fs::create_dir(&node.dir).unwrap();
-        node.record(&first).unwrap();
-        let second = ListenAddresses::choose(&asked, None, &data_dir, Port::of_server("srv-2"));
-        assert_eq!(second.peer, (peer.ip(), Port::From(6002)));
+        node.save_settings(&first).unwrap();
+        let second =
+            ListenAddresses::choose(&asked, None, &data_dir, Port::server_defaults("srv-2"));
+        assert_eq!(second.peer, (peer.ip(), Port::FirstFreeFrom(6002)));
     }
 }

@@ -41,9 +41,9 @@ pub fn access() -> Access {
 fn read() -> anyhow::Result<Access> {
     let data_dir = DIR.get().and_then(|dir| DataDir::at(dir).ok());
     let Some(data_dir) = data_dir.filter(|it| it.key_file().exists()) else {
-        return of_variables();
+        return access_from_env();
     };
-    let variables = of_variables().ok().filter(|it| it.is_by_login() || it.is_by_tls());
+    let variables = access_from_env().ok().filter(|it| it.is_by_login() || it.is_by_tls());
     let by_key = match ClusterKey::read(&data_dir.key_file()) {
         Ok(key) => Access::by_key(&key),
         Err(error) => return variables.ok_or_else(|| error.into()),
@@ -60,7 +60,7 @@ fn read() -> anyhow::Result<Access> {
 
 /// Reads the credentials from the environment. Parsing an empty command line makes clap take every
 /// option of [`AccessArgs`] from its environment variable.
-fn of_variables() -> anyhow::Result<Access> {
+fn access_from_env() -> anyhow::Result<Access> {
     let variables = AccessArgs::augment_args(clap::Command::new("variables").no_binary_name(true));
     let variables = variables.try_get_matches_from([""; 0])?;
     Ok(AccessArgs::from_arg_matches(&variables)?.read_for(lb_names())?)
@@ -76,9 +76,9 @@ fn lb_names() -> &'static [String] {
 /// Fails if the URL cannot be honored, so that `rediss://` never results in a connection without
 /// TLS.
 pub fn url() -> CommandResult<Option<RedisUrl>> {
-    let url = RedisUrl::among(lb_names()).map_err(Failure::usage)?;
+    let url = RedisUrl::first_in(lb_names()).map_err(Failure::usage)?;
     if url.as_ref().is_some_and(|url| url.is_tls) {
-        of_variables().map_err(Failure::usage_of)?;
+        access_from_env().map_err(Failure::usage_from_error)?;
     }
     Ok(url)
 }
@@ -86,7 +86,7 @@ pub fn url() -> CommandResult<Option<RedisUrl>> {
 /// Returns the distinct sets of user and certificate files that the nodes of a data directory use.
 pub fn files(data_dir: &DataDir) -> Vec<AccessFiles> {
     let mut all = Vec::new();
-    for port in data_dir.nodes().unwrap_or_default().iter().filter_map(port) {
+    for port in data_dir.nodes().unwrap_or_default().iter().filter_map(port_options) {
         if !all.contains(&port.access) {
             all.push(port.access);
         }
@@ -96,7 +96,7 @@ pub fn files(data_dir: &DataDir) -> Vec<AccessFiles> {
 
 /// Prints warnings about likely mistakes in these files. Files that are unusable are skipped,
 /// because they prevent their node from starting, which is reported elsewhere.
-pub fn warn_of(files: &[AccessFiles]) {
+pub fn print_warnings(files: &[AccessFiles]) {
     let warnings = files.iter().flat_map(|files| files.warnings().unwrap_or_default());
     for warning in warnings.collect::<BTreeSet<_>>() {
         complain!("store: warning: {warning}");
@@ -104,6 +104,6 @@ pub fn warn_of(files: &[AccessFiles]) {
 }
 
 /// Returns the client port options from a node's recorded settings.
-pub fn port(node: &crate::data_dir::Node) -> Option<frontend::PortOptions> {
-    Some(node.readable_settings()?.options()?.config().ok()?.client_port())
+pub fn port_options(node: &crate::data_dir::Node) -> Option<frontend::PortOptions> {
+    Some(node.settings_or_warn()?.options()?.config().ok()?.client_port())
 }

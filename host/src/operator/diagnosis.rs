@@ -7,15 +7,15 @@ use crate::data_dir::{DataDir, Node};
 use crate::process::state::ProcessState;
 
 /// The error text for a load balancer that does not reply on its UDP port for servers.
-pub const BY_UDP: &str = "no answer by UDP";
+pub const NO_UDP_REPLY: &str = "no answer by UDP";
 
 /// Advice for a command that a client port has denied access.
-pub const LET_IN: &str = "commands authenticate with the cluster's cluster.key in the data directory, or with \
+pub const AUTH_ADVICE: &str = "commands authenticate with the cluster's cluster.key in the data directory, or with \
      STORE_LOGIN, STORE_TLS_CA and STORE_TLS_IDENTITY";
 
 /// Returns an explanation if one of `addresses` is a local load balancer's address for servers,
 /// which was given by mistake instead of its client address.
-pub(crate) fn for_servers(data_dir: &DataDir, addresses: &[SocketAddr]) -> Option<String> {
+pub(crate) fn explain_wrong_port(data_dir: &DataDir, addresses: &[SocketAddr]) -> Option<String> {
     let known = data_dir.load_balancers().ok()?;
     let (node, lb) = known.into_iter().find(|(_, lb)| addresses.contains(&lb.server))?;
     let name = node.name;
@@ -26,9 +26,11 @@ pub(crate) fn for_servers(data_dir: &DataDir, addresses: &[SocketAddr]) -> Optio
 
 /// Explains why the load balancer at `address` does not reply, and what to do. `error` is the error
 /// that the request returned.
-pub fn why(data_dir: &DataDir, address: SocketAddr, error: &str) -> String {
+pub fn explain_no_reply(data_dir: &DataDir, address: SocketAddr, error: &str) -> String {
     if client::is_about_access(error) {
-        return format!("the load balancer at {address} rejected this command ({error}): {LET_IN}");
+        return format!(
+            "the load balancer at {address} rejected this command ({error}): {AUTH_ADVICE}"
+        );
     }
     // The caller is already reporting a problem, so ignore an unreadable directory.
     let known = data_dir.load_balancers().unwrap_or_default();
@@ -51,16 +53,16 @@ pub fn why(data_dir: &DataDir, address: SocketAddr, error: &str) -> String {
         };
     };
     let name = &node.name;
-    if error == BY_UDP && lb.client == address {
+    if error == NO_UDP_REPLY && lb.client == address {
         return for_clients(name, lb.server);
     }
 
     // The address is right, so look at the state of the process.
-    let pid = node.running();
-    if let Some(why) = pid.and_then(|pid| node.elsewhere(pid)) {
+    let pid = node.running_pid();
+    if let Some(why) = pid.and_then(|pid| node.explain_foreign_holder(pid)) {
         return why;
     }
-    let is_stopped = |node: Node| node.running().is_none();
+    let is_stopped = |node: Node| node.running_pid().is_none();
     match pid {
         None if data_dir.nodes().unwrap_or_default().into_iter().all(is_stopped) => {
             "none of the directory's nodes is running: `store up` starts them".to_owned()

@@ -11,7 +11,7 @@ use tools::backup::redis_files::Ledger;
 use transport::{ClusterKey, ConnectError};
 
 use super::query::{self, LbLink};
-use super::{Cluster, of_folder, reached};
+use super::{Cluster, check_reachable, lbs_from_data_dir};
 use crate::data_dir::{DataDir, Node};
 use crate::output::{CommandResult, Failure};
 
@@ -19,7 +19,7 @@ use crate::output::{CommandResult, Failure};
 pub fn other_lbs(data_dir: &DataDir) -> Vec<SocketAddr> {
     let known = match has_joined_only_own_lb(data_dir) {
         true => Vec::new(),
-        false => joined(data_dir, |_| true).unwrap_or_default(),
+        false => joined_remote_lbs(data_dir, |_| true).unwrap_or_default(),
     };
     let own = data_dir.load_balancers().unwrap_or_default();
     let saved = own.iter().filter_map(|(node, _)| lb::cluster::saved_state::peek(&node.dir));
@@ -59,16 +59,19 @@ pub(crate) fn is_single(data_dir: &DataDir) -> CommandResult<bool> {
 /// new node can find the cluster through them. Returns an empty list if a local load balancer is
 /// running. Stopped servers are ignored, because they may belong to an abandoned cluster.
 pub fn lbs_in_use(data_dir: &DataDir) -> CommandResult<Vec<Remote>> {
-    let runs = |node: &Node| node.running().is_some();
+    let runs = |node: &Node| node.running_pid().is_some();
     match data_dir.load_balancers()?.iter().any(|(node, _)| runs(node)) {
         true => Ok(Vec::new()),
-        false => joined(data_dir, runs),
+        false => joined_remote_lbs(data_dir, runs),
     }
 }
 
 /// Returns the load balancers outside the data directory with which the chosen servers have
 /// registered.
-fn joined(data_dir: &DataDir, is_chosen: fn(&Node) -> bool) -> CommandResult<Vec<Remote>> {
+fn joined_remote_lbs(
+    data_dir: &DataDir,
+    is_chosen: fn(&Node) -> bool,
+) -> CommandResult<Vec<Remote>> {
     let own = data_dir.load_balancers()?;
     let servers = data_dir.servers()?.into_iter();
     let servers = servers.filter(|(node, server)| server.registered && is_chosen(node));
@@ -90,7 +93,7 @@ pub(super) fn client_addresses(
 }
 
 /// Dials all `peers`, and returns the addresses at which a load balancer replies.
-pub(crate) fn answering(data_dir: &DataDir, peers: &[SocketAddr]) -> Vec<SocketAddr> {
+pub(crate) fn responsive_lbs(data_dir: &DataDir, peers: &[SocketAddr]) -> Vec<SocketAddr> {
     dial_all(data_dir, peers, peers.len()).into_iter().map(|(peer, _)| peer).collect()
 }
 
@@ -103,12 +106,12 @@ fn dial_all(
 ) -> Vec<(SocketAddr, Option<SocketAddr>)> {
     let Ok(key) = ClusterKey::read(&data_dir.key_file()) else { return Vec::new() };
     let ask = async |peer, key| {
-        let dialled = timeout(query::ANSWER, query::dial(peer, &key)).await;
+        let dialled = timeout(query::REPLY_TIMEOUT, query::dial(peer, &key)).await;
         let LbLink { endpoint, client, .. } = dialled.ok()?.ok()?;
         endpoint.close().await;
-        Some((peer, reached(client, peer).ok()))
+        Some((peer, check_reachable(client, peer).ok()))
     };
-    let found = query::wait_for(async {
+    let found = query::block_on(async {
         let mut asked: JoinSet<_> = peers.iter().map(|peer| ask(*peer, key.clone())).collect();
         let mut found: Vec<(_, Option<SocketAddr>)> = Vec::new();
         while found.iter().filter_map(|(_, client)| *client).count() < limit
@@ -130,20 +133,20 @@ pub fn status_at(data_dir: &DataDir, peers: &[SocketAddr]) -> Option<Status> {
 /// Returns whether a node replies at the peer address `peer`, but has a different cluster key.
 pub(crate) fn has_other_key(data_dir: &DataDir, peer: SocketAddr) -> bool {
     let Ok(key) = ClusterKey::read(&data_dir.key_file()) else { return false };
-    let greeted = query::wait_for(async {
-        timeout(query::ANSWER, query::greet(peer, &key)).await.ok()?.err()
+    let greeted = query::block_on(async {
+        timeout(query::REPLY_TIMEOUT, query::greet(peer, &key)).await.ok()?.err()
     });
     matches!(greeted, Ok(Some(ConnectError::DifferentKey { .. })))
 }
 
 /// Returns the status of the data directory's own cluster, if a load balancer replies.
 fn status(data_dir: &DataDir) -> Option<Status> {
-    Cluster { data_dir: data_dir.clone(), lbs: of_folder(data_dir).ok()?? }.status().ok()
+    Cluster { data_dir: data_dir.clone(), lbs: lbs_from_data_dir(data_dir).ok()?? }.status().ok()
 }
 
 /// Returns the names of the servers on other hosts, or an empty list if no load balancer replies.
-pub(crate) fn names_elsewhere(data_dir: &DataDir) -> CommandResult<Vec<String>> {
-    let here: Vec<_> = data_dir.nodes()?.iter().filter_map(Node::readable_settings).collect();
+pub(crate) fn remote_server_names(data_dir: &DataDir) -> CommandResult<Vec<String>> {
+    let here: Vec<_> = data_dir.nodes()?.iter().filter_map(Node::settings_or_warn).collect();
     let mut servers = status(data_dir).map(|status| status.servers).unwrap_or_default();
     servers.retain(|_, server| here.iter().all(|node| node.peer().ip() != server.peer.ip()));
     Ok(servers.into_keys().collect())

@@ -33,11 +33,11 @@ use query::LbLink;
 pub use target::{ClusterArgs, DataDirArgs};
 use transport::ClusterKey;
 
-use crate::data_dir::{DataDir, LbSettings, ServerSettings, Settings, is_folder};
+use crate::data_dir::{DataDir, LbSettings, ServerSettings, Settings, is_dir};
 use crate::output::{CommandResult, Failure, complain};
 
 /// The reason why a fixed cluster has no status from a load balancer.
-const FIXED: &str = "its servers are a fixed cluster, without a load balancer";
+const FIXED_CLUSTER_REASON: &str = "its servers are a fixed cluster, without a load balancer";
 
 /// A cluster, identified by its load balancers.
 pub struct Cluster {
@@ -69,7 +69,7 @@ impl Cluster {
             let dir = data_dir.dir().display();
             Err(Failure::usage(format!("{dir} {why}: choose another directory with --dir")))
         };
-        if args.data_dir.is_given() && !is_folder(data_dir.dir())? {
+        if args.data_dir.is_given() && !is_dir(data_dir.dir())? {
             return bad_dir("is not a directory");
         }
 
@@ -78,7 +78,7 @@ impl Cluster {
             access::url()?;
             return Ok(Cluster { data_dir, lbs: Lbs::Named(named) });
         }
-        if let Some(lbs) = of_folder(&data_dir)? {
+        if let Some(lbs) = lbs_from_data_dir(&data_dir)? {
             return Ok(Cluster { data_dir, lbs });
         }
         if args.data_dir.is_given() && !data_dir.key_file().exists() {
@@ -105,13 +105,13 @@ impl Cluster {
     }
 
     /// Like [`find`](Self::find), for a command that takes no `--lb`.
-    pub fn of_folder(data_dir: &DataDir) -> CommandResult<Cluster> {
+    pub fn from_data_dir(data_dir: &DataDir) -> CommandResult<Cluster> {
         let data_dir = DataDirArgs { dir: Some(data_dir.dir().to_owned()) };
         Cluster::find(&ClusterArgs { lbs: LbNames::default(), data_dir })
     }
 
     /// Returns the cluster whose load balancers listen for servers at `peers`.
-    pub fn registering(data_dir: &DataDir, peers: Vec<SocketAddr>) -> Cluster {
+    pub fn from_lb_peers(data_dir: &DataDir, peers: Vec<SocketAddr>) -> Cluster {
         Cluster { data_dir: data_dir.clone(), lbs: Lbs::OfServers(peers) }
     }
 
@@ -126,7 +126,7 @@ impl Cluster {
     }
 
     /// Returns whether the cluster was found through the data directory, rather than by address.
-    pub fn is_of_folder(&self) -> bool {
+    pub fn is_from_data_dir(&self) -> bool {
         !matches!(self.lbs, Lbs::Named(_))
     }
 
@@ -139,14 +139,14 @@ impl Cluster {
         match &self.lbs {
             Lbs::Named(addresses) => Ok(addresses.clone()),
             Lbs::Own(lbs) => {
-                Ok(lbs.iter().map(|lb| lb.client).chain(all(&self.others())).collect())
+                Ok(lbs.iter().map(|lb| lb.client).chain(all(&self.remote_lbs())).collect())
             }
             Lbs::OfServers(peers) => match all(peers) {
                 // Try again with a longer timeout, which also yields a reason for the failure.
-                none if none.is_empty() => Ok(vec![self.introduced(peers)?]),
+                none if none.is_empty() => Ok(vec![self.discover_client_address(peers)?]),
                 found => Ok(found),
             },
-            Lbs::None => Err(FIXED.to_owned()),
+            Lbs::None => Err(FIXED_CLUSTER_REASON.to_owned()),
         }
     }
 
@@ -156,41 +156,43 @@ impl Cluster {
     /// Fails if none replies. The error gives the reason for each, and what to do.
     pub fn status(&self) -> Result<Status, String> {
         match &self.lbs {
-            Lbs::Named(addresses) => query::status(addresses)
-                .map_err(|why| diagnosis::for_servers(&self.data_dir, addresses).unwrap_or(why)),
+            Lbs::Named(addresses) => query::status(addresses).map_err(|why| {
+                diagnosis::explain_wrong_port(&self.data_dir, addresses).unwrap_or(why)
+            }),
             Lbs::Own(lbs) => {
                 let addresses: Vec<_> = lbs.iter().map(|lb| lb.client).collect();
                 let elsewhere =
-                    |errors| hosts::status_at(&self.data_dir, &self.others()).ok_or(errors);
+                    |errors| hosts::status_at(&self.data_dir, &self.remote_lbs()).ok_or(errors);
                 query::status_or_errors(&addresses).or_else(elsewhere).map_err(|errors| {
                     // The state of their directories explains more than a refused connection does.
                     let each = addresses.iter().zip(&errors);
-                    let each = each.map(|(lb, error)| diagnosis::why(&self.data_dir, *lb, error));
+                    let each = each
+                        .map(|(lb, error)| diagnosis::explain_no_reply(&self.data_dir, *lb, error));
                     let mut each: Vec<_> = each.collect();
                     each.dedup();
                     format!("no load balancer answers: {}", each.join("; "))
                 })
             }
-            Lbs::OfServers(peers) => query::status(&[self.introduced(peers)?]),
-            Lbs::None => Err(FIXED.to_owned()),
+            Lbs::OfServers(peers) => query::status(&[self.discover_client_address(peers)?]),
+            Lbs::None => Err(FIXED_CLUSTER_REASON.to_owned()),
         }
     }
 
     /// Builds a status from the servers' own reports, for use when no load balancer replies.
     /// Queries the servers in the data directory, and the members that they know. Returns `None` if
     /// no server replies, or if the cluster was given by address.
-    pub fn of_servers(&self) -> CommandResult<Option<Status>> {
-        if !self.is_of_folder() {
+    pub fn status_from_servers(&self) -> CommandResult<Option<Status>> {
+        if !self.is_from_data_dir() {
             return Ok(None);
         }
         let nodes = self.data_dir.nodes()?.into_iter().filter_map(|node| {
-            let settings = node.readable_settings()?;
+            let settings = node.settings_or_warn()?;
             let is_server = !matches!(settings, Settings::LoadBalancer(_));
-            is_server.then(|| (settings.client(), node.running().is_some()))
+            is_server.then(|| (settings.client(), node.running_pid().is_some()))
         });
         let own: BTreeMap<SocketAddr, bool> = nodes.collect();
         let ask = |addresses: Vec<SocketAddr>| -> CommandResult<Vec<Report>> {
-            let answers = query::all(&addresses)?.into_iter();
+            let answers = query::query_all(&addresses)?.into_iter();
             Ok(answers.filter_map(|answer| answer.ok()?.server().ok()).collect())
         };
         let mut reports = ask(own.keys().copied().collect())?;
@@ -215,14 +217,14 @@ impl Cluster {
     /// Fails if the addresses are unknown, or if the cluster is fixed and accepts no orders.
     pub fn peers(&self) -> CommandResult<Vec<SocketAddr>> {
         match &self.lbs {
-            Lbs::Own(lbs) => Ok(lbs.iter().map(|lb| lb.server).chain(self.others()).collect()),
+            Lbs::Own(lbs) => Ok(lbs.iter().map(|lb| lb.server).chain(self.remote_lbs()).collect()),
             Lbs::None => Err(Failure::refused(
                 "the servers of a fixed cluster do not accept operator commands: the \
                      cluster's configuration determines its members",
             )),
             Lbs::OfServers(peers) => Ok(peers.clone()),
             Lbs::Named(addresses) => match self.status() {
-                Ok(status) => Ok(vec![peer(&status).map_err(Failure::unreachable)?]),
+                Ok(status) => Ok(vec![lb_peer_address(&status).map_err(Failure::unreachable)?]),
                 // Try the addresses as addresses for servers too. In release b67f1a9, that is what
                 // `--lb` meant for commands that send orders.
                 Err(why) => match self.dial(addresses) {
@@ -233,27 +235,27 @@ impl Cluster {
         }
     }
 
-    fn others(&self) -> Vec<SocketAddr> {
+    fn remote_lbs(&self) -> Vec<SocketAddr> {
         hosts::other_lbs(&self.data_dir)
     }
 
     /// Finds a load balancer's address for clients. `peers` are the load balancers' addresses for
     /// servers.
-    fn introduced(&self, peers: &[SocketAddr]) -> Result<SocketAddr, String> {
+    fn discover_client_address(&self, peers: &[SocketAddr]) -> Result<SocketAddr, String> {
         if peers.is_empty() {
             return Err("its server was restored, and has not started yet: `store up` starts a \
                         whole cluster"
                 .to_owned());
         }
         let (peer, client) = self.dial(peers)?;
-        reached(client, peer)
+        check_reachable(client, peer)
     }
 
     /// Dials the load balancers at the peer addresses `peers`. Returns the peer address of the
     /// first that replies, and the client address that it reports.
     fn dial(&self, peers: &[SocketAddr]) -> Result<(SocketAddr, SocketAddr), String> {
         let key = ClusterKey::read(&self.data_dir.key_file()).map_err(|error| error.to_string())?;
-        let found = query::wait_for(async {
+        let found = query::block_on(async {
             match race::first_good(peers, |peer| query::dial(peer, &key)).await {
                 Ok((peer, LbLink { endpoint, client, .. })) => {
                     endpoint.close().await;
@@ -274,10 +276,10 @@ impl Cluster {
 ///
 /// # Errors
 /// Fails if any load balancer does not reply, because a server must know all of them.
-pub(crate) fn registration(lbs: &[Vec<SocketAddr>]) -> CommandResult<Vec<SocketAddr>> {
+pub(crate) fn registration_addresses(lbs: &[Vec<SocketAddr>]) -> CommandResult<Vec<SocketAddr>> {
     let peers = lbs.iter().map(|addresses| {
         let status = query::status_or_errors(addresses).map_err(|errors| errors.join("; "));
-        status.and_then(|status| peer(&status)).map_err(|why| {
+        status.and_then(|status| lb_peer_address(&status)).map_err(|why| {
             let shown: Vec<_> = addresses.iter().map(SocketAddr::to_string).collect();
             Failure::unreachable(format!(
                 "cannot get the address for servers from the load balancer at {}: {why}; \
@@ -290,15 +292,15 @@ pub(crate) fn registration(lbs: &[Vec<SocketAddr>]) -> CommandResult<Vec<SocketA
 }
 
 /// Returns the peer address of the load balancer that produced `status`.
-fn peer(status: &Status) -> Result<SocketAddr, String> {
+fn lb_peer_address(status: &Status) -> Result<SocketAddr, String> {
     let lb = status.lb.as_ref().ok_or("it reports no address for servers")?;
-    reached(lb.peer, lb.client)
+    check_reachable(lb.peer, lb.client)
 }
 
 /// Returns whether this directory's cluster may have nodes on other hosts. That is assumed if a
 /// local node serves clients at a non-loopback address, or if the nodes have recorded an IP address
 /// that no local node has.
-pub(crate) fn is_spread(data_dir: &DataDir) -> CommandResult<bool> {
+pub(crate) fn may_span_hosts(data_dir: &DataDir) -> CommandResult<bool> {
     let lbs = data_dir.load_balancers()?;
     // A restored server knows no load balancer before its first start, and is the entire cluster.
     let is_member = |server: &ServerSettings| server.registered && !server.lbs.is_empty();
@@ -319,15 +321,14 @@ pub(crate) fn is_spread(data_dir: &DataDir) -> CommandResult<bool> {
 
 /// Finds the load balancers from the nodes in a data directory. Returns `None` if it has no nodes
 /// with readable settings.
-fn of_folder(data_dir: &DataDir) -> CommandResult<Option<Lbs>> {
+fn lbs_from_data_dir(data_dir: &DataDir) -> CommandResult<Option<Lbs>> {
     let own: Vec<_> = data_dir.load_balancers()?.into_iter().map(|(_, lb)| lb).collect();
     if !own.is_empty() {
         return Ok(Some(Lbs::Own(own)));
     }
     let servers = data_dir.servers()?;
     if servers.is_empty() {
-        let mut settings =
-            data_dir.nodes()?.into_iter().filter_map(|node| node.readable_settings());
+        let mut settings = data_dir.nodes()?.into_iter().filter_map(|node| node.settings_or_warn());
         let is_fixed = settings.any(|settings| matches!(settings, Settings::Fixed(_)));
         return Ok(is_fixed.then_some(Lbs::None));
     }
@@ -338,7 +339,7 @@ fn of_folder(data_dir: &DataDir) -> CommandResult<Option<Lbs>> {
 
 /// Validates an address that the load balancer at `known` reports as its own. Fails for a loopback
 /// address of another host, which is unreachable from here.
-fn reached(address: SocketAddr, known: SocketAddr) -> Result<SocketAddr, String> {
+fn check_reachable(address: SocketAddr, known: SocketAddr) -> Result<SocketAddr, String> {
     match address.ip().is_loopback() && !known.ip().is_loopback() {
         true => Err(format!("the load balancer at {known} serves {address} on its own host only")),
         false => Ok(address),

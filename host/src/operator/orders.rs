@@ -26,40 +26,40 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 const NOTICE_AFTER: Duration = Duration::from_millis(250);
 
 /// The pause before an order is sent again.
-pub const RETRY_AFTER: Duration = Duration::from_millis(50);
+pub const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Converts a server's displayed name to the form that orders use. `store status` shows servers
 /// that share a name as `srv-1#7`, which becomes the id `#7`. A name itself never contains `#`.
-pub fn ordered(server: &str) -> String {
+pub fn server_name_for_order(server: &str) -> String {
     server.rsplit_once('#').map_or_else(|| server.to_owned(), |(_, id)| format!("#{id}"))
 }
 
 /// Sends an order repeatedly until the leader has carried it out, and returns the leader's reply.
 /// The order must not depend on a load balancer, because a fixed cluster has none.
-pub fn order(args: &ClusterArgs, order: &Order) -> CommandResult<String> {
+pub fn send_order(args: &ClusterArgs, order: &Order) -> CommandResult<String> {
     let send_orders = async |mut channel: OrderChannel| loop {
         match channel.ask(order).await? {
             OrderOutcome::Done(text) => return Ok(text),
-            OrderOutcome::Pending(why) => channel.wait(&why).await?,
+            OrderOutcome::Pending(why) => channel.wait_before_retry(&why).await?,
             OrderOutcome::Refused(why) => return Err(Failure::refused(why)),
             other => return Err(Failure::refused(format!("an odd answer: {other:?}"))),
         }
     };
     let cluster = Cluster::find(args)?;
-    let key = key(cluster.data_dir())?;
+    let key = load_key(cluster.data_dir())?;
     if !cluster.is_fixed() {
         return with_order_channel(&key, &cluster.peers()?, "; name one with --lb", send_orders);
     }
     // A fixed cluster has no load balancer, so send the order directly to the leader.
-    let servers = cluster.of_servers()?.map(|status| status.servers).unwrap_or_default();
+    let servers = cluster.status_from_servers()?.map(|status| status.servers).unwrap_or_default();
     let leader = servers.values().find(|server| server.role == Some(Role::Leader));
     let leader =
         leader.ok_or_else(|| Failure::unreachable("no server leads; see `store status`"))?;
-    query::wait_for(async {
+    query::block_on(async {
         let (endpoint, link, _) = query::greet(leader.peer, &key)
             .await
             .map_err(|error| Failure::unreachable(error.to_string()))?;
-        OrderChannel::over(endpoint, link).hold(send_orders).await
+        OrderChannel::from_link(endpoint, link).run_then_close(send_orders).await
     })?
 }
 
@@ -69,7 +69,7 @@ pub(crate) fn reaches_leader(data_dir: &DataDir, lb: SocketAddr) -> bool {
         OrderOutcome::Done(settings) => Ok(settings),
         _ => Err(Failure::unreachable("no server leads")),
     };
-    key(data_dir).and_then(|key| with_order_channel(&key, &[lb], "", ask)).is_ok()
+    load_key(data_dir).and_then(|key| with_order_channel(&key, &[lb], "", ask)).is_ok()
 }
 
 /// Introduces the new load balancer `lb`: asks one of the existing load balancers `others` to tell
@@ -80,12 +80,11 @@ pub fn introduce(
     lb: SocketAddr,
     others: &[SocketAddr],
 ) -> CommandResult<String> {
-    with_order_channel(&key(data_dir)?, others, "", async |mut channel: OrderChannel| match channel
-        .ask(&Order::Introduce { lb })
-        .await?
-    {
-        OrderOutcome::Done(names) => Ok(names),
-        other => Err(Failure::refused(format!("an odd answer: {other:?}"))),
+    with_order_channel(&load_key(data_dir)?, others, "", async |mut channel: OrderChannel| {
+        match channel.ask(&Order::Introduce { lb }).await? {
+            OrderOutcome::Done(names) => Ok(names),
+            other => Err(Failure::refused(format!("an odd answer: {other:?}"))),
+        }
     })
 }
 
@@ -94,13 +93,13 @@ pub fn run(
     args: &ClusterArgs,
     send_orders: impl AsyncFnOnce(OrderChannel) -> CommandResult<String>,
 ) -> CommandResult {
-    let key = key(&DataDir::at(args.data_dir.dir())?)?;
+    let key = load_key(&DataDir::at(args.data_dir.dir())?)?;
     let lbs = Cluster::find(args)?.peers()?;
     say!("{}", with_order_channel(&key, &lbs, "; name one with --lb", send_orders)?);
     Ok(())
 }
 
-fn key(data_dir: &DataDir) -> CommandResult<ClusterKey> {
+fn load_key(data_dir: &DataDir) -> CommandResult<ClusterKey> {
     ClusterKey::load(&data_dir.key_file())
         .map_err(|error| Failure::usage(format!("{error}; --dir names the directory that has it")))
 }
@@ -113,8 +112,8 @@ fn with_order_channel(
     advice: &str,
     send_orders: impl AsyncFnOnce(OrderChannel) -> CommandResult<String>,
 ) -> CommandResult<String> {
-    query::wait_for(async {
-        OrderChannel::connect(lbs, key, advice).await?.hold(send_orders).await
+    query::block_on(async {
+        OrderChannel::connect(lbs, key, advice).await?.run_then_close(send_orders).await
     })?
 }
 
@@ -122,16 +121,16 @@ fn with_order_channel(
 pub struct OrderChannel {
     endpoint: Endpoint,
     link: Link,
-    answers: mpsc::UnboundedReceiver<OrderOutcome>,
+    outcomes: mpsc::UnboundedReceiver<OrderOutcome>,
     /// The deadline after which the order is no longer retried.
-    pub until: Instant,
+    pub deadline: Instant,
     /// The reasons for waiting that have already been printed.
     printed_reasons: Vec<String>,
 }
 
-struct Answers(mpsc::UnboundedSender<OrderOutcome>);
+struct OutcomeReceiver(mpsc::UnboundedSender<OrderOutcome>);
 
-impl Receive for Answers {
+impl Receive for OutcomeReceiver {
     fn frame(&self, _lane: Lane, frame: Bytes) {
         // Sending fails if the command has stopped waiting, which is fine.
         if let Ok(ToServer::Operated(answer)) = ToServer::from_json(&frame) {
@@ -149,10 +148,10 @@ impl OrderChannel {
         key: &ClusterKey,
         advice: &str,
     ) -> CommandResult<OrderChannel> {
-        let until = Instant::now() + TIMEOUT;
+        let deadline = Instant::now() + TIMEOUT;
         match race::first_good(lbs, |lb| query::dial(lb, key)).await {
             Ok((_, LbLink { endpoint, link, .. })) => {
-                Ok(OrderChannel { until, ..OrderChannel::over(endpoint, link) })
+                Ok(OrderChannel { deadline, ..OrderChannel::from_link(endpoint, link) })
             }
             Err(all) => {
                 let all: Vec<_> = all.into_iter().map(|(_, error)| error).collect();
@@ -164,15 +163,15 @@ impl OrderChannel {
         }
     }
 
-    fn over(endpoint: Endpoint, link: Link) -> OrderChannel {
-        let (sender, answers) = mpsc::unbounded_channel();
-        link.start(std::sync::Arc::new(Answers(sender)));
-        let until = Instant::now() + TIMEOUT;
-        OrderChannel { endpoint, link, answers, until, printed_reasons: Vec::new() }
+    fn from_link(endpoint: Endpoint, link: Link) -> OrderChannel {
+        let (sender, outcomes) = mpsc::unbounded_channel();
+        link.start(std::sync::Arc::new(OutcomeReceiver(sender)));
+        let deadline = Instant::now() + TIMEOUT;
+        OrderChannel { endpoint, link, outcomes, deadline, printed_reasons: Vec::new() }
     }
 
     /// Runs `send_orders` with this channel, and then closes the link.
-    async fn hold(
+    async fn run_then_close(
         self,
         send_orders: impl AsyncFnOnce(OrderChannel) -> CommandResult<String>,
     ) -> CommandResult<String> {
@@ -183,8 +182,8 @@ impl OrderChannel {
     }
 
     /// Resets the deadline, so that the next reply gets the full time limit.
-    pub fn renew(&mut self) {
-        self.until = Instant::now() + TIMEOUT;
+    pub fn reset_deadline(&mut self) {
+        self.deadline = Instant::now() + TIMEOUT;
     }
 
     /// Sends the order once, and waits for its outcome until the deadline.
@@ -193,7 +192,7 @@ impl OrderChannel {
         let lost = |why: String| Failure::unreachable(format!("the link was lost: {why}"));
         self.link.send(Lane::Control, &text).map_err(|error| lost(error.to_string()))?;
         tokio::select! {
-            answer = timeout_at(self.until, self.answers.recv()) => match answer {
+            answer = timeout_at(self.deadline, self.outcomes.recv()) => match answer {
                 Ok(Some(answer)) => Ok(answer),
                 _ => Err(timeout_failure(self.printed_reasons.last().map_or("no answer came", String::as_str))),
             },
@@ -203,17 +202,17 @@ impl OrderChannel {
 
     /// Pauses before the next attempt, and prints `why` if the wait is getting long. Fails if the
     /// deadline has passed.
-    pub async fn wait(&mut self, why: &str) -> CommandResult {
-        if Instant::now() + RETRY_AFTER >= self.until {
+    pub async fn wait_before_retry(&mut self, why: &str) -> CommandResult {
+        if Instant::now() + RETRY_INTERVAL >= self.deadline {
             return Err(timeout_failure(why));
         }
-        let left = self.until.saturating_duration_since(Instant::now());
+        let left = self.deadline.saturating_duration_since(Instant::now());
         if !self.printed_reasons.iter().any(|reason| reason == why) && left + NOTICE_AFTER < TIMEOUT
         {
             self.printed_reasons.push(why.to_owned());
             complain!("store: {why}; waiting up to {} s", left.as_secs() + 1);
         }
-        sleep(RETRY_AFTER).await;
+        sleep(RETRY_INTERVAL).await;
         Ok(())
     }
 }

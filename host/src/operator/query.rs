@@ -14,10 +14,10 @@ use super::access;
 use crate::output::CommandResult;
 
 /// The timeout for a reply from a load balancer or a server.
-pub(crate) const ANSWER: Duration = Duration::from_secs(1);
+pub(crate) const REPLY_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Runs a future to completion on a new single-threaded runtime.
-pub fn wait_for<T>(answers: impl Future<Output = T>) -> CommandResult<T> {
+pub fn block_on<T>(answers: impl Future<Output = T>) -> CommandResult<T> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     Ok(runtime.context("cannot start the runtime")?.block_on(answers))
 }
@@ -50,13 +50,13 @@ pub fn status(addresses: &[SocketAddr]) -> Result<Status, String> {
 /// # Errors
 /// Fails if none replies, with one reason for each address.
 pub fn status_or_errors(addresses: &[SocketAddr]) -> Result<Status, Vec<String>> {
-    status_within(addresses, ANSWER)
+    status_within(addresses, REPLY_TIMEOUT)
 }
 
 fn status_within(addresses: &[SocketAddr], within: Duration) -> Result<Status, Vec<String>> {
     let access = access::access();
     let ask = async |lb| ask(lb, within, &access).await?.load_balancer();
-    let first = wait_for(race::first_good(addresses, ask))
+    let first = block_on(race::first_good(addresses, ask))
         .map_err(|failure| vec![failure.message; addresses.len()])?;
     first
         .map(|(_, status)| status)
@@ -69,7 +69,7 @@ fn status_within(addresses: &[SocketAddr], within: Duration) -> Result<Status, V
 /// Fails if the load balancer does not reply.
 pub fn events(lb: SocketAddr) -> Result<Vec<ClusterEvent>, String> {
     let access = access::access();
-    let events = wait_for(client::status::events(lb, ANSWER, &access));
+    let events = block_on(client::status::events(lb, REPLY_TIMEOUT, &access));
     events.map_err(|failure| failure.message)?
 }
 
@@ -78,19 +78,19 @@ pub fn events(lb: SocketAddr) -> Result<Vec<ClusterEvent>, String> {
 ///
 /// # Errors
 /// Fails if the server does not reply.
-pub fn current(server: SocketAddr) -> Result<Report, String> {
+pub fn current_report(server: SocketAddr) -> Result<Report, String> {
     let access = access::access();
-    let report = wait_for(client::status::current(server, ANSWER, &access));
+    let report = block_on(client::status::current(server, REPLY_TIMEOUT, &access));
     report.map_err(|failure| failure.message)?
 }
 
 /// Queries all addresses concurrently, and returns the results in the order of `addresses`.
-pub fn all(addresses: &[SocketAddr]) -> CommandResult<Vec<Result<Peer, String>>> {
-    wait_for(async {
+pub fn query_all(addresses: &[SocketAddr]) -> CommandResult<Vec<Result<Peer, String>>> {
+    block_on(async {
         let access = access::access();
         let ask = |address| {
             let access = access.clone();
-            tokio::spawn(async move { ask(address, ANSWER, &access).await })
+            tokio::spawn(async move { ask(address, REPLY_TIMEOUT, &access).await })
         };
         let asked: Vec<_> = addresses.iter().copied().map(ask).collect();
         let mut answers = Vec::new();
@@ -127,7 +127,7 @@ pub async fn greet(
     peer: SocketAddr,
     key: &ClusterKey,
 ) -> Result<(Endpoint, Link, Party), ConnectError> {
-    let endpoint = Endpoint::of_operator(peer, key)
+    let endpoint = Endpoint::for_operator(peer, key)
         .map_err(|error| ConnectError::Unusable { addr: peer, why: error.to_string() })?;
     let (link, hello) = endpoint.connect(peer).await?;
     Ok((endpoint, link, hello.from))

@@ -5,14 +5,14 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use clap::builder::{PathBufValueParser, TypedValueParser as _};
 use client::lbs::LbNames;
-use config::values::{DEFAULT_DIR, data_folder};
+use config::values::{DEFAULT_DIR, resolve_data_dir};
 
 /// The `--dir` option, shared by all commands that use a data directory.
 #[derive(Args, Clone, Debug)]
 pub struct DataDirArgs {
     /// Data directory, which has a subdirectory for each node [default: the variable STORE_DIR, or
     /// store-data]
-    #[arg(long, value_parser = PathBufValueParser::new().map(data_folder))]
+    #[arg(long, value_parser = PathBufValueParser::new().map(resolve_data_dir))]
     pub dir: Option<PathBuf>,
 }
 

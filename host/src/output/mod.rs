@@ -14,7 +14,7 @@ use std::fmt;
 use std::io::{self, IsTerminal, Write};
 
 use anyhow::Context;
-use base::input::without_passwords;
+use base::input::redact_urls;
 use base::os::terminal;
 
 use crate::process::reexec;
@@ -24,7 +24,7 @@ use crate::process::reexec;
 #[macro_export]
 macro_rules! say {
     ($($arg:tt)*) => {
-        $crate::output::emit!("{}", $crate::output::suggestions::typeable(&format!($($arg)*)))
+        $crate::output::emit!("{}", $crate::output::suggestions::complete_commands(&format!($($arg)*)))
     };
 }
 
@@ -40,7 +40,7 @@ macro_rules! emit {
 /// escaped, because the line may contain text from other machines.
 pub fn print_line(mut line: String) {
     if io::stdout().is_terminal() {
-        line = terminal::escaped_but_colors(&line);
+        line = terminal::escaped_keeping_colors(&line);
     }
     // `anstream` strips colors unless the output is a terminal and NO_COLOR is unset.
     let mut out = anstream::stdout().lock();
@@ -51,7 +51,7 @@ pub fn print_line(mut line: String) {
 #[macro_export]
 macro_rules! complain {
     ($($arg:tt)*) => {
-        $crate::process::logging::writer::complain(&$crate::output::suggestions::typeable(&format!($($arg)*)))
+        $crate::process::logging::writer::complain(&$crate::output::suggestions::complete_commands(&format!($($arg)*)))
     };
 }
 
@@ -70,7 +70,7 @@ pub struct Failure {
     /// The message for the user.
     pub message: String,
     /// Whether the problem may be transient. If so, a node that has served is restarted.
-    pub heals: bool,
+    pub is_transient: bool,
 }
 
 /// Exit code: the store refused the request.
@@ -85,33 +85,33 @@ pub const REMOVED: u8 = 4;
 impl Failure {
     /// Creates a failure with exit code [`REFUSED`].
     pub fn refused(message: impl Into<String>) -> Self {
-        Failure { code: REFUSED, message: message.into(), heals: false }
+        Failure { code: REFUSED, message: message.into(), is_transient: false }
     }
 
     /// Creates a failure with exit code [`USAGE`].
     pub fn usage(message: impl Into<String>) -> Self {
-        Failure { code: USAGE, message: message.into(), heals: false }
+        Failure { code: USAGE, message: message.into(), is_transient: false }
     }
 
     /// Creates a failure with exit code [`USAGE`] from an error and its causes.
-    pub fn usage_of(error: impl Into<anyhow::Error>) -> Self {
+    pub fn usage_from_error(error: impl Into<anyhow::Error>) -> Self {
         Failure { code: USAGE, ..error.into().into() }
     }
 
     /// Joins the messages of several failures, one per line.
-    pub fn messages(failures: &[Failure]) -> String {
+    pub fn join_messages(failures: &[Failure]) -> String {
         failures.iter().map(|failure| &*failure.message).collect::<Vec<_>>().join("\n")
     }
 
     /// Creates a failure with exit code [`UNREACHABLE`].
     pub fn unreachable(message: impl Into<String>) -> Self {
-        Failure { code: UNREACHABLE, message: message.into(), heals: false }
+        Failure { code: UNREACHABLE, message: message.into(), is_transient: false }
     }
 }
 
 impl fmt::Display for Failure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&suggestions::typeable(&without_passwords(&self.message)))
+        f.write_str(&suggestions::complete_commands(&redact_urls(&self.message)))
     }
 }
 
@@ -124,15 +124,15 @@ impl From<config::Error> for Failure {
 impl From<anyhow::Error> for Failure {
     fn from(error: anyhow::Error) -> Self {
         let code = if error.is::<server::Removed>() { REMOVED } else { REFUSED };
-        let heals = server::may_heal(&error, reexec::has_served());
-        Failure { code, message: chain(&error), heals }
+        let is_transient = server::may_heal(&error, reexec::has_served());
+        Failure { code, message: format_error_chain(&error), is_transient }
     }
 }
 
 /// Prints clap's help or usage error, with passwords removed, and exits the process.
 pub fn exit_with(error: &clap::Error) -> ! {
     let text = error.to_string();
-    let shown = without_passwords(&text);
+    let shown = redact_urls(&text);
     if !error.use_stderr() || shown == text {
         error.exit();
     }
@@ -141,7 +141,7 @@ pub fn exit_with(error: &clap::Error) -> ! {
 }
 
 /// Formats an error and its causes, omitting causes whose text is already included.
-fn chain(error: &anyhow::Error) -> String {
+fn format_error_chain(error: &anyhow::Error) -> String {
     error.chain().fold(String::new(), |text, cause| match cause.to_string() {
         cause if text.contains(&cause) => text,
         cause if text.is_empty() => cause,
@@ -156,12 +156,12 @@ pub fn can_prompt() -> bool {
 
 /// Prints `text`, and waits until the user presses Enter.
 pub fn wait_for_enter(text: &str) -> anyhow::Result<()> {
-    is_answered_yes(text).map(|_| ())
+    confirm(text).map(|_| ())
 }
 
 /// Asks `question`, and returns whether the answer is `yes`. Call this before changing anything: if
 /// the terminal fails, the error tells the user that nothing was changed.
-pub fn is_answered_yes(question: &str) -> anyhow::Result<bool> {
+pub fn confirm(question: &str) -> anyhow::Result<bool> {
     let mut answer = String::new();
     let mut out = io::stdout();
     out.write_all(question.as_bytes())

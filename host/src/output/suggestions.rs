@@ -8,7 +8,7 @@
 use std::path::Path;
 use std::sync::OnceLock;
 
-use base::input::without_passwords;
+use base::input::redact_urls;
 use clap::Command;
 
 use crate::process::arguments;
@@ -37,12 +37,12 @@ pub fn init(definition: fn() -> Command, options: Vec<(&'static str, String)>) {
 }
 
 /// Installs a hook that may replace each suggested command. Only the first call has an effect.
-pub(crate) fn replace_by(replacement: Replacement) {
+pub(crate) fn set_replacement_hook(replacement: Replacement) {
     let _ = REPLACEMENT.set(replacement);
 }
 
 /// Passes each backticked part of `text` to the `REPLACEMENT` hook, and substitutes its result.
-fn replaced(text: &str) -> String {
+fn apply_replacements(text: &str) -> String {
     let mut result = String::new();
     let mut rest = text;
     while let Some((before, after)) = rest.split_once('`')
@@ -58,11 +58,11 @@ fn replaced(text: &str) -> String {
 /// Completes the commands in `text` so that they can be run as shown. A mere mention that is not a
 /// valid command line stays unchanged, as in "it was not written by `store backup`", which lacks a
 /// file.
-pub fn typeable(text: &str) -> String {
-    let text = replaced(text);
+pub fn complete_commands(text: &str) -> String {
+    let text = apply_replacements(text);
     // The parts with odd indexes are those between backticks.
     let parts = text.split('`').enumerate().map(|(index, part)| match index % 2 {
-        1 if part.starts_with("store ") => line(part),
+        1 if part.starts_with("store ") => complete_command_line(part),
         _ => part.to_owned(),
     });
     parts.collect::<Vec<_>>().join("`")
@@ -70,10 +70,11 @@ pub fn typeable(text: &str) -> String {
 
 /// Completes a `store` or `client` command line, such as `store status`, with the program's path
 /// and the options that it needs on this host.
-pub fn line(command: &str) -> String {
-    COMPLETION
-        .get()
-        .map_or_else(|| command.to_owned(), |completion| complete(command, completion, &program))
+pub fn complete_command_line(command: &str) -> String {
+    COMPLETION.get().map_or_else(
+        || command.to_owned(),
+        |completion| complete(command, completion, &program_invocation),
+    )
 }
 
 /// Replaces the first argument of `command` with the invocation that `program` returns for it. A
@@ -95,7 +96,7 @@ fn complete(command: &str, completion: &Completion, program: &dyn Fn(&str) -> St
         let takes_it = known
             .is_some_and(|known| known.get_arguments().any(|arg| arg.get_long() == Some(*option)));
         if takes_it && !words.contains(&format!("--{option}")) {
-            line.push_str(&format!(" --{option} {}", quoted(&without_passwords(value))));
+            line.push_str(&format!(" --{option} {}", quoted(&redact_urls(value))));
         }
     }
     line
@@ -109,24 +110,25 @@ pub fn quoted(word: &str) -> String {
 
 /// Returns this process's command line, quoted for the shell and with passwords removed.
 pub(crate) fn own_command_line() -> String {
-    let words = arguments::ALL.iter().zip(arguments::passwords(&arguments::ALL)).map(
-        |(word, password_at)| match password_at
-            .map(|at| String::from_utf8_lossy(&word.as_encoded_bytes()[..at]))
-        {
-            Some(before) => quoted(&format!("{before}PASSWORD")),
-            None => quoted(&without_passwords(&word.to_string_lossy())),
-        },
-    );
+    let words = arguments::ORIGINAL_ARGS
+        .iter()
+        .zip(arguments::password_offsets(&arguments::ORIGINAL_ARGS))
+        .map(|(word, password_at)| {
+            match password_at.map(|at| String::from_utf8_lossy(&word.as_encoded_bytes()[..at])) {
+                Some(before) => quoted(&format!("{before}PASSWORD")),
+                None => quoted(&redact_urls(&word.to_string_lossy())),
+            }
+        });
     words.collect::<Vec<_>>().join(" ")
 }
 
 /// Like [`quoted`], but for a path.
-pub fn path(path: &Path) -> String {
+pub fn quoted_path(path: &Path) -> String {
     quoted(&path.to_string_lossy())
 }
 
 /// Returns the command that invokes `store` or `client` from the shell that started this process.
-fn program(name: &str) -> String {
+fn program_invocation(name: &str) -> String {
     // `cargo run` sets `CARGO`, and no other usual way of starting this program does.
     if std::env::var_os("CARGO").is_some() {
         let release = if cfg!(debug_assertions) { "" } else { " --release" };
@@ -141,7 +143,7 @@ fn program(name: &str) -> String {
     let first = std::env::split_paths(&dirs).map(|dir| dir.join(name)).find(|file| file.exists());
     match first {
         Some(found) if same_file(&found, &program) => name.to_owned(),
-        _ => path(&program),
+        _ => quoted_path(&program),
     }
 }
 
@@ -195,7 +197,7 @@ mod tests {
     #[test]
     fn only_commands_in_backquotes_are_changed() {
         let text = "store up: `lb-memory` of `srv-1` is not from `store restore`";
-        assert_eq!(typeable(text), text);
-        assert!(typeable("see `store status`.").ends_with(" status`."));
+        assert_eq!(complete_commands(text), text);
+        assert!(complete_commands("see `store status`.").ends_with(" status`."));
     }
 }

@@ -2,7 +2,7 @@
 
 use std::fmt::Write;
 
-pub use base::os::time::in_words as uptime;
+pub use base::os::time::format_duration as uptime;
 
 /// Renders rows under a header. Each column is as wide as its widest cell. A column is
 /// right-aligned if its element of `right` is true.
@@ -43,17 +43,17 @@ pub fn age(seconds: u64) -> String {
 
 /// Formats a size for a narrow column: `512`, `1.5K`, `92M`.
 pub fn size(count: u64) -> String {
-    narrow(count, 1024, "KMGTP")
+    abbreviate(count, 1024, "KMGTP")
 }
 
 /// Formats a count for a narrow column: `99999`, `123k`, `1.2M`.
 pub fn count(count: u64) -> String {
-    if count < 100_000 { count.to_string() } else { narrow(count, 1000, "kMGTP") }
+    if count < 100_000 { count.to_string() } else { abbreviate(count, 1000, "kMGTP") }
 }
 
 /// Divides `count` by `step` until it is below `step`, and appends the matching letter of `units`.
 /// A scaled value below 10 gets one decimal.
-fn narrow(count: u64, step: u64, units: &str) -> String {
+fn abbreviate(count: u64, step: u64, units: &str) -> String {
     let mut value = count as f64;
     let mut unit = "";
     for (at, _) in units.char_indices() {

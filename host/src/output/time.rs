@@ -2,17 +2,17 @@
 
 use base::input;
 use jiff::Timestamp;
-use tools::backup::restore::Until;
+use tools::backup::restore::ReplayTarget;
 
 /// Parses the point at which a restore ends: a log index, `@seconds` since 1970, or a time like
 /// `2026-03-01T12:00:00Z`.
-pub fn until(text: &str) -> Result<Until, String> {
+pub fn parse_until(text: &str) -> Result<ReplayTarget, String> {
     if let Ok(index) = text.trim().parse() {
-        return Ok(Until::Index(index));
+        return Ok(ReplayTarget::Index(index));
     }
-    let time = input::point_in_time(text);
+    let time = input::parse_timestamp(text);
     let clock_ms = time.and_then(|time| u64::try_from(time.as_millisecond()).ok());
-    clock_ms.map(Until::ClockMs).ok_or_else(|| {
+    clock_ms.map(ReplayTarget::ClockMs).ok_or_else(|| {
         format!(
             "`{text}` is not a point in time: write an index like 123456, a time like \
              2026-03-01T12:00:00Z or 2026-03-01T12:00:00.250+02:00, or seconds since 1970 like @1772366400"
@@ -21,7 +21,7 @@ pub fn until(text: &str) -> Result<Until, String> {
 }
 
 /// Formats a Unix time in milliseconds as RFC 3339, or as `never` if it is 0.
-pub fn shown(unix_ms: u64) -> String {
+pub fn format_unix_ms(unix_ms: u64) -> String {
     match i64::try_from(unix_ms).map(Timestamp::from_millisecond) {
         Ok(Ok(time)) if unix_ms > 0 => format!("{time:.3}"),
         _ => "never".to_owned(),
@@ -41,21 +41,26 @@ mod tests {
             ("@1772366400", 1_772_366_400_000),
             ("@1772366400.5", 1_772_366_400_500),
         ] {
-            assert_eq!(until(text), Ok(Until::ClockMs(ms)), "{text}");
+            assert_eq!(parse_until(text), Ok(ReplayTarget::ClockMs(ms)), "{text}");
         }
-        assert_eq!(until("1772366400"), Ok(Until::Index(1_772_366_400)));
+        assert_eq!(parse_until("1772366400"), Ok(ReplayTarget::Index(1_772_366_400)));
         for bad in
             ["", "-1", "@", "@x", "@5m", "noon", "2026-03-01T12:00:00", "1969-12-31T23:59:59Z"]
         {
-            assert!(until(bad).is_err(), "{bad}");
+            assert!(parse_until(bad).is_err(), "{bad}");
         }
     }
 
     #[test]
     fn formatted_times_round_trip() {
         for ms in [1, 951_868_799_001, 1_772_366_400_250, 4_102_444_800_000] {
-            assert_eq!(until(&shown(ms)), Ok(Until::ClockMs(ms)), "{}", shown(ms));
+            assert_eq!(
+                parse_until(&format_unix_ms(ms)),
+                Ok(ReplayTarget::ClockMs(ms)),
+                "{}",
+                format_unix_ms(ms)
+            );
         }
-        assert_eq!(shown(0), "never");
+        assert_eq!(format_unix_ms(0), "never");
     }
 }

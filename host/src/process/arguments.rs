@@ -17,11 +17,12 @@ use model::settings::directives::{self, Syntax};
 const FIELDS_BEFORE_ADDRESS: usize = 45;
 
 /// The original arguments, captured before any password is overwritten.
-pub(crate) static ALL: LazyLock<Vec<OsString>> = LazyLock::new(|| std::env::args_os().collect());
+pub(crate) static ORIGINAL_ARGS: LazyLock<Vec<OsString>> =
+    LazyLock::new(|| std::env::args_os().collect());
 
 /// Returns, for each argument, the offset at which a password begins, if it contains one. The
 /// password extends to the end of the argument.
-pub(crate) fn passwords(arguments: &[OsString]) -> impl Iterator<Item = Option<usize>> {
+pub(crate) fn password_offsets(arguments: &[OsString]) -> impl Iterator<Item = Option<usize>> {
     // The directive of the latest flag, whose values may follow in separate arguments.
     let mut directive = None;
     arguments.iter().map(move |argument| {
@@ -45,14 +46,14 @@ pub(crate) fn passwords(arguments: &[OsString]) -> impl Iterator<Item = Option<u
 
 /// Overwrites the passwords in this process's argument memory, which `ps` reads.
 pub(crate) fn hide_passwords() -> io::Result<()> {
-    if passwords(&ALL).all(|it| it.is_none()) {
+    if password_offsets(&ORIGINAL_ARGS).all(|it| it.is_none()) {
         return Ok(());
     }
 
     // Build the NUL-terminated arguments twice: as given, and with `*` for each byte of a password.
     let mut given = Vec::<u8>::new();
     let mut hidden = Vec::new();
-    for (argument, password_at) in ALL.iter().zip(passwords(&ALL)) {
+    for (argument, password_at) in ORIGINAL_ARGS.iter().zip(password_offsets(&ORIGINAL_ARGS)) {
         let bytes = argument.as_bytes();
         given.extend(bytes.iter().chain(&[0]));
         hidden.extend(&bytes[..password_at.unwrap_or(bytes.len())]);
@@ -85,7 +86,7 @@ mod tests {
         let arguments = Vec::from_iter(line.split('|').map(OsString::from));
         let shown = line
             .split('|')
-            .zip(passwords(&arguments))
+            .zip(password_offsets(&arguments))
             .map(|(it, at)| &it[..at.unwrap_or(it.len())]);
         assert_eq!(Vec::from_iter(shown).join("|"), line.replace("pw", ""));
     }

@@ -24,14 +24,14 @@ use std::sync::OnceLock;
 use std::time::Duration;
 
 use base::os::files::FILE_MODE;
-use base::os::handover::{self, Passed};
+use base::os::handover::{self, PassedSocket};
 use nix::sys::socket::{ControlMessage, MsgFlags, sendmsg};
 use rustix::io::retry_on_intr;
 use rustix::net::{RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, recvmsg};
 use tracing::{info, warn};
 
 /// The name of the keeper's Unix socket in the node's directory, which only its owner can access.
-const FILE: &str = "handover";
+const SOCKET_NAME: &str = "handover";
 
 const GIVES: u8 = b'G';
 const TAKES: u8 = b'T';
@@ -45,12 +45,12 @@ const FIRST_ACTIVATED: RawFd = 3;
 /// Sets close-on-exec atomically, because the command may spawn the next process while it is still
 /// receiving sockets.
 #[cfg(target_os = "linux")]
-const NOT_FOR_CHILDREN: RecvFlags = RecvFlags::CMSG_CLOEXEC;
+const CLOSE_ON_EXEC: RecvFlags = RecvFlags::CMSG_CLOEXEC;
 #[cfg(not(target_os = "linux"))]
-const NOT_FOR_CHILDREN: RecvFlags = RecvFlags::empty();
+const CLOSE_ON_EXEC: RecvFlags = RecvFlags::empty();
 
 /// The directory of this process's node.
-pub(super) static FOLDER: OnceLock<PathBuf> = OnceLock::new();
+pub(super) static NODE_DIR: OnceLock<PathBuf> = OnceLock::new();
 
 /// Holds a node's sockets between its old and new process, until it is dropped.
 pub struct Keeper(PathBuf);
@@ -60,11 +60,11 @@ impl Keeper {
     /// process.
     pub fn start(dir: &Path) -> io::Result<Keeper> {
         // A killed command may have left its socket file behind.
-        let _ = fs::remove_file(dir.join(FILE));
-        let listener = at_socket(dir, UnixListener::bind)?;
+        let _ = fs::remove_file(dir.join(SOCKET_NAME));
+        let listener = with_socket_path(dir, UnixListener::bind)?;
         let keeper = Keeper(dir.to_owned());
-        fs::set_permissions(dir.join(FILE), fs::Permissions::from_mode(FILE_MODE))?;
-        std::thread::Builder::new().spawn(move || keep(&listener))?;
+        fs::set_permissions(dir.join(SOCKET_NAME), fs::Permissions::from_mode(FILE_MODE))?;
+        std::thread::Builder::new().spawn(move || run_keeper(&listener))?;
         Ok(keeper)
     }
 }
@@ -72,14 +72,14 @@ impl Keeper {
 impl Drop for Keeper {
     fn drop(&mut self) {
         // Connecting without sending a byte makes the keeper's thread exit.
-        let _ = at_socket(&self.0, UnixStream::connect);
-        let _ = fs::remove_file(self.0.join(FILE));
+        let _ = with_socket_path(&self.0, UnixStream::connect);
+        let _ = fs::remove_file(self.0.join(SOCKET_NAME));
     }
 }
 
 /// Runs the keeper's thread: collects the sockets that the old process gives, and sends them all to
 /// the next process that asks for them.
-fn keep(listener: &UnixListener) -> io::Result<()> {
+fn run_keeper(listener: &UnixListener) -> io::Result<()> {
     let mut kept = Vec::new();
     loop {
         let (mut node, _) = listener.accept()?;
@@ -94,15 +94,15 @@ fn keep(listener: &UnixListener) -> io::Result<()> {
 
 /// Takes over the sockets that systemd or a keeper holds for the node in `dir`.
 pub fn inherit(dir: &Path) {
-    FOLDER.get_or_init(|| dir.to_owned());
+    NODE_DIR.get_or_init(|| dir.to_owned());
     if let Err(error) = take_activated() {
         warn!(%error, "cannot take over the sockets of systemd");
     }
-    take_kept(dir);
+    take_from_keeper(dir);
 }
 
 /// Takes over the sockets that a keeper holds for the node in `dir`, if there is one.
-pub(crate) fn take_kept(dir: &Path) {
+pub(crate) fn take_from_keeper(dir: &Path) {
     let Some(keeper) = call_keeper(dir, TAKES) else { return };
     let warn = |error: &io::Error| warn!(%error, "cannot take over all sockets");
     while let Ok(Some(passed)) = receive(&keeper).inspect_err(warn) {
@@ -139,8 +139,8 @@ pub(crate) fn give_listeners(dir: &Path) {
 /// that a failed start did not use.
 pub fn finish(dir: &Path) {
     handover::close_unused();
-    drop(handover::take_arrived());
-    let leaving = handover::take_leaving();
+    drop(handover::take_inherited_connections());
+    let leaving = handover::take_outgoing_connections();
     let connections = leaving.len();
     let Some(keeper) = (connections > 0).then(|| call_keeper(dir, GIVES)).flatten() else { return };
     match send_all(&keeper, leaving) {
@@ -152,7 +152,7 @@ pub fn finish(dir: &Path) {
 /// Connects to the keeper of the node in `dir`, and sends the `request` byte. Returns `None` if no
 /// keeper is reachable.
 fn call_keeper(dir: &Path, request: u8) -> Option<UnixStream> {
-    let mut keeper = at_socket(dir, UnixStream::connect).ok()?;
+    let mut keeper = with_socket_path(dir, UnixStream::connect).ok()?;
     keeper
         .set_read_timeout(Some(KEEPER_TIMEOUT))
         .and(keeper.set_write_timeout(Some(KEEPER_TIMEOUT)))
@@ -162,13 +162,13 @@ fn call_keeper(dir: &Path, request: u8) -> Option<UnixStream> {
 
 /// Calls `open` with the path of the keeper's socket. A socket path is limited to about 100 bytes,
 /// so this uses the short path under `/proc/self/fd` where it is available.
-fn at_socket<T>(dir: &Path, open: impl Fn(PathBuf) -> io::Result<T>) -> io::Result<T> {
+fn with_socket_path<T>(dir: &Path, open: impl Fn(PathBuf) -> io::Result<T>) -> io::Result<T> {
     let dir_file = File::open(dir)?;
     let short = PathBuf::from(format!("/proc/self/fd/{}", dir_file.as_raw_fd()));
-    open(if short.exists() { &short } else { dir }.join(FILE))
+    open(if short.exists() { &short } else { dir }.join(SOCKET_NAME))
 }
 
-fn send_all(to: &UnixStream, all: Vec<Passed>) -> io::Result<()> {
+fn send_all(to: &UnixStream, all: Vec<PassedSocket>) -> io::Result<()> {
     all.into_iter().try_for_each(|it| send(to, it.socket.as_raw_fd(), &it.state))
 }
 
@@ -183,12 +183,12 @@ fn send(mut to: &UnixStream, socket: RawFd, state: &[u8]) -> io::Result<()> {
 }
 
 /// Receives the next socket and its state, or returns `None` at the end of the stream.
-fn receive(mut from: &UnixStream) -> io::Result<Option<Passed>> {
+fn receive(mut from: &UnixStream) -> io::Result<Option<PassedSocket>> {
     let mut length = [0; 8];
     let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];
     let mut rights = RecvAncillaryBuffer::new(&mut space);
     let head = &mut [IoSliceMut::new(&mut length)];
-    let bytes = retry_on_intr(|| recvmsg(from, head, &mut rights, NOT_FOR_CHILDREN))?.bytes;
+    let bytes = retry_on_intr(|| recvmsg(from, head, &mut rights, CLOSE_ON_EXEC))?.bytes;
     if bytes == 0 {
         return Ok(None);
     }
@@ -203,7 +203,7 @@ fn receive(mut from: &UnixStream) -> io::Result<Option<Passed>> {
     let length = u64::from_le_bytes(length);
     let mut state = Vec::new();
     match from.take(length).read_to_end(&mut state)? as u64 == length {
-        true => Ok(Some(Passed { socket, state })),
+        true => Ok(Some(PassedSocket { socket, state })),
         false => Err(io::ErrorKind::UnexpectedEof.into()),
     }
 }

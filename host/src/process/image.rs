@@ -6,7 +6,7 @@ use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::Command;
 
-use base::os::container::is_image;
+use base::os::container::runs_in_image;
 
 /// The image's value of `STORE_KEY_FILE`. Containers that run one node each share a volume at this
 /// path.
@@ -26,7 +26,7 @@ pub(crate) fn lacks_key() -> bool {
 pub fn run_tool() -> io::Result<()> {
     let mut words = std::env::args_os().skip(1);
     let is_tool = |word: &OsString| TOOLS.iter().any(|tool| Path::new(word).ends_with(tool));
-    match words.next().filter(|word| is_tool(word) && is_image()) {
+    match words.next().filter(|word| is_tool(word) && runs_in_image()) {
         Some(tool) => Err(Command::new(tool).args(words).exec()),
         None => Ok(()),
     }

@@ -17,8 +17,8 @@ use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::{MetadataExt, lchown};
 use std::path::Path;
 
-use base::os::container::is_image;
-use base::os::files::folder_of;
+use base::os::container::runs_in_image;
+use base::os::files::parent_dir;
 use nix::sys::prctl;
 use nix::unistd::{Gid, Uid, getgroups, seteuid, setgid, setgroups, setuid};
 
@@ -31,7 +31,7 @@ const VOLUME: &str = "/data";
 /// default one inside the volume, or the volume itself.
 const LOCKS: [&str; 2] = ["/data/store-data/commands.lock", "/data/commands.lock"];
 
-const REDIS: User = User { uid: 999, gid: 999 };
+const REDIS_USER: User = User { uid: 999, gid: 999 };
 
 #[derive(Clone, Copy)]
 struct User {
@@ -51,15 +51,15 @@ impl User {
 /// # Errors
 /// Fails if the system refuses one of the steps of the switch.
 pub fn drop_privileges(makes_nodes: bool) -> nix::Result<()> {
-    if !is_image() || !Uid::effective().is_root() {
+    if !runs_in_image() || !Uid::effective().is_root() {
         return Ok(());
     }
 
     // Apply the rules at the top of this file.
-    let running = of_running_process();
+    let running = running_process_user();
     let mut owners = LOCKS.into_iter().chain([KEY_FILE]).filter_map(User::owning);
     let is_bypassed = std::env::args_os().next().is_some_and(|it| is_name_of_redis(it.as_ref()));
-    let usual = (makes_nodes && !is_bypassed).then_some(REDIS);
+    let usual = (makes_nodes && !is_bypassed).then_some(REDIS_USER);
     let chosen = running.or_else(|| owners.find(|it| it.uid != 0)).or(usual);
     let Some(user) = chosen.filter(|it| it.uid != 0) else { return Ok(()) };
 
@@ -78,10 +78,10 @@ pub fn drop_privileges(makes_nodes: bool) -> nix::Result<()> {
     // permanently.
     seteuid(Uid::from_raw(0))?;
     if makes_nodes && running.is_none() {
-        take_over(VOLUME.as_ref(), user, |it| it.uid() != user.uid);
+        chown_tree(VOLUME.as_ref(), user, |it| it.uid() != user.uid);
         // Take over only root's files here, because containers of other users may share this
         // directory.
-        take_over(folder_of(KEY_FILE.as_ref()), user, |it| it.uid() == 0);
+        chown_tree(parent_dir(KEY_FILE.as_ref()), user, |it| it.uid() == 0);
     }
     setgid(Gid::from_raw(user.gid))?;
     setuid(Uid::from_raw(user.uid))?;
@@ -96,7 +96,7 @@ fn is_name_of_redis(program: &Path) -> bool {
 
 /// Returns the user of an earlier process of this program in the same container. Mounts are
 /// compared because a container may also see the processes of its host.
-fn of_running_process() -> Option<User> {
+fn running_process_user() -> Option<User> {
     let mounts = fs::read("/proc/self/mountinfo").ok()?;
     let pids = fs::read_dir("/proc")
         .ok()?
@@ -119,7 +119,7 @@ fn of_running_process() -> Option<User> {
 
 /// Recursively makes `user` the owner of everything in `dir` that satisfies `is_wanted`.
 /// Symbolic links are not followed, and read-only mounts are skipped.
-fn take_over(dir: &Path, user: User, is_wanted: impl Fn(&Metadata) -> bool) {
+fn chown_tree(dir: &Path, user: User, is_wanted: impl Fn(&Metadata) -> bool) {
     let mut pending = vec![dir.to_owned()];
     let mut has_warned = false;
     while let Some(path) = pending.pop() {

@@ -20,7 +20,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use anyhow::ensure;
-use base::os::files::folder_of;
+use base::os::files::parent_dir;
 use config::{NodeKind, Record};
 use nix::sys::signal::{Signal, kill};
 use nix::sys::socket::getsockopt;
@@ -33,13 +33,13 @@ use super::program;
 use super::spawn_without_signals;
 
 /// The environment variable that marks a node that must not run without its lifeline.
-const REQUIRED: &str = "STORE_BEGAN_ATTACHED";
+const REQUIRED_VARIABLE: &str = "STORE_BEGAN_ATTACHED";
 
 /// How long a command waits for the foreground process to carry out a request.
-const ORDER_TIMEOUT: Duration = Duration::from_secs(20);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Whether this process has bound the lifeline socket.
-static LISTENS: AtomicBool = AtomicBool::new(false);
+static IS_LISTENING: AtomicBool = AtomicBool::new(false);
 
 /// The first line on a connection, encoded as JSON. If it is a request, the foreground process
 /// confirms it by closing the connection.
@@ -81,15 +81,15 @@ fn address(data_dir: &Path) -> io::Result<SocketAddr> {
 /// Binds the lifeline socket of a data directory, which only one process can do at a time.
 pub fn listen(data_dir: &Path) -> io::Result<UnixListener> {
     let listener = UnixListener::bind_addr(&address(data_dir)?)?;
-    LISTENS.store(true, Ordering::Relaxed);
+    IS_LISTENING.store(true, Ordering::Relaxed);
     Ok(listener)
 }
 
 /// Returns the environment variable to set for spawned nodes, if this process listens on the
 /// lifeline socket. A node with this variable exits if it cannot connect. It is therefore not left
 /// behind if this process is killed before the node has connected.
-pub fn variable() -> Option<(&'static str, &'static str)> {
-    LISTENS.load(Ordering::Relaxed).then_some((REQUIRED, "1"))
+pub fn child_env_var() -> Option<(&'static str, &'static str)> {
+    IS_LISTENING.load(Ordering::Relaxed).then_some((REQUIRED_VARIABLE, "1"))
 }
 
 /// Returns whether the peer is this user, root, or the directory's owner. This check is needed
@@ -113,39 +113,39 @@ fn open(data_dir: &Path) -> Option<UnixStream> {
 }
 
 /// Returns the pid of the process that listens on the data directory's lifeline socket, if any.
-pub fn listener(data_dir: &Path) -> Option<u32> {
-    peer(&open(data_dir)?)
+pub fn listener_pid(data_dir: &Path) -> Option<u32> {
+    peer_pid(&open(data_dir)?)
 }
 
 /// Returns the pid of the process at the other end of `stream`.
-pub fn peer(stream: &UnixStream) -> Option<u32> {
+pub fn peer_pid(stream: &UnixStream) -> Option<u32> {
     getsockopt(stream, PeerCredentials).ok()?.pid().try_into().ok()
 }
 
 /// Returns whether the node in `dir`, whose lock is held by `pid`, is hosted in the foreground
 /// process.
 pub fn is_hosted(dir: &Path, pid: u32) -> bool {
-    listener(folder_of(dir)) == Some(pid)
+    listener_pid(parent_dir(dir)) == Some(pid)
 }
 
 /// Sends a [`Greeting::Host`]. Returns the connection and the listener's pid if it agrees to host
 /// the node. A listener that runs a different binary is not asked, because a node must run the
 /// binary of the command that starts it.
 pub(crate) fn ask_to_host(data_dir: &Path, greeting: &Greeting) -> Option<(UnixStream, u32)> {
-    let pid = listener(data_dir).filter(|pid| program::is_run_by(*pid))?;
+    let pid = listener_pid(data_dir).filter(|pid| program::is_run_by(*pid))?;
     Some((ask(data_dir, greeting)?, pid))
 }
 
 /// Returns whether the listener replies to greetings. Connecting is not enough, because a process
 /// that is re-executing keeps its socket for a moment.
-pub fn answers(data_dir: &Path) -> bool {
+pub fn is_responsive(data_dir: &Path) -> bool {
     ask(data_dir, &Greeting::Ping).is_some()
 }
 
 /// Sends a greeting, and waits for the empty line that accepts it.
 fn ask(data_dir: &Path, greeting: &Greeting) -> Option<UnixStream> {
     let mut stream = connect(data_dir, greeting)?;
-    stream.set_read_timeout(Some(ORDER_TIMEOUT)).ok()?;
+    stream.set_read_timeout(Some(REQUEST_TIMEOUT)).ok()?;
     stream.read_exact(&mut [0]).and_then(|()| stream.set_read_timeout(None)).ok()?;
     Some(stream)
 }
@@ -158,10 +158,10 @@ fn connect(data_dir: &Path, greeting: &Greeting) -> Option<UnixStream> {
 
 /// Sends a request to the data directory's foreground process, and waits for it to be carried out.
 /// Returns `false` if there is no such process.
-pub fn tell(data_dir: &Path, order: &Greeting) -> bool {
+pub fn send_request(data_dir: &Path, order: &Greeting) -> bool {
     connect(data_dir, order).is_some_and(|stream| {
-        let _ = stream.set_read_timeout(Some(ORDER_TIMEOUT));
-        wait_for_end(&stream);
+        let _ = stream.set_read_timeout(Some(REQUEST_TIMEOUT));
+        wait_for_close(&stream);
         true
     })
 }
@@ -169,22 +169,22 @@ pub fn tell(data_dir: &Path, order: &Greeting) -> bool {
 /// Connects this process, which runs the node in `dir`, to the data directory's foreground process,
 /// if there is one. The node then stops when that connection closes.
 pub(crate) fn attach(dir: &Path, name: &str) -> anyhow::Result<()> {
-    let Some(stream) = connect(folder_of(dir), &Greeting::Node(name.to_owned())) else {
+    let Some(stream) = connect(parent_dir(dir), &Greeting::Node(name.to_owned())) else {
         ensure!(
-            std::env::var_os(REQUIRED).is_none(),
+            std::env::var_os(REQUIRED_VARIABLE).is_none(),
             "the command that started this node has exited"
         );
         return Ok(());
     };
-    let stream = writer::COPY.get_or_init(|| stream);
+    let stream = writer::LIFELINE_STREAM.get_or_init(|| stream);
     let follow = move || {
-        wait_for_end(stream);
+        wait_for_close(stream);
         let _ = kill(Pid::this(), Signal::SIGTERM);
     };
     ensure!(spawn_without_signals("lifeline", follow), "cannot start a thread");
     Ok(())
 }
 
-fn wait_for_end(mut stream: &UnixStream) {
+fn wait_for_close(mut stream: &UnixStream) {
     let _ = io::copy(&mut stream, &mut io::sink());
 }

@@ -39,17 +39,17 @@ pub fn raise_limit() -> Result<(), String> {
 }
 
 /// Returns how many clients a node can serve with an open file limit of `limit`.
-pub fn clients_within(limit: u64) -> usize {
+pub fn max_clients_for_limit(limit: u64) -> usize {
     usize::try_from(limit.saturating_sub(RESERVED_FILES)).unwrap_or(usize::MAX)
 }
 
 /// Returns the open file limit that a node needs to serve `clients` clients.
-pub fn needed(clients: usize) -> u64 {
+pub fn limit_needed_for(clients: usize) -> u64 {
     clients as u64 + RESERVED_FILES
 }
 
 /// Returns the highest limit that a node started now could reach.
-pub fn highest() -> u64 {
+pub fn highest_possible_limit() -> u64 {
     getrlimit(Resource::RLIMIT_NOFILE).map_or(u64::MAX, |(soft, hard)| hard.max(soft))
 }
 
@@ -62,8 +62,8 @@ pub fn limit_of(pid: u32) -> Option<u64> {
 }
 
 /// Prepares for `wanted` client connections, and returns how many the limit allows.
-pub(crate) fn for_clients(wanted: usize) -> usize {
-    let room = clients_within(limit());
+pub(crate) fn reserve_for_clients(wanted: usize) -> usize {
+    let room = max_clients_for_limit(limit());
     if room < wanted {
         warn!(
             wanted,
@@ -73,7 +73,7 @@ pub(crate) fn for_clients(wanted: usize) -> usize {
         );
     }
     let clients = wanted.min(room);
-    grow_table(needed(clients));
+    grow_table(limit_needed_for(clients));
     clients
 }
 

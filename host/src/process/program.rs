@@ -24,8 +24,8 @@ pub struct Program {
 impl Program {
     /// Opens the executable of the process `pid`. Returns `None` if it is this process's
     /// executable, or is unreadable.
-    pub(crate) fn other_of(pid: u32) -> Option<Program> {
-        let link = link_of(pid);
+    pub(crate) fn open_if_different(pid: u32) -> Option<Program> {
+        let link = exe_link(pid);
         let file = File::open(&link).ok().filter(|_| !is_run_by(pid))?;
         Some(Program { file, installed_at: installed_at(&link).ok()? })
     }
@@ -41,18 +41,18 @@ impl Program {
 }
 
 /// Returns a path by which this process can start its own program.
-pub fn own() -> io::Result<PathBuf> {
+pub fn own_path() -> io::Result<PathBuf> {
     Ok(prefer_installed(std::env::current_exe()?, RUNNING.into()))
 }
 
 /// Returns a path by which another process can start this program while this process is running.
-pub(crate) fn own_for_others() -> io::Result<PathBuf> {
-    Ok(prefer_installed(std::env::current_exe()?, link_of(std::process::id())))
+pub(crate) fn own_path_for_others() -> io::Result<PathBuf> {
+    Ok(prefer_installed(std::env::current_exe()?, exe_link(std::process::id())))
 }
 
 /// Returns whether the process `pid` runs the same executable file as this one.
 pub fn is_run_by(pid: u32) -> bool {
-    identity(&link_of(pid)) == identity(&link_of(std::process::id()))
+    identity(&exe_link(pid)) == identity(&exe_link(std::process::id()))
 }
 
 /// Returns the path from which a process was started, read from its `exe` link in /proc. A
@@ -70,7 +70,7 @@ fn prefer_installed(installed: PathBuf, open: PathBuf) -> PathBuf {
     if identity(&open).is_none_or(|it| Some(it) == identity(&installed)) { installed } else { open }
 }
 
-fn link_of(pid: u32) -> PathBuf {
+fn exe_link(pid: u32) -> PathBuf {
     format!("/proc/{pid}/exe").into()
 }
 

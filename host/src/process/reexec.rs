@@ -26,12 +26,12 @@ const PANICKED: &str = "STORE_PANICKED";
 pub(crate) static PIPED: OnceLock<OsString> = OnceLock::new();
 
 /// The time at which this process's node began to serve.
-pub(crate) static SERVES_SINCE: OnceLock<Instant> = OnceLock::new();
+pub(crate) static SERVING_SINCE: OnceLock<Instant> = OnceLock::new();
 
 /// The environment variable that tells a re-executed `store redis-server` not to start its nodes
 /// itself. Another command or the watchdog starts them instead. The value is the number of
 /// consecutive panics.
-const EMPTY: &str = "STORE_BEGAN_EMPTY";
+const NO_NODES_VARIABLE: &str = "STORE_BEGAN_EMPTY";
 
 thread_local! {
     /// Whether the hosted node that this thread starts has served.
@@ -41,30 +41,30 @@ thread_local! {
 /// Returns whether the node has served at any time since a command started it, including before a
 /// restart.
 pub fn has_served() -> bool {
-    SERVES_SINCE.get().is_some() || last_restart().is_some() || HOSTED_HAS_SERVED.get()
+    SERVING_SINCE.get().is_some() || last_restart().is_some() || HOSTED_HAS_SERVED.get()
 }
 
 /// Returns the number of consecutive panics, if this process was started by
 /// [`command_without_nodes`].
-pub(crate) fn began_empty() -> Option<u32> {
-    std::env::var(EMPTY).ok()?.parse().ok()
+pub(crate) fn resumed_panic_count() -> Option<u32> {
+    std::env::var(NO_NODES_VARIABLE).ok()?.parse().ok()
 }
 
 /// Returns a command that reruns this `store redis-server` as `program`, without starting its
 /// nodes.
-pub fn empty(program: &Path, panics: u32) -> Command {
-    let mut command = same_line(program);
-    command.env(EMPTY, panics.to_string());
+pub fn command_without_nodes(program: &Path, panics: u32) -> Command {
+    let mut command = command_with_same_args(program);
+    command.env(NO_NODES_VARIABLE, panics.to_string());
     command
 }
 
 /// Returns a command that reruns this process's command line as `program`.
-pub(crate) fn same_line(program: &Path) -> Command {
-    let mut line = super::arguments::ALL.iter().cloned();
+pub(crate) fn command_with_same_args(program: &Path) -> Command {
+    let mut line = super::arguments::ORIGINAL_ARGS.iter().cloned();
     let mut command = Command::new(program);
     command.arg0(line.next().unwrap_or_else(|| program.into())).args(line);
     command.envs(PIPED.get().map(|text| (config::PIPED_CONFIG, text)));
-    if systemd::listens() && !systemd::waits() {
+    if systemd::is_supervised() && !systemd::is_waiting_for_startup() {
         command.env(systemd::STARTED, "1");
     }
     command
@@ -79,7 +79,7 @@ pub fn last_restart() -> Option<(u32, String)> {
 }
 
 /// Returns the message of the panic after which this process was restarted, if any.
-pub(crate) fn panicked() -> Option<String> {
+pub(crate) fn panic_message() -> Option<String> {
     std::env::var(PANICKED).ok()
 }
 
@@ -87,11 +87,11 @@ pub(crate) fn panicked() -> Option<String> {
 /// the lock on its directory, and any pending signals. Returns only if the exec fails, with the
 /// error.
 pub(crate) fn exec(name: &str, failures: u32, panicked: Option<&str>) -> std::io::Error {
-    let program = match program::own() {
+    let program = match program::own_path() {
         Ok(program) => program,
         Err(error) => return error,
     };
-    let mut command = same_line(&program);
+    let mut command = command_with_same_args(&program);
     command.env(RESTARTED, format!("{failures} {name}"));
     match panicked {
         Some(why) => command.env(PANICKED, why),

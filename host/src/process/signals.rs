@@ -27,7 +27,7 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 /// The time limit for a graceful stop during `store restart`, in which a load balancer first waits
 /// for late replies.
 const RESTART_STOP_TIMEOUT: Duration =
-    frontend::LATE_REPLIES_WITHIN.saturating_add(Duration::from_secs(2));
+    frontend::LATE_REPLY_TIMEOUT.saturating_add(Duration::from_secs(2));
 
 /// How long to wait for a node's worker threads after the node has stopped.
 const THREAD_EXIT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -35,21 +35,22 @@ const THREAD_EXIT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Unblocks all signals except SIGXFSZ, so that they have their default effect until [`listen`] is
 /// called. With SIGXFSZ blocked, exceeding `ulimit -f` fails the write instead of killing the
 /// process.
-pub fn let_through() {
+pub fn unblock() {
     // If this fails, no signals were blocked.
     let _ = SigSet::from_iter([Signal::SIGXFSZ]).thread_set_mask();
 }
 
 /// Arranges for the unfinished `file` to be removed if Ctrl-C, SIGTERM or a hangup ends this
 /// command. Must be called before other threads start, because they would receive the signals.
-pub fn remove_at_end(file: PathBuf) -> anyhow::Result<()> {
+pub fn remove_on_signal(file: PathBuf) -> anyhow::Result<()> {
     let ends = [Signal::SIGTERM, Signal::SIGINT, Signal::SIGHUP];
-    let signals = SigSet::from_iter(ends.into_iter().filter(|signal| !state::ignores(*signal)));
+    let signals =
+        SigSet::from_iter(ends.into_iter().filter(|signal| !state::is_signal_ignored(*signal)));
     signals.thread_block().context("cannot listen to signals")?;
     std::thread::spawn(move || {
         let Ok(signal) = signals.wait() else { return };
         let _ = std::fs::remove_file(file);
-        let_through();
+        unblock();
         let _ = raise(signal);
     });
     Ok(())
@@ -87,7 +88,7 @@ pub fn listen() -> anyhow::Result<CancellationToken> {
         // Make SIGTERM pending again. Nothing in this program waits for it any more, but if the
         // process re-executes just now, the new program receives it and stops.
         let _ = kill(Pid::this(), Signal::SIGTERM);
-        if let Some(dir) = handover::FOLDER.get() {
+        if let Some(dir) = handover::NODE_DIR.get() {
             handover::give_listeners(dir);
         }
 
@@ -108,7 +109,7 @@ pub fn listen() -> anyhow::Result<CancellationToken> {
     match std::thread::Builder::new().name("signals".to_owned()).spawn(wait) {
         Ok(_) => Ok(STOPS.get_or_init(|| token).clone()),
         Err(error) => {
-            let_through();
+            unblock();
             Err(error).context("cannot listen to signals")
         }
     }

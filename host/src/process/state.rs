@@ -9,7 +9,7 @@ use base::os::handover::overlap;
 use nix::sys::signal::Signal;
 
 /// The flag in `/proc/PID/stat` that marks an exiting process.
-const IS_ENDING: u64 = 0x4;
+const PF_EXITING: u64 = 0x4;
 
 /// The state of a process.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -36,9 +36,9 @@ impl ProcessState {
         let mut fields = stat.rsplit(')').next().unwrap_or_default().split_whitespace();
         let state = fields.next();
         let flags = fields.nth(5).and_then(|flags| flags.parse().ok());
-        let is_ending = flags.is_some_and(|flags: u64| flags & IS_ENDING != 0);
+        let is_ending = flags.is_some_and(|flags: u64| flags & PF_EXITING != 0);
         let status = read("status");
-        let pending = signals(&status, "SigPnd") | signals(&status, "ShdPnd");
+        let pending = signal_mask(&status, "SigPnd") | signal_mask(&status, "ShdPnd");
         match state {
             _ if is_ending || pending & bit(Signal::SIGKILL) != 0 => ProcessState::Exiting,
             Some("Z" | "X") => ProcessState::Exiting,
@@ -55,15 +55,15 @@ pub fn exists(pid: u32) -> bool {
 
 /// Extracts a signal mask, such as the ignored signals (`SigIgn`), from the text of
 /// `/proc/PID/status`.
-fn signals(status: &str, set: &str) -> u64 {
+fn signal_mask(status: &str, set: &str) -> u64 {
     let line = status.lines().find_map(|line| line.strip_prefix(set)?.strip_prefix(':'));
     line.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok()).unwrap_or(0)
 }
 
 /// Returns whether this process was started with `signal` ignored, as by `nohup`.
-pub fn ignores(signal: Signal) -> bool {
+pub fn is_signal_ignored(signal: Signal) -> bool {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
-    signals(&status, "SigIgn") & bit(signal) != 0
+    signal_mask(&status, "SigIgn") & bit(signal) != 0
 }
 
 fn bit(signal: Signal) -> u64 {
@@ -77,7 +77,7 @@ const LISTENING: [&str; 2] = ["0A", "07"];
 
 /// Returns whether the process `pid` is the only one listening at `address`, or `None` if that is
 /// unknown. `protocol` is `TCP` or `UDP`.
-pub(crate) fn is_only_of(pid: u32, protocol: &str, address: SocketAddr) -> Option<bool> {
+pub(crate) fn is_sole_listener(pid: u32, protocol: &str, address: SocketAddr) -> Option<bool> {
     let own = sockets_of(pid)?;
     let file = format!("/proc/net/{}", protocol.to_lowercase());
     let table =

@@ -35,7 +35,7 @@ pub fn daemonize(lock: Option<CommandLock>) -> CommandResult {
     let spawn = move || -> io::Result<_> {
         let (output, writer) = io::pipe()?;
         let share = lock.map(|it| it.share()).transpose()?;
-        let mut command = reexec::same_line(&program::own()?);
+        let mut command = reexec::command_with_same_args(&program::own_path()?);
         command.env(DAEMON, "1").env_remove(systemd::SOCKET).process_group(0);
         command.stdin(share.map_or_else(Stdio::null, Stdio::from));
         Ok((command.stdout(writer.try_clone()?).stderr(writer).spawn()?, output))

@@ -10,7 +10,7 @@ use crate::data_dir::command_lock::CommandLock;
 use crate::launch::redis_files;
 use crate::operator::hosts;
 use crate::output::{CommandResult, Failure, complain, suggestions};
-use crate::supervisor::stop::POLL;
+use crate::supervisor::stop::POLL_INTERVAL;
 
 /// How long the save waits for a server that has missed the usual deadline for stopping.
 const SLOW_STOP_TIMEOUT: Duration = Duration::from_secs(60);
@@ -21,10 +21,10 @@ pub(super) fn save(data_dir: &DataDir, layout: Option<Layout>, has_started: bool
     let Some(layout) = layout.filter(|_| has_started) else {
         // Do not wait for the lock here. An interrupted start may still hold it, but has served no
         // client, and a host without Redis's directives promises no files.
-        let lock = CommandLock::try_take(data_dir)?;
+        let lock = CommandLock::try_acquire(data_dir)?;
         return lock.map_or(Ok(()), |_lock| redis_files::save_final(data_dir, true));
     };
-    let _lock = CommandLock::wait(data_dir)?;
+    let _lock = CommandLock::acquire(data_dir)?;
     let is_single = hosts::is_single(data_dir)?;
     if is_single {
         wait_for_server(data_dir)?;
@@ -41,20 +41,20 @@ pub(super) fn save(data_dir: &DataDir, layout: Option<Layout>, has_started: bool
 /// machine.
 fn wait_for_server(data_dir: &DataDir) -> CommandResult {
     let Some((server, _)) = data_dir.servers()?.pop() else { return Ok(()) };
-    if server.running().is_some() {
+    if server.running_pid().is_some() {
         complain!("store: waiting for {} to stop, before Redis's files are written", server.name);
     }
     let deadline = Instant::now() + SLOW_STOP_TIMEOUT;
-    while server.running().is_some() {
+    while server.running_pid().is_some() {
         if Instant::now() > deadline {
-            let command = format!("store down --dir {}", suggestions::path(data_dir.dir()));
+            let command = format!("store down --dir {}", suggestions::quoted_path(data_dir.dir()));
             return Err(Failure::refused(format!(
                 "Redis's files are not written, because {} did not stop. Check its disk, and then \
                  run `{command}` to write them",
                 server.name
             )));
         }
-        std::thread::sleep(POLL);
+        std::thread::sleep(POLL_INTERVAL);
     }
     Ok(())
 }

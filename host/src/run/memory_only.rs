@@ -37,9 +37,9 @@ pub(super) fn choose(config: &mut HostConfig, data_dir: &DataDir) -> CommandResu
     config.redis.is_one_process = true;
     options.set(MEMORY_ONLY, true);
     options.set(SERVERS, 1);
-    if !options.has(LOG_SLOW) {
+    if !options.is_set(LOG_SLOW) {
         // Disable the slow-request log, because it shows keys and usually ends up in a file.
-        options.parse(&LOG_SLOW, "0", Origin::Typed)?;
+        options.parse(&LOG_SLOW, "0", Origin::CommandLine)?;
     }
     shutdown::forbid_save();
     Ok(setrlimit(Resource::RLIMIT_CORE, 0, 0).context("cannot turn core dumps off")?)
@@ -80,7 +80,7 @@ fn is_writable(dir: &Path) -> bool {
 /// Returns the name of a given option that cannot work without files, if there is one.
 fn needs_disk(options: &Config) -> Option<&'static str> {
     let all = [
-        (JOIN.name, options.has(JOIN)),
+        (JOIN.name, options.is_set(JOIN)),
         (SERVERS.name, options.given(SERVERS) > Some(1)),
         (STANDBY.name, options.get(STANDBY)),
         (BACKUP_TO.name, options.differs(&Config::default(), &BACKUP_TO)),

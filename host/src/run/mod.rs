@@ -49,19 +49,20 @@ pub enum Mode {
 impl Mode {
     /// Chooses the mode for a configuration that [`prepare`] has completed.
     pub fn choose(config: &HostConfig, data_dir: &DataDir) -> CommandResult<Mode> {
-        if config.options.get(FOREGROUND) || is_daemon() || reexec::began_empty().is_some() {
+        if config.options.get(FOREGROUND) || is_daemon() || reexec::resumed_panic_count().is_some()
+        {
             return Ok(Mode::Serve);
         }
         if !config.redis.is_one_process && !config.redis.detaches {
             return Ok(Mode::NodesOnly);
         }
         let has_disk = !config.options.get(MEMORY_ONLY);
-        let lock = has_disk.then(|| CommandLock::to_start(data_dir)).transpose()?;
-        let is_in_use = lifeline::listener(data_dir.dir()).is_some()
-            || data_dir.nodes()?.iter().any(|it| it.running().is_some());
+        let lock = has_disk.then(|| CommandLock::acquire_for_start(data_dir)).transpose()?;
+        let is_in_use = lifeline::listener_pid(data_dir.dir()).is_some()
+            || data_dir.nodes()?.iter().any(|it| it.running_pid().is_some());
         // With --join, daemonize even if the directory is in use. Only a host's process can join
         // other hosts, and it reports the conflict.
-        match has_disk && is_in_use && !config.options.has(JOIN) {
+        match has_disk && is_in_use && !config.options.is_set(JOIN) {
             true => Ok(Mode::NodesOnly),
             false => Ok(Mode::Daemonize(lock)),
         }
@@ -86,7 +87,7 @@ pub fn prepare(config: &mut HostConfig) -> CommandResult<DataDir> {
 /// way to start the host again, unless a container or a systemd unit runs this process.
 pub fn serve(config: HostConfig, data_dir: &DataDir, command: Launcher) -> CommandResult {
     let process = Foreground::begin(data_dir, &config)?;
-    CommandLock::release_share(data_dir);
+    CommandLock::release_inherited(data_dir);
     if let Some(path) = &config.redis.logfile
         && let Err(error) = logfile::start(path)
     {
@@ -103,7 +104,7 @@ pub fn serve(config: HostConfig, data_dir: &DataDir, command: Launcher) -> Comma
     let layout = config.redis.files.clone();
     let has_started = Arc::new(AtomicBool::new(false));
     let started = Arc::clone(&has_started);
-    process.run(move |process| states::live(config, command, process, &started))?;
+    process.run(move |process| states::run_state_machine(config, command, process, &started))?;
     match process.memory() {
         Some(_) => Ok(()),
         None => final_save::save(data_dir, layout, has_started.load(Ordering::Relaxed)),

@@ -23,7 +23,7 @@ pub(super) const READY: &str = "Ready to accept connections";
 
 /// Returns the client address if the cluster is serving there, or `None` if it is not ready yet.
 /// `own` is the client address of the host's load balancer.
-pub(super) fn serves_at(
+pub(super) fn serving_address(
     options: &Config,
     process: &Foreground,
     own: Option<SocketAddr>,
@@ -31,13 +31,17 @@ pub(super) fn serves_at(
     let status = match process.memory() {
         Some(memory) => {
             let access = Access::by_key(&memory.key);
-            let asked = query::wait_for(status::ask(bound(options, own?), query::ANSWER, &access));
+            let asked = query::block_on(status::ask(
+                bound_address(options, own?),
+                query::REPLY_TIMEOUT,
+                &access,
+            ));
             asked.ok()?.and_then(Peer::load_balancer).ok()?
         }
-        None => Cluster::of_folder(&process.data_dir).ok()?.status().ok()?,
+        None => Cluster::from_data_dir(&process.data_dir).ok()?.status().ok()?,
     };
-    readiness::balancer(&status).ok()?;
-    let has_roles = !options.has(JOIN) || servers_have_roles(&process.data_dir, &status);
+    readiness::check_balancer(&status).ok()?;
+    let has_roles = !options.is_set(JOIN) || servers_have_roles(&process.data_dir, &status);
     status.lb.filter(|_| has_roles).map(|lb| lb.client)
 }
 
@@ -51,18 +55,21 @@ fn servers_have_roles(data_dir: &DataDir, status: &Status) -> bool {
         live.any(|server| server.vote == Some(Vote::Voter) || server.standby)
     };
     let servers = data_dir.servers().unwrap_or_default();
-    servers.iter().all(|(node, own)| own.removed || node.running().is_none() || has_role(own.peer))
+    servers
+        .iter()
+        .all(|(node, own)| own.removed || node.running_pid().is_none() || has_role(own.peer))
 }
 
 /// Returns the address at which the client port is bound, which `--listen` overrides.
-fn bound(options: &Config, client: SocketAddr) -> SocketAddr {
+fn bound_address(options: &Config, client: SocketAddr) -> SocketAddr {
     SocketAddr::new(options.given(LISTEN).unwrap_or(client.ip()), client.port())
 }
 
 /// Announces to systemd, the log file and standard output that clients are served at this address.
 pub(super) fn announce(options: &Config, client: SocketAddr) {
     let socket = options.get(UNIX_SOCKET).filter(|_| options.get(UNIX_ONLY));
-    let at = socket.map_or(bound(options, client).to_string(), |it| it.display().to_string());
+    let at =
+        socket.map_or(bound_address(options, client).to_string(), |it| it.display().to_string());
     let message = format!("{READY} at {at}");
     systemd::started(&message);
     let line = match options.get(LOG_FORMAT) {

@@ -38,7 +38,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const HOSTED_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The interval between lookups of the names in `--join`, until this host is in a cluster.
-const LOOK_UP_EVERY: Duration = Duration::from_secs(1);
+const LOOKUP_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How long the command that started a daemon waits for a leader.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(120);
@@ -68,7 +68,7 @@ struct Host<'a> {
     config: HostConfig,
     /// Whether the data directory holds only part of its cluster; see
     /// [`launch::is_partial_host`].
-    is_part: bool,
+    is_partial_host: bool,
     /// Whether this process was re-executed after an upgrade or a panic. A command or the watchdog
     /// then starts the nodes as they ran before.
     is_resumed: bool,
@@ -81,7 +81,7 @@ struct Host<'a> {
 
 /// Runs the host's state machine until the host must stop. Sets `has_started` once the nodes are
 /// running.
-pub(super) fn live(
+pub(super) fn run_state_machine(
     config: HostConfig,
     command: Launcher,
     process: &Foreground,
@@ -92,7 +92,7 @@ pub(super) fn live(
     loop {
         debug!(?state, "the host changes its state");
         state = match state {
-            _ if process.is_ending() => return Ok(()),
+            _ if process.is_shutting_down() => return Ok(()),
             State::Locating => host.locate()?,
             State::Loading => {
                 host.load().inspect(|_| has_started.store(true, Ordering::Relaxed))?
@@ -126,8 +126,8 @@ impl<'a> Host<'a> {
             process,
             command,
             given: options.clone(),
-            is_part: launch::is_part(options, data_dir)?,
-            is_resumed: reexec::began_empty().is_some(),
+            is_partial_host: launch::is_partial_host(options, data_dir)?,
+            is_resumed: reexec::resumed_panic_count().is_some(),
             config,
             client: None,
             looked_up_at: None,
@@ -140,7 +140,7 @@ impl<'a> Host<'a> {
         let location = Location::find(&self.given, &self.process.data_dir)?;
         self.config.options = location.apply(&self.given, &self.config.redis.loopback);
         let hosts = self.config.options.join();
-        if let Some(own) = location::own(&self.config.options)
+        if let Some(own) = location::own_join_address(&self.config.options)
             && hosts.iter().all(|host| host.address() != own)
         {
             info!("this host is not in --join, so it joins as an additional host, at {}", own.ip());
@@ -174,31 +174,31 @@ impl<'a> Host<'a> {
             redis.pidfile.iter().for_each(|path| PidFile::write(path));
             return Ok(State::Joining);
         }
-        let launcher = Launcher::of_process().unwrap_or_else(|| self.command.clone());
+        let launcher = Launcher::detect().unwrap_or_else(|| self.command.clone());
         Launcher::record(data_dir.dir(), Some(&launcher));
         // Other hosts may join from now on.
-        self.given.is_alone = false;
+        self.given.is_standalone = false;
         if redis.is_one_process {
-            auto_restart::guard_host();
+            auto_restart::install_host_panic_hook();
         }
         Ok(State::Joining)
     }
 
     fn start_nodes(&mut self) -> CommandResult {
         let supervisor = Supervisor::of_host(self.process)?;
-        let launch = Launch::plan(&self.config, &supervisor, self.is_part)?;
+        let launch = Launch::plan(&self.config, &supervisor, self.is_partial_host)?;
         let started = launch.start()?;
         let lb = started.iter().find(|it| it.kind == NodeKind::LoadBalancer);
         self.client = lb.and_then(|it| Some(it.addresses?[0]));
         let failures = Vec::from_iter(started.into_iter().filter_map(|it| it.process.err()));
         let Some(first) = failures.first() else { return Ok(()) };
-        let failure = Failure { message: Failure::messages(&failures), ..*first };
+        let failure = Failure { message: Failure::join_messages(&failures), ..*first };
         // One damaged server must not prevent the others from serving.
         let servers = || launch.servers.iter().map(|name| supervisor.data_dir.node(name));
         let are_known = servers().all(
-            |node| matches!(node.readable_settings(), Some(Settings::Server(it)) if it.registered),
+            |node| matches!(node.settings_or_warn(), Some(Settings::Server(it)) if it.registered),
         );
-        if !are_known || servers().all(|node| node.running().is_none()) {
+        if !are_known || servers().all(|node| node.running_pid().is_none()) {
             return Err(failure);
         }
         error!("{failure}");
@@ -211,7 +211,7 @@ impl<'a> Host<'a> {
         // Whether the command that started this daemon is still waiting for the outcome.
         let mut is_awaited = state == State::Joining && daemon::is_daemon();
         let mut last_result = Ok(());
-        while !self.process.is_ending() {
+        while !self.process.is_shutting_down() {
             if !self.process.hosts_all() {
                 self.check_ended_nodes()?;
             }
@@ -228,7 +228,7 @@ impl<'a> Host<'a> {
             }
 
             // Restart dead nodes. A failure that repeats is logged only once.
-            let check_result = self.watchdog.look();
+            let check_result = self.watchdog.restart_dead_nodes();
             if let Some(failure) =
                 check_result.as_ref().err().filter(|_| check_result != last_result)
             {
@@ -239,7 +239,7 @@ impl<'a> Host<'a> {
             let asked = Instant::now();
             if state == State::Joining
                 && let Some(client) =
-                    readiness::serves_at(&self.config.options, self.process, self.client)
+                    readiness::serving_address(&self.config.options, self.process, self.client)
             {
                 readiness::announce(&self.config.options, client);
                 return Ok(State::Serving);
@@ -283,13 +283,13 @@ impl<'a> Host<'a> {
         // An address that the host chose by itself may disappear, for example on a laptop that
         // changes networks.
         let has_chosen =
-            !self.given.has(IP) && !self.given.has(JOIN) && self.process.memory().is_none();
-        if has_chosen && self.config.options.given(IP).is_some_and(|ip| !location::has(ip)) {
+            !self.given.is_set(IP) && !self.given.is_set(JOIN) && self.process.memory().is_none();
+        if has_chosen && self.config.options.given(IP).is_some_and(|ip| !location::can_bind(ip)) {
             return Some("this host has lost its address, so all nodes restart at another address");
         }
-        self.looked_up_at.take_if(|at| at.elapsed() >= LOOK_UP_EVERY)?;
+        self.looked_up_at.take_if(|at| at.elapsed() >= LOOKUP_INTERVAL)?;
         let now = Location::find(&self.given, data_dir);
-        if matches!(location::cluster_of_folder(data_dir), Ok(Some(_))) {
+        if matches!(location::local_cluster_id(data_dir), Ok(Some(_))) {
             return None;
         }
         self.looked_up_at = Some(Instant::now());
@@ -305,7 +305,7 @@ fn refuse_superseded(data_dir: &DataDir) -> CommandResult {
     let servers = data_dir.servers().unwrap_or_default();
     let members = servers.iter().filter(|(_, settings)| !settings.removed);
     let marks = members.map(|(node, _)| {
-        storage::superseded::check(&node.dir).err().filter(|_| node.running().is_none())
+        storage::superseded::check(&node.dir).err().filter(|_| node.running_pid().is_none())
     });
     let mark = marks.collect::<Option<Vec<_>>>().and_then(|mut all| all.pop());
     mark.map_or(Ok(()), |mark| Err(Failure::refused(mark.to_string())))

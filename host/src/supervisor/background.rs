@@ -9,7 +9,7 @@ use std::sync::mpsc::{self, Receiver, RecvTimeoutError};
 use std::time::{Duration, Instant};
 
 use anyhow::Context;
-use server::config::Progress;
+use server::config::StartupStep;
 
 use super::stop;
 use crate::data_dir::Node;
@@ -58,16 +58,16 @@ impl Background {
 
     /// Waits until the load balancer serves, and returns its addresses.
     pub fn wait_for_lb(&mut self) -> CommandResult<LbAddresses> {
-        match self.next(Instant::now() + LB_TIMEOUT)? {
+        match self.next_announcement(Instant::now() + LB_TIMEOUT)? {
             Some(Announcement::LoadBalancer(addresses)) => Ok(addresses),
-            _ => Err(self.too_slow(LB_TIMEOUT)),
+            _ => Err(self.timeout_failure(LB_TIMEOUT)),
         }
     }
 
     /// Waits for a server's next startup step. Returns `None` if there is none before the deadline
     /// `until`.
-    pub(super) fn next_step(&mut self, until: Instant) -> CommandResult<Option<Progress>> {
-        match self.next(until)? {
+    pub(super) fn next_step(&mut self, until: Instant) -> CommandResult<Option<StartupStep>> {
+        match self.next_announcement(until)? {
             Some(Announcement::Server { progress }) => Ok(Some(progress)),
             _ => Ok(None),
         }
@@ -75,7 +75,7 @@ impl Background {
 
     /// Waits for the next announcement. Fails with the node's reason if it has exited, or is
     /// pausing before a restart.
-    fn next(&mut self, until: Instant) -> CommandResult<Option<Announcement>> {
+    fn next_announcement(&mut self, until: Instant) -> CommandResult<Option<Announcement>> {
         match self.announcements.recv_timeout(until.saturating_duration_since(Instant::now())) {
             Ok(Announcement::Waits { why }) => Err(Failure::unreachable(format!(
                 "{} does not serve yet: {why}\nIt keeps running (pid {}) and trying; its log: {}",
@@ -83,10 +83,10 @@ impl Background {
                 self.pid(),
                 self.node.log_path().display()
             ))),
-            Ok(last @ Announcement::Failed { .. }) => self.ended(Some(last)),
+            Ok(last @ Announcement::Failed { .. }) => self.fail_after_exit(Some(last)),
             Ok(announcement) => Ok(Some(announcement)),
             Err(RecvTimeoutError::Timeout) => Ok(None),
-            Err(RecvTimeoutError::Disconnected) => self.ended(None),
+            Err(RecvTimeoutError::Disconnected) => self.fail_after_exit(None),
         }
     }
 
@@ -96,13 +96,13 @@ impl Background {
             Some(child) => {
                 child.try_wait().context("cannot check the status of the process")?.is_none()
             }
-            None => self.node.running().is_some(),
+            None => self.node.running_pid().is_some(),
         };
-        if runs { Ok(()) } else { self.ended(self.announcements.try_iter().last()) }
+        if runs { Ok(()) } else { self.fail_after_exit(self.announcements.try_iter().last()) }
     }
 
     /// Waits for an exiting node, so that its lock is free, and then fails with its reason.
-    fn ended<T>(&mut self, last: Option<Announcement>) -> CommandResult<T> {
+    fn fail_after_exit<T>(&mut self, last: Option<Announcement>) -> CommandResult<T> {
         let status = match &mut self.child {
             Some(child) => {
                 format!(" with {}", child.wait().context("cannot wait for the process")?)
@@ -138,7 +138,7 @@ impl Background {
         let Some(child) = &mut self.child else { return self.await_hosted_end() };
         let until = Instant::now() + KILL_AFTER;
         while matches!(child.try_wait(), Ok(None)) && Instant::now() < until {
-            std::thread::sleep(stop::POLL);
+            std::thread::sleep(stop::POLL_INTERVAL);
         }
         // Both calls are harmless if the process has already exited.
         let _ = child.kill();
@@ -151,7 +151,7 @@ impl Background {
     }
 
     /// Returns the error for a node that did not serve within `timeout`.
-    pub(super) fn too_slow(&self, timeout: Duration) -> Failure {
+    pub(super) fn timeout_failure(&self, timeout: Duration) -> Failure {
         Failure::refused(format!(
             "{} (pid {}) does not serve after {} s; its log: {}",
             self.node.name,

@@ -26,10 +26,10 @@ use nix::unistd::Pid;
 use tracing::{info, warn};
 
 use super::one_process::OneProcess;
-use super::stop::POLL;
+use super::stop::POLL_INTERVAL;
 use crate::data_dir::{DataDir, Node, Settings};
 use crate::node::announce::Announcement;
-use crate::node::placement::Memory;
+use crate::node::placement::InMemoryState;
 use crate::output::{CommandResult, Failure};
 use crate::process::lifeline::{self, Greeting};
 use crate::process::logging::writer;
@@ -42,7 +42,7 @@ use crate::process::{logging, spawn_without_signals, state};
 const STOP_TIMEOUT: Duration = Duration::from_secs(7);
 
 /// How long the exit waits for the nodes' last log lines to be read.
-const LAST_LINES: Duration = Duration::from_secs(1);
+const LOG_DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The state that the threads of a host's process share.
 pub(crate) struct Foreground {
@@ -61,7 +61,7 @@ pub(crate) struct Foreground {
     one_process: Option<OneProcess>,
     /// The data directory, held open so that no new directory can reuse its inode number, which is
     /// part of the lifeline socket's name.
-    _folder: Option<File>,
+    _dir_handle: Option<File>,
 }
 
 impl Foreground {
@@ -85,7 +85,7 @@ impl Foreground {
         };
         // The nodes of a command that was killed may still be stopping.
         let nodes = data_dir.nodes()?;
-        if !wait_for(|| running(&nodes).collect(), |_| ()) {
+        if !wait_until_stopped(|| running(&nodes).collect(), |_| ()) {
             return Err(is_in_use());
         }
         logging::start(logging::FOREGROUND, format, None).map_err(Failure::usage)?;
@@ -102,7 +102,7 @@ impl Foreground {
                 .is_one_process
                 .then(|| OneProcess::start(has_disk))
                 .transpose()?,
-            _folder: has_disk
+            _dir_handle: has_disk
                 .then(|| File::open(data_dir.dir()))
                 .transpose()
                 .with_context(|| format!("cannot read {dir}"))?,
@@ -120,14 +120,14 @@ impl Foreground {
         self: &Arc<Self>,
         work: impl FnOnce(&Self) -> CommandResult + Send + 'static,
     ) -> CommandResult {
-        self.spawn("watchdog", move |this| this.end(work(this)));
+        self.spawn("watchdog", move |this| this.begin_shutdown(work(this)));
         let outcome = self.outcome.wait().clone();
         systemd::stopping();
         // Load balancers need the servers to answer their last requests.
         self.stop_nodes([NodeKind::LoadBalancer, NodeKind::Server]);
-        let until = Instant::now() + LAST_LINES;
+        let until = Instant::now() + LOG_DRAIN_TIMEOUT;
         while self.has_lifelines() && Instant::now() < until {
-            std::thread::sleep(POLL);
+            std::thread::sleep(POLL_INTERVAL);
         }
         systemd::flush();
         writer::flush();
@@ -135,28 +135,29 @@ impl Foreground {
     }
 
     /// Returns whether the process is shutting down, in which case no node may be started.
-    pub(crate) fn is_ending(&self) -> bool {
+    pub(crate) fn is_shutting_down(&self) -> bool {
         self.outcome.get().is_some()
     }
 
     /// Returns whether all nodes run in this process, in which case none can die on its own.
     pub(crate) fn hosts_all(&self) -> bool {
-        self.one_process.as_ref().is_some_and(|it| it.running() == 2) && !self.has_lifelines()
+        self.one_process.as_ref().is_some_and(|it| it.running_count() == 2) && !self.has_lifelines()
     }
 
     /// Returns whether any node runs in this process, or is connected to it by a lifeline.
     pub(crate) fn has_nodes_running(&self) -> bool {
-        self.one_process.as_ref().is_some_and(|hosted| hosted.running() > 0) || self.has_lifelines()
+        self.one_process.as_ref().is_some_and(|hosted| hosted.running_count() > 0)
+            || self.has_lifelines()
     }
 
     /// Returns the in-memory substitute for the data directory, if the host has no disk.
-    pub(crate) fn memory(&self) -> Option<&Memory> {
+    pub(crate) fn memory(&self) -> Option<&InMemoryState> {
         self.one_process.as_ref()?.memory.as_deref()
     }
 
     /// Starts a node in this process and returns its announcements, or returns `None` if the
     /// process cannot host it.
-    pub(super) fn host(
+    pub(super) fn host_node(
         &self,
         kind: NodeKind,
         name: &str,
@@ -165,7 +166,7 @@ impl Foreground {
         let one_process = self.one_process.as_ref()?;
         locked(&self.stopped).remove(name);
         locked(&self.programs).remove(name);
-        one_process.host(&self.data_dir, kind, name, options)
+        one_process.host_node(&self.data_dir, kind, name, options)
     }
 
     /// Returns the program that a node last ran, or `None` if that is this process's program.
@@ -189,17 +190,19 @@ impl Foreground {
             nodes.retain(|node| is_lb(node) == (kind == NodeKind::LoadBalancer));
             let hosted = || self.one_process.as_ref()?.node(kind);
             // Keep asking the nodes to stop, because one may be starting just now.
-            wait_for(
+            wait_until_stopped(
                 || running(&nodes).chain(hosted()).collect(),
                 |node| {
                     let _ = lifeline(node).map(|it| it.shutdown(Shutdown::Write));
-                    self.one_process.iter().for_each(|it| it.end(&node.name));
+                    self.one_process.iter().for_each(|it| it.stop_node(&node.name));
                 },
             );
 
             // Kill the local nodes that are still connected after the timeout.
             for node in nodes.iter().filter(|node| lifeline(node).is_some()) {
-                if let Some(pid) = node.running().filter(|pid| node.elsewhere(*pid).is_none()) {
+                if let Some(pid) =
+                    node.running_pid().filter(|pid| node.explain_foreign_holder(*pid).is_none())
+                {
                     warn!("{} (pid {pid}) did not stop, so it is being killed", node.name);
                     let _ = kill(Pid::from_raw(pid as i32), Signal::SIGKILL);
                 }
@@ -209,25 +212,28 @@ impl Foreground {
 
     /// Begins the shutdown, with `outcome` as the result of the process. Only the first call
     /// counts.
-    pub(super) fn end(&self, outcome: CommandResult) {
+    pub(super) fn begin_shutdown(&self, outcome: CommandResult) {
         let _ = self.outcome.set(outcome);
     }
 
     fn spawn(self: &Arc<Self>, name: &str, work: impl FnOnce(&Arc<Self>) + Send + 'static) {
         let this = Arc::clone(self);
         if !spawn_without_signals(name, move || work(&this)) {
-            self.end(Err(Failure::refused("cannot start a thread: raise the process limit")));
+            self.begin_shutdown(Err(Failure::refused(
+                "cannot start a thread: raise the process limit",
+            )));
         }
     }
 
     /// Begins the shutdown when a signal arrives. If standard input is not a terminal, or the
     /// process was started with SIGHUP ignored, SIGHUP reopens the log files instead.
     fn wait_for_signal(&self, signals: SigSet) {
-        let ends_with_terminal = io::stdin().is_terminal() && !state::ignores(Signal::SIGHUP);
+        let ends_with_terminal =
+            io::stdin().is_terminal() && !state::is_signal_ignored(Signal::SIGHUP);
         while let Ok(signal) = signals.wait() {
             if signal != Signal::SIGHUP || ends_with_terminal {
                 info!("stopping all nodes: {signal}");
-                return self.end(Ok(()));
+                return self.begin_shutdown(Ok(()));
             }
             writer::reopen();
         }
@@ -237,9 +243,9 @@ impl Foreground {
         for stream in listener.incoming() {
             match stream {
                 Ok(stream) if lifeline::is_trusted(&stream, self.data_dir.dir()) => {
-                    self.spawn("lifeline", move |this| this.serve(&Arc::new(stream)));
+                    self.spawn("lifeline", move |this| this.handle_connection(&Arc::new(stream)));
                 }
-                _ => std::thread::sleep(POLL),
+                _ => std::thread::sleep(POLL_INTERVAL),
             }
         }
     }
@@ -247,9 +253,9 @@ impl Foreground {
     /// Remembers which executable the node behind `stream` runs, so that the watchdog restarts the
     /// node with the same one. After an upgrade, this process's own executable may be older, and
     /// unable to read the node's data.
-    fn note_program(&self, name: &str, stream: &UnixStream) {
-        let pid = lifeline::peer(stream).filter(|_| lifeline::is_own_user(stream));
-        match pid.and_then(Program::other_of) {
+    fn record_program(&self, name: &str, stream: &UnixStream) {
+        let pid = lifeline::peer_pid(stream).filter(|_| lifeline::is_own_user(stream));
+        match pid.and_then(Program::open_if_different) {
             Some(program) => locked(&self.programs).insert(name.to_owned(), Arc::new(program)),
             None => locked(&self.programs).remove(name),
         };
@@ -257,14 +263,14 @@ impl Foreground {
 
     /// Handles one connection to the lifeline socket. Its first line is a `Greeting`: either a node
     /// that goes on to send its log, or a request from another command.
-    fn serve(&self, stream: &Arc<UnixStream>) {
+    fn handle_connection(&self, stream: &Arc<UnixStream>) {
         let mut lines = BufReader::new(&**stream).split(b'\n').map_while(Result::ok);
 
         // Only this user or root may make this process host a node or re-execute itself.
         let one_process = self.one_process.as_ref().filter(|_| lifeline::is_own_user(stream));
         match lines.next().and_then(|line| serde_json::from_slice(&line).ok()) {
             Some(Greeting::Node(name)) => {
-                self.note_program(&name, stream);
+                self.record_program(&name, stream);
                 locked(&self.stopped).remove(&name);
                 locked(&self.lifelines).insert(name.clone(), Arc::downgrade(stream));
                 for line in lines {
@@ -277,27 +283,28 @@ impl Foreground {
             Some(Greeting::Stop(name)) => drop(locked(&self.stopped).insert(name)),
             Some(Greeting::Down) => {
                 info!("stopping all nodes: an operator requested it");
-                self.end(Ok(()));
+                self.begin_shutdown(Ok(()));
                 // Keep the connection open until this process exits, so that `store down` waits for
                 // that.
                 lines.for_each(drop);
             }
             Some(Greeting::Host { name, kind, options }) => {
                 let options = one_process.and(options.config().ok());
-                if let Some(announcements) = options.and_then(|it| self.host(kind, &name, it)) {
+                if let Some(announcements) = options.and_then(|it| self.host_node(kind, &name, it))
+                {
                     // The node keeps running even if the command has disconnected.
                     let _ = (&**stream).write_all(b"\n");
                     announcements.iter().for_each(|it| it.send_to(&**stream));
                 }
             }
-            Some(Greeting::End(name)) => self.one_process.iter().for_each(|it| it.end(&name)),
+            Some(Greeting::End(name)) => self.one_process.iter().for_each(|it| it.stop_node(&name)),
             Some(Greeting::Become(program))
-                if one_process.is_some_and(|it| it.running() == 0)
+                if one_process.is_some_and(|it| it.running_count() == 0)
                     && !self.has_lifelines()
-                    && !self.is_ending() =>
+                    && !self.is_shutting_down() =>
             {
                 writer::flush();
-                let error = reexec::empty(program.as_ref(), 0).exec();
+                let error = reexec::command_without_nodes(program.as_ref(), 0).exec();
                 warn!(%error, "cannot re-execute this process as {}", program.display());
             }
             Some(Greeting::Ping) => drop((&**stream).write_all(b"\n")),
@@ -307,16 +314,16 @@ impl Foreground {
 }
 
 pub(super) fn is_lb(node: &Node) -> bool {
-    matches!(node.readable_settings(), Some(Settings::LoadBalancer(_)))
+    matches!(node.settings_or_warn(), Some(Settings::LoadBalancer(_)))
 }
 
 fn running(nodes: &[Node]) -> impl Iterator<Item = Node> {
-    nodes.iter().filter(|node| node.running().is_some()).cloned()
+    nodes.iter().filter(|node| node.running_pid().is_some()).cloned()
 }
 
 /// Waits until `running` returns no nodes, calling `nudge` on the remaining ones at each poll.
 /// Returns `false` on timeout.
-fn wait_for(running: impl Fn() -> Vec<Node>, nudge: impl Fn(&Node)) -> bool {
+fn wait_until_stopped(running: impl Fn() -> Vec<Node>, nudge: impl Fn(&Node)) -> bool {
     let until = Instant::now() + STOP_TIMEOUT;
     loop {
         let running = running();
@@ -324,6 +331,6 @@ fn wait_for(running: impl Fn() -> Vec<Node>, nudge: impl Fn(&Node)) -> bool {
             return running.is_empty();
         }
         running.iter().for_each(&nudge);
-        std::thread::sleep(POLL);
+        std::thread::sleep(POLL_INTERVAL);
     }
 }

@@ -38,7 +38,7 @@ pub(crate) use watchdog::Watchdog;
 
 use crate::data_dir::command_lock::CommandLock;
 use crate::data_dir::{DataDir, Node};
-use crate::node::placement::Memory;
+use crate::node::placement::InMemoryState;
 use crate::output::{CommandResult, Failure};
 use crate::process::lifeline;
 use crate::process::lifeline::Greeting;
@@ -59,14 +59,22 @@ pub struct Supervisor<'a> {
 impl<'a> Supervisor<'a> {
     /// Waits for the directory's lock; see [`CommandLock::acquire_for_start`].
     pub fn lock(data_dir: &'a DataDir) -> CommandResult<Self> {
-        Ok(Supervisor { data_dir, lock: Some(CommandLock::to_start(data_dir)?), host: None })
+        Ok(Supervisor {
+            data_dir,
+            lock: Some(CommandLock::acquire_for_start(data_dir)?),
+            host: None,
+        })
     }
 
     /// Creates the supervisor within a host's own process. Waits for the directory's lock, if the
     /// host has a disk.
     pub(crate) fn of_host(host: &'a Foreground) -> CommandResult<Self> {
         let data_dir = &host.data_dir;
-        let lock = host.memory().is_none().then(|| CommandLock::to_start(data_dir)).transpose()?;
+        let lock = host
+            .memory()
+            .is_none()
+            .then(|| CommandLock::acquire_for_start(data_dir))
+            .transpose()?;
         Ok(Supervisor { data_dir, lock, host: Some(host) })
     }
 
@@ -74,7 +82,7 @@ impl<'a> Supervisor<'a> {
         self.host.is_some()
     }
 
-    pub(crate) fn memory(&self) -> Option<&Memory> {
+    pub(crate) fn memory(&self) -> Option<&InMemoryState> {
         self.host?.memory()
     }
 
@@ -92,7 +100,9 @@ impl<'a> Supervisor<'a> {
 
         // Try to run the node in the host's process, which may be this one or another.
         let hosted = match self.host {
-            Some(host) => host.host(kind, name, options.clone()).map(|it| (it, std::process::id())),
+            Some(host) => {
+                host.host_node(kind, name, options.clone()).map(|it| (it, std::process::id()))
+            }
             None => {
                 let greeting = Greeting::Host {
                     name: name.to_owned(),
@@ -126,7 +136,9 @@ impl<'a> Supervisor<'a> {
         options.set(LOG_FORMAT, options.get(LOG_FORMAT));
         let mut process = match other {
             Some(program) => program.command(),
-            None => Command::new(program::own().context("cannot find this program's own file")?),
+            None => {
+                Command::new(program::own_path().context("cannot find this program's own file")?)
+            }
         };
         let child = process
             .args([command, "--foreground", "--announce"])
@@ -135,7 +147,7 @@ impl<'a> Supervisor<'a> {
             .args(Record::of_start(&options).flags())
             // systemd did not start this node, so the node must not notify it.
             .env_remove(base::os::systemd::SOCKET)
-            .envs(lifeline::variable())
+            .envs(lifeline::child_env_var())
             .stdin(lock.share().context("cannot share the lock")?)
             .stdout(Stdio::piped())
             .stderr(open_log(&node)?)
@@ -150,7 +162,7 @@ impl<'a> Supervisor<'a> {
 
 /// Creates a node's directory, and opens its log file.
 fn open_log(node: &Node) -> CommandResult<File> {
-    files::make_dirs(&node.dir).map_err(|error| {
+    files::create_dirs(&node.dir).map_err(|error| {
         Failure::usage(format!("cannot create the directory {}: {error}", node.dir.display()))
     })?;
     let path = node.log_path();

@@ -14,11 +14,11 @@ use frontend::Direct;
 use tokio::runtime::{Builder, Handle};
 use tokio_util::sync::CancellationToken;
 
-use super::stop::POLL;
+use super::stop::POLL_INTERVAL;
 use crate::data_dir::{DataDir, Node};
 use crate::node::announce::Announcement;
 use crate::node::hosted;
-use crate::node::placement::{Hosting, Memory};
+use crate::node::placement::{Hosting, InMemoryState};
 use crate::output::{CommandResult, Failure};
 use crate::process::lifeline::{self, Greeting};
 use crate::process::logging::writer;
@@ -26,7 +26,7 @@ use crate::process::{handover, open_files, program, spawn_without_signals};
 
 /// How long to wait after an upgrade for the re-executed process, which starts no node itself, to
 /// reply on its lifeline socket.
-const LISTENS_WITHIN: Duration = Duration::from_secs(10);
+const UPGRADE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The two slots for hosted nodes in this process: one for a load balancer and one for a server.
 pub(super) struct OneProcess {
@@ -34,12 +34,12 @@ pub(super) struct OneProcess {
     direct: Arc<Direct>,
     /// The slots, indexed by [`NodeKind`]. The first node of a kind keeps its slot, even while it
     /// is stopped.
-    places: Arc<Mutex<[Option<Place>; 2]>>,
-    pub(super) memory: Option<Arc<Memory>>,
+    slots: Arc<Mutex<[Option<Slot>; 2]>>,
+    pub(super) memory: Option<Arc<InMemoryState>>,
 }
 
 /// The node to which a slot belongs.
-struct Place {
+struct Slot {
     node: Node,
     /// The token that stops the node. Set only while the node runs.
     stop: Option<CancellationToken>,
@@ -56,8 +56,8 @@ impl OneProcess {
         let this = OneProcess {
             runtime: runtime.handle().clone(),
             direct: Arc::default(),
-            places: Arc::default(),
-            memory: (!has_disk).then(|| Arc::new(Memory::new())),
+            slots: Arc::default(),
+            memory: (!has_disk).then(|| Arc::new(InMemoryState::new())),
         };
         match spawn_without_signals("nodes", move || runtime.block_on(std::future::pending())) {
             true => Ok(this),
@@ -67,7 +67,7 @@ impl OneProcess {
 
     /// Starts a node on a new thread, and returns its announcements. Returns `None` if its slot or
     /// its directory is in use.
-    pub(super) fn host(
+    pub(super) fn host_node(
         &self,
         data_dir: &DataDir,
         kind: NodeKind,
@@ -75,7 +75,7 @@ impl OneProcess {
         options: Config,
     ) -> Option<Receiver<Announcement>> {
         let node = data_dir.node(name);
-        let slot = &mut locked(&self.places)[kind as usize];
+        let slot = &mut locked(&self.slots)[kind as usize];
         if slot.as_ref().is_some_and(|it| it.node != node || it.stop.is_some()) {
             return None;
         }
@@ -87,20 +87,20 @@ impl OneProcess {
             stop: CancellationToken::new(),
             announcements,
             memory: self.memory.clone(),
-            serves_since: Mutex::default(),
+            serving_since: Mutex::default(),
         });
-        let taken = Place { node: node.clone(), stop: Some(hosting.stop.clone()) };
-        let places = Arc::clone(&self.places);
+        let taken = Slot { node: node.clone(), stop: Some(hosting.stop.clone()) };
+        let places = Arc::clone(&self.slots);
         let data_dir = data_dir.clone();
         let has_thread = spawn_without_signals("node", move || {
             if lock.is_some() {
-                writer::host(kind, &node.name, node.log_path());
+                writer::register_hosted_node(kind, &node.name, node.log_path());
             }
             hosted::run(kind, &options, &data_dir, &node, &hosting);
             // Hold the mutex while unlocking the directory, so that a command that finds the
             // directory free also finds the slot free.
             let mut places = locked(&places);
-            places[kind as usize] = Some(Place { node, stop: None });
+            places[kind as usize] = Some(Slot { node, stop: None });
             drop(lock);
         });
         *slot = has_thread.then_some(taken).or(slot.take());
@@ -109,15 +109,15 @@ impl OneProcess {
 
     /// Returns the node of this kind that is running in this process, if any.
     pub(super) fn node(&self, kind: NodeKind) -> Option<Node> {
-        locked(&self.places)[kind as usize]
+        locked(&self.slots)[kind as usize]
             .as_ref()
             .filter(|it| it.stop.is_some())
             .map(|it| it.node.clone())
     }
 
     /// Asks the named node to stop, if it is hosted here.
-    pub(super) fn end(&self, name: &str) {
-        for place in locked(&self.places).iter().flatten().filter(|it| it.node.name == name) {
+    pub(super) fn stop_node(&self, name: &str) {
+        for place in locked(&self.slots).iter().flatten().filter(|it| it.node.name == name) {
             if let Some(stop) = place.stop.as_ref().filter(|it| !it.is_cancelled()) {
                 handover::give_listeners(&place.node.dir);
                 stop.cancel();
@@ -126,25 +126,25 @@ impl OneProcess {
     }
 
     /// Returns the number of nodes running in this process.
-    pub(super) fn running(&self) -> usize {
-        locked(&self.places).iter().flatten().filter(|it| it.stop.is_some()).count()
+    pub(super) fn running_count(&self) -> usize {
+        locked(&self.slots).iter().flatten().filter(|it| it.stop.is_some()).count()
     }
 }
 
 /// Makes the process that hosted the data directory's nodes re-execute itself as this program, and
 /// waits until it answers.
 pub fn upgrade(data_dir: &DataDir) -> CommandResult {
-    let program = program::own_for_others().context("cannot find this program's own file")?;
-    lifeline::tell(data_dir.dir(), &Greeting::Become(program.into()));
-    let until = Instant::now() + LISTENS_WITHIN;
-    while !lifeline::answers(data_dir.dir()) {
+    let program = program::own_path_for_others().context("cannot find this program's own file")?;
+    lifeline::send_request(data_dir.dir(), &Greeting::Become(program.into()));
+    let until = Instant::now() + UPGRADE_TIMEOUT;
+    while !lifeline::is_responsive(data_dir.dir()) {
         if Instant::now() > until {
             return Err(Failure::unreachable(
                 "the redis-server process did not start: check its output for the reason, \
                      then start it again",
             ));
         }
-        std::thread::sleep(POLL);
+        std::thread::sleep(POLL_INTERVAL);
     }
     Ok(())
 }

@@ -9,7 +9,7 @@ use config::options::LISTEN;
 use indicatif::{HumanBytes, ProgressBar, ProgressStyle};
 use serde::Serialize;
 use serde_json::json;
-use server::config::{Arriving, Progress};
+use server::config::{SnapshotProgress, StartupStep};
 
 use crate::operator::access;
 use crate::output::{emit, say};
@@ -31,12 +31,12 @@ pub enum Reporter {
 struct Line<'a> {
     name: &'a str,
     #[serde(flatten)]
-    progress: &'a Progress,
+    progress: &'a StartupStep,
 }
 
 impl Reporter {
     /// Prints a human-readable message, unless the format is JSON.
-    pub fn tell(self, text: &str) {
+    pub fn print_text(self, text: &str) {
         if self == Reporter::Text {
             say!("{text}");
         }
@@ -44,7 +44,7 @@ impl Reporter {
 
     /// Reports a step of the command itself, rather than of the server, if the format is JSON.
     /// `more` is an object with additional fields.
-    pub fn own_step(self, name: &str, step: &str, mut more: serde_json::Value) {
+    pub fn report_command_step(self, name: &str, step: &str, mut more: serde_json::Value) {
         if self == Reporter::Json {
             more["name"] = json!(name);
             more["step"] = json!(step);
@@ -54,20 +54,20 @@ impl Reporter {
 
     /// Reports a step of the server. In text format, steps whose wording depends on earlier ones
     /// are left to the caller.
-    pub(super) fn step(self, name: &str, progress: &Progress) {
+    pub(super) fn report_server_step(self, name: &str, progress: &StartupStep) {
         if self == Reporter::Json
             && let Ok(line) = serde_json::to_string(&Line { name, progress })
         {
             emit!("{line}");
         }
-        self.tell(&match progress {
-            Progress::Member { id, role, .. } => format!("{name} is server {id}, {}.", role.name()),
-            Progress::Rejoins { before, id } => format!(
+        self.print_text(&match progress {
+            StartupStep::Member { id, role, .. } => format!("{name} is server {id}, {}.", role.name()),
+            StartupStep::Rejoins { before, id } => format!(
                 "{name} was removed from the cluster, as server {before}: it returns as server {id} \
                  with its data."
             ),
-            Progress::Repairing { what } => format!("{name} is repairing its files: {what}"),
-            Progress::SetAside { why, aside } => format!(
+            StartupStep::Repairing { what } => format!("{name} is repairing its files: {what}"),
+            StartupStep::SetAside { why, aside } => format!(
                 "{name} joins as a new server, because its files are damaged: {why}\n\
                  Its old files are in {}.",
                 aside.display()
@@ -78,11 +78,11 @@ impl Reporter {
 
     /// Warns about mistakes in the access files of a node that serves at `client`, and about a port
     /// that other hosts can use without logging in.
-    pub fn warn_of_access(self, options: &Config, client: SocketAddr) {
+    pub fn warn_about_access(self, options: &Config, client: SocketAddr) {
         let files = options.access_files();
-        access::warn_of(std::slice::from_ref(&files));
+        access::print_warnings(std::slice::from_ref(&files));
         if !options.given(LISTEN).unwrap_or(client.ip()).is_loopback() && files.are_open() {
-            self.tell(&format!(
+            self.print_text(&format!(
                 "Warning: anyone who reaches {client} can read and write everything, unless the \
                  cluster has users."
             ));
@@ -110,10 +110,10 @@ impl Bar {
         name: &str,
         applied: u64,
         commit: u64,
-        snapshot: Option<Arriving>,
+        snapshot: Option<SnapshotProgress>,
     ) {
         let (what, permille) = match snapshot {
-            Some(Arriving { bytes, permille }) => {
+            Some(SnapshotProgress { bytes, permille }) => {
                 (format!("a snapshot, {}", HumanBytes(bytes)), u64::from(permille))
             }
             None => (format!("entries, {applied} of {commit}"), applied * 1000 / commit.max(1)),
@@ -123,7 +123,7 @@ impl Bar {
             bar.set_message(format!("{name} is fetching {what}"));
         } else if self.last_printed_at.is_none_or(|at| at.elapsed() >= LINE_INTERVAL) {
             self.last_printed_at = Some(Instant::now());
-            self.reporter.tell(&format!("{name} is fetching {what}, {} %.", permille / 10));
+            self.reporter.print_text(&format!("{name} is fetching {what}, {} %.", permille / 10));
         }
     }
 

@@ -1,7 +1,7 @@
 //! Follows a starting server, and reports each step until it becomes a voter.
 //!
 //! A server reads its files, begins to serve, registers with its load balancers, becomes a member
-//! of the cluster, and catches up. It announces each step as a [`Progress`] to the command that
+//! of the cluster, and catches up. It announces each step as a [`StartupStep`] to the command that
 //! started it, which uses [`Startup`] to decide how long to wait and what to print.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -12,7 +12,7 @@ use base::os::dns::Remote;
 use client::output;
 use cluster::control::Waiting;
 use serde_json::json;
-use server::config::{Progress, founder};
+use server::config::{StartupStep, founder};
 
 use super::reporter::Bar;
 use super::{Background, Reporter};
@@ -59,16 +59,19 @@ impl Startup {
         let (client, peer) = loop {
             match process.next_step(notice.min(until))? {
                 Some(progress) => {
-                    reporter.step(&process.node.name, &progress);
-                    if let Progress::Serving { client, peer, .. } = progress {
+                    reporter.report_server_step(&process.node.name, &progress);
+                    if let StartupStep::Serving { client, peer, .. } = progress {
                         break (client, peer);
                     }
                 }
                 None if Instant::now() < until => {
-                    reporter.tell(&format!("{} is still reading its files ...", process.node.name));
+                    reporter.print_text(&format!(
+                        "{} is still reading its files ...",
+                        process.node.name
+                    ));
                     notice = Instant::now() + Duration::from_secs(10);
                 }
-                None => return Err(process.too_slow(RECOVERY_TIMEOUT)),
+                None => return Err(process.timeout_failure(RECOVERY_TIMEOUT)),
             }
         };
         let registrations = Registrations::new(data_dir, &plan.lbs, plan.registered);
@@ -84,8 +87,8 @@ impl Startup {
     pub(crate) fn wait_accepted(mut self) -> CommandResult<Background> {
         while !self.registrations.is_accepted() {
             match self.process.next_step(self.registrations.until())? {
-                Some(progress) => self.registrations.note(&progress),
-                None => return Err(self.registrations.give_up(self.process)),
+                Some(progress) => self.registrations.record_progress(&progress),
+                None => return Err(self.registrations.abandon(self.process)),
             }
         }
         Ok(self.process)
@@ -94,8 +97,8 @@ impl Startup {
     /// Like [`wait_accepted`](Self::wait_accepted), but with a longer timeout, for a host with
     /// `--join`. Such a host's own load balancer is running, so a missing reply only means that the
     /// host is slow or that names have changed.
-    pub(crate) fn wait_accepted_patiently(mut self) -> CommandResult<Background> {
-        self.registrations.extend();
+    pub(crate) fn wait_accepted_with_long_timeout(mut self) -> CommandResult<Background> {
+        self.registrations.extend_timeout();
         self.wait_accepted()
     }
 
@@ -130,27 +133,27 @@ impl Startup {
             };
             let progress = match self.process.next_step(until)? {
                 // `Serving` is reported again once a cluster has accepted the server.
-                Some(Progress::Serving { .. }) => continue,
+                Some(StartupStep::Serving { .. }) => continue,
                 Some(progress) => progress,
                 None if is_quiet => {
                     let seconds = ROLE_TIMEOUT.as_secs();
-                    reporter.tell(&format!(
+                    reporter.print_text(&format!(
                         "No server leads: {name} waits up to {seconds} s for a leader."
                     ));
                     continue;
                 }
                 None => {
                     bar.clear();
-                    return self.leave(wait);
+                    return self.stop_waiting(wait);
                 }
             };
 
-            reporter.step(&name, &progress);
-            self.registrations.note(&progress);
+            reporter.report_server_step(&name, &progress);
+            self.registrations.record_progress(&progress);
             match progress {
                 // Report the first registration, and every reply from the load balancer that may
                 // form the cluster.
-                Progress::Registered { lb, waiting_for }
+                StartupStep::Registered { lb, waiting_for }
                     if !is_registered || self.registrations.is_founder(lb) =>
                 {
                     if !is_registered && is_last {
@@ -164,28 +167,28 @@ impl Startup {
                     }
                     since = Instant::now();
                 }
-                Progress::Member { .. } => (self.is_member, since) = (true, Instant::now()),
-                Progress::Syncing { applied, commit, snapshot } => {
+                StartupStep::Member { .. } => (self.is_member, since) = (true, Instant::now()),
+                StartupStep::Syncing { applied, commit, snapshot } => {
                     bar.show(&name, applied, commit, snapshot);
                 }
-                Progress::Standby { id, .. } => {
+                StartupStep::Standby { id, .. } => {
                     bar.clear();
                     self.is_member = true;
                     let after = began.elapsed().as_secs_f64();
-                    reporter.tell(&format!(
+                    reporter.print_text(&format!(
                         "{name} is a standby: server {id}, in sync after {after:.2} s."
                     ));
                 }
-                Progress::Voter { id, role, replaces, .. } => {
+                StartupStep::Voter { id, role, replaces, .. } => {
                     bar.clear();
                     self.is_member = true;
                     let role = role.name();
                     let after = began.elapsed().as_secs_f64();
-                    reporter.tell(&format!(
+                    reporter.print_text(&format!(
                         "{name} is a voter: server {id}, {role}, in sync after {after:.2} s."
                     ));
                     for before in replaces {
-                        reporter.tell(&format!(
+                        reporter.print_text(&format!(
                             "It takes the place of server {before}, which had its address or name."
                         ));
                     }
@@ -200,8 +203,8 @@ impl Startup {
     /// waiting goes away by itself soon.
     fn report_registration(&self, lb: SocketAddr, is_repeated: bool) -> bool {
         let name = &self.process.node.name;
-        let shown = self.registrations.name_of(lb);
-        self.reporter.tell(&match &self.waiting_for {
+        let shown = self.registrations.display_name(lb);
+        self.reporter.print_text(&match &self.waiting_for {
             Some(Waiting { what, .. }) if is_repeated => format!("It waits for {what}."),
             Some(Waiting { what, .. }) => {
                 format!("{name} is registered with {shown} and waits for {what}.")
@@ -212,19 +215,22 @@ impl Startup {
         let needs_servers = missing > 0 && self.registrations.is_founder(lb) && !self.is_member;
         if needs_servers {
             let servers = if missing == 1 { "a server" } else { "servers" };
-            self.reporter.tell(&format!("Add {servers} with `store addsrv`."));
+            self.reporter.print_text(&format!("Add {servers} with `store addsrv`."));
         }
         needs_servers
     }
 
     /// Reports why the server has made no further progress, and leaves it running if it was
     /// accepted.
-    fn leave(self, waited: Duration) -> CommandResult {
+    fn stop_waiting(self, waited: Duration) -> CommandResult {
         let is_registered = self.registrations.is_registered();
         let why = match (is_registered, self.is_member, &self.waiting_for) {
-            (false, false, _) => return Err(self.registrations.give_up(self.process)),
+            (false, false, _) => return Err(self.registrations.abandon(self.process)),
             (false, true, _) => {
-                format!("no load balancer has registered it: {}", self.registrations.missing())
+                format!(
+                    "no load balancer has registered it: {}",
+                    self.registrations.describe_missing()
+                )
             }
             (true, true, _) => format!("it has not caught up after {} s", waited.as_secs()),
             (true, false, Some(waiting)) => format!("it waits for {}", waiting.what),
@@ -232,9 +238,9 @@ impl Startup {
         };
         let name = &self.process.node.name;
         let pid = self.process.pid();
-        let more = json!({ "pid": pid, "why": suggestions::typeable(&why) });
-        self.reporter.own_step(name, "goes-on", more);
-        self.reporter.tell(&match is_registered {
+        let more = json!({ "pid": pid, "why": suggestions::complete_commands(&why) });
+        self.reporter.report_command_step(name, "goes-on", more);
+        self.reporter.print_text(&match is_registered {
             false => format!("{name} is serving (pid {pid}) and its peers know it, but {why}."),
             true => format!(
                 "{name} continues in the background (pid {pid}): {why}. `store status` shows its \
@@ -280,7 +286,7 @@ pub(super) struct Registrations {
     was_registered: bool,
     registered: BTreeSet<SocketAddr>,
     /// The load balancers that have refused the server or have not replied.
-    others: BTreeMap<SocketAddr, Rejection>,
+    rejections: BTreeMap<SocketAddr, Rejection>,
     /// Whether the server has become a voter or a standby, so that the cluster has accepted it.
     has_vote: bool,
     /// If true, a load balancer that does not reply is not counted as having rejected the server.
@@ -297,7 +303,7 @@ impl Registrations {
             lbs: lbs.to_vec(),
             was_registered,
             registered: BTreeSet::new(),
-            others: BTreeMap::new(),
+            rejections: BTreeMap::new(),
             has_vote: false,
             ignores_silence: false,
             until: Instant::now() + REGISTRATION_TIMEOUT,
@@ -305,26 +311,26 @@ impl Registrations {
     }
 
     /// Switches to the longer timeout of a host with `--join`.
-    fn extend(&mut self) {
+    fn extend_timeout(&mut self) {
         self.ignores_silence = true;
         self.until = Instant::now() + HOST_REGISTRATION_TIMEOUT;
     }
 
     /// Records a step of the server's start.
-    pub(super) fn note(&mut self, progress: &Progress) {
+    pub(super) fn record_progress(&mut self, progress: &StartupStep) {
         let now = Instant::now();
         match progress {
-            Progress::Registered { lb, .. } => {
+            StartupStep::Registered { lb, .. } => {
                 self.registered.insert(*lb);
             }
-            Progress::NotRegistered { refuses: false, .. } if self.ignores_silence => {}
-            Progress::NotRegistered { lb, refuses, why } => {
-                self.others.insert(*lb, Rejection { refuses: *refuses, why: why.clone() });
+            StartupStep::NotRegistered { refuses: false, .. } if self.ignores_silence => {}
+            StartupStep::NotRegistered { lb, refuses, why } => {
+                self.rejections.insert(*lb, Rejection { refuses: *refuses, why: why.clone() });
                 if self.was_registered && self.is_rejected_by_all() {
                     self.until = self.until.min(now + PEER_ACCEPT_TIMEOUT);
                 }
             }
-            Progress::Voter { .. } | Progress::Standby { .. } => {
+            StartupStep::Voter { .. } | StartupStep::Standby { .. } => {
                 self.has_vote = true;
                 self.until = self.until.min(now + VOTER_REGISTRATION_TIMEOUT);
             }
@@ -333,7 +339,7 @@ impl Registrations {
     }
 
     /// Returns the load balancer's name or address as it was given on the command line.
-    pub(super) fn name_of(&self, lb: SocketAddr) -> String {
+    pub(super) fn display_name(&self, lb: SocketAddr) -> String {
         let given = self.lbs.iter().find(|given| given.address() == lb);
         given.map_or_else(|| lb.to_string(), Remote::to_string)
     }
@@ -361,7 +367,8 @@ impl Registrations {
     /// Returns whether every load balancer has either refused the server or failed to reply for a
     /// long time.
     fn is_rejected_by_all(&self) -> bool {
-        self.lbs.iter().all(|lb| self.others.contains_key(&lb.address())) && !self.is_registered()
+        self.lbs.iter().all(|lb| self.rejections.contains_key(&lb.address()))
+            && !self.is_registered()
     }
 
     /// Returns the deadline for a load balancer's reply.
@@ -373,12 +380,12 @@ impl Registrations {
     }
 
     /// Lists the load balancers that have not registered the server, with the reasons.
-    pub(super) fn missing(&self) -> String {
+    pub(super) fn describe_missing(&self) -> String {
         let missing = self.lbs.iter().map(Remote::address);
         let missing = missing.filter(|lb| !self.registered.contains(lb));
-        let each = missing.map(|lb| match self.others.get(&lb) {
+        let each = missing.map(|lb| match self.rejections.get(&lb) {
             Some(Rejection { refuses: true, why }) => why.clone(),
-            _ => diagnosis::why(&self.data_dir, lb, diagnosis::BY_UDP),
+            _ => diagnosis::explain_no_reply(&self.data_dir, lb, diagnosis::NO_UDP_REPLY),
         });
         each.collect::<Vec<_>>().join("; ")
     }
@@ -386,12 +393,12 @@ impl Registrations {
     /// Returns the failure for a server that was not accepted, and normally stops the server. A
     /// server that holds data is left running to keep trying, unless every load balancer has
     /// explicitly refused it.
-    pub(super) fn give_up(&self, process: Background) -> Failure {
+    pub(super) fn abandon(&self, process: Background) -> Failure {
         let name = process.node.name.clone();
         let log = process.node.log_path();
         let log = log.display();
-        let why = self.missing();
-        let refused = self.is_rejected_by_all() && self.others.values().all(|it| it.refuses);
+        let why = self.describe_missing();
+        let refused = self.is_rejected_by_all() && self.rejections.values().all(|it| it.refuses);
         if self.was_registered && !refused {
             return Failure::unreachable(format!(
                 "{name} is not registered: {why}.\nIt holds data, so it keeps running (pid {}) \
@@ -424,8 +431,8 @@ mod tests {
         Registrations::new(&data_dir, &[lb(1).into(), lb(2).into()], was_registered)
     }
 
-    fn no(port: u16, refuses: bool) -> Progress {
-        Progress::NotRegistered { lb: lb(port), refuses, why: format!("{port} says no") }
+    fn no(port: u16, refuses: bool) -> StartupStep {
+        StartupStep::NotRegistered { lb: lb(port), refuses, why: format!("{port} says no") }
     }
 
     fn waits(registrations: &Registrations) -> Duration {
@@ -436,20 +443,20 @@ mod tests {
     fn new_server_waits_until_all_load_balancers_refuse() {
         let began = Instant::now();
         let mut fresh = registrations(false);
-        fresh.note(&no(1, true));
+        fresh.record_progress(&no(1, true));
         assert!(fresh.until() > began + Duration::from_secs(4), "the other one may take it");
-        fresh.note(&no(2, true));
+        fresh.record_progress(&no(2, true));
         assert_eq!(waits(&fresh), Duration::ZERO);
-        assert_eq!(fresh.missing(), "1 says no; 2 says no");
+        assert_eq!(fresh.describe_missing(), "1 says no; 2 says no");
     }
 
     #[test]
     fn host_keeps_waiting_after_timeouts_but_not_after_refusals() {
         for refuses in [false, true] {
             let mut host = registrations(false);
-            host.extend();
-            host.note(&no(1, refuses));
-            host.note(&no(2, refuses));
+            host.extend_timeout();
+            host.record_progress(&no(1, refuses));
+            host.record_progress(&no(2, refuses));
             assert_eq!(waits(&host) > REGISTRATION_TIMEOUT, !refuses);
         }
     }
@@ -457,10 +464,10 @@ mod tests {
     #[test]
     fn one_registration_is_enough_to_be_accepted() {
         let mut server = registrations(false);
-        server.note(&no(1, true));
-        server.note(&Progress::Registered { lb: lb(2), waiting_for: None });
+        server.record_progress(&no(1, true));
+        server.record_progress(&StartupStep::Registered { lb: lb(2), waiting_for: None });
         assert!(server.is_accepted());
-        assert_eq!(server.missing(), "1 says no");
+        assert_eq!(server.describe_missing(), "1 says no");
     }
 
     #[test]
@@ -468,14 +475,18 @@ mod tests {
         let began = Instant::now();
         let mut member = registrations(true);
         for port in [1, 2] {
-            member.note(&no(port, true));
+            member.record_progress(&no(port, true));
         }
         assert!(
             member.until() >= began + PEER_ACCEPT_TIMEOUT && waits(&member) <= PEER_ACCEPT_TIMEOUT
         );
-        let vote =
-            Progress::Voter { id: ServerId(1), role: Role::Follower, replaces: vec![], format: 1 };
-        member.note(&vote);
+        let vote = StartupStep::Voter {
+            id: ServerId(1),
+            role: Role::Follower,
+            replaces: vec![],
+            format: 1,
+        };
+        member.record_progress(&vote);
         assert!(member.is_accepted() && !member.is_registered());
         assert_eq!(waits(&member), Duration::ZERO);
     }
@@ -484,7 +495,7 @@ mod tests {
     fn voter_waits_only_briefly_for_unreachable_load_balancers() {
         let began = Instant::now();
         let mut member = registrations(true);
-        member.note(&Progress::Voter {
+        member.record_progress(&StartupStep::Voter {
             id: ServerId(1),
             role: Role::Leader,
             replaces: vec![],
@@ -494,6 +505,6 @@ mod tests {
             member.until() >= began + VOTER_REGISTRATION_TIMEOUT
                 && waits(&member) <= VOTER_REGISTRATION_TIMEOUT
         );
-        assert!(member.missing().contains("127.0.0.1:1"), "{}", member.missing());
+        assert!(member.describe_missing().contains("127.0.0.1:1"), "{}", member.describe_missing());
     }
 }

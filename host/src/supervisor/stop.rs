@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use base::os::files::folder_of;
+use base::os::files::parent_dir;
 use nix::errno::Errno;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
@@ -17,10 +17,10 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The time after which a stop is reported as slow. It is also how long to wait if all remaining
 /// processes are suspended.
-pub const MOMENT: Duration = Duration::from_secs(1);
+pub const SLOW_STOP_AFTER: Duration = Duration::from_secs(1);
 
 /// The interval between checks of an exiting process.
-pub const POLL: Duration = Duration::from_millis(5);
+pub const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// The running process of a node.
 pub struct Process {
@@ -33,21 +33,21 @@ pub struct Process {
 impl Process {
     /// Returns the node's process, or `None` if it is not running.
     pub fn of(node: Node) -> Option<Process> {
-        node.running().map(|pid| Process { node, pid, is_orphan: false })
+        node.running_pid().map(|pid| Process { node, pid, is_orphan: false })
     }
 
-    fn ask_to_end(&self) -> CommandResult {
-        if let Some(why) = self.node.elsewhere(self.pid) {
+    fn request_stop(&self) -> CommandResult {
+        if let Some(why) = self.node.explain_foreign_holder(self.pid) {
             return Err(Failure::refused(why));
         }
         terminate(&self.node, self.pid)
             .map_err(|why| Failure::refused(format!("{} is still running: {why}", self.node.name)))
     }
 
-    fn runs(&self) -> bool {
+    fn is_running(&self) -> bool {
         match self.is_orphan {
             true => state::exists(self.pid) && ProcessState::of(self.pid) != ProcessState::Exiting,
-            false => self.node.running() == Some(self.pid),
+            false => self.node.running_pid() == Some(self.pid),
         }
     }
 
@@ -55,7 +55,7 @@ impl Process {
         ProcessState::of(self.pid) == ProcessState::Suspended
     }
 
-    fn why_not_ended(&self, waited: Duration) -> String {
+    fn explain_still_running(&self, waited: Duration) -> String {
         let name = &self.node.name;
         let pid = self.pid;
         let log = self.node.log_path();
@@ -81,11 +81,11 @@ impl Process {
 /// Fails if the process belongs to another user.
 pub(super) fn terminate(node: &Node, pid: u32) -> CommandResult {
     if lifeline::is_hosted(&node.dir, pid) {
-        lifeline::tell(folder_of(&node.dir), &Greeting::End(node.name.clone()));
+        lifeline::send_request(parent_dir(&node.dir), &Greeting::End(node.name.clone()));
         return Ok(());
     }
     match i32::try_from(pid).map(|pid| kill(Pid::from_raw(pid), Signal::SIGTERM)) {
-        Ok(Err(Errno::EPERM)) => Err(Failure::refused(owner::of_process(pid))),
+        Ok(Err(Errno::EPERM)) => Err(Failure::refused(owner::explain_process_owner(pid))),
         // Ignore other errors, because the process may have exited in the meantime. The caller
         // checks the lock next.
         _ => Ok(()),
@@ -93,31 +93,32 @@ pub(super) fn terminate(node: &Node, pid: u32) -> CommandResult {
 }
 
 /// Stops all running nodes of the data directory. Returns whether there were any.
-pub fn end_all(data_dir: &DataDir) -> CommandResult<bool> {
+pub fn stop_all(data_dir: &DataDir) -> CommandResult<bool> {
     let running = data_dir.nodes()?.into_iter().filter_map(Process::of);
     let (lbs, servers): (Vec<_>, Vec<_>) = running.partition(|process| {
-        matches!(process.node.readable_settings(), Some(Settings::LoadBalancer(_)))
+        matches!(process.node.settings_or_warn(), Some(Settings::LoadBalancer(_)))
     });
     let any = !(servers.is_empty() && lbs.is_empty());
     // Stop the servers first, so that their goodbye reaches a load balancer that is still
     // listening. A hung process does not prevent the others from being stopped.
-    end(servers).and(end(lbs)).map(|()| any)
+    stop_processes(servers).and(stop_processes(lbs)).map(|()| any)
 }
 
 /// Stops the nodes that are still running although their directory was deleted. Returns whether
 /// there were any.
-pub fn end_orphans(data_dir: &DataDir) -> CommandResult<bool> {
+pub fn stop_orphans(data_dir: &DataDir) -> CommandResult<bool> {
     let orphans = data_dir::orphans_of(data_dir);
     let any = !orphans.is_empty();
-    end(orphans.into_iter().map(|(node, pid)| Process { node, pid, is_orphan: true })).map(|()| any)
+    stop_processes(orphans.into_iter().map(|(node, pid)| Process { node, pid, is_orphan: true }))
+        .map(|()| any)
 }
 
 /// Asks the processes to stop, and waits for those that this user is allowed to stop.
-pub fn end(processes: impl IntoIterator<Item = Process>) -> CommandResult {
+pub fn stop_processes(processes: impl IntoIterator<Item = Process>) -> CommandResult {
     let mut asked = Vec::new();
     let mut refused = Ok(());
     for process in processes {
-        match process.ask_to_end() {
+        match process.request_stop() {
             Ok(()) => asked.push(process),
             failed => refused = refused.and(failed),
         }
@@ -131,7 +132,8 @@ fn wait(mut left: Vec<Process>) -> CommandResult {
     let began = Instant::now();
     let mut has_reported_wait = false;
     loop {
-        for Process { node, pid, is_orphan } in left.extract_if(.., |process| !process.runs()) {
+        for Process { node, pid, is_orphan } in left.extract_if(.., |process| !process.is_running())
+        {
             let deleted = if is_orphan { " Its directory was deleted before." } else { "" };
             say!("{} (pid {pid}) stopped.{deleted}", node.name);
         }
@@ -139,16 +141,17 @@ fn wait(mut left: Vec<Process>) -> CommandResult {
             return Ok(());
         }
         let waited = began.elapsed();
-        if waited > TIMEOUT || (waited > MOMENT && left.iter().all(Process::is_suspended)) {
-            let each = left.iter().map(|process| process.why_not_ended(waited));
+        if waited > TIMEOUT || (waited > SLOW_STOP_AFTER && left.iter().all(Process::is_suspended))
+        {
+            let each = left.iter().map(|process| process.explain_still_running(waited));
             return Err(Failure::unreachable(each.collect::<Vec<_>>().join("\n")));
         }
-        if waited > MOMENT && !std::mem::replace(&mut has_reported_wait, true) {
+        if waited > SLOW_STOP_AFTER && !std::mem::replace(&mut has_reported_wait, true) {
             let each = left.iter().map(|it| format!("{} (pid {})", it.node.name, it.pid));
             let each = each.collect::<Vec<_>>().join(", ");
             let seconds = TIMEOUT.as_secs();
             complain!("store: waiting up to {seconds} s for {each} to exit");
         }
-        std::thread::sleep(POLL);
+        std::thread::sleep(POLL_INTERVAL);
     }
 }

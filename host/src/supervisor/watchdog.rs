@@ -16,7 +16,7 @@ use super::Supervisor;
 use super::foreground::{Foreground, is_lb};
 use crate::data_dir::command_lock::CommandLock;
 use crate::data_dir::{Node, Settings};
-use crate::node::auto_restart::{CALM, pause_after};
+use crate::node::auto_restart::{STABLE_AFTER, pause_after};
 use crate::output::{CommandResult, Failure};
 
 /// The number of consecutive failed restarts of a node after which the host's process gives up and
@@ -39,7 +39,7 @@ impl<'a> Watchdog<'a> {
     }
 
     /// Restarts the nodes that are due, without waiting for them. Their logs show the outcome.
-    pub(crate) fn look(&mut self) -> CommandResult {
+    pub(crate) fn restart_dead_nodes(&mut self) -> CommandResult {
         // Reap zombies. The first process of a container also inherits orphaned processes.
         while waitpid(None, Some(WaitPidFlag::WNOHANG)).is_ok_and(|it| it.pid().is_some()) {}
         let data_dir = &self.foreground.data_dir;
@@ -47,15 +47,15 @@ impl<'a> Watchdog<'a> {
         let nodes = data_dir.nodes()?;
 
         // Take the command lock only if there is work. If it is held, try again at the next call.
-        if nodes.iter().all(|node| self.due(node).is_none()) {
+        if nodes.iter().all(|node| self.settings_if_due(node).is_none()) {
             return Ok(());
         }
-        let Some(lock) = CommandLock::try_take(data_dir)? else { return Ok(()) };
+        let Some(lock) = CommandLock::try_acquire(data_dir)? else { return Ok(()) };
         lock.refuse_unfinished()?;
         let supervisor = Supervisor { data_dir, lock: Some(lock), host: Some(self.foreground) };
         for node in &nodes {
-            let Some(settings) = self.due(node) else { continue };
-            let last = self.restarts.get(&node.name).filter(|(at, _)| at.elapsed() < CALM);
+            let Some(settings) = self.settings_if_due(node) else { continue };
+            let last = self.restarts.get(&node.name).filter(|(at, _)| at.elapsed() < STABLE_AFTER);
             let failures = last.map_or(0, |(_, failures)| failures + 1);
             self.restarts.insert(node.name.clone(), (Instant::now(), failures));
             warn!("{} has exited, and is being restarted", node.name);
@@ -73,9 +73,9 @@ impl<'a> Watchdog<'a> {
             };
             if let Err(failure) = started {
                 let is_substitute =
-                    |other: &Node| is_lb(other) == is_lb(node) && other.running().is_some();
+                    |other: &Node| is_lb(other) == is_lb(node) && other.running_pid().is_some();
                 if failures >= MAX_FAILED_STARTS && !nodes.iter().any(is_substitute) {
-                    self.foreground.end(Err(Failure::refused(format!(
+                    self.foreground.begin_shutdown(Err(Failure::refused(format!(
                         "{} stays down, so all nodes stop: {failure}. Fix the problem, and \
                              run this command again",
                         node.name
@@ -88,18 +88,18 @@ impl<'a> Watchdog<'a> {
     }
 
     /// Returns the node's settings if it should be restarted now.
-    fn due(&self, node: &Node) -> Option<Settings> {
+    fn settings_if_due(&self, node: &Node) -> Option<Settings> {
         let last = self.restarts.get(&node.name);
         // Check that the node has exited before checking for an operator's stop request. The
         // request always arrives before the exit, so this order cannot miss it.
-        if node.running().is_some()
+        if node.running_pid().is_some()
             || last.is_some_and(|(at, failures)| at.elapsed() < pause_after(*failures))
             || self.foreground.is_stopped_by_operator(node)
-            || self.foreground.is_ending()
+            || self.foreground.is_shutting_down()
         {
             return None;
         }
-        node.readable_settings().filter(|settings| match settings {
+        node.settings_or_warn().filter(|settings| match settings {
             Settings::LoadBalancer(_) => true,
             Settings::Server(server) => {
                 server.registered

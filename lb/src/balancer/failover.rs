@@ -41,7 +41,7 @@ impl Balancer {
     pub(super) fn replace_gone_leader(&mut self) {
         let Some(cluster) = self.cluster() else { return };
         let reported_leaders: Vec<GoneLeader> = self
-            .voters(cluster)
+            .live_voters(cluster)
             .filter_map(|(_, report, _)| {
                 let (leader, term) = report.gone_leader?;
                 Some(GoneLeader { cluster, leader, term })
@@ -52,7 +52,7 @@ impl Balancer {
             if self.failover.campaign_sent_for == Some(gone) {
                 continue;
             }
-            if let Some((link, name)) = self.successor(gone) {
+            if let Some((link, name)) = self.choose_successor(gone) {
                 self.failover.campaign_sent_for = Some(gone);
                 let members = self.registry.membership(cluster);
                 let leader = members.iter().find(|member| member.id == gone.leader);
@@ -79,7 +79,7 @@ impl Balancer {
 
         let has_left = |report: &Report| report.term >= term && report.leader != Some(leader);
         let abandoned = Some(GoneLeader { term, ..gone });
-        if self.failover.dropped == abandoned || !self.is_majority(cluster, leader, has_left) {
+        if self.failover.dropped == abandoned || !self.majority_reports(cluster, leader, has_left) {
             return;
         }
 
@@ -95,13 +95,13 @@ impl Balancer {
 
     /// Returns the link and name of the voter with the longest log, provided that a majority of the
     /// voters are still in the lost leader's term and have no leader.
-    fn successor(&self, gone: GoneLeader) -> Option<(LinkId, String)> {
+    fn choose_successor(&self, gone: GoneLeader) -> Option<(LinkId, String)> {
         let GoneLeader { cluster, leader, term } = gone;
         let is_leaderless = |report: &Report| report.leader.is_none() && report.term == term;
-        if !self.is_majority(cluster, leader, is_leaderless) {
+        if !self.majority_reports(cluster, leader, is_leaderless) {
             return None;
         }
-        let leaderless = self.voters(cluster).filter(|(_, report, _)| is_leaderless(report));
+        let leaderless = self.live_voters(cluster).filter(|(_, report, _)| is_leaderless(report));
         let others = leaderless.filter(|(id, ..)| *id != leader);
         let (_, report, link) =
             others.max_by_key(|(id, report, _)| (report.last_index, Reverse(*id)))?;
@@ -110,19 +110,19 @@ impl Balancer {
 
     /// Returns whether the live voters other than `leader` whose reports satisfy `predicate` form a
     /// majority of all voters.
-    fn is_majority(
+    fn majority_reports(
         &self,
         cluster: ClusterId,
         leader: ServerId,
         predicate: impl Fn(&Report) -> bool,
     ) -> bool {
         let voters = self.registry.membership(cluster).iter().filter(|member| member.voter);
-        let others = self.voters(cluster).filter(|(id, ..)| *id != leader);
+        let others = self.live_voters(cluster).filter(|(id, ..)| *id != leader);
         2 * others.filter(|(_, report, _)| predicate(report)).count() > voters.count()
     }
 
     /// Returns the voters that are currently in contact with this load balancer.
-    fn voters(&self, cluster: ClusterId) -> impl Iterator<Item = (ServerId, &Report, LinkId)> {
+    fn live_voters(&self, cluster: ClusterId) -> impl Iterator<Item = (ServerId, &Report, LinkId)> {
         let members = self.registry.membership(cluster);
         self.registry.iter().filter(|entry| entry.is_live()).filter_map(move |entry| {
             let id = entry.id_in(cluster)?;

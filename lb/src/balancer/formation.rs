@@ -16,8 +16,8 @@ use crate::cluster::saved_state::SavedState;
 impl Balancer {
     /// Adopts the cluster of a reporting member if this load balancer has none yet. A cluster that
     /// is still being formed is abandoned, which is safe because no server has been told about it.
-    pub(super) fn see_cluster(&mut self, cluster: ClusterId, who: impl FnOnce() -> String) {
-        if self.persistence.see(self.now, cluster) {
+    pub(super) fn adopt_cluster(&mut self, cluster: ClusterId, who: impl FnOnce() -> String) {
+        if self.persistence.adopt_cluster(self.now, cluster) {
             self.log(Severity::Info, format!("{} belongs to cluster {cluster}: adopted it", who()));
         }
     }
@@ -28,17 +28,17 @@ impl Balancer {
         if self.cluster().is_some() || !self.persistence.may_save(self.now) {
             return;
         }
-        if let Decision::Form(voters) = self.founding() {
+        if let Decision::Form(voters) = self.bootstrap_decision() {
             let cluster = Some(self.settings.cluster_to_form);
             let known = self.persistence.known().clone();
-            let formed = self.persistence.form(SavedState { cluster, voters, ..known });
+            let formed = self.persistence.start_forming(SavedState { cluster, voters, ..known });
             self.outputs.push_back(Output::Persist(formed));
         }
     }
 
     /// Decides whether to form a cluster. Must only be called while this load balancer has no
     /// cluster.
-    pub(super) fn founding(&self) -> Decision {
+    pub(super) fn bootstrap_decision(&self) -> Decision {
         let fresh = self.registry.fresh();
         if let Some(cluster) = fresh.iter().find_map(|entry| entry.report.heard_of) {
             return Decision::Wait(Waiting::for_what(format!(
@@ -48,7 +48,7 @@ impl Balancer {
 
         // Select the servers that can be initial voters of a cluster formed here.
         let is_eligible = |entry: &&&Entry| {
-            entry.report.may_found && entry.is_reached() && !entry.report.info.standby
+            entry.report.may_found && entry.is_address_verified() && !entry.report.info.standby
         };
 
         // A load balancer that has not replied yet may know an existing cluster whose members do
@@ -77,14 +77,14 @@ impl Balancer {
     }
 
     /// Requests a write of the saved state if one is due.
-    pub(super) fn save(&mut self) {
-        let unsaved = self.persistence.save(self.now);
+    pub(super) fn persist_if_due(&mut self) {
+        let unsaved = self.persistence.start_save_if_due(self.now);
         self.outputs.extend(unsaved.map(Output::Persist));
     }
 
     /// Handles the completion of a write of the saved state, and logs a new cluster or an error.
-    pub(super) fn persisted(&mut self, result: Result<(), String>) {
-        let formed = self.persistence.saved(self.now, result.is_ok());
+    pub(super) fn handle_persisted(&mut self, result: Result<(), String>) {
+        let formed = self.persistence.finish_save(self.now, result.is_ok());
         if let Some(SavedState { voters, .. }) = formed {
             let names: Vec<_> = voters.iter().map(|voter| &*voter.info.name).collect();
             let cluster = self.settings.cluster_to_form;

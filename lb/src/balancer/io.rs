@@ -65,7 +65,7 @@ pub enum Input {
     /// An [`Output::Probe`] has completed.
     Probed {
         /// The id of the probed server's data directory.
-        folder: FolderId,
+        dir_id: FolderId,
         /// The probed address.
         peer: SocketAddr,
         /// `Ok` if the expected server replied at the address, or a description of the failure.
@@ -101,7 +101,7 @@ pub enum Output {
     /// report [`Input::Probed`].
     Probe {
         /// The id of the server's data directory.
-        folder: FolderId,
+        dir_id: FolderId,
         /// The address to dial.
         peer: SocketAddr,
     },

@@ -22,11 +22,11 @@ use crate::cluster::leader::known_leader;
 use crate::cluster::registry::{Entry, FailedProbe, LinkId, RepeatedRequest};
 
 /// The interval at which a request is repeated until its effect is visible.
-const REPEAT_AFTER: Duration = Duration::from_millis(500);
+const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The next step for a fresh server.
 #[derive(Debug, PartialEq)]
-enum Need {
+enum JoinStep {
     /// The load balancer has not yet verified that the server is reachable at its address.
     Probe,
     /// Nothing can be done yet. The value describes what the server is waiting for.
@@ -52,31 +52,33 @@ impl Balancer {
         // whose votes it requests are already members.
         for folder in fresh.into_iter().rev() {
             let Some(entry) = self.registry.get(folder) else { continue };
-            let need = self.need(entry);
-            self.answer_fresh(folder, &need);
-            self.provide(folder, need);
+            let need = self.next_join_step(entry);
+            self.send_waiting_reason(folder, &need);
+            self.perform_join_step(folder, need);
         }
     }
 
     /// Determines the next step for a fresh server.
-    fn need(&self, entry: &Entry) -> Need {
-        if !entry.is_reached() {
-            return Need::Probe;
+    fn next_join_step(&self, entry: &Entry) -> JoinStep {
+        if !entry.is_address_verified() {
+            return JoinStep::Probe;
         }
         let folder = entry.report.info.folder;
 
         // Without a cluster the server can only wait, so determine the reason.
         let Some(cluster) = self.cluster() else {
-            return match self.founding() {
-                _ if entry.report.info.standby => Need::Wait(Waiting::for_what(
+            return match self.bootstrap_decision() {
+                _ if entry.report.info.standby => JoinStep::Wait(Waiting::for_what(
                     "the voters to form a cluster, as it is a standby",
                 )),
-                Decision::Wait(_) if !entry.report.may_found => Need::Wait(Waiting::for_what(
+                Decision::Wait(_) if !entry.report.may_found => JoinStep::Wait(Waiting::for_what(
                     "a cluster, which only the load balancer with the smallest address in its list may create",
                 )),
-                Decision::Wait(waiting) => Need::Wait(waiting),
+                Decision::Wait(waiting) => JoinStep::Wait(waiting),
                 // The cluster is ready to form, but its state could not be written to disk.
-                Decision::Form(_) => Need::Wait(Waiting::for_what("the disk of the load balancer")),
+                Decision::Form(_) => {
+                    JoinStep::Wait(Waiting::for_what("the disk of the load balancer"))
+                }
             };
         };
 
@@ -86,30 +88,30 @@ impl Balancer {
         let members = self.registry.membership(cluster);
         let place = members.iter().find(|member| member.info.folder == folder);
         if place.is_none() && self.registry.is_dismissed(cluster, &entry.report.info) {
-            return Need::Stop;
+            return JoinStep::Stop;
         }
         let place = match (place, leader) {
             (Some(place), _) => place,
-            (None, Some(_)) if entry.report.info.standby && !self.knows_standbys() => {
-                return Need::Wait(Waiting::for_what(
+            (None, Some(_)) if entry.report.info.standby && !self.leader_supports_standbys() => {
+                return JoinStep::Wait(Waiting::for_what(
                     "all servers to run a release that has standbys",
                 ));
             }
-            (None, Some(leader)) => return Need::Admission { leader },
+            (None, Some(leader)) => return JoinStep::Admission { leader },
             // Use the saved state only until a member of the cluster has reported a membership.
             (None, None) => match self.persistence.known().voter(folder) {
                 Some(voter) if members.is_empty() => voter,
                 _ => {
                     let what = format!("a leader of cluster {cluster}");
-                    return Need::Wait(Waiting::for_what(what));
+                    return JoinStep::Wait(Waiting::for_what(what));
                 }
             },
         };
 
-        let voters = self.first_voters(place, members);
+        let voters = self.initial_voters(place, members);
         // The first initial voter starts the new cluster's first election.
         let is_first_voter = voters.first().is_some_and(|first| first.id == place.id);
-        Need::Adoption(ToServer::Adopt {
+        JoinStep::Adoption(ToServer::Adopt {
             cluster,
             id: place.id,
             formats: voters.iter().filter_map(|voter| self.format_of(voter)).collect(),
@@ -129,12 +131,12 @@ impl Balancer {
     ///
     /// An earlier release would drop the standby flag from an admission request, and the new server
     /// would become a voter.
-    pub(super) fn knows_standbys(&self) -> bool {
+    pub(super) fn leader_supports_standbys(&self) -> bool {
         let Some(leading) = self.cluster().and_then(|it| known_leader(&self.registry, it)) else {
             return false;
         };
         let is_new = |entry: &Entry| entry.report.newest_format >= STANDBYS;
-        leading.seen.or_else(|| leading.relay()).is_some_and(is_new)
+        leading.entry.or_else(|| leading.relay()).is_some_and(is_new)
     }
 
     /// Returns the initial membership if the member `place` is one of the initial voters, or an
@@ -144,7 +146,7 @@ impl Balancer {
     /// known to be an initial voter if it votes: a server that joins later becomes a voter only
     /// after it has caught up, so it cannot be both a voter and fresh. Such a voter has missed its
     /// `Adopt` message, and is sent the voters from the members' reports.
-    fn first_voters(&self, place: &MemberRecord, members: &[MemberRecord]) -> Vec<MemberRecord> {
+    fn initial_voters(&self, place: &MemberRecord, members: &[MemberRecord]) -> Vec<MemberRecord> {
         let remembered = self.persistence.known().voter(place.info.folder);
         if remembered.is_some_and(|voter| voter.id == place.id) {
             self.persistence.known().voters.clone()
@@ -156,7 +158,7 @@ impl Balancer {
     }
 
     /// Tells a fresh server what it is waiting for, if that has changed since it was last told.
-    fn answer_fresh(&mut self, folder: FolderId, need: &Need) {
+    fn send_waiting_reason(&mut self, folder: FolderId, need: &JoinStep) {
         let Some(entry) = self.registry.get_mut(folder) else { return };
         let Some(link) = entry.link else { return };
         // A fresh server passes this reply on to the load balancer that may form its cluster. If
@@ -168,80 +170,81 @@ impl Balancer {
             return;
         }
 
-        let waiting_for = match (need, &entry.leader_says) {
-            (Need::Stop, _) => return,
-            (Need::Probe, _) => {
-                let Some(FailedProbe { why, .. }) = &entry.failed_probe else { return };
-                Waiting::for_what(format!("the load balancer to reach it: {why}"))
+        let waiting_for = match (need, &entry.admission_error) {
+            (JoinStep::Stop, _) => return,
+            (JoinStep::Probe, _) => {
+                let Some(FailedProbe { error, .. }) = &entry.failed_probe else { return };
+                Waiting::for_what(format!("the load balancer to reach it: {error}"))
             }
-            (Need::Wait(waiting), _) => waiting.clone(),
-            (Need::Admission { .. }, None) => Waiting::for_what("the leader to admit it"),
-            (Need::Admission { .. }, Some(why)) => {
-                Waiting::for_what(format!("the leader to admit it; the leader says: {why}"))
+            (JoinStep::Wait(waiting), _) => waiting.clone(),
+            (JoinStep::Admission { .. }, None) => Waiting::for_what("the leader to admit it"),
+            (JoinStep::Admission { .. }, Some(error)) => {
+                Waiting::for_what(format!("the leader to admit it; the leader says: {error}"))
             }
-            (Need::Adoption(_), _) => {
+            (JoinStep::Adoption(_), _) => {
                 Waiting::for_what("its membership assignment, which is in flight")
             }
         };
         // If the server is about to be sent `Adopt`, tell it so only if it has had no reply yet.
-        let known = match &entry.told {
-            Some(_) if matches!(need, Need::Adoption(_)) => true,
+        let known = match &entry.sent_waiting_for {
+            Some(_) if matches!(need, JoinStep::Adoption(_)) => true,
             told => told.as_ref() == Some(&Some(waiting_for.clone())),
         };
         if !known {
-            entry.told = Some(Some(waiting_for.clone()));
-            self.registered(link, Some(waiting_for));
+            entry.sent_waiting_for = Some(Some(waiting_for.clone()));
+            self.send_registered(link, Some(waiting_for));
         }
     }
 
-    fn provide(&mut self, folder: FolderId, need: Need) {
+    fn perform_join_step(&mut self, folder: FolderId, need: JoinStep) {
         let Some(entry) = self.registry.get(folder) else { return };
         let Some(link) = entry.link else { return };
         match need {
-            Need::Probe => self.probe(folder),
-            Need::Wait(_) => {}
-            Need::Stop => {
+            JoinStep::Probe => self.probe(folder),
+            JoinStep::Wait(_) => {}
+            JoinStep::Stop => {
                 let name = entry.name().to_owned();
                 self.stop_dismissed(link, &name);
             }
-            Need::Admission { leader } => {
-                let admit = entry.admission(&[]);
-                self.ask(folder, leader, admit);
+            JoinStep::Admission { leader } => {
+                let admit = entry.admit_request(&[]);
+                self.send_throttled(folder, leader, admit);
             }
-            Need::Adoption(adopt) => self.ask(folder, link, adopt),
+            JoinStep::Adoption(adopt) => self.send_throttled(folder, link, adopt),
         }
     }
 
     /// Sends a request on behalf of the server with directory id `folder`. Further calls for the
-    /// same link resend the request at most once per `REPEAT_AFTER`.
-    pub(super) fn ask(&mut self, folder: FolderId, over: LinkId, message: ToServer) {
+    /// same link resend the request at most once per `RETRY_INTERVAL`.
+    pub(super) fn send_throttled(&mut self, folder: FolderId, link: LinkId, message: ToServer) {
         let now = self.now;
         let Some(entry) = self.registry.get_mut(folder) else { return };
-        let before = entry.asked.filter(|asked| asked.over == over);
-        if before.is_some_and(|asked| now < asked.at + REPEAT_AFTER) {
+        let before = entry.last_request.filter(|asked| asked.link == link);
+        if before.is_some_and(|asked| now < asked.at + RETRY_INTERVAL) {
             return;
         }
         if before.is_none() {
-            entry.leader_says = None;
+            entry.admission_error = None;
         }
-        entry.asked = Some(RepeatedRequest { at: now, over });
-        self.send(over, message);
+        entry.last_request = Some(RepeatedRequest { at: now, link });
+        self.send(link, message);
     }
 
     /// Checks that a fresh server replies at the address that the other servers will be given. An
     /// unreachable server must never become a member.
-    fn probe(&mut self, folder: FolderId) {
-        let Some(entry) = self.registry.get_mut(folder) else { return };
+    fn probe(&mut self, dir_id: FolderId) {
+        let Some(entry) = self.registry.get_mut(dir_id) else { return };
         let peer = entry.report.info.peer;
-        let is_due = entry.failed_probe.as_ref().is_none_or(|it| self.now >= it.at + REPEAT_AFTER);
+        let is_due =
+            entry.failed_probe.as_ref().is_none_or(|it| self.now >= it.at + RETRY_INTERVAL);
         if is_due && entry.probed.is_none_or(|(asked, _)| asked != peer) {
             entry.probed = Some((peer, false));
-            self.outputs.push_back(Output::Probe { folder, peer });
+            self.outputs.push_back(Output::Probe { dir_id, peer });
         }
     }
 
     /// Handles the result of a probe, and refuses the server if its address is evidently wrong.
-    pub(super) fn probed(
+    pub(super) fn handle_probed(
         &mut self,
         folder: FolderId,
         peer: SocketAddr,
@@ -259,7 +262,7 @@ impl Balancer {
         };
         entry.probed = None;
         let who = entry.name().to_owned();
-        let failure = FailedProbe { at: self.now, why: why.clone() };
+        let failure = FailedProbe { at: self.now, error: why.clone() };
         let is_repeated = entry.failed_probe.replace(failure).is_some();
 
         // A paused server or a network partition also fails a probe. Treat the address as wrong
@@ -280,20 +283,20 @@ impl Balancer {
 
     /// Handles the leader's reply to an `Admit` request. Only a rejection is recorded here, because
     /// a successful admission shows up in the reported membership.
-    pub(super) fn admitted(
+    pub(super) fn handle_admitted(
         &mut self,
         link: LinkId,
         folder: FolderId,
         result: Result<ServerId, String>,
     ) {
         // Ignore replies that did not arrive on the link over which the request was sent.
-        let asked = |entry: &&mut Entry| entry.asked.is_some_and(|asked| asked.over == link);
+        let asked = |entry: &&mut Entry| entry.last_request.is_some_and(|asked| asked.link == link);
         let Some(entry) = self.registry.get_mut(folder).filter(asked) else { return };
         let says = result.as_ref().err().cloned();
-        if entry.leader_says == says {
+        if entry.admission_error == says {
             return;
         }
-        entry.leader_says = says;
+        entry.admission_error = says;
         if let Err(why) = result {
             let text = format!("the leader does not admit {}: {why}", entry.name());
             self.log(Severity::Warning, text);
@@ -318,7 +321,7 @@ impl Balancer {
 impl Balancer {
     /// Looks up `server`, a name or an id, among the servers that operators have removed. Returns
     /// its name if the removed process still has an open link.
-    pub(super) fn runs_though_dismissed(&self, server: &str) -> Option<String> {
+    pub(super) fn dismissed_but_running(&self, server: &str) -> Option<String> {
         let id = server.strip_prefix('#').unwrap_or(server).parse().ok().map(ServerId);
         let dismissed = self.registry.dismissed(self.cluster()?);
         let is_it = |record: &&MemberRecord| record.info.name == server || Some(record.id) == id;
@@ -364,10 +367,10 @@ impl Balancer {
                     dismissed.push((link, entry.name().to_owned()));
                 }
                 // A leader of an earlier release would make this standby a voter, so wait.
-                None if entry.report.info.standby && !self.knows_standbys() => {}
+                None if entry.report.info.standby && !self.leader_supports_standbys() => {}
                 // The server has moved, or was dropped from the membership while it was absent.
                 Some(_) | None => {
-                    let admit = entry.admission(self.registry.dismissed(cluster));
+                    let admit = entry.admit_request(self.registry.dismissed(cluster));
                     requests.push((folder, leader_link, admit));
                 }
             }
@@ -376,14 +379,14 @@ impl Balancer {
             self.stop_dismissed(link, &name);
         }
         for (folder, over, request) in requests {
-            self.ask(folder, over, request);
+            self.send_throttled(folder, over, request);
         }
     }
 
     /// Sends the current addresses of the other servers to a member that has no leader, if any
     /// address it has recorded is outdated. When most servers have moved, there is no leader to
     /// distribute the new addresses through the log.
-    pub(super) fn tell_whereabouts(&mut self, link: LinkId, folder: FolderId) {
+    pub(super) fn send_member_addresses(&mut self, link: LinkId, folder: FolderId) {
         let Some(cluster) = self.cluster() else { return };
         let Some(entry) = self.registry.get(folder) else { return };
         if entry.report.leader.is_some() || entry.id_in(cluster).is_none() {
@@ -399,12 +402,12 @@ impl Balancer {
         let is_outdated = |&(id, peer): &(ServerId, SocketAddr)| {
             entry.report.members.iter().any(|known| known.id == id && known.info.peer != peer)
         };
-        let was_told = entry.told_whereabouts;
+        let was_told = entry.was_sent_addresses;
         if !was_told && !members.iter().any(is_outdated) {
             return;
         }
         if let Some(entry) = self.registry.get_mut(folder) {
-            entry.told_whereabouts = true;
+            entry.was_sent_addresses = true;
         }
         self.send(link, ToServer::Whereabouts { members });
     }

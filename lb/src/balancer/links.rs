@@ -27,7 +27,7 @@ const MAX_LINKS: usize = 2048;
 pub(super) struct OpenLink {
     pub(super) remote: SocketAddr,
     /// The id of the server's data directory, from its `Hello`.
-    pub(super) folder: FolderId,
+    pub(super) dir_id: FolderId,
     opened: Duration,
     pub(super) first_report: Option<Duration>,
     pub(super) phase: Phase,
@@ -37,16 +37,16 @@ pub(super) struct OpenLink {
 pub(super) enum Phase {
     Open,
     /// The server said goodbye or was refused. Its further messages are ignored.
-    Over {
+    Closing {
         since: Duration,
     },
 }
 
 impl Balancer {
-    pub(super) fn opened(&mut self, link: LinkId, remote: SocketAddr, hello: Hello) {
+    pub(super) fn handle_link_opened(&mut self, link: LinkId, remote: SocketAddr, hello: Hello) {
         let folder = match hello.from {
             Party::Member { folder, .. } | Party::Fresh { folder } => folder,
-            Party::Operator { name } => return self.operator_opened(link, remote, name),
+            Party::Operator { name } => return self.handle_operator_opened(link, remote, name),
             Party::LoadBalancer { name, .. } => {
                 let reason = format!("{} is a load balancer, not a server", self.settings.name);
                 self.log(
@@ -64,14 +64,15 @@ impl Balancer {
         }
         let opened = self.now;
         let phase = Phase::Open;
-        self.links.insert(link, OpenLink { remote, folder, opened, first_report: None, phase });
+        self.links
+            .insert(link, OpenLink { remote, dir_id: folder, opened, first_report: None, phase });
     }
 
     /// Handles a server's announcement that it is stopping.
-    pub(super) fn goodbye(&mut self, link: LinkId) {
+    pub(super) fn handle_goodbye(&mut self, link: LinkId) {
         let Some(known) = self.links.get_mut(&link) else { return };
-        known.phase = Phase::Over { since: self.now };
-        let folder = known.folder;
+        known.phase = Phase::Closing { since: self.now };
+        let folder = known.dir_id;
         if let Some(entry) = self.registry.get_mut(folder)
             && entry.link == Some(link)
         {
@@ -81,10 +82,10 @@ impl Balancer {
         }
     }
 
-    pub(super) fn closed(&mut self, link: LinkId, reason: &str) {
+    pub(super) fn handle_link_closed(&mut self, link: LinkId, reason: &str) {
         self.operator_link_closed(link);
         let Some(known) = self.links.remove(&link) else { return };
-        if let Some(entry) = self.registry.get_mut(known.folder)
+        if let Some(entry) = self.registry.get_mut(known.dir_id)
             && entry.link == Some(link)
         {
             entry.link = None;
@@ -97,7 +98,7 @@ impl Balancer {
     }
 
     pub(super) fn refuse(&mut self, link: LinkId, who: &str, why: String) {
-        self.turn_away(link, who, why, false);
+        self.send_refusal(link, who, why, false);
     }
 
     /// Returns whether the report comes from a server of a rival cluster, and that server's release
@@ -113,16 +114,16 @@ impl Balancer {
     /// server, even though its cluster may be the one that must survive.
     pub(super) fn refer_rival(&mut self, link: LinkId, who: &str) {
         if let Some(known) = self.links.get_mut(&link) {
-            known.phase = Phase::Over { since: self.now };
+            known.phase = Phase::Closing { since: self.now };
         }
         let text = format!(
             "refused {who}: since a recovery, it belongs to another cluster than this load balancer"
         );
         self.log(Severity::Warning, text);
-        self.name_servers(link);
+        self.send_server_addresses(link);
     }
 
-    pub(super) fn name_servers(&mut self, link: LinkId) {
+    pub(super) fn send_server_addresses(&mut self, link: LinkId) {
         let servers = self.registry.iter().map(|entry| entry.report.info.peer).collect();
         self.send(link, ToServer::Meet { servers });
     }
@@ -133,14 +134,14 @@ impl Balancer {
             "an operator has removed {name} from the cluster. Its data stays: \
              `store addsrv --name {name}` brings it back as a learner"
         );
-        self.turn_away(link, name, why, true);
+        self.send_refusal(link, name, why, true);
     }
 
     /// Logs and sends a refusal. The link stays open for `LINGER`, so that the server can read it.
-    fn turn_away(&mut self, link: LinkId, who: &str, why: String, dismissed: bool) {
+    fn send_refusal(&mut self, link: LinkId, who: &str, why: String, dismissed: bool) {
         if let Some(known) = self.links.get_mut(&link) {
-            known.phase = Phase::Over { since: self.now };
-            let folder = known.folder;
+            known.phase = Phase::Closing { since: self.now };
+            let folder = known.dir_id;
             // If the server had already been accepted on this link, mark it as stopped.
             if let Some(entry) = self.registry.get_mut(folder)
                 && entry.link == Some(link)
@@ -159,10 +160,10 @@ impl Balancer {
     }
 
     /// Closes links whose linger time has expired, and links that never delivered a report.
-    pub(super) fn close_overdue(&mut self) {
+    pub(super) fn close_overdue_links(&mut self) {
         let now = self.now;
         let overdue = |link: &OpenLink| match (link.phase, link.first_report) {
-            (Phase::Over { since }, _) => now.saturating_sub(since) >= LINGER,
+            (Phase::Closing { since }, _) => now.saturating_sub(since) >= LINGER,
             (Phase::Open, None) => now.saturating_sub(link.opened) >= FIRST_REPORT_TIMEOUT,
             (Phase::Open, Some(_)) => false,
         };
@@ -171,7 +172,7 @@ impl Balancer {
         for link in over {
             let reason = "the link is unused or no longer needed".to_owned();
             self.outputs.push_back(Output::Close { link, reason });
-            self.closed(link, "over");
+            self.handle_link_closed(link, "over");
         }
     }
 }

@@ -11,7 +11,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use cluster::control::{CertificateGap, LbList, LbPort, LbReport, LbState, ListedLb, ToServer};
-use model::limits::{LB_SILENT_AFTER, REPORT_INTERVAL};
+use model::limits::{LB_SILENCE_TIMEOUT, REPORT_INTERVAL};
 use model::settings::CLUSTER_CLIENTS;
 use protocol::resp::Shard;
 
@@ -21,7 +21,7 @@ use crate::cluster::registry::{Entry, LinkId};
 
 /// The maximum time to wait for the leader to choose a master. Draining a load balancer takes less
 /// time than this.
-const UNDECIDED_FOR: Duration = Duration::from_secs(5);
+const UNDECIDED_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A sentinel's reply when a client asks for the master.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
@@ -38,7 +38,7 @@ pub enum Master {
 
 /// This load balancer's own state, and what it knows about the other load balancers.
 #[derive(Default, Debug)]
-pub(super) struct Standing {
+pub(super) struct MasterTracker {
     state: LbState,
     is_sentinel: bool,
     /// Whether the client port can honor the cluster's settings, and is therefore serving.
@@ -50,46 +50,46 @@ pub(super) struct Standing {
     list: LbList,
     /// Whether the most recently reached leader maintains the list of load balancers. Leaders of
     /// earlier releases do not.
-    pub(super) is_list_kept: bool,
+    pub(super) leader_keeps_list: bool,
     /// The time of the last report that showed a route to a leader.
     had_leader_at: Duration,
     /// The last time at which the master was not undecided.
     decided_at: Duration,
     /// The time of the last report to the servers, and the link that led to the leader at that
     /// time.
-    reported: Option<(Duration, Option<LinkId>)>,
+    last_report: Option<(Duration, Option<LinkId>)>,
     /// The master's address, if its process appears to have exited.
-    gone: Option<SocketAddr>,
+    gone_master: Option<SocketAddr>,
     master: Master,
     /// The most recent address stored in `master`.
-    named: Option<SocketAddr>,
+    last_master: Option<SocketAddr>,
 }
 
 impl Balancer {
     /// Updates this load balancer's state and whether it acts as a sentinel. A change is reported
     /// to the servers when the next input is handled.
     pub fn handle_state(&mut self, state: LbState, is_sentinel: bool) {
-        let own = &mut self.standing;
+        let own = &mut self.master_tracker;
         if (own.state, own.is_sentinel) != (state, is_sentinel) {
-            (own.state, own.is_sentinel, own.reported) = (state, is_sentinel, None);
+            (own.state, own.is_sentinel, own.last_report) = (state, is_sentinel, None);
         }
     }
 
     /// Records whether the client port is serving, and whether its certificate fails to cover its
     /// address.
     pub fn handle_port(&mut self, is_open: bool, certificate: Option<CertificateGap>) {
-        self.standing.is_open = is_open;
-        self.standing.certificate = certificate;
+        self.master_tracker.is_open = is_open;
+        self.master_tracker.certificate = certificate;
     }
 
     /// Stores the counters of the client port. The servers get them with the next regular report.
     pub fn handle_counters(&mut self, port: LbPort) {
-        self.standing.port = Some(port);
+        self.master_tracker.port = Some(port);
     }
 
     /// Returns the id under which the servers relay this load balancer's counters.
-    pub fn process(&self) -> Option<u64> {
-        self.standing.port.map(|port| port.process)
+    pub fn process_id(&self) -> Option<u64> {
+        self.master_tracker.port.map(|port| port.process)
     }
 
     fn serves_cluster_clients(&self) -> bool {
@@ -98,23 +98,23 @@ impl Balancer {
 
     /// Returns whether Redis Cluster clients need a master and no sentinel is available for that
     /// role.
-    pub fn needs_plain_master(&self) -> bool {
+    pub fn needs_non_sentinel_master(&self) -> bool {
         let is_local = self.settings.client.ip().is_loopback();
         let live = self.registry.iter().filter(|entry| entry.is_live());
         let mut sentinels = live.flat_map(|entry| &entry.report.sentinels);
-        !self.standing.is_sentinel
+        !self.master_tracker.is_sentinel
             && self.serves_cluster_clients()
             && !sentinels.any(|it| is_local || !it.client.ip().is_loopback())
     }
 
     /// Returns the newest list of load balancers that any server has reported.
     pub fn lb_list(&self) -> &LbList {
-        &self.standing.list
+        &self.master_tracker.list
     }
 
     /// Returns what this load balancer's sentinel tells clients about the master.
     pub fn master(&self) -> Master {
-        self.standing.master
+        self.master_tracker.master
     }
 
     /// Returns the master and its replicas, for `SENTINEL`, `CLUSTER`, `ROLE` and `INFO`.
@@ -123,14 +123,14 @@ impl Balancer {
     /// quickly, so while there is no master they are given the load balancer that the leader will
     /// choose next, or else this one.
     pub fn shard(&self) -> Shard {
-        let Standing { list, master, .. } = &self.standing;
+        let MasterTracker { list, master, .. } = &self.master_tracker;
         let own = self.settings.client;
         // A load balancer that is not the master reports itself as a replica, and some clients
         // refuse to write to a replica. So unless clients use Sentinel or Redis Cluster to find the
         // master, report this load balancer as a master without replicas.
         let includes_all = self.serves_cluster_clients();
-        if !includes_all && !self.standing.is_sentinel {
-            return Shard::alone(own);
+        if !includes_all && !self.master_tracker.is_sentinel {
+            return Shard::single_node(own);
         }
 
         // Keep the load balancers that clients can use. Skip a master that is being replaced, and
@@ -162,8 +162,8 @@ impl Balancer {
     /// current state.
     pub fn awaits_listing(&self) -> bool {
         let own = self.own_listing();
-        let listed = self.standing.list.balancers.iter().find(|lb| lb.is(&own));
-        self.standing.is_list_kept
+        let listed = self.master_tracker.list.balancers.iter().find(|lb| lb.is(&own));
+        self.master_tracker.leader_keeps_list
             && self.link_to_leader().is_some()
             && listed.map_or(LbState::Stopped, |lb| lb.state) != own.state
     }
@@ -171,14 +171,14 @@ impl Balancer {
     /// Returns the master's client address, if the master is another load balancer that is expected
     /// to be running.
     pub fn master_to_watch(&self) -> Option<SocketAddr> {
-        let master = self.standing.list.master().filter(|lb| lb.state == LbState::Live)?;
-        let follows_list = self.standing.is_list_kept && !self.serves_only_its_host();
+        let master = self.master_tracker.list.master().filter(|lb| lb.state == LbState::Live)?;
+        let follows_list = self.master_tracker.leader_keeps_list && !self.serves_only_its_host();
         (follows_list && master.client != self.settings.client).then_some(master.client)
     }
 
     /// Returns the other load balancers that were live according to the leader's latest list.
     pub fn other_balancers(&self) -> impl Iterator<Item = &ListedLb> {
-        let listed = self.standing.list.balancers.iter();
+        let listed = self.master_tracker.list.balancers.iter();
         listed.filter(|lb| lb.state == LbState::Live && lb.client != self.settings.client)
     }
 
@@ -191,12 +191,12 @@ impl Balancer {
     /// arrive here through the common server.
     pub fn shares_outage(&self) -> bool {
         let own = self.own_listing();
-        let listed = self.standing.list.balancers.iter().find(|lb| lb.is(&own));
+        let listed = self.master_tracker.list.balancers.iter().find(|lb| lb.is(&own));
         let reaches_all = |entry: &Entry| {
             let is_linked = |at| entry.report.sentinels.iter().any(|it| it.client == at);
             // Servers report only their links to sentinels, so other load balancers cannot be
             // checked.
-            self.needs_plain_master()
+            self.needs_non_sentinel_master()
                 || self.other_balancers().all(|lb| !lb.may_be_master || is_linked(lb.client))
         };
         let mut members =
@@ -204,8 +204,8 @@ impl Balancer {
         listed.is_some_and(|lb| lb.state != LbState::Silent) && members.any(reaches_all)
     }
 
-    pub(super) fn master_watched(&mut self, client: SocketAddr, is_gone: bool) {
-        self.standing.gone = is_gone.then_some(client);
+    pub(super) fn handle_master_watched(&mut self, client: SocketAddr, is_gone: bool) {
+        self.master_tracker.gone_master = is_gone.then_some(client);
     }
 
     /// Merges the lists of load balancers from the servers' reports, sends this load balancer's
@@ -215,9 +215,9 @@ impl Balancer {
         let is_member = |entry: &&Entry| cluster.is_some_and(|id| entry.id_in(id).is_some());
         let members = || self.registry.iter().filter(|entry| entry.is_live()).filter(is_member);
         let to_leader = self.link_to_leader();
-        let own = &mut self.standing;
+        let own = &mut self.master_tracker;
         let now = self.now;
-        let missed = missed(&own.list);
+        let missed = silent_balancers(&own.list);
         for list in members().filter_map(|entry| entry.report.lb_list.as_ref()) {
             own.list.merge(list);
         }
@@ -225,39 +225,40 @@ impl Balancer {
         // `hop` is the leader, or the server that relays messages to it.
         if let Some(hop) = members().find(|entry| entry.link.is_some() && entry.link == to_leader) {
             own.had_leader_at = own.had_leader_at.max(hop.last_heard);
-            own.is_list_kept = hop.report.lb_list.is_some();
+            own.leader_keeps_list = hop.report.lb_list.is_some();
         }
 
         // Report periodically, and immediately if our state or the link to the leader has changed.
         // Servers of earlier releases report no list and are skipped.
-        if own.reported.is_none_or(|(at, via)| via != to_leader || now >= at + REPORT_INTERVAL) {
+        if own.last_report.is_none_or(|(at, via)| via != to_leader || now >= at + REPORT_INTERVAL) {
             let listeners = members().filter(|entry| entry.report.lb_list.is_some());
             let links: Vec<_> = listeners.filter_map(|entry| entry.link).collect();
-            own.reported = (!links.is_empty()).then_some((now, to_leader));
+            own.last_report = (!links.is_empty()).then_some((now, to_leader));
             for link in links {
                 let needs_relay = Some(link) == to_leader;
                 let own = self.own_listing();
-                let list = self.standing.list.clone();
-                let Standing { gone, port, .. } = self.standing;
+                let list = self.master_tracker.list.clone();
+                let MasterTracker { gone_master: gone, port, .. } = self.master_tracker;
                 let report = Box::new(LbReport { own, list, gone, needs_relay, port });
                 self.send(link, ToServer::LbReport { report });
             }
         }
 
         // Forget an observed exit once that load balancer is no longer the watched master.
-        self.standing.gone = self.standing.gone.filter(|at| Some(*at) == self.master_to_watch());
-        self.log_missed(&missed);
-        self.name_master();
+        self.master_tracker.gone_master =
+            self.master_tracker.gone_master.filter(|at| Some(*at) == self.master_to_watch());
+        self.log_newly_silent(&missed);
+        self.update_master();
     }
 
     /// Builds this load balancer's entry for the list of load balancers.
     fn own_listing(&self) -> ListedLb {
-        let Standing { is_sentinel, is_open, certificate, .. } = self.standing;
-        let is_candidate = is_sentinel || is_open && self.needs_plain_master();
+        let MasterTracker { is_sentinel, is_open, certificate, .. } = self.master_tracker;
+        let is_candidate = is_sentinel || is_open && self.needs_non_sentinel_master();
         ListedLb {
             name: self.settings.name.clone(),
             client: self.settings.client,
-            state: self.standing.state,
+            state: self.master_tracker.state,
             may_be_master: is_candidate && !self.serves_only_its_host(),
             is_master: false,
             is_standby: false,
@@ -276,16 +277,16 @@ impl Balancer {
 
     /// Updates the master that clients are told about. If the master has been undecided for
     /// `UNDECIDED_TIMEOUT`, this load balancer names itself, so that clients do not wait forever.
-    fn name_master(&mut self) {
+    fn update_master(&mut self) {
         let found = self.find_master();
-        let own = &mut self.standing;
+        let own = &mut self.master_tracker;
         if found != Master::Undecided {
             own.decided_at = self.now;
         }
-        let is_late = self.now >= own.decided_at + UNDECIDED_FOR;
+        let is_late = self.now >= own.decided_at + UNDECIDED_TIMEOUT;
         own.master = if is_late { Master::At(self.settings.client) } else { found };
         if let Master::At(master) = own.master
-            && own.named.replace(master).is_some_and(|before| before != master)
+            && own.last_master.replace(master).is_some_and(|before| before != master)
             && own.is_sentinel
         {
             self.log(Severity::Info, format!("the master for Sentinel's clients is now {master}"));
@@ -293,12 +294,14 @@ impl Balancer {
     }
 
     fn find_master(&self) -> Master {
-        let Standing { list, is_list_kept, had_leader_at, named, gone, .. } = &self.standing;
+        let MasterTracker {
+            list, leader_keeps_list, had_leader_at, last_master, gone_master, ..
+        } = &self.master_tracker;
         let own = self.settings.client;
-        // After `LB_SILENT_AFTER` without contact, the leader marks this load balancer as silent
+        // After `LB_SILENCE_TIMEOUT` without contact, the leader marks this load balancer as silent
         // and may choose another master. Stop naming a master after the same time, so that
         // sentinels never name two different masters for long.
-        if self.now >= *had_leader_at + LB_SILENT_AFTER && !self.shares_outage() {
+        if self.now >= *had_leader_at + LB_SILENCE_TIMEOUT && !self.shares_outage() {
             return Master::Unknown;
         }
 
@@ -312,23 +315,27 @@ impl Balancer {
 
         // A leader of an earlier release chooses no master. Keep the previous one as long as a
         // server is still linked to it.
-        if !is_list_kept {
+        if !leader_keeps_list {
             let live = self.registry.iter().filter(|entry| entry.is_live());
             let mut linked = live.flat_map(|entry| &entry.report.sentinels);
-            return Master::At(named.filter(|at| linked.any(|it| it.client == *at)).unwrap_or(own));
+            return Master::At(
+                last_master.filter(|at| linked.any(|it| it.client == *at)).unwrap_or(own),
+            );
         }
 
         match list.master() {
             // Our clients may be on other hosts, where they cannot reach a loopback address.
             Some(lb) if lb.client.ip().is_loopback() && !own.ip().is_loopback() => Master::At(own),
-            Some(lb) if lb.state != LbState::Draining && gone.is_none() => Master::At(lb.client),
+            Some(lb) if lb.state != LbState::Draining && gone_master.is_none() => {
+                Master::At(lb.client)
+            }
             _ => Master::Undecided,
         }
     }
 
     /// Logs the other load balancers that are silent now but are not listed in `before`.
-    fn log_missed(&mut self, before: &[(String, SocketAddr)]) {
-        for (name, client) in missed(&self.standing.list) {
+    fn log_newly_silent(&mut self, before: &[(String, SocketAddr)]) {
+        for (name, client) in silent_balancers(&self.master_tracker.list) {
             if client != self.settings.client && !before.contains(&(name.clone(), client)) {
                 self.log(Severity::Warning, format!("{name} at {client} is silent"));
             }
@@ -336,7 +343,7 @@ impl Balancer {
     }
 }
 
-fn missed(list: &LbList) -> Vec<(String, SocketAddr)> {
+fn silent_balancers(list: &LbList) -> Vec<(String, SocketAddr)> {
     let silent = list.balancers.iter().filter(|lb| lb.state == LbState::Silent);
     silent.map(|lb| (lb.name.clone(), lb.client)).collect()
 }

@@ -34,7 +34,7 @@ use std::time::Duration;
 use cluster::control::{Report, Role, ToLb, ToServer, Waiting};
 use cluster::discovery::ServerList;
 use cluster::ids::{ClusterId, FolderId, ServerId};
-use model::limits::{SILENT_AFTER, UNSEEN_AFTER};
+use model::limits::{LEADER_UNREACHABLE_AFTER, SERVER_SILENCE_TIMEOUT};
 use model::settings::READS;
 use model::version::NEWEST;
 
@@ -48,7 +48,7 @@ use crate::config::Policy;
 use crate::routing::{Quorum, Routes};
 use failover::Failover;
 use links::{OpenLink, Phase};
-use master::Standing;
+use master::MasterTracker;
 use operator::Operators;
 use persistence::Persistence;
 use settings::KnownSettings;
@@ -76,8 +76,8 @@ pub struct Balancer {
     links: BTreeMap<LinkId, OpenLink>,
     operators: Operators,
     failover: Failover,
-    known: KnownSettings,
-    standing: Standing,
+    known_settings: KnownSettings,
+    master_tracker: MasterTracker,
     persistence: Persistence,
     liveness: Liveness,
     events: Events,
@@ -104,8 +104,8 @@ impl Balancer {
             links: BTreeMap::new(),
             operators: Operators::default(),
             failover: Failover::default(),
-            known: KnownSettings::default(),
-            standing: Standing::default(),
+            known_settings: KnownSettings::default(),
+            master_tracker: MasterTracker::default(),
             persistence: Persistence::new(saved),
             liveness: Liveness::default(),
             events: Events::default(),
@@ -167,7 +167,7 @@ impl Balancer {
             self.cursor = self.cursor.wrapping_add(1);
             let is_first = |entry: &&mut Entry| entry.report.info.client == first;
             if let Some(entry) = self.registry.iter_mut().find(is_first) {
-                entry.sent_there += 1;
+                entry.clients_since_report += 1;
             }
         }
         servers
@@ -195,21 +195,21 @@ impl Balancer {
     pub fn handle_input(&mut self, now: Duration, input: Input) {
         self.now = now.max(self.now);
         match input {
-            Input::Opened { link, remote, hello } => self.opened(link, remote, hello),
-            Input::Message { link, message } => self.message(link, *message),
-            Input::Closed { link, reason } => self.closed(link, &reason),
-            Input::Probed { folder, peer, result } => self.probed(folder, peer, result),
-            Input::Persisted(result) => self.persisted(result),
-            Input::MasterWatched { client, is_gone } => self.master_watched(client, is_gone),
+            Input::Opened { link, remote, hello } => self.handle_link_opened(link, remote, hello),
+            Input::Message { link, message } => self.handle_message(link, *message),
+            Input::Closed { link, reason } => self.handle_link_closed(link, &reason),
+            Input::Probed { dir_id, peer, result } => self.handle_probed(dir_id, peer, result),
+            Input::Persisted(result) => self.handle_persisted(result),
+            Input::MasterWatched { client, is_gone } => self.handle_master_watched(client, is_gone),
             Input::Tick => self.tick(),
         }
         self.form_cluster();
-        self.save();
+        self.persist_if_due();
         self.drive_joins();
         self.drive_rejoins();
         self.replace_gone_leader();
-        self.follow_settings();
-        self.publish();
+        self.request_newer_settings();
+        self.update_routes();
         self.follow_master();
     }
 
@@ -231,8 +231,8 @@ impl Balancer {
         self.outputs.push_back(Output::Send { link, message });
     }
 
-    fn message(&mut self, link: LinkId, message: ToLb) {
-        if self.operator_message(link, &message) {
+    fn handle_message(&mut self, link: LinkId, message: ToLb) {
+        if self.handle_operator_message(link, &message) {
             return;
         }
         match self.links.get(&link) {
@@ -240,31 +240,31 @@ impl Balancer {
             _ => return,
         }
         match message {
-            ToLb::Report(report) => self.report(link, *report),
-            ToLb::Goodbye => self.goodbye(link),
-            ToLb::Admitted { folder, result } => self.admitted(link, folder, result),
-            ToLb::Operated { number, outcome } => self.operated(link, number, outcome),
-            ToLb::Settings { settings } => self.told_settings(link, *settings),
+            ToLb::Report(report) => self.handle_report(link, *report),
+            ToLb::Goodbye => self.handle_goodbye(link),
+            ToLb::Admitted { folder, result } => self.handle_admitted(link, folder, result),
+            ToLb::Operated { number, outcome } => self.handle_order_outcome(link, number, outcome),
+            ToLb::Settings { settings } => self.handle_settings_reply(link, *settings),
             // Only operators may send these messages, so ignore them on a server's link.
             ToLb::Operate(_) | ToLb::Survey | ToLb::Save(_) => {}
         }
     }
 
     /// Validates a server's status report, records it in the registry, and logs what changed.
-    fn report(&mut self, link: LinkId, report: Report) {
+    fn handle_report(&mut self, link: LinkId, report: Report) {
         let now = self.now;
         let Some(known) = self.links.get_mut(&link) else { return };
         let first_report = *known.first_report.get_or_insert(now);
         let name = report.info.name.clone();
         let remote = known.remote;
         let who = || format!("{} at {remote}", name.escape_debug());
-        if known.folder != report.info.folder {
+        if known.dir_id != report.info.folder {
             let why = format!(
                 "{} reports directory {} on a link that was opened for directory {}: \
                  open a link for each directory",
                 who(),
                 report.info.folder,
-                known.folder
+                known.dir_id
             );
             return self.refuse(link, &who(), why);
         }
@@ -273,7 +273,7 @@ impl Balancer {
             cluster: self.cluster(),
             first_report,
         };
-        match registration::judge(&context, link, &report) {
+        match registration::check_report(&context, link, &report) {
             Admission::Accept => {}
             Admission::Hold => return,
             Admission::Refuse(_) if self.is_rival(&report) => {
@@ -283,10 +283,10 @@ impl Balancer {
         }
 
         if let Some((cluster, _)) = report.member {
-            self.see_cluster(cluster, who);
+            self.adopt_cluster(cluster, who);
         }
         let folder = report.info.folder;
-        let taken = self.registry.take(now, link, report);
+        let taken = self.registry.record_report(now, link, report);
         if let Some(old) = taken.replaced_link {
             let reason = "replaced by a newer link of the same server".to_owned();
             self.drop_link(old, reason);
@@ -298,23 +298,23 @@ impl Balancer {
             self.log_trouble(folder);
         }
         self.register_member(folder, link);
-        self.tell_whereabouts(link, folder);
+        self.send_member_addresses(link, folder);
     }
 
     /// Acknowledges a member's first report on a link. Unlike a fresh server, a member needs no
     /// further steps.
     fn register_member(&mut self, folder: FolderId, link: LinkId) {
         let Some(entry) = self.registry.get_mut(folder) else { return };
-        if entry.is_fresh() || entry.told.is_some() {
+        if entry.is_fresh() || entry.sent_waiting_for.is_some() {
             return;
         }
-        entry.told = Some(None);
-        self.registered(link, None);
+        entry.sent_waiting_for = Some(None);
+        self.send_registered(link, None);
     }
 
     /// Tells a server that it is registered, and which other load balancers it should register
     /// with.
-    fn registered(&mut self, link: LinkId, waiting_for: Option<Waiting>) {
+    fn send_registered(&mut self, link: LinkId, waiting_for: Option<Waiting>) {
         let lb = self.settings.name.clone();
         let cluster = self.cluster();
         self.send(link, ToServer::Registered { lb, cluster, waiting_for });
@@ -325,10 +325,11 @@ impl Balancer {
 
     fn tick(&mut self) {
         for name in self.liveness.tick(self.now, &mut self.registry) {
-            let text = format!("{name} is silent: it has not reported for {SILENT_AFTER:?}");
+            let text =
+                format!("{name} is silent: it has not reported for {SERVER_SILENCE_TIMEOUT:?}");
             self.log(Severity::Warning, text);
         }
-        self.close_overdue();
+        self.close_overdue_links();
         self.close_overdue_operators();
         self.prune_lost_servers();
     }
@@ -351,32 +352,33 @@ impl Balancer {
     }
 
     /// Recomputes the rotation and the routes from the latest reports, and logs a change of leader.
-    /// A leader that does not report here itself is logged only after `UNSEEN_AFTER`.
-    fn publish(&mut self) {
+    /// A leader that does not report here itself is logged only after `LEADER_UNREACHABLE_AFTER`.
+    fn update_routes(&mut self) {
         let Some(cluster) = self.cluster() else { return };
         let leading = known_leader(&self.registry, cluster);
         let named = leading.as_ref().map(|leading| LoggedLeader {
             id: leading.id,
             term: leading.term,
-            is_seen: leading.seen.is_some(),
+            is_seen: leading.entry.is_some(),
         });
         let is_unseen = named.is_some_and(|named| !named.is_seen);
         self.unseen_since = is_unseen.then(|| self.unseen_since.unwrap_or(self.now));
 
         // Describe a change of leader, to be logged below.
-        let is_in_grace = self.unseen_since.is_some_and(|since| self.now < since + UNSEEN_AFTER);
+        let is_in_grace =
+            self.unseen_since.is_some_and(|since| self.now < since + LEADER_UNREACHABLE_AFTER);
         let text = (named != self.leader && !is_in_grace).then(|| match &leading {
-            Some(leading) => match leading.cause(&self.registry, cluster) {
+            Some(leading) => match leading.describe_election_cause(&self.registry, cluster) {
                 Some(cause) => format!("{leading}, because {cause}"),
                 None => leading.to_string(),
             },
             None => "no leader".to_owned(),
         });
 
-        self.view.update(discovery::in_order(&self.registry, cluster, leading.as_ref()));
+        self.view.update(discovery::leader_first(&self.registry, cluster, leading.as_ref()));
         let reads = self.cluster_settings().0.get::<String>(READS);
         self.routes = leading.as_ref().map_or_else(Routes::default, |leading| Routes {
-            leader: leading.seen.and_then(|leader| leader.link),
+            leader: leading.entry.and_then(|leader| leader.link),
             servers: leading.servers().into_iter().filter_map(|server| server.link).collect(),
             version: leading
                 .servers()

@@ -30,7 +30,7 @@ const MAX_OPERATORS: usize = 64;
 pub(super) struct Operators {
     links: BTreeMap<LinkId, Operator>,
     next_number: u64,
-    asked: BTreeMap<u64, PendingOrder>,
+    pending: BTreeMap<u64, PendingOrder>,
 }
 
 /// A connected operator command.
@@ -43,7 +43,7 @@ struct Operator {
     from: SocketAddr,
     /// The most recently audited order. A command repeats its order until it is carried out, and
     /// the repetitions are not audited.
-    last: String,
+    last_audited: String,
 }
 
 /// An order that the leader has not answered yet.
@@ -51,29 +51,29 @@ struct Operator {
 struct PendingOrder {
     operator: LinkId,
     /// The link that the order was sent over: the leader's, or that of a server that relays it.
-    over: LinkId,
-    at: Duration,
-    wanted: Order,
+    link: LinkId,
+    sent_at: Duration,
+    order: Order,
 }
 
 impl Balancer {
-    pub(super) fn operator_opened(&mut self, link: LinkId, from: SocketAddr, who: String) {
+    pub(super) fn handle_operator_opened(&mut self, link: LinkId, from: SocketAddr, who: String) {
         if self.operators.links.len() >= MAX_OPERATORS {
             let reason = format!("{MAX_OPERATORS} operators are already connected");
             return self.outputs.push_back(Output::Close { link, reason });
         }
-        let operator = Operator { since: self.now, who, from, last: String::new() };
+        let operator = Operator { since: self.now, who, from, last_audited: String::new() };
         self.operators.links.insert(link, operator);
     }
 
     /// Handles `message` if it came from an operator. Returns whether it did.
-    pub(super) fn operator_message(&mut self, link: LinkId, message: &ToLb) -> bool {
+    pub(super) fn handle_operator_message(&mut self, link: LinkId, message: &ToLb) -> bool {
         if !self.operators.links.contains_key(&link) {
             return false;
         }
         match message {
-            ToLb::Operate(wanted) => self.operate(link, wanted.clone()),
-            ToLb::Survey => self.name_servers(link),
+            ToLb::Operate(wanted) => self.handle_order(link, wanted.clone()),
+            ToLb::Survey => self.send_server_addresses(link),
             _ => {
                 self.operators.links.remove(&link);
                 let reason = "unexpected message on an operator's link".to_owned();
@@ -85,14 +85,14 @@ impl Balancer {
 
     /// Handles an order from the operator on link `from`, by replying to it here or forwarding it
     /// to the leader.
-    fn operate(&mut self, from: LinkId, wanted: Order) {
+    fn handle_order(&mut self, from: LinkId, wanted: Order) {
         // Audit the order, unless it only reads the settings or repeats the previous one.
-        let act = in_words(&wanted);
+        let act = format_order(&wanted);
         if let Some(operator) = self.operators.links.get_mut(&from)
             && wanted != Order::ReadSettings
-            && operator.last != act
+            && operator.last_audited != act
         {
-            operator.last.clone_from(&act);
+            operator.last_audited.clone_from(&act);
             let who = operator.who.clone();
             let from = operator.from;
             self.outputs.push_back(Output::Audit { who, from, act });
@@ -103,7 +103,7 @@ impl Balancer {
             let outcome = self.introduce(lb);
             return self.send(from, ToServer::Operated(outcome));
         }
-        if let Some(why) = self.unable_to_lead(&wanted) {
+        if let Some(why) = self.why_target_cannot_lead(&wanted) {
             // If a switchover is already in progress, the leader continues it. Report it as
             // pending, because a refusal would make the operator believe that nothing is changing.
             let outcome = match matches!(wanted, Order::Switchover { .. }) && self.is_switching() {
@@ -112,15 +112,15 @@ impl Balancer {
             };
             return self.send(from, ToServer::Operated(outcome));
         }
-        let Some(over) = self.link_to_leader() else {
+        let Some(link) = self.link_to_leader() else {
             let outcome = OrderOutcome::Pending("no server leads".to_owned());
             return self.send(from, ToServer::Operated(outcome));
         };
-        if matches!(wanted, Order::RemoveLb { .. }) && !self.standing.is_list_kept {
+        if matches!(wanted, Order::RemoveLb { .. }) && !self.master_tracker.leader_keeps_list {
             let why = "the leader runs an earlier release, which keeps no list of load balancers";
             return self.send(from, ToServer::Operated(OrderOutcome::Refused(why.to_owned())));
         }
-        if matches!(wanted, Order::Switchover { .. }) && !self.knows_standbys() {
+        if matches!(wanted, Order::Switchover { .. }) && !self.leader_supports_standbys() {
             let why = "the leader runs an earlier release: restart all servers with the new one \
                      first";
             return self.send(from, ToServer::Operated(OrderOutcome::Refused(why.to_owned())));
@@ -129,12 +129,12 @@ impl Balancer {
         // Forward the order under a new number, which the leader's reply will carry.
         self.operators.next_number += 1;
         let number = self.operators.next_number;
-        let asked = PendingOrder { operator: from, over, at: self.now, wanted: wanted.clone() };
-        self.operators.asked.insert(number, asked);
+        let asked = PendingOrder { operator: from, link, sent_at: self.now, order: wanted.clone() };
+        self.operators.pending.insert(number, asked);
         let incarnation =
             |entry: &Entry| Some((entry.report.info.folder, entry.report.info.incarnation?));
         let incarnations = self.registry.iter().filter_map(incarnation).collect();
-        self.send(over, ToServer::Operate { number, wanted, incarnations });
+        self.send(link, ToServer::Operate { number, wanted, incarnations });
     }
 
     /// Tells all current and future servers to also register with the load balancer at `lb`. The
@@ -155,12 +155,12 @@ impl Balancer {
     /// Returns the reason why the target of a transfer or switchover cannot lead now, if there is
     /// one. Rejecting the order here spares clients from waiting while the leader attempts the
     /// handover.
-    fn unable_to_lead(&self, wanted: &Order) -> Option<String> {
+    fn why_target_cannot_lead(&self, wanted: &Order) -> Option<String> {
         match wanted {
-            Order::Transfer { to } => self.trouble_of(to.as_ref()?),
-            Order::Switchover { to, .. } => to
-                .iter()
-                .find_map(|server| self.trouble_of(server).or_else(|| self.why_closed(server))),
+            Order::Transfer { to } => self.why_server_cannot_lead(to.as_ref()?),
+            Order::Switchover { to, .. } => to.iter().find_map(|server| {
+                self.why_server_cannot_lead(server).or_else(|| self.why_closed(server))
+            }),
             _ => None,
         }
     }
@@ -182,32 +182,37 @@ impl Balancer {
         Some(format!("{} serves no clients: {}", entry.name(), entry.report.closed.as_ref()?))
     }
 
-    fn trouble_of(&self, to: &str) -> Option<String> {
+    fn why_server_cannot_lead(&self, to: &str) -> Option<String> {
         let entry = self.live_server(to)?;
         let trouble = entry.report.trouble.filter(|trouble| trouble.prevents_leading())?;
         Some(format!("{} cannot lead now: {}", entry.name(), trouble.name()))
     }
 
     /// Passes the leader's answer to the operator.
-    pub(super) fn operated(&mut self, over: LinkId, number: u64, outcome: OrderOutcome) {
-        let asked = &mut self.operators.asked;
-        if asked.get(&number).is_none_or(|asked| asked.over != over) {
+    pub(super) fn handle_order_outcome(
+        &mut self,
+        over: LinkId,
+        number: u64,
+        outcome: OrderOutcome,
+    ) {
+        let asked = &mut self.operators.pending;
+        if asked.get(&number).is_none_or(|asked| asked.link != over) {
             return;
         }
-        let Some(PendingOrder { operator, wanted, .. }) = asked.remove(&number) else { return };
+        let Some(PendingOrder { operator, order, .. }) = asked.remove(&number) else { return };
 
         // The leader does not know a server that has already been removed, but that server's
         // process may still be connected here.
-        let outcome = match (&wanted, outcome) {
+        let outcome = match (&order, outcome) {
             (Order::Remove { server, .. }, OrderOutcome::Unknown(why)) => {
-                match self.runs_though_dismissed(server) {
+                match self.dismissed_but_running(server) {
                     Some(name) => OrderOutcome::Stops(format!("{name} is told to stop")),
                     None => OrderOutcome::Unknown(why),
                 }
             }
             (_, outcome) => outcome,
         };
-        self.log_outcome(&wanted, &outcome);
+        self.log_outcome(&order, &outcome);
         self.send(operator, ToServer::Operated(outcome));
     }
 
@@ -240,13 +245,13 @@ impl Balancer {
     pub(super) fn operator_link_closed(&mut self, link: LinkId) {
         self.operators.links.remove(&link);
         let why = "the leader was lost before it answered";
-        self.give_up(why, |asked| asked.operator == link || asked.over == link);
+        self.abandon_orders(why, |asked| asked.operator == link || asked.link == link);
     }
 
     /// Drops the pending orders that match `which`, and tells their operators, if still connected,
     /// that no reply arrived.
-    fn give_up(&mut self, why: &str, which: impl Fn(&PendingOrder) -> bool) {
-        let lost = self.operators.asked.extract_if(.., |_, asked| which(asked));
+    fn abandon_orders(&mut self, why: &str, which: impl Fn(&PendingOrder) -> bool) {
+        let lost = self.operators.pending.extract_if(.., |_, asked| which(asked));
         let waiting: Vec<_> = lost.map(|(_, asked)| asked.operator).collect();
         for operator in waiting {
             if self.operators.links.contains_key(&operator) {
@@ -258,8 +263,8 @@ impl Balancer {
 
     pub(super) fn close_overdue_operators(&mut self) {
         let now = self.now;
-        let unanswered = |asked: &PendingOrder| now.saturating_sub(asked.at) >= ORDER_TIMEOUT;
-        self.give_up("the leader has not answered", unanswered);
+        let unanswered = |asked: &PendingOrder| now.saturating_sub(asked.sent_at) >= ORDER_TIMEOUT;
+        self.abandon_orders("the leader has not answered", unanswered);
         let overdue = |_: &LinkId, operator: &mut Operator| {
             now.saturating_sub(operator.since) >= OPERATOR_LINK_TIMEOUT
         };
@@ -275,7 +280,7 @@ impl Balancer {
 /// Formats an order as it would be typed on the command line. `removesrv` sends two orders, which
 /// are formatted differently: the first has the operator's argument and looks up the server, and
 /// the second has the server's id.
-fn in_words(order: &Order) -> String {
+fn format_order(order: &Order) -> String {
     match order {
         Order::Remove { server, force, only_look: _ } => {
             format!("removesrv {server}{}", if *force { " --force" } else { "" })

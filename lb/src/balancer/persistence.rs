@@ -54,7 +54,7 @@ impl Persistence {
 
     /// Records `cluster`, which a member has reported, and returns `true` if no cluster was known
     /// before. In that case, any cluster that is being formed is abandoned.
-    pub(super) fn see(&mut self, now: Duration, cluster: ClusterId) -> bool {
+    pub(super) fn adopt_cluster(&mut self, now: Duration, cluster: ClusterId) -> bool {
         let is_news = self.known.cluster.is_none();
         if is_news {
             self.known.cluster = Some(cluster);
@@ -75,19 +75,19 @@ impl Persistence {
     }
 
     /// Starts forming a cluster. Returns the state that must be written before the cluster exists.
-    pub(super) fn form(&mut self, formed: SavedState) -> SavedState {
+    pub(super) fn start_forming(&mut self, formed: SavedState) -> SavedState {
         self.saving.insert(formed).clone()
     }
 
     /// Returns the saved state to write now, if a write is due.
-    pub(super) fn save(&mut self, now: Duration) -> Option<SavedState> {
+    pub(super) fn start_save_if_due(&mut self, now: Duration) -> Option<SavedState> {
         let is_any = self.known != SavedState::default();
         let is_due = is_any && self.save_at.is_some() && self.may_save(now);
         is_due.then(|| self.saving.insert(self.known.clone()).clone())
     }
 
     /// Handles the completion of a write. Returns the new state if this write formed a cluster.
-    pub(super) fn saved(&mut self, now: Duration, is_written: bool) -> Option<&SavedState> {
+    pub(super) fn finish_save(&mut self, now: Duration, is_written: bool) -> Option<&SavedState> {
         let written = self.saving.take()?;
         if !is_written {
             self.save_at = Some(now + SAVE_RETRY_DELAY);
@@ -118,31 +118,35 @@ mod tests {
     #[test]
     fn formed_cluster_takes_effect_only_once_durable() {
         let mut persistence = Persistence::new(SavedState::default());
-        persistence.form(cluster(1));
+        persistence.start_forming(cluster(1));
         assert_eq!(persistence.known().cluster, None);
         assert!(!persistence.may_save(NOW));
-        assert_eq!(persistence.saved(NOW, false), None);
+        assert_eq!(persistence.finish_save(NOW, false), None);
         assert!(!persistence.may_save(NOW) && persistence.may_save(NOW + SAVE_RETRY_DELAY));
-        persistence.form(cluster(2));
-        assert_eq!(persistence.saved(NOW, true), Some(&cluster(2)));
-        assert_eq!(persistence.save(NOW), None);
+        persistence.start_forming(cluster(2));
+        assert_eq!(persistence.finish_save(NOW, true), Some(&cluster(2)));
+        assert_eq!(persistence.start_save_if_due(NOW), None);
     }
 
     #[test]
     fn reported_cluster_takes_effect_immediately_and_is_saved_with_retries() {
         let mut persistence = Persistence::new(SavedState::default());
-        persistence.form(cluster(1));
-        assert!(persistence.see(NOW, ClusterId(2)));
-        assert!(!persistence.see(NOW, ClusterId(3)));
-        assert_eq!(persistence.save(NOW), None);
+        persistence.start_forming(cluster(1));
+        assert!(persistence.adopt_cluster(NOW, ClusterId(2)));
+        assert!(!persistence.adopt_cluster(NOW, ClusterId(3)));
+        assert_eq!(persistence.start_save_if_due(NOW), None);
         assert_eq!(persistence.known(), &cluster(2));
-        assert_eq!(persistence.saved(NOW, true), None, "the one that was being formed is given up");
-        assert_eq!(persistence.save(NOW), Some(cluster(2)));
-        persistence.saved(NOW, false);
-        assert_eq!(persistence.save(NOW), None);
-        assert_eq!(persistence.save(NOW + SAVE_RETRY_DELAY), Some(cluster(2)));
-        persistence.saved(NOW, true);
-        assert_eq!(persistence.save(2 * NOW), None);
+        assert_eq!(
+            persistence.finish_save(NOW, true),
+            None,
+            "the one that was being formed is given up"
+        );
+        assert_eq!(persistence.start_save_if_due(NOW), Some(cluster(2)));
+        persistence.finish_save(NOW, false);
+        assert_eq!(persistence.start_save_if_due(NOW), None);
+        assert_eq!(persistence.start_save_if_due(NOW + SAVE_RETRY_DELAY), Some(cluster(2)));
+        persistence.finish_save(NOW, true);
+        assert_eq!(persistence.start_save_if_due(2 * NOW), None);
     }
 
     #[test]
@@ -151,17 +155,17 @@ mod tests {
         let mut persistence = Persistence::new(SavedState::default());
         persistence.introduce(NOW, one);
         let alone = SavedState { introduced: vec![one], ..SavedState::default() };
-        assert_eq!(persistence.save(NOW), Some(alone));
-        assert_eq!(persistence.saved(NOW, true), None, "that forms no cluster");
-        assert_eq!(persistence.save(NOW), None);
+        assert_eq!(persistence.start_save_if_due(NOW), Some(alone));
+        assert_eq!(persistence.finish_save(NOW, true), None, "that forms no cluster");
+        assert_eq!(persistence.start_save_if_due(NOW), None);
 
-        persistence.form(SavedState { introduced: vec![one], ..cluster(1) });
+        persistence.start_forming(SavedState { introduced: vec![one], ..cluster(1) });
         persistence.introduce(NOW, two);
         persistence.introduce(NOW, two);
         let both = SavedState { introduced: vec![one, two], ..cluster(1) };
-        assert_eq!(persistence.saved(NOW, true), Some(&both));
-        assert_eq!(persistence.save(NOW), Some(both));
-        persistence.saved(NOW, true);
-        assert_eq!(persistence.save(NOW), None);
+        assert_eq!(persistence.finish_save(NOW, true), Some(&both));
+        assert_eq!(persistence.start_save_if_due(NOW), Some(both));
+        persistence.finish_save(NOW, true);
+        assert_eq!(persistence.start_save_if_due(NOW), None);
     }
 }

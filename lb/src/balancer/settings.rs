@@ -14,14 +14,14 @@ use super::Balancer;
 use crate::cluster::registry::LinkId;
 
 /// The interval at which an unanswered request for the settings is repeated.
-const REPEAT_AFTER: Duration = Duration::from_millis(100);
+const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The load balancer's copy of the cluster's settings.
 #[derive(Default, Debug)]
 pub(super) struct KnownSettings {
     settings: Arc<ClusterSettings>,
     /// Whether a server has reported settings that a leader has confirmed.
-    has_heard: bool,
+    is_confirmed: bool,
     /// Whether a live server has newer settings.
     is_behind: bool,
     asked_at: Option<Duration>,
@@ -31,34 +31,37 @@ pub(super) struct KnownSettings {
 impl Balancer {
     /// Returns the cluster's settings, and whether they are up to date.
     pub fn cluster_settings(&self) -> (&Arc<ClusterSettings>, bool) {
-        (&self.known.settings, self.known.has_heard && !self.known.is_behind)
+        (
+            &self.known_settings.settings,
+            self.known_settings.is_confirmed && !self.known_settings.is_behind,
+        )
     }
 
     /// Sets this load balancer's own options.
     pub fn handle_options(&mut self, options: Options) {
-        self.known.options = options;
+        self.known_settings.options = options;
     }
 
     /// Returns this load balancer's options that differ from the cluster's settings.
     pub fn conflicts(&self) -> Vec<Conflict> {
-        match self.known.has_heard {
-            true => self.known.settings.conflicts(&self.known.options),
+        match self.known_settings.is_confirmed {
+            true => self.known_settings.settings.conflicts(&self.known_settings.options),
             false => Vec::new(),
         }
     }
 
     /// Requests the settings from a member that has a newer version.
-    pub(super) fn follow_settings(&mut self) {
+    pub(super) fn request_newer_settings(&mut self) {
         let members = || self.registry.iter().filter(|entry| entry.is_live() && !entry.is_fresh());
-        let known = &mut self.known;
+        let known = &mut self.known_settings;
         let now = self.now;
         let newest = members().max_by_key(|entry| entry.report.settings.version);
         let newer = newest.filter(|it| it.report.settings.version > known.settings.version());
         known.is_behind = newer.is_some();
-        known.has_heard |=
+        known.is_confirmed |=
             !known.is_behind && members().any(|entry| !entry.report.settings.is_pending);
         if let Some(link) = newer.and_then(|entry| entry.link)
-            && known.asked_at.is_none_or(|at| now >= at + REPEAT_AFTER)
+            && known.asked_at.is_none_or(|at| now >= at + RETRY_INTERVAL)
         {
             known.asked_at = Some(now);
             self.send(link, ToServer::AskSettings);
@@ -66,10 +69,11 @@ impl Balancer {
     }
 
     /// Handles a member's reply to a request for the settings.
-    pub(super) fn told_settings(&mut self, link: LinkId, settings: ClusterSettings) {
+    pub(super) fn handle_settings_reply(&mut self, link: LinkId, settings: ClusterSettings) {
         let is_member = self.registry.iter().any(|it| it.link == Some(link) && !it.is_fresh());
-        if is_member && settings.version() > self.known.settings.version() {
-            (self.known.settings, self.known.asked_at) = (Arc::new(settings), None);
+        if is_member && settings.version() > self.known_settings.settings.version() {
+            (self.known_settings.settings, self.known_settings.asked_at) =
+                (Arc::new(settings), None);
         }
     }
 }

@@ -53,12 +53,13 @@ impl View {
 pub(crate) fn newest_list(registry: &Registry, cluster: ClusterId) -> Option<ServerList> {
     let members = registry.iter().filter(|entry| entry.id_in(cluster).is_some());
     let newest = members.map(|entry| &entry.report).max_by_key(|report| report.list_version)?;
-    (newest.list_version > 0).then(|| ServerList::of(newest.list_version, &newest.members))
+    (newest.list_version > 0)
+        .then(|| ServerList::from_members(newest.list_version, &newest.members))
 }
 
 /// Returns the servers of `cluster` in the order in which clients should try them, or an empty list
 /// if there is no leader.
-pub(crate) fn in_order(
+pub(crate) fn leader_first(
     registry: &Registry,
     cluster: ClusterId,
     leading: Option<&KnownLeader<'_>>,
@@ -67,7 +68,7 @@ pub(crate) fn in_order(
     let (mut up, learners) = rotation(registry, cluster);
     up.sort_by_key(|entry| entry.id_in(cluster) != Some(leading.id));
     let mut servers = addresses(up.into_iter().chain(learners));
-    if let Some(unseen) = leading.unseen_address() {
+    if let Some(unseen) = leading.address_if_unreachable() {
         servers.retain(|server| *server != unseen);
         servers.insert(0, unseen);
         servers.truncate(MAX_DISCOVERY_LINES);
@@ -85,7 +86,7 @@ pub fn by_policy(
 ) -> Vec<SocketAddr> {
     let leading = known_leader(registry, cluster);
     if policy == Policy::Leader {
-        return in_order(registry, cluster, leading.as_ref());
+        return leader_first(registry, cluster, leading.as_ref());
     }
     if leading.is_none() {
         return Vec::new();

@@ -14,7 +14,7 @@ pub const MAX_EVENTS: usize = 256;
 
 /// The maximum age of a step that still counts as part of a failover. A longer period without a
 /// leader therefore remains a separate event in the list.
-const STEPS_WITHIN: Duration = Duration::from_secs(5);
+const MAX_STEP_AGE: Duration = Duration::from_secs(5);
 
 /// The maximum number of steps kept for one failover. If an election fails repeatedly, the older
 /// steps appear only in the log.
@@ -96,7 +96,7 @@ impl Events {
                 self.steps.push_back(event.clone());
             }
             Kind::Leader { term } => {
-                let is_recent = |step: &Event| at.saturating_sub(step.at) <= STEPS_WITHIN;
+                let is_recent = |step: &Event| at.saturating_sub(step.at) <= MAX_STEP_AGE;
                 event.steps = self.steps.drain(..).filter(is_recent).collect();
                 event.is_failover = self.term.replace(term).is_some_and(|before| before < term);
                 self.list.retain(|old| event.steps.iter().all(|step| step.number != old.number));

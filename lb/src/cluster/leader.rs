@@ -21,7 +21,7 @@ pub(crate) struct KnownLeader<'a> {
     pub(crate) id: ServerId,
     pub(crate) term: u64,
     /// The leader's entry, if the leader is in contact.
-    pub(crate) seen: Option<&'a Entry>,
+    pub(crate) entry: Option<&'a Entry>,
     /// The members that follow the leader and have its log, sorted by id. The leader is not among
     /// them.
     pub(crate) followers: Vec<(ServerId, &'a Entry)>,
@@ -71,7 +71,7 @@ pub(crate) fn known_leader(registry: &Registry, cluster: ClusterId) -> Option<Kn
         .filter(|(own, _)| *own != id)
         .collect();
     followers.sort_by_key(|(own, _)| *own);
-    Some(KnownLeader { id, term, seen, followers, members })
+    Some(KnownLeader { id, term, entry: seen, followers, members })
 }
 
 impl<'a> KnownLeader<'a> {
@@ -80,7 +80,7 @@ impl<'a> KnownLeader<'a> {
     /// are included only if all servers are slow.
     pub(crate) fn servers(&self) -> Vec<&'a Entry> {
         let claims_to_lead = |leader: &&Entry| leader.report.leader == Some(self.id);
-        let leader = self.seen.filter(claims_to_lead).map(|leader| (self.id, leader));
+        let leader = self.entry.filter(claims_to_lead).map(|leader| (self.id, leader));
         let mut servers: Vec<_> = self.followers.iter().copied().chain(leader).collect();
         servers.retain(|(_, entry)| entry.report.trouble != Some(Trouble::DataDiffer));
         if !servers.iter().all(|(_, entry)| entry.is_slow()) {
@@ -93,14 +93,14 @@ impl<'a> KnownLeader<'a> {
     /// Returns the server that relays messages to a leader that is not directly reachable. The
     /// server with the highest commit index is chosen.
     pub(crate) fn relay(&self) -> Option<&'a Entry> {
-        let others = if self.seen.is_some() { Vec::new() } else { self.servers() };
+        let others = if self.entry.is_some() { Vec::new() } else { self.servers() };
         // Ties go to the smallest id.
         others.into_iter().rev().max_by_key(|entry| entry.report.commit_index)
     }
 
     /// Returns the link for messages to the leader: the leader's own link, or the relay's.
     pub(crate) fn link(&self) -> Option<LinkId> {
-        self.seen.or_else(|| self.relay())?.link
+        self.entry.or_else(|| self.relay())?.link
     }
 
     /// Returns the leader's record in the membership, if it is known.
@@ -109,7 +109,7 @@ impl<'a> KnownLeader<'a> {
     }
 
     pub(crate) fn name(&self) -> String {
-        match (self.seen, self.record()) {
+        match (self.entry, self.record()) {
             (Some(leader), _) => leader.name().to_owned(),
             (None, Some(record)) => record.info.name.clone(),
             (None, None) => format!("server {}", self.id),
@@ -118,12 +118,16 @@ impl<'a> KnownLeader<'a> {
 
     /// Describes why this leader took over, based on its own report and the previous leader's.
     /// `registry` must be the registry in which the leader was found.
-    pub(crate) fn cause(&self, registry: &Registry, cluster: ClusterId) -> Option<String> {
+    pub(crate) fn describe_election_cause(
+        &self,
+        registry: &Registry,
+        cluster: ClusterId,
+    ) -> Option<String> {
         let name = |id| {
             let record = self.members.iter().find(|member| member.id == id);
             record.map_or_else(|| format!("server {id}"), |record| record.info.name.clone())
         };
-        let before = match self.seen?.report.elected? {
+        let before = match self.entry?.report.elected? {
             Cause::Gone(before) => {
                 return Some(format!("the process of {} has ended", name(before)));
             }
@@ -143,7 +147,7 @@ impl<'a> KnownLeader<'a> {
 
     /// Returns the leader's client address if this load balancer cannot reach the leader but a
     /// majority of the voters follows it. Clients may still be able to reach that address.
-    pub(crate) fn unseen_address(&self) -> Option<SocketAddr> {
+    pub(crate) fn address_if_unreachable(&self) -> Option<SocketAddr> {
         let voters = self.members.iter().filter(|member| member.voter);
         let follows = |member: &&MemberRecord| {
             let is_it = |(id, entry): &(ServerId, &Entry)| {
@@ -152,7 +156,7 @@ impl<'a> KnownLeader<'a> {
             self.followers.iter().any(is_it)
         };
         let is_majority = 2 * voters.clone().filter(follows).count() > voters.count();
-        let record = self.record().filter(|_| self.seen.is_none() && is_majority)?;
+        let record = self.record().filter(|_| self.entry.is_none() && is_majority)?;
         Some(record.info.client)
     }
 }
@@ -160,7 +164,7 @@ impl<'a> KnownLeader<'a> {
 impl fmt::Display for KnownLeader<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} leads in term {}", self.name(), self.term)?;
-        if self.seen.is_some() {
+        if self.entry.is_some() {
             return Ok(());
         }
         f.write_str(", but this load balancer cannot reach it; ")?;

@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use cluster::control::{MemberInfo, MemberRecord, Report};
 use cluster::ids::ClusterId;
-use cluster::incarnations::stale;
+use cluster::incarnations::detect_stale;
 use model::limits::REPORT_INTERVAL;
 
 use super::registry::{Entry, LinkId, MAX_SERVERS, Registry};
@@ -26,7 +26,7 @@ const MAX_NAME_BYTES: usize = 64;
 
 /// How long after a restarted server's first report a report from its previous process may still
 /// arrive.
-const IN_FLIGHT: Duration = REPORT_INTERVAL.checked_div(2).expect("the divisor is not zero");
+const IN_FLIGHT_GRACE: Duration = REPORT_INTERVAL.checked_div(2).expect("the divisor is not zero");
 
 /// The decision about a report.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -49,9 +49,9 @@ pub(crate) struct Context<'a> {
 }
 
 /// Decides whether to accept `report`, which arrived on `link`.
-pub(crate) fn judge(context: &Context<'_>, link: LinkId, report: &Report) -> Admission {
+pub(crate) fn check_report(context: &Context<'_>, link: LinkId, report: &Report) -> Admission {
     let registry = context.registry;
-    if let Some(why) = malformed(&report.info) {
+    if let Some(why) = name_or_address_error(&report.info) {
         return Admission::Refuse(why);
     }
 
@@ -86,7 +86,9 @@ pub(crate) fn judge(context: &Context<'_>, link: LinkId, report: &Report) -> Adm
             report.info.name
         ));
     }
-    if let Some(why) = id_of_another(report, context).or_else(|| stale_folder(report, context)) {
+    if let Some(why) =
+        id_ownership_error(report, context).or_else(|| stale_dir_error(report, context))
+    {
         return Admission::Refuse(why);
     }
 
@@ -96,7 +98,7 @@ pub(crate) fn judge(context: &Context<'_>, link: LinkId, report: &Report) -> Adm
     match own {
         Some(own) if own.link == Some(link) => return Admission::Accept,
         Some(own) if own.is_live() && own.report.info.peer != report.info.peer => {
-            return contest(context, own, || {
+            return resolve_conflict(context, own, || {
                 format!(
                     "directory {} is in use by the live server {} at {}: is this one a copy of it? \
                      Give each server a directory of its own",
@@ -114,8 +116,8 @@ pub(crate) fn judge(context: &Context<'_>, link: LinkId, report: &Report) -> Adm
         }
         _ => {}
     }
-    match collision(registry, report) {
-        Some((other, what)) => contest(context, other, || {
+    match find_collision(registry, report) {
+        Some((other, what)) => resolve_conflict(context, other, || {
             format!("{what} is taken by the live server {}: choose another one", other.name())
         }),
         None => Admission::Accept,
@@ -124,8 +126,12 @@ pub(crate) fn judge(context: &Context<'_>, link: LinkId, report: &Report) -> Adm
 
 /// Resolves a conflict between a new server and the `older` one. The older server proves that it is
 /// alive by reporting after the new server's first report.
-fn contest(context: &Context<'_>, older: &Entry, why: impl FnOnce() -> String) -> Admission {
-    if older.last_heard >= context.first_report + IN_FLIGHT {
+fn resolve_conflict(
+    context: &Context<'_>,
+    older: &Entry,
+    why: impl FnOnce() -> String,
+) -> Admission {
+    if older.last_heard >= context.first_report + IN_FLIGHT_GRACE {
         Admission::Refuse(why())
     } else {
         Admission::Hold
@@ -135,7 +141,7 @@ fn contest(context: &Context<'_>, older: &Entry, why: impl FnOnce() -> String) -
 /// Finds a live server that already uses something that `report` claims, and returns it with a
 /// description of the conflict. For a returning member, only the id is checked, not the name or
 /// addresses.
-fn collision<'a>(registry: &'a Registry, report: &Report) -> Option<(&'a Entry, String)> {
+fn find_collision<'a>(registry: &'a Registry, report: &Report) -> Option<(&'a Entry, String)> {
     let info = &report.info;
     let others = || registry.iter().filter(|e| e.is_live() && e.report.info.folder != info.folder);
     if let Some(member) = report.member {
@@ -159,7 +165,7 @@ fn collision<'a>(registry: &'a Registry, report: &Report) -> Option<(&'a Entry, 
 
 /// Returns a reason for refusal if the reported id belongs to a different directory, even if the
 /// id's owner is dead. The leader's membership is the authority on ids.
-fn id_of_another(report: &Report, context: &Context<'_>) -> Option<String> {
+fn id_ownership_error(report: &Report, context: &Context<'_>) -> Option<String> {
     let (cluster, id) = report.member?;
     let members: &[MemberRecord] = &context.registry.leader(cluster)?.report.members;
     let owner = members.iter().find(|member| member.id == id)?;
@@ -178,17 +184,18 @@ fn id_of_another(report: &Report, context: &Context<'_>) -> Option<String> {
 /// The membership records the latest known incarnation of each directory, and a stale directory
 /// lacks that incarnation. Servers report only committed memberships, so a follower's report is
 /// sufficient while the leader is unreachable.
-fn stale_folder(report: &Report, context: &Context<'_>) -> Option<String> {
+fn stale_dir_error(report: &Report, context: &Context<'_>) -> Option<String> {
     let members = context.registry.membership(context.cluster?);
     let folder = report.info.folder;
     let member = members.iter().find(|member| member.info.folder == folder)?;
     Some(
-        stale(member.info.incarnation, &report.incarnations)?.explain(&member.info.name, member.id),
+        detect_stale(member.info.incarnation, &report.incarnations)?
+            .explain(&member.info.name, member.id),
     )
 }
 
 /// Returns a reason for refusal if the server's name or one of its addresses is unusable.
-fn malformed(info: &MemberInfo) -> Option<String> {
+fn name_or_address_error(info: &MemberInfo) -> Option<String> {
     let name = &info.name;
     let plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte);
     if name.is_empty() || name.len() > MAX_NAME_BYTES || !name.bytes().all(plain) {

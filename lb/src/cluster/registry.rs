@@ -11,7 +11,7 @@ use std::time::Duration;
 use base::telemetry::counts::Counts;
 use cluster::control::{MemberInfo, MemberRecord, Report, Role, ToServer, Trouble, Waiting};
 use cluster::ids::{ClusterId, FolderId, ServerId};
-use model::limits::{REPORT_INTERVAL, SILENT_AFTER};
+use model::limits::{REPORT_INTERVAL, SERVER_SILENCE_TIMEOUT};
 
 /// Identifies one link between this load balancer and a server. Never reused.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
@@ -51,28 +51,28 @@ pub struct Entry {
     /// What the last `Registered` message on this link said the server is waiting for. `None` means
     /// that no such message has been sent yet, and `Some(None)` that the server is a member and
     /// waits for nothing.
-    pub(crate) told: Option<Option<Waiting>>,
+    pub(crate) sent_waiting_for: Option<Option<Waiting>>,
     /// The last request that was made for this server.
-    pub(crate) asked: Option<RepeatedRequest>,
+    pub(crate) last_request: Option<RepeatedRequest>,
     /// The address that was probed, and whether the server has replied there. A probe is a test
     /// connection to the address that a fresh server advertises. Members are not probed.
     pub(crate) probed: Option<(SocketAddr, bool)>,
     /// The last probe, if it has failed since the server's link was opened.
     pub(crate) failed_probe: Option<FailedProbe>,
     /// The number of clients directed to this server since its last report.
-    pub(crate) sent_there: u64,
+    pub(crate) clients_since_report: u64,
     /// Whether the server has been sent the other servers' addresses. If so, it is also sent later
     /// changes.
-    pub(crate) told_whereabouts: bool,
+    pub(crate) was_sent_addresses: bool,
     /// The leader's last reason for not admitting this server.
-    pub(crate) leader_says: Option<String>,
+    pub(crate) admission_error: Option<String>,
 }
 
 /// The time and cause of a failed probe of a server's address.
 #[derive(Debug)]
 pub(crate) struct FailedProbe {
     pub(crate) at: Duration,
-    pub(crate) why: String,
+    pub(crate) error: String,
 }
 
 /// A request that is repeated until its effect is visible.
@@ -82,7 +82,7 @@ pub(crate) struct RepeatedRequest {
     pub(crate) at: Duration,
     /// The link on which the request was sent. If the link changes, as it does with a new leader,
     /// the request is resent immediately.
-    pub(crate) over: LinkId,
+    pub(crate) link: LinkId,
 }
 
 impl Entry {
@@ -98,14 +98,14 @@ impl Entry {
 
     /// Returns whether a probe has confirmed that this fresh server replies at its advertised
     /// address.
-    pub(crate) fn is_reached(&self) -> bool {
+    pub(crate) fn is_address_verified(&self) -> bool {
         self.probed == Some((self.report.info.peer, true))
     }
 
     /// Estimates the server's number of client connections: those it last reported, plus the
     /// clients directed to it since.
     pub(crate) fn load(&self) -> u64 {
-        self.report.connections.saturating_add(self.sent_there)
+        self.report.connections.saturating_add(self.clients_since_report)
     }
 
     /// Returns whether the server does not belong to any cluster yet.
@@ -137,7 +137,7 @@ impl Entry {
     /// option is ignored, because a switchover may have changed its role since it was started. The
     /// option does apply to new servers, and to the servers in `dismissed`, which operators have
     /// removed.
-    pub(crate) fn admission(&self, dismissed: &[MemberRecord]) -> ToServer {
+    pub(crate) fn admit_request(&self, dismissed: &[MemberRecord]) -> ToServer {
         let Report { info, incarnations, members, .. } = &self.report;
         let before = members.iter().find(|member| member.info.folder == info.folder);
         let before = before.filter(|before| dismissed.iter().all(|it| it.id != before.id));
@@ -186,7 +186,12 @@ impl Registry {
     }
 
     /// Records a report and returns what it changed.
-    pub(crate) fn take(&mut self, now: Duration, link: LinkId, report: Report) -> Taken {
+    pub(crate) fn record_report(
+        &mut self,
+        now: Duration,
+        link: LinkId,
+        report: Report,
+    ) -> ReportChanges {
         let Some(entry) = self.entries.get_mut(&report.info.folder) else {
             self.registrations += 1;
             let trouble_changed = report.trouble.is_some();
@@ -195,18 +200,22 @@ impl Registry {
                 last_heard: now,
                 contact: Contact::Live,
                 order: self.registrations,
-                told: None,
-                told_whereabouts: false,
-                asked: None,
+                sent_waiting_for: None,
+                was_sent_addresses: false,
+                last_request: None,
                 probed: None,
                 failed_probe: None,
-                sent_there: 0,
-                leader_says: None,
+                clients_since_report: 0,
+                admission_error: None,
                 counts_at_reset: Counts::default(),
                 report,
             };
             self.entries.insert(entry.report.info.folder, entry);
-            return Taken { change: Some(Change::New), trouble_changed, replaced_link: None };
+            return ReportChanges {
+                change: Some(Change::New),
+                trouble_changed,
+                replaced_link: None,
+            };
         };
 
         // Check for a membership change first, so that a server that joined while it was silent is
@@ -223,19 +232,19 @@ impl Registry {
         let trouble_changed = entry.report.trouble != report.trouble;
         let replaced_link = entry.link.filter(|old| *old != link);
         if entry.link != Some(link) {
-            entry.told = None;
-            entry.asked = None;
+            entry.sent_waiting_for = None;
+            entry.last_request = None;
             entry.failed_probe = None;
         }
         entry.link = Some(link);
         entry.last_heard = now;
         entry.contact = Contact::Live;
-        entry.sent_there = 0;
+        entry.clients_since_report = 0;
         if report.counts.began_after(&entry.report.counts) {
             entry.counts_at_reset = Counts::default();
         }
         entry.report = report;
-        Taken { change, trouble_changed, replaced_link }
+        ReportChanges { change, trouble_changed, replaced_link }
     }
 
     /// Removes the entries for which `keep` returns `false`.
@@ -264,13 +273,13 @@ impl Registry {
     /// comes from the leader's report if there is a leader. Otherwise it comes from the report with
     /// the highest commit index, even if that server is no longer in contact.
     pub fn membership(&self, cluster: ClusterId) -> &[MemberRecord] {
-        self.best(cluster).map_or(&[], |entry| &entry.report.members)
+        self.most_current(cluster).map_or(&[], |entry| &entry.report.members)
     }
 
     /// Returns the servers that operators have removed from `cluster`, taken from the same report
     /// as the membership.
     pub(crate) fn dismissed(&self, cluster: ClusterId) -> &[MemberRecord] {
-        self.best(cluster).map_or(&[], |entry| &entry.report.dismissed)
+        self.most_current(cluster).map_or(&[], |entry| &entry.report.dismissed)
     }
 
     /// Returns whether an operator has removed this process from `cluster`.
@@ -279,7 +288,7 @@ impl Registry {
     }
 
     /// Returns the server with the most up-to-date report about `cluster`.
-    fn best(&self, cluster: ClusterId) -> Option<&Entry> {
+    fn most_current(&self, cluster: ClusterId) -> Option<&Entry> {
         self.leader(cluster).or_else(|| {
             self.iter()
                 .filter(|entry| entry.id_in(cluster).is_some() && !entry.report.members.is_empty())
@@ -290,7 +299,7 @@ impl Registry {
 
 /// The changes caused by recording a report.
 #[derive(Debug)]
-pub(crate) struct Taken {
+pub(crate) struct ReportChanges {
     /// The change, or `None` if only numbers changed.
     pub(crate) change: Option<Change>,
     /// Whether the server's reported trouble appeared, changed or cleared.
@@ -316,7 +325,7 @@ pub(crate) enum Change {
 //
 // The *rotation* is the list of servers that clients should use. A server leaves it immediately
 // when its link closes or it announces that it is stopping. Otherwise it leaves after
-// `SILENT_AFTER` without a report. This affects only this load balancer. Whether a silent server
+// `SERVER_SILENCE_TIMEOUT` without a report. This affects only this load balancer. Whether a silent server
 // remains a voter is decided by the cluster, through a committed membership change.
 
 /// A gap between two ticks that is longer than this means that this process stalled, because it was
@@ -328,7 +337,7 @@ const STALL: Duration = Duration::from_millis(500);
 /// rotation.
 const GRACE: Duration = REPORT_INTERVAL;
 
-const _: () = assert!(STALL.as_millis() < SILENT_AFTER.as_millis());
+const _: () = assert!(STALL.as_millis() < SERVER_SILENCE_TIMEOUT.as_millis());
 
 /// Measures the time between ticks, to notice stalls.
 #[derive(Debug, Default)]
@@ -349,7 +358,7 @@ impl Liveness {
         }
         let mut silent = Vec::new();
         for entry in registry.iter_mut() {
-            if entry.is_live() && now.saturating_sub(entry.last_heard) >= SILENT_AFTER {
+            if entry.is_live() && now.saturating_sub(entry.last_heard) >= SERVER_SILENCE_TIMEOUT {
                 entry.contact = Contact::Silent;
                 silent.push(entry.name().to_owned());
             }

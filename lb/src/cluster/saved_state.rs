@@ -14,7 +14,7 @@ use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 use anyhow::{Context, bail};
-use base::os::files::{Disk, FileSystem as _, copy_of, either};
+use base::os::files::{Disk, FileSystem as _, copy_path, read_with_fallback};
 use cluster::control::MemberRecord;
 use cluster::ids::{ClusterId, FolderId};
 use serde::{Deserialize, Serialize};
@@ -73,9 +73,9 @@ pub fn path(dir: &Path) -> PathBuf {
 /// Fails if neither copy can be read, because they are damaged or have a newer format.
 pub fn load(dir: &Path) -> anyhow::Result<SavedState> {
     let path = path(dir);
-    let Some(saved) = either(&path, read)? else { return Ok(SavedState::default()) };
+    let Some(saved) = read_with_fallback(&path, read)? else { return Ok(SavedState::default()) };
     let is_current = |path: &Path| matches!(read(path), Ok(Some(found)) if found == saved);
-    if !is_current(&path) || !is_current(&copy_of(&path)) {
+    if !is_current(&path) || !is_current(&copy_path(&path)) {
         // A failed repair is not fatal, because one copy is still readable.
         let _ = save(dir, &saved).inspect_err(|error| tracing::warn!("{error:#}"));
     }
@@ -85,7 +85,7 @@ pub fn load(dir: &Path) -> anyhow::Result<SavedState> {
 /// Reads the saved state without modifying any file, so this is safe while the load balancer is
 /// running. Returns `None` if there is no readable state.
 pub fn peek(dir: &Path) -> Option<SavedState> {
-    either(&path(dir), read).ok().flatten()
+    read_with_fallback(&path(dir), read).ok().flatten()
 }
 
 /// Checks that the saved state could be loaded at startup, without modifying any file.
@@ -93,7 +93,7 @@ pub fn peek(dir: &Path) -> Option<SavedState> {
 /// # Errors
 /// Fails in the same cases as [`load`].
 pub fn check(dir: &Path) -> anyhow::Result<()> {
-    either(&path(dir), read).map(drop)
+    read_with_fallback(&path(dir), read).map(drop)
 }
 
 fn read(path: &Path) -> anyhow::Result<Option<SavedState>> {
@@ -138,7 +138,8 @@ pub fn save(dir: &Path, saved: &SavedState) -> anyhow::Result<()> {
     text.push(b'\n');
 
     let path = path(dir);
-    Disk::replace_twice(&path, &text).with_context(|| format!("cannot write {}", path.display()))
+    Disk::replace_with_copy(&path, &text)
+        .with_context(|| format!("cannot write {}", path.display()))
 }
 
 #[cfg(test)]
@@ -186,7 +187,7 @@ mod tests {
     fn load_repairs_a_damaged_copy() {
         let dir = tempfile::tempdir().unwrap();
         save(dir.path(), &example()).unwrap();
-        let copies = [path(dir.path()), copy_of(&path(dir.path()))];
+        let copies = [path(dir.path()), copy_path(&path(dir.path()))];
         for damaged in &copies {
             fs::write(damaged, "").unwrap();
             assert_eq!(load(dir.path()).unwrap(), example());

@@ -7,12 +7,12 @@
 
 use std::time::Duration;
 
-use cluster::forward::BatchAnswer;
-use cluster::forward::{Attempt, Failure, Pending, WriteIds};
-use frontend::{Batch, Responder, Waits};
-use model::limits::LONGEST_FAILOVER;
-use model::request::poll::{KeysAnswer, Poll, WaiterStage};
-use model::request::{Kind, Left, Request};
+use cluster::forward::BatchReply;
+use cluster::forward::{Attempt, Failure, PendingBatch, WriteIds};
+use frontend::{Batch, Responder, WaitTimes};
+use model::limits::MAX_FAILOVER_TIME;
+use model::request::poll::{KeysReply, Poll, WaiterStage};
+use model::request::{DeferredCount, Request, RequestKind};
 use model::response::Response;
 use protocol::Relayed;
 
@@ -31,24 +31,24 @@ pub struct Job {
     /// The time until which the client is willing to wait out an outage.
     paused_until: Duration,
     /// The time after which a blocked client's request stops waiting for a leader. See
-    /// [`Batch::lapses_at`].
+    /// [`Batch::leader_wait_deadline`].
     lapses_at: Duration,
     /// The ids of the slice's requests, and whether the slice has been sent before.
     pub(super) attempt: Attempt,
     /// What the batch has waited for, for the slow request log.
-    pub(super) waits: Waits,
+    pub(super) waits: WaitTimes,
     /// Whether the job was parked because its server had no capacity, rather than because no server
     /// was available.
-    pub(super) lacks_room: bool,
+    pub(super) waits_for_capacity: bool,
     /// How the slice was last sent.
-    pub(super) way: Way,
+    pub(super) send_mode: SendMode,
 }
 
 /// How a slice was sent. For plain reads sent to the leader, the variant holds the frame number.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Way {
+pub(super) enum SendMode {
     /// As an ordinary slice, which the server handles without help from the load balancer.
-    Usual,
+    Normal,
     /// The reads were sent under a mandate: the load balancer must have a majority confirm that the
     /// leader still leads before it accepts the reply.
     Mandated(u64),
@@ -56,7 +56,7 @@ pub(super) enum Way {
     Unmandated(u64),
 }
 
-impl Pending for Job {
+impl PendingBatch for Job {
     fn deadline(&self) -> Duration {
         self.deadline
     }
@@ -72,7 +72,7 @@ impl Pending for Job {
 /// `own` answers the requests that only a load balancer can answer. `exchange` hands the router a
 /// job whose next slice must be routed, if there is one, and returns a job whose slice has been
 /// answered. The router is used only inside `exchange`, so it needs to be locked only there.
-pub fn proceed(
+pub fn advance_jobs(
     mut next: Option<Job>,
     mut own: impl FnMut(&mut Responder<'_>),
     mut exchange: impl FnMut(Option<Job>) -> Option<Job>,
@@ -90,23 +90,23 @@ pub fn proceed(
 /// Returns whether the request must be answered by a server.
 fn is_routed(request: &Request) -> bool {
     match request.kind() {
-        Kind::Read | Kind::Write => true,
-        Kind::Cluster | Kind::Local => false,
+        RequestKind::Read | RequestKind::Write => true,
+        RequestKind::Cluster | RequestKind::Local => false,
     }
 }
 
 /// Returns whether only the load balancer can answer the request.
-fn is_own(request: &Request) -> bool {
+fn is_answered_by_lb(request: &Request) -> bool {
     match request.kind() {
-        Kind::Cluster => true,
-        Kind::Read | Kind::Write | Kind::Local => false,
+        RequestKind::Cluster => true,
+        RequestKind::Read | RequestKind::Write | RequestKind::Local => false,
     }
 }
 
 impl Job {
     /// Creates a job for a batch that has just arrived, to be answered by `deadline`.
     pub fn new(batch: Batch, deadline: Duration) -> Self {
-        let (attempt, waits, lacks_room) = Default::default();
+        let (attempt, waits, waits_for_capacity) = Default::default();
         let paused_until = batch.overtime().map_or(Duration::ZERO, |more| deadline + more);
         Job {
             batch,
@@ -118,8 +118,8 @@ impl Job {
             lapses_at: Duration::MAX,
             attempt,
             waits,
-            lacks_room,
-            way: Way::Usual,
+            waits_for_capacity,
+            send_mode: SendMode::Normal,
         }
     }
 
@@ -131,7 +131,7 @@ impl Job {
             && !is_routed(request)
         {
             let to = &mut self.batch.responder(self.cursor);
-            if is_own(to.request) {
+            if is_answered_by_lb(to.request) {
                 own(to);
             } else {
                 to.send(Response::Done);
@@ -139,20 +139,20 @@ impl Job {
             self.cursor += 1;
         }
         let rest = &self.batch.requests[self.cursor..];
-        let slice = &rest[..rest.iter().position(is_own).unwrap_or(rest.len())];
+        let slice = &rest[..rest.iter().position(is_answered_by_lb).unwrap_or(rest.len())];
         // End the slice at its last routed request. The load balancer answers the requests after
         // it.
         self.end = self.cursor + slice.iter().rposition(is_routed).map_or(0, |last| last + 1);
         self.is_write = slice.iter().any(Request::is_write);
         // The session is 0 unless the client has assigned its own write ids.
         let first_sequence = self.batch.ids.first_sequence + self.cursor as u64;
-        self.attempt = Attempt::named(WriteIds { first_sequence, ..self.batch.ids });
+        self.attempt = Attempt::with_ids(WriteIds { first_sequence, ..self.batch.ids });
         self.end > self.cursor
     }
 
     /// Sends the replies to the client.
     fn finish(self) {
-        self.batch.finish_after(self.waits);
+        self.batch.finish_with_waits(self.waits);
     }
 
     /// Returns the requests of the routed slice.
@@ -166,8 +166,8 @@ impl Job {
 
     /// Returns whether the slice contains a request that a server of this `version` would consider
     /// malformed.
-    pub(super) fn exceeds(&self, version: u32) -> bool {
-        self.slice().iter().any(|it| it.least_version() > version)
+    pub(super) fn needs_version_above(&self, version: u32) -> bool {
+        self.slice().iter().any(|it| it.min_version() > version)
     }
 
     /// Returns whether the slice is a poll, which the server deliberately holds until it has a
@@ -191,7 +191,7 @@ impl Job {
     /// This applies to the poll that removes a blocked client from the leader's queue of waiters.
     /// The same client's pop may still be parked. If the poll arrived first, the leader would offer
     /// the element to the next waiter before the pop could take it.
-    pub(super) fn keeps_its_place(&self) -> bool {
+    pub(super) fn must_not_overtake(&self) -> bool {
         self.poll().and_then(Poll::waiter_stage) == Some(WaiterStage::Leaves)
     }
 
@@ -224,21 +224,21 @@ impl Job {
     }
 
     /// Called when the job is handed to the router.
-    pub(super) fn arrive(&mut self, now: Duration) {
-        self.lapses_at = self.batch.lapses_at(now);
+    pub(super) fn note_arrival(&mut self, now: Duration) {
+        self.lapses_at = self.batch.leader_wait_deadline(now);
     }
 
     /// Returns whether this is a blocked client's request that may not wait any longer for a
     /// leader.
     pub(super) fn has_lapsed(&self, now: Duration) -> bool {
-        now >= self.lapses_at && !self.lacks_room
+        now >= self.lapses_at && !self.waits_for_capacity
     }
 
     /// Records that the job's server reported progress at `at`, which shows that there was no
     /// outage until then.
     pub(super) fn note_progress(&mut self, at: Duration) {
-        self.renew(at);
-        self.lapses_at = self.lapses_at.max(at + LONGEST_FAILOVER);
+        self.renew_deadline(at);
+        self.lapses_at = self.lapses_at.max(at + MAX_FAILOVER_TIME);
     }
 
     /// Records that the job's server reported that the leader is waiting for slow disks.
@@ -249,30 +249,30 @@ impl Job {
     }
 
     /// Extends the deadline of a batch that was queued behind others for a long time.
-    pub(super) fn allow_late_chance(&mut self, now: Duration) {
-        self.deadline = self.deadline.max(now + self.batch.late_chance());
+    pub(super) fn extend_deadline_after_queueing(&mut self, now: Duration) {
+        self.deadline = self.deadline.max(now + self.batch.min_time_limit());
     }
 
     /// Restarts the batch's full time limit from the moment its server last made progress.
-    pub(super) fn renew(&mut self, progressed_at: Duration) {
+    pub(super) fn renew_deadline(&mut self, progressed_at: Duration) {
         self.deadline = self.deadline.max(progressed_at + self.batch.time_limit());
     }
 
     /// Moves the job's deadline to `deadline` if that is earlier.
-    pub(super) fn hurry(&mut self, deadline: Duration) {
+    pub(super) fn limit_deadline(&mut self, deadline: Duration) {
         self.deadline = self.deadline.min(deadline);
     }
 
     /// Completes the slice with a server's replies. If the server deferred some requests, those and
     /// all later requests of the batch are deferred.
-    pub(super) fn done(&mut self, replies: Relayed, left: Left) {
+    pub(super) fn complete_slice(&mut self, replies: Relayed, left: DeferredCount) {
         self.batch.relay(replies);
         self.end_slice(left);
     }
 
     /// Completes the slice with the replies of a server in this process. Deferred requests are
     /// handled as in `complete_slice`.
-    pub(super) fn done_directly(&mut self, answer: BatchAnswer) {
+    pub(super) fn complete_direct_slice(&mut self, answer: BatchReply) {
         self.batch.relay_direct(answer.replies);
         self.end_slice(answer.left);
     }
@@ -280,17 +280,17 @@ impl Job {
     /// Moves the cursor past the slice. `left` describes the requests at the end of the slice that
     /// the server deferred instead of executing.
     #[inline]
-    fn end_slice(&mut self, left: Left) {
+    fn end_slice(&mut self, left: DeferredCount) {
         if left.requests > 0 {
             let after_slice = self.batch.requests.len() - self.end;
-            self.batch.leave(Left { requests: left.requests + after_slice, ..left });
+            self.batch.defer(DeferredCount { requests: left.requests + after_slice, ..left });
             self.end = self.batch.requests.len();
         }
         self.cursor = self.end;
     }
 
     /// See [`Batch::pass_receipt`].
-    pub(super) fn pass_receipt(&mut self, now: Duration, receipt: &KeysAnswer) {
+    pub(super) fn pass_receipt(&mut self, now: Duration, receipt: &KeysReply) {
         self.batch.pass_receipt(receipt);
         self.deadline = now + self.batch.time_left();
     }

@@ -42,26 +42,26 @@ mod wire;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use cluster::forward::BatchAnswer;
+use cluster::forward::BatchReply;
 use cluster::forward::{
-    self, Attempt, Ended, Failure, ForwardReply, InFlight, Next, ParkingLot, Pending, Session,
-    Unnamed,
+    self, AssignError, Attempt, AttemptOutcome, Failure, ForwardReply, InFlight, NextStep,
+    ParkingLot, PendingBatch, Session,
 };
 use cluster::status::Routing;
 use frontend::Wait;
 use model::limits::MAX_ROUTED_BYTES;
-use model::request::Left;
+use model::request::DeferredCount;
 use model::response::Refusal;
 use model::version::HIGH_DATABASES;
 use transport::SendError;
 
 use crate::cluster::registry::LinkId;
 use crate::config::Policy;
-use job::Way;
+use job::SendMode;
 use reads::Reads;
-use routes::Chooser;
+use routes::ReadServerChooser;
 
-pub use job::{Job, proceed};
+pub use job::{Job, advance_jobs};
 pub use path::Path;
 pub(crate) use routes::Quorum;
 pub use routes::Routes;
@@ -69,11 +69,11 @@ pub use wire::Wire;
 
 /// The time within which a stopping load balancer replies to all requests, before its port closes
 /// the connections.
-const ANSWER_WITHIN: Duration = Duration::from_millis(600);
+const STOP_REPLY_TIMEOUT: Duration = Duration::from_millis(600);
 
 /// How long a progress report remains valid. A busy server reports several times within this
 /// period.
-const PROGRESS_HOLDS_FOR: Duration = Duration::from_secs(1);
+const PROGRESS_REPORT_TTL: Duration = Duration::from_secs(1);
 
 /// Routes client requests to servers. See the [module documentation](self).
 pub struct Router<W> {
@@ -81,7 +81,7 @@ pub struct Router<W> {
     routes: Routes,
     /// The number of followers that were skipped because they did not forward writes to the leader.
     followers_skipped: usize,
-    chooser: Chooser,
+    chooser: ReadServerChooser,
     // The jobs are boxed because the map moves its values on every reply.
     sent: InFlight<LinkId, Box<Job>>,
     /// The number of polls in `sent`. Polls do not count toward a server's load.
@@ -100,7 +100,7 @@ pub struct Router<W> {
     /// Jobs whose slice has been answered.
     ready: Vec<Job>,
     /// The deadline for replying to all requests. Set once the router is stopping.
-    stops_by: Option<Duration>,
+    stop_deadline: Option<Duration>,
     /// The routing counters. [`Router::routing`] fills in the numbers of waiting jobs.
     routed: Routing,
 }
@@ -113,7 +113,7 @@ impl<W: Wire> Router<W> {
             links: BTreeMap::new(),
             routes: Routes::default(),
             followers_skipped: 0,
-            chooser: Chooser::new(policy),
+            chooser: ReadServerChooser::new(policy),
             sent: InFlight::new(0),
             sent_polls: 0,
             sent_writes: 0,
@@ -124,7 +124,7 @@ impl<W: Wire> Router<W> {
             bytes: 0,
             session: Session::new(session_seed),
             ready: Vec::new(),
-            stops_by: None,
+            stop_deadline: None,
             routed: Routing::default(),
         }
     }
@@ -132,29 +132,29 @@ impl<W: Wire> Router<W> {
     /// Accepts a job whose next slice must be routed. [`Router::poll_answered`] returns the job
     /// once that slice has been answered.
     pub fn handle_job(&mut self, now: Duration, mut job: Job) {
-        job.arrive(now);
-        if self.for_writes().is_some() {
-            job.allow_late_chance(now);
+        job.note_arrival(now);
+        if self.link_for_writes().is_some() {
+            job.extend_deadline_after_queueing(now);
         }
-        if let Some(by) = self.stops_by {
-            job.hurry(by);
+        if let Some(by) = self.stop_deadline {
+            job.limit_deadline(by);
         }
         let bytes = job.bytes();
         if job.is_write() {
             self.routed.routed_writes += job.slice_length();
         } else {
             self.routed.routed_reads += job.slice_length();
-            job.attempt = Attempt::named(self.session.name_reads());
+            job.attempt = Attempt::with_ids(self.session.read_only_ids());
         }
         if self.bytes + bytes > MAX_ROUTED_BYTES {
-            // The client may be resending writes that were already executed. `give_up` then reports
+            // The client may be resending writes that were already executed. `abandon` then reports
             // an unknown outcome instead of `Busy`.
-            let failure = job.attempt.give_up(Refusal::Busy);
+            let failure = job.attempt.abandon(Refusal::Busy);
             job.fail(failure);
             return self.ready.push(job);
         }
         self.bytes += bytes;
-        self.place(now, job);
+        self.dispatch(now, job);
     }
 
     /// Returns a job whose slice has been answered.
@@ -183,10 +183,10 @@ impl<W: Wire> Router<W> {
         self.links.remove(&id);
         self.chooser.forget(id);
         self.session.link_lost(id);
-        self.routes.lose(id);
+        self.routes.remove_link(id);
         self.follow_quorum(now);
         for job in self.take_sent(|over| over == id) {
-            self.ended(now, job, Ended::Unanswered, None);
+            self.handle_failed_attempt(now, job, AttemptOutcome::Unanswered, None);
         }
     }
 
@@ -197,13 +197,13 @@ impl<W: Wire> Router<W> {
         }
         self.routes = routes;
         self.follow_quorum(now);
-        if let Some(over) = self.for_writes() {
-            self.session.ask_only(over);
+        if let Some(over) = self.link_for_writes() {
+            self.session.cancel_open_unless_sent_to(over);
             // Servers that follow the new leader reject the requests they have not executed. Other
             // servers may never reply, so take their jobs back.
             let routes = self.routes.clone();
-            for job in self.take_sent(|over| !routes.has(over)) {
-                self.ended(now, job, Ended::Unanswered, None);
+            for job in self.take_sent(|over| !routes.contains(over)) {
+                self.handle_failed_attempt(now, job, AttemptOutcome::Unanswered, None);
             }
         }
         self.open_session(now);
@@ -211,8 +211,8 @@ impl<W: Wire> Router<W> {
     }
 
     /// Returns the link to which writes are currently sent.
-    fn for_writes(&self) -> Option<LinkId> {
-        self.routes.for_writes(self.followers_skipped)
+    fn link_for_writes(&self) -> Option<LinkId> {
+        self.routes.link_for_writes(self.followers_skipped)
     }
 
     /// Handles the reply to frame `number`, which arrived on link `over`.
@@ -220,39 +220,43 @@ impl<W: Wire> Router<W> {
         // The reply to a request to open a session belongs to no job, but parked writes may be
         // waiting for it.
         if self.session.is_opening(over, number) {
-            self.session.opened(now, reply.is_ok());
+            self.session.on_open_reply(now, reply.is_ok());
             // Do not retry immediately after a refusal, because that would ask the same server
             // again.
             match reply.is_ok() {
                 true => self.unpark(now),
-                false => self.leave(over),
+                false => self.skip_follower(over),
             }
             if let Some(why) = reply.refusal_of_all_writes() {
-                for job in self.parked.take_if(|job| job.is_write() && !job.attempt.is_exposed()) {
-                    self.give_up(job, why);
+                for job in
+                    self.parked.take_if(|job| job.is_write() && !job.attempt.may_have_executed())
+                {
+                    self.abandon(job, why);
                 }
             }
             return;
         }
         let Some(job) = self.sent.take(over, number) else { return };
-        match job.way {
-            Way::Mandated(_) => self.take_mandated_reply(now, over, number, *job, reply),
-            Way::Usual | Way::Unmandated(_) => self.take_reply(now, (over, number), *job, reply),
+        match job.send_mode {
+            SendMode::Mandated(_) => self.process_mandated_reply(now, over, number, *job, reply),
+            SendMode::Normal | SendMode::Unmandated(_) => {
+                self.process_reply(now, (over, number), *job, reply)
+            }
         }
     }
 
     /// Handles the reply to a slice that was sent [directly](Wire::send_directly).
-    pub fn handle_direct_reply(&mut self, over: LinkId, number: u64, answer: BatchAnswer) {
+    pub fn handle_direct_reply(&mut self, over: LinkId, number: u64, answer: BatchReply) {
         let Some(mut job) = self.sent.take(over, number) else { return };
-        self.count_back(over, &job);
-        job.done_directly(answer);
+        self.release_in_flight(over, &job);
+        job.complete_direct_slice(answer);
         self.conclude(*job);
     }
 
     /// Applies a server's reply to `job`, which has been removed from `sent`. `frame` is the link
     /// and number of the request.
     #[inline(always)]
-    fn take_reply(
+    fn process_reply(
         &mut self,
         now: Duration,
         frame: (LinkId, u64),
@@ -261,29 +265,29 @@ impl<W: Wire> Router<W> {
     ) {
         let (over, number) = frame;
         if !matches!(reply, ForwardReply::Receipt(_)) {
-            self.count_back(over, &job);
+            self.release_in_flight(over, &job);
         }
         match reply {
             // A receipt is an interim reply, so the job stays in flight.
             ForwardReply::Receipt(receipt) => {
                 job.pass_receipt(now, &receipt);
-                job.hurry(self.stops_by.unwrap_or(Duration::MAX));
+                job.limit_deadline(self.stop_deadline.unwrap_or(Duration::MAX));
                 self.sent.insert(number, over, Box::new(job));
             }
             ForwardReply::Done(replies) => {
-                job.done(replies, Left::default());
+                job.complete_slice(replies, DeferredCount::default());
                 self.conclude(job);
             }
             ForwardReply::DoneInPart(left, replies) => {
-                job.done(replies, left);
+                job.complete_slice(replies, left);
                 self.conclude(job);
             }
             ForwardReply::Refused(why) => {
-                self.leave(over);
+                self.skip_follower(over);
                 // The server has lost its leader or its own leadership, but the load balancer may
                 // already know the new leader.
                 let other = self.routes.leader.filter(|leader| *leader != over);
-                self.ended(now, job, why.into(), other);
+                self.handle_failed_attempt(now, job, why.into(), other);
             }
         }
     }
@@ -291,38 +295,38 @@ impl<W: Wire> Router<W> {
     /// Records that the server on link `over` is busy with long-running work but is making
     /// progress.
     pub fn handle_progress(&mut self, now: Duration, over: LinkId) {
-        self.session.progressed(now, over);
+        self.session.on_progress(now, over);
         self.progress.insert(over, now);
         self.progressed_at = Some(now);
     }
 
     /// Records that the requests at the server on link `over` are waiting for slow disks.
     pub fn handle_syncing(&mut self, now: Duration, over: LinkId) {
-        self.session.progressed(now, over);
+        self.session.on_progress(now, over);
         self.progressed_at = Some(now);
-        if self.stops_by.is_none() {
-            self.renew_at(over, |job| job.note_syncing(now));
+        if self.stop_deadline.is_none() {
+            self.for_each_job_at(over, |job| job.note_syncing(now));
         }
     }
 
     /// Returns whether a server has recently reported that its replies are only delayed.
     pub(crate) fn expects_late_replies(&self, now: Duration) -> bool {
-        self.progressed_at.is_some_and(|at| now < at + PROGRESS_HOLDS_FOR)
+        self.progressed_at.is_some_and(|at| now < at + PROGRESS_REPORT_TTL)
     }
 
     /// Extends the deadlines of jobs whose servers have reported progress.
     fn renew_deadlines(&mut self) {
-        while self.stops_by.is_none()
+        while self.stop_deadline.is_none()
             && let Some((over, at)) = self.progress.pop_first()
         {
-            self.renew_at(over, |job| job.note_progress(at));
+            self.for_each_job_at(over, |job| job.note_progress(at));
         }
     }
 
     /// Calls `renew` for each job that is waiting for the server on link `over`.
-    fn renew_at(&mut self, over: LinkId, renew: impl Fn(&mut Job)) {
+    fn for_each_job_at(&mut self, over: LinkId, renew: impl Fn(&mut Job)) {
         self.sent.sent_to(over).for_each(|job| renew(job));
-        if self.for_writes() == Some(over) {
+        if self.link_for_writes() == Some(over) {
             self.parked.jobs_mut().for_each(renew);
         }
     }
@@ -332,8 +336,8 @@ impl<W: Wire> Router<W> {
     ///
     /// This does not resend anything. If no follower can reach a leader, immediate retries would
     /// cycle through all of them in a busy loop.
-    fn leave(&mut self, server: LinkId) {
-        if self.routes.leader.is_none() && self.for_writes() == Some(server) {
+    fn skip_follower(&mut self, server: LinkId) {
+        if self.routes.leader.is_none() && self.link_for_writes() == Some(server) {
             self.followers_skipped += 1;
         }
     }
@@ -343,10 +347,14 @@ impl<W: Wire> Router<W> {
         self.renew_deadlines();
         self.reads.tick();
         let overdue = self.sent.take_overdue(now);
-        overdue.iter().for_each(|(over, job)| self.count_back(*over, job));
+        overdue.iter().for_each(|(over, job)| self.release_in_flight(*over, job));
         for (_, job) in overdue {
-            let how = if job.awaits_outcome(now) { Ended::Lost } else { Ended::Overdue };
-            self.ended(now, *job, how, None);
+            let how = if job.awaits_outcome(now) {
+                AttemptOutcome::Lost
+            } else {
+                AttemptOutcome::Overdue
+            };
+            self.handle_failed_attempt(now, *job, how, None);
         }
         self.open_session(now);
         self.unpark(now);
@@ -355,27 +363,27 @@ impl<W: Wire> Router<W> {
     /// Prepares for the process to exit. Jobs that are waiting for a leader are refused, and jobs
     /// in flight get a short deadline.
     pub fn handle_stop(&mut self, now: Duration) {
-        let by = now + ANSWER_WITHIN;
-        self.stops_by = Some(by);
+        let by = now + STOP_REPLY_TIMEOUT;
+        self.stop_deadline = Some(by);
         // The shortened deadline still applies if the job's link is lost and the job is parked.
-        self.sent.jobs_mut().for_each(|job| job.hurry(by));
+        self.sent.jobs_mut().for_each(|job| job.limit_deadline(by));
         for mut job in self.parked.take_all() {
-            job.hurry(by);
+            job.limit_deadline(by);
             self.park(now, job);
         }
     }
 
     /// Sends a job to a suitable server, or parks it.
-    fn place(&mut self, now: Duration, mut job: Job) {
-        job.lacks_room = false;
-        if !self.parked.is_empty() && job.keeps_its_place() {
+    fn dispatch(&mut self, now: Duration, mut job: Job) {
+        job.waits_for_capacity = false;
+        if !self.parked.is_empty() && job.must_not_overtake() {
             return self.park(now, job);
         }
         let reader = match job.needs_leader() {
             true => None,
             false => self.chooser.choose(&self.routes.servers),
         };
-        match reader.or_else(|| self.for_writes()) {
+        match reader.or_else(|| self.link_for_writes()) {
             Some(over) => self.send(now, over, job),
             None => self.park(now, job),
         }
@@ -384,14 +392,14 @@ impl<W: Wire> Router<W> {
     /// Sends the job's slice on link `over`. Parks or fails the job if that is not possible.
     fn send(&mut self, now: Duration, over: LinkId, mut job: Job) {
         if job.is_abandoned() {
-            return self.give_up(job, Refusal::NoLeader);
+            return self.abandon(job, Refusal::NoLeader);
         }
         let version = self.routes.version;
-        if version < HIGH_DATABASES && job.exceeds(version) {
-            return self.give_up(job, Refusal::NotUpgraded);
+        if version < HIGH_DATABASES && job.needs_version_above(version) {
+            return self.abandon(job, Refusal::NotUpgraded);
         }
-        if self.persists(now, &job) {
-            job.renew(now);
+        if self.outlives_deadline(now, &job) {
+            job.renew_deadline(now);
         }
 
         // Writes need ids from a session, so that servers recognize retries. Park the job if no
@@ -399,33 +407,33 @@ impl<W: Wire> Router<W> {
         let mut ids = job.attempt.ids();
         if job.is_write() {
             let requests = job.slice().len();
-            match self.session.name(now, &mut job.attempt, requests) {
+            match self.session.assign_ids(now, &mut job.attempt, requests) {
                 Ok(named) => ids = named,
                 Err(why) => {
                     match why {
-                        Unnamed::NoSession => self.open_session(now),
-                        Unnamed::Full => job.lacks_room = true,
+                        AssignError::NoSession => self.open_session(now),
+                        AssignError::Full => job.waits_for_capacity = true,
                     }
                     return self.park(now, job);
                 }
             }
         }
         let Some(link) = self.links.get(&over) else { return self.park(now, job) };
-        let number = self.sent.number();
+        let number = self.sent.next_number();
         let is_alone = self.sent.len() == self.sent_polls;
 
         // Use the first method that applies: a direct call to a server in this process, the fast
         // path for plain reads at the leader, or an ordinary frame.
         let sent = if link.send_directly(number, ids, job.slice(), job.bytes()) {
-            job.way = Way::Usual;
+            job.send_mode = SendMode::Normal;
             Ok(())
-        } else if self.routes.has_quorum_of(over) && job.is_plain_read() {
+        } else if self.routes.is_quorum_leader(over) && job.is_plain_read() {
             self.reads.send(now, (over, link), number, &mut job, is_alone, version)
         } else {
-            job.way = Way::Usual;
+            job.send_mode = SendMode::Normal;
             wire::send_slice(
                 link,
-                |out| forward::encode_requests_head(number, &ids, out),
+                |out| forward::encode_requests_header(number, &ids, out),
                 &job,
                 version,
             )
@@ -441,13 +449,13 @@ impl<W: Wire> Router<W> {
                 }
                 self.sent.insert(number, over, Box::new(job));
             }
-            Err(SendError::TooLong { .. }) if !job.attempt.is_exposed() => {
-                self.give_up(job, Refusal::TooLarge);
+            Err(SendError::TooLong { .. }) if !job.attempt.may_have_executed() => {
+                self.abandon(job, Refusal::TooLarge);
             }
             // A full link will have capacity again shortly. A closed link will soon be reported as
             // closed, which changes the routes.
             Err(why) => {
-                job.lacks_room = matches!(why, SendError::Full);
+                job.waits_for_capacity = matches!(why, SendError::Full);
                 self.park(now, job);
             }
         }
@@ -455,24 +463,30 @@ impl<W: Wire> Router<W> {
 
     /// Handles an attempt that ended without replies. `other` is a server that is likely to be a
     /// better target, so a retry goes to it immediately instead of being parked.
-    fn ended(&mut self, now: Duration, mut job: Job, how: Ended, other: Option<LinkId>) {
+    fn handle_failed_attempt(
+        &mut self,
+        now: Duration,
+        mut job: Job,
+        how: AttemptOutcome,
+        other: Option<LinkId>,
+    ) {
         let is_write = job.is_write();
-        let next = self.session.ended(&mut job.attempt, how, is_write);
-        self.routed.repeats += u64::from(!matches!(next, Next::Fail(_)));
+        let next = self.session.on_attempt_failed(&mut job.attempt, how, is_write);
+        self.routed.repeats += u64::from(!matches!(next, NextStep::Fail(_)));
         match (next, other) {
-            (Next::Retry | Next::Park, _) if job.has_lapsed(now) => self.expire(job),
-            (Next::Retry, _) => self.place(now, job),
-            (Next::Park, Some(other)) => self.send(now, other, job),
-            (Next::Park, None) => self.park(now, job),
-            (Next::Fail(failure), _) => self.fail(job, failure),
+            (NextStep::Retry | NextStep::Park, _) if job.has_lapsed(now) => self.expire(job),
+            (NextStep::Retry, _) => self.dispatch(now, job),
+            (NextStep::Park, Some(other)) => self.send(now, other, job),
+            (NextStep::Park, None) => self.park(now, job),
+            (NextStep::Fail(failure), _) => self.fail(job, failure),
         }
     }
 
     /// Asks the leader to open a session, unless one already exists.
     fn open_session(&mut self, now: Duration) {
-        let Some(over) = self.for_writes() else { return };
+        let Some(over) = self.link_for_writes() else { return };
         let Some(link) = self.links.get(&over) else { return };
-        let number = self.sent.number();
+        let number = self.sent.next_number();
         let Some(session) = self.session.open(now, over, number) else { return };
         if link.send(|out| forward::encode_open_session(number, session, out)).is_err() {
             self.session.link_lost(over);
@@ -485,10 +499,10 @@ impl<W: Wire> Router<W> {
         job.waits.begin(Wait::Leader, now);
         if self.is_overdue(now, &job) {
             self.expire(job);
-        } else if self.stops_by.is_some() && !job.attempt.is_exposed() {
-            self.give_up(job, Refusal::ShuttingDown);
+        } else if self.stop_deadline.is_some() && !job.attempt.may_have_executed() {
+            self.abandon(job, Refusal::ShuttingDown);
         } else if let Err(job) = self.parked.park(job) {
-            self.give_up(job, Refusal::Busy);
+            self.abandon(job, Refusal::Busy);
         }
     }
 
@@ -497,33 +511,33 @@ impl<W: Wire> Router<W> {
         for job in self.parked.take_all() {
             match self.is_overdue(now, &job) {
                 true => self.expire(job),
-                false => self.place(now, job),
+                false => self.dispatch(now, job),
             }
         }
     }
 
     /// Returns whether a job keeps waiting for a leader past its deadline, in order to learn the
     /// outcome of its writes.
-    fn persists(&self, now: Duration, job: &Job) -> bool {
-        job.attempt.is_exposed() && job.awaits_outcome(now) && self.stops_by.is_none()
+    fn outlives_deadline(&self, now: Duration, job: &Job) -> bool {
+        job.attempt.may_have_executed() && job.awaits_outcome(now) && self.stop_deadline.is_none()
     }
 
     fn is_overdue(&self, now: Duration, job: &Job) -> bool {
         job.is_abandoned()
             || job.has_lapsed(now)
-            || (job.deadline() <= now && !self.persists(now, job))
+            || (job.deadline() <= now && !self.outlives_deadline(now, job))
     }
 
     /// Fails a job that has timed out, with a refusal that names what it was waiting for.
     fn expire(&mut self, job: Job) {
-        let why = if job.lacks_room { Refusal::Busy } else { Refusal::NoLeader };
-        self.give_up(job, why);
+        let why = if job.waits_for_capacity { Refusal::Busy } else { Refusal::NoLeader };
+        self.abandon(job, why);
     }
 
     /// Fails the job's slice with the refusal `why`, or with an unknown outcome if its writes may
     /// have been executed.
-    fn give_up(&mut self, job: Job, why: Refusal) {
-        let failure = job.attempt.give_up(why);
+    fn abandon(&mut self, job: Job, why: Refusal) {
+        let failure = job.attempt.abandon(why);
         self.fail(job, failure);
     }
 
@@ -541,14 +555,14 @@ impl<W: Wire> Router<W> {
 
     /// Updates the in-flight counters for a job that is no longer waiting for a reply on link
     /// `over`.
-    fn count_back(&mut self, over: LinkId, job: &Job) {
+    fn release_in_flight(&mut self, over: LinkId, job: &Job) {
         self.sent_writes -= usize::from(job.is_write());
-        if let Way::Mandated(number) | Way::Unmandated(number) = job.way {
+        if let SendMode::Mandated(number) | SendMode::Unmandated(number) = job.send_mode {
             self.reads.forget(number);
         }
         match job.is_poll() {
             true => self.sent_polls -= 1,
-            false => self.chooser.answered(over),
+            false => self.chooser.record_reply(over),
         }
     }
 
@@ -556,7 +570,7 @@ impl<W: Wire> Router<W> {
     fn take_sent(&mut self, matches: impl Fn(LinkId) -> bool) -> Vec<Job> {
         let taken = self.sent.take_if(|over, _| matches(over));
         let answered = |(over, job): (LinkId, Box<Job>)| {
-            self.count_back(over, &job);
+            self.release_in_flight(over, &job);
             *job
         };
         taken.into_iter().map(answered).collect()

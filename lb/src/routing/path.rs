@@ -1,7 +1,7 @@
 //! Decides whether a batch must go through the router.
 
 use frontend::Batch;
-use model::request::{Kind, Request};
+use model::request::{Request, RequestKind};
 
 /// The destination of a batch that arrives at the client port.
 pub enum Path<S> {
@@ -13,7 +13,7 @@ pub enum Path<S> {
     Routed(Batch),
     /// The batch was returned to its connection, which resubmits it once the preceding batch has
     /// finished.
-    Back,
+    Returned,
 }
 
 impl<S> Path<S> {
@@ -22,11 +22,11 @@ impl<S> Path<S> {
     #[inline]
     pub fn of(mut batch: Batch, lone_server: Option<S>) -> Self {
         // Polls go through the router because they must survive a restart of the server.
-        let needs_router = |it: &Request| it.kind() == Kind::Cluster || it.poll().is_some();
+        let needs_router = |it: &Request| it.kind() == RequestKind::Cluster || it.poll().is_some();
         if let Some(server) = lone_server
-            && !batch.is_halved()
+            && !batch.is_split()
             && !batch.requests.iter().any(needs_router)
-            && batch.requests.iter().any(|it| it.kind() != Kind::Local)
+            && batch.requests.iter().any(|it| it.kind() != RequestKind::Local)
         {
             batch.is_direct = true;
             return Path::Direct(server, batch);
@@ -34,8 +34,8 @@ impl<S> Path<S> {
         // This batch must run after an earlier batch of its connection. The router's retries could
         // reorder the two, so return the batch to its connection.
         if batch.follows.is_some() {
-            batch.give_back();
-            return Path::Back;
+            batch.defer_all();
+            return Path::Returned;
         }
         Path::Routed(batch)
     }

@@ -13,12 +13,14 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::BytesMut;
-use cluster::forward::{self, Confirmation, Ended, ForwardReply, Mandate, Pending, Rejection};
+use cluster::forward::{
+    self, AttemptOutcome, Confirmation, ForwardReply, Mandate, PendingBatch, Rejection,
+};
 use cluster::ids::ServerId;
 use frontend::Wait;
 use transport::{MAX_DATAGRAM_BYTES, SendError};
 
-use super::job::{Job, Way};
+use super::job::{Job, SendMode};
 use super::routes::Quorum;
 use super::wire::send_slice;
 use super::{Router, Wire};
@@ -28,7 +30,7 @@ use crate::cluster::registry::LinkId;
 pub(super) const ASK_ALL_AFTER: Duration = Duration::from_millis(3);
 
 /// How long to wait for the reply to a lone read before retrying it.
-pub(super) const REPEAT_AFTER: Duration = Duration::from_millis(10);
+pub(super) const LONE_READ_RETRY_DELAY: Duration = Duration::from_millis(10);
 
 /// The router's state for plain reads, other than the jobs themselves.
 #[derive(Default)]
@@ -36,7 +38,7 @@ pub(super) struct Reads {
     questions: Option<Questions>,
     /// The replies that are awaiting confirmation, keyed by read number. Their jobs still count as
     /// in flight.
-    held: BTreeMap<u64, Held>,
+    held: BTreeMap<u64, HeldReply>,
     /// The number of the last question that went to all servers. Each tick resets it to 0.
     asked_all: u64,
     /// Whether the leader has refused a read under its mandate since the last tick.
@@ -44,20 +46,20 @@ pub(super) struct Reads {
     /// Whether nothing else was in flight when the previous read was sent.
     was_alone: bool,
     /// The lone read that may need a retry, and its frame.
-    lone: Option<Lone>,
+    lone: Option<LoneRead>,
     lone_frame: BytesMut,
 }
 
-struct Held {
-    over: LinkId,
+struct HeldReply {
+    link: LinkId,
     since: Duration,
     reply: ForwardReply,
 }
 
-struct Lone {
-    over: LinkId,
+struct LoneRead {
+    link: LinkId,
     number: u64,
-    repeat_at: Duration,
+    retry_at: Duration,
 }
 
 impl Reads {
@@ -72,13 +74,18 @@ impl Reads {
         is_alone: bool,
         version: u32,
     ) -> Result<(), SendError> {
-        let questions = self.questions.as_mut().filter(|it| it.save_a_trip() && !self.is_refused);
+        let questions =
+            self.questions.as_mut().filter(|it| it.saves_round_trip() && !self.is_refused);
         let mandate = questions.as_ref().map(|questions| questions.mandate);
-        job.way = if mandate.is_some() { Way::Mandated(number) } else { Way::Unmandated(number) };
+        job.send_mode = if mandate.is_some() {
+            SendMode::Mandated(number)
+        } else {
+            SendMode::Unmandated(number)
+        };
         let ids = job.attempt.ids();
         let head = |out: &mut BytesMut| match mandate {
             Some(mandate) => forward::encode_reads_head(number, &ids, mandate, out),
-            None => forward::encode_requests_head(number, &ids, out),
+            None => forward::encode_requests_header(number, &ids, out),
         };
         // The first read of a burst also finds nothing in flight, but more reads are about to
         // follow it. So a read counts as lone only if the previous read found nothing in flight
@@ -95,7 +102,8 @@ impl Reads {
         };
         if is_lone && job.bytes() <= MAX_DATAGRAM_BYTES && fits() {
             link.send_unreliably(|out| out.extend_from_slice(frame))?;
-            self.lone = Some(Lone { over, number, repeat_at: now + REPEAT_AFTER });
+            self.lone =
+                Some(LoneRead { link: over, number, retry_at: now + LONE_READ_RETRY_DELAY });
         } else {
             send_slice(link, head, job, version)?;
         }
@@ -116,7 +124,7 @@ impl Reads {
     pub(super) fn tick(&mut self) {
         self.is_refused = false;
         self.asked_all = 0;
-        self.questions.iter_mut().for_each(Questions::forget_quick);
+        self.questions.iter_mut().for_each(Questions::reset_quick_followers);
     }
 
     /// Returns when the oldest held reply that no question to all servers covers yet will have been
@@ -133,7 +141,7 @@ impl<W: Wire> Router<W> {
     #[inline]
     pub fn poll_timeout(&self) -> Option<Duration> {
         let Reads { questions, held, lone, .. } = &self.reads;
-        let repeat_at = lone.as_ref().map(|lone| lone.repeat_at);
+        let repeat_at = lone.as_ref().map(|lone| lone.retry_at);
         if questions.as_ref().is_some_and(Questions::is_due) {
             Some(Duration::ZERO)
         } else if held.is_empty() {
@@ -147,8 +155,8 @@ impl<W: Wire> Router<W> {
     /// may have been lost.
     pub fn handle_timeout(&mut self, now: Duration) {
         let Router { reads, links, .. } = self;
-        if let Some(lone) = reads.lone.take_if(|lone| lone.repeat_at <= now)
-            && let Some(link) = links.get(&lone.over)
+        if let Some(lone) = reads.lone.take_if(|lone| lone.retry_at <= now)
+            && let Some(link) = links.get(&lone.link)
         {
             link.repeat(&reads.lone_frame);
         }
@@ -160,9 +168,9 @@ impl<W: Wire> Router<W> {
         };
         let mandate = questions.mandate;
         let (number, receivers) = questions.ask(match self.sent_writes {
-            _ if is_late => Circle::All,
-            0 => Circle::Quick,
-            _ => Circle::Followers,
+            _ if is_late => Recipients::All,
+            0 => Recipients::Quick,
+            _ => Recipients::Followers,
         });
         for link in receivers.filter_map(|over| links.get(&over)) {
             // A question that cannot be sent is treated as lost.
@@ -178,46 +186,46 @@ impl<W: Wire> Router<W> {
         let Some(questions) = &mut self.reads.questions else { return };
         questions.handle_confirmation(over, answer);
         while let Some(first) = self.reads.held.first_entry()
-            && self.reads.questions.as_ref().is_some_and(|it| it.confirm(*first.key()))
+            && self.reads.questions.as_ref().is_some_and(|it| it.is_confirmed(*first.key()))
         {
             let (number, held) = first.remove_entry();
-            self.handle_reply(now, held.over, number, held.reply);
+            self.handle_reply(now, held.link, number, held.reply);
         }
     }
 
     /// Handles the reply to reads that were sent under a mandate. The reply is delivered if the
     /// mandate has been confirmed, and held otherwise.
-    pub(super) fn take_mandated_reply(
+    pub(super) fn process_mandated_reply(
         &mut self,
         now: Duration,
-        over: LinkId,
+        link: LinkId,
         number: u64,
         mut job: Job,
         reply: ForwardReply,
     ) {
-        let confirming = self.reads.questions.as_ref().filter(|it| it.confirm(number));
+        let confirming = self.reads.questions.as_ref().filter(|it| it.is_confirmed(number));
         match (reply, confirming) {
             (ForwardReply::Refused(Rejection::NotLeader), _) => {
                 // The server may still be the leader, in which case it can serve the reads without
                 // a mandate.
                 self.reads.is_refused = true;
-                self.count_back(over, &job);
-                self.place(now, job);
+                self.release_in_flight(link, &job);
+                self.dispatch(now, job);
             }
             (reply @ ForwardReply::Refused(_), _) => {
-                self.take_reply(now, (over, number), job, reply);
+                self.process_reply(now, (link, number), job, reply);
             }
             (reply, Some(questions)) => {
                 if questions.took_one_trip() {
                     self.routed.one_trip_reads += job.slice_length();
                 }
-                self.take_reply(now, (over, number), job, reply);
+                self.process_reply(now, (link, number), job, reply);
             }
             (reply, None) => {
                 job.waits.begin(Wait::Majority, now);
                 self.reads.forget(number);
-                self.reads.held.insert(number, Held { over, since: now, reply });
-                self.sent.insert(number, over, Box::new(job));
+                self.reads.held.insert(number, HeldReply { link, since: now, reply });
+                self.sent.insert(number, link, Box::new(job));
             }
         }
     }
@@ -227,20 +235,20 @@ impl<W: Wire> Router<W> {
     pub(super) fn follow_quorum(&mut self, now: Duration) {
         let quorum = self.routes.quorum.as_ref();
         if let (Some(questions), Some(quorum)) = (&mut self.reads.questions, quorum)
-            && questions.are_about(quorum)
+            && questions.matches_quorum(quorum)
         {
             return questions.set_followers(quorum);
         }
         let next = quorum.map(Questions::new);
         let Some(ended) = std::mem::replace(&mut self.reads.questions, next) else { return };
         let unconfirmed = self.sent.take_if(|_, job| {
-            let Way::Mandated(number) = job.way else { return false };
-            job.way = Way::Unmandated(number);
-            !ended.confirm(number)
+            let SendMode::Mandated(number) = job.send_mode else { return false };
+            job.send_mode = SendMode::Unmandated(number);
+            !ended.is_confirmed(number)
         });
-        unconfirmed.iter().for_each(|(over, job)| self.count_back(*over, job));
+        unconfirmed.iter().for_each(|(over, job)| self.release_in_flight(*over, job));
         for (_, job) in unconfirmed {
-            self.ended(now, *job, Ended::Unanswered, None);
+            self.handle_failed_attempt(now, *job, AttemptOutcome::Unanswered, None);
         }
     }
 }
@@ -287,7 +295,7 @@ struct Follower {
 
 /// The minimum set of servers to which a question is sent.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Circle {
+pub(super) enum Recipients {
     /// Only the followers marked `is_quick`.
     Quick,
     /// All followers.
@@ -314,7 +322,7 @@ impl Questions {
     }
 
     /// Returns whether `quorum` has the same mandate and leader as these questions.
-    fn are_about(&self, quorum: &Quorum) -> bool {
+    fn matches_quorum(&self, quorum: &Quorum) -> bool {
         (self.mandate, self.leader) == (quorum.mandate, quorum.leader)
     }
 
@@ -328,7 +336,7 @@ impl Questions {
 
     /// Returns whether asking the followers saves a round trip. It does if the leader needs
     /// followers for a majority and enough of them are reachable.
-    fn save_a_trip(&self) -> bool {
+    fn saves_round_trip(&self) -> bool {
         (1..=self.followers.len()).contains(&self.needed)
     }
 
@@ -343,18 +351,18 @@ impl Questions {
     }
 
     /// Includes all followers in the next question, so that the fastest are selected again.
-    fn forget_quick(&mut self) {
+    fn reset_quick_followers(&mut self) {
         self.followers.iter_mut().for_each(|follower| follower.is_quick = true);
     }
 
     /// Starts a question that covers all reads so far. Returns its number and the links on which it
     /// must be sent.
-    pub(super) fn ask(&mut self, circle: Circle) -> (u64, impl Iterator<Item = LinkId>) {
+    pub(super) fn ask(&mut self, circle: Recipients) -> (u64, impl Iterator<Item = LinkId>) {
         self.asked = self.newest;
-        let circle = if self.is_by_leader { Circle::All } else { circle };
+        let circle = if self.is_by_leader { Recipients::All } else { circle };
         let followers =
-            self.followers.iter().filter(move |it| it.is_quick || circle > Circle::Quick);
-        let leader = (circle == Circle::All).then_some(self.leader.1);
+            self.followers.iter().filter(move |it| it.is_quick || circle > Recipients::Quick);
+        let leader = (circle == Recipients::All).then_some(self.leader.1);
         (self.asked, followers.map(|follower| follower.server.1).chain(leader))
     }
 
@@ -385,7 +393,7 @@ impl Questions {
     }
 
     /// Returns whether this read is confirmed, so that its reply may be delivered to the client.
-    pub(super) fn confirm(&self, read: u64) -> bool {
+    pub(super) fn is_confirmed(&self, read: u64) -> bool {
         read <= self.confirmed
     }
 

@@ -45,7 +45,7 @@ impl Quorum {
     /// that uses leases needs no confirmation, so its quorum has no followers.
     pub(crate) fn of(leading: &KnownLeader<'_>, has_leases: bool) -> Option<Quorum> {
         let link_of = |entry: &Entry| entry.link.filter(|_| entry.report.newest_format >= MANDATES);
-        let leader = leading.seen?;
+        let leader = leading.entry?;
         let members = &leader.report.members;
         let voters = || members.iter().filter(|member| member.voter);
         let followers = leading
@@ -54,7 +54,7 @@ impl Quorum {
             .filter(|(id, _)| !has_leases && voters().any(|voter| voter.id == *id))
             .filter_map(|(id, entry)| Some((*id, link_of(entry)?)));
         Some(Quorum {
-            mandate: Mandate { term: leading.term, voters: Mandate::digest_of(members) },
+            mandate: Mandate { term: leading.term, voters: Mandate::voter_digest(members) },
             leader: (leading.id, link_of(leader)?),
             followers: followers.collect(),
             needed: voters().count() / 2,
@@ -75,23 +75,23 @@ impl Routes {
     }
 
     /// Returns whether `link` leads to the leader or one of its followers.
-    pub(super) fn has(&self, link: LinkId) -> bool {
+    pub(super) fn contains(&self, link: LinkId) -> bool {
         self.leader == Some(link) || self.servers.contains(&link)
     }
 
     /// Returns whether there is a quorum and `link` leads to its leader.
-    pub(super) fn has_quorum_of(&self, link: LinkId) -> bool {
+    pub(super) fn is_quorum_leader(&self, link: LinkId) -> bool {
         self.quorum.as_ref().is_some_and(|quorum| quorum.leader.1 == link)
     }
 
     /// Returns the link for writes: the leader's link if it is open, and otherwise a follower's.
     /// `skipped` selects the follower.
-    pub(super) fn for_writes(&self, skipped: usize) -> Option<LinkId> {
+    pub(super) fn link_for_writes(&self, skipped: usize) -> Option<LinkId> {
         let follower = || self.servers.get(skipped % self.servers.len().max(1));
         self.leader.or_else(|| follower().copied())
     }
 
-    pub(super) fn lose(&mut self, link: LinkId) {
+    pub(super) fn remove_link(&mut self, link: LinkId) {
         self.leader.take_if(|leader| *leader == link);
         self.servers.retain(|server| *server != link);
         self.quorum.take_if(|quorum| quorum.leader.1 == link);
@@ -103,16 +103,16 @@ impl Routes {
 
 /// Chooses a server for each slice of reads according to the policy.
 #[derive(Debug)]
-pub(super) struct Chooser {
+pub(super) struct ReadServerChooser {
     policy: Policy,
     cursor: usize,
     /// The number of slices in flight to each server.
     unanswered: BTreeMap<LinkId, usize>,
 }
 
-impl Chooser {
+impl ReadServerChooser {
     pub(super) fn new(policy: Policy) -> Self {
-        Chooser { policy, cursor: 0, unanswered: BTreeMap::new() }
+        ReadServerChooser { policy, cursor: 0, unanswered: BTreeMap::new() }
     }
 
     /// Chooses one of `readers`. `None` means the leader.
@@ -135,7 +135,7 @@ impl Chooser {
         *self.unanswered.entry(over).or_default() += 1;
     }
 
-    pub(super) fn answered(&mut self, over: LinkId) {
+    pub(super) fn record_reply(&mut self, over: LinkId) {
         if let Some(unanswered) = self.unanswered.get_mut(&over) {
             *unanswered = unanswered.saturating_sub(1);
         }
@@ -157,14 +157,14 @@ mod tests {
     #[test]
     fn chooser_follows_the_policy() {
         let readers = links(1..=3);
-        assert_eq!(Chooser::new(Policy::Leader).choose(&readers), None);
+        assert_eq!(ReadServerChooser::new(Policy::Leader).choose(&readers), None);
 
-        let mut chooser = Chooser::new(Policy::RoundRobin);
+        let mut chooser = ReadServerChooser::new(Policy::RoundRobin);
         let chosen: Vec<_> = (0..6).filter_map(|_| chooser.choose(&readers)).collect();
         assert_eq!(chosen, links([2, 3, 1, 2, 3, 1]));
         assert_eq!(chooser.choose(&[]), None);
 
-        let mut chooser = Chooser::new(Policy::LeastLoaded);
+        let mut chooser = ReadServerChooser::new(Policy::LeastLoaded);
         let idle: Vec<_> = (0..3).filter_map(|_| chooser.choose(&readers)).collect();
         assert_eq!(idle, links([2, 3, 1]), "those with equally much to do take turns");
         chooser.sent(LinkId(1));
@@ -172,7 +172,7 @@ mod tests {
         for _ in 0..3 {
             assert_eq!(chooser.choose(&readers), Some(LinkId(2)));
         }
-        chooser.answered(LinkId(3));
+        chooser.record_reply(LinkId(3));
         chooser.sent(LinkId(2));
         assert_eq!(chooser.choose(&readers), Some(LinkId(3)));
     }

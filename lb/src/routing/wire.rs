@@ -1,8 +1,8 @@
 //! The interface through which the router sends frames on a link.
 
 use bytes::{BufMut, BytesMut};
-use cluster::forward::{Pending, encode_requests, share_requests};
-use model::limits::{MAX_LARGE_BYTES, SHARED_FROM_BYTES};
+use cluster::forward::{PendingBatch, encode_requests, encode_requests_shared};
+use model::limits::{MAX_LARGE_IN_FLIGHT_BYTES, MIN_SHARED_VALUE_BYTES};
 use model::request::{Request, WriteIds};
 use protocol::Replies;
 use transport::SendError;
@@ -53,10 +53,10 @@ pub(super) fn send_slice(
     job: &Job,
     version: u32,
 ) -> Result<(), SendError> {
-    if job.bytes() > MAX_LARGE_BYTES.min(job.slice().len() * SHARED_FROM_BYTES) {
+    if job.bytes() > MAX_LARGE_IN_FLIGHT_BYTES.min(job.slice().len() * MIN_SHARED_VALUE_BYTES) {
         let mut frame = Replies::default();
         head(&mut frame.text);
-        share_requests(job.slice(), version, &mut frame);
+        encode_requests_shared(job.slice(), version, &mut frame);
         return link.send_long(frame);
     }
     link.send(|out| {

@@ -18,7 +18,7 @@ use cluster::status::Routing;
 use cluster::status::{Status, json_statistics};
 use frontend::stats::{Stats, resets};
 use frontend::{
-    Batch, Counters, Isolation, MAX_PAUSE, PortConfig, RdbSource, Reach, Responder, Service,
+    Batch, Counters, Isolation, MAX_PAUSE, PortConfig, RdbSource, Reachability, Responder, Service,
     ShardSource,
 };
 use frontend::{Direct, Servers};
@@ -28,13 +28,13 @@ use protocol::resp::Shard;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep_until};
 use transport::Endpoint;
-use transport::backups::{RdbRelay, choose};
+use transport::backups::{RdbRelay, choose_servers};
 
 use super::sentinel::Sentinel;
 use super::server_link::ServerLink;
 use crate::balancer::Balancer;
 use crate::config::Policy;
-use crate::routing::{Job, Path, Router, Routes, proceed};
+use crate::routing::{Job, Path, Router, Routes, advance_jobs};
 use crate::stats;
 
 /// Serves the clients of a load balancer.
@@ -47,9 +47,9 @@ pub(crate) struct ClientPort {
     unrouted: [AtomicU64; 2],
     /// The time at which the router's timer fires, in microseconds. Modified only while the router
     /// is locked.
-    rings_at_us: AtomicU64,
+    timer_deadline_us: AtomicU64,
     /// Makes the router's timer fire at the end of the runtime's current turn.
-    bell: Notify,
+    timer_wakeup: Notify,
     policy: Policy,
     /// The instant from which the balancer's times are measured.
     started: Instant,
@@ -70,9 +70,9 @@ impl Service for ClientPort {
             Path::Routed(batch) => {
                 let now = self.now();
                 let deadline = now + batch.time_left();
-                self.proceed(now, Some(Job::new(batch, deadline)));
+                self.advance_jobs(now, Some(Job::new(batch, deadline)));
             }
-            Path::Back => {}
+            Path::Returned => {}
         }
     }
 }
@@ -93,8 +93,8 @@ impl Servers for KnownServers {
         servers.filter(|(_, it)| it.vote.is_some()).map(|(name, it)| (name, it.peer)).collect()
     }
 
-    fn ask(&self, peer: SocketAddr, save: &Save) -> Result<OrderOutcome, String> {
-        transport::ask_to_save(peer, &self.1.key(), save)
+    fn request_save(&self, peer: SocketAddr, save: &Save) -> Result<OrderOutcome, String> {
+        transport::request_save(peer, &self.1.key(), save)
     }
 }
 
@@ -113,14 +113,14 @@ impl ClientPort {
         port: u16,
     ) -> Self {
         let router = Mutex::new(Router::new(policy, rand::random()));
-        let rings_at_us = AtomicU64::new(u64::MAX);
+        let timer_deadline_us = AtomicU64::new(u64::MAX);
         ClientPort {
             balancer,
             router,
             direct: None,
             unrouted: Default::default(),
-            rings_at_us,
-            bell: Notify::new(),
+            timer_deadline_us,
+            timer_wakeup: Notify::new(),
             policy,
             started,
             counters,
@@ -135,7 +135,7 @@ impl ClientPort {
 
     /// Returns whether ticks may be slowed down, which is the case if the only server runs in this
     /// process and no request is parked.
-    pub(crate) fn may_rest(&self) -> bool {
+    pub(crate) fn may_slow_ticks(&self) -> bool {
         self.direct.as_deref().and_then(Direct::lone_server).is_some()
             && self.routing().waiting_parked == 0
     }
@@ -155,7 +155,7 @@ impl ClientPort {
 
     /// Returns whether the port can honor the cluster's settings, and is therefore serving clients.
     pub(crate) fn is_open(&self) -> bool {
-        self.counters.closed_because().is_none()
+        self.counters.closed_reason().is_none()
     }
 
     /// Reads the port's counters, labeled with the id of this `process`.
@@ -171,8 +171,9 @@ impl ClientPort {
 
     /// Returns a source that serves `SYNC` from a follower when possible, as `store backup` does.
     pub(crate) fn rdb_source(self: Arc<Self>, endpoint: Endpoint) -> RdbSource {
-        let relay =
-            RdbRelay::new(endpoint, move || choose(&self.status(), None).unwrap_or_default());
+        let relay = RdbRelay::new(endpoint, move || {
+            choose_servers(&self.status(), None).unwrap_or_default()
+        });
         RdbSource::new(move |request| relay.reply(request))
     }
 
@@ -193,17 +194,17 @@ impl ClientPort {
         self.wake_timer_if_needed(&router);
         let ready = router.poll_answered();
         drop(router);
-        self.proceed(now, ready);
+        self.advance_jobs(now, ready);
     }
 
     /// Wakes the timer task if the router's timeout is earlier than the timer.
     #[inline]
     fn wake_timer_if_needed(&self, router: &Router<ServerLink>) {
         if let Some(due) = router.poll_timeout()
-            && micros(due) < self.rings_at_us.load(Ordering::Relaxed)
+            && micros(due) < self.timer_deadline_us.load(Ordering::Relaxed)
         {
-            self.rings_at_us.store(0, Ordering::Relaxed);
-            self.bell.notify_one();
+            self.timer_deadline_us.store(0, Ordering::Relaxed);
+            self.timer_wakeup.notify_one();
         }
     }
 
@@ -216,7 +217,7 @@ impl ClientPort {
             tokio::select! {
                 biased;
                 () = &mut sleep, if set_for.is_some() => set_for = None,
-                () = self.bell.notified() => {}
+                () = self.timer_wakeup.notified() => {}
             }
             let mut router = locked(&self.router);
             router.handle_timeout(self.now());
@@ -226,15 +227,15 @@ impl ClientPort {
                 set_for = Some(due);
                 sleep.as_mut().reset(self.started + due);
             }
-            self.rings_at_us.store(set_for.map_or(u64::MAX, micros), Ordering::Relaxed);
+            self.timer_deadline_us.store(set_for.map_or(u64::MAX, micros), Ordering::Relaxed);
         }
     }
 
     /// Advances `next`, then all other jobs whose slices have been answered in the meantime.
     /// Replies are sent to clients without holding the router's lock.
-    fn proceed(&self, now: Duration, next: Option<Job>) {
-        let own = |to: &mut Responder<'_>| self.answer(to);
-        proceed(next, own, |job| {
+    fn advance_jobs(&self, now: Duration, next: Option<Job>) {
+        let own = |to: &mut Responder<'_>| self.answer_locally(to);
+        advance_jobs(next, own, |job| {
             let mut router = locked(&self.router);
             if let Some(job) = job {
                 router.handle_job(now, job);
@@ -245,7 +246,7 @@ impl ClientPort {
     }
 
     /// Answers a request that only a load balancer can answer.
-    fn answer(&self, to: &mut Responder<'_>) {
+    fn answer_locally(&self, to: &mut Responder<'_>) {
         let request = to.request;
         match request {
             Request::Discover { elasticache: true } => {
@@ -300,7 +301,7 @@ impl ClientPort {
                 if resets(what) {
                     balancer.handle_stats_reset();
                 }
-                let (counts, items) = stats::sums(&balancer);
+                let (counts, items) = stats::total_counts(&balancer);
                 let general = Stats {
                     pid: std::process::id(),
                     uptime_s: now.as_secs(),
@@ -345,7 +346,7 @@ const ISOLATED_AFTER: Duration = Duration::from_secs(3);
 
 /// The kind of other load balancers that this one knows about.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Others {
+enum OtherBalancers {
     None,
     /// Other load balancers exist, but clients may not know their addresses.
     Plain,
@@ -354,21 +355,21 @@ enum Others {
 }
 
 /// Tracks how long the leader has been unreachable, and updates the port's [`Isolation`] state.
-pub(super) struct ReachWatch {
+pub(super) struct IsolationWatch {
     isolation: Isolation,
     counters: Arc<Counters>,
     had_leader_at: Duration,
     /// The other load balancers, as listed at the time `had_leader_at`.
-    others: Others,
+    others: OtherBalancers,
 }
 
-impl ReachWatch {
+impl IsolationWatch {
     pub(super) fn new(config: &PortConfig) -> Self {
-        ReachWatch {
+        IsolationWatch {
             isolation: config.isolation.clone(),
             counters: config.counters.clone(),
             had_leader_at: Duration::ZERO,
-            others: Others::None,
+            others: OtherBalancers::None,
         }
     }
 
@@ -383,36 +384,41 @@ impl ReachWatch {
         let reach = if routes.leader.is_some() || !routes.servers.is_empty() {
             self.had_leader_at = now;
             self.others = match sentinel.is_some_and(Sentinel::has_others) {
-                true => Others::Sentinels,
-                false if balancer.other_balancers().next().is_some() => Others::Plain,
-                false => Others::None,
+                true => OtherBalancers::Sentinels,
+                false if balancer.other_balancers().next().is_some() => OtherBalancers::Plain,
+                false => OtherBalancers::None,
             };
-            Reach::Leader
+            Reachability::Leader
         } else {
             // Distinguish being cut off from an outage that all load balancers share. Among
             // sentinels, follow what this one tells its clients about the master.
-            let is_cut_off = match sentinel.filter(|_| self.others == Others::Sentinels) {
-                Some(sentinel) => sentinel.names_no_master(),
+            let is_cut_off = match sentinel.filter(|_| self.others == OtherBalancers::Sentinels) {
+                Some(sentinel) => sentinel.reports_master_down(),
                 None => now >= self.had_leader_at + ISOLATED_AFTER && !balancer.shares_outage(),
             };
             self.reach(now - self.had_leader_at, is_cut_off)
         };
-        if self.isolation.set(reach, &self.counters) && reach != Reach::Leader {
-            let whom =
-                if reach == Reach::OthersMay { "clients" } else { "waiters and subscribers" };
+        if self.isolation.set(reach, &self.counters) && reach != Reachability::Leader {
+            let whom = if reach == Reachability::OthersMay {
+                "clients"
+            } else {
+                "waiters and subscribers"
+            };
             tracing::info!("still no leader: sending Redis {whom} away to look for another node");
         }
     }
 
-    fn reach(&self, without_leader: Duration, is_cut_off: bool) -> Reach {
+    fn reach(&self, without_leader: Duration, is_cut_off: bool) -> Reachability {
         match self.others {
-            Others::Sentinels if is_cut_off => Reach::OthersMay,
-            Others::Plain if is_cut_off => Reach::Nothing,
+            OtherBalancers::Sentinels if is_cut_off => Reachability::OthersMay,
+            OtherBalancers::Plain if is_cut_off => Reachability::Nothing,
             // Clients have no better load balancer to go to, so keep them until `MAX_PAUSE` has
             // passed. If they were disconnected earlier, they would only reconnect here, and a
             // subscriber could miss messages in between.
-            _ if without_leader >= MAX_PAUSE => Reach::Nothing,
-            Others::Sentinels | Others::Plain | Others::None => Reach::Leader,
+            _ if without_leader >= MAX_PAUSE => Reachability::Nothing,
+            OtherBalancers::Sentinels | OtherBalancers::Plain | OtherBalancers::None => {
+                Reachability::Leader
+            }
         }
     }
 }
@@ -439,8 +445,8 @@ mod tests {
         };
         let balancer = Arc::new(Mutex::new(Balancer::new(settings, SavedState::default())));
         let port = ClientPort::new(balancer, Policy::Leader, Instant::now(), Arc::default(), 5002);
-        let mut batch = Batch::unheard(vec![request.clone()]);
-        port.answer(&mut batch.responder(0));
+        let mut batch = Batch::detached(vec![request.clone()]);
+        port.answer_locally(&mut batch.responder(0));
         String::from_utf8(batch.out.text.to_vec()).unwrap()
     }
 
@@ -473,15 +479,24 @@ mod tests {
     #[test]
     fn clients_are_sent_away_sooner_if_another_load_balancer_exists() {
         for (others, expected) in [
-            (Others::None, [Reach::Leader, Reach::Leader, Reach::Nothing]),
-            (Others::Plain, [Reach::Leader, Reach::Nothing, Reach::Nothing]),
-            (Others::Sentinels, [Reach::Leader, Reach::OthersMay, Reach::OthersMay]),
+            (
+                OtherBalancers::None,
+                [Reachability::Leader, Reachability::Leader, Reachability::Nothing],
+            ),
+            (
+                OtherBalancers::Plain,
+                [Reachability::Leader, Reachability::Nothing, Reachability::Nothing],
+            ),
+            (
+                OtherBalancers::Sentinels,
+                [Reachability::Leader, Reachability::OthersMay, Reachability::OthersMay],
+            ),
         ] {
-            let watch = ReachWatch { others, ..ReachWatch::new(&PortConfig::default()) };
+            let watch = IsolationWatch { others, ..IsolationWatch::new(&PortConfig::default()) };
             let after = |s| watch.reach(Duration::from_secs(s), s >= 3);
             assert_eq!([2, 3, 50].map(after), expected);
             let shared = [3, 50].map(|s| watch.reach(Duration::from_secs(s), false));
-            assert_eq!(shared, [Reach::Leader, Reach::Nothing]);
+            assert_eq!(shared, [Reachability::Leader, Reachability::Nothing]);
         }
     }
 }

@@ -18,10 +18,10 @@ use tokio_util::task::AbortOnDropHandle;
 use crate::balancer::Input;
 
 /// The minimum time between two connection attempts.
-const REDIAL_PAUSE: Duration = Duration::from_millis(50);
+const RECONNECT_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The timeout of a connection attempt. A timeout is not evidence that the master has exited.
-const DIAL_WITHIN: Duration = Duration::from_millis(500);
+const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Watches one master until dropped.
 pub(super) struct MasterWatch {
@@ -51,7 +51,7 @@ async fn watch_master(master: SentinelInfo, inputs: mpsc::Sender<Input>) {
     let mut is_gone = false;
     loop {
         let began = Instant::now();
-        let dialled = timeout(DIAL_WITHIN, TcpStream::connect(master.sentinel)).await;
+        let dialled = timeout(CONNECT_TIMEOUT, TcpStream::connect(master.sentinel)).await;
         // An exiting process may close its listener after its connections, which resets a
         // connection attempt made in between.
         let is_refused = has_connected
@@ -71,7 +71,7 @@ async fn watch_master(master: SentinelInfo, inputs: mpsc::Sender<Input>) {
                 let _ = report(true).await;
             }
         }
-        sleep_until(began + REDIAL_PAUSE).await;
+        sleep_until(began + RECONNECT_INTERVAL).await;
     }
 }
 
@@ -94,11 +94,11 @@ mod tests {
             first = async { drop(port.accept().await); received.recv().await } => first,
         };
         assert!(matches!(first, Some(Input::MasterWatched { is_gone: true, .. })));
-        tokio::time::sleep(2 * REDIAL_PAUSE).await;
+        tokio::time::sleep(2 * RECONNECT_INTERVAL).await;
         // Polling once starts the next connection attempt.
         assert!(poll_fn(|cx| Poll::Ready(watch.as_mut().poll(cx))).await.is_pending());
         drop(port);
-        assert!(timeout(4 * REDIAL_PAUSE, watch).await.is_err());
+        assert!(timeout(4 * RECONNECT_INTERVAL, watch).await.is_err());
         let last = std::iter::from_fn(|| received.try_recv().ok()).last();
         assert!(matches!(last, None | Some(Input::MasterWatched { is_gone: true, .. })));
     }

@@ -28,7 +28,7 @@ use cluster::forward::{self, ForwardFrame};
 use cluster::ids::{ClusterId, FolderId};
 use cluster::json::Json;
 use cluster::status::NodeKind;
-use frontend::{Access, DRAIN_WITHIN, LATE_REPLIES_WITHIN, Listener, PortConfig, usage};
+use frontend::{Access, DRAIN_TIMEOUT, LATE_REPLY_TIMEOUT, Listener, PortConfig, usage};
 use model::limits::PROBE_TIMEOUT;
 use model::limits::REPORT_INTERVAL;
 use model::settings::Options;
@@ -48,7 +48,7 @@ use crate::cluster::events::{Event, Severity};
 use crate::cluster::registry::LinkId;
 use crate::cluster::saved_state::{self, SavedState};
 use crate::config::LbConfig;
-use client_port::{ClientPort, ReachWatch};
+use client_port::{ClientPort, IsolationWatch};
 use sentinel::Sentinel;
 
 /// The interval between the balancer's ticks. It is well below the one second after which a server
@@ -60,7 +60,7 @@ const TICK: Duration = Duration::from_millis(50);
 ///
 /// The balancer then ticks whenever the server reports, and this timer fires only if a report is
 /// late. The idle process thus wakes up once for both nodes, instead of once for each.
-const RESTING_TICK: Duration = REPORT_INTERVAL.saturating_add(TICK);
+const IDLE_TICK: Duration = REPORT_INTERVAL.saturating_add(TICK);
 
 /// The capacity of the balancer's input queue. Messages that do not fit are dropped, which is safe
 /// because their senders retry.
@@ -71,7 +71,7 @@ const MAX_ADMINISTRATORS: usize = 16;
 
 /// The maximum time that a stopping load balancer waits for the leader to learn that it has
 /// stopped.
-const LEAVE_WITHIN: Duration = Duration::from_secs(1);
+const LEAVE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Runs a load balancer until `shutdown` is cancelled, calling `ready` once it is serving. Must be
 /// called within a runtime that has IO and time enabled.
@@ -97,7 +97,7 @@ async fn serve(
     shutdown: CancellationToken,
 ) -> anyhow::Result<()> {
     // Lock the directory, then load the key and the saved state.
-    let dir = config.folder().map(PathBuf::from);
+    let dir = config.data_dir().map(PathBuf::from);
     let _lock = dir.as_deref().map(FolderLock::acquire).transpose()?;
     let key =
         config.key_in_memory.clone().map_or_else(|| ClusterKey::load(&config.key_file), Ok)?;
@@ -112,9 +112,9 @@ async fn serve(
     let client = sockets.client_address;
     let peer = sockets.peer_address;
     let mut port_config = port_config(&config, &key)?;
-    for socket in sockets.further {
+    for socket in sockets.extra_clients {
         let socket = socket.set_nonblocking(true).and_then(|()| TcpListener::from_std(socket));
-        port_config.further_sockets.push(Arc::new(socket.context("cannot listen for clients")?));
+        port_config.extra_listeners.push(Arc::new(socket.context("cannot listen for clients")?));
     }
     let access = port_config.access.clone();
     // Serve no data until a server has supplied the cluster's settings.
@@ -131,10 +131,10 @@ async fn serve(
         process,
         sentinel: sentinel.as_ref().map(Sentinel::address),
     };
-    let endpoint = Endpoint::reached_at(peer, sockets.peer, &key, Hello::new(from))
+    let endpoint = Endpoint::with_advertised_addr(peer, sockets.peer, &key, Hello::new(from))
         .context("cannot use the UDP socket for servers")?;
     if config.direct.is_some() {
-        endpoint.quiet_within(peer.ip());
+        endpoint.set_quiet_host(peer.ip());
     }
 
     let settings = Settings {
@@ -165,7 +165,7 @@ async fn serve(
     usage::watch(Vec::from_iter(dir.clone()), &port_config.counters);
     let node = || Node::new(NodeKind::LoadBalancer, port.clone(), port_config.counters.clone());
     let (orders, administrators) = mpsc::channel(MAX_ADMINISTRATORS);
-    let open = || node().open_to(config.http, Some(orders));
+    let open = || node().with_access(config.http, Some(orders));
     let http = sockets.http.map(|socket| HttpPort::start(socket, open()));
     let _http = http.transpose().context("cannot serve HTTP")?;
     // A process that hosts two nodes notifies systemd itself.
@@ -174,12 +174,13 @@ async fn serve(
 
     // Apply changes of the key file to the endpoint and to client logins.
     let logins = access.clone();
-    let rotating = key_rotation::follow(config.key_file, key, endpoint.clone(), move |key| {
-        logins.set_key(key);
-    });
+    let rotating =
+        key_rotation::watch_key_file(config.key_file, key, endpoint.clone(), move |key| {
+            logins.set_key(key);
+        });
     let _rotating = dir.is_some().then(|| AbortOnDropHandle::new(tokio::spawn(rotating)));
 
-    let reach = ReachWatch::new(&port_config);
+    let reach = IsolationWatch::new(&port_config);
     let listening = Listener::serve(listener, port_config, port.clone(), shutdown.clone());
     ready();
 
@@ -196,11 +197,11 @@ async fn serve(
         dir,
         access,
         options: config.options,
-        follows_options: None,
+        options_task: None,
         saving: None,
         links: HashMap::new(),
         administrators: HashMap::new(),
-        opened: 0,
+        last_link_id: 0,
         endpoint: endpoint.clone(),
         inputs: sender,
     };
@@ -227,21 +228,21 @@ struct EventLoop {
     process: u64,
     balancer: Arc<Mutex<Balancer>>,
     port: Arc<ClientPort>,
-    reach: ReachWatch,
+    reach: IsolationWatch,
     started: Instant,
     dir: Option<PathBuf>,
     access: Arc<Access>,
     options: Options,
     /// The task that passes option changes to the balancer. It is started once the cluster is
     /// known.
-    follows_options: Option<AbortOnDropHandle<()>>,
+    options_task: Option<AbortOnDropHandle<()>>,
     /// The most recent write of the saved state. The balancer requests only one write at a time.
     saving: Option<JoinHandle<()>>,
     links: HashMap<LinkId, Link>,
     /// The administrators connected through the HTTP port. The balancer treats each as the link of
     /// an operator's command.
     administrators: HashMap<LinkId, mpsc::Sender<OrderOutcome>>,
-    opened: u64,
+    last_link_id: u64,
     endpoint: Endpoint,
     inputs: mpsc::Sender<Input>,
 }
@@ -271,13 +272,13 @@ impl EventLoop {
                     stopping = true;
                     drains_since = Some(Instant::now());
                     self.sentinel.iter_mut().for_each(Sentinel::handle_drain);
-                    self.announce_end(LbState::Draining);
+                    self.announce_shutdown(LbState::Draining);
                 }
                 Some(input) = inputs.recv() => {
                     self.handle(input);
-                    if !stopping && self.port.may_rest() {
+                    if !stopping && self.port.may_slow_ticks() {
                         self.tick();
-                        ticks.reset_after(RESTING_TICK);
+                        ticks.reset_after(IDLE_TICK);
                     }
                 }
                 Some(administrator) = administrators.recv() => self.administer(administrator),
@@ -304,7 +305,7 @@ impl EventLoop {
     /// waits longer if a server has announced delayed replies.
     fn drain_time(&self) -> Duration {
         let waits = handover::has_successor() && self.port.expects_late_replies();
-        if waits { LATE_REPLIES_WITHIN } else { DRAIN_WITHIN }
+        if waits { LATE_REPLY_TIMEOUT } else { DRAIN_TIMEOUT }
     }
 
     fn tick(&mut self) {
@@ -314,7 +315,7 @@ impl EventLoop {
 
     /// Reports the shutdown `state` to the servers, or `Restarting` if another process will take
     /// over the port.
-    fn announce_end(&mut self, state: LbState) {
+    fn announce_shutdown(&mut self, state: LbState) {
         let port = locked(&self.balancer).settings().client.port();
         self.state = if handover::stays_open(port) { LbState::Restarting } else { state };
         self.handle(Input::Tick);
@@ -323,7 +324,7 @@ impl EventLoop {
     /// Leaves the cluster after the client port has closed. Waits for the leader to choose the next
     /// master, so that the sentinel can tell its clients.
     async fn leave(mut self, mut inputs: mpsc::Receiver<Input>) {
-        self.announce_end(LbState::Stopped);
+        self.announce_shutdown(LbState::Stopped);
         let listed = async {
             while locked(&self.balancer).awaits_listing()
                 && let Some(input) = inputs.recv().await
@@ -332,9 +333,9 @@ impl EventLoop {
             }
         };
         // After a timeout, the leader infers the stop from this load balancer's silence.
-        let _ = tokio::time::timeout(LEAVE_WITHIN, listed).await;
+        let _ = tokio::time::timeout(LEAVE_TIMEOUT, listed).await;
         if let Some(sentinel) = self.sentinel.take() {
-            sentinel.end().await;
+            sentinel.shut_down().await;
         }
         // A write of the saved state must finish while this node holds its directory's lock.
         drop(inputs);
@@ -344,8 +345,8 @@ impl EventLoop {
     }
 
     fn open(&mut self, link: &Link, hello: Hello) {
-        self.opened += 1;
-        let id = LinkId(self.opened);
+        self.last_link_id += 1;
+        let id = LinkId(self.last_link_id);
         let remote = link.remote();
         tracing::debug!(%remote, link = id.0, "a link is open");
         self.links.insert(id, link.clone());
@@ -362,8 +363,8 @@ impl EventLoop {
 
     /// Registers an HTTP administrator as an operator and forwards their orders to the balancer.
     fn administer(&mut self, Administrator { from, mut orders, outcomes }: Administrator) {
-        self.opened += 1;
-        let link = LinkId(self.opened);
+        self.last_link_id += 1;
+        let link = LinkId(self.last_link_id);
         self.administrators.insert(link, outcomes);
         let party = Party::Operator { name: "http".to_owned() };
         let hello = Hello::new(party);
@@ -388,7 +389,7 @@ impl EventLoop {
         // Give the balancer the current state of the client port along with the input.
         let mut balancer = locked(&self.balancer);
         let is_open = self.port.is_open();
-        let gap = self.access.certificate_gap(balancer.settings().client.ip());
+        let gap = self.access.certificate_mismatch(balancer.settings().client.ip());
         balancer.handle_port(is_open, gap);
         balancer.handle_counters(self.port.read_counters(self.process));
         balancer.handle_state(self.state, self.sentinel.is_some() && is_open);
@@ -400,7 +401,7 @@ impl EventLoop {
         if let Some(sentinel) = &mut self.sentinel {
             sentinel.update(&balancer, &self.inputs);
         }
-        let master = balancer.master_to_watch().filter(|_| balancer.needs_plain_master());
+        let master = balancer.master_to_watch().filter(|_| balancer.needs_non_sentinel_master());
         if self.master_watch.as_ref().map(|watch| watch.client) != master {
             self.master_watch =
                 master.map(|at| MasterWatch::at_client_port(at, self.inputs.clone()));
@@ -413,8 +414,8 @@ impl EventLoop {
 
         // The balancer must be unlocked from here on, because advancing the router's jobs can lock
         // it again.
-        if let (Some(cluster), None) = (cluster, &self.follows_options) {
-            self.follows_options = Some(self.follow_options(cluster));
+        if let (Some(cluster), None) = (cluster, &self.options_task) {
+            self.options_task = Some(self.follow_options(cluster));
         }
         self.port.with_router(|now, router| router.handle_routes(now, routes));
         for output in outputs {
@@ -426,9 +427,9 @@ impl EventLoop {
                     }
                 }
                 Output::Persist(saved) => self.persist(saved),
-                Output::Probe { folder, peer } => self.probe(folder, peer),
+                Output::Probe { dir_id, peer } => self.probe(dir_id, peer),
                 Output::Log(event) => log(&event),
-                Output::Audit { who, from, act } => audit::note(&who, from, &act),
+                Output::Audit { who, from, act } => audit::record(&who, from, &act),
             }
         }
     }
@@ -457,7 +458,7 @@ impl EventLoop {
 
     /// Checks that a server is reachable at its advertised address, then sends the result to the
     /// balancer.
-    fn probe(&self, folder: FolderId, peer: SocketAddr) {
+    fn probe(&self, dir_id: FolderId, peer: SocketAddr) {
         let endpoint = self.endpoint.clone();
         let inputs = self.inputs.clone();
         tokio::spawn(async move {
@@ -467,7 +468,7 @@ impl EventLoop {
                     link.close("it answers");
                     match hello.from {
                         Party::Member { folder: found, .. } | Party::Fresh { folder: found }
-                            if found == folder =>
+                            if found == dir_id =>
                         {
                             Ok(())
                         }
@@ -476,7 +477,7 @@ impl EventLoop {
                 }
             };
             // The send fails only when the load balancer stops.
-            let _ = inputs.send(Input::Probed { folder, peer, result }).await;
+            let _ = inputs.send(Input::Probed { dir_id, peer, result }).await;
         });
     }
 
@@ -518,7 +519,7 @@ struct Receiver {
 
 impl Receiver {
     /// Passes a server's reply straight to the router, bypassing the balancer.
-    fn answer(&self, frame: &Bytes) {
+    fn handle_forward_frame(&self, frame: &Bytes) {
         let why = match forward::decode_forward(frame) {
             Ok(ForwardFrame::Reply { number, reply }) => {
                 let id = self.id;
@@ -551,7 +552,7 @@ impl Receive for Receiver {
     fn frame(&self, lane: Lane, frame: Bytes) {
         match lane {
             Lane::Control => {}
-            Lane::Urgent | Lane::Request | Lane::Large => return self.answer(&frame),
+            Lane::Urgent | Lane::Request | Lane::Large => return self.handle_forward_frame(&frame),
             Lane::Bulk | Lane::Snapshot => {
                 return self.link.close("a load balancer does not accept Raft messages");
             }
@@ -583,5 +584,5 @@ impl Receive for Receiver {
 
 fn port_config(config: &LbConfig, key: &ClusterKey) -> anyhow::Result<PortConfig> {
     let port = PortConfig::new(&config.clients, key, (config.max_value_bytes, &config.options))?;
-    Ok(PortConfig { drains: true, dir: config.folder().map(Into::into), ..port })
+    Ok(PortConfig { drains: true, dir: config.data_dir().map(Into::into), ..port })
 }

@@ -29,7 +29,7 @@ use crate::cluster::registry::Contact;
 /// Clients query their sentinel right after the drain closes their connections. Closing the port at
 /// that moment would reset their TLS handshakes, and redis-rb passes that error on to the
 /// application.
-const LISTENS_AFTER_DRAIN: Duration = Duration::from_millis(500);
+const LINGER_AFTER_DRAIN: Duration = Duration::from_millis(500);
 
 /// Runs the Sentinel port and keeps its view of the load balancers up to date.
 pub(super) struct Sentinel {
@@ -41,7 +41,7 @@ pub(super) struct Sentinel {
     name: String,
     others: BTreeSet<SentinelInfo>,
     /// The most recently announced master.
-    named: SocketAddr,
+    last_master: SocketAddr,
     shard: Shard,
     master_watch: Option<MasterWatch>,
     is_draining: bool,
@@ -66,8 +66,8 @@ impl Sentinel {
             port: AbortOnDropHandle::new(tokio::spawn(serving)),
             name: String::new(),
             others: BTreeSet::new(),
-            named: client,
-            shard: Shard::alone(client),
+            last_master: client,
+            shard: Shard::single_node(client),
             master_watch: None,
             is_draining: false,
         })
@@ -77,7 +77,7 @@ impl Sentinel {
         !self.others.is_empty()
     }
 
-    pub(super) fn names_no_master(&self) -> bool {
+    pub(super) fn reports_master_down(&self) -> bool {
         self.views.borrow().as_ref().is_some_and(|view| view.shard.is_down)
     }
 
@@ -108,12 +108,12 @@ impl Sentinel {
             self.master_watch = master.map(|master| MasterWatch::start(*master, inputs.clone()));
         }
         if let Master::At(master) = balancer.master() {
-            self.named = master;
+            self.last_master = master;
         }
         match balancer.master() {
             _ if self.is_draining => {}
             Master::At(_) => self.publish_view(false, false),
-            Master::Undecided => self.hold(),
+            Master::Undecided => self.withdraw_view(),
             // The Lettuce client ignores the `s_down` flag, which marks the master as down. It only
             // asks the next sentinel if this one turns it away, so do that if there is another
             // sentinel.
@@ -124,26 +124,27 @@ impl Sentinel {
     /// Called when the client port starts to drain.
     pub(super) fn handle_drain(&mut self) {
         self.is_draining = true;
-        self.hold();
+        self.withdraw_view();
     }
 
     /// Shuts the sentinel down after the client port has drained. Clients are redirected to another
     /// master, unless a successor process takes over the port.
-    pub(super) async fn end(mut self) {
+    pub(super) async fn shut_down(mut self) {
         if handover::stays_open(self.own.client.port()) {
             self.publish_view(false, false);
         } else {
             self.shard.replicas.remove(&self.own.client);
             // No leader has chosen a new master, so pick the first of the others, as the leader
             // would.
-            if self.named == self.own.client {
-                self.named = self.others.first().map_or(self.named, |other| other.client);
+            if self.last_master == self.own.client {
+                self.last_master =
+                    self.others.first().map_or(self.last_master, |other| other.client);
             }
             // Redisson does not react to a closed connection: it waits for its timeout before it
             // asks another sentinel. So keep replying while the port is open, provided that a
             // master is known.
-            self.publish_view(false, self.shard.is_down || self.named == self.own.client);
-            tokio::time::sleep(LISTENS_AFTER_DRAIN).await;
+            self.publish_view(false, self.shard.is_down || self.last_master == self.own.client);
+            tokio::time::sleep(LINGER_AFTER_DRAIN).await;
         }
         drop(self.views);
         // The process is exiting, so the result of the port's task does not matter.
@@ -151,20 +152,20 @@ impl Sentinel {
     }
 
     /// Withdraws the current view, so that clients wait for the next one.
-    fn hold(&self) {
+    fn withdraw_view(&self) {
         self.views.send_if_modified(|view| view.take().is_some());
     }
 
-    /// Publishes the current view. `is_down` marks the master as down, and `turns_away` makes the
+    /// Publishes the current view. `is_down` marks the master as down, and `rejects_clients` makes the
     /// port turn clients away, so that they ask another sentinel.
-    fn publish_view(&self, is_down: bool, turns_away: bool) {
-        let mut shard = Shard { master: self.named, is_down, ..self.shard.clone() };
-        shard.replicas.remove(&self.named);
+    fn publish_view(&self, is_down: bool, rejects_clients: bool) {
+        let mut shard = Shard { master: self.last_master, is_down, ..self.shard.clone() };
+        shard.replicas.remove(&self.last_master);
         let view = Some(SentinelView {
             name: self.name.clone(),
             own: self.own.sentinel,
             shard,
-            turns_away,
+            rejects_clients,
             others: self.others.iter().map(|other| other.sentinel).collect(),
         });
         if *self.views.borrow() != view {

@@ -7,8 +7,8 @@ use bytes::BytesMut;
 use cluster::control::Party;
 use cluster::forward::ForwardReply;
 use cluster::ids::FolderId;
-use frontend::{Batch, Direct, Finish, Finished};
-use model::request::poll::KeysAnswer;
+use frontend::{Batch, BatchOrigin, Direct, FinishedBatch};
+use model::request::poll::KeysReply;
 use model::request::{Request, WriteIds};
 use protocol::Replies;
 use transport::{Lane, Link, SendError};
@@ -65,7 +65,7 @@ impl Wire for ServerLink {
         bytes: usize,
     ) -> bool {
         let Some((direct, folder)) = &self.direct else { return false };
-        let Some(server) = direct.server().filter(|it| it.folder() == *folder) else {
+        let Some(server) = direct.server().filter(|it| it.dir_id() == *folder) else {
             return false;
         };
         let origin = Arc::new(DirectOrigin { link: self.id, number, port: self.port.clone() });
@@ -81,20 +81,20 @@ struct DirectOrigin {
     port: Weak<ClientPort>,
 }
 
-impl Finish for DirectOrigin {
-    fn finish(&self, finished: Finished) {
+impl BatchOrigin for DirectOrigin {
+    fn finish(&self, finished: FinishedBatch) {
         // If the batch was dropped, either a rejection arrives over the link or the link closes.
         if finished.complete
             && let Some(port) = self.port.upgrade()
         {
-            let answer = finished.into_answer();
+            let answer = finished.into_forward_reply();
             port.with_router(|_, router| {
                 router.handle_direct_reply(self.link, self.number, answer);
             });
         }
     }
 
-    fn take_receipt(&self, receipt: &KeysAnswer) -> bool {
+    fn take_receipt(&self, receipt: &KeysReply) -> bool {
         let Some(port) = self.port.upgrade() else { return false };
         let reply = ForwardReply::Receipt(receipt.clone().into());
         port.with_router(|now, router| router.handle_reply(now, self.link, self.number, reply));

@@ -40,7 +40,7 @@ use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use crate::interface::config::Restored;
+use crate::interface::config::RestoredState;
 use crate::interface::message::{Envelope, Message};
 use crate::interface::output::{DurableMark, Event, Output, Persist};
 use crate::interface::types::{
@@ -105,7 +105,7 @@ fn check_no_pending_output<P: Payload>(
     output: &Output<P>,
 ) -> Result<(), Violation> {
     let more = match output.persist.is_some() || output.holds_batch {
-        true => node.has_output_beside_batch(),
+        true => node.has_output_except_batch(),
         false => node.has_output(),
     };
     ensure(!more, "a turn leaves nothing to be done", || format!("{:?}", node.status()))
@@ -141,7 +141,7 @@ pub struct Checker<P> {
     committed: BTreeMap<Index, (Term, Term)>,
     /// The end of each candidate's log.
     candidates: BTreeMap<(Term, NodeId), Position>,
-    nodes: BTreeMap<NodeId, Watched>,
+    nodes: BTreeMap<NodeId, ObservedNode>,
 }
 
 impl<P> Default for Checker<P> {
@@ -166,7 +166,11 @@ impl<P: Payload + PartialEq> Checker<P> {
     ///
     /// # Errors
     /// Fails if durable data is missing and no floor covers the loss.
-    pub fn started(&mut self, node: &Node<P>, restored: &Restored<P>) -> Result<(), Violation> {
+    pub fn started(
+        &mut self,
+        node: &Node<P>,
+        restored: &RestoredState<P>,
+    ) -> Result<(), Violation> {
         const RULE: &str = "a restart brings back all that was durable";
         let id = node.id();
         let mut disk = Disk {
@@ -187,8 +191,8 @@ impl<P: Payload + PartialEq> Checker<P> {
                 || disk.hard == had.hard
                 || (same_term && had.hard.vote.is_none());
             ensure(kept, RULE, || format!("{id}: {:?} became {:?}", had.hard, disk.hard))?;
-            lost = before.lost_by(&disk);
-            if let Some(Lost { floor, .. }) = lost {
+            lost = before.loss_after_restart(&disk);
+            if let Some(DataLoss { floor, .. }) = lost {
                 let is_covered = disk.last().covers(floor)
                     || restored.floor.is_some_and(|told| told.covers(floor));
                 ensure(is_covered, RULE, || {
@@ -198,7 +202,7 @@ impl<P: Payload + PartialEq> Checker<P> {
                 })?;
             }
         }
-        let seen = Watched {
+        let seen = ObservedNode {
             hard: node.ballot.current,
             commit: node.commit,
             applied: node.applied,
@@ -346,7 +350,7 @@ impl<P: Payload + PartialEq> Checker<P> {
         }
 
         // Check the read round that was open in the previous turn, and record the new state.
-        let open_round = core::mem::replace(&mut seen.open_round, OpenRound::of(node));
+        let open_round = core::mem::replace(&mut seen.open_round, OpenRound::from_node(node));
         open_round.map_or(Ok(()), |round| round.check(node))?;
         seen.hard = hard;
         seen.commit = node.commit;
@@ -402,7 +406,8 @@ impl<P: Payload + PartialEq> Checker<P> {
         let index = node.commit;
         let now = node.memberships.current();
         let term = node.log.term_at(index).unwrap_or(0);
-        let holds = |id: &NodeId| self.nodes.get(id).is_some_and(|node| node.vouches(index, term));
+        let holds =
+            |id: &NodeId| self.nodes.get(id).is_some_and(|node| node.has_or_had_entry(index, term));
         let suffices = |membership: &Membership| {
             is_majority(membership.voters().filter(holds).count(), membership.voter_count())
         };
@@ -482,7 +487,9 @@ impl<P: Payload + PartialEq> Checker<P> {
     /// Checks that an outgoing message promises nothing that is not yet on the sender's disk, and
     /// that a granted vote respects the sender's floor.
     fn check_message(&self, node: &Node<P>, envelope: &Envelope<P>) -> Result<(), Violation> {
-        let Some(Watched { disk, lost, .. }) = self.nodes.get(&node.id()) else { return Ok(()) };
+        let Some(ObservedNode { disk, lost, .. }) = self.nodes.get(&node.id()) else {
+            return Ok(());
+        };
         let Envelope { from, to, term, message } = envelope;
         let is_vote_durable = |vote: NodeId| {
             disk.hard.term > *term || disk.hard == HardState { term: *term, vote: Some(vote) }
@@ -497,7 +504,7 @@ impl<P: Payload + PartialEq> Checker<P> {
             format!("{from} told {to} in term {term} while its disk has {:?}", disk.hard)
         })?;
         if let Message::VoteReply { granted: true, .. } = message
-            && let Some(Lost { floor, reached: false, .. }) = lost
+            && let Some(DataLoss { floor, reached: false, .. }) = lost
             && let Some(last) = self.candidates.get(&(*term, *to))
         {
             ensure(last.covers(*floor), "no vote for a log that ends below the floor", || {
@@ -517,7 +524,7 @@ impl<P: Payload + PartialEq> Checker<P> {
 
 /// The checker's record of one node.
 #[derive(Clone, Debug)]
-struct Watched {
+struct ObservedNode {
     hard: HardState,
     commit: Index,
     applied: Index,
@@ -529,13 +536,13 @@ struct Watched {
     membership_entry: (Index, Option<Term>),
     disk: Disk,
     /// The durable data that the node has lost. Cleared once its disk reaches the floor again.
-    lost: Option<Lost>,
+    lost: Option<DataLoss>,
     open_round: Option<OpenRound>,
 }
 
 /// Durable data that a node has lost.
 #[derive(Clone, Debug)]
-struct Lost {
+struct DataLoss {
     /// The position at which the node's log ended before the loss.
     floor: Position,
     /// Whether the node's log has reached the floor again since the node started.
@@ -578,7 +585,7 @@ impl Disk {
     }
 
     /// Returns the end of the log, excluding entries that unsynced batches may have replaced.
-    fn settled(&self) -> Position {
+    fn stable_end(&self) -> Position {
         let replaced = self.batches.iter().map(|batch| batch.first).min();
         let kept = replaced.unwrap_or(Index::MAX).saturating_sub(self.base + 1);
         match self.terms.get(..kept as usize) {
@@ -601,23 +608,23 @@ impl Disk {
     }
 }
 
-impl Watched {
+impl ObservedNode {
     /// Returns whether the node has the entry, or votes as if it did because it acknowledged the
     /// entry and then lost it.
-    fn vouches(&self, index: Index, term: Term) -> bool {
+    fn has_or_had_entry(&self, index: Index, term: Term) -> bool {
         let had = self.lost.iter().flat_map(|lost| &lost.disks);
         self.disk.holds(index, term) || had.into_iter().any(|disk| disk.holds(index, term))
     }
 
     /// Returns the data that the node has lost if it restarts with `disk`.
-    fn lost_by(&self, disk: &Disk) -> Option<Lost> {
+    fn loss_after_restart(&self, disk: &Disk) -> Option<DataLoss> {
         let had = &self.disk;
-        let settled = had.settled();
+        let settled = had.stable_end();
         let held =
             |(index, &term): (Index, &Term)| index > settled.index || disk.holds(index, term);
         let mut lost = self.lost.clone();
         if had.base > disk.last().index || !(had.base + 1..).zip(&had.terms).all(held) {
-            let lost = lost.get_or_insert(Lost {
+            let lost = lost.get_or_insert(DataLoss {
                 floor: Position::default(),
                 reached: false,
                 disks: Vec::new(),
@@ -625,7 +632,7 @@ impl Watched {
             lost.floor = lost.floor.furthest(settled);
             lost.disks.push(Disk { batches: VecDeque::new(), ..had.clone() });
         }
-        lost.map(|lost| Lost { reached: disk.last().covers(lost.floor), ..lost })
+        lost.map(|lost| DataLoss { reached: disk.last().covers(lost.floor), ..lost })
     }
 }
 
@@ -638,7 +645,7 @@ struct OpenRound {
 }
 
 impl OpenRound {
-    fn of<P: Payload>(node: &Node<P>) -> Option<OpenRound> {
+    fn from_node<P: Payload>(node: &Node<P>) -> Option<OpenRound> {
         let Role::Leader(leader) = &node.role else { return None };
         let number = leader.reads.newest_open()?;
         Some(OpenRound { number, term: node.term(), membership: node.memberships.index() })
@@ -653,7 +660,7 @@ impl OpenRound {
             return Ok(());
         }
         let echoes = leader.peers.iter().filter(|peer| peer.voter && peer.echoed >= self.number);
-        let echoes = echoes.count() + node.own_vote(1).unwrap_or(0);
+        let echoes = echoes.count() + node.if_voter(1).unwrap_or(0);
         let is_confirmed = is_majority(echoes, node.membership().voter_count());
         ensure(is_confirmed, "a read waits for its own round", || {
             format!("{} has served round {} after {echoes} echoes", node.id(), self.number)

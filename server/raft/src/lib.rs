@@ -83,7 +83,7 @@
 //! Suppose that the disk of a replica has lost durable entries. The replica has acknowledged them,
 //! and has based its votes on them. It may rejoin if its term and vote are certain, and if it knows
 //! the position where its log ended, or a later one. That position is its *floor*
-//! ([`Restored::floor`]). While its log ends below the floor,
+//! ([`RestoredState::floor`]). While its log ends below the floor,
 //!
 //! - it votes, and pre-votes, only for candidates whose logs reach the floor;
 //! - it does not campaign, even on request;
@@ -147,7 +147,7 @@
 //!    the last mark is enough. If a sync fails, the process must exit.
 //! 4. **One batch at a time.** A driver that writes one batch at a time leaves `out.persist`
 //!    occupied. The core then collects further entries and returns them later as one batch. Until
-//!    then, they do not count as output ([`Node::has_output_beside_batch`]).
+//!    then, they do not count as output ([`Node::has_output_except_batch`]).
 //! 5. **Sending.** The driver holds nothing back. Votes, requests for votes and acknowledgements
 //!    only appear in `send` once what they promise is durable.
 //! 6. **Applying.** Each committed entry is returned once, in order. Only commands change the state
@@ -168,8 +168,8 @@
 //!    replaces the state machine, and begins a new log file after the snapshot *with the latest
 //!    hard state that it was given*. Only then does it call [`Node::snapshot_written`]. Meanwhile,
 //!    only hard states are written.
-//! 10. **Restart.** [`Restored`] contains what is on the disk, and what is known to be missing
-//!     there (see "Damage"). Before anything is written, [`Restored::discard_unconnected`] tells
+//! 10. **Restart.** [`RestoredState`] contains what is on the disk, and what is known to be missing
+//!     there (see "Damage"). Before anything is written, [`RestoredState::discard_unconnected`] tells
 //!     whether the log file must be reset. `Config::seed` must differ at each start.
 //! 11. **Ids.** A new server may only learn its id once its membership entry is committed. An
 //!     uncommitted entry can be lost, and another server can get its id. A server that lost its
@@ -232,7 +232,7 @@ mod node;
 mod reads;
 mod replication;
 
-pub use interface::config::{Config, Restored};
+pub use interface::config::{Config, RestoredState};
 pub use interface::error::{ChangeError, ProposeError, TransferError};
 pub use interface::message::{Envelope, Message};
 pub use interface::output::{

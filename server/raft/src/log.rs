@@ -4,7 +4,7 @@
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 
-use crate::interface::config::Restored;
+use crate::interface::config::RestoredState;
 use crate::interface::output::{DurableMark, Persist};
 use crate::interface::types::{Body, Entry, HardState, Index, Payload, Position, Term};
 
@@ -17,7 +17,7 @@ const ENTRY_OVERHEAD_BYTES: usize = 32;
 const IDLE_CACHE_BYTES: u64 = 512 * 1024;
 
 /// The cache's capacity is never shrunk below what this many entries need.
-const SMALL_CACHE: usize = 1024;
+const MIN_CACHE_ENTRIES: usize = 1024;
 
 /// A cached entry. `end` is the cumulative size of all entries up to and including this one, so the
 /// size of any range takes one subtraction.
@@ -35,7 +35,7 @@ struct Batch {
     /// index on.
     first: Index,
     /// Whether a snapshot has replaced the log since the batch was created.
-    void: bool,
+    is_obsolete: bool,
 }
 
 /// Tracks the terms, the durability and the newest entries of the replicated log.
@@ -75,8 +75,8 @@ pub(crate) fn entry_bytes<P: Payload>(entry: &Entry<P>) -> usize {
 
 impl<P: Payload> Log<P> {
     /// Builds the log from the state found on disk. The log in `restored` must connect to its
-    /// snapshot (see [`Restored::discard_unconnected`]).
-    pub(crate) fn restore(restored: &mut Restored<P>, cache_limit: usize) -> Self {
+    /// snapshot (see [`RestoredState::discard_unconnected`]).
+    pub(crate) fn restore(restored: &mut RestoredState<P>, cache_limit: usize) -> Self {
         let snapshot = Position { index: restored.snapshot.index, term: restored.snapshot.term };
         // The disk does not record the term of the entry before the first one. Unless the snapshot
         // supplies that term, the first entry becomes the base, and cannot be sent to peers.
@@ -189,7 +189,7 @@ impl<P: Payload> Log<P> {
         self.persisted = position.index;
         self.durable = position.index;
         for batch in &mut self.batches {
-            batch.void = true;
+            batch.is_obsolete = true;
         }
     }
 
@@ -211,7 +211,7 @@ impl<P: Payload> Log<P> {
 
     /// Returns the highest index up to `index` whose term is at most `term`. Later entries cannot
     /// match a log that has `term` at `index` (paper, end of section 5.3).
-    pub(crate) fn last_not_after(&self, index: Index, term: Term) -> Index {
+    pub(crate) fn last_possible_match(&self, index: Index, term: Term) -> Index {
         if index <= self.base.index {
             return index;
         }
@@ -280,7 +280,7 @@ impl<P: Payload> Log<P> {
         self.copy(first, self.last.index, &mut entries);
         self.persisted = self.last.index;
         let mark = DurableMark { hard_state: hard, index: self.last.index, term: self.last.term };
-        self.batches.push_back(Batch { mark, first, void: false });
+        self.batches.push_back(Batch { mark, first, is_obsolete: false });
         Persist { hard_state: hard_changed.then_some(hard), entries, commit: 0, mark }
     }
 
@@ -297,10 +297,11 @@ impl<P: Payload> Log<P> {
         let Some(at) = self.batches.iter().position(|batch| batch.mark == *mark) else {
             return false;
         };
-        let void = self.batches[at].void;
+        let void = self.batches[at].is_obsolete;
         self.batches.drain(..=at);
         if !void {
-            let replaced = self.batches.iter().filter(|batch| !batch.void).map(|batch| batch.first);
+            let replaced =
+                self.batches.iter().filter(|batch| !batch.is_obsolete).map(|batch| batch.first);
             let intact = replaced.map(|first| first - 1).min().unwrap_or(Index::MAX);
             self.durable = self.durable.max(mark.index.min(self.persisted).min(intact));
         }
@@ -358,7 +359,7 @@ impl<P: Payload> Log<P> {
         if let Some(last) = self.cache.drain(..count).next_back() {
             self.cache_begin = last.end;
         }
-        let needed = self.cache.len().max(SMALL_CACHE);
+        let needed = self.cache.len().max(MIN_CACHE_ENTRIES);
         if self.cache.capacity() > 4 * needed {
             self.cache.shrink_to(2 * needed);
         }
@@ -407,7 +408,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::{Log, Position};
-    use crate::interface::config::Restored;
+    use crate::interface::config::RestoredState;
     use crate::interface::output::Persist;
     use crate::interface::types::{
         Body, Entry, HardState, Index, Membership, Payload, SnapshotMeta, Term,
@@ -463,7 +464,7 @@ mod tests {
     impl Twin {
         fn new() -> Self {
             let meta = SnapshotMeta { index: 0, term: 0, membership: Membership::default() };
-            let mut restored = Restored {
+            let mut restored = RestoredState {
                 hard_state: HardState::default(),
                 snapshot: meta,
                 spans: Vec::new(),
@@ -557,7 +558,7 @@ mod tests {
                 let rest = self.all[index as usize - 1..].iter().map(super::entry_bytes);
                 assert_eq!(self.log.bytes_from(index), rest.sum::<usize>());
                 for limit in 0..=self.term {
-                    let found = self.log.last_not_after(index, limit);
+                    let found = self.log.last_possible_match(index, limit);
                     let fits = |i: &Index| term(*i).is_some_and(|term| term <= limit);
                     let expected = (base..=index).rev().find(fits);
                     assert_eq!(found, expected.unwrap_or(base.saturating_sub(1)));

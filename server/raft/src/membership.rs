@@ -45,7 +45,7 @@ impl Memberships {
     /// Returns whether `id` is a voter in the committed membership or in any later one. A server
     /// whose removal is not committed yet may still be needed as leader, because it may have the
     /// only sufficiently long log (dissertation, section 4.2.2 and figure 4.6).
-    pub(crate) fn may_need(&self, id: NodeId, commit: Index) -> bool {
+    pub(crate) fn may_be_voter(&self, id: NodeId, commit: Index) -> bool {
         // Search from the newest membership back to the latest committed one, inclusive.
         let mut passed_committed = false;
         let mut possible = self.0.iter().rev();
@@ -81,7 +81,7 @@ impl Memberships {
 
 impl Membership {
     /// Returns the membership that results from applying `change`.
-    pub(crate) fn changed(&self, change: Change) -> Result<Membership, ChangeError> {
+    pub(crate) fn with_change(&self, change: Change) -> Result<Membership, ChangeError> {
         let mut next = self.clone();
         match change {
             Change::AddLearner { info } => {
@@ -128,7 +128,7 @@ impl Membership {
 
     /// Returns whether this membership is well-formed. Used to validate memberships received from
     /// peers.
-    pub(crate) fn is_sound(&self) -> bool {
+    pub(crate) fn is_valid(&self) -> bool {
         self.voters().next().is_some()
             && self.members.keys().next().is_some_and(|id| id.0 > 0)
             && self.members.keys().next_back().is_some_and(|id| id.0 < self.next_id)
@@ -153,15 +153,18 @@ mod tests {
             id: NodeId(id),
             member: Member { suffrage, info: info() },
         };
-        let two = Membership::of_voters([1, 2].map(|id| (NodeId(id), info())));
-        let one = two.changed(assign(2, Suffrage::Learner)).unwrap();
+        let two = Membership::from_voters([1, 2].map(|id| (NodeId(id), info())));
+        let one = two.with_change(assign(2, Suffrage::Learner)).unwrap();
         assert!(one.voters().eq([NodeId(1)]));
         assert_eq!(
-            one.changed(assign(1, Suffrage::Learner)),
+            one.with_change(assign(1, Suffrage::Learner)),
             Err(ChangeError::LastVoter(NodeId(1)))
         );
-        assert_eq!(one.changed(assign(3, Suffrage::Voter)), Err(ChangeError::Unknown(NodeId(3))));
-        let again = one.changed(assign(2, Suffrage::Voter)).unwrap();
+        assert_eq!(
+            one.with_change(assign(3, Suffrage::Voter)),
+            Err(ChangeError::Unknown(NodeId(3)))
+        );
+        let again = one.with_change(assign(2, Suffrage::Voter)).unwrap();
         assert_eq!(again.members, two.members);
         assert_ne!(again, two);
     }

@@ -12,7 +12,7 @@
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 
-use crate::election::candidate::Call;
+use crate::election::candidate::ElectionCause;
 use crate::interface::config::Config;
 use crate::interface::message::Message;
 use crate::interface::output::ReadReady;
@@ -29,17 +29,17 @@ use crate::replication::progress::{Peer, is_majority};
 ///
 /// If the replies are late, the round is also sent to the remaining voters. That happens after the
 /// heartbeat interval divided by this value.
-const RETRY_SHARE: Time = 16;
+const RETRY_DIVISOR: Time = 16;
 
 /// While a round or a follower's request is unanswered, the next one may begin only after the
 /// heartbeat interval divided by this value. This bounds their rate. On a low-latency link, the
 /// reply arrives before that time, so the limit has no effect.
-const OVERLAP_SHARE: Time = 256;
+const OVERLAP_DIVISOR: Time = 256;
 
 /// Returns the earliest time at which another round or request may begin while the one from
 /// `began_at` is still unanswered.
-fn overlaps_from(config: &Config, began_at: Time) -> Time {
-    began_at.saturating_add((config.heartbeat_us / OVERLAP_SHARE).max(1))
+fn earliest_overlap(config: &Config, began_at: Time) -> Time {
+    began_at.saturating_add((config.heartbeat_us / OVERLAP_DIVISOR).max(1))
 }
 
 /// The pending reads on the leader.
@@ -50,9 +50,9 @@ pub(crate) struct Reads {
     /// The time at which to ask the voters that the unconfirmed rounds have skipped so far.
     pub(crate) ask_others_at: Option<Time>,
     /// The reads that are being confirmed, oldest first.
-    confirming: VecDeque<(Round, Asker)>,
+    confirming: VecDeque<(Round, ReadSource)>,
     /// The reads that arrived after the last round began.
-    waiting: Vec<Asker>,
+    waiting: Vec<ReadSource>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -65,7 +65,7 @@ struct Round {
 
 /// The source of a read.
 #[derive(Clone, Copy, Debug)]
-enum Asker {
+enum ReadSource {
     /// A read from the local driver, with the driver's id for it.
     Local(u64),
     /// A `ReadIndex` request from a peer, with its request id.
@@ -77,9 +77,13 @@ impl Reads {
     pub(crate) fn fail_all<P>(&self, out: &mut Outbox<P>, ballot: &Ballot) {
         for asker in self.confirming.iter().map(|(_, asker)| asker).chain(&self.waiting) {
             match *asker {
-                Asker::Local(request) => out.reads_failed.push(request),
-                Asker::Peer(peer, request) => {
-                    out.say(ballot, peer, Message::ReadIndexReply { request, index: None });
+                ReadSource::Local(request) => out.reads_failed.push(request),
+                ReadSource::Peer(peer, request) => {
+                    out.send_when_durable(
+                        ballot,
+                        peer,
+                        Message::ReadIndexReply { request, index: None },
+                    );
                 }
             }
         }
@@ -93,13 +97,13 @@ impl Reads {
 
     /// Returns the time at which the next round may begin, if reads are waiting behind an
     /// unconfirmed round.
-    pub(crate) fn overlaps_at(&self, config: &Config) -> Option<Time> {
+    pub(crate) fn next_round_at(&self, config: &Config) -> Option<Time> {
         let (newest, _) = self.confirming.back().filter(|_| !self.waiting.is_empty())?;
-        Some(overlaps_from(config, newest.began_at))
+        Some(earliest_overlap(config, newest.began_at))
     }
 
     fn is_due(&self, config: &Config, now: Time) -> bool {
-        !self.waiting.is_empty() && self.overlaps_at(config).is_none_or(|at| at <= now)
+        !self.waiting.is_empty() && self.next_round_at(config).is_none_or(|at| at <= now)
     }
 }
 
@@ -107,13 +111,13 @@ impl Peer {
     /// Returns whether this peer is serving reads and has the entries up to `commit`, but has not
     /// been told that they are committed.
     fn awaits_commit(&self, commit: Index, now: Time) -> bool {
-        now < self.reads_until && self.matched >= commit && self.told_commit < commit
+        now < self.reads_until && self.matched >= commit && self.sent_commit < commit
     }
 }
 
 /// The reads for which a follower or learner needs a read index from the leader.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Forward {
+pub(crate) struct ForwardedReads {
     /// The reads that are awaiting a reply, as pairs of request id and read id, oldest first.
     asked: VecDeque<(u64, u64)>,
     /// The time at which the last request was sent.
@@ -121,10 +125,10 @@ pub(crate) struct Forward {
     waiting: Vec<u64>,
 }
 
-impl Forward {
+impl ForwardedReads {
     /// Makes the outstanding request due immediately. Called when there is a new leader, which has
     /// not seen the request.
-    pub(crate) fn ask_again_at_once(&mut self) {
+    pub(crate) fn resend_now(&mut self) {
         self.asked_at = 0;
     }
 
@@ -133,7 +137,7 @@ impl Forward {
         match (self.asked.is_empty(), self.waiting.is_empty()) {
             (true, _) => Time::MAX,
             (false, true) => self.asked_at.saturating_add(2 * config.heartbeat_us),
-            (false, false) => overlaps_from(config, self.asked_at),
+            (false, false) => earliest_overlap(config, self.asked_at),
         }
     }
 
@@ -149,7 +153,7 @@ impl<P: Payload> Node<P> {
     pub fn read(&mut self, now: Time, request: u64) {
         self.advance(now);
         match &mut self.role {
-            Role::Leader(leader) => leader.reads.waiting.push(Asker::Local(request)),
+            Role::Leader(leader) => leader.reads.waiting.push(ReadSource::Local(request)),
             Role::Follower(follower) if self.leader.is_some() => {
                 follower.forward.waiting.push(request);
             }
@@ -162,7 +166,7 @@ impl<P: Payload> Node<P> {
     pub(crate) fn on_read_index(&mut self, from: NodeId, request: u64) {
         let Role::Leader(leader) = &mut self.role else {
             let none = Message::ReadIndexReply { request, index: None };
-            self.out.say(&self.ballot, from, none);
+            self.out.send_when_durable(&self.ballot, from, none);
             return;
         };
         let Some(peer) = leader.peer(from) else {
@@ -171,11 +175,11 @@ impl<P: Payload> Node<P> {
         };
         peer.deferred_until = 0;
         // The reply will inform the peer of the commit index.
-        peer.told_commit = self.commit.min(peer.matched);
+        peer.sent_commit = self.commit.min(peer.matched);
         peer.reads_until = self.now.saturating_add(self.config.heartbeat_us);
         let waiting = &mut leader.reads.waiting;
-        waiting.retain(|asker| !matches!(asker, Asker::Peer(peer, _) if *peer == from));
-        waiting.push(Asker::Peer(from, request));
+        waiting.retain(|asker| !matches!(asker, ReadSource::Peer(peer, _) if *peer == from));
+        waiting.push(ReadSource::Peer(from, request));
     }
 
     /// Returns whether an entry of the current term is committed. Only then does a leader know
@@ -223,7 +227,7 @@ impl<P: Payload> Node<P> {
             // A follower that is waiting for its disk replies late.
             let is_syncing = peers.iter().any(|peer| peer.is_quick && peer.has_inflight());
             let narrow = !is_syncing && quick < voters && is_majority(own + quick, own + voters);
-            let retry_at = self.now.saturating_add(self.config.heartbeat_us / RETRY_SHARE);
+            let retry_at = self.now.saturating_add(self.config.heartbeat_us / RETRY_DIVISOR);
             reads.ask_others_at = narrow.then(|| reads.ask_others_at.unwrap_or(retry_at));
             self.ask_voters(|peer| peer.is_quick || !narrow);
             self.confirm_reads();
@@ -247,7 +251,7 @@ impl<P: Payload> Node<P> {
             peer.sent_round = leader.reads.round;
             let commit = self.commit.min(peer.matched);
             let heartbeat = Message::Heartbeat { commit, read_round: leader.reads.round, lease };
-            self.out.say(&self.ballot, peer.id, heartbeat);
+            self.out.send_when_durable(&self.ballot, peer.id, heartbeat);
         }
     }
 
@@ -274,21 +278,21 @@ impl<P: Payload> Node<P> {
         let served = confirming.partition_point(|(round, _)| round.number <= confirmed);
         // If voters were skipped, time the retry from the oldest round that remains unconfirmed.
         *ask_others_at = ask_others_at.and(confirming.get(served)).map(|(oldest, _)| {
-            oldest.began_at.saturating_add(self.config.heartbeat_us / RETRY_SHARE)
+            oldest.began_at.saturating_add(self.config.heartbeat_us / RETRY_DIVISOR)
         });
         for (Round { index, .. }, asker) in confirming.drain(..served) {
             match asker {
-                Asker::Local(request) => self.out.reads.push(ReadReady { request, index }),
-                Asker::Peer(peer, request) => {
+                ReadSource::Local(request) => self.out.reads.push(ReadReady { request, index }),
+                ReadSource::Peer(peer, request) => {
                     let reply = Message::ReadIndexReply { request, index: Some(index) };
-                    self.out.say(&self.ballot, peer, reply);
+                    self.out.send_when_durable(&self.ballot, peer, reply);
                 }
             }
         }
     }
 
     /// Returns whether [`Self::send_commit_to_readers`] would send anything.
-    pub(crate) fn readers_due(&self) -> bool {
+    pub(crate) fn commit_notice_due(&self) -> bool {
         let Role::Leader(leader) = &self.role else { return false };
         self.commit == self.log.last().index
             && leader.peers.iter().any(|peer| peer.awaits_commit(self.commit, self.now))
@@ -296,8 +300,8 @@ impl<P: Payload> Node<P> {
 
     /// Sends the commit index to the peers that serve reads, if no further append will carry it.
     /// Otherwise, their watchers would not see the last write of a burst until the next heartbeat.
-    pub(crate) fn tell_readers(&mut self) {
-        if !self.readers_due() {
+    pub(crate) fn send_commit_to_readers(&mut self) {
+        if !self.commit_notice_due() {
             return;
         }
         let commit = self.commit;
@@ -305,9 +309,9 @@ impl<P: Payload> Node<P> {
         let lease = self.uses_leases();
         let Role::Leader(leader) = &mut self.role else { return };
         for peer in leader.peers.iter_mut().filter(|peer| peer.awaits_commit(commit, now)) {
-            peer.told_commit = commit;
+            peer.sent_commit = commit;
             let heartbeat = Message::Heartbeat { commit, read_round: leader.reads.round, lease };
-            self.out.say(&self.ballot, peer.id, heartbeat);
+            self.out.send_when_durable(&self.ballot, peer.id, heartbeat);
         }
     }
 
@@ -330,7 +334,7 @@ impl<P: Payload> Node<P> {
         let request = self.read_number;
         forward.asked.extend(forward.waiting.drain(..).map(|read| (request, read)));
         forward.asked_at = self.now;
-        self.out.say(&self.ballot, leader, Message::ReadIndex { request });
+        self.out.send_when_durable(&self.ballot, leader, Message::ReadIndex { request });
     }
 
     /// Handles the leader's reply to a `ReadIndex` request. If the reply has no index, the reads
@@ -420,7 +424,7 @@ impl<P: Payload> Node<P> {
             return false;
         }
         let length = self.config.lease_us / 1000 * LEASE_PERMILLE;
-        let own = self.own_vote(Time::MAX);
+        let own = self.if_voter(Time::MAX);
         // A reply grants a lease only if its heartbeat requested one.
         let unleased = self.unleased_until;
         let granted = |heard: Option<Time>| heard.filter(|heard| Some(*heard) > unleased);
@@ -436,6 +440,6 @@ impl<P: Payload> Node<P> {
     pub(crate) fn end_of_leases(&self) -> Option<Time> {
         let Role::Candidate(candidate) = &self.role else { return None };
         let end = candidate.leased_until.max(self.leased_until);
-        (candidate.call != Call::Leader && end > self.now).then_some(end)
+        (candidate.cause != ElectionCause::Transfer && end > self.now).then_some(end)
     }
 }

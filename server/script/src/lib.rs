@@ -40,7 +40,9 @@ mod tests;
 use std::sync::Arc;
 use std::time::Duration;
 
-use model::transaction::{Aborted, Call, Interpreter, KillSwitch, Purpose, Reply, Script};
+use model::transaction::{
+    Aborted, CommandCallback, Interpreter, KillSwitch, Purpose, Reply, Script,
+};
 
 use limits::Limits;
 use machine::Machine;
@@ -76,7 +78,7 @@ impl Scripts {
 
     /// Takes the bytecode of the large sources that `other` has compiled, so that they can run in
     /// this interpreter too.
-    pub fn learn_from(&mut self, other: &mut Scripts) {
+    pub fn take_bytecodes_from(&mut self, other: &mut Scripts) {
         self.bytecodes.take_from(&mut other.bytecodes);
     }
 
@@ -88,17 +90,17 @@ impl Scripts {
     }
 
     /// Ends the current transaction, and returns the CPU time that its scripts used.
-    pub fn take_time(&mut self) -> Duration {
+    pub fn take_cpu_time(&mut self) -> Duration {
         self.has_exceeded = false;
         match std::mem::take(&mut self.is_timing) {
-            true => self.meter.take_time(),
+            true => self.meter.take_cpu_time(),
             false => Duration::ZERO,
         }
     }
 
     /// Measures time by counting steps instead of reading a clock, which makes runs deterministic.
-    pub fn ignore_the_clock(&mut self) {
-        self.meter.ignore_the_clock();
+    pub fn use_step_clock(&mut self) {
+        self.meter.use_step_clock();
     }
 
     /// Runs `work` within the limits. The Lua state is dropped afterward if it has failed or grown
@@ -108,7 +110,7 @@ impl Scripts {
         purpose: Purpose<'_>,
         work: impl FnOnce(&mut Machine, &mut Bytecodes) -> mlua::Result<T>,
     ) -> Result<T, Aborted> {
-        let failed = |error| failed(&error, &self.meter.limits);
+        let failed = |error| abort_reason(&error, &self.meter.limits);
         let machine = match &mut self.machine {
             Some(machine) => machine,
             none => none.insert(Machine::new(&self.meter).map_err(failed)?),
@@ -133,7 +135,7 @@ impl Scripts {
 }
 
 /// Converts an error that no script raised into the reason for aborting the transaction.
-fn failed(error: &mlua::Error, limits: &Limits) -> Aborted {
+fn abort_reason(error: &mlua::Error, limits: &Limits) -> Aborted {
     match native::cause(error) {
         mlua::Error::MemoryError(_) => limits.error(limits::Limit::Memory),
         other => {
@@ -154,7 +156,11 @@ impl Interpreter for Scripts {
         self.has_exceeded
     }
 
-    fn run(&mut self, script: Script<'_>, call: &mut Call<'_>) -> Result<Reply, Aborted> {
+    fn run(
+        &mut self,
+        script: Script<'_>,
+        call: &mut CommandCallback<'_>,
+    ) -> Result<Reply, Aborted> {
         let kind = Kind::of(script.purpose);
         self.within_limits(script.purpose, |machine, bytecodes| {
             match machine.compile(kind, script.sha, script.source, bytecodes)? {

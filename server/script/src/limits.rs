@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use model::limits::{MAX_ITEM_BYTES, MAX_READ_REPLY_BYTES, MAX_REPLY_DEPTH, MAX_STRING_BYTES};
 use model::transaction::{Aborted, REPLY_TOO_LARGE, Reply};
-use model::units::duration_text;
+use model::units::format_exact_duration;
 
 /// The time charged for one step when the clock is ignored. A step corresponds to about one
 /// instruction.
@@ -26,43 +26,43 @@ pub struct Limits {
     /// The maximum size of a reply in bytes.
     pub reply_bytes: usize,
     /// The maximum number of instructions between two checks of these limits.
-    pub interval: usize,
+    pub check_interval: usize,
 }
 
 impl Limits {
     /// The limits on a server's event loop. With so little memory, even the slowest instruction
     /// finishes quickly.
-    pub const TURN: Limits = Limits {
+    pub const EVENT_LOOP: Limits = Limits {
         time: Duration::from_millis(5),
         memory_bytes: 512 * 1024,
         source_bytes: 64 * 1024,
         compiler_steps: 16_000_000,
         reply_bytes: 1024 * 1024,
-        interval: 128,
+        check_interval: 128,
     };
 
     /// Returns the limits for scripts on a separate thread. `time` comes from the cluster's
     /// settings.
-    pub const fn whole(time: Duration) -> Limits {
+    pub const fn full(time: Duration) -> Limits {
         Limits {
             time,
             memory_bytes: 2 * MAX_STRING_BYTES,
             source_bytes: MAX_ITEM_BYTES,
             compiler_steps: 4_000_000_000,
             reply_bytes: MAX_READ_REPLY_BYTES,
-            interval: 128,
+            check_interval: 128,
         }
     }
 
     /// Returns the error reply for a script that exceeded its time limit.
-    pub fn too_slow(&self) -> Reply {
+    pub fn timeout_reply(&self) -> Reply {
         self.error(Limit::Time).0
     }
 }
 
 impl Default for Limits {
     fn default() -> Self {
-        Limits::TURN
+        Limits::EVENT_LOOP
     }
 }
 
@@ -107,7 +107,7 @@ impl Limits {
     pub(crate) fn error(&self, limit: Limit) -> Aborted {
         let (what, advice) = match limit {
             Limit::Time => (
-                format!("the time limit of {}", duration_text(self.time)),
+                format!("the time limit of {}", format_exact_duration(self.time)),
                 "do less in one transaction, or raise the setting script-time",
             ),
             Limit::Memory => (
@@ -119,7 +119,7 @@ impl Limits {
             }
             Limit::LoadTime => {
                 let text = "ERR Error registering functions: ERR FUNCTION LOAD timeout";
-                return Aborted(Reply::fixed_error(text));
+                return Aborted(Reply::static_error(text));
             }
             Limit::Command(aborted) => return aborted,
             Limit::Complexity => {

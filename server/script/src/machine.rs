@@ -14,7 +14,7 @@ use mlua::{
     Error, Function, Lua, LuaOptions, LuaString, MultiValue, RegistryKey, Result, StdLib, Table,
     Value,
 };
-use model::transaction::{Call, Purpose, Reply, Script};
+use model::transaction::{CommandCallback, Purpose, Reply, Script};
 
 use crate::bytecode::Bytecodes;
 use crate::libraries::{self, RunState, errors, redis};
@@ -31,7 +31,7 @@ pub(crate) struct Machine {
     state: Arc<RunState>,
     /// Lua's original `xpcall`, and the error handler that records the line of an error.
     xpcall: Function,
-    locate: Function,
+    error_handler: Function,
     /// The global `KEYS`.
     keys: Slot,
     /// The global `ARGV`.
@@ -86,7 +86,7 @@ impl Machine {
             meter: Arc::clone(meter),
             state,
             xpcall,
-            locate: helpers.get("locate")?,
+            error_handler: helpers.get("locate")?,
             keys: slot(globals.clone(), "KEYS")?,
             arguments: slot(globals, "ARGV")?,
             rank: slot(helpers, "rank")?,
@@ -107,9 +107,9 @@ impl Machine {
             lift_memory_limit(&self.lua)?;
             self.keys.set(Value::Nil)?;
             self.arguments.set(Value::Nil)?;
-            self.meter.rest(&self.lua)
+            self.meter.collect_while_idle(&self.lua)
         };
-        !self.meter.wants_rest(&self.lua) || rest().unwrap_or(false)
+        !self.meter.needs_idle_collection(&self.lua) || rest().unwrap_or(false)
     }
 
     /// Returns the compiled function for a source, or the error reply if it does not compile.
@@ -146,7 +146,7 @@ impl Machine {
         let result = match compiled {
             Ok(function) => {
                 // Save the bytecode of a source that is too costly to compile on the event loop.
-                if mode == ChunkMode::Text && source::check(source, &Limits::TURN).is_err() {
+                if mode == ChunkMode::Text && source::check(source, &Limits::EVENT_LOOP).is_err() {
                     bytecodes.insert(kind, sha, function.dump(false));
                 }
                 let function: Function = sources.wrap.call(function)?;
@@ -169,7 +169,7 @@ impl Machine {
         &self,
         function: &Function,
         script: Script<'_>,
-        call: &mut Call<'_>,
+        call: &mut CommandCallback<'_>,
     ) -> Result<Reply> {
         let context = (&self.lua, &self.meter);
         let state = &*self.state;
@@ -184,7 +184,7 @@ impl Machine {
             self.arguments.set_strings(native, script.arguments)
         })?;
         let (is_ok, result): (bool, Value) =
-            redis::with_commands(call, || self.xpcall.call((function, &self.locate)))?;
+            redis::with_commands(call, || self.xpcall.call((function, &self.error_handler)))?;
         Native::run(context, "", MultiValue::new(), |native| match is_ok {
             true => replies::from_lua(native, &result, state.is_resp3.load(Relaxed)),
             false => errors::reply(native, result, script, state.error_line.load(Relaxed)),

@@ -19,32 +19,32 @@ use crate::limits::{Limit, Limits, MAX_CACHE_BYTES, MAX_LOAD_STEPS, STEP_TIME};
 use crate::source::Kind;
 
 /// The minimum amount of garbage that is worth a collection.
-const GARBAGE_BYTES: usize = 128 * 1024;
+const MIN_GARBAGE_BYTES: usize = 128 * 1024;
 
 /// The minimum amount of garbage for a collection between runs. It is larger because such a
 /// collection visits all compiled scripts.
-const RESTING_GARBAGE_BYTES: usize = 512 * 1024;
+const MIN_IDLE_GARBAGE_BYTES: usize = 512 * 1024;
 
 /// Between runs, collections are repeated as long as each frees more than this.
 const SHRINK_BYTES: usize = 32 * 1024;
 
 /// The sum of `idle_bytes` over all meters in the process.
-static RESTING_BYTES: AtomicUsize = AtomicUsize::new(0);
+static TOTAL_IDLE_BYTES: AtomicUsize = AtomicUsize::new(0);
 
 /// Returns the memory used by this process's Lua states, as of their last collections between runs.
 pub fn interpreter_bytes() -> u64 {
-    RESTING_BYTES.load(Ordering::Relaxed) as u64
+    TOTAL_IDLE_BYTES.load(Ordering::Relaxed) as u64
 }
 
 /// The resource accounting that is shared by the instruction hook and the library functions.
 #[derive(Default)]
 pub(crate) struct Meter {
     pub(crate) limits: Limits,
-    readings: Mutex<Readings>,
+    state: Mutex<MeterState>,
 }
 
 #[derive(Default)]
-struct Readings {
+struct MeterState {
     clock: Clock,
     /// Set only for scripts that run on a separate thread.
     kill_switch: Option<KillSwitch>,
@@ -58,25 +58,25 @@ struct Readings {
     /// The number of instructions between two calls of the hook.
     interval: usize,
     /// The memory in use after the last collection between runs.
-    resting_bytes: usize,
+    idle_bytes: usize,
     /// The memory that does not belong to the running script.
     base_bytes: usize,
     /// The memory usage at which the next collection runs.
     collect_at_bytes: usize,
 }
 
-impl Drop for Readings {
+impl Drop for MeterState {
     fn drop(&mut self) {
-        self.rest_at(0);
+        self.set_idle_bytes(0);
     }
 }
 
-impl Readings {
+impl MeterState {
     /// Records the memory in use between runs, and updates the process-wide total.
-    fn rest_at(&mut self, bytes: usize) {
-        RESTING_BYTES.fetch_add(bytes, Ordering::Relaxed);
-        RESTING_BYTES
-            .fetch_sub(std::mem::replace(&mut self.resting_bytes, bytes), Ordering::Relaxed);
+    fn set_idle_bytes(&mut self, bytes: usize) {
+        TOTAL_IDLE_BYTES.fetch_add(bytes, Ordering::Relaxed);
+        TOTAL_IDLE_BYTES
+            .fetch_sub(std::mem::replace(&mut self.idle_bytes, bytes), Ordering::Relaxed);
     }
 
     fn abort(&mut self, reason: impl Into<Limit>) -> mlua::Error {
@@ -101,7 +101,7 @@ impl Readings {
                 return Err(self.abort(Limit::LoadTime));
             }
         }
-        if self.aborted.is_some() || self.clock.is_up(steps, limits.time) {
+        if self.aborted.is_some() || self.clock.is_over_limit(steps, limits.time) {
             return Err(self.abort(Limit::Time));
         }
         if used_bytes > self.max_bytes {
@@ -113,64 +113,64 @@ impl Readings {
 
 impl Meter {
     pub(crate) fn new(limits: Limits) -> Meter {
-        Meter { limits, readings: Mutex::default() }
+        Meter { limits, state: Mutex::default() }
     }
 
-    fn readings(&self) -> MutexGuard<'_, Readings> {
-        self.readings.lock().unwrap_or_else(PoisonError::into_inner)
+    fn state(&self) -> MutexGuard<'_, MeterState> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub(crate) fn set_kill_switch(&self, switch: KillSwitch) {
-        self.readings().kill_switch = Some(switch);
+        self.state().kill_switch = Some(switch);
     }
 
     /// Returns the name of the running source, as it appears in error messages.
     pub(crate) fn source_name(&self) -> &'static str {
-        self.readings().kind.name()
+        self.state().kind.name()
     }
 
     /// Derives time from the number of steps instead of a real clock, so runs are deterministic.
-    pub(crate) fn ignore_the_clock(&self) {
-        self.readings().clock = Clock::Steps(0);
+    pub(crate) fn use_step_clock(&self) {
+        self.state().clock = Clock::Steps(0);
     }
 
-    pub(crate) fn ignores_the_clock(&self) -> bool {
-        matches!(self.readings().clock, Clock::Steps(_))
+    pub(crate) fn uses_step_clock(&self) -> bool {
+        matches!(self.state().clock, Clock::Steps(_))
     }
 
     /// Returns the time that this transaction's scripts have used, and resets the clock.
-    pub(crate) fn take_time(&self) -> Duration {
-        self.readings().clock.take(self.limits.time)
+    pub(crate) fn take_cpu_time(&self) -> Duration {
+        self.state().clock.take(self.limits.time)
     }
 
     /// Returns the time that this transaction's scripts have used so far.
     pub(crate) fn time(&self) -> Duration {
-        self.readings().clock.so_far(self.limits.time)
+        self.state().clock.time_used(self.limits.time)
     }
 
     /// Aborts the script, and returns the error that unwinds it.
     pub(crate) fn abort(&self, reason: impl Into<Limit>) -> mlua::Error {
-        self.readings().abort(reason)
+        self.state().abort(reason)
     }
 
     pub(crate) fn take_abort(&self) -> Option<Aborted> {
-        self.readings().aborted.take().map(|limit| self.limits.error(limit))
+        self.state().aborted.take().map(|limit| self.limits.error(limit))
     }
 
     /// Starts metering a new Lua state.
     pub(crate) fn attach(&self, lua: &Lua) -> Result<()> {
-        let mut readings = self.readings();
-        readings.rest_at(collect(lua)?);
+        let mut readings = self.state();
+        readings.set_idle_bytes(collect(lua)?);
         readings.interval = 0;
         Ok(())
     }
 
     /// Starts metering a run.
     pub(crate) fn begin(&self, lua: &Lua, purpose: Purpose<'_>) -> Result<()> {
-        let mut readings = self.readings();
+        let mut readings = self.state();
         let used = lua.used_memory();
         if let Some(switch) = &readings.kill_switch {
-            switch.show(purpose);
+            switch.set_running(purpose);
         }
         readings.kind = Kind::of(purpose);
         readings.load_steps = matches!(purpose, Purpose::Register).then_some(0);
@@ -181,40 +181,40 @@ impl Meter {
     }
 
     /// Returns whether earlier runs have left enough garbage to justify a collection between runs.
-    pub(crate) fn wants_rest(&self, lua: &Lua) -> bool {
-        let resting_bytes = self.readings().resting_bytes;
-        lua.used_memory() > resting_bytes + resting_bytes.max(RESTING_GARBAGE_BYTES)
+    pub(crate) fn needs_idle_collection(&self, lua: &Lua) -> bool {
+        let resting_bytes = self.state().idle_bytes;
+        lua.used_memory() > resting_bytes + resting_bytes.max(MIN_IDLE_GARBAGE_BYTES)
     }
 
     /// Collects garbage between runs. Returns whether the Lua state is then small enough to keep.
-    pub(crate) fn rest(&self, lua: &Lua) -> Result<bool> {
-        let mut readings = self.readings();
+    pub(crate) fn collect_while_idle(&self, lua: &Lua) -> Result<bool> {
+        let mut readings = self.state();
         let mut left = collect(lua)?;
         // Repeat, because one collection only halves Lua's buffer, stack and string table.
         let mut before = usize::MAX;
-        while left > readings.resting_bytes + SHRINK_BYTES && left + SHRINK_BYTES < before {
+        while left > readings.idle_bytes + SHRINK_BYTES && left + SHRINK_BYTES < before {
             (before, left) = (left, collect(lua)?);
         }
-        readings.rest_at(left);
+        readings.set_idle_bytes(left);
         Ok(left <= MAX_CACHE_BYTES)
     }
 
     /// Checks the limits and reads the CPU clock before uninterruptible work, so that the work's
     /// full time is counted.
     pub(crate) fn before_long_step(&self, lua: &Lua) -> Result<()> {
-        self.readings().clock.read_next_time();
+        self.state().clock.force_next_reading();
         self.spend(lua, 1)
     }
 
     /// Charges for work done in Rust code, and checks the limits.
     pub(crate) fn spend(&self, lua: &Lua, steps: usize) -> Result<()> {
-        self.readings().spend(steps, lua.used_memory(), &self.limits)
+        self.state().spend(steps, lua.used_memory(), &self.limits)
     }
 
     /// Checks the limits before Lua code continues, collects garbage if needed, and sets the number
     /// of instructions until the next check.
     pub(crate) fn check(self: &Arc<Self>, lua: &Lua, steps: usize) -> Result<()> {
-        let mut readings = self.readings();
+        let mut readings = self.state();
         let mut used = lua.used_memory();
         readings.spend(steps, used, &self.limits)?;
         if used > readings.collect_at_bytes {
@@ -230,7 +230,7 @@ impl Meter {
         // Choose an interval that leaves space for the garbage created before the next check.
         let interval = 1
             << (self.limits.memory_bytes / script_bytes.max(1))
-                .clamp(1, self.limits.interval)
+                .clamp(1, self.limits.check_interval)
                 .ilog2();
         if interval != readings.interval {
             readings.interval = interval;
@@ -263,11 +263,11 @@ fn collect(lua: &Lua) -> Result<usize> {
 
 /// Returns the memory usage at which enough garbage may have accumulated for another collection.
 fn next_collection(used_bytes: usize) -> usize {
-    used_bytes + used_bytes.max(GARBAGE_BYTES)
+    used_bytes + used_bytes.max(MIN_GARBAGE_BYTES)
 }
 
 /// A transaction that finishes within this time never reads the CPU clock.
-const SHORT: Duration = Duration::from_millis(1);
+const FIRST_READING_DELAY: Duration = Duration::from_millis(1);
 
 /// Measures the time that the scripts of one transaction have used.
 ///
@@ -287,7 +287,7 @@ pub(crate) enum Clock {
     Running {
         started: Instant,
         /// The CPU time at the first reading, and the wall time that had elapsed by then.
-        first: Option<(Duration, Duration)>,
+        first_reading: Option<(Duration, Duration)>,
         /// The elapsed wall time before which the limit cannot be reached.
         next_reading: Duration,
     },
@@ -298,33 +298,36 @@ pub(crate) enum Clock {
 impl Clock {
     /// Counts `steps` and returns whether the time limit has been reached. The first call starts
     /// the clock.
-    pub(crate) fn is_up(&mut self, steps: usize, limit: Duration) -> bool {
+    pub(crate) fn is_over_limit(&mut self, steps: usize, limit: Duration) -> bool {
         match self {
             Clock::Idle => {
-                *self =
-                    Clock::Running { started: Instant::now(), first: None, next_reading: SHORT };
+                *self = Clock::Running {
+                    started: Instant::now(),
+                    first_reading: None,
+                    next_reading: FIRST_READING_DELAY,
+                };
                 false
             }
-            Clock::Running { started, first, next_reading } => {
+            Clock::Running { started, first_reading, next_reading } => {
                 let elapsed = started.elapsed();
                 if elapsed < *next_reading {
                     return false;
                 }
-                let now = processor_time().unwrap_or(elapsed);
-                let (origin, before) = *first.get_or_insert((now, elapsed));
-                let used = now.saturating_sub(origin) + before.min(SHORT);
+                let now = thread_cpu_time().unwrap_or(elapsed);
+                let (origin, before) = *first_reading.get_or_insert((now, elapsed));
+                let used = now.saturating_sub(origin) + before.min(FIRST_READING_DELAY);
                 *next_reading = elapsed + limit.saturating_sub(used);
                 used >= limit
             }
             Clock::Steps(count) => {
                 *count = count.saturating_add(steps);
-                time_of(*count) > limit
+                steps_to_time(*count) > limit
             }
         }
     }
 
     /// Forces the next check to read the CPU clock.
-    pub(crate) fn read_next_time(&mut self) {
+    pub(crate) fn force_next_reading(&mut self) {
         if let Clock::Running { next_reading, .. } = self {
             *next_reading = Duration::ZERO;
         }
@@ -332,31 +335,31 @@ impl Clock {
 
     /// Returns the time used so far and resets the clock.
     pub(crate) fn take(&mut self, limit: Duration) -> Duration {
-        let time = self.so_far(limit);
+        let time = self.time_used(limit);
         *self = if let Clock::Steps(_) = self { Clock::Steps(0) } else { Clock::Idle };
         time
     }
 
-    pub(crate) fn so_far(&self, limit: Duration) -> Duration {
+    pub(crate) fn time_used(&self, limit: Duration) -> Duration {
         match *self {
             Clock::Idle => Duration::ZERO,
-            Clock::Running { started, first: None, .. } => started.elapsed().min(limit),
-            Clock::Running { started, first: Some((origin, before)), .. } => {
-                let now = processor_time().unwrap_or_else(|| started.elapsed());
+            Clock::Running { started, first_reading: None, .. } => started.elapsed().min(limit),
+            Clock::Running { started, first_reading: Some((origin, before)), .. } => {
+                let now = thread_cpu_time().unwrap_or_else(|| started.elapsed());
                 now.saturating_sub(origin) + before.min(limit)
             }
-            Clock::Steps(count) => time_of(count).min(limit),
+            Clock::Steps(count) => steps_to_time(count).min(limit),
         }
     }
 }
 
-fn time_of(steps: usize) -> Duration {
+fn steps_to_time(steps: usize) -> Duration {
     STEP_TIME * u32::try_from(steps).unwrap_or(u32::MAX)
 }
 
 /// Returns the thread's CPU time, or `None` if the system has no such clock. Callers then use the
 /// wall clock.
-fn processor_time() -> Option<Duration> {
+fn thread_cpu_time() -> Option<Duration> {
     ClockId::CLOCK_THREAD_CPUTIME_ID.now().ok().map(Duration::from)
 }
 
@@ -370,9 +373,9 @@ mod tests {
     fn slow_first_step_is_reported_but_does_not_abort() {
         for is_checked in [false, true] {
             let mut clock = Clock::default();
-            assert!(!clock.is_up(1, MAX_TIME));
+            assert!(!clock.is_over_limit(1, MAX_TIME));
             std::thread::sleep(MAX_TIME);
-            assert!(!(is_checked && clock.is_up(1, MAX_TIME)));
+            assert!(!(is_checked && clock.is_over_limit(1, MAX_TIME)));
             assert!(clock.take(MAX_TIME) >= MAX_TIME);
         }
     }
@@ -380,11 +383,11 @@ mod tests {
     #[test]
     fn announced_long_step_counts_in_full() {
         let mut clock = Clock::default();
-        assert!(!clock.is_up(1, MAX_TIME));
-        clock.read_next_time();
-        assert!(!clock.is_up(1, MAX_TIME));
-        let until = processor_time().unwrap() + MAX_TIME + SHORT;
-        while processor_time().unwrap() < until {}
-        assert!(clock.is_up(1, MAX_TIME));
+        assert!(!clock.is_over_limit(1, MAX_TIME));
+        clock.force_next_reading();
+        assert!(!clock.is_over_limit(1, MAX_TIME));
+        let until = thread_cpu_time().unwrap() + MAX_TIME + FIRST_READING_DELAY;
+        while thread_cpu_time().unwrap() < until {}
+        assert!(clock.is_over_limit(1, MAX_TIME));
     }
 }

@@ -25,7 +25,7 @@ const BYTES_PER_STEP: usize = 256;
 
 /// The maximum number of short strings from which an array is built without intermediate checks. A
 /// string is short if it costs a single step.
-const FEW_STRINGS: usize = 64;
+const MAX_UNCHECKED_STRINGS: usize = 64;
 
 /// The context of a call from a script into Rust.
 pub(crate) struct Native<'a> {
@@ -70,7 +70,7 @@ impl<'a> Native<'a> {
     }
 
     /// Checks that a string of length `bytes` may be created, and aborts the script if not.
-    pub(crate) fn allow(&self, bytes: usize) -> Result<()> {
+    pub(crate) fn check_string_size(&self, bytes: usize) -> Result<()> {
         if bytes > self.meter.limits.memory_bytes / 4 {
             Err(self.meter.abort(Limit::Memory))
         } else {
@@ -80,7 +80,7 @@ impl<'a> Native<'a> {
 
     /// Appends to a string that is being built, enforcing the limits.
     pub(crate) fn append(&self, out: &mut Vec<u8>, bytes: &[u8]) -> Result<()> {
-        self.allow(out.len() + bytes.len())?;
+        self.check_string_size(out.len() + bytes.len())?;
         out.extend_from_slice(bytes);
         self.spend_bytes(bytes.len())
     }
@@ -104,7 +104,7 @@ impl<'a> Native<'a> {
 
     /// Returns the number of entries in a table and, if all its keys are positive integers, the
     /// largest key.
-    pub(crate) fn shape(&self, table: &Table) -> Result<(usize, Option<usize>)> {
+    pub(crate) fn len_and_max_index(&self, table: &Table) -> Result<(usize, Option<usize>)> {
         let mut entries = 0;
         let mut greatest = Some(0);
         self.for_each(table, |key, _| {
@@ -125,7 +125,9 @@ impl<'a> Native<'a> {
         &self,
         strings: impl ExactSizeIterator<Item = &'s [u8]> + Clone,
     ) -> Result<Value> {
-        if strings.len() <= FEW_STRINGS && strings.clone().all(|it| it.len() < BYTES_PER_STEP) {
+        if strings.len() <= MAX_UNCHECKED_STRINGS
+            && strings.clone().all(|it| it.len() < BYTES_PER_STEP)
+        {
             self.spend(strings.len())?;
             // Prefer `&str`, because it is faster. mlua pushes it directly onto Lua's stack,
             // whereas for other bytes it first creates a reference to a Lua string.
@@ -171,11 +173,12 @@ impl<'a> Native<'a> {
     }
 
     pub(crate) fn string(&self, position: usize) -> Result<LuaString> {
-        self.text_of(self.value(position))?.ok_or_else(|| self.wrong_type(position, "string"))
+        self.coerce_to_string(self.value(position))?
+            .ok_or_else(|| self.wrong_type(position, "string"))
     }
 
     /// Converts a string or a number to a Lua string. Returns `None` for other types.
-    pub(crate) fn text_of(&self, value: &Value) -> Result<Option<LuaString>> {
+    pub(crate) fn coerce_to_string(&self, value: &Value) -> Result<Option<LuaString>> {
         match value {
             Value::String(string) => Ok(Some(string.clone())),
             Value::Integer(_) | Value::Number(_) => self.lua.coerce_string(value.clone()),

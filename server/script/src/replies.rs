@@ -88,11 +88,11 @@ impl Conversion<'_> {
             },
             _ => Reply::Nil,
         };
-        self.count(reply.bytes())?;
+        self.add_reply_bytes(reply.bytes())?;
         Ok(reply)
     }
 
-    fn count(&mut self, bytes: usize) -> Result<()> {
+    fn add_reply_bytes(&mut self, bytes: usize) -> Result<()> {
         self.bytes += bytes;
         if self.bytes > self.native.meter.limits.reply_bytes {
             return Err(self.native.meter.abort(Limit::ReplySize));
@@ -107,7 +107,7 @@ impl Conversion<'_> {
             return Err(self.native.meter.abort(Limit::ReplyDepth));
         }
         self.native.spend(8)?;
-        self.count(Reply::Nil.bytes())?;
+        self.add_reply_bytes(Reply::Nil.bytes())?;
         if let Value::Table(map) = table.raw_get("map")? {
             let mut pairs = Vec::new();
             self.native.for_each(&map, |name, value| {

@@ -12,7 +12,7 @@ use crate::limits::{Limit, Limits};
 const JUMP_STEPS: usize = 4;
 
 /// Lua's limit of local variables in one function.
-const FUNCTION_VARIABLES: usize = 200;
+const MAX_LOCALS_PER_FUNCTION: usize = 200;
 
 #[derive(Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) enum Kind {
@@ -56,7 +56,7 @@ pub(crate) fn check(source: &[u8], limits: &Limits) -> Result<(), Limit> {
     }
     // Count underscores too, because a name need not contain a letter.
     words += memchr::memchr_iter(b'_', source).count();
-    let steps =
-        JUMP_STEPS * branches * branches + words * variables.min(functions * FUNCTION_VARIABLES);
+    let steps = JUMP_STEPS * branches * branches
+        + words * variables.min(functions * MAX_LOCALS_PER_FUNCTION);
     if steps > limits.compiler_steps { Err(Limit::Complexity) } else { Ok(()) }
 }

@@ -10,8 +10,8 @@ use super::Network;
 use crate::config::ServerConfig;
 
 /// The bounds of [`ReplicaConfig::election_timeout`].
-const SHORTEST_TIMEOUT: Duration = Duration::from_millis(10);
-pub(super) const LONGEST_TIMEOUT: Duration = Duration::from_secs(24 * 60 * 60);
+const MIN_TIMEOUT: Duration = Duration::from_millis(10);
+pub(super) const MAX_TIMEOUT: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// Settings of one replica.
 #[derive(Clone, Debug)]
@@ -46,9 +46,9 @@ impl ReplicaConfig {
     }
 
     /// Builds the settings of the underlying server that replicates the state machine.
-    pub(super) fn of_server(&self, id: NodeId) -> ServerConfig {
+    pub(super) fn server_config(&self, id: NodeId) -> ServerConfig {
         // The upper bound keeps deadlines computed from the current time far from overflowing.
-        let shortest = self.election_timeout.clamp(SHORTEST_TIMEOUT, LONGEST_TIMEOUT);
+        let shortest = self.election_timeout.clamp(MIN_TIMEOUT, MAX_TIMEOUT);
         ServerConfig {
             fixed: Some(self.network.cluster(id)),
             heartbeat: shortest / 4,

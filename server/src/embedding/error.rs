@@ -4,7 +4,7 @@ use std::io;
 use std::net::SocketAddr;
 
 use raft::NodeId;
-use replica::control::Ending;
+use replica::control::ExitReason;
 
 /// The reason why a replica cannot be started.
 #[derive(Debug, thiserror::Error)]
@@ -93,14 +93,16 @@ pub enum Failure {
 }
 
 impl Failure {
-    pub(super) fn of(ending: Ending) -> Result<(), Self> {
+    pub(super) fn of(ending: ExitReason) -> Result<(), Self> {
         match ending {
-            Ending::Stopped | Ending::Rejoins(_) => Ok(()),
-            Ending::Restart(reason) => Err(Failure::Disk(reason.to_string())),
-            Ending::Superseded { by, .. } => {
+            ExitReason::Stopped | ExitReason::Rejoins(_) => Ok(()),
+            ExitReason::Restart(reason) => Err(Failure::Disk(reason.to_string())),
+            ExitReason::Superseded { by, .. } => {
                 Err(Failure::Refused(format!("cluster {by} has taken its place")))
             }
-            Ending::Removed(reason) | Ending::Refused(reason) => Err(Failure::Refused(reason)),
+            ExitReason::Removed(reason) | ExitReason::Refused(reason) => {
+                Err(Failure::Refused(reason))
+            }
         }
     }
 }

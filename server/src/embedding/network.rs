@@ -148,24 +148,24 @@ impl Network {
     }
 
     /// Reserves `id` for a replica, so that it cannot be started twice in this process.
-    pub(super) fn join(&self, id: NodeId) -> Result<Seat, StartError> {
+    pub(super) fn reserve_id(&self, id: NodeId) -> Result<IdReservation, StartError> {
         if !self.0.members.contains_key(&id) {
             return Err(StartError::NotAMember(id));
         }
         if !locked(&self.0.running).insert(id) {
             return Err(StartError::Running(id));
         }
-        Ok(Seat { network: self.clone(), id })
+        Ok(IdReservation { network: self.clone(), id })
     }
 }
 
 /// A reservation of a member id, which is released on drop.
-pub(super) struct Seat {
+pub(super) struct IdReservation {
     network: Network,
     id: NodeId,
 }
 
-impl Drop for Seat {
+impl Drop for IdReservation {
     fn drop(&mut self) {
         locked(&self.network.0.running).remove(&self.id);
     }

@@ -11,15 +11,15 @@ use std::time::Duration;
 use base::os::sync::locked;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use cluster::control::Report;
-use frontend::{Batch, Finish, Finished, Service};
+use frontend::{Batch, BatchOrigin, FinishedBatch, Service};
 use model::operation::{Operation, Store, StoreVerb};
-use model::request::{Confirm, Request};
+use model::request::{AckFormat, Request};
 use raft::{Index, NodeId};
 use tokio::runtime::Runtime;
 use tokio::sync::{oneshot, watch};
 use tokio_util::sync::CancellationToken;
 
-use super::config::{LONGEST_TIMEOUT, ReplicaConfig, State, Status};
+use super::config::{MAX_TIMEOUT, ReplicaConfig, State, Status};
 use super::error::{Failure, ProposeError, ReadError, StartError};
 use super::{MAX_COMMAND_BYTES, StateMachine};
 use crate::config::ServerConfig;
@@ -55,25 +55,25 @@ pub(crate) struct Hooks {
 }
 
 /// The reason why a request got no reply.
-enum NoAnswer {
+enum NoReply {
     Stopped,
-    Late,
+    TimedOut,
 }
 
-impl From<NoAnswer> for ProposeError {
-    fn from(why: NoAnswer) -> Self {
+impl From<NoReply> for ProposeError {
+    fn from(why: NoReply) -> Self {
         match why {
-            NoAnswer::Stopped => ProposeError::Stopped,
-            NoAnswer::Late => ProposeError::OutcomeUnknown,
+            NoReply::Stopped => ProposeError::Stopped,
+            NoReply::TimedOut => ProposeError::OutcomeUnknown,
         }
     }
 }
 
-impl From<NoAnswer> for ReadError {
-    fn from(why: NoAnswer) -> Self {
+impl From<NoReply> for ReadError {
+    fn from(why: NoReply) -> Self {
         match why {
-            NoAnswer::Stopped => ReadError::Stopped,
-            NoAnswer::Late => ReadError::NoLeader,
+            NoReply::Stopped => ReadError::Stopped,
+            NoReply::TimedOut => ReadError::NoLeader,
         }
     }
 }
@@ -97,10 +97,10 @@ impl<M: StateMachine> Replica<M> {
         machine: M,
         Hooks { tune, observe }: Hooks,
     ) -> Result<Self, StartError> {
-        let reservation = config.network.join(id)?;
-        let mut settings = config.of_server(id);
+        let reservation = config.network.reserve_id(id)?;
+        let mut settings = config.server_config(id);
         tune(&mut settings);
-        let deadline = config.deadline.min(LONGEST_TIMEOUT);
+        let deadline = config.deadline.min(MAX_TIMEOUT);
         let machine = Arc::new(Mutex::new(machine));
         let replies = Arc::new(Replies::new());
         let program = Program {
@@ -129,7 +129,7 @@ impl<M: StateMachine> Replica<M> {
                 }
             };
             let _ = started.send(Ok(server.service()));
-            runtime.spawn(follow(server.reports(), announce.clone(), Arc::clone(&observe)));
+            runtime.spawn(publish_status(server.reports(), announce.clone(), Arc::clone(&observe)));
             let ending = runtime.block_on(runtime.spawn(server.run(stopping)));
             let outcome = ending.map_or(Err(Failure::Panicked), Failure::of);
             if let Err(failure) = &outcome {
@@ -180,31 +180,31 @@ impl<M: StateMachine> Replica<M> {
         self.send(command.into(), false).await
     }
 
-    /// Proposes a command. If `stays_here` is set, the command is never forwarded to another
+    /// Proposes a command. If `must_not_forward` is set, the command is never forwarded to another
     /// replica.
     pub(crate) async fn send(
         &self,
         command: Bytes,
-        stays_here: bool,
+        must_not_forward: bool,
     ) -> Result<M::Reply, ProposeError> {
         if command.len() > MAX_COMMAND_BYTES {
             return Err(ProposeError::TooLarge(command.len()));
         }
-        let (value, mut pending) = self.replies.expect(&command);
+        let (value, mut pending) = self.replies.register(&command);
         let verb = StoreVerb::Set;
         let key = Bytes::from_static(COMMAND);
         let bytes = value.len();
         let operation = Operation::Store(Store { verb, key, flags: 0, exptime: 0, value });
-        let set = Request::Write { operation, confirm: Confirm::Outcome };
-        let answer = self.ask(vec![set], bytes, stays_here, Finished::result_of_write);
+        let set = Request::Write { operation, confirm: AckFormat::Outcome };
+        let answer = self.submit(vec![set], bytes, must_not_forward, FinishedBatch::write_result);
         let outcome = async {
             match answer.await? {
                 Ok(()) => (&mut pending.reply).await.ok().map(Ok),
-                Err(refusal) if refusal.can_be_repeated() => Some(Err(ProposeError::NotExecuted)),
+                Err(refusal) if refusal.is_retryable() => Some(Err(ProposeError::NotExecuted)),
                 Err(_) => Some(Err(ProposeError::OutcomeUnknown)),
             }
         };
-        self.in_time(outcome).await?
+        self.with_timeout(outcome).await?
     }
 
     /// Runs a linearizable query against the state machine, without adding a log entry.
@@ -243,39 +243,41 @@ impl<M: StateMachine> Replica<M> {
         query: impl FnOnce(&M) -> R + Send + 'static,
     ) -> Result<R, ReadError> {
         let machine = Arc::clone(&self.machine);
-        Ok(self.in_time(self.ask(requests, 0, false, move |_| query(&locked(&machine)))).await?)
+        Ok(self
+            .with_timeout(self.submit(requests, 0, false, move |_| query(&locked(&machine))))
+            .await?)
     }
 
     /// Submits a batch of requests to the server. `take` processes the reply on the replica's
     /// thread. The future yields `None` if the replica has stopped or found no leader.
-    fn ask<T: Send + 'static>(
+    fn submit<T: Send + 'static>(
         &self,
         requests: Vec<Request>,
         bytes: usize,
-        stays_here: bool,
-        take: impl FnOnce(Finished) -> T + Send + 'static,
+        must_not_forward: bool,
+        take: impl FnOnce(FinishedBatch) -> T + Send + 'static,
     ) -> impl Future<Output = Option<T>> {
         let (sender, answer) = oneshot::channel();
-        let caller = Caller(Mutex::new(Some(move |finished: Finished| {
+        let caller = FinishCallback(Mutex::new(Some(move |finished: FinishedBatch| {
             if finished.complete {
                 let _ = sender.send(take(finished));
             }
         })));
         let mut batch = Batch::new(requests, BytesMut::new(), bytes, Arc::new(caller));
-        batch.stays_here = stays_here;
+        batch.must_not_forward = must_not_forward;
         batch.waits_for_disk = false;
-        self.server.call(batch.within(self.deadline));
+        self.server.call(batch.with_time_limit(self.deadline));
         async { answer.await.ok() }
     }
 
     /// Waits for `answer`, failing if the replica stops or the deadline passes first.
-    async fn in_time<T>(&self, answer: impl Future<Output = Option<T>>) -> Result<T, NoAnswer> {
+    async fn with_timeout<T>(&self, answer: impl Future<Output = Option<T>>) -> Result<T, NoReply> {
         let mut ended = self.ended.clone();
         tokio::select! {
             biased;
             Some(answer) = answer => Ok(answer),
-            () = async { drop(ended.wait_for(Option::is_some).await) } => Err(NoAnswer::Stopped),
-            () = tokio::time::sleep(self.deadline + GRACE) => Err(NoAnswer::Late),
+            () = async { drop(ended.wait_for(Option::is_some).await) } => Err(NoReply::Stopped),
+            () = tokio::time::sleep(self.deadline + GRACE) => Err(NoReply::TimedOut),
         }
     }
 
@@ -313,10 +315,10 @@ impl<M: StateMachine> std::fmt::Debug for Replica<M> {
 }
 
 /// Invokes a callback when a batch of requests finishes.
-struct Caller<F>(Mutex<Option<F>>);
+struct FinishCallback<F>(Mutex<Option<F>>);
 
-impl<F: FnOnce(Finished) + Send> Finish for Caller<F> {
-    fn finish(&self, finished: Finished) {
+impl<F: FnOnce(FinishedBatch) + Send> BatchOrigin for FinishCallback<F> {
+    fn finish(&self, finished: FinishedBatch) {
         let take = locked(&self.0).take();
         if let Some(take) = take {
             take(finished);
@@ -334,7 +336,7 @@ fn start(config: ServerConfig, embedding: Embedding) -> Result<(Runtime, Embedde
 }
 
 /// Publishes changes of the role, term or leader until the server stops.
-async fn follow(
+async fn publish_status(
     mut reports: watch::Receiver<Report>,
     status: watch::Sender<Status>,
     observe: Arc<dyn Fn(Status, Index) + Send + Sync>,
@@ -413,7 +415,7 @@ impl<R> Replies<R> {
     }
 
     /// Registers a caller. Returns `command` with its prefix, and the receiver for its reply.
-    pub(super) fn expect(self: &Arc<Self>, command: &[u8]) -> (Bytes, PendingReply<R>) {
+    pub(super) fn register(self: &Arc<Self>, command: &[u8]) -> (Bytes, PendingReply<R>) {
         let (caller, reply) = oneshot::channel();
         let mut waiting = locked(&self.waiting);
         waiting.last_number += 1;
@@ -449,8 +451,8 @@ mod tests {
     #[test]
     fn reply_is_delivered_only_at_the_proposing_replica() {
         let [here, there] = [(); 2].map(|()| Arc::new(Replies::<u8>::new()));
-        let (command, mut pending) = here.expect(b"one");
-        let (abandoned, _) = here.expect(b"two");
+        let (command, mut pending) = here.register(b"one");
+        let (abandoned, _) = here.register(b"two");
         let mut bytes = &command[..];
         assert!(there.take(&mut bytes).is_none());
         assert_eq!(bytes, b"one");

@@ -7,19 +7,19 @@ use std::net::SocketAddr;
 use cluster::control::ToServer;
 use cluster::ids::{ClusterId, ServerId};
 use replica::control::Input;
-use replica::control::pending_member::{Heard, PendingMember};
+use replica::control::pending_member::{LbMessageOutcome, PendingMember};
 
-use super::inbox::Arrival;
+use super::inbox::InboxEvent;
 use super::network::reply_path;
 use super::{Resources, startup};
-use crate::config::Progress;
+use crate::config::StartupStep;
 
 /// Handles events until a load balancer assigns this server to a cluster. Returns `None` if the
 /// server is asked to stop first.
 pub(super) async fn wait_for_adoption(
     resources: &mut Resources,
 ) -> anyhow::Result<Option<(ClusterId, ServerId)>> {
-    (resources.progress)(Progress::Serving {
+    (resources.progress)(StartupStep::Serving {
         client: resources.info.client,
         peer: resources.info.peer,
         replayed: 0,
@@ -34,30 +34,30 @@ pub(super) async fn wait_for_adoption(
         let mut moved = Vec::new();
         for event in events.drain(..) {
             match event {
-                Arrival::Replica(Input::Client(batch)) => pending.answer(batch),
-                Arrival::Routed { .. } | Arrival::Direct { .. } => reply_path::refuse(&event),
-                Arrival::Link { link, .. } => {
+                InboxEvent::Replica(Input::Client(batch)) => pending.reply_to_client(batch),
+                InboxEvent::Routed { .. } | InboxEvent::Direct { .. } => reply_path::refuse(&event),
+                InboxEvent::Link { link, .. } => {
                     link.close("this server is no member of a cluster yet");
                 }
                 // The server has just been adopted, so requeue the message for the member's loop.
-                Arrival::Replica(Input::FromLb { .. }) if adopted.is_some() => {
+                InboxEvent::Replica(Input::FromLb { .. }) if adopted.is_some() => {
                     resources.inbox.push(event);
                 }
-                Arrival::Replica(Input::FromLb { lb, message }) => {
+                InboxEvent::Replica(Input::FromLb { lb, message }) => {
                     adopted = handle_lb_message(resources, &mut pending, lb, message)?;
                 }
-                Arrival::Introduced(lb) => resources.register_with(lb),
-                Arrival::LbMoved(lb) => moved.push(lb),
-                Arrival::Replica(Input::Stop) => return Ok(None),
+                InboxEvent::Introduced(lb) => resources.register_with(lb),
+                InboxEvent::LbMoved(lb) => moved.push(lb),
+                InboxEvent::Replica(Input::Stop) => return Ok(None),
                 // These events are left over from a member that previously ran in this process.
-                Arrival::Replica(_)
-                | Arrival::Frame { .. }
-                | Arrival::LinkClosed { .. }
-                | Arrival::LbLost(_)
-                | Arrival::Order(..)
-                | Arrival::Survey(_)
-                | Arrival::BackupAsked(_)
-                | Arrival::BackupConfirmed(..) => {}
+                InboxEvent::Replica(_)
+                | InboxEvent::Frame { .. }
+                | InboxEvent::LinkClosed { .. }
+                | InboxEvent::LbLost(_)
+                | InboxEvent::Order(..)
+                | InboxEvent::Survey(_)
+                | InboxEvent::BackupAsked(_)
+                | InboxEvent::BackupConfirmed(..) => {}
             }
         }
         if adopted.is_some() {
@@ -80,19 +80,21 @@ fn handle_lb_message(
     lb: SocketAddr,
     message: ToServer,
 ) -> anyhow::Result<Option<(ClusterId, ServerId)>> {
-    match pending.hear(lb, message) {
-        Heard::Registered { lb: name, waiting_for, is_news } => {
+    match pending.handle_lb_message(lb, message) {
+        LbMessageOutcome::Registered { lb: name, waiting_for, report_changed } => {
             let what = waiting_for.as_ref().map(|waiting| &*waiting.what);
             tracing::info!(%lb, name, waiting_for = what, "registered");
-            if is_news {
+            if report_changed {
                 resources.reports.send_replace(pending.report().clone());
             }
-            (resources.progress)(Progress::Registered { lb, waiting_for });
+            (resources.progress)(StartupStep::Registered { lb, waiting_for });
             Ok(None)
         }
-        Heard::Stops(why) => anyhow::bail!("load balancer {lb} {why}"),
-        Heard::Dismissed(why) => Err(resources.removed(format!("load balancer {lb} {why}")).into()),
-        Heard::Joins(assignment) => {
+        LbMessageOutcome::Stops(why) => anyhow::bail!("load balancer {lb} {why}"),
+        LbMessageOutcome::Dismissed(why) => {
+            Err(resources.removed(format!("load balancer {lb} {why}")).into())
+        }
+        LbMessageOutcome::Joins(assignment) => {
             let cluster = assignment.cluster;
             let id = assignment.id;
             startup::adopt(resources, cluster, id, &assignment.voters)?;
@@ -102,6 +104,6 @@ fn handle_lb_message(
             }
             Ok(Some((cluster, id)))
         }
-        Heard::Nothing => Ok(None),
+        LbMessageOutcome::Nothing => Ok(None),
     }
 }

@@ -37,7 +37,7 @@ impl Resources {
             return;
         }
         if let Some(cluster) = self.config.fixed.clone().filter(|fixed| !fixed.named.is_empty()) {
-            self.tasks.push(spawn(network::dns::follow(cluster, Arc::clone(&self.inbox))));
+            self.tasks.push(spawn(network::dns::resolve_members(cluster, Arc::clone(&self.inbox))));
         }
         self.register_with_listed();
     }
@@ -58,11 +58,13 @@ impl Resources {
     /// Registers with the load balancer at `lb`, too, unless it is already known.
     pub(super) fn register_with(&mut self, lb: SocketAddr) {
         // Forget the introduced load balancers whose registration task has ended.
-        for ended in self.to_lbs.extract_if(.., |it| it.is_introduced && it.sender.is_closed()) {
+        for ended in
+            self.registrations.extract_if(.., |it| it.is_introduced && it.sender.is_closed())
+        {
             let address = Remote::from(ended.addresses.borrow()[0]);
             self.config.lbs.retain(|lb| *lb != address);
         }
-        if !self.to_lbs.iter().any(|known| known.addresses.borrow().first() == Some(&lb)) {
+        if !self.registrations.iter().any(|known| known.addresses.borrow().first() == Some(&lb)) {
             tracing::info!(%lb, "discovered another load balancer");
             self.config.lbs.push(lb.into());
             self.start_registration(lb.into(), true);
@@ -82,16 +84,16 @@ impl Resources {
         tracing::info!(lb = %moved, address = %moved.address(), "a load balancer has a new address");
         // Drop the introduced load balancers, which are last in the list. They will be introduced
         // again.
-        let introduced = self.to_lbs.drain(..).filter(|it| it.is_introduced).count();
+        let introduced = self.registrations.drain(..).filter(|it| it.is_introduced).count();
         self.config.lbs.truncate(self.config.lbs.len() - introduced);
         std::mem::take(&mut self.linked).close_all("this server registers again");
         if let Some(direct) = &self.config.direct {
             direct.set_server(None);
         }
         for lb in self.config.lbs.iter_mut().filter(|lb| lb.to_string() == moved.to_string()) {
-            lb.note(moved.address());
+            lb.set_resolved_address(moved.address());
         }
-        let unheard = fresh_report(&self.config, &self.folder, &self.info).unheard;
+        let unheard = fresh_report(&self.config, &self.server_dir, &self.info).unheard;
         self.reports.send_modify(|report| report.unheard = unheard);
         self.register_with_listed();
     }
@@ -100,10 +102,11 @@ impl Resources {
         // A stale name may resolve to the address of another load balancer. Make the id unique, so
         // that each reply still goes to the load balancer that asked.
         let mut id = remote.address();
-        while self.to_lbs.iter().any(|known| known.id == id) {
+        while self.registrations.iter().any(|known| known.id == id) {
             id = SocketAddr::from((Ipv4Addr::UNSPECIFIED, id.port().wrapping_add(1)));
         }
-        let listed = self.to_lbs.iter().filter(|known| is_introduced && !known.is_introduced);
+        let listed =
+            self.registrations.iter().filter(|known| is_introduced && !known.is_introduced);
         let (sender, messages) = mpsc::unbounded_channel();
         let (found, addresses) = watch::channel(vec![remote.address()]);
         let lb = Lb {
@@ -125,11 +128,11 @@ impl Resources {
             messages,
             Arc::clone(&self.progress),
         ));
-        self.to_lbs.push(Registration { id, addresses, is_introduced, sender, _task: task });
+        self.registrations.push(Registration { id, addresses, is_introduced, sender, _task: task });
     }
 
-    pub(super) fn tell_lb(&self, lb: SocketAddr, message: ToLb) {
-        if let Some(registration) = self.to_lbs.iter().find(|known| known.id == lb) {
+    pub(super) fn send_to_lb(&self, lb: SocketAddr, message: ToLb) {
+        if let Some(registration) = self.registrations.iter().find(|known| known.id == lb) {
             // The send fails only if the task has ended, and then there is no link to send on.
             let _ = registration.sender.send(message);
         }

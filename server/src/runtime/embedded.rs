@@ -6,17 +6,17 @@ use std::sync::Arc;
 
 use anyhow::Context as _;
 use cluster::control::Report;
-use cluster::incarnations::FIXED_WAY_ON;
+use cluster::incarnations::FIXED_CLUSTER_ADVICE;
 use frontend::Service;
 use raft::NodeId;
-use replica::control::{Ending, Input};
+use replica::control::{ExitReason, Input};
 use state::keystore::Program;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use transport::ClusterKey;
 
 use super::member::Member;
-use super::startup::{self, Opened, embedded_format0};
+use super::startup::{self, OpenedDir, embedded_format0};
 use super::{Addresses, Resources};
 use crate::config::ServerConfig;
 
@@ -57,14 +57,14 @@ impl Embedded {
         // Keep all entries after the checkpoint in memory. The program's state machine must apply
         // each of them, but is only attached later.
         let mut disk = match startup::open(&resources, id, u64::MAX)? {
-            Opened::Disk(disk) => *disk,
-            Opened::Amnesia(why) => anyhow::bail!("{why}. {FIXED_WAY_ON}"),
+            OpenedDir::Loaded(disk) => *disk,
+            OpenedDir::Amnesia(why) => anyhow::bail!("{why}. {FIXED_CLUSTER_ADVICE}"),
         };
         let path = resources.config.keystore_file.display().to_string();
-        let taken = disk.keystore.run(program).map_err(anyhow::Error::msg);
+        let taken = disk.keystore.attach_program(program).map_err(anyhow::Error::msg);
         taken.with_context(|| format!("the state machine cannot load its state from {path}"))?;
         let mut member = Member::start(resources, cluster, id, disk)?;
-        member.devices.transport.cut_by(is_cut_from);
+        member.devices.transport.set_link_filter(is_cut_from);
         Ok(Embedded(member))
     }
 
@@ -81,17 +81,17 @@ impl Embedded {
 
     /// Runs the server until `stop` is cancelled. It then stops immediately, as in a crash, except
     /// that it closes its links.
-    pub async fn run(mut self, stop: CancellationToken) -> Ending {
+    pub async fn run(mut self, stop: CancellationToken) -> ExitReason {
         let resources = &self.0.devices.resources;
         // The configured addresses of the other members may differ from those in the log.
         if let Some(fixed) = &resources.config.fixed {
             let others = fixed.members.iter().filter(|member| member.id != fixed.id);
-            resources.inbox.push(Input::LookedUp(others.cloned().collect()));
+            resources.inbox.push(Input::AddressesResolved(others.cloned().collect()));
         }
         let endpoint = resources.endpoint.clone();
         let ending = tokio::select! {
             biased;
-            () = stop.cancelled() => Ending::Stopped,
+            () = stop.cancelled() => ExitReason::Stopped,
             ending = self.0.serve() => ending,
         };
         // Dropping the member waits for pending disk I/O.

@@ -32,7 +32,7 @@ pub(crate) struct LbLink {
 
 /// The recipient of a backup.
 #[derive(Clone)]
-pub(crate) enum Asker {
+pub(crate) enum BackupRequester {
     /// An operator, over a link.
     Operator(BackupRequest),
     /// The repository of scheduled backups.
@@ -40,7 +40,7 @@ pub(crate) enum Asker {
 }
 
 /// An event for the server.
-pub(crate) enum Arrival {
+pub(crate) enum InboxEvent {
     /// An input for the replica, passed on unchanged.
     Replica(Input),
     /// A frame from a peer.
@@ -65,42 +65,42 @@ pub(crate) enum Arrival {
     /// The operator on this link requests the server's description of its cluster (its `Claim`).
     Survey(Link),
     /// A backup was requested.
-    BackupAsked(Asker),
+    BackupAsked(BackupRequester),
     /// The read barrier for a backup was reached, or failed for the given reason.
-    BackupConfirmed(Asker, Result<(), String>),
+    BackupConfirmed(BackupRequester, Result<(), String>),
 }
 
-impl From<Input> for Arrival {
+impl From<Input> for InboxEvent {
     fn from(input: Input) -> Self {
-        Arrival::Replica(input)
+        InboxEvent::Replica(input)
     }
 }
 
 /// The budget for client work in one round of the event loop, in units of small requests. It adapts
 /// to how long rounds take, because a request may involve a hundred bytes or a megabyte.
 #[derive(Debug)]
-pub(crate) struct Share(usize);
+pub(crate) struct ClientBudget(usize);
 
-impl Share {
+impl ClientBudget {
     /// The round duration above which the budget is halved. This is well below the default
     /// heartbeat interval of 50 ms.
-    const LONG: Duration = Duration::from_millis(10);
+    const LONG_ROUND: Duration = Duration::from_millis(10);
     const RANGE: RangeInclusive<usize> = 16..=1 << 14;
 
     /// Adjusts the budget according to how long the last round took.
-    pub(crate) fn took(&mut self, round: Duration) {
+    pub(crate) fn adjust(&mut self, round: Duration) {
         let share = match () {
-            () if round > Self::LONG => self.0 / 2,
-            () if round < Self::LONG / 2 => self.0 * 2,
+            () if round > Self::LONG_ROUND => self.0 / 2,
+            () if round < Self::LONG_ROUND / 2 => self.0 * 2,
             () => self.0,
         };
         self.0 = share.clamp(*Self::RANGE.start(), *Self::RANGE.end());
     }
 }
 
-impl Default for Share {
+impl Default for ClientBudget {
     fn default() -> Self {
-        Share(8192)
+        ClientBudget(8192)
     }
 }
 
@@ -112,61 +112,67 @@ impl Default for Share {
 #[derive(Default)]
 pub(crate) struct Inbox {
     queues: Mutex<Queues>,
-    bell: tokio::sync::Notify,
+    notify: tokio::sync::Notify,
 }
 
 #[derive(Default)]
 struct Queues {
     /// The events that are handled before any client request.
-    first: Vec<Arrival>,
+    priority: Vec<InboxEvent>,
     /// Client requests, and events that must not overtake them.
-    clients: VecDeque<Arrival>,
+    clients: VecDeque<InboxEvent>,
 }
 
-impl Arrival {
+impl InboxEvent {
     /// Returns the approximate cost of a client event, in units of small requests. Returns `None`
     /// for other events, which take priority.
     fn client_work(&self) -> Option<usize> {
         match self {
-            Arrival::Replica(Input::Client(batch)) => Some(batch.requests.len() + batch.bytes / 64),
-            Arrival::Direct { batch, .. } => Some(batch.requests.len() + batch.bytes / 64),
-            Arrival::Routed { frame, .. } if forward::is_question(frame) => None,
-            Arrival::Routed { frame, .. } => Some(1 + frame.len() / 32),
-            Arrival::Frame { lane: Lane::Request, frame, .. } if forward::is_requests(frame) => {
+            InboxEvent::Replica(Input::Client(batch)) => {
+                Some(batch.requests.len() + batch.bytes / 64)
+            }
+            InboxEvent::Direct { batch, .. } => Some(batch.requests.len() + batch.bytes / 64),
+            InboxEvent::Routed { frame, .. } if forward::is_question(frame) => None,
+            InboxEvent::Routed { frame, .. } => Some(1 + frame.len() / 32),
+            InboxEvent::Frame { lane: Lane::Request, frame, .. } if forward::is_requests(frame) => {
                 Some(1 + frame.len() / 32)
             }
-            Arrival::Replica(Input::Stop) | Arrival::LbLost(_) => Some(0),
+            InboxEvent::Replica(Input::Stop) | InboxEvent::LbLost(_) => Some(0),
             _ => None,
         }
     }
 }
 
 impl Inbox {
-    pub(crate) fn push(&self, event: impl Into<Arrival>) {
+    pub(crate) fn push(&self, event: impl Into<InboxEvent>) {
         let event = event.into();
         let mut queues = locked(&self.queues);
-        let was_empty = queues.first.is_empty() && queues.clients.is_empty();
+        let was_empty = queues.priority.is_empty() && queues.clients.is_empty();
         match event.client_work() {
-            None => queues.first.push(event),
+            None => queues.priority.push(event),
             Some(_) => queues.clients.push_back(event),
         }
         drop(queues);
         if was_empty {
-            self.bell.notify_one();
+            self.notify.notify_one();
         }
     }
 
     /// Moves everything that has arrived into `events`, which must be empty.
-    pub(crate) fn take(&self, events: &mut Vec<Arrival>) {
-        self.take_share(&Share(usize::MAX), events);
+    pub(crate) fn take(&self, events: &mut Vec<InboxEvent>) {
+        self.take_within_budget(&ClientBudget(usize::MAX), events);
     }
 
     /// Like [`Inbox::take`], but takes client requests only up to the budget `share`. Returns
     /// whether any are left for the next round.
-    pub(crate) fn take_share(&self, share: &Share, events: &mut Vec<Arrival>) -> bool {
+    pub(crate) fn take_within_budget(
+        &self,
+        share: &ClientBudget,
+        events: &mut Vec<InboxEvent>,
+    ) -> bool {
         debug_assert!(events.is_empty());
         let mut queues = locked(&self.queues);
-        std::mem::swap(&mut queues.first, events);
+        std::mem::swap(&mut queues.priority, events);
         let mut work = 0;
         while work < share.0
             && let Some(event) = queues.clients.pop_front()
@@ -180,18 +186,18 @@ impl Inbox {
     /// Drops the frames and disk events of a member that has stopped, keeping only the events that
     /// also concern the next member in this process.
     pub(crate) fn keep_for_another_member(&self) {
-        let is_kept = |event: &Arrival| {
-            matches!(event, Arrival::Replica(Input::FromLb { .. }) | Arrival::Introduced(_))
+        let is_kept = |event: &InboxEvent| {
+            matches!(event, InboxEvent::Replica(Input::FromLb { .. }) | InboxEvent::Introduced(_))
         };
-        locked(&self.queues).first.retain(is_kept);
+        locked(&self.queues).priority.retain(is_kept);
         // The stopped member may have consumed the wake-up for these events, so wake the next one.
-        self.bell.notify_one();
+        self.notify.notify_one();
     }
 
     /// Removes and returns the requests from load balancers.
-    pub(crate) fn take_routed(&self) -> VecDeque<Arrival> {
+    pub(crate) fn take_routed(&self) -> VecDeque<InboxEvent> {
         let is_routed =
-            |it: &Arrival| matches!(it, Arrival::Routed { .. } | Arrival::Direct { .. });
+            |it: &InboxEvent| matches!(it, InboxEvent::Routed { .. } | InboxEvent::Direct { .. });
         let clients = &mut locked(&self.queues).clients;
         let (routed, others) = clients.drain(..).partition(is_routed);
         *clients = others;
@@ -200,7 +206,7 @@ impl Inbox {
 
     /// Waits until something has arrived.
     pub(crate) async fn wait(&self) {
-        self.bell.notified().await;
+        self.notify.notified().await;
     }
 }
 
@@ -213,15 +219,15 @@ impl Service for Inbox {
 #[cfg(test)]
 mod tests {
     use bytes::BytesMut;
-    use frontend::{Finish, Finished};
+    use frontend::{BatchOrigin, FinishedBatch};
     use model::request::Request;
 
     use super::*;
 
     struct Nobody;
 
-    impl Finish for Nobody {
-        fn finish(&self, _: Finished) {}
+    impl BatchOrigin for Nobody {
+        fn finish(&self, _: FinishedBatch) {}
     }
 
     fn batch(requests: usize) -> Input {
@@ -232,29 +238,29 @@ mod tests {
     #[test]
     fn take_share_limits_client_work_and_prioritizes_cluster_events() {
         let inbox = Inbox::default();
-        let mut share = Share::default();
+        let mut share = ClientBudget::default();
         for _ in 0..3 {
             inbox.push(batch(share.0 / 2));
         }
         inbox.push(Input::LinkLost(NodeId(2)));
         inbox.push(Input::Stop);
         let mut events = Vec::new();
-        assert!(inbox.take_share(&share, &mut events), "some are left");
+        assert!(inbox.take_within_budget(&share, &mut events), "some are left");
         assert_eq!(events.len(), 3);
-        assert!(matches!(events[0], Arrival::Replica(Input::LinkLost(_))));
+        assert!(matches!(events[0], InboxEvent::Replica(Input::LinkLost(_))));
         events.clear();
-        assert!(!inbox.take_share(&share, &mut events));
-        assert!(matches!(events[0], Arrival::Replica(Input::Client(_))));
-        assert!(matches!(events[1], Arrival::Replica(Input::Stop)), "it overtakes no client");
+        assert!(!inbox.take_within_budget(&share, &mut events));
+        assert!(matches!(events[0], InboxEvent::Replica(Input::Client(_))));
+        assert!(matches!(events[1], InboxEvent::Replica(Input::Stop)), "it overtakes no client");
 
         let before = share.0;
-        share.took(Duration::from_millis(50));
+        share.adjust(Duration::from_millis(50));
         assert_eq!(share.0, before / 2);
         for _ in 0..100 {
-            share.took(Duration::from_secs(1));
+            share.adjust(Duration::from_secs(1));
         }
         assert!(share.0 > 0, "somebody is always served");
-        share.took(Duration::ZERO);
+        share.adjust(Duration::ZERO);
         assert!(share.0 > 16);
     }
 }

@@ -11,10 +11,10 @@ use frontend::Access;
 use model::settings::Options;
 use model::version::{RIVALS, Versions};
 use raft::NodeId;
-use replica::control::Wrote;
-use replica::control::membership::stale_here;
+use replica::control::WriteOutcome;
+use replica::control::membership::stale_dir_reason;
 use replica::control::{
-    Ending, Input, LoadBalancers as _, LogStore as _, Peers as _, Replica, Settings, Turn,
+    ExitReason, Input, LoadBalancers as _, LogStore as _, Peers as _, Replica, Settings, Turn,
 };
 use replica::requests::{Driver, Now, ProcessInfo};
 use storage::{keystore_file, log_file};
@@ -22,12 +22,12 @@ use tokio::time::{Instant, sleep_until};
 use tokio_util::task::AbortOnDropHandle;
 
 use super::devices::{RealDevices, backup_writer};
-use super::inbox::{Arrival, Inbox, Share};
+use super::inbox::{ClientBudget, Inbox, InboxEvent};
 use super::network::rivals;
-use super::startup::Disk;
+use super::startup::LoadedState;
 use super::startup::identity::{incarnations_of, member_hello};
 use super::{Resources, spawn};
-use crate::config::Progress;
+use crate::config::StartupStep;
 
 pub(super) struct Member {
     pub(super) replica: Replica,
@@ -41,7 +41,7 @@ impl Member {
         mut resources: Resources,
         cluster: ClusterId,
         id: ServerId,
-        disk: Disk,
+        disk: LoadedState,
     ) -> anyhow::Result<Self> {
         let facts = ProcessInfo {
             info: resources.info.clone(),
@@ -53,14 +53,14 @@ impl Member {
             newest: Versions::own().newest,
         };
         let mut driver = Driver::new(disk.node, disk.keystore, facts);
-        if let Some(why) = stale_here(&driver, &incarnations_of(&resources.folder)) {
+        if let Some(why) = stale_dir_reason(&driver, &incarnations_of(&resources.server_dir)) {
             anyhow::bail!("its own log says: {why}");
         }
         resources.backups = backup_writer::plan(&resources, driver.keystore().settings());
         let plan = resources.backups.as_ref();
         let is_new = resources.config.fixed.is_some() && driver.node().status().last_index == 0;
         driver.published_mut().backups =
-            plan.map(|plan| backup_writer::look(plan, cluster, is_new, &resources.inbox));
+            plan.map(|plan| backup_writer::find_newest(plan, cluster, is_new, &resources.inbox));
         let settings = Settings {
             dead_after: resources.config.dead_after,
             checkpoint_after_bytes: resources.config.checkpoint_after_bytes,
@@ -68,7 +68,7 @@ impl Member {
             is_fixed: resources.config.fixed.is_some(),
         };
         let mut replica = Replica::new(resources.clock.now(), driver, settings, disk.found);
-        (resources.progress)(Progress::Serving {
+        (resources.progress)(StartupStep::Serving {
             client: resources.info.client,
             peer: resources.info.peer,
             replayed: disk.replayed,
@@ -82,7 +82,7 @@ impl Member {
         devices
             .resources
             .endpoint
-            .set_hello(member_hello(&devices.resources.folder, replica.driver()));
+            .set_hello(member_hello(&devices.resources.server_dir, replica.driver()));
         devices.set_members(replica.driver());
         let Resources { access, config, inbox, clock, .. } = &devices.resources;
         let now = clock.now();
@@ -96,7 +96,7 @@ impl Member {
     /// Registers with the load balancers and runs the event loop. A server that shares its runtime
     /// with a load balancer starts up and shuts down on another thread, which may block on files.
     /// Only its event loop runs as a task on the shared runtime.
-    pub(super) async fn serve_on_runtime(mut self) -> anyhow::Result<(Self, Ending)> {
+    pub(super) async fn serve_on_runtime(mut self) -> anyhow::Result<(Self, ExitReason)> {
         let is_shared = self.devices.resources.config.direct.is_some();
         let serving = Box::pin(async move {
             // Register only after the disk is loaded. Otherwise, the loading time would count
@@ -114,14 +114,14 @@ impl Member {
     }
 
     /// Runs the replica's turns until it ends.
-    pub(super) async fn serve(&mut self) -> Ending {
+    pub(super) async fn serve(&mut self) -> ExitReason {
         let mut events = Vec::new();
         let mut wakes_at = self.replica.poll_timeout();
-        let sleep = sleep_until(self.devices.resources.clock.moment(wakes_at));
+        let sleep = sleep_until(self.devices.resources.clock.to_instant(wakes_at));
         tokio::pin!(sleep);
         self.devices.report(self.replica.driver());
         let mut has_more_work = false;
-        let mut share = Share::default();
+        let mut share = ClientBudget::default();
         loop {
             if !has_more_work {
                 tokio::select! {
@@ -130,13 +130,13 @@ impl Member {
                     () = &mut sleep => {}
                 }
             }
-            has_more_work = self.devices.resources.inbox.take_share(&share, &mut events);
+            has_more_work = self.devices.resources.inbox.take_within_budget(&share, &mut events);
             // Read the clock only after taking the events. Otherwise, if the process stalled in
             // between, messages and reads that arrived during the stall would get an earlier
             // timestamp, which would break leases.
             let now = self.devices.resources.clock.now();
             for event in events.drain(..) {
-                self.event(now, event);
+                self.handle_event(now, event);
             }
             let turn = self.turn(now).await;
             if let Some(direct) = &self.devices.resources.config.direct {
@@ -148,13 +148,13 @@ impl Member {
             };
             let ended = self.devices.resources.clock.now();
             let due = self.replica.poll_timeout();
-            share.took(ended.mono().saturating_sub(now.mono() + disk_time));
+            share.adjust(ended.mono().saturating_sub(now.mono() + disk_time));
             // If a timeout is already due, do not sleep: a timer fires only at the next
             // millisecond.
             has_more_work |= due <= ended.mono_us;
             if !has_more_work && wakes_at != due {
                 wakes_at = due;
-                sleep.as_mut().reset(self.devices.resources.clock.moment(wakes_at));
+                sleep.as_mut().reset(self.devices.resources.clock.to_instant(wakes_at));
             }
             if has_more_work || !disk_time.is_zero() {
                 // Yield, so that acknowledgements are sent before the next inputs are taken, and
@@ -166,14 +166,14 @@ impl Member {
 
     /// Runs one turn of the replica. Returns the time spent waiting for the disk, or the reason why
     /// the replica has stopped.
-    async fn turn(&mut self, now: Now) -> ControlFlow<Ending, Duration> {
+    async fn turn(&mut self, now: Now) -> ControlFlow<ExitReason, Duration> {
         let Member { replica, devices, .. } = self;
         let mut disk_time = Duration::ZERO;
         replica.handle_timeout(now, devices);
         let mut turn = replica.poll_turn(now, devices);
         loop {
             turn = match turn {
-                Turn::Rest => return ControlFlow::Continue(disk_time),
+                Turn::Idle => return ControlFlow::Continue(disk_time),
                 Turn::Ended(ending) => return ControlFlow::Break(ending),
                 Turn::Send => {
                     tokio::task::yield_now().await;
@@ -183,15 +183,15 @@ impl Member {
                 // not wait for a follower's disk.
                 Turn::Sync(persist, commit) if devices.resources.config.direct.is_some() => {
                     devices.write(persist, commit);
-                    replica.handle_wrote(now, Wrote::Waits, devices);
+                    replica.handle_write_outcome(now, WriteOutcome::Pending, devices);
                     replica.poll_turn(now, devices)
                 }
                 Turn::Sync(persist, commit) => {
                     let before = Instant::now();
-                    let wrote = devices.write_here(persist, commit);
+                    let wrote = devices.write_inline(persist, commit);
                     disk_time += before.elapsed();
                     let now = devices.resources.clock.now();
-                    replica.handle_wrote(now, wrote, devices);
+                    replica.handle_write_outcome(now, wrote, devices);
                     replica.poll_turn(now, devices)
                 }
             };
@@ -199,33 +199,33 @@ impl Member {
     }
 
     /// Passes an event to the replica. The devices handle events that only concern links.
-    fn event(&mut self, now: Now, event: Arrival) {
+    fn handle_event(&mut self, now: Now, event: InboxEvent) {
         let Member { replica, devices, .. } = self;
         let input = match event {
-            Arrival::Replica(input) => input,
-            Arrival::Frame { from, link, lane, frame } => {
+            InboxEvent::Replica(input) => input,
+            InboxEvent::Frame { from, link, lane, frame } => {
                 if !devices.transport.is_current(from, link) {
                     return;
                 }
                 Input::Frame { from, lane, frame }
             }
-            Arrival::Routed { link, frame } => {
+            InboxEvent::Routed { link, frame } => {
                 let input = Input::Routed { link: link.number, newest: link.newest, frame };
                 devices.lbs.note(link);
                 input
             }
-            Arrival::Direct { link, number, ids, batch } => {
+            InboxEvent::Direct { link, number, ids, batch } => {
                 let input = Input::Direct { link: link.number, number, ids, batch };
                 devices.lbs.note(link);
                 input
             }
-            Arrival::LbLost(number) => return devices.lbs.lost(number),
-            Arrival::LbMoved(_) => return,
-            Arrival::Introduced(lb) => {
+            InboxEvent::LbLost(number) => return devices.lbs.lost(number),
+            InboxEvent::LbMoved(_) => return,
+            InboxEvent::Introduced(lb) => {
                 devices.resources.register_with(lb);
                 Input::LbCount(devices.resources.config.lbs.len())
             }
-            Arrival::Link { link, hello: Hello { from: Party::Operator { name }, .. } } => {
+            InboxEvent::Link { link, hello: Hello { from: Party::Operator { name }, .. } } => {
                 let resources = &devices.resources;
                 return super::network::operators::listen(
                     &link,
@@ -234,7 +234,7 @@ impl Member {
                     &resources.access,
                 );
             }
-            Arrival::Link { link, hello } => {
+            InboxEvent::Link { link, hello } => {
                 if let Some(rival) = rivals::rival_in(&hello, replica.driver().process().cluster) {
                     return self.meet_rival(now, link, rival, hello.versions);
                 }
@@ -251,33 +251,33 @@ impl Member {
                     replaces,
                 }
             }
-            Arrival::LinkClosed { from, link, reason } => {
-                if devices.transport.is_turned_away(from, link) {
+            InboxEvent::LinkClosed { from, link, reason } => {
+                if devices.transport.is_rejected(from, link) {
                     let why = format!("server {from} turned this server away: {reason}");
-                    replica.handle_input(now, Input::TurnedAway(why), devices);
+                    replica.handle_input(now, Input::RefusedByPeer(why), devices);
                 }
-                if !devices.transport.lost(from, link) {
+                if !devices.transport.handle_link_lost(from, link) {
                     return;
                 }
                 tracing::info!(peer = from.0, reason, "link lost");
                 Input::LinkLost(from)
             }
-            Arrival::Order(link, order) => {
+            InboxEvent::Order(link, order) => {
                 let refused = || OrderOutcome::Refused("this order needs a load balancer".into());
                 let outcome = replica.handle_order(now, &order, devices).unwrap_or_else(refused);
-                return super::network::operators::answer(&link, outcome);
+                return super::network::operators::send_outcome(&link, outcome);
             }
-            Arrival::Survey(link) => return rivals::send(&link, replica.claim()),
-            Arrival::BackupAsked(asker) => backup_writer::barrier(&devices.resources, asker),
-            Arrival::BackupConfirmed(asker, Ok(()))
-                if backup_writer::is_too_early(replica.driver()) =>
+            InboxEvent::Survey(link) => return rivals::send(&link, replica.claim()),
+            InboxEvent::BackupAsked(asker) => backup_writer::barrier(&devices.resources, asker),
+            InboxEvent::BackupConfirmed(asker, Ok(()))
+                if backup_writer::needs_another_barrier(replica.driver()) =>
             {
                 backup_writer::barrier(&devices.resources, asker)
             }
-            Arrival::BackupConfirmed(asker, Ok(())) => {
+            InboxEvent::BackupConfirmed(asker, Ok(())) => {
                 return backup_writer::write(&devices.resources, replica.driver(), asker);
             }
-            Arrival::BackupConfirmed(asker, Err(why)) => {
+            InboxEvent::BackupConfirmed(asker, Err(why)) => {
                 return backup_writer::refuse(&devices.resources, &asker, &why);
             }
         };
@@ -302,16 +302,16 @@ impl Member {
             tokio::spawn(rivals::exchange(link, self.replica.claim(), inbox));
         } else {
             tokio::spawn(super::close_after_hello(link, "this server belongs to a rival cluster"));
-            self.replica.handle_input(now, Input::Met(rival), &mut self.devices);
+            self.replica.handle_input(now, Input::MetOtherCluster(rival), &mut self.devices);
         }
     }
 
     /// Shuts the member down. If it is yielding to a rival cluster, this notifies the rival. It
     /// then writes a final checkpoint.
-    pub(super) async fn end(mut self, ending: Ending) -> anyhow::Result<()> {
-        let is_stopped = matches!(ending, Ending::Stopped);
-        let survivor = if let Ending::Superseded { at, .. } = ending { at } else { None };
-        let ended = self.devices.resources.told(ending);
+    pub(super) async fn end(mut self, ending: ExitReason) -> anyhow::Result<()> {
+        let is_stopped = matches!(ending, ExitReason::Stopped);
+        let survivor = if let ExitReason::Superseded { at, .. } = ending { at } else { None };
+        let ended = self.devices.resources.result_for(ending);
         self.devices.resources.refuse_routed().await;
         if let Some(address) = survivor {
             let claim = self.replica.claim();
@@ -336,9 +336,9 @@ impl Member {
         self.devices.transport.close();
         let mut resources = self.close(false);
         tracing::info!(%before, %id, "this server was removed, and returns as a learner");
-        (resources.progress)(Progress::Rejoins { before, id });
+        (resources.progress)(StartupStep::Rejoins { before, id });
         let log = log_file::high_water(&resources.config.log_file)?;
-        resources.folder.adopt(cluster, id, log)?;
+        resources.server_dir.record_membership(cluster, id, log)?;
         resources.inbox.keep_for_another_member();
         Ok(resources)
     }
@@ -348,11 +348,11 @@ impl Member {
     fn close(self, ships_log: bool) -> Resources {
         let Member { mut replica, mut devices, .. } = self;
         let checkpoint =
-            replica.close(&mut devices).filter(|_| devices.resources.folder.is_on_disk());
+            replica.close(&mut devices).filter(|_| devices.resources.server_dir.is_on_disk());
         let shipper = devices.shipper().filter(|_| ships_log).cloned();
         let resources = devices.close();
         if let Some(shipper) = shipper {
-            shipper.ship_rest(&resources, replica.driver());
+            shipper.ship_at_shutdown(&resources, replica.driver());
         }
         if let Some((state, meta)) = checkpoint
             && let Err(error) = keystore_file::write(&resources.config.keystore_file, &state, &meta)
@@ -361,7 +361,7 @@ impl Member {
         }
         let path = &resources.config.keystore_file;
         let keystore = replica.driver().keystore();
-        if resources.folder.is_on_disk()
+        if resources.server_dir.is_on_disk()
             && let Err(error) = keystore_file::save_usages(path, keystore)
         {
             tracing::warn!(%error, "after the next start, eviction will not know which keys were used");

@@ -10,17 +10,17 @@ use std::sync::Arc;
 use base::os::sockets::Sockets;
 use base::os::time::unix_ms;
 use cluster::ids::{ClusterId, ServerId};
-use raft::{HardState, Membership, NodeId, Restored, SnapshotMeta};
-use replica::control::Found;
-use replica::control::membership::info_bytes;
-use storage::identity::Folder;
+use raft::{HardState, Membership, NodeId, RestoredState, SnapshotMeta};
+use replica::control::StartupFiles;
+use replica::control::membership::encode_raft_info;
+use storage::identity::ServerDir;
 use storage::replay::ReplayedState;
 use tokio_util::sync::CancellationToken;
 use tools::backup::restore::first_entry;
 use transport::ClusterKey;
 
 use super::member::Member;
-use super::startup::{self, Disk};
+use super::startup::{self, LoadedState};
 use super::{Addresses, ProgressFn, Resources, spawn, stop_on};
 use crate::config::ServerConfig;
 
@@ -41,18 +41,19 @@ pub fn run_in_memory(
     Box::pin(async move {
         let Sockets { client, peer, http, client_address, peer_address, .. } = sockets;
         let addresses = Addresses { client: client_address, peer: peer_address };
-        let dir = Folder::in_memory();
-        let mut resources = Resources::with_folder(dir, config, &key, peer, addresses, progress)?;
+        let dir = ServerDir::in_memory();
+        let mut resources =
+            Resources::with_server_dir(dir, config, &key, peer, addresses, progress)?;
         resources.serve_clients(client, http, key)?;
         let stopping =
             stop_on(shutdown, Arc::clone(&resources.inbox), resources.config.direct.clone());
         resources.tasks.push(spawn(stopping));
         let cluster = ClusterId(rand::random());
-        resources.folder.adopt(cluster, ID, None)?;
+        resources.server_dir.record_membership(cluster, ID, None)?;
         resources.endpoint.set_hello(None);
         resources.access.prepare_options(cluster).await;
         resources.register();
-        let first = first_state(&resources, state);
+        let first = initial_state(&resources, state);
         let mut member = Member::start(resources, cluster, ID, first)?;
         let ending = member.serve().await;
         member.end(ending).await
@@ -61,12 +62,12 @@ pub fn run_in_memory(
 
 /// Builds the Raft node and the keystore of the new cluster. As after a restore, revisions start
 /// above those of earlier runs, which clients may still hold.
-fn first_state(resources: &Resources, state: ReplayedState) -> Disk {
+fn initial_state(resources: &Resources, state: ReplayedState) -> LoadedState {
     let ReplayedState { mut keystore, meta } = state;
-    startup::limit(&mut keystore, &resources.config);
-    let membership = Membership::of_voters([(NodeId(ID.0), info_bytes(&resources.info))]);
+    startup::apply_limits(&mut keystore, &resources.config);
+    let membership = Membership::from_voters([(NodeId(ID.0), encode_raft_info(&resources.info))]);
     let entry = first_entry(&keystore, None, meta.term + 1, unix_ms());
-    let restored = Restored {
+    let restored = RestoredState {
         hard_state: HardState { term: entry.term, vote: None },
         commit: meta.index,
         snapshot: SnapshotMeta { membership, ..meta },
@@ -80,5 +81,5 @@ fn first_state(resources: &Resources, state: ReplayedState) -> Disk {
     let now = resources.clock.now().mono_us;
     let mut node = raft::Node::new(now, config, restored);
     node.campaign(now);
-    Disk { node, keystore, log: None, replayed: 0, found: Found::default() }
+    LoadedState { node, keystore, log: None, replayed: 0, found: StartupFiles::default() }
 }

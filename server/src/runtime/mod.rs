@@ -46,22 +46,22 @@ use cluster::status::NodeKind;
 use frontend::Direct;
 use frontend::{Access, Counters, Listener, PortConfig, RdbSource, Service, usage};
 use model::limits::PROBE_TIMEOUT;
-use replica::control::{Ending, Input, NeedsRestart};
-use storage::files::errors::{Meaning, judge};
-use storage::identity::Folder;
+use replica::control::{ExitReason, Input, NeedsRestart};
+use storage::files::errors::{Reaction, diagnose};
+use storage::identity::ServerDir;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 use transport::backups::RdbRelay;
 use transport::{ClusterKey, Endpoint, Link, key_rotation};
 use web::{HttpPort, Node};
 
-use crate::config::{BackupPlan, Progress, ProgressFn, ServerConfig};
+use crate::config::{BackupPlan, ProgressFn, ServerConfig, StartupStep};
 use devices::clock::Clock;
-use inbox::{Arrival, Inbox};
-use network::registration::Linked;
-use startup::Opened;
+use inbox::{Inbox, InboxEvent};
+use network::registration::LinkedLbs;
+use startup::OpenedDir;
 use startup::identity::{
-    fresh_hello, fresh_report, identify, member_of, open_folder, quarantine_folder,
+    fresh_hello, fresh_report, identify, member_of, open_server_dir, quarantine_server_dir,
 };
 
 pub use embedded::{Embedded, Embedding, NO_CLIENTS};
@@ -71,7 +71,7 @@ pub use memory_only::run_in_memory;
 struct Resources {
     config: ServerConfig,
     /// The server's directory, with the identity that is recorded in it.
-    folder: Folder,
+    server_dir: ServerDir,
     info: MemberInfo,
     endpoint: Endpoint,
     inbox: Arc<Inbox>,
@@ -82,9 +82,9 @@ struct Resources {
     backups: Option<BackupPlan>,
     /// The server's latest status report, which is sent to the load balancers.
     reports: tokio::sync::watch::Sender<Report>,
-    to_lbs: Vec<balancers::Registration>,
+    registrations: Vec<balancers::Registration>,
     is_registering: bool,
-    linked: Linked,
+    linked: LinkedLbs,
     progress: ProgressFn,
     clock: Clock,
     started_ms: u64,
@@ -155,14 +155,14 @@ async fn join_and_serve(mut resources: Resources) -> anyhow::Result<()> {
             };
             resources.access.prepare_options(cluster).await;
             match startup::open(&resources, id, storage::replay::NEWEST_BYTES)? {
-                Opened::Disk(disk) => break (cluster, id, *disk),
-                Opened::Amnesia(why) => resources.restart_as_new_server(&why)?,
+                OpenedDir::Loaded(disk) => break (cluster, id, *disk),
+                OpenedDir::Amnesia(why) => resources.restart_as_new_server(&why)?,
             }
         };
         let member = member::Member::start(resources, cluster, id, disk)?;
         let (member, ending) = member.serve_on_runtime().await?;
         resources = match ending {
-            Ending::Rejoins(id) => member.rejoin(id)?,
+            ExitReason::Rejoins(id) => member.rejoin(id)?,
             ending => return member.end(ending).await,
         };
     }
@@ -184,12 +184,12 @@ impl Resources {
         addresses: Addresses,
         progress: ProgressFn,
     ) -> anyhow::Result<Self> {
-        let folder = open_folder(&config, &progress)?;
-        Self::with_folder(folder, config, key, socket, addresses, progress)
+        let folder = open_server_dir(&config, &progress)?;
+        Self::with_server_dir(folder, config, key, socket, addresses, progress)
     }
 
-    fn with_folder(
-        mut folder: Folder,
+    fn with_server_dir(
+        mut server_dir: ServerDir,
         config: ServerConfig,
         key: &ClusterKey,
         socket: UdpSocket,
@@ -197,18 +197,19 @@ impl Resources {
         progress: ProgressFn,
     ) -> anyhow::Result<Self> {
         let Addresses { client, peer } = addresses;
-        let info = identify(&mut folder, &config, peer, client)?;
-        let endpoint = Endpoint::reached_at(peer, socket, key, fresh_hello(&folder, &info))
-            .with_context(|| format!("cannot serve UDP on {peer}"))?;
+        let info = identify(&mut server_dir, &config, peer, client)?;
+        let endpoint =
+            Endpoint::with_advertised_addr(peer, socket, key, fresh_hello(&server_dir, &info))
+                .with_context(|| format!("cannot serve UDP on {peer}"))?;
         if config.direct.is_some() {
-            endpoint.quiet_within(peer.ip());
+            endpoint.set_quiet_host(peer.ip());
         }
         let inbox = Arc::new(Inbox::default());
         let accepting = accept(endpoint.clone(), Arc::clone(&inbox));
-        let report = fresh_report(&config, &folder, &info);
+        let report = fresh_report(&config, &server_dir, &info);
         Ok(Resources {
             config,
-            folder,
+            server_dir,
             info,
             endpoint,
             inbox,
@@ -216,9 +217,9 @@ impl Resources {
             access: Arc::default(),
             backups: None,
             reports: tokio::sync::watch::channel(report).0,
-            to_lbs: Vec::new(),
+            registrations: Vec::new(),
             is_registering: false,
-            linked: Linked::default(),
+            linked: LinkedLbs::default(),
             progress,
             clock: Clock::start(),
             started_ms: unix_ms(),
@@ -240,10 +241,10 @@ impl Resources {
         let ServerConfig { clients, max_value_bytes, key_file, options, .. } = &self.config;
         let counters = Arc::clone(&self.counters);
         let port_config = PortConfig::new(clients, &key, (*max_value_bytes, options))?;
-        let has_files = self.folder.is_on_disk();
+        let has_files = self.server_dir.is_on_disk();
         let dir = has_files.then(|| self.config.dir.as_path().into());
         let mut port_config = PortConfig { counters: Arc::clone(&counters), dir, ..port_config };
-        let relay = RdbRelay::of_server(self.endpoint.clone())?;
+        let relay = RdbRelay::for_local_server(self.endpoint.clone())?;
         port_config.rdb_source = Some(RdbSource::new(move |request| relay.reply(request)));
         let access = Arc::clone(&port_config.access);
         access.set_settings(&Arc::default(), false);
@@ -254,16 +255,20 @@ impl Resources {
         self.access = Arc::clone(&access);
         let service: Arc<dyn Service> = Arc::clone(&self.inbox) as Arc<dyn Service>;
         let node = || Node::new(NodeKind::Server, service.clone(), Arc::clone(&counters));
-        let open = || node().open_to(self.config.http.clone(), None);
+        let open = || node().with_access(self.config.http.clone(), None);
         let http = http.map(|socket| HttpPort::start(socket, open()));
         // A process that also runs a load balancer reports its own startup.
         let reporting = self.config.direct.is_none().then(|| web::report_start(node()));
         self._http = http.transpose().context("cannot serve HTTP")?;
-        usage::watch(if has_files { files_of(&self.config) } else { Vec::new() }, &counters);
-        let rotating =
-            key_rotation::follow(key_file.clone(), key, self.endpoint.clone(), move |key| {
+        usage::watch(if has_files { server_paths(&self.config) } else { Vec::new() }, &counters);
+        let rotating = key_rotation::watch_key_file(
+            key_file.clone(),
+            key,
+            self.endpoint.clone(),
+            move |key| {
                 access.set_key(key);
-            });
+            },
+        );
         let serving = Listener::serve(listener, port_config, service, self.close_port.clone());
         self.port = Some(spawn(serving));
         self.tasks.extend(reporting.map(spawn));
@@ -274,19 +279,19 @@ impl Resources {
     /// Quarantines the directory's contents, which cannot be trusted, and continues as a new
     /// server.
     fn restart_as_new_server(&mut self, why: &str) -> anyhow::Result<()> {
-        quarantine_folder(&self.config, &self.progress, why)?;
-        self.folder.forget();
+        quarantine_server_dir(&self.config, &self.progress, why)?;
+        self.server_dir.forget();
         let MemberInfo { peer, client, .. } = self.info;
-        self.info = identify(&mut self.folder, &self.config, peer, client)?;
-        self.endpoint.set_hello(fresh_hello(&self.folder, &self.info));
-        self.reports.send_replace(fresh_report(&self.config, &self.folder, &self.info));
+        self.info = identify(&mut self.server_dir, &self.config, peer, client)?;
+        self.endpoint.set_hello(fresh_hello(&self.server_dir, &self.info));
+        self.reports.send_replace(fresh_report(&self.config, &self.server_dir, &self.info));
         Ok(())
     }
 
     /// Returns the cluster and id recorded in the directory or given by a fixed configuration. With
     /// a fixed configuration, this also initializes a new directory.
     fn membership(&mut self) -> anyhow::Result<Option<(ClusterId, ServerId)>> {
-        let on_disk = member_of(&self.folder);
+        let on_disk = member_of(&self.server_dir);
         let Some(fixed) = self.config.fixed.clone() else { return Ok(on_disk) };
         if let Some((cluster, id)) = on_disk {
             anyhow::ensure!(
@@ -310,12 +315,12 @@ impl Resources {
     /// Notifies the load balancers of the shutdown and closes the sockets.
     async fn end(mut self) -> anyhow::Result<()> {
         self.close_port.cancel();
-        for registration in &self.to_lbs {
+        for registration in &self.registrations {
             let _ = registration.sender.send(ToLb::Goodbye);
         }
         self.refuse_routed().await;
         self.tasks.clear();
-        self.to_lbs.clear();
+        self.registrations.clear();
         self.endpoint.close().await;
         // Wait for the client port to finish. Its last step is to save the delivery
         // acknowledgements that it could not send. It enforces its own timeouts.
@@ -331,7 +336,7 @@ fn spawn(task: impl Future<Output = ()> + Send + 'static) -> AbortOnDropHandle<(
 }
 
 /// Returns the server's directory, and any of its files that are located elsewhere.
-fn files_of(config: &ServerConfig) -> Vec<PathBuf> {
+fn server_paths(config: &ServerConfig) -> Vec<PathBuf> {
     let others = [&config.log_file, &config.keystore_file].into_iter();
     let outside = others.filter(|path| !path.starts_with(&config.dir)).cloned();
     std::iter::once(config.dir.clone()).chain(outside).collect()
@@ -349,7 +354,7 @@ async fn accept(endpoint: Endpoint, inbox: Arc<Inbox>) {
                     "servers dial load balancers, not the reverse",
                 ));
             }
-            _ => inbox.push(Arrival::Link { link, hello }),
+            _ => inbox.push(InboxEvent::Link { link, hello }),
         }
     }
 }
@@ -386,7 +391,7 @@ pub struct Removed(String);
 /// Other errors never cause a restart.
 pub fn may_heal(error: &anyhow::Error, has_served: bool) -> bool {
     error.chain().any(|cause| match cause.downcast_ref::<io::Error>() {
-        Some(error) => has_served || judge(error).meaning != Meaning::Refuse,
+        Some(error) => has_served || diagnose(error).reaction != Reaction::Refuse,
         None => cause.is::<NeedsRestart>(),
     })
 }
@@ -395,21 +400,21 @@ impl Resources {
     /// Records and reports that an operator has removed this incarnation. Must be called while this
     /// process still holds the directory.
     fn removed(&mut self, why: String) -> Removed {
-        self.folder.confirm_last();
-        (self.progress)(Progress::Removed);
+        self.server_dir.confirm_last();
+        (self.progress)(StartupStep::Removed);
         Removed(why)
     }
 
     /// Converts the reason why a member stopped into the result of [`run`](crate::run).
-    fn told(&mut self, ending: Ending) -> anyhow::Result<()> {
+    fn result_for(&mut self, ending: ExitReason) -> anyhow::Result<()> {
         match ending {
-            Ending::Stopped | Ending::Rejoins(_) => Ok(()),
-            Ending::Removed(why) => Err(self.removed(why).into()),
-            Ending::Superseded { by, .. } => {
+            ExitReason::Stopped | ExitReason::Rejoins(_) => Ok(()),
+            ExitReason::Removed(why) => Err(self.removed(why).into()),
+            ExitReason::Superseded { by, .. } => {
                 Err(storage::superseded::record(&self.config.dir, by).into())
             }
-            Ending::Restart(why) => Err(why.into()),
-            Ending::Refused(why) => Err(anyhow::anyhow!(why)),
+            ExitReason::Restart(why) => Err(why.into()),
+            ExitReason::Refused(why) => Err(anyhow::anyhow!(why)),
         }
     }
 }

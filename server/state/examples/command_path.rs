@@ -16,8 +16,8 @@ use std::time::Duration;
 
 use model::operation::Stamp;
 use model::transaction::{
-    Aborted, Budget, Builder, Call, Done, Facts, Interpreter, Reply, ReplyForm, Script, Shape,
-    Transaction,
+    Aborted, Budget, Builder, CommandCallback, Interpreter, Reply, ReplyEncoding, ReplyShape,
+    RunOutput, Script, ServerInfo, Transaction,
 };
 use model::version::COLLECTIONS;
 use store_state::command::{Action, Command};
@@ -37,10 +37,10 @@ struct NoScripts;
 
 impl Interpreter for NoScripts {
     fn compile(&mut self, _: &str, _: &[u8]) -> Result<(), Reply> {
-        Err(Reply::fixed_error("ERR this program runs no scripts"))
+        Err(Reply::static_error("ERR this program runs no scripts"))
     }
 
-    fn run(&mut self, _: Script<'_>, _: &mut Call<'_>) -> Result<Reply, Aborted> {
+    fn run(&mut self, _: Script<'_>, _: &mut CommandCallback<'_>) -> Result<Reply, Aborted> {
         self.compile("", b"").map(|()| Reply::Nil).map_err(Aborted)
     }
 }
@@ -49,11 +49,11 @@ struct Servers {
     /// The first keystore is the leader's.
     keystores: [Keystore; 3],
     lookahead: Lookahead,
-    unapplied: VecDeque<(Stamp, Done)>,
+    unapplied: VecDeque<(Stamp, RunOutput)>,
     now: Stamp,
 }
 
-fn command((stamp, done): &(Stamp, Done)) -> Command<'_> {
+fn command((stamp, done): &(Stamp, RunOutput)) -> Command<'_> {
     Command::new(*stamp, None, Action::Effects(done.effects(None, Reply::ENCODED_OK)))
 }
 
@@ -72,9 +72,13 @@ impl Servers {
     #[inline(never)]
     fn propose(&mut self, transaction: &Transaction) {
         let lookahead = transaction.needs().state.then_some(&self.lookahead);
-        let view =
-            View { keystore: &self.keystores[0], lookahead, now: self.now, facts: &Facts::default };
-        let budget = Budget::whole(COLLECTIONS, Duration::ZERO);
+        let view = View {
+            keystore: &self.keystores[0],
+            lookahead,
+            now: self.now,
+            facts: &ServerInfo::default,
+        };
+        let budget = Budget::full(COLLECTIONS, Duration::ZERO);
         let done = transaction.run(&view, &mut NoScripts, budget);
         let has_run = matches!(&done.reply, Reply::Array(all) if !all.iter().any(Reply::is_error));
         assert!(has_run, "a command has failed: {:?}", done.reply);
@@ -85,11 +89,12 @@ impl Servers {
     fn apply(&mut self, count: usize) {
         let commands: Vec<_> = self.unapplied.range(..count).map(command).collect();
         for keystore in &mut self.keystores {
-            let hashes: Vec<_> = commands.iter().map(|command| keystore.hash_of(command)).collect();
+            let hashes: Vec<_> =
+                commands.iter().map(|command| keystore.first_key_hash(command)).collect();
             keystore.prefetch_trees(commands.iter().zip(hashes.iter().copied()));
             for (command, hash) in commands.iter().zip(hashes) {
                 keystore.begin(keystore.applied() + 1, command);
-                keystore.apply_begun(command, hash);
+                keystore.finish_apply(command, hash);
             }
             keystore.sweep(usize::MAX);
         }
@@ -138,7 +143,7 @@ fn transaction(template: &str, numbers: std::ops::Range<u64>, bound: u64) -> Tra
         let line: String = template.split_inclusive(['#', '%', '?']).map(expand).collect();
         line.split("; ").for_each(|words| builder.then(&Vec::from_iter(words.split(' '))));
     }
-    Transaction::new(builder.body(Shape::Exec, 0), ReplyForm::Resp2, 1 << 20)
+    Transaction::new(builder.body(ReplyShape::Exec, 0), ReplyEncoding::Resp2, 1 << 20)
         .expect("the commands are valid")
 }
 

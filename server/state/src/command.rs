@@ -51,7 +51,7 @@ use model::operation::{
 };
 use model::settings::Change;
 use model::transaction::{Effects, Flushes};
-use model::version::{BUNDLES, LONG_WORK, NEWEST, RESIGNATIONS, TRANSACTIONS, rehearses};
+use model::version::{BUNDLES, LONG_WORK, NEWEST, RESIGNATIONS, TRANSACTIONS, is_rehearsing};
 
 /// A decoded command, which borrows from the entry's payload.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -161,7 +161,7 @@ pub enum Piece<'a> {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Fragment<'a> {
     /// The number of bytes from the start of this piece to the end of the change.
-    pub left: usize,
+    pub remaining_bytes: usize,
     /// The bytes of this piece.
     pub bytes: &'a [u8],
 }
@@ -171,23 +171,26 @@ impl<'a> Fragment<'a> {
     const CODE: u8 = 2;
 
     /// Splits a change into fragments of at most `length` bytes.
-    pub fn all(change: &'a [u8], length: usize) -> impl Iterator<Item = Self> {
-        let fragment = move |(at, bytes)| Fragment { left: change.len() - at * length, bytes };
+    pub fn split(change: &'a [u8], length: usize) -> impl Iterator<Item = Self> {
+        let fragment =
+            move |(at, bytes)| Fragment { remaining_bytes: change.len() - at * length, bytes };
         change.chunks(length).enumerate().map(fragment)
     }
 
     /// Appends the encoded fragment to `out`.
     pub fn encode(&self, out: &mut impl BufMut) {
         out.put_u8(Self::CODE);
-        out.put_u32_le(self.left as u32);
+        out.put_u32_le(self.remaining_bytes as u32);
         out.put_slice(self.bytes);
     }
 
     /// Decodes the contents of a part. Returns `None` if they are not a fragment.
     pub fn decode(encoded: &'a [u8]) -> Option<Self> {
         let mut bytes = encoded.strip_prefix(&[Self::CODE])?;
-        let left = bytes.try_get_u32_le().ok()? as usize;
-        (bytes.len()..=MAX_EFFECTS_BYTES).contains(&left).then_some(Fragment { left, bytes })
+        let remaining_bytes = bytes.try_get_u32_le().ok()? as usize;
+        (bytes.len()..=MAX_EFFECTS_BYTES)
+            .contains(&remaining_bytes)
+            .then_some(Fragment { remaining_bytes, bytes })
     }
 }
 
@@ -228,12 +231,12 @@ impl<'a> Part<'a> {
 pub const HOUSEKEEPING_REPLY: &[u8] = b"\x07\x0cHOUSEKEEPING";
 
 // The flags in a stamp's kind byte.
-const NAMED: u8 = 1;
-const OFFSET: u8 = 4;
+const HAS_REQUEST_ID: u8 = 1;
+const HAS_OFFSET: u8 = 4;
 
 /// The bits in a stamp's kind byte for each format version, starting at version 0. The last element
 /// is for the extra version that a debug build uses when it rehearses an upgrade.
-const FORMATS: [u8; NEWEST as usize + 2] =
+const FORMAT_BITS: [u8; NEWEST as usize + 2] =
     [0, 0, 0x02, 0x0a, 0x1a, 0x3a, 0x7a, 0x72, 0x62, 0x62 | REHEARSED];
 
 // The tag bytes that can follow the stamp.
@@ -254,7 +257,7 @@ const FORMAT_0: u8 = 48;
 const REHEARSED: u8 = 0x80;
 
 /// The maximum length of an encoded stamp.
-pub const STAMP_BYTES: usize = 1 + 8 + 8 + 8 + 8 + 4;
+pub const MAX_STAMP_BYTES: usize = 1 + 8 + 8 + 8 + 8 + 4;
 
 /// The payload of a Raft entry: an encoded [`Command`].
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -266,7 +269,7 @@ impl raft::Payload for Payload {
     }
 
     fn resignation(&self, keeps: raft::Index) -> Option<Self> {
-        let stamp = Command::stamp_of(&self.0).ok().filter(|it| it.version >= RESIGNATIONS)?;
+        let stamp = Command::decode_stamp(&self.0).ok().filter(|it| it.version >= RESIGNATIONS)?;
         let mut bytes = Vec::new();
         Command::new(stamp, None, Action::Resign { keeps }).encode(&mut bytes);
         Some(Payload(bytes.into()))
@@ -310,7 +313,7 @@ impl<'a> Command<'a> {
     /// Returns whether the command swaps databases. A swap in the last part of a series is not
     /// detected.
     #[inline]
-    pub fn swaps(&self) -> bool {
+    pub fn swaps_databases(&self) -> bool {
         matches!(&self.action, Action::Effects(effects) if effects.swap().is_some())
     }
 
@@ -356,10 +359,10 @@ impl<'a> Command<'a> {
     /// Appends the stamp and the reads to `out`. The caller must append the encoded action next.
     pub fn encode_stamp(&self, out: &mut impl BufMut) {
         let bit = |is_set: bool, bit: u8| if is_set { bit } else { 0 };
-        let kind = bit(self.id.is_some(), NAMED)
-            | bit(self.offset_ms != 0, OFFSET)
-            | FORMATS[self.version as usize];
-        put_fields::<STAMP_BYTES>(out, |out| {
+        let kind = bit(self.id.is_some(), HAS_REQUEST_ID)
+            | bit(self.offset_ms != 0, HAS_OFFSET)
+            | FORMAT_BITS[self.version as usize];
+        put_fields::<MAX_STAMP_BYTES>(out, |out| {
             out.put_u8(kind);
             out.put_u64_le(self.clock_ms);
             if self.offset_ms != 0 {
@@ -432,7 +435,7 @@ impl<'a> Command<'a> {
     ///
     /// # Errors
     /// Fails if the input is truncated or the kind of stamp is unknown.
-    pub fn stamp_of(mut bytes: &[u8]) -> Result<Stamp, CommandError> {
+    pub fn decode_stamp(mut bytes: &[u8]) -> Result<Stamp, CommandError> {
         Ok(take_stamp(&mut bytes)?.0)
     }
 
@@ -459,7 +462,9 @@ impl<'a> Command<'a> {
                 check_any_packed(keys)?;
                 Action::Evict { up_to, keys }
             }
-            [CONFIGURE, change @ ..] => change_of(change).map(|_| Action::Configure { change })?,
+            [CONFIGURE, change @ ..] => {
+                decode_settings_change(change).map(|_| Action::Configure { change })?
+            }
             [EFFECTS, effects @ ..] if stamp.version >= TRANSACTIONS => {
                 Action::Effects(Effects::decode(effects).ok_or(CommandError::Effects)?)
             }
@@ -469,7 +474,9 @@ impl<'a> Command<'a> {
             [PART, part @ ..] if stamp.version >= LONG_WORK => {
                 Action::Part(Part::decode(part).ok_or(CommandError::Effects)?)
             }
-            [READS, rest @ ..] if stamp.version >= LONG_WORK => return with_reads(stamp, id, rest),
+            [READS, rest @ ..] if stamp.version >= LONG_WORK => {
+                return decode_with_reads(stamp, id, rest);
+            }
             [FORMAT_0, operation @ ..] => Action::Format0(Operation::decode(operation)?),
             operation => Action::Write(Operation::decode(operation)?),
         };
@@ -479,7 +486,7 @@ impl<'a> Command<'a> {
 
 /// Decodes the keys that a client has read, and the write that follows them.
 #[inline(never)]
-fn with_reads(
+fn decode_with_reads(
     stamp: Stamp,
     id: Option<RequestId>,
     mut bytes: &[u8],
@@ -495,7 +502,7 @@ fn with_reads(
 /// # Errors
 /// Fails if `json` is not a valid change of settings.
 #[cold]
-pub fn change_of(json: &[u8]) -> Result<Change, CommandError> {
+pub fn decode_settings_change(json: &[u8]) -> Result<Change, CommandError> {
     serde_json::from_slice(json).map_err(|_| CommandError::Change)
 }
 
@@ -504,23 +511,24 @@ pub fn change_of(json: &[u8]) -> Result<Change, CommandError> {
 fn take_stamp(bytes: &mut &[u8]) -> Result<(Stamp, Option<RequestId>), CommandError> {
     let short = |_| CommandError::Short;
     let mut kind = bytes.try_get_u8().map_err(short)?;
-    if rehearses() {
+    if is_rehearsing() {
         kind &= !REHEARSED;
     }
 
     // The bits other than the two flags identify the format version. Format 1 has no offset.
-    let format = kind & !(NAMED | OFFSET);
-    let version = (1..NEWEST + 1).rev().find(|version| FORMATS[*version as usize] == format);
+    let format = kind & !(HAS_REQUEST_ID | HAS_OFFSET);
+    let version = (1..NEWEST + 1).rev().find(|version| FORMAT_BITS[*version as usize] == format);
     let version =
-        version.filter(|it| *it > 1 || kind & OFFSET == 0).ok_or(CommandError::Stamp(kind))?;
+        version.filter(|it| *it > 1 || kind & HAS_OFFSET == 0).ok_or(CommandError::Stamp(kind))?;
     let clock_ms = bytes.try_get_u64_le().map_err(short)?;
-    let offset_ms = if kind & OFFSET == 0 { 0 } else { bytes.try_get_u64_le().map_err(short)? };
+    let offset_ms =
+        if kind & HAS_OFFSET == 0 { 0 } else { bytes.try_get_u64_le().map_err(short)? };
     // An offset of 0 must be omitted, so that each command has exactly one encoding.
-    if kind & OFFSET != 0 && offset_ms == 0 {
+    if kind & HAS_OFFSET != 0 && offset_ms == 0 {
         return Err(CommandError::Stamp(kind));
     }
     let stamp = Stamp { clock_ms, offset_ms, version };
-    if kind & NAMED == 0 {
+    if kind & HAS_REQUEST_ID == 0 {
         return Ok((stamp, None));
     }
     let session = bytes.try_get_u64_le().map_err(short)?;
@@ -581,7 +589,9 @@ impl<'a> Bundle<'a> {
         let mut rest = bundle;
         loop {
             let (_, effects) = rest.take_first()?;
-            if effects.sized().map(|(_, length)| length).sum::<usize>() != effects.changes.len() {
+            if effects.iter_with_sizes().map(|(_, length)| length).sum::<usize>()
+                != effects.changes.len()
+            {
                 return None;
             }
             if rest.transactions.is_empty() {
@@ -663,7 +673,7 @@ mod tests {
             assert_eq!(bytes, [kind, 7, 0, 0, 0, 0, 0, 0, 0, CLOCK]);
             assert_eq!(Command::decode(&bytes), Ok(command));
         }
-        for kind in [OFFSET, 0x08, 0x22, 0x5a, 0xfa] {
+        for kind in [HAS_OFFSET, 0x08, 0x22, 0x5a, 0xfa] {
             assert_eq!(Command::decode(&[kind; 32]), Err(CommandError::Stamp(kind)));
         }
     }

@@ -29,9 +29,9 @@ use std::path::Path;
 use bytes::{Buf, BufMut};
 use cluster::ids::{ClusterId, ServerId};
 use serde::{Deserialize, Serialize};
-use state::keystore::{Frozen, Keystore};
+use state::keystore::{FrozenKeystore, Keystore};
 
-use crate::files::{File, write_directly};
+use crate::files::{File, write_direct};
 use crate::keystore_file::{
     self, CHECKPOINT_BYTES_PER_SECOND, CheckpointMeta, KeystoreFileError, WriteError,
 };
@@ -41,13 +41,13 @@ const VERSION: u32 = 1;
 
 /// The size of the fixed part of the header: the magic, the version and the length of the JSON
 /// text.
-const HEAD_BYTES: usize = 16;
+const FIXED_HEADER_BYTES: usize = 16;
 
 /// The maximum accepted size of the header's JSON text.
 const MAX_TEXT_BYTES: usize = 64 * 1024;
 
 /// The advice that ends the error message for a damaged backup.
-const WAY_OUT: &str = "use another copy of it, or take a new backup";
+const RECOVERY_ADVICE: &str = "use another copy of it, or take a new backup";
 
 /// Describes where and when a backup was taken. Stored as JSON in the backup's header.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -84,8 +84,8 @@ impl BackupMeta {
     ///
     /// The keystore must be settled. Otherwise its counts include items that are logically deleted
     /// and are not written to the file.
-    pub fn new(frozen: &Frozen, meta: &CheckpointMeta, taken_ms: u64) -> Self {
-        debug_assert!(frozen.is_settled(), "the keystore's totals include deleted items");
+    pub fn new(frozen: &FrozenKeystore, meta: &CheckpointMeta, taken_ms: u64) -> Self {
+        debug_assert!(frozen.has_exact_sums(), "the keystore's totals include deleted items");
         let position = frozen.position();
         BackupMeta {
             cluster: None,
@@ -130,34 +130,34 @@ pub struct Backup {
 /// [`WriteError`].
 pub fn write_to<W: Write>(
     mut out: W,
-    frozen: &Frozen,
+    frozen: &FrozenKeystore,
     meta: &CheckpointMeta,
     about: &BackupMeta,
 ) -> Result<W, WriteError> {
-    out.write_all(&head(about)?)?;
+    out.write_all(&encode_header(about)?)?;
     keystore_file::write_to(out, &frozen.clone().without_history(), meta).map(|(out, _)| out)
 }
 
 /// Writes a backup to the empty `file`, throttled like a checkpoint so that the server can keep
 /// serving clients. The caller must sync the file.
-pub fn write_beside_log(
+pub fn write_throttled(
     file: &File,
-    frozen: Frozen,
+    frozen: FrozenKeystore,
     meta: &CheckpointMeta,
     about: &BackupMeta,
 ) -> Result<(), WriteError> {
-    let head = head(about)?;
-    write_directly(file, |out| {
+    let head = encode_header(about)?;
+    write_direct(file, |out| {
         out.write_all(&head)?;
-        let mut pace = keystore_file::at_rate(CHECKPOINT_BYTES_PER_SECOND);
-        keystore_file::write_beside_log(out, frozen.without_history(), meta, &mut pace).map(drop)
+        let mut pace = keystore_file::rate_limiter(CHECKPOINT_BYTES_PER_SECOND);
+        keystore_file::write_paced_to(out, frozen.without_history(), meta, &mut pace).map(drop)
     })
 }
 
 /// Encodes the header of a backup.
-fn head(about: &BackupMeta) -> io::Result<Vec<u8>> {
+fn encode_header(about: &BackupMeta) -> io::Result<Vec<u8>> {
     let text = serde_json::to_vec(about)?;
-    let mut head = Vec::with_capacity(HEAD_BYTES + text.len() + 4);
+    let mut head = Vec::with_capacity(FIXED_HEADER_BYTES + text.len() + 4);
     head.put_slice(MAGIC);
     head.put_u32_le(VERSION);
     head.put_u32_le(text.len() as u32);
@@ -172,30 +172,30 @@ fn head(about: &BackupMeta) -> io::Result<Vec<u8>> {
 /// Returns a [`KeystoreFileError`] if the file is unreadable or damaged. A damaged backup is never
 /// loaded partially.
 pub fn read(path: &Path) -> Result<Backup, KeystoreFileError> {
-    Opened::open(path)?.read(path)
+    BackupReader::open(path)?.read(path)
 }
 
 /// Reads only the header of the backup at `path`.
 ///
 /// # Errors
 /// Fails like [`read`].
-pub fn about(path: &Path) -> Result<BackupMeta, KeystoreFileError> {
-    Opened::open(path).map(|opened| opened.about)
+pub fn read_meta(path: &Path) -> Result<BackupMeta, KeystoreFileError> {
+    BackupReader::open(path).map(|opened| opened.about)
 }
 
 /// A backup whose header has been read and verified.
-pub struct Opened<R> {
+pub struct BackupReader<R> {
     /// Where and when the backup was taken.
     pub about: BackupMeta,
     /// A reader positioned at the start of the embedded keystore-file.
     pub rest: BufReader<R>,
     /// The size of the header, which is also the offset of the embedded keystore-file.
-    pub head_bytes: u64,
+    pub header_bytes: u64,
     /// The size of the entire file, in bytes.
     pub size: u64,
 }
 
-impl Opened<File> {
+impl BackupReader<File> {
     /// Opens the backup at `path` and reads its header.
     pub fn open(path: &Path) -> Result<Self, KeystoreFileError> {
         let io = |source| KeystoreFileError::Io { file: path.to_owned(), source };
@@ -205,14 +205,14 @@ impl Opened<File> {
     }
 }
 
-impl<R: Read> Opened<R> {
+impl<R: Read> BackupReader<R> {
     /// Reads the header of a backup of `size` bytes from `file`. `path` is used only in error
     /// messages.
     pub fn new(path: &Path, file: R, size: u64) -> Result<Self, KeystoreFileError> {
         let io = |source| KeystoreFileError::Io { file: path.to_owned(), source };
         let truncated = |offset| {
             let file = path.to_owned();
-            KeystoreFileError::Truncated { file, offset, way_out: WAY_OUT }
+            KeystoreFileError::Truncated { file, offset, advice: RECOVERY_ADVICE }
         };
         let mut file = BufReader::with_capacity(256 * 1024, file);
         let mut read_more = |bytes: &mut Vec<u8>, count: usize| {
@@ -227,12 +227,12 @@ impl<R: Read> Opened<R> {
         // Check the magic before the length, so that a short file of another type is not reported
         // as a truncated backup.
         let mut head = Vec::new();
-        read_more(&mut head, HEAD_BYTES.min(size as usize))?;
+        read_more(&mut head, FIXED_HEADER_BYTES.min(size as usize))?;
         if !head.starts_with(MAGIC) {
             let what = "is not a backup: `store backup` did not write it";
             return Err(KeystoreFileError::Foreign { file: path.to_owned(), what });
         }
-        if head.len() < HEAD_BYTES {
+        if head.len() < FIXED_HEADER_BYTES {
             return Err(truncated(size));
         }
         let version = (&head[8..]).get_u32_le();
@@ -244,7 +244,7 @@ impl<R: Read> Opened<R> {
         // Verify the checksum before the version, so that a corrupt version field is reported as
         // damage.
         read_more(&mut head, length + 4)?;
-        let (covered, mut crc) = head.split_at(HEAD_BYTES + length);
+        let (covered, mut crc) = head.split_at(FIXED_HEADER_BYTES + length);
         if crc.get_u32_le() != crc32c::crc32c(covered) {
             return Err(damaged(path, 0, "the checksum of its header does not match"));
         }
@@ -252,16 +252,16 @@ impl<R: Read> Opened<R> {
             let file = path.to_owned();
             return Err(KeystoreFileError::NewerVersion { file, version, known: VERSION });
         }
-        let about = serde_json::from_slice(&head[HEAD_BYTES..HEAD_BYTES + length])
+        let about = serde_json::from_slice(&head[FIXED_HEADER_BYTES..FIXED_HEADER_BYTES + length])
             .map_err(|_| damaged(path, 0, "its header cannot be decoded"))?;
-        Ok(Opened { about, rest: file, head_bytes: head.len() as u64, size })
+        Ok(BackupReader { about, rest: file, header_bytes: head.len() as u64, size })
     }
 
     /// Loads and verifies the embedded keystore-file. `path` is used only in error messages.
     pub fn read(self, path: &Path) -> Result<Backup, KeystoreFileError> {
-        let Opened { about, rest, head_bytes, size } = self;
-        let read = keystore_file::read_from(path, rest, size - head_bytes);
-        let (keystore, meta) = read.map_err(|error| shifted(error, head_bytes))?;
+        let BackupReader { about, rest, header_bytes, size } = self;
+        let read = keystore_file::read_from(path, rest, size - header_bytes);
+        let (keystore, meta) = read.map_err(|error| to_backup_error(error, header_bytes))?;
         // The header's item count includes hidden items, such as scripts and subscriptions.
         let items = keystore.position().sum.items;
         if (about.index, about.term, about.items) != (meta.index, meta.term, items) {
@@ -278,19 +278,19 @@ impl<R: Read> Opened<R> {
         visit: &mut dyn FnMut(&Keystore),
     ) -> Result<(), KeystoreFileError> {
         let read =
-            keystore_file::read_in_parts(path, self.rest, self.size - self.head_bytes, visit);
-        read.map(drop).map_err(|error| shifted(error, self.head_bytes))
+            keystore_file::read_in_parts(path, self.rest, self.size - self.header_bytes, visit);
+        read.map(drop).map_err(|error| to_backup_error(error, self.header_bytes))
     }
 }
 
 /// Converts an error of the embedded keystore-file, which starts at byte `by`, into an error of the
 /// backup by adjusting its offset and advice.
-pub fn shifted(mut error: KeystoreFileError, by: u64) -> KeystoreFileError {
+pub fn to_backup_error(mut error: KeystoreFileError, by: u64) -> KeystoreFileError {
     match &mut error {
-        KeystoreFileError::Damaged { offset, way_out, .. }
-        | KeystoreFileError::Truncated { offset, way_out, .. } => {
+        KeystoreFileError::Damaged { offset, advice, .. }
+        | KeystoreFileError::Truncated { offset, advice, .. } => {
             *offset += by;
-            *way_out = WAY_OUT;
+            *advice = RECOVERY_ADVICE;
         }
         KeystoreFileError::Foreign { file, .. } => {
             let what = "no keystore-file begins here";
@@ -302,5 +302,5 @@ pub fn shifted(mut error: KeystoreFileError, by: u64) -> KeystoreFileError {
 }
 
 fn damaged(file: &Path, offset: u64, what: &'static str) -> KeystoreFileError {
-    KeystoreFileError::Damaged { file: file.to_owned(), offset, what, way_out: WAY_OUT }
+    KeystoreFileError::Damaged { file: file.to_owned(), offset, what, advice: RECOVERY_ADVICE }
 }

@@ -40,7 +40,7 @@ use model::operation::{
     Arithmetic, Delete, Delta, OpenSession, Operation, Outcome, Store, StoreVerb,
 };
 use serde_json::{Value, json};
-use state::command::{Action, Command, Payload, RequestId, STAMP_BYTES};
+use state::command::{Action, Command, MAX_STAMP_BYTES, Payload, RequestId};
 use state::keystore::format0::ITEM_INDEX;
 
 /// Converts a deadline from an entry or a checkpoint to Unix seconds, where 0 means no expiry. Only
@@ -90,13 +90,13 @@ const OUTCOMES: [Outcome; 8] = [
 ];
 
 /// Converts the position block, which is the first block of a checkpoint.
-pub(crate) fn position(old: &[u8]) -> Option<Vec<u8>> {
+pub(crate) fn convert_position(old: &[u8]) -> Option<Vec<u8>> {
     let (before, after) = old.split_at_checked(FLUSH_AT)?;
     Some([before, &0_u64.to_le_bytes(), after].concat())
 }
 
 /// Converts an item to the layout of format 1, replacing the contents of `out`.
-pub(crate) fn item(mut old: &[u8], out: &mut Vec<u8>) -> Option<()> {
+pub(crate) fn convert_item(mut old: &[u8], out: &mut Vec<u8>) -> Option<()> {
     let cas = old.try_get_u64_le().ok()?;
     let expiry_s = expiry_s(old.try_get_u64_le().ok()?);
 
@@ -130,7 +130,7 @@ pub(crate) fn item(mut old: &[u8], out: &mut Vec<u8>) -> Option<()> {
 
 /// Returns an item block's contribution to the footer's `contents` field, which is the sum of the
 /// XXH3-64 hashes of its items.
-pub(crate) fn contents(block: &[u8]) -> u64 {
+pub(crate) fn sum_item_hashes(block: &[u8]) -> u64 {
     let mut items = block.get(size_of::<u32>()..).unwrap_or_default();
     let next = || {
         let length = items.try_get_u32_le().ok()? as usize;
@@ -141,7 +141,7 @@ pub(crate) fn contents(block: &[u8]) -> u64 {
 
 /// Converts the sessions block. If there is no `uses` block, every session counts as last used at
 /// index 0.
-pub(crate) fn sessions(mut old: &[u8], uses: Option<&[u8]>) -> Option<Vec<u8>> {
+pub(crate) fn convert_sessions(mut old: &[u8], uses: Option<&[u8]>) -> Option<Vec<u8>> {
     let count = old.try_get_u32_le().ok()?;
     let mut uses = match uses {
         Some(uses) if uses.len() != 4 + 8 * count as usize => return None,
@@ -186,7 +186,7 @@ pub(crate) fn sessions(mut old: &[u8], uses: Option<&[u8]>) -> Option<Vec<u8>> {
 // Integers are little-endian.
 
 /// The code of the optional prefix that holds a command's request id.
-const ONCE: u8 = 17;
+const REQUEST_ID_PREFIX: u8 = 17;
 
 /// The maximum size of the result of an append or prepend in format 0, regardless of the value size
 /// limit.
@@ -195,7 +195,7 @@ const MAX_JOINED_BYTES: u32 = 1024 * 1024;
 /// Re-encodes a format 0 command in the current format. Returns `None` if `bytes` is not a valid
 /// format 0 command.
 pub(crate) fn convert_command(bytes: &[u8]) -> Option<Payload> {
-    let mut converted = Vec::with_capacity(STAMP_BYTES + bytes.len());
+    let mut converted = Vec::with_capacity(MAX_STAMP_BYTES + bytes.len());
     decode(bytes)?.encode(&mut converted);
     Some(Payload(Bytes::from(converted)))
 }
@@ -208,7 +208,7 @@ pub(crate) fn is_command(bytes: &[u8]) -> bool {
 fn decode(mut bytes: &[u8]) -> Option<Command<'_>> {
     let bytes = &mut bytes;
     let (id, op) = match bytes.try_get_u8().ok()? {
-        ONCE => (Some(take_id(bytes)?), bytes.try_get_u8().ok()?),
+        REQUEST_ID_PREFIX => (Some(take_id(bytes)?), bytes.try_get_u8().ok()?),
         op => (None, op),
     };
     let clock_ms = take_u64(bytes)?;

@@ -22,10 +22,10 @@ use cluster::incarnations::Incarnations;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use crate::files::errors::{Meaning, judge};
+use crate::files::errors::{Reaction, diagnose};
 use crate::files::{self, Disk, sync_dir};
 use crate::format0::{self, CONVERTED};
-use crate::log_file::{LogEnd, REJOIN};
+use crate::log_file::{LogEnd, REJOIN_ADVICE};
 
 const IDENTITY: &str = "identity";
 const COPY: &str = "identity.copy";
@@ -85,7 +85,7 @@ impl Identity {
 
 /// An error from opening a data directory or saving its identity.
 #[derive(Debug, thiserror::Error)]
-pub enum FolderError {
+pub enum ServerDirError {
     /// The directory is in use by another process or cannot be locked.
     #[error(transparent)]
     Lock(#[from] FolderLockError),
@@ -101,7 +101,7 @@ pub enum FolderError {
     },
     /// Both copies of the identity are damaged or missing.
     #[error(
-        "{file} is damaged: {what}; restore it from a copy, or {way_out}", file = file.display()
+        "{file} is damaged: {what}; restore it from a copy, or {advice}", file = file.display()
     )]
     Damaged {
         /// The path of the identity file.
@@ -109,7 +109,7 @@ pub enum FolderError {
         /// A description of the damage.
         what: String,
         /// Advice on how to recover.
-        way_out: &'static str,
+        advice: &'static str,
     },
     /// The identity was written by a newer version of this program.
     #[error(
@@ -124,33 +124,33 @@ pub enum FolderError {
     },
 }
 
-impl FolderError {
+impl ServerDirError {
     /// Returns whether the error is a temporary inability to write, such as a full disk. Existing
     /// files can still be read.
-    pub fn is_want_of_room(&self) -> bool {
-        let FolderError::Io { source, .. } = self else { return false };
-        judge(source).meaning == Meaning::Wait
+    pub fn is_temporary(&self) -> bool {
+        let ServerDirError::Io { source, .. } = self else { return false };
+        diagnose(source).reaction == Reaction::Wait
     }
 }
 
 /// A server's data directory, locked by this process.
 #[derive(Debug)]
-pub struct Folder {
+pub struct ServerDir {
     dir: PathBuf,
     identity: Option<Identity>,
     /// The sequence number of the latest write of the identity.
     writes: u64,
     /// Declared before `lock` so that dropping waits for a pending write before releasing the lock.
-    saving: Saving,
+    saving: BackgroundSave,
     /// `None` if the server has no files and keeps its identity only in memory.
     lock: Option<FolderLock>,
 }
 
 /// A background thread that writes the identity. Dropping this value joins the thread.
 #[derive(Debug, Default)]
-struct Saving(Option<JoinHandle<()>>);
+struct BackgroundSave(Option<JoinHandle<()>>);
 
-impl Drop for Saving {
+impl Drop for BackgroundSave {
     fn drop(&mut self) {
         if let Some(thread) = self.0.take() {
             // The thread logs its errors itself.
@@ -159,16 +159,16 @@ impl Drop for Saving {
     }
 }
 
-impl Folder {
+impl ServerDir {
     /// Creates the directory `dir` if necessary, locks it and reads its identity.
     ///
     /// # Errors
     /// Returns a [`ServerDirError`] if the directory is in use, or if its identity is damaged or
     /// was written by a newer version.
-    pub fn open(dir: &Path) -> Result<Folder, FolderError> {
+    pub fn open(dir: &Path) -> Result<ServerDir, ServerDirError> {
         let io = |what, path: &Path| {
             let path = path.to_owned();
-            move |source| FolderError::Io { what, path, source }
+            move |source| ServerDirError::Io { what, path, source }
         };
         files::create_dir_all(dir).map_err(io("cannot make", dir))?;
         if let Some(parent) = dir.parent().filter(|parent| !parent.as_os_str().is_empty()) {
@@ -191,20 +191,20 @@ impl Folder {
         // If one copy is missing, damaged or outdated, rewrite both from the chosen one.
         if let (Some(identity), Some(reason)) = (&identity, repair) {
             tracing::warn!(dir = %dir.display(), "{reason}: both copies of the identity are written again");
-            replace(dir, identity, writes).map_err(io("cannot write the identity in", dir))?;
+            write_copies(dir, identity, writes).map_err(io("cannot write the identity in", dir))?;
         }
-        let saving = Saving::default();
-        Ok(Folder { dir: dir.to_owned(), identity, writes, saving, lock: Some(lock) })
+        let saving = BackgroundSave::default();
+        Ok(ServerDir { dir: dir.to_owned(), identity, writes, saving, lock: Some(lock) })
     }
 
     /// Creates a substitute for the directory of a memory-only server, which never accesses the
     /// disk.
-    pub fn in_memory() -> Folder {
-        Folder {
+    pub fn in_memory() -> ServerDir {
+        ServerDir {
             dir: PathBuf::new(),
             identity: None,
             writes: 0,
-            saving: Saving::default(),
+            saving: BackgroundSave::default(),
             lock: None,
         }
     }
@@ -213,14 +213,16 @@ impl Folder {
     /// is no identity.
     ///
     /// # Errors
-    /// Fails like [`Folder::open`].
-    pub fn look(dir: &Path) -> Result<Option<Identity>, FolderError> {
+    /// Fails like [`ServerDir::open`].
+    pub fn read_identity(dir: &Path) -> Result<Option<Identity>, ServerDirError> {
         Ok(Copies::read(dir)?.choose()?.map(|(_, identity)| identity))
     }
 
     /// Reads the two copies of the identity separately, so that each can be verified. Returns them
     /// in the order in which they are written.
-    pub fn look_at_copies(dir: &Path) -> [(PathBuf, Result<Option<Written>, FolderError>); 2] {
+    pub fn read_identity_copies(
+        dir: &Path,
+    ) -> [(PathBuf, Result<Option<VersionedIdentity>, ServerDirError>); 2] {
         // Read in the reverse of the write order, so that a concurrent write cannot make the first
         // copy appear older than the second.
         let [second, first] =
@@ -252,7 +254,7 @@ impl Folder {
     ///
     /// # Errors
     /// Returns any file system error. The old identity then remains in effect.
-    pub fn save(&mut self, mut identity: Identity) -> Result<(), FolderError> {
+    pub fn save(&mut self, mut identity: Identity) -> Result<(), ServerDirError> {
         if self.identity.as_ref().is_some_and(Identity::is_from_format0) {
             identity.format = CONVERTED;
         }
@@ -263,9 +265,9 @@ impl Folder {
 
         // Dropping the old value waits for any background write, which could otherwise overwrite
         // this one.
-        self.saving = Saving::default();
+        self.saving = BackgroundSave::default();
         self.writes += 1;
-        replace(&self.dir, &identity, self.writes).map_err(|source| FolderError::Io {
+        write_copies(&self.dir, &identity, self.writes).map_err(|source| ServerDirError::Io {
             what: "cannot write",
             path: self.dir.join(IDENTITY),
             source,
@@ -305,12 +307,12 @@ impl Folder {
         let write = move || {
             // Wait for the previous write on the new thread, because the caller must not block.
             drop(earlier);
-            if let Err(error) = replace(&dir, &identity, writes) {
+            if let Err(error) = write_copies(&dir, &identity, writes) {
                 tracing::warn!(dir = %dir.display(), %error, "the confirmed incarnation could not be recorded");
             }
         };
         match std::thread::Builder::new().name("identity".to_owned()).spawn(write) {
-            Ok(thread) => self.saving = Saving(Some(thread)),
+            Ok(thread) => self.saving = BackgroundSave(Some(thread)),
             Err(error) => tracing::warn!(%error, "the confirmed incarnation could not be recorded"),
         }
     }
@@ -324,13 +326,13 @@ impl Folder {
     /// Durably records the server's cluster, its id in that cluster and the end of its log.
     ///
     /// # Errors
-    /// Fails like [`Folder::save`], and also if the directory has no identity yet.
-    pub fn adopt(
+    /// Fails like [`ServerDir::save`], and also if the directory has no identity yet.
+    pub fn record_membership(
         &mut self,
         cluster: ClusterId,
         server: ServerId,
         log: Option<LogEnd>,
-    ) -> Result<(), FolderError> {
+    ) -> Result<(), ServerDirError> {
         let Some(identity) = self.identity.clone() else {
             let what = "it was not written before the server joined a cluster".to_owned();
             return Err(damaged(&self.dir.join(IDENTITY), what));
@@ -339,8 +341,8 @@ impl Folder {
     }
 }
 
-fn damaged(file: &Path, what: impl Into<String>) -> FolderError {
-    FolderError::Damaged { file: file.to_owned(), what: what.into(), way_out: REJOIN }
+fn damaged(file: &Path, what: impl Into<String>) -> ServerDirError {
+    ServerDirError::Damaged { file: file.to_owned(), what: what.into(), advice: REJOIN_ADVICE }
 }
 
 fn checksum(identity: &Value) -> String {
@@ -349,7 +351,7 @@ fn checksum(identity: &Value) -> String {
 
 /// Writes both copies of the identity. The sequence number `writes` identifies the newer copy if
 /// they differ later.
-fn replace(dir: &Path, identity: &Identity, writes: u64) -> io::Result<()> {
+fn write_copies(dir: &Path, identity: &Identity, writes: u64) -> io::Result<()> {
     let format = if identity.is_from_format0() { CONVERTED } else { identity.format };
     let mut identity = serde_json::to_value(identity)?;
     identity["format"] = format.into();
@@ -357,16 +359,16 @@ fn replace(dir: &Path, identity: &Identity, writes: u64) -> io::Result<()> {
     let outer = serde_json::json!({ "crc32c": checksum(&identity), "identity": identity });
     let mut bytes = serde_json::to_vec_pretty(&outer)?;
     bytes.push(b'\n');
-    Disk::replace_twice(&dir.join(IDENTITY), &bytes)
+    Disk::replace_with_copy(&dir.join(IDENTITY), &bytes)
 }
 
 /// An identity together with the sequence number of the write that stored it, starting at 1.
-pub type Written = (u64, Identity);
+pub type VersionedIdentity = (u64, Identity);
 
 /// The results of reading the two copies of the identity.
 struct Copies {
-    first: Result<Option<Written>, FolderError>,
-    second: Result<Option<Written>, FolderError>,
+    first: Result<Option<VersionedIdentity>, ServerDirError>,
+    second: Result<Option<VersionedIdentity>, ServerDirError>,
 }
 
 impl Copies {
@@ -375,23 +377,23 @@ impl Copies {
     /// # Errors
     /// Fails if a copy cannot be read or was written by a newer version. A damaged copy is not an
     /// error here.
-    fn read(dir: &Path) -> Result<Copies, FolderError> {
+    fn read(dir: &Path) -> Result<Copies, ServerDirError> {
         let read = |name| match Self::read_one(dir, name) {
-            found @ (Ok(_) | Err(FolderError::Damaged { .. })) => Ok(found),
+            found @ (Ok(_) | Err(ServerDirError::Damaged { .. })) => Ok(found),
             Err(error) => Err(error),
         };
         Ok(Copies { first: read(IDENTITY)?, second: read(COPY)? })
     }
 
-    fn read_one(dir: &Path, name: &str) -> Result<Option<Written>, FolderError> {
+    fn read_one(dir: &Path, name: &str) -> Result<Option<VersionedIdentity>, ServerDirError> {
         let file = dir.join(name);
         match files::read(&file) {
             Ok(bytes) => parse(&file, &bytes).map(Some),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-            Err(error) if judge(&error).meaning == Meaning::Restart => {
+            Err(error) if diagnose(&error).reaction == Reaction::Restart => {
                 Err(damaged(&file, format!("the disk cannot read it: {error}")))
             }
-            Err(source) => Err(FolderError::Io { what: "cannot read", path: file, source }),
+            Err(source) => Err(ServerDirError::Io { what: "cannot read", path: file, source }),
         }
     }
 
@@ -406,7 +408,7 @@ impl Copies {
     }
 
     /// Returns the newest valid copy.
-    fn choose(self) -> Result<Option<Written>, FolderError> {
+    fn choose(self) -> Result<Option<VersionedIdentity>, ServerDirError> {
         match (self.first, self.second) {
             (Ok(Some(first)), Ok(Some(second))) if second.0 > first.0 => Ok(Some(second)),
             (Ok(Some(written)), _) | (Ok(None) | Err(_), Ok(Some(written))) => Ok(Some(written)),
@@ -417,7 +419,7 @@ impl Copies {
 }
 
 /// Verifies and decodes one copy of the identity. `file` is used only in error messages.
-fn parse(file: &Path, bytes: &[u8]) -> Result<Written, FolderError> {
+fn parse(file: &Path, bytes: &[u8]) -> Result<VersionedIdentity, ServerDirError> {
     let outer: Value =
         serde_json::from_slice(bytes).map_err(|error| damaged(file, error.to_string()))?;
     let mut inner = outer["identity"].clone();
@@ -429,7 +431,7 @@ fn parse(file: &Path, bytes: &[u8]) -> Result<Written, FolderError> {
             format0::convert_identity(&mut inner);
         }
         Some(version) if version > u64::from(CONVERTED) => {
-            return Err(FolderError::NewerVersion {
+            return Err(ServerDirError::NewerVersion {
                 file: file.to_owned(),
                 version: u32::try_from(version).unwrap_or(u32::MAX),
             });
@@ -456,38 +458,38 @@ mod tests {
     fn identity_survives_reopening() {
         let dir = tempfile::tempdir().unwrap();
         let dir = dir.path().join("data").join("srv-1");
-        let mut folder = Folder::open(&dir).unwrap();
+        let mut folder = ServerDir::open(&dir).unwrap();
         assert_eq!(folder.identity(), None);
-        assert!(folder.adopt(ClusterId(1), ServerId(1), None).is_err());
+        assert!(folder.record_membership(ClusterId(1), ServerId(1), None).is_err());
         let mut expected = identity();
         folder.save(expected.clone()).unwrap();
-        folder.adopt(ClusterId(7), ServerId(3), None).unwrap();
+        folder.record_membership(ClusterId(7), ServerId(3), None).unwrap();
         (expected.cluster, expected.server) = (Some(ClusterId(7)), Some(ServerId(3)));
         assert_eq!(folder.identity(), Some(&expected));
-        assert_eq!(Folder::look(&dir).unwrap().as_ref(), Some(&expected));
+        assert_eq!(ServerDir::read_identity(&dir).unwrap().as_ref(), Some(&expected));
         drop(folder);
-        assert_eq!(Folder::open(&dir).unwrap().identity(), Some(&expected));
+        assert_eq!(ServerDir::open(&dir).unwrap().identity(), Some(&expected));
         assert_ne!(identity().folder, expected.folder, "each directory has an id of its own");
     }
 
     #[test]
     fn a_second_process_is_refused() {
         let dir = tempfile::tempdir().unwrap();
-        let folder = Folder::open(dir.path()).unwrap();
-        assert_eq!(Folder::read_pid(dir.path()), Some(std::process::id()));
-        let error = Folder::open(dir.path()).unwrap_err();
-        assert!(matches!(error, FolderError::Lock(FolderLockError::Held { .. })), "{error}");
+        let folder = ServerDir::open(dir.path()).unwrap();
+        assert_eq!(ServerDir::read_pid(dir.path()), Some(std::process::id()));
+        let error = ServerDir::open(dir.path()).unwrap_err();
+        assert!(matches!(error, ServerDirError::Lock(FolderLockError::Held { .. })), "{error}");
         drop(folder);
-        assert_eq!(Folder::read_pid(dir.path()), None);
-        Folder::open(dir.path()).unwrap();
+        assert_eq!(ServerDir::read_pid(dir.path()), None);
+        ServerDir::open(dir.path()).unwrap();
     }
 
     #[test]
     fn open_rejects_a_damaged_identity_with_advice() {
         let dir = tempfile::tempdir().unwrap();
         let file = dir.path().join("identity");
-        Folder::open(dir.path()).unwrap().save(identity()).unwrap();
-        let saved = Folder::look(dir.path()).unwrap();
+        ServerDir::open(dir.path()).unwrap().save(identity()).unwrap();
+        let saved = ServerDir::read_identity(dir.path()).unwrap();
         let whole = fs::read(&file).unwrap();
         for bit in 0..whole.len() * 8 {
             let mut flipped = whole.clone();
@@ -501,7 +503,7 @@ mod tests {
         }
         fs::write(&file, &whole[..whole.len() / 2]).unwrap();
         fs::write(dir.path().join("identity.copy"), b"{}").unwrap();
-        let error = Folder::open(dir.path()).unwrap_err().to_string();
+        let error = ServerDir::open(dir.path()).unwrap_err().to_string();
         assert!(error.contains("identity is damaged") && error.contains("move this"), "{error}");
     }
 
@@ -510,8 +512,8 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let first = dir.path().join("identity");
         let second = dir.path().join("identity.copy");
-        Folder::open(dir.path()).unwrap().save(identity()).unwrap();
-        let saved = Folder::look(dir.path()).unwrap();
+        ServerDir::open(dir.path()).unwrap().save(identity()).unwrap();
+        let saved = ServerDir::read_identity(dir.path()).unwrap();
         let whole = fs::read(&first).unwrap();
         assert!(saved.is_some());
         for lost in [&first, &second] {
@@ -520,19 +522,19 @@ mod tests {
                     None => fs::remove_file(lost).unwrap(),
                     Some(bytes) => fs::write(lost, bytes).unwrap(),
                 }
-                assert_eq!(Folder::look(dir.path()).unwrap(), saved);
-                assert_eq!(Folder::open(dir.path()).unwrap().identity(), saved.as_ref());
+                assert_eq!(ServerDir::read_identity(dir.path()).unwrap(), saved);
+                assert_eq!(ServerDir::open(dir.path()).unwrap().identity(), saved.as_ref());
                 assert_eq!(fs::read(&first).unwrap(), whole);
                 assert_eq!(fs::read(&second).unwrap(), whole);
             }
         }
         // The newer copy wins after a crash between the two writes, or if either copy is reverted.
         let newer = Identity { name: "srv-2".to_owned(), ..saved.unwrap() };
-        Folder::open(dir.path()).unwrap().save(newer.clone()).unwrap();
+        ServerDir::open(dir.path()).unwrap().save(newer.clone()).unwrap();
         for older in [&first, &second] {
             fs::write(older, &whole).unwrap();
-            assert_eq!(Folder::look(dir.path()).unwrap().as_ref(), Some(&newer));
-            assert_eq!(Folder::open(dir.path()).unwrap().identity(), Some(&newer));
+            assert_eq!(ServerDir::read_identity(dir.path()).unwrap().as_ref(), Some(&newer));
+            assert_eq!(ServerDir::open(dir.path()).unwrap().identity(), Some(&newer));
             assert_eq!(fs::read(&first).unwrap(), fs::read(&second).unwrap());
         }
     }
@@ -541,7 +543,7 @@ mod tests {
     fn data_without_an_identity_is_refused() {
         let dir = tempfile::tempdir().unwrap();
         fs::create_dir(dir.path().join("log-file")).unwrap();
-        let error = Folder::open(dir.path()).unwrap_err().to_string();
+        let error = ServerDir::open(dir.path()).unwrap_err().to_string();
         assert!(error.contains("identity") && error.contains("missing"), "{error}");
     }
 
@@ -549,15 +551,15 @@ mod tests {
     fn a_newer_identity_is_refused() {
         let dir = tempfile::tempdir().unwrap();
         let newer = Identity { format: 4, ..identity() };
-        Folder::open(dir.path()).unwrap().save(newer).unwrap();
-        let error = Folder::open(dir.path()).unwrap_err();
-        assert!(matches!(error, FolderError::NewerVersion { version: 4, .. }), "{error}");
+        ServerDir::open(dir.path()).unwrap().save(newer).unwrap();
+        let error = ServerDir::open(dir.path()).unwrap_err();
+        assert!(matches!(error, ServerDirError::NewerVersion { version: 4, .. }), "{error}");
     }
 
     #[test]
     fn confirm_last_persists_the_incarnation_of_a_removed_server() {
         let dir = tempfile::tempdir().unwrap();
-        let mut folder = Folder::open(dir.path()).unwrap();
+        let mut folder = ServerDir::open(dir.path()).unwrap();
         let mut identity = identity();
         for nonce in 1..=40 {
             identity.incarnations.begin(nonce);
@@ -566,7 +568,7 @@ mod tests {
         folder.save(identity).unwrap();
         folder.confirm_last();
         drop(folder);
-        let mut found = Folder::look(dir.path()).unwrap().unwrap();
+        let mut found = ServerDir::read_identity(dir.path()).unwrap().unwrap();
         assert_eq!(found.incarnations.last(), Some(dismissed));
         assert_eq!(found.incarnations.begin(50).count, dismissed.count + 1);
     }
@@ -574,18 +576,18 @@ mod tests {
     #[test]
     fn confirm_saves_in_the_background_in_order_with_other_writes() {
         let dir = tempfile::tempdir().unwrap();
-        let mut folder = Folder::open(dir.path()).unwrap();
+        let mut folder = ServerDir::open(dir.path()).unwrap();
         let mut identity = identity();
         let first = identity.incarnations.begin(1);
         let second = identity.incarnations.begin(2);
         folder.save(identity.clone()).unwrap();
         folder.confirm(second);
         // A later write must be ordered after the background write.
-        folder.adopt(ClusterId(7), ServerId(3), None).unwrap();
+        folder.record_membership(ClusterId(7), ServerId(3), None).unwrap();
         folder.confirm(first);
         drop(folder);
         identity.incarnations.confirm(second);
-        let found = Folder::look(dir.path()).unwrap().unwrap();
+        let found = ServerDir::read_identity(dir.path()).unwrap().unwrap();
         assert_eq!((found.incarnations, found.server), (identity.incarnations, Some(ServerId(3))));
     }
 }

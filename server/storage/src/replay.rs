@@ -11,7 +11,7 @@ use state::command::{Command, CommandError, Payload};
 use state::keystore::{Keystore, KeystoreLimits, PREFETCH_KEYS};
 
 use crate::keystore_file::{self, CheckpointMeta, KeystoreFileError, WriteError, write_members};
-use crate::log_file::{LogEnd, LogError, LogFile, LogOpener, LogReader, look};
+use crate::log_file::{LogEnd, LogError, LogFile, LogOpener, LogReader, open_read_only};
 use crate::recovery::{FoundCheckpoint, LogRepair, LogScan, Recovery};
 
 /// The number of log bytes read at a time.
@@ -63,7 +63,7 @@ impl ReplayedState {
     ///
     /// # Errors
     /// Returns an [`OfflineError`] if a file is damaged or missing.
-    pub fn of_files(
+    pub fn from_files(
         keystore_file: &Path,
         log_file: &Path,
         committed: Index,
@@ -83,13 +83,13 @@ impl ReplayedState {
     ) -> Result<ReplayedState, OfflineError> {
         // Open the log first. A checkpoint written in the meantime can only be newer, so it leaves
         // no gap before the log.
-        let (reader, commit) = look_up_to(log_file, committed)?;
+        let (reader, commit) = open_log_up_to(log_file, committed)?;
         let mut state = match keystore_file::load(keystore_file)? {
             Some((keystore, meta)) => ReplayedState { keystore, meta },
             None => ReplayedState::empty(),
         };
         let from = state.meta.index + 1;
-        each(&reader, from, commit, |entry| state.apply(entry))?;
+        for_each_entry(&reader, from, commit, |entry| state.apply(entry))?;
         state.keystore.settle();
         Ok(state)
     }
@@ -101,7 +101,7 @@ impl ReplayedState {
     pub fn apply(&mut self, entry: &Entry<Payload>) -> Result<(), OfflineError> {
         match &entry.body {
             Body::Command(payload) => {
-                self.keystore.apply(entry.index, &command(entry.index, payload)?);
+                self.keystore.apply(entry.index, &decode_command(entry.index, payload)?);
             }
             Body::Noop => self.keystore.advance(entry.index),
             Body::Membership(membership) => {
@@ -128,11 +128,11 @@ impl ReplayedState {
 /// commit entries before its own disk has them, so this function waits briefly for them to appear.
 ///
 /// # Errors
-/// Fails like [`look`].
-pub fn look_up_to(log_file: &Path, known: Index) -> Result<(LogReader, Index), LogError> {
+/// Fails like [`open_read_only`].
+pub fn open_log_up_to(log_file: &Path, known: Index) -> Result<(LogReader, Index), LogError> {
     let until = Instant::now() + WRITE_TIMEOUT;
     loop {
-        let (reader, commit) = look(log_file)?;
+        let (reader, commit) = open_read_only(log_file)?;
         let (_, last) = reader.range();
         if last >= known || Instant::now() >= until {
             return Ok((reader, commit.max(known.min(last))));
@@ -145,7 +145,7 @@ pub fn look_up_to(log_file: &Path, known: Index) -> Result<(LogReader, Index), L
 ///
 /// # Errors
 /// Fails if an entry cannot be read or `visit` fails.
-pub fn each<E: From<LogError>>(
+pub fn for_each_entry<E: From<LogError>>(
     reader: &LogReader,
     from: Index,
     to: Index,
@@ -166,7 +166,7 @@ pub fn each<E: From<LogError>>(
 ///
 /// # Errors
 /// Returns [`OfflineError::Command`] if the payload is not a valid command.
-pub fn command(index: Index, payload: &Payload) -> Result<Command<'_>, OfflineError> {
+pub fn decode_command(index: Index, payload: &Payload) -> Result<Command<'_>, OfflineError> {
     Command::decode(&payload.0).map_err(|source| OfflineError::Command { index, source })
 }
 
@@ -211,7 +211,7 @@ pub fn entry_bytes(entry: &Entry<Payload>) -> u64 {
 
 /// The number of table slots that are swept for expired items per applied entry. Sweeping during
 /// the replay keeps expired items to a fraction of the memory.
-const SWEPT_SLOTS: usize = 8;
+const SWEEP_SLOTS_PER_ENTRY: usize = 8;
 
 /// Reads the log after a checkpoint and applies its committed entries to `state`. The resulting
 /// position is stored in `checkpoint`, for use by [`recovery`](crate::recovery). If `state` is
@@ -227,11 +227,11 @@ pub fn read_log(
 ) -> Result<(LogScan<Payload>, LogOpener), LogError> {
     // If the checkpoint is lost, at most the members file remains, which counts as a checkpoint at
     // index 0.
-    let Some(state) = state else { return LogFile::scan_told(log_file, 0, known_end) };
+    let Some(state) = state else { return LogFile::scan_with_known_end(log_file, 0, known_end) };
     let after = state.checkpoint;
     let mut take = |entries: &mut _, commit| state.take(entries, commit);
-    let read = LogFile::scan_taking(log_file, after, known_end, &mut take)?;
-    *checkpoint = FoundCheckpoint::Whole(state.state.meta.clone());
+    let read = LogFile::scan_and_apply(log_file, after, known_end, &mut take)?;
+    *checkpoint = FoundCheckpoint::Intact(state.state.meta.clone());
     Ok(read)
 }
 
@@ -316,7 +316,7 @@ impl Replaying {
         }
         entries.drain(..applied);
         self.applied += applied as u64;
-        self.state.keystore.sweep(applied * SWEPT_SLOTS);
+        self.state.keystore.sweep(applied * SWEEP_SLOTS_PER_ENTRY);
         Position { index: self.state.meta.index, term: self.state.meta.term }
     }
 
@@ -337,7 +337,7 @@ impl Replaying {
             if let Body::Command(payload) = &entry.body
                 && let Ok(command) = Command::decode(&payload.0)
             {
-                *hash = self.state.keystore.hash_of(&command);
+                *hash = self.state.keystore.first_key_hash(&command);
             }
         }
         self.state.keystore.prefetch_hashes(&hashes[..entries.len()]);
@@ -398,7 +398,7 @@ fn memory_bytes(entry: &Entry<Payload>) -> u64 {
 
 #[cfg(test)]
 mod tests {
-    use raft::{HardState, Membership, NodeId, Restored};
+    use raft::{HardState, Membership, NodeId, RestoredState};
 
     use super::*;
 
@@ -410,7 +410,7 @@ mod tests {
     fn at_ten(newest_bytes: u64) -> Replaying {
         let mut state = ReplayedState::empty();
         state.keystore.advance(10);
-        let membership = Membership::of_voters([(NodeId(1), b"here".as_slice().into())]);
+        let membership = Membership::from_voters([(NodeId(1), b"here".as_slice().into())]);
         state.meta = CheckpointMeta { index: 10, term: 1, membership };
         Replaying::new(state, newest_bytes)
     }
@@ -445,7 +445,7 @@ mod tests {
         let mut state = at_ten(0);
         let mut entries = noops(11..=20);
         state.take(&mut entries, 15);
-        let restored = Restored {
+        let restored = RestoredState {
             hard_state: HardState { term: 2, vote: None },
             snapshot: state.state.meta.clone(),
             spans: vec![(11, 2)],

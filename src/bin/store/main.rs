@@ -31,7 +31,7 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 const SINGLE_DASH_NAMES: [&str; 6] = ["cip", "cport", "sip", "sport", "lbip", "lbport"];
 
 /// The commands that create node directories, in addition to `redis-server` and `up`.
-const MAKING_NODES: [&str; 4] = ["addlb", "addsrv", "run", "restore"];
+const NODE_CREATING_COMMANDS: [&str; 4] = ["addlb", "addsrv", "run", "restore"];
 
 fn main() -> ExitCode {
     if let Err(error) = process::image::run_tool() {
@@ -41,10 +41,10 @@ fn main() -> ExitCode {
     // After a re-exec, keep signals blocked for now, because a request to stop may already be
     // pending.
     if !process::reexec::has_served() {
-        process::signals::let_through();
+        process::signals::unblock();
     }
     let args = double_dashes(&SINGLE_DASH_NAMES, std::env::args_os());
-    if matches!(sources::of_redis_server(&args), Some([only]) if only == "-v" || only == "--version")
+    if matches!(sources::redis_server_args(&args), Some([only]) if only == "-v" || only == "--version")
     {
         // Print Redis's version first, because test fixtures parse the first number in the output.
         emit!(
@@ -55,13 +55,13 @@ fn main() -> ExitCode {
         return ExitCode::SUCCESS;
     }
     let creates_nodes = sources::starts_host(&args)
-        || args.get(1).is_some_and(|it| MAKING_NODES.iter().any(|name| it == name));
+        || args.get(1).is_some_and(|it| NODE_CREATING_COMMANDS.iter().any(|name| it == name));
     if let Err(error) = process::image_user::drop_privileges(creates_nodes) {
         complain!("store: cannot drop root privileges: {error}; give the container a user");
         return ExitCode::FAILURE;
     }
     let variables = sources::Variables::new(std::env::vars_os());
-    let parsed = command_line::parse(aliases::reword(&args), &variables);
+    let parsed = command_line::parse(aliases::rewrite_legacy_args(&args), &variables);
     match parsed.and_then(|cli| run(cli.unwrap_or_else(|error| output::exit_with(&error)))) {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => {
@@ -74,23 +74,23 @@ fn main() -> ExitCode {
 /// Sets up the process-wide state for a parsed command, and runs the command.
 fn run(mut invocation: Invocation) -> CommandResult {
     if !host::run::is_daemon() {
-        invocation.notes.iter().for_each(|note| complain!("store: {note}"));
+        invocation.warnings.iter().for_each(|note| complain!("store: {note}"));
     }
-    invocation.find_host()?;
+    invocation.default_to_local_host()?;
     output::suggestions::init(Cli::command, invocation.repeated_options());
 
     // If root runs a command that leaves files, act as the user who must own them.
     if let Some((dir, intent)) = invocation.written_directory() {
         acting_user::become_owner(&dir, intent)?;
     }
-    let dir = invocation.dir().unwrap_or_else(|| DEFAULT_DIR.into());
+    let dir = invocation.explicit_dir().unwrap_or_else(|| DEFAULT_DIR.into());
     operator::access::init(dir, client::lbs::typed_names(&invocation.lbs()));
 
     // Let a closed pipe, as with `| head`, end a command that changes nothing.
-    if invocation.command.only_looks() {
+    if invocation.command.is_safe_to_kill() {
         client::output::end_with_reader();
     }
-    let other_hosts_hint = invocation.hosts_elsewhere();
+    let other_hosts_hint = invocation.other_hosts_hint();
     commands::dispatch(invocation.command, invocation.config).map_err(|mut failure| {
         failure.message.extend(other_hosts_hint.map(|hosts| format!("\nstore: {hosts}")));
         failure

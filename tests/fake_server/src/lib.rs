@@ -14,7 +14,7 @@ use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::Duration;
 
-use model::transaction::{Reply, ReplyForm, Transaction};
+use model::transaction::{Reply, ReplyEncoding, Transaction};
 
 use clock::Clocked;
 
@@ -47,7 +47,7 @@ pub fn met(replies: impl IntoIterator<Item = Reply>) -> Act {
 
 /// The commands in the block of a `txn`, with blanks between their words.
 pub fn commands_of(body: &[u8]) -> Vec<String> {
-    let transaction = Transaction::new(body.to_vec().into(), ReplyForm::Packed, 0).unwrap();
+    let transaction = Transaction::new(body.to_vec().into(), ReplyEncoding::Packed, 0).unwrap();
     let commands = transaction.parts().commands();
     commands.map(|words| words.collect::<Vec<_>>().join(&b' ').escape_ascii().to_string()).collect()
 }

@@ -5,9 +5,9 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use model::operation::{Event as Raw, EventId as RawId, EventKind as Kind};
-use model::request::poll::{Answer, EventsAnswer, EventsPoll, Poll, TooOld};
+use model::request::poll::{EventsPoll, EventsReply, Poll, PollReply, TooOld};
 use model::request::watch::{ListItems, Page};
-use model::transaction::{ReplyForm, Transaction};
+use model::transaction::{ReplyEncoding, Transaction};
 
 use crate::{Act, Fake, met, packed};
 
@@ -33,31 +33,36 @@ impl Script {
         let theirs = shared.clone();
         let fake = Fake::start(move |line, body| {
             assert_eq!(line.split(' ').count(), 2, "a watch has no ids: {line}");
-            let request = Transaction::new(body.to_vec().into(), ReplyForm::Packed, 0).unwrap();
+            let request = Transaction::new(body.to_vec().into(), ReplyEncoding::Packed, 0).unwrap();
             let cluster = theirs.lock().unwrap().cluster.into();
-            let quiet = EventsAnswer { is_current: true, cluster, ..EventsAnswer::default() };
-            let (asked, through) = match (Poll::of(&request), ListItems::of(&request)) {
-                (Some(Ok(Poll::Events(poll))), _) if poll.prefixes.is_empty() => {
-                    return packed(
-                        &Answer::Events(EventsAnswer { through: RawId::end_of(NOW), ..quiet })
+            let quiet = EventsReply { is_current: true, cluster, ..EventsReply::default() };
+            let (asked, through) =
+                match (Poll::from_transaction(&request), ListItems::from_transaction(&request)) {
+                    (Some(Ok(Poll::Events(poll))), _) if poll.prefixes.is_empty() => {
+                        return packed(
+                            &PollReply::Events(EventsReply {
+                                through: RawId::end_of(NOW),
+                                ..quiet
+                            })
                             .into_reply(),
-                    );
-                }
-                (Some(Ok(Poll::Events(EventsPoll { after, wait, .. }))), _) => {
-                    let verb = if wait.is_zero() { "poll" } else { "wait" };
-                    let is_end = after == RawId::end_of(after.revision);
-                    let place = if is_end { after.revision.to_string() } else { after.to_string() };
-                    (format!("{verb} {place}"), after)
-                }
-                (_, Some(Ok(ListItems { after, .. }))) => {
-                    (format!("list {}", after.unwrap_or_default().escape_ascii()), id("0"))
-                }
-                _ => return met([]),
-            };
+                        );
+                    }
+                    (Some(Ok(Poll::Events(EventsPoll { after, wait, .. }))), _) => {
+                        let verb = if wait.is_zero() { "poll" } else { "wait" };
+                        let is_end = after == RawId::end_of(after.revision);
+                        let place =
+                            if is_end { after.revision.to_string() } else { after.to_string() };
+                        (format!("{verb} {place}"), after)
+                    }
+                    (_, Some(Ok(ListItems { after, .. }))) => {
+                        (format!("list {}", after.unwrap_or_default().escape_ascii()), id("0"))
+                    }
+                    _ => return met([]),
+                };
             let is_list = asked.starts_with("list");
             let patience = Duration::from_millis(if is_list { 30_000 } else { 5 });
             let Ok(answer) = next.recv_timeout(patience) else {
-                return packed(&Answer::Events(EventsAnswer { through, ..quiet }).into_reply());
+                return packed(&PollReply::Events(EventsReply { through, ..quiet }).into_reply());
             };
             theirs.lock().unwrap().asked.push(asked);
             answer
@@ -103,21 +108,22 @@ fn encoded(events: &[Raw<'_>]) -> bytes::Bytes {
 }
 
 /// An answer that reaches the end of the history.
-pub fn answer(events: &[Raw<'_>], through: &str) -> EventsAnswer {
+pub fn answer(events: &[Raw<'_>], through: &str) -> EventsReply {
     let encoded = encoded(events);
     let through = id(through);
     let cluster = "a".into();
-    EventsAnswer { encoded, through, is_current: true, cluster, ..EventsAnswer::default() }
+    EventsReply { encoded, through, is_current: true, cluster, ..EventsReply::default() }
 }
 
 pub fn polled(events: &[Raw<'_>], through: &str) -> Act {
-    packed(&Answer::Events(answer(events, through)).into_reply())
+    packed(&PollReply::Events(answer(events, through)).into_reply())
 }
 
 /// An answer that does not reach the end of the history.
 pub fn part(events: &[Raw<'_>], through: &str) -> Act {
     packed(
-        &Answer::Events(EventsAnswer { is_current: false, ..answer(events, through) }).into_reply(),
+        &PollReply::Events(EventsReply { is_current: false, ..answer(events, through) })
+            .into_reply(),
     )
 }
 
@@ -127,5 +133,5 @@ pub fn page(items: &[(&'static str, &'static str)], revision: u64, has_more: boo
 }
 
 pub fn too_old(oldest: &str) -> Act {
-    packed(&Answer::TooOld(TooOld { oldest: id(oldest) }).into_reply())
+    packed(&PollReply::TooOld(TooOld { oldest: id(oldest) }).into_reply())
 }

@@ -40,7 +40,8 @@ pub(super) fn effects(second: u64, line: &str, keystore: &Keystore) -> Body<Payl
     let line = line.replace("LONG", &"x".repeat(2100));
     let mut builder = Builder::default();
     line.split("; ").for_each(|command| builder.then(&Vec::from_iter(command.split(' '))));
-    let transaction = Transaction::new(builder.body(Shape::Branch, 3), ReplyForm::Packed, 1 << 20);
+    let transaction =
+        Transaction::new(builder.body(Shape::Branch, 3), ReplyEncoding::Packed, 1 << 20);
     let done = run(&transaction.unwrap(), keystore);
     entry(second, Action::Effects(done.effects(None, Reply::ENCODED_OK)))
 }

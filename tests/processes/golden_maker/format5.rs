@@ -17,7 +17,7 @@ fn run(words: &[&str], delivery_tag: u64, keystore: &Keystore) -> Done {
     let mut builder = Builder::default();
     builder.then(words);
     let body = builder.body(Shape::Single, 3);
-    let mut transaction = Transaction::new(body, ReplyForm::Resp2, MAX_STRING_BYTES).unwrap();
+    let mut transaction = Transaction::new(body, ReplyEncoding::Resp2, MAX_STRING_BYTES).unwrap();
     transaction.delivery_tag = delivery_tag;
     collections::run(&transaction, keystore)
 }

@@ -213,7 +213,7 @@ impl Stored {
         let ahead = states.iter().zip(&dirs).map(|(state, dir)| (state.meta.index, dir));
         let (common, ahead) = ahead.max().unwrap();
         for state in states.iter_mut().filter(|state| state.meta.index < common) {
-            replay(state, &ahead.join("log-file"), Some(Until::Index(common))).unwrap();
+            replay(state, &ahead.join("log-file"), Some(ReplayTarget::Index(common))).unwrap();
         }
         let digests: Vec<_> = states.iter().map(|state| state.keystore.digest()).collect();
         assert!(digests.iter().all(|digest| *digest == digests[0]), "at {common}: {digests:?}");
@@ -226,7 +226,7 @@ pub(super) fn state_at(dir: &Path, index: u64) -> ReplayedState {
         storage::keystore_file::load(&dir.join("keystore-file")).unwrap().unwrap();
     let mut state = ReplayedState { keystore, meta };
     if state.meta.index < index {
-        replay(&mut state, &dir.join("log-file"), Some(Until::Index(index))).unwrap();
+        replay(&mut state, &dir.join("log-file"), Some(ReplayTarget::Index(index))).unwrap();
     }
     state
 }

@@ -6,7 +6,7 @@ use cluster::ids::{ClusterId, ServerId};
 use raft::{Membership, NodeId};
 use replica::control;
 use replica::control::membership::{self, Assignment};
-use replica::control::pending_member::Heard;
+use replica::control::pending_member::LbMessageOutcome;
 use transport::Lane;
 
 use crate::control::{address_of, is_removal};
@@ -49,31 +49,34 @@ impl World {
         lb: usize,
         message: cluster::control::ToServer,
     ) {
-        let heard = self.hosts[host].pending.hear(address_of(lb), message);
-        if matches!(heard, Heard::Dismissed(_)) {
+        let heard = self.hosts[host].pending.handle_lb_message(address_of(lb), message);
+        if matches!(heard, LbMessageOutcome::Dismissed(_)) {
             self.hosts[host].disk.incarnations.confirm_last();
         }
         match heard {
-            Heard::Registered { is_news: true, .. } => self.report_change(host),
-            Heard::Stops(why) | Heard::Dismissed(why) => {
+            LbMessageOutcome::Registered { report_changed: true, .. } => self.report_change(host),
+            LbMessageOutcome::Stops(why) | LbMessageOutcome::Dismissed(why) => {
                 self.out.watch.trace.note(|| format!("h{host} ends: lb-{} {why}", lb + 1));
                 self.crash(host, RESTART);
             }
             // The server dies before it has recorded that.
-            Heard::Joins(_) if self.lb_forms_cluster() && self.disk_rng.chance(50) => {
+            LbMessageOutcome::Joins(_) if self.lb_forms_cluster() && self.disk_rng.chance(50) => {
                 self.out.watch.trace.note(|| format!("h{host} dies when it is to join"));
                 self.crash(host, RESTART);
             }
-            Heard::Joins(assignment) => self.join(host, lb, &assignment),
-            Heard::Registered { is_news: false, .. } | Heard::Nothing => {}
+            LbMessageOutcome::Joins(assignment) => self.join(host, lb, &assignment),
+            LbMessageOutcome::Registered { report_changed: false, .. }
+            | LbMessageOutcome::Nothing => {}
         }
     }
 
     fn join(&mut self, host: usize, lb: usize, assignment: &Assignment) {
         let Assignment { cluster, id, ref voters, .. } = *assignment;
         self.out.watch.trace.note(|| format!("h{host} is {id} from now on"));
-        let first = Membership::of_voters(
-            voters.iter().map(|voter| (NodeId(voter.id.0), membership::info_bytes(&voter.info))),
+        let first = Membership::from_voters(
+            voters
+                .iter()
+                .map(|voter| (NodeId(voter.id.0), membership::encode_raft_info(&voter.info))),
         );
         self.adopt(host, cluster, NodeId(id.0), first);
         self.start(host);
@@ -141,7 +144,7 @@ impl World {
             if self.home_of(**id).is_some() {
                 return false;
             }
-            let folder = membership::info_of(&member.info).map(|info| info.folder);
+            let folder = membership::decode_raft_info(&member.info).map(|info| info.folder);
             let is_there = |host: &Host| folder == Some(host.member_info().folder);
             !self.hosts.iter().any(|host| is_there(host) && lives(**id, host))
         });

@@ -183,7 +183,7 @@ impl World {
                     self.router_loses(lb, link);
                     self.close_link(link);
                 }
-                Output::Probe { folder, peer } => self.reach(lb, folder, peer),
+                Output::Probe { dir_id, peer } => self.reach(lb, dir_id, peer),
                 Output::Persist(memory) => {
                     let at = self.now + self.disk_rng.between(100, 20_000);
                     self.lbs[lb].writing = Some(memory);
@@ -213,7 +213,7 @@ impl World {
     }
 
     /// Dials a server at the address that it gives to others.
-    fn reach(&mut self, lb: usize, folder: FolderId, peer: std::net::SocketAddr) {
+    fn reach(&mut self, lb: usize, dir_id: FolderId, peer: std::net::SocketAddr) {
         let life = self.lbs[lb].life;
         let host = self.hosts.iter().find(|host| host.member_info().peer == peer);
         let node = crate::network::lb_node(lb);
@@ -224,7 +224,7 @@ impl World {
             up && reached
         });
         let (after, result) = match there {
-            Some(host) if host.member_info().folder == folder => {
+            Some(host) if host.member_info().folder == dir_id => {
                 (2 * self.network.client_latency(), Ok(()))
             }
             Some(_) => {
@@ -232,7 +232,7 @@ impl World {
             }
             None => (PROBE, Err("nobody answered".to_owned())),
         };
-        let probed = Box::new(Input::Probed { folder, peer, result });
+        let probed = Box::new(Input::Probed { dir_id, peer, result });
         self.queue.push(self.now + after, Event::Probed { lb, life, probed });
     }
 

@@ -2,7 +2,7 @@
 //! started.
 
 use raft::Index;
-use replica::control::progress::Progress;
+use replica::control::progress::StartupStep;
 use replica::requests::Node;
 
 use crate::oracle::Violation;
@@ -19,8 +19,8 @@ impl CatchUp {
         CatchUp { needed, is_reported: false }
     }
 
-    pub(crate) fn note(&mut self, step: &Progress) {
-        self.is_reported |= matches!(step, Progress::Voter { .. } | Progress::Standby { .. });
+    pub(crate) fn note(&mut self, step: &StartupStep) {
+        self.is_reported |= matches!(step, StartupStep::Voter { .. } | StartupStep::Standby { .. });
     }
 
     pub(crate) fn check(&self, node: &Node) -> Result<(), Violation> {

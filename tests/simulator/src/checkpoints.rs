@@ -4,7 +4,7 @@
 //! on the disk is damaged or missing.
 
 use raft::Persist;
-use replica::control::Found;
+use replica::control::StartupFiles;
 use state::command::Payload;
 
 use crate::disk::entry_bytes;
@@ -24,7 +24,7 @@ pub(crate) struct Reasons {
 }
 
 impl Reasons {
-    pub(crate) fn new(due_after: u64, found: &Found) -> Self {
+    pub(crate) fn new(due_after: u64, found: &StartupFiles) -> Self {
         Reasons {
             due_after,
             grown: found.replayed_bytes,

@@ -9,9 +9,9 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use frontend::{Batch, Finish, Finished};
+use frontend::{Batch, BatchOrigin, FinishedBatch};
 use lb::cluster::registry::LinkId;
-use lb::routing::{Job, Router, Wire, proceed};
+use lb::routing::{Job, Router, Wire, advance_jobs};
 use model::request::{Request, WriteIds};
 use transport::SendError;
 
@@ -110,7 +110,7 @@ impl Wire for LbEnd {
 /// Frames with their links.
 type Sent = Vec<(LinkId, Bytes)>;
 
-type Answers = Arc<Mutex<Vec<(u64, Finished)>>>;
+type Answers = Arc<Mutex<Vec<(u64, FinishedBatch)>>>;
 
 /// A client's connection.
 pub(crate) struct Slip {
@@ -128,8 +128,8 @@ impl Slip {
     }
 }
 
-impl Finish for Slip {
-    fn finish(&self, finished: Finished) {
+impl BatchOrigin for Slip {
+    fn finish(&self, finished: FinishedBatch) {
         self.release();
         let mut answers = self.answers.lock().unwrap_or_else(PoisonError::into_inner);
         answers.push((self.batch, finished));
@@ -227,7 +227,7 @@ impl ClientPort {
         &mut self,
         now: Duration,
         next: Option<Job>,
-    ) -> (Sent, Vec<(u64, Finished)>) {
+    ) -> (Sent, Vec<(u64, FinishedBatch)>) {
         let ClientPort { router, there, .. } = self;
         let exchange = |job: Option<Job>| {
             if let Some(job) = job {
@@ -238,7 +238,7 @@ impl ClientPort {
         };
         // Answers that only a load balancer can give are left empty, because the simulated clients
         // could not check them.
-        proceed(next, |_| {}, exchange);
+        advance_jobs(next, |_| {}, exchange);
         let frames = std::mem::take(&mut *self.frames.borrow_mut());
         self.sent += (frames.len() + self.handed.borrow().len()) as u64;
         let mut answers = self.answers.lock().unwrap_or_else(PoisonError::into_inner);

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use bytes::{Bytes, BytesMut};
 use cluster::forward::WriteIds;
 use model::operation::{self, Operation, StoreVerb};
-use model::request::{Confirm, Form, Request};
+use model::request::{AckFormat, ItemFormat, Request};
 use raft::Index;
 
 use crate::answers::parse;
@@ -160,7 +160,7 @@ impl Clients {
         self.next_batch += 1;
         self.out.insert(batch, (0, 0));
         let operation = Operation::OpenSession(operation::OpenSession { session });
-        (batch, vec![Request::Write { operation, confirm: Confirm::Outcome }])
+        (batch, vec![Request::Write { operation, confirm: AckFormat::Outcome }])
     }
 
     /// The next batch of `client`: its number and requests.
@@ -261,7 +261,7 @@ impl Clients {
         let mut text = match answer {
             Answer::Broken => return Ok(client),
             // An earlier sending may have arrived.
-            Answer::Refused if self.names.ids(batch).again => return Ok(client),
+            Answer::Refused if self.names.ids(batch).is_retry => return Ok(client),
             Answer::Refused => {
                 ops.iter_mut().for_each(|op| op.outcome = Outcome::NotExecuted);
                 return Ok(client);
@@ -413,7 +413,10 @@ fn request(action: &Action, number: OpId, noreply: bool) -> Request {
     match action {
         Action::Get { keys, with_cas } => {
             let keys = keys.iter().map(|key| key_name(*key)).collect();
-            Request::Get { keys, form: if *with_cas { Form::LinesWithCas } else { Form::Lines } }
+            Request::Get {
+                keys,
+                form: if *with_cas { ItemFormat::LinesWithCas } else { ItemFormat::Lines },
+            }
         }
         Action::Transaction(transaction) => transaction.request(),
         Action::Write { key, write } => {
@@ -421,9 +424,9 @@ fn request(action: &Action, number: OpId, noreply: bool) -> Request {
             // Writes that only meta commands have are answered as such.
             let confirm = match write {
                 Write::DeletePrefix | Write::Refresh { .. } | Write::Invalidate => {
-                    Confirm::Meta(Bytes::new())
+                    AckFormat::Meta(Bytes::new())
                 }
-                _ => Confirm::unless(noreply),
+                _ => AckFormat::from_noreply(noreply),
             };
             Request::Write { operation, confirm }
         }

@@ -13,7 +13,7 @@ use lb::balancer;
 use lb::cluster::registry::LinkId;
 use model::limits::REPORT_INTERVAL;
 use replica::control::Input;
-use transport::SILENCE_LIMIT;
+use transport::LINK_IDLE_TIMEOUT;
 
 use crate::client_port::Frames;
 use crate::event::Event;
@@ -221,7 +221,8 @@ impl World {
         let Some(link) = self.control.links.get_mut(&number) else { return };
         if well {
             link.silent_since = None;
-        } else if self.now >= *link.silent_since.get_or_insert(self.now) + micros(SILENCE_LIMIT) {
+        } else if self.now >= *link.silent_since.get_or_insert(self.now) + micros(LINK_IDLE_TIMEOUT)
+        {
             return self.end_link(number);
         }
         if link.lb_end && speaks && self.now >= link.report_at {
@@ -276,7 +277,7 @@ impl World {
             link.frames.lose_host(frames);
         }
         self.link_down(number);
-        let at = self.now + self.disk_rng.between(1_000, micros(SILENCE_LIMIT));
+        let at = self.now + self.disk_rng.between(1_000, micros(LINK_IDLE_TIMEOUT));
         self.queue.push(at, Event::LbLinkDown(number));
     }
 
@@ -291,7 +292,7 @@ impl World {
             link.to_lb.clear();
             link.to_host.truncate(kept);
             link.frames.lose_lb(frames);
-            let at = self.now + self.disk_rng.between(1_000, micros(SILENCE_LIMIT));
+            let at = self.now + self.disk_rng.between(1_000, micros(LINK_IDLE_TIMEOUT));
             self.queue.push(at, Event::LinkDown(number));
         }
     }

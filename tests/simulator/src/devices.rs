@@ -7,18 +7,18 @@ use std::sync::Arc;
 use bytes::BytesMut;
 use cluster::control::{Incarnation, ToLb};
 use cluster::ids::ServerId;
-use frontend::Finish;
+use frontend::BatchOrigin;
 use lb::cluster::registry::LinkId;
 use raft::{Envelope, Fetch, Index, NodeId, Output, Persist, SnapshotMeta, SnapshotTask};
 use replica::control::network::wire;
-use replica::control::progress::{Arriving, Progress};
+use replica::control::progress::{SnapshotProgress, StartupStep};
 use replica::control::{
-    BackupStore, CheckpointStore, ClientPort, Leader, Links, LoadBalancers, LogStore, Monitor,
-    Peers, ProcessorUse, ServerFolder, SnapshotStore, Threads,
+    BackupStore, CheckpointStore, ClientPort, CpuUsage, DataDirMetadata, Leader, Links,
+    LoadBalancers, LogStore, Monitor, Peers, SnapshotStore, Threads,
 };
 use replica::requests::{Driver, DumpState, ForwardId, Forwarder, Node, Task};
 use state::command::Payload;
-use state::keystore::{Frozen, Keystore};
+use state::keystore::{FrozenKeystore, Keystore};
 
 use crate::control::number_of;
 use crate::dials::Watching;
@@ -65,7 +65,7 @@ impl Links for VirtualDevices<'_> {
         }
     }
 
-    fn say(
+    fn send_frame(
         &mut self,
         to: Forwarder,
         lane: transport::Lane,
@@ -82,7 +82,7 @@ impl Links for VirtualDevices<'_> {
         true
     }
 
-    fn way_back(&mut self, id: ForwardId) -> Option<Arc<dyn Finish>> {
+    fn reply_handle(&mut self, id: ForwardId) -> Option<Arc<dyn BatchOrigin>> {
         Some(self.ports.way_back(id))
     }
 
@@ -98,7 +98,7 @@ impl Links for VirtualDevices<'_> {
     }
 
     /// Hosts with slow links only exist in runs in which server 1 is on host 0, and so on.
-    fn path(&self, peer: NodeId) -> Option<transport::PathStats> {
+    fn path_stats(&self, peer: NodeId) -> Option<transport::PathStats> {
         let peer = (peer.0 as usize - 1).min(MAX_HOSTS - 1);
         Some(self.out.paths.measured(self.out.watch.trace.now, self.host, peer))
     }
@@ -115,7 +115,7 @@ impl Peers for VirtualDevices<'_> {
     fn prune_links(&mut self, _: &Driver) {}
 
     /// Servers do not move in the simulation.
-    fn set_whereabouts(&mut self, _: &[(ServerId, SocketAddr)]) {}
+    fn set_member_addresses(&mut self, _: &[(ServerId, SocketAddr)]) {}
 
     fn watch(&mut self, leader: Option<Leader>) {
         if self.ports.watching.as_ref().map(|watching| watching.leader) != leader {
@@ -127,7 +127,7 @@ impl Peers for VirtualDevices<'_> {
 }
 
 impl LoadBalancers for VirtualDevices<'_> {
-    fn tell_lb(&mut self, lb: SocketAddr, message: ToLb) {
+    fn send_to_lb(&mut self, lb: SocketAddr, message: ToLb) {
         self.out.to_lbs.push((number_of(lb), message));
     }
 
@@ -143,11 +143,11 @@ impl ClientPort for VirtualDevices<'_> {
 }
 
 impl Monitor for VirtualDevices<'_> {
-    fn processor(&self) -> ProcessorUse {
-        ProcessorUse::default()
+    fn cpu_usage(&self) -> CpuUsage {
+        CpuUsage::default()
     }
 
-    fn tell(&mut self, step: Progress) {
+    fn report_progress(&mut self, step: StartupStep) {
         self.out.watch.trace.here(|| format!("{step:?}"));
         self.ports.catch_up.note(&step);
     }
@@ -170,7 +170,7 @@ impl LogStore for VirtualDevices<'_> {
         self.out.errands.push(Errand::Sync);
     }
 
-    fn note_commit(&mut self, commit: Index) -> bool {
+    fn record_commit(&mut self, commit: Index) -> bool {
         self.expect_synced("a commit is noted in it");
         let has_room = self.disk_mode != DiskMode::Full;
         if has_room {
@@ -189,7 +189,12 @@ impl LogStore for VirtualDevices<'_> {
 }
 
 impl CheckpointStore for VirtualDevices<'_> {
-    fn write_checkpoint(&mut self, state: Frozen, meta: SnapshotMeta, _: Option<DumpState>) {
+    fn write_checkpoint(
+        &mut self,
+        state: FrozenKeystore,
+        meta: SnapshotMeta,
+        _: Option<DumpState>,
+    ) {
         if let Err(violation) = self.ports.reasons.check() {
             self.out.watch.fail(violation);
         }
@@ -213,9 +218,9 @@ impl SnapshotStore for VirtualDevices<'_> {
         self.out.errands.push(Errand::Chunk(SnapshotTask::Write { meta, offset, data, done }));
     }
 
-    fn arriving(&self) -> Option<Arriving> {
+    fn snapshot_progress(&self) -> Option<SnapshotProgress> {
         let (_, bytes) = self.disk.arriving.as_ref()?;
-        Some(Arriving { bytes: bytes.len() as u64, permille: 0 })
+        Some(SnapshotProgress { bytes: bytes.len() as u64, permille: 0 })
     }
 
     fn place_snapshot(&mut self, meta: &SnapshotMeta) {
@@ -235,11 +240,11 @@ impl SnapshotStore for VirtualDevices<'_> {
         }
     }
 
-    fn remove_leftover(&mut self) {
+    fn remove_partial(&mut self) {
         self.disk.arriving = None;
     }
 
-    fn let_go(&mut self, _: Keystore) {}
+    fn drop_in_background(&mut self, _: Keystore) {}
 }
 
 impl Threads for VirtualDevices<'_> {
@@ -250,7 +255,7 @@ impl Threads for VirtualDevices<'_> {
 
 impl BackupStore for VirtualDevices<'_> {}
 
-impl ServerFolder for VirtualDevices<'_> {
+impl DataDirMetadata for VirtualDevices<'_> {
     fn incarnations(&self) -> Vec<Incarnation> {
         self.disk.incarnations.chain()
     }
@@ -259,7 +264,7 @@ impl ServerFolder for VirtualDevices<'_> {
         self.disk.incarnations.confirm(incarnation);
     }
 
-    fn want_refetch(&mut self, why: &str) -> bool {
+    fn request_refetch(&mut self, why: &str) -> bool {
         self.out.watch.trace.here(|| format!("is to fetch everything anew: {why}"));
         let is_noted = self.disk_mode.makes_files();
         self.disk.wants_refetch |= is_noted;

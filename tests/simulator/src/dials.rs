@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use replica::control::{DIAL_WITHIN, Dialled, Input, Leader, Watch};
+use replica::control::{DIAL_TIMEOUT, DialOutcome, Input, Leader, Watch};
 
 use crate::event::Event;
 use crate::queue::Micros;
@@ -24,7 +24,7 @@ pub(crate) struct Watching {
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Dial {
     Begins,
-    Ends(Dialled),
+    Ends(DialOutcome),
 }
 
 impl Watching {
@@ -58,9 +58,9 @@ impl World {
                 Some((after, dialled)) => self.dial_after(host, after, Dial::Ends(dialled)),
                 None => self.watching(host).expect("it was there").connected = Some(now),
             },
-            Dial::Ends(dialled) => match watching.watch.after(dialled) {
+            Dial::Ends(dialled) => match watching.watch.next_delay(dialled) {
                 Some(pause) => self.dial_after(host, pause.as_micros() as Micros, Dial::Begins),
-                None if matches!(dialled, Dialled::Closed(_)) && self.listens(leader) => {
+                None if matches!(dialled, DialOutcome::Closed(_)) && self.listens(leader) => {
                     let what = format!("h{host} takes {} for gone", leader.id);
                     self.fail("a watch reports no leader that lives", what);
                 }
@@ -81,19 +81,19 @@ impl World {
     }
 
     /// When and how a dial fails. `None`: there is a connection.
-    fn answer_to_dial(&mut self, host: usize, leader: Leader) -> Option<(Micros, Dialled)> {
+    fn answer_to_dial(&mut self, host: usize, leader: Leader) -> Option<(Micros, DialOutcome)> {
         let home = self.homes.get(&leader.id);
         if home.is_none_or(|home| self.is_cut_between(host, *home)) {
-            return Some((DIAL_WITHIN.as_micros() as Micros, Dialled::Failed));
+            return Some((DIAL_TIMEOUT.as_micros() as Micros, DialOutcome::Failed));
         }
         if self.listens(leader) {
             return None;
         }
         // A process closes its connections before its listener.
         let dialled = match self.disk_rng.between(0, 9) {
-            0 => Dialled::Reset,
-            1 => Dialled::Closed(Duration::ZERO),
-            _ => Dialled::Refused,
+            0 => DialOutcome::Reset,
+            1 => DialOutcome::Closed(Duration::ZERO),
+            _ => DialOutcome::Refused,
         };
         Some((self.network.client_latency(), dialled))
     }
@@ -105,7 +105,7 @@ impl World {
         if let Some(since) = watching.and_then(|watching| watching.connected.take()) {
             let after = self.network.client_latency();
             let lasted = Duration::from_micros(now - since);
-            self.dial_after(host, after, Dial::Ends(Dialled::Closed(lasted)));
+            self.dial_after(host, after, Dial::Ends(DialOutcome::Closed(lasted)));
         }
     }
 

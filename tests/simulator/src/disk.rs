@@ -18,7 +18,7 @@ use cluster::ids::ClusterId;
 use cluster::incarnations::Incarnations;
 use raft::{Body, Entry, HardState, Index, Membership, NodeId, Persist, Position, SnapshotMeta};
 use state::command::Payload;
-use state::keystore::{Frozen, Keystore, KeystoreLimits};
+use state::keystore::{FrozenKeystore, Keystore, KeystoreLimits};
 use storage::keystore_file::{self, WriteError};
 
 use crate::lost_writes::LastBatch;
@@ -286,7 +286,10 @@ pub(crate) fn decode_keystore(bytes: &[u8]) -> Option<(Keystore, SnapshotMeta)> 
 }
 
 /// Writes a keystore-file. Fails if a memory error has changed the items.
-pub(crate) fn encode_keystore(state: &Frozen, meta: &SnapshotMeta) -> Result<Vec<u8>, WriteError> {
+pub(crate) fn encode_keystore(
+    state: &FrozenKeystore,
+    meta: &SnapshotMeta,
+) -> Result<Vec<u8>, WriteError> {
     match keystore_file::write_to(Vec::new(), state, meta) {
         Ok((bytes, _)) => Ok(bytes),
         Err(error @ WriteError::Contents { .. }) => Err(error),

@@ -458,9 +458,10 @@ impl World {
             let same = held.is_some_and(|held| {
                 let entries = held.tree.map(|tree| Vec::from_iter(tree.pieces()).concat());
                 // The model of memcached's `append` does not cut a long string into chunks.
-                let is_long = item.value.len() >= model::collections::types::Chunks::LEAST_BYTES;
+                let is_long =
+                    item.value.len() >= model::collections::types::Chunks::MIN_STRING_BYTES;
                 let has_value = match item.is_string() && !item.is_tree() && is_long {
-                    true => *held.string().whole() == **item.bytes(),
+                    true => *held.string().full_slice() == **item.bytes(),
                     false => {
                         entries.as_deref().unwrap_or(held.value) == item.bytes()
                             && entries.is_some() == item.is_tree()

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use cluster::control::Incarnation;
 use lb::cluster::registry::LinkId;
 use raft::{Fetch, Index, NodeId, SnapshotMeta};
-use state::keystore::Frozen;
+use state::keystore::FrozenKeystore;
 
 use crate::clients::Answer;
 use crate::dials::Dial;
@@ -53,7 +53,7 @@ pub(crate) enum Event {
     Checkpointed {
         host: usize,
         life: u32,
-        checkpoint: Box<(Frozen, SnapshotMeta)>,
+        checkpoint: Box<(FrozenKeystore, SnapshotMeta)>,
     },
     /// Reads or writes the oldest chunk of a snapshot.
     Chunk {

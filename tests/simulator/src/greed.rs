@@ -20,7 +20,7 @@ use std::time::Duration;
 use cluster::forward::WriteIds;
 use lb::routing::Job;
 use model::limits::{MAX_PARKED_BYTES, MAX_ROUTED_BYTES, REQUEST_DEADLINE};
-use model::request::{Form, Request};
+use model::request::{ItemFormat, Request};
 use replica::control::Input;
 
 use crate::history::key_name;
@@ -41,7 +41,8 @@ const NOBODY: u64 = u64::MAX;
 impl World {
     /// Lets a crowd come to every server and load balancer.
     pub(crate) fn send_crowds(&mut self) {
-        let get = || Request::Get { keys: [key_name(0)].into_iter().collect(), form: Form::Lines };
+        let get =
+            || Request::Get { keys: [key_name(0)].into_iter().collect(), form: ItemFormat::Lines };
         let requests = || (0..PIPELINE).map(|_| get()).collect::<Vec<_>>();
         for _ in 0..CROWD {
             for host in 0..self.hosts.len() {

@@ -9,15 +9,15 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use cluster::control::{MemberInfo, Party, Reached, Report, ToLb, Trouble};
 use cluster::ids::{ClusterId, FolderId, ServerId};
-use frontend::Finished;
+use frontend::FinishedBatch;
 use lb::cluster::registry::LinkId;
 use model::version::NEWEST;
 use raft::{Fetch, NodeId, SnapshotMeta, SnapshotTask};
-use replica::control::membership::gate::TurnedAway;
+use replica::control::membership::gate::LinkRefusal;
 use replica::control::pending_member::PendingMember;
-use replica::control::{self, Ending, LogStore as _, Replica, Turn, Wrote, membership};
+use replica::control::{self, ExitReason, LogStore as _, Replica, Turn, WriteOutcome, membership};
 use replica::requests::{Driver, Now, ProcessInfo};
-use state::keystore::Frozen;
+use state::keystore::FrozenKeystore;
 
 use crate::clock::Clock;
 use crate::control::address_of;
@@ -97,9 +97,9 @@ pub(crate) struct Outgoing {
     /// Tasks that take time.
     pub(crate) errands: Vec<Errand>,
     /// The servers that must not keep their links.
-    pub(crate) turned_away: Vec<(NodeId, TurnedAway)>,
+    pub(crate) turned_away: Vec<(NodeId, LinkRefusal)>,
     /// Finished batches of clients.
-    pub(crate) answers: Vec<(u64, Finished)>,
+    pub(crate) answers: Vec<(u64, FinishedBatch)>,
     /// Answers to load balancers, with their links.
     pub(crate) routed: Vec<(LinkId, Bytes)>,
     /// Answers to the load balancer in the same process.
@@ -109,7 +109,7 @@ pub(crate) struct Outgoing {
     /// Whether all load balancers get a report.
     pub(crate) reports: bool,
     /// The server has ended.
-    pub(crate) ended: Option<Ending>,
+    pub(crate) ended: Option<ExitReason>,
     /// Observes everything that the cores do.
     pub(crate) watch: Watch,
     pub(crate) paths: Paths,
@@ -127,7 +127,7 @@ pub(crate) enum Errand {
     Sync,
     Fetch(Fetch),
     Run(Box<replica::requests::Task>),
-    Checkpoint(Box<(Frozen, SnapshotMeta)>),
+    Checkpoint(Box<(FrozenKeystore, SnapshotMeta)>),
     /// Read or write a chunk of a snapshot.
     Chunk(SnapshotTask),
     /// Begin a new log after an installed snapshot.
@@ -146,7 +146,7 @@ fn info_of(host: usize, folder: u64) -> (MemberInfo, Arc<[u8]>) {
         incarnation: None,
         standby: false,
     };
-    let bytes = membership::info_bytes(&info);
+    let bytes = membership::encode_raft_info(&info);
     (info, bytes)
 }
 
@@ -307,17 +307,17 @@ impl Host {
             turn = match turn {
                 Turn::Sync(persist, commit) if devices.out.syncs_on_thread => {
                     devices.write(persist, commit);
-                    replica.handle_wrote(now, Wrote::Waits, &mut devices);
+                    replica.handle_write_outcome(now, WriteOutcome::Pending, &mut devices);
                     replica.poll_turn(now, &mut devices)
                 }
                 Turn::Sync(persist, commit) => {
-                    let wrote = Wrote::Synced { mark: persist.mark, took: Duration::ZERO };
+                    let wrote = WriteOutcome::Synced { mark: persist.mark, took: Duration::ZERO };
                     devices.write(persist, commit);
                     if !devices.out.acks_before_sync {
                         *inline = true;
                         break;
                     }
-                    replica.handle_wrote(now, wrote, &mut devices);
+                    replica.handle_write_outcome(now, wrote, &mut devices);
                     replica.poll_turn(now, &mut devices)
                 }
                 Turn::Send => replica.poll_turn(now, &mut devices),
@@ -325,7 +325,7 @@ impl Host {
                     devices.out.ended = Some(ending);
                     break;
                 }
-                Turn::Rest => break,
+                Turn::Idle => break,
             };
         }
         ports.collect_answers(out);
@@ -362,14 +362,14 @@ impl Host {
         if !out.acks_before_sync {
             let took = Duration::from_micros(at.saturating_sub(wrote_at));
             let input = control::Input::Synced { mark, took };
-            self.wrote(at, Wrote::Synced { mark, took }, input, out);
+            self.wrote(at, WriteOutcome::Synced { mark, took }, input, out);
         }
     }
 
     /// A sync has failed, so the content of the disk is uncertain.
     pub(crate) fn sync_failed(&mut self, at: Micros, out: &mut Outgoing) {
         let error = || "input/output error".to_owned();
-        self.wrote(at, Wrote::Failed(error()), control::Input::LogFailed(error()), out);
+        self.wrote(at, WriteOutcome::Failed(error()), control::Input::LogFailed(error()), out);
     }
 
     /// The batch cannot be written for now. It waits, and the server continues.
@@ -382,24 +382,30 @@ impl Host {
             // The writing thread gets the batch first, and reports this.
             let turn = match waits {
                 true => {
-                    replica.handle_wrote(now, Wrote::Waits, devices);
+                    replica.handle_write_outcome(now, WriteOutcome::Pending, devices);
                     replica.poll_turn(now, devices)
                 }
-                false => Turn::Rest,
+                false => Turn::Idle,
             };
-            replica.handle_input(now, control::Input::NotLogged { trouble, error }, devices);
+            replica.handle_input(now, control::Input::LogUnwritable { trouble, error }, devices);
             turn
         });
     }
 
     /// Reports the result of a batch to the turn that waits for it, or else to the loop as `input`.
-    fn wrote(&mut self, at: Micros, wrote: Wrote, input: control::Input, out: &mut Outgoing) {
+    fn wrote(
+        &mut self,
+        at: Micros,
+        wrote: WriteOutcome,
+        input: control::Input,
+        out: &mut Outgoing,
+    ) {
         let Some(process) = &mut self.process else { return };
         let waits = std::mem::take(&mut process.inline);
         out.watch.silence.begin(0);
         self.play(at, out, |now, replica, devices| {
             if waits {
-                replica.handle_wrote(now, wrote, devices);
+                replica.handle_write_outcome(now, wrote, devices);
                 return replica.poll_turn(now, devices);
             }
             replica.handle_input(now, input, devices);
@@ -409,7 +415,7 @@ impl Host {
     }
 
     /// The server ends regularly. Returns the keystore for the last checkpoint, if one is needed.
-    pub(crate) fn close(&mut self, out: &mut Outgoing) -> Option<(Frozen, SnapshotMeta)> {
+    pub(crate) fn close(&mut self, out: &mut Outgoing) -> Option<(FrozenKeystore, SnapshotMeta)> {
         let Host { number, process: Some(process), disk, disk_mode, .. } = self else {
             return None;
         };
@@ -428,7 +434,7 @@ impl Host {
     pub(crate) fn abandon(&mut self, at: Micros, out: &mut Outgoing) {
         self.play(at, out, |now, replica, devices| {
             replica.abandon(now, devices);
-            Turn::Rest
+            Turn::Idle
         });
     }
 }

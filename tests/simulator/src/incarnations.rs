@@ -13,7 +13,7 @@
 
 use cluster::control::Reached;
 use raft::{Body, NodeId};
-use replica::control::membership::info_of;
+use replica::control::membership::decode_raft_info;
 
 use crate::event::Event;
 use crate::queue::Micros;
@@ -59,7 +59,7 @@ impl World {
         let folder = at.member_info().folder;
         let tells = |other: &crate::host::Host| {
             let member = at.disk.id.and_then(|id| other.disk.membership().members.get(&id));
-            let noted = member.and_then(|member| info_of(&member.info));
+            let noted = member.and_then(|member| decode_raft_info(&member.info));
             noted.is_some_and(|noted| {
                 noted.folder == folder
                     && noted.incarnation.map(|incarnation| incarnation.count)
@@ -116,7 +116,7 @@ impl World {
             let Some(process) = process.filter(|process| !process.inline) else { continue };
             // A new member that does not know of its own admission elects no leader, either. Nor
             // does one that does not know the returning server.
-            let knows = |id| process.driver().roster().info_of(id).is_some();
+            let knows = |id| process.driver().roster().member_info(id).is_some();
             if !knows(process.id) || !knows(id) {
                 continue;
             }

@@ -4,9 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use model::settings::EvictionPolicy;
-use raft::{Config, NodeId, Restored};
-use replica::control::membership::reached;
-use replica::control::{Ending, Found, Input, Replica, Settings};
+use raft::{Config, NodeId, RestoredState};
+use replica::control::membership::startup_position;
+use replica::control::{ExitReason, Input, Replica, Settings, StartupFiles};
 use replica::requests::{Driver, IntegrityOptions, Node};
 use state::command::Payload;
 use state::keystore::{Keystore, KeystoreLimits};
@@ -48,7 +48,7 @@ impl World {
         self.prepare(host, &mut keystore);
         let config = self.config(host);
         let checkpoint = restored.snapshot.index;
-        let found = Found::new(&restored, keystore.memory_bytes(), lost);
+        let found = StartupFiles::new(&restored, keystore.memory_bytes(), lost);
         let settings = self.settings();
         let node = Node::new(now.mono_us, config, restored.clone());
         // Each start of each host gets another seed.
@@ -60,7 +60,7 @@ impl World {
         }
         self.out.watch.started(driver.node(), &restored);
         let interval_us = self.plan.check_interval;
-        driver.ignore_the_clock();
+        driver.limit_scripts_by_steps();
         driver.set_thresholds(self.plan.thresholds());
         self.plan
             .turn_slots()
@@ -71,7 +71,7 @@ impl World {
         at.life += 1;
         at.paused = false;
         let reasons = Reasons::new(settings.checkpoint_after_bytes, &found);
-        let party = at.party(Some(reached(&driver)));
+        let party = at.party(Some(startup_position(&driver)));
         let replica = Replica::new(now, driver, settings, found);
         let process = at.process.insert(Process::new(id, party, replica, reasons));
         process.ports.catch_up = CatchUp::to(self.out.watch.log.len() as u64);
@@ -129,7 +129,7 @@ impl World {
             all.into_iter().filter(|it| it.evicts() && !it.is_volatile()).collect();
         keystore.set_limits(KeystoreLimits { memory_bytes, policy: *rng.pick(&of_all_keys) });
         keystore.limit_steps(*rng.pick(&[1, 2, 4, 1000]));
-        keystore.limit_history(self.plan.history_bytes());
+        keystore.set_default_history_limit(self.plan.history_bytes());
         self.clients.history.watched.held.push(Held::of(host, keystore));
     }
 
@@ -140,7 +140,7 @@ impl World {
         host: usize,
         id: NodeId,
         at_once: bool,
-    ) -> Option<(Restored<Payload>, Keystore, bool)> {
+    ) -> Option<(RestoredState<Payload>, Keystore, bool)> {
         let disk = &mut self.hosts[host].disk;
         if self.bug == Some(Bug::AbsenceIsFresh) {
             disk.believe_what_is_left();
@@ -221,31 +221,31 @@ impl World {
     }
 
     /// Handles the end of a server's loop.
-    pub(crate) fn ended(&mut self, host: usize, ending: &Ending) {
+    pub(crate) fn ended(&mut self, host: usize, ending: &ExitReason) {
         self.out.watch.trace.note(|| format!("h{host} ends: {ending:?}"));
         let Some(process) = &self.hosts[host].process else { return };
         let away = if self.healed { 0 } else { process.stays_away };
         match *ending {
-            Ending::Stopped => {
+            ExitReason::Stopped => {
                 self.write_last_checkpoint(host);
                 self.end_server(host, away);
             }
-            Ending::Rejoins(id) => {
+            ExitReason::Rejoins(id) => {
                 self.hosts[host].abandon(self.now, &mut self.out);
                 self.settle(host);
                 self.write_last_checkpoint(host);
                 self.rejoin(host, id);
             }
-            Ending::Restart(_) => {
+            ExitReason::Restart(_) => {
                 self.ending.begin_again();
                 self.end_server(host, RETRY);
             }
-            Ending::Removed(_) => {
+            ExitReason::Removed(_) => {
                 self.hosts[host].disk.incarnations.confirm_last();
                 self.end_server(host, RETRY);
             }
-            Ending::Superseded { by, .. } => self.superseded(host, by),
-            Ending::Refused(_) => self.end_server(host, RETRY),
+            ExitReason::Superseded { by, .. } => self.superseded(host, by),
+            ExitReason::Refused(_) => self.end_server(host, RETRY),
         }
     }
 

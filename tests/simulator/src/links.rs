@@ -13,8 +13,8 @@
 use std::collections::BTreeMap;
 
 use raft::NodeId;
-use replica::control::membership::gate::TurnedAway;
-use replica::control::network::dials_after;
+use replica::control::membership::gate::LinkRefusal;
+use replica::control::network::dial_delay;
 
 use crate::bugs::Bug;
 use crate::control::micros;
@@ -136,7 +136,7 @@ impl World {
         match checked {
             Ok(id) => {
                 if let Some(here) = &mut self.hosts[at].process {
-                    here.ports.gate.enters(id, &party);
+                    here.ports.gate.record_process(id, &party);
                 }
                 true
             }
@@ -148,7 +148,7 @@ impl World {
     }
 
     /// The server on `host` no longer accepts the last process of `peer`. That may have no link.
-    fn close_to(&mut self, host: usize, peer: NodeId, why: TurnedAway) {
+    fn close_to(&mut self, host: usize, peer: NodeId, why: LinkRefusal) {
         let Some(&other) = self.homes.get(&peer) else { return };
         if self.links.pair((host, other)).is_up {
             self.close_peer_link(host, peer);
@@ -159,8 +159,8 @@ impl World {
     }
 
     /// A server ends if it was turned away for good.
-    fn tell_turned_away(&mut self, host: usize, why: TurnedAway) {
-        if let TurnedAway::ForGood(why) = why {
+    fn tell_turned_away(&mut self, host: usize, why: LinkRefusal) {
+        if let LinkRefusal::Permanent(why) = why {
             let life = self.hosts[host].life;
             self.queue.push(self.now, Event::TurnedAway { host, life, why });
         }
@@ -176,7 +176,7 @@ impl World {
             members.iter().map(|member| (NodeId(member.id.0), member.info.peer)).collect();
         let address = self.hosts[to].member_info().peer;
         let is_due = |peer: &NodeId| {
-            let after = dials_after(caller.id, *peer, &addresses).map(micros);
+            let after = dial_delay(caller.id, *peer, &addresses).map(micros);
             let planted = self.bug == Some(Bug::OneDials);
             after.is_some_and(|after| if planted { after == 0 } else { waited >= after })
         };

@@ -17,7 +17,7 @@ use frontend::connection::{Ending, Step};
 use frontend::handler::Handler;
 use frontend::{Access, ClientAddress, PortConfig, return_channel};
 use model::commands::acl::User;
-use model::request::{Kind, Request};
+use model::request::{Request, RequestKind};
 use model::settings::{ACL_USER, ClusterSettings, Options};
 use protocol::Protocol;
 use replica::control::Input;
@@ -49,7 +49,7 @@ struct Port {
 
 fn stored_user(login: &str) -> String {
     let rules = ["on", login, "~*", "&*", "+@all"].map(str::as_bytes);
-    User::new(false).with_rules(rules, false).expect("the rules are valid").stored()
+    User::new(false).with_rules(rules, false).expect("the rules are valid").to_stored()
 }
 
 impl Port {
@@ -78,7 +78,7 @@ impl Port {
             match &handler.take_batch(Duration::ZERO, return_channel().0).requests[0] {
                 Request::Replied(reply) if logs_in && reply.starts_with(b"+OK") => {}
                 _ if logs_in => return Some("the password of a start works"),
-                request if request.kind() == Kind::Read && !may_be_open => {
+                request if request.kind() == RequestKind::Read && !may_be_open => {
                     return Some("stored state never removes the password of a start");
                 }
                 _ => {}
@@ -100,7 +100,7 @@ impl World {
             return;
         }
         let access =
-            Arc::new(Access::of_directives(&format!("user default {}", stored_user(">secret"))));
+            Arc::new(Access::from_directives(&format!("user default {}", stored_user(">secret"))));
         access.set_settings(&Arc::default(), false);
         let known = self
             .hosts

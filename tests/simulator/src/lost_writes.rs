@@ -11,7 +11,7 @@
 //! leader still leads and is the first server that the starting server contacts.
 
 use raft::{Entry, HardState, Index, Persist, Position};
-use replica::control::membership::reached;
+use replica::control::membership::startup_position;
 use replica::requests::Driver;
 use state::command::Payload;
 
@@ -124,7 +124,7 @@ impl World {
         let Some(process) = &self.hosts[at].process else { return false };
         let id = starts.node().id();
         let acknowledged = process.replica.acknowledged(id);
-        let disk = reached(starts);
+        let disk = startup_position(starts);
         self.out
             .watch
             .trace

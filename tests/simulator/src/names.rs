@@ -108,7 +108,7 @@ impl Names {
         naming.next_sequence += count as u64;
         let session = naming.session;
         let done_below = first_sequence;
-        let ids = WriteIds { session, first_sequence, done_below, again: false };
+        let ids = WriteIds { session, first_sequence, done_below, is_retry: false };
         self.named.insert(batch, (ids, 1));
     }
 
@@ -123,7 +123,7 @@ impl Names {
         let unknown = memcached::line_of(Refusal::OutcomeUnknown).as_bytes();
         let is_open = match answer {
             Answer::Broken => true,
-            Answer::Refused => ids.again,
+            Answer::Refused => ids.is_retry,
             Answer::Replies(text) => text.windows(unknown.len()).any(|line| line == unknown),
         };
         is_open && *sendings < MOST_SENDINGS
@@ -132,7 +132,7 @@ impl Names {
     /// Notes that `batch` is sent again as `next`.
     pub(crate) fn again(&mut self, batch: u64, next: u64) {
         let Some((ids, sendings)) = self.named.get(&batch) else { return };
-        let next_sending = (WriteIds { again: true, ..*ids }, sendings + 1);
+        let next_sending = (WriteIds { is_retry: true, ..*ids }, sendings + 1);
         self.named.insert(next, next_sending);
         self.given_up.insert(batch);
     }

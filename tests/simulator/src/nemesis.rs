@@ -210,7 +210,7 @@ impl World {
         let keys = (self.plan.work.registers + self.plan.work.counters) as Key;
         let key = rng.between(1, u64::from(keys) - 1) as Key;
         let Some(process) = &mut self.hosts[host].process else { return };
-        if process.replica.driver_mut().keystore_mut().rot(&key_name(key)) {
+        if process.replica.driver_mut().keystore_mut().corrupt_item(&key_name(key)) {
             process.rotten = true;
             self.out.watch.trace.note(|| format!("a bit of k{key} flips in the memory of h{host}"));
         }

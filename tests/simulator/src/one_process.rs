@@ -10,7 +10,7 @@
 //! A batch that bypasses the router must still follow the router's rules. Its client must not
 //! notice the server's exit unless a write may have been executed.
 
-use cluster::forward::{BatchAnswer, ForwardReply, Rejection, WriteIds};
+use cluster::forward::{BatchReply, ForwardReply, Rejection, WriteIds};
 use frontend::Batch;
 use lb::cluster::registry::LinkId;
 use lb::routing::{Job, Path};
@@ -42,7 +42,7 @@ pub(crate) struct Sending {
 pub(crate) enum Handoff {
     Requests(Sending),
     Receipt(LinkId, u64, ForwardReply),
-    Answer(LinkId, u64, BatchAnswer),
+    Answer(LinkId, u64, BatchReply),
 }
 
 impl Plan {
@@ -83,7 +83,7 @@ impl World {
                 let deadline = self.lb_time(lb) + batch.time_left();
                 self.proceed(lb, Some(Job::new(batch, deadline)));
             }
-            Path::Back => {}
+            Path::Returned => {}
         }
     }
 

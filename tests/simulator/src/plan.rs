@@ -273,7 +273,12 @@ impl Plan {
         let SessionPlan { spare: Some(spare), replies, reply_bytes, spared } = self.sessions else {
             return Limits::default();
         };
-        Limits { sessions: self.hosts + self.lbs + spare, replies, reply_bytes, spared_us: spared }
+        Limits {
+            sessions: self.hosts + self.lbs + spare,
+            replies,
+            reply_bytes,
+            eviction_grace_us: spared,
+        }
     }
 
     /// Size of a snapshot's chunks in bytes.

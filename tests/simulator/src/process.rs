@@ -7,12 +7,12 @@ use bytes::BytesMut;
 use cluster::control::{HandOver, Party};
 use cluster::forward::{self, ForwardReply, WriteIds};
 use cluster::ids::ClusterId;
-use frontend::{Batch, Finish, Finished};
+use frontend::{Batch, BatchOrigin, FinishedBatch};
 use lb::cluster::registry::LinkId;
 use model::request::Request;
-use model::request::poll::KeysAnswer;
+use model::request::poll::KeysReply;
 use raft::{NodeId, SnapshotMeta, SnapshotTask};
-use replica::control::membership::gate::{Gate, TurnedAway};
+use replica::control::membership::gate::{Gate, LinkRefusal};
 use replica::control::{self, Replica};
 use replica::requests::{Driver, ForwardId, Forwarder, Now};
 
@@ -121,7 +121,7 @@ pub(crate) enum Origin {
 }
 
 /// The answers of a process that the world has not delivered yet.
-pub(crate) type Answers = Arc<Mutex<Vec<(Origin, Finished)>>>;
+pub(crate) type Answers = Arc<Mutex<Vec<(Origin, FinishedBatch)>>>;
 
 struct Slip {
     origin: Origin,
@@ -130,7 +130,7 @@ struct Slip {
 }
 
 /// The receipts that have not left for their forwarders yet.
-type Receipts = Arc<Mutex<Vec<(Origin, KeysAnswer)>>>;
+type Receipts = Arc<Mutex<Vec<(Origin, KeysReply)>>>;
 
 fn tell(forwarder: Forwarder, out: &mut Outgoing, write: impl FnOnce(&mut BytesMut)) {
     match forwarder {
@@ -143,8 +143,8 @@ fn tell(forwarder: Forwarder, out: &mut Outgoing, write: impl FnOnce(&mut BytesM
     }
 }
 
-impl Finish for Slip {
-    fn take_receipt(&self, receipt: &KeysAnswer) -> bool {
+impl BatchOrigin for Slip {
+    fn take_receipt(&self, receipt: &KeysReply) -> bool {
         if matches!(self.origin, Origin::Client(_)) {
             return false;
         }
@@ -155,7 +155,7 @@ impl Finish for Slip {
         true
     }
 
-    fn finish(&self, finished: Finished) {
+    fn finish(&self, finished: FinishedBatch) {
         let mut answers = self.answers.lock().unwrap_or_else(PoisonError::into_inner);
         answers.push((self.origin, finished));
     }
@@ -179,12 +179,12 @@ impl Ports {
     }
 
     /// Takes the membership. Returns the servers that must not keep their links.
-    pub(crate) fn set_members(&mut self, driver: &Driver) -> Vec<(NodeId, TurnedAway)> {
-        self.gate.set_noted(&driver.roster().committed());
+    pub(crate) fn set_members(&mut self, driver: &Driver) -> Vec<(NodeId, LinkRefusal)> {
+        self.gate.set_committed(&driver.roster().committed());
         self.gate.set_members(&driver.roster().linked(), driver.node().membership().next_id)
     }
 
-    fn slip(&self, origin: Origin) -> Arc<dyn Finish> {
+    fn slip(&self, origin: Origin) -> Arc<dyn BatchOrigin> {
         Arc::new(Slip {
             origin,
             answers: Arc::clone(&self.answers),
@@ -193,7 +193,7 @@ impl Ports {
     }
 
     /// Receives the replies to a forwarder.
-    pub(crate) fn way_back(&self, id: ForwardId) -> Arc<dyn Finish> {
+    pub(crate) fn way_back(&self, id: ForwardId) -> Arc<dyn BatchOrigin> {
         self.slip(Origin::Forwarder(id))
     }
 
@@ -205,7 +205,8 @@ impl Ports {
         requests: Vec<Request>,
         bytes: usize,
     ) -> Batch {
-        Batch::new(requests, BytesMut::new(), bytes, self.slip(Origin::Client(number))).named(ids)
+        Batch::new(requests, BytesMut::new(), bytes, self.slip(Origin::Client(number)))
+            .with_write_ids(ids)
     }
 
     /// A batch of the router in this process.
@@ -239,11 +240,11 @@ impl Ports {
                 // A dropped batch was refused, and the forwarder knows it.
                 Origin::Forwarder(_) | Origin::Router(..) if !finished.complete => {}
                 Origin::Router(link, number) => {
-                    out.handoffs.push(Handoff::Answer(link, number, finished.into_answer()));
+                    out.handoffs.push(Handoff::Answer(link, number, finished.into_forward_reply()));
                 }
                 Origin::Forwarder(ForwardId { from, number }) => {
                     tell(from, out, |frame| {
-                        finished.into_answer().encode(number, frame);
+                        finished.into_forward_reply().encode(number, frame);
                     });
                 }
             }

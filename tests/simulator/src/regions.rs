@@ -15,7 +15,7 @@ use cluster::control::StandbyLag;
 use cluster::ids::{ClusterId, ServerId};
 use model::settings::SWITCHOVER;
 use raft::{Index, Membership, NodeId};
-use replica::control::membership::info_of;
+use replica::control::membership::decode_raft_info;
 
 use crate::faults::{Fault, FaultSet};
 use crate::network::Cut;
@@ -80,7 +80,11 @@ pub(crate) struct Regions {
 }
 
 pub(crate) fn is_standby(membership: &Membership, id: NodeId) -> bool {
-    membership.members.get(&id).and_then(|it| info_of(&it.info)).is_some_and(|info| info.standby)
+    membership
+        .members
+        .get(&id)
+        .and_then(|it| decode_raft_info(&it.info))
+        .is_some_and(|info| info.standby)
 }
 
 impl Plan {

@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 
 use model::settings::{DEAD_AFTER, Options};
 use raft::{MAX_DISMISSED, Membership, NodeId};
-use replica::control::membership::info_of;
+use replica::control::membership::decode_raft_info;
 
 use crate::faults::Fault;
 use crate::oracle::Violation;
@@ -28,7 +28,7 @@ impl Repairs {
     /// Checks a committed change of the membership.
     pub(crate) fn check(&self, before: &Membership, after: &Membership) -> Result<(), Violation> {
         let fail = |what| Err(Violation::new("no repair lowers fault tolerance", what));
-        let name = |id| Some(info_of(&before.members.get(&id)?.info)?.name);
+        let name = |id| Some(decode_raft_info(&before.members.get(&id)?.info)?.name);
         let succeeds = |new: NodeId, old: NodeId| new > old && name(new) == name(old);
         let voters = before.voters().count();
         if let Some(new) = after.voters().find(|id| !before.is_voter(*id))

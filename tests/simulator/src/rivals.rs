@@ -55,14 +55,14 @@ impl World {
         let successor = own.successor(self.plan.seed);
         self.regions.survivor = Some(successor);
         for host in 0..self.hosts.len() {
-            self.give(host, Input::Met(ClusterId(successor.0 ^ 1)));
+            self.give(host, Input::MetOtherCluster(ClusterId(successor.0 ^ 1)));
             let refusal = ToServer::Refused {
                 why: String::new(),
                 cluster: Some(successor),
                 dismissed: false,
             };
             let meeting = match host % 2 {
-                0 => Input::Met(successor),
+                0 => Input::MetOtherCluster(successor),
                 _ => Input::FromLb { lb: address_of(0), message: refusal },
             };
             self.give(host, meeting);

@@ -14,7 +14,7 @@ use std::path::PathBuf;
 use raft::{Body, Entry, Index, NodeId, Position, Term};
 use state::command::Payload;
 use storage::recovery::{
-    Damage, Found, FoundCheckpoint, FoundLog, LogRepair, LogScan, Recovery, Stretch,
+    Damage, DiskContents, FoundCheckpoint, FoundLog, LogRepair, LogScan, Recovery, Stretch,
 };
 
 use crate::disk::{CHECKPOINT, Disk, decode_keystore};
@@ -156,7 +156,7 @@ impl Disk {
     }
 
     /// The data that a start finds, in the form for the server's own recovery.
-    pub(crate) fn found(&self, id: NodeId) -> Found<Payload> {
+    pub(crate) fn found(&self, id: NodeId) -> DiskContents<Payload> {
         let bad_checkpoint = !self.checkpoint.is_empty() && {
             let whole = decode_keystore(&self.checkpoint).is_some();
             assert_eq!(whole, !self.rot.checkpoint, "a checkpoint tells that it is damaged");
@@ -165,7 +165,7 @@ impl Disk {
         let checkpoint = if bad_checkpoint {
             FoundCheckpoint::Damaged(damage(CHECKPOINT))
         } else {
-            FoundCheckpoint::Whole(self.meta.clone())
+            FoundCheckpoint::Intact(self.meta.clone())
         };
         let after = if bad_checkpoint { 0 } else { self.meta.index };
         let log = if self.rot.log {
@@ -177,12 +177,12 @@ impl Disk {
         } else {
             FoundLog::Read(self.scan(after))
         };
-        Found { id, checkpoint, log }
+        DiskContents { id, checkpoint, log }
     }
 
     fn scan(&self, after: Index) -> LogScan<Payload> {
         let mut stretches = Vec::new();
-        let mut stretch = Stretch { anew: true, ..stretch_from(self.base + 1, None) };
+        let mut stretch = Stretch { is_log_start: true, ..stretch_from(self.base + 1, None) };
         let mut before: Option<Term> = None;
         let mut open = true;
         for entry in &self.entries {
@@ -262,7 +262,7 @@ fn damage(file: &str) -> Damage {
 
 fn stretch_from(first: Index, prev_term: Option<Term>) -> Stretch<Payload> {
     Stretch {
-        anew: false,
+        is_log_start: false,
         first,
         prev_term,
         spans: Vec::new(),

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use cluster::forward::{self, ForwardFrame, Rejection};
-use frontend::Finished;
+use frontend::FinishedBatch;
 use lb::cluster::registry::LinkId;
 use lb::config::Policy;
 use lb::routing::{Job, Router};
@@ -146,7 +146,7 @@ impl World {
         let Some(port) = &self.lbs[lb].port else { return };
         let bytes = requests.len() * REQUEST_BYTES;
         let (batch, slip) = port.batch(batch, requests, bytes);
-        self.call_lb(lb, batch.named(ids), Some(&slip));
+        self.call_lb(lb, batch.with_write_ids(ids), Some(&slip));
     }
 
     /// Calls the router of a load balancer, and delivers the resulting answers.
@@ -195,7 +195,7 @@ impl World {
     }
 
     /// Takes back a batch from a load balancer. What that has left for later comes again.
-    fn lb_returns(&mut self, lb: usize, batch: u64, finished: Finished) {
+    fn lb_returns(&mut self, lb: usize, batch: u64, finished: FinishedBatch) {
         self.check_mandate(lb, batch, &finished.out.text);
         if !finished.complete {
             let what = format!("batch {batch} at lb-{}", lb + 1);
@@ -213,7 +213,7 @@ impl World {
             let bytes = finished.rest.requests.len() * REQUEST_BYTES;
             let (mut rest, slip) = port.batch(batch, finished.rest.requests, bytes);
             rest.out = finished.out;
-            self.call_lb(lb, rest.named(ids), Some(&slip));
+            self.call_lb(lb, rest.with_write_ids(ids), Some(&slip));
         }
     }
 
@@ -319,7 +319,7 @@ impl World {
         let Some(frame) = link.frames.next_to_host() else { return };
         self.fingerprint(11, host);
         if self.hosts[host].is_fresh_and_up(self.now)
-            && let Some((batch, why)) = pending_member::refusal(&frame)
+            && let Some((batch, why)) = pending_member::rejection_for(&frame)
         {
             return self.reject(number, batch, why);
         }

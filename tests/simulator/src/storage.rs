@@ -7,8 +7,8 @@ use std::sync::mpsc;
 
 use cluster::control::Trouble;
 use raft::{Fetch, Index, SnapshotMeta, SnapshotTask};
-use replica::control::{Arrived, Chunk, Input, RETRY_LOG_AFTER, Unread};
-use state::keystore::Frozen;
+use replica::control::{Chunk, ChunkReadError, Input, RETRY_LOG_AFTER, ReceivedSnapshot};
+use state::keystore::FrozenKeystore;
 use storage::keystore_file::WriteError;
 
 use crate::control::micros;
@@ -165,7 +165,11 @@ impl World {
         self.give(host, Input::Fetched { peer, entries });
     }
 
-    pub(crate) fn checkpointed(&mut self, host: usize, (state, meta): (Frozen, SnapshotMeta)) {
+    pub(crate) fn checkpointed(
+        &mut self,
+        host: usize,
+        (state, meta): (FrozenKeystore, SnapshotMeta),
+    ) {
         let Host { disk, disk_mode, .. } = &mut self.hosts[host];
         let index = meta.index;
         let written = match disk_mode {
@@ -220,8 +224,8 @@ impl World {
                 let chunk = self.read_chunk(host, peer, index, offset);
                 match &chunk {
                     Ok(chunk) => self.mind_transfer(host, peer, chunk),
-                    Err(Unread::Damaged(_)) => self.has_reason(host),
-                    Err(Unread::ForNow(_)) => {}
+                    Err(ChunkReadError::Damaged(_)) => self.has_reason(host),
+                    Err(ChunkReadError::Transient(_)) => {}
                 }
                 Input::ChunkRead { peer, chunk }
             }
@@ -262,17 +266,17 @@ impl World {
         peer: raft::NodeId,
         index: raft::Index,
         offset: u64,
-    ) -> Result<Chunk, Unread> {
+    ) -> Result<Chunk, ChunkReadError> {
         let most = self.plan.chunk_bytes();
         let Host { disk, disk_mode, process: Some(process), .. } = &mut self.hosts[host] else {
-            return Err(Unread::ForNow("the process is gone".to_owned()));
+            return Err(ChunkReadError::Transient("the process is gone".to_owned()));
         };
-        let damaged = |what: &str| Err(Unread::Damaged(what.to_owned()));
+        let damaged = |what: &str| Err(ChunkReadError::Damaged(what.to_owned()));
         let sent = process.ports.sent.remove(&peer).filter(|(meta, _)| meta.index == index);
         let (meta, bytes) = match sent {
             Some(sent) => sent,
             None if matches!(disk_mode, DiskMode::NoFiles { .. }) => {
-                return Err(Unread::ForNow("too many open files".to_owned()));
+                return Err(ChunkReadError::Transient("too many open files".to_owned()));
             }
             None if disk.checkpoint.is_empty() => return damaged("there is none"),
             None if disk.has_bad_checkpoint() => return damaged("it is damaged"),
@@ -323,7 +327,7 @@ impl World {
         };
         self.prepare(host, &mut keystore);
         self.give(host, Input::ReleaseState(mpsc::channel().0));
-        Some(Input::Arrived(Box::new(Arrived { meta, next_offset, keystore })))
+        Some(Input::SnapshotReceived(Box::new(ReceivedSnapshot { meta, next_offset, keystore })))
     }
 
     /// Installs a snapshot in the place of the checkpoint, and begins a new log after it.
@@ -335,6 +339,6 @@ impl World {
         self.out.watch.installed(id, meta);
         self.out.watch.trace.note(|| format!("h{host} installs the snapshot at {}", meta.index));
         self.steady.pauses.loaded_at = self.now;
-        self.give(host, Input::Placed);
+        self.give(host, Input::SnapshotPlaced);
     }
 }

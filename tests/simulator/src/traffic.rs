@@ -1,6 +1,6 @@
 //! Sends the clients' batches of requests to servers and load balancers.
 
-use frontend::Finished;
+use frontend::FinishedBatch;
 use model::request::{Request, WriteIds};
 use replica::control::Input;
 
@@ -107,7 +107,7 @@ impl World {
     }
 
     /// Delivers the answer to a finished batch.
-    pub(crate) fn take_back(&mut self, batch: u64, finished: Finished) {
+    pub(crate) fn take_back(&mut self, batch: u64, finished: FinishedBatch) {
         let answer = match finished.complete {
             true => Answer::Replies(finished.out.into_text()),
             false => Answer::Broken,
@@ -117,10 +117,10 @@ impl World {
     }
 
     /// Gives a host the requests again that it has left for later, as a real connection does.
-    pub(crate) fn go_on(&mut self, host: usize, batch: u64, finished: Finished) {
+    pub(crate) fn go_on(&mut self, host: usize, batch: u64, finished: FinishedBatch) {
         let Some(ids) = self.ids_of_rest(batch, &finished) else { return };
         let Some(process) = &self.hosts[host].process else {
-            return self.take_back(batch, Finished { complete: false, ..finished });
+            return self.take_back(batch, FinishedBatch { complete: false, ..finished });
         };
         let requests = finished.rest.requests;
         let bytes = requests.len() * REQUEST_BYTES;
@@ -130,7 +130,7 @@ impl World {
     }
 
     /// The ids of the requests that were left for later. `None` if the client has gone.
-    pub(crate) fn ids_of_rest(&self, batch: u64, finished: &Finished) -> Option<WriteIds> {
+    pub(crate) fn ids_of_rest(&self, batch: u64, finished: &FinishedBatch) -> Option<WriteIds> {
         let ids = self.clients.ids(batch);
         let answered = self.requests.get(&batch)?.len().checked_sub(finished.rest.requests.len());
         let first_sequence = ids.first_sequence + answered.unwrap_or(0) as u64;

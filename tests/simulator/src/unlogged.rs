@@ -5,7 +5,7 @@
 //! history would rarely reveal a violation, because a deposed leader soon has uncommitted entries
 //! for which the write has to wait.
 
-use frontend::Finished;
+use frontend::FinishedBatch;
 use model::request::Request;
 
 use crate::world::World;
@@ -20,7 +20,7 @@ impl World {
     }
 
     /// Checks a batch that a host has answered.
-    pub(crate) fn check_confirmed(&mut self, host: usize, batch: u64, finished: &Finished) {
+    pub(crate) fn check_confirmed(&mut self, host: usize, batch: u64, finished: &FinishedBatch) {
         let text = &finished.out.text;
         if self.lone_write == Some(batch)
             && text.starts_with(b"*")

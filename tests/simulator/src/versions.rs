@@ -12,7 +12,7 @@
 
 use model::version::{COLLECTIONS, OLDEST, TRANSACTIONS};
 use raft::{Member, NodeId};
-use replica::control::membership::info_of;
+use replica::control::membership::decode_raft_info;
 
 use crate::faults::Fault;
 use crate::plan::Plan;
@@ -65,7 +65,7 @@ impl World {
         if self.homes.contains_key(&id) {
             return self.newest_of(id);
         }
-        let peer = info_of(&member.info).map(|info| info.peer);
+        let peer = decode_raft_info(&member.info).map(|info| info.peer);
         let host = self.hosts.iter().find(|host| peer == Some(host.member_info().peer));
         host.map_or_else(|| self.newest_of(id), |host| host.newest)
     }

@@ -8,10 +8,10 @@ use cluster::control::MemberInfo;
 use cluster::ids::FolderId;
 use raft::invariants::Checker;
 use raft::{
-    Body, DurableMark, Event, Index, Membership, NodeId, Output, Restored, RoleKind, SnapshotMeta,
-    Term,
+    Body, DurableMark, Event, Index, Membership, NodeId, Output, RestoredState, RoleKind,
+    SnapshotMeta, Term,
 };
-use replica::control::membership::info_of;
+use replica::control::membership::decode_raft_info;
 use replica::requests::Node;
 use state::command::Payload;
 
@@ -91,7 +91,7 @@ impl Watch {
         }
     }
 
-    pub(crate) fn started(&mut self, node: &Node, restored: &Restored<Payload>) {
+    pub(crate) fn started(&mut self, node: &Node, restored: &RestoredState<Payload>) {
         let result = self.checker.started(node, restored);
         self.judge(result);
     }
@@ -215,7 +215,7 @@ impl Watch {
         let count = |info: &MemberInfo| info.incarnation.map_or(0, |incarnation| incarnation.count);
         let before = &self.membership.1;
         let added = membership.members.iter().filter(|(id, _)| !before.members.contains_key(id));
-        let infos = added.filter_map(|(id, member)| Some((*id, info_of(&member.info)?)));
+        let infos = added.filter_map(|(id, member)| Some((*id, decode_raft_info(&member.info)?)));
         let back = infos.into_iter().find_map(|(id, info)| {
             let incarnation = *self.dismissed.get(&info.folder)?;
             (count(&info) <= incarnation)
@@ -225,7 +225,7 @@ impl Watch {
             let what = format!("{what}, in the membership {index}");
             self.fail(Violation::new("whoever was dismissed was started since", what));
         }
-        for info in membership.dismissed.values().filter_map(info_of) {
+        for info in membership.dismissed.values().filter_map(decode_raft_info) {
             let incarnation = self.dismissed.entry(info.folder).or_default();
             *incarnation = count(&info).max(*incarnation);
         }
@@ -252,6 +252,6 @@ impl Watch {
 }
 
 fn ids_of(membership: &Membership) -> BTreeMap<FolderId, NodeId> {
-    let folder = |info: &Arc<[u8]>| info_of(info).expect("a member's own info").folder;
+    let folder = |info: &Arc<[u8]>| decode_raft_info(info).expect("a member's own info").folder;
     membership.members.iter().map(|(id, member)| (folder(&member.info), *id)).collect()
 }

@@ -117,7 +117,7 @@ impl World {
         let first = match allowed.has(Fault::LbLoss) {
             // The load balancer chooses the members.
             true => Membership::default(),
-            false => Membership::of_voters(
+            false => Membership::from_voters(
                 hosts[..plan.servers].iter().map(|host| (ids(host.number), host.info())),
             ),
         };
@@ -286,7 +286,7 @@ impl World {
                 self.fetched(host, fetch);
             }
             Event::Run { host, life, task } if self.is_alive(host, life) => {
-                self.give(host, control::Input::Ran(task.run()));
+                self.give(host, control::Input::TaskFinished(task.run()));
             }
             Event::Checkpointed { host, life, checkpoint } if self.is_alive(host, life) => {
                 self.checkpointed(host, *checkpoint);
@@ -312,7 +312,7 @@ impl World {
                 self.link_lost(host, peer);
             }
             Event::TurnedAway { host, life, why } if self.is_alive(host, life) => {
-                self.give(host, control::Input::TurnedAway(why));
+                self.give(host, control::Input::RefusedByPeer(why));
             }
             Event::Start { host, life } if self.hosts[host].life == life => self.start(host),
             Event::Crash { host, down } if !self.healed => {

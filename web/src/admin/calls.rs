@@ -3,26 +3,26 @@
 
 use axum::http::StatusCode;
 use model::request::Request;
-use model::transaction::{Builder, Reply, ReplyForm, Shape, Transaction};
+use model::transaction::{Builder, Reply, ReplyEncoding, ReplyShape, Transaction};
 
 use super::MAX_ITEM_BYTES;
 use crate::node::Node;
 
 /// An HTTP status with an error message for the response body.
-pub(super) type Failure = (StatusCode, String);
+pub(super) type ApiError = (StatusCode, String);
 
-pub(super) fn invalid(why: impl std::fmt::Display) -> Failure {
+pub(super) fn invalid(why: impl std::fmt::Display) -> ApiError {
     (StatusCode::BAD_REQUEST, format!("The request is invalid: {why}.\n"))
 }
 
 /// Converts an error reply from the store to a 503 response.
-pub(super) fn refused(text: &[u8]) -> Failure {
+pub(super) fn refused(text: &[u8]) -> ApiError {
     let text = String::from_utf8_lossy(text.trim_ascii_end());
     let text = text.trim_start_matches("SERVER_ERROR ").trim_start_matches("ERR ");
     (StatusCode::SERVICE_UNAVAILABLE, format!("The store says: {text}.\n"))
 }
 
-pub(super) fn unexpected() -> Failure {
+pub(super) fn unexpected() -> ApiError {
     (StatusCode::BAD_GATEWAY, "The store's reply could not be parsed.\n".to_owned())
 }
 
@@ -31,9 +31,10 @@ pub(super) async fn run(
     node: &Node,
     db: u8,
     commands: &Builder,
-) -> Result<Option<Vec<Reply>>, Failure> {
-    let body = commands.body(Shape::Exec, db);
-    let transaction = Transaction::new(body, ReplyForm::Packed, MAX_ITEM_BYTES).map_err(invalid)?;
+) -> Result<Option<Vec<Reply>>, ApiError> {
+    let body = commands.body(ReplyShape::Exec, db);
+    let transaction =
+        Transaction::new(body, ReplyEncoding::Packed, MAX_ITEM_BYTES).map_err(invalid)?;
     match send(node, transaction).await? {
         Reply::Array(replies) => Ok(Some(replies)),
         Reply::NilArray => Ok(None),
@@ -43,7 +44,7 @@ pub(super) async fn run(
 }
 
 /// Sends a transaction, and returns its reply.
-pub(super) async fn send(node: &Node, transaction: Transaction) -> Result<Reply, Failure> {
+pub(super) async fn send(node: &Node, transaction: Transaction) -> Result<Reply, ApiError> {
     let reply = node.call(Request::Transaction(transaction)).await;
     let reply =
         reply.ok_or((StatusCode::SERVICE_UNAVAILABLE, "The store did not reply.\n".to_owned()))?;
@@ -55,7 +56,7 @@ pub(super) async fn send(node: &Node, transaction: Transaction) -> Result<Reply,
 }
 
 /// Runs a single command, and converts an error reply into a failure.
-pub(super) async fn call(node: &Node, db: u8, args: &[&[u8]]) -> Result<Reply, Failure> {
+pub(super) async fn call(node: &Node, db: u8, args: &[&[u8]]) -> Result<Reply, ApiError> {
     let mut command = Builder::default();
     command.then(args);
     match run(node, db, &command).await?.and_then(|mut replies| replies.pop()) {

@@ -19,7 +19,7 @@ use model::operation::ItemType;
 use model::transaction::{Builder, Reply};
 use serde_json::{Value, json};
 
-use super::calls::{Failure, call, invalid, run, unexpected};
+use super::calls::{ApiError, call, invalid, run, unexpected};
 use crate::node::Node;
 
 /// The maximum number of elements in a page.
@@ -31,11 +31,11 @@ const PAGE_BYTES: usize = 2 * 1024 * 1024;
 
 /// The number of bytes shown of each name and value, and the number of fields shown of a stream
 /// entry.
-const SHOWN_BYTES: usize = 1024;
+const MAX_SHOWN_BYTES: usize = 1024;
 const SHOWN_FIELDS: usize = 50;
 
 /// Returns the collection type with this name, or `None` for strings and unknown names.
-pub(super) fn type_of(name: &[u8]) -> Option<ItemType> {
+pub(super) fn parse_collection_type(name: &[u8]) -> Option<ItemType> {
     ItemType::ALL.into_iter().find(|it| *it != ItemType::String && it.name().as_bytes() == name)
 }
 
@@ -56,11 +56,13 @@ pub(super) async fn add_lengths(
     node: &Node,
     db: u8,
     rows: Vec<(&[u8], &mut Value)>,
-) -> Result<(), Failure> {
+) -> Result<(), ApiError> {
     let mut commands = Builder::default();
     let mut collection_rows = Vec::new();
     for (key, row) in rows {
-        if let Some(item_type) = row["type"].as_str().and_then(|name| type_of(name.as_bytes())) {
+        if let Some(item_type) =
+            row["type"].as_str().and_then(|name| parse_collection_type(name.as_bytes()))
+        {
             commands.then(&[length_command(item_type), key]);
             collection_rows.push(row);
         }
@@ -91,7 +93,7 @@ impl<'a> PageStart<'a> {
 
     /// Parses a cursor. A cursor for another type restarts at the first page, because the item must
     /// have been replaced.
-    fn of(item_type: ItemType, cursor: &'a str) -> Result<Self, Failure> {
+    fn of(item_type: ItemType, cursor: &'a str) -> Result<Self, ApiError> {
         let malformed = || invalid("the cursor does not come from an earlier reply");
         let (name, rest) = cursor.split_once(':').ok_or_else(malformed)?;
         if name != item_type.name() {
@@ -119,23 +121,23 @@ struct Page {
 }
 
 /// A collection that is open in the key browser.
-pub(super) struct Browsed<'a> {
+pub(super) struct CollectionView<'a> {
     pub(super) node: &'a Node,
     pub(super) db: u8,
     pub(super) key: &'a [u8],
     pub(super) item_type: ItemType,
 }
 
-impl Browsed<'_> {
+impl CollectionView<'_> {
     /// Returns the collection's size and length, and one page of elements, as JSON. `packed` is the
     /// collection's packed value, or empty if the store did not return one. A cursor past the last
     /// element yields the first page.
-    pub(super) async fn show(
+    pub(super) async fn to_json(
         &self,
         packed: &[u8],
         cursor: Option<&str>,
         count: Option<usize>,
-    ) -> Result<Value, Failure> {
+    ) -> Result<Value, ApiError> {
         let mut start =
             cursor.map_or(Ok(PageStart::FIRST), |it| PageStart::of(self.item_type, it))?;
         let length = self.number(&[length_command(self.item_type), self.key]).await?;
@@ -170,7 +172,7 @@ impl Browsed<'_> {
     }
 
     /// Runs a command that returns a count. Returns 0 if the item is gone.
-    async fn number(&self, args: &[&[u8]]) -> Result<usize, Failure> {
+    async fn number(&self, args: &[&[u8]]) -> Result<usize, ApiError> {
         match call(self.node, self.db, args).await? {
             Reply::Integer(number) => number.try_into().map_err(|_| unexpected()),
             _ => Ok(0),
@@ -180,7 +182,7 @@ impl Browsed<'_> {
     /// Fetches a page, and retries with a single element if that fails. `count` is based on the
     /// average length of the elements, so a run of unusually long ones may be too large for one
     /// reply.
-    async fn page(&self, start: PageStart<'_>, count: usize) -> Result<Page, Failure> {
+    async fn page(&self, start: PageStart<'_>, count: usize) -> Result<Page, ApiError> {
         match self.fetch(start, count).await {
             Err(_) if count > 1 => self.fetch(start, 1).await,
             page => page,
@@ -189,7 +191,7 @@ impl Browsed<'_> {
 
     /// Fetches up to `count` elements. Range commands request one more, to find out whether another
     /// page follows.
-    async fn fetch(&self, start: PageStart<'_>, count: usize) -> Result<Page, Failure> {
+    async fn fetch(&self, start: PageStart<'_>, count: usize) -> Result<Page, ApiError> {
         let last = start.rank().saturating_add(count).min(isize::MAX.cast_unsigned());
         let numbers = [count, count + 1, last].map(|number| number.to_string());
         let [scan_count, range_count, last] = numbers.each_ref().map(String::as_bytes);
@@ -211,7 +213,7 @@ impl Browsed<'_> {
 /// Converts the reply to a range or scan command into a page of at most `count` elements. Returns
 /// `None` if the reply has an unexpected form.
 fn page_of(item_type: ItemType, reply: &Reply, start: PageStart<'_>, count: usize) -> Option<Page> {
-    let parts = parts_of(reply)?;
+    let parts = as_array(reply)?;
     // The number of replies per element: two for a field and its value, or a member and its score.
     let width = 1 + usize::from(matches!(item_type, ItemType::Hash | ItemType::SortedSet));
     match item_type {
@@ -221,7 +223,7 @@ fn page_of(item_type: ItemType, reply: &Reply, start: PageStart<'_>, count: usiz
                 let mut element = value(&parts[0])?;
                 element["rank"] = rank.into();
                 if let Some(score) = parts.get(1) {
-                    element["score"] = text_of(score)?.into();
+                    element["score"] = reply_text(score)?.into();
                 }
                 Some(element)
             };
@@ -231,11 +233,11 @@ fn page_of(item_type: ItemType, reply: &Reply, start: PageStart<'_>, count: usiz
         }
         ItemType::Set | ItemType::Hash => {
             let [cursor, found] = parts else { return None };
-            let found = parts_of(found)?.chunks(width).skip(start.skip);
+            let found = as_array(found)?.chunks(width).skip(start.skip);
             // If the scan returned more than a page, the next page repeats it and skips further.
             let next = match found.len() > count {
                 true => Some(format!("{}+{}", start.at, start.skip + count)),
-                false => Some(text_of(cursor)?.to_owned()).filter(|cursor| cursor != "0"),
+                false => Some(reply_text(cursor)?.to_owned()).filter(|cursor| cursor != "0"),
             };
             let element =
                 |parts: &[Reply]| if width == 1 { value(&parts[0]) } else { field(parts) };
@@ -252,37 +254,38 @@ fn page_of(item_type: ItemType, reply: &Reply, start: PageStart<'_>, count: usiz
 }
 
 fn entry(reply: &Reply) -> Option<Value> {
-    let [id, fields] = parts_of(reply)? else { return None };
-    let fields = parts_of(fields)?.chunks(2);
+    let [id, fields] = as_array(reply)? else { return None };
+    let fields = as_array(fields)?.chunks(2);
     let shown = fields.clone().take(SHOWN_FIELDS).map(field).collect::<Option<Vec<_>>>()?;
-    Some(json!({ "id": text_of(id)?, "fields": shown, "field_count": fields.len() }))
+    Some(json!({ "id": reply_text(id)?, "fields": shown, "field_count": fields.len() }))
 }
 
 fn field(pair: &[Reply]) -> Option<Value> {
     let [name, whole] = pair else { return None };
     let mut field = value(whole)?;
-    field["name"] = cut(bytes_of(name)?).into();
+    field["name"] = truncated_base64(reply_bytes(name)?).into();
     Some(field)
 }
 
 fn value(reply: &Reply) -> Option<Value> {
-    bytes_of(reply).map(|bytes| json!({ "value": cut(bytes), "bytes": bytes.len() }))
+    reply_bytes(reply)
+        .map(|bytes| json!({ "value": truncated_base64(bytes), "bytes": bytes.len() }))
 }
 
-fn cut(bytes: &[u8]) -> String {
-    STANDARD.encode(&bytes[..bytes.len().min(SHOWN_BYTES)])
+fn truncated_base64(bytes: &[u8]) -> String {
+    STANDARD.encode(&bytes[..bytes.len().min(MAX_SHOWN_BYTES)])
 }
 
-fn parts_of(reply: &Reply) -> Option<&[Reply]> {
+fn as_array(reply: &Reply) -> Option<&[Reply]> {
     if let Reply::Array(parts) = reply { Some(parts) } else { None }
 }
 
-fn bytes_of(reply: &Reply) -> Option<&[u8]> {
+fn reply_bytes(reply: &Reply) -> Option<&[u8]> {
     if let Reply::Bulk(bytes) | Reply::Double(bytes) = reply { Some(bytes) } else { None }
 }
 
-fn text_of(reply: &Reply) -> Option<&str> {
-    str::from_utf8(bytes_of(reply)?).ok()
+fn reply_text(reply: &Reply) -> Option<&str> {
+    str::from_utf8(reply_bytes(reply)?).ok()
 }
 
 #[cfg(test)]

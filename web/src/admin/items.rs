@@ -13,13 +13,13 @@ use bytes::Bytes;
 use model::commands::glob::MAX_PATTERN_BYTES;
 use model::limits::MAX_ITEM_BYTES;
 use model::operation::{ItemType, is_plain_key};
-use model::transaction::{Builder, Condition, Reply, Test};
+use model::transaction::{Builder, Condition, Predicate, Reply};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::Answer;
-use super::calls::{Failure, call, invalid, refused, run, unexpected};
-use super::collections::{self, Browsed};
+use super::ApiResult;
+use super::calls::{ApiError, call, invalid, refused, run, unexpected};
+use super::collections::{self, CollectionView};
 use crate::node::Node;
 
 /// The maximum size of a request body, which holds a value and a key in base64.
@@ -53,7 +53,7 @@ struct ItemQuery {
 
 impl ItemQuery {
     /// Parses a request body, and returns the query and its decoded key.
-    fn parse(body: &[u8]) -> Result<(ItemQuery, Vec<u8>), Failure> {
+    fn parse(body: &[u8]) -> Result<(ItemQuery, Vec<u8>), ApiError> {
         let query: ItemQuery = serde_json::from_slice(body).map_err(invalid)?;
         let key = STANDARD.decode(&query.key).map_err(invalid)?;
         Ok((query, key))
@@ -61,7 +61,7 @@ impl ItemQuery {
 }
 
 /// Decodes a base64 pattern, and checks its length.
-pub(super) fn pattern_of(text: &str) -> Result<Vec<u8>, Failure> {
+pub(super) fn decode_pattern(text: &str) -> Result<Vec<u8>, ApiError> {
     let pattern = STANDARD.decode(text).map_err(invalid)?;
     let too_long = || invalid(format!("a pattern has at most {MAX_PATTERN_BYTES} bytes"));
     (pattern.len() <= MAX_PATTERN_BYTES).then_some(pattern).ok_or_else(too_long)
@@ -71,11 +71,11 @@ pub(super) fn pattern_of(text: &str) -> Result<Vec<u8>, Failure> {
 /// returns all matching keys. With a prefix, it omits the keys that the memcached-style listing
 /// command `ml` returns, because the browser gets those from `/api/read`. The last page has no
 /// cursor.
-pub(super) async fn keys(State(node): State<Arc<Node>>, body: Bytes) -> Answer {
+pub(super) async fn keys(State(node): State<Arc<Node>>, body: Bytes) -> ApiResult {
     let (ItemQuery { db, pattern, cursor, .. }, prefix) = ItemQuery::parse(&body)?;
     let with_plain = pattern.is_some();
     let pattern = match pattern {
-        Some(pattern) => pattern_of(&pattern)?,
+        Some(pattern) => decode_pattern(&pattern)?,
         None => prefix.iter().flat_map(|byte| [b'\\', *byte]).chain([b'*']).collect(),
     };
     let mut cursor = Bytes::from(cursor.unwrap_or("0".to_owned()));
@@ -102,7 +102,7 @@ async fn describe(
     db: u8,
     keys: &[Reply],
     with_plain: bool,
-) -> Result<Vec<Value>, Failure> {
+) -> Result<Vec<Value>, ApiError> {
     let keys = Vec::from_iter(keys.iter().filter_map(|key| match key {
         Reply::Bulk(key) => Some(&**key),
         _ => None,
@@ -137,7 +137,7 @@ async fn describe(
 
 /// Handles `/api/item`, which returns an item or `null`. A collection includes a page of its
 /// elements.
-pub(super) async fn item(State(node): State<Arc<Node>>, body: Bytes) -> Answer {
+pub(super) async fn item(State(node): State<Arc<Node>>, body: Bytes) -> ApiResult {
     let (ItemQuery { db, cursor, count, .. }, key) = ItemQuery::parse(&body)?;
     check_length(&node, db, &key).await?;
     let mut commands = Builder::default();
@@ -155,11 +155,11 @@ pub(super) async fn item(State(node): State<Arc<Node>>, body: Bytes) -> Answer {
         return Err(unexpected());
     };
     let value = if let Reply::Bulk(value) = value { &value[..] } else { &[] };
-    let mut shown = match collections::type_of(name) {
+    let mut shown = match collections::parse_collection_type(name) {
         None => json!({ "bytes": value.len(), "value": STANDARD.encode(value) }),
         Some(item_type) => {
-            let browsed = Browsed { node: &node, db, key: &key, item_type };
-            browsed.show(value, cursor.as_deref(), count).await?
+            let browsed = CollectionView { node: &node, db, key: &key, item_type };
+            browsed.to_json(value, cursor.as_deref(), count).await?
         }
     };
     shown["type"] = String::from_utf8_lossy(name).into();
@@ -170,7 +170,7 @@ pub(super) async fn item(State(node): State<Arc<Node>>, body: Bytes) -> Answer {
 }
 
 /// Rejects a string that is so large that it would stall this node and the browser.
-async fn check_length(node: &Node, db: u8, key: &[u8]) -> Result<(), Failure> {
+async fn check_length(node: &Node, db: u8, key: &[u8]) -> Result<(), ApiError> {
     let mut command = Builder::default();
     command.then(&[b"strlen", key]);
     match run(node, db, &command).await?.as_deref() {
@@ -190,7 +190,7 @@ pub(super) async fn change(
     State(node): State<Arc<Node>>,
     Extension(from): Extension<SocketAddr>,
     body: Bytes,
-) -> Answer {
+) -> ApiResult {
     let (ItemQuery { db, cas, value, ttl_ms, .. }, key) = ItemQuery::parse(&body)?;
     let cas = cas.map(|cas| cas.parse()).transpose().map_err(invalid)?;
     let value = value.map(|value| STANDARD.decode(value)).transpose().map_err(invalid)?;
@@ -201,10 +201,14 @@ pub(super) async fn change(
         (Some(value), Some(ms)) => vec![b"set", &key, value, b"px", ms.as_bytes()],
     };
     let mut commands = Builder::default();
-    commands.when(Condition { db, key: &key, test: cas.map_or(Test::Missing, Test::Token) });
+    commands.when(Condition {
+        db,
+        key: &key,
+        test: cas.map_or(Predicate::Missing, Predicate::Token),
+    });
     commands.then(&args);
     let [name, shown] = [args[0], &key].map(String::from_utf8_lossy);
-    audit::note("http", from, &format!("{name} {shown} in database {db}"));
+    audit::record("http", from, &format!("{name} {shown} in database {db}"));
     let conflict = |why: &str| Err((StatusCode::CONFLICT, format!("{why}\n")));
     match run(&node, db, &commands).await?.as_deref() {
         Some([Reply::Error(text)]) => Err(refused(text)),

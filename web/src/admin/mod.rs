@@ -41,7 +41,7 @@ use base::telemetry::{audit, log_levels};
 use bytes::{Bytes, BytesMut};
 use cluster::control::{Order, OrderOutcome};
 use model::operation::{Target, packed_keys};
-use model::request::{ListForm, Request};
+use model::request::{ListFormat, Request};
 use protocol::Parsed;
 use protocol::memcached::Parser;
 use tokio::sync::mpsc;
@@ -63,10 +63,10 @@ const ORDER_TIMEOUT: Duration = Duration::from_secs(5);
 const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 
 /// A response body, or an HTTP status with an error message.
-type Answer = Result<String, (StatusCode, String)>;
+type ApiResult = Result<String, (StatusCode, String)>;
 
 /// Returns the administration routes, or an empty router if no token is configured.
-pub(crate) fn paths(node: &Arc<Node>) -> Router {
+pub(crate) fn routes(node: &Arc<Node>) -> Router {
     let Some(token) = &node.token else { return Router::new() };
     let write = post(write).layer(DefaultBodyLimit::max(MAX_ITEM_BYTES));
     let items = Router::new()
@@ -92,20 +92,20 @@ pub(crate) fn paths(node: &Arc<Node>) -> Router {
     paths
         .with_state(Arc::clone(node))
         .layer(DefaultBodyLimit::max(MAX_LINE_BYTES))
-        .layer(from_fn_with_state(Arc::clone(token), auth::demand_token))
-        .layer(from_fn_with_state(Arc::clone(&node.hosts), auth::refuse_others))
+        .layer(from_fn_with_state(Arc::clone(token), auth::require_token))
+        .layer(from_fn_with_state(Arc::clone(&node.hosts), auth::reject_cross_site))
 }
 
 /// Handles `/api/read`. The response body is the reply in memcached's protocol.
 async fn read(State(node): State<Arc<Node>>, line: Bytes) -> Response {
-    let Some(request) = only_read(&line) else {
+    let Some(request) = parse_read_only(&line) else {
         let why = "Only mg, me and ml are allowed here, without flags that write.\n";
         return (StatusCode::BAD_REQUEST, why).into_response();
     };
-    answer(&node, request).await
+    forward_to_node(&node, request).await
 }
 
-async fn answer(node: &Node, request: Request) -> Response {
+async fn forward_to_node(node: &Node, request: Request) -> Response {
     match node.call(request).await {
         Some(answer) => answer.into_response(),
         None => (StatusCode::SERVICE_UNAVAILABLE, "The store did not reply.\n").into_response(),
@@ -119,17 +119,17 @@ async fn write(
     Extension(from): Extension<SocketAddr>,
     text: Bytes,
 ) -> Response {
-    let Some((request, description)) = one_write(&text) else {
+    let Some((request, description)) = parse_single_write(&text) else {
         let why = "Only a command that changes one key and returns a reply is allowed here.\n";
         return (StatusCode::BAD_REQUEST, why).into_response();
     };
-    audit::note("http", from, &description);
-    answer(&node, request).await
+    audit::record("http", from, &description);
+    forward_to_node(&node, request).await
 }
 
 /// Parses `text` as a memcached request, and returns it with a description for the audit log.
 /// Returns `None` unless it is a single request that changes one key and expects a reply.
-fn one_write(text: &[u8]) -> Option<(Request, String)> {
+fn parse_single_write(text: &[u8]) -> Option<(Request, String)> {
     let mut text = BytesMut::from(text);
     text.extend_from_slice(b"\r\n");
     let parsed = Parser::new(MAX_ITEM_BYTES).next(&mut text);
@@ -146,21 +146,22 @@ fn one_write(text: &[u8]) -> Option<(Request, String)> {
 
 /// Parses `line` as a memcached request, and returns it only if it changes nothing. The key need
 /// not be UTF-8.
-fn only_read(line: &[u8]) -> Option<Request> {
+fn parse_read_only(line: &[u8]) -> Option<Request> {
     let mut line = BytesMut::from(&[line.trim_ascii_end(), b"\r\n"].concat()[..]);
     let Parsed::Request(mut request) = Parser::new(0).next(&mut line) else { return None };
     // Do not claim the right to recompute a stale item, which belongs to a real client.
     if let Request::MetaGet { claims, .. } = &mut request {
         *claims = false;
     }
-    let is_page = matches!(&request, Request::List(list) if matches!(list.form, ListForm::Keys(_)));
+    let is_page =
+        matches!(&request, Request::List(list) if matches!(list.form, ListFormat::Keys(_)));
     (is_page || matches!(request, Request::MetaGet { .. })).then_some(request)
 }
 
-async fn log(Extension(from): Extension<SocketAddr>, levels: String) -> Answer {
+async fn log(Extension(from): Extension<SocketAddr>, levels: String) -> ApiResult {
     let levels = levels.trim();
     log_levels::set(levels).map_err(|why| (StatusCode::BAD_REQUEST, why + "\n"))?;
-    audit::note("http", from, &format!("log {levels}"));
+    audit::record("http", from, &format!("log {levels}"));
     Ok(format!("The log has {levels} from now on.\n"))
 }
 
@@ -168,7 +169,7 @@ async fn transfer(
     State(node): State<Arc<Node>>,
     Extension(from): Extension<SocketAddr>,
     to: String,
-) -> Answer {
+) -> ApiResult {
     let to = Some(to.trim().to_owned()).filter(|to| !to.is_empty());
     send_order(&node, from, Order::Transfer { to }).await
 }
@@ -177,19 +178,22 @@ async fn remove(
     State(node): State<Arc<Node>>,
     Extension(from): Extension<SocketAddr>,
     server: String,
-) -> Answer {
+) -> ApiResult {
     // The first order only looks up the server's id, because once the server is gone, its name may
     // refer to another one.
     let order = Order::Remove { server: server.trim().to_owned(), force: false, only_look: true };
     send_order(&node, from, order).await
 }
 
-async fn back_up(State(node): State<Arc<Node>>, Extension(from): Extension<SocketAddr>) -> Answer {
+async fn back_up(
+    State(node): State<Arc<Node>>,
+    Extension(from): Extension<SocketAddr>,
+) -> ApiResult {
     send_order(&node, from, Order::BackUp).await
 }
 
 /// Sends an order repeatedly until it has been carried out, is refused or times out.
-async fn send_order(node: &Node, from: SocketAddr, order: Order) -> Answer {
+async fn send_order(node: &Node, from: SocketAddr, order: Order) -> ApiResult {
     let unavailable = |why: &str| Err((StatusCode::SERVICE_UNAVAILABLE, format!("{why}\n")));
     let (orders, order_receiver) = mpsc::channel(1);
     let (sender, mut outcomes) = mpsc::channel(1);
@@ -205,7 +209,7 @@ async fn send_order(node: &Node, from: SocketAddr, order: Order) -> Answer {
         let _ = orders.send(pending.order.clone()).await;
         match timeout_at(deadline, outcomes.recv()).await {
             Ok(Some(outcome)) => {
-                if let Some(answer) = pending.go_on(outcome) {
+                if let Some(answer) = pending.handle_outcome(outcome) {
                     return answer;
                 }
             }
@@ -227,7 +231,7 @@ struct PendingOrder {
 impl PendingOrder {
     /// Processes the outcome of the last attempt. Returns the response if the order is finished, or
     /// `None` if it must be sent again.
-    fn go_on(&mut self, outcome: OrderOutcome) -> Option<Answer> {
+    fn handle_outcome(&mut self, outcome: OrderOutcome) -> Option<ApiResult> {
         match (outcome, &self.removed) {
             (OrderOutcome::Done(text), _) => return Some(Ok(format!("{text}.\n"))),
             (OrderOutcome::Pending(_), _) => {}
@@ -257,28 +261,28 @@ mod tests {
     #[test]
     fn read_endpoint_rejects_commands_that_write() {
         for line in ["mg a v t", "me a", "ml user/ s t N10", "ml * b"] {
-            assert!(only_read(line.as_bytes()).is_some(), "{line}");
+            assert!(parse_read_only(line.as_bytes()).is_some(), "{line}");
         }
         for line in ["mg a v T30", "mg a N30", "md a", "ms a 1\r\nx", "mx a", "set a 0 0 1", ""] {
-            assert!(only_read(line.as_bytes()).is_none(), "{line}");
+            assert!(parse_read_only(line.as_bytes()).is_none(), "{line}");
         }
         for line in ["lru_crawler metadump all", "stats", "flush_all", "quit", "get a"] {
-            assert!(only_read(line.as_bytes()).is_none(), "{line}");
+            assert!(parse_read_only(line.as_bytes()).is_none(), "{line}");
         }
-        let stale = only_read(b"mg \xff v");
+        let stale = parse_read_only(b"mg \xff v");
         assert!(matches!(stale, Some(Request::MetaGet { claims: false, .. })), "{stale:?}");
     }
 
     #[test]
     fn write_endpoint_accepts_only_one_single_key_write() {
         for text in ["md a", "ms a 5 T0\r\nhello", "set a 0 0 2\r\n\r\n", "incr a 1", "touch a 0"] {
-            assert!(one_write(text.as_bytes()).is_some(), "{text}");
+            assert!(parse_single_write(text.as_bytes()).is_some(), "{text}");
         }
         for text in ["mg a v", "mx a", "flush_all", "gat 0 a b", "delete a noreply", "get a", ""] {
-            assert!(one_write(text.as_bytes()).is_none(), "{text}");
+            assert!(parse_single_write(text.as_bytes()).is_none(), "{text}");
         }
         for text in ["md a\r\nmd b", "ms a 5\r\nhello again", "ms a 5\r\nhell", "session 1"] {
-            assert!(one_write(text.as_bytes()).is_none(), "{text}");
+            assert!(parse_single_write(text.as_bytes()).is_none(), "{text}");
         }
     }
 
@@ -301,12 +305,12 @@ mod tests {
             (meant.clone(), removal("#3", false)),
             (meant, removal("#3", false)),
         ] {
-            assert_eq!(pending.go_on(outcome), None);
+            assert_eq!(pending.handle_outcome(outcome), None);
             assert_eq!(pending.order, next);
         }
         let done = "srv-3 is removed. Its data stays.\n".to_owned();
-        assert_eq!(pending.go_on(unknown.clone()), Some(Ok(done)));
+        assert_eq!(pending.handle_outcome(unknown.clone()), Some(Ok(done)));
         let mut pending = PendingOrder { order: removal("srv-9", true), removed: None };
-        assert!(matches!(pending.go_on(unknown), Some(Err((StatusCode::CONFLICT, _)))));
+        assert!(matches!(pending.handle_outcome(unknown), Some(Err((StatusCode::CONFLICT, _)))));
     }
 }

@@ -9,14 +9,14 @@ use model::transaction::Backlog;
 use model::transaction::Reply::{self, Array, Bulk, Integer};
 use serde_json::{Value, json};
 
-use super::Answer;
+use super::ApiResult;
 use super::calls::{call, unexpected};
 use crate::node::Node;
 
 // `/api/longest`: the longest queues, each with its key. The servers' regular reports include a
 // queue's key only if an operator has made that queue public.
 
-pub(super) async fn longest(State(node): State<Arc<Node>>) -> Answer {
+pub(super) async fn longest(State(node): State<Arc<Node>>) -> ApiResult {
     let Reply::Array(rows) = call(&node, 0, &[b"item.longest"]).await? else {
         return Err(unexpected());
     };

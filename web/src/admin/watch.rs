@@ -24,15 +24,15 @@ use bytes::Bytes;
 use model::commands::glob;
 use model::limits::MAX_POLL_WAIT;
 use model::operation::{Event, EventId, EventKind, ItemType};
-use model::request::poll::{EventsAnswer, EventsPoll, TooOld};
+use model::request::poll::{EventsPoll, EventsReply, TooOld};
 use model::transaction::Reply;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::Answer;
-use super::calls::{Failure, invalid, refused, send, unexpected};
+use super::ApiResult;
+use super::calls::{ApiError, invalid, refused, send, unexpected};
 use super::collections::add_lengths;
-use super::items::pattern_of;
+use super::items::decode_pattern;
 use crate::node::Node;
 
 /// If a browser is behind by more than this many polls, bytes of events or keys, it is told to list
@@ -54,11 +54,11 @@ struct WatchQuery {
 }
 
 /// Handles `/api/watch`: waits for changes, and returns all that have accumulated.
-pub(super) async fn step(State(node): State<Arc<Node>>, body: Bytes) -> Answer {
+pub(super) async fn step(State(node): State<Arc<Node>>, body: Bytes) -> ApiResult {
     let WatchQuery { db, prefix, pattern, item, place } =
         serde_json::from_slice(&body).map_err(invalid)?;
     let decode = |text: String| STANDARD.decode(text).map(Bytes::from).map_err(invalid);
-    let pattern = pattern.as_deref().map(pattern_of).transpose()?;
+    let pattern = pattern.as_deref().map(decode_pattern).transpose()?;
     let prefix = pattern.as_deref().map_or_else(|| decode(prefix), |it| Ok(prefix_of(it)))?;
     let item = item.map(decode).transpose()?;
     let place = place.as_deref().map(|place| {
@@ -67,7 +67,7 @@ pub(super) async fn step(State(node): State<Arc<Node>>, body: Bytes) -> Answer {
         read.ok_or_else(|| invalid("the position does not come from an earlier reply"))
     });
     let changes = Changes { db, prefix, pattern, item, ..Changes::default() };
-    let answer = match follow(&node, changes, place.transpose()?).await {
+    let answer = match collect_changes(&node, changes, place.transpose()?).await {
         Ok(Some(news)) => news,
         Ok(None) => json!({ "is_stale": true }),
         Err((_, why)) => json!({ "trouble": why.trim_end() }),
@@ -82,11 +82,11 @@ fn prefix_of(pattern: &[u8]) -> Bytes {
 
 /// Returns the changes after `place`, or `None` if they are no longer in the history or are too
 /// many.
-async fn follow(
+async fn collect_changes(
     node: &Node,
     mut changes: Changes,
     place: Option<(EventId, &str)>,
-) -> Result<Option<Value>, Failure> {
+) -> Result<Option<Value>, ApiError> {
     let mut poll = EventsPoll { db: changes.db, ..EventsPoll::default() };
 
     // Only a few browsers may wait at once. Without a permit, poll without waiting.
@@ -101,7 +101,7 @@ async fn follow(
     let mut bytes = 0;
     for _ in 0..MAX_POLLS {
         let waits = !poll.wait.is_zero();
-        let reply = ask(node, &poll).await;
+        let reply = send_poll(node, &poll).await;
         poll.wait = Duration::ZERO;
         let polled = match reply {
             Ok(Some(polled)) => polled,
@@ -139,15 +139,15 @@ async fn follow(
 }
 
 /// Sends a poll and returns its reply, or `None` if its position is too old.
-async fn ask(node: &Node, poll: &EventsPoll) -> Result<Option<EventsAnswer>, Failure> {
+async fn send_poll(node: &Node, poll: &EventsPoll) -> Result<Option<EventsReply>, ApiError> {
     let reply = match poll.transaction() {
         Ok(transaction) => send(node, transaction).await?,
         Err(error) => error,
     };
     match &reply {
-        _ if TooOld::of(&reply).is_some() => Ok(None),
+        _ if TooOld::from_reply(&reply).is_some() => Ok(None),
         Reply::Error(text) => Err(refused(text)),
-        _ => EventsAnswer::of(&reply).map(Some).ok_or_else(unexpected),
+        _ => EventsReply::from_reply(&reply).map(Some).ok_or_else(unexpected),
     }
 }
 

@@ -34,23 +34,23 @@ impl Exposition {
 
     /// Adds a gauge without labels.
     pub(crate) fn gauge(&mut self, name: &str, help: &str, value: impl Display) {
-        self.each(name, Type::Gauge, help, [([], value)]);
+        self.family(name, Type::Gauge, help, [([], value)]);
     }
 
     /// Adds a counter without labels.
     pub(crate) fn counter(&mut self, name: &str, help: &str, value: impl Display) {
-        self.each(name, Type::Counter, help, [([], value)]);
+        self.family(name, Type::Counter, help, [([], value)]);
     }
 
     /// Adds a metric with a value for each set of labels.
-    pub(crate) fn each<'a, const LABELS: usize, V: Display>(
+    pub(crate) fn family<'a, const LABELS: usize, V: Display>(
         &mut self,
         name: &str,
         kind: Type,
         help: &str,
         values: impl IntoIterator<Item = ([(&'static str, &'a str); LABELS], V)>,
     ) {
-        self.head(name, kind, help);
+        self.write_header(name, kind, help);
         for (labels, value) in values {
             self.0.push_str(name);
             for (place, (label, text)) in labels.into_iter().enumerate() {
@@ -65,7 +65,7 @@ impl Exposition {
 
     /// Adds a histogram, in seconds.
     pub(crate) fn histogram(&mut self, name: &str, help: &str, histogram: &Histogram) {
-        self.head(name, Type::Histogram, help);
+        self.write_header(name, Type::Histogram, help);
         // Read the sum first, so that it never includes more observations than the buckets do.
         let sum = histogram.sum().as_secs_f64();
         let durations = histogram.durations();
@@ -78,7 +78,7 @@ impl Exposition {
         let _ = writeln!(self.0, "{name}_sum {sum}\n{name}_count {so_far}");
     }
 
-    fn head(&mut self, name: &str, kind: Type, help: &str) {
+    fn write_header(&mut self, name: &str, kind: Type, help: &str) {
         let kind = match kind {
             Type::Gauge => "gauge",
             Type::Counter => "counter",
@@ -99,7 +99,7 @@ mod tests {
         let mut text = Exposition::default();
         text.gauge("store_a", "A.", 1);
         let names = [([("server", "a\"b\\c\nd"), ("kind", "x")], 2)];
-        text.each("store_b", Type::Gauge, "B.", names);
+        text.family("store_b", Type::Gauge, "B.", names);
         let expected = "# HELP store_a A.\n# TYPE store_a gauge\nstore_a 1\n\
                         # HELP store_b B.\n# TYPE store_b gauge\n\
                         store_b{server=\"a\\\"b\\\\c\\nd\",kind=\"x\"} 2\n";

@@ -21,14 +21,14 @@ pub(super) async fn add(node: &Node, text: &mut Exposition) {
         let count = findings.iter().filter(|finding| finding.id == *kind).count();
         ([("id", kind.name()), ("severity", kind.severity().name())], count)
     });
-    text.each("store_finding", Type::Gauge, "Findings of this kind about the cluster.", counts);
+    text.family("store_finding", Type::Gauge, "Findings of this kind about the cluster.", counts);
     let of_nodes = findings.iter().filter_map(|Finding { id, severity, node, .. }| {
         Some([("id", id.name()), ("severity", severity.name()), ("node", node.as_deref()?)])
     });
     // Remove duplicates: both of a node's certificates may be expiring, but a series must not
     // appear twice.
     let of_nodes = BTreeSet::from_iter(of_nodes).into_iter().map(|it| (it, 1));
-    text.each("store_node_finding", Type::Gauge, "The node that a finding is about.", of_nodes);
+    text.family("store_node_finding", Type::Gauge, "The node that a finding is about.", of_nodes);
     let Some(status) = status else { return };
     let (live, voters, _) = status.voters();
     text.gauge("store_voters", "Voters in the membership.", voters);
@@ -47,14 +47,14 @@ pub(super) async fn add(node: &Node, text: &mut Exposition) {
 const SLOW_US: u64 = 100_000;
 
 /// Adds the id of the node's cluster, once it has one.
-pub(crate) fn cluster_alerts(id: Option<ClusterId>, text: &mut Exposition) {
+pub(crate) fn add_cluster_info(id: Option<ClusterId>, text: &mut Exposition) {
     let id = id.map(|id| id.to_string());
     let ids = id.iter().map(|id| ([("id", id.as_str())], 1));
-    text.each("store_cluster_info", Type::Gauge, "The id of the node's cluster.", ids);
+    text.family("store_cluster_info", Type::Gauge, "The id of the node's cluster.", ids);
 }
 
 /// Adds the sync latency and request counts that the servers have reported to the load balancer.
-pub(crate) fn speed_alerts(status: &Status, text: &mut Exposition) {
+pub(crate) fn add_latency_metrics(status: &Status, text: &mut Exposition) {
     type Of = fn(&Said) -> f64;
     let of_report: [(&str, Type, &str, Of); 3] = [
         (
@@ -81,6 +81,6 @@ pub(crate) fn speed_alerts(status: &Status, text: &mut Exposition) {
         let values = status.servers.iter().filter_map(|(name, server)| {
             Some(([("server", name.as_str())], of(server.said.as_ref()?)))
         });
-        text.each(name, kind, help, values);
+        text.family(name, kind, help, values);
     }
 }

@@ -18,7 +18,7 @@ use cluster::control::{Backups, Queue, Report, Role, Trouble, WatchCounts, Writt
 use cluster::status::{Balancer, NodeKind, Said, Server, Status, Vote};
 use frontend::Counters;
 use frontend::statistics::{STATISTICS, Statistic};
-use model::transaction::{Backlog, Measured};
+use model::transaction::{Backlog, QueueMeasurement};
 
 use crate::node::Node;
 use exposition::{Exposition, Type};
@@ -41,17 +41,17 @@ pub(crate) async fn scrape(
 ) -> ([(HeaderName, &'static str); 1], String) {
     let mut text = Exposition::default();
     port(&node.counters, &mut text);
-    waiters_of_port(&node.counters.vitals(), &mut text);
+    add_waiting_clients(&node.counters.vitals(), &mut text);
     ready(node.ready().await.is_ok(), &mut text);
     findings::add(&node, &mut text).await;
     match node.kind {
         NodeKind::Server => {
             if let Some(report) = node.report().await {
                 info("server", &report.info.name, &report.version, report.uptime_secs, &mut text);
-                findings::cluster_alerts(report.member.map(|(cluster, _)| cluster), &mut text);
+                findings::add_cluster_info(report.member.map(|(cluster, _)| cluster), &mut text);
                 server(&report, &node.counters, &mut text);
                 longest_queues(&report.longest, &mut text);
-                watches_of_server(&report.driver.watches, &mut text);
+                add_own_watch_metrics(&report.driver.watches, &mut text);
                 backups(report.backups.as_ref(), &mut text);
             }
         }
@@ -61,11 +61,11 @@ pub(crate) async fn scrape(
                     info("load-balancer", &lb.name, &lb.version, lb.uptime_secs, &mut text);
                     balancer(lb, &mut text);
                 }
-                findings::cluster_alerts(status.cluster, &mut text);
+                findings::add_cluster_info(status.cluster, &mut text);
                 servers(&status, &mut text);
-                findings::speed_alerts(&status, &mut text);
-                queues_of_servers(&status, &mut text);
-                watches_of_servers(&status, &mut text);
+                findings::add_latency_metrics(&status, &mut text);
+                add_reported_queue_metrics(&status, &mut text);
+                add_reported_watch_metrics(&status, &mut text);
                 backups(status.backups().as_ref(), &mut text);
             }
         }
@@ -75,7 +75,7 @@ pub(crate) async fn scrape(
 
 fn info(kind: &str, name: &str, version: &str, uptime_secs: u64, text: &mut Exposition) {
     let labels = [("name", name), ("kind", kind), ("version", version)];
-    text.each("store_info", Type::Gauge, "The node's name, kind and version.", [(labels, 1)]);
+    text.family("store_info", Type::Gauge, "The node's name, kind and version.", [(labels, 1)]);
     // Compute the start time only once. It is the difference of two rounded numbers, and would
     // otherwise jitter by a second.
     static STARTED: OnceLock<u64> = OnceLock::new();
@@ -95,7 +95,7 @@ fn statistics(value_of: impl Fn(&Statistic) -> Option<u64>, text: &mut Expositio
             && let Some(value) = value_of(statistic)
         {
             let kind = if statistic.is_total { Type::Counter } else { Type::Gauge };
-            text.each(name, kind, help, [([], value)]);
+            text.family(name, kind, help, [([], value)]);
         }
     }
 }
@@ -112,23 +112,23 @@ fn port(counters: &Counters, text: &mut Exposition) {
 
 fn server(report: &Report, counters: &Counters, text: &mut Exposition) {
     let driver = &report.driver;
-    statistics(|it| it.of_server(report), text);
+    statistics(|it| it.server_value(report), text);
     let waiting = [
         ([("for", "commit")], driver.waiting_proposed),
         ([("for", "read")], driver.waiting_reads),
         ([("for", "leader")], driver.waiting_parked),
     ];
     let help = "Batches waiting for a commit, for read confirmation, or for a leader.";
-    text.each("store_waiting_batches", Type::Gauge, help, waiting);
+    text.family("store_waiting_batches", Type::Gauge, help, waiting);
     let help = "How far the local clock is behind cluster time.";
     text.gauge("store_clock_behind_seconds", help, driver.clock_behind_ms as f64 / 1e3);
-    written_to_disk(report.disk, counters, text);
+    add_own_disk_metrics(report.disk, counters, text);
     let (kind, is_in_trouble) = trouble(report.trouble);
     let trouble = [([("trouble", kind)], is_in_trouble)];
-    text.each("store_trouble", Type::Gauge, "Whether the server has this problem.", trouble);
+    text.family("store_trouble", Type::Gauge, "Whether the server has this problem.", trouble);
 }
 
-fn written_to_disk(disk: WrittenToDisk, counters: &Counters, text: &mut Exposition) {
+fn add_own_disk_metrics(disk: WrittenToDisk, counters: &Counters, text: &mut Exposition) {
     text.counter("store_log_written_bytes_total", LOG_WRITTEN, disk.log_written_bytes);
     text.histogram(
         "store_log_sync_duration_seconds",
@@ -209,7 +209,7 @@ fn balancer(lb: &Balancer, text: &mut Exposition) {
         ([("for", "leader")], routing.waiting_parked),
     ];
     let help = "Batches waiting for a server's reply or for a leader.";
-    text.each("store_lb_waiting_batches", Type::Gauge, help, waiting);
+    text.family("store_lb_waiting_batches", Type::Gauge, help, waiting);
 }
 
 /// Adds the metrics that the servers have reported to the load balancer, so that one scrape covers
@@ -232,7 +232,7 @@ fn servers(status: &Status, text: &mut Exposition) {
     for (name, help, value) in of_server {
         let values =
             status.servers.iter().map(|(name, server)| ([("server", &**name)], value(server)));
-        text.each(name, Type::Gauge, help, values);
+        text.family(name, Type::Gauge, help, values);
     }
 
     // How far each standby lags behind.
@@ -242,9 +242,9 @@ fn servers(status: &Status, text: &mut Exposition) {
         .filter_map(|(name, it)| Some(([("server", &**name)], it.standby_lag?)));
     let seconds = lags.clone().map(|(labels, lag)| (labels, lag.ms as f64 / 1000.0));
     let help = "Age of the oldest entry that the standby lacks.";
-    text.each("store_lb_standby_lag_seconds", Type::Gauge, help, seconds);
+    text.family("store_lb_standby_lag_seconds", Type::Gauge, help, seconds);
     let bytes = lags.map(|(labels, lag)| (labels, lag.bytes));
-    text.each("store_lb_standby_lag_bytes", Type::Gauge, "Bytes that the standby lacks.", bytes);
+    text.family("store_lb_standby_lag_bytes", Type::Gauge, "Bytes that the standby lacks.", bytes);
 
     // The figures from each server's latest report.
     type FromReport = fn(&Said) -> u64;
@@ -280,15 +280,15 @@ fn servers(status: &Status, text: &mut Exposition) {
     ];
     for (name, kind, help, value) in of_report {
         let values = reports(status).map(|(server, said)| ([("server", server)], value(said)));
-        text.each(name, kind, help, values);
+        text.family(name, kind, help, values);
     }
-    disks(status, text);
+    add_reported_disk_metrics(status, text);
     let troubles = reports(status).map(|(server, said)| {
         let (kind, is_in_trouble) = trouble(said.trouble);
         ([("server", server), ("trouble", kind)], is_in_trouble)
     });
     let help = "Whether the server has this problem.";
-    text.each("store_lb_server_trouble", Type::Gauge, help, troubles);
+    text.family("store_lb_server_trouble", Type::Gauge, help, troubles);
 }
 
 /// Iterates over the servers that have ever reported, with their latest reports.
@@ -297,7 +297,7 @@ fn reports(status: &Status) -> impl Iterator<Item = (&str, &Said)> {
 }
 
 /// Adds the log and checkpoint metrics that the servers have reported to the load balancer.
-fn disks(status: &Status, text: &mut Exposition) {
+fn add_reported_disk_metrics(status: &Status, text: &mut Exposition) {
     type Of = fn(WrittenToDisk) -> f64;
     let of_disk: [(&str, Type, &str, Of); 7] = [
         ("log_written_bytes_total", Type::Counter, LOG_WRITTEN, |it| it.log_written_bytes as f64),
@@ -316,7 +316,7 @@ fn disks(status: &Status, text: &mut Exposition) {
     ];
     for (name, kind, help, of) in of_disk {
         let values = reports(status).map(|(server, said)| ([("server", server)], of(said.disk)));
-        text.each(&format!("store_lb_server_{name}"), kind, help, values);
+        text.family(&format!("store_lb_server_{name}"), kind, help, values);
     }
 }
 
@@ -332,18 +332,18 @@ const WATCH_HELP: [&str; 5] = [
 ];
 
 /// Adds a server's own watch metrics.
-fn watches_of_server(counts: &WatchCounts, text: &mut Exposition) {
+fn add_own_watch_metrics(counts: &WatchCounts, text: &mut Exposition) {
     for ((name, value), help) in counts.named().into_iter().zip(WATCH_HELP) {
         text.gauge(&format!("store_{name}"), help, value);
     }
 }
 
 /// Adds the watch metrics that the servers have reported to the load balancer.
-fn watches_of_servers(status: &Status, text: &mut Exposition) {
+fn add_reported_watch_metrics(status: &Status, text: &mut Exposition) {
     for (at, (name, _)) in WatchCounts::default().named().into_iter().enumerate() {
         let values = reports(status)
             .map(|(server, said)| ([("server", server)], said.watches.named()[at].1));
-        text.each(&format!("store_lb_server_{name}"), Type::Gauge, WATCH_HELP[at], values);
+        text.family(&format!("store_lb_server_{name}"), Type::Gauge, WATCH_HELP[at], values);
     }
 }
 
@@ -353,18 +353,18 @@ const WAITERS: &str = "Clients waiting in a blocking command.";
 const SUBSCRIBERS: &str = "Clients that have subscribed to a channel or a pattern.";
 
 /// Adds the numbers of blocked and subscribed clients of this node.
-fn waiters_of_port(vitals: &Vitals, text: &mut Exposition) {
+fn add_waiting_clients(vitals: &Vitals, text: &mut Exposition) {
     text.gauge("store_waiters", WAITERS, vitals.waiters);
     text.gauge("store_subscribers", SUBSCRIBERS, vitals.subscribers);
 }
 
 /// Adds the client and queue metrics that the servers have reported to the load balancer.
-fn queues_of_servers(status: &Status, text: &mut Exposition) {
+fn add_reported_queue_metrics(status: &Status, text: &mut Exposition) {
     let live = || reports(status).filter(|(name, _)| status.servers[*name].state.is_live());
     let waiters = live().map(|(name, said)| ([("server", name)], said.vitals.waiters));
-    text.each("store_lb_server_waiters", Type::Gauge, WAITERS, waiters);
+    text.family("store_lb_server_waiters", Type::Gauge, WAITERS, waiters);
     let subscribers = live().map(|(name, said)| ([("server", name)], said.vitals.subscribers));
-    text.each("store_lb_server_subscribers", Type::Gauge, SUBSCRIBERS, subscribers);
+    text.family("store_lb_server_subscribers", Type::Gauge, SUBSCRIBERS, subscribers);
     // The servers' figures differ, because each has measured the queues only since its own start.
     // Use the same server for every scrape where possible, preferring the leader.
     let is_leader = |name: &str| status.leader.as_deref() == Some(name);
@@ -377,26 +377,26 @@ fn queues_of_servers(status: &Status, text: &mut Exposition) {
 /// operator has made public.
 fn longest_queues(queues: &[Queue], text: &mut Exposition) {
     let of_types = queues.chunk_by(|one, next| one.type_name == next.type_name);
-    let ranked = of_types.flat_map(|queues| queues.iter().zip(1..=Measured::RANKS));
+    let ranked = of_types.flat_map(|queues| queues.iter().zip(1..=QueueMeasurement::RANKS));
     let ranked: Vec<_> = ranked.map(|(it, rank)| (it, rank.to_string())).collect();
     let by_rank =
         ranked.iter().map(|(it, rank)| ([("type", &*it.type_name), ("rank", rank)], it.length));
     let help = "Lengths of the longest lists, streams and sorted sets.";
-    text.each("store_longest_length", Type::Gauge, help, by_rank);
+    text.family("store_longest_length", Type::Gauge, help, by_rank);
 
     let with_db: Vec<_> = queues.iter().map(|it| (it, it.db.to_string())).collect();
-    for (name, help, of) in OF_PUBLIC_QUEUES {
+    for (name, help, of) in PUBLIC_QUEUE_METRICS {
         let by_key = with_db.iter().filter_map(|(it, db)| {
             Some(([("type", &*it.type_name), ("db", db), ("key", it.key.as_deref()?)], of(it)?))
         });
-        text.each(name, Type::Gauge, help, by_key);
+        text.family(name, Type::Gauge, help, by_key);
     }
 }
 
-type Figure = fn(&Queue) -> Option<u64>;
+type QueueMetric = fn(&Queue) -> Option<u64>;
 
 /// The name, help text and value of each metric of a queue that an operator has made public.
-const OF_PUBLIC_QUEUES: [(&str, &str, Figure); 6] = [
+const PUBLIC_QUEUE_METRICS: [(&str, &str, QueueMetric); 6] = [
     ("store_queue_length", "Length of a public queue.", |it| Some(it.length)),
     ("store_queue_waiting", "Elements waiting for a consumer.", |it| {
         Some(it.backlog.as_ref()?.waiting)
@@ -404,15 +404,15 @@ const OF_PUBLIC_QUEUES: [(&str, &str, Figure); 6] = [
     ("store_queue_undrained_seconds", "How long elements have waited with none consumed.", |it| {
         Some(it.backlog.as_ref()?.undrained_secs)
     }),
-    ("store_queue_groups", "Consumer groups of a stream.", |it| Some(of_stream(it)?.groups)),
+    ("store_queue_groups", "Consumer groups of a stream.", |it| Some(stream_backlog(it)?.groups)),
     ("store_queue_pending", "Entries unacknowledged by a stream's slowest group.", |it| {
-        Some(of_stream(it)?.pending)
+        Some(stream_backlog(it)?.pending)
     }),
     ("store_queue_lag", "Entries unread by a stream's slowest group.", |it| {
-        of_stream(it).map(|backlog| backlog.waiting.saturating_sub(backlog.pending))
+        stream_backlog(it).map(|backlog| backlog.waiting.saturating_sub(backlog.pending))
     }),
 ];
 
-fn of_stream(queue: &Queue) -> Option<&Backlog> {
+fn stream_backlog(queue: &Queue) -> Option<&Backlog> {
     queue.backlog.as_ref().filter(|_| queue.type_name == "stream")
 }

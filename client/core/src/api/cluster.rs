@@ -57,7 +57,7 @@ impl Cluster {
     /// Once the client has learned of servers, it asks them as well, so it keeps working even if
     /// all load balancers are down.
     pub fn new(lbs: Vec<SocketAddr>, options: Options) -> Self {
-        Cluster { pool: Arc::new(Pool::new(KnownServers::of_lbs(lbs), options)) }
+        Cluster { pool: Arc::new(Pool::new(KnownServers::from_lbs(lbs), options)) }
     }
 
     /// Creates a client from a load balancer's URL, `redis://[[user]:password@]host[:port][/db]`,
@@ -84,10 +84,12 @@ impl Cluster {
     /// be read. The error never contains the password.
     pub fn from_url(url: &str, options: Options) -> io::Result<(Self, u8)> {
         let invalid = |why: String| io::Error::new(io::ErrorKind::InvalidInput, why);
-        let names: Vec<_> = input::list(url).collect();
+        let names: Vec<_> = input::split_list(url).collect();
         let first = RedisUrl::parse(names.first().unwrap_or(&"")).map_err(invalid)?;
-        let access = options.access.completed_by(&names)?;
-        let lbs = names.iter().map(|it| Address::for_clients(it)?.resolve(RedisUrl::DEFAULT_PORT));
+        let access = options.access.with_url_settings(&names)?;
+        let lbs = names
+            .iter()
+            .map(|it| Address::parse_client_address(it)?.resolve(RedisUrl::DEFAULT_PORT));
         let lbs = lbs.collect::<Result<Vec<_>, _>>().map_err(invalid)?.concat();
         Ok((Cluster::new(lbs, Options { access, ..options }), first.db.unwrap_or(0)))
     }
@@ -95,7 +97,7 @@ impl Cluster {
     /// Creates a client for a fixed list of servers. The client prefers the first server and never
     /// discovers others.
     pub fn with_servers(servers: Vec<SocketAddr>, options: Options) -> Self {
-        Cluster { pool: Arc::new(Pool::new(KnownServers::of_servers(servers), options)) }
+        Cluster { pool: Arc::new(Pool::new(KnownServers::from_servers(servers), options)) }
     }
 
     /// Creates a client for the load balancer or server that listens on the Unix socket `path`.
@@ -134,24 +136,24 @@ impl Cluster {
     /// Waits until a server is available, then returns all known servers in the load balancer's
     /// order. The leader comes first unless the load balancer has a different policy.
     pub async fn discover(&self) -> Result<Vec<SocketAddr>, Error> {
-        self.pool.take().await?.discover().await
+        self.pool.acquire().await?.discover().await
     }
 
     /// Runs one request on a pooled connection, retrying it as needed until its deadline.
     pub(crate) async fn run(&self, call: Call) -> Result<Answer, Error> {
-        let answer = self.pool.take().await?.run(vec![call]).await.pop();
+        let answer = self.pool.acquire().await?.run(vec![call]).await.pop();
         answer.expect("the router returns one result per request")
     }
 
-    /// Reserves a connection for a long wait. See [`Pool::place_to_wait`].
-    pub(crate) fn place_to_wait(&self) -> Option<OwnedSemaphorePermit> {
-        self.pool.place_to_wait()
+    /// Reserves a connection for a long wait. See [`Pool::try_reserve_long_poll`].
+    pub(crate) fn try_reserve_long_poll(&self) -> Option<OwnedSemaphorePermit> {
+        self.pool.try_reserve_long_poll()
     }
 
     /// Opens a dedicated connection outside the pool.
     #[doc(hidden)]
     pub async fn open(&self) -> Result<Connection, Error> {
-        self.pool.take().await?.open().await
+        self.pool.acquire().await?.open().await
     }
 
     /// Pipelines several requests and returns one result for each.
@@ -159,13 +161,13 @@ impl Cluster {
         &self,
         calls: Vec<Call>,
     ) -> Result<Vec<Result<Answer, Error>>, Error> {
-        Ok(self.pool.take().await?.run(calls).await)
+        Ok(self.pool.acquire().await?.run(calls).await)
     }
 
     /// Pipelines the requests of a bulk transfer, giving each request its own deadline.
     #[doc(hidden)]
     pub async fn run_each(&self, calls: Vec<Call>) -> Result<Vec<Result<Answer, Error>>, Error> {
-        Ok(self.pool.take().await?.run_each(calls).await)
+        Ok(self.pool.acquire().await?.run_each(calls).await)
     }
 
     /// Returns the items stored under `keys`, omitting missing keys. All keys are read from a
@@ -250,7 +252,7 @@ impl Cluster {
             Answer::NotStored => Ok(Outcome::NotStored),
             Answer::Exists => Ok(Outcome::Exists),
             Answer::NotFound => Ok(Outcome::NotFound),
-            other => Err(misfit(&other)),
+            other => Err(unexpected_reply(&other)),
         }
     }
 
@@ -260,7 +262,7 @@ impl Cluster {
         match self.run(Call::write(request, Expect::Delete)).await? {
             Answer::Deleted => Ok(true),
             Answer::NotFound => Ok(false),
-            other => Err(misfit(&other)),
+            other => Err(unexpected_reply(&other)),
         }
     }
 
@@ -271,7 +273,7 @@ impl Cluster {
         match self.run(Call::write(request, Expect::Touch)).await? {
             Answer::Touched => Ok(true),
             Answer::NotFound => Ok(false),
-            other => Err(misfit(&other)),
+            other => Err(unexpected_reply(&other)),
         }
     }
 
@@ -281,7 +283,7 @@ impl Cluster {
     /// majority of the servers must confirm the read, so a reply shows that the cluster is
     /// available.
     pub async fn ping(&self, key: impl AsRef<[u8]>) -> Result<(SocketAddr, Duration), Error> {
-        let mut router = self.pool.take().await?;
+        let mut router = self.pool.acquire().await?;
         let mut previous = None;
         loop {
             let began = Instant::now();
@@ -305,7 +307,7 @@ impl Cluster {
         let line = format!("flush_all {delay_s}\r\n").into_bytes();
         match self.run(Call::without_ids(line, Expect::Ok)).await? {
             Answer::Ok => Ok(()),
-            other => Err(misfit(&other)),
+            other => Err(unexpected_reply(&other)),
         }
     }
 
@@ -325,7 +327,7 @@ impl Cluster {
     pub async fn version(&self) -> Result<String, Error> {
         match self.run(Call::read(b"version\r\n".to_vec(), Expect::Version)).await? {
             Answer::Version(text) => Ok(text),
-            other => Err(misfit(&other)),
+            other => Err(unexpected_reply(&other)),
         }
     }
 
@@ -334,7 +336,7 @@ impl Cluster {
     pub async fn stats(&self, what: &str) -> Result<Vec<(String, String)>, Error> {
         match self.run(Call::read(protocol::encode_stats(what)?, Expect::Stats)).await? {
             Answer::Stats(stats) => Ok(stats),
-            other => Err(misfit(&other)),
+            other => Err(unexpected_reply(&other)),
         }
     }
 
@@ -354,7 +356,7 @@ impl Cluster {
         }
         match self.run(self.read_call(verb, keys)?).await? {
             Answer::Values(values) => Ok(values),
-            other => Err(misfit(&other)),
+            other => Err(unexpected_reply(&other)),
         }
     }
 
@@ -368,7 +370,7 @@ impl Cluster {
         match self.store(verb, key, 0, 0, value).await? {
             Outcome::Stored => Ok(true),
             Outcome::NotStored | Outcome::NotFound => Ok(false),
-            Outcome::Exists => Err(misfit(&Answer::Exists)),
+            Outcome::Exists => Err(unexpected_reply(&Answer::Exists)),
         }
     }
 
@@ -377,14 +379,14 @@ impl Cluster {
         match self.run(Call::write(request, Expect::Number)).await? {
             Answer::Number(number) => Ok(Some(number)),
             Answer::NotFound => Ok(None),
-            other => Err(misfit(&other)),
+            other => Err(unexpected_reply(&other)),
         }
     }
 }
 
 /// Returns the error for a reply of the wrong kind. The connection already validates replies, so
 /// this error should never occur.
-pub(crate) fn misfit(answer: &Answer) -> Error {
+pub(crate) fn unexpected_reply(answer: &Answer) -> Error {
     Error::ServerError(format!("the reply does not match the request: {answer:?}"))
 }
 

@@ -6,7 +6,7 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 
-use super::cluster::{Cluster, Outcome, misfit};
+use super::cluster::{Cluster, Outcome, unexpected_reply};
 use super::meta;
 use crate::connection::protocol::{ListedPage, Page, check_key};
 use crate::connection::{Answer, Expect};
@@ -21,7 +21,7 @@ const PAGE_KEYS: usize = 10_000;
 pub const SHORT_PAGE_KEYS: usize = 2000;
 
 /// The prefix argument that matches all keys.
-const ALL: &str = "*";
+const ALL_KEYS: &str = "*";
 
 /// The number of consecutive empty pages with an unchanged cursor after which a listing fails. A
 /// server sends two empty pages per second while it sorts its keys.
@@ -61,7 +61,9 @@ impl Cluster {
             check_key(prefix)?;
         }
         let page = match self.prompt_page(keys, prefix, "", next).await {
-            Err(error) if is_unknown(&error) => self.page(PAGE_KEYS, prefix, "", next).await?,
+            Err(error) if is_unknown(&error) => {
+                self.request_page(PAGE_KEYS, prefix, "", next).await?
+            }
             page => page?,
         };
         Ok(Page { keys: page.items.into_iter().map(|item| item.key).collect(), next: page.next })
@@ -83,7 +85,7 @@ impl Cluster {
         let mut next = next.map(<[u8]>::to_vec);
         let mut empty_pages = 0;
         while empty_pages < MAX_EMPTY_PAGES {
-            let page = self.page(keys, prefix, flags.trim(), next.as_deref()).await?;
+            let page = self.request_page(keys, prefix, flags.trim(), next.as_deref()).await?;
             if !page.items.is_empty() || page.next.is_none() {
                 return Ok(page);
             }
@@ -94,14 +96,14 @@ impl Cluster {
     }
 
     /// Sends a single `ml` request. The page may be empty even if more pages follow.
-    async fn page(
+    async fn request_page(
         &self,
         keys: usize,
         prefix: &[u8],
         flags: &str,
         next: Option<&[u8]>,
     ) -> Result<ListedPage, Error> {
-        let prefix = if prefix.is_empty() { ALL.to_owned() } else { STANDARD.encode(prefix) };
+        let prefix = if prefix.is_empty() { ALL_KEYS.to_owned() } else { STANDARD.encode(prefix) };
         let mut request = format!("ml {prefix} b N{keys}").into_bytes();
         for word in [flags.as_bytes(), next.unwrap_or_default()] {
             if !word.is_empty() {
@@ -111,7 +113,7 @@ impl Cluster {
         request.extend_from_slice(b"\r\n");
         match self.run(Call::read(request, Expect::Page { at_most: keys })).await? {
             Answer::Page(page) => Ok(page),
-            other => Err(misfit(&other)),
+            other => Err(unexpected_reply(&other)),
         }
     }
 

@@ -29,7 +29,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use model::operation::{Delta, StoreVerb};
 
-use super::cluster::{Cluster, Outcome, misfit};
+use super::cluster::{Cluster, Outcome, unexpected_reply};
 use crate::connection::protocol::{Status, TOKEN_BYTES, check_key};
 use crate::connection::{Answer, Expect, Flags, Value};
 use crate::error::Error;
@@ -141,7 +141,7 @@ impl Line {
             line.flag("", Some(bytes));
         }
         if !is_plain {
-            line.words("b");
+            line.push_flags("b");
         }
         Ok(line)
     }
@@ -155,13 +155,13 @@ impl Line {
     }
 
     /// Appends one or more space-separated flags verbatim.
-    fn words(&mut self, words: &str) {
+    fn push_flags(&mut self, words: &str) {
         self.0.push(b' ');
         self.0.extend_from_slice(words.as_bytes());
     }
 
     /// Ends the line and appends `value` as the data block, if there is one.
-    fn end(mut self, value: Option<&[u8]>) -> Vec<u8> {
+    fn finish(mut self, value: Option<&[u8]>) -> Vec<u8> {
         self.0.extend_from_slice(b"\r\n");
         let mut bytes = self.0;
         if let Some(value) = value {
@@ -181,11 +181,11 @@ impl MetaGet {
 
         // Ask for the value, the client flags, the cas token, the TTL, whether the item has been
         // read, and the time since its last use.
-        line.words("v f c t h l");
+        line.push_flags("v f c t h l");
         line.flag("T", touch);
         line.flag("N", vivify);
         line.flag("R", recache);
-        let bytes = line.end(None);
+        let bytes = line.finish(None);
         let expect = Expect::Meta { max_value_bytes };
 
         // Each of these options may modify the item, which makes the request a write.
@@ -203,23 +203,23 @@ impl MetaSet {
         let mut line = Line::new("ms", key, Some(value.len()))?;
 
         // `c` asks for the new cas token. The `M` flag selects the mode, which defaults to set.
-        line.words("c");
+        line.push_flags("c");
         line.flag("F", Some(self.flags));
         line.flag("T", Some(self.exptime));
         match verb {
             StoreVerb::Set => {}
-            StoreVerb::Add => line.words("ME"),
-            StoreVerb::Replace => line.words("MR"),
-            StoreVerb::Append(_) => line.words("MA"),
-            StoreVerb::Prepend(_) => line.words("MP"),
+            StoreVerb::Add => line.push_flags("ME"),
+            StoreVerb::Replace => line.push_flags("MR"),
+            StoreVerb::Append(_) => line.push_flags("MA"),
+            StoreVerb::Prepend(_) => line.push_flags("MP"),
             StoreVerb::Cas(token) => line.flag("C", Some(token)),
         }
         line.flag("E", self.cas);
         line.flag("N", self.vivify);
         if self.invalidate {
-            line.words("I");
+            line.push_flags("I");
         }
-        Ok(write(line.end(Some(value))))
+        Ok(write(line.finish(Some(value))))
     }
 }
 
@@ -230,13 +230,13 @@ impl MetaDelete {
         let mut line = Line::new("md", key, None)?;
         line.flag("C", self.compare);
         if let Some(exptime) = self.invalidate {
-            line.words("I");
+            line.push_flags("I");
             line.flag("T", exptime);
         }
         if self.empty {
-            line.words("x");
+            line.push_flags("x");
         }
-        Ok(write(line.end(None)))
+        Ok(write(line.finish(None)))
     }
 }
 
@@ -247,7 +247,7 @@ fn write(bytes: Vec<u8>) -> Call {
 
 /// Extracts the outcome and flags from the reply to a meta write. `Stored` means success.
 pub fn outcome(answer: Answer) -> Result<(Outcome, Flags), Error> {
-    let Answer::Meta(status, flags, _) = answer else { return Err(misfit(&answer)) };
+    let Answer::Meta(status, flags, _) = answer else { return Err(unexpected_reply(&answer)) };
     let outcome = match status {
         Status::Done => Outcome::Stored,
         Status::NotFound => Outcome::NotFound,
@@ -259,7 +259,7 @@ pub fn outcome(answer: Answer) -> Result<(Outcome, Flags), Error> {
 
 /// Extracts the item from a reply to `mg`.
 pub fn item(answer: Answer) -> Result<Option<Item>, Error> {
-    let Answer::Meta(status, flags, value) = answer else { return Err(misfit(&answer)) };
+    let Answer::Meta(status, flags, value) = answer else { return Err(unexpected_reply(&answer)) };
     match status {
         Status::Done => Ok(Some(Item {
             value,
@@ -268,12 +268,14 @@ pub fn item(answer: Answer) -> Result<Option<Item>, Error> {
             ttl: ttl(&flags),
             was_read: flags.number(b'h') != 0,
             idle: Duration::from_secs(flags.number(b'l')),
-            wins: flags.has(b'W'),
-            is_claimed: flags.has(b'Z'),
-            is_stale: flags.has(b'X'),
+            wins: flags.contains(b'W'),
+            is_claimed: flags.contains(b'Z'),
+            is_stale: flags.contains(b'X'),
         })),
         Status::NotFound => Ok(None),
-        Status::NotStored | Status::Exists => Err(misfit(&Answer::Meta(status, flags, value))),
+        Status::NotStored | Status::Exists => {
+            Err(unexpected_reply(&Answer::Meta(status, flags, value)))
+        }
     }
 }
 
@@ -299,7 +301,7 @@ impl Cluster {
     /// Unlike [`meta_get`](Self::meta_get), this does not count as a use of the item and does not
     /// claim the right to recompute a stale item.
     pub async fn ttl(&self, key: impl AsRef<[u8]>) -> Result<Option<Option<Duration>>, Error> {
-        let request = Line::new("me", key.as_ref(), None)?.end(None);
+        let request = Line::new("me", key.as_ref(), None)?.finish(None);
         let answer = self.run(Call::read(request, Expect::Meta { max_value_bytes: 0 })).await?;
         let seconds = match &answer {
             Answer::Meta(Status::NotFound, ..) => return Ok(None),
@@ -310,7 +312,7 @@ impl Cluster {
             Some(Ok(-1)) => Ok(Some(None)),
             // Some versions of memcached report the remaining time as a negative number.
             Some(Ok(seconds)) => Ok(Some(Some(Duration::from_secs(seconds.unsigned_abs())))),
-            _ => Err(misfit(&answer)),
+            _ => Err(unexpected_reply(&answer)),
         }
     }
 
@@ -366,11 +368,11 @@ impl Cluster {
         how: MetaCount,
     ) -> Result<Option<u64>, Error> {
         let mut line = Line::new("ma", key.as_ref(), None)?;
-        line.words("v");
+        line.push_flags("v");
         match delta {
             Delta::Incr(by) => line.flag("D", Some(by)),
             Delta::Decr(by) => {
-                line.words("MD");
+                line.push_flags("MD");
                 line.flag("D", Some(by));
             }
         }
@@ -381,16 +383,16 @@ impl Cluster {
             line.flag("N", Some(exptime));
         }
         let expect = Expect::Meta { max_value_bytes: 64 };
-        match self.run(Call::write(line.end(None), expect)).await? {
+        match self.run(Call::write(line.finish(None), expect)).await? {
             Answer::Meta(Status::Done, flags, value) => {
                 // memcached may pad a number with spaces when it becomes shorter.
                 match crate::connection::protocol::parse_number(value.trim_ascii_end()) {
                     Some(number) => Ok(Some(number)),
-                    None => Err(misfit(&Answer::Meta(Status::Done, flags, value))),
+                    None => Err(unexpected_reply(&Answer::Meta(Status::Done, flags, value))),
                 }
             }
             Answer::Meta(..) => Ok(None),
-            other => Err(misfit(&other)),
+            other => Err(unexpected_reply(&other)),
         }
     }
 }
@@ -413,7 +415,7 @@ mod tests {
     /// The server would reject the request line and might then parse the value as commands.
     #[test]
     fn request_line_rejects_unencodable_keys() {
-        let line = |key: &[u8]| Line::new("ms", key, Some(9)).map(|line| line.end(None));
+        let line = |key: &[u8]| Line::new("ms", key, Some(9)).map(|line| line.finish(None));
         assert_eq!(line(b"a\xff").unwrap(), b"ms a\xff 9\r\n");
         assert_eq!(line(b"a b").unwrap(), b"ms YSBi 9 b\r\n");
         assert!(line(&[b' '; 186]).is_ok_and(|line| line.len() == 3 + 248 + 2 + 2 + 2));

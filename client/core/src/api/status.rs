@@ -73,7 +73,7 @@ pub async fn events(
     within: Duration,
     access: &Access,
 ) -> Result<Vec<ClusterEvent>, String> {
-    read(address, "json events", "events", within, access).await
+    fetch_json_stat(address, "json events", "events", within, access).await
 }
 
 /// Returns the report of the server at `address` once it has applied every write that was
@@ -87,7 +87,7 @@ pub async fn current(
     within: Duration,
     access: &Access,
 ) -> Result<Report, String> {
-    read(address, CURRENT, "report", within, access).await
+    fetch_json_stat(address, CURRENT, "report", within, access).await
 }
 
 /// Checks whether the server at `address` is ready, by the same criteria as its `/ready` endpoint:
@@ -97,12 +97,12 @@ pub async fn current(
 /// # Errors
 /// Returns a human-readable reason if the server is not ready.
 pub async fn ready(address: SocketAddr, access: &Access) -> Result<(), String> {
-    let ask = |what| read(address, what, "report", readiness::LOOK_WITHIN, access);
-    readiness::server(ask).await.map_err(|not| not.why)
+    let ask = |what| fetch_json_stat(address, what, "report", readiness::CHECK_TIMEOUT, access);
+    readiness::check_server(ask).await.map_err(|not| not.why)
 }
 
 /// Sends `stats WHAT` and decodes the single JSON value in the reply, which must be called `name`.
-async fn read<T: Json>(
+async fn fetch_json_stat<T: Json>(
     address: SocketAddr,
     what: &str,
     name: &str,
@@ -133,7 +133,7 @@ impl Peer {
     pub fn load_balancer(self) -> Result<Status, String> {
         match self {
             Peer::LoadBalancer(status) => Ok(*status),
-            other => Err(other.is_not("a load balancer")),
+            other => Err(other.wrong_kind_message("a load balancer")),
         }
     }
 
@@ -144,12 +144,12 @@ impl Peer {
     pub fn server(self) -> Result<Report, String> {
         match self {
             Peer::Server(report) => Ok(*report),
-            other => Err(other.is_not("a server")),
+            other => Err(other.wrong_kind_message("a server")),
         }
     }
 
     /// Returns a message explaining that this peer is not the `wanted` kind of node.
-    fn is_not(&self, wanted: &str) -> String {
+    fn wrong_kind_message(&self, wanted: &str) -> String {
         match self {
             // Nodes of release b67f1a9 report this version and provide no status that this client
             // can read.

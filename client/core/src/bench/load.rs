@@ -37,20 +37,20 @@ use crate::error::{ADVICE_SERVER, Error, Tried};
 pub type Ends = OnceLock<u8>;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-const RECONNECT_AFTER: Duration = Duration::from_millis(20);
+const RECONNECT_DELAY: Duration = Duration::from_millis(20);
 /// The interval for checking the clock, the progress bar and lost connections.
 const TICK: Duration = Duration::from_millis(20);
 /// The interval between updates of the progress bar.
-const SHOW_EVERY: Duration = Duration::from_millis(100);
+const PROGRESS_INTERVAL: Duration = Duration::from_millis(100);
 /// How long to wait for outstanding replies at the end of a run.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 /// A run with a fixed number of requests ends if no request has succeeded for this long.
-const GIVE_UP_AFTER: Duration = Duration::from_secs(30);
+const STALL_TIMEOUT: Duration = Duration::from_secs(30);
 const READ_BYTES: usize = 256 * 1024;
 
 /// A request that is in flight.
 #[derive(Clone, Copy, Debug)]
-struct Flight {
+struct PendingRequest {
     kind: Kind,
     /// The number of the request's key.
     key: u32,
@@ -61,16 +61,16 @@ struct Flight {
 
 /// One connection and its in-flight requests.
 #[derive(Debug)]
-struct Lane {
+struct LoadConnection {
     /// `None` while waiting to reconnect.
     socket: Option<Socket>,
     /// Whether the connection is established and set up.
     connected: bool,
     retry_at: Instant,
     /// The requests of the current batch, in the order in which they were sent.
-    flights: Vec<Flight>,
+    batch: Vec<PendingRequest>,
     /// The number of requests in the current batch whose replies have arrived.
-    answered: usize,
+    replied: usize,
     scanner: Scanner,
     /// The bytes that the socket has not accepted yet.
     unsent: Vec<u8>,
@@ -78,9 +78,9 @@ struct Lane {
     unread: Vec<u8>,
 }
 
-impl Lane {
-    fn is_free(&self) -> bool {
-        self.connected && self.answered == self.flights.len()
+impl LoadConnection {
+    fn is_idle(&self) -> bool {
+        self.connected && self.replied == self.batch.len()
     }
 }
 
@@ -89,7 +89,7 @@ pub(crate) struct Load<'a> {
     plan: &'a Plan,
     targets: &'a mut Targets,
     poll: Poll,
-    lanes: Vec<Lane>,
+    connections: Vec<LoadConnection>,
     workload: Workload<'a>,
     ends: &'a Ends,
     schedule: Option<Schedule>,
@@ -97,7 +97,7 @@ pub(crate) struct Load<'a> {
     /// The number of requests that may still be sent.
     budget: u64,
     /// The connections that have no request in flight. Used when sending at a fixed rate.
-    free: Vec<usize>,
+    idle: Vec<usize>,
     in_flight: u64,
     output: Vec<u8>,
     input: Vec<u8>,
@@ -112,15 +112,15 @@ impl<'a> Load<'a> {
         ends: &'a Ends,
     ) -> Result<Self, Error> {
         let poll = Poll::new().map_err(|error| local_error(&error))?;
-        let mut lanes = Vec::with_capacity(plan.connections);
+        let mut connections = Vec::with_capacity(plan.connections);
         for index in 0..plan.connections {
             let socket = connect(targets, index, &poll)?;
-            lanes.push(Lane {
+            connections.push(LoadConnection {
                 socket: Some(socket),
                 connected: true,
                 retry_at: Instant::now(),
-                flights: Vec::with_capacity(plan.pipeline),
-                answered: 0,
+                batch: Vec::with_capacity(plan.pipeline),
+                replied: 0,
                 scanner: Scanner::new(targets.redis.as_ref()),
                 unsent: Vec::new(),
                 unread: Vec::new(),
@@ -134,13 +134,13 @@ impl<'a> Load<'a> {
             plan,
             targets,
             poll,
-            lanes,
+            connections,
             workload,
             ends,
             schedule,
             tally: Tally::new(),
             budget: plan.requests.unwrap_or(u64::MAX),
-            free: (0..plan.connections).collect(),
+            idle: (0..plan.connections).collect(),
             in_flight: 0,
             output: Vec::new(),
             input: vec![0; READ_BYTES],
@@ -160,13 +160,13 @@ impl<'a> Load<'a> {
         // The time and the number of completed requests at the last update of the progress bar.
         let mut last_shown = (begin, 0);
         let mut events = Events::with_capacity(1024);
-        self.feed_free(begin);
+        self.send_on_idle(begin);
         loop {
             match self.poll.poll(&mut events, Some(TICK)) {
                 Err(error) if error.kind() == ErrorKind::Interrupted => continue,
                 result => result?,
             }
-            self.serve_all(&events);
+            self.handle_events(&events);
             let now = Instant::now();
 
             // At the end of the warm-up, discard everything measured so far.
@@ -180,8 +180,8 @@ impl<'a> Load<'a> {
                 break;
             }
             self.reconnect(now);
-            self.feed_free(now);
-            if now - last_shown.0 >= SHOW_EVERY {
+            self.send_on_idle(now);
+            if now - last_shown.0 >= PROGRESS_INTERVAL {
                 let done = self.tally.done();
                 let per_second = (done - last_shown.1) as f64 / (now - last_shown.0).as_secs_f64();
                 let warming = if is_warm { "" } else { ", warming up" };
@@ -206,7 +206,7 @@ impl<'a> Load<'a> {
         match self.plan.requests {
             None => warm && now - watch.started() >= self.plan.duration,
             Some(_) => {
-                self.budget == 0 && self.in_flight == 0 || self.tally.idle(now) > GIVE_UP_AFTER
+                self.budget == 0 && self.in_flight == 0 || self.tally.idle(now) > STALL_TIMEOUT
             }
         }
     }
@@ -220,23 +220,23 @@ impl<'a> Load<'a> {
                 Err(error) if error.kind() == ErrorKind::Interrupted => continue,
                 result => result?,
             }
-            self.serve_all(events);
+            self.handle_events(events);
         }
         Ok(())
     }
 
-    fn serve_all(&mut self, events: &Events) {
+    fn handle_events(&mut self, events: &Events) {
         for event in events {
             match (event.token(), &self.schedule) {
-                (TIMER, Some(schedule)) => schedule.ticked(),
-                (token, _) => self.serve(token.0, event.is_writable()),
+                (TIMER, Some(schedule)) => schedule.acknowledge_tick(),
+                (token, _) => self.handle_event(token.0, event.is_writable()),
             }
         }
     }
 
     /// Handles a readiness event: completes a pending connect, or sends and receives what it can.
-    fn serve(&mut self, index: usize, writable: bool) {
-        let lane = &mut self.lanes[index];
+    fn handle_event(&mut self, index: usize, writable: bool) {
+        let lane = &mut self.connections[index];
         if !lane.connected {
             // This event is about a reconnect, which has either succeeded, failed or not finished.
             match lane.socket.take() {
@@ -249,14 +249,16 @@ impl<'a> Load<'a> {
                         lane.socket = Some(Socket::Plain(stream));
                         return;
                     };
-                    match Socket::get_in(stream.into(), peer, self.targets) {
+                    match Socket::set_up(stream.into(), peer, self.targets) {
                         Ok(socket) => lane.socket = Some(socket),
-                        Err(error) => return self.lose(index, &format!("cannot connect: {error}")),
+                        Err(error) => {
+                            return self.drop_connection(index, &format!("cannot connect: {error}"));
+                        }
                     }
                     lane.connected = true;
-                    return self.feed(index, Instant::now());
+                    return self.send_batch(index, Instant::now());
                 }
-                Some(_) => return self.lose(index, "cannot connect"),
+                Some(_) => return self.drop_connection(index, "cannot connect"),
                 None => return,
             }
         }
@@ -272,32 +274,34 @@ impl<'a> Load<'a> {
     /// Reads until the socket is drained. A short read indicates this without another system call.
     fn receive(&mut self, index: usize) {
         loop {
-            let lane = &mut self.lanes[index];
+            let lane = &mut self.connections[index];
             let Some(socket) = &mut lane.socket else { return };
 
             // Put the leftover of the previous read in front of the new bytes.
             let kept = lane.unread.len();
             self.input[..kept].copy_from_slice(&lane.unread);
             let received = match socket.read(&mut self.input[kept..]) {
-                Ok(0) => return self.lose(index, "the server closed the connection"),
+                Ok(0) => return self.drop_connection(index, "the server closed the connection"),
                 Ok(received) => received,
                 Err(error) if error.kind() == ErrorKind::WouldBlock => return,
                 Err(error) if error.kind() == ErrorKind::Interrupted => continue,
-                Err(error) => return self.lose(index, &format!("connection lost: {error}")),
+                Err(error) => {
+                    return self.drop_connection(index, &format!("connection lost: {error}"));
+                }
             };
             let is_drained =
                 kept + received < self.input.len() && socket.is_empty_after_short_read();
             let now = Instant::now();
             let filled = kept + received;
-            let has_sent_waitaof = self.lanes[index].scanner.is_before_waitaof();
+            let has_sent_waitaof = self.connections[index].scanner.is_before_waitaof();
             if !self.scan(index, filled, now) {
-                return self.lose(index, "an answer that does not fit the request");
+                return self.drop_connection(index, "an answer that does not fit the request");
             }
-            if self.lanes[index].is_free() {
-                self.feed(index, now);
+            if self.connections[index].is_idle() {
+                self.send_batch(index, now);
             } else if !has_sent_waitaof
                 && self.targets.redis.is_some_and(|redis| redis.waits_after_reply(self.plan))
-                && self.lanes[index].scanner.is_before_waitaof()
+                && self.connections[index].scanner.is_before_waitaof()
             {
                 // With `--waitaof-after-reply`, the write's reply has just arrived.
                 self.send(index, WAITAOF);
@@ -310,17 +314,17 @@ impl<'a> Load<'a> {
 
     /// Counts the replies in the shared input buffer. Returns `false` if they are malformed.
     fn scan(&mut self, index: usize, filled: usize, now: Instant) -> bool {
-        let lane = &mut self.lanes[index];
+        let lane = &mut self.connections[index];
         let input = &self.input[..filled];
         let mut at = 0;
         let mut succeeded = false;
-        while let Some(flight) = lane.flights.get(lane.answered) {
+        while let Some(flight) = lane.batch.get(lane.replied) {
             let key = (self.workload.keys(), flight.key);
             match lane.scanner.next(flight.kind, key, input, &mut at) {
                 Step::More => break,
                 Step::Garbage => return false,
                 Step::Reply(reply) => {
-                    lane.answered += 1;
+                    lane.replied += 1;
                     self.in_flight -= 1;
                     let latency = now.saturating_duration_since(flight.since);
                     match reply {
@@ -345,17 +349,17 @@ impl<'a> Load<'a> {
         lane.unread.clear();
         lane.unread.extend_from_slice(&input[at..]);
         // Leftover bytes are an error if every request already has its reply.
-        lane.unread.is_empty() || lane.answered < lane.flights.len()
+        lane.unread.is_empty() || lane.replied < lane.batch.len()
     }
 
     /// Sends the next requests on an idle connection, if any remain.
-    fn feed(&mut self, index: usize, now: Instant) {
+    fn send_batch(&mut self, index: usize, now: Instant) {
         let mut output = std::mem::take(&mut self.output);
         output.clear();
-        let lane = &mut self.lanes[index];
-        lane.flights.clear();
-        lane.answered = 0;
-        while lane.flights.len() < self.plan.pipeline && self.budget > 0 {
+        let lane = &mut self.connections[index];
+        lane.batch.clear();
+        lane.replied = 0;
+        while lane.batch.len() < self.plan.pipeline && self.budget > 0 {
             let since = match &mut self.schedule {
                 None => now,
                 Some(schedule) => match schedule.take(now) {
@@ -367,12 +371,12 @@ impl<'a> Load<'a> {
                 self.budget = 0;
                 break;
             };
-            lane.flights.push(Flight { kind, key, since });
+            lane.batch.push(PendingRequest { kind, key, since });
             self.budget -= 1;
         }
-        self.in_flight += lane.flights.len() as u64;
-        if lane.flights.is_empty() {
-            self.free.push(index);
+        self.in_flight += lane.batch.len() as u64;
+        if lane.batch.is_empty() {
+            self.idle.push(index);
         } else {
             self.send(index, &output);
         }
@@ -380,20 +384,20 @@ impl<'a> Load<'a> {
     }
 
     /// Sends requests on idle connections for as long as any are due.
-    fn feed_free(&mut self, now: Instant) {
+    fn send_on_idle(&mut self, now: Instant) {
         while self.budget > 0
             && self.schedule.as_ref().is_none_or(|schedule| schedule.next_due() <= now)
         {
-            let Some(index) = self.free.pop() else { return };
-            if self.lanes[index].is_free() {
-                self.feed(index, now);
+            let Some(index) = self.idle.pop() else { return };
+            if self.connections[index].is_idle() {
+                self.send_batch(index, now);
             }
         }
     }
 
     /// Writes `bytes` to a connection, and buffers whatever the socket does not accept.
     fn send(&mut self, index: usize, bytes: &[u8]) {
-        let lane = &mut self.lanes[index];
+        let lane = &mut self.connections[index];
         let Some(socket) = &mut lane.socket else { return };
         let mut sent = 0;
         while sent < bytes.len() {
@@ -404,15 +408,17 @@ impl<'a> Load<'a> {
                     return;
                 }
                 Err(error) if error.kind() == ErrorKind::Interrupted => {}
-                Err(error) => return self.lose(index, &format!("connection lost: {error}")),
+                Err(error) => {
+                    return self.drop_connection(index, &format!("connection lost: {error}"));
+                }
             }
         }
     }
 
     /// Drops a connection, counts its in-flight requests as errors, and schedules a reconnect.
-    fn lose(&mut self, index: usize, why: &str) {
-        let lane = &mut self.lanes[index];
-        let unanswered = (lane.flights.len() - lane.answered) as u64;
+    fn drop_connection(&mut self, index: usize, why: &str) {
+        let lane = &mut self.connections[index];
+        let unanswered = (lane.batch.len() - lane.replied) as u64;
         self.in_flight -= unanswered;
         self.tally.error(why, unanswered);
         if !lane.connected {
@@ -420,26 +426,26 @@ impl<'a> Load<'a> {
         }
         lane.socket = None;
         lane.connected = false;
-        lane.flights.clear();
-        lane.answered = 0;
+        lane.batch.clear();
+        lane.replied = 0;
         lane.unsent.clear();
         lane.unread.clear();
         lane.scanner = Scanner::new(self.targets.redis.as_ref());
-        lane.retry_at = Instant::now() + RECONNECT_AFTER;
+        lane.retry_at = Instant::now() + RECONNECT_DELAY;
     }
 
     /// Starts a non-blocking connect for each lost connection whose retry delay has passed.
     fn reconnect(&mut self, now: Instant) {
-        let is_due = |lane: &Lane| lane.socket.is_none() && lane.retry_at <= now;
-        if !self.lanes.iter().any(is_due) {
+        let is_due = |lane: &LoadConnection| lane.socket.is_none() && lane.retry_at <= now;
+        if !self.connections.iter().any(is_due) {
             return;
         }
         self.targets.refresh();
-        for index in 0..self.lanes.len() {
-            if !is_due(&self.lanes[index]) {
+        for index in 0..self.connections.len() {
+            if !is_due(&self.connections[index]) {
                 continue;
             }
-            let opened = self.targets.of(index).ok_or(ErrorKind::NotFound.into());
+            let opened = self.targets.server_for(index).ok_or(ErrorKind::NotFound.into());
             let opened = opened.and_then(|address| match &self.targets.access().unix_socket {
                 Some(path) => unix_socket::connect(path).map(TcpStream::from_std),
                 None => TcpStream::connect(address)
@@ -451,8 +457,8 @@ impl<'a> Load<'a> {
                 Ok(stream)
             });
             match opened {
-                Ok(stream) => self.lanes[index].socket = Some(Socket::Plain(stream)),
-                Err(_) => self.lose(index, "cannot connect"),
+                Ok(stream) => self.connections[index].socket = Some(Socket::Plain(stream)),
+                Err(_) => self.drop_connection(index, "cannot connect"),
             }
         }
     }
@@ -461,7 +467,7 @@ impl<'a> Load<'a> {
 /// Opens connection number `index` and registers it with `poll`. This blocks.
 fn connect(targets: &Targets, index: usize, poll: &Poll) -> Result<Socket, Error> {
     let unreachable = |tried: Vec<Tried>| Error::Unreachable { tried, advice: ADVICE_SERVER };
-    let address = targets.of(index).ok_or_else(|| unreachable(Vec::new()))?;
+    let address = targets.server_for(index).ok_or_else(|| unreachable(Vec::new()))?;
     let opened = match &targets.access().unix_socket {
         Some(path) => unix_socket::connect(path),
         None => std::net::TcpStream::connect_timeout(&address, CONNECT_TIMEOUT)
@@ -470,7 +476,7 @@ fn connect(targets: &Targets, index: usize, poll: &Poll) -> Result<Socket, Error
     let opened = opened.and_then(|stream| {
         let interest = Interest::READABLE | Interest::WRITABLE;
         poll.registry().register(&mut SourceFd(&stream.as_raw_fd()), Token(index), interest)?;
-        Socket::get_in(stream, address, targets)
+        Socket::set_up(stream, address, targets)
     });
     opened.map_err(|error| {
         unreachable(vec![Tried { address, kind: NodeKind::Server, said: error.to_string() }])
@@ -532,7 +538,7 @@ impl Schedule {
     }
 
     /// Acknowledges a tick. Call this whenever the loop wakes up for [`TIMER`].
-    pub(crate) fn ticked(&self) {
+    pub(crate) fn acknowledge_tick(&self) {
         // An error means that the timer has not expired again.
         let _ = self.timer.wait();
     }
@@ -586,7 +592,7 @@ mod tests {
                 assert_eq!(error.kind(), std::io::ErrorKind::Interrupted);
             }
             assert!(events.iter().any(|event| event.token() == TIMER));
-            schedule.ticked();
+            schedule.acknowledge_tick();
         }
         // Five ticks of half a millisecond make five requests due, in addition to the one due at
         // the start.

@@ -9,7 +9,7 @@ pub(crate) enum Kind {
 }
 
 /// A request template. The key is inserted between each pair of adjacent parts.
-pub(super) type Form = Vec<Vec<u8>>;
+pub(super) type Template = Vec<Vec<u8>>;
 
 /// The outcome of a request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

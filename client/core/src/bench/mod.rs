@@ -101,7 +101,7 @@ pub fn run_shaped(
     }
     let op = targets.redis.unwrap_or_default().workload.name(plan.op);
     let value_size = shape.mean_value_size(plan);
-    measured.map(|report| Results { op, value_size, keys_left: keys.left(), ..report })
+    measured.map(|report| Results { op, value_size, keys_left: keys.remaining(), ..report })
 }
 
 fn fill_and_measure(
@@ -139,7 +139,7 @@ fn fill_and_measure(
 /// Deletes the benchmark's keys. The load generator does not retry requests lost in a failover, so
 /// this repeats the deletion until no keys remain or it stops making progress.
 fn clean_up(plan: &Plan, targets: &mut Targets, keys: &mut Keys) {
-    let mut left = keys.left();
+    let mut left = keys.remaining();
     let mut since = Instant::now();
     while left > 0 && since.elapsed() < CLEAN_UP_TIMEOUT {
         let deletes = Plan {
@@ -152,8 +152,8 @@ fn clean_up(plan: &Plan, targets: &mut Targets, keys: &mut Keys) {
         };
         let workload = Workload::clean_up(&deletes, targets.redis, keys);
         let deleted = measure(&deletes, targets, workload, &Ends::new());
-        if keys.left() < left {
-            (left, since) = (keys.left(), Instant::now());
+        if keys.remaining() < left {
+            (left, since) = (keys.remaining(), Instant::now());
         }
         if deleted.is_err() || left > 0 {
             std::thread::sleep(CLEAN_UP_PAUSE);
@@ -174,5 +174,5 @@ fn measure(
     let result = load.run(&progress);
     progress.finish_and_clear();
     let measured = result.map_err(|error| local_error(&error))?;
-    Ok(Results::new(plan, targets.first(), &measured))
+    Ok(Results::new(plan, targets.format_servers(), &measured))
 }

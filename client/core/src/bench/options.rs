@@ -49,7 +49,7 @@ pub struct Plan {
     #[arg(long, value_enum, ignore_case = true, default_value_t = Operation::Set, hide_possible_values = true)]
     pub op: Operation,
     /// Fraction of requests that are gets with `--op mix`, from 0 to 1
-    #[arg(long, default_value_t = 0.9, value_parser = within(0.0, 1.0), value_name = "SHARE")]
+    #[arg(long, default_value_t = 0.9, value_parser = float_in_range(0.0, 1.0), value_name = "SHARE")]
     pub ratio: f64,
     /// Number of connections
     #[arg(long, short = 'c', default_value_t = 50, value_parser = count(1, MAX_CONNECTIONS), value_name = "N")]
@@ -76,7 +76,7 @@ pub struct Plan {
     #[arg(long, value_parser = input::positive_duration, value_name = "TIME")]
     pub warmup: Option<Duration>,
     /// Send this many requests per second instead of as many as possible
-    #[arg(long, value_parser = within(0.1, 1e7), value_name = "N")]
+    #[arg(long, value_parser = float_in_range(0.1, 1e7), value_name = "N")]
     pub rate: Option<f64>,
     /// Set every key before measuring; this is the default if the load includes gets
     #[arg(long)]
@@ -192,7 +192,7 @@ fn count(min: u64, max: u64) -> RangedU64ValueParser<usize> {
 fn value_size(text: &str) -> Result<usize, String> {
     match input::size(text)? {
         bytes @ ..=MAX_VALUE_BYTES => Ok(bytes as usize),
-        _ => Err(format!("it must be at most {}", input::size_text(MAX_VALUE_BYTES))),
+        _ => Err(format!("it must be at most {}", input::format_exact_size(MAX_VALUE_BYTES))),
     }
 }
 
@@ -201,7 +201,7 @@ fn exptime(text: &str) -> Result<u64, String> {
 }
 
 /// Returns a parser for numbers within these inclusive bounds.
-pub(super) fn within(min: f64, max: f64) -> impl Fn(&str) -> Result<f64, String> + Clone {
+pub(super) fn float_in_range(min: f64, max: f64) -> impl Fn(&str) -> Result<f64, String> + Clone {
     move |text| {
         let number = text.parse().ok().filter(|number| (min..=max).contains(number));
         number.ok_or_else(|| format!("it must be between {min} and {max}"))

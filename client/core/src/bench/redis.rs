@@ -3,7 +3,7 @@
 //! A fair comparison needs the same load generator for both systems. `redis-benchmark` uses twice
 //! as much CPU time per request, so on a small machine it would make Redis look slower than it is.
 
-use super::message::{Form, Kind, Reply, Step};
+use super::message::{Kind, Reply, Step, Template};
 use super::options::{RedisPlan, RedisWorkload};
 use crate::connection::protocol::put_redis_command;
 
@@ -37,16 +37,16 @@ enum Line {
 
 const OK: Line = Line::Exactly(b"+OK");
 const QUEUED: Line = Line::Exactly(b"+QUEUED");
-const OF_WAITAOF: [Line; 3] = [Line::Pair, Line::Confirmed, Line::Confirmed];
+const WAITAOF_REPLY: [Line; 3] = [Line::Pair, Line::Confirmed, Line::Confirmed];
 
 /// Builds the request templates for keys of `key_bytes` bytes, indexed by [`Kind`]. The TTL applies
 /// only to `SET`.
-pub(super) fn forms(
+pub(super) fn templates(
     plan: &RedisPlan,
     key_bytes: usize,
     value: &str,
     ttl_s: Option<u64>,
-) -> [Form; 3] {
+) -> [Template; 3] {
     let key = &vec![KEY_BYTE; key_bytes][..];
     let value = value.as_bytes();
     let second = &[key, b":2"].concat()[..];
@@ -94,16 +94,16 @@ pub(super) fn forms(
 #[derive(Debug)]
 pub(super) struct Replies {
     /// The lines expected in the reply to a write.
-    of_write: Vec<Line>,
+    write_reply: Vec<Line>,
     /// The number of lines already read for the current request.
-    done: usize,
+    lines_read: usize,
     /// The first error reported for the current request, or empty if there is none.
     error: Vec<u8>,
 }
 
 /// What to expect after a reply line.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Follows {
+pub(super) enum NextPart {
     Line,
     /// A value of this length, which ends the reply.
     Value(usize),
@@ -114,7 +114,7 @@ pub(super) enum Follows {
 
 impl Replies {
     pub(super) fn new(plan: &RedisPlan) -> Self {
-        let mut of_write = match plan.workload {
+        let mut write_reply = match plan.workload {
             RedisWorkload::String => vec![OK],
             RedisWorkload::Hash | RedisWorkload::Incr | RedisWorkload::Script => {
                 vec![Line::Integer]
@@ -122,26 +122,26 @@ impl Replies {
             RedisWorkload::Multi => vec![OK, QUEUED, QUEUED, Line::Pair, OK, OK],
         };
         if plan.waitaof {
-            of_write.extend(OF_WAITAOF);
+            write_reply.extend(WAITAOF_REPLY);
         }
-        Replies { of_write, done: 0, error: Vec::new() }
+        Replies { write_reply, lines_read: 0, error: Vec::new() }
     }
 
     /// Reads the next line of the reply to a request of `kind`.
-    pub(super) fn line(&mut self, kind: Kind, line: &[u8]) -> Follows {
+    pub(super) fn line(&mut self, kind: Kind, line: &[u8]) -> NextPart {
         let lines = match kind {
             Kind::Get => &[Line::Value][..],
-            Kind::Set => &self.of_write,
+            Kind::Set => &self.write_reply,
             Kind::Delete => &[Line::Integer],
         };
-        if self.done == 0 {
+        if self.lines_read == 0 {
             self.error.clear();
         }
 
         // Compare the line with the expected one. An empty `error` means success.
-        let error: &[u8] = match (lines[self.done], line) {
+        let error: &[u8] = match (lines[self.lines_read], line) {
             (wanted, [b'-', ..]) => {
-                self.done += if wanted == Line::Pair { 2 } else { 0 };
+                self.lines_read += if wanted == Line::Pair { 2 } else { 0 };
                 line
             }
             (Line::Exactly(wanted), _) if wanted == line => b"",
@@ -150,25 +150,25 @@ impl Replies {
             (Line::Value, b"$-1") => b"",
             (Line::Value, [b'$', digits @ ..]) => {
                 let bytes = str::from_utf8(digits).ok().and_then(|digits| digits.parse().ok());
-                return bytes.map_or(Follows::Garbage, Follows::Value);
+                return bytes.map_or(NextPart::Garbage, NextPart::Value);
             }
-            _ => return Follows::Garbage,
+            _ => return NextPart::Garbage,
         };
         if self.error.is_empty() {
             self.error.extend_from_slice(error);
         }
-        self.done += 1;
-        if self.done < lines.len() {
-            return Follows::Line;
+        self.lines_read += 1;
+        if self.lines_read < lines.len() {
+            return NextPart::Line;
         }
-        self.done = 0;
-        Follows::End
+        self.lines_read = 0;
+        NextPart::End
     }
 
     /// Returns whether only the reply to `WAITAOF` is still missing. This is meaningful only if
     /// writes include `WAITAOF`.
     pub(super) fn is_before_waitaof(&self) -> bool {
-        self.done + OF_WAITAOF.len() == self.of_write.len()
+        self.lines_read + WAITAOF_REPLY.len() == self.write_reply.len()
     }
 
     /// Returns the outcome of the request whose reply has just ended without a value.
@@ -192,7 +192,7 @@ mod tests {
 
     #[test]
     fn template_is_split_at_each_key() {
-        let [_, write, delete] = forms(&multi(), 1, "", None).map(|form| form.join(&b'k'));
+        let [_, write, delete] = templates(&multi(), 1, "", None).map(|form| form.join(&b'k'));
         let words = "*1 $5 MULTI *3 $3 SET $1 k $0  *3 $3 SET $3 k:2 $0  *1 $4 EXEC \
             *4 $7 WAITAOF $1 1 $1 1 $1 0 ";
         assert_eq!(write, words.replace(' ', "\r\n").as_bytes());
@@ -201,7 +201,7 @@ mod tests {
 
     #[test]
     fn each_set_has_the_ttl() {
-        let write = forms(&multi(), 1, "v", Some(60))[Kind::Set as usize].join(&b'k');
+        let write = templates(&multi(), 1, "v", Some(60))[Kind::Set as usize].join(&b'k');
         let words = "*1 $5 MULTI *5 $3 SET $1 k $1 v $2 EX $2 60 \
             *5 $3 SET $3 k:2 $1 v $2 EX $2 60 *1 $4 EXEC ";
         assert_eq!(write, [words.replace(' ', "\r\n").as_bytes(), WAITAOF].concat());
@@ -221,10 +221,10 @@ mod tests {
         ] {
             let mut all: Vec<_> =
                 lines.split(' ').map(|it| replies.line(Kind::Set, it.as_bytes())).collect();
-            assert_eq!(all.pop(), Some(Follows::End), "{lines}");
-            assert!(all.iter().all(|follows| *follows == Follows::Line), "{lines}");
+            assert_eq!(all.pop(), Some(NextPart::End), "{lines}");
+            assert!(all.iter().all(|follows| *follows == NextPart::Line), "{lines}");
             assert_eq!(replies.outcome(Kind::Set), Step::Reply(outcome));
         }
-        assert_eq!(replies.line(Kind::Set, b":1"), Follows::Garbage);
+        assert_eq!(replies.line(Kind::Set, b":1"), NextPart::Garbage);
     }
 }

@@ -5,13 +5,13 @@
 
 use super::message::{Kind, Reply, Step};
 use super::options::RedisPlan;
-use super::redis::{Follows, Replies};
+use super::redis::{NextPart, Replies};
 use super::workload::Keys;
 use crate::connection::protocol::{Line, MAX_REPLY_LINE_BYTES};
 
 /// The scanner's position within the reply to a get.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Within {
+enum ScanState {
     Line,
     /// Inside a value, of which this many bytes remain.
     Value(usize),
@@ -22,7 +22,7 @@ enum Within {
 /// Scans the replies of one connection.
 #[derive(Debug)]
 pub(crate) struct Scanner {
-    within: Within,
+    state: ScanState,
     /// Whether the current memcached `get` has returned a value.
     hit: bool,
     /// Set if the connection uses the Redis protocol.
@@ -31,7 +31,7 @@ pub(crate) struct Scanner {
 
 impl Scanner {
     pub(crate) fn new(redis: Option<&RedisPlan>) -> Self {
-        Scanner { within: Within::Line, hit: false, redis: redis.map(Replies::new) }
+        Scanner { state: ScanState::Line, hit: false, redis: redis.map(Replies::new) }
     }
 
     /// Returns whether only the reply to `WAITAOF` is still missing. This is meaningful only if
@@ -56,30 +56,30 @@ impl Scanner {
         }
         loop {
             let rest = &input[*at..];
-            match self.within {
-                Within::Value(left) => {
+            match self.state {
+                ScanState::Value(left) => {
                     let used = left.min(rest.len());
                     *at += used;
                     if used < left {
-                        self.within = Within::Value(left - used);
+                        self.state = ScanState::Value(left - used);
                         return Step::More;
                     }
-                    self.within = Within::ValueEnd;
+                    self.state = ScanState::ValueEnd;
                 }
-                Within::ValueEnd if rest.len() < 2 => return Step::More,
-                Within::ValueEnd => {
+                ScanState::ValueEnd if rest.len() < 2 => return Step::More,
+                ScanState::ValueEnd => {
                     if !rest.starts_with(b"\r\n") {
                         return Step::Garbage;
                     }
                     *at += 2;
-                    self.within = Within::Line;
+                    self.state = ScanState::Line;
 
                     // A Redis reply ends with the value, whereas memcached still sends `END`.
                     if self.redis.is_some() {
                         return Step::Reply(Reply::Hit);
                     }
                 }
-                Within::Line => {
+                ScanState::Line => {
                     let Some(end) = memchr::memchr(b'\n', rest) else {
                         return if rest.len() > MAX_REPLY_LINE_BYTES {
                             Step::Garbage
@@ -90,15 +90,15 @@ impl Scanner {
                     let line = rest[..end].strip_suffix(b"\r").unwrap_or(&rest[..end]);
                     *at += end + 1;
                     match self.redis.as_mut().map(|replies| replies.line(kind, line)) {
-                        Some(Follows::Line) => {}
-                        Some(Follows::Value(bytes)) => self.within = Within::Value(bytes),
-                        Some(Follows::End) => {
+                        Some(NextPart::Line) => {}
+                        Some(NextPart::Value(bytes)) => self.state = ScanState::Value(bytes),
+                        Some(NextPart::End) => {
                             return self
                                 .redis
                                 .as_ref()
                                 .map_or(Step::Garbage, |it| it.outcome(kind));
                         }
-                        Some(Follows::Garbage) => return Step::Garbage,
+                        Some(NextPart::Garbage) => return Step::Garbage,
                         None => {
                             if let Some(step) = self.line(kind, key, line) {
                                 return step;
@@ -119,11 +119,11 @@ impl Scanner {
     ) -> Option<Step<'a>> {
         let reply = match (kind, Line::parse(line)) {
             (Kind::Get, Line::Value { key: found, bytes, .. }) => {
-                if self.hit || !keys.is(key, found) {
+                if self.hit || !keys.matches(key, found) {
                     return Some(Step::Garbage);
                 }
                 self.hit = true;
-                self.within = Within::Value(bytes);
+                self.state = ScanState::Value(bytes);
                 return None;
             }
             (Kind::Get, Line::End) if self.hit => Reply::Hit,

@@ -3,11 +3,11 @@
 //! keys.
 
 use base::input;
-use base::input::expiry::{Expiry, LONGEST_RELATIVE_S};
+use base::input::expiry::{Expiry, MAX_RELATIVE_EXPTIME_S};
 use clap::Args;
 use model::limits::DEFAULT_MAX_VALUE_BYTES;
 
-use super::options::{Operation, Plan, within};
+use super::options::{Operation, Plan, float_in_range};
 
 /// The maximum number of entries in a list of sizes or TTLs. The generator keeps a request template
 /// for each combination of size and TTL, which takes at most 100 MiB with these limits.
@@ -20,7 +20,7 @@ const MAX_VALUE_BYTES: u64 = DEFAULT_MAX_VALUE_BYTES as u64;
 pub struct Shape {
     /// Skew key popularity so that the n-th key is chosen with probability proportional to 1 /
     /// n^ALPHA
-    #[arg(long, value_parser = within(0.0, 5.0), value_name = "ALPHA")]
+    #[arg(long, value_parser = float_in_range(0.0, 5.0), value_name = "ALPHA")]
     zipf: Option<f64>,
     /// Value sizes, each with its share of the writes, e.g. 100:0.9,4k:0.1
     #[arg(long, value_parser = sizes, conflicts_with = "value_size", value_name = "LIST")]
@@ -68,13 +68,13 @@ impl Shares {
 fn sizes(text: &str) -> Result<Shares, String> {
     Shares::parse(text, |size| match input::size(size)? {
         bytes @ ..=MAX_VALUE_BYTES => Ok(bytes),
-        _ => Err(format!("a size must be at most {}", input::size_text(MAX_VALUE_BYTES))),
+        _ => Err(format!("a size must be at most {}", input::format_exact_size(MAX_VALUE_BYTES))),
     })
 }
 
 fn ttls(text: &str) -> Result<Shares, String> {
     Shares::parse(text, |ttl| match Expiry::parse(ttl)?.exptime {
-        seconds @ 0..=LONGEST_RELATIVE_S => Ok(seconds as u64),
+        seconds @ 0..=MAX_RELATIVE_EXPTIME_S => Ok(seconds as u64),
         _ => Err("a TTL must be from 1s to 30d, or never".to_owned()),
     })
 }

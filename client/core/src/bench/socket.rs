@@ -10,7 +10,7 @@ use rustls::{ClientConnection, StreamOwned};
 use super::options::{RedisPlan, RedisWorkload};
 use super::redis::{SCRIPT, SCRIPT_SHA};
 use super::targets::Targets;
-use crate::connection::ANYTHING;
+use crate::connection::ACCESS_PROBE;
 use crate::connection::access::Access;
 use crate::connection::protocol::{MAX_REPLY_LINE_BYTES, put_redis_command};
 
@@ -27,17 +27,17 @@ pub(super) enum Socket {
 impl Socket {
     /// Performs the TLS handshake and the login, if needed. This blocks, so the load pauses in the
     /// meantime.
-    pub(super) fn get_in(
+    pub(super) fn set_up(
         stream: net::TcpStream,
         address: net::SocketAddr,
         targets: &Targets,
     ) -> io::Result<Socket> {
         let access = targets.access();
-        Self::enter(stream, address, access, targets.redis.as_ref())
+        Self::handshake_and_log_in(stream, address, access, targets.redis.as_ref())
             .map_err(|error| access.explain(error))
     }
 
-    fn enter(
+    fn handshake_and_log_in(
         stream: net::TcpStream,
         address: net::SocketAddr,
         access: &Access,
@@ -67,8 +67,8 @@ impl Socket {
 
             // In TLS 1.3, a rejection of the client's certificate arrives in place of the first
             // reply, so send a probe to find out now.
-            None if logins.is_empty() && access.may_be_refused_late() => {
-                ask(&mut secured, ANYTHING)?;
+            None if logins.is_empty() && access.may_be_rejected_after_handshake() => {
+                request_line(&mut secured, ACCESS_PROBE)?;
             }
             None => log_in(secured, &logins)?,
         }
@@ -84,12 +84,12 @@ impl Socket {
 
 /// Logs in if the port requires it.
 fn log_in(mut stream: impl Read + Write, logins: &[Vec<u8>]) -> io::Result<()> {
-    if logins.is_empty() || ask(&mut stream, ANYTHING)?.starts_with(b"VERSION") {
+    if logins.is_empty() || request_line(&mut stream, ACCESS_PROBE)?.starts_with(b"VERSION") {
         return Ok(());
     }
     let mut reply = Vec::new();
     for login in logins {
-        reply = ask(&mut stream, login)?;
+        reply = request_line(&mut stream, login)?;
         if reply == b"STORED\r\n" {
             return Ok(());
         }
@@ -111,8 +111,8 @@ fn prepare_redis(
             &args.iter().map(|word| word.as_bytes()).collect::<Vec<_>>(),
             &mut request,
         );
-        let line = ask(&mut stream, &request)?;
-        let line = if line.starts_with(b"$") { ask(&mut stream, b"")? } else { line };
+        let line = request_line(&mut stream, &request)?;
+        let line = if line.starts_with(b"$") { request_line(&mut stream, b"")? } else { line };
         io::Result::Ok(line.trim_ascii().escape_ascii().to_string())
     };
     if run(&["PING"])?.starts_with("-NOAUTH") {
@@ -141,7 +141,7 @@ fn prepare_redis(
 }
 
 /// Sends a request and reads one line of reply.
-fn ask(stream: &mut (impl Read + Write), request: &[u8]) -> io::Result<Vec<u8>> {
+fn request_line(stream: &mut (impl Read + Write), request: &[u8]) -> io::Result<Vec<u8>> {
     stream.write_all(request)?;
     let mut reply = Vec::new();
     let mut byte = [0];

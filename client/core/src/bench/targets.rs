@@ -12,7 +12,7 @@ use crate::routing::router::Options;
 
 /// The timeout for a server lookup during a run. It is short because the load pauses in the
 /// meantime.
-const REFRESH_WAIT: Duration = Duration::from_millis(200);
+const REFRESH_TIMEOUT: Duration = Duration::from_millis(200);
 
 /// The minimum interval between server lookups.
 const REFRESH_INTERVAL: Duration = Duration::from_millis(50);
@@ -59,23 +59,26 @@ impl Targets {
         let access = options.access.clone();
         let cluster = Cluster::new(lbs, options.clone());
         let servers = runtime.block_on(cluster.discover())?;
-        let options =
-            Options { deadline: REFRESH_WAIT, connect_timeout: REFRESH_WAIT, ..options.clone() };
+        let options = Options {
+            deadline: REFRESH_TIMEOUT,
+            connect_timeout: REFRESH_TIMEOUT,
+            ..options.clone()
+        };
         let cluster = cluster.another(options);
         let discovery = Discovery { cluster, spread, asked_at: Instant::now(), runtime };
         let mut targets =
             Targets { servers: Vec::new(), access, discovery: Some(discovery), redis: None };
-        targets.take(servers);
+        targets.set_servers(servers);
         Ok(targets)
     }
 
     /// Returns the server for connection number `index`.
-    pub(crate) fn of(&self, index: usize) -> Option<SocketAddr> {
+    pub(crate) fn server_for(&self, index: usize) -> Option<SocketAddr> {
         self.servers.get(index % self.servers.len().max(1)).copied()
     }
 
     /// Returns the addresses of all target servers, separated by commas, for the report.
-    pub(crate) fn first(&self) -> String {
+    pub(crate) fn format_servers(&self) -> String {
         let texts: Vec<String> =
             self.servers.iter().copied().map(crate::connection::unix_socket::shown).collect();
         texts.join(",")
@@ -90,13 +93,13 @@ impl Targets {
         let found = discovery.runtime.block_on(discovery.cluster.discover());
         discovery.asked_at = Instant::now();
         if let Ok(servers) = found {
-            self.take(servers);
+            self.set_servers(servers);
         }
     }
 
     /// Replaces the targets with the result of a lookup. Only the first server is kept unless the
     /// load is spread.
-    fn take(&mut self, mut servers: Vec<SocketAddr>) {
+    fn set_servers(&mut self, mut servers: Vec<SocketAddr>) {
         if self.discovery.as_ref().is_some_and(|discovery| !discovery.spread) {
             servers.truncate(1);
         }

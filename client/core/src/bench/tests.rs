@@ -174,7 +174,7 @@ fn the_load_follows_the_leader() {
     let time = Duration::from_secs(60);
     let options = Options { deadline: time, connect_timeout: time, ..Options::default() };
     let targets = Targets::discovered(vec![lb.address], &options, false).unwrap();
-    assert_eq!(targets.first(), old.address.to_string());
+    assert_eq!(targets.format_servers(), old.address.to_string());
     let plan = Plan {
         requests: None,
         duration: Duration::from_secs(60),

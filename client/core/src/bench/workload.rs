@@ -1,13 +1,13 @@
 //! Generates benchmark requests without allocating for each one.
 
-use super::message::{Form, Kind};
+use super::message::{Kind, Template};
 use super::options::{Plan, RedisPlan};
 use super::redis;
 use super::shape::{Sampler, Shape, ValueKind};
 
 /// How keys are chosen.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Choice {
+enum KeyDistribution {
     /// Keys are sampled at random.
     Random,
     /// Keys are used in ascending order.
@@ -19,13 +19,13 @@ enum Choice {
 /// Generates the requests of a benchmark run.
 #[derive(Debug)]
 pub(crate) struct Workload<'a> {
-    choice: Choice,
+    choice: KeyDistribution,
     sampler: Sampler,
     keys: &'a mut Keys,
     /// The number of the next key. Unused if keys are random.
     next: u32,
     /// The request templates for each kind of value, indexed by [`Kind`].
-    forms: Vec<[Form; 3]>,
+    templates: Vec<[Template; 3]>,
 }
 
 impl<'a> Workload<'a> {
@@ -36,16 +36,20 @@ impl<'a> Workload<'a> {
         redis: Option<RedisPlan>,
         keys: &'a mut Keys,
     ) -> Self {
-        let choice = if plan.sequential { Choice::Sequential } else { Choice::Random };
+        let choice =
+            if plan.sequential { KeyDistribution::Sequential } else { KeyDistribution::Random };
         let sampler = Sampler::new(plan, shape);
         let kinds = sampler.value_kinds().iter();
-        let forms = kinds.map(|kind| forms(plan, redis, keys.length(), *kind)).collect();
-        Workload { choice, sampler, keys, next: 0, forms }
+        let forms = kinds.map(|kind| templates(plan, redis, keys.length(), *kind)).collect();
+        Workload { choice, sampler, keys, next: 0, templates: forms }
     }
 
     /// Creates a workload that deletes the keys that were set.
     pub(crate) fn clean_up(plan: &Plan, redis: Option<RedisPlan>, keys: &'a mut Keys) -> Self {
-        Workload { choice: Choice::CleanUp, ..Self::new(plan, &Shape::default(), redis, keys) }
+        Workload {
+            choice: KeyDistribution::CleanUp,
+            ..Self::new(plan, &Shape::default(), redis, keys)
+        }
     }
 
     pub(crate) fn keys(&self) -> &Keys {
@@ -61,17 +65,17 @@ impl<'a> Workload<'a> {
     /// there is nothing left to delete.
     pub(crate) fn push_next(&mut self, out: &mut Vec<u8>) -> Option<(Kind, u32)> {
         let key = match self.choice {
-            Choice::Random => self.sampler.key(),
-            Choice::Sequential => self.next % self.keys.count(),
-            Choice::CleanUp => self.keys.next_set(self.next)?,
+            KeyDistribution::Random => self.sampler.key(),
+            KeyDistribution::Sequential => self.next % self.keys.count(),
+            KeyDistribution::CleanUp => self.keys.next_set(self.next)?,
         };
         self.next = key + 1;
         let (kind, value) = match self.choice {
-            Choice::CleanUp => (Kind::Delete, 0),
+            KeyDistribution::CleanUp => (Kind::Delete, 0),
             _ if self.sampler.is_get() => (Kind::Get, 0),
             _ => (Kind::Set, self.sampler.value_kind()),
         };
-        let form = &self.forms[value][kind as usize];
+        let form = &self.templates[value][kind as usize];
         out.extend_from_slice(&form[0]);
         for part in &form[1..] {
             self.keys.push(key, out);
@@ -85,12 +89,17 @@ impl<'a> Workload<'a> {
 }
 
 /// Builds the request templates for one kind of value, indexed by [`Kind`].
-fn forms(plan: &Plan, redis: Option<RedisPlan>, key_bytes: usize, kind: ValueKind) -> [Form; 3] {
+fn templates(
+    plan: &Plan,
+    redis: Option<RedisPlan>,
+    key_bytes: usize,
+    kind: ValueKind,
+) -> [Template; 3] {
     // The value consists only of letters, so it needs no escaping when printed.
     let value: String = (0..kind.bytes).map(|at| char::from(b'a' + (at * 7 % 26) as u8)).collect();
     if let Some(mut redis) = redis {
         redis.waitaof &= !redis.waits_after_reply(plan);
-        return redis::forms(&redis, key_bytes, &value, kind.ttl_s);
+        return redis::templates(&redis, key_bytes, &value, kind.ttl_s);
     }
     let exptime = kind.ttl_s.unwrap_or(plan.exptime);
     let block = format!(" 0 {exptime} {}\r\n{value}\r\n", value.len());
@@ -136,7 +145,7 @@ impl Keys {
     }
 
     /// Returns whether `text` is the key with this number.
-    pub(crate) fn is(&self, number: u32, text: &[u8]) -> bool {
+    pub(crate) fn matches(&self, number: u32, text: &[u8]) -> bool {
         text.strip_prefix(&*self.prefix).is_some_and(|rest| rest == digits(number))
     }
 
@@ -162,7 +171,7 @@ impl Keys {
     }
 
     /// Returns the number of keys that may exist.
-    pub(crate) fn left(&self) -> u64 {
+    pub(crate) fn remaining(&self) -> u64 {
         self.set.iter().map(|word| u64::from(word.count_ones())).sum()
     }
 }
@@ -186,7 +195,11 @@ mod tests {
         let mut out = b"get ".to_vec();
         keys.push(42, &mut out);
         assert_eq!(out, b"get bench:7:00000042");
-        assert!(keys.is(42, &out[4..]) && !keys.is(43, &out[4..]) && !keys.is(42, b"00000042"));
+        assert!(
+            keys.matches(42, &out[4..])
+                && !keys.matches(43, &out[4..])
+                && !keys.matches(42, b"00000042")
+        );
     }
 
     #[test]
@@ -201,8 +214,8 @@ mod tests {
             found.push(number);
             from = number + 1;
         }
-        assert_eq!((found, keys.left()), (vec![0, 63, 64, 199], 4));
+        assert_eq!((found, keys.remaining()), (vec![0, 63, 64, 199], 4));
         keys.note_deleted(63);
-        assert_eq!((keys.next_set(1), keys.left()), (Some(64), 3));
+        assert_eq!((keys.next_set(1), keys.remaining()), (Some(64), 3));
     }
 }

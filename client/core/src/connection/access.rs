@@ -18,7 +18,7 @@ use base::auth::cluster_key::ClusterKey;
 use base::auth::pki::{self, PkiFile, Usage};
 use base::input::text_file::{self, FileError};
 use base::input::{Address, RedisUrl, user_fields};
-use protocol::memcached::PROVES_KEY;
+use protocol::memcached::CLUSTER_KEY_MAGIC;
 use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
@@ -33,10 +33,12 @@ use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 use tokio_util::either::Either;
 
-use crate::error::{BAD_CERTIFICATE, OTHER_KEY, OWN_CERTIFICATE, WRONG_PASSWORD};
+use crate::error::{
+    CLIENT_CERTIFICATE_REJECTED, OTHER_KEY, SERVER_CERTIFICATE_INVALID, WRONG_PASSWORD,
+};
 
 /// The TLS alerts with which a server rejects a missing or unacceptable client certificate.
-const REFUSALS: [AlertDescription; 9] = [
+const CERTIFICATE_ALERTS: [AlertDescription; 9] = [
     AlertDescription::CertificateRequired,
     AlertDescription::BadCertificate,
     AlertDescription::UnsupportedCertificate,
@@ -113,7 +115,7 @@ pub struct Access {
     /// client has no certificate.
     rejection_hint: Option<String>,
     /// Whether TLS is used to prove possession of the cluster key.
-    pub(super) is_by_key: bool,
+    pub(super) uses_cluster_key: bool,
     /// The settings to fall back to if a node denies this client access.
     otherwise: Option<Arc<Access>>,
     /// The path of the Unix socket, if this client talks to a single node through one.
@@ -127,9 +129,9 @@ impl AccessArgs {
     /// # Errors
     /// Fails if a file cannot be read or parsed.
     pub fn read(&self) -> io::Result<Access> {
-        let user = self.login.as_deref().map(User::read).transpose().map_err(unusable)?;
+        let user = self.login.as_deref().map(User::read).transpose().map_err(invalid_input)?;
         let Some(ca) = &self.tls_ca else { return Ok(Access { user, ..Access::default() }) };
-        let roots = PkiFile::read(ca).and_then(|file| file.authorities()).map_err(unusable)?;
+        let roots = PkiFile::read(ca).and_then(|file| file.authorities()).map_err(invalid_input)?;
         let provider = Arc::new(rustls::crypto::ring::default_provider());
         let authorities =
             WebPkiServerVerifier::builder_with_provider(roots.into(), provider.clone());
@@ -141,7 +143,7 @@ impl AccessArgs {
         let (config, rejection_hint) = match &self.tls_identity {
             None => (config.with_no_client_auth(), None),
             Some(path) => {
-                let (own, flaw) = identity(path).map_err(unusable)?;
+                let (own, flaw) = identity(path).map_err(invalid_input)?;
                 (config.with_client_cert_resolver(Arc::new(own)), Some(flaw))
             }
         };
@@ -175,7 +177,9 @@ impl Access {
     /// [`AccessArgs::tls_name`] is set.
     #[must_use]
     pub fn with_host_names(self, typed: impl IntoIterator<Item = impl AsRef<str>>) -> Self {
-        self.accepting(typed.into_iter().filter_map(|typed| host_name(typed.as_ref())).collect())
+        self.with_accepted_hosts(
+            typed.into_iter().filter_map(|typed| host_name(typed.as_ref())).collect(),
+        )
     }
 
     /// Accepts a certificate for a single server's host name or address, and sends the host name to
@@ -183,7 +187,7 @@ impl Access {
     #[doc(hidden)]
     pub fn with_server_name(self, typed: &str, address: SocketAddr) -> Self {
         let Some(host) = host_name(typed) else { return self };
-        let mut access = self.accepting(vec![host.clone(), address.ip().into()]);
+        let mut access = self.with_accepted_hosts(vec![host.clone(), address.ip().into()]);
         if let Some((_, name @ None)) = &mut access.tls {
             *name = Some(host);
         }
@@ -192,7 +196,7 @@ impl Access {
 
     /// Also accepts certificates for `hosts`. This has no effect unless TLS is based on certificate
     /// authorities and no server name is set.
-    fn accepting(mut self, hosts: Vec<ServerName<'static>>) -> Self {
+    fn with_accepted_hosts(mut self, hosts: Vec<ServerName<'static>>) -> Self {
         if let (Some((connector, None)), Some(authorities)) = (&mut self.tls, &self.authorities) {
             let verifier = AnyOfHosts { authorities: Arc::clone(authorities), hosts };
             let mut config = ClientConfig::clone(connector.config());
@@ -208,7 +212,7 @@ impl Access {
     /// Ports that are open to everyone do not support this method.
     pub fn by_key(key: &ClusterKey) -> Self {
         let connector = TlsConnector::from(key.dialling_tls());
-        Access { tls: Some((connector, None)), is_by_key: true, ..Access::default() }
+        Access { tls: Some((connector, None)), uses_cluster_key: true, ..Access::default() }
     }
 
     /// Falls back to `other` at nodes that deny access with these settings. A rejected password is
@@ -245,16 +249,16 @@ impl Access {
     #[doc(hidden)]
     pub async fn secure(&self, address: SocketAddr, mut stream: TcpStream) -> io::Result<Stream> {
         let Some((connector, name)) = &self.tls else { return Ok(Either::Left(stream)) };
-        if self.is_by_key {
-            stream.write_all(&[PROVES_KEY]).await?;
+        if self.uses_cluster_key {
+            stream.write_all(&[CLUSTER_KEY_MAGIC]).await?;
         }
-        let secured = connector.connect(name_of(address, name), stream).await;
+        let secured = connector.connect(expected_server_name(address, name), stream).await;
         Ok(Either::Right(secured.map_err(|error| self.explain(error))?))
     }
 
     /// Returns whether a server may still reject this client's certificate after the handshake. In
     /// TLS 1.3, the rejection arrives in place of the first reply.
-    pub(crate) fn may_be_refused_late(&self) -> bool {
+    pub(crate) fn may_be_rejected_after_handshake(&self) -> bool {
         self.authorities.is_some()
     }
 
@@ -263,7 +267,7 @@ impl Access {
     pub fn explain(&self, error: io::Error) -> io::Error {
         let inner = error.get_ref().and_then(|inner| inner.downcast_ref());
         let unknown_key = Error::from(CertificateError::ApplicationVerificationFailure);
-        if self.is_by_key && inner == Some(&unknown_key) {
+        if self.uses_cluster_key && inner == Some(&unknown_key) {
             return io::Error::new(error.kind(), OTHER_KEY);
         }
         if self.authorities.is_none() {
@@ -271,24 +275,24 @@ impl Access {
         }
         if let Some(rustls::Error::InvalidCertificate(refusal)) = inner {
             let why = pki::explain(refusal, Usage::Server);
-            return io::Error::new(error.kind(), format!("{BAD_CERTIFICATE}: {why}"));
+            return io::Error::new(error.kind(), format!("{SERVER_CERTIFICATE_INVALID}: {why}"));
         }
         // After the handshake, the alert is available only as part of the error message.
         let text = error.to_string();
         let is_in_text =
             |alert: &_| text.contains(&rustls::Error::AlertReceived(*alert).to_string());
-        let Some(alert) = REFUSALS.into_iter().find(is_in_text) else { return error };
+        let Some(alert) = CERTIFICATE_ALERTS.into_iter().find(is_in_text) else { return error };
         let why = self
             .rejection_hint
             .as_deref()
             .unwrap_or("no certificate was given; specify one with --tls-identity");
-        io::Error::new(error.kind(), format!("{OWN_CERTIFICATE} ({alert:?}): {why}"))
+        io::Error::new(error.kind(), format!("{CLIENT_CERTIFICATE_REJECTED} ({alert:?}): {why}"))
     }
 
     /// Returns the error for a rejected login.
     #[doc(hidden)]
     pub fn wrong_password(&self) -> io::Error {
-        let why = match self.user.as_ref().and_then(|user| user.doubt.as_ref()) {
+        let why = match self.user.as_ref().and_then(|user| user.parse_note.as_ref()) {
             Some(doubt) => format!("{WRONG_PASSWORD} ({doubt})"),
             None => WRONG_PASSWORD.to_owned(),
         };
@@ -299,7 +303,7 @@ impl Access {
     pub(crate) fn tls(&self, address: SocketAddr) -> io::Result<Option<ClientConnection>> {
         let Some((connector, name)) = &self.tls else { return Ok(None) };
         let config = connector.config().clone();
-        let connection = ClientConnection::new(config, name_of(address, name));
+        let connection = ClientConnection::new(config, expected_server_name(address, name));
         connection.map(Some).map_err(io::Error::other)
     }
 
@@ -333,7 +337,10 @@ impl fmt::Debug for Access {
 
 /// Returns the name to expect in a server's certificate: `given` if it is set, and the server's IP
 /// address otherwise.
-fn name_of(address: SocketAddr, given: &Option<ServerName<'static>>) -> ServerName<'static> {
+fn expected_server_name(
+    address: SocketAddr,
+    given: &Option<ServerName<'static>>,
+) -> ServerName<'static> {
     given.clone().unwrap_or_else(|| ServerName::IpAddress(address.ip().into()))
 }
 
@@ -345,14 +352,14 @@ fn name_of(address: SocketAddr, given: &Option<ServerName<'static>>) -> ServerNa
 fn identity(path: &Path) -> Result<(SingleCertAndKey, String), FileError> {
     let file = PkiFile::read(path)?;
     let own = pki::identity(&file, &file, Usage::Client)?;
-    let flaw = pki::flaw(&own.cert, Usage::Client, UnixTime::now());
+    let flaw = pki::find_flaw(&own.cert, Usage::Client, UnixTime::now());
     let why = flaw
         .as_deref()
         .unwrap_or("it may have been issued by another authority; see the node's log for details");
     Ok((own.into(), FileError::new(path, why).to_string()))
 }
 
-fn unusable(error: FileError) -> io::Error {
+fn invalid_input(error: FileError) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidInput, error)
 }
 
@@ -420,7 +427,7 @@ impl ServerCertVerifier for AnyOfHosts {
 
 /// Extracts the host name from `HOST` or `HOST:PORT`. Returns `None` for an IP address.
 fn host_name(typed: &str) -> Option<ServerName<'static>> {
-    let host = Address::for_clients(typed).ok().filter(Address::is_name)?.host;
+    let host = Address::parse_client_address(typed).ok().filter(Address::is_hostname)?.host;
     ServerName::try_from(host.trim_end_matches('.').to_owned()).ok()
 }
 
@@ -440,13 +447,13 @@ struct User {
     /// rejected login takes half a second.
     first: Arc<AtomicUsize>,
     /// A note on how the line was parsed, if its author may have meant something else.
-    doubt: Option<String>,
+    parse_note: Option<String>,
 }
 
 impl User {
     fn new(name: &str, password: &str) -> Self {
         let logins = vec![format!("{name} {password}")];
-        User { name: name.to_owned(), logins, first: Arc::default(), doubt: None }
+        User { name: name.to_owned(), logins, first: Arc::default(), parse_note: None }
     }
 
     /// Returns the login requests to try, in order. As in memcached, each is a `set` sent as the
@@ -476,19 +483,19 @@ impl User {
             .map_err(|_| FileError::new(path, "it is not text: save it as UTF-8"))?;
         let mut lines = (1..).zip(text.lines()).filter(|(_, line)| !line.trim().starts_with('#'));
         let (number, line, user) = lines
-            .find_map(|(number, line)| Some((number, line, User::of_line(line.trim())?)))
+            .find_map(|(number, line)| Some((number, line, User::parse_line(line.trim())?)))
             .ok_or_else(|| FileError::new(path, "expected a line of the form `name:password`"))?;
-        let doubt = (line.trim() != line).then(|| {
+        let parse_note = (line.trim() != line).then(|| {
             format!(
                 "in line {number} of {}, leading and trailing spaces are ignored",
                 path.display()
             )
         });
-        Ok(User { doubt, ..user })
+        Ok(User { parse_note, ..user })
     }
 
     /// Parses a line of the login file, keeping each plausible interpretation of the password.
-    fn of_line(line: &str) -> Option<Self> {
+    fn parse_line(line: &str) -> Option<Self> {
         let (name, password) = line.split_once(':')?;
 
         // In memcached's format, everything after the first colon is the password.
@@ -541,14 +548,14 @@ impl AccessArgs {
         if args.tls_ca.is_none() && url_among(addresses)?.is_some_and(|url| url.is_tls) {
             args.tls_ca = Some(system_authorities()?);
         }
-        args.read()?.completed_by(addresses)
+        args.read()?.with_url_settings(addresses)
     }
 }
 
 impl Access {
     /// Adds the host names in `addresses`, along with any login or TLS that their URLs request and
     /// that is not already configured.
-    pub(crate) fn completed_by(mut self, addresses: &[impl AsRef<str>]) -> io::Result<Self> {
+    pub(crate) fn with_url_settings(mut self, addresses: &[impl AsRef<str>]) -> io::Result<Self> {
         if let Some(url) = url_among(addresses)? {
             if url.is_tls && !self.is_by_tls() {
                 let args = AccessArgs { tls_ca: Some(system_authorities()?), ..Default::default() };
@@ -563,7 +570,7 @@ impl Access {
 }
 
 fn url_among(addresses: &[impl AsRef<str>]) -> io::Result<Option<RedisUrl>> {
-    RedisUrl::among(addresses).map_err(|why| io::Error::new(ErrorKind::InvalidInput, why))
+    RedisUrl::first_in(addresses).map_err(|why| io::Error::new(ErrorKind::InvalidInput, why))
 }
 
 fn system_authorities() -> io::Result<PathBuf> {
@@ -602,7 +609,7 @@ mod tests {
             ("a:p:w:x", &["a p:w:x"]),
             ("a : pw", &["a   pw", "a pw"]),
         ] {
-            assert_eq!(User::of_line(line).unwrap().logins, logins, "{line}");
+            assert_eq!(User::parse_line(line).unwrap().logins, logins, "{line}");
         }
     }
 }

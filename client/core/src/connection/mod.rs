@@ -25,7 +25,7 @@ use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout, timeout_at};
 use tokio_util::either::Either;
 
-use crate::error::{is_about_access, is_text_of};
+use crate::error::{is_about_access, is_client_error_text};
 use access::{Access, Stream};
 use protocol::{Line, ListedPage, MAX_REPLY_LINE_BYTES, UNKNOWN_COMMAND};
 
@@ -48,11 +48,11 @@ const CHECK_AFTER_IDLE: Duration = Duration::from_millis(20);
 
 /// A harmless request that tests whether a port grants access. Every port supports it, but a
 /// password-protected port rejects it before login.
-pub(crate) const ANYTHING: &[u8] = b"version\r\n";
+pub(crate) const ACCESS_PROBE: &[u8] = b"version\r\n";
 
 /// The minimum timeout for the reply to a login. A server takes half a second to reject a wrong
 /// password.
-const LOGIN_WAIT: Duration = Duration::from_secs(1);
+const LOGIN_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The reason why a request got no reply. The connection is unusable afterward.
 #[derive(Clone, Debug)]
@@ -71,7 +71,7 @@ pub struct Connection<S = Stream> {
     input: BytesMut,
     used_at: Instant,
     /// The maximum line length allowed in the current reply.
-    line_bytes: usize,
+    max_line_bytes: usize,
 }
 
 impl Connection {
@@ -84,11 +84,11 @@ impl Connection {
         let is_down = |error: &io::Error| {
             matches!(error.kind(), io::ErrorKind::ConnectionRefused | io::ErrorKind::TimedOut)
         };
-        match (Self::enter(address, wait, access).await, access.otherwise()) {
+        match (Self::connect_and_log_in(address, wait, access).await, access.otherwise()) {
             // A node with a different cluster key aborts the handshake, so try the fallback
             // settings.
-            (Err(error), Some(other)) if access.is_by_key && !is_down(&error) => {
-                Box::pin(Self::enter(address, wait, other)).await
+            (Err(error), Some(other)) if access.uses_cluster_key && !is_down(&error) => {
+                Box::pin(Self::connect_and_log_in(address, wait, other)).await
             }
             (entered, _) => entered,
         }
@@ -96,14 +96,19 @@ impl Connection {
 
     /// Connects and logs in. If the port denies access to a client without a login, this connects
     /// again with the fallback settings, if there are any.
-    async fn enter(address: SocketAddr, wait: Duration, access: &Access) -> io::Result<Self> {
+    async fn connect_and_log_in(
+        address: SocketAddr,
+        wait: Duration,
+        access: &Access,
+    ) -> io::Result<Self> {
         let mut connection = Self::dial(address, wait, access).await?;
-        let until = Instant::now() + wait.max(LOGIN_WAIT);
+        let until = Instant::now() + wait.max(LOGIN_TIMEOUT);
         if access.is_by_login() {
             connection.log_in(access, until).await.map_err(|error| access.explain(error))?;
-        } else if access.otherwise().is_some() || access.may_be_refused_late() {
+        } else if access.otherwise().is_some() || access.may_be_rejected_after_handshake() {
             // Probe the port, so that a denial is detected before the first real request.
-            let refusal = connection.refusal(until).await.map_err(|error| access.explain(error))?;
+            let refusal =
+                connection.probe_access(until).await.map_err(|error| access.explain(error))?;
             if let Some(other) = access.otherwise()
                 && refusal.is_some_and(|why| is_about_access(&why))
             {
@@ -159,23 +164,23 @@ impl Connection {
 impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
     pub(crate) fn new(stream: S) -> Self {
         let input = BytesMut::with_capacity(READ_BYTES);
-        Connection { stream, input, used_at: Instant::now(), line_bytes: MAX_REPLY_LINE_BYTES }
+        Connection { stream, input, used_at: Instant::now(), max_line_bytes: MAX_REPLY_LINE_BYTES }
     }
 
     /// Logs in if the port requires it. A memcached login has the form of a `set` command. A port
     /// without passwords would store it as an item, which would put the password into the log and
     /// backups of every server.
     async fn log_in(&mut self, access: &Access, until: Instant) -> io::Result<()> {
-        match self.refusal(until).await? {
+        match self.probe_access(until).await? {
             None => return Ok(()),
-            Some(why) if is_text_of(&why, UNAUTHENTICATED) => {}
+            Some(why) if is_client_error_text(&why, UNAUTHENTICATED) => {}
             Some(why) => return Err(io::Error::other(why)),
         }
 
         // Try each interpretation of the credentials. A rejection is slow, so each one extends the
         // deadline.
         for (rejections, login) in (0..).zip(access.logins()) {
-            match self.call(&login, Expect::Store, until + LOGIN_WAIT * rejections).await {
+            match self.call(&login, Expect::Store, until + LOGIN_TIMEOUT * rejections).await {
                 Ok(Answer::Stored) => {
                     access.note_accepted(&login);
                     return Ok(());
@@ -188,8 +193,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
     }
 
     /// Probes the port and returns its reason for denying access, or `None` if access is granted.
-    async fn refusal(&mut self, until: Instant) -> io::Result<Option<String>> {
-        match self.call(ANYTHING, Expect::Version, until).await {
+    async fn probe_access(&mut self, until: Instant) -> io::Result<Option<String>> {
+        match self.call(ACCESS_PROBE, Expect::Version, until).await {
             Ok(Answer::ClientError(why)) => Ok(Some(why)),
             Ok(_) => Ok(None),
             Err(failure) => Err(io::Error::other(failure.cause)),
@@ -213,8 +218,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
         expect: Expect,
         until: Instant,
     ) -> Result<Answer, NoReply> {
-        self.line_bytes = expect.line_bytes();
-        let answer = match timeout_at(until, self.read_answer(expect)).await {
+        self.max_line_bytes = expect.max_line_bytes();
+        let answer = match timeout_at(until, self.read_reply(expect)).await {
             Ok(answer) => answer,
             Err(_) => Err("no answer in time".into()),
         };
@@ -224,7 +229,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
 
     /// Reads the next line of a multi-line reply.
     pub async fn line(&mut self, until: Instant) -> Result<Vec<u8>, NoReply> {
-        self.line_bytes = MAX_REPLY_LINE_BYTES;
+        self.max_line_bytes = MAX_REPLY_LINE_BYTES;
         let line = match timeout_at(until, self.read_line()).await {
             Ok(line) => line.map(|line| line.to_vec()),
             Err(_) => Err("the next line did not arrive in time".into()),
@@ -298,7 +303,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
 
     /// Reads one complete reply. Fails if it is not one of the replies that `expect` allows. An
     /// error reply from the server is valid for every request.
-    async fn read_answer(&mut self, expect: Expect) -> Result<Answer, String> {
+    async fn read_reply(&mut self, expect: Expect) -> Result<Answer, String> {
         let mut values = Vec::new();
         let mut stats = Vec::new();
         let mut page = ListedPage::default();
@@ -308,7 +313,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
             // A page of keys has its own line format. Any other line, such as an error, falls
             // through to the general parser.
             if let Expect::Page { at_most } = expect
-                && let Some(is_last) = page.read(&text)
+                && let Some(is_last) = page.parse_line(&text)
             {
                 match is_last {
                     true => return Ok(Answer::Page(page)),
@@ -381,7 +386,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
                 return Ok(line);
             }
             searched = self.input.len();
-            if searched > self.line_bytes {
+            if searched > self.max_line_bytes {
                 return Err(unexpected("the request", &self.input));
             }
             self.fill().await?;

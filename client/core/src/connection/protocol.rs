@@ -161,7 +161,7 @@ pub struct ListedPage {
 impl ListedPage {
     /// Parses one line of the reply, either `KY <key in base64> b <flags>*` or `EN [<next>]`.
     /// Returns whether it was the last line, or `None` if it has neither form.
-    pub(crate) fn read(&mut self, line: &[u8]) -> Option<bool> {
+    pub(crate) fn parse_line(&mut self, line: &[u8]) -> Option<bool> {
         if line == b"EN" {
             return Some(true);
         }
@@ -388,7 +388,7 @@ pub(crate) enum Expect {
 
 impl Expect {
     /// Returns the maximum line length of the reply, excluding any data block.
-    pub(super) fn line_bytes(self) -> usize {
+    pub(super) fn max_line_bytes(self) -> usize {
         match self {
             Expect::Json => MAX_JSON_BYTES,
             _ => MAX_REPLY_LINE_BYTES,
@@ -449,7 +449,7 @@ impl Flags {
     }
 
     /// Returns whether the flag is present.
-    pub(crate) fn has(&self, letter: u8) -> bool {
+    pub(crate) fn contains(&self, letter: u8) -> bool {
         self.word(letter).is_some()
     }
 
@@ -531,7 +531,7 @@ mod tests {
         assert_eq!(encode_get("gets", &["a", "b"]).unwrap(), b"gets a b\r\n");
         assert_eq!(encode_arithmetic(b"n", Delta::Decr(3)).unwrap(), b"decr n 3\r\n");
         let empty =
-            model::transaction::Builder::default().body(model::transaction::Shape::Branch, 0);
+            model::transaction::Builder::default().body(model::transaction::ReplyShape::Branch, 0);
         assert_eq!(encode_transaction(&empty), EMPTY_TRANSACTION);
         assert_eq!(encode_stats("").unwrap(), b"stats\r\n");
         assert!(encode_stats("a\r\nflush_all").is_err());

@@ -25,12 +25,12 @@ pub(crate) struct Discovery {
     known: Mutex<KnownServers>,
     access: Access,
     /// Held for the duration of a lookup.
-    asking: Arc<tokio::sync::Mutex<()>>,
+    lookup_lock: Arc<tokio::sync::Mutex<()>>,
 }
 
 impl Discovery {
     pub(crate) fn new(known: KnownServers, access: Access) -> Self {
-        Discovery { known: Mutex::new(known), access, asking: Arc::default() }
+        Discovery { known: Mutex::new(known), access, lookup_lock: Arc::default() }
     }
 
     /// Locks the state of the known servers. Hold the guard only briefly, and never across an
@@ -52,40 +52,41 @@ impl Discovery {
         };
 
         // Wait for any lookup in flight. Its result may make another one unnecessary.
-        let Ok(_lookup_guard) = timeout_at(attempts.deadline(), self.asking.lock()).await else {
-            attempts.note("the lookup of the servers got no answer in time".into());
+        let Ok(_lookup_guard) = timeout_at(attempts.deadline(), self.lookup_lock.lock()).await
+        else {
+            attempts.set_cause("the lookup of the servers got no answer in time".into());
             return Vec::new();
         };
-        if !self.known().stands(lookups_before, Instant::now()) {
-            self.ask(wait, Some(attempts.deadline())).await;
+        if !self.known().is_lookup_fresh(lookups_before, Instant::now()) {
+            self.look_up(wait, Some(attempts.deadline())).await;
         }
         let known = self.known();
 
         // Copy the lookup's results into the request's history, for use in its error message.
-        attempts.heard(known.said(), known.only_refused());
+        attempts.record_lookup(known.results(), known.only_refused());
         let servers = known.targets(Instant::now());
-        if let (true, Some(last)) = (servers.is_empty(), known.said().last()) {
-            attempts.note(last.to_string());
+        if let (true, Some(last)) = (servers.is_empty(), known.results().last()) {
+            attempts.set_cause(last.to_string());
         }
         servers
     }
 
     /// Starts a background lookup if one is due.
     pub(crate) fn recheck(self: &Arc<Self>, server: SocketAddr, wait: Duration) {
-        if !self.known().is_due(server, Instant::now()) {
+        if !self.known().is_lookup_due(server, Instant::now()) {
             return;
         }
-        let Ok(lookup_guard) = self.asking.clone().try_lock_owned() else { return };
+        let Ok(lookup_guard) = self.lookup_lock.clone().try_lock_owned() else { return };
         let discovery = self.clone();
         tokio::spawn(async move {
-            discovery.ask(wait, None).await;
+            discovery.look_up(wait, None).await;
             drop(lookup_guard);
         });
     }
 
     /// Performs one lookup and records its result. The first usable reply wins.
-    async fn ask(&self, wait: Duration, deadline: Option<Instant>) {
-        let asked = self.known().begin(Instant::now());
+    async fn look_up(&self, wait: Duration, deadline: Option<Instant>) {
+        let asked = self.known().start_lookup(Instant::now());
         let addresses: Vec<_> = asked.iter().map(|(address, _)| *address).collect();
         let kind = |address| {
             let found = asked.iter().find(|(asked, _)| *asked == address);
@@ -93,44 +94,44 @@ impl Discovery {
         };
         let answer = first_good(&addresses, |address| {
             let until = Instant::now() + wait;
-            self.ask_one(address, kind(address), deadline.map_or(until, |by| until.min(by)))
+            self.query_node(address, kind(address), deadline.map_or(until, |by| until.min(by)))
         });
         let answer = answer.await;
         let mut known = self.known();
         match answer {
-            Ok((by, servers)) => known.named(&asked, by, servers, Instant::now()),
-            Err(_) => known.nobody(&asked, Instant::now()),
+            Ok((by, servers)) => known.lookup_succeeded(&asked, by, servers, Instant::now()),
+            Err(_) => known.lookup_failed(&asked, Instant::now()),
         }
     }
 
     /// Asks `address` for the list of servers. An empty list means that the node knows no leader.
     /// That is an error for a load balancer, but not for a server, which accepts requests and waits
     /// for a leader itself.
-    async fn ask_one(
+    async fn query_node(
         &self,
         address: SocketAddr,
         kind: NodeKind,
         until: Instant,
     ) -> Result<Vec<SocketAddr>, ()> {
-        let record = |message: String| self.known().says(address, kind, message);
-        self.known().asks(address, kind);
+        let record = |message: String| self.known().record_result(address, kind, message);
+        self.known().record_request(address, kind);
         let wait = until.saturating_duration_since(Instant::now());
         let found = match Connection::open(address, wait, &self.access).await {
             Ok(mut connection) => {
-                self.known().not_refused();
+                self.known().record_not_refused();
                 connection.discover(until).await.map_err(|failed| failed.cause)
             }
             Err(error) if error.kind() == io::ErrorKind::ConnectionRefused => {
-                self.known().is_not_silent(address);
+                self.known().record_responsive(address);
                 Err(error.to_string())
             }
             Err(error) => {
-                self.known().not_refused();
+                self.known().record_not_refused();
                 Err(error.to_string())
             }
         };
         if found.is_ok() {
-            self.known().is_not_silent(address);
+            self.known().record_responsive(address);
         }
         match found {
             Ok(servers) if servers.is_empty() => {

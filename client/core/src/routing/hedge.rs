@@ -63,7 +63,7 @@ where
         }
         tokio::select! {
             biased;
-            (index, result) = any(&mut in_flight) => match result {
+            (index, result) = next_completed(&mut in_flight) => match result {
                 Ok(result) => return Ok((addresses[index], result)),
                 Err(error) => {
                     failed.push((index, error));
@@ -76,7 +76,9 @@ where
 }
 
 /// Waits for any future in `in_flight` to complete, and removes it.
-async fn any<F: Future>(in_flight: &mut Vec<(usize, Pin<Box<F>>)>) -> (usize, F::Output) {
+async fn next_completed<F: Future>(
+    in_flight: &mut Vec<(usize, Pin<Box<F>>)>,
+) -> (usize, F::Output) {
     poll_fn(|context| {
         for at in 0..in_flight.len() {
             if let Poll::Ready(output) = in_flight[at].1.as_mut().poll(context) {

@@ -22,11 +22,11 @@ pub(crate) const NO_LEADER: &str = "knows no leader";
 
 /// After a server fails, it is moved to the end of the list for this long. The load balancers may
 /// not have noticed the failure yet and may still list the server first.
-const SHUN_SERVER: Duration = Duration::from_secs(1);
+const SERVER_PENALTY: Duration = Duration::from_secs(1);
 
 /// After a load balancer fails, it is asked last for this long. An unresponsive load balancer would
 /// otherwise delay every lookup.
-const SHUN_SOURCE: Duration = Duration::from_secs(10);
+const LB_PENALTY: Duration = Duration::from_secs(10);
 
 /// The minimum time for which a lookup's result is reused, even if many connections lose their
 /// server at once.
@@ -34,11 +34,11 @@ const MIN_RESULT_LIFETIME: Duration = Duration::from_millis(20);
 
 /// The interval between lookups when nothing fails. Periodic lookups are needed because servers
 /// join and leave.
-const RECHECK: Duration = Duration::from_secs(10);
+const LOOKUP_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The interval between lookups while the current server is not the first choice or was not listed
 /// by a load balancer.
-const RECHECK_FALLBACK: Duration = Duration::from_secs(1);
+const FALLBACK_LOOKUP_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The view of the cluster that all connections of a client share.
 #[derive(Debug)]
@@ -55,11 +55,11 @@ pub(crate) struct KnownServers {
     /// The number of completed lookups.
     lookups: u64,
     /// The time at which the last lookup completed.
-    ended: Option<Instant>,
+    last_lookup_at: Option<Instant>,
     /// The result for each address in the last lookup.
-    said: Vec<Tried>,
+    results: Vec<Tried>,
     /// The addresses that were asked but have not replied.
-    silent: Vec<SocketAddr>,
+    awaiting_reply: Vec<SocketAddr>,
     /// Whether all addresses refused the connection.
     only_refused: bool,
     /// Whether any address has ever replied.
@@ -69,12 +69,12 @@ pub(crate) struct KnownServers {
 impl KnownServers {
     /// Starts with no servers. Lookups ask the load balancers, and later also the discovered
     /// servers.
-    pub(crate) fn of_lbs(lbs: Vec<SocketAddr>) -> Self {
-        KnownServers { lbs, ..KnownServers::of_servers(Vec::new()) }
+    pub(crate) fn from_lbs(lbs: Vec<SocketAddr>) -> Self {
+        KnownServers { lbs, ..KnownServers::from_servers(Vec::new()) }
     }
 
     /// Uses a fixed list of servers, with no lookups.
-    pub(crate) fn of_servers(servers: Vec<SocketAddr>) -> Self {
+    pub(crate) fn from_servers(servers: Vec<SocketAddr>) -> Self {
         KnownServers {
             lbs: Vec::new(),
             servers,
@@ -82,9 +82,9 @@ impl KnownServers {
             found: true,
             failed: Vec::new(),
             lookups: 0,
-            ended: None,
-            said: Vec::new(),
-            silent: Vec::new(),
+            last_lookup_at: None,
+            results: Vec::new(),
+            awaiting_reply: Vec::new(),
             only_refused: true,
             reached: false,
         }
@@ -107,60 +107,61 @@ impl KnownServers {
 
     /// Returns whether a node replied in the last lookup that it knows no leader.
     pub(crate) fn lacks_leader(&self) -> bool {
-        self.said.iter().any(|tried| tried.said == NO_LEADER)
+        self.results.iter().any(|tried| tried.said == NO_LEADER)
     }
 
     /// Returns whether the caller can use the result of the last lookup instead of starting
     /// another. `seen` is the number of lookups that had completed when the caller started waiting.
     /// The result is usable if a lookup has completed since then, or if the last one is very
     /// recent.
-    pub(crate) fn stands(&self, seen: u64, now: Instant) -> bool {
-        self.lookups != seen || self.ended.is_some_and(|ended| now < ended + MIN_RESULT_LIFETIME)
+    pub(crate) fn is_lookup_fresh(&self, seen: u64, now: Instant) -> bool {
+        self.lookups != seen
+            || self.last_lookup_at.is_some_and(|ended| now < ended + MIN_RESULT_LIFETIME)
     }
 
     /// Returns whether a periodic lookup is due for a connection to `server`.
-    pub(crate) fn is_due(&self, server: SocketAddr, now: Instant) -> bool {
+    pub(crate) fn is_lookup_due(&self, server: SocketAddr, now: Instant) -> bool {
         let interval = match self.by_lb && self.is_first(server) {
-            true => RECHECK,
-            false => RECHECK_FALLBACK,
+            true => LOOKUP_INTERVAL,
+            false => FALLBACK_LOOKUP_INTERVAL,
         };
-        !self.is_fixed() && self.ended.is_some_and(|ended| now >= ended + interval)
+        !self.is_fixed() && self.last_lookup_at.is_some_and(|ended| now >= ended + interval)
     }
 
     /// Starts a lookup and returns the addresses to ask, in order: load balancers, then servers,
     /// and finally any addresses that failed recently.
-    pub(crate) fn begin(&mut self, now: Instant) -> Vec<(SocketAddr, NodeKind)> {
-        self.said.clear();
-        self.silent.clear();
+    pub(crate) fn start_lookup(&mut self, now: Instant) -> Vec<(SocketAddr, NodeKind)> {
+        self.results.clear();
+        self.awaiting_reply.clear();
         self.only_refused = true;
-        let lbs = self.lbs.iter().map(|lb| (*lb, NodeKind::LoadBalancer, SHUN_SOURCE));
-        let servers = self.servers.iter().map(|server| (*server, NodeKind::Server, SHUN_SERVER));
+        let lbs = self.lbs.iter().map(|lb| (*lb, NodeKind::LoadBalancer, LB_PENALTY));
+        let servers = self.servers.iter().map(|server| (*server, NodeKind::Server, SERVER_PENALTY));
         let mut asked: Vec<_> = lbs.chain(servers).collect();
         asked.sort_by_key(|(address, _, shun)| self.failed_at(*address, *shun, now));
         asked.into_iter().map(|(address, kind, _)| (address, kind)).collect()
     }
 
     /// Records that a request to `address` is in flight.
-    pub(crate) fn asks(&mut self, address: SocketAddr, kind: NodeKind) {
-        self.silent.push(address);
-        self.says(address, kind, "no answer yet".into());
+    pub(crate) fn record_request(&mut self, address: SocketAddr, kind: NodeKind) {
+        self.awaiting_reply.push(address);
+        self.record_result(address, kind, "no answer yet".into());
     }
 
     /// Records that `address` has replied or refused the connection.
-    pub(crate) fn is_not_silent(&mut self, address: SocketAddr) {
-        self.silent.retain(|silent| *silent != address);
+    pub(crate) fn record_responsive(&mut self, address: SocketAddr) {
+        self.awaiting_reply.retain(|silent| *silent != address);
     }
 
     /// Records the result for `address`.
-    pub(crate) fn says(&mut self, address: SocketAddr, kind: NodeKind, said: String) {
-        match self.said.iter_mut().find(|tried| tried.address == address) {
+    pub(crate) fn record_result(&mut self, address: SocketAddr, kind: NodeKind, said: String) {
+        match self.results.iter_mut().find(|tried| tried.address == address) {
             Some(tried) => tried.said = said,
-            None => self.said.push(Tried { address, kind, said }),
+            None => self.results.push(Tried { address, kind, said }),
         }
     }
 
     /// Records that some address did not refuse the connection.
-    pub(crate) fn not_refused(&mut self) {
+    pub(crate) fn record_not_refused(&mut self) {
         self.only_refused = false;
     }
 
@@ -170,14 +171,14 @@ impl KnownServers {
     }
 
     /// Returns the result for each address in the last lookup.
-    pub(crate) fn said(&self) -> &[Tried] {
-        &self.said
+    pub(crate) fn results(&self) -> &[Tried] {
+        &self.results
     }
 
     /// Completes a successful lookup. `asked` lists the addresses in the order in which they were
     /// asked, and `by` is the one that replied with `servers`. A server that knows no leader
     /// replies with an empty list and then becomes the first choice itself.
-    pub(crate) fn named(
+    pub(crate) fn lookup_succeeded(
         &mut self,
         asked: &[(SocketAddr, NodeKind)],
         by: SocketAddr,
@@ -193,14 +194,14 @@ impl KnownServers {
         } else {
             self.servers = servers;
         }
-        self.worked(by);
-        self.ends(true, now);
+        self.record_success(by);
+        self.finish_lookup(true, now);
     }
 
     /// Completes a lookup in which none of the addresses `asked` gave a result.
-    pub(crate) fn nobody(&mut self, asked: &[(SocketAddr, NodeKind)], now: Instant) {
+    pub(crate) fn lookup_failed(&mut self, asked: &[(SocketAddr, NodeKind)], now: Instant) {
         self.record_failures(asked, now);
-        self.ends(false, now);
+        self.finish_lookup(false, now);
     }
 
     /// Records the failures of a lookup. A load balancer that promptly replied that it knows no
@@ -208,16 +209,16 @@ impl KnownServers {
     /// learn of the next leader.
     fn record_failures(&mut self, asked: &[(SocketAddr, NodeKind)], now: Instant) {
         for (address, kind) in asked {
-            if *kind == NodeKind::Server || self.silent.contains(address) {
+            if *kind == NodeKind::Server || self.awaiting_reply.contains(address) {
                 self.failed(*address, now);
             }
         }
     }
 
-    fn ends(&mut self, found: bool, now: Instant) {
+    fn finish_lookup(&mut self, found: bool, now: Instant) {
         self.found = found;
         self.lookups += 1;
-        self.ended = Some(now);
+        self.last_lookup_at = Some(now);
     }
 
     /// Returns the servers to connect to, best first. The list is empty if the last lookup found
@@ -227,7 +228,7 @@ impl KnownServers {
             return Vec::new();
         }
         let mut servers = self.servers.clone();
-        servers.sort_by_key(|server| self.failed_at(*server, SHUN_SERVER, now));
+        servers.sort_by_key(|server| self.failed_at(*server, SERVER_PENALTY, now));
         servers
     }
 
@@ -242,7 +243,7 @@ impl KnownServers {
     ///
     /// The connection is replaced if a newer list omits `server`, or if `server` was only a
     /// fallback and still is not first. It is kept if the new first choice has failed recently.
-    pub(crate) fn is_better(
+    pub(crate) fn should_switch(
         &self,
         server: SocketAddr,
         first: bool,
@@ -253,18 +254,18 @@ impl KnownServers {
             return false;
         }
         let best = self.servers.first();
-        let usable = best.is_some_and(|best| self.failed_at(*best, SHUN_SERVER, now).is_none());
+        let usable = best.is_some_and(|best| self.failed_at(*best, SERVER_PENALTY, now).is_none());
         usable && (!first && !self.is_first(server) || !self.servers.contains(&server))
     }
 
     /// Records that `address` failed.
     pub(crate) fn failed(&mut self, address: SocketAddr, now: Instant) {
-        self.failed.retain(|(failed, at)| *failed != address && now < *at + SHUN_SOURCE);
+        self.failed.retain(|(failed, at)| *failed != address && now < *at + LB_PENALTY);
         self.failed.push((address, now));
     }
 
     /// Records that `address` replied successfully.
-    pub(crate) fn worked(&mut self, address: SocketAddr) {
+    pub(crate) fn record_success(&mut self, address: SocketAddr) {
         self.reached = true;
         if !self.failed.is_empty() {
             self.failed.retain(|(failed, _)| *failed != address);
@@ -294,7 +295,7 @@ mod tests {
     }
 
     fn asked(known: &mut KnownServers, now: Instant) -> Vec<u16> {
-        known.begin(now).iter().map(|(address, _)| address.port()).collect()
+        known.start_lookup(now).iter().map(|(address, _)| address.port()).collect()
     }
 
     const MS: Duration = Duration::from_millis(1);
@@ -302,11 +303,11 @@ mod tests {
     /// Returns a state with load balancers 1 and 2, in which the first has listed servers 11, 12
     /// and 13.
     fn informed(now: Instant) -> KnownServers {
-        let mut known = KnownServers::of_lbs(vec![at(1), at(2)]);
-        let whom = known.begin(now);
+        let mut known = KnownServers::from_lbs(vec![at(1), at(2)]);
+        let whom = known.start_lookup(now);
         assert_eq!(whom, [(at(1), LoadBalancer), (at(2), LoadBalancer)]);
         assert!(known.targets(now).len() + known.lookups() as usize == 0);
-        known.named(&whom, at(1), vec![at(11), at(12), at(13)], now);
+        known.lookup_succeeded(&whom, at(1), vec![at(11), at(12), at(13)], now);
         known
     }
 
@@ -320,10 +321,10 @@ mod tests {
         known.failed(at(11), now);
         assert_eq!(asked(&mut known, now), [1, 2, 12, 13, 11]);
         assert_eq!(ports(&known.targets(now)), [12, 13, 11]);
-        let later = now + SHUN_SERVER;
+        let later = now + SERVER_PENALTY;
         assert_eq!(ports(&known.targets(later)), [11, 12, 13]);
         known.failed(at(12), later);
-        known.worked(at(12));
+        known.record_success(at(12));
         assert_eq!(ports(&known.targets(later)), [11, 12, 13]);
     }
 
@@ -331,17 +332,17 @@ mod tests {
     async fn silent_load_balancer_is_asked_last_temporarily() {
         let now = Instant::now();
         let mut known = informed(now);
-        let whom = known.begin(now);
-        known.asks(at(1), LoadBalancer);
-        known.named(&whom, at(2), vec![at(11), at(12)], now);
-        assert_eq!(asked(&mut known, now + SHUN_SOURCE - MS), [2, 11, 12, 1]);
-        let now = now + SHUN_SOURCE;
+        let whom = known.start_lookup(now);
+        known.record_request(at(1), LoadBalancer);
+        known.lookup_succeeded(&whom, at(2), vec![at(11), at(12)], now);
+        assert_eq!(asked(&mut known, now + LB_PENALTY - MS), [2, 11, 12, 1]);
+        let now = now + LB_PENALTY;
         assert_eq!(asked(&mut known, now), [1, 2, 11, 12]);
         // A load balancer that promptly replies that it knows no leader keeps its position.
-        let whom = known.begin(now);
-        known.asks(at(1), LoadBalancer);
-        known.is_not_silent(at(1));
-        known.named(&whom, at(2), vec![at(11), at(12)], now);
+        let whom = known.start_lookup(now);
+        known.record_request(at(1), LoadBalancer);
+        known.record_responsive(at(1));
+        known.lookup_succeeded(&whom, at(2), vec![at(11), at(12)], now);
         assert_eq!(asked(&mut known, now), [1, 2, 11, 12]);
     }
 
@@ -349,13 +350,13 @@ mod tests {
     async fn leaderless_server_becomes_first_target() {
         let now = Instant::now();
         let mut known = informed(now);
-        let whom = known.begin(now);
-        known.named(&whom, at(12), Vec::new(), now);
+        let whom = known.start_lookup(now);
+        known.lookup_succeeded(&whom, at(12), Vec::new(), now);
         // The load balancers and server 11 were asked before server 12 and gave no result.
         assert_eq!(ports(&known.targets(now)), [12, 13, 11]);
-        assert_eq!(ports(&known.targets(now + SHUN_SERVER)), [12, 11, 13], "it stays the first");
-        let whom = known.begin(now);
-        known.nobody(&whom, now);
+        assert_eq!(ports(&known.targets(now + SERVER_PENALTY)), [12, 11, 13], "it stays the first");
+        let whom = known.start_lookup(now);
+        known.lookup_failed(&whom, now);
         assert!(known.targets(now).is_empty());
         // The known servers are not forgotten.
         assert_eq!(asked(&mut known, now).len(), 5);
@@ -366,40 +367,49 @@ mod tests {
         let now = Instant::now();
         let mut known = informed(now - MIN_RESULT_LIFETIME);
         let seen = known.lookups();
-        assert!(!known.stands(seen, now));
-        let whom = known.begin(now);
-        known.named(&whom, at(1), vec![at(12)], now);
-        assert!(known.stands(seen, now + MIN_RESULT_LIFETIME), "it ended while they waited");
-        assert!(known.stands(known.lookups(), now + MIN_RESULT_LIFETIME - MS));
-        assert!(!known.stands(known.lookups(), now + MIN_RESULT_LIFETIME));
+        assert!(!known.is_lookup_fresh(seen, now));
+        let whom = known.start_lookup(now);
+        known.lookup_succeeded(&whom, at(1), vec![at(12)], now);
+        assert!(
+            known.is_lookup_fresh(seen, now + MIN_RESULT_LIFETIME),
+            "it ended while they waited"
+        );
+        assert!(known.is_lookup_fresh(known.lookups(), now + MIN_RESULT_LIFETIME - MS));
+        assert!(!known.is_lookup_fresh(known.lookups(), now + MIN_RESULT_LIFETIME));
     }
 
     #[tokio::test]
     async fn fallback_server_is_rechecked_and_replaced() {
         let now = Instant::now();
         let mut known = informed(now);
-        assert!(!known.is_due(at(11), now + RECHECK - MS) && known.is_due(at(11), now + RECHECK));
-        assert!(known.is_due(at(12), now + RECHECK_FALLBACK));
+        assert!(
+            !known.is_lookup_due(at(11), now + LOOKUP_INTERVAL - MS)
+                && known.is_lookup_due(at(11), now + LOOKUP_INTERVAL)
+        );
+        assert!(known.is_lookup_due(at(12), now + FALLBACK_LOOKUP_INTERVAL));
         let seen = known.lookups();
-        assert!(!known.is_better(at(12), false, seen, now), "nothing is new");
-        let whom = known.begin(now);
-        known.named(&whom, at(13), vec![at(11), at(12)], now);
-        assert!(known.is_due(at(11), now + RECHECK_FALLBACK), "no load balancer named it");
-        let now = now + SHUN_SERVER;
-        assert!(known.is_better(at(12), false, seen, now));
-        assert!(!known.is_better(at(12), true, seen, now), "a policy may name others first");
-        assert!(known.is_better(at(13), true, seen, now), "it is none any more");
+        assert!(!known.should_switch(at(12), false, seen, now), "nothing is new");
+        let whom = known.start_lookup(now);
+        known.lookup_succeeded(&whom, at(13), vec![at(11), at(12)], now);
+        assert!(
+            known.is_lookup_due(at(11), now + FALLBACK_LOOKUP_INTERVAL),
+            "no load balancer named it"
+        );
+        let now = now + SERVER_PENALTY;
+        assert!(known.should_switch(at(12), false, seen, now));
+        assert!(!known.should_switch(at(12), true, seen, now), "a policy may name others first");
+        assert!(known.should_switch(at(13), true, seen, now), "it is none any more");
         known.failed(at(11), now);
-        assert!(!known.is_better(at(12), false, seen, now), "the better one has just failed");
+        assert!(!known.should_switch(at(12), false, seen, now), "the better one has just failed");
     }
 
     #[tokio::test]
     async fn fixed_servers_need_no_lookup() {
         let now = Instant::now();
-        let mut known = KnownServers::of_servers(vec![at(11), at(12)]);
+        let mut known = KnownServers::from_servers(vec![at(11), at(12)]);
         known.failed(at(11), now);
         assert_eq!(ports(&known.targets(now)), [12, 11]);
-        assert!(known.is_fixed() && !known.is_due(at(12), now + RECHECK));
-        assert!(!known.is_better(at(12), false, 7, now));
+        assert!(known.is_fixed() && !known.is_lookup_due(at(12), now + LOOKUP_INTERVAL));
+        assert!(!known.should_switch(at(12), false, 7, now));
     }
 }

@@ -21,20 +21,20 @@ pub(crate) struct Pool {
     /// The idle connections, with the most recently used one last.
     idle: Mutex<Vec<Router>>,
     /// One permit for each connection that may be in use at the same time.
-    places: Semaphore,
+    permits: Semaphore,
     /// Permits for callers that hold a connection while waiting for an event. There are half as
     /// many as in `permits`.
-    places_to_wait: Arc<Semaphore>,
+    long_poll_permits: Arc<Semaphore>,
 }
 
 /// A connection that is checked out of the pool. Dropping it returns the connection, even in the
 /// middle of a request.
 #[derive(Debug)]
-pub(crate) struct Taken<'a> {
+pub(crate) struct PooledRouter<'a> {
     /// Always `Some` until the connection is returned to the pool.
     router: Option<Router>,
     pool: &'a Pool,
-    _place: SemaphorePermit<'a>,
+    _permit: SemaphorePermit<'a>,
 }
 
 impl Pool {
@@ -44,9 +44,9 @@ impl Pool {
     }
 
     fn with_discovery(discovery: Arc<Discovery>, options: Options) -> Self {
-        let places = Semaphore::new(options.connections.clamp(1, Semaphore::MAX_PERMITS));
-        let places_to_wait = Arc::new(Semaphore::new(places.available_permits() / 2));
-        Pool { discovery, options, idle: Mutex::default(), places, places_to_wait }
+        let permits = Semaphore::new(options.connections.clamp(1, Semaphore::MAX_PERMITS));
+        let long_poll_permits = Arc::new(Semaphore::new(permits.available_permits() / 2));
+        Pool { discovery, options, idle: Mutex::default(), permits, long_poll_permits }
     }
 
     /// Creates a pool that has its own connections but shares this pool's discovery state.
@@ -60,8 +60,8 @@ impl Pool {
 
     /// Returns a permit to occupy one connection with long polls, or `None` if that would leave too
     /// few for other requests.
-    pub(crate) fn place_to_wait(&self) -> Option<OwnedSemaphorePermit> {
-        self.places_to_wait.clone().try_acquire_owned().ok()
+    pub(crate) fn try_reserve_long_poll(&self) -> Option<OwnedSemaphorePermit> {
+        self.long_poll_permits.clone().try_acquire_owned().ok()
     }
 
     /// Returns the server of the most recently used idle connection.
@@ -72,21 +72,21 @@ impl Pool {
     /// Waits for a free connection for up to half of the request deadline. If the wait could take
     /// the entire deadline, then under sustained load every request would get its connection just
     /// before timing out.
-    pub(crate) async fn take(&self) -> Result<Taken<'_>, Error> {
+    pub(crate) async fn acquire(&self) -> Result<PooledRouter<'_>, Error> {
         let began = Instant::now();
         let busy = || Error::Busy { connections: self.options.connections };
-        let permit = timeout(self.options.deadline / 2, self.places.acquire()).await;
+        let permit = timeout(self.options.deadline / 2, self.permits.acquire()).await;
         let permit = permit.map_err(|_| busy())?.map_err(|_| busy())?;
         let idle = locked(&self.idle).pop();
         let mut router = idle.unwrap_or_else(|| {
             Router::with_discovery(self.discovery.clone(), self.options.clone())
         });
         router.waited = began.elapsed();
-        Ok(Taken { router: Some(router), pool: self, _place: permit })
+        Ok(PooledRouter { router: Some(router), pool: self, _permit: permit })
     }
 }
 
-impl Deref for Taken<'_> {
+impl Deref for PooledRouter<'_> {
     type Target = Router;
 
     fn deref(&self) -> &Router {
@@ -94,13 +94,13 @@ impl Deref for Taken<'_> {
     }
 }
 
-impl DerefMut for Taken<'_> {
+impl DerefMut for PooledRouter<'_> {
     fn deref_mut(&mut self) -> &mut Router {
         self.router.as_mut().expect("the router is only taken out on drop")
     }
 }
 
-impl Drop for Taken<'_> {
+impl Drop for PooledRouter<'_> {
     fn drop(&mut self) {
         locked(&self.pool.idle).extend(self.router.take());
     }

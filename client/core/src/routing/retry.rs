@@ -17,8 +17,8 @@ use crate::error::{
     is_missing_login,
 };
 
-const FIRST_WAIT: Duration = Duration::from_millis(5);
-const MAX_WAIT: Duration = Duration::from_millis(200);
+const INITIAL_BACKOFF: Duration = Duration::from_millis(5);
+const MAX_BACKOFF: Duration = Duration::from_millis(200);
 
 /// A request is not retried if less than this much time remains. So far, the caller may know that
 /// its write was not executed. If the reply to one more attempt missed the deadline, the outcome
@@ -28,7 +28,7 @@ const MIN_TIME_FOR_RETRY: Duration = Duration::from_millis(50);
 /// How long to keep retrying if every address refuses the connection and none has ever replied.
 /// Most likely nothing is running there, so the user gets the error without waiting for the full
 /// deadline.
-const REFUSED_FOR: Duration = Duration::from_secs(1);
+const REFUSED_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The deadline of a request and the results of its attempts so far.
 #[derive(Debug)]
@@ -42,10 +42,10 @@ pub(crate) struct Attempts {
     /// Whether the client has never reached the cluster and every connect so far was refused.
     only_refused: bool,
     /// Whether a server replied but did not execute the request.
-    was_answered: bool,
+    got_server_error: bool,
     /// The time allowed from one reply to the next. It is set only if each pipelined request has
     /// its own deadline.
-    each: Option<Duration>,
+    per_request_timeout: Option<Duration>,
     /// The number of attempts that timed out.
     pub(crate) timeouts: u32,
 }
@@ -61,21 +61,21 @@ impl Attempts {
             tried: Vec::new(),
             cause: None,
             only_refused: !reached_before,
-            was_answered: false,
-            each: None,
+            got_server_error: false,
+            per_request_timeout: None,
             timeouts: 0,
         }
     }
 
     /// Gives each pipelined request this much time, measured from the previous reply.
-    pub(crate) fn with_time_for_each(self, time: Duration) -> Self {
-        Attempts { each: Some(time), ..self }
+    pub(crate) fn with_per_request_timeout(self, time: Duration) -> Self {
+        Attempts { per_request_timeout: Some(time), ..self }
     }
 
     /// Records that one pipelined request has completed. Returns whether the deadline was reset for
     /// the next one.
-    pub(crate) fn one_is_done(&mut self) -> bool {
-        self.each.inspect(|time| self.deadline = Instant::now() + *time).is_some()
+    pub(crate) fn restart_deadline(&mut self) -> bool {
+        self.per_request_timeout.inspect(|time| self.deadline = Instant::now() + *time).is_some()
     }
 
     pub(crate) fn deadline(&self) -> Instant {
@@ -88,24 +88,24 @@ impl Attempts {
     }
 
     /// Records why the last attempt failed.
-    pub(crate) fn note(&mut self, cause: String) {
+    pub(crate) fn set_cause(&mut self, cause: String) {
         self.cause = Some(cause);
     }
 
     /// Records the latest result for `server`.
-    pub(crate) fn says(&mut self, server: SocketAddr, said: &str) {
-        self.put(server, NodeKind::Server, said);
+    pub(crate) fn record_server_result(&mut self, server: SocketAddr, said: &str) {
+        self.record_result(server, NodeKind::Server, said);
     }
 
     /// Records the results of a lookup.
-    pub(crate) fn heard(&mut self, said: &[Tried], only_refused: bool) {
+    pub(crate) fn record_lookup(&mut self, said: &[Tried], only_refused: bool) {
         self.only_refused &= only_refused;
         for tried in said {
-            self.put(tried.address, tried.kind, &tried.said);
+            self.record_result(tried.address, tried.kind, &tried.said);
         }
     }
 
-    fn put(&mut self, address: SocketAddr, kind: NodeKind, said: &str) {
+    fn record_result(&mut self, address: SocketAddr, kind: NodeKind, said: &str) {
         match self.tried.iter_mut().find(|tried| tried.address == address) {
             Some(tried) => tried.said = said.to_owned(),
             None => self.tried.push(Tried { address, kind, said: said.to_owned() }),
@@ -113,14 +113,14 @@ impl Attempts {
     }
 
     /// Records a failure to connect to `server`.
-    pub(crate) fn note_connect(&mut self, server: SocketAddr, error: &io::Error) {
+    pub(crate) fn record_connect_error(&mut self, server: SocketAddr, error: &io::Error) {
         self.only_refused &= error.kind() == io::ErrorKind::ConnectionRefused;
-        self.says(server, &error.to_string());
+        self.record_server_result(server, &error.to_string());
         self.cause = Some(format!("{server}: {error}"));
     }
 
     /// Records that the request got a connection, so refused connects no longer end it early.
-    pub(crate) fn reached(&mut self) {
+    pub(crate) fn mark_reached(&mut self) {
         self.only_refused = false;
     }
 
@@ -129,7 +129,7 @@ impl Attempts {
     }
 
     /// Returns whether every address that was tried denied this client access.
-    pub(crate) fn is_shut_out(&self) -> bool {
+    pub(crate) fn is_denied_everywhere(&self) -> bool {
         !self.tried.is_empty() && self.tried.iter().all(|tried| is_about_access(&tried.said))
     }
 
@@ -145,19 +145,19 @@ impl Attempts {
     }
 
     /// Records that a server replied with an error, and returns a human-readable message for it.
-    pub(crate) fn answered(&mut self, server_error: &[u8]) -> String {
-        self.was_answered = true;
+    pub(crate) fn record_server_error(&mut self, server_error: &[u8]) -> String {
+        self.got_server_error = true;
         format!("the server answered: {}", String::from_utf8_lossy(server_error))
     }
 
-    pub(crate) fn was_answered(&self) -> bool {
-        self.was_answered
+    pub(crate) fn got_server_error(&self) -> bool {
+        self.got_server_error
     }
 
     fn is_retry_pointless(&self) -> bool {
-        let is_refused =
-            self.only_refused && (self.tried.is_empty() || self.started.elapsed() >= REFUSED_FOR);
-        is_refused || self.is_shut_out()
+        let is_refused = self.only_refused
+            && (self.tried.is_empty() || self.started.elapsed() >= REFUSED_TIMEOUT);
+        is_refused || self.is_denied_everywhere()
     }
 
     pub(crate) fn error(&self, advice: &'static str) -> Error {
@@ -174,7 +174,7 @@ pub(crate) struct Backoff {
 
 impl Default for Backoff {
     fn default() -> Self {
-        Backoff { wait: FIRST_WAIT }
+        Backoff { wait: INITIAL_BACKOFF }
     }
 }
 
@@ -186,7 +186,7 @@ impl Backoff {
             return false;
         }
         let wait = self.wait.mul_f64(rand::rng().random_range(0.5..1.0));
-        self.wait = (self.wait * 2).min(MAX_WAIT);
+        self.wait = (self.wait * 2).min(MAX_BACKOFF);
         if Instant::now() + wait + MIN_TIME_FOR_RETRY >= attempts.deadline {
             return false;
         }

@@ -15,10 +15,10 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cluster::forward::{Ended, Next};
+use cluster::forward::{AttemptOutcome, NextStep};
 use model::limits::REQUEST_DEADLINE;
 use model::response::Refusal;
-use protocol::memcached::refusal_of;
+use protocol::memcached::parse_refusal;
 use tokio::time::Instant;
 
 use super::discovery::Discovery;
@@ -72,13 +72,13 @@ impl Default for Options {
 
 /// A connection to a server.
 #[derive(Debug)]
-struct Held {
+struct ServerConnection {
     server: SocketAddr,
     connection: Connection,
     /// The number of completed lookups when the connection was opened.
     lookups: u64,
     /// Whether the server was the first choice when the connection was opened.
-    first: bool,
+    was_first_choice: bool,
     /// Whether the server is known to support the `txn` command.
     has_transactions: bool,
 }
@@ -88,7 +88,7 @@ struct Held {
 pub(crate) struct Router {
     discovery: Arc<Discovery>,
     options: Options,
-    held: Option<Held>,
+    current: Option<ServerConnection>,
     session: WriteSession,
     /// How long the next request waited for this connection. The time is deducted from its
     /// deadline.
@@ -101,24 +101,24 @@ impl Router {
         Router {
             discovery,
             options,
-            held: None,
+            current: None,
             session: WriteSession::new(),
             waited: Duration::ZERO,
         }
     }
 
     pub(crate) fn connected_to(&self) -> Option<SocketAddr> {
-        self.held.as_ref().map(|held| held.server)
+        self.current.as_ref().map(|held| held.server)
     }
 
     /// Starts tracking a request, deducting the time spent waiting for the pool from its deadline.
-    fn attempts(&mut self) -> Attempts {
+    fn start_attempts(&mut self) -> Attempts {
         let left = self.options.deadline.saturating_sub(std::mem::take(&mut self.waited));
         Attempts::new(left, self.discovery.known().was_reached())
     }
 
     pub(crate) async fn discover(&mut self) -> Result<Vec<SocketAddr>, Error> {
-        let mut attempts = self.attempts();
+        let mut attempts = self.start_attempts();
         let mut backoff = Backoff::default();
         loop {
             let servers = self.discovery.servers(&mut attempts, self.options.connect_timeout).await;
@@ -133,12 +133,12 @@ impl Router {
 
     /// Opens a dedicated connection for reading a long reply.
     pub(crate) async fn open(&mut self) -> Result<Connection, Error> {
-        let mut attempts = self.attempts();
+        let mut attempts = self.start_attempts();
         let mut backoff = Backoff::default();
         loop {
             match self.take_connection(&mut attempts).await {
                 Ok(held) => return Ok(held.connection),
-                Err(failure) => attempts.note(failure.cause),
+                Err(failure) => attempts.set_cause(failure.cause),
             }
             if !backoff.wait(&attempts).await {
                 return Err(self.unreachable(&attempts));
@@ -149,14 +149,14 @@ impl Router {
     /// Runs requests to completion. They are pipelined and take effect in order unless a server is
     /// lost.
     pub(crate) async fn run(&mut self, calls: Vec<Call>) -> Vec<Result<Answer, Error>> {
-        let attempts = self.attempts();
+        let attempts = self.start_attempts();
         self.run_within(calls, attempts).await
     }
 
     /// Like [`Router::run`], but each request's deadline starts at the previous reply, so any
     /// number of requests can complete over a slow network.
     pub(crate) async fn run_each(&mut self, calls: Vec<Call>) -> Vec<Result<Answer, Error>> {
-        let attempts = self.attempts().with_time_for_each(self.options.deadline);
+        let attempts = self.start_attempts().with_per_request_timeout(self.options.deadline);
         self.run_within(calls, attempts).await
     }
 
@@ -169,12 +169,12 @@ impl Router {
         let mut backoff = Backoff::default();
         loop {
             self.send_all(&mut calls, &mut attempts).await;
-            if calls.iter().all(Call::is_settled) {
+            if calls.iter().all(Call::has_result) {
                 break;
             }
             if !backoff.wait(&attempts).await {
-                for call in calls.iter_mut().filter(|call| !call.is_settled()) {
-                    call.settle(Err(match call.is_exposed() {
+                for call in calls.iter_mut().filter(|call| !call.has_result()) {
+                    call.settle(Err(match call.may_have_executed() {
                         true => Error::OutcomeUnknown { cause: attempts.cause() },
                         false => self.unreachable(&attempts),
                     }));
@@ -187,14 +187,14 @@ impl Router {
 
     /// Makes one attempt at all requests that have no result yet.
     async fn send_all(&mut self, calls: &mut [Call], attempts: &mut Attempts) {
-        let mut pending: Vec<_> = calls.iter_mut().filter(|call| !call.is_settled()).collect();
+        let mut pending: Vec<_> = calls.iter_mut().filter(|call| !call.has_result()).collect();
         let mut replies = Vec::with_capacity(pending.len());
         let outcome = self.attempt(&mut pending, &mut replies, attempts).await;
 
         // If the attempt failed partway, every request without a reply gets that failure.
         let replies = replies.into_iter().map(Ok).chain(outcome.err().map(Err).into_iter().cycle());
         for (call, reply) in pending.into_iter().zip(replies) {
-            if !call.is_settled() {
+            if !call.has_result() {
                 self.handle_result(call, reply, attempts);
             }
         }
@@ -209,43 +209,54 @@ impl Router {
     ) {
         let (ended, cause) = match answer {
             // Some refusals allow a retry. Any other server error is the request's final result.
-            Ok(Answer::ServerError(text)) => match refusal_of(&text).and_then(Ended::of_refusal) {
-                Some(ended) => {
-                    let cause = attempts.answered(&text);
-                    self.refused(ended, &text, &cause, attempts);
-                    (ended, cause)
+            Ok(Answer::ServerError(text)) => {
+                match parse_refusal(&text).and_then(AttemptOutcome::from_refusal) {
+                    Some(ended) => {
+                        let cause = attempts.record_server_error(&text);
+                        self.handle_refusal(ended, &text, &cause, attempts);
+                        (ended, cause)
+                    }
+                    None => {
+                        let text = String::from_utf8_lossy(&text).into_owned();
+                        return call.settle(Err(Error::ServerError(text)));
+                    }
                 }
-                None => {
-                    let text = String::from_utf8_lossy(&text).into_owned();
-                    return call.settle(Err(Error::ServerError(text)));
-                }
-            },
+            }
             Ok(Answer::ClientError(text)) => return call.settle(Err(Error::ClientError(text))),
             Ok(answer) => return call.settle(Ok(answer)),
-            Err(NoReply { sent: true, cause }) => (Ended::Unanswered, cause),
-            Err(NoReply { sent: false, cause }) => (Ended::NotExecuted, cause),
+            Err(NoReply { sent: true, cause }) => (AttemptOutcome::Unanswered, cause),
+            Err(NoReply { sent: false, cause }) => (AttemptOutcome::NotExecuted, cause),
         };
 
         // The session decides whether a retry is safe. If so, the request stays pending.
         match self.session.ended(call, ended) {
-            Next::Fail(_) => call.settle(Err(Error::OutcomeUnknown { cause })),
-            Next::Retry | Next::Park => attempts.note(cause),
+            NextStep::Fail(_) => call.settle(Err(Error::OutcomeUnknown { cause })),
+            NextStep::Retry | NextStep::Park => attempts.set_cause(cause),
         }
     }
 
     /// Handles a refusal. The connection is kept if the server is merely busy or does not know the
     /// session. If the server is stopping or has no leader, the connection is dropped, because
     /// another server may do better.
-    fn refused(&mut self, ended: Ended, text: &[u8], cause: &str, attempts: &mut Attempts) {
+    fn handle_refusal(
+        &mut self,
+        ended: AttemptOutcome,
+        text: &[u8],
+        cause: &str,
+        attempts: &mut Attempts,
+    ) {
         match ended {
-            Ended::SessionUnknown | Ended::SessionOver => {}
-            Ended::NotExecuted if refusal_of(text) == Some(Refusal::Busy) => {
-                if let Some(held) = &self.held {
-                    attempts.says(held.server, cause);
+            AttemptOutcome::SessionUnknown | AttemptOutcome::SessionOver => {}
+            AttemptOutcome::NotExecuted if parse_refusal(text) == Some(Refusal::Busy) => {
+                if let Some(held) = &self.current {
+                    attempts.record_server_result(held.server, cause);
                 }
             }
-            Ended::NotExecuted | Ended::Lost | Ended::Unanswered | Ended::Overdue => {
-                self.lose_server(attempts, cause);
+            AttemptOutcome::NotExecuted
+            | AttemptOutcome::Lost
+            | AttemptOutcome::Unanswered
+            | AttemptOutcome::Overdue => {
+                self.abandon_server(attempts, cause);
             }
         }
     }
@@ -254,28 +265,29 @@ impl Router {
     /// have not been sent yet, so this attempt definitely did not execute them.
     async fn open_session(
         &mut self,
-        held: &mut Held,
+        held: &mut ServerConnection,
         attempts: &mut Attempts,
     ) -> Result<(), NoReply> {
         let Some(line) = self.session.open(held.server) else { return Ok(()) };
-        let cause = match held.connection.call(&line, Expect::Ok, self.until(attempts)).await {
-            Ok(Answer::Ok) => {
-                self.session.opened();
-                return Ok(());
-            }
-            Ok(Answer::ServerError(text))
-                if refusal_of(&text) != Some(Refusal::TooManySessions) =>
-            {
-                attempts.answered(&text)
-            }
-            Ok(_) => {
-                // The server does not support sessions or has too many, so write without ids.
-                self.session.without(held.server);
-                return Ok(());
-            }
-            Err(failure) => failure.cause,
-        };
-        Err(self.failed(held.server, &NoReply { sent: false, cause }, attempts))
+        let cause =
+            match held.connection.call(&line, Expect::Ok, self.attempt_deadline(attempts)).await {
+                Ok(Answer::Ok) => {
+                    self.session.opened();
+                    return Ok(());
+                }
+                Ok(Answer::ServerError(text))
+                    if parse_refusal(&text) != Some(Refusal::TooManySessions) =>
+                {
+                    attempts.record_server_error(&text)
+                }
+                Ok(_) => {
+                    // The server does not support sessions or has too many, so write without ids.
+                    self.session.declined_by(held.server);
+                    return Ok(());
+                }
+                Err(failure) => failure.cause,
+            };
+        Err(self.record_failure(held.server, &NoReply { sent: false, cause }, attempts))
     }
 
     /// Checks whether the server supports transactions by sending it an empty one. This happens
@@ -284,7 +296,7 @@ impl Router {
     /// transaction, the transactions among `calls` fail with the same error.
     async fn check_transactions(
         &mut self,
-        held: &mut Held,
+        held: &mut ServerConnection,
         calls: &mut [&mut Call],
         attempts: &mut Attempts,
     ) -> Result<(), NoReply> {
@@ -292,19 +304,21 @@ impl Router {
         if held.has_transactions || !calls.iter().any(|call| is_transaction(call)) {
             return Ok(());
         }
-        let until = self.until(attempts);
+        let until = self.attempt_deadline(attempts);
         let answer = held.connection.call(EMPTY_TRANSACTION, Expect::Transaction, until).await;
         let cause = match answer {
             Ok(Answer::ClientError(text)) => {
                 // If an earlier attempt may have taken effect, leave the call pending so that
                 // another server can report its outcome.
-                for call in calls.iter_mut().filter(|it| is_transaction(it) && !it.is_exposed()) {
+                for call in
+                    calls.iter_mut().filter(|it| is_transaction(it) && !it.may_have_executed())
+                {
                     call.settle(Err(Error::ClientError(text.clone())));
                 }
                 text
             }
-            Ok(Answer::ServerError(text)) if refusal_of(&text) != Some(Refusal::NotUpgraded) => {
-                attempts.answered(&text)
+            Ok(Answer::ServerError(text)) if parse_refusal(&text) != Some(Refusal::NotUpgraded) => {
+                attempts.record_server_error(&text)
             }
             Ok(_) => {
                 held.has_transactions = true;
@@ -312,11 +326,11 @@ impl Router {
             }
             Err(failure) => failure.cause,
         };
-        Err(self.failed(held.server, &NoReply { sent: false, cause }, attempts))
+        Err(self.record_failure(held.server, &NoReply { sent: false, cause }, attempts))
     }
 
     /// Returns the deadline of the next attempt. The attempt timeout doubles after each timeout.
-    fn until(&self, attempts: &Attempts) -> Instant {
+    fn attempt_deadline(&self, attempts: &Attempts) -> Instant {
         let limit =
             self.options.attempt_timeout.saturating_mul(2_u32.saturating_pow(attempts.timeouts));
         attempts.deadline().min(Instant::now() + limit)
@@ -342,7 +356,7 @@ impl Router {
         }
 
         // Send all requests in one write.
-        let mut until = self.until(attempts);
+        let mut until = self.attempt_deadline(attempts);
         let sent = match &*calls {
             [call] => held.connection.send(call.bytes(), until).await,
             calls => {
@@ -352,7 +366,7 @@ impl Router {
                 sent.map_err(|failure| NoReply { sent: true, ..failure })
             }
         };
-        sent.map_err(|failure| self.failed(held.server, &failure, attempts))?;
+        sent.map_err(|failure| self.record_failure(held.server, &failure, attempts))?;
 
         // Read the replies in order. An early return drops the connection.
         let mut is_reusable = true;
@@ -360,45 +374,58 @@ impl Router {
             let answer = held.connection.receive(call.expect(), until + call.wait()).await;
             attempts.timeouts +=
                 u32::from(answer.is_err() && Instant::now() >= until + call.wait());
-            let answer = answer.map_err(|failure| self.failed(held.server, &failure, attempts))?;
+            let answer =
+                answer.map_err(|failure| self.record_failure(held.server, &failure, attempts))?;
             // After replying `CLIENT_ERROR` or `ERROR` to a storage command, the server may parse
             // the data block as commands, so the connection cannot be reused.
             is_reusable &= !matches!(answer, Answer::ClientError(_));
 
             // If each request has its own deadline, restart the clock for the next one.
-            if !matches!(answer, Answer::ServerError(_)) && attempts.one_is_done() {
-                until = self.until(attempts);
+            if !matches!(answer, Answer::ServerError(_)) && attempts.restart_deadline() {
+                until = self.attempt_deadline(attempts);
             }
             answers.push(answer);
         }
-        self.discovery.known().worked(held.server);
+        self.discovery.known().record_success(held.server);
         if is_reusable {
-            self.held = Some(held);
+            self.current = Some(held);
         }
         Ok(())
     }
 
     /// Records that `server` failed, so that all of this client's connections try it last for a
     /// while.
-    fn failed(&self, server: SocketAddr, failure: &NoReply, attempts: &mut Attempts) -> NoReply {
+    fn record_failure(
+        &self,
+        server: SocketAddr,
+        failure: &NoReply,
+        attempts: &mut Attempts,
+    ) -> NoReply {
         self.discovery.known().failed(server, Instant::now());
-        attempts.says(server, &failure.cause);
+        attempts.record_server_result(server, &failure.cause);
         let server = unix_socket::shown(server);
         NoReply { sent: failure.sent, cause: format!("{server}: {}", failure.cause) }
     }
 
     /// Takes the current connection, or connects to the first server that accepts.
-    async fn take_connection(&mut self, attempts: &mut Attempts) -> Result<Held, NoReply> {
+    async fn take_connection(
+        &mut self,
+        attempts: &mut Attempts,
+    ) -> Result<ServerConnection, NoReply> {
         let wait = self.options.connect_timeout;
 
         // Keep the current connection unless it is broken or there is now a better server.
-        if let Some(mut held) = self.held.take() {
+        if let Some(mut held) = self.current.take() {
             self.discovery.recheck(held.server, wait);
             let now = Instant::now();
-            let should_switch =
-                self.discovery.known().is_better(held.server, held.first, held.lookups, now);
+            let should_switch = self.discovery.known().should_switch(
+                held.server,
+                held.was_first_choice,
+                held.lookups,
+                now,
+            );
             if !should_switch && held.connection.is_usable().await {
-                attempts.reached();
+                attempts.mark_reached();
                 return Ok(held);
             }
         }
@@ -409,7 +436,7 @@ impl Router {
         let open = |server| Connection::open(server, attempts.cap(wait), access);
         match first_good_after(SERVER_HEAD_START, &servers, open).await {
             Ok((server, connection)) => {
-                attempts.reached();
+                attempts.mark_reached();
                 let mut known = self.discovery.known();
 
                 // The servers ahead of the winner failed or were too slow.
@@ -417,13 +444,19 @@ impl Router {
                     known.failed(*other, Instant::now());
                 }
                 let lookups = known.lookups();
-                let first = known.is_first(server);
-                Ok(Held { server, connection, lookups, first, has_transactions: false })
+                let was_first_choice = known.is_first(server);
+                Ok(ServerConnection {
+                    server,
+                    connection,
+                    lookups,
+                    was_first_choice,
+                    has_transactions: false,
+                })
             }
             Err(failures) => {
                 for (server, error) in &failures {
                     self.discovery.known().failed(*server, Instant::now());
-                    attempts.note_connect(*server, error);
+                    attempts.record_connect_error(*server, error);
                 }
                 Err(NoReply { sent: false, cause: attempts.cause() })
             }
@@ -431,10 +464,10 @@ impl Router {
     }
 
     /// Drops the current connection, if any, and records that its server failed.
-    fn lose_server(&mut self, attempts: &mut Attempts, why: &str) {
-        if let Some(held) = self.held.take() {
+    fn abandon_server(&mut self, attempts: &mut Attempts, why: &str) {
+        if let Some(held) = self.current.take() {
             self.discovery.known().failed(held.server, Instant::now());
-            attempts.says(held.server, why);
+            attempts.record_server_result(held.server, why);
         }
     }
 
@@ -442,7 +475,7 @@ impl Router {
     fn unreachable(&self, attempts: &Attempts) -> Error {
         let known = self.discovery.known();
         let advice = match known.is_fixed() {
-            true if attempts.was_answered() => ADVICE_MAJORITY,
+            true if attempts.got_server_error() => ADVICE_MAJORITY,
             true if self.options.access.unix_socket.is_some() => unix_socket::ADVICE,
             true => ADVICE_SERVER,
             false if known.lacks_leader() => ADVICE_MAJORITY,

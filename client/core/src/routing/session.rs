@@ -8,7 +8,7 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use cluster::forward::{Attempt, Ended, Next, Session, WriteIds};
+use cluster::forward::{Attempt, AttemptOutcome, NextStep, Session, WriteIds};
 use protocol::memcached::{write_open_session, write_token};
 use tokio::time::Instant;
 
@@ -17,7 +17,7 @@ use crate::connection::{Answer, Expect};
 use crate::error::Error;
 
 /// The time after which a server that did not open a session is asked again.
-const ASK_AGAIN_AFTER: Duration = Duration::from_secs(10);
+const SESSION_RETRY_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The session that numbers one router's writes.
 #[derive(Debug)]
@@ -26,7 +26,7 @@ pub(crate) struct WriteSession {
     session: Session<()>,
     /// The server that last declined to open a session, and the time at which it did so. Such a
     /// server either does not support sessions or has no capacity for another.
-    without: Option<(SocketAddr, Instant)>,
+    declined_by: Option<(SocketAddr, Instant)>,
 }
 
 impl WriteSession {
@@ -34,7 +34,7 @@ impl WriteSession {
         WriteSession {
             started: Instant::now(),
             session: Session::new(rand::random()),
-            without: None,
+            declined_by: None,
         }
     }
 
@@ -45,7 +45,7 @@ impl WriteSession {
     /// Returns the request line that opens a session at `server`, if the next write needs one.
     pub(crate) fn open(&mut self, server: SocketAddr) -> Option<Vec<u8>> {
         let now = self.now();
-        if self.session.is_open(now) || self.goes_without(server) {
+        if self.session.is_open(now) || self.has_recently_declined(server) {
             return None;
         }
         // Only one request to open a session is in flight at a time, so discard any earlier one.
@@ -58,29 +58,30 @@ impl WriteSession {
 
     /// Records that the session is open.
     pub(crate) fn opened(&mut self) {
-        self.session.opened(self.now(), true);
+        self.session.on_open_reply(self.now(), true);
     }
 
     /// Records that `server` did not open a session.
-    pub(crate) fn without(&mut self, server: SocketAddr) {
-        self.without = Some((server, Instant::now()));
+    pub(crate) fn declined_by(&mut self, server: SocketAddr) {
+        self.declined_by = Some((server, Instant::now()));
     }
 
-    fn goes_without(&self, server: SocketAddr) -> bool {
-        self.without
-            .is_some_and(|(without, since)| without == server && since.elapsed() < ASK_AGAIN_AFTER)
+    fn has_recently_declined(&self, server: SocketAddr) -> bool {
+        self.declined_by.is_some_and(|(without, since)| {
+            without == server && since.elapsed() < SESSION_RETRY_INTERVAL
+        })
     }
 
     /// Assigns ids to a write. Returns `false` if there is no session.
     pub(crate) fn assign_ids(&mut self, call: &mut Call) -> bool {
-        let ids = self.session.name(self.now(), &mut call.attempt, 1).ok();
+        let ids = self.session.assign_ids(self.now(), &mut call.attempt, 1).ok();
         call.put_token(ids);
         ids.is_some()
     }
 
     /// Decides what to do with a request after an attempt.
-    pub(crate) fn ended(&mut self, call: &mut Call, ended: Ended) -> Next {
-        self.session.ended(&mut call.attempt, ended, call.is_write)
+    pub(crate) fn ended(&mut self, call: &mut Call, ended: AttemptOutcome) -> NextStep {
+        self.session.on_attempt_failed(&mut call.attempt, ended, call.is_write)
     }
 }
 
@@ -128,7 +129,7 @@ impl Call {
     }
 
     /// Allows the reply to each attempt to take `wait` longer, even beyond the deadline.
-    pub(crate) fn waiting(self, wait: Duration) -> Self {
+    pub(crate) fn with_extra_wait(self, wait: Duration) -> Self {
         Call { wait, ..self }
     }
 
@@ -141,7 +142,7 @@ impl Call {
         self.result = Some(result);
     }
 
-    pub(crate) fn is_settled(&self) -> bool {
+    pub(crate) fn has_result(&self) -> bool {
         self.result.is_some()
     }
 
@@ -164,8 +165,8 @@ impl Call {
     }
 
     /// Returns whether an earlier attempt may have taken effect.
-    pub(crate) fn is_exposed(&self) -> bool {
-        self.attempt.is_exposed()
+    pub(crate) fn may_have_executed(&self) -> bool {
+        self.attempt.may_have_executed()
     }
 
     /// Replaces the token in the request line with one for `ids`, or removes it if `ids` is `None`.
@@ -418,10 +419,10 @@ mod tests {
     #[test]
     fn the_token_is_the_last_word_of_the_line() {
         let mut write = Call::write(b"set k 0 0 4\r\na\r\nb\r\n".to_vec(), Expect::Store);
-        let ids = WriteIds { session: 0xab, first_sequence: 9, done_below: 8, again: false };
-        for again in [false, true] {
-            write.put_token(Some(WriteIds { again, ..ids }));
-            let mark = if again { "!" } else { "" };
+        let ids = WriteIds { session: 0xab, first_sequence: 9, done_below: 8, is_retry: false };
+        for is_retry in [false, true] {
+            write.put_token(Some(WriteIds { is_retry, ..ids }));
+            let mark = if is_retry { "!" } else { "" };
             let expected = format!("set k 0 0 4 @ab.9.8{mark}\r\na\r\nb\r\n");
             assert_eq!(write.bytes(), expected.as_bytes());
         }

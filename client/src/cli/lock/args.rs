@@ -28,7 +28,7 @@ pub(crate) struct LockArgs {
     /// Name of the lock
     pub(crate) name: String,
     /// Time after which the lock expires if its holder dies
-    #[arg(long, default_value = "10s", value_parser = lock_time, value_name = "TIME")]
+    #[arg(long, default_value = "10s", value_parser = parse_lock_ttl, value_name = "TIME")]
     pub(crate) ttl: Duration,
     /// Maximum time to wait for the lock, or 0 to not wait [default: forever]
     #[arg(long, value_parser = values::duration, value_name = "TIME")]
@@ -67,7 +67,7 @@ pub(crate) struct RunLockedArgs {
 }
 
 /// Parses a lock's TTL. It must be a whole number of seconds, like the protocol's expiry times.
-fn lock_time(text: &str) -> Result<Duration, String> {
+fn parse_lock_ttl(text: &str) -> Result<Duration, String> {
     let time = values::duration(text)?;
     match time.subsec_nanos() == 0 && (1..=24 * 3600).contains(&time.as_secs()) {
         true => Ok(time),

@@ -36,20 +36,20 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 use super::console::Console;
 use super::database::{Database, refusal};
-use super::exit::{NOT_RUN, Stop, UNREACHABLE, by_signal, code_of_command};
+use super::exit::{CANNOT_EXECUTE, Stop, UNREACHABLE, child_exit_code, signal_exit_code};
 use signals::{Listener, Received};
-use stderr::{SILENT_FOR, say};
+use stderr::{WAIT_NOTICE_DELAY, try_print};
 use supervisor::{Order, Report, this_program};
-use tree::{KILL_AGAIN, Tree};
+use tree::{KILL_RETRY_INTERVAL, Tree};
 
 pub(super) use args::{LockArgs, RunLockedArgs, SuperviseArgs};
-pub(super) use supervisor::{become_command, supervise};
+pub(super) use supervisor::{exec_command, supervise};
 
 /// The environment variable that passes the fencing token to the command.
-const TOKEN: &str = "STORE_LOCK_TOKEN";
+const TOKEN_VARIABLE: &str = "STORE_LOCK_TOKEN";
 
 /// How much longer to wait for the lock's release after a signal arrives.
-const RELEASE_WITHIN: Duration = Duration::from_secs(1);
+const RELEASE_TIMEOUT_AFTER_SIGNAL: Duration = Duration::from_secs(1);
 
 /// Acquires the lock, runs the command while holding it, and returns the exit code.
 pub(super) async fn run(
@@ -57,7 +57,7 @@ pub(super) async fn run(
     database: &Database,
     console: &mut Console<'_>,
 ) -> Result<u8, Stop> {
-    check_place(&args.name, database).await?;
+    check_lock_key(&args.name, database).await?;
     let cluster = &database.cluster;
     let tree = Tree::adopt()?;
     let listener = Listener::new()?;
@@ -72,8 +72,8 @@ pub(super) async fn run(
         let mut waiting = pin!(Lock::acquire_until(cluster, &args.name, options, stop));
         tokio::select! {
             lock = &mut waiting => lock,
-            () = sleep(SILENT_FOR) => {
-                say(console, &format!("waiting for the lock `{}`", args.name));
+            () = sleep(WAIT_NOTICE_DELAY) => {
+                try_print(console, &format!("waiting for the lock `{}`", args.name));
                 waiting.await
             }
         }
@@ -83,11 +83,11 @@ pub(super) async fn run(
             let mut holder = Holder { args, console, listener: &listener, is_interrupted: false };
             (holder.hold(lock, &tree).await, holder.is_interrupted)
         }
-        (Err(_), Some(received)) => (by_signal(received.number), received.is_ctrl_c()),
+        (Err(_), Some(received)) => (signal_exit_code(received.number), received.is_ctrl_c()),
         (Err(error), None) => return Err(error.into()),
     };
     drop(listener);
-    if is_interrupted && code == by_signal(Signal::SIGINT as i32) {
+    if is_interrupted && code == signal_exit_code(Signal::SIGINT as i32) {
         // After Ctrl-C, bash aborts its script only if this process was terminated by SIGINT. An
         // exit status is not enough, so raise the signal.
         let _ = nix::sys::signal::raise(Signal::SIGINT);
@@ -97,7 +97,7 @@ pub(super) async fn run(
 
 /// Checks that the lock can be created safely. A lock is created with memcached's `add`, which
 /// works only in database 0 and would overwrite a collection.
-async fn check_place(name: &str, database: &Database) -> Result<(), Stop> {
+async fn check_lock_key(name: &str, database: &Database) -> Result<(), Stop> {
     if database.number() != 0 {
         return Err(Stop::Usage(
             "locks are in database 0: leave out --db, or the /N of the URL".into(),
@@ -130,7 +130,7 @@ impl Supervisor {
         command.args(inherited.each_ref().map(|pipe| pipe.as_raw_fd().to_string()));
         command.arg(grace(args).as_millis().to_string());
         command.args(args.leave_running.then_some("--leave-running"));
-        command.arg("--").args(&args.command).env(TOKEN, token.to_string());
+        command.arg("--").args(&args.command).env(TOKEN_VARIABLE, token.to_string());
         let process = tokio::process::Command::from(command).spawn()?;
         Ok(Supervisor { process, orders: Some(orders), reports })
     }
@@ -171,11 +171,11 @@ impl Holder<'_, '_> {
         let mut supervisor = match Supervisor::start(self.args, lock.token()) {
             Ok(supervisor) => supervisor,
             Err(error) => {
-                say(self.console, &format!("Error: cannot start the command: {error}"));
-                return self.release(lock, NOT_RUN).await;
+                try_print(self.console, &format!("Error: cannot start the command: {error}"));
+                return self.release(lock, CANNOT_EXECUTE).await;
             }
         };
-        let status = self.follow(&mut lock, &mut supervisor).await;
+        let status = self.monitor(&mut lock, &mut supervisor).await;
 
         // The pipe to the supervisor has been closed if, and only if, the lock was lost.
         let is_lost = supervisor.orders.is_none();
@@ -186,9 +186,12 @@ impl Holder<'_, '_> {
         if is_lost {
             return self.report_lost_lock();
         }
-        let code = status.map(code_of_command).unwrap_or_else(|| {
-            say(self.console, "Error: the command was killed, because its supervisor has ended");
-            by_signal(Signal::SIGKILL as i32)
+        let code = status.map(child_exit_code).unwrap_or_else(|| {
+            try_print(
+                self.console,
+                "Error: the command was killed, because its supervisor has ended",
+            );
+            signal_exit_code(Signal::SIGKILL as i32)
         });
 
         // If a process may still be running, let the lock expire instead of releasing it.
@@ -198,7 +201,11 @@ impl Holder<'_, '_> {
     /// Forwards renewals and signals to the supervisor until all processes have exited, and returns
     /// the command's status. Returns `None` if the supervisor died or did not terminate the
     /// processes in time.
-    async fn follow(&mut self, lock: &mut Lock, supervisor: &mut Supervisor) -> Option<ExitStatus> {
+    async fn monitor(
+        &mut self,
+        lock: &mut Lock,
+        supervisor: &mut Supervisor,
+    ) -> Option<ExitStatus> {
         // Forward the signals that are already pending. The command has not started yet, so it
         // missed even those that came from the terminal. The supervisor starts the command when it
         // receives the first deadline, which is sent next.
@@ -225,7 +232,7 @@ impl Holder<'_, '_> {
                 report = supervisor.next_report() => match report? {
                     Report::Ended(status) => return Some(ExitStatus::from_raw(status)),
                     Report::NotRenewed => is_lost = true,
-                    Report::Outlived(by) => say(self.console, &format!(
+                    Report::Outlived(by) => try_print(self.console, &format!(
                         "the command has ended, but the lock `{name}` is held until its \
                              processes end: {by}. Use --leave-running to let them continue \
                              without the lock"
@@ -236,7 +243,7 @@ impl Holder<'_, '_> {
 
             // Closing the pipe makes the supervisor terminate the processes.
             if is_lost && supervisor.orders.take().is_some() {
-                say(self.console, &format!("Error: the lock `{name}` is lost"));
+                try_print(self.console, &format!("Error: the lock `{name}` is lost"));
             }
         }
     }
@@ -249,11 +256,14 @@ impl Holder<'_, '_> {
         // row.
         while !(tree.kill().is_empty() && tree.kill().is_empty()) {
             if Instant::now() >= give_up_at {
-                let left = tree::names(&tree.kill());
-                say(self.console, &format!("Error: these processes cannot be killed: {left}"));
+                let left = tree::format_processes(&tree.kill());
+                try_print(
+                    self.console,
+                    &format!("Error: these processes cannot be killed: {left}"),
+                );
                 return false;
             }
-            sleep(KILL_AGAIN).await;
+            sleep(KILL_RETRY_INTERVAL).await;
         }
         true
     }
@@ -262,7 +272,7 @@ impl Holder<'_, '_> {
     async fn release(&mut self, lock: Lock, code: u8) -> u8 {
         let interrupted = async {
             self.is_interrupted |= self.listener.next().await.is_ctrl_c();
-            sleep(RELEASE_WITHIN).await;
+            sleep(RELEASE_TIMEOUT_AFTER_SIGNAL).await;
         };
         let released = tokio::select! {
             biased;
@@ -276,7 +286,7 @@ impl Holder<'_, '_> {
                 let ttl = self.args.ttl.as_secs();
                 let text =
                     format!("the lock could not be released, and will expire in {ttl} s: {why}");
-                say(self.console, &text);
+                try_print(self.console, &text);
                 code
             }
         }
@@ -285,7 +295,7 @@ impl Holder<'_, '_> {
     fn report_lost_lock(&mut self) -> u8 {
         let name = &self.args.name;
         let text = format!("another client may have held the lock `{name}` while the command ran");
-        say(self.console, &format!("Error: {text}"));
+        try_print(self.console, &format!("Error: {text}"));
         UNREACHABLE
     }
 }

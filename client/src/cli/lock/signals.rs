@@ -16,7 +16,7 @@ use tokio::net::unix::pipe::Receiver;
 use tokio::signal::unix::SignalKind;
 
 /// The signals that are forwarded to the command.
-const PASSED_ON: [Signal; 6] = [SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGUSR1, SIGUSR2];
+const FORWARDED: [Signal; 6] = [SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGUSR1, SIGUSR2];
 
 /// Signals that get their default action even if the parent process ignored them, as with
 /// `timeout`. A shell script ignores SIGINT and SIGQUIT for every `command &`. Ignoring SIGCHLD
@@ -46,8 +46,8 @@ pub(super) struct Signals {
 }
 
 impl Signals {
-    pub(super) fn of_supervisor() -> io::Result<Self> {
-        Signals::watch(all())
+    pub(super) fn for_supervisor() -> io::Result<Self> {
+        Signals::watch(handled_signals())
     }
 
     fn watch(blocked: SigSet) -> io::Result<Self> {
@@ -93,7 +93,7 @@ impl Listener {
         let ignored = ignored()?;
         let is_ignored = |signal: &Signal| (ignored >> (*signal as i32 - 1)) & 1 == 1;
         let is_wanted = |signal: &Signal| NEVER_IGNORED.contains(signal) || !is_ignored(signal);
-        let signals = Signals::watch(PASSED_ON.into_iter().filter(is_wanted).collect())?;
+        let signals = Signals::watch(FORWARDED.into_iter().filter(is_wanted).collect())?;
         for signal in NEVER_IGNORED.into_iter().filter(is_ignored) {
             // Install a handler, because `exec` resets handled signals to their default action.
             drop(tokio::signal::unix::signal(SignalKind::from_raw(signal as i32))?);
@@ -118,15 +118,15 @@ impl Listener {
 /// Unblocks the signals that the client and supervisor blocked, because the mask is inherited
 /// across `exec`.
 pub(super) fn unblock() -> io::Result<()> {
-    Ok(all().thread_unblock()?)
+    Ok(handled_signals().thread_unblock()?)
 }
 
 pub(super) fn block(signal: Signal) -> io::Result<()> {
     Ok(SigSet::from(signal).thread_block()?)
 }
 
-fn all() -> SigSet {
-    PASSED_ON.into_iter().chain([SIGCHLD]).collect()
+fn handled_signals() -> SigSet {
+    FORWARDED.into_iter().chain([SIGCHLD]).collect()
 }
 
 /// Returns the mask of signals that this process ignores, in which bit 0 is signal 1.

@@ -42,10 +42,10 @@ use tokio::time::Instant;
 
 use super::args::{RunLockedArgs, SuperviseArgs};
 use super::signals::{self, Received, Signals};
-use super::stderr::{SILENT_FOR, say};
-use super::tree::{self, KILL_AGAIN, Tree};
+use super::stderr::{WAIT_NOTICE_DELAY, try_print};
+use super::tree::{self, KILL_RETRY_INTERVAL, Tree};
 use crate::cli::console::Console;
-use crate::cli::exit::{DONE, NOT_RUN, NOT_THERE, Stop};
+use crate::cli::exit::{CANNOT_EXECUTE, COMMAND_NOT_FOUND, SUCCESS, Stop};
 
 /// The maximum time to sleep at once. Poll timeouts do not advance while the machine is suspended,
 /// but the lock's deadline does.
@@ -59,7 +59,7 @@ pub(crate) fn supervise(args: &SuperviseArgs) -> Result<u8, Stop> {
         supervisor.tree.kill();
     }
     supervisor.report(&Report::Ended(status?.into_raw()));
-    Ok(DONE)
+    Ok(SUCCESS)
 }
 
 /// The supervisor's state. All times are on the clock of [`now`].
@@ -81,7 +81,7 @@ struct Supervisor {
     /// Whether the command has been allowed to start.
     is_started: bool,
     /// Whether a signal has asked the command to exit.
-    is_asked_to_end: bool,
+    is_exit_requested: bool,
     /// The processes that have already been sent SIGTERM. A second one might interrupt their
     /// cleanup.
     terminated: BTreeSet<Pid>,
@@ -96,12 +96,12 @@ struct Supervisor {
 impl Supervisor {
     fn start(args: &SuperviseArgs) -> io::Result<Self> {
         let tree = Tree::adopt()?;
-        let signals = Signals::of_supervisor()?;
+        let signals = Signals::for_supervisor()?;
         // Use a different process name, so that `killall -9 client` does not kill the supervisor
         // too.
         nix::sys::prctl::set_name(c"lock-supervisor")?;
-        let orders = inherited(args.orders, OpenOptions::new().read(true))?;
-        let reports = inherited(args.reports, OpenOptions::new().write(true))?;
+        let orders = take_inherited_pipe(args.orders, OpenOptions::new().read(true))?;
+        let reports = take_inherited_pipe(args.reports, OpenOptions::new().write(true))?;
         let mut command = this_program("run-locked");
         command.arg(std::process::id().to_string()).arg("--").args(&args.command);
         let has_terminal = File::open("/dev/tty").is_ok();
@@ -120,7 +120,7 @@ impl Supervisor {
             grace: Duration::from_millis(args.grace_ms),
             held_until: None,
             is_started: false,
-            is_asked_to_end: false,
+            is_exit_requested: false,
             terminated: BTreeSet::new(),
             kill_at: None,
             status: None,
@@ -133,7 +133,7 @@ impl Supervisor {
     fn run(&mut self, leave_running: bool) -> io::Result<ExitStatus> {
         let mut is_overdue = false;
         loop {
-            self.listen()?;
+            self.process_inputs()?;
 
             // Begin termination if the lock was not renewed one grace period before the deadline,
             // or if the client has closed its pipe.
@@ -143,7 +143,7 @@ impl Supervisor {
                 self.report(&Report::NotRenewed);
             }
             if (is_overdue || self.orders.is_none()) && self.kill_at.is_none() {
-                self.end_all();
+                self.terminate_all();
             }
 
             // Let the command start once the first deadline is known.
@@ -160,12 +160,13 @@ impl Supervisor {
             match self.status {
                 Some(status) if no_children => return Ok(status),
                 Some(status) if !had_exited => {
-                    if self.kill_at.is_some() || self.is_asked_to_end || status.signal().is_some() {
-                        self.end_all();
+                    if self.kill_at.is_some() || self.is_exit_requested || status.signal().is_some()
+                    {
+                        self.terminate_all();
                     } else if leave_running {
                         return Ok(status);
                     } else {
-                        self.report_at = Some(now() + SILENT_FOR);
+                        self.report_at = Some(now() + WAIT_NOTICE_DELAY);
                     }
                 }
                 _ => {}
@@ -173,14 +174,14 @@ impl Supervisor {
 
             // Tell the client which descendants are keeping the lock held.
             if self.report_at.take_if(|at| now() >= *at).is_some() && self.kill_at.is_none() {
-                self.report(&Report::Outlived(tree::names(&self.tree.living())));
+                self.report(&Report::Outlived(tree::format_processes(&self.tree.live_processes())));
             }
 
             // Once SIGKILL is due, keep sending it until all processes are gone.
             let mut kill_at = self.kill_at;
             if kill_at.is_some_and(|at| now() >= at) {
                 self.tree.kill();
-                kill_at = Some(now() + KILL_AGAIN);
+                kill_at = Some(now() + KILL_RETRY_INTERVAL);
             }
             let times = [kill_at, self.report_at, renew_by.filter(|_| !is_overdue)];
             self.sleep_until(times.into_iter().flatten().min());
@@ -188,7 +189,7 @@ impl Supervisor {
     }
 
     /// Processes all pending signals and all pending messages from the client.
-    fn listen(&mut self) -> io::Result<()> {
+    fn process_inputs(&mut self) -> io::Result<()> {
         match self.orders.as_mut().map(|orders| orders.read_to_end(&mut self.unread)) {
             Some(Err(error)) if error.kind() == ErrorKind::WouldBlock => {}
             _ => self.orders = None,
@@ -197,13 +198,13 @@ impl Supervisor {
             let line: Vec<u8> = self.unread.drain(..=end).collect();
             match serde_json::from_slice(&line)? {
                 Order::HeldUntil(until) => self.held_until = Some(until),
-                Order::Signal(received) => self.pass_on(received),
+                Order::Signal(received) => self.forward_signal(received),
             }
         }
         while let Some(received) = self.signals.take() {
             // Forward even a signal from the keyboard, because it may have arrived before the
             // command's process existed.
-            self.pass_on(Received { is_typed: false, ..received });
+            self.forward_signal(Received { is_typed: false, ..received });
         }
         Ok(())
     }
@@ -212,14 +213,14 @@ impl Supervisor {
     ///
     /// Errors from `kill` are ignored here and below. They mean that the process has exited or may
     /// not be signaled by this one, and the supervisor waits for the process tree in either case.
-    fn pass_on(&mut self, Received { number, is_typed }: Received) {
+    fn forward_signal(&mut self, Received { number, is_typed }: Received) {
         let Ok(signal) = Signal::try_from(number) else { return };
         let asks_to_end = match signal {
             Signal::SIGCHLD => return,
             Signal::SIGUSR1 | Signal::SIGUSR2 => false,
             _ => true,
         };
-        self.is_asked_to_end |= asks_to_end;
+        self.is_exit_requested |= asks_to_end;
         let command = pid_of(&self.command);
         if let Some(status) = self.status {
             if asks_to_end && self.kill_at.is_none() {
@@ -230,7 +231,7 @@ impl Supervisor {
                 if status.success() && !(is_typed && self.report_at.is_some()) {
                     self.status = Some(ExitStatus::from_raw(number));
                 }
-                self.end_all();
+                self.terminate_all();
             }
         } else if is_typed {
             // The terminal has signaled the whole group, so forward the signal only if the command
@@ -239,14 +240,14 @@ impl Supervisor {
                 let _ = kill(command, signal);
             }
         } else if asks_to_end {
-            let reached = self.send(signal);
+            let reached = self.signal_group(signal);
             if signal == Signal::SIGTERM {
                 self.terminated.extend(reached);
             }
             // A stopped process would not act on the signal until it is continued.
-            self.send(Signal::SIGCONT);
+            self.signal_group(Signal::SIGCONT);
         } else if self.group == command {
-            self.send(signal);
+            self.signal_group(signal);
         } else {
             let _ = kill(command, signal);
         }
@@ -254,9 +255,9 @@ impl Supervisor {
 
     /// Sends a signal to the command and to the supervised processes in its group, and returns
     /// their ids.
-    fn send(&self, signal: Signal) -> Vec<Pid> {
+    fn signal_group(&self, signal: Signal) -> Vec<Pid> {
         let command = pid_of(&self.command);
-        let mut reached = self.tree.living();
+        let mut reached = self.tree.live_processes();
         reached.retain(|process| process.pid == command || process.group == self.group);
         // Use `killpg` only if the command has its own group, because the client's group has other
         // members.
@@ -268,14 +269,14 @@ impl Supervisor {
     }
 
     /// Sends SIGTERM to every process that has not had it yet, and schedules SIGKILL.
-    fn end_all(&mut self) {
+    fn terminate_all(&mut self) {
         // If the command has not started, the deadline is 0, so SIGKILL is due immediately.
         let deadline = self.held_until.filter(|_| self.is_started).unwrap_or_default();
         let kill_at = *self.kill_at.get_or_insert(deadline.min(now() + self.grace));
         if now() >= kill_at {
             return;
         }
-        let living = self.tree.living();
+        let living = self.tree.live_processes();
         for process in &living {
             if self.terminated.insert(process.pid) {
                 let _ = kill(process.pid, Signal::SIGTERM);
@@ -290,7 +291,7 @@ impl Supervisor {
     /// descendants either.
     fn reap(&mut self) -> io::Result<bool> {
         loop {
-            let ended = match tree::ended_child() {
+            let ended = match tree::peek_exited_child() {
                 Ok(WaitStatus::StillAlive) => return Ok(false),
                 Err(Errno::ECHILD) => return Ok(true),
                 Ok(ended) => ended.pid(),
@@ -331,7 +332,7 @@ fn pid_of(child: &Child) -> Pid {
 
 /// Takes over a pipe inherited from the client. Reopening it through `/proc` avoids unsafe code,
 /// and the command does not inherit the new descriptor.
-fn inherited(number: RawFd, options: &mut OpenOptions) -> io::Result<File> {
+fn take_inherited_pipe(number: RawFd, options: &mut OpenOptions) -> io::Result<File> {
     let pipe = options.custom_flags(O_NONBLOCK).open(format!("/proc/self/fd/{number}"))?;
     nix::unistd::close(number)?;
     Ok(pipe)
@@ -394,14 +395,14 @@ pub(super) fn this_program(subcommand: &str) -> Command {
 
 /// Replaces this process with the command once the supervisor has its own session. Before that, a
 /// signal to the client's process group could also kill or stop the supervisor.
-pub(crate) fn become_command(args: &RunLockedArgs, console: &mut Console<'_>) -> Result<u8, Stop> {
+pub(crate) fn exec_command(args: &RunLockedArgs, console: &mut Console<'_>) -> Result<u8, Stop> {
     // Die with the parent, in case the client and the supervisor are killed together.
     set_pdeathsig(Signal::SIGKILL).map_err(io::Error::from)?;
     let supervisor = getppid();
 
     // The supervisor may have died before the death signal was set.
     if parent_id() != args.starter {
-        return Ok(NOT_RUN);
+        return Ok(CANNOT_EXECUTE);
     }
     while getsid(Some(supervisor)).map_err(io::Error::from)? != supervisor {
         std::thread::sleep(SESSION_POLL_INTERVAL);
@@ -412,6 +413,6 @@ pub(crate) fn become_command(args: &RunLockedArgs, console: &mut Console<'_>) ->
     // The failed `exec` restored the default action for SIGPIPE, so printing the message could
     // otherwise kill this process.
     signals::block(Signal::SIGPIPE)?;
-    say(console, &format!("Error: cannot run {}: {error}", name.display()));
-    Ok(if error.kind() == ErrorKind::NotFound { NOT_THERE } else { NOT_RUN })
+    try_print(console, &format!("Error: cannot run {}: {error}", name.display()));
+    Ok(if error.kind() == ErrorKind::NotFound { COMMAND_NOT_FOUND } else { CANNOT_EXECUTE })
 }

@@ -15,7 +15,7 @@ use nix::sys::wait::{Id, WaitPidFlag, WaitStatus, waitid};
 use nix::unistd::{Pid, getpgrp, getpid};
 
 /// The pause between scans for processes to kill.
-pub(super) const KILL_AGAIN: Duration = Duration::from_millis(10);
+pub(super) const KILL_RETRY_INTERVAL: Duration = Duration::from_millis(10);
 
 /// The maximum number of processes named in a message.
 const MAX_NAMED: usize = 5;
@@ -52,7 +52,7 @@ impl Process {
 pub(super) struct Tree {
     /// Processes that were already descendants and are left alone, such as `tee` in `client lock
     /// ... 2> >(tee log)`.
-    strangers: Vec<Pid>,
+    preexisting: Vec<Pid>,
     /// The client's process group, which may also contain unrelated processes.
     shared_group: Pid,
 }
@@ -66,9 +66,9 @@ impl Tree {
             return Err(io::Error::other(why));
         }
         set_child_subreaper(true)?;
-        let mut tree = Tree { strangers: Vec::new(), shared_group: getpgrp() };
-        if ended_child() != Err(Errno::ECHILD) {
-            tree.strangers = tree.search().iter().map(|process| process.pid).collect();
+        let mut tree = Tree { preexisting: Vec::new(), shared_group: getpgrp() };
+        if peek_exited_child() != Err(Errno::ECHILD) {
+            tree.preexisting = tree.descendants().iter().map(|process| process.pid).collect();
         }
         Ok(tree)
     }
@@ -76,14 +76,14 @@ impl Tree {
     /// Returns the live processes, with each parent before its children. A shell script is
     /// therefore signaled before its child. Otherwise it might see the child exit and start its
     /// next command.
-    pub(super) fn living(&self) -> Vec<Process> {
-        self.search().into_iter().filter(|process| process.is_alive).collect()
+    pub(super) fn live_processes(&self) -> Vec<Process> {
+        self.descendants().into_iter().filter(|process| process.is_alive).collect()
     }
 
     /// Sends SIGKILL to every process and returns those that were alive. Call this until it returns
     /// none, because the processes may start others in the meantime.
     pub(super) fn kill(&self) -> Vec<Process> {
-        let mut found = self.search();
+        let mut found = self.descendants();
         for process in &found {
             let _ = kill(process.pid, Signal::SIGKILL);
             // Also signal the process group, which includes any child that was forked after the
@@ -97,14 +97,14 @@ impl Tree {
     }
 
     /// Finds this process's descendants in `/proc`, with each parent before its children.
-    fn search(&self) -> Vec<Process> {
+    fn descendants(&self) -> Vec<Process> {
         let mut children = BTreeMap::<Pid, Vec<Process>>::new();
         let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
         for entry in entries.filter(|it| it.file_name().as_encoded_bytes()[0].is_ascii_digit()) {
             // An error means that the process has just exited.
             let stat = fs::read(entry.path().join("stat")).unwrap_or_default();
             let process = Process::parse(&String::from_utf8_lossy(&stat));
-            if let Some(process) = process.filter(|it| !self.strangers.contains(&it.pid)) {
+            if let Some(process) = process.filter(|it| !self.preexisting.contains(&it.pid)) {
                 children.entry(process.parent).or_default().push(process);
             }
         }
@@ -122,12 +122,12 @@ impl Tree {
 
 /// Returns the status of an exited child without reaping it. Fails with `ECHILD` if this process
 /// has no children.
-pub(super) fn ended_child() -> nix::Result<WaitStatus> {
+pub(super) fn peek_exited_child() -> nix::Result<WaitStatus> {
     waitid(Id::All, WaitPidFlag::WEXITED | WaitPidFlag::WNOHANG | WaitPidFlag::WNOWAIT)
 }
 
 /// Formats the first few processes for a message.
-pub(super) fn names(processes: &[Process]) -> String {
+pub(super) fn format_processes(processes: &[Process]) -> String {
     let name = |process: &Process| format!("{} (pid {})", process.name.escape_debug(), process.pid);
     let named = processes.iter().take(MAX_NAMED).map(name).collect::<Vec<_>>().join(", ");
     match processes.len().saturating_sub(MAX_NAMED) {
@@ -152,7 +152,7 @@ mod tests {
             let expected = Process { pid, group, parent, name: name.to_owned(), is_alive: true };
             assert_eq!(process(name, "S", 1), expected);
         }
-        assert_eq!(names(&[process("\x1b[2J", "S", 1)]), "\\u{1b}[2J (pid 12)");
+        assert_eq!(format_processes(&[process("\x1b[2J", "S", 1)]), "\\u{1b}[2J (pid 12)");
     }
 
     #[test]

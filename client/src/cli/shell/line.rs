@@ -9,7 +9,7 @@ use protocol::resp::quoted_byte;
 
 use crate::cli::request::Request;
 
-const MORE: &str = "\
+const EXTRA_HELP: &str = "\
 quit  Exits the shell
 
 Redis commands also work, quoted as in redis-cli: HSET user:7 name \"Ada Lovelace\"
@@ -19,7 +19,7 @@ In a script, put `redis` before it: redis SET k v EX 60";
 
 /// One line of shell input.
 #[derive(Parser, Debug)]
-#[command(no_binary_name = true, disable_help_flag = true, after_help = MORE)]
+#[command(no_binary_name = true, disable_help_flag = true, after_help = EXTRA_HELP)]
 #[command(help_template = "{subcommands}{after-help}")]
 pub(crate) struct Line {
     #[command(subcommand)]
@@ -63,11 +63,11 @@ pub(crate) fn with_lower_case_command(line: &[u8]) -> Vec<u8> {
 }
 
 /// Splits a trimmed line into arguments.
-pub(crate) fn words(line: &[u8]) -> Vec<OsString> {
+pub(crate) fn split_args(line: &[u8]) -> Vec<OsString> {
     let (command, rest) = split_word(line);
     let words = match command {
-        b"set" | b"add" | b"replace" | b"append" | b"prepend" => with_value(rest, 1),
-        b"cas" => with_value(rest, 2),
+        b"set" | b"add" | b"replace" | b"append" | b"prepend" => split_args_with_value(rest, 1),
+        b"cas" => split_args_with_value(rest, 2),
         _ => rest.split(is_blank).filter(|word| !word.is_empty()).collect(),
     };
     [command].into_iter().chain(words).map(|word| OsString::from_vec(word.to_vec())).collect()
@@ -79,14 +79,14 @@ pub(crate) fn warning(line: &[u8]) -> Option<&'static str> {
     if line.split(is_blank).any(|word| word == b"--") {
         return None;
     }
-    if is_set_of_redis(line) {
+    if is_redis_set(line) {
         return Some(
             "the value is the rest of the line, so Redis's options are stored as text: \
                  this SET has no condition, and does not expire. For Redis's SET, begin the \
                  line with `redis`",
         );
     }
-    words(line).iter().any(|word| is_quoted(word.as_encoded_bytes())).then_some(
+    split_args(line).iter().any(|word| is_quoted(word.as_encoded_bytes())).then_some(
         "these quotes are part of the key or value. To quote as in redis-cli, begin the \
              line with `redis`; to keep the quotes without this warning, write -- before the \
              key",
@@ -94,12 +94,12 @@ pub(crate) fn warning(line: &[u8]) -> Option<&'static str> {
 }
 
 /// Returns whether the line is a `set` that ends with Redis options.
-pub(super) fn is_set_of_redis(line: &[u8]) -> bool {
+pub(super) fn is_redis_set(line: &[u8]) -> bool {
     if !split_word(line).0.eq_ignore_ascii_case(b"set") {
         return false;
     }
     let plain = || line.split(is_blank).filter(|it| !it.is_empty()).map(<[u8]>::to_vec).collect();
-    let words = quoted_words(line).unwrap_or_else(|_| plain());
+    let words = split_quoted_args(line).unwrap_or_else(|_| plain());
     has_set_options(&words.iter().map(Vec::as_slice).collect::<Vec<_>>())
 }
 
@@ -133,7 +133,7 @@ pub(crate) fn is_quoted(text: &[u8]) -> bool {
 }
 
 /// Splits the arguments of a command that takes `before_value` operands followed by a value.
-fn with_value(mut rest: &[u8], before_value: usize) -> Vec<&[u8]> {
+fn split_args_with_value(mut rest: &[u8], before_value: usize) -> Vec<&[u8]> {
     let mut options = Vec::new();
     let mut operands = Vec::new();
     let mut is_literal = false;
@@ -195,7 +195,7 @@ fn is_value_option(word: &[u8]) -> bool {
 // `\t`, `\b`, `\a`, `\x41`, `\"` and `\\`. In single quotes, the only escape is `\'`.
 
 /// Splits a Redis command into arguments.
-pub(in crate::cli) fn quoted_words(mut line: &[u8]) -> Result<Vec<Vec<u8>>, &'static str> {
+pub(in crate::cli) fn split_quoted_args(mut line: &[u8]) -> Result<Vec<Vec<u8>>, &'static str> {
     let mut words = Vec::new();
     while let rest @ [_, ..] = line.trim_ascii_start() {
         let is_end = |byte: &u8| byte.is_ascii_whitespace() || matches!(byte, b'"' | b'\'');
@@ -234,7 +234,7 @@ fn take_quoted<'a>(
     }
 }
 
-/// Quotes `bytes` as a single argument that is safe to show on a terminal and that [`quoted_words`]
+/// Quotes `bytes` as a single argument that is safe to show on a terminal and that [`split_quoted_args`]
 /// can parse back.
 pub(super) fn quoted(bytes: &[u8]) -> String {
     let mut text = String::from('"');
@@ -264,10 +264,10 @@ mod tests {
     #[test]
     fn redis_set_options_are_distinguished_from_text() {
         for rest in ["v NX", "v xx get", "v PX 9 NX", "'a b' KEEPTTL", "v IFEQ old", "a b EX 60"] {
-            assert!(is_set_of_redis(format!("SET k {rest}").as_bytes()), "{rest}");
+            assert!(is_redis_set(format!("SET k {rest}").as_bytes()), "{rest}");
         }
         for rest in ["nx", "ex 60", "what you get", "to get there", "'a NX'", "it's my ex wife"] {
-            assert!(!is_set_of_redis(format!("set k {rest}").as_bytes()), "{rest}");
+            assert!(!is_redis_set(format!("set k {rest}").as_bytes()), "{rest}");
         }
     }
 
@@ -289,7 +289,11 @@ mod tests {
             ("set --flags 1 -- --s --file f", "set|--flags|1|--|--s|--file f"),
             ("get a\t b --raw", "get|a|b|--raw"),
         ] {
-            assert_eq!(words(line.as_bytes()), wanted.split('|').collect::<Vec<_>>(), "{line}");
+            assert_eq!(
+                split_args(line.as_bytes()),
+                wanted.split('|').collect::<Vec<_>>(),
+                "{line}"
+            );
         }
     }
 
@@ -297,9 +301,9 @@ mod tests {
     fn quotes_join_words_and_hold_escapes() {
         let line = br#" a  "b c" '' 'd\'\n' e"\x41\x4\"\n" "#;
         let wanted: [&[u8]; 5] = [b"a", b"b c", b"", br"d'\n", b"eAx4\"\n"];
-        assert_eq!(quoted_words(line).unwrap(), wanted);
+        assert_eq!(split_quoted_args(line).unwrap(), wanted);
         for wrong in [r#"a "b"#, r#""a"b"#, r"'a\'", r#""a\"#] {
-            assert!(quoted_words(wrong.as_bytes()).is_err(), "{wrong}");
+            assert!(split_quoted_args(wrong.as_bytes()).is_err(), "{wrong}");
         }
     }
 
@@ -311,6 +315,6 @@ mod tests {
         );
         let all: Vec<u8> = (0..=u8::MAX).collect();
         assert!(!quoted(&all).contains(char::is_control));
-        assert_eq!(quoted_words(quoted(&all).as_bytes()).unwrap(), [all]);
+        assert_eq!(split_quoted_args(quoted(&all).as_bytes()).unwrap(), [all]);
     }
 }

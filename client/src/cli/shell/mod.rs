@@ -15,8 +15,8 @@ use super::aliases;
 use super::commands::Executor;
 use super::console::Console;
 use super::database::Database;
-use super::exit::{DONE, Stop, USAGE, exit_code, explain};
-use line::{Line, with_lower_case_command, words};
+use super::exit::{SUCCESS, Stop, USAGE, exit_code, print_clap_error};
+use line::{Line, split_args, with_lower_case_command};
 use prompt::Prompt;
 use redis::{Session, with_suggestion};
 
@@ -35,7 +35,7 @@ pub(super) fn run(
         writeln!(console.stdout, "`help` lists the commands, `quit` exits.")?;
         let mut prompt = Prompt::new()?;
         let executor = &mut Executor { database, console, json, is_shell: true };
-        return run_lines(runtime, executor, |text| Ok(prompt.line(text)?)).map(|_| DONE);
+        return run_lines(runtime, executor, |text| Ok(prompt.line(text)?)).map(|_| SUCCESS);
     }
     let Console { stdin, stdout, stderr, interactive, is_process } = console;
     let mut script = Lines::new(&mut **stdin as &mut dyn BufRead, MAX_LINE_BYTES);
@@ -55,7 +55,7 @@ fn run_lines(
     executor: &mut Executor<'_, '_>,
     mut next_line: impl FnMut(&str) -> Result<Option<Vec<u8>>, Stop>,
 ) -> Result<u8, Stop> {
-    let mut max_code = DONE;
+    let mut max_code = SUCCESS;
     let mut is_stdout_closed = false;
     let mut session = Session::new();
     loop {
@@ -81,16 +81,16 @@ fn run_lines(
         } else {
             executor.console.warn(line::warning(line).or_else(|| session.warning(typed)))?;
             let reworded = aliases::shell_line(line);
-            match Line::try_parse_from(words(reworded.as_deref().unwrap_or(line))) {
+            match Line::try_parse_from(split_args(reworded.as_deref().unwrap_or(line))) {
                 Ok(line) => runtime.block_on(executor.run(&line.request)),
                 Err(error) => {
-                    Ok(explain(&with_suggestion(error, Line::command()), executor.console))
+                    Ok(print_clap_error(&with_suggestion(error, Line::command()), executor.console))
                 }
             }
         };
-        let code = unless_closed(code_of_line(result, executor.console))?;
+        let code = unless_closed(line_exit_code(result, executor.console))?;
         is_stdout_closed |= code.is_none();
-        max_code = max_code.max(code.unwrap_or(DONE));
+        max_code = max_code.max(code.unwrap_or(SUCCESS));
     }
     if session.is_in_multi() {
         writeln!(
@@ -120,7 +120,7 @@ fn unless_closed<T>(result: Result<T, Stop>) -> Result<Option<T>, Stop> {
 
 /// Prints a line's error and returns its exit code. Only I/O errors on standard input or output end
 /// the shell.
-fn code_of_line(result: Result<u8, Stop>, console: &mut Console<'_>) -> Result<u8, Stop> {
+fn line_exit_code(result: Result<u8, Stop>, console: &mut Console<'_>) -> Result<u8, Stop> {
     let (text, code) = match result {
         Err(Stop::Usage(text)) => (text, USAGE),
         Err(Stop::Store(error)) => (error.to_string(), exit_code(&error)),

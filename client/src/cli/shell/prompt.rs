@@ -31,7 +31,7 @@ pub(super) struct Prompt {
 impl Prompt {
     pub(super) fn new() -> io::Result<Self> {
         let config = Config::builder().history_ignore_space(true).build();
-        let mut editor = Editor::with_config(config).map_err(other)?;
+        let mut editor = Editor::with_config(config).map_err(to_io_error)?;
         editor.set_helper(Some(Completions::new()));
         let history = std::env::home_dir().map(|home| home.join(HISTORY));
         if let Some(path) = &history {
@@ -49,7 +49,7 @@ impl Prompt {
                 // Ctrl-C discards the line.
                 Err(ReadlineError::Interrupted) => {}
                 Err(ReadlineError::Eof) => return Ok(None),
-                Err(error) => return Err(other(error)),
+                Err(error) => return Err(to_io_error(error)),
             }
         }
         let line = self.pasted.pop_front().unwrap_or_default();
@@ -62,7 +62,7 @@ impl Prompt {
     }
 }
 
-fn other(error: ReadlineError) -> io::Error {
+fn to_io_error(error: ReadlineError) -> io::Error {
     match error {
         ReadlineError::Io(error) => error,
         error => io::Error::other(error),

@@ -16,19 +16,19 @@ use client_core::api::transaction::{Op, Output, Reply, Transaction, TransactionE
 use model::commands::{Spec, database};
 use serde_json::json;
 
-use super::line::{Line, is_set_of_redis, quoted, quoted_words, split_word};
+use super::line::{Line, is_redis_set, quoted, split_quoted_args, split_word};
 use crate::cli::commands::Executor;
 use crate::cli::database::Database;
-use crate::cli::exit::{DONE, SAID_NO, Stop};
+use crate::cli::exit::{REFUSED, SUCCESS, Stop};
 use crate::cli::text::reply_json;
 
 /// The connection-level commands that the shell emulates, in addition to `SELECT`.
-const OF_CONNECTION: [&str; 3] = ["multi", "exec", "discard"];
+const EMULATED_COMMANDS: [&str; 3] = ["multi", "exec", "discard"];
 
 /// Returns the names of the Redis commands. These need no `redis` prefix unless the shell has a
 /// command of the same name.
 pub(super) fn names() -> impl Iterator<Item = &'static str> {
-    Spec::all().map(|spec| spec.name).chain(OF_CONNECTION)
+    Spec::all().map(|spec| spec.name).chain(EMULATED_COMMANDS)
 }
 
 /// Returns whether `word` is one of the [`names`], ignoring case.
@@ -59,25 +59,25 @@ pub(in crate::cli) fn with_suggestion(mut error: clap::Error, own: clap::Command
 fn looks_like_redis(line: &[u8]) -> bool {
     let has_own_option = line.split(u8::is_ascii_whitespace).any(|word| word.starts_with(b"--"));
     let is_in_capitals = split_word(line).0.iter().all(u8::is_ascii_uppercase);
-    !has_own_option && (is_in_capitals || is_set_of_redis(line))
+    !has_own_option && (is_in_capitals || is_redis_set(line))
 }
 
 /// Runs a single Redis command given on the command line, and prints its reply.
-pub(in crate::cli) async fn run_alone(
+pub(in crate::cli) async fn run_single(
     words: &[Vec<u8>],
     executor: &mut Executor<'_, '_>,
 ) -> Result<u8, Stop> {
     let why = match &words[0].to_ascii_lowercase()[..] {
         b"multi" => "MULTI needs several lines of input: send them all to the `shell` command",
         b"select" => "SELECT has no effect on later commands here: give each command --db N",
-        _ => return Session::new().run_words(words, executor).await,
+        _ => return Session::new().run_args(words, executor).await,
     };
     Err(Stop::Usage(why.into()))
 }
 
 /// The per-connection state that a Redis server would keep.
 pub(super) struct Session {
-    own_verbs: clap::Command,
+    shell_commands: clap::Command,
     queue: Option<Queue>,
     has_warned: bool,
 }
@@ -92,7 +92,7 @@ struct Queue {
 
 impl Session {
     pub(super) fn new() -> Self {
-        Session { own_verbs: Line::command(), queue: None, has_warned: false }
+        Session { shell_commands: Line::command(), queue: None, has_warned: false }
     }
 
     pub(super) fn is_in_multi(&self) -> bool {
@@ -106,7 +106,7 @@ impl Session {
             return Some(rest);
         }
         let name = String::from_utf8_lossy(word).to_ascii_lowercase();
-        let is_own = self.own_verbs.find_subcommand(name).is_some();
+        let is_own = self.shell_commands.find_subcommand(name).is_some();
         let is_redis = (!is_own || is_at_prompt && looks_like_redis(line)) && is_command(word);
         (self.is_in_multi() || is_redis).then_some(line)
     }
@@ -128,7 +128,7 @@ impl Session {
         command: &[u8],
         executor: &mut Executor<'_, '_>,
     ) -> Result<u8, Stop> {
-        let words = quoted_words(command).and_then(|words| match words.is_empty() {
+        let words = split_quoted_args(command).and_then(|words| match words.is_empty() {
             true => Err("`redis` needs a command after it"),
             false => Ok(words),
         });
@@ -138,10 +138,10 @@ impl Session {
             self.queue.iter_mut().for_each(|queue| queue.transaction = None);
             Stop::Usage(why.into())
         })?;
-        self.run_words(&words, executor).await
+        self.run_args(&words, executor).await
     }
 
-    async fn run_words(
+    async fn run_args(
         &mut self,
         words: &[Vec<u8>],
         executor: &mut Executor<'_, '_>,
@@ -167,17 +167,17 @@ impl Session {
             Ok(reply) => print(&reply, 0, out)?,
             Err(TransactionError::Failed(why)) => {
                 let why = match spec
-                    .filter(|it| it.needs_connection() && !OF_CONNECTION.contains(&it.name))
+                    .filter(|it| it.needs_connection() && !EMULATED_COMMANDS.contains(&it.name))
                 {
-                    Some(spec) => instead_of(spec.first_word()),
+                    Some(spec) => connection_command_error(spec.base_name()),
                     None => why,
                 };
                 writeln!(messages, "Error: {why}")?;
-                return Ok(SAID_NO);
+                return Ok(REFUSED);
             }
             Err(other) => return Err(other.into()),
         }
-        Ok(DONE)
+        Ok(SUCCESS)
     }
 
     /// Executes a command and returns its reply. `MULTI`, `EXEC`, `DISCARD` and `SELECT` are
@@ -196,7 +196,7 @@ impl Session {
         };
         match (&name[..], words.len(), self.queue.take()) {
             (b"multi", 1, None) => {
-                self.queue = Some(Queue { transaction: Some(store.begin()), db: store.chosen });
+                self.queue = Some(Queue { transaction: Some(store.begin()), db: store.selected });
                 status("OK")
             }
             (b"exec" | b"discard", 1, None) => failed("ERR there is no MULTI before it"),
@@ -206,7 +206,7 @@ impl Session {
             }
             (b"exec", 1, Some(Queue { transaction: Some(transaction), db })) => {
                 let results = store.cluster.transact(&transaction).await?.results;
-                store.chosen = db;
+                store.selected = db;
                 let replies = results.into_iter().filter_map(|output| match output {
                     Output::Reply(reply) => Some(reply),
                     _ => None,
@@ -224,7 +224,7 @@ impl Session {
                 checked.and_then(|()| status("QUEUED"))
             }
             (_, _, None) if selected.is_some() => {
-                store.chosen = selected;
+                store.selected = selected;
                 status("OK")
             }
             (_, _, None) => store.cluster.command_in_database(store.number(), words).await,
@@ -234,7 +234,7 @@ impl Session {
 
 /// Returns an error message that suggests an alternative to a command that needs a dedicated
 /// connection.
-fn instead_of(name: &str) -> String {
+fn connection_command_error(name: &str) -> String {
     let advice = match name {
         "auth" | "hello" => "log in with --login FILE, or with a redis:// URL",
         "watch" | "unwatch" => "use the conditions of the command `txn`, or redis-cli",

@@ -4,7 +4,7 @@ use std::io::Write;
 
 use fake_server::Fake;
 
-use crate::cli::exit::SAID_NO;
+use crate::cli::exit::REFUSED;
 use crate::cli::*;
 
 /// A stream whose writes fail.
@@ -34,7 +34,7 @@ fn client(
 }
 
 fn has(store: &Fake, key: &str) -> bool {
-    client(store, &format!("get {key}"), ("", false), &mut io::sink(), &mut io::sink()) == DONE
+    client(store, &format!("get {key}"), ("", false), &mut io::sink(), &mut io::sink()) == SUCCESS
 }
 
 #[test]
@@ -42,14 +42,14 @@ fn stderr_failure_does_not_change_exit_code() {
     for kind in [io::ErrorKind::BrokenPipe, io::ErrorKind::StorageFull] {
         let store = Fake::store();
         for (line, input, code) in [
-            ("set a 1", "", DONE),
-            ("get missing", "", SAID_NO),
-            ("get a missing", "", SAID_NO),
-            ("add a 2", "", SAID_NO),
-            ("replace missing 2", "", SAID_NO),
-            ("delete missing", "", SAID_NO),
-            ("incr missing 1", "", SAID_NO),
-            ("shell", "get missing\nset after-a-miss 1\n", SAID_NO),
+            ("set a 1", "", SUCCESS),
+            ("get missing", "", REFUSED),
+            ("get a missing", "", REFUSED),
+            ("add a 2", "", REFUSED),
+            ("replace missing 2", "", REFUSED),
+            ("delete missing", "", REFUSED),
+            ("incr missing 1", "", REFUSED),
+            ("shell", "get missing\nset after-a-miss 1\n", REFUSED),
             ("shell", "get a b --value-only\nset after-an-error 1\n", USAGE),
         ] {
             let found = client(&store, line, (input, false), &mut io::sink(), &mut Failing(kind));
@@ -66,9 +66,9 @@ fn work_skipped_due_to_closed_stdout_is_reported_as_error() {
     let mut closed = |line, input| {
         client(&store, line, input, &mut Failing(io::ErrorKind::BrokenPipe), &mut said)
     };
-    assert_eq!(closed("set a 1", ("", false)), DONE);
-    assert_eq!(closed("shell", ("set b 1\n\nquit\n", false)), DONE);
-    assert_eq!(closed("shell", ("get missing\nget a\n", false)), SAID_NO);
+    assert_eq!(closed("set a 1", ("", false)), SUCCESS);
+    assert_eq!(closed("shell", ("set b 1\n\nquit\n", false)), SUCCESS);
+    assert_eq!(closed("shell", ("get missing\nget a\n", false)), REFUSED);
     assert_eq!(closed("shell", ("get a\nset c 1\n", false)), USAGE);
     assert_eq!(closed("flush", ("yes\n", true)), USAGE);
     assert_eq!(["a", "b", "c"].map(|key| has(&store, key)), [true, true, false]);

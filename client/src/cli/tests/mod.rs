@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use fake_server::{Act, Fake, clock, refusing_address, reply};
 
-use super::exit::{SAID_NO, UNREACHABLE};
+use super::exit::{REFUSED, UNREACHABLE};
 use super::*;
 
 /// Switches a runtime to virtual time. This is called for each runtime that a command creates.
@@ -59,7 +59,7 @@ impl Store {
 
     fn out(&self, words: &[&str]) -> String {
         let (code, stdout, stderr) = self.run(words);
-        assert_eq!((code, stderr.as_str()), (DONE, ""), "{words:?}");
+        assert_eq!((code, stderr.as_str()), (SUCCESS, ""), "{words:?}");
         stdout
     }
 }
@@ -72,15 +72,15 @@ fn legacy_single_dash_options_are_accepted() {
     let ip = lb.address.ip().to_string();
     let through = ["-lbip", &ip, "-lbport", &port];
     let set = [&["set", "-key", "abc", "-value", "1"], &through[..]].concat();
-    assert_eq!(client(&set, b""), (DONE, b"Success\n".to_vec(), String::new()));
+    assert_eq!(client(&set, b""), (SUCCESS, b"Success\n".to_vec(), String::new()));
     let get = [&["get", "-keys", "abc", "b"], &through[..]].concat();
     let (code, stdout, stderr) = client(&get, b"");
-    assert_eq!((code, stdout.as_slice()), (SAID_NO, &b"abc 1\n"[..]));
+    assert_eq!((code, stdout.as_slice()), (REFUSED, &b"abc 1\n"[..]));
     assert_eq!(stderr, "not found: b\n");
     let double = [&format!("--lbip={ip}"), "--lbport", &port, "get", "--keys", "abc"];
-    assert_eq!(client(&double, b"").0, DONE);
+    assert_eq!(client(&double, b"").0, SUCCESS);
     let lb = format!("{}", lb.address);
-    assert_eq!(client(&["get", "abc", "--lb", &lb], b"").0, DONE);
+    assert_eq!(client(&["get", "abc", "--lb", &lb], b"").0, SUCCESS);
     assert_eq!(store.log(), ["set abc 0 0 1", "get abc b", "txn 4", "get abc", "get abc"]);
 }
 
@@ -90,24 +90,24 @@ fn each_command_prints_expected_output() {
     assert_eq!(store.out(&["set", "a", "hello world"]), "Success\n");
     assert_eq!(store.out(&["get", "a"]), "a hello world\n");
     assert_eq!(store.run(&["add", "a", "x"]).2, "not stored: `a` exists already\n");
-    assert_eq!(store.code(&["replace", "b", "x"]), SAID_NO);
+    assert_eq!(store.code(&["replace", "b", "x"]), REFUSED);
     assert_eq!(store.out(&["append", "a", "!"]), "Success\n");
     assert_eq!(store.out(&["prepend", "a", ">"]), "Success\n");
     assert_eq!(store.out(&["gets", "a"]), "a 3 >hello world!\n");
     assert_eq!(store.out(&["cas", "a", "3", "5"]), "Success\n");
-    assert_eq!(store.code(&["cas", "a", "3", "6"]), SAID_NO);
+    assert_eq!(store.code(&["cas", "a", "3", "6"]), REFUSED);
     assert_eq!(store.out(&["incr", "a"]), "6\n");
     assert_eq!(store.out(&["incr", "a", "10"]), "16\n");
     assert_eq!(store.out(&["decr", "a", "100"]), "0\n");
-    assert_eq!(store.code(&["incr", "none"]), SAID_NO);
+    assert_eq!(store.code(&["incr", "none"]), REFUSED);
     assert_eq!(store.out(&["touch", "a", "60"]), "Touched\n");
     assert_eq!(store.out(&["delete", "a"]), "Deleted\n");
-    assert_eq!(store.run(&["delete", "a"]), (SAID_NO, String::new(), "not found: a\n".into()));
+    assert_eq!(store.run(&["delete", "a"]), (REFUSED, String::new(), "not found: a\n".into()));
     assert_eq!(store.out(&["version"]), "1.0.0\n");
     assert_eq!(store.out(&["stats"]), "pid 1\nversion 1.0.0\n");
     assert_eq!(store.out(&["set", "n", "-5", "--flags", "7"]), "Success\n");
     assert_eq!(store.store.log().last().unwrap(), "set n 7 0 2");
-    assert_eq!(store.code(&["incr", "n"]), SAID_NO);
+    assert_eq!(store.code(&["incr", "n"]), REFUSED);
 }
 
 #[test]
@@ -128,7 +128,7 @@ fn each_command_supports_json_output() {
     let no = |words: &[&str], outcome| {
         let line = format!("{{\"key\":\"a\",\"outcome\":\"{outcome}\"}}\n");
         let (code, stdout, _) = store.run(&[words, &["--json"]].concat());
-        assert_eq!((code, stdout), (SAID_NO, line), "{words:?}");
+        assert_eq!((code, stdout), (REFUSED, line), "{words:?}");
     };
     no(&["delete", "a"], "not_found");
     no(&["incr", "a"], "not_found");
@@ -137,7 +137,7 @@ fn each_command_supports_json_output() {
     store.out(&["set", "a", "x"]);
     no(&["cas", "a", "1", "x"], "exists");
     let (code, stdout, stderr) = store.run(&["get", "none", "--json"]);
-    assert_eq!((code, stdout.as_str(), stderr.as_str()), (SAID_NO, "", "not found: none\n"));
+    assert_eq!((code, stdout.as_str(), stderr.as_str()), (REFUSED, "", "not found: none\n"));
     let slow = Fake::start(|_, _| Act::Late(Duration::from_millis(10), "END\r\n"));
     let store = Store { server: format!("--server={}", slow.address), store: slow };
     let pinged: serde_json::Value = serde_json::from_str(&store.out(&["ping", "--json"])).unwrap();
@@ -180,7 +180,7 @@ fn stats_are_watched_until_nobody_reads_them() {
     };
     let server = format!("--server={}", store.address);
     let words = ["client", &server, "stats", "--watch=1ms", "--json"];
-    assert_eq!(run(words.map(OsString::from), &mut console), DONE);
+    assert_eq!(run(words.map(OsString::from), &mut console), SUCCESS);
     let lines = "{\"pid\":7,\"reads\":1}\n{\"reads\":2}\n{\"reads\":3}\n";
     assert_eq!(String::from_utf8(stdout.1).unwrap(), lines);
 }
@@ -189,7 +189,7 @@ fn stats_are_watched_until_nobody_reads_them() {
 fn binary_values_round_trip() {
     let store = Store::new();
     let value = b"\x00\xff\r\nEND\r\n";
-    assert_eq!(client(&[&store.server, "set", "bin", "-"], value).0, DONE);
+    assert_eq!(client(&[&store.server, "set", "bin", "-"], value).0, SUCCESS);
     assert_eq!(client(&[&store.server, "get", "bin", "--value-only"], b"").1, value);
     assert_eq!(store.out(&["get", "bin"]), "bin \\x00\\xff\\r\\nEND\\r\\n\n");
     let (_, raw, _) = client(&[&store.server, "get", "--raw", "bin"], b"");
@@ -235,7 +235,7 @@ fn invalid_command_lines_exit_with_usage_code() {
     }
     for words in [&["--help"][..], &["set", "--help"], &["bench", "--help"], &["--version"]] {
         let (code, stdout, stderr) = client(words, b"");
-        assert_eq!((code, stderr.as_str()), (DONE, ""));
+        assert_eq!((code, stderr.as_str()), (SUCCESS, ""));
         assert!(!stdout.is_empty());
     }
 }
@@ -259,7 +259,7 @@ fn store_failures_map_to_exit_codes() {
     let full = Fake::start(|_, _| reply("SERVER_ERROR out of memory storing object\r\n"));
     let server = format!("--server={}", full.address);
     let (code, _, stderr) = client(&[&server, "set", "a", "1"], b"");
-    assert_eq!(code, SAID_NO);
+    assert_eq!(code, REFUSED);
     assert!(stderr.contains("out of memory"), "{stderr}");
 }
 
@@ -281,7 +281,7 @@ fn the_shell_runs_lines() {
     assert!(!store.store.log().iter().any(|line| line.contains("too-late")));
     let script = b"set --exptime 60 --flags=7 a --x  \"y\" -\nget a\nset b -\nget b --value-only";
     let (code, stdout, stderr) = client(&[&store.server, "shell"], script);
-    assert_eq!((code, stderr.as_str()), (DONE, ""));
+    assert_eq!((code, stderr.as_str()), (SUCCESS, ""));
     assert_eq!(stdout, b"Success\na --x  \"y\" -\nSuccess\n-");
     assert!(store.store.log().contains(&"set a 7 60 10".to_owned()));
 }
@@ -291,7 +291,7 @@ fn bench_writes_json() {
     let store = Store::new();
     let words = ["bench", "--op", "mix", "--requests", "300", "-c", "3", "--keys", "50"];
     let (code, stdout, stderr) = store.run(&[&words[..], &["--json"]].concat());
-    assert_eq!(code, DONE, "{stderr}");
+    assert_eq!(code, SUCCESS, "{stderr}");
     let report: serde_json::Value = serde_json::from_str(&stdout).unwrap();
     assert_eq!(report["ops"], 300);
     assert_eq!(report["hit_rate"], 1.0);
@@ -317,11 +317,11 @@ fn with_prefixes() -> Store {
 fn list_and_delete_accept_prefix() {
     let store = with_prefixes();
     assert_eq!(store.out(&["list", "u/"]), "u/1\nu/\u{fc}\n");
-    let none = (SAID_NO, String::new(), "no key begins with `x` in database 0\n".to_owned());
+    let none = (REFUSED, String::new(), "no key begins with `x` in database 0\n".to_owned());
     assert_eq!(store.run(&["list", "x"]), none);
     assert_eq!(store.out(&["delete", "--prefix", "u/"]), "Deleted\n");
     assert_eq!(store.out(&["flush"]), "Deleted\n");
-    let none = (SAID_NO, String::new(), "there are no keys in database 0\n".to_owned());
+    let none = (REFUSED, String::new(), "there are no keys in database 0\n".to_owned());
     assert_eq!(store.run(&["list"]), none);
     assert_eq!(store.code(&["delete", "u/1", "--prefix", "u/"]), USAGE);
     assert_eq!(store.code(&["delete", "--prefix", ""]), USAGE);
@@ -331,9 +331,9 @@ fn list_and_delete_accept_prefix() {
 fn interactive_flush_asks_for_confirmation() {
     let store = with_prefixes();
     for (words, typed, code) in [
-        (&["flush"][..], "no\n", SAID_NO),
-        (&["flush"], "yes\n", DONE),
-        (&["flush", "--yes"], "", DONE),
+        (&["flush"][..], "no\n", REFUSED),
+        (&["flush"], "yes\n", SUCCESS),
+        (&["flush", "--yes"], "", SUCCESS),
     ] {
         let before = store.store.log().len();
         let mut stdin = typed.as_bytes();
@@ -348,7 +348,7 @@ fn interactive_flush_asks_for_confirmation() {
         };
         let words = ["client", &store.server].into_iter().chain(words.iter().copied());
         assert_eq!(run(words.map(OsString::from), &mut console), code, "{typed}");
-        assert_eq!(store.store.log().len() > before, code == DONE, "{typed}");
+        assert_eq!(store.store.log().len() > before, code == SUCCESS, "{typed}");
     }
 }
 
@@ -364,7 +364,7 @@ fn lists_of_addresses_may_have_blanks_and_schemes() {
             format!("memcached://{address}/"),
         ] {
             let (code, _, stderr) = client(&[option, &list, "set", "a", "1"], b"");
-            assert_eq!((code, stderr.as_str()), (DONE, ""), "{option} {list}");
+            assert_eq!((code, stderr.as_str()), (SUCCESS, ""), "{option} {list}");
         }
         assert_eq!(client(&[option, " , ", "get", "a"], b"").0, USAGE);
     }
@@ -377,7 +377,7 @@ fn shell_script_accepts_comments_capitals_and_utf16() {
     for saved in [script.as_bytes(), &utf16, script.replace('\n', "").as_bytes()] {
         let store = Store::new();
         let (code, stdout, stderr) = client(&[&store.server, "shell"], saved);
-        assert_eq!((code, stderr.as_str()), (DONE, ""));
+        assert_eq!((code, stderr.as_str()), (SUCCESS, ""));
         assert_eq!(stdout, "Success\na Ü\n".as_bytes());
         assert_eq!(store.store.log(), ["set a 0 3600 2", "get a"]);
     }
@@ -402,7 +402,7 @@ fn ttl_prints_seconds_or_never() {
     }
     assert_eq!(store.out(&["ttl", "soon", "--json"]), "{\"key\":\"soon\",\"ttl\":59}\n");
     assert_eq!(store.out(&["ttl", "stays", "--json"]), "{\"key\":\"stays\",\"ttl\":null}\n");
-    assert_eq!(store.run(&["ttl", "a"]), (SAID_NO, String::new(), "not found: a\n".into()));
+    assert_eq!(store.run(&["ttl", "a"]), (REFUSED, String::new(), "not found: a\n".into()));
 }
 
 #[test]
@@ -411,9 +411,9 @@ fn a_file_that_is_too_large_is_named_with_its_size() {
     let file = tempfile::NamedTempFile::new().unwrap();
     file.as_file().set_len(300_000_000).unwrap();
     let (code, _, stderr) = store.run(&["set", "a", "--file", file.path().to_str().unwrap()]);
-    assert!(code == SAID_NO && stderr.contains("the value of 300000000 bytes"), "{stderr}");
+    assert!(code == REFUSED && stderr.contains("the value of 300000000 bytes"), "{stderr}");
     let (code, _, stderr) = store.run(&["set", "a", "--file", "/dev/zero"]);
-    assert!(code == SAID_NO && stderr.contains("it has more than 134217728 bytes"), "{stderr}");
+    assert!(code == REFUSED && stderr.contains("it has more than 134217728 bytes"), "{stderr}");
     assert!(store.store.log().iter().all(|request| request.starts_with("stats settings")));
 }
 
@@ -421,13 +421,13 @@ fn a_file_that_is_too_large_is_named_with_its_size() {
 fn a_store_without_transactions_has_only_plain_items() {
     let store = Store::new();
     let (code, stdout, _) = client(&[&store.server, "shell"], b"get a\nget b\nadd a 1\ndelete b");
-    assert_eq!((code, &stdout[..]), (SAID_NO, &b"Success\n"[..]));
+    assert_eq!((code, &stdout[..]), (REFUSED, &b"Success\n"[..]));
     // The store is probed for transactions only once.
     assert_eq!(store.store.log(), ["get a", "txn 4", "get b", "add a 0 0 1", "delete b"]);
     assert_eq!(store.code(&["get", "a b"]), USAGE);
     for words in [&["get", "a"][..], &["set", "a", "2"], &["delete", "a"], &["flush"], &["list"]] {
         let (code, _, stderr) = store.run(&[words, &["--db=1"]].concat());
-        assert!(code == SAID_NO && stderr.contains("it is a memcached"), "{words:?}: {stderr}");
+        assert!(code == REFUSED && stderr.contains("it is a memcached"), "{words:?}: {stderr}");
     }
     assert_eq!(store.out(&["get", "a", "--db=0"]), "a 1\n");
 }
@@ -437,5 +437,5 @@ fn get_reports_miss_when_proxy_closes_on_probe() {
     let proxy = Fake::start(|line, _| if line == "get a" { reply("END\r\n") } else { Act::Close });
     let server = format!("--server={}", proxy.address);
     let (code, _, stderr) = client(&[&server, "--timeout=1s", "get", "a"], b"");
-    assert_eq!((code, stderr.as_str()), (SAID_NO, "not found: a\n"));
+    assert_eq!((code, stderr.as_str()), (REFUSED, "not found: a\n"));
 }

@@ -1,7 +1,7 @@
 //! Tests of the syntax and output of `client txn`.
 
 use fake_server::{commands_of, met, packed};
-use model::transaction::{Reply, ReplyForm, Transaction};
+use model::transaction::{Reply, ReplyEncoding, Transaction};
 
 use super::*;
 
@@ -10,7 +10,7 @@ use super::*;
 fn sent(words: &[&str], stdin: &str) -> Result<Vec<String>, String> {
     let (sender, received) = std::sync::mpsc::channel();
     let server = Fake::start(move |_, body| {
-        let all = Transaction::new(body.to_vec().into(), ReplyForm::Packed, 0).unwrap();
+        let all = Transaction::new(body.to_vec().into(), ReplyEncoding::Packed, 0).unwrap();
         let conditions = all.parts().conditions();
         let mut parts: Vec<_> = conditions
             .map(|it| format!("{} {} {:?}", it.db, it.key.escape_ascii(), it.test))
@@ -26,7 +26,7 @@ fn sent(words: &[&str], stdin: &str) -> Result<Vec<String>, String> {
     assert!(stdout.is_empty());
     match received.try_iter().last() {
         Some(parts) => {
-            assert_eq!(code, SAID_NO);
+            assert_eq!(code, REFUSED);
             assert!(stderr.contains("nothing has changed: ERR no"), "{stderr}");
             Ok(parts)
         }
@@ -108,7 +108,7 @@ fn each_result_has_one_line() {
     let lines = b"gets a\nget h none\nredis mget x y\ndelete a\nincr n";
     let (code, text, _) = client(&["txn", &address], lines);
     let wanted = "a 9 x\\n\nh f=v\nnot found: none\n[{\"base64\":\"/w==\"},null]\nDeleted\n-3\n";
-    assert_eq!((code, String::from_utf8(text).unwrap().as_str()), (DONE, wanted));
+    assert_eq!((code, String::from_utf8(text).unwrap().as_str()), (SUCCESS, wanted));
     let wanted = concat!(
         r#"{"outcome":"met","results":[{"key":"a","value":"x\n","flags":7,"cas":9},"#,
         r#"{"key":"h","hash":{"f":"v"},"flags":7},{"key":"none","outcome":"not_found"},"#,

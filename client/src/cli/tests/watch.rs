@@ -1,7 +1,7 @@
 use fake_server::packed;
 use fake_server::watch::{Script, answer, event, page, polled, set, too_old};
 use model::operation::{Event, EventId, EventKind, ItemType};
-use model::request::poll::{Answer, EventsAnswer};
+use model::request::poll::{EventsReply, PollReply};
 
 use super::*;
 
@@ -44,7 +44,7 @@ fn each_event_is_one_line() {
 14-0 delete \xfe
 15-0 flush ""
 "#;
-    assert_eq!((code, out.as_str()), (SAID_NO, expected));
+    assert_eq!((code, out.as_str()), (REFUSED, expected));
     assert!(err.contains("too old") && err.contains("after 99. Start again with --list"), "{err}");
     let expected = r#"{"event":"set","key":"a","value":"1","cas":0}
 {"id":"10","event":"bookmark","key":""}
@@ -63,7 +63,7 @@ fn a_bookmark_is_printed_before_the_last_id_is_too_old() {
     let quiet = |through, at_risk| {
         let at_risk_before = EventId::end_of(at_risk);
         packed(
-            &Answer::Events(EventsAnswer { at_risk_before, ..answer(&[], through) }).into_reply(),
+            &PollReply::Events(EventsReply { at_risk_before, ..answer(&[], through) }).into_reply(),
         )
     };
     let (_, out, err) = watch(&["k"], [quiet("20", 10), quiet("30", 11), quiet("40", 30)]);
@@ -106,7 +106,7 @@ fn watch_reports_invalid_arguments_and_unusable_stores() {
     }
     assert!(watch(&["k", "--from=11"], []).2.starts_with("Warning: 11 is in the future"));
     let (code, _, err) = Store::new().run(&["watch", "k"]);
-    assert!(code == SAID_NO && err.contains("does not support watches"), "{err}");
+    assert!(code == REFUSED && err.contains("does not support watches"), "{err}");
     let nobody = format!("--server={}", refusing_address());
     assert_eq!(client(&[&nobody, "watch", "k"], b"").0, UNREACHABLE);
 }

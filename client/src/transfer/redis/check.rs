@@ -1,7 +1,7 @@
 //! Predicts what would not work after moving from a Redis server to the cluster, without changing
 //! anything.
 
-use base::input::size_text;
+use base::input::format_exact_size;
 use client_core::api::cluster::Cluster;
 use client_core::api::transaction::{Condition, Op, Transaction};
 use client_core::error::Error;
@@ -13,11 +13,11 @@ use model::settings::NOTIFY_KEYSPACE_EVENTS;
 
 use super::info::{Info, count_in};
 use super::link::{Link, Reply};
-use super::report::{CopyError, Left, place, shown};
-use super::target::{Limit, parameter};
+use super::report::{CopyError, Left, describe_key, escape_truncated};
+use super::target::{TargetLimits, parameter};
 use crate::transfer::evictions::MemoryStats;
-use crate::transfer::spool::{MEMORY_BYTES, check_room};
-use crate::transfer::whole::{Whole, Wholes};
+use crate::transfer::spool::{MEMORY_BYTES, check_temp_space};
+use crate::transfer::whole::{CompleteItem, ItemReceiver};
 
 /// Commands that applications seldom depend on, so their absence is only a note and not a problem.
 /// Either only operators and replicas use them, or clients already cope with a refusal.
@@ -50,11 +50,11 @@ pub(super) struct Survey {
     /// The size of the largest item that needs a temporary file.
     spooled_bytes: usize,
     /// The smallest and largest key. Any prefix that these two share is shared by all keys.
-    ends: Option<[Vec<u8>; 2]>,
+    key_range: Option<[Vec<u8>; 2]>,
 }
 
 impl Survey {
-    pub(super) async fn of(mut batches: Wholes, progress: impl Fn(u64)) -> Self {
+    pub(super) async fn of(mut batches: ItemReceiver, progress: impl Fn(u64)) -> Self {
         let mut survey = Survey::default();
         while let Some(batch) = batches.recv().await {
             batch.iter().for_each(|whole| survey.add(whole));
@@ -63,7 +63,7 @@ impl Survey {
         survey
     }
 
-    fn add(&mut self, Whole { last: item, bytes, .. }: &Whole) {
+    fn add(&mut self, CompleteItem { last: item, bytes, .. }: &CompleteItem) {
         let is_of = |wanted| item.contents.item_type() == wanted;
         self.items += 1;
         // A large sorted set stores each member in two indexes.
@@ -75,20 +75,20 @@ impl Survey {
         if item.part.is_some() && *bytes >= MEMORY_BYTES / 2 {
             self.spooled_bytes = self.spooled_bytes.max(*bytes);
         }
-        match self.ends.get_or_insert_with(|| [item.key.clone(), item.key.clone()]) {
+        match self.key_range.get_or_insert_with(|| [item.key.clone(), item.key.clone()]) {
             [least, _] if item.key < *least => least.clone_from(&item.key),
             [_, greatest] if item.key > *greatest => greatest.clone_from(&item.key),
             _ => {}
         }
         if is_of(ItemType::Stream) && item.key.starts_with(CHANGES_PREFIX) {
-            self.reserved = Some(place(item.db, &item.key));
+            self.reserved = Some(describe_key(item.db, &item.key));
         }
     }
 
     /// Checks the surveyed items against the cluster `to`. `left` lists the items that the reader
     /// had to skip.
     pub(super) async fn forecast(self, left: Left, to: &Cluster) -> Result<Forecast, CopyError> {
-        let Survey { items, bytes, reserved, spooled_bytes, ends } = self;
+        let Survey { items, bytes, reserved, spooled_bytes, key_range } = self;
         let (lasting, changing) = left.split_changing();
         let mut problems = lasting.lines();
         problems.extend(reserved.map(|stream| {
@@ -98,27 +98,32 @@ impl Survey {
             )
         }));
         if let Some(free_space) =
-            MemoryStats::of(to).await?.room().filter(|free_space| *free_space < bytes)
+            MemoryStats::of(to).await?.free_bytes().filter(|free_space| *free_space < bytes)
         {
-            let free_space = size_text(free_space);
+            let free_space = format_exact_size(free_space);
             problems.push(format!(
                 "the cluster has space for only {free_space}; raise its memory limit (-m)"
             ));
         }
         if spooled_bytes > 0 {
-            problems.extend(check_room(spooled_bytes as u64).err().map(|error| error.to_string()));
+            problems.extend(
+                check_temp_space(spooled_bytes as u64).err().map(|error| error.to_string()),
+            );
         }
 
         // Test the write permission on the smallest and largest key. The conditions contradict
         // each other, so nothing is deleted.
-        for key in ends.iter().flatten() {
+        for key in key_range.iter().flatten() {
             let unsatisfiable =
                 Transaction::new().when([Condition::exists(key), Condition::missing(key)]);
             match to.transact(&unsatisfiable.then([Op::delete(key)])).await.map_err(Error::from) {
                 Ok(_) => continue,
                 Err(error) if !error.is_refusal() => return Err(error.into()),
                 Err(why) => {
-                    problems.push(format!("the cluster refuses to write `{}`: {why}", shown(key)));
+                    problems.push(format!(
+                        "the cluster refuses to write `{}`: {why}",
+                        escape_truncated(key)
+                    ));
                 }
             }
             break;
@@ -177,7 +182,7 @@ pub(super) async fn compare_settings(
     // In the messages and locals below, "it" and "theirs" mean Redis, and "ours" the cluster.
     let our_events = parameter(to, NOTIFY_KEYSPACE_EVENTS).await?;
     match link.parameter(NOTIFY_KEYSPACE_EVENTS).await? {
-        Some(events) if !covers(&our_events, &events) => problems.push(format!(
+        Some(events) if !covers_events(&our_events, &events) => problems.push(format!(
             "it publishes keyspace notifications that the cluster does not: run `store config set \
              {NOTIFY_KEYSPACE_EVENTS} '{events}'`"
         )),
@@ -187,10 +192,10 @@ pub(super) async fn compare_settings(
                  {NOTIFY_KEYSPACE_EVENTS} yourself"
         )),
     }
-    let ours = Limit::of(to).await?.string_bytes;
+    let ours = TargetLimits::of(to).await?.string_bytes;
     let theirs = link.parameter("proto-max-bulk-len").await?.and_then(|it| it.parse().ok());
     if let Some(theirs) = theirs.filter(|theirs| *theirs > ours) {
-        let [theirs, ours] = [theirs, ours].map(|bytes| size_text(bytes as u64));
+        let [theirs, ours] = [theirs, ours].map(|bytes| format_exact_size(bytes as u64));
         notes.push(format!(
             "it accepts values of up to {theirs}, but the cluster's limit is {ours}"
         ));
@@ -225,7 +230,8 @@ pub(super) async fn compare_settings(
     }
 
     // Redis always lists the `default` user.
-    let has_users = matches!(link.ask_line("ACL USERS").await?, Reply::Array(all) if all.len() > 1);
+    let has_users =
+        matches!(link.request_line("ACL USERS").await?, Reply::Array(all) if all.len() > 1);
     if has_users || link.has_logged_in {
         notes.push(
             "its users and passwords are not copied: create them with `store user add \
@@ -248,7 +254,7 @@ pub(super) async fn compare_settings(
 
 /// Returns whether the notification flags `ours` publish every event that `theirs` do, ignoring
 /// module events.
-fn covers(ours: &str, theirs: &str) -> bool {
+fn covers_events(ours: &str, theirs: &str) -> bool {
     // `A` is an alias for several event classes, and `d` selects module events. Redis publishes
     // nothing unless both a channel type (`K` or `E`) and an event class are set.
     let [ours, theirs] = [ours, theirs].map(|it| it.replace('A', "g$lshzxet").replace('d', ""));

@@ -9,10 +9,10 @@ use tokio::time::Instant;
 
 use super::libraries::Libraries;
 use super::reader::Reader;
-use super::report::{CopyError, place};
-use super::target::Limit;
-use crate::transfer::pages::{FoundItem, Items};
-use crate::transfer::whole::{Outlet, Purpose, Whole, Wholes};
+use super::report::{CopyError, describe_key};
+use super::target::TargetLimits;
+use crate::transfer::pages::{FoundItem, ItemReader};
+use crate::transfer::whole::{CompleteItem, ItemReceiver, ItemSender, Purpose};
 
 /// Expiry times that differ by no more than this count as equal. A tolerance is needed because
 /// Redis's expiry times are read as remaining durations.
@@ -35,7 +35,7 @@ pub struct Comparison {
 }
 
 impl Comparison {
-    pub(super) fn note(&mut self, difference: String) {
+    pub(super) fn add_difference(&mut self, difference: String) {
         self.differences += 1;
         if self.examples.len() < MAX_EXAMPLES {
             self.examples.push(difference);
@@ -45,9 +45,9 @@ impl Comparison {
 
 pub(super) struct Comparer<'a> {
     pub(super) cluster: &'a Cluster,
-    pub(super) limit: Limit,
+    pub(super) limit: TargetLimits,
     /// Maps a Redis expiry time to the value that the cluster stores for it.
-    pub(super) expiry_here: fn(u64) -> u64,
+    pub(super) map_expiry: fn(u64) -> u64,
     /// Extra tolerance in addition to [`TOLERANCE_MS`].
     pub(super) slack_ms: u64,
     pub(super) time_limit: Option<Duration>,
@@ -56,14 +56,19 @@ pub(super) struct Comparer<'a> {
 impl Comparer<'_> {
     pub(super) async fn run(&self, reader: &mut Reader) -> Result<Comparison, CopyError> {
         let of_libraries = Libraries::of_redis(reader).await?.differences(self.cluster).await?;
-        let (out, batches) = Outlet::new(Purpose::Measure);
-        let (left, comparison) = tokio::join!(reader.read(self.limit, out), self.take(batches));
+        let (out, batches) = ItemSender::new(Purpose::Measure);
+        let (left, comparison) =
+            tokio::join!(reader.read(self.limit, out), self.compare_batches(batches));
         let mut comparison = comparison?;
-        left?.lines().into_iter().chain(of_libraries).for_each(|line| comparison.note(line));
+        left?
+            .lines()
+            .into_iter()
+            .chain(of_libraries)
+            .for_each(|line| comparison.add_difference(line));
         Ok(comparison)
     }
 
-    async fn take(&self, mut batches: Wholes) -> Result<Comparison, CopyError> {
+    async fn compare_batches(&self, mut batches: ItemReceiver) -> Result<Comparison, CopyError> {
         let began = Instant::now();
         let mut comparison = Comparison::default();
         while let Some(batch) = batches.recv().await {
@@ -72,13 +77,13 @@ impl Comparer<'_> {
             if self.time_limit.is_some_and(|limit| began.elapsed() >= limit) {
                 return Ok(Comparison { is_sample: true, ..comparison });
             }
-            let items = Items { store: self.cluster, db, purpose: Purpose::Measure };
+            let items = ItemReader { store: self.cluster, db, purpose: Purpose::Measure };
             let keys = Vec::from_iter(batch.iter().map(|it| it.last.key.clone()));
             for (wanted, seen) in batch.iter().zip(items.read_small(&keys).await?) {
                 let key = &wanted.last.key;
                 comparison.items += 1;
                 if let Some(what) = self.difference(wanted, items.finish(key, seen).await?) {
-                    comparison.note(format!("{} {what}", place(db, key)));
+                    comparison.add_difference(format!("{} {what}", describe_key(db, key)));
                 }
             }
         }
@@ -87,8 +92,8 @@ impl Comparer<'_> {
 
     /// Describes how the cluster's item differs from the Redis item, if it does. Keys and hash
     /// fields that are about to expire may be missing.
-    fn difference(&self, wanted: &Whole, seen: FoundItem) -> Option<&'static str> {
-        let to_stored = self.expiry_here;
+    fn difference(&self, wanted: &CompleteItem, seen: FoundItem) -> Option<&'static str> {
+        let to_stored = self.map_expiry;
         let tolerance_ms = TOLERANCE_MS + self.slack_ms;
         // Anything that expires before this time may already be gone on one side.
         let soon_ms = unix_ms() + tolerance_ms;
@@ -102,9 +107,11 @@ impl Comparer<'_> {
         };
         let [theirs, ours] = [&wanted.digest, &found.digest];
         if theirs.sum != ours.sum
-            || theirs.outliving(soon_ms).any(|(field, _)| !ours.expiring.contains_key(field))
+            || theirs
+                .fields_expiring_after(soon_ms)
+                .any(|(field, _)| !ours.expiring.contains_key(field))
             || ours
-                .outliving(to_stored(soon_ms))
+                .fields_expiring_after(to_stored(soon_ms))
                 .any(|(field, _)| !theirs.expiring.contains_key(field))
         {
             return Some("has a different value");

@@ -12,10 +12,10 @@ use client_core::api::transaction::{Op, Transaction};
 use model::operation::{LOCK_SUFFIX, lock_holder};
 
 use super::journal::Journal;
-use super::report::{CopyError, Report, place};
-use crate::transfer::listing::{Keys, Known, databases_in_use};
-use crate::transfer::pages::{Items, Page};
-use crate::transfer::record::{Contents, Extended, MOST_KEYS};
+use super::report::{CopyError, Report, describe_key};
+use crate::transfer::listing::{FingerprintSet, KeyScan, databases_in_use};
+use crate::transfer::pages::{ItemReader, Page};
+use crate::transfer::record::{Contents, ExtendedItem, MAX_TRANSACTION_KEYS};
 use crate::transfer::whole::Purpose;
 
 /// An upper bound on the size of a lock's value.
@@ -39,10 +39,10 @@ pub enum ExtraKeys {
 /// Tracks the keys of a copy in order to find extra keys at the end.
 #[derive(Default)]
 pub(super) struct Sweeper {
-    wish: ExtraKeys,
+    policy: ExtraKeys,
     journal: Journal,
     /// The source's keys, for each database in which the cluster already had keys before the copy.
-    copied: BTreeMap<u8, Known>,
+    copied: BTreeMap<u8, FingerprintSet>,
     /// The databases to which other clients added keys during the copy.
     shared: Vec<u8>,
 }
@@ -52,24 +52,24 @@ impl Sweeper {
         to: &Cluster,
         source: &str,
         only: Option<u8>,
-        wish: ExtraKeys,
+        policy: ExtraKeys,
     ) -> Result<Sweeper, CopyError> {
-        if wish == ExtraKeys::Ignore {
+        if policy == ExtraKeys::Ignore {
             return Ok(Sweeper::default());
         }
         let in_use =
             databases_in_use(to).await?.into_iter().filter(|db| only.is_none_or(|it| it == *db));
-        let copied = in_use.map(|db| (db, Known::default())).collect();
+        let copied = in_use.map(|db| (db, FingerprintSet::default())).collect();
         let journal = Journal::begin(to, source, only).await?;
-        if wish == ExtraKeys::RemoveStale && !journal.is_kept() {
+        if policy == ExtraKeys::RemoveStale && !journal.is_enabled() {
             let why = "identifying stale keys requires this release on all servers, and a user who \
                  may write any key";
             return Err(CopyError::Unfit(why.to_owned()));
         }
-        Ok(Sweeper { wish, journal, copied, shared: Vec::new() })
+        Ok(Sweeper { policy, journal, copied, shared: Vec::new() })
     }
 
-    pub(super) fn note(&mut self, item: &Extended) {
+    pub(super) fn record_copied(&mut self, item: &ExtendedItem) {
         if let Some(keys) = self.copied.get_mut(&item.db).filter(|_| !item.has_expired(unix_ms())) {
             keys.insert(&item.key);
         }
@@ -86,8 +86,12 @@ impl Sweeper {
             Err(CopyError::Store(_)) => return copied,
             Ok(report) if report.is_whole() => {
                 for (db, keys) in std::mem::take(&mut self.copied) {
-                    self.sweep(Items { store: to, db, purpose: Purpose::Measure }, &keys, report)
-                        .await?;
+                    self.sweep(
+                        ItemReader { store: to, db, purpose: Purpose::Measure },
+                        &keys,
+                        report,
+                    )
+                    .await?;
                 }
             }
             _ => {}
@@ -101,26 +105,26 @@ impl Sweeper {
     /// user asked for that.
     async fn sweep(
         &mut self,
-        items: Items<'_>,
-        copied: &Known,
+        items: ItemReader<'_>,
+        copied: &FingerprintSet,
         report: &mut Report,
     ) -> Result<(), CopyError> {
-        let Items { store, db, .. } = items;
+        let ItemReader { store, db, .. } = items;
         // The count and first example of the extra keys, grouped by whether they are stale.
         let mut found = BTreeMap::new();
         let mut is_shared = false;
-        let mut known = Known::default();
-        let mut scan = Keys::new(store, db);
+        let mut known = FingerprintSet::default();
+        let mut scan = KeyScan::new(store, db);
         while let Some(mut keys) = scan.next().await? {
             keys.retain(|key| !copied.contains(key) && known.insert(key));
-            for keys in keys.chunks(MOST_KEYS) {
+            for keys in keys.chunks(MAX_TRANSACTION_KEYS) {
                 let mut deletions = Vec::new();
                 for (key, token) in keys.iter().zip(self.tokens(items, keys).await?) {
                     let Some(token) = token else { continue };
-                    let is_stale = self.journal.is_of_earlier(db, token);
-                    is_shared |= self.journal.is_recent(token);
-                    found.entry(is_stale).or_insert_with(|| (0_u64, place(db, key))).0 += 1;
-                    deletions.extend(self.removes(is_stale).then(|| Op::delete(key)));
+                    let is_stale = self.journal.is_from_earlier_copy(db, token);
+                    is_shared |= self.journal.is_from_current_copy(token);
+                    found.entry(is_stale).or_insert_with(|| (0_u64, describe_key(db, key))).0 += 1;
+                    deletions.extend(self.should_remove(is_stale).then(|| Op::delete(key)));
                 }
                 if !deletions.is_empty() {
                     store.transact(&Transaction::in_database(db).then(deletions)).await?;
@@ -129,10 +133,10 @@ impl Sweeper {
         }
         self.shared.extend(is_shared.then_some(db));
         for (is_stale, (count, first)) in found {
-            let what = if self.removes(is_stale) { "Removed" } else { "Only in the cluster" };
+            let what = if self.should_remove(is_stale) { "Removed" } else { "Only in the cluster" };
             let whose = if is_stale { " of an earlier copy" } else { "" };
             report.extra.push(format!("{what}: {count} keys{whose}, such as {first}"));
-            if is_stale && !self.removes(is_stale) {
+            if is_stale && !self.should_remove(is_stale) {
                 let flaw = "the cluster has keys of an earlier copy that the source no longer has: run \
                             this again with `--extra-keys remove-stale`, or with `--extra-keys ignore`";
                 report.flaw = Some(flaw.to_owned());
@@ -145,11 +149,11 @@ impl Sweeper {
     /// item is gone or is a lock of `client lock`. A flush would not remove a lock either.
     async fn tokens(
         &self,
-        items: Items<'_>,
+        items: ItemReader<'_>,
         keys: &[Vec<u8>],
     ) -> Result<Vec<Option<u64>>, CopyError> {
         // Without a journal the tokens mean nothing, and nothing will be removed, so skip the read.
-        if !self.journal.is_kept() && self.wish == ExtraKeys::Report {
+        if !self.journal.is_enabled() && self.policy == ExtraKeys::Report {
             return Ok(vec![Some(0); keys.len()]);
         }
         let token = |(key, page): (&Vec<u8>, Option<Page>)| match page? {
@@ -163,7 +167,7 @@ impl Sweeper {
         Ok(keys.iter().zip(items.heads(keys, LOCK_BYTES).await?).map(token).collect())
     }
 
-    fn removes(&self, is_stale: bool) -> bool {
-        self.wish == ExtraKeys::Remove || is_stale && self.wish == ExtraKeys::RemoveStale
+    fn should_remove(&self, is_stale: bool) -> bool {
+        self.policy == ExtraKeys::Remove || is_stale && self.policy == ExtraKeys::RemoveStale
     }
 }

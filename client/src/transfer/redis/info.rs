@@ -4,7 +4,7 @@ use base::os::time::unix_ms;
 use client_core::api::transaction::printable;
 
 use super::link::{Link, Reply, SourceError};
-use super::replies::{MAX_PAGE_BYTES, named};
+use super::replies::{MAX_PAGE_BYTES, find_field};
 
 /// The time without contact after which a replica's link counts as down. A primary pings its
 /// replicas every ten seconds.
@@ -15,39 +15,39 @@ const MAX_SILENCE_S: u64 = 15;
 pub(super) struct Info {
     text: String,
     /// This machine's Unix times before the request and after the reply, for measuring clock skew.
-    asked_ms: u64,
-    answered_ms: u64,
+    requested_ms: u64,
+    replied_ms: u64,
 }
 
 impl Info {
     /// Sends `INFO` for these sections.
-    pub(super) async fn ask(link: &mut Link, sections: &[&[u8]]) -> Result<Info, SourceError> {
-        let asked_ms = unix_ms();
-        match link.ask(&[&[&b"INFO"[..]], sections].concat(), MAX_PAGE_BYTES).await? {
+    pub(super) async fn fetch(link: &mut Link, sections: &[&[u8]]) -> Result<Info, SourceError> {
+        let requested_ms = unix_ms();
+        match link.request(&[&[&b"INFO"[..]], sections].concat(), MAX_PAGE_BYTES).await? {
             Reply::Bytes(text) => {
                 let lines = text.split(|byte| *byte == b'\n');
                 let text = lines.map(|line| printable(line.trim_ascii()) + "\n").collect();
-                Ok(Info { text, asked_ms, answered_ms: unix_ms() })
+                Ok(Info { text, requested_ms, replied_ms: unix_ms() })
             }
             other => Err(other.unexpected("INFO")),
         }
     }
 
     /// Builds the information from `HELLO`, which reports little but needs no permissions.
-    pub(super) async fn of_greeting(link: &mut Link) -> Result<Info, SourceError> {
-        let Reply::Array(pairs) = link.ask(&[b"HELLO", b"2"], MAX_PAGE_BYTES).await? else {
+    pub(super) async fn from_hello(link: &mut Link) -> Result<Info, SourceError> {
+        let Reply::Array(pairs) = link.request(&[b"HELLO", b"2"], MAX_PAGE_BYTES).await? else {
             let why =
                 "it refuses INFO and HELLO, so its data may be outdated: allow the user +info";
             return Err(SourceError::Refused(why.to_owned()));
         };
         let [server, version, mode, role] =
-            ["server", "version", "mode", "role"].map(|name| match named(&pairs, name) {
+            ["server", "version", "mode", "role"].map(|name| match find_field(&pairs, name) {
                 Some(Reply::Bytes(value)) => printable(value),
                 _ => String::new(),
             });
         let is_node = u8::from(mode == "cluster");
         let text = format!("{server}_version:{version}\ncluster_enabled:{is_node}\nrole:{role}");
-        Ok(Info { text, asked_ms: 0, answered_ms: 0 })
+        Ok(Info { text, requested_ms: 0, replied_ms: 0 })
     }
 
     /// Returns the rest of the name and the value of each line whose name begins with `prefix`.
@@ -86,7 +86,7 @@ impl Info {
     /// Returns a lower bound on the difference between the server's clock and this machine's.
     pub(super) fn skew_ms(&self) -> u64 {
         let Some(server_ms) = self.number("server_time_usec").map(|us| us / 1000) else { return 0 };
-        server_ms.saturating_sub(self.answered_ms).max(self.asked_ms.saturating_sub(server_ms))
+        server_ms.saturating_sub(self.replied_ms).max(self.requested_ms.saturating_sub(server_ms))
     }
 
     /// Returns whether the server has definitely had no writes since it reported `earlier`.

@@ -13,7 +13,7 @@ use client_core::api::transaction::{Op, Reply, Transaction, TransactionError, pr
 use serde::{Deserialize, Serialize};
 
 use super::report::CopyError;
-use super::target::{databases, if_offered};
+use super::target::{databases, if_supported};
 
 /// The maximum number of copies recorded in a note. Only the last `MAX_NAME_BYTES` bytes of the
 /// source's name are recorded.
@@ -48,7 +48,7 @@ impl Journal {
         source: &str,
         only: Option<u8>,
     ) -> Result<Journal, CopyError> {
-        let Some((first_token, texts)) = if_offered(read(to).await)? else {
+        let Some((first_token, texts)) = if_supported(read(to).await)? else {
             return Ok(Journal::default());
         };
         let source = printable(&source.as_bytes()[source.len().saturating_sub(MAX_NAME_BYTES)..]);
@@ -70,21 +70,21 @@ impl Journal {
             copies.push((first_token, None));
             journal.notes.insert(db, Note { source: source.clone(), is_whole: false, copies });
         }
-        Ok(if_offered(journal.write(to).await)?.map(|()| journal).unwrap_or_default())
+        Ok(if_supported(journal.write(to).await)?.map(|()| journal).unwrap_or_default())
     }
 
-    pub(super) fn is_kept(&self) -> bool {
+    pub(super) fn is_enabled(&self) -> bool {
         !self.notes.is_empty()
     }
 
     /// Returns whether an item with this token was written during an earlier copy.
-    pub(super) fn is_of_earlier(&self, db: u8, token: u64) -> bool {
+    pub(super) fn is_from_earlier_copy(&self, db: u8, token: u64) -> bool {
         let mut copies = self.notes.get(&db).into_iter().flat_map(|note| &note.copies);
         copies.any(|&(start, end)| end.is_some_and(|end| (start..end).contains(&token)))
     }
 
     /// Returns whether an item with this token was written during the current copy.
-    pub(super) fn is_recent(&self, token: u64) -> bool {
+    pub(super) fn is_from_current_copy(&self, token: u64) -> bool {
         token >= self.first_token
     }
 
@@ -96,7 +96,7 @@ impl Journal {
         is_whole: bool,
         shared: &[u8],
     ) -> Result<(), CopyError> {
-        if !self.is_kept() {
+        if !self.is_enabled() {
             return Ok(());
         }
         let (end, _) = read(to).await?;

@@ -10,7 +10,7 @@ use model::rdb::Payload;
 
 use super::link::{self, SourceError};
 use super::reader::Reader;
-use super::report::{CopyError, Left, Report, shown};
+use super::report::{CopyError, Left, Report, escape_truncated};
 
 const TOO_LARGE: &str = "larger than the store's limits for libraries";
 
@@ -29,7 +29,7 @@ impl Libraries {
         if count == Some(0) || count.is_none() && !reader.info.is_at_least("redis", [7, 0]) {
             return Ok(Libraries::default());
         }
-        let read = match reader.link.ask(&[b"FUNCTION", b"DUMP"], MAX_LIBRARIES_BYTES).await? {
+        let read = match reader.link.request(&[b"FUNCTION", b"DUMP"], MAX_LIBRARIES_BYTES).await? {
             link::Reply::Bytes(payload) => Libraries::of_payload(&payload),
             link::Reply::TooLarge => Err(TOO_LARGE.to_owned()),
             // Nothing indicates that the server has any libraries, so ignore the error.
@@ -43,7 +43,7 @@ impl Libraries {
 
     /// Reads the cluster's libraries. A cluster that runs an earlier release has none.
     pub(super) async fn of_cluster(cluster: &Cluster) -> Result<Self, CopyError> {
-        match ask(cluster, &[b"dump"]).await? {
+        match function_command(cluster, &[b"dump"]).await? {
             Ok(Reply::Bytes(payload)) => Libraries::of_payload(&payload).map_err(CopyError::Unfit),
             Ok(_) => Err(TransactionError::misfit().into()),
             Err(_) => Ok(Libraries::default()),
@@ -83,20 +83,20 @@ impl Libraries {
         keep: bool,
         report: &mut Report,
     ) -> Result<(), CopyError> {
-        report.left.note_libraries(self.unread.0, self.unread.1);
+        report.left.record_libraries(self.unread.0, self.unread.1);
         let load: &[&[u8]] = if keep { &[b"load"] } else { &[b"load", b"replace"] };
         let mut waiting = self.codes;
         // Make two passes. A function may have moved to another library since an earlier copy, and
         // its old library must then be replaced first.
         for is_last_try in [false, true] {
             for code in std::mem::take(&mut waiting) {
-                match ask(to, &[load, &[&code[..]]].concat()).await? {
+                match function_command(to, &[load, &[&code[..]]].concat()).await? {
                     Ok(_) => report.libraries += 1,
                     Err(why) if keep && why.starts_with("ERR Library '") => {}
                     Err(why) if is_last_try => {
                         report
                             .left
-                            .note_libraries(1, format!("{why}; for example {}", title(&code)));
+                            .record_libraries(1, format!("{why}; for example {}", title(&code)));
                     }
                     Err(_) => _ = waiting.insert(code),
                 }
@@ -108,15 +108,15 @@ impl Libraries {
     /// Records in `left` the libraries that a copy would skip.
     pub(super) async fn check(self, to: &Cluster, left: &mut Left) -> Result<(), CopyError> {
         let missing = self.differences(to).await?.len() as u64;
-        left.note_libraries(self.unread.0, self.unread.1);
+        left.record_libraries(self.unread.0, self.unread.1);
         // No library has an empty name, so this changes nothing, but it requires the same release
         // and permissions as loading one.
         if missing > 0
-            && let Err(why) = ask(to, &[b"delete", b""]).await?
+            && let Err(why) = function_command(to, &[b"delete", b""]).await?
             && why != "ERR Library not found"
         {
             let needs = "they need this release on all nodes, and a user who may write any key";
-            left.note_libraries(missing, needs.to_owned());
+            left.record_libraries(missing, needs.to_owned());
         }
         Ok(())
     }
@@ -135,7 +135,10 @@ impl Libraries {
 }
 
 /// Runs a subcommand of `FUNCTION`. The inner error holds the message if the cluster refuses it.
-async fn ask(cluster: &Cluster, args: &[&[u8]]) -> Result<Result<Reply, String>, CopyError> {
+async fn function_command(
+    cluster: &Cluster,
+    args: &[&[u8]],
+) -> Result<Result<Reply, String>, CopyError> {
     match cluster.command([&[&b"function"[..]], args].concat()).await {
         Ok(reply) => Ok(Ok(reply)),
         Err(TransactionError::Failed(why)) => Ok(Err(why)),
@@ -146,5 +149,5 @@ async fn ask(cluster: &Cluster, args: &[&[u8]]) -> Result<Result<Reply, String>,
 
 /// Returns the first line of `code`, which contains the library's name.
 fn title(code: &[u8]) -> String {
-    format!("`{}`", shown(code.split(|byte| *byte == b'\n').next().unwrap_or(code)))
+    format!("`{}`", escape_truncated(code.split(|byte| *byte == b'\n').next().unwrap_or(code)))
 }

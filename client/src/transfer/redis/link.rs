@@ -16,10 +16,10 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 /// The timeout for connecting, including the TLS handshake.
-const CONNECT_WAIT: Duration = Duration::from_secs(5);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The timeout for receiving a reply or for sending requests.
-const REPLY_WAIT: Duration = Duration::from_secs(60);
+const REPLY_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The maximum nesting depth of arrays, which the reply to `XINFO STREAM FULL` reaches.
 const MAX_DEPTH: usize = 7;
@@ -97,7 +97,7 @@ impl Link {
         let mut stream = Err(SourceError::Connection("the host has no address".into()));
         for address in addresses.map_err(SourceError::Connection)? {
             let access = access.clone().with_server_name(&url.to_string(), address);
-            stream = within(CONNECT_WAIT, connect(address, &access)).await;
+            stream = with_timeout(CONNECT_TIMEOUT, connect(address, &access)).await;
             if stream.is_ok() {
                 break;
             }
@@ -117,7 +117,7 @@ impl Link {
     /// Tries each of the `logins` in order. No password is sent until the peer has replied like a
     /// Redis server.
     async fn log_in(&mut self, logins: &[(String, String)]) -> Result<(), SourceError> {
-        let greeting = self.ask(&[b"PING"], MAX_REPLY_LINE_BYTES).await?;
+        let greeting = self.request(&[b"PING"], MAX_REPLY_LINE_BYTES).await?;
         match &greeting {
             Reply::Error(text) if logins.is_empty() && text.starts_with("NOAUTH") => {
                 return Err(SourceError::NoLogin);
@@ -138,7 +138,7 @@ impl Link {
                 .into_iter()
                 .flatten()
                 .collect();
-            if self.ask(&args, MAX_REPLY_LINE_BYTES).await? == Reply::Bytes(b"OK".to_vec()) {
+            if self.request(&args, MAX_REPLY_LINE_BYTES).await? == Reply::Bytes(b"OK".to_vec()) {
                 self.has_logged_in = true;
                 return Ok(());
             }
@@ -162,7 +162,7 @@ impl Link {
 
     pub(super) async fn send(&mut self) -> Result<(), SourceError> {
         let output = std::mem::take(&mut self.output);
-        within(REPLY_WAIT, async {
+        with_timeout(REPLY_TIMEOUT, async {
             self.stream.write_all(&output).await?;
             self.stream.flush().await
         })
@@ -172,12 +172,12 @@ impl Link {
     /// Reads the next reply. Returns [`Reply::TooLarge`] if its values exceed `max_bytes`.
     pub(super) async fn receive(&mut self, max_bytes: usize) -> Result<Reply, SourceError> {
         let mut budget = Some(max_bytes.saturating_add(PART_OVERHEAD_BYTES));
-        let reply = within(REPLY_WAIT, self.read(&mut budget, 0)).await?;
+        let reply = with_timeout(REPLY_TIMEOUT, self.read(&mut budget, 0)).await?;
         Ok(if budget.is_some() { reply } else { Reply::TooLarge })
     }
 
     /// Sends one request and reads its reply. No other request may be in flight.
-    pub(super) async fn ask(
+    pub(super) async fn request(
         &mut self,
         args: &[&[u8]],
         max_bytes: usize,
@@ -188,14 +188,14 @@ impl Link {
     }
 
     /// Like [`Link::request`], but takes space-separated arguments and limits the reply to 1 MiB.
-    pub(super) async fn ask_line(&mut self, line: &str) -> Result<Reply, SourceError> {
-        self.ask(&Vec::from_iter(line.split(' ').map(str::as_bytes)), 1024 * 1024).await
+    pub(super) async fn request_line(&mut self, line: &str) -> Result<Reply, SourceError> {
+        self.request(&Vec::from_iter(line.split(' ').map(str::as_bytes)), 1024 * 1024).await
     }
 
     /// Reads a parameter with `CONFIG GET`. Returns `None` if the server refuses the command or
     /// does not know the name.
     pub(super) async fn parameter(&mut self, name: &str) -> Result<Option<String>, SourceError> {
-        let Reply::Array(pair) = self.ask_line(&format!("CONFIG GET {name}")).await? else {
+        let Reply::Array(pair) = self.request_line(&format!("CONFIG GET {name}")).await? else {
             return Ok(None);
         };
         Ok(if let [_, Reply::Bytes(value)] = &pair[..] { Some(printable(value)) } else { None })
@@ -205,9 +205,9 @@ impl Link {
     /// kept, and becomes `None` once it is exceeded.
     async fn read(&mut self, budget: &mut Option<usize>, depth: usize) -> io::Result<Reply> {
         let line = self.line().await?;
-        let (code, rest) = line.split_first().ok_or_else(garbage)?;
+        let (code, rest) = line.split_first().ok_or_else(malformed_reply)?;
         let number =
-            || str::from_utf8(rest).ok().and_then(|it| it.parse().ok()).ok_or_else(garbage);
+            || str::from_utf8(rest).ok().and_then(|it| it.parse().ok()).ok_or_else(malformed_reply);
         let mut charge = |bytes: usize| {
             *budget = budget.and_then(|it| it.checked_sub(bytes)?.checked_sub(PART_OVERHEAD_BYTES));
             budget.is_some()
@@ -230,12 +230,16 @@ impl Link {
                 Ok(Reply::Nil)
             }
             b'$' => {
-                let bytes = usize::try_from(number()?).map_err(|_| garbage())?;
+                let bytes = usize::try_from(number()?).map_err(|_| malformed_reply())?;
                 let mut value = vec![0; if charge(bytes) { bytes } else { 0 }];
                 self.stream.read_exact(&mut value).await?;
                 let mut excess = (&mut self.stream).take((bytes - value.len()) as u64);
                 tokio::io::copy_buf(&mut excess, &mut tokio::io::sink()).await?;
-                if self.line().await?.is_empty() { Ok(Reply::Bytes(value)) } else { Err(garbage()) }
+                if self.line().await?.is_empty() {
+                    Ok(Reply::Bytes(value))
+                } else {
+                    Err(malformed_reply())
+                }
             }
             b'*' if depth < MAX_DEPTH => {
                 charge(0);
@@ -246,7 +250,7 @@ impl Link {
                 }
                 Ok(Reply::Array(parts))
             }
-            _ => Err(garbage()),
+            _ => Err(malformed_reply()),
         }
     }
 
@@ -259,7 +263,7 @@ impl Link {
                 Ok(line)
             }
             None if line.is_empty() => Err(io::ErrorKind::UnexpectedEof.into()),
-            None => Err(garbage()),
+            None => Err(malformed_reply()),
         }
     }
 }
@@ -270,7 +274,7 @@ async fn connect(address: SocketAddr, access: &Access) -> io::Result<Stream> {
     access.secure(address, stream).await
 }
 
-pub(super) async fn within<T>(
+pub(super) async fn with_timeout<T>(
     wait: Duration,
     work: impl Future<Output = io::Result<T>>,
 ) -> Result<T, SourceError> {
@@ -278,7 +282,7 @@ pub(super) async fn within<T>(
     Ok(timeout(wait, work).await.map_err(late)??)
 }
 
-fn garbage() -> io::Error {
+fn malformed_reply() -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, "its answer is not that of a Redis")
 }
 
@@ -296,7 +300,7 @@ pub struct Url {
 impl Url {
     /// Returns whether `text` begins with a Redis or Valkey URL scheme.
     pub fn is_meant(text: &str) -> bool {
-        RedisUrl::is_meant(text)
+        RedisUrl::has_scheme(text)
     }
 
     /// Returns whether the URL's scheme requires TLS.

@@ -39,14 +39,14 @@ use std::time::Instant;
 use client_core::api::cluster::Cluster;
 use client_core::connection::access::Access;
 
-use super::whole::{Outlet, Purpose};
+use super::whole::{ItemSender, Purpose};
 use check::Survey;
 use compare::Comparer;
 use extra::Sweeper;
 use info::Info;
 use libraries::Libraries;
 use reader::Reader;
-use target::Limit;
+use target::TargetLimits;
 
 pub use check::Forecast;
 pub use compare::Comparison;
@@ -113,19 +113,26 @@ impl Source {
         keep: bool,
         progress: impl Fn(u64) + Clone + Send + 'static,
     ) -> Result<Report, CopyError> {
-        let limit = Limit::of(to).await?;
+        let limit = TargetLimits::of(to).await?;
         let policy =
             if keep || self.is_cluster_node() { ExtraKeys::Ignore } else { self.extra_keys };
-        let mut sweeper = Sweeper::begin(to, &self.name, self.reader.only, policy).await?;
-        let (out, wholes) = Outlet::new(Purpose::Copy);
+        let mut sweeper = Sweeper::begin(to, &self.name, self.reader.only_db, policy).await?;
+        let (out, wholes) = ItemSender::new(Purpose::Copy);
         let copying = async {
             let libraries = Libraries::of_redis(&mut self.reader).await?;
             let reading = async { Ok(self.reader.read(limit, out).await?) };
-            let mut report =
-                Report::of_copy(reading, wholes, to, keep, |it| sweeper.note(it), progress).await?;
+            let mut report = Report::of_copy(
+                reading,
+                wholes,
+                to,
+                keep,
+                |it| sweeper.record_copied(it),
+                progress,
+            )
+            .await?;
             libraries.store(to, keep, &mut report).await?;
             if report.is_whole() {
-                report.flaw = self.flaw_of_copy(to, limit, keep).await?;
+                report.flaw = self.verify_copy(to, limit, keep).await?;
             }
             Ok(report)
         };
@@ -143,9 +150,9 @@ impl Source {
         to: &Cluster,
         progress: impl Fn(u64),
     ) -> Result<Forecast, CopyError> {
-        let usage = Info::ask(&mut self.reader.link, &[b"all"]).await?;
-        let (out, batches) = Outlet::new(Purpose::Measure);
-        let read = self.reader.read(Limit::of(to).await?, out);
+        let usage = Info::fetch(&mut self.reader.link, &[b"all"]).await?;
+        let (out, batches) = ItemSender::new(Purpose::Measure);
+        let read = self.reader.read(TargetLimits::of(to).await?, out);
         let (left, survey) = tokio::join!(read, Survey::of(batches, progress));
         let mut left = left?;
         Libraries::of_redis(&mut self.reader).await?.check(to, &mut left).await?;
@@ -160,25 +167,25 @@ impl Source {
     /// cannot list all keys.
     ///
     /// If `keep` is set, the cluster's items take precedence and are therefore not compared.
-    async fn flaw_of_copy(
+    async fn verify_copy(
         self,
         cluster: &Cluster,
-        limit: Limit,
+        limit: TargetLimits,
         keep: bool,
     ) -> Result<Option<String>, CopyError> {
         let before = self.reader.info.clone();
-        let persistent_counted = self.reader.counted_lasting();
+        let persistent_counted = self.reader.min_persistent_keys();
         let lifetimes = self.reader.lifetimes.clone();
-        let persistent_read = lifetimes.lasting;
+        let persistent_read = lifetimes.persistent;
 
         // If Redis may have been written to since the copy began, compare both sides. That finds
         // new and changed keys. Deleted keys show up only as a lower number of items.
-        let mut reader = self.reader.renewed().await?;
+        let mut reader = self.reader.refreshed().await?;
         let is_unchanged = reader.info.is_unchanged_since(&before);
         if !keep && !is_unchanged {
             let slack_ms = before.skew_ms();
             let comparer =
-                Comparer { cluster, limit, expiry_here: |at_ms| at_ms, slack_ms, time_limit: None };
+                Comparer { cluster, limit, map_expiry: |at_ms| at_ms, slack_ms, time_limit: None };
             let Comparison { items, examples, .. } = comparer.run(&mut reader).await?;
             let min_items = lifetimes.outliving(self.opened.elapsed().as_millis());
             let deleted = (items < min_items).then(|| "keys were deleted".to_owned());
@@ -191,7 +198,7 @@ impl Source {
         }
 
         // If Redis's count of keys without a TTL is stable but fewer were read, `SCAN` hid some.
-        let is_steady = is_unchanged || !keep && persistent_counted == reader.counted_lasting();
+        let is_steady = is_unchanged || !keep && persistent_counted == reader.min_persistent_keys();
         Ok((is_steady && persistent_read < persistent_counted).then(|| {
             format!(
                 "the Redis lists only {persistent_read} of {persistent_counted} keys without a \

@@ -12,31 +12,31 @@ use model::operation::ItemType;
 
 use super::link::{Link, Reply, SourceError};
 use super::replies::{self, MAX_PAGE_BYTES, elements, values};
-use super::report::Reason;
+use super::report::SkipReason;
 use crate::transfer::digest::{CLOCK_SKEW_MS, Digest};
 use crate::transfer::element::DumpedElement;
-use crate::transfer::listing::Known;
+use crate::transfer::listing::FingerprintSet;
 use crate::transfer::record::Contents;
 use crate::transfer::text::Text;
-use crate::transfer::whole::{Gathered, Purpose, STRING_PART_BYTES};
+use crate::transfer::whole::{ItemBuilder, Purpose, STRING_PART_BYTES};
 
 /// The number of elements per request in each successive pass. Later passes use larger pages,
 /// because an item is less likely to change during fewer requests.
-const PASSES: [usize; 4] = [512, 512, 16 * 512, 128 * 512];
+const PASS_PAGE_SIZES: [usize; 4] = [512, 512, 16 * 512, 128 * 512];
 
 /// The maximum size of the reply to a request for a single element. `HSCAN` and `SSCAN` may return
 /// several maximum-size elements even when asked for one.
-const MAX_LEAST_PAGE_BYTES: usize = 16 * MAX_PAGE_BYTES;
+const MAX_SINGLE_ELEMENT_PAGE_BYTES: usize = 16 * MAX_PAGE_BYTES;
 
 /// Returns the command that reads an entire item of this length, if the item is small enough. The
 /// result is the command name and the arguments after the key. These requests are pipelined.
-pub(super) fn only_page(
+pub(super) fn single_page_command(
     item_type: ItemType,
     length: usize,
 ) -> Option<(&'static str, &'static [&'static [u8]])> {
     match item_type {
         ItemType::String if length <= STRING_PART_BYTES => Some(("GET", &[])),
-        _ if length > PASSES[0] => None,
+        _ if length > PASS_PAGE_SIZES[0] => None,
         ItemType::Hash => Some(("HGETALL", &[])),
         ItemType::List => Some(("LRANGE", &[b"0", b"-1"])),
         ItemType::Set => Some(("SMEMBERS", &[])),
@@ -50,7 +50,7 @@ pub(super) enum Stop {
     /// The item no longer exists.
     Gone,
     /// The item cannot be copied, and is reported with this reason.
-    Left(Reason),
+    Skipped(SkipReason),
     /// A reply exceeded its size limit. Smaller pages may succeed.
     PageTooLarge,
     Failed(SourceError),
@@ -64,10 +64,14 @@ impl Stop {
             Reply::TooLarge => Stop::PageTooLarge,
             Reply::Nil => Stop::Gone,
             Reply::Error(text) if text == "ERR no such key" => Stop::Gone,
-            Reply::Error(text) if text.starts_with("WRONGTYPE") => Stop::Left(Reason::Changed),
-            Reply::Error(text) if text.starts_with("NOGROUP") => Stop::Left(Reason::KeepsChanging),
+            Reply::Error(text) if text.starts_with("WRONGTYPE") => {
+                Stop::Skipped(SkipReason::Changed)
+            }
+            Reply::Error(text) if text.starts_with("NOGROUP") => {
+                Stop::Skipped(SkipReason::KeepsChanging)
+            }
             Reply::Error(text) if text.starts_with("ERR") && command == "XINFO STREAM" => {
-                Stop::Left(Reason::OldRedis)
+                Stop::Skipped(SkipReason::OldRedis)
             }
             other => other.unexpected(command).into(),
         }
@@ -87,7 +91,7 @@ impl From<Error> for Stop {
 }
 
 /// An item that is being read.
-pub(super) struct Pages<'a> {
+pub(super) struct PagedReader<'a> {
     pub(super) link: &'a mut Link,
     pub(super) key: &'a [u8],
     pub(super) item_type: ItemType,
@@ -102,17 +106,17 @@ pub(super) struct Pages<'a> {
 
 /// One read of an item from its beginning to its end.
 struct Pass<'p, 'a> {
-    pages: &'p mut Pages<'a>,
+    pages: &'p mut PagedReader<'a>,
     /// The number of elements to request per page.
     count: usize,
     requests: u64,
-    gathered: Gathered,
+    gathered: ItemBuilder,
 }
 
-impl Pages<'_> {
+impl PagedReader<'_> {
     /// Receives an item that fits in a [single page](single_page_command). The caller has already
     /// sent the command `name`.
-    pub(super) async fn receive(mut self, name: &str) -> Result<Gathered, Stop> {
+    pub(super) async fn receive(mut self, name: &str) -> Result<ItemBuilder, Stop> {
         let is_string = self.item_type == ItemType::String;
         let max_bytes = if is_string { self.limit.min(STRING_PART_BYTES) } else { MAX_PAGE_BYTES };
         let reply = self.link.receive(max_bytes).await?;
@@ -128,10 +132,10 @@ impl Pages<'_> {
     }
 
     /// Reads a consistent version of the item.
-    pub(super) async fn read(mut self) -> Result<Gathered, Stop> {
+    pub(super) async fn read(mut self) -> Result<ItemBuilder, Stop> {
         let mut previous_digest = None;
         let mut max_count = usize::MAX;
-        let mut passes = &PASSES[..];
+        let mut passes = &PASS_PAGE_SIZES[..];
         while let [count, later @ ..] = passes {
             let count = max_count.min(*count);
             let mut pass = Pass::new(&mut self, count);
@@ -142,23 +146,28 @@ impl Pages<'_> {
                 // The contents are consistent if they came in one reply or match the last pass.
                 Ok(())
                     if pass.requests == 1
-                        || previous_digest.as_ref().is_some_and(|it| pass.repeats(it)) =>
+                        || previous_digest.as_ref().is_some_and(|it| pass.matches_previous(it)) =>
                 {
                     return Ok(pass.gathered);
                 }
                 Ok(()) => (previous_digest, passes) = (Some(pass.gathered.digest), later),
             }
         }
-        Err(Stop::Left(Reason::KeepsChanging))
+        Err(Stop::Skipped(SkipReason::KeepsChanging))
     }
 }
 
 impl<'p, 'a> Pass<'p, 'a> {
-    fn new(pages: &'p mut Pages<'a>, count: usize) -> Self {
-        Pass { gathered: Gathered::new(pages.item_type, pages.purpose), pages, count, requests: 0 }
+    fn new(pages: &'p mut PagedReader<'a>, count: usize) -> Self {
+        Pass {
+            gathered: ItemBuilder::new(pages.item_type, pages.purpose),
+            pages,
+            count,
+            requests: 0,
+        }
     }
 
-    fn repeats(&self, before: &Digest) -> bool {
+    fn matches_previous(&self, before: &Digest) -> bool {
         before.equals_at(&self.gathered.digest, unix_ms() + self.pages.skew_ms + CLOCK_SKEW_MS)
     }
 
@@ -174,13 +183,14 @@ impl<'p, 'a> Pass<'p, 'a> {
     }
 
     /// Sends the command `name` with the key and then `rest` as arguments.
-    async fn ask(&mut self, name: &str, rest: &[&[u8]]) -> Result<Vec<Reply>, Stop> {
+    async fn request(&mut self, name: &str, rest: &[&[u8]]) -> Result<Vec<Reply>, Stop> {
         let mut args: Vec<_> = name.split(' ').map(str::as_bytes).collect();
         args.push(self.pages.key);
         args.extend(rest);
         self.requests += 1;
-        let max_bytes = if self.count == 1 { MAX_LEAST_PAGE_BYTES } else { MAX_PAGE_BYTES };
-        match self.pages.link.ask(&args, max_bytes).await? {
+        let max_bytes =
+            if self.count == 1 { MAX_SINGLE_ELEMENT_PAGE_BYTES } else { MAX_PAGE_BYTES };
+        match self.pages.link.request(&args, max_bytes).await? {
             Reply::Array(parts) => Ok(parts),
             other => Err(Stop::of(other, name)),
         }
@@ -191,7 +201,7 @@ impl<'p, 'a> Pass<'p, 'a> {
     fn add(&mut self, elements: Vec<DumpedElement>) -> Result<bool, Stop> {
         let limit = self.pages.limit;
         if elements.iter().flat_map(DumpedElement::texts).any(|text| text.len() > limit) {
-            return Err(Stop::Left(Reason::TooLarge(limit)));
+            return Err(Stop::Skipped(SkipReason::TooLarge(limit)));
         }
         let is_full = elements.len() >= self.count;
         self.gathered.add(Contents::Collection(self.pages.item_type, elements))?;
@@ -199,14 +209,14 @@ impl<'p, 'a> Pass<'p, 'a> {
     }
 
     async fn string(&mut self) -> Result<(), Stop> {
-        let Pages { key, limit, .. } = *self.pages;
+        let PagedReader { key, limit, .. } = *self.pages;
         for at in (0..).step_by(STRING_PART_BYTES) {
             let [first, last] = [at, at + STRING_PART_BYTES - 1].map(|at| at.to_string());
             let args = [b"GETRANGE", key, first.as_bytes(), last.as_bytes()];
             self.requests += 1;
-            let bytes = match self.pages.link.ask(&args, STRING_PART_BYTES).await? {
+            let bytes = match self.pages.link.request(&args, STRING_PART_BYTES).await? {
                 Reply::Bytes(bytes) if at + bytes.len() > limit => {
-                    Err(Stop::Left(Reason::TooLarge(limit)))
+                    Err(Stop::Skipped(SkipReason::TooLarge(limit)))
                 }
                 // The string was long when it was listed, so an empty reply means that the key is
                 // gone.
@@ -227,7 +237,7 @@ impl<'p, 'a> Pass<'p, 'a> {
         for first in (0..).step_by(self.count) {
             let [first, last] = [first, first + self.count - 1].map(|rank| rank.to_string());
             let args = [&[first.as_bytes(), last.as_bytes()], options].concat();
-            let page = values(self.ask(name, &args).await?, name)?;
+            let page = values(self.request(name, &args).await?, name)?;
             if !self.add(elements(self.pages.item_type, page))? {
                 break;
             }
@@ -238,10 +248,10 @@ impl<'p, 'a> Pass<'p, 'a> {
     async fn by_cursor(&mut self, name: &str) -> Result<(), Stop> {
         let mut cursor = b"0".to_vec();
         let count = self.count.to_string();
-        let mut known = Known::default();
+        let mut known = FingerprintSet::default();
         loop {
-            let reply = self.ask(name, &[&cursor, b"COUNT", count.as_bytes()]).await?;
-            let (next, page) = replies::page(Reply::Array(reply), name)?;
+            let reply = self.request(name, &[&cursor, b"COUNT", count.as_bytes()]).await?;
+            let (next, page) = replies::parse_scan_reply(Reply::Array(reply), name)?;
             let mut page = elements(self.pages.item_type, page);
             // A scan repeats elements while the table shrinks, which happens when fields expire.
             page.retain(|element| known.insert(element.texts()[0]));
@@ -264,7 +274,7 @@ impl<'p, 'a> Pass<'p, 'a> {
         let count = fields.len().to_string();
         let mut args: Vec<&[u8]> = vec![b"FIELDS", count.as_bytes()];
         args.extend(fields.iter().map(|field| &field.texts()[0][..]));
-        let mut times = self.ask("HPEXPIRETIME", &args).await?.into_iter();
+        let mut times = self.request("HPEXPIRETIME", &args).await?.into_iter();
         fields.retain_mut(|field| match (field, times.next()) {
             (DumpedElement::Field(.., expires_ms), Some(Reply::Integer(at_ms @ -1..))) => {
                 *expires_ms = at_ms.try_into().ok();
@@ -281,16 +291,16 @@ impl<'p, 'a> Pass<'p, 'a> {
     /// the rest.
     async fn stream(&mut self) -> Result<(), Stop> {
         let count = self.count.to_string();
-        let info = self.ask("XINFO STREAM", &[b"FULL", b"COUNT", count.as_bytes()]).await?;
+        let info = self.request("XINFO STREAM", &[b"FULL", b"COUNT", count.as_bytes()]).await?;
         let stream = replies::stream(&info).ok_or_else(|| Reply::Nil.unexpected("XINFO"))?;
         let mut page = stream.entries;
-        while let Some(from) = self.add_until(page)? {
-            let all = self.ask("XRANGE", &[&from, b"+", b"COUNT", count.as_bytes()]).await?;
+        while let Some(from) = self.add_stream_page(page)? {
+            let all = self.request("XRANGE", &[&from, b"+", b"COUNT", count.as_bytes()]).await?;
             page = replies::entries(&all).ok_or_else(|| Reply::Nil.unexpected("XRANGE"))?;
         }
         for replies::GroupInfo { name, with_consumers, pending: mut page } in stream.groups {
             self.add(with_consumers)?;
-            while let Some(from) = self.add_until(page)? {
+            while let Some(from) = self.add_stream_page(page)? {
                 page = self.pending(&name, &from).await?;
             }
         }
@@ -299,7 +309,7 @@ impl<'p, 'a> Pass<'p, 'a> {
 
     async fn pending(&mut self, group: &Text, from: &[u8]) -> Result<Vec<DumpedElement>, Stop> {
         let count = self.count.to_string();
-        let all = self.ask("XPENDING", &[group, from, b"+", count.as_bytes()]).await?;
+        let all = self.request("XPENDING", &[group, from, b"+", count.as_bytes()]).await?;
         let now_ms = unix_ms();
         let pending = replies::pending(group, &all, |idle_ms| now_ms.saturating_sub(idle_ms));
         Ok(pending.ok_or_else(|| Reply::Nil.unexpected("XPENDING"))?)
@@ -307,7 +317,7 @@ impl<'p, 'a> Pass<'p, 'a> {
 
     /// Adds a page of elements that have ids. Returns the id at which the next page starts, if
     /// there may be one.
-    fn add_until(&mut self, page: Vec<DumpedElement>) -> Result<Option<Vec<u8>>, Stop> {
+    fn add_stream_page(&mut self, page: Vec<DumpedElement>) -> Result<Option<Vec<u8>>, Stop> {
         let after = |id: &str| {
             let (ms, sequence) = id.split_once('-')?;
             let next =

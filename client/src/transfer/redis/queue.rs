@@ -39,7 +39,7 @@ impl Queue {
     /// # Errors
     /// Fails if the connection is lost or the command is refused.
     pub async fn clear(&mut self) -> Result<(), SourceError> {
-        match self.link.ask(&[b"DEL", self.key], MAX_REPLY_LINE_BYTES).await? {
+        match self.link.request(&[b"DEL", self.key], MAX_REPLY_LINE_BYTES).await? {
             Reply::Integer(_) => Ok(()),
             other => Err(other.unexpected("DEL")),
         }
@@ -51,7 +51,8 @@ impl Queue {
     /// Fails for the same reasons as [`Queue::clear`].
     pub async fn push(&mut self, job: usize) -> Result<(), SourceError> {
         let job = job.to_string();
-        match self.link.ask(&[b"LPUSH", self.key, job.as_bytes()], MAX_REPLY_LINE_BYTES).await? {
+        match self.link.request(&[b"LPUSH", self.key, job.as_bytes()], MAX_REPLY_LINE_BYTES).await?
+        {
             Reply::Integer(_) => Ok(()),
             other => Err(other.unexpected("LPUSH")),
         }
@@ -64,7 +65,7 @@ impl Queue {
     pub async fn pop(&mut self, wait: Duration) -> Result<Option<usize>, SourceError> {
         let seconds = wait.as_secs_f64().to_string();
         let args = [b"BRPOP", self.key, seconds.as_bytes()];
-        let reply = self.link.ask(&args, MAX_REPLY_LINE_BYTES).await?;
+        let reply = self.link.request(&args, MAX_REPLY_LINE_BYTES).await?;
         if let Reply::Array(parts) = &reply
             && let [_, Reply::Bytes(job)] = &parts[..]
             && let Ok(job) = String::from_utf8_lossy(job).parse()

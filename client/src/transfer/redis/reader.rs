@@ -12,13 +12,13 @@ use model::operation::ItemType;
 
 use super::info::{Info, count_in};
 use super::link::{Link, Reply, SourceError};
-use super::pages::{Pages, Stop, only_page};
-use super::replies::{MAX_PAGE_BYTES, page};
-use super::report::{Left, Reason};
-use super::target::Limit;
+use super::pages::{PagedReader, Stop, single_page_command};
+use super::replies::{MAX_PAGE_BYTES, parse_scan_reply};
+use super::report::{Left, SkipReason};
+use super::target::TargetLimits;
 use crate::transfer::batch::Batch;
-use crate::transfer::record::Extended;
-use crate::transfer::whole::{Gathered, Outlet};
+use crate::transfer::record::ExtendedItem;
+use crate::transfer::whole::{ItemBuilder, ItemSender};
 
 /// The number of keys that one `SCAN` asks for.
 const SCAN_COUNT: &[u8] = b"500";
@@ -35,52 +35,52 @@ pub(super) struct Reader {
     pub(super) link: Link,
     /// The server's `INFO` at the time when the reader was created.
     pub(super) info: Info,
-    pub(super) only: Option<u8>,
+    pub(super) only_db: Option<u8>,
     /// The databases to read, and whether hash fields may expire in each.
     databases: BTreeMap<u8, bool>,
     /// The number of keys in the databases to read, or `None` if the server refuses `INFO`.
     pub(super) keys: Option<u64>,
-    pub(super) lifetimes: Lifetimes,
+    pub(super) lifetimes: TtlHistogram,
     /// The keys that have been skipped so far.
-    left: Left,
+    skipped: Left,
     /// The currently selected database.
     db: u8,
-    limit: Limit,
+    limit: TargetLimits,
     skew_ms: u64,
 }
 
 /// A histogram of the TTLs of the keys that were read, in power-of-two buckets.
 #[derive(Clone, Default, Debug)]
-pub(super) struct Lifetimes {
+pub(super) struct TtlHistogram {
     /// The number of keys without a TTL.
-    pub(super) lasting: u64,
+    pub(super) persistent: u64,
     expiring: BTreeMap<Option<u32>, u64>,
 }
 
-impl Lifetimes {
-    fn note(&mut self, ttl_ms: Option<u64>) {
+impl TtlHistogram {
+    fn record(&mut self, ttl_ms: Option<u64>) {
         match ttl_ms {
             Some(ms) => *self.expiring.entry(ms.checked_ilog2()).or_default() += 1,
-            None => self.lasting += 1,
+            None => self.persistent += 1,
         }
     }
 
     /// Returns the number of keys that cannot have expired within `ms` milliseconds.
     pub(super) fn outliving(&self, ms: u128) -> u64 {
         let longer = self.expiring.iter().filter(|(digits, _)| **digits > ms.checked_ilog2());
-        self.lasting + longer.map(|(_, count)| count).sum::<u64>()
+        self.persistent + longer.map(|(_, count)| count).sum::<u64>()
     }
 }
 
 /// A key whose item is to be read.
-struct Wanted {
+struct KeyToRead {
     key: Vec<u8>,
     item_type: ItemType,
     /// The number of bytes in a string, or of elements in a collection.
     length: usize,
 }
 
-impl Wanted {
+impl KeyToRead {
     fn length_command(&self) -> &'static str {
         match self.item_type {
             ItemType::String => "STRLEN",
@@ -95,14 +95,14 @@ impl Wanted {
 
 impl Reader {
     /// Creates a reader for the database `only`, or for all databases that have keys.
-    pub(super) async fn new(mut link: Link, only: Option<u8>) -> Result<Self, SourceError> {
+    pub(super) async fn new(mut link: Link, only_db: Option<u8>) -> Result<Self, SourceError> {
         // Without `INFO`, the databases in use are unknown, so the user must name one.
-        let (info, has_counts) = match Info::ask(&mut link, &[]).await {
-            Err(SourceError::Refused(why)) if only.is_none() => {
+        let (info, has_counts) = match Info::fetch(&mut link, &[]).await {
+            Err(SourceError::Refused(why)) if only_db.is_none() => {
                 let advice = "name a database, as in redis://HOST/0";
                 return Err(SourceError::Refused(format!("{why}; {advice}")));
             }
-            Err(SourceError::Refused(_)) => (Info::of_greeting(&mut link).await?, false),
+            Err(SourceError::Refused(_)) => (Info::from_hello(&mut link).await?, false),
             info => (info?, true),
         };
         info.check_current()?;
@@ -110,14 +110,14 @@ impl Reader {
         // Always scan at least one database. If `INFO` lists none, the server may be empty, or it
         // may not store data at all, like a Sentinel. In the second case it refuses `SCAN`, so the
         // user gets an error.
-        let mut databases = BTreeMap::from([(only.unwrap_or(0), may_expire && !has_counts)]);
+        let mut databases = BTreeMap::from([(only_db.unwrap_or(0), may_expire && !has_counts)]);
         let mut keys = 0_u64;
-        let mut left = Left::default();
+        let mut skipped = Left::default();
         for (db, counts) in info.with_prefix("db") {
             let count = |name| count_in(counts, name).min(u32::MAX.into());
             match db.parse().ok() {
-                db if only.is_some() && db != only => {}
-                None => left.in_other_databases += count("keys"),
+                db if only_db.is_some() && db != only_db => {}
+                None => skipped.in_other_databases += count("keys"),
                 Some(db) => {
                     keys += count("keys");
                     // If the server supports expiring fields but does not count them, assume that
@@ -133,19 +133,19 @@ impl Reader {
             link,
             skew_ms: info.skew_ms(),
             info,
-            only,
+            only_db,
             databases,
             keys,
-            lifetimes: Lifetimes::default(),
-            left,
+            lifetimes: TtlHistogram::default(),
+            skipped,
             db: 0,
-            limit: Limit { string_bytes: 0, last_db: 0 },
+            limit: TargetLimits { string_bytes: 0, last_db: 0 },
         })
     }
 
     /// Returns a new reader on the same connection, based on the server's current state.
-    pub(super) async fn renewed(self) -> Result<Self, SourceError> {
-        Ok(Reader { db: self.db, ..Reader::new(self.link, self.only).await? })
+    pub(super) async fn refreshed(self) -> Result<Self, SourceError> {
+        Ok(Reader { db: self.db, ..Reader::new(self.link, self.only_db).await? })
     }
 
     pub(super) fn has_expiring_fields(&self) -> bool {
@@ -154,7 +154,7 @@ impl Reader {
 
     /// Returns a lower bound on the number of keys that cannot expire, according to the server's
     /// own counts.
-    pub(super) fn counted_lasting(&self) -> u64 {
+    pub(super) fn min_persistent_keys(&self) -> u64 {
         let in_database = |db| {
             let count = |name| self.info.count(&format!("db{db}"), name);
             let expiring = EXPIRING_FIELDS.into_iter().chain(["expires"]).map(count);
@@ -166,8 +166,8 @@ impl Reader {
     /// Sends the items to `out` until all have been read or the receiver is dropped.
     pub(super) async fn read(
         &mut self,
-        limit: Limit,
-        mut out: Outlet,
+        limit: TargetLimits,
+        mut out: ItemSender,
     ) -> Result<Left, SourceError> {
         self.limit = limit;
 
@@ -175,12 +175,12 @@ impl Reader {
         while let Some(last) = self.databases.last_entry().filter(|it| *it.key() > limit.last_db) {
             let keys = self.info.count(&format!("db{}", last.remove_entry().0), "keys");
             // Count at least one key, because a server that refuses `INFO` reports no number.
-            self.left.in_other_databases += keys.clamp(1, u32::MAX.into());
+            self.skipped.in_other_databases += keys.clamp(1, u32::MAX.into());
         }
         for db in self.databases.keys().copied().collect::<Vec<_>>() {
             // Send `SELECT` only when needed, because a Redis Cluster node may refuse it.
             if db != self.db {
-                let reply = self.link.ask(&[b"SELECT", db.to_string().as_bytes()], 0).await?;
+                let reply = self.link.request(&[b"SELECT", db.to_string().as_bytes()], 0).await?;
                 if reply != Reply::Bytes(b"OK".to_vec()) {
                     return Err(reply.unexpected("SELECT"));
                 }
@@ -190,9 +190,9 @@ impl Reader {
             while out.is_open() {
                 let reply = self
                     .link
-                    .ask(&[b"SCAN", &cursor, b"COUNT", SCAN_COUNT], MAX_PAGE_BYTES)
+                    .request(&[b"SCAN", &cursor, b"COUNT", SCAN_COUNT], MAX_PAGE_BYTES)
                     .await?;
-                let (next, keys) = page(reply, "SCAN")?;
+                let (next, keys) = parse_scan_reply(reply, "SCAN")?;
                 self.copy(keys, &mut out).await?;
                 if next == b"0" {
                     break;
@@ -200,11 +200,11 @@ impl Reader {
                 cursor = next;
             }
         }
-        Ok(std::mem::take(&mut self.left))
+        Ok(std::mem::take(&mut self.skipped))
     }
 
     /// Reads and sends the items for one page of keys, in groups of limited size.
-    async fn copy(&mut self, keys: Vec<Vec<u8>>, out: &mut Outlet) -> Result<(), SourceError> {
+    async fn copy(&mut self, keys: Vec<Vec<u8>>, out: &mut ItemSender) -> Result<(), SourceError> {
         let wanted = self.with_types(keys).await?;
         let mut group = Batch::new();
         let mut groups = Vec::new();
@@ -221,7 +221,7 @@ impl Reader {
     }
 
     /// Looks up the keys' types and returns the keys whose types the store supports.
-    async fn with_types(&mut self, keys: Vec<Vec<u8>>) -> Result<Vec<Wanted>, SourceError> {
+    async fn with_types(&mut self, keys: Vec<Vec<u8>>) -> Result<Vec<KeyToRead>, SourceError> {
         keys.iter().for_each(|key| self.link.push(&[b"TYPE", key]));
         self.link.send().await?;
         let mut wanted = Vec::with_capacity(keys.len());
@@ -232,18 +232,18 @@ impl Reader {
             };
             match ItemType::ALL.into_iter().find(|known| known.name().as_bytes() == item_type) {
                 None if item_type == b"none" => {}
-                None => self.left.note(Reason::OtherType, &item_type, self.db, &key),
+                None => self.skipped.record_key(SkipReason::OtherType, &item_type, self.db, &key),
                 Some(_) if key.len() > MAX_LONG_KEY_BYTES => {
-                    self.left.note(Reason::LongKey, &item_type, self.db, &key);
+                    self.skipped.record_key(SkipReason::LongKey, &item_type, self.db, &key);
                 }
-                Some(item_type) => wanted.push(Wanted { key, item_type, length: 0 }),
+                Some(item_type) => wanted.push(KeyToRead { key, item_type, length: 0 }),
             }
         }
         Ok(wanted)
     }
 
     /// Looks up the items' lengths and skips strings that are too large.
-    async fn with_lengths(&mut self, all: Vec<Wanted>) -> Result<Vec<Wanted>, SourceError> {
+    async fn with_lengths(&mut self, all: Vec<KeyToRead>) -> Result<Vec<KeyToRead>, SourceError> {
         all.iter().for_each(|it| self.link.push(&[it.length_command().as_bytes(), &it.key]));
         self.link.send().await?;
         let mut fitting = Vec::with_capacity(all.len());
@@ -254,7 +254,7 @@ impl Reader {
                         if length <= self.limit.string_bytes
                             || wanted.item_type != ItemType::String =>
                     {
-                        fitting.push(Wanted { length, ..wanted });
+                        fitting.push(KeyToRead { length, ..wanted });
                     }
                     _ => self.skip(Stop::PageTooLarge, &wanted)?,
                 },
@@ -268,14 +268,15 @@ impl Reader {
     /// pages.
     async fn copy_group(
         &mut self,
-        group: Vec<Wanted>,
-        out: &mut Outlet,
+        group: Vec<KeyToRead>,
+        out: &mut ItemSender,
     ) -> Result<(), SourceError> {
         let mut pipelined = Vec::new();
         let mut paged = Vec::new();
         for wanted in group {
             let fields_may_expire = wanted.item_type == ItemType::Hash && self.databases[&self.db];
-            let request = only_page(wanted.item_type, wanted.length).filter(|_| !fields_may_expire);
+            let request =
+                single_page_command(wanted.item_type, wanted.length).filter(|_| !fields_may_expire);
             let Some((name, rest)) = request else {
                 paged.push(wanted);
                 continue;
@@ -284,12 +285,12 @@ impl Reader {
             self.link.push(&[b"PTTL", &wanted.key]);
             pipelined.push((wanted, name));
         }
-        let asked_ms = unix_ms();
+        let requested_ms = unix_ms();
         self.link.send().await?;
         for (wanted, name) in pipelined {
             match self.pages(&wanted, out).receive(name).await {
                 Ok(gathered) => {
-                    self.send(wanted.key, gathered, asked_ms, out).await?;
+                    self.send(wanted.key, gathered, requested_ms, out).await?;
                     continue;
                 }
                 Err(Stop::PageTooLarge) => paged.push(wanted),
@@ -303,10 +304,10 @@ impl Reader {
         for wanted in paged {
             match self.pages(&wanted, out).read().await {
                 Ok(gathered) => {
-                    let asked_ms = unix_ms();
+                    let requested_ms = unix_ms();
                     self.link.push(&[b"PTTL", &wanted.key]);
                     self.link.send().await?;
-                    self.send(wanted.key, gathered, asked_ms, out).await?;
+                    self.send(wanted.key, gathered, requested_ms, out).await?;
                 }
                 Err(stop) => self.skip(stop, &wanted)?,
             }
@@ -315,54 +316,56 @@ impl Reader {
         Ok(())
     }
 
-    fn pages<'a>(&'a mut self, wanted: &'a Wanted, out: &Outlet) -> Pages<'a> {
-        Pages {
+    fn pages<'a>(&'a mut self, wanted: &'a KeyToRead, out: &ItemSender) -> PagedReader<'a> {
+        PagedReader {
             link: &mut self.link,
             key: &wanted.key,
             item_type: wanted.item_type,
             fields_expire: self.databases[&self.db],
-            limit: self.limit.bytes(wanted.item_type),
+            limit: self.limit.max_bytes(wanted.item_type),
             skew_ms: self.skew_ms,
             purpose: out.purpose,
         }
     }
 
     /// Receives the outstanding reply to `PTTL` and sends the item, unless it is gone. The TTL is
-    /// counted from `asked_ms`, so the copy never outlives the original.
+    /// counted from `requested_ms`, so the copy never outlives the original.
     async fn send(
         &mut self,
         key: Vec<u8>,
-        gathered: Gathered,
-        asked_ms: u64,
-        out: &mut Outlet,
+        gathered: ItemBuilder,
+        requested_ms: u64,
+        out: &mut ItemSender,
     ) -> Result<(), SourceError> {
         let ttl_ms = match self.link.receive(0).await? {
             Reply::Integer(ms @ -1..) => u64::try_from(ms).ok(),
             Reply::Integer(_) => return Ok(()),
             other => return Err(other.unexpected("PTTL")),
         };
-        let expires_ms = ttl_ms.map(|ms| asked_ms.saturating_add(ms));
+        let expires_ms = ttl_ms.map(|ms| requested_ms.saturating_add(ms));
         if let Some(whole) =
-            gathered.finish(Extended { expires_ms, ..Extended::new(self.db, key) })?
+            gathered.finish(ExtendedItem { expires_ms, ..ExtendedItem::new(self.db, key) })?
         {
             // A hash also disappears when its last field expires.
-            let fields_ms =
-                whole.digest.end_ms().map(|at_ms| at_ms.saturating_sub(asked_ms + self.skew_ms));
-            self.lifetimes.note(ttl_ms.into_iter().chain(fields_ms).min());
+            let fields_ms = whole
+                .digest
+                .end_ms()
+                .map(|at_ms| at_ms.saturating_sub(requested_ms + self.skew_ms));
+            self.lifetimes.record(ttl_ms.into_iter().chain(fields_ms).min());
             out.put(whole).await;
         }
         Ok(())
     }
 
     /// Records an item as skipped, unless it no longer exists. Fails if `stop` is an error.
-    fn skip(&mut self, stop: Stop, wanted: &Wanted) -> Result<(), SourceError> {
+    fn skip(&mut self, stop: Stop, wanted: &KeyToRead) -> Result<(), SourceError> {
         let reason = match stop {
             Stop::Gone => return Ok(()),
-            Stop::Left(reason) => reason,
-            Stop::PageTooLarge => Reason::TooLarge(self.limit.bytes(wanted.item_type)),
+            Stop::Skipped(reason) => reason,
+            Stop::PageTooLarge => SkipReason::TooLarge(self.limit.max_bytes(wanted.item_type)),
             Stop::Failed(error) => return Err(error),
         };
-        self.left.note(reason, wanted.item_type.name().as_bytes(), self.db, &wanted.key);
+        self.skipped.record_key(reason, wanted.item_type.name().as_bytes(), self.db, &wanted.key);
         Ok(())
     }
 }

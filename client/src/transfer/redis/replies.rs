@@ -7,14 +7,19 @@ use model::operation::ItemType;
 use model::rdb::estimate_entries_read;
 
 use super::link::{Reply, SourceError};
-use crate::transfer::element::{Consumer, DumpedElement, Group, Past, Pending, StreamEntry};
+use crate::transfer::element::{
+    Consumer, DumpedElement, Group, Pending, StreamEntry, StreamMetadata,
+};
 use crate::transfer::text::{Pairs, Text};
 
 /// The maximum size of a page of keys or elements, or of a reply to `INFO`.
 pub(super) const MAX_PAGE_BYTES: usize = 64 * 1024 * 1024;
 
 /// Splits a reply to `SCAN` or a similar command into the next cursor and the values.
-pub(super) fn page(reply: Reply, command: &str) -> Result<(Vec<u8>, Vec<Vec<u8>>), SourceError> {
+pub(super) fn parse_scan_reply(
+    reply: Reply,
+    command: &str,
+) -> Result<(Vec<u8>, Vec<Vec<u8>>), SourceError> {
     let Reply::Array(parts) = reply else { return Err(reply.unexpected(command)) };
     match <[_; 2]>::try_from(parts) {
         Ok([Reply::Bytes(cursor), Reply::Array(parts)]) => Ok((cursor, values(parts, command)?)),
@@ -62,14 +67,14 @@ pub(super) struct GroupInfo {
 /// Parses a reply to `XINFO STREAM FULL`, or returns `None` if it is malformed. Before Redis 7, the
 /// reply has no counters.
 pub(super) fn stream(info: &[Reply]) -> Option<StreamInfo> {
-    let past = Past {
-        last_id: word(named(info, "last-generated-id")?)?,
-        entries_added: named(info, "entries-added").and_then(number),
-        max_deleted_id: named(info, "max-deleted-entry-id").and_then(word),
+    let past = StreamMetadata {
+        last_id: utf8_string(find_field(info, "last-generated-id")?)?,
+        entries_added: find_field(info, "entries-added").and_then(number),
+        max_deleted_id: find_field(info, "max-deleted-entry-id").and_then(utf8_string),
     };
     Some(StreamInfo {
-        entries: entries(parts(named(info, "entries")?)?)?,
-        groups: parts(named(info, "groups")?)?
+        entries: entries(as_array(find_field(info, "entries")?)?)?,
+        groups: as_array(find_field(info, "groups")?)?
             .iter()
             .map(|it| group(it, info))
             .collect::<Option<_>>()?,
@@ -80,49 +85,49 @@ pub(super) fn stream(info: &[Reply]) -> Option<StreamInfo> {
 /// Returns a group's `entries-read` count. Before Redis 7, the count is estimated in the way that
 /// later versions would.
 fn entries_read(group: &[Reply], stream: &[Reply]) -> Option<u64> {
-    if let Some(read) = named(group, "entries-read") {
+    if let Some(read) = find_field(group, "entries-read") {
         return number(read);
     }
     let id = |reply: &Reply| {
-        let id = word(reply)?;
+        let id = utf8_string(reply)?;
         let (ms, sequence) = id.split_once('-')?;
         Some(StreamId { ms: ms.parse().ok()?, sequence: sequence.parse().ok()? })
     };
-    let first = parts(named(stream, "entries")?)?.first();
+    let first = as_array(find_field(stream, "entries")?)?.first();
     estimate_entries_read(
-        number(named(stream, "length")?)?,
-        first.and_then(|entry| id(parts(entry)?.first()?)).unwrap_or_default(),
-        id(named(stream, "last-generated-id")?)?,
-        id(named(group, "last-delivered-id")?)?,
+        number(find_field(stream, "length")?)?,
+        first.and_then(|entry| id(as_array(entry)?.first()?)).unwrap_or_default(),
+        id(find_field(stream, "last-generated-id")?)?,
+        id(find_field(group, "last-delivered-id")?)?,
     )
 }
 
 fn group(info: &Reply, stream: &[Reply]) -> Option<GroupInfo> {
-    let info = parts(info)?;
-    let name = text(named(info, "name")?)?;
+    let info = as_array(info)?;
+    let name = text(find_field(info, "name")?)?;
     let mut with_consumers = vec![DumpedElement::Group(Group {
         name: name.clone(),
-        last_id: word(named(info, "last-delivered-id")?)?,
+        last_id: utf8_string(find_field(info, "last-delivered-id")?)?,
         entries_read: entries_read(info, stream),
     })];
-    for consumer in parts(named(info, "consumers")?)? {
-        let consumer = parts(consumer)?;
+    for consumer in as_array(find_field(info, "consumers")?)? {
+        let consumer = as_array(consumer)?;
         with_consumers.push(DumpedElement::Consumer(Consumer {
             group: name.clone(),
-            name: text(named(consumer, "name")?)?,
-            seen_ms: named(consumer, "seen-time").and_then(number),
-            active_ms: named(consumer, "active-time").and_then(number),
+            name: text(find_field(consumer, "name")?)?,
+            seen_ms: find_field(consumer, "seen-time").and_then(number),
+            active_ms: find_field(consumer, "active-time").and_then(number),
         }));
     }
-    let pending = pending(&name, parts(named(info, "pending")?)?, |unix_ms| unix_ms)?;
+    let pending = pending(&name, as_array(find_field(info, "pending")?)?, |unix_ms| unix_ms)?;
     Some(GroupInfo { name, with_consumers, pending })
 }
 
 pub(super) fn entries(all: &[Reply]) -> Option<Vec<DumpedElement>> {
     let entry = |entry| {
-        let [id, fields] = parts(entry)? else { return None };
-        let fields = Pairs::of(parts(fields)?.iter().map(text).collect::<Option<Vec<_>>>()?);
-        Some(DumpedElement::Entry(StreamEntry { id: word(id)?, fields }))
+        let [id, fields] = as_array(entry)? else { return None };
+        let fields = Pairs::of(as_array(fields)?.iter().map(text).collect::<Option<Vec<_>>>()?);
+        Some(DumpedElement::Entry(StreamEntry { id: utf8_string(id)?, fields }))
     };
     all.iter().map(entry).collect()
 }
@@ -135,10 +140,10 @@ pub(super) fn pending(
     unix_ms: impl Fn(u64) -> u64,
 ) -> Option<Vec<DumpedElement>> {
     let pending = |pending| {
-        let [id, consumer, time, deliveries] = parts(pending)? else { return None };
+        let [id, consumer, time, deliveries] = as_array(pending)? else { return None };
         Some(DumpedElement::Pending(Pending {
             group: group.clone(),
-            id: word(id)?,
+            id: utf8_string(id)?,
             consumer: text(consumer)?,
             delivered_ms: number(time).map(&unix_ms),
             deliveries: number(deliveries)?,
@@ -148,12 +153,12 @@ pub(super) fn pending(
 }
 
 /// Looks up `wanted` in a list of alternating names and values.
-pub(super) fn named<'r>(pairs: &'r [Reply], wanted: &str) -> Option<&'r Reply> {
+pub(super) fn find_field<'r>(pairs: &'r [Reply], wanted: &str) -> Option<&'r Reply> {
     let is_wanted = |name: &Reply| matches!(name, Reply::Bytes(name) if name == wanted.as_bytes());
     pairs.as_chunks().0.iter().find(|[name, _]| is_wanted(name)).map(|[_, value]| value)
 }
 
-fn parts(reply: &Reply) -> Option<&[Reply]> {
+fn as_array(reply: &Reply) -> Option<&[Reply]> {
     if let Reply::Array(parts) = reply { Some(parts) } else { None }
 }
 
@@ -161,7 +166,7 @@ fn text(reply: &Reply) -> Option<Text> {
     if let Reply::Bytes(bytes) = reply { Some(Text(bytes.clone())) } else { None }
 }
 
-fn word(reply: &Reply) -> Option<String> {
+fn utf8_string(reply: &Reply) -> Option<String> {
     String::from_utf8(text(reply)?.0).ok()
 }
 

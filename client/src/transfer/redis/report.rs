@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use base::input::size_text;
+use base::input::format_exact_size;
 use client_core::api::cluster::Cluster;
 use client_core::api::transaction::TransactionError;
 use client_core::error::Error;
@@ -10,10 +10,10 @@ use model::limits::{MAX_ITEM_BYTES, MAX_LONG_KEY_BYTES};
 use tokio::sync::mpsc;
 
 use super::link::SourceError;
-use crate::transfer::batch::WAITING;
+use crate::transfer::batch::CHANNEL_CAPACITY;
 use crate::transfer::pages::KEEPS_CHANGING;
-use crate::transfer::record::Extended;
-use crate::transfer::whole::{Wholes, send_parts};
+use crate::transfer::record::ExtendedItem;
+use crate::transfer::whole::{ItemReceiver, send_parts};
 use crate::transfer::write::write_records;
 use crate::transfer::written::Written;
 
@@ -43,13 +43,13 @@ impl Report {
     /// Stores the items that `reading` sends to `wholes`, calling `note` for each.
     pub(super) async fn of_copy(
         reading: impl Future<Output = Result<Left, CopyError>>,
-        wholes: Wholes,
+        wholes: ItemReceiver,
         to: &Cluster,
         keep: bool,
-        note: impl FnMut(&Extended),
+        note: impl FnMut(&ExtendedItem),
         progress: impl Fn(u64) + Clone + Send + 'static,
     ) -> Result<Report, CopyError> {
-        let (out, records) = mpsc::channel(WAITING);
+        let (out, records) = mpsc::channel(CHANNEL_CAPACITY);
         let writing = write_records(to, records, keep, progress);
         let (left, sent, written) = tokio::join!(reading, send_parts(wholes, out, note), writing);
         let (written, evicted) = sent.and(written)?;
@@ -98,11 +98,11 @@ impl From<Error> for CopyError {
 const MAX_TYPES: usize = 64;
 
 /// The maximum number of bytes shown of a key or type name.
-const SHOWN_BYTES: usize = 60;
+const MAX_SHOWN_BYTES: usize = 60;
 
 /// The reason why a key is skipped.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(super) enum Reason {
+pub(super) enum SkipReason {
     OtherType,
     /// The value, or one of its elements, exceeds this limit.
     TooLarge(usize),
@@ -116,7 +116,7 @@ pub(super) enum Reason {
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct Left {
     /// The number of keys and the first example for each reason and type.
-    kinds: BTreeMap<(Reason, String), (u64, String)>,
+    kinds: BTreeMap<(SkipReason, String), (u64, String)>,
     pub(super) in_other_databases: u64,
     /// The number of function libraries that were not copied, and the reason for the first.
     libraries: (u64, String),
@@ -134,15 +134,18 @@ impl Left {
         let mut lines = Vec::new();
         for ((reason, item_type), (count, first)) in &self.kinds {
             let why = match reason {
-                Reason::OtherType => "the store lacks this type".to_owned(),
-                Reason::TooLarge(limit) => {
+                SkipReason::OtherType => "the store lacks this type".to_owned(),
+                SkipReason::TooLarge(limit) => {
                     let name = if *limit > MAX_ITEM_BYTES { "limit" } else { "max-item-size" };
-                    format!("larger than the cluster's {name}, {}", size_text(*limit as u64))
+                    format!(
+                        "larger than the cluster's {name}, {}",
+                        format_exact_size(*limit as u64)
+                    )
                 }
-                Reason::LongKey => format!("the key has more than {MAX_LONG_KEY_BYTES} bytes"),
-                Reason::OldRedis => "copying a stream needs Redis 6 or later".to_owned(),
-                Reason::KeepsChanging => KEEPS_CHANGING.to_owned(),
-                Reason::Changed => "its type has changed meanwhile".to_owned(),
+                SkipReason::LongKey => format!("the key has more than {MAX_LONG_KEY_BYTES} bytes"),
+                SkipReason::OldRedis => "copying a stream needs Redis 6 or later".to_owned(),
+                SkipReason::KeepsChanging => KEEPS_CHANGING.to_owned(),
+                SkipReason::Changed => "its type has changed meanwhile".to_owned(),
             };
             lines.push(format!("{count} of type {item_type}: {why}; for example {first}"));
         }
@@ -160,35 +163,36 @@ impl Left {
     /// number.
     pub(super) fn split_changing(mut self) -> (Left, u64) {
         let all = self.all();
-        self.kinds
-            .retain(|(reason, _), _| ![Reason::Changed, Reason::KeepsChanging].contains(reason));
+        self.kinds.retain(|(reason, _), _| {
+            ![SkipReason::Changed, SkipReason::KeepsChanging].contains(reason)
+        });
         let changing = all - self.all();
         (self, changing)
     }
 
-    pub(super) fn note_libraries(&mut self, count: u64, why: String) {
+    pub(super) fn record_libraries(&mut self, count: u64, why: String) {
         match &mut self.libraries {
             (0, _) if count > 0 => self.libraries = (count, why),
             (all, _) => *all = all.saturating_add(count),
         }
     }
 
-    pub(super) fn note(&mut self, reason: Reason, item_type: &[u8], db: u8, key: &[u8]) {
-        let mut kind = (reason, shown(item_type));
+    pub(super) fn record_key(&mut self, reason: SkipReason, item_type: &[u8], db: u8, key: &[u8]) {
+        let mut kind = (reason, escape_truncated(item_type));
         if self.kinds.len() >= MAX_TYPES && !self.kinds.contains_key(&kind) {
             kind.1 = "other".to_owned();
         }
-        let first = || (0, place(db, key));
+        let first = || (0, describe_key(db, key));
         self.kinds.entry(kind).or_insert_with(first).0 += 1;
     }
 }
 
 /// Formats a key and its database for a message.
-pub(super) fn place(db: u8, key: &[u8]) -> String {
-    format!("`{}` in database {db}", shown(key))
+pub(super) fn describe_key(db: u8, key: &[u8]) -> String {
+    format!("`{}` in database {db}", escape_truncated(key))
 }
 
-pub(super) fn shown(bytes: &[u8]) -> String {
-    let dots = if bytes.len() > SHOWN_BYTES { "..." } else { "" };
-    format!("{}{dots}", bytes[..bytes.len().min(SHOWN_BYTES)].escape_ascii())
+pub(super) fn escape_truncated(bytes: &[u8]) -> String {
+    let dots = if bytes.len() > MAX_SHOWN_BYTES { "..." } else { "" };
+    format!("{}{dots}", bytes[..bytes.len().min(MAX_SHOWN_BYTES)].escape_ascii())
 }

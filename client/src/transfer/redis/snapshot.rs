@@ -15,11 +15,11 @@ use tokio::task::spawn_blocking;
 use super::check::{Forecast, Survey};
 use super::extra::{ExtraKeys, Sweeper};
 use super::libraries::Libraries;
-use super::report::{CopyError, Left, Reason, Report};
-use super::target::Limit;
+use super::report::{CopyError, Left, Report, SkipReason};
+use super::target::TargetLimits;
 use crate::transfer::element::DumpedElement;
-use crate::transfer::record::{Contents, Extended};
-use crate::transfer::whole::{Gathered, Outlet, Purpose, STRING_PART_BYTES, Whole};
+use crate::transfer::record::{Contents, ExtendedItem};
+use crate::transfer::whole::{CompleteItem, ItemBuilder, ItemSender, Purpose, STRING_PART_BYTES};
 
 const BUFFER_BYTES: usize = 256 * 1024;
 
@@ -64,7 +64,7 @@ impl RdbFile {
         RdbFile { extra_keys, name: name.to_owned(), ..self }
     }
 
-    /// Copies the file's items into the cluster, like [`Source::copy`](super::Source::copy).
+    /// Copies the file's items into the cluster, like [`Source::copy_location`](super::Source::copy).
     ///
     /// # Errors
     /// See [`CopyError`].
@@ -74,10 +74,11 @@ impl RdbFile {
         keep: bool,
         progress: impl Fn(u64) + Clone + Send + 'static,
     ) -> Result<Report, CopyError> {
-        let loader = Loader::of_all(Limit::of(to).await?);
+        let loader = Loader::for_all_databases(TargetLimits::of(to).await?);
         let policy = if keep { ExtraKeys::Ignore } else { self.extra_keys };
         let mut sweeper = Sweeper::begin(to, &self.name, None, policy).await?;
-        let copied = loader.load(self.file, to, keep, |item| sweeper.note(item), progress).await;
+        let copied =
+            loader.load(self.file, to, keep, |item| sweeper.record_copied(item), progress).await;
         sweeper.end(to, copied).await
     }
 
@@ -87,10 +88,10 @@ impl RdbFile {
     /// # Errors
     /// See [`CopyError`].
     pub async fn check(self, to: &Cluster, progress: impl Fn(u64)) -> Result<Forecast, CopyError> {
-        let (out, batches) = Outlet::new(Purpose::Measure);
-        let read = Loader::of_all(Limit::of(to).await?).read(self.file, out);
+        let (out, batches) = ItemSender::new(Purpose::Measure);
+        let read = Loader::for_all_databases(TargetLimits::of(to).await?).read(self.file, out);
         let (rest, survey) = tokio::join!(read, Survey::of(batches, progress));
-        let Rest { mut left, libraries, omissions, .. } = rest?;
+        let SnapshotExtras { mut left, libraries, omissions, .. } = rest?;
         libraries.check(to, &mut left).await?;
         let mut forecast = survey.forecast(left, to).await?;
         let describe = |line| format!("a copy would leave out {line}");
@@ -122,16 +123,16 @@ impl<'a> Sections<'a> {
 /// The options for loading a snapshot.
 #[derive(Clone, Copy)]
 pub(super) struct Loader {
-    pub(super) limit: Limit,
+    pub(super) limit: TargetLimits,
     /// If set, only this database is loaded.
-    pub(super) only: Option<u8>,
+    pub(super) only_db: Option<u8>,
     /// Maps an expiry time in the snapshot to the value that the cluster should store.
-    pub(super) expiry_here: fn(u64) -> u64,
+    pub(super) map_expiry: fn(u64) -> u64,
 }
 
 /// Everything in a snapshot other than the items that are sent.
 #[derive(Default)]
-struct Rest {
+struct SnapshotExtras {
     left: Left,
     scripts: Vec<Vec<u8>>,
     libraries: Libraries,
@@ -139,8 +140,8 @@ struct Rest {
 }
 
 impl Loader {
-    fn of_all(limit: Limit) -> Loader {
-        Loader { limit, only: None, expiry_here: |at_ms| at_ms }
+    fn for_all_databases(limit: TargetLimits) -> Loader {
+        Loader { limit, only_db: None, map_expiry: |at_ms| at_ms }
     }
 
     /// Stores the snapshot's items, function libraries and scripts in the cluster. If `keep` is
@@ -150,10 +151,10 @@ impl Loader {
         file: File,
         to: &Cluster,
         keep: bool,
-        note: impl FnMut(&Extended),
+        note: impl FnMut(&ExtendedItem),
         progress: impl Fn(u64) + Clone + Send + 'static,
     ) -> Result<Report, CopyError> {
-        let (out, wholes) = Outlet::new(Purpose::Copy);
+        let (out, wholes) = ItemSender::new(Purpose::Copy);
         let mut scripts = Vec::new();
         let mut libraries = Libraries::default();
         let mut omissions = Omissions::default();
@@ -178,20 +179,20 @@ impl Loader {
         Ok(report)
     }
 
-    async fn read(self, file: File, out: Outlet) -> Result<Rest, CopyError> {
+    async fn read(self, file: File, out: ItemSender) -> Result<SnapshotExtras, CopyError> {
         let reading = spawn_blocking(move || self.read_blocking(&file, out));
         reading.await.map_err(|error| CopyError::Unfit(error.to_string()))?
     }
 
-    fn read_blocking(self, file: &File, mut out: Outlet) -> Result<Rest, CopyError> {
+    fn read_blocking(self, file: &File, mut out: ItemSender) -> Result<SnapshotExtras, CopyError> {
         let mut sections = Sections::open(file)?;
-        let mut rest = Rest::default();
+        let mut rest = SnapshotExtras::default();
         let runtime = Handle::current();
         let mut script_bytes = 0;
         let mut dropped_scripts = 0;
         while let Some(section) = sections.next()?.filter(|_| out.is_open()) {
             match section {
-                Section::Key(key) if self.only.is_some_and(|db| key.db != u64::from(db)) => {}
+                Section::Key(key) if self.only_db.is_some_and(|db| key.db != u64::from(db)) => {}
                 Section::Key(key) => {
                     if let Some(item) =
                         self.item(key, &mut sections, &mut rest.left, out.purpose)?
@@ -226,10 +227,10 @@ impl Loader {
         sections: &mut Sections<'_>,
         left: &mut Left,
         purpose: Purpose,
-    ) -> Result<Option<Whole>, CopyError> {
+    ) -> Result<Option<CompleteItem>, CopyError> {
         let Some((item_type, head)) = self.head(key, left) else { return Ok(None) };
-        let limit = self.limit.bytes(item_type);
-        let mut gathered = Gathered::new(item_type, purpose);
+        let limit = self.limit.max_bytes(item_type);
+        let mut gathered = ItemBuilder::new(item_type, purpose);
 
         let mut spooled = Ok(());
         let fits = sections.0.value(limit, &mut |element: Element<'_>| {
@@ -237,20 +238,25 @@ impl Loader {
                 Element::Member(value) if item_type == ItemType::String => value
                     .chunks(STRING_PART_BYTES)
                     .try_for_each(|part| gathered.add(Contents::String(part.into()))),
-                element => gathered.push(DumpedElement::of(element, self.expiry_here)),
+                element => gathered.push(DumpedElement::of(element, self.map_expiry)),
             };
             if spooled.is_ok() { Ok(()) } else { Err(rdb::Error::Stopped) }
         });
         spooled?;
         if !fits.map_err(|error| sections.failure(&error))? {
-            left.note(Reason::TooLarge(limit), item_type.name().as_bytes(), head.db, &head.key);
+            left.record_key(
+                SkipReason::TooLarge(limit),
+                item_type.name().as_bytes(),
+                head.db,
+                &head.key,
+            );
             return Ok(None);
         }
         Ok(gathered.finish(head)?)
     }
 
     /// Returns the item without its contents, or `None` if it is skipped.
-    fn head(self, key: Key, left: &mut Left) -> Option<(ItemType, Extended)> {
+    fn head(self, key: Key, left: &mut Left) -> Option<(ItemType, ExtendedItem)> {
         let Some(db) = u8::try_from(key.db).ok().filter(|db| *db <= self.limit.last_db) else {
             left.in_other_databases += 1;
             return None;
@@ -264,15 +270,15 @@ impl Loader {
             ValueType::Hash => ItemType::Hash,
             ValueType::Stream => ItemType::Stream,
             ValueType::Other(other) => {
-                left.note(Reason::OtherType, other.as_bytes(), db, name);
+                left.record_key(SkipReason::OtherType, other.as_bytes(), db, name);
                 return None;
             }
         };
         if key.name.is_none() || name.len() > MAX_LONG_KEY_BYTES {
-            left.note(Reason::LongKey, item_type.name().as_bytes(), db, name);
+            left.record_key(SkipReason::LongKey, item_type.name().as_bytes(), db, name);
             return None;
         }
-        let expires_ms = key.expires_ms.map(self.expiry_here);
-        Some((item_type, Extended { expires_ms, ..Extended::new(db, key.name?) }))
+        let expires_ms = key.expires_ms.map(self.map_expiry);
+        Some((item_type, ExtendedItem { expires_ms, ..ExtendedItem::new(db, key.name?) }))
     }
 }

@@ -13,21 +13,21 @@ use crate::transfer::listing::last_database;
 
 /// The limits on what a cluster accepts.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Limit {
+pub(super) struct TargetLimits {
     /// The maximum size of a string.
     pub(super) string_bytes: usize,
     pub(super) last_db: u8,
 }
 
-impl Limit {
-    pub(super) async fn of(cluster: &Cluster) -> Result<Limit, CopyError> {
+impl TargetLimits {
+    pub(super) async fn of(cluster: &Cluster) -> Result<TargetLimits, CopyError> {
         let bytes = parameter(cluster, "proto-max-bulk-len").await?.parse();
         let string_bytes = bytes.map_err(|_| TransactionError::misfit())?;
-        Ok(Limit { string_bytes, last_db: last_database(cluster).await? })
+        Ok(TargetLimits { string_bytes, last_db: last_database(cluster).await? })
     }
 
     /// Returns the maximum size of a string, or of each element of a collection.
-    pub(super) fn bytes(self, item_type: ItemType) -> usize {
+    pub(super) fn max_bytes(self, item_type: ItemType) -> usize {
         if item_type == ItemType::String {
             self.string_bytes
         } else {
@@ -51,7 +51,7 @@ pub(super) fn databases(only: Option<u8>, last: u8) -> RangeInclusive<u8> {
 
 /// Converts the error to `None` if the cluster's format does not support the command or the user
 /// may not run it.
-pub(super) fn if_offered<T>(result: Result<T, TransactionError>) -> Result<Option<T>, CopyError> {
+pub(super) fn if_supported<T>(result: Result<T, TransactionError>) -> Result<Option<T>, CopyError> {
     match result {
         Err(
             TransactionError::Failed(_)

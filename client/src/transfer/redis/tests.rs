@@ -116,8 +116,8 @@ async fn items_that_change_meanwhile_or_cannot_be_copied_are_counted() {
     let mut source = open(&format!("redis://{address}")).await.unwrap();
     assert_eq!(source.keys(), Some(13));
     let (out, mut batches) = mpsc::channel(99);
-    let (outlet, wholes) = Outlet::new(Purpose::Copy);
-    let reading = source.reader.read(Limit { string_bytes: 10, last_db: 15 }, outlet);
+    let (outlet, wholes) = ItemSender::new(Purpose::Copy);
+    let reading = source.reader.read(TargetLimits { string_bytes: 10, last_db: 15 }, outlet);
     let left = tokio::join!(reading, send_parts(wholes, out, |_| {})).0.unwrap();
     let mut read = Vec::new();
     for record in std::iter::from_fn(|| batches.try_recv().ok()).flatten() {

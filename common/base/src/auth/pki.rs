@@ -32,7 +32,7 @@ pub fn identity(cert: &PkiFile, key: &PkiFile, usage: Usage) -> Result<Certified
     let mut chain = cert.certificates()?;
     let private = key.private_key()?;
     let signer = any_supported_type(&private)
-        .map_err(|_| key.error(flaw_of_key(&private, &key.word(), usage)))?;
+        .map_err(|_| key.error(diagnose_key(&private, &key.quoted_path(), usage)))?;
     let public = signer.public_key();
     // Parsing the certificate as a trust anchor is the only way to get its public key that also
     // works for X.509 version 1.
@@ -47,7 +47,7 @@ pub fn identity(cert: &PkiFile, key: &PkiFile, usage: Usage) -> Result<Certified
             "does not go with {}: the certificate was made for another key; name the key that it \
              was made for, or {}",
             key.path().display(),
-            make_another(usage)
+            reissue_advice(usage)
         )));
     };
     chain[..=own].rotate_right(1);
@@ -142,7 +142,7 @@ impl PkiFile {
     /// Returns an error for each authority in `roots` whose signatures cannot be verified.
     pub fn weak_authorities(&self, roots: &RootCertStore) -> Vec<FileError> {
         let flaws = (1..).zip(&roots.roots).filter_map(|(number, authority)| {
-            let why = flaw_of_authority(&authority.subject_public_key_info)?;
+            let why = diagnose_authority(&authority.subject_public_key_info)?;
             Some(self.error(format!("no certificate of authority {number} is accepted: {why}")))
         });
         flaws.collect()
@@ -155,7 +155,7 @@ impl PkiFile {
     pub fn revocation_lists(
         &self,
     ) -> Result<Vec<CertificateRevocationListDer<'static>>, FileError> {
-        self.all("revocation list", |der| Some(der.to_vec().into()))
+        self.parse_all("revocation list", |der| Some(der.to_vec().into()))
     }
 
     /// Parses the private key. If the file has several, the first is returned.
@@ -163,17 +163,17 @@ impl PkiFile {
     /// # Errors
     /// Fails if the file has no private key, or if the key is encrypted.
     pub fn private_key(&self) -> Result<PrivateKeyDer<'static>, FileError> {
-        match self.all("private key", |der| PrivateKeyDer::try_from(der.to_vec()).ok()) {
+        match self.parse_all("private key", |der| PrivateKeyDer::try_from(der.to_vec()).ok()) {
             Ok(mut keys) => Ok(keys.remove(0)),
             Err(_) if self.has_section("ENCRYPTED PRIVATE KEY") || self.der_begins_with(PBES2) => {
-                Err(self.encrypted())
+                Err(self.encrypted_key_error())
             }
             Err(error) => Err(error),
         }
     }
 
     fn certificates(&self) -> Result<Vec<CertificateDer<'static>>, FileError> {
-        self.all("certificate", |der| {
+        self.parse_all("certificate", |der| {
             let certificate = CertificateDer::from(der.to_vec());
             webpki::anchor_from_trusted_cert(&certificate).is_ok().then_some(certificate)
         })
@@ -184,14 +184,14 @@ impl PkiFile {
     }
 
     /// Returns the path, quoted for use in a shell command.
-    fn word(&self) -> String {
+    fn quoted_path(&self) -> String {
         let path = self.path.to_string_lossy();
         // Quoting fails only for NUL, which no path can contain.
         shlex::try_quote(&path).map_or_else(|_| path.to_string(), Into::into)
     }
 
     /// Parses all objects of one kind, and fails if there are none.
-    fn all<T: PemObject>(
+    fn parse_all<T: PemObject>(
         &self,
         kind: &str,
         from_der: impl FnOnce(&[u8]) -> Option<T>,
@@ -201,11 +201,13 @@ impl PkiFile {
             None => T::pem_slice_iter(&self.text).collect(),
         };
         match all {
-            Ok(all) if all.is_empty() => Err(self.error(format!("no {kind}: {}", self.content()))),
+            Ok(all) if all.is_empty() => {
+                Err(self.error(format!("no {kind}: {}", self.describe_contents())))
+            }
             Ok(all) => Ok(all),
             // The legacy format for encrypted keys has PEM headers, on which the parser fails.
             Err(_) if contains_bytes(&self.text, b"\nProc-Type: 4,ENCRYPTED") => {
-                Err(self.encrypted())
+                Err(self.encrypted_key_error())
             }
             // Discard the library's error, because it may quote a line of a private key.
             Err(_) => Err(self.error(format!(
@@ -215,11 +217,11 @@ impl PkiFile {
         }
     }
 
-    fn encrypted(&self) -> FileError {
+    fn encrypted_key_error(&self) -> FileError {
         self.error(format!(
             "the private key is encrypted, and no passphrase is asked for: `openssl pkey -in {} -out \
              new.key` writes the key to use in its place",
-            self.word()
+            self.quoted_path()
         ))
     }
 
@@ -241,8 +243,8 @@ impl PkiFile {
     }
 
     /// Describes what the file contains, for an error about a missing object.
-    fn content(&self) -> String {
-        let file = self.word();
+    fn describe_contents(&self) -> String {
+        let file = self.quoted_path();
         let convert = |what: &str, command: String| {
             format!("it is {what}, which `openssl {command} -out new.pem` converts")
         };
@@ -315,7 +317,7 @@ fn contains_bytes(bytes: &[u8], part: &[u8]) -> bool {
 
 /// Returns advice with a command that creates a new key and certificate, free of all the flaws that
 /// this module reports.
-fn make_another(usage: Usage) -> String {
+fn reissue_advice(usage: Usage) -> String {
     let names = if usage == Usage::Server { " -addext subjectAltName=DNS:NAME" } else { "" };
     format!(
         "make another with `openssl req -x509 -newkey rsa:2048 -nodes -days 365 -subj /CN=NAME -CA \
@@ -336,7 +338,7 @@ fn unsupported_kind(key: &[u8]) -> Option<&'static str> {
 }
 
 /// Explains why a private key cannot be used for signing. `file` is the key's shell-quoted path.
-fn flaw_of_key(key: &PrivateKeyDer<'_>, file: &str, usage: Usage) -> String {
+fn diagnose_key(key: &PrivateKeyDer<'_>, file: &str, usage: Usage) -> String {
     let der = key.secret_der();
     let curves = [alg_id::ECDSA_P256, alg_id::ECDSA_P384];
     if curves.iter().any(|curve| contains_bytes(der, &curve[ELLIPTIC_BYTES..])) {
@@ -354,12 +356,12 @@ fn flaw_of_key(key: &PrivateKeyDer<'_>, file: &str, usage: Usage) -> String {
         (None, 2450..) if is_rsa => "RSA with more than 4096 bits",
         (None, _) => "damaged, or of an uncommon type",
     };
-    format!("the key is {kind}, and only {SUPPORTED} are supported: {}", make_another(usage))
+    format!("the key is {kind}, and only {SUPPORTED} are supported: {}", reissue_advice(usage))
 }
 
 /// Explains why signatures made by an authority with this public key cannot be verified, if that is
 /// the case.
-fn flaw_of_authority(key: &[u8]) -> Option<String> {
+fn diagnose_authority(key: &[u8]) -> Option<String> {
     let is_short = contains_bytes(key, &alg_id::RSA_ENCRYPTION) && key.len() < 2048 / 8;
     let kind = unsupported_kind(key).or(is_short.then_some("RSA with fewer than 2048 bits"))?;
     Some(format!("its key is {kind}, and only {SUPPORTED} are supported"))
@@ -367,7 +369,7 @@ fn flaw_of_authority(key: &[u8]) -> Option<String> {
 
 /// Explains why the first certificate of `chain` would be rejected even by peers that trust its
 /// authority. Returns `None` if there is no such flaw.
-pub fn flaw(chain: &[CertificateDer<'_>], usage: Usage, now: UnixTime) -> Option<String> {
+pub fn find_flaw(chain: &[CertificateDer<'_>], usage: Usage, now: UnixTime) -> Option<String> {
     let purpose = match usage {
         Usage::Server => KeyUsage::server_auth(),
         Usage::Client => KeyUsage::client_auth(),
@@ -390,7 +392,7 @@ pub fn flaw(chain: &[CertificateDer<'_>], usage: Usage, now: UnixTime) -> Option
         Ok(_) => NO_NAMES.to_owned(),
         Err(error) => cause(&error, usage),
     };
-    Some(format!("{cause}; {}", make_another(usage)))
+    Some(format!("{cause}; {}", reissue_advice(usage)))
 }
 
 const NO_NAMES: &str = "it has no subjectAltName, and its common name (CN) is ignored";
@@ -421,8 +423,8 @@ pub fn explain(refusal: &CertificateError, usage: Usage) -> String {
         CertificateError::NotValidForNameContext { .. } => NO_NAMES.to_owned(),
         CertificateError::Expired => cause(&webpki::Error::InvalidCertValidity, usage),
         CertificateError::ExpiredContext { not_after, .. } => expired(*not_after),
-        CertificateError::NotValidYetContext { not_before, .. } => early(*not_before),
-        CertificateError::InvalidPurposeContext { .. } => other_purpose(usage),
+        CertificateError::NotValidYetContext { not_before, .. } => not_yet_valid(*not_before),
+        CertificateError::InvalidPurposeContext { .. } => wrong_purpose(usage),
         CertificateError::Revoked => "it is revoked".to_owned(),
         CertificateError::BadSignature => {
             "a signature is wrong: it is of another authority with the same \
@@ -440,15 +442,15 @@ pub fn explain(refusal: &CertificateError, usage: Usage) -> String {
         },
         other => other.to_string(),
     };
-    format!("{cause}; {}", make_another(usage))
+    format!("{cause}; {}", reissue_advice(usage))
 }
 
 /// Describes a webpki error for the operator.
 fn cause(error: &webpki::Error, usage: Usage) -> String {
     match error {
         webpki::Error::CertExpired { not_after, .. } => expired(*not_after),
-        webpki::Error::CertNotValidYet { not_before, .. } => early(*not_before),
-        webpki::Error::RequiredEkuNotFoundContext(_) => other_purpose(usage),
+        webpki::Error::CertNotValidYet { not_before, .. } => not_yet_valid(*not_before),
+        webpki::Error::RequiredEkuNotFoundContext(_) => wrong_purpose(usage),
         webpki::Error::InvalidCertValidity => "it has expired before it began".to_owned(),
         webpki::Error::UnsupportedCertVersion => {
             "it is X.509 version 1, as openssl x509 -req makes it without -extfile, and only \
@@ -469,19 +471,19 @@ fn cause(error: &webpki::Error, usage: Usage) -> String {
 }
 
 fn expired(at: UnixTime) -> String {
-    format!("it has expired at {}", shown(at))
+    format!("it has expired at {}", format_time(at))
 }
 
-fn early(until: UnixTime) -> String {
-    format!("it is not valid before {}, or a clock is wrong", shown(until))
+fn not_yet_valid(until: UnixTime) -> String {
+    format!("it is not valid before {}, or a clock is wrong", format_time(until))
 }
 
-fn other_purpose(usage: Usage) -> String {
+fn wrong_purpose(usage: Usage) -> String {
     let purpose = if usage == Usage::Server { "serverAuth" } else { "clientAuth" };
     format!("its extendedKeyUsage lacks {purpose}")
 }
 
-fn shown(time: UnixTime) -> String {
+fn format_time(time: UnixTime) -> String {
     let seconds = i64::try_from(time.as_secs()).unwrap_or(i64::MAX);
     jiff::Timestamp::from_second(seconds).unwrap_or(jiff::Timestamp::MAX).to_string()
 }

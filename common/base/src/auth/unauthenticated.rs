@@ -44,7 +44,7 @@ impl Entry {
     }
 
     /// Aborts the task if it is still unauthenticated, and returns whether it did.
-    fn end(&self) -> bool {
+    fn abort_if_pending(&self) -> bool {
         let is_pending = self.is_pending();
         if is_pending {
             self.task.abort();
@@ -71,20 +71,20 @@ impl UnauthenticatedTasks {
     }
 
     /// Aborts the task of the oldest unauthenticated connection. Returns `false` if there is none.
-    pub fn end_oldest(&mut self) -> bool {
-        iter::from_fn(|| self.0.pop_front()).any(|entry| entry.end())
+    pub fn abort_oldest(&mut self) -> bool {
+        iter::from_fn(|| self.0.pop_front()).any(|entry| entry.abort_if_pending())
     }
 
     /// Waits until a connection has been unauthenticated for longer than `timeout`, and aborts its
     /// task. A connection that is [waiting](PendingAuth::set_waiting) at that moment gets another
     /// `timeout` instead.
-    pub async fn end_late(&mut self, timeout: Duration) {
+    pub async fn abort_next_timed_out(&mut self, timeout: Duration) {
         while let Some(since) = self.0.front().map(|oldest| oldest.since) {
             sleep_until(since + timeout).await;
             let Some(oldest) = self.0.pop_front() else { break };
             if oldest.pending_auth.upgrade().is_some_and(|it| it.load(Ordering::Relaxed)) {
                 self.0.push_back(Entry { since: Instant::now(), ..oldest });
-            } else if oldest.end() {
+            } else if oldest.abort_if_pending() {
                 return;
             }
         }

@@ -27,7 +27,7 @@ impl Address {
     /// Returns a description of the problem. The caller should add an example, since only the
     /// caller knows the usual port.
     pub fn parse(text: &str) -> Result<Address, String> {
-        if !RedisUrl::is_meant(text) {
+        if !RedisUrl::has_scheme(text) {
             return Self::with_schemes(text, &SCHEMES);
         }
         match RedisUrl::parse(text)? {
@@ -43,8 +43,8 @@ impl Address {
     ///
     /// # Errors
     /// Fails in the same way as [`parse`](Self::parse).
-    pub fn for_clients(text: &str) -> Result<Address, String> {
-        if !RedisUrl::is_meant(text) {
+    pub fn parse_client_address(text: &str) -> Result<Address, String> {
+        if !RedisUrl::has_scheme(text) {
             return Self::parse(text);
         }
         let Address { host, port } = RedisUrl::parse(text)?.address;
@@ -87,7 +87,7 @@ impl Address {
     }
 
     /// Returns whether the host is a name. A malformed IP address does not count as a name.
-    pub fn is_name(&self) -> bool {
+    pub fn is_hostname(&self) -> bool {
         !self.host.contains(':') && self.host.contains(char::is_alphabetic)
     }
 
@@ -95,7 +95,7 @@ impl Address {
     /// malformed IP address.
     pub fn remote(&self, default_port: u16) -> Option<Remote> {
         let port = self.port.unwrap_or(default_port);
-        if self.is_name() {
+        if self.is_hostname() {
             return Some(Remote::named(&self.host, port));
         }
         let address = Address { host: self.host.clone(), port: Some(port) };
@@ -153,7 +153,7 @@ impl fmt::Display for Address {
 }
 
 /// Splits a list at commas, semicolons and whitespace, except within the login part of a URL.
-pub fn list(mut text: &str) -> impl Iterator<Item = &str> {
+pub fn split_list(mut text: &str) -> impl Iterator<Item = &str> {
     let separates = |c: char| matches!(c, ',' | ';') || c.is_whitespace();
     std::iter::from_fn(move || {
         text = text.trim_start_matches(separates);
@@ -182,7 +182,7 @@ fn login_bytes(text: &str) -> usize {
 const REDIS_SCHEMES: [(&str, bool); 4] =
     [("redis", false), ("rediss", true), ("valkey", false), ("valkeys", true)];
 
-const FORM: &str = "write it like redis://[[user]:password@]host[:port][/db]";
+const URL_SYNTAX_HINT: &str = "write it like redis://[[user]:password@]host[:port][/db]";
 
 /// A parsed Redis client URL. Its `Debug` output omits the login.
 #[derive(Clone, PartialEq, Eq)]
@@ -202,7 +202,7 @@ impl RedisUrl {
     pub const DEFAULT_PORT: u16 = 6379;
 
     /// Returns whether `text` starts with a Redis or Valkey URL scheme.
-    pub fn is_meant(text: &str) -> bool {
+    pub fn has_scheme(text: &str) -> bool {
         split_scheme(text).is_some()
     }
 
@@ -212,14 +212,14 @@ impl RedisUrl {
     /// Returns a description of the problem. It never quotes the input, because any part could be a
     /// misplaced password.
     pub fn parse(text: &str) -> Result<Self, String> {
-        let (is_tls, rest) = split_scheme(text).ok_or(FORM)?;
+        let (is_tls, rest) = split_scheme(text).ok_or(URL_SYNTAX_HINT)?;
         let (login, rest) = rest.rsplit_once('@').unwrap_or(("", rest));
         if rest.contains(['?', '#']) {
-            return Err(format!("the URL takes no options: {FORM}"));
+            return Err(format!("the URL takes no options: {URL_SYNTAX_HINT}"));
         }
         let (place, db) = rest.split_once('/').unwrap_or((rest, ""));
         let address = Address::with_schemes(place, &[])
-            .map_err(|_| format!("the URL has no host, or a bad port: {FORM}"))?;
+            .map_err(|_| format!("the URL has no host, or a bad port: {URL_SYNTAX_HINT}"))?;
         let db = match db.trim_end_matches('/') {
             "" => None,
             db => Some(db.parse().map_err(|_| {
@@ -239,8 +239,8 @@ impl RedisUrl {
     ///
     /// # Errors
     /// Fails if a URL is malformed, or if two URLs differ in anything other than host and port.
-    pub fn among(addresses: &[impl AsRef<str>]) -> Result<Option<Self>, String> {
-        let urls = addresses.iter().map(AsRef::as_ref).filter(|text| Self::is_meant(text));
+    pub fn first_in(addresses: &[impl AsRef<str>]) -> Result<Option<Self>, String> {
+        let urls = addresses.iter().map(AsRef::as_ref).filter(|text| Self::has_scheme(text));
         let urls: Vec<_> = urls.map(Self::parse).collect::<Result<_, _>>()?;
         let shared_parts = |url: &Self| (url.is_tls, url.login.clone(), url.db.unwrap_or(0));
         if urls.iter().any(|url| shared_parts(url) != shared_parts(&urls[0])) {
@@ -286,7 +286,7 @@ pub fn percent_decoded(text: &[u8]) -> Option<Vec<u8>> {
 
 /// Replaces the login and the query of every URL in `message` with `***`, even if the URL is
 /// malformed.
-pub fn without_passwords(message: &str) -> String {
+pub fn redact_urls(message: &str) -> String {
     let mut pieces = message.split("://");
     let mut redacted = pieces.next().unwrap_or_default().to_owned();
     for piece in pieces {
@@ -367,26 +367,27 @@ mod tests {
     #[test]
     fn list_splits_at_any_separator() {
         for text in ["a,b:1", "a, b:1", " a b:1 ", "a;b:1", "a,b:1,", "a\r\nb:1\r\n"] {
-            assert_eq!(list(text).collect::<Vec<_>>(), ["a", "b:1"], "{text:?}");
+            assert_eq!(split_list(text).collect::<Vec<_>>(), ["a", "b:1"], "{text:?}");
         }
         let urls = ["redis://a", "redis://:p,w; d@b", "c", "redis://:q@d"];
-        assert_eq!(list(&urls.join(",")).collect::<Vec<_>>(), urls);
+        assert_eq!(split_list(&urls.join(",")).collect::<Vec<_>>(), urls);
     }
 
     #[test]
     fn client_urls_default_to_the_redis_port() {
         for (text, plain) in [("rediss://me:p@a/3", "a:6379"), ("redis://a:7", "a:7"), ("a", "a")] {
-            assert_eq!(Address::for_clients(text).unwrap().to_string(), plain);
+            assert_eq!(Address::parse_client_address(text).unwrap().to_string(), plain);
         }
     }
 
     #[test]
     fn among_rejects_conflicting_urls() {
-        assert_eq!(RedisUrl::among(&["a", "memcached://b"]), Ok(None));
-        let url = RedisUrl::among(&["a", "rediss://:p@b/3", "rediss://p@c:1/3"]).unwrap().unwrap();
+        assert_eq!(RedisUrl::first_in(&["a", "memcached://b"]), Ok(None));
+        let url =
+            RedisUrl::first_in(&["a", "rediss://:p@b/3", "rediss://p@c:1/3"]).unwrap().unwrap();
         assert_eq!((url.is_tls, url.db), (true, Some(3)));
         for other in ["redis://:p@c/3", "rediss://:q@c/3", "rediss://:p@c"] {
-            assert!(RedisUrl::among(&["rediss://:p@b/3", other]).is_err(), "{other}");
+            assert!(RedisUrl::first_in(&["rediss://:p@b/3", other]).is_err(), "{other}");
         }
     }
 
@@ -398,16 +399,16 @@ mod tests {
             ("'redis://me:word' and `redis://:word`", "'redis://***' and `redis://***`"),
             ("redis://a/0?password=word is", "redis://a/0?*** is"),
         ] {
-            assert_eq!(without_passwords(message), shown);
+            assert_eq!(redact_urls(message), shown);
         }
         for same in [
-            FORM,
+            URL_SYNTAX_HINT,
             "rediss:// or me@a",
             "s3://b/me@work",
             "http://[::1]:7: no\nme@a",
             "redis://HOST:PORT/3",
         ] {
-            assert_eq!(without_passwords(same), same);
+            assert_eq!(redact_urls(same), same);
         }
     }
 }

@@ -129,8 +129,8 @@ impl ClusterFile {
         let document = Document { path, text };
         let root = document.root()?;
         match (root.optional("object")?, root.optional("Ser")?) {
-            (Some(object), None) => by_mypid(path, &object),
-            (None, Some(servers)) => by_key(path, &root, &servers),
+            (Some(object), None) => parse_mypid_format(path, &object),
+            (None, Some(servers)) => parse_ser_format(path, &root, &servers),
             (Some(_), Some(servers)) => {
                 Err(servers.error("the file has `object`, too; keep one of the two"))
             }
@@ -159,16 +159,16 @@ impl ClusterFile {
 
     /// Resolves all host names to their current addresses. Blocks during the lookups.
     #[must_use]
-    pub fn looked_up(mut self) -> ClusterFile {
+    pub fn resolved(mut self) -> ClusterFile {
         for remote in self.servers.values_mut().chain(self.clients.values_mut()) {
-            *remote = remote.clone().looked_up();
+            *remote = remote.clone().resolved();
         }
         self
     }
 }
 
 /// Parses the format `{"total": N, "Servers": [{"mypid": 1, "url": "127.0.0.1:6001"}, ...]}`.
-fn by_mypid(path: &Path, object: &Node<'_>) -> Result<ClusterFile, ConfigError> {
+fn parse_mypid_format(path: &Path, object: &Node<'_>) -> Result<ClusterFile, ConfigError> {
     let mut members = Members::default();
     let list = object.required("Servers")?;
     let items = list.items()?;
@@ -189,7 +189,11 @@ fn by_mypid(path: &Path, object: &Node<'_>) -> Result<ClusterFile, ConfigError> 
 }
 
 /// Parses the format `"Ser": {"1": "127.0.0.1:6001", ...}` and the timing fields next to it.
-fn by_key(path: &Path, root: &Node<'_>, list: &Node<'_>) -> Result<ClusterFile, ConfigError> {
+fn parse_ser_format(
+    path: &Path,
+    root: &Node<'_>,
+    list: &Node<'_>,
+) -> Result<ClusterFile, ConfigError> {
     let mut members = Members::default();
     let fields = list.fields()?;
     if fields.is_empty() {
@@ -350,11 +354,11 @@ impl<'a> Node<'a> {
 
     fn read<T: Deserialize<'a>>(&self, expected: &str) -> Result<T, ConfigError> {
         serde_json::from_str(self.raw.get())
-            .map_err(|_| self.error(&format!("expected {expected}, found {}", self.shown())))
+            .map_err(|_| self.error(&format!("expected {expected}, found {}", self.excerpt())))
     }
 
     /// Returns the value's text, shortened for use in a message.
-    fn shown(&self) -> String {
+    fn excerpt(&self) -> String {
         let text = self.raw.get();
         match text.char_indices().nth(40) {
             Some((end, _)) => format!("{}...", &text[..end]),
@@ -417,7 +421,7 @@ impl<'a> Node<'a> {
         let Some(remote) = address.and_then(|address| address.remote(0)) else {
             return Err(self.error(&format!(
                 "expected an address as \"ip:port\" or \"name:port\", found {}",
-                self.shown()
+                self.excerpt()
             )));
         };
         match remote {
@@ -567,7 +571,7 @@ mod tests {
         let server = file.server(1).expect("known");
         assert_eq!(server.address, Remote::named("localhost", 6001));
         assert_eq!(server.client, Remote::named("localhost", 7001));
-        assert!(file.looked_up().server(1).expect("known").client.is_found());
+        assert!(file.resolved().server(1).expect("known").client.is_resolved());
         let twice = text.replace("127.0.0.1", "localhost");
         assert!(message(&twice).contains("localhost:6001 is the url of server 1 already"));
     }

@@ -8,10 +8,10 @@ use std::os::unix::ffi::OsStrExt;
 
 /// The arguments of a command line, including the program name.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct CommandLine(Vec<Word>);
+pub struct CommandLine(Vec<Arg>);
 
 #[derive(Clone, PartialEq, Eq, Debug)]
-enum Word {
+enum Arg {
     /// `--name`, `--name value`, or `--name=value` if it is joined.
     Option { name: String, value: Option<OsString>, is_joined: bool },
     /// `--`. Only operands follow.
@@ -28,16 +28,16 @@ impl CommandLine {
         let mut line = Vec::new();
         while let Some(arg) = args.next() {
             if arg == "--" {
-                line.push(Word::EndOfOptions);
-                line.extend(args.by_ref().map(Word::Operand));
+                line.push(Arg::EndOfOptions);
+                line.extend(args.by_ref().map(Arg::Operand));
                 break;
             }
             line.push(match long_option(&arg) {
                 Some((name, None)) if takes_value(&name) => {
-                    Word::Option { name, value: args.next(), is_joined: false }
+                    Arg::Option { name, value: args.next(), is_joined: false }
                 }
-                Some((name, value)) => Word::Option { name, value, is_joined: true },
-                None => Word::Operand(arg),
+                Some((name, value)) => Arg::Option { name, value, is_joined: true },
+                None => Arg::Operand(arg),
             });
         }
         CommandLine(line)
@@ -46,16 +46,16 @@ impl CommandLine {
     /// Returns the first operand after the program name.
     pub fn command(&self) -> Option<&str> {
         self.0.iter().skip(1).find_map(|arg| match arg {
-            Word::Operand(operand) => Some(operand.to_str()),
-            Word::Option { .. } | Word::EndOfOptions => None,
+            Arg::Operand(operand) => Some(operand.to_str()),
+            Arg::Option { .. } | Arg::EndOfOptions => None,
         })?
     }
 
     /// Returns the operands that follow the command.
     pub fn operands(&mut self) -> Vec<&mut OsString> {
         let operands = self.0.iter_mut().filter_map(|arg| match arg {
-            Word::Operand(operand) => Some(operand),
-            Word::Option { .. } | Word::EndOfOptions => None,
+            Arg::Operand(operand) => Some(operand),
+            Arg::Option { .. } | Arg::EndOfOptions => None,
         });
         operands.skip(2).collect()
     }
@@ -63,7 +63,7 @@ impl CommandLine {
     /// Returns the first value given for the option `wanted`.
     pub fn value(&self, wanted: &str) -> Option<&OsStr> {
         self.0.iter().find_map(|arg| match arg {
-            Word::Option { name, value, .. } if name == wanted => value.as_deref(),
+            Arg::Option { name, value, .. } if name == wanted => value.as_deref(),
             _ => None,
         })
     }
@@ -72,7 +72,7 @@ impl CommandLine {
     pub fn rename(&mut self, old: &str, new: &str) {
         for arg in &mut self.0 {
             match arg {
-                Word::Option { name, .. } if name == old => new.clone_into(name),
+                Arg::Option { name, .. } if name == old => new.clone_into(name),
                 _ => {}
             }
         }
@@ -80,13 +80,13 @@ impl CommandLine {
 
     /// Removes every occurrence of the option `unwanted`, along with its value.
     pub fn remove(&mut self, unwanted: &str) {
-        self.0.retain(|arg| !matches!(arg, Word::Option { name, .. } if name == unwanted));
+        self.0.retain(|arg| !matches!(arg, Arg::Option { name, .. } if name == unwanted));
     }
 
     /// Replaces each value of the option `wanted` for which `reword` returns a new value.
-    pub fn reword(&mut self, wanted: &str, reword: impl Fn(&str) -> Option<String>) {
+    pub fn rewrite_values(&mut self, wanted: &str, reword: impl Fn(&str) -> Option<String>) {
         for arg in &mut self.0 {
-            if let Word::Option { name, value: Some(value), .. } = arg
+            if let Arg::Option { name, value: Some(value), .. } = arg
                 && name == wanted
                 && let Some(new) = value.to_str().and_then(&reword)
             {
@@ -96,21 +96,21 @@ impl CommandLine {
     }
 
     /// Converts the command line back into a list of arguments for the parser.
-    pub fn into_words(self) -> Vec<OsString> {
+    pub fn into_args(self) -> Vec<OsString> {
         let mut args = Vec::new();
         for arg in self.0 {
             match arg {
-                Word::Option { name, value: Some(value), is_joined: true } => {
+                Arg::Option { name, value: Some(value), is_joined: true } => {
                     let mut arg = OsString::from(format!("--{name}="));
                     arg.push(value);
                     args.push(arg);
                 }
-                Word::Option { name, value, .. } => {
+                Arg::Option { name, value, .. } => {
                     args.push(format!("--{name}").into());
                     args.extend(value);
                 }
-                Word::EndOfOptions => args.push("--".into()),
-                Word::Operand(operand) => args.push(operand),
+                Arg::EndOfOptions => args.push("--".into()),
+                Arg::Operand(operand) => args.push(operand),
             }
         }
         args
@@ -139,8 +139,8 @@ mod tests {
     #[test]
     fn unmodified_arguments_round_trip() {
         let line = b"x --a 1 go --b=\xff=2 --flag --c= -d \xfe --\xff --a --b -- --a -- 3";
-        assert_eq!(read(line).into_words(), words(line));
-        assert_eq!(read(b"x --a").into_words(), words(b"x --a"));
+        assert_eq!(read(line).into_args(), words(line));
+        assert_eq!(read(b"x --a").into_args(), words(b"x --a"));
     }
 
     #[test]
@@ -148,9 +148,9 @@ mod tests {
         let mut line = read(b"x --a go --flag run --b --a one --a=2 -- --a");
         assert_eq!(line.command(), Some("run"));
         assert_eq!(line.operands(), ["one", "--a"]);
-        line.reword("a", |value| (value == "2").then(|| "2s".to_owned()));
+        line.rewrite_values("a", |value| (value == "2").then(|| "2s".to_owned()));
         line.rename("a", "c");
         line.remove("b");
-        assert_eq!(line.into_words(), words(b"x --c go --flag run one --c=2s -- --a"));
+        assert_eq!(line.into_args(), words(b"x --c go --flag run one --c=2s -- --a"));
     }
 }

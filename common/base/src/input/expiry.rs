@@ -9,7 +9,7 @@ use std::time::SystemTime;
 use jiff::Timestamp;
 
 /// The largest number of seconds that the protocol treats as relative to now: 30 days.
-pub const LONGEST_RELATIVE_S: i64 = 30 * 24 * 3600;
+pub const MAX_RELATIVE_EXPTIME_S: i64 = 30 * 24 * 3600;
 
 /// The smallest number that is taken as a Unix time. Anything smaller would be before
 /// September 2001.
@@ -45,7 +45,7 @@ impl Expiry {
     fn parse_at(text: &str, now: i64) -> Result<Self, String> {
         let input = text.trim();
         let relative = |seconds: i64| match seconds {
-            ..=LONGEST_RELATIVE_S => Expiry { exptime: seconds, warning: None },
+            ..=MAX_RELATIVE_EXPTIME_S => Expiry { exptime: seconds, warning: None },
             _ => Expiry { exptime: now.saturating_add(seconds), warning: None },
         };
         let absolute = |time: i64| {
@@ -54,7 +54,7 @@ impl Expiry {
                 _ if time < now => Some("that time has passed, so the key expires at once"),
                 _ => None,
             };
-            Expiry { exptime: if time > LONGEST_RELATIVE_S { time } else { -1 }, warning }
+            Expiry { exptime: if time > MAX_RELATIVE_EXPTIME_S { time } else { -1 }, warning }
         };
         match input.parse() {
             Ok(time @ FIRST_UNIX_TIME..) => return Ok(absolute(time)),
@@ -62,7 +62,7 @@ impl Expiry {
             Err(_) if input.eq_ignore_ascii_case("never") => return Ok(relative(0)),
             Err(_) => {}
         }
-        if let Some(time) = super::point_in_time(input) {
+        if let Some(time) = super::parse_timestamp(input) {
             return Ok(absolute(Timestamp::as_second(time)));
         }
         let length = super::long_duration(input)

@@ -12,10 +12,10 @@ pub mod text_file;
 
 use std::time::Duration;
 
-pub use address::{Address, RedisUrl, list, percent_decoded, without_passwords};
+pub use address::{Address, RedisUrl, percent_decoded, redact_urls, split_list};
 pub use model::units::{
-    duration, duration_text, long_duration, memory_limit, memory_limit_text, point_in_time, size,
-    size_text,
+    duration, format_exact_duration, format_exact_size, long_duration, memory_limit,
+    memory_limit_text, parse_timestamp, size,
 };
 
 /// Parses `true`, `yes`, `on` or `1`, or one of their opposites.

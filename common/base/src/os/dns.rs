@@ -50,7 +50,7 @@ impl Remote {
     }
 
     /// Returns whether the address is known.
-    pub fn is_found(&self) -> bool {
+    pub fn is_resolved(&self) -> bool {
         !self.address().ip().is_unspecified()
     }
 
@@ -79,7 +79,7 @@ impl Remote {
     }
 
     /// Records a resolved address as the fallback for when a later lookup fails.
-    pub fn note(&mut self, found: SocketAddr) {
+    pub fn set_resolved_address(&mut self, found: SocketAddr) {
         if let Remote::Named { address, .. } = self {
             *address = found;
         }
@@ -87,7 +87,7 @@ impl Remote {
 
     /// Resolves the name and stores its current address. Blocks during the lookup.
     #[must_use]
-    pub fn looked_up(self) -> Remote {
+    pub fn resolved(self) -> Remote {
         let now = self.addresses()[0];
         match self {
             Remote::Address(_) => self,
@@ -119,8 +119,8 @@ mod tests {
     fn lookup_resolves_names_and_keeps_addresses() {
         let address: SocketAddr = "10.0.0.1:5001".parse().unwrap();
         let named = |name: &str| Remote::Named { name: name.to_owned(), address };
-        assert_eq!(Remote::from(address).looked_up().addresses(), [address]);
-        let local = named("localhost:5001").looked_up();
+        assert_eq!(Remote::from(address).resolved().addresses(), [address]);
+        let local = named("localhost:5001").resolved();
         assert!(local.address().ip().is_loopback(), "{local:?}");
         // If the lookup fails, the last known address is used.
         assert_eq!(named("no.such.name.invalid:5001").addresses(), [address]);
@@ -130,7 +130,7 @@ mod tests {
     fn a_new_name_is_unresolved() {
         let named = Remote::named("localhost", 6001).with_port(7001);
         assert_eq!((named.to_string().as_str(), named.host()), ("localhost:7001", "localhost"));
-        assert!(!named.is_found() && named.looked_up().is_found());
+        assert!(!named.is_resolved() && named.resolved().is_resolved());
     }
 
     #[test]

@@ -10,7 +10,7 @@
 //! Without the sync before the rename, a power failure could leave an empty file. Without the sync
 //! after it, the old file could reappear. Settings, identities, keys, notes and backups are all
 //! written this way ([`FileSystem::replace`]). Files that a node needs in order to start are stored
-//! twice, because the disk may damage one copy later ([`FileSystem::replace_twice`],
+//! twice, because the disk may damage one copy later ([`FileSystem::replace_with_copy`],
 //! [`read_with_fallback`]).
 //!
 //! Everything created here is accessible only to its owner: files have mode 0600 and
@@ -29,7 +29,7 @@ use ring::rand::{SecureRandom as _, SystemRandom};
 pub const FILE_MODE: u32 = 0o600;
 
 /// The mode of new directories: full access for the owner only.
-pub const FOLDER_MODE: u32 = 0o700;
+pub const DIR_MODE: u32 = 0o700;
 
 /// The permission bits of all users except the owner.
 const OTHERS: u32 = 0o077;
@@ -75,9 +75,9 @@ pub trait FileSystem {
     ///
     /// # Errors
     /// Returns any error from the operating system.
-    fn place(from: &Path, to: &Path) -> io::Result<()> {
+    fn rename_durably(from: &Path, to: &Path) -> io::Result<()> {
         Self::rename(from, to)?;
-        Self::sync_dir(folder_of(to))
+        Self::sync_dir(parent_dir(to))
     }
 
     /// Atomically and durably replaces the file at `path` with the data that `fill` writes.
@@ -89,11 +89,11 @@ pub trait FileSystem {
         path: &Path,
         fill: impl FnOnce(&mut Self::File) -> Result<T, E>,
     ) -> Result<T, E> {
-        let temp_file = unfinished(path);
+        let temp_file = temp_path_for(path);
         let written = Self::create(&temp_file).map_err(E::from).and_then(|mut file| {
             let written = fill(&mut file)?;
             Self::sync(&file)?;
-            Self::place(&temp_file, path)?;
+            Self::rename_durably(&temp_file, path)?;
             Ok(written)
         });
         if written.is_err() {
@@ -116,9 +116,9 @@ pub trait FileSystem {
     ///
     /// # Errors
     /// Fails in the same cases as [`FileSystem::replace_with`].
-    fn replace_twice(path: &Path, bytes: &[u8]) -> io::Result<()> {
+    fn replace_with_copy(path: &Path, bytes: &[u8]) -> io::Result<()> {
         Self::replace(path, bytes)?;
-        Self::replace(&copy_of(path), bytes)
+        Self::replace(&copy_path(path), bytes)
     }
 }
 
@@ -174,24 +174,24 @@ impl FileSystem for Disk {
 }
 
 /// Returns `path` with `suffix` appended to its file name.
-pub fn beside(path: &Path, suffix: &str) -> PathBuf {
+pub fn with_suffix(path: &Path, suffix: &str) -> PathBuf {
     let mut name = path.as_os_str().to_owned();
     name.push(suffix);
     name.into()
 }
 
 /// Returns the path of the temporary file that is renamed to `path` once it is complete.
-pub fn unfinished(path: &Path) -> PathBuf {
-    beside(path, ".tmp")
+pub fn temp_path_for(path: &Path) -> PathBuf {
+    with_suffix(path, ".tmp")
 }
 
-/// Returns the path of the copy that [`FileSystem::replace_twice`] writes.
-pub fn copy_of(path: &Path) -> PathBuf {
-    beside(path, ".copy")
+/// Returns the path of the copy that [`FileSystem::replace_with_copy`] writes.
+pub fn copy_path(path: &Path) -> PathBuf {
+    with_suffix(path, ".copy")
 }
 
 /// Returns the directory that contains `path`.
-pub fn folder_of(path: &Path) -> &Path {
+pub fn parent_dir(path: &Path) -> &Path {
     let dir = path.parent().filter(|dir| !dir.as_os_str().is_empty());
     dir.unwrap_or(Path::new("."))
 }
@@ -204,10 +204,10 @@ pub fn folder_of(path: &Path) -> &Path {
 /// # Errors
 /// Returns any error from the operating system, including `AlreadyExists` if `path` exists.
 pub fn create(path: &Path, bytes: &[u8]) -> io::Result<()> {
-    make_dirs(folder_of(path))?;
+    create_dirs(parent_dir(path))?;
     let mut nonce = [0; 8];
     SystemRandom::new().fill(&mut nonce).map_err(|_| io::Error::other("no randomness"))?;
-    let temp_file = beside(path, &format!(".{:016x}", u64::from_le_bytes(nonce)));
+    let temp_file = with_suffix(path, &format!(".{:016x}", u64::from_le_bytes(nonce)));
     let written = (|| {
         let mut file = Disk::create(&temp_file)?;
         file.write_all(bytes)?;
@@ -215,7 +215,7 @@ pub fn create(path: &Path, bytes: &[u8]) -> io::Result<()> {
         fs::hard_link(&temp_file, path).or_else(|_| {
             // Network shares may not support hard links. In that case, lock the directory so that
             // only the first process renames its file.
-            let dir = File::open(folder_of(path))?;
+            let dir = File::open(parent_dir(path))?;
             let _ = dir.lock();
             match path.symlink_metadata() {
                 Ok(_) => Err(io::ErrorKind::AlreadyExists.into()),
@@ -227,7 +227,7 @@ pub fn create(path: &Path, bytes: &[u8]) -> io::Result<()> {
     // contents.
     let removed = if temp_file.exists() { fs::remove_file(&temp_file) } else { Ok(()) };
     written.and(removed)?;
-    Disk::sync_dir(folder_of(path))
+    Disk::sync_dir(parent_dir(path))
 }
 
 /// Reads the file at `path` with `read`, falling back to its copy if the file is damaged or
@@ -235,7 +235,7 @@ pub fn create(path: &Path, bytes: &[u8]) -> io::Result<()> {
 ///
 /// # Errors
 /// Returns the error for the primary file if the copy cannot be used either.
-pub fn either<T, E: Display>(
+pub fn read_with_fallback<T, E: Display>(
     path: &Path,
     read: impl Fn(&Path) -> Result<Option<T>, E>,
 ) -> Result<Option<T>, E> {
@@ -243,7 +243,7 @@ pub fn either<T, E: Display>(
     if let Ok(Some(_)) = first {
         return first;
     }
-    let Ok(Some(found)) = read(&copy_of(path)) else { return first };
+    let Ok(Some(found)) = read(&copy_path(path)) else { return first };
     let why = first.err().map_or("it is missing".to_owned(), |error| error.to_string());
     tracing::warn!(file = %path.display(), why, "cannot use the file, so its copy is used");
     Ok(Some(found))
@@ -253,13 +253,13 @@ pub fn either<T, E: Display>(
 ///
 /// # Errors
 /// Returns any error from the operating system.
-pub fn make_dirs(dir: &Path) -> io::Result<()> {
+pub fn create_dirs(dir: &Path) -> io::Result<()> {
     if dir.is_dir() {
         return Ok(());
     }
-    let parent = folder_of(dir);
-    make_dirs(parent)?;
-    match DirBuilder::new().mode(FOLDER_MODE).create(dir) {
+    let parent = parent_dir(dir);
+    create_dirs(parent)?;
+    match DirBuilder::new().mode(DIR_MODE).create(dir) {
         Err(error) if error.kind() != io::ErrorKind::AlreadyExists || !dir.is_dir() => Err(error),
         // Sync even if another process created the directory, because that process may not have
         // synced it yet.
@@ -273,7 +273,7 @@ pub fn make_dirs(dir: &Path) -> io::Result<()> {
 ///
 /// # Errors
 /// Returns any error from the operating system, for example for a file owned by another user.
-pub fn narrow(path: &Path) -> io::Result<usize> {
+pub fn restrict_to_owner(path: &Path) -> io::Result<usize> {
     let metadata = match fs::symlink_metadata(path) {
         // A running server may have removed the file in the meantime.
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(0),
@@ -290,7 +290,7 @@ pub fn narrow(path: &Path) -> io::Result<usize> {
     }
     if metadata.is_dir() {
         for item in fs::read_dir(path)? {
-            changed += narrow(&item?.path())?;
+            changed += restrict_to_owner(&item?.path())?;
         }
     }
     Ok(changed)
@@ -332,17 +332,21 @@ mod tests {
     fn either_falls_back_to_the_copy() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("note");
-        assert_eq!(either(&path, text), Ok(None));
-        Disk::replace_twice(&path, b"both").unwrap();
-        fs::write(copy_of(&path), "second").unwrap();
-        assert_eq!(either(&path, text), Ok(Some("both".to_owned())), "the first one counts");
+        assert_eq!(read_with_fallback(&path, text), Ok(None));
+        Disk::replace_with_copy(&path, b"both").unwrap();
+        fs::write(copy_path(&path), "second").unwrap();
+        assert_eq!(
+            read_with_fallback(&path, text),
+            Ok(Some("both".to_owned())),
+            "the first one counts"
+        );
         fs::write(&path, "").unwrap();
-        assert_eq!(either(&path, text), Ok(Some("second".to_owned())));
+        assert_eq!(read_with_fallback(&path, text), Ok(Some("second".to_owned())));
         fs::remove_file(&path).unwrap();
-        assert_eq!(either(&path, text), Ok(Some("second".to_owned())));
-        fs::remove_file(copy_of(&path)).unwrap();
+        assert_eq!(read_with_fallback(&path, text), Ok(Some("second".to_owned())));
+        fs::remove_file(copy_path(&path)).unwrap();
         fs::write(&path, "").unwrap();
-        assert_eq!(either(&path, text), Err("it is empty".to_owned()));
+        assert_eq!(read_with_fallback(&path, text), Err("it is empty".to_owned()));
     }
 
     #[test]
@@ -350,18 +354,18 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let outer = dir.path().join("a");
         let inner = dir.path().join("a/b");
-        make_dirs(&inner).unwrap();
+        create_dirs(&inner).unwrap();
         assert_eq!((mode(&outer), mode(&inner)), (0o700, 0o700));
-        make_dirs(&inner).unwrap();
+        create_dirs(&inner).unwrap();
         fs::write(inner.join("file"), "").unwrap();
-        assert!(make_dirs(&inner.join("file")).is_err());
+        assert!(create_dirs(&inner.join("file")).is_err());
         for (path, mode) in [(&outer, 0o755), (&inner.join("file"), 0o644)] {
             fs::set_permissions(path, fs::Permissions::from_mode(mode)).unwrap();
         }
         std::os::unix::fs::symlink(dir.path(), inner.join("link")).unwrap();
-        assert_eq!(narrow(&outer).unwrap(), 2);
+        assert_eq!(restrict_to_owner(&outer).unwrap(), 2);
         assert_eq!((mode(&outer), mode(&inner.join("file"))), (0o700, 0o600));
-        assert_eq!(narrow(&outer).unwrap(), 0);
-        assert_eq!(narrow(&dir.path().join("gone")).unwrap(), 0);
+        assert_eq!(restrict_to_owner(&outer).unwrap(), 0);
+        assert_eq!(restrict_to_owner(&dir.path().join("gone")).unwrap(), 0);
     }
 }

@@ -22,7 +22,7 @@ const LOCK: &str = "lock";
 const ACQUIRE_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// The lock files that this process holds through `lock_for_life` or a `NodeLock`.
-static FOR_LIFE: Mutex<Vec<File>> = Mutex::new(Vec::new());
+static HELD_LOCKS: Mutex<Vec<File>> = Mutex::new(Vec::new());
 
 /// An error from locking a directory.
 #[derive(Debug, thiserror::Error)]
@@ -71,7 +71,7 @@ pub fn lock_for_life(dir: &Path) -> Result<(), FolderLockError> {
         // `exec`.
         let _ = fcntl(&file, FcntlArg::F_SETFD(FdFlag::empty()));
     }
-    for_life().push(file);
+    held_locks().push(file);
     Ok(())
 }
 
@@ -88,25 +88,25 @@ impl NodeLock {
     pub fn acquire(dir: &Path) -> Result<NodeLock, FolderLockError> {
         let file = lock(dir, false)?;
         let held = NodeLock(file.as_raw_fd());
-        for_life().push(file);
+        held_locks().push(file);
         Ok(held)
     }
 }
 
 impl Drop for NodeLock {
     fn drop(&mut self) {
-        for_life().retain(|file| file.as_raw_fd() != self.0);
+        held_locks().retain(|file| file.as_raw_fd() != self.0);
     }
 }
 
 /// Returns whether this process already holds `lock` through `lock_for_life` or a `NodeLock`.
 fn is_ours(lock: &File) -> bool {
     let id = |file: &File| file.metadata().map(|it| (it.dev(), it.ino()));
-    id(lock).is_ok_and(|lock| for_life().iter().any(|ours| id(ours).is_ok_and(|it| it == lock)))
+    id(lock).is_ok_and(|lock| held_locks().iter().any(|ours| id(ours).is_ok_and(|it| it == lock)))
 }
 
-fn for_life() -> MutexGuard<'static, Vec<File>> {
-    locked(&FOR_LIFE)
+fn held_locks() -> MutexGuard<'static, Vec<File>> {
+    locked(&HELD_LOCKS)
 }
 
 impl FolderLock {

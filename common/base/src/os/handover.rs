@@ -16,7 +16,7 @@ use crate::os::sync::locked;
 
 /// A socket that is being passed from one process to another.
 #[derive(Debug)]
-pub struct Passed {
+pub struct PassedSocket {
     /// The socket's file descriptor.
     pub socket: OwnedFd,
     /// The port's serialized state for a connection. Empty for a listening socket.
@@ -36,11 +36,11 @@ struct Table {
     /// The addresses of the inherited sockets that a supervisor also holds (socket activation).
     activated: Vec<SockAddr>,
     /// The client connections inherited from the predecessor.
-    arrived: Vec<Passed>,
+    arrived: Vec<PassedSocket>,
     /// This process's listening sockets, which a successor would inherit.
     listening: Vec<Weak<OwnedFd>>,
     /// The client connections queued for the successor.
-    leaving: Vec<Passed>,
+    leaving: Vec<PassedSocket>,
     has_inherited: bool,
     has_successor: bool,
 }
@@ -52,7 +52,7 @@ fn table() -> MutexGuard<'static, Table> {
 
 /// Registers a socket inherited from the previous process, or from a supervisor if `is_activated`
 /// is set.
-pub fn inherit(passed: Passed, is_activated: bool) {
+pub fn inherit(passed: PassedSocket, is_activated: bool) {
     let mut table = table();
     table.has_inherited = true;
     if !passed.state.is_empty() {
@@ -126,13 +126,13 @@ pub fn has_inherited() -> bool {
 }
 
 /// Takes the inherited connections.
-pub fn take_arrived() -> Vec<Passed> {
+pub fn take_inherited_connections() -> Vec<PassedSocket> {
     std::mem::take(&mut table().arrived)
 }
 
 /// Registers a port's listening socket for handover, for as long as the returned guard lives.
 #[must_use]
-pub fn listening(socket: &impl AsFd) -> Listening {
+pub fn register_listener(socket: &impl AsFd) -> Listening {
     let copy = socket.as_fd().try_clone_to_owned().ok().map(Arc::new);
     let mut table = table();
     table.listening.retain(|known| known.strong_count() > 0);
@@ -164,13 +164,13 @@ pub fn stays_open(port: u16) -> bool {
 }
 
 /// Queues a connection to be passed to the successor.
-pub fn leave(connection: Passed) {
+pub fn pass_to_successor(connection: PassedSocket) {
     table().leaving.push(connection);
 }
 
 /// Takes the connections queued for the successor. This also clears the successor flag, so that it
 /// does not apply to another node in this process.
-pub fn take_leaving() -> Vec<Passed> {
+pub fn take_outgoing_connections() -> Vec<PassedSocket> {
     let mut table = table();
     table.has_successor = false;
     std::mem::take(&mut table.leaving)

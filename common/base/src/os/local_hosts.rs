@@ -18,10 +18,10 @@ use nix::sys::socket::{getsockopt, sockopt};
 
 use super::sync::locked;
 
-const ANSWER_WITHIN: Duration = Duration::from_secs(3);
+const REPLY_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The maximum size of a host's reply, which consists of an address and a path.
-const MAX_ANSWER_BYTES: u64 = 8192;
+const MAX_REPLY_BYTES: u64 = 8192;
 
 /// The delay after a failed `accept`.
 const RETRY_AFTER: Duration = Duration::from_millis(100);
@@ -77,7 +77,7 @@ pub fn running() -> Vec<LocalHost> {
     let sockets = String::from_utf8_lossy(&sockets);
     let names = sockets.lines().filter_map(|line| Some(line.split_once(" @")?.1));
     let names = std::collections::BTreeSet::from_iter(names.filter(|it| it.starts_with(&prefix)));
-    names.into_iter().filter_map(ask).collect()
+    names.into_iter().filter_map(query_host).collect()
 }
 
 /// Chooses a host for a command that did not specify one. Returns `None` if no host is running, or
@@ -88,21 +88,21 @@ pub fn running() -> Vec<LocalHost> {
 /// Fails if several hosts are running, or if `may_guess` is `false`. The error lists the hosts.
 pub fn choose(default: SocketAddr, may_guess: bool) -> Result<Option<LocalHost>, String> {
     let hosts = running();
-    if hosts.is_empty() || super::container::is_image() {
+    if hosts.is_empty() || super::container::runs_in_image() {
         return Ok(hosts.into_iter().next());
     }
-    if TcpStream::connect_timeout(&default, ANSWER_WITHIN).is_ok() {
+    if TcpStream::connect_timeout(&default, REPLY_TIMEOUT).is_ok() {
         return Ok(None);
     }
     match &hosts[..] {
         [only] if may_guess => Ok(Some(only.clone())),
-        _ => Err(in_words(&hosts)),
+        _ => Err(format_host_choice(&hosts)),
     }
 }
 
 /// Formats the message that asks the user to choose one of `hosts`.
 #[must_use]
-pub fn in_words(hosts: &[LocalHost]) -> String {
+pub fn format_host_choice(hosts: &[LocalHost]) -> String {
     let start = "name the store with --lb or --dir. These run on this machine:".to_owned();
     hosts.iter().fold(start, |text, LocalHost { client, dir }| match dir {
         Some(dir) => format!("{text}\n  {client} in {dir:?}"),
@@ -111,13 +111,13 @@ pub fn in_words(hosts: &[LocalHost]) -> String {
 }
 
 /// Reads a host's description from the abstract socket `name`.
-fn ask(name: &str) -> Option<LocalHost> {
+fn query_host(name: &str) -> Option<LocalHost> {
     let stream = UnixStream::connect_addr(&net::SocketAddr::from_abstract_name(name).ok()?).ok()?;
     // The kernel reports PID 0 for a peer outside this container.
     getsockopt(&stream, sockopt::PeerCredentials).ok().filter(|peer| peer.pid() != 0)?;
-    stream.set_read_timeout(Some(ANSWER_WITHIN)).ok()?;
+    stream.set_read_timeout(Some(REPLY_TIMEOUT)).ok()?;
     let mut text = String::new();
-    stream.take(MAX_ANSWER_BYTES).read_to_string(&mut text).ok()?;
+    stream.take(MAX_REPLY_BYTES).read_to_string(&mut text).ok()?;
     let (client, dir) = text.split_once(' ')?;
     Some(LocalHost { client: client.parse().ok()?, dir: (!dir.is_empty()).then(|| dir.into()) })
 }

@@ -8,7 +8,7 @@ const REREAD_EVERY: Duration = Duration::from_secs(5);
 
 /// Calls `read` every few seconds on a blocking thread, and never returns. An error is logged
 /// together with `effect`, but not again while it stays the same.
-pub async fn regularly(
+pub async fn run_periodically(
     read: impl Fn() -> Result<(), Box<dyn Error>> + Send + Sync + 'static,
     effect: &str,
 ) {

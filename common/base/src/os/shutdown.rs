@@ -36,7 +36,7 @@ pub fn can_save() -> bool {
 /// Records a shutdown request, and keeps its `connection` open until the process exits. Scripts
 /// wait for the connection to close before they copy the data files or start the next process, so
 /// it must not close earlier.
-pub fn note(save: FinalSave, connection: Option<OwnedFd>) {
+pub fn record_request(save: FinalSave, connection: Option<OwnedFd>) {
     locked(&REQUESTS).push((save, connection));
 }
 

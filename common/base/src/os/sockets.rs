@@ -9,7 +9,7 @@ pub struct Sockets {
     /// The listener for clients.
     pub client: TcpListener,
     /// A load balancer's additional client listeners, on other addresses and ports.
-    pub further: Vec<TcpListener>,
+    pub extra_clients: Vec<TcpListener>,
     /// The socket for servers and load balancers.
     pub peer: UdpSocket,
     /// The HTTP listener, if the node serves HTTP.
@@ -38,7 +38,7 @@ impl Sockets {
         let http_address = None;
         Ok(Sockets {
             client,
-            further: Vec::new(),
+            extra_clients: Vec::new(),
             peer,
             http,
             sentinel: None,
@@ -63,7 +63,7 @@ impl Sockets {
     /// Overrides the IP addresses at which others reach the sockets, keeping the ports. This is
     /// needed, for example, when a container's network forwards traffic from its host's address.
     #[must_use]
-    pub fn reached_at(mut self, client: IpAddr, peer: IpAddr) -> Self {
+    pub fn with_advertised_ips(mut self, client: IpAddr, peer: IpAddr) -> Self {
         self.client_address.set_ip(client);
         self.peer_address.set_ip(peer);
         self

@@ -30,17 +30,17 @@ pub const SOCKET: &str = "NOTIFY_SOCKET";
 pub const STARTED: &str = "STORE_BEGAN_READY";
 
 /// How much additional startup time to request, and how often to request it.
-const MORE_TIME: Duration = Duration::from_secs(30);
-const ASK_EVERY: Duration = Duration::from_secs(2);
+const STARTUP_EXTENSION: Duration = Duration::from_secs(30);
+const EXTEND_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The send timeout, which bounds how long an unresponsive supervisor can delay the node.
-const SEND_WITHIN: Duration = Duration::from_millis(100);
+const SEND_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// The pause between two attempts to send a pending notification.
 const RETRY_AFTER: Duration = Duration::from_millis(50);
 
 /// How long an exiting process waits for the supervisor to take its last notification.
-const FLUSH_WITHIN: Duration = Duration::from_secs(2);
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The maximum length of a status in characters. systemd drops messages larger than 4 KiB.
 const MAX_STATUS_CHARS: usize = 1000;
@@ -49,7 +49,7 @@ static HAS_STARTED: AtomicBool = AtomicBool::new(false);
 static IS_STUCK: AtomicBool = AtomicBool::new(false);
 static IS_STOPPING: AtomicBool = AtomicBool::new(false);
 /// Whether the last attempt to notify the supervisor failed.
-static IS_UNREACHED: AtomicBool = AtomicBool::new(false);
+static LAST_SEND_FAILED: AtomicBool = AtomicBool::new(false);
 
 static OUTBOX: Mutex<Outbox> = Mutex::new(Outbox { pending: None, is_sending: false });
 
@@ -93,14 +93,14 @@ impl Notification {
 
 /// Returns whether a supervisor is listening for notifications.
 #[must_use]
-pub fn listens() -> bool {
+pub fn is_supervised() -> bool {
     std::env::var_os(SOCKET).is_some_and(|socket| !socket.is_empty())
 }
 
 /// Returns whether a supervisor is waiting for startup to complete.
 #[must_use]
-pub fn waits() -> bool {
-    listens() && !HAS_STARTED.load(Ordering::Relaxed) && std::env::var_os(STARTED).is_none()
+pub fn is_waiting_for_startup() -> bool {
+    is_supervised() && !HAS_STARTED.load(Ordering::Relaxed) && std::env::var_os(STARTED).is_none()
 }
 
 /// Keeps requesting more startup time while the supervisor [`is_waiting_for_startup`]. This runs on
@@ -110,14 +110,17 @@ pub fn waits() -> bool {
 /// Fails if the thread cannot be spawned.
 pub fn extend_start() -> io::Result<()> {
     let extend = || {
-        while waits() && !is_stopping() {
+        while is_waiting_for_startup() && !is_stopping() {
             if !IS_STUCK.load(Ordering::Relaxed) {
-                notify_supervisor(&format!("EXTEND_TIMEOUT_USEC={}", MORE_TIME.as_micros()));
+                notify_supervisor(&format!(
+                    "EXTEND_TIMEOUT_USEC={}",
+                    STARTUP_EXTENSION.as_micros()
+                ));
             }
-            std::thread::sleep(ASK_EVERY);
+            std::thread::sleep(EXTEND_INTERVAL);
         }
     };
-    if waits() {
+    if is_waiting_for_startup() {
         std::thread::Builder::new().name("supervisor".to_owned()).spawn(extend)?;
     }
     Ok(())
@@ -146,7 +149,7 @@ pub fn stopping() {
 
 /// Waits briefly until a pending notification is sent. Call this before the process exits.
 pub fn flush() {
-    drop(SENT.wait_timeout_while(locked(&OUTBOX), FLUSH_WITHIN, |outbox| outbox.is_sending));
+    drop(SENT.wait_timeout_while(locked(&OUTBOX), FLUSH_TIMEOUT, |outbox| outbox.is_sending));
 }
 
 /// Returns whether [`stopping`] has been called.
@@ -158,7 +161,7 @@ pub fn is_stopping() -> bool {
 /// Sends a notification now if possible, and otherwise from a new thread.
 fn post(notification: Notification) {
     let mut outbox = locked(&OUTBOX);
-    if !listens() || is_stopping() && notification != Notification::Stopping {
+    if !is_supervised() || is_stopping() && notification != Notification::Stopping {
         return;
     }
     outbox.pending = Some(notification.after(outbox.pending.take()));
@@ -217,9 +220,9 @@ fn status_line(text: &str) -> String {
 /// a later attempt may succeed. Only the first of several consecutive failures is logged, and the
 /// process keeps serving its clients regardless.
 fn notify_supervisor(state: &str) -> bool {
-    let Some(name) = std::env::var_os(SOCKET).filter(|_| listens()) else { return false };
+    let Some(name) = std::env::var_os(SOCKET).filter(|_| is_supervised()) else { return false };
     let sent = send(&name, state);
-    let was_unreached = IS_UNREACHED.swap(sent.is_err(), Ordering::Relaxed);
+    let was_unreached = LAST_SEND_FAILED.swap(sent.is_err(), Ordering::Relaxed);
     if let (Err(error), false) = (&sent, was_unreached) {
         tracing::warn!(state, %error, "cannot reach the supervisor at {SOCKET}");
     }
@@ -244,7 +247,7 @@ fn send(name: &OsStr, state: &str) -> io::Result<usize> {
         path => SocketAddr::from_pathname(OsStr::from_bytes(path))?,
     };
     let socket = UnixDatagram::unbound()?;
-    socket.set_write_timeout(Some(SEND_WITHIN))?;
+    socket.set_write_timeout(Some(SEND_TIMEOUT))?;
     socket.send_to_addr(state.as_bytes(), &address)
 }
 

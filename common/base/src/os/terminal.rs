@@ -31,7 +31,7 @@ pub fn escaped(bytes: &[u8]) -> String {
 }
 
 /// Like [`escaped`], but keeps color sequences. Use this for a command's own output.
-pub fn escaped_but_colors(text: &str) -> String {
+pub fn escaped_keeping_colors(text: &str) -> String {
     let mut parts = text.split("\x1b[");
     let first = escaped(parts.next().unwrap_or_default().as_bytes());
     parts.fold(first, |text, part| {
@@ -45,13 +45,13 @@ pub struct Output<W> {
     out: W,
     is_terminal: bool,
     /// The leading bytes of a character that the next write may complete.
-    begun: Vec<u8>,
+    partial_char: Vec<u8>,
 }
 
 impl<W: Write> Output<W> {
     /// Wraps `out`. The writer must be flushed after the last write.
     pub fn new(out: W, is_terminal: bool) -> Self {
-        Output { out, is_terminal, begun: Vec::new() }
+        Output { out, is_terminal, partial_char: Vec::new() }
     }
 }
 
@@ -60,15 +60,15 @@ impl<W: Write> Write for Output<W> {
         if !self.is_terminal {
             return self.out.write(bytes);
         }
-        let mut complete = [&self.begun, bytes].concat();
+        let mut complete = [&self.partial_char, bytes].concat();
         let unfinished = complete.utf8_chunks().last().map_or(0, |chunk| chunk.invalid().len());
-        self.begun = complete.split_off(complete.len() - unfinished);
+        self.partial_char = complete.split_off(complete.len() - unfinished);
         self.out.write_all(escaped(&complete).as_bytes())?;
         Ok(bytes.len())
     }
 
     fn flush(&mut self) -> io::Result<()> {
-        self.out.write_all(escaped(&std::mem::take(&mut self.begun)).as_bytes())?;
+        self.out.write_all(escaped(&std::mem::take(&mut self.partial_char)).as_bytes())?;
         self.out.flush()
     }
 }
@@ -102,7 +102,7 @@ mod tests {
 
     #[test]
     fn colors_stay_and_other_sequences_do_not() {
-        let shown = escaped_but_colors("\x1b[1;31mdead\x1b[0m \x1b[2J\x1b]0;x\x07");
+        let shown = escaped_keeping_colors("\x1b[1;31mdead\x1b[0m \x1b[2J\x1b]0;x\x07");
         assert_eq!(shown, "\x1b[1;31mdead\x1b[0m \\x1b[2J\\x1b]0;x\\x07");
     }
 }

@@ -8,7 +8,7 @@ pub fn unix_ms() -> u64 {
 }
 
 /// Formats a duration: `2 d 3 h`, `4 m 10 s`, `12 s`.
-pub fn in_words(seconds: u64) -> String {
+pub fn format_duration(seconds: u64) -> String {
     let days = seconds / 86_400;
     let hours = seconds / 3600 % 24;
     let minutes = seconds / 60 % 60;

@@ -16,7 +16,7 @@ pub fn resident_bytes() -> u64 {
 
 /// Returns the memory that this process may use: the machine's total, or its cgroup's limit if that
 /// is lower.
-pub fn usable_bytes() -> Option<u64> {
+pub fn usable_memory_bytes() -> Option<u64> {
     size_in("/proc/meminfo", "MemTotal:").into_iter().chain(cgroup_limit_bytes()).min()
 }
 
@@ -29,7 +29,7 @@ fn size_in(file: &str, label: &str) -> Option<u64> {
 }
 
 /// Returns the user and system CPU time of this process.
-pub fn processor_times() -> (Duration, Duration) {
+pub fn cpu_times() -> (Duration, Duration) {
     times_of(UsageWho::RUSAGE_SELF)
 }
 
@@ -57,7 +57,7 @@ fn times_of(who: UsageWho) -> (Duration, Duration) {
 
 /// Returns how many times this thread has been scheduled on a CPU, and the total time it has spent
 /// waiting for one. Both are zero if the system does not report them.
-pub fn waits_for_processor() -> (u64, Duration) {
+pub fn run_queue_stats() -> (u64, Duration) {
     // The fields are the CPU time, the time spent in the run queue, and the number of time slices.
     let times = fs::read_to_string("/proc/thread-self/schedstat").unwrap_or_default();
     let mut fields = times.split_whitespace().skip(1).map_while(|field| field.parse().ok());
@@ -68,18 +68,18 @@ pub fn waits_for_processor() -> (u64, Duration) {
 /// Returns the space available to unprivileged users on the file system of `path`, or `None` if it
 /// is unknown. Some file systems report no size at all.
 #[allow(clippy::useless_conversion, reason = "the types differ between systems")]
-pub fn free_bytes(path: &Path) -> Option<u64> {
+pub fn free_disk_bytes(path: &Path) -> Option<u64> {
     let disk = statvfs(path).ok().filter(|disk| disk.blocks() > 0)?;
     Some(u64::from(disk.blocks_available()).saturating_mul(u64::from(disk.fragment_size())))
 }
 
 /// Returns the disk space used by a file, or by a directory and its contents. Files that are
 /// created or removed during the scan may be missed.
-pub fn disk_bytes(path: &Path) -> u64 {
+pub fn disk_usage_bytes(path: &Path) -> u64 {
     let Ok(found) = fs::symlink_metadata(path) else { return 0 };
     let entries = found.is_dir().then(|| fs::read_dir(path).ok()).flatten();
     let inside: u64 =
-        entries.into_iter().flatten().flatten().map(|entry| disk_bytes(&entry.path())).sum();
+        entries.into_iter().flatten().flatten().map(|entry| disk_usage_bytes(&entry.path())).sum();
     // `blocks` counts 512-byte units, regardless of the file system's block size.
     found.blocks() * 512 + inside
 }
@@ -91,7 +91,7 @@ const NO_LIMIT_BYTES: u64 = 1 << 62;
 
 /// The memory usage of a cgroup that has a limit.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Memory {
+pub struct CgroupMemory {
     /// The memory in use, excluding the page cache. The cache grows to fill any limit, and the
     /// kernel reclaims it before it kills a process.
     pub used_bytes: u64,
@@ -127,7 +127,7 @@ const V2: Version = Version {
 
 /// Returns the memory usage of the cgroup that is closest to its limit. The candidates are this
 /// process's cgroup and its ancestors. Returns `None` if none has a limit.
-pub fn cgroup_memory() -> Option<Memory> {
+pub fn cgroup_memory() -> Option<CgroupMemory> {
     fullest(own_limits())
 }
 
@@ -136,11 +136,11 @@ fn cgroup_limit_bytes() -> Option<u64> {
     own_limits().iter().map(|it| it.limit_bytes).min()
 }
 
-fn fullest(all: Vec<Memory>) -> Option<Memory> {
+fn fullest(all: Vec<CgroupMemory>) -> Option<CgroupMemory> {
     all.into_iter().max_by_key(|it| u128::from(it.used_bytes) * 1000 / u128::from(it.limit_bytes))
 }
 
-fn own_limits() -> Vec<Memory> {
+fn own_limits() -> Vec<CgroupMemory> {
     limits(
         &fs::read_to_string("/proc/self/cgroup").unwrap_or_default(),
         Path::new("/sys/fs/cgroup"),
@@ -149,7 +149,7 @@ fn own_limits() -> Vec<Memory> {
 
 /// Returns the usage of each limited cgroup that contains the process. `proc_cgroup` has one
 /// `ID:CONTROLLERS:PATH` line per hierarchy.
-fn limits(proc_cgroup: &str, root: &Path) -> Vec<Memory> {
+fn limits(proc_cgroup: &str, root: &Path) -> Vec<CgroupMemory> {
     let hierarchies = proc_cgroup.lines().filter_map(|line| {
         let (controllers, path) = line.split_once(':')?.1.split_once(':')?;
         let is_v1 = controllers.split(',').any(|controller| controller == "memory");
@@ -166,7 +166,7 @@ fn limits(proc_cgroup: &str, root: &Path) -> Vec<Memory> {
 
 /// Reads the memory usage and limit of the cgroup at `dir`. Returns `None` if it has no limit or
 /// its files cannot be read.
-fn read(dir: &Path, version: &Version) -> Option<Memory> {
+fn read(dir: &Path, version: &Version) -> Option<CgroupMemory> {
     let text = |name: &str| fs::read_to_string(dir.join(name)).ok();
     let number = |name: &str| text(name)?.trim().parse::<u64>().ok();
     let stat = text("memory.stat")?;
@@ -180,7 +180,7 @@ fn read(dir: &Path, version: &Version) -> Option<Memory> {
     let limit_bytes = limits.filter(|limit| (1..NO_LIMIT_BYTES).contains(limit)).min()?;
     let cache = lines.filter(|(name, _)| version.cache.contains(name));
     let cache: u64 = cache.filter_map(|(_, bytes)| bytes.parse::<u64>().ok()).sum();
-    Some(Memory { used_bytes: number(version.usage)?.saturating_sub(cache), limit_bytes })
+    Some(CgroupMemory { used_bytes: number(version.usage)?.saturating_sub(cache), limit_bytes })
 }
 
 #[cfg(test)]
@@ -190,17 +190,17 @@ mod tests {
     #[test]
     fn memory_and_files_are_measured() {
         assert!(resident_bytes() > 1 << 20, "{}", resident_bytes());
-        assert!(usable_bytes() > Some(resident_bytes()));
-        let (user, system) = processor_times();
+        assert!(usable_memory_bytes() > Some(resident_bytes()));
+        let (user, system) = cpu_times();
         assert!(user + system > Duration::ZERO);
         let is_counted = Path::new("/proc/thread-self/schedstat").exists();
-        assert_eq!(waits_for_processor().0 > 0, is_counted);
+        assert_eq!(run_queue_stats().0 > 0, is_counted);
         let dir = tempfile::tempdir().unwrap();
-        let empty = disk_bytes(dir.path());
+        let empty = disk_usage_bytes(dir.path());
         fs::create_dir(dir.path().join("log-file")).unwrap();
         fs::write(dir.path().join("log-file/segment"), vec![1; 1 << 20]).unwrap();
-        assert!(disk_bytes(dir.path()) >= empty + (1 << 20));
-        assert_eq!(disk_bytes(&dir.path().join("nothing")), 0);
+        assert!(disk_usage_bytes(dir.path()) >= empty + (1 << 20));
+        assert_eq!(disk_usage_bytes(&dir.path().join("nothing")), 0);
     }
 
     /// Creates a cgroup directory with 30 bytes of page cache.

@@ -12,7 +12,7 @@ pub const TARGET: &str = "audit";
 
 /// Logs an administrative request to this process. `who` is the identity that the command claims,
 /// and `from` is the address that the request came from.
-pub fn note(who: &str, from: impl Display, act: &str) {
+pub fn record(who: &str, from: impl Display, act: &str) {
     let act = act.replace(char::is_control, " ");
     tracing::info!(target: TARGET, who = who.escape_debug().to_string(), %from, "{act}");
 }
@@ -20,7 +20,7 @@ pub fn note(who: &str, from: impl Display, act: &str) {
 /// Returns this process's user and host, such as `alice@host-1`. Under `sudo`, this is the invoking
 /// user.
 #[must_use]
-pub fn who() -> String {
+pub fn current_user_and_host() -> String {
     let variable = |name| std::env::var(name).ok().filter(|text| !text.is_empty());
     let user = ["SUDO_USER", "USER", "LOGNAME"].into_iter().find_map(variable);
     let host = std::fs::read_to_string("/proc/sys/kernel/hostname").ok();

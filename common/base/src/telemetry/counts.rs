@@ -2,7 +2,7 @@
 //! and `stats` shows them under memcached's names.
 
 use model::operation::{Arithmetic, Delta, Meta, Operation, Outcome, Plain, Store, StoreVerb};
-use model::request::{Confirm, Request};
+use model::request::{AckFormat, Request};
 use model::response::Lookups;
 use serde::{Deserialize, Serialize};
 
@@ -123,14 +123,14 @@ impl Counts {
     pub fn add_write<B: AsRef<[u8]>>(
         &mut self,
         operation: &Operation<B>,
-        confirm: &Confirm,
+        confirm: &AckFormat,
         outcome: Outcome,
     ) {
         use Counted as C;
 
         let hit_or_miss = |hits, misses| if outcome == Outcome::NotFound { misses } else { hits };
         match operation {
-            _ if *confirm == Confirm::TooLarge => self.add(C::StoreTooLarge, 1),
+            _ if *confirm == AckFormat::TooLarge => self.add(C::StoreTooLarge, 1),
             Operation::Store(Store { verb, .. })
             | Operation::Meta(Meta { write: Plain::Store(Store { verb, .. }), .. }) => {
                 if let StoreVerb::Cas(_) = verb {
@@ -191,14 +191,14 @@ mod tests {
 
     use super::*;
     use model::operation::Delete;
-    use model::request::{Form, Keys};
+    use model::request::{ItemFormat, Keys};
 
     #[test]
     fn reads_are_counted_as_in_memcached() {
         let mut counts = Counts::default();
         let key = Bytes::from_static(b"k");
         let flags = Bytes::new();
-        let get = Request::Get { keys: Keys::One(key.clone()), form: Form::Lines };
+        let get = Request::Get { keys: Keys::One(key.clone()), form: ItemFormat::Lines };
         let me = Request::MetaGet { key, flags, debug: true, claims: false, peeks: true };
         counts.add_read(&get, &Lookups { keys: 9, hits: 4, expired: 2, flushed: 1 });
         counts.add_read(&me, &Lookups { keys: 1, hits: 0, expired: 1, flushed: 0 });
@@ -222,12 +222,12 @@ mod tests {
         let store = |verb| Operation::Store(Store { verb, key, flags: 0, exptime: 0, value });
         let delete = Operation::Delete(Delete { key });
         for (operation, confirm, outcome) in [
-            (store(StoreVerb::Set), Confirm::Outcome, Outcome::Stored),
-            (store(StoreVerb::Add), Confirm::Outcome, Outcome::NotStored),
-            (store(StoreVerb::Cas(1)), Confirm::Outcome, Outcome::Exists),
-            (store(StoreVerb::Cas(1)), Confirm::Outcome, Outcome::NotFound),
-            (delete, Confirm::Nothing, Outcome::Deleted),
-            (delete, Confirm::TooLarge, Outcome::Deleted),
+            (store(StoreVerb::Set), AckFormat::Outcome, Outcome::Stored),
+            (store(StoreVerb::Add), AckFormat::Outcome, Outcome::NotStored),
+            (store(StoreVerb::Cas(1)), AckFormat::Outcome, Outcome::Exists),
+            (store(StoreVerb::Cas(1)), AckFormat::Outcome, Outcome::NotFound),
+            (delete, AckFormat::Nothing, Outcome::Deleted),
+            (delete, AckFormat::TooLarge, Outcome::Deleted),
         ] {
             counts.add_write(&operation, &confirm, outcome);
         }

@@ -21,7 +21,7 @@ pub struct LimitedLog(Mutex<HashMap<SocketAddr, Instant>>);
 impl LimitedLog {
     /// Logs that a peer was refused, unless its address was logged recently.
     pub fn warn(&self, remote: SocketAddr, reason: &str) {
-        if self.is_due(remote, tokio::time::Instant::now().into_std()) {
+        if self.should_log(remote, tokio::time::Instant::now().into_std()) {
             // The peer may control this text, so prevent it from forging log lines.
             let reason = reason.replace(char::is_control, " ");
             tracing::warn!(%remote, "refused a peer: {reason}");
@@ -29,7 +29,7 @@ impl LimitedLog {
     }
 
     /// Returns whether a line about this address may be logged now, and if so records that it was.
-    pub fn is_due(&self, remote: SocketAddr, now: Instant) -> bool {
+    pub fn should_log(&self, remote: SocketAddr, now: Instant) -> bool {
         let mut last_logged = locked(&self.0);
         if last_logged.len() >= MAX_ADDRESSES {
             last_logged.retain(|_, at| now.duration_since(*at) < INTERVAL);
@@ -59,14 +59,14 @@ mod tests {
         let log = LimitedLog::default();
         let now = Instant::now();
         let at = |port| SocketAddr::from(([127, 0, 0, 1], port));
-        assert!(log.is_due(at(1), now));
-        assert!(!log.is_due(at(1), now + INTERVAL / 2));
-        assert!(log.is_due(at(1), now + INTERVAL));
+        assert!(log.should_log(at(1), now));
+        assert!(!log.should_log(at(1), now + INTERVAL / 2));
+        assert!(log.should_log(at(1), now + INTERVAL));
         for port in 2..5000 {
-            log.is_due(at(port), now + INTERVAL);
+            log.should_log(at(port), now + INTERVAL);
         }
         assert_eq!(log.0.lock().unwrap().len(), MAX_ADDRESSES);
-        assert!(!log.is_due(at(6000), now + INTERVAL));
-        assert!(log.is_due(at(6000), now + INTERVAL * 2));
+        assert!(!log.should_log(at(6000), now + INTERVAL));
+        assert!(log.should_log(at(6000), now + INTERVAL * 2));
     }
 }

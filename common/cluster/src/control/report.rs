@@ -9,7 +9,7 @@ use base::telemetry::histogram::Durations;
 use base::telemetry::vitals::Vitals;
 use model::commands::glob;
 use model::settings::{ClusterSettings, PUBLIC_QUEUES, SettingsReport};
-use model::transaction::{Backlog, Measured};
+use model::transaction::{Backlog, QueueMeasurement};
 use serde::{Deserialize, Serialize};
 
 use super::{Incarnation, LbList, LbPort, MemberInfo, MemberRecord, Role, Trouble};
@@ -477,7 +477,7 @@ pub struct Queue {
 impl Queue {
     /// Summarizes `longest` for a report, omitting the key and consumer group of each queue that is
     /// not public.
-    pub fn public(longest: &[Measured], settings: &ClusterSettings) -> Vec<Queue> {
+    pub fn public(longest: &[QueueMeasurement], settings: &ClusterSettings) -> Vec<Queue> {
         let pattern = settings.entry(PUBLIC_QUEUES).map_or("", |entry| &entry.value);
         let is_public = |key: &&str| {
             (1..=MAX_KEY_BYTES).contains(&key.len())

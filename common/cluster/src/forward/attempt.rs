@@ -44,7 +44,7 @@ pub struct Attempt {
 
 /// How an attempt to send a batch ended without replies.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Ended {
+pub enum AttemptOutcome {
     /// The batch was certainly not executed: it was refused, or never sent.
     NotExecuted,
     /// The batch was not executed, because the session of its writes is not open.
@@ -62,7 +62,7 @@ pub enum Ended {
 
 /// The next step for a batch.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Next {
+pub enum NextStep {
     /// Send the batch again at once.
     Retry,
     /// Send the batch again after a state change or a short delay.
@@ -91,20 +91,20 @@ impl Failure {
     }
 }
 
-impl From<Rejection> for Ended {
+impl From<Rejection> for AttemptOutcome {
     fn from(why: Rejection) -> Self {
         match why {
-            Rejection::NotLeader => Ended::NotExecuted,
-            Rejection::SessionUnknown => Ended::SessionUnknown,
-            Rejection::Lost => Ended::Lost,
+            Rejection::NotLeader => AttemptOutcome::NotExecuted,
+            Rejection::SessionUnknown => AttemptOutcome::SessionUnknown,
+            Rejection::Lost => AttemptOutcome::Lost,
         }
     }
 }
 
-impl Ended {
+impl AttemptOutcome {
     /// Classifies a refusal as the outcome of an attempt. Returns `None` if the refusal is the
     /// final reply, for example because the value is too large.
-    pub fn of_refusal(refusal: Refusal) -> Option<Self> {
+    pub fn from_refusal(refusal: Refusal) -> Option<Self> {
         match refusal {
             Refusal::NoLeader
             | Refusal::ShuttingDown
@@ -112,10 +112,10 @@ impl Ended {
             | Refusal::NotLogged
             | Refusal::DataDiffer
             | Refusal::Busy
-            | Refusal::TooManySessions => Some(Ended::NotExecuted),
-            Refusal::SessionUnknown => Some(Ended::SessionUnknown),
-            Refusal::SessionOver => Some(Ended::SessionOver),
-            Refusal::OutcomeUnknown => Some(Ended::Lost),
+            | Refusal::TooManySessions => Some(AttemptOutcome::NotExecuted),
+            Refusal::SessionUnknown => Some(AttemptOutcome::SessionUnknown),
+            Refusal::SessionOver => Some(AttemptOutcome::SessionOver),
+            Refusal::OutcomeUnknown => Some(AttemptOutcome::Lost),
             Refusal::TooLarge
             | Refusal::OutOfMemory
             | Refusal::ReplyTooLarge
@@ -127,11 +127,12 @@ impl Ended {
     /// decides for itself whether to retry.
     pub fn rejection(self) -> Rejection {
         match self {
-            Ended::NotExecuted => Rejection::NotLeader,
-            Ended::SessionUnknown => Rejection::SessionUnknown,
-            Ended::SessionOver | Ended::Lost | Ended::Unanswered | Ended::Overdue => {
-                Rejection::Lost
-            }
+            AttemptOutcome::NotExecuted => Rejection::NotLeader,
+            AttemptOutcome::SessionUnknown => Rejection::SessionUnknown,
+            AttemptOutcome::SessionOver
+            | AttemptOutcome::Lost
+            | AttemptOutcome::Unanswered
+            | AttemptOutcome::Overdue => Rejection::Lost,
         }
     }
 }
@@ -139,7 +140,7 @@ impl Ended {
 impl Attempt {
     /// Starts tracking a batch with `ids` from its sender. Session 0 means that the writes have no
     /// ids.
-    pub fn named(ids: WriteIds) -> Self {
+    pub fn with_ids(ids: WriteIds) -> Self {
         Attempt { ids, reservation: None }
     }
 
@@ -151,73 +152,83 @@ impl Attempt {
 
     /// Returns the ids of the request that is `ahead` places after the first unanswered one, or
     /// `None` if the writes have no ids.
-    pub fn id_of(&self, ahead: usize) -> Option<WriteIds> {
+    pub fn ids_at(&self, ahead: usize) -> Option<WriteIds> {
         let first_sequence = self.ids.first_sequence.wrapping_add(ahead as u64);
-        self.is_named().then_some(WriteIds { first_sequence, ..self.ids })
+        self.has_ids().then_some(WriteIds { first_sequence, ..self.ids })
     }
 
     /// Returns whether the writes have ids.
-    pub fn is_named(&self) -> bool {
+    pub fn has_ids(&self) -> bool {
         self.ids.session != 0
     }
 
     /// Returns whether the ids were assigned by this forwarder's own session.
-    pub fn is_named_here(&self) -> bool {
+    pub fn has_local_ids(&self) -> bool {
         self.reservation.is_some()
     }
 
     /// Returns whether an earlier attempt may have executed the writes.
-    pub fn is_exposed(&self) -> bool {
-        self.ids.again
+    pub fn may_have_executed(&self) -> bool {
+        self.ids.is_retry
     }
 
     /// Advances the ids past this many requests, which have been answered.
-    pub fn pass(&mut self, requests: usize) {
+    pub fn advance(&mut self, requests: usize) {
         self.ids.first_sequence = self.ids.first_sequence.wrapping_add(requests as u64);
     }
 
     /// Decides the next step according to the table in the module documentation. `has_writes` is
     /// whether the unanswered requests include a write.
-    pub fn on(&mut self, ended: Ended, has_writes: bool) -> Next {
-        let may_be_executed = matches!(ended, Ended::Lost | Ended::Unanswered);
+    pub fn next_step(&mut self, ended: AttemptOutcome, has_writes: bool) -> NextStep {
+        let may_be_executed = matches!(ended, AttemptOutcome::Lost | AttemptOutcome::Unanswered);
 
         // Servers cannot recognize a retry of a write without ids, so it might be applied twice.
-        if has_writes && !self.is_named() && ended != Ended::NotExecuted {
-            return Next::Fail(Failure::UNKNOWN);
+        if has_writes && !self.has_ids() && ended != AttemptOutcome::NotExecuted {
+            return NextStep::Fail(Failure::UNKNOWN);
         }
 
-        self.ids.again |= has_writes && (may_be_executed || ended == Ended::SessionOver);
+        self.ids.is_retry |=
+            has_writes && (may_be_executed || ended == AttemptOutcome::SessionOver);
         match ended {
-            Ended::Unanswered => Next::Retry,
-            Ended::NotExecuted | Ended::Lost => Next::Park,
-            Ended::Overdue => Next::Fail(match has_writes {
+            AttemptOutcome::Unanswered => NextStep::Retry,
+            AttemptOutcome::NotExecuted | AttemptOutcome::Lost => NextStep::Park,
+            AttemptOutcome::Overdue => NextStep::Fail(match has_writes {
                 true => Failure::UNKNOWN,
                 false => Failure::not_executed(Refusal::NoLeader),
             }),
-            Ended::SessionUnknown | Ended::SessionOver if !has_writes => Next::Park,
+            AttemptOutcome::SessionUnknown | AttemptOutcome::SessionOver if !has_writes => {
+                NextStep::Park
+            }
             // The session belongs to the sender, so only the sender can replace it.
-            Ended::SessionUnknown | Ended::SessionOver if !self.is_named_here() => {
-                let writes =
-                    if self.is_exposed() { Refusal::SessionOver } else { Refusal::SessionUnknown };
-                Next::Fail(Failure { writes, others: Refusal::NoLeader })
+            AttemptOutcome::SessionUnknown | AttemptOutcome::SessionOver
+                if !self.has_local_ids() =>
+            {
+                let writes = if self.may_have_executed() {
+                    Refusal::SessionOver
+                } else {
+                    Refusal::SessionUnknown
+                };
+                NextStep::Fail(Failure { writes, others: Refusal::NoLeader })
             }
             // The writes may have been executed, and new ids could apply them a second time.
-            Ended::SessionUnknown | Ended::SessionOver if self.is_exposed() => {
-                Next::Fail(Failure::UNKNOWN)
+            AttemptOutcome::SessionUnknown | AttemptOutcome::SessionOver
+                if self.may_have_executed() =>
+            {
+                NextStep::Fail(Failure::UNKNOWN)
             }
             // Nothing was executed. Drop the ids, so that the retry gets new ones.
-            Ended::SessionUnknown | Ended::SessionOver => {
+            AttemptOutcome::SessionUnknown | AttemptOutcome::SessionOver => {
                 *self = Attempt::default();
-                Next::Retry
+                NextStep::Retry
             }
         }
     }
 
     /// Returns the refusals for a batch that is abandoned for the reason `why`. If an earlier
     /// attempt may have executed the writes, their outcome is reported as unknown.
-    pub fn give_up(&self, why: Refusal) -> Failure {
+    pub fn abandon(&self, why: Refusal) -> Failure {
         Failure {
-            writes: if self.is_exposed() { Refusal::OutcomeUnknown } else { why },
+            writes: if self.may_have_executed() { Refusal::OutcomeUnknown } else { why },
             others: why,
         }
     }
@@ -232,13 +243,13 @@ mod tests {
     use super::super::Session;
     use super::*;
 
-    const ALL: [Ended; 6] = [
-        Ended::NotExecuted,
-        Ended::SessionUnknown,
-        Ended::SessionOver,
-        Ended::Lost,
-        Ended::Unanswered,
-        Ended::Overdue,
+    const ALL: [AttemptOutcome; 6] = [
+        AttemptOutcome::NotExecuted,
+        AttemptOutcome::SessionUnknown,
+        AttemptOutcome::SessionOver,
+        AttemptOutcome::Lost,
+        AttemptOutcome::Unanswered,
+        AttemptOutcome::Overdue,
     ];
 
     #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -249,45 +260,50 @@ mod tests {
     }
 
     fn attempt(by: By, exposed: bool) -> Attempt {
-        let ids = WriteIds { session: 5, first_sequence: 7, done_below: 7, again: exposed };
+        let ids = WriteIds { session: 5, first_sequence: 7, done_below: 7, is_retry: exposed };
         match by {
             By::Here => {
                 let mut session = Session::new(1);
                 session.open(Duration::ZERO, 7, 1);
-                session.opened(Duration::ZERO, true);
+                session.on_open_reply(Duration::ZERO, true);
                 let mut attempt = Attempt::default();
-                session.name(Duration::ZERO, &mut attempt, 1).unwrap();
-                attempt.ids.again = exposed;
+                session.assign_ids(Duration::ZERO, &mut attempt, 1).unwrap();
+                attempt.ids.is_retry = exposed;
                 attempt
             }
-            By::Sender => Attempt::named(ids),
+            By::Sender => Attempt::with_ids(ids),
             By::Nobody => Attempt::default(),
         }
     }
 
     /// Returns what the table in the module documentation prescribes: the next step, and whether
     /// the writes then count as possibly executed.
-    fn expected(ended: Ended, by: By, exposed: bool, has_writes: bool) -> (Next, bool) {
-        let fail = |writes| Next::Fail(Failure { writes, others: Refusal::NoLeader });
+    fn expected(
+        ended: AttemptOutcome,
+        by: By,
+        exposed: bool,
+        has_writes: bool,
+    ) -> (NextStep, bool) {
+        let fail = |writes| NextStep::Fail(Failure { writes, others: Refusal::NoLeader });
         match (ended, by) {
-            (Ended::Overdue, _) if !has_writes => (fail(Refusal::NoLeader), exposed),
-            (Ended::Unanswered, _) if !has_writes => (Next::Retry, exposed),
-            _ if !has_writes => (Next::Park, exposed),
-            (Ended::NotExecuted, _) => (Next::Park, exposed),
+            (AttemptOutcome::Overdue, _) if !has_writes => (fail(Refusal::NoLeader), exposed),
+            (AttemptOutcome::Unanswered, _) if !has_writes => (NextStep::Retry, exposed),
+            _ if !has_writes => (NextStep::Park, exposed),
+            (AttemptOutcome::NotExecuted, _) => (NextStep::Park, exposed),
             (_, By::Nobody) => (fail(Refusal::OutcomeUnknown), exposed),
-            (Ended::SessionUnknown, By::Here) if !exposed => (Next::Retry, false),
-            (Ended::SessionUnknown, By::Sender) if !exposed => {
+            (AttemptOutcome::SessionUnknown, By::Here) if !exposed => (NextStep::Retry, false),
+            (AttemptOutcome::SessionUnknown, By::Sender) if !exposed => {
                 (fail(Refusal::SessionUnknown), false)
             }
-            (Ended::SessionUnknown | Ended::SessionOver, By::Here) => {
+            (AttemptOutcome::SessionUnknown | AttemptOutcome::SessionOver, By::Here) => {
                 (fail(Refusal::OutcomeUnknown), true)
             }
-            (Ended::SessionUnknown | Ended::SessionOver, By::Sender) => {
+            (AttemptOutcome::SessionUnknown | AttemptOutcome::SessionOver, By::Sender) => {
                 (fail(Refusal::SessionOver), true)
             }
-            (Ended::Lost, _) => (Next::Park, true),
-            (Ended::Unanswered, _) => (Next::Retry, true),
-            (Ended::Overdue, _) => (fail(Refusal::OutcomeUnknown), exposed),
+            (AttemptOutcome::Lost, _) => (NextStep::Park, true),
+            (AttemptOutcome::Unanswered, _) => (NextStep::Retry, true),
+            (AttemptOutcome::Overdue, _) => (fail(Refusal::OutcomeUnknown), exposed),
         }
     }
 
@@ -299,12 +315,13 @@ mod tests {
                 for exposed in [false, true].into_iter().take(1 + usize::from(by != By::Nobody)) {
                     for has_writes in [false, true] {
                         let mut attempt = attempt(by, exposed);
-                        let next = attempt.on(ended, has_writes);
+                        let next = attempt.next_step(ended, has_writes);
                         let case = (ended, by, exposed, has_writes);
-                        let found = (next, attempt.is_exposed());
+                        let found = (next, attempt.may_have_executed());
                         assert_eq!(found, expected(ended, by, exposed, has_writes), "{case:?}");
-                        let renamed = next == Next::Retry && ended == Ended::SessionUnknown;
-                        assert_eq!(attempt.is_named(), by != By::Nobody && !renamed, "{case:?}");
+                        let renamed =
+                            next == NextStep::Retry && ended == AttemptOutcome::SessionUnknown;
+                        assert_eq!(attempt.has_ids(), by != By::Nobody && !renamed, "{case:?}");
                     }
                 }
             }
@@ -313,31 +330,31 @@ mod tests {
 
     #[test]
     fn give_up_reports_unknown_outcome_only_for_exposed_writes() {
-        let end = |exposed| attempt(By::Sender, exposed).give_up(Refusal::Busy);
+        let end = |exposed| attempt(By::Sender, exposed).abandon(Refusal::Busy);
         assert_eq!(end(false), Failure::not_executed(Refusal::Busy));
         assert_eq!(end(true), Failure { writes: Refusal::OutcomeUnknown, others: Refusal::Busy });
     }
 
     #[test]
     fn refusals_and_rejections_map_to_the_same_outcomes() {
-        let of = Ended::of_refusal;
-        assert_eq!(of(Refusal::NoLeader), Some(Ended::NotExecuted));
-        assert_eq!(of(Refusal::Busy), Some(Ended::NotExecuted));
-        assert_eq!(of(Refusal::OutcomeUnknown), Some(Ended::Lost));
-        assert_eq!(of(Refusal::SessionUnknown), Some(Ended::SessionUnknown));
-        assert_eq!(of(Refusal::SessionOver), Some(Ended::SessionOver));
+        let of = AttemptOutcome::from_refusal;
+        assert_eq!(of(Refusal::NoLeader), Some(AttemptOutcome::NotExecuted));
+        assert_eq!(of(Refusal::Busy), Some(AttemptOutcome::NotExecuted));
+        assert_eq!(of(Refusal::OutcomeUnknown), Some(AttemptOutcome::Lost));
+        assert_eq!(of(Refusal::SessionUnknown), Some(AttemptOutcome::SessionUnknown));
+        assert_eq!(of(Refusal::SessionOver), Some(AttemptOutcome::SessionOver));
         assert_eq!(of(Refusal::TooLarge), None);
         for why in [Rejection::NotLeader, Rejection::SessionUnknown, Rejection::Lost] {
-            assert_eq!(Ended::from(why).rejection(), why);
+            assert_eq!(AttemptOutcome::from(why).rejection(), why);
         }
     }
 
     #[test]
     fn pass_advances_the_ids_past_answered_requests() {
         let mut attempt = attempt(By::Sender, false);
-        attempt.pass(2);
-        let sequence = |ahead| attempt.id_of(ahead).map(|ids| ids.first_sequence);
+        attempt.advance(2);
+        let sequence = |ahead| attempt.ids_at(ahead).map(|ids| ids.first_sequence);
         assert_eq!((sequence(0), sequence(3)), (Some(9), Some(12)));
-        assert_eq!(Attempt::default().id_of(0), None);
+        assert_eq!(Attempt::default().ids_at(0), None);
     }
 }

@@ -28,7 +28,7 @@
 //!
 //! Integers are little-endian. `requests` has the format of [`encode_requests`]. `replies` are the
 //! bytes to send to the client, in order. "Done in part" also gives the number of requests that
-//! remain, and the number of keys that remain in the first of them ([`Left`]). Since version 6,
+//! remain, and the number of keys that remain in the first of them ([`DeferredCount`]). Since version 6,
 //! batches from Redis clients get "answered" instead of either, which includes the
 //! [causes](ErrorCause) of any errors among the replies.
 //!
@@ -52,12 +52,12 @@
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use model::operation::{OpenSession, Operation, put_fields};
-use model::request::poll::{Answer, KeysAnswer, PollKind};
-use model::request::{Confirm, Left, Request, WriteIds};
+use model::request::poll::{KeysReply, PollKind, PollReply};
+use model::request::{AckFormat, DeferredCount, Request, WriteIds};
 use model::response::Refusal;
 use model::transaction::Reply;
 use model::version::OLDEST;
-use protocol::memcached::result_of_write;
+use protocol::memcached::parse_write_reply;
 use protocol::{ErrorCause, Relayed, Replies};
 
 use super::mandate::{Confirmation, Mandate};
@@ -114,7 +114,7 @@ pub enum ForwardFrame {
         digest: u64,
     },
     /// Reports how fast the sender is running.
-    Pace(Pace),
+    Pace(ServerLatency),
     /// The sender is busy with a long-running task, or a long frame from it is still arriving.
     Progress,
     /// The leader is in contact with a majority, but is waiting for slow disks.
@@ -124,7 +124,7 @@ pub enum ForwardFrame {
 /// Latency measurements of a server, in microseconds. On a healthy server, `sync_us` is a few
 /// hundred and the other values are close to zero.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
-pub struct Pace {
+pub struct ServerLatency {
     /// The time for which the process was stalled in each of the last few seconds.
     pub stalled_us: u64,
     /// The average time that the process waits for a CPU when it becomes runnable.
@@ -144,25 +144,25 @@ pub enum ForwardReply {
     Done(Relayed),
     /// Only the start of the batch was executed, with these reply bytes. The remainder must be sent
     /// again.
-    DoneInPart(Left, Relayed),
+    DoneInPart(DeferredCount, Relayed),
     /// The batch was rejected without replies.
     Refused(Rejection),
     /// The batch is the first poll of a [waiter](model::request::waiter), and the leader has parked
     /// it. The final outcome follows in a later frame.
-    Receipt(Box<KeysAnswer>),
+    Receipt(Box<KeysReply>),
 }
 
 impl ForwardReply {
     /// Returns whether this reply to a request to open a session reports success.
     pub fn is_ok(&self) -> bool {
-        matches!(self, ForwardReply::Done(replies) if result_of_write(&replies.bytes).is_ok())
+        matches!(self, ForwardReply::Done(replies) if parse_write_reply(&replies.bytes).is_ok())
     }
 
     /// If a session could not be opened because the leader refuses all writes, returns that
     /// refusal. The writes that are waiting for the session fail with the same refusal.
     pub fn refusal_of_all_writes(&self) -> Option<Refusal> {
         let ForwardReply::Done(replies) = self else { return None };
-        let why = result_of_write(&replies.bytes).err()?;
+        let why = parse_write_reply(&replies.bytes).err()?;
         matches!(why, Refusal::DiskFull | Refusal::NotLogged).then_some(why)
     }
 }
@@ -236,12 +236,12 @@ pub const SYNCING_FRAME: &[u8] = &[PROGRESS, 1, 0, 0, 0, 0, 0, 0, 0];
 
 /// The size of the header of a [`ForwardFrame::Requests`]. This is the longest header of any
 /// request or reply frame, not counting error causes.
-pub const HEAD_BYTES: usize = 1 + 4 * 8;
+pub const MAX_HEADER_BYTES: usize = 1 + 4 * 8;
 
 /// Encodes the header of a [`ForwardFrame::Requests`]. The caller appends the encoded requests.
-pub fn encode_requests_head(number: u64, ids: &WriteIds, out: &mut impl BufMut) {
-    put_fields::<HEAD_BYTES>(out, |out| {
-        put_head(if ids.again { REQUESTS_AGAIN } else { REQUESTS }, number, out);
+pub fn encode_requests_header(number: u64, ids: &WriteIds, out: &mut impl BufMut) {
+    put_fields::<MAX_HEADER_BYTES>(out, |out| {
+        put_head(if ids.is_retry { REQUESTS_AGAIN } else { REQUESTS }, number, out);
         out.put_u64_le(ids.session);
         out.put_u64_le(ids.first_sequence);
         out.put_u64_le(ids.done_below);
@@ -254,13 +254,13 @@ pub fn is_requests(frame: &[u8]) -> bool {
 }
 
 /// Returns the attempt number of a frame that contains client requests, or `None` for other frames.
-pub fn number_of_requests(frame: &[u8]) -> Option<u64> {
+pub fn attempt_number(frame: &[u8]) -> Option<u64> {
     frame.get(1..).filter(|_| is_requests(frame))?.try_get_u64_le().ok()
 }
 
 /// Encodes the header of a [`ForwardFrame::Reads`]. The caller appends the encoded requests.
 pub fn encode_reads_head(number: u64, ids: &WriteIds, mandate: Mandate, out: &mut impl BufMut) {
-    put_fields::<HEAD_BYTES>(out, |out| {
+    put_fields::<MAX_HEADER_BYTES>(out, |out| {
         put_head(READS, number, out);
         out.put_u64_le(ids.first_sequence);
         out.put_u64_le(mandate.term);
@@ -289,35 +289,35 @@ pub fn encode_confirmation(confirmation: Confirmation, out: &mut impl BufMut) {
 /// Builds the request that opens `session`, which must not be 0.
 pub fn open_session(session: u64) -> Request {
     let operation = Operation::OpenSession(OpenSession { session });
-    Request::Write { operation, confirm: Confirm::Outcome }
+    Request::Write { operation, confirm: AckFormat::Outcome }
 }
 
 /// Encodes a [`ForwardFrame::Requests`] that opens `session`.
 pub fn encode_open_session(number: u64, session: u64, out: &mut impl BufMut) {
-    encode_requests_head(number, &WriteIds::default(), out);
+    encode_requests_header(number, &WriteIds::default(), out);
     encode_requests(&[open_session(session)], OLDEST, out);
 }
 
 /// The replies to a forwarded batch, ready to be encoded for the forwarder.
 #[derive(Default, Debug)]
-pub struct BatchAnswer {
+pub struct BatchReply {
     /// The requests that remain unanswered.
-    pub left: Left,
+    pub left: DeferredCount,
     /// The replies to the requests that were executed.
     pub replies: Replies,
-    /// Whether the frame includes the causes of errors. See [`Request::wants_causes`].
+    /// Whether the frame includes the causes of errors. See [`Request::accepts_error_causes`].
     pub has_causes: bool,
 }
 
-impl BatchAnswer {
+impl BatchReply {
     /// Returns an upper bound for the length of the encoded frame.
     pub fn frame_bytes(&self) -> usize {
-        HEAD_BYTES + 5 * self.replies.count_causes() + self.replies.len()
+        MAX_HEADER_BYTES + 5 * self.replies.count_causes() + self.replies.len()
     }
 
     /// Encodes the part of the frame that precedes the replies.
     #[inline]
-    pub fn encode_head(&self, number: u64, out: &mut impl BufMut) {
+    pub fn encode_header(&self, number: u64, out: &mut impl BufMut) {
         if !self.has_causes {
             return encode_done(number, self.left, &[][..], out);
         }
@@ -336,14 +336,14 @@ impl BatchAnswer {
     /// Encodes the whole frame as the reply to attempt `number`.
     #[inline]
     pub fn encode(self, number: u64, out: &mut impl BufMut) {
-        self.encode_head(number, out);
+        self.encode_header(number, out);
         out.put(self.replies);
     }
 }
 
 /// Encodes [`ForwardReply::Done`], or [`ForwardReply::DoneInPart`] if any requests remain.
-pub fn encode_done(number: u64, left: Left, replies: impl Buf, out: &mut impl BufMut) {
-    if left == Left::default() {
+pub fn encode_done(number: u64, left: DeferredCount, replies: impl Buf, out: &mut impl BufMut) {
+    if left == DeferredCount::default() {
         put_head(DONE, number, out);
     } else {
         put_head(DONE_IN_PART, number, out);
@@ -354,9 +354,9 @@ pub fn encode_done(number: u64, left: Left, replies: impl Buf, out: &mut impl Bu
 }
 
 /// Encodes [`ForwardReply::Receipt`].
-pub fn encode_receipt(number: u64, receipt: &KeysAnswer, out: &mut BytesMut) {
+pub fn encode_receipt(number: u64, receipt: &KeysReply, out: &mut BytesMut) {
     put_head(RECEIPT, number, out);
-    Answer::Keys(receipt.clone()).into_reply().encode(out);
+    PollReply::Keys(receipt.clone()).into_reply().encode(out);
 }
 
 /// Encodes [`ForwardReply::Refused`].
@@ -376,7 +376,7 @@ pub fn encode_digest(index: u64, digest: u64, out: &mut impl BufMut) {
 }
 
 /// Encodes [`ForwardFrame::Pace`].
-pub fn encode_pace(pace: Pace, out: &mut impl BufMut) {
+pub fn encode_pace(pace: ServerLatency, out: &mut impl BufMut) {
     put_head(PACE, pace.stalled_us, out);
     out.put_u64_le(pace.queued_us);
     out.put_u64_le(pace.sync_us);
@@ -405,17 +405,17 @@ pub fn decode_forward(frame: &Bytes) -> Result<ForwardFrame, ForwardError> {
                 session: u64(&mut input)?,
                 first_sequence: u64(&mut input)?,
                 done_below: u64(&mut input)?,
-                again: kind == REQUESTS_AGAIN,
+                is_retry: kind == REQUESTS_AGAIN,
             };
             ForwardFrame::Requests { number, ids, requests: std::mem::take(&mut input) }
         }
         READS => ForwardFrame::Reads {
             number,
             ids: WriteIds { first_sequence: u64(&mut input)?, ..WriteIds::default() },
-            mandate: mandate(&mut input)?,
+            mandate: read_mandate(&mut input)?,
             requests: std::mem::take(&mut input),
         },
-        QUESTION => ForwardFrame::Question { number, mandate: mandate(&mut input)? },
+        QUESTION => ForwardFrame::Question { number, mandate: read_mandate(&mut input)? },
         CONFIRMATION => {
             ForwardFrame::Confirmation(Confirmation { number, by: ServerId(u64(&mut input)?) })
         }
@@ -424,17 +424,21 @@ pub fn decode_forward(frame: &Bytes) -> Result<ForwardFrame, ForwardError> {
             ForwardFrame::Reply { number, reply }
         }
         DONE_IN_PART => {
-            let left = Left { requests: u32(&mut input)?, keys: u32(&mut input)? };
+            let left = DeferredCount { requests: u32(&mut input)?, keys: u32(&mut input)? };
             let reply = ForwardReply::DoneInPart(left, std::mem::take(&mut input).into());
             ForwardFrame::Reply { number, reply }
         }
-        ANSWERED => ForwardFrame::Reply { number, reply: answered(std::mem::take(&mut input))? },
-        RECEIPT => ForwardFrame::Reply { number, reply: receipt(std::mem::take(&mut input))? },
-        NOT_LEADER => refused(number, Rejection::NotLeader),
-        SESSION_UNKNOWN => refused(number, Rejection::SessionUnknown),
-        LOST => refused(number, Rejection::Lost),
+        ANSWERED => {
+            ForwardFrame::Reply { number, reply: decode_answered(std::mem::take(&mut input))? }
+        }
+        RECEIPT => {
+            ForwardFrame::Reply { number, reply: decode_receipt(std::mem::take(&mut input))? }
+        }
+        NOT_LEADER => rejection_frame(number, Rejection::NotLeader),
+        SESSION_UNKNOWN => rejection_frame(number, Rejection::SessionUnknown),
+        LOST => rejection_frame(number, Rejection::Lost),
         DIGEST => ForwardFrame::Digest { index: number, digest: u64(&mut input)? },
-        PACE => ForwardFrame::Pace(Pace {
+        PACE => ForwardFrame::Pace(ServerLatency {
             stalled_us: number,
             queued_us: u64(&mut input)?,
             sync_us: u64(&mut input)?,
@@ -453,8 +457,8 @@ pub fn decode_forward(frame: &Bytes) -> Result<ForwardFrame, ForwardError> {
 
 /// Decodes the fields of an "answered" frame that follow the attempt number.
 #[inline]
-fn answered(mut input: Bytes) -> Result<ForwardReply, ForwardError> {
-    let left = Left { requests: u32(&mut input)?, keys: 0 };
+fn decode_answered(mut input: Bytes) -> Result<ForwardReply, ForwardError> {
+    let left = DeferredCount { requests: u32(&mut input)?, keys: 0 };
     let mut causes = Vec::new();
     // The offsets must strictly increase, and must lie within the replies.
     let mut min_bytes = 0;
@@ -475,18 +479,20 @@ fn answered(mut input: Bytes) -> Result<ForwardReply, ForwardError> {
     })
 }
 
-fn receipt(input: Bytes) -> Result<ForwardReply, ForwardError> {
-    match Reply::decode_shared(input).and_then(|reply| Answer::of(PollKind::Keys, &reply)) {
-        Some(Answer::Keys(receipt)) => Ok(ForwardReply::Receipt(receipt.into())),
+fn decode_receipt(input: Bytes) -> Result<ForwardReply, ForwardError> {
+    match Reply::decode_shared(input)
+        .and_then(|reply| PollReply::from_reply(PollKind::Keys, &reply))
+    {
+        Some(PollReply::Keys(receipt)) => Ok(ForwardReply::Receipt(receipt.into())),
         _ => Err(ForwardError::Short),
     }
 }
 
-fn refused(number: u64, why: Rejection) -> ForwardFrame {
+fn rejection_frame(number: u64, why: Rejection) -> ForwardFrame {
     ForwardFrame::Reply { number, reply: ForwardReply::Refused(why) }
 }
 
-fn mandate(input: &mut Bytes) -> Result<Mandate, ForwardError> {
+fn read_mandate(input: &mut Bytes) -> Result<Mandate, ForwardError> {
     Ok(Mandate { term: u64(input)?, voters: u64(input)? })
 }
 
@@ -519,8 +525,8 @@ mod tests {
         }
         assert!(replies.causes().map(|(_, cause)| cause).eq(CAUSES));
         for has_causes in [true, false] {
-            let left = Left { requests: 2, keys: 0 };
-            let answer = BatchAnswer { left, replies: replies.clone(), has_causes };
+            let left = DeferredCount { requests: 2, keys: 0 };
+            let answer = BatchReply { left, replies: replies.clone(), has_causes };
             let most_bytes = answer.frame_bytes();
             let mut bytes = Vec::new();
             answer.encode(7, &mut bytes);
@@ -547,12 +553,12 @@ mod tests {
 
     #[test]
     fn frames_round_trip() {
-        for again in [false, true] {
-            let ids = WriteIds { session: 3, first_sequence: u64::MAX, done_below: 5, again };
+        for is_retry in [false, true] {
+            let ids = WriteIds { session: 3, first_sequence: u64::MAX, done_below: 5, is_retry };
             let requests = [Request::Version, Request::Quit];
             let encoded = frame(|out| {
-                encode_requests_head(7, &ids, out);
-                assert_eq!(out.len(), HEAD_BYTES);
+                encode_requests_header(7, &ids, out);
+                assert_eq!(out.len(), MAX_HEADER_BYTES);
                 encode_requests(&requests, OLDEST, out);
             });
             match decode_forward(&encoded) {
@@ -573,18 +579,21 @@ mod tests {
             other => panic!("{other:?}"),
         }
         let replies = [
-            (frame(|out| encode_done(1, Left::default(), &b"STORED\r\n"[..], out)), {
+            (frame(|out| encode_done(1, DeferredCount::default(), &b"STORED\r\n"[..], out)), {
                 ForwardReply::Done(Bytes::from_static(b"STORED\r\n").into())
             }),
-            (frame(|out| encode_done(1, Left::default(), &b""[..], out)), {
+            (frame(|out| encode_done(1, DeferredCount::default(), &b""[..], out)), {
                 ForwardReply::Done(Bytes::new().into())
             }),
-            (frame(|out| encode_done(1, Left { requests: 3, keys: 2 }, &b"V"[..], out)), {
-                ForwardReply::DoneInPart(
-                    Left { requests: 3, keys: 2 },
-                    Bytes::from_static(b"V").into(),
-                )
-            }),
+            (
+                frame(|out| encode_done(1, DeferredCount { requests: 3, keys: 2 }, &b"V"[..], out)),
+                {
+                    ForwardReply::DoneInPart(
+                        DeferredCount { requests: 3, keys: 2 },
+                        Bytes::from_static(b"V").into(),
+                    )
+                },
+            ),
         ];
         let refusals = [Rejection::NotLeader, Rejection::SessionUnknown, Rejection::Lost]
             .map(|why| (frame(|out| encode_rejection(1, why, out)), ForwardReply::Refused(why)));
@@ -593,8 +602,13 @@ mod tests {
         assert_eq!(decode_forward(&digest), Ok(expected));
         assert_eq!(decode_forward(&PROGRESS_FRAME.into()), Ok(ForwardFrame::Progress));
         assert_eq!(decode_forward(&SYNCING_FRAME.into()), Ok(ForwardFrame::Syncing));
-        let pace =
-            Pace { stalled_us: 3, queued_us: 4, sync_us: u64::MAX, majority_us: 5, lossy_us: 7 };
+        let pace = ServerLatency {
+            stalled_us: 3,
+            queued_us: 4,
+            sync_us: u64::MAX,
+            majority_us: 5,
+            lossy_us: 7,
+        };
         assert_eq!(
             decode_forward(&frame(|out| encode_pace(pace, out))),
             Ok(ForwardFrame::Pace(pace))
@@ -609,11 +623,11 @@ mod tests {
         let mandate = Mandate { term: 3, voters: u64::MAX };
         let ids = WriteIds { first_sequence: 5, ..WriteIds::default() };
         let reads = frame(|out| encode_reads_head(7, &ids, mandate, out));
-        assert_eq!((reads.len(), number_of_requests(&reads)), (HEAD_BYTES, Some(7)));
+        assert_eq!((reads.len(), attempt_number(&reads)), (MAX_HEADER_BYTES, Some(7)));
         let expected = ForwardFrame::Reads { number: 7, ids, mandate, requests: Bytes::new() };
         assert_eq!(decode_forward(&reads), Ok(expected));
         let question = frame(|out| encode_question(7, mandate, out));
-        assert!(is_question(&question) && number_of_requests(&question).is_none());
+        assert!(is_question(&question) && attempt_number(&question).is_none());
         assert_eq!(decode_forward(&question), Ok(ForwardFrame::Question { number: 7, mandate }));
         let confirmation = Confirmation { number: 7, by: ServerId(2) };
         let encoded = frame(|out| encode_confirmation(confirmation, out));
@@ -622,7 +636,7 @@ mod tests {
 
     #[test]
     fn decode_rejects_malformed_frames() {
-        let requests = frame(|out| encode_requests_head(7, &WriteIds::default(), out));
+        let requests = frame(|out| encode_requests_header(7, &WriteIds::default(), out));
         for length in 0..requests.len() {
             assert_eq!(decode_forward(&requests.slice(..length)), Err(ForwardError::Short));
         }

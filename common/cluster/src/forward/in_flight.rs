@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::Pending;
+use super::PendingBatch;
 
 /// The batches awaiting a reply, keyed by the number of their latest attempt. `L` identifies the
 /// server or link to which a batch was sent, and `J` is the forwarder's type for a batch (a *job*).
@@ -14,7 +14,7 @@ pub struct InFlight<L, J> {
     sent: BTreeMap<u64, (L, J)>,
 }
 
-impl<L: Copy + PartialEq, J: Pending> InFlight<L, J> {
+impl<L: Copy + PartialEq, J: PendingBatch> InFlight<L, J> {
     /// Creates an empty set whose attempt numbers start above `last_number`. The numbers must
     /// differ from those used before a restart, because late replies to those attempts may still
     /// arrive.
@@ -23,7 +23,7 @@ impl<L: Copy + PartialEq, J: Pending> InFlight<L, J> {
     }
 
     /// Allocates the number for the next attempt.
-    pub fn number(&mut self) -> u64 {
+    pub fn next_number(&mut self) -> u64 {
         self.last_number += 1;
         self.last_number
     }
@@ -78,7 +78,7 @@ impl<L: Copy + PartialEq, J: Pending> InFlight<L, J> {
 mod tests {
     use super::*;
 
-    impl Pending for u64 {
+    impl PendingBatch for u64 {
         fn deadline(&self) -> Duration {
             Duration::from_secs(*self)
         }
@@ -91,8 +91,8 @@ mod tests {
     #[test]
     fn take_accepts_one_reply_from_the_original_receiver() {
         let mut sent = InFlight::new(7);
-        let first = sent.number();
-        let second = sent.number();
+        let first = sent.next_number();
+        let second = sent.next_number();
         assert_eq!((first, second), (8, 9));
         sent.insert(second, 'a', 1);
         assert_eq!(sent.take('a', first), None);
@@ -106,7 +106,7 @@ mod tests {
     fn unanswered_batches_are_removed_in_send_order() {
         let mut sent = InFlight::new(0);
         for (over, deadline) in [('a', 3), ('b', 1), ('a', 2), ('b', 5)] {
-            let number = sent.number();
+            let number = sent.next_number();
             sent.insert(number, over, deadline);
         }
         assert_eq!(sent.take_overdue(Duration::from_secs(1)), [('b', 1)]);

@@ -64,7 +64,7 @@ pub struct Mandate {
 impl Mandate {
     /// Computes a digest of the ids and incarnations of the voters among `members`, which must be
     /// sorted by id.
-    pub fn digest_of(members: &[MemberRecord]) -> u64 {
+    pub fn voter_digest(members: &[MemberRecord]) -> u64 {
         let mut digest = Context::new(&SHA256);
         for voter in members.iter().filter(|member| member.voter) {
             digest.update(&voter.id.0.to_le_bytes());
@@ -105,7 +105,7 @@ mod tests {
             };
             MemberRecord { id: ServerId(id), voter, info }
         };
-        Mandate::digest_of(&members.iter().map(record).collect::<Vec<_>>())
+        Mandate::voter_digest(&members.iter().map(record).collect::<Vec<_>>())
     }
 
     #[test]

@@ -45,25 +45,26 @@ mod session;
 
 use std::time::Duration;
 
-pub use attempt::{Attempt, Ended, Failure, Next};
+pub use attempt::{Attempt, AttemptOutcome, Failure, NextStep};
 pub use frame::{
-    BatchAnswer, ForwardError, ForwardFrame, ForwardReply, HEAD_BYTES, PROGRESS_FRAME, Pace,
-    Rejection, SYNCING_FRAME, decode_forward, encode_confirmation, encode_digest, encode_done,
-    encode_open_session, encode_pace, encode_question, encode_reads_head, encode_receipt,
-    encode_rejection, encode_requests_head, is_question, is_requests, number_of_requests,
-    open_session,
+    BatchReply, ForwardError, ForwardFrame, ForwardReply, MAX_HEADER_BYTES, PROGRESS_FRAME,
+    Rejection, SYNCING_FRAME, ServerLatency, attempt_number, decode_forward, encode_confirmation,
+    encode_digest, encode_done, encode_open_session, encode_pace, encode_question,
+    encode_reads_head, encode_receipt, encode_rejection, encode_requests_header, is_question,
+    is_requests, open_session,
 };
 pub use in_flight::InFlight;
 pub use mandate::{Confirmation, Mandate};
 pub use model::request::WriteIds;
 pub use parking::ParkingLot;
 pub use requests::{
-    DecodeError, EncodedWrites, decode_batch, decode_requests, encode_requests, share_requests,
+    DecodeError, EncodedWrites, decode_batch, decode_requests, encode_requests,
+    encode_requests_shared,
 };
-pub use session::{Session, Unnamed};
+pub use session::{AssignError, Session};
 
 /// A batch that waits in a forwarder.
-pub trait Pending {
+pub trait PendingBatch {
     /// Returns the time by which the client must have its reply, on the forwarder's own clock.
     fn deadline(&self) -> Duration;
 
@@ -71,7 +72,7 @@ pub trait Pending {
     fn bytes(&self) -> usize;
 }
 
-impl<J: Pending> Pending for Box<J> {
+impl<J: PendingBatch> PendingBatch for Box<J> {
     fn deadline(&self) -> Duration {
         J::deadline(self)
     }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use model::limits::{MAX_PARKED_BATCHES, MAX_PARKED_BYTES};
 
-use super::Pending;
+use super::PendingBatch;
 
 /// The batches that are waiting for a leader, in order of arrival. The queue holds at most
 /// [`MAX_PARKED_BATCHES`] batches and [`MAX_PARKED_BYTES`] bytes.
@@ -22,7 +22,7 @@ impl<J> Default for ParkingLot<J> {
     }
 }
 
-impl<J: Pending> ParkingLot<J> {
+impl<J: PendingBatch> ParkingLot<J> {
     /// Adds a batch.
     ///
     /// # Errors
@@ -66,7 +66,7 @@ impl<J: Pending> ParkingLot<J> {
 
     /// Returns the total size of all batches, computed by iterating over them.
     pub fn held_bytes(&self) -> usize {
-        self.waiting.iter().map(Pending::bytes).sum()
+        self.waiting.iter().map(PendingBatch::bytes).sum()
     }
 
     /// Returns the number of batches.
@@ -88,7 +88,7 @@ mod tests {
     #[derive(Clone, PartialEq, Debug)]
     struct Job(u64, usize);
 
-    impl Pending for Job {
+    impl PendingBatch for Job {
         fn deadline(&self) -> Duration {
             Duration::from_secs(self.0)
         }

@@ -35,7 +35,7 @@
 //! # Transactions
 //!
 //! The *origin* is the newest version supported by the node that received the transaction from its
-//! client. The low bits of `form` select the [`ReplyForm`]. The other flags are:
+//! client. The low bits of `form` select the [`ReplyEncoding`]. The other flags are:
 //!
 //! | Byte | Bit | Meaning if set |
 //! | --- | --- | --- |
@@ -45,19 +45,19 @@
 //! | `bits` | 0 | The transaction's scope is read-only. |
 //! | `bits` | 1 | The transaction gets a log entry. |
 //! | `bits` | 2 | The transaction is too large for version 3, and is not validated again. |
-//! | `bits` | 3-6 | With bit 2, its [`Needs`]: `state`, `interpreter`, `any_key`, `standalone`. |
+//! | `bits` | 3-6 | With bit 2, its [`Requirements`]: `state`, `interpreter`, `any_key`, `standalone`. |
 //! | `bits` | 7 | With an origin field: a delivery tag is present. Without: the origin is 4+. |
 
 use std::sync::Arc;
 
 use bytes::{Buf, BufMut, Bytes};
 use model::commands::acl::Rules;
-use model::limits::{MAX_BATCH_REQUESTS, SHARED_FROM_BYTES, Sizes};
+use model::limits::{MAX_BATCH_REQUESTS, MIN_SHARED_VALUE_BYTES, SizeLimits};
 use model::operation::{Operation, OperationError, check_packed, pack_key, put_fields};
 use model::request::poll::Poll;
-use model::request::{Confirm, Form, Keys, List, ListForm, Request};
+use model::request::{AckFormat, ItemFormat, Keys, List, ListFormat, Request};
 use model::response::Refusal;
-use model::transaction::{Needs, ReplyForm, Scope, Transaction, TransactionError};
+use model::transaction::{ReplyEncoding, Requirements, Scope, Transaction, TransactionError};
 use model::version::{
     COLLECTIONS, DELIVERY_TAGS, NEWEST, NUMBERED_ORIGIN, POLLS, SCRIPT_CALLS, TRANSACTIONS,
 };
@@ -79,11 +79,11 @@ const GET_SERVERS: u8 = 7;
 const CONFIG_GET_CLUSTER: u8 = 8;
 const QUIT: u8 = 9;
 const ANSWERED: u8 = 10;
-/// A write with [`Confirm::Typed`].
+/// A write with [`AckFormat::Typed`].
 const WRITE_TYPED: u8 = 11;
-/// A write with [`Confirm::TooLarge`].
+/// A write with [`AckFormat::TooLarge`].
 const WRITE_TOO_LARGE: u8 = 12;
-/// A write with [`Confirm::Meta`].
+/// A write with [`AckFormat::Meta`].
 const WRITE_META: u8 = 13;
 const META_GET: u8 = 14;
 const META_DEBUG: u8 = 15;
@@ -92,7 +92,7 @@ const METADUMP: u8 = 17;
 const MGDUMP: u8 = 18;
 /// An `mg` from a client that is not allowed to write.
 const META_ONLY_GET: u8 = 19;
-/// A get with [`Form::Typed`].
+/// A get with [`ItemFormat::Typed`].
 const GET_TYPED: u8 = 20;
 const CACHEDUMP: u8 = 21;
 const TRANSACTION: u8 = 22;
@@ -106,7 +106,8 @@ const PEEKS: u8 = 0x80;
 const MONITORED: u8 = 0x20;
 
 /// The reply forms, indexed by their code in a frame.
-const REPLY_FORMS: [ReplyForm; 3] = [ReplyForm::Packed, ReplyForm::Resp2, ReplyForm::Resp3];
+const REPLY_FORMS: [ReplyEncoding; 3] =
+    [ReplyEncoding::Packed, ReplyEncoding::Resp2, ReplyEncoding::Resp3];
 
 /// The reason why a frame is not a batch of requests.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
@@ -165,10 +166,10 @@ pub fn encode_requests(requests: &[Request], version: u32, out: &mut impl BufMut
 }
 
 /// Like [`encode_requests`], but the bodies of large transactions are not copied.
-pub fn share_requests(requests: &[Request], version: u32, out: &mut Replies) {
+pub fn encode_requests_shared(requests: &[Request], version: u32, out: &mut Replies) {
     out.text.put_u32_le(requests.len() as u32);
     for request in requests {
-        match request.transaction().filter(|it| it.body().len() >= SHARED_FROM_BYTES) {
+        match request.transaction().filter(|it| it.body().len() >= MIN_SHARED_VALUE_BYTES) {
             Some(large) => {
                 put_transaction_head(large, version, &mut out.text);
                 out.share(large.body().clone());
@@ -184,9 +185,9 @@ fn encode(request: &Request, version: u32, out: &mut impl BufMut) {
     match request {
         Request::Get { keys, form } => {
             out.put_u8(match form {
-                Form::Lines => GET,
-                Form::LinesWithCas => GETS,
-                Form::Typed => GET_TYPED,
+                ItemFormat::Lines => GET,
+                ItemFormat::LinesWithCas => GETS,
+                ItemFormat::Typed => GET_TYPED,
             });
             match keys {
                 Keys::One(key) => {
@@ -198,10 +199,10 @@ fn encode(request: &Request, version: u32, out: &mut impl BufMut) {
         }
         Request::Write { operation, confirm } => {
             match confirm {
-                Confirm::Nothing | Confirm::Outcome => out.put_u8(WRITE | quiet),
-                Confirm::Typed => out.put_u8(WRITE_TYPED),
-                Confirm::TooLarge => out.put_u8(WRITE_TOO_LARGE),
-                Confirm::Meta(flags) => {
+                AckFormat::Nothing | AckFormat::Outcome => out.put_u8(WRITE | quiet),
+                AckFormat::Typed => out.put_u8(WRITE_TYPED),
+                AckFormat::TooLarge => out.put_u8(WRITE_TOO_LARGE),
+                AckFormat::Meta(flags) => {
                     out.put_u8(WRITE_META);
                     put_value(flags, out);
                 }
@@ -220,15 +221,15 @@ fn encode(request: &Request, version: u32, out: &mut impl BufMut) {
         }
         Request::List(List { prefix, after, count, form, .. }) => {
             out.put_u8(match form {
-                ListForm::Keys(_) => LIST,
-                ListForm::Metadump => METADUMP,
-                ListForm::Mgdump => MGDUMP,
-                ListForm::Cachedump => CACHEDUMP,
+                ListFormat::Keys(_) => LIST,
+                ListFormat::Metadump => METADUMP,
+                ListFormat::Mgdump => MGDUMP,
+                ListFormat::Cachedump => CACHEDUMP,
             });
             out.put_u32_le(*count);
             put_value(prefix, out);
             put_value(after, out);
-            if let ListForm::Keys(flags) = form {
+            if let ListFormat::Keys(flags) = form {
                 put_value(flags, out);
             }
         }
@@ -281,7 +282,8 @@ fn put_poll(poll: &Poll, version: u32, out: &mut impl BufMut) {
 #[inline]
 fn put_transaction_head(transaction: &Transaction, version: u32, out: &mut impl BufMut) {
     let Transaction { form, max_value_bytes, scope, .. } = transaction;
-    let Needs { entry, long_work, state, interpreter, any_key, standalone } = transaction.needs();
+    let Requirements { entry, long_work, state, interpreter, any_key, standalone } =
+        transaction.needs();
     let mut bits = u8::from(scope.is_read_only) | u8::from(entry) << 1;
     // Send the needs of a large transaction, so that the receiver does not have to scan its body.
     if long_work {
@@ -302,7 +304,7 @@ fn put_transaction_head(transaction: &Transaction, version: u32, out: &mut impl 
         } else {
             out.put_slice(&[TRANSACTION, *form as u8, bits | u8::from(origin >= COLLECTIONS) << 7]);
         }
-        out.put_u32_le(Sizes::of(*max_value_bytes, version).string as u32);
+        out.put_u32_le(SizeLimits::new(*max_value_bytes, version).string as u32);
         if has_tag {
             out.put_u64_le(transaction.delivery_tag);
         }
@@ -374,15 +376,15 @@ impl Decoder<'_> {
         let first = self.u8()?;
         let noreply = first & QUIET != 0;
         Ok(match first & !QUIET {
-            GET => Request::Get { keys: self.keys()?, form: Form::Lines },
-            GETS => Request::Get { keys: self.keys()?, form: Form::LinesWithCas },
-            GET_TYPED => Request::Get { keys: self.keys()?, form: Form::Typed },
-            WRITE => self.write(Confirm::unless(noreply))?,
-            WRITE_TYPED => self.write(Confirm::Typed)?,
-            WRITE_TOO_LARGE => self.write(Confirm::TooLarge)?,
+            GET => Request::Get { keys: self.keys()?, form: ItemFormat::Lines },
+            GETS => Request::Get { keys: self.keys()?, form: ItemFormat::LinesWithCas },
+            GET_TYPED => Request::Get { keys: self.keys()?, form: ItemFormat::Typed },
+            WRITE => self.write(AckFormat::from_noreply(noreply))?,
+            WRITE_TYPED => self.write(AckFormat::Typed)?,
+            WRITE_TOO_LARGE => self.write(AckFormat::TooLarge)?,
             WRITE_META => {
                 let flags = self.value()?;
-                self.write(Confirm::Meta(flags))?
+                self.write(AckFormat::Meta(flags))?
             }
             kind @ (META_GET | META_DEBUG | META_ONLY_GET) => {
                 let key = self.value()?;
@@ -396,10 +398,10 @@ impl Decoder<'_> {
                 let prefix = self.value()?;
                 let after = self.value()?;
                 let form = match kind {
-                    LIST => ListForm::Keys(self.value()?),
-                    METADUMP => ListForm::Metadump,
-                    MGDUMP => ListForm::Mgdump,
-                    _ => ListForm::Cachedump,
+                    LIST => ListFormat::Keys(self.value()?),
+                    METADUMP => ListFormat::Metadump,
+                    MGDUMP => ListFormat::Mgdump,
+                    _ => ListFormat::Cachedump,
                 };
                 Request::List(memcached::list(prefix, after, count, form))
             }
@@ -418,7 +420,7 @@ impl Decoder<'_> {
             QUIT => Request::Quit,
             ANSWERED => {
                 let close = self.u8()? != 0;
-                let reply = memcached::known_answer(&self.value()?);
+                let reply = memcached::known_reply(&self.value()?);
                 Request::Answered { reply, silent: noreply, close }
             }
             kind => return Err(DecodeError::UnknownKind(self.index, kind)),
@@ -456,12 +458,12 @@ impl Decoder<'_> {
         // Validate the body, unless the sender has marked it as large and supplied its needs.
         let transaction = form.and_then(|form| {
             if bits & 4 == 0 {
-                return Transaction::of_origin(origin, body, *form, max_value_bytes);
+                return Transaction::with_origin(origin, body, *form, max_value_bytes);
             }
             let [entry, long_work, state, interpreter, any_key, standalone] =
                 [1, 2, 3, 4, 5, 6].map(|bit| bits >> bit & 1 != 0);
-            let needs = Needs { entry, state, interpreter, any_key, standalone, long_work };
-            Transaction::checked(origin, body, needs, *form, max_value_bytes)
+            let needs = Requirements { entry, state, interpreter, any_key, standalone, long_work };
+            Transaction::from_validated(origin, body, needs, *form, max_value_bytes)
         });
         let mut transaction =
             transaction.map_err(|why| DecodeError::Transaction(self.index, why))?;
@@ -472,7 +474,7 @@ impl Decoder<'_> {
 
         // Keep the sender's decision that the transaction gets a log entry.
         if bits & 2 != 0 {
-            transaction.log();
+            transaction.force_log_entry();
         }
         Ok(transaction)
     }
@@ -489,7 +491,7 @@ impl Decoder<'_> {
         Ok(Keys::packed(packed))
     }
 
-    fn write(&mut self, confirm: Confirm) -> Result<Request, DecodeError> {
+    fn write(&mut self, confirm: AckFormat) -> Result<Request, DecodeError> {
         let encoded = self.value()?;
         // Pad with empty entries for the requests that are not writes, so that positions match.
         self.writes.0.resize(self.index as usize, Bytes::new());
@@ -534,7 +536,7 @@ mod tests {
     use model::operation::strategies::operation;
     use model::operation::{Store, StoreVerb};
     use model::response::Refusal;
-    use model::transaction::{Builder, Shape};
+    use model::transaction::{Builder, ReplyShape};
     use proptest::prelude::*;
 
     use super::*;
@@ -552,13 +554,17 @@ mod tests {
     fn request() -> impl Strategy<Value = Request> {
         let value = prop::collection::vec(any::<u8>(), 0..300).prop_map(Bytes::from);
         let confirm = prop::sample::select(vec![
-            Confirm::Nothing,
-            Confirm::Outcome,
-            Confirm::Typed,
-            Confirm::TooLarge,
-            Confirm::Meta(Bytes::from_static(b" k O1")),
+            AckFormat::Nothing,
+            AckFormat::Outcome,
+            AckFormat::Typed,
+            AckFormat::TooLarge,
+            AckFormat::Meta(Bytes::from_static(b" k O1")),
         ]);
-        let form = prop::sample::select(vec![Form::Lines, Form::LinesWithCas, Form::Typed]);
+        let form = prop::sample::select(vec![
+            ItemFormat::Lines,
+            ItemFormat::LinesWithCas,
+            ItemFormat::Typed,
+        ]);
         prop_oneof![
             4 => (operation(), confirm)
                 .prop_map(|(operation, confirm)| Request::Write { operation, confirm }),
@@ -570,10 +576,10 @@ mod tests {
             1 => (value.clone(), value.clone(), any::<u32>(), value.clone(), 0..4).prop_map(
                 |(prefix, after, count, flags, form)| {
                     let form = match form {
-                        0 => ListForm::Metadump,
-                        1 => ListForm::Mgdump,
-                        2 => ListForm::Cachedump,
-                        _ => ListForm::Keys(flags),
+                        0 => ListFormat::Metadump,
+                        1 => ListFormat::Mgdump,
+                        2 => ListFormat::Cachedump,
+                        _ => ListFormat::Keys(flags),
                     };
                     Request::List(memcached::list(prefix, after, count, form))
                 }
@@ -583,7 +589,7 @@ mod tests {
             1 => value.prop_map(|what| Request::Stats { what }),
             1 => any::<bool>().prop_map(|noreply| Request::Verbosity { level: None, noreply }),
             1 => any::<bool>().prop_map(|elasticache| Request::Discover { elasticache }),
-            1 => (prop::sample::select(memcached::ANSWERS), any::<bool>(), any::<bool>())
+            1 => (prop::sample::select(memcached::FIXED_REPLIES), any::<bool>(), any::<bool>())
                 .prop_map(|(reply, silent, close)| Request::Answered { reply, silent, close }),
         ]
     }
@@ -593,7 +599,8 @@ mod tests {
         let key = Bytes::from_static(b"key");
         let value = Bytes::from_static(b"value");
         let store = Store { verb: StoreVerb::Set, key, flags: 0, exptime: 0, value };
-        let set = Request::Write { operation: Operation::Store(store), confirm: Confirm::Outcome };
+        let set =
+            Request::Write { operation: Operation::Store(store), confirm: AckFormat::Outcome };
         assert_eq!(encoded(&[set]).len(), 3 + 5 + 19 + 4);
     }
 
@@ -671,11 +678,12 @@ mod tests {
             let mut builder = Builder::default();
             (0..10_001).for_each(|_| builder.then(words));
             let large =
-                Transaction::new(builder.body(Shape::Exec, 0), ReplyForm::Resp2, 9).unwrap();
+                Transaction::new(builder.body(ReplyShape::Exec, 0), ReplyEncoding::Resp2, 9)
+                    .unwrap();
             assert!(large.needs().long_work);
             let requests = [Request::Transaction(large), Request::Quit];
             let mut frame = Replies::default();
-            share_requests(&requests, NEWEST, &mut frame);
+            encode_requests_shared(&requests, NEWEST, &mut frame);
             assert!(frame.own_bytes() < 1000);
             assert!(decode_requests(frame.into_text().freeze()).unwrap() == requests, "{words:?}");
         }
@@ -686,8 +694,9 @@ mod tests {
     fn forwarded(commands: usize, origin: u32, version: u32) -> Bytes {
         let mut builder = Builder::default();
         (0..commands).for_each(|_| builder.then(&["get", "k"]));
-        let body = builder.body(Shape::Exec, 0);
-        let mut transaction = Transaction::of_origin(origin, body, ReplyForm::Resp3, 9).unwrap();
+        let body = builder.body(ReplyShape::Exec, 0);
+        let mut transaction =
+            Transaction::with_origin(origin, body, ReplyEncoding::Resp3, 9).unwrap();
         transaction.scope = Scope { prefix: "k".into(), is_read_only: true, rules: None };
         let mut frame = Vec::new();
         encode_requests(&[Request::Transaction(transaction)], version, &mut frame);

@@ -8,10 +8,10 @@ use std::time::Duration;
 
 use model::limits::{MAX_UNANSWERED_WRITES, SESSION_RENEWED_AFTER};
 
-use super::{Attempt, Ended, Next, WriteIds};
+use super::{Attempt, AttemptOutcome, NextStep, WriteIds};
 
 /// The initial time after which an unanswered request to open a session is repeated.
-const REPEAT_AFTER: Duration = Duration::from_millis(500);
+const OPEN_RETRY_DELAY: Duration = Duration::from_millis(500);
 
 /// The maximum delay before a request to open a session is repeated. The delay doubles with each
 /// unanswered request.
@@ -33,35 +33,35 @@ pub struct Session<L> {
     /// The id of the open session, or of the one most recently requested.
     id: u64,
     /// The state of the generator for ids.
-    random: u64,
+    rng_state: u64,
     next_sequence: u64,
     /// The first sequence number of each unanswered batch.
     unanswered: BTreeSet<u64>,
-    /// The batches that have completed since the last call to `remove_answered`.
-    answered: Answered,
+    /// The batches that have completed since the last call to `remove_completed`.
+    completed: CompletedBatches,
     /// When the session was opened, or last assigned ids.
-    used: Duration,
+    last_used: Duration,
 }
 
 /// The session id and first sequence number of each completed batch.
-type Answered = Arc<Mutex<Vec<(u64, u64)>>>;
+type CompletedBatches = Arc<Mutex<Vec<(u64, u64)>>>;
 
 /// A guard that marks its batch as answered when dropped, however the batch ends.
 #[derive(Debug)]
 pub(super) struct Reservation {
     batch: (u64, u64),
-    answered: Answered,
+    completed: CompletedBatches,
 }
 
 impl Drop for Reservation {
     fn drop(&mut self) {
-        self.answered.lock().unwrap_or_else(PoisonError::into_inner).push(self.batch);
+        self.completed.lock().unwrap_or_else(PoisonError::into_inner).push(self.batch);
     }
 }
 
 /// The reason why ids cannot be assigned to a batch yet.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Unnamed {
+pub enum AssignError {
     /// No session is open. One must be opened first.
     NoSession,
     /// Too many writes are unanswered.
@@ -88,18 +88,18 @@ impl<L: Copy + PartialEq> Session<L> {
         Session {
             state: SessionPhase::Closed,
             id: 0,
-            random: seed,
+            rng_state: seed,
             next_sequence: 1,
             unanswered: BTreeSet::new(),
-            answered: Answered::default(),
-            used: Duration::ZERO,
+            completed: CompletedBatches::default(),
+            last_used: Duration::ZERO,
         }
     }
 
     /// Returns whether the session can assign ids. A session that has been idle for a long time is
     /// closed, because it might expire while a write is awaiting its reply.
     pub fn is_open(&mut self, now: Duration) -> bool {
-        if self.state == SessionPhase::Open && now >= self.used + SESSION_RENEWED_AFTER {
+        if self.state == SessionPhase::Open && now >= self.last_used + SESSION_RENEWED_AFTER {
             self.state = SessionPhase::Closed;
         }
         self.state == SessionPhase::Open
@@ -109,13 +109,13 @@ impl<L: Copy + PartialEq> Session<L> {
     /// request to `over` as attempt `number`.
     pub fn open(&mut self, now: Duration, over: L, number: u64) -> Option<u64> {
         let repeat_after = match self.state {
-            SessionPhase::Closed => REPEAT_AFTER,
+            SessionPhase::Closed => OPEN_RETRY_DELAY,
             SessionPhase::Opening { at, repeat_after, .. } if now >= at + repeat_after => {
                 (repeat_after * 2).min(MAX_REPEAT_AFTER)
             }
             SessionPhase::Opening { .. } | SessionPhase::Open => return None,
         };
-        self.id = draw(&mut self.random);
+        self.id = next_random_id(&mut self.rng_state);
         self.next_sequence = 1;
         self.unanswered.clear();
         self.state = SessionPhase::Opening { over, number, at: now, repeat_after };
@@ -124,7 +124,7 @@ impl<L: Copy + PartialEq> Session<L> {
 
     /// Records that `link` is busy with long-running work. This postpones repeating an open request
     /// that is queued there, because each new request would go to the back of the queue.
-    pub fn progressed(&mut self, now: Duration, link: L) {
+    pub fn on_progress(&mut self, now: Duration, link: L) {
         if let SessionPhase::Opening { over, at, .. } = &mut self.state
             && *over == link
         {
@@ -143,9 +143,9 @@ impl<L: Copy + PartialEq> Session<L> {
     }
 
     /// Handles the reply to the open request. `is_open` is whether the request succeeded.
-    pub fn opened(&mut self, now: Duration, is_open: bool) {
+    pub fn on_open_reply(&mut self, now: Duration, is_open: bool) {
         self.state = if is_open { SessionPhase::Open } else { SessionPhase::Closed };
-        self.used = now;
+        self.last_used = now;
     }
 
     /// Handles the loss of `link`, by abandoning any open request that was sent over it.
@@ -156,7 +156,7 @@ impl<L: Copy + PartialEq> Session<L> {
     }
 
     /// Abandons a pending open request unless it was sent to `over`.
-    pub fn ask_only(&mut self, over: L) {
+    pub fn cancel_open_unless_sent_to(&mut self, over: L) {
         if matches!(self.state, SessionPhase::Opening { over: other, .. } if other != over) {
             self.state = SessionPhase::Closed;
         }
@@ -169,19 +169,19 @@ impl<L: Copy + PartialEq> Session<L> {
     ///
     /// # Errors
     /// Fails if no session is open, or too many writes are unanswered.
-    pub fn name(
+    pub fn assign_ids(
         &mut self,
         now: Duration,
         attempt: &mut Attempt,
         requests: usize,
-    ) -> Result<WriteIds, Unnamed> {
-        self.remove_answered();
-        let has_sender_ids = attempt.is_named() && !attempt.is_named_here();
-        if !has_sender_ids && !attempt.is_exposed() && !self.owns_ids(&attempt.ids) {
+    ) -> Result<WriteIds, AssignError> {
+        self.remove_completed();
+        let has_sender_ids = attempt.has_ids() && !attempt.has_local_ids();
+        if !has_sender_ids && !attempt.may_have_executed() && !self.owns_ids(&attempt.ids) {
             if !self.is_open(now) {
-                return Err(Unnamed::NoSession);
+                return Err(AssignError::NoSession);
             }
-            *attempt = self.assign(now, requests as u64).ok_or(Unnamed::Full)?;
+            *attempt = self.reserve_sequences(now, requests as u64).ok_or(AssignError::Full)?;
         }
 
         // This forwarder only knows which batches are complete for its current session.
@@ -197,28 +197,33 @@ impl<L: Copy + PartialEq> Session<L> {
     ///
     /// # Errors
     /// Fails if no session is open, or too many writes are unanswered.
-    pub fn name_for_own_log(
+    pub fn assign_ids_for_local_log(
         &mut self,
         now: Duration,
         attempt: &mut Attempt,
-    ) -> Result<(), Unnamed> {
-        attempt.ids = self.name(now, attempt, 1)?;
+    ) -> Result<(), AssignError> {
+        attempt.ids = self.assign_ids(now, attempt, 1)?;
         Ok(())
     }
 
     /// Returns ids for a read-only batch, which belongs to no session.
-    pub fn name_reads(&mut self) -> WriteIds {
-        WriteIds { first_sequence: draw(&mut self.random), ..WriteIds::default() }
+    pub fn read_only_ids(&mut self) -> WriteIds {
+        WriteIds { first_sequence: next_random_id(&mut self.rng_state), ..WriteIds::default() }
     }
 
     /// Decides what to do with a batch after a failed attempt (see [`Attempt::next_step`]), and
     /// closes the session if the receiver no longer knows it.
-    pub fn ended(&mut self, attempt: &mut Attempt, ended: Ended, has_writes: bool) -> Next {
-        let is_over = matches!(ended, Ended::SessionUnknown | Ended::SessionOver);
+    pub fn on_attempt_failed(
+        &mut self,
+        attempt: &mut Attempt,
+        ended: AttemptOutcome,
+        has_writes: bool,
+    ) -> NextStep {
+        let is_over = matches!(ended, AttemptOutcome::SessionUnknown | AttemptOutcome::SessionOver);
         if is_over && self.owns_ids(&attempt.ids) {
             self.state = SessionPhase::Closed;
         }
-        attempt.on(ended, has_writes)
+        attempt.next_step(ended, has_writes)
     }
 
     /// Returns whether `ids` belong to the open session.
@@ -228,24 +233,24 @@ impl<L: Copy + PartialEq> Session<L> {
 
     /// Reserves consecutive sequence numbers for a batch. Returns `None` if they would extend more
     /// than [`MAX_UNANSWERED_WRITES`] past the start of the oldest unanswered batch.
-    fn assign(&mut self, now: Duration, requests: u64) -> Option<Attempt> {
+    fn reserve_sequences(&mut self, now: Duration, requests: u64) -> Option<Attempt> {
         if self.next_sequence + requests - self.done_below() > MAX_UNANSWERED_WRITES {
             return None;
         }
-        self.used = now;
+        self.last_used = now;
         let session = self.id;
         let first_sequence = self.next_sequence;
         self.next_sequence += requests;
         self.unanswered.insert(first_sequence);
         let batch = (session, first_sequence);
-        let reservation = Some(Reservation { batch, answered: Arc::clone(&self.answered) });
+        let reservation = Some(Reservation { batch, completed: Arc::clone(&self.completed) });
         let ids = WriteIds { session, first_sequence, ..WriteIds::default() };
         Some(Attempt { ids, reservation })
     }
 
-    fn remove_answered(&mut self) {
+    fn remove_completed(&mut self) {
         for (session, first) in
-            self.answered.lock().unwrap_or_else(PoisonError::into_inner).drain(..)
+            self.completed.lock().unwrap_or_else(PoisonError::into_inner).drain(..)
         {
             if session == self.id {
                 self.unanswered.remove(&first);
@@ -260,7 +265,7 @@ impl<L: Copy + PartialEq> Session<L> {
 }
 
 /// Generates the next nonzero id with SplitMix64.
-fn draw(state: &mut u64) -> u64 {
+fn next_random_id(state: &mut u64) -> u64 {
     *state = state.wrapping_add(0x9e37_79b9_7f4a_7c15);
     let mut id = *state;
     id = (id ^ (id >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -278,15 +283,18 @@ mod tests {
     fn open() -> (Session<u64>, u64) {
         let mut session = Session::new(5);
         let id = session.open(SOON, 7, 1).unwrap();
-        session.opened(SOON, true);
+        session.on_open_reply(SOON, true);
         assert!(session.is_open(SOON));
         (session, id)
     }
 
     /// Assigns ids to a new batch of `requests` requests.
-    fn send(session: &mut Session<u64>, requests: usize) -> Result<(Attempt, WriteIds), Unnamed> {
+    fn send(
+        session: &mut Session<u64>,
+        requests: usize,
+    ) -> Result<(Attempt, WriteIds), AssignError> {
         let mut attempt = Attempt::default();
-        let ids = session.name(SOON, &mut attempt, requests)?;
+        let ids = session.assign_ids(SOON, &mut attempt, requests)?;
         Ok((attempt, ids))
     }
 
@@ -303,21 +311,21 @@ mod tests {
         let mut session = Session::new(5);
         let first = session.open(SOON, 7, 1).unwrap();
         assert_eq!(session.open(SOON, 7, 2), None, "one at a time");
-        let second = session.open(SOON + REPEAT_AFTER, 7, 3).unwrap();
+        let second = session.open(SOON + OPEN_RETRY_DELAY, 7, 3).unwrap();
         assert!(!session.is_opening(7, 1), "the first one's answer is late");
         session.link_lost(8);
-        session.ask_only(7);
+        session.cancel_open_unless_sent_to(7);
         assert!(session.is_opening(7, 3));
         session.link_lost(7);
         let third = session.open(SOON, 8, 4).unwrap();
-        session.ask_only(9);
+        session.cancel_open_unless_sent_to(9);
         let fourth = session.open(SOON, 9, 5).unwrap();
-        session.opened(SOON, false);
+        session.on_open_reply(SOON, false);
         assert!(!session.is_open(SOON));
-        assert_eq!(send(&mut session, 1).unwrap_err(), Unnamed::NoSession);
+        assert_eq!(send(&mut session, 1).unwrap_err(), AssignError::NoSession);
         let fifth = session.open(SOON, 9, 6).unwrap();
-        session.opened(SOON, true);
-        session.ask_only(7);
+        session.on_open_reply(SOON, true);
+        session.cancel_open_unless_sent_to(7);
         assert!(session.is_open(SOON), "for all servers");
         let ids = BTreeSet::from([first, second, third, fourth, fifth]);
         assert_eq!(ids.len(), 5);
@@ -332,7 +340,7 @@ mod tests {
             [2, 3, 1].map(|count| send(&mut session, count).unwrap());
         assert_eq!([&a, &b, &c].map(|batch| batch.ids.first_sequence), [1, 3, 6]);
         assert_eq!(ids.done_below, 1);
-        let mut done_below = || session.name(SOON, &mut c, 1).unwrap().done_below;
+        let mut done_below = || session.assign_ids(SOON, &mut c, 1).unwrap().done_below;
         drop(b);
         assert_eq!(done_below(), 1);
         drop(a);
@@ -344,37 +352,49 @@ mod tests {
     #[test]
     fn exposed_and_sender_assigned_ids_are_kept_across_sessions() {
         let (mut session, id) = open();
-        let ids = WriteIds { session: id + 1, first_sequence: 9, done_below: 8, again: false };
-        let mut of_sender = Attempt::named(ids);
+        let ids = WriteIds { session: id + 1, first_sequence: 9, done_below: 8, is_retry: false };
+        let mut of_sender = Attempt::with_ids(ids);
         let (mut once, _) = send(&mut session, 1).unwrap();
         let (mut twice, sent) = send(&mut session, 1).unwrap();
-        assert_eq!(session.ended(&mut twice, Ended::Lost, true), Next::Park);
-        assert_eq!(session.name(SOON, &mut of_sender, 1), Ok(ids));
+        assert_eq!(
+            session.on_attempt_failed(&mut twice, AttemptOutcome::Lost, true),
+            NextStep::Park
+        );
+        assert_eq!(session.assign_ids(SOON, &mut of_sender, 1), Ok(ids));
 
         // The receiver reports that a session has ended.
-        assert_eq!(session.ended(&mut of_sender, Ended::SessionUnknown, false), Next::Park);
+        assert_eq!(
+            session.on_attempt_failed(&mut of_sender, AttemptOutcome::SessionUnknown, false),
+            NextStep::Park
+        );
         assert!(session.is_open(SOON), "another one was");
         let (mut unlucky, _) = send(&mut session, 1).unwrap();
-        assert_eq!(session.ended(&mut unlucky, Ended::SessionUnknown, true), Next::Retry);
+        assert_eq!(
+            session.on_attempt_failed(&mut unlucky, AttemptOutcome::SessionUnknown, true),
+            NextStep::Retry
+        );
         assert!(!session.is_open(SOON));
-        let again = WriteIds { again: true, done_below: 1, ..sent };
-        assert_eq!(session.name(SOON, &mut twice, 1), Ok(again));
-        assert_eq!(session.name(SOON, &mut of_sender, 1), Ok(ids));
-        assert_eq!(session.name(SOON, &mut once, 1), Err(Unnamed::NoSession));
+        let again = WriteIds { is_retry: true, done_below: 1, ..sent };
+        assert_eq!(session.assign_ids(SOON, &mut twice, 1), Ok(again));
+        assert_eq!(session.assign_ids(SOON, &mut of_sender, 1), Ok(ids));
+        assert_eq!(session.assign_ids(SOON, &mut once, 1), Err(AssignError::NoSession));
         let next = session.open(SOON, 7, 2).unwrap();
-        session.opened(SOON, true);
-        assert_eq!(session.name(SOON, &mut once, 1).unwrap().session, next);
+        session.on_open_reply(SOON, true);
+        assert_eq!(session.assign_ids(SOON, &mut once, 1).unwrap().session, next);
         // A late report about the old session does not affect the new one.
-        assert_ne!(session.ended(&mut twice, Ended::SessionUnknown, true), Next::Retry);
+        assert_ne!(
+            session.on_attempt_failed(&mut twice, AttemptOutcome::SessionUnknown, true),
+            NextStep::Retry
+        );
         drop(twice);
         assert!(session.is_open(SOON));
-        assert_eq!(session.name(SOON, &mut once, 1).unwrap().done_below, 1);
+        assert_eq!(session.assign_ids(SOON, &mut once, 1).unwrap().done_below, 1);
     }
 
     #[test]
     fn idle_session_is_closed_and_replaced() {
         let (mut session, id) = open();
-        session.name(2 * SOON, &mut Attempt::default(), 1).unwrap();
+        session.assign_ids(2 * SOON, &mut Attempt::default(), 1).unwrap();
         assert!(session.is_open(SOON + SESSION_RENEWED_AFTER));
         let late = 2 * SOON + SESSION_RENEWED_AFTER;
         assert!(!session.is_open(late));
@@ -386,9 +406,9 @@ mod tests {
         let (mut session, _) = open();
         let first = send(&mut session, 1).unwrap();
         let most = send(&mut session, MAX_UNANSWERED_WRITES as usize - 1).unwrap();
-        assert_eq!(send(&mut session, 1).unwrap_err(), Unnamed::Full);
+        assert_eq!(send(&mut session, 1).unwrap_err(), AssignError::Full);
         drop(most);
-        assert_eq!(send(&mut session, 1).unwrap_err(), Unnamed::Full, "the oldest counts");
+        assert_eq!(send(&mut session, 1).unwrap_err(), AssignError::Full, "the oldest counts");
         drop(first);
         assert!(send(&mut session, 1).is_ok());
     }

@@ -8,14 +8,14 @@ use crate::status::{Said, Status};
 const NEAR_PERCENT: u64 = 90;
 
 /// The free memory below which the store counts as full, because hardly any item would fit.
-const NO_ROOM_BYTES: u64 = 1024;
+const MIN_FREE_BYTES: u64 = 1024;
 
 /// How long the store counts as full after refusing a write for lack of memory, unless memory is
 /// freed. Smaller items may still fit during that time.
 const REFUSED_WITHIN_SECS: u64 = 5 * 60;
 
 pub(super) fn check(status: &Status) -> Vec<Finding> {
-    let mut found = Vec::from_iter(items(status));
+    let mut found = Vec::from_iter(check_memory_limit(status));
     for node in status.nodes() {
         let name = node.name;
         let vitals = node.vitals;
@@ -24,19 +24,19 @@ pub(super) fn check(status: &Status) -> Vec<Finding> {
         {
             let cause = format!(
                 "the cgroup of {name} uses {} of its {}: at that limit, the kernel kills a process",
-                size(used),
-                size(limit)
+                format_size(used),
+                format_size(limit)
             );
             let advice = "raise the memory limit of its container or unit, or reduce memory use by \
                  lowering memory-limit or --client-buffers";
-            found.push(Finding::new(Kind::MemoryNearLimit, cause, advice).at(name));
+            found.push(Finding::new(Kind::MemoryNearLimit, cause, advice).with_node(name));
         }
         if is_near(node.connections, vitals.max_connections) {
             let open = node.connections;
             let max = vitals.max_connections;
             let cause = format!("{name} has {open} of at most {max} client connections");
             let advice = "raise --max-connections and `ulimit -n`, or set --idle-timeout";
-            found.push(Finding::new(Kind::ConnectionsNearLimit, cause, advice).at(name));
+            found.push(Finding::new(Kind::ConnectionsNearLimit, cause, advice).with_node(name));
         }
     }
     // Skip servers that report a problem. Once a write has failed, that report covers the disk.
@@ -46,19 +46,20 @@ pub(super) fn check(status: &Status) -> Vec<Finding> {
         {
             let cause = format!(
                 "the disk of {name} has space for {} of data, and the keys use {}",
-                size(limit),
-                size(said.memory_bytes)
+                format_size(limit),
+                format_size(said.memory_bytes)
             );
             let advice =
                 "enlarge that disk, or delete keys: at the limit, writes that add data are refused";
-            found.push(Finding::new(Kind::DiskNearlyFull, cause, advice).at(name));
+            found.push(Finding::new(Kind::DiskNearlyFull, cause, advice).with_node(name));
         } else if let Some(free) = said.vitals.last_disk_bytes() {
             let cause = format!(
                 "the disk of {name} has {} free: its log will soon be unable to grow",
-                size(free)
+                format_size(free)
             );
             found.push(
-                Finding::new(Kind::DiskNearlyFull, cause, "free up space on that disk").at(name),
+                Finding::new(Kind::DiskNearlyFull, cause, "free up space on that disk")
+                    .with_node(name),
             );
         }
     }
@@ -66,7 +67,7 @@ pub(super) fn check(status: &Status) -> Vec<Finding> {
 }
 
 /// Checks the memory limit of a store that does not evict. A cache is expected to be full.
-fn items(status: &Status) -> Option<Finding> {
+fn check_memory_limit(status: &Status) -> Option<Finding> {
     // Prefer the leader's report, because only its limit is enforced and its data is the newest.
     let said = status.leader().and_then(|leader| leader.said.as_ref());
     let said = said.or_else(|| status.live().map(|it| it.2).max_by_key(|it| it.applied_index))?;
@@ -81,8 +82,8 @@ fn items(status: &Status) -> Option<Finding> {
     // A store that is more than half empty does not count as full just because one huge item was
     // refused.
     let refuses = used >= limit / 2 && status.live().any(|(.., said)| has_refused(said));
-    let taken = format!("its data uses {} of {}", size(used), size(limit));
-    let (kind, cause) = if refuses || used.saturating_add(NO_ROOM_BYTES) > limit {
+    let taken = format!("its data uses {} of {}", format_size(used), format_size(limit));
+    let (kind, cause) = if refuses || used.saturating_add(MIN_FREE_BYTES) > limit {
         (Kind::StoreFull, format!("the store is full, and refuses writes: {taken}"))
     } else if is_near(used, limit) {
         // Do not imply that writes still succeed. A large one may not fit any more, and a refusal
@@ -108,7 +109,7 @@ fn is_near(used: u64, limit: u64) -> bool {
     limit > 0 && u128::from(used) * 100 >= u128::from(limit) * u128::from(NEAR_PERCENT)
 }
 
-fn size(bytes: u64) -> String {
+fn format_size(bytes: u64) -> String {
     match bytes as f64 / f64::from(1 << 20) {
         mebibytes if mebibytes < 1024.0 => format!("{mebibytes:.1} MiB"),
         mebibytes => format!("{:.1} GiB", mebibytes / 1024.0),

@@ -1,7 +1,7 @@
 //! [Health checks](super) for data that is at risk or missing: backups, migrations from Redis, and
 //! blocking pops whose delivery is in doubt.
 
-use base::os::time::in_words;
+use base::os::time::format_duration;
 
 use super::finding::{Finding, Kind};
 use crate::control::Backups;
@@ -13,9 +13,9 @@ use crate::status::Status;
 const LOG_LATE_AFTER_SECS: u64 = 5 * 60;
 
 /// The minimum time that a new schedule is given to produce its first backup.
-const FIRST_WITHIN_SECS: u64 = 60;
+const FIRST_BACKUP_GRACE_SECS: u64 = 60;
 
-const ADVICE: &str = "free up space at the backup destination, or give the servers write access to it; see \
+const BACKUP_ADVICE: &str = "free up space at the backup destination, or give the servers write access to it; see \
      `scheduled backup` in their server.log. The servers retry automatically";
 
 pub(super) fn check_backups(status: &Status) -> Vec<Finding> {
@@ -24,14 +24,16 @@ pub(super) fn check_backups(status: &Status) -> Vec<Finding> {
         return Vec::new();
     }
     let found = match status.backups() {
-        None => [unscheduled(status), None],
-        Some(backups) => [newest(status, &backups), log(status.at_ms, &backups)],
+        None => [check_unscheduled(status), None],
+        Some(backups) => {
+            [check_newest_backup(status, &backups), check_backup_log(status.at_ms, &backups)]
+        }
     };
     found.into_iter().flatten().collect()
 }
 
 /// Reports that no backups are scheduled, unless the store is empty or is a cache.
-fn unscheduled(status: &Status) -> Option<Finding> {
+fn check_unscheduled(status: &Status) -> Option<Finding> {
     let said = status.leader()?.said.as_ref()?;
     (said.keys > 0 && !said.condition.evicts).then(|| {
         Finding::new(
@@ -45,16 +47,16 @@ fn unscheduled(status: &Status) -> Option<Finding> {
 }
 
 /// Reports that the newest backup is overdue, or that attempts to write one are failing.
-fn newest(status: &Status, backups: &Backups) -> Option<Finding> {
-    let every = in_words(backups.every_secs);
+fn check_newest_backup(status: &Status, backups: &Backups) -> Option<Finding> {
+    let every = format_duration(backups.every_secs);
     let scheduled = || status.live().filter_map(|(.., said)| Some((said, said.backups.as_ref()?)));
     let (is_late, state) = match backups.last_ms {
         Some(last_ms) => {
-            let age = in_words(status.at_ms.saturating_sub(last_ms) / 1000);
+            let age = format_duration(status.at_ms.saturating_sub(last_ms) / 1000);
             (backups.are_late(status.at_ms), format!("the last backup is {age} old"))
         }
         None => {
-            let within_secs = backups.every_secs.saturating_mul(2).max(FIRST_WITHIN_SECS);
+            let within_secs = backups.every_secs.saturating_mul(2).max(FIRST_BACKUP_GRACE_SECS);
             let is_late = scheduled().any(|(said, _)| said.uptime_secs > within_secs);
             (is_late, "there is no backup yet".to_owned())
         }
@@ -68,21 +70,28 @@ fn newest(status: &Status, backups: &Backups) -> Option<Finding> {
         Some(why) if all_fail || is_late || backups.last_ms.is_none() => {
             let is_old = is_late && backups.last_ms.is_some();
             let kind = if is_old { Kind::BackupOld } else { Kind::BackupFailing };
-            Some(Finding::new(kind, format!("{cause}; the latest attempt failed: {why}"), ADVICE))
+            Some(Finding::new(
+                kind,
+                format!("{cause}; the latest attempt failed: {why}"),
+                BACKUP_ADVICE,
+            ))
         }
-        _ => is_late.then(|| Finding::new(Kind::BackupOld, cause, ADVICE)),
+        _ => is_late.then(|| Finding::new(Kind::BackupOld, cause, BACKUP_ADVICE)),
     }
 }
 
 /// Reports that the copy of the log that is stored with the backups lags too far behind.
-fn log(now_ms: u64, backups: &Backups) -> Option<Finding> {
+fn check_backup_log(now_ms: u64, backups: &Backups) -> Option<Finding> {
     // If no log has been stored yet, measure the lag from the last backup.
     let ends_ms = Some(backups.log_ms?).filter(|ms| *ms > 0).or(backups.last_ms)?;
     let age_secs = now_ms.saturating_sub(ends_ms) / 1000;
     (age_secs > LOG_LATE_AFTER_SECS).then(|| {
         Finding::new(
             Kind::BackupLogOld,
-            format!("the log stored with the backups is missing the last {}", in_words(age_secs)),
+            format!(
+                "the log stored with the backups is missing the last {}",
+                format_duration(age_secs)
+            ),
             "see `the log beside the backups` in the leader's server.log: a restore would \
                  be missing the writes from this period",
         )
@@ -91,13 +100,13 @@ fn log(now_ms: u64, backups: &Backups) -> Option<Finding> {
 
 // Redis data that was not imported: files that were not loaded, and interrupted migrations.
 
-pub(super) fn check_moves(status: &Status) -> Vec<Finding> {
+pub(super) fn check_migrations(status: &Status) -> Vec<Finding> {
     let with_foreign_files = status.live().filter(|(.., said)| said.condition.foreign_redis_files);
     let files = with_foreign_files.map(|(name, ..)| {
         let cause = format!("{name} found Redis files that it has neither loaded nor written");
         let advice = "its log lists the files: if you need their data, import it with the migrate \
              command; then move the files away";
-        Finding::new(Kind::RedisFilesNotLoaded, cause, advice).at(name)
+        Finding::new(Kind::RedisFilesNotLoaded, cause, advice).with_node(name)
     });
     let stuck = status.live().find(|(.., said)| said.condition.no_way_back).map(|(name, ..)| {
         let cause = "the Redis that this store replaced would no longer be able to load the data"
@@ -106,12 +115,12 @@ pub(super) fn check_moves(status: &Status) -> Vec<Finding> {
             "the log of {name} says what that Redis does not support: remove it before you \
                  switch back"
         );
-        Finding::new(Kind::NoWayBack, cause, advice).at(name)
+        Finding::new(Kind::NoWayBack, cause, advice).with_node(name)
     });
-    files.chain(stuck).chain(unfinished_move(status)).collect()
+    files.chain(stuck).chain(check_unfinished_migration(status)).collect()
 }
 
-fn unfinished_move(status: &Status) -> Vec<Finding> {
+fn check_unfinished_migration(status: &Status) -> Vec<Finding> {
     let newest = status.live().map(|(.., said)| said).max_by_key(|said| said.applied_index);
     let bits = newest.map_or(0, |said| said.condition.unfinished_moves);
     // Name the database only if there is exactly one. The highest bit can stand for several.

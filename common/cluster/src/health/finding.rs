@@ -149,13 +149,13 @@ impl Finding {
         Finding { id, severity: id.severity(), node: None, cause, advice }
     }
 
-    pub(super) fn at(self, node: &str) -> Finding {
+    pub(super) fn with_node(self, node: &str) -> Finding {
         Finding { node: Some(node.to_owned()), ..self }
     }
 
     /// Returns a one-word label for the finding: a subject such as `backups`, a node's name, or
     /// `cluster`.
-    pub fn about(&self) -> &str {
+    pub fn label(&self) -> &str {
         self.id.subject().or(self.node.as_deref()).unwrap_or("cluster")
     }
 }

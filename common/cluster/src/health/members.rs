@@ -4,7 +4,7 @@
 //! Each check reads the cluster's [`Status`], in which `said` holds a server's last report. A
 //! server's *trouble* is the single problem that it reports when it is unhealthy.
 
-use model::limits::UNSEEN_AFTER;
+use model::limits::LEADER_UNREACHABLE_AFTER;
 
 use super::finding::{Finding, Kind};
 use crate::control::{LbState, ListedLb, Trouble};
@@ -23,26 +23,31 @@ pub(super) fn check(status: &Status) -> Vec<Finding> {
     if status.cluster.is_none() {
         return vec![no_cluster(status)];
     }
-    let unseen = unseen_leader(status);
+    let unseen = check_unreachable_leader(status);
     // Do not also report an unreachable leader as down, because restarting it would be the wrong
     // advice.
     let is_explained = |name: &String| unseen.is_some() && status.leader.as_ref() == Some(name);
     let members = status.servers.iter();
     let members =
         members.filter(|(name, it)| it.vote != Some(Vote::Removed) && !is_explained(name));
-    let mut found: Vec<_> =
-        members.filter_map(|(name, it)| Some(server(status, name, it)?.at(name))).collect();
+    let mut found: Vec<_> = members
+        .filter_map(|(name, it)| Some(check_server(status, name, it)?.with_node(name)))
+        .collect();
     found.extend(unseen);
-    found.extend(status.switchover.as_deref().map(switchover));
-    found.extend(unlinked(status));
-    found.extend(status.load_balancers.iter().filter_map(|lb| lb_away(status, lb)));
-    found.extend([fewer_voters(status), majority(status), data(status)].into_iter().flatten());
+    found.extend(status.switchover.as_deref().map(unfinished_switchover));
+    found.extend(check_voter_links(status));
+    found.extend(status.load_balancers.iter().filter_map(|lb| check_lb_down(status, lb)));
+    found.extend(
+        [check_voter_count(status), check_majority(status), check_data_agreement(status)]
+            .into_iter()
+            .flatten(),
+    );
     found
 }
 
 /// Reports a silent load balancer. The one that produced this status is exempt: it is evidently
 /// running, even if the leader does not know that yet.
-fn lb_away(status: &Status, lb: &ListedLb) -> Option<Finding> {
+fn check_lb_down(status: &Status, lb: &ListedLb) -> Option<Finding> {
     let ListedLb { name, client, state, .. } = lb;
     let is_self = status.lb.as_ref().is_some_and(|own| (&own.name, &own.client) == (name, client));
     (*state == LbState::Silent && !is_self).then(|| {
@@ -52,7 +57,7 @@ fn lb_away(status: &Status, lb: &ListedLb) -> Option<Finding> {
             "look at the end of its server.log, then start it: `store start {name}`; if it \
                  is permanently gone: `store removelb {name}`"
         );
-        Finding::new(Kind::LbAway, cause, advice).at(name)
+        Finding::new(Kind::LbAway, cause, advice).with_node(name)
     })
 }
 
@@ -77,12 +82,12 @@ fn no_cluster(status: &Status) -> Finding {
 /// Reports a leader that other servers follow, but that the load balancer has not heard from for a
 /// while. The delay avoids false alarms during a failover, when the followers briefly name a leader
 /// that the load balancer cannot see.
-fn unseen_leader(status: &Status) -> Option<Finding> {
+fn check_unreachable_leader(status: &Status) -> Option<Finding> {
     let lb = status.lb.as_ref()?;
     let name = status.leader.as_ref()?;
     let leader = status.leader()?;
     let silent_ms = leader.said.as_ref().map_or(lb.uptime_secs * 1000, |said| said.heard_ms);
-    let has_lasted = u128::from(silent_ms) >= UNSEEN_AFTER.as_millis();
+    let has_lasted = u128::from(silent_ms) >= LEADER_UNREACHABLE_AFTER.as_millis();
     if lb.leader_seen || leader.state.is_live() || !has_lasted {
         return None;
     }
@@ -93,12 +98,12 @@ fn unseen_leader(status: &Status) -> Option<Finding> {
     let cause =
         format!("the leader {name} is unreachable from {}: {relay} relays requests to it", lb.name);
     let advice = format!("check what is blocking UDP between {} and {}", leader.peer, lb.peer);
-    Some(Finding::new(kind, cause, advice).at(&lb.name))
+    Some(Finding::new(kind, cause, advice).with_node(&lb.name))
 }
 
 /// Reports two live voters that both have no link to each other. One side's report is not enough,
 /// because the other voter may have just started.
-fn unlinked(status: &Status) -> Option<Finding> {
+fn check_voter_links(status: &Status) -> Option<Finding> {
     let voters = || status.live().filter(|(_, it, _)| it.vote == Some(Vote::Voter));
     let misses = |said: &Said, peer: &Server| peer.id.is_some_and(|id| said.unlinked.contains(&id));
     voters().find_map(|(name, server, said)| {
@@ -116,10 +121,10 @@ fn unlinked(status: &Status) -> Option<Finding> {
 }
 
 /// Returns the most important finding about one server.
-fn server(status: &Status, name: &str, server: &Server) -> Option<Finding> {
+fn check_server(status: &Status, name: &str, server: &Server) -> Option<Finding> {
     match server.state {
-        State::Silent => return Some(away(status, name, false)),
-        State::Stopped => return Some(away(status, name, true)),
+        State::Silent => return Some(server_down(status, name, false)),
+        State::Stopped => return Some(server_down(status, name, true)),
         State::Live | State::Fresh => {}
     }
     let said = server.said.as_ref()?;
@@ -141,7 +146,7 @@ fn server(status: &Status, name: &str, server: &Server) -> Option<Finding> {
             advice,
         ));
     }
-    let entries = behind(said, status.leader()?.said.as_ref()?)?;
+    let entries = entries_behind(said, status.leader()?.said.as_ref()?)?;
     Some(Finding::new(
         Kind::ServerBehind,
         format!("{name} is {entries} entries behind the leader"),
@@ -150,7 +155,7 @@ fn server(status: &Status, name: &str, server: &Server) -> Option<Finding> {
     ))
 }
 
-fn away(status: &Status, name: &str, was_stopped: bool) -> Finding {
+fn server_down(status: &Status, name: &str, was_stopped: bool) -> Finding {
     let (how, first) = match was_stopped {
         true => ("it was stopped", ""),
         false => ("it is silent", "look at the end of its server.log, then "),
@@ -173,7 +178,7 @@ fn away(status: &Status, name: &str, was_stopped: bool) -> Finding {
 /// A server counts as behind if it has not applied what the leader had committed several seconds
 /// ago. Comparing the two current indexes would be misleading, because the server and the leader
 /// made their reports at different times.
-fn behind(said: &Said, leader: &Said) -> Option<u64> {
+fn entries_behind(said: &Said, leader: &Said) -> Option<u64> {
     let entries = leader.commit_index.saturating_sub(said.applied_index);
     let is_behind = match leader.condition.earlier_commit_index {
         Some(earlier) => said.applied_index < earlier,
@@ -207,7 +212,7 @@ fn remedy(trouble: Trouble) -> &'static str {
 /// Returns advice for adding a server. In a multi-host cluster, the advice is not a ready-made
 /// command, because the operator must first choose a host without a server. Two voters on the same
 /// host would fail together.
-fn add_a_server(status: &Status) -> String {
+fn add_server_advice(status: &Status) -> String {
     if !status.is_on_several_hosts() {
         return "add a server with `store addsrv`".to_owned();
     }
@@ -218,7 +223,7 @@ fn add_a_server(status: &Status) -> String {
     )
 }
 
-fn switchover(to: &str) -> Finding {
+fn unfinished_switchover(to: &str) -> Finding {
     Finding::new(
         Kind::SwitchoverUnfinished,
         format!("the switchover to {to} is not finished: writes may need both regions"),
@@ -227,7 +232,7 @@ fn switchover(to: &str) -> Finding {
     )
 }
 
-fn fewer_voters(status: &Status) -> Option<Finding> {
+fn check_voter_count(status: &Status) -> Option<Finding> {
     let (_, voters, _) = status.voters();
     let wanted = status.wanted_voters.filter(|wanted| (1..*wanted).contains(&voters))?;
     Some(Finding::new(
@@ -235,14 +240,14 @@ fn fewer_voters(status: &Status) -> Option<Finding> {
         format!("the cluster has only {voters} of the {wanted} voters that are wanted"),
         format!(
             "{}, or accept fewer with `store config set voters {voters}`",
-            add_a_server(status)
+            add_server_advice(status)
         ),
     ))
 }
 
 /// Checks whether a majority can commit writes, and whether it still could if one more server
 /// failed.
-fn majority(status: &Status) -> Option<Finding> {
+fn check_majority(status: &Status) -> Option<Finding> {
     let (live, all, needed) = status.voters();
     let Some(leader) = &status.leader else { return Some(no_leader(status)) };
 
@@ -258,7 +263,7 @@ fn majority(status: &Status) -> Option<Finding> {
             format!("fix the problems on these servers: writes need {needed} of {all} voters"),
         ));
     }
-    if let Some(stalled) = stalled(status, leader) {
+    if let Some(stalled) = check_stalled_commits(status, leader) {
         return Some(stalled);
     }
 
@@ -283,15 +288,17 @@ fn majority(status: &Status) -> Option<Finding> {
             Kind::NoSpareServer,
             format!("{able} of {all} voters {state}: {outlook}"),
             match able < all {
-                true => format!("bring the others back, or {}", add_a_server(status)),
-                false => format!("three servers survive the loss of one: {}", add_a_server(status)),
+                true => format!("bring the others back, or {}", add_server_advice(status)),
+                false => {
+                    format!("three servers survive the loss of one: {}", add_server_advice(status))
+                }
             },
         )
     })
 }
 
 /// Reports a leader that commits nothing even though no server reports a cause.
-fn stalled(status: &Status, leader: &str) -> Option<Finding> {
+fn check_stalled_commits(status: &Status, leader: &str) -> Option<Finding> {
     let (.., said) = status.live().find(|(name, ..)| *name == leader)?;
     let secs = said.condition.commit_stalled_secs;
     (secs >= STALLED_AFTER_SECS).then(|| {
@@ -340,7 +347,7 @@ fn no_leader(status: &Status) -> Finding {
     Finding::new(Kind::NoLeader, cause, advice)
 }
 
-fn data(status: &Status) -> Option<Finding> {
+fn check_data_agreement(status: &Status) -> Option<Finding> {
     status.live().any(|(.., said)| said.condition.data_disagree).then(|| {
         Finding::new(
             Kind::DataDisagree,

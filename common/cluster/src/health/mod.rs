@@ -47,18 +47,18 @@ pub fn findings(status: &Status) -> Vec<Finding> {
         nodes::check_clocks,
         data::check_backups,
         data::check_queues,
-        data::check_moves,
+        data::check_migrations,
         rivals::check,
     ];
     let mut found: Vec<_> = checks.iter().flat_map(|check| check(status)).collect();
-    found.iter_mut().for_each(|finding| name_host(status, finding));
+    found.iter_mut().for_each(|finding| append_host_to_advice(status, finding));
     found.sort_by_key(|finding| Reverse(finding.severity));
     found
 }
 
 /// Appends the node's host to the advice, because the advice can be read on any host but must be
 /// carried out on the node's own.
-fn name_host(status: &Status, finding: &mut Finding) {
+fn append_host_to_advice(status: &Status, finding: &mut Finding) {
     if let Some(node) = &finding.node
         && let Some(host) = status.host_of(node)
         && !finding.advice.contains(&host.to_string())
@@ -78,7 +78,7 @@ pub fn status_of_server(report: &Report) -> Status {
 }
 
 /// Returns the only finding to show when a node does not provide a status.
-pub fn no_answer() -> Finding {
+pub fn no_reply_finding() -> Finding {
     Finding::new(
         Kind::NoAnswer,
         "the node does not report its status",
@@ -88,6 +88,6 @@ pub fn no_answer() -> Finding {
 }
 
 /// Returns whether the cluster is healthy, meaning that all findings are hints.
-pub fn is_well(findings: &[Finding]) -> bool {
+pub fn is_healthy(findings: &[Finding]) -> bool {
     !findings.iter().any(|finding| finding.severity.is_problem())
 }

@@ -4,9 +4,9 @@
 
 use std::collections::BTreeMap;
 
-use base::os::time::in_words;
+use base::os::time::format_duration;
 use base::telemetry::vitals::ClientCertificate;
-use model::limits::EXPIRES_SOON;
+use model::limits::CERT_EXPIRY_WARNING;
 use model::settings::{AUTH_FILE, Conflict, REQUIRE_TLS, Shown};
 
 use super::finding::{Finding, Kind};
@@ -16,27 +16,31 @@ use crate::status::{Condition, Node, Status, Vote};
 pub(super) fn check(status: &Status) -> Vec<Finding> {
     let mut found = Vec::new();
     for node in status.nodes() {
-        let own = certificates(&node, status.at_ms)
-            .chain(conflicts(status, &node))
-            .chain(closed(&node))
-            .chain(plain_port(&node))
-            .chain(replica(&node))
-            .chain(client_certificate(&node, status.at_ms));
-        found.extend(own.map(|finding| finding.at(node.name)));
+        let own = check_certificates(&node, status.at_ms)
+            .chain(check_option_conflicts(status, &node))
+            .chain(check_not_serving(&node))
+            .chain(check_plain_port(&node))
+            .chain(check_refused_replica(&node))
+            .chain(check_client_certificate(&node, status.at_ms));
+        found.extend(own.map(|finding| finding.with_node(node.name)));
     }
     if let Some(lb) = &status.lb {
         let words = Conflict::overrides_in_words(&lb.overridden);
         found.extend(words.map(|(cause, advice)| {
-            Finding::new(Kind::DirectiveOverridden, cause, advice).at(&lb.name)
+            Finding::new(Kind::DirectiveOverridden, cause, advice).with_node(&lb.name)
         }));
     }
-    found.extend(status.load_balancers.iter().filter_map(certificate_gap));
-    found.extend([limits(status), open_ports(status), versions(status)].into_iter().flatten());
+    found.extend(status.load_balancers.iter().filter_map(check_certificate_address));
+    found.extend(
+        [check_memory_limits(status), check_open_ports(status), check_versions(status)]
+            .into_iter()
+            .flatten(),
+    );
     found
 }
 
 /// Reports each of the node's own certificates that has expired or will soon.
-fn certificates(node: &Node<'_>, now_ms: u64) -> impl Iterator<Item = Finding> {
+fn check_certificates(node: &Node<'_>, now_ms: u64) -> impl Iterator<Item = Finding> {
     let name = node.name;
     let each = [
         (node.vitals.tls_cert_expires_ms, "clients", "the files of --tls-cert and --tls-key"),
@@ -44,10 +48,10 @@ fn certificates(node: &Node<'_>, now_ms: u64) -> impl Iterator<Item = Finding> {
     ];
     each.into_iter().filter_map(move |(expires_ms, peers, files)| {
         let expires_ms = expires_ms?;
-        let time = in_words(expires_ms.abs_diff(now_ms) / 1000);
+        let time = format_duration(expires_ms.abs_diff(now_ms) / 1000);
         let (kind, when) = match expires_ms.checked_sub(now_ms) {
             None => (Kind::CertificateExpired, format!("expired {time} ago, so they refuse it")),
-            Some(left_ms) if u128::from(left_ms) < EXPIRES_SOON.as_millis() => {
+            Some(left_ms) if u128::from(left_ms) < CERT_EXPIRY_WARNING.as_millis() => {
                 (Kind::CertificateExpiring, format!("expires in {time}"))
             }
             Some(_) => return None,
@@ -64,7 +68,7 @@ fn certificates(node: &Node<'_>, now_ms: u64) -> impl Iterator<Item = Finding> {
 /// Reports a certificate that lacks its load balancer's IP address. Sentinels and `CLUSTER SLOTS`
 /// direct clients to the master's IP address, so the problem would otherwise only surface in a
 /// failover.
-fn certificate_gap(lb: &ListedLb) -> Option<Finding> {
+fn check_certificate_address(lb: &ListedLb) -> Option<Finding> {
     let gap = lb.certificate_gap.filter(|_| lb.state != LbState::Silent)?;
     let (kind, alternative) = match (gap, lb.may_be_master) {
         (CertificateGap::OtherAddresses, true) => (Kind::CertificateLacksAddress, ""),
@@ -80,15 +84,15 @@ fn certificate_gap(lb: &ListedLb) -> Option<Finding> {
         "{alternative}issue a certificate with IP:{ip} in its subjectAltName, and replace \
              the files of --tls-cert and --tls-key: the node reloads them automatically"
     );
-    Some(Finding::new(kind, cause, advice).at(&lb.name))
+    Some(Finding::new(kind, cause, advice).with_node(&lb.name))
 }
 
 /// Reports a client certificate that has expired or will soon. This is only a hint, because anyone
 /// can present an expired certificate, and a warning would let them make the cluster appear
 /// unhealthy.
-fn client_certificate(node: &Node<'_>, now_ms: u64) -> Option<Finding> {
+fn check_client_certificate(node: &Node<'_>, now_ms: u64) -> Option<Finding> {
     let ClientCertificate { from, expires_ms } = node.vitals.expiring_client_cert?;
-    let time = in_words(expires_ms.abs_diff(now_ms) / 1000);
+    let time = format_duration(expires_ms.abs_diff(now_ms) / 1000);
     let when = match expires_ms < now_ms {
         true => format!("expired {time} ago"),
         false => format!("expires in {time}"),
@@ -104,7 +108,7 @@ fn client_certificate(node: &Node<'_>, now_ms: u64) -> Option<Finding> {
 /// Reports a node's options that differ from the cluster's settings. A difference is expected, and
 /// only a hint, if an operator has since changed the setting. Access control settings are the
 /// exception, because the node's own files still decide who can connect.
-fn conflicts(status: &Status, node: &Node<'_>) -> impl Iterator<Item = Finding> {
+fn check_option_conflicts(status: &Status, node: &Node<'_>) -> impl Iterator<Item = Finding> {
     let is_overridden = |conflict: &&Conflict| {
         let is_set = |it: &Shown| it.name == conflict.setting && it.source.starts_with("set by ");
         status.settings.iter().any(is_set)
@@ -127,7 +131,7 @@ fn conflicts(status: &Status, node: &Node<'_>) -> impl Iterator<Item = Finding> 
     differing.into_iter().chain(finding(Kind::OptionOverridden, overridden, overridden_advice))
 }
 
-fn plain_port(node: &Node<'_>) -> Option<Finding> {
+fn check_plain_port(node: &Node<'_>) -> Option<Finding> {
     let port = node.vitals.open_plain_port?;
     let cause = format!(
         "{} asks for client certificates, but accepts any client on port {port}",
@@ -136,7 +140,7 @@ fn plain_port(node: &Node<'_>) -> Option<Finding> {
     Some(Finding::new(Kind::PlainPortOpen, cause, "start it with `port 0`, or with a password"))
 }
 
-fn replica(node: &Node<'_>) -> Option<Finding> {
+fn check_refused_replica(node: &Node<'_>) -> Option<Finding> {
     let from = node.vitals.refused_replica?;
     let cause = format!(
         "a Redis replica at {from} is trying to replicate from {}, and receives no writes. \
@@ -148,7 +152,7 @@ fn replica(node: &Node<'_>) -> Option<Finding> {
     Some(Finding::new(Kind::ReplicaRefused, cause, advice))
 }
 
-fn closed(node: &Node<'_>) -> Option<Finding> {
+fn check_not_serving(node: &Node<'_>) -> Option<Finding> {
     let cause = format!("{} serves no clients: {}", node.name, node.closed?);
     let advice = "restart it with the missing options, or change the setting; `store config` shows the \
          settings";
@@ -157,12 +161,12 @@ fn closed(node: &Node<'_>) -> Option<Finding> {
 
 /// Reports differing memory limits. Until a cluster has its own settings, each server uses its own
 /// limit.
-fn limits(status: &Status) -> Option<Finding> {
+fn check_memory_limits(status: &Status) -> Option<Finding> {
     if status.wanted_voters.is_some() {
         return None;
     }
     let members = status.live().filter(|(_, server, _)| server.id.is_some());
-    let groups = groups(members.map(|(name, _, said)| {
+    let groups = format_groups(members.map(|(name, _, said)| {
         let limit = match (said.condition.limit_bytes, said.condition.evicts) {
             (0, _) => "none".to_owned(),
             (bytes, false) => format!("{} MiB", bytes >> 20),
@@ -178,15 +182,15 @@ fn limits(status: &Status) -> Option<Finding> {
     ))
 }
 
-fn open_ports(status: &Status) -> Option<Finding> {
+fn check_open_ports(status: &Status) -> Option<Finding> {
     let open = status.open_to_all();
     let cause = format!("anyone who can reach {} can read and write everything", open.join(", "));
     let advice = "require passwords (--auth-file), or protect the ports with a firewall";
     (!open.is_empty()).then(|| Finding::new(Kind::OpenToAll, cause, advice))
 }
 
-fn versions(status: &Status) -> Option<Finding> {
-    let groups = groups(status.nodes().map(|node| (node.version.to_owned(), node.name)))?;
+fn check_versions(status: &Status) -> Option<Finding> {
+    let groups = format_groups(status.nodes().map(|node| (node.version.to_owned(), node.name)))?;
     Some(Finding::new(
         Kind::VersionsDiffer,
         format!("the nodes run several versions: {groups}"),
@@ -196,7 +200,7 @@ fn versions(status: &Status) -> Option<Finding> {
 
 /// Formats each distinct value with the nodes that have it. Returns `None` if all nodes have the
 /// same value.
-fn groups<'a>(values: impl Iterator<Item = (String, &'a str)>) -> Option<String> {
+fn format_groups<'a>(values: impl Iterator<Item = (String, &'a str)>) -> Option<String> {
     let mut names = BTreeMap::<_, Vec<_>>::new();
     for (value, name) in values {
         names.entry(value).or_default().push(name);
@@ -212,7 +216,7 @@ fn groups<'a>(values: impl Iterator<Item = (String, &'a str)>) -> Option<String>
 // wrong.
 
 /// The difference from the cluster's time at which a clock is reported.
-const OFF_MS: u64 = 2000;
+const CLOCK_SKEW_THRESHOLD_MS: u64 = 2000;
 
 pub(super) fn check_clocks(status: &Status) -> Vec<Finding> {
     let (.., majority) = status.voters();
@@ -220,7 +224,7 @@ pub(super) fn check_clocks(status: &Status) -> Vec<Finding> {
     let mut behind: Vec<_> = voters.map(|(.., said)| said.condition.clock_behind_ms).collect();
     // In descending order, the value at `majority - 1` is how far a majority is at least behind.
     behind.sort_unstable_by(|one, other| other.cmp(one));
-    if let Some(ahead_ms) = behind.get(majority - 1).filter(|ms| **ms >= OFF_MS) {
+    if let Some(ahead_ms) = behind.get(majority - 1).filter(|ms| **ms >= CLOCK_SKEW_THRESHOLD_MS) {
         return vec![Finding::new(
             Kind::ClusterTimeOff,
             format!(
@@ -234,30 +238,31 @@ pub(super) fn check_clocks(status: &Status) -> Vec<Finding> {
     }
     let servers = status.live().filter_map(|(name, _, said)| {
         let Condition { clock_ahead_ms, clock_behind_ms, .. } = said.condition;
-        clock(name, clock_ahead_ms, clock_behind_ms)
+        check_clock_skew(name, clock_ahead_ms, clock_behind_ms)
     });
-    servers.chain(balancer(status)).collect()
+    servers.chain(check_lb_clock(status)).collect()
 }
 
 /// Compares the load balancer's clock with the cluster's time. This also detects the case where all
 /// servers' clocks are off by the same amount.
-fn balancer(status: &Status) -> Option<Finding> {
+fn check_lb_clock(status: &Status) -> Option<Finding> {
     let name = &status.lb.as_ref()?.name;
     let own_ms = status.at_ms;
     let times = status.live().map(|(.., said)| said);
     let times = times.filter_map(|it| Some(it.condition.time_ms?.saturating_add(it.heard_ms)));
     // Use the closest time, because a server whose loop is stalled repeats its last report.
     let time_ms = times.min_by_key(|time_ms| time_ms.abs_diff(own_ms))?;
-    clock(name, own_ms.saturating_sub(time_ms), time_ms.saturating_sub(own_ms))
+    check_clock_skew(name, own_ms.saturating_sub(time_ms), time_ms.saturating_sub(own_ms))
 }
 
 /// Reports a node whose clock is too far ahead of or behind the cluster's time.
-fn clock(name: &str, ahead_ms: u64, behind_ms: u64) -> Option<Finding> {
+fn check_clock_skew(name: &str, ahead_ms: u64, behind_ms: u64) -> Option<Finding> {
     let (off_ms, way) = (ahead_ms, "ahead of").max((behind_ms, "behind"));
     let seconds = off_ms / 1000;
     let cause =
         format!("the clocks differ: that of {name} is {seconds} s {way} the cluster's time");
     let advice = "synchronize the clocks of all hosts with chrony or systemd-timesyncd: key expiry \
          depends on them";
-    (off_ms >= OFF_MS).then(|| Finding::new(Kind::ClockOff, cause, advice).at(name))
+    (off_ms >= CLOCK_SKEW_THRESHOLD_MS)
+        .then(|| Finding::new(Kind::ClockOff, cause, advice).with_node(name))
 }

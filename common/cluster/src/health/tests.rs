@@ -158,7 +158,7 @@ fn missing_voters_and_lack_of_a_spare_are_reported() {
     assert!(last.cause.contains("unless the leader reaches 2"), "{last:?}");
     let alone = cluster(1, &[1], |_, _| {});
     assert_eq!(ids(&alone), ["no-spare-server"]);
-    assert!(is_well(&findings(&alone)) && !is_well(&findings(&two)));
+    assert!(is_healthy(&findings(&alone)) && !is_healthy(&findings(&two)));
 }
 
 #[test]

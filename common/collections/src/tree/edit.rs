@@ -3,7 +3,7 @@
 //!
 //! A *splice* replaces the entries in a range of *ranks* (positions) with new entries.
 //! [`Tree::apply`] calls [`splice`] on the root. Subtrees that are removed entirely go into
-//! [`Remains`], so that the caller can free them gradually.
+//! [`DetachedNodes`], so that the caller can free them gradually.
 
 use std::ops::Range;
 
@@ -13,7 +13,8 @@ use triomphe::Arc;
 use super::Tree;
 use super::leaf::{self, FULL_BYTES};
 use super::node::{
-    Below, Body, Branch, MOST_CHILDREN, Node, child_at, first_prefix, prefetch_counts, stride_of,
+    Body, Branch, MAX_CHILDREN, Node, NodeView, child_at, first_prefix, prefetch_ref_counts,
+    stride_of,
 };
 use crate::entry::{Entries, Totals};
 
@@ -52,10 +53,10 @@ pub(super) fn splice(
     node: &mut Node,
     ranks: Range<usize>,
     inserted: &Inserted<'_>,
-    remains: &mut Remains,
+    remains: &mut DetachedNodes,
 ) -> Vec<Node> {
     let Body::Branch(branch) = &mut node.body else {
-        remains.kept_bytes += if node.is_shared() { node.totals.bytes } else { 0 };
+        remains.retained_bytes += if node.is_shared() { node.totals.bytes } else { 0 };
         return splice_leaf(node, ranks, inserted);
     };
 
@@ -89,7 +90,7 @@ pub(super) fn splice(
 #[inline]
 fn change_child<T>(branch: &mut Branch, at: usize, change: impl FnOnce(&mut Node) -> T) -> T {
     if !branch.with_arc(Arc::is_unique) {
-        prefetch_counts(&branch.slice);
+        prefetch_ref_counts(&branch.slice);
         *branch = Branch::from_header_and_iter((), branch.slice.iter().cloned());
     }
     branch.with_arc_mut(|branch| {
@@ -101,8 +102,8 @@ fn change_child<T>(branch: &mut Branch, at: usize, change: impl FnOnce(&mut Node
 /// split off.
 #[inline(never)]
 fn regroup(node: &mut Node, change: impl FnOnce(&mut Vec<Node>)) -> Vec<Node> {
-    let Below::Children(old) = node.below() else { unreachable!("only branches are regrouped") };
-    prefetch_counts(old);
+    let NodeView::Children(old) = node.view() else { unreachable!("only branches are regrouped") };
+    prefetch_ref_counts(old);
     let mut children = Vec::with_capacity(old.len() + 1);
     children.extend_from_slice(old);
     // Drop the old branch first, because its children count as shared while it exists.
@@ -118,7 +119,7 @@ fn splice_children(
     children: &mut Vec<Node>,
     ranks: Range<usize>,
     inserted: &Inserted<'_>,
-    remains: &mut Remains,
+    remains: &mut DetachedNodes,
 ) {
     let (first, before) = child_at(children, ranks.start);
     let start = ranks.start - before;
@@ -172,7 +173,7 @@ fn insert_and_merge(children: &mut Vec<Node>, changed: usize, split_off: Vec<Nod
 /// Replaces the entries at `ranks` in a leaf. If the result does not fit into one leaf, returns the
 /// additional leaves, which belong directly after `node`.
 fn splice_leaf(node: &mut Node, ranks: Range<usize>, new: &Inserted<'_>) -> Vec<Node> {
-    let Below::Entries(packed) = node.below() else { unreachable!("the caller passes a leaf") };
+    let NodeView::Entries(packed) = node.view() else { unreachable!("the caller passes a leaf") };
     let used = packed.len();
     let inserted = new.packed;
 
@@ -221,7 +222,7 @@ pub(super) fn leaves(packed: &[u8]) -> Vec<Node> {
 
 /// Groups nodes into as few branches as possible, of roughly equal size.
 pub(super) fn group(nodes: Vec<Node>) -> Vec<Node> {
-    let count = nodes.len().div_ceil(MOST_CHILDREN);
+    let count = nodes.len().div_ceil(MAX_CHILDREN);
     let mut nodes = nodes.into_iter();
     let branch = |branches_left: usize| {
         let size = nodes.len() / branches_left;
@@ -232,9 +233,9 @@ pub(super) fn group(nodes: Vec<Node>) -> Vec<Node> {
 
 /// Returns a leaf's size in bytes, or a branch's number of children.
 fn width(node: &Node) -> usize {
-    match node.below() {
-        Below::Entries(packed) => packed.len(),
-        Below::Children(children) => children.len(),
+    match node.view() {
+        NodeView::Entries(packed) => packed.len(),
+        NodeView::Children(children) => children.len(),
     }
 }
 
@@ -242,15 +243,15 @@ fn width(node: &Node) -> usize {
 /// quarters full. The margin keeps a merged node from splitting again right away.
 fn can_merge(children: &[Node], left: usize) -> bool {
     let Some([one, other]) = children.get(left..left + 2) else { return false };
-    let full = if matches!(one.body, Body::Branch(_)) { MOST_CHILDREN } else { FULL_BYTES };
+    let full = if matches!(one.body, Body::Branch(_)) { MAX_CHILDREN } else { FULL_BYTES };
     width(one) + width(other) <= full / 4 * 3
 }
 
 fn merged(one: &Node, other: &Node) -> Node {
     let totals = one.totals.plus(other.totals);
-    match (one.below(), other.below()) {
-        (Below::Entries(one), Below::Entries(other)) => Node::leaf(&[one, other], totals),
-        (Below::Children(one), Below::Children(other)) => {
+    match (one.view(), other.view()) {
+        (NodeView::Entries(one), NodeView::Entries(other)) => Node::leaf(&[one, other], totals),
+        (NodeView::Children(one), NodeView::Children(other)) => {
             Node::branch([one, other].concat().into_iter())
         }
         _ => unreachable!("all leaves have the same depth"),
@@ -260,13 +261,13 @@ fn merged(one: &Node, other: &Node) -> Node {
 /// Subtrees that are no longer needed. Dropping this value frees them all at once, while iterating
 /// over it frees one node at a time.
 #[derive(Default)]
-pub struct Remains {
+pub struct DetachedNodes {
     pub(super) nodes: Vec<Node>,
     /// The size of the replaced leaves that another version of the tree still references.
-    pub kept_bytes: usize,
+    pub retained_bytes: usize,
 }
 
-impl Remains {
+impl DetachedNodes {
     /// Adds an entire tree to be freed.
     pub fn add(&mut self, tree: Tree) {
         self.nodes.extend(tree.root);
@@ -278,16 +279,16 @@ impl Remains {
     }
 }
 
-impl Iterator for Remains {
+impl Iterator for DetachedNodes {
     /// The number of entry bytes freed by one step.
     type Item = usize;
 
     fn next(&mut self) -> Option<usize> {
         let node = self.nodes.pop()?;
-        match node.below() {
-            Below::Entries(packed) => Some(packed.len()),
-            Below::Children(_) if node.is_shared() => Some(0),
-            Below::Children(children) => {
+        match node.view() {
+            NodeView::Entries(packed) => Some(packed.len()),
+            NodeView::Children(_) if node.is_shared() => Some(0),
+            NodeView::Children(children) => {
                 self.nodes.extend_from_slice(children);
                 Some(0)
             }
@@ -295,7 +296,7 @@ impl Iterator for Remains {
     }
 }
 
-impl std::fmt::Debug for Remains {
+impl std::fmt::Debug for DetachedNodes {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Remains").field("bytes", &self.bytes()).finish_non_exhaustive()
     }

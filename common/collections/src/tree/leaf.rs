@@ -9,14 +9,14 @@ use std::ops::Range;
 use triomphe::Arc;
 
 /// The maximum allocation size of a leaf, unless it holds a single large entry.
-pub const LEAF_BYTES: usize = 2048;
+pub const MAX_LEAF_BYTES: usize = 2048;
 
 /// The size of the reference count, which is part of the allocation.
 const COUNT_BYTES: usize = size_of::<u64>();
 
 /// The size of the entries in a full leaf. One more byte would move the allocation into the next
 /// size class, which is a quarter larger.
-pub(super) const FULL_BYTES: usize = LEAF_BYTES - COUNT_BYTES;
+pub(super) const FULL_BYTES: usize = MAX_LEAF_BYTES - COUNT_BYTES;
 
 const CACHE_LINE_BYTES: usize = 64;
 
@@ -29,7 +29,7 @@ fn capacity(bytes: usize) -> usize {
 }
 
 /// Allocates a leaf that starts with the concatenation of `parts`.
-pub(super) fn of_parts(parts: &[&[u8]]) -> Arc<[u8]> {
+pub(super) fn from_parts(parts: &[&[u8]]) -> Arc<[u8]> {
     static ZEROS: [u8; FULL_BYTES] = [0; FULL_BYTES];
     let bytes = parts.iter().map(|part| part.len()).sum();
 
@@ -51,7 +51,7 @@ pub(super) fn of_parts(parts: &[&[u8]]) -> Arc<[u8]> {
 /// Replaces the byte range `old` with `new` in a leaf whose entries occupy `used` bytes.
 pub(super) fn replace(leaf: &mut Arc<[u8]>, used: usize, old: Range<usize>, new: &[u8]) {
     if capacity(used - old.len() + new.len()) != leaf.len() {
-        *leaf = of_parts(&[&leaf[..old.start], new, &leaf[old.end..used]]);
+        *leaf = from_parts(&[&leaf[..old.start], new, &leaf[old.end..used]]);
         return;
     }
     if !leaf.is_unique() {
@@ -69,6 +69,6 @@ pub(super) fn replace(leaf: &mut Arc<[u8]>, used: usize, old: Range<usize>, new:
 /// after another.
 #[inline]
 pub(super) fn prefetch(packed: &[u8]) {
-    let (lines, _) = packed[..packed.len().min(LEAF_BYTES)].as_chunks::<CACHE_LINE_BYTES>();
+    let (lines, _) = packed[..packed.len().min(MAX_LEAF_BYTES)].as_chunks::<CACHE_LINE_BYTES>();
     black_box(lines.iter().fold(0, |all, [.., last]| all ^ last));
 }

@@ -30,10 +30,10 @@ use bytes::Bytes;
 use crate::entry::{Entries, Totals};
 use crate::splice::Splice;
 use edit::Inserted;
-use node::{Below, Node, child_at};
+use node::{Node, NodeView, child_at};
 
-pub use edit::Remains;
-pub use leaf::LEAF_BYTES;
+pub use edit::DetachedNodes;
+pub use leaf::MAX_LEAF_BYTES;
 pub(crate) use node::search_packed;
 pub use range::Range;
 
@@ -46,12 +46,12 @@ pub struct Tree {
 
 impl Tree {
     /// Builds a tree from packed entries.
-    pub fn of(packed: &[u8]) -> Tree {
-        Tree::above(edit::leaves(packed))
+    pub fn from_packed(packed: &[u8]) -> Tree {
+        Tree::from_nodes(edit::leaves(packed))
     }
 
     /// Builds a tree on top of `nodes`, which must all have the same height.
-    fn above(mut nodes: Vec<Node>) -> Tree {
+    fn from_nodes(mut nodes: Vec<Node>) -> Tree {
         while nodes.len() > 1 {
             nodes = edit::group(nodes);
         }
@@ -78,8 +78,8 @@ impl Tree {
     /// Iterates over the entries at `ranks`. Ranks past the end are ignored.
     pub fn range(&self, ranks: std::ops::Range<usize>) -> Range<'_> {
         match &self.root {
-            Some(root) => Range::of_node(root, ranks.start..ranks.end.min(root.totals.len)),
-            None => Range::of_packed(&[], 0..0),
+            Some(root) => Range::from_node(root, ranks.start..ranks.end.min(root.totals.len)),
+            None => Range::from_packed(&[], 0..0),
         }
     }
 
@@ -104,7 +104,7 @@ impl Tree {
     }
 
     /// Returns the packed size of the entries at `ranks`, in bytes.
-    pub(crate) fn bytes_of(&self, ranks: std::ops::Range<usize>) -> usize {
+    pub(crate) fn bytes_in(&self, ranks: std::ops::Range<usize>) -> usize {
         let Some(root) = self.root.as_ref().filter(|_| !ranks.is_empty()) else { return 0 };
         let (mut entries, count) = root.entries_from(ranks.start);
         if ranks.len() > count {
@@ -144,13 +144,18 @@ impl Tree {
 
     /// Applies a splice. Ranks past the end and inserted bytes that do not form complete entries
     /// are ignored. Subtrees that are removed entirely are moved to `remains`.
-    pub fn apply(&mut self, splice: Splice<'_>, remains: &mut Remains) {
+    pub fn apply(&mut self, splice: Splice<'_>, remains: &mut DetachedNodes) {
         self.apply_from(None, splice, remains);
     }
 
     /// Like [`Tree::apply`], for a splice whose bytes are inside the buffer `owner`. An entry that
     /// fills most of that buffer is shared instead of copied.
-    pub fn apply_from(&mut self, owner: Option<&Bytes>, splice: Splice<'_>, remains: &mut Remains) {
+    pub fn apply_from(
+        &mut self,
+        owner: Option<&Bytes>,
+        splice: Splice<'_>,
+        remains: &mut DetachedNodes,
+    ) {
         let start = splice.at.min(self.len());
         let ranks = start..start.saturating_add(splice.removed).min(self.len());
         let inserted = &Inserted { packed: Entries(splice.inserted).split_off(usize::MAX), owner };
@@ -159,20 +164,20 @@ impl Tree {
                 let mut split_off = edit::splice(&mut root, ranks, inserted, remains);
 
                 // Remove levels that are left with a single child.
-                while let Below::Children([only]) = root.below() {
+                while let NodeView::Children([only]) = root.view() {
                     root = only.clone();
                 }
                 if split_off.is_empty() {
                     self.root = Some(root);
                 } else {
                     split_off.insert(0, root);
-                    *self = Tree::above(split_off);
+                    *self = Tree::from_nodes(split_off);
                 }
             }
             // The tree is empty, or the splice replaces all of its entries.
             root => {
                 remains.nodes.extend(root);
-                *self = Tree::above(inserted.leaves());
+                *self = Tree::from_nodes(inserted.leaves());
             }
         }
     }
@@ -180,12 +185,12 @@ impl Tree {
     /// Appends packed entries.
     pub fn append(&mut self, packed: &[u8]) {
         let splice = Splice { at: self.len(), removed: 0, inserted: packed };
-        self.apply(splice, &mut Remains::default());
+        self.apply(splice, &mut DetachedNodes::default());
     }
 
     /// Consumes the tree so that it can be freed incrementally.
-    pub fn into_remains(self) -> Remains {
-        Remains { nodes: self.root.into_iter().collect(), kept_bytes: 0 }
+    pub fn into_detached_nodes(self) -> DetachedNodes {
+        DetachedNodes { nodes: self.root.into_iter().collect(), retained_bytes: 0 }
     }
 }
 
@@ -211,32 +216,32 @@ impl std::fmt::Debug for Tree {
 
 /// The maximum number of paths to prefetch. With more, the leaves would evict each other from the
 /// cache.
-const MOST_PATHS: usize = 96;
+const MAX_PREFETCH_PATHS: usize = 96;
 
 impl Tree {
     /// Prefetches the paths to the given ranks, to speed up upcoming changes. Only about the first
     /// hundred are prefetched.
     pub fn prefetch<'a>(targets: impl Iterator<Item = (&'a Tree, usize)>) {
         let roots = targets.filter_map(|(tree, rank)| Some((tree.root.as_ref()?, rank)));
-        descend(roots.take(MOST_PATHS).collect());
+        prefetch_paths(roots.take(MAX_PREFETCH_PATHS).collect());
     }
 }
 
 /// Walks down all `paths` together, one level per iteration, loading each node into the cache.
-fn descend(mut paths: Vec<(&Node, usize)>) {
+fn prefetch_paths(mut paths: Vec<(&Node, usize)>) {
     // Prefetching a single path gains nothing.
     while paths.len() > 1 {
         black_box(paths.iter().fold(false, |all, (node, _)| all ^ node.is_shared()));
         for (node, _) in &paths {
-            match node.below() {
-                Below::Entries(packed) => leaf::prefetch(packed),
-                Below::Children(children) => {
+            match node.view() {
+                NodeView::Entries(packed) => leaf::prefetch(packed),
+                NodeView::Children(children) => {
                     black_box(children.iter().fold(0, |all, child| all ^ child.first));
                 }
             }
         }
         paths.retain_mut(|(node, rank)| {
-            let Below::Children(children) = node.below() else { return false };
+            let NodeView::Children(children) = node.view() else { return false };
             let (at, before) = child_at(children, *rank);
             *node = &children[at];
             *rank -= before;

@@ -14,7 +14,7 @@ use crate::entry::{Entries, Totals};
 
 /// The maximum number of children of a branch. Copying a shared branch increments the reference
 /// count of each child.
-pub(super) const MOST_CHILDREN: usize = 16;
+pub(super) const MAX_CHILDREN: usize = 16;
 
 /// A subtree with at least one entry.
 #[derive(Clone)]
@@ -44,7 +44,7 @@ pub(super) type Stride = Option<NonZeroU16>;
 pub(super) type Branch = ThinArc<(), Node>;
 
 /// A borrowed view of a node's contents.
-pub(super) enum Below<'a> {
+pub(super) enum NodeView<'a> {
     Entries(&'a [u8]),
     Children(&'a [Node]),
 }
@@ -52,7 +52,7 @@ pub(super) enum Below<'a> {
 impl Node {
     /// Creates a leaf from the concatenated packed entries in `parts`.
     pub(super) fn leaf(parts: &[&[u8]], totals: Totals) -> Node {
-        let leaf = leaf::of_parts(parts);
+        let leaf = leaf::from_parts(parts);
         let stride = stride_of(&leaf[..totals.bytes]);
         Node { totals, first: first_prefix(&leaf), body: Body::Leaf(leaf, stride) }
     }
@@ -71,11 +71,11 @@ impl Node {
     }
 
     #[inline]
-    pub(super) fn below(&self) -> Below<'_> {
+    pub(super) fn view(&self) -> NodeView<'_> {
         match &self.body {
-            Body::Leaf(leaf, _) => Below::Entries(&leaf[..self.totals.bytes]),
-            Body::Large(entry) => Below::Entries(entry),
-            Body::Branch(branch) => Below::Children(&branch.slice),
+            Body::Leaf(leaf, _) => NodeView::Entries(&leaf[..self.totals.bytes]),
+            Body::Large(entry) => NodeView::Entries(entry),
+            Body::Branch(branch) => NodeView::Children(&branch.slice),
         }
     }
 
@@ -120,9 +120,9 @@ impl Node {
         let mut node = self;
         let mut start = 0;
         loop {
-            match node.below() {
-                Below::Entries(packed) => return (node, packed, start),
-                Below::Children(children) => {
+            match node.view() {
+                NodeView::Entries(packed) => return (node, packed, start),
+                NodeView::Children(children) => {
                     let (at, before) = child_at(children, rank - start);
                     (node, start) = (&children[at], start + before);
                 }
@@ -132,9 +132,9 @@ impl Node {
 
     /// Returns the packed size of the entries before `rank`, in bytes.
     pub(super) fn bytes_before(&self, rank: usize) -> usize {
-        match self.below() {
-            Below::Entries(packed) => Entries(packed).split_off(rank).len(),
-            Below::Children(children) => {
+        match self.view() {
+            NodeView::Entries(packed) => Entries(packed).split_off(rank).len(),
+            NodeView::Children(children) => {
                 let (at, before) = child_at(children, rank);
                 totals_of(&children[..at]).bytes + children[at].bytes_before(rank - before)
             }
@@ -152,12 +152,12 @@ impl Node {
         let mut node = self;
         let mut start = 0;
         loop {
-            match node.below() {
-                Below::Entries(packed) => {
+            match node.view() {
+                NodeView::Entries(packed) => {
                     leaf::prefetch(packed);
                     return search_packed(packed, key, start);
                 }
-                Below::Children(children) => {
+                NodeView::Children(children) => {
                     // A linear scan is faster than a binary search here, because its memory loads
                     // do not depend on each other and can overlap.
                     let mut at = children[1..].iter().filter(|child| child.first < wanted).count();
@@ -184,7 +184,7 @@ pub(crate) fn search_packed<'a>(
     let wanted = prefix(key);
     let mut entries = Entries(packed);
     let is_before = |other: &[u8]| other.len() >= size_of::<u64>() && prefix(other) < wanted;
-    let mut rank = start + entries.skip_alike(usize::MAX, is_before);
+    let mut rank = start + entries.skip_same_length(usize::MAX, is_before);
     for entry in entries {
         match prefix(entry.key).cmp(&wanted).then_with(|| entry.key.cmp(key)) {
             std::cmp::Ordering::Less => rank += 1,
@@ -213,7 +213,7 @@ fn totals_of(children: &[Node]) -> Totals {
 
 /// Loads the reference counts of these nodes into the CPU cache in parallel. Incrementing them
 /// directly would wait for one cache miss after another.
-pub(super) fn prefetch_counts(children: &[Node]) {
+pub(super) fn prefetch_ref_counts(children: &[Node]) {
     black_box(children.iter().fold(false, |all, child| all ^ child.is_shared()));
 }
 

@@ -20,25 +20,25 @@ pub struct Range<'a> {
 /// The source of the entries: one buffer of packed entries, or the leaves of a subtree.
 #[derive(Clone, Copy)]
 enum Leaves<'a> {
-    One(&'a [u8]),
-    Of(&'a Node),
+    Packed(&'a [u8]),
+    Tree(&'a Node),
 }
 
 impl<'a> Range<'a> {
     /// Iterates over packed entries. `ranks` must be in bounds.
-    pub(crate) fn of_packed(packed: &'a [u8], ranks: std::ops::Range<usize>) -> Self {
-        Range { leaves: Leaves::One(packed), ranks, front: Entries::default(), back: Vec::new() }
+    pub(crate) fn from_packed(packed: &'a [u8], ranks: std::ops::Range<usize>) -> Self {
+        Range { leaves: Leaves::Packed(packed), ranks, front: Entries::default(), back: Vec::new() }
     }
 
-    pub(super) fn of_node(node: &'a Node, ranks: std::ops::Range<usize>) -> Self {
-        Range { leaves: Leaves::Of(node), ..Range::of_packed(&[], ranks) }
+    pub(super) fn from_node(node: &'a Node, ranks: std::ops::Range<usize>) -> Self {
+        Range { leaves: Leaves::Tree(node), ..Range::from_packed(&[], ranks) }
     }
 
     /// Returns the entries of the leaf that contains `rank`, and the rank of its first entry.
     fn leaf_at(&self, rank: usize) -> (Entries<'a>, usize) {
         match self.leaves {
-            Leaves::One(packed) => (Entries(packed), 0),
-            Leaves::Of(node) => {
+            Leaves::Packed(packed) => (Entries(packed), 0),
+            Leaves::Tree(node) => {
                 let (packed, ranks) = node.leaf_at(rank);
                 (Entries(packed), ranks.start)
             }
@@ -55,8 +55,8 @@ impl<'a> Iterator for Range<'a> {
         self.front.next().or_else(|| {
             let skipped;
             (self.front, skipped) = match self.leaves {
-                Leaves::One(packed) => (Entries(packed), rank),
-                Leaves::Of(node) => (node.entries_from(rank).0, 0),
+                Leaves::Packed(packed) => (Entries(packed), rank),
+                Leaves::Tree(node) => (node.entries_from(rank).0, 0),
             };
             self.front.nth(skipped)
         })

@@ -3,7 +3,7 @@
 use proptest::prelude::Rng;
 use proptest::test_runner::{RngAlgorithm, TestRng};
 
-use super::node::MOST_CHILDREN;
+use super::node::MAX_CHILDREN;
 use super::*;
 use crate::entry::Entry;
 
@@ -34,18 +34,18 @@ fn packed(twin: &[(Vec<u8>, Vec<u8>)]) -> Vec<u8> {
 }
 
 fn splice(tree: &mut Tree, at: usize, removed: usize, new: &[(Vec<u8>, Vec<u8>)]) {
-    tree.apply(Splice { at, removed, inserted: &packed(new) }, &mut Remains::default());
+    tree.apply(Splice { at, removed, inserted: &packed(new) }, &mut DetachedNodes::default());
 }
 
 /// Checks the invariants. Returns the height and the number of leaves.
 fn check(node: &Node) -> (usize, usize) {
-    let made = match node.below() {
-        Below::Entries(bytes) => {
+    let made = match node.view() {
+        NodeView::Entries(bytes) => {
             assert!(node.totals.len == 1 || (1..=leaf::FULL_BYTES).contains(&bytes.len()));
             (Node::leaf(&[bytes], Totals::of(bytes)), (0, 1))
         }
-        Below::Children(children) => {
-            assert!((1..=MOST_CHILDREN).contains(&children.len()));
+        NodeView::Children(children) => {
+            assert!((1..=MAX_CHILDREN).contains(&children.len()));
             let below: Vec<_> = children.iter().map(check).collect();
             assert!(below.iter().all(|it| it.0 == below[0].0), "leaves have the same depth");
             (
@@ -62,7 +62,11 @@ fn check(node: &Node) -> (usize, usize) {
 fn assert_same(tree: &Tree, twin: &Twin) {
     tree.root.as_ref().map(check);
     assert!(tree.pieces().collect::<Vec<_>>().concat() == packed(twin));
-    assert_eq!(tree.totals(), Tree::of(&packed(twin)).totals(), "the shape does not count");
+    assert_eq!(
+        tree.totals(),
+        Tree::from_packed(&packed(twin)).totals(),
+        "the shape does not count"
+    );
 }
 
 #[test]
@@ -137,7 +141,7 @@ fn leaves_stay_filled_in_any_order_of_changes() {
         (0..4000).for_each(|len| splice(&mut tree, place(len), 0, &entry));
         for _ in 0..2 {
             let (height, leaves) = check(tree.root.as_ref().unwrap());
-            assert!(height <= 3 && leaves * LEAF_BYTES <= 4 * tree.totals().bytes, "{leaves}");
+            assert!(height <= 3 && leaves * MAX_LEAF_BYTES <= 4 * tree.totals().bytes, "{leaves}");
             // Remove nine out of every ten entries.
             (0..tree.len() / 10).for_each(|at| splice(&mut tree, at, 9, &[]));
         }
@@ -149,7 +153,7 @@ fn a_leaf_changes_in_place_unless_it_is_shared() {
     let entry = |byte| (Vec::new(), vec![byte; 18]);
     let address = |tree: &Tree| tree.pieces().next().unwrap().as_ptr();
     let mut twin = vec![entry(1); 5000];
-    let mut tree = Tree::of(&packed(&twin));
+    let mut tree = Tree::from_packed(&packed(&twin));
     let before = address(&tree);
     splice(&mut tree, 3, 2, &[entry(2)]);
     twin.splice(3..5, [entry(2)]);
@@ -163,24 +167,29 @@ fn a_leaf_changes_in_place_unless_it_is_shared() {
 
 #[test]
 fn removing_a_large_range_defers_freeing() {
-    let mut tree = Tree::of(&packed(&vec![(Vec::new(), vec![7; 98]); 50_000]));
+    let mut tree = Tree::from_packed(&packed(&vec![(Vec::new(), vec![7; 98]); 50_000]));
     let clone = tree.clone();
-    let mut remains = Remains::default();
+    let mut remains = DetachedNodes::default();
     tree.apply(Splice { at: 5, removed: 49_990, inserted: b"" }, &mut remains);
-    assert!(remains.nodes.len() <= 6 * MOST_CHILDREN && remains.kept_bytes <= 2 * LEAF_BYTES);
-    assert!(remains.kept_bytes > 0 && tree.len() == 10);
+    assert!(
+        remains.nodes.len() <= 6 * MAX_CHILDREN && remains.retained_bytes <= 2 * MAX_LEAF_BYTES
+    );
+    assert!(remains.retained_bytes > 0 && tree.len() == 10);
     drop(clone);
     let bytes = remains.bytes();
     assert!(bytes > 4_990_000);
-    assert_eq!(remains.inspect(|freed| assert!(*freed <= LEAF_BYTES)).sum::<usize>(), bytes);
+    assert_eq!(remains.inspect(|freed| assert!(*freed <= MAX_LEAF_BYTES)).sum::<usize>(), bytes);
 }
 
 #[test]
 fn malformed_splices_do_not_panic() {
-    let mut tree = Tree::of(b"\x01a\x01b");
+    let mut tree = Tree::from_packed(b"\x01a\x01b");
     let inserted = b"\x01c\x00\x09cut";
-    tree.apply(Splice { at: usize::MAX, removed: usize::MAX, inserted }, &mut Remains::default());
-    assert_eq!(tree, Tree::of(b"\x01a\x01b\x01c\x00"));
+    tree.apply(
+        Splice { at: usize::MAX, removed: usize::MAX, inserted },
+        &mut DetachedNodes::default(),
+    );
+    assert_eq!(tree, Tree::from_packed(b"\x01a\x01b\x01c\x00"));
 }
 
 #[test]
@@ -190,15 +199,15 @@ fn large_entries_are_not_copied_at_any_position() {
     let owner = Bytes::from(large);
     let small = [1, 2, 1, 3];
     for (len, at, removed) in [(0, 0, 0), (9, 0, 0), (9, 4, 2), (9, 9, 0), (2000, 700, 900)] {
-        let [mut tree, mut twin] = [(); 2].map(|()| Tree::of(&small.repeat(len)));
+        let [mut tree, mut twin] = [(); 2].map(|()| Tree::from_packed(&small.repeat(len)));
         let splice = Splice { at, removed, inserted: &owner };
-        tree.apply_from(Some(&owner), splice, &mut Remains::default());
-        twin.apply(splice, &mut Remains::default());
+        tree.apply_from(Some(&owner), splice, &mut DetachedNodes::default());
+        twin.apply(splice, &mut DetachedNodes::default());
         // Insert a neighbor on each side of the large entry, then replace it.
         for (at, removed) in [(at + 1, 0), (at, 0), (at + 1, 1)] {
             assert!(tree.pieces().any(|piece| piece.as_ptr() == owner.as_ptr()));
             for it in [&mut tree, &mut twin] {
-                it.apply(Splice { at, removed, inserted: &small }, &mut Remains::default());
+                it.apply(Splice { at, removed, inserted: &small }, &mut DetachedNodes::default());
             }
             assert_eq!(tree, twin);
         }

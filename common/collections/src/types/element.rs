@@ -61,7 +61,7 @@ pub enum Element<'a> {
 
 impl Element<'_> {
     /// Calls `each` with every name and value in the element.
-    pub fn for_each_text(&self, mut each: impl FnMut(&[u8])) {
+    pub fn for_each_string(&self, mut each: impl FnMut(&[u8])) {
         match *self {
             Element::Member(name)
             | Element::Scored(name, _)

@@ -15,19 +15,19 @@
 
 use std::ops::Range;
 
-use super::{Type, hashed};
+use super::{CollectionType, hashed};
 use crate::collection::{Collection, Contents};
 use crate::entry::{Entries, Entry};
 use crate::journal::Journaled;
 use crate::splice::Splice;
-use crate::tree::{LEAF_BYTES, Remains, Tree};
+use crate::tree::{DetachedNodes, MAX_LEAF_BYTES, Tree};
 
 /// The first byte of the tree keys that hold fields.
 const FIELDS: u8 = b'F';
 
 /// Redis preserves the insertion order of a hash that has at most `MAX_PACKED_FIELDS` fields and
 /// no field or value longer than `SHORT_BYTES`.
-const MOST_PACKED_FIELDS: usize = 512;
+const MAX_PACKED_FIELDS: usize = 512;
 const SHORT_BYTES: usize = 64;
 
 /// A Redis hash. Small hashes are packed in insertion order, and large ones are trees ordered by
@@ -42,7 +42,7 @@ pub struct Hash {
     clock_ms: u64,
 }
 
-impl Type for Hash {
+impl CollectionType for Hash {
     const CODE: u8 = 1;
 
     fn of(entries: Collection) -> Self {
@@ -66,13 +66,13 @@ impl Hash {
 
     /// Decodes an entry of a hash's tree into a field and its value. Returns `None` for entries
     /// that are not fields.
-    pub fn field_in(entry: Entry<'_>) -> Option<(&[u8], &[u8])> {
+    pub fn decode_field(entry: Entry<'_>) -> Option<(&[u8], &[u8])> {
         entry.key.starts_with(&[FIELDS]).then(|| (hashed::member(entry.key), entry.value))
     }
 
     /// Returns the number of fields that have not expired.
     pub fn len(&self) -> usize {
-        self.ranks().len() - self.expired()
+        self.ranks().len() - self.expired_count()
     }
 
     /// Returns whether the hash has no unexpired fields.
@@ -82,25 +82,25 @@ impl Hash {
 
     /// Estimates the cost of one lookup, as the number of bytes that could be copied in the same
     /// time.
-    pub fn lookup_bytes(&self) -> usize {
+    pub fn lookup_cost(&self) -> usize {
         match self.entries.is_packed() {
             true => 16 * (1 + self.entries.len()),
-            false if self.deadlines().is_some() => 4 * LEAF_BYTES,
-            false => LEAF_BYTES,
+            false if self.deadlines().is_some() => 4 * MAX_LEAF_BYTES,
+            false => MAX_LEAF_BYTES,
         }
     }
 
     /// Estimates the cost of the conversion to a tree that the next change may trigger, as the
     /// number of bytes that could be copied in the same time. It is nonzero only for oversized
     /// packed hashes, which format 3 allows.
-    pub fn unpack_bytes(&self) -> usize {
-        let is_long = self.entries.is_packed() && self.entries.len() > MOST_PACKED_FIELDS;
+    pub fn conversion_cost(&self) -> usize {
+        let is_long = self.entries.is_packed() && self.entries.len() > MAX_PACKED_FIELDS;
         if is_long && !self.stays_packed { 512 * self.entries.len() } else { 0 }
     }
 
     /// Returns the size of the hash in packed form. The result may be slightly too low.
     pub fn packed_bytes(&self) -> usize {
-        let added = if self.entries.is_packed() { 0 } else { hashed::HEAD_BYTES + 1 };
+        let added = if self.entries.is_packed() { 0 } else { hashed::KEY_PREFIX_BYTES + 1 };
         let fields = self.ranks();
         let deadline_bytes = match fields.start {
             0 => 0,
@@ -163,7 +163,7 @@ impl Hash {
     /// Stores a field's value without touching its deadline. Returns whether the field was not
     /// stored yet.
     fn put(&mut self, field: &[u8], value: &[u8]) -> bool {
-        self.unpack_for(field.len().max(value.len()));
+        self.convert_to_tree_if_needed(field.len().max(value.len()));
         if !self.entries.is_packed() {
             return self.entries.insert(&hashed::key(FIELDS, field), value);
         }
@@ -178,7 +178,7 @@ impl Hash {
         if self.entries.is_packed() && self.packed_rank(field).is_none() {
             return false;
         }
-        self.unpack_for(0);
+        self.convert_to_tree_if_needed(0);
         if !self.entries.is_packed() {
             return !self.has_expired(field) && self.remove_from_tree(field);
         }
@@ -202,7 +202,7 @@ impl Hash {
     }
 
     fn fields_of(&self, ranks: Range<usize>) -> impl Iterator<Item = (&[u8], &[u8])> {
-        let hides = self.expired() > 0;
+        let hides = self.expired_count() > 0;
         let fields = self.entries.range(ranks).map(|entry| self.field(entry));
         fields.filter(move |(field, _)| !(hides && self.has_expired(field)))
     }
@@ -217,7 +217,7 @@ impl Hash {
 
     /// Converts the hash to a tree if it could not stay packed with a new field or value of length
     /// `new_bytes`.
-    fn unpack_for(&mut self, new_bytes: usize) {
+    fn convert_to_tree_if_needed(&mut self, new_bytes: usize) {
         if !self.entries.is_packed() || self.stays_packed {
             return;
         }
@@ -225,18 +225,18 @@ impl Hash {
         // The hash stays packed if it fits into a leaf or all its fields and values are short,
         // unless it has too many fields. `self.is_short` caches the result of scanning them.
         let is_short = |(field, value): (&[u8], &[u8])| field.len().max(value.len()) <= SHORT_BYTES;
-        let fits_a_leaf = self.entries.bytes() + new_bytes <= LEAF_BYTES;
+        let fits_a_leaf = self.entries.bytes() + new_bytes <= MAX_LEAF_BYTES;
         self.is_short = new_bytes <= SHORT_BYTES
             && (self.is_short || (!fits_a_leaf && self.entries.packed().pairs().all(is_short)));
-        if !(fits_a_leaf || self.is_short) || self.len() > MOST_PACKED_FIELDS {
-            self.unpack();
+        if !(fits_a_leaf || self.is_short) || self.len() > MAX_PACKED_FIELDS {
+            self.convert_to_tree();
         }
     }
 
-    fn unpack(&mut self) {
+    fn convert_to_tree(&mut self) {
         let entry = |(field, value): (_, &[u8])| (hashed::key(FIELDS, field), value.to_vec());
         let entries = self.fields().map(entry).collect();
-        self.entries.unpack_sorted(entries);
+        self.entries.replace_with_sorted_tree(entries);
     }
 }
 
@@ -254,7 +254,7 @@ impl Hash {
             return;
         };
         if self.entries.is_packed() {
-            self.unpack();
+            self.convert_to_tree();
         }
         set_deadline(&mut self.entries, field, deadline_ms);
     }
@@ -266,7 +266,7 @@ impl Hash {
     }
 
     /// Returns the number of fields that have expired but have not been removed yet.
-    pub fn expired(&self) -> usize {
+    pub fn expired_count(&self) -> usize {
         self.deadlines().map_or(0, |deadlines| deadlines.count_through(self.clock_ms))
     }
 
@@ -281,7 +281,7 @@ impl Hash {
 
     #[inline]
     fn deadlines(&self) -> Option<FieldDeadlines<'_>> {
-        deadline_of(&self.entries)
+        field_deadlines(&self.entries)
     }
 
     fn has_expired(&self, field: &[u8]) -> bool {
@@ -377,7 +377,7 @@ impl<'a> FieldDeadlines<'a> {
     /// Decodes an entry of a hash's tree into a field and its deadline, or returns `None` for other
     /// entries. The deadline does not include the time by which the tree was
     /// [postponed](FieldDeadlines::postponed).
-    pub fn deadline_in(entry: Entry<'_>) -> Option<(&[u8], u64)> {
+    pub fn decode_deadline(entry: Entry<'_>) -> Option<(&[u8], u64)> {
         let time = entry.key.starts_with(&[BY_FIELD]).then_some(entry.value)?;
         Some((hashed::member(entry.key), Head::default().deadline_of(time)?))
     }
@@ -414,7 +414,10 @@ impl<'a> FieldDeadlines<'a> {
         let mut tree = self.tree.clone();
         let mut inserted = Vec::new();
         Entry::new(HEAD, &head.encode()).pack(&mut inserted);
-        tree.apply(Splice { at: 0, removed: 1, inserted: &inserted }, &mut Remains::default());
+        tree.apply(
+            Splice { at: 0, removed: 1, inserted: &inserted },
+            &mut DetachedNodes::default(),
+        );
         tree
     }
 
@@ -456,14 +459,14 @@ impl<'a> FieldDeadlines<'a> {
     }
 }
 
-fn deadline_of(entries: &Collection) -> Option<FieldDeadlines<'_>> {
+fn field_deadlines(entries: &Collection) -> Option<FieldDeadlines<'_>> {
     FieldDeadlines::of_journaled(entries.journaled()?)
 }
 
 /// Sets the deadline of a field in a hash's tree. The splices are applied in descending rank order,
 /// so that none depends on the result of another.
 fn set_deadline(entries: &mut Collection, field: &[u8], deadline_ms: u64) {
-    let head = deadline_of(entries).map(|deadlines| deadlines.head).unwrap_or_else(|| {
+    let head = field_deadlines(entries).map(|deadlines| deadlines.head).unwrap_or_else(|| {
         entries.insert(HEAD, &Head::default().encode());
         Head::default()
     });
@@ -490,7 +493,7 @@ fn set_deadline(entries: &mut Collection, field: &[u8], deadline_ms: u64) {
 
 /// Removes a field's deadline and returns it.
 fn remove_deadline(entries: &mut Collection, field: &[u8]) -> Option<u64> {
-    let deadlines = deadline_of(entries)?;
+    let deadlines = field_deadlines(entries)?;
     let head = deadlines.head;
     let deadline_ms = deadlines.get(field)?;
 
@@ -507,7 +510,7 @@ fn remove_deadline(entries: &mut Collection, field: &[u8]) -> Option<u64> {
 /// See [`FieldDeadlines::item_ms`].
 fn set_item_ms(entries: &mut Collection, deadline_ms: u64) {
     if let Some(FieldDeadlines { head, .. }) =
-        deadline_of(entries).filter(|it| it.item_ms() != deadline_ms)
+        field_deadlines(entries).filter(|it| it.item_ms() != deadline_ms)
     {
         entries.insert(HEAD, &Head { item_time: head.time_of(deadline_ms), ..head }.encode());
     }
@@ -518,7 +521,7 @@ fn set_item_ms(entries: &mut Collection, deadline_ms: u64) {
 
 /// The number of 64-bit words in the Bloom filter of `HashBuilder`. This gives 16 bits per field of
 /// the largest packed hash.
-const FILTER_WORDS: usize = MOST_PACKED_FIELDS / 4;
+const FILTER_WORDS: usize = MAX_PACKED_FIELDS / 4;
 
 /// Builds a hash efficiently, with the same result as [inserting](Hash::insert) each field.
 #[derive(Debug)]
@@ -542,7 +545,7 @@ impl HashBuilder {
     /// See [`Hash::insert`].
     pub fn insert(&mut self, field: &[u8], value: &[u8]) -> bool {
         let fits = self.hash.is_none()
-            && self.count < MOST_PACKED_FIELDS
+            && self.count < MAX_PACKED_FIELDS
             && field.len().max(value.len()) <= SHORT_BYTES;
         if !fits || self.has_seen(field) {
             return self.hash().insert(field, value);

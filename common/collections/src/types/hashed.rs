@@ -19,7 +19,7 @@ use xxhash_rust::xxh3::xxh3_64;
 use crate::collection::Collection;
 
 /// The length of the section byte and the hash, which precede the member in a key.
-pub(super) const HEAD_BYTES: usize = 5;
+pub(super) const KEY_PREFIX_BYTES: usize = 5;
 
 /// Returns the tree key for `member`.
 pub(super) fn key(section: u8, member: &[u8]) -> Vec<u8> {
@@ -33,10 +33,10 @@ pub(super) fn hash(member: &[u8]) -> u32 {
 
 /// Extracts the member from a tree key.
 pub(super) fn member(key: &[u8]) -> &[u8] {
-    key.get(HEAD_BYTES..).unwrap_or_default()
+    key.get(KEY_PREFIX_BYTES..).unwrap_or_default()
 }
 
-fn head(section: u8, hash: u32) -> [u8; HEAD_BYTES] {
+fn head(section: u8, hash: u32) -> [u8; KEY_PREFIX_BYTES] {
     let [a, b, c, d] = hash.to_be_bytes();
     [section, a, b, c, d]
 }
@@ -51,14 +51,14 @@ pub(super) fn page(
 ) -> (Range<usize>, u64) {
     let Ok(hash) = u32::try_from(cursor) else { return (0..0, 0) };
     let start = entries.rank(&head(section, hash));
-    let end = entries.section(&[section]).end;
+    let end = entries.prefix_ranks(&[section]).end;
 
     // Extend the page to all members with the same hash as its last one, because a cursor cannot
     // point between them.
     let last = start.saturating_add(count.max(1) - 1);
     let last = entries.at(last).filter(|_| last < end).and_then(|entry| entry.key.first_chunk());
     let Some(last @ &[_, a, b, c, d]) = last else { return (start..end, 0) };
-    match entries.section(last).end {
+    match entries.prefix_ranks(last).end {
         after if after == end => (start..end, 0),
         after => (start..after, u64::from(u32::from_be_bytes([a, b, c, d])) + 1),
     }

@@ -56,7 +56,7 @@ impl<'a> Integers<'a> {
     }
 
     /// Returns the binary form with `new` inserted at `rank`.
-    pub(super) fn with(self, rank: usize, new: i64) -> Vec<u8> {
+    pub(super) fn with_inserted(self, rank: usize, new: i64) -> Vec<u8> {
         if width_of(new) > self.width {
             let mut all: Vec<i64> = self.iter().collect();
             all.insert(rank, new);
@@ -80,7 +80,7 @@ fn width_of(integer: i64) -> usize {
 }
 
 /// Parses a member that is an integer in canonical form: no `+`, no leading zero, no `-0`.
-pub(super) fn integer(member: &[u8]) -> Option<i64> {
+pub(super) fn parse_canonical_integer(member: &[u8]) -> Option<i64> {
     let is_plain = matches!(member, b"0" | [b'1'..=b'9', ..] | [b'-', b'1'..=b'9', ..]);
     let is_short = member.len() <= "-9223372036854775808".len();
     (is_plain && is_short).then(|| str::from_utf8(member).ok()?.parse().ok())?

@@ -7,10 +7,10 @@
 
 use std::ops::Range;
 
-use super::Type;
+use super::CollectionType;
 use crate::collection::Collection;
 use crate::entry::Entry;
-use crate::tree::LEAF_BYTES;
+use crate::tree::MAX_LEAF_BYTES;
 
 /// An end of a list.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -27,7 +27,7 @@ pub struct List {
     entries: Collection,
 }
 
-impl Type for List {
+impl CollectionType for List {
     const CODE: u8 = 2;
 
     fn of(entries: Collection) -> Self {
@@ -52,8 +52,8 @@ impl List {
 
     /// Estimates the cost of locating a rank, as the number of bytes that could be copied in the
     /// same time.
-    pub fn lookup_bytes(&self) -> usize {
-        self.entries.bytes().min(LEAF_BYTES)
+    pub fn lookup_cost(&self) -> usize {
+        self.entries.bytes().min(MAX_LEAF_BYTES)
     }
 
     /// Returns the element at `rank`.
@@ -89,7 +89,7 @@ impl List {
     }
 
     /// Removes up to `count` elements from one end.
-    pub fn remove_at(&mut self, end: End, count: usize) {
+    pub fn remove_from_end(&mut self, end: End, count: usize) {
         self.remove_range(self.ranks_at(end, count));
     }
 
@@ -101,7 +101,7 @@ impl List {
     /// Replaces the elements at `ranks` with `new`.
     pub fn splice<'e>(&mut self, ranks: Range<usize>, new: impl IntoIterator<Item = &'e [u8]>) {
         self.entries.splice(ranks, new.into_iter().map(|element| Entry::new(b"", element)));
-        self.entries.unpack_if_long();
+        self.entries.convert_to_tree_if_large();
     }
 
     fn ranks_at(&self, end: End, count: usize) -> Range<usize> {

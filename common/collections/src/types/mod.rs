@@ -22,7 +22,7 @@ pub use stream::{Consumer, Group, Pending, Stream, StreamEntry, StreamId, Stream
 pub use string::{CHUNK_BYTES, Chunks, StringView};
 
 /// A typed view of a collection. A collection with no entries is treated as nonexistent.
-pub trait Type: Sized {
+pub trait CollectionType: Sized {
     /// The code that identifies the type on disk.
     const CODE: u8;
 

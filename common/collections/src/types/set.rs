@@ -15,19 +15,19 @@ use std::sync::OnceLock;
 
 use bytes::Bytes;
 
-use super::integers::{Integers, integer};
-use super::{Type, hashed};
+use super::integers::{Integers, parse_canonical_integer};
+use super::{CollectionType, hashed};
 use crate::collection::{Collection, Contents};
 use crate::entry::{Entries, Entry};
-use crate::tree::LEAF_BYTES;
+use crate::tree::MAX_LEAF_BYTES;
 
 const MEMBERS: u8 = b'M';
 
 /// The limits up to which Redis keeps a set in a predictable order. The set may have
 /// `MAX_PACKED_INTEGERS` members if all are integers, or else `MAX_PACKED_MEMBERS` members of at
 /// most `SHORT_BYTES` bytes.
-const MOST_PACKED_INTEGERS: usize = 512;
-const MOST_PACKED_MEMBERS: usize = 128;
+const MAX_PACKED_INTEGERS: usize = 512;
+const MAX_PACKED_MEMBERS: usize = 128;
 const SHORT_BYTES: usize = 64;
 
 /// A Redis set, in one of the three forms described at the top of this file.
@@ -39,11 +39,11 @@ pub struct Set {
     texts: Option<OnceLock<Box<Collection>>>,
 }
 
-impl Type for Set {
+impl CollectionType for Set {
     const CODE: u8 = 3;
 
     fn of(entries: Collection) -> Self {
-        Set { texts: Set::has_integers(entries.packed().0).then(OnceLock::new), entries }
+        Set { texts: Set::is_integer_form(entries.packed().0).then(OnceLock::new), entries }
     }
 
     fn into_collection(self) -> Collection {
@@ -54,20 +54,20 @@ impl Type for Set {
 impl Set {
     /// Creates a set from `members`, which must be distinct. This is faster than inserting them one
     /// by one.
-    pub fn of_distinct(mut members: Vec<&[u8]>) -> Set {
+    pub fn from_distinct(mut members: Vec<&[u8]>) -> Set {
         let mut entries = Collection::default();
-        if fit_packed(members.iter().copied(), members.len()) {
-            Set::arrange(&mut members);
+        if fits_packed(members.iter().copied(), members.len()) {
+            Set::sort_like_packed(&mut members);
             entries.splice(0..0, members.into_iter().map(|member| Entry::new(member, b"")));
         } else {
-            entries.unpack_sorted(members.into_iter().map(tree_entry).collect());
+            entries.replace_with_sorted_tree(members.into_iter().map(tree_entry).collect());
         }
         Set::of(entries)
     }
 
     /// Returns whether the packed entries of a set are in the integer form.
     #[inline]
-    pub fn has_integers(packed: &[u8]) -> bool {
+    pub fn is_integer_form(packed: &[u8]) -> bool {
         // Only the integer form has an entry with an empty key and a non-empty value.
         matches!(packed, [0, 1..=u8::MAX, ..])
     }
@@ -76,7 +76,7 @@ impl Set {
     /// already, or cannot take it.
     pub fn as_integers(packed: &[u8]) -> Option<Bytes> {
         let integers: Vec<i64> =
-            Entries(packed).map(|it| integer(it.key)).collect::<Option<_>>()?;
+            Entries(packed).map(|it| parse_canonical_integer(it.key)).collect::<Option<_>>()?;
         (!integers.is_empty() && integers.is_sorted()).then(|| {
             let mut packed = Vec::new();
             Entry::new(b"", &Integers::encode(&integers)).pack(&mut packed);
@@ -110,7 +110,7 @@ impl Set {
 
     /// Returns a collection with one entry per member, regardless of the set's form.
     #[inline]
-    fn each(&self) -> &Collection {
+    fn member_entries(&self) -> &Collection {
         let Some((texts, integers)) = self.texts.as_ref().zip(self.integers()) else {
             return &self.entries;
         };
@@ -125,15 +125,16 @@ impl Set {
     }
 
     /// Orders a few distinct members as a packed set would, if they were added to it in turn.
-    pub fn arrange(members: &mut [&[u8]]) {
-        if members.len() <= MOST_PACKED_INTEGERS {
-            let integers = members.iter().map_while(|member| integer(member)).count();
-            members[..integers].sort_by_cached_key(|member| integer(member));
+    pub fn sort_like_packed(members: &mut [&[u8]]) {
+        if members.len() <= MAX_PACKED_INTEGERS {
+            let integers =
+                members.iter().map_while(|member| parse_canonical_integer(member)).count();
+            members[..integers].sort_by_cached_key(|member| parse_canonical_integer(member));
         }
     }
 
     /// Extracts the member from an entry of a set's tree.
-    pub fn member_in(entry: Entry<'_>) -> &[u8] {
+    pub fn decode_member(entry: Entry<'_>) -> &[u8] {
         hashed::member(entry.key)
     }
 
@@ -149,8 +150,8 @@ impl Set {
 
     /// Estimates the cost of one lookup, as the number of bytes that could be copied in the same
     /// time.
-    pub fn lookup_bytes(&self) -> usize {
-        if self.entries.is_packed() { 16 * (1 + self.entries.len()) } else { LEAF_BYTES }
+    pub fn lookup_cost(&self) -> usize {
+        if self.entries.is_packed() { 16 * (1 + self.entries.len()) } else { MAX_LEAF_BYTES }
     }
 
     /// Iterates over all members.
@@ -165,7 +166,7 @@ impl Set {
         ranks: Range<usize>,
     ) -> impl DoubleEndedIterator<Item = &[u8]> + ExactSizeIterator + Clone {
         let is_packed = self.entries.is_packed();
-        let entries = self.each().range(ranks);
+        let entries = self.member_entries().range(ranks);
         entries.map(move |entry| if is_packed { entry.key } else { hashed::member(entry.key) })
     }
 
@@ -212,25 +213,25 @@ impl Set {
         // cheaply.
         keyed.sort_by_key(|&(hash, member, _)| (hash, member));
         keyed.dedup_by_key(|&mut (hash, member, _)| (hash, member));
-        if keyed.len() <= MOST_PACKED_INTEGERS {
+        if keyed.len() <= MAX_PACKED_INTEGERS {
             keyed.sort_unstable_by_key(|&(.., at)| at);
         }
         let mut members: Vec<_> = keyed.into_iter().map(|(_, member, _)| member).collect();
-        Set::arrange(&mut members);
+        Set::sort_like_packed(&mut members);
         members
     }
 
     /// Adds a member. Returns whether it is new.
     pub fn insert(&mut self, member: &[u8]) -> bool {
         if let Some(integers) = self.integers() {
-            match integer(member).map(|new| (new, integers.search(new))) {
+            match parse_canonical_integer(member).map(|new| (new, integers.search(new))) {
                 Some((_, Ok(_))) => return false,
-                Some((new, Err(rank))) if integers.len() < MOST_PACKED_INTEGERS => {
-                    self.store_integers(&integers.with(rank, new));
+                Some((new, Err(rank))) if integers.len() < MAX_PACKED_INTEGERS => {
+                    self.store_integers(&integers.with_inserted(rank, new));
                     return true;
                 }
                 // The member is not an integer, or the set is full. Switch to the packed form.
-                _ => *self = Set::of(self.each().clone()),
+                _ => *self = Set::of(self.member_entries().clone()),
             }
         }
         if !self.entries.is_packed() {
@@ -239,12 +240,12 @@ impl Set {
             self.entries.splice(at..at, [Entry::new(&key, b"")]);
         } else if self.contains(member) {
             return false;
-        } else if fit_packed(self.members().chain([member]), self.len() + 1) {
+        } else if fits_packed(self.members().chain([member]), self.len() + 1) {
             let at = self.rank_among_integers(member).unwrap_or(self.len());
             self.entries.splice(at..at, [Entry::new(member, b"")]);
         } else {
             let entries = self.members().chain([member]).map(tree_entry).collect();
-            self.entries.unpack_sorted(entries);
+            self.entries.replace_with_sorted_tree(entries);
         }
         true
     }
@@ -267,7 +268,7 @@ impl Set {
 
     fn rank(&self, member: &[u8]) -> Option<usize> {
         if let Some(integers) = self.integers() {
-            return integers.search(integer(member)?).ok();
+            return integers.search(parse_canonical_integer(member)?).ok();
         }
         match self.entries.is_packed() {
             true => self.entries.packed().find_key(member).map(|(rank, _)| rank),
@@ -278,9 +279,9 @@ impl Set {
     /// Returns the rank at which to insert `member`, provided that it and all existing members are
     /// integers and the existing members are in ascending order.
     fn rank_among_integers(&self, member: &[u8]) -> Option<usize> {
-        let new = integer(member)?;
+        let new = parse_canonical_integer(member)?;
         let (rank, _) = self.members().try_fold((0, i64::MIN), |(rank, last), other| {
-            let other = integer(other).filter(|other| *other >= last)?;
+            let other = parse_canonical_integer(other).filter(|other| *other >= last)?;
             Some((rank + usize::from(other < new), other))
         })?;
         Some(rank)
@@ -288,12 +289,13 @@ impl Set {
 }
 
 /// Returns whether the `len` given members fit the packed form.
-fn fit_packed<'a>(mut members: impl Iterator<Item = &'a [u8]> + Clone, len: usize) -> bool {
-    if len > MOST_PACKED_MEMBERS {
-        return len <= MOST_PACKED_INTEGERS && members.all(|member| integer(member).is_some());
+fn fits_packed<'a>(mut members: impl Iterator<Item = &'a [u8]> + Clone, len: usize) -> bool {
+    if len > MAX_PACKED_MEMBERS {
+        return len <= MAX_PACKED_INTEGERS
+            && members.all(|member| parse_canonical_integer(member).is_some());
     }
     members.clone().all(|member| member.len() <= SHORT_BYTES)
-        || members.map(<[u8]>::len).sum::<usize>() <= LEAF_BYTES
+        || members.map(<[u8]>::len).sum::<usize>() <= MAX_LEAF_BYTES
 }
 
 fn tree_entry(member: &[u8]) -> (Vec<u8>, Vec<u8>) {
@@ -342,9 +344,9 @@ mod tests {
     fn integer_form_is_compact_until_the_set_becomes_a_tree() {
         let mut set = Set::default();
         set.use_integers();
-        let members = Vec::from_iter((0..=MOST_PACKED_INTEGERS).map(|it| (it << 20).to_string()));
+        let members = Vec::from_iter((0..=MAX_PACKED_INTEGERS).map(|it| (it << 20).to_string()));
         members[1..].iter().for_each(|member| assert!(set.insert(member.as_bytes())));
-        assert_eq!(set.entries.bytes(), 4 + 4 * MOST_PACKED_INTEGERS);
+        assert_eq!(set.entries.bytes(), 4 + 4 * MAX_PACKED_INTEGERS);
         assert!(set.insert(b"0") && !set.entries.is_packed());
         assert!(members.iter().all(|member| set.contains(member.as_bytes())));
     }

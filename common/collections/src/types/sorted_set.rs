@@ -28,10 +28,10 @@ use std::ops::Range;
 
 use ring::digest::{SHA256, SHA256_OUTPUT_LEN, digest};
 
-use super::{Type, hashed};
+use super::{CollectionType, hashed};
 use crate::collection::Collection;
 use crate::entry::Entry;
-use crate::tree::LEAF_BYTES;
+use crate::tree::MAX_LEAF_BYTES;
 
 /// The first byte of keys in the score section. That section comes first in the tree, so the rank
 /// of an entry in it equals the rank of its member.
@@ -40,7 +40,7 @@ const BY_MEMBER: u8 = b'M';
 
 /// Redis scans a sorted set in a single page if it has at most `MAX_PACKED_MEMBERS` members and
 /// none is longer than `SHORT_BYTES`.
-const MOST_PACKED_MEMBERS: usize = 128;
+const MAX_PACKED_MEMBERS: usize = 128;
 const SHORT_BYTES: usize = 64;
 
 /// A member with its score, which is never NaN.
@@ -62,7 +62,7 @@ struct Found {
     score: Option<f64>,
 }
 
-impl Type for SortedSet {
+impl CollectionType for SortedSet {
     const CODE: u8 = 4;
 
     fn of(entries: Collection) -> Self {
@@ -76,23 +76,23 @@ impl Type for SortedSet {
 
 impl SortedSet {
     /// Creates a sorted set from `members`, which must be distinct.
-    pub fn of_members(mut members: Vec<Scored<'_>>) -> Self {
+    pub fn from_members(mut members: Vec<Scored<'_>>) -> Self {
         members.sort_unstable_by(SortedSet::order);
         let mut entries = Collection::default();
-        if fit_packed(members.len(), members.iter().map(|(member, _)| member.len())) {
-            let scores: Vec<_> = members.iter().map(|(_, score)| compact(*score)).collect();
+        if fits_packed(members.len(), members.iter().map(|(member, _)| member.len())) {
+            let scores: Vec<_> = members.iter().map(|(_, score)| encode_compact(*score)).collect();
             let packed = members.iter().zip(&scores).map(|(it, score)| Entry::new(it.0, score));
             entries.splice(0..0, packed);
         } else {
-            entries.unpack_sorted(tree_entries(members.into_iter()));
+            entries.replace_with_sorted_tree(tree_entries(members.into_iter()));
         }
         SortedSet { entries }
     }
 
-    /// Estimates the cost of one member in [`SortedSet::of_members`], as the number of bytes that
+    /// Estimates the cost of one member in [`SortedSet::from_members`], as the number of bytes that
     /// could be copied in the same time.
-    pub fn building_bytes(member: &[u8]) -> usize {
-        LEAF_BYTES + 16 * member.len()
+    pub fn build_cost(member: &[u8]) -> usize {
+        MAX_LEAF_BYTES + 16 * member.len()
     }
 
     /// Compares two members by score, and then by their bytes.
@@ -102,10 +102,10 @@ impl SortedSet {
 
     /// Decodes an entry of a sorted set's tree, or returns `None` if it is not in the score
     /// section.
-    pub fn member_in(entry: Entry<'_>) -> Option<Scored<'_>> {
+    pub fn decode_member(entry: Entry<'_>) -> Option<Scored<'_>> {
         let (score, member) =
             entry.key.strip_prefix(&[BY_SCORE])?.split_at_checked(ORDERED_BYTES)?;
-        Some((member, of_ordered(score)))
+        Some((member, decode_ordered(score)))
     }
 
     /// Returns the number of members.
@@ -120,10 +120,10 @@ impl SortedSet {
 
     /// Estimates the cost of looking up `member`, as the number of bytes that could be copied in
     /// the same time.
-    pub fn lookup_bytes(&self, member: &[u8]) -> usize {
+    pub fn lookup_cost(&self, member: &[u8]) -> usize {
         match self.entries.is_packed() {
             true => 16 * (1 + self.len()),
-            false => LEAF_BYTES + 4 * member.len(),
+            false => MAX_LEAF_BYTES + 4 * member.len(),
         }
     }
 
@@ -162,7 +162,7 @@ impl SortedSet {
                 name if is_long(name) => {
                     self.at(self.entries.rank(&[&[BY_SCORE], entry.value].concat()))
                 }
-                member => Some((member, of_ordered(entry.value))),
+                member => Some((member, decode_ordered(entry.value))),
             });
         (members, next)
     }
@@ -171,7 +171,7 @@ impl SortedSet {
     pub fn score(&self, member: &[u8]) -> Option<f64> {
         match self.entries.is_packed() {
             true => self.rank(member).map(|(_, score)| score),
-            false => self.entries.get(&member_key(member)).map(of_ordered),
+            false => self.entries.get(&member_key(member)).map(decode_ordered),
         }
     }
 
@@ -179,7 +179,7 @@ impl SortedSet {
     pub fn rank(&self, member: &[u8]) -> Option<(usize, f64)> {
         if self.entries.is_packed() {
             let found = self.entries.packed().find_key(member);
-            return found.map(|(rank, score)| (rank, of_compact(score)));
+            return found.map(|(rank, score)| (rank, decode_compact(score)));
         }
         self.score(member).map(|score| (self.count_before((member, score)), score))
     }
@@ -266,15 +266,15 @@ impl SortedSet {
     /// Decodes a packed entry, or an entry from the score section.
     fn scored<'a>(&self, entry: Entry<'a>) -> Scored<'a> {
         if self.entries.is_packed() {
-            return (entry.key, of_compact(entry.value));
+            return (entry.key, decode_compact(entry.value));
         }
         let (score, member) = entry.key.split_at_checked(1 + ORDERED_BYTES).unwrap_or_default();
-        (member, of_ordered(score.get(1..).unwrap_or_default()))
+        (member, decode_ordered(score.get(1..).unwrap_or_default()))
     }
 
     fn count_before(&self, scored @ (member, score): Scored<'_>) -> usize {
         let is_before = |entry: &Entry<'_>| {
-            let other = of_compact(entry.value);
+            let other = decode_compact(entry.value);
             other < score || other == score && entry.key < member
         };
         match self.entries.is_packed() {
@@ -290,7 +290,7 @@ impl SortedSet {
         }
         let key = member_key(member);
         match self.entries.search(&key) {
-            Ok((at, value)) => Found { key, at, score: Some(of_ordered(value)) },
+            Ok((at, value)) => Found { key, at, score: Some(decode_ordered(value)) },
             Err(at) => Found { key, at, score: None },
         }
     }
@@ -300,11 +300,15 @@ impl SortedSet {
         if !self.entries.is_packed() {
             return self.put_in_tree(found, new);
         }
-        if found.score.is_none() && self.unpack_for(member) {
+        if found.score.is_none() && self.convert_to_tree_if_needed(member) {
             return self.put_in_tree(&self.find(member), new);
         }
         let old_rank = found.score.map(|_| found.at);
-        self.move_entry(old_rank, self.count_before(new), Entry::new(member, &compact(score)));
+        self.move_entry(
+            old_rank,
+            self.count_before(new),
+            Entry::new(member, &encode_compact(score)),
+        );
     }
 
     /// Stores a member in both sections of the tree, and lengthens the separator of the next member
@@ -316,7 +320,7 @@ impl SortedSet {
         // The member's old entry is still in the tree, so it may be one of the neighbors. That is
         // harmless: its score differs from the new one, so no member on that side has the new score
         // and no separator is affected.
-        let neighbour = |rank| self.entries.at(rank).and_then(SortedSet::member_in);
+        let neighbour = |rank| self.entries.at(rank).and_then(SortedSet::decode_member);
         let earlier = rank.checked_sub(1).filter(|_| is_long(member)).and_then(neighbour);
         let value = member_value(earlier, new);
 
@@ -359,19 +363,19 @@ impl SortedSet {
 
     /// Converts the set to a tree if adding `member` would make it too large for the packed form.
     /// Returns whether the set is now a tree.
-    fn unpack_for(&mut self, member: &[u8]) -> bool {
+    fn convert_to_tree_if_needed(&mut self, member: &[u8]) -> bool {
         let lengths = self.entries.packed().map(|entry| entry.key.len()).chain([member.len()]);
-        if !fit_packed(self.len() + 1, lengths) {
+        if !fits_packed(self.len() + 1, lengths) {
             let entries = tree_entries(self.members());
-            self.entries.unpack_sorted(entries);
+            self.entries.replace_with_sorted_tree(entries);
         }
         !self.entries.is_packed()
     }
 }
 
-fn fit_packed(count: usize, mut lengths: impl Iterator<Item = usize> + Clone) -> bool {
-    count <= MOST_PACKED_MEMBERS
-        && (lengths.clone().sum::<usize>() <= LEAF_BYTES || lengths.all(|it| it <= SHORT_BYTES))
+fn fits_packed(count: usize, mut lengths: impl Iterator<Item = usize> + Clone) -> bool {
+    count <= MAX_PACKED_MEMBERS
+        && (lengths.clone().sum::<usize>() <= MAX_LEAF_BYTES || lengths.all(|it| it <= SHORT_BYTES))
 }
 
 /// Builds the entries of both sections from members that are in sorted order.
@@ -391,7 +395,7 @@ fn is_long(member: &[u8]) -> bool {
 }
 
 fn score_key((member, score): Scored<'_>) -> Vec<u8> {
-    [&[BY_SCORE][..], &ordered(score), member].concat()
+    [&[BY_SCORE][..], &encode_ordered(score), member].concat()
 }
 
 fn member_key(member: &[u8]) -> Vec<u8> {
@@ -408,7 +412,7 @@ fn member_value(earlier: Option<Scored<'_>>, (member, score): Scored<'_>) -> Vec
     let shared =
         tied.map(|(other, _)| other.iter().zip(member).take_while(|(a, b)| a == b).count());
     let separator = shared.and_then(|shared| member.get(..=shared)).unwrap_or_default();
-    [&ordered(score), separator].concat()
+    [&encode_ordered(score), separator].concat()
 }
 
 // The two binary encodings of a score. A score is never NaN, and both encodings store negative zero
@@ -420,34 +424,34 @@ const ORDERED_BYTES: usize = 8;
 const SIGN: u64 = 1 << 63;
 
 /// Encodes a score so that the bytes sort in the same order as the scores.
-fn ordered(score: f64) -> [u8; ORDERED_BYTES] {
+fn encode_ordered(score: f64) -> [u8; ORDERED_BYTES] {
     // Adding zero turns a negative zero into a positive one.
     let bits = (score + 0.0).to_bits();
     (if bits & SIGN == 0 { bits | SIGN } else { !bits }).to_be_bytes()
 }
 
 /// Decodes the [ordered](encode_ordered) form at the start of `bytes`.
-fn of_ordered(bytes: &[u8]) -> f64 {
+fn decode_ordered(bytes: &[u8]) -> f64 {
     let bits = bytes.first_chunk().map_or(SIGN, |first| u64::from_be_bytes(*first));
     f64::from_bits(if bits & SIGN == 0 { !bits } else { bits ^ SIGN })
 }
 
 /// Encodes an integer score in at most 7 little-endian bytes, with the sign in the lowest bit. Any
 /// other score uses its [ordered](encode_ordered) form.
-fn compact(score: f64) -> Vec<u8> {
+fn encode_compact(score: f64) -> Vec<u8> {
     let integer = score as i64;
     let zigzag = (integer << 1 ^ integer >> 63).cast_unsigned();
     let length = (u64::BITS - zigzag.leading_zeros()).div_ceil(8) as usize;
     match integer as f64 == score && length < ORDERED_BYTES {
         true => zigzag.to_le_bytes()[..length].to_vec(),
-        false => ordered(score).to_vec(),
+        false => encode_ordered(score).to_vec(),
     }
 }
 
 /// Decodes the [compact](encode_compact) form of a score.
-fn of_compact(bytes: &[u8]) -> f64 {
+fn decode_compact(bytes: &[u8]) -> f64 {
     if bytes.len() >= ORDERED_BYTES {
-        return of_ordered(bytes);
+        return decode_ordered(bytes);
     }
     let zigzag = bytes.iter().rev().fold(0, |zigzag, byte| zigzag << 8 | i64::from(*byte));
     (zigzag >> 1 ^ -(zigzag & 1)) as f64
@@ -477,11 +481,17 @@ mod tests {
 
     #[test]
     fn score_encodings_round_trip() {
-        assert!(SCORES.map(ordered).is_sorted_by(|a, b| a < b));
-        assert_eq!(SCORES.map(|score| of_ordered(&ordered(score))), SCORES);
-        assert_eq!(SCORES.map(|score| of_compact(&compact(score))), SCORES);
-        assert_eq!(SCORES.map(|score| compact(score).len()), [8, 8, 7, 2, 8, 0, 8, 2, 7, 8, 8, 8]);
-        assert_eq!((ordered(-0.0), compact(-0.0)), (ordered(0.0), compact(0.0)));
+        assert!(SCORES.map(encode_ordered).is_sorted_by(|a, b| a < b));
+        assert_eq!(SCORES.map(|score| decode_ordered(&encode_ordered(score))), SCORES);
+        assert_eq!(SCORES.map(|score| decode_compact(&encode_compact(score))), SCORES);
+        assert_eq!(
+            SCORES.map(|score| encode_compact(score).len()),
+            [8, 8, 7, 2, 8, 0, 8, 2, 7, 8, 8, 8]
+        );
+        assert_eq!(
+            (encode_ordered(-0.0), encode_compact(-0.0)),
+            (encode_ordered(0.0), encode_compact(0.0))
+        );
     }
 
     fn assert_has(set: &SortedSet, expected: &[Scored<'_>]) {
@@ -537,7 +547,10 @@ mod tests {
                 }
                 if step % 100 == 10 {
                     assert_has(&set, &twin);
-                    assert_has(&SortedSet::of_members(twin.iter().rev().copied().collect()), &twin);
+                    assert_has(
+                        &SortedSet::from_members(twin.iter().rev().copied().collect()),
+                        &twin,
+                    );
                 }
             }
             assert!(!set.entries.is_packed());
@@ -550,7 +563,7 @@ mod tests {
     fn count_below_member_works_with_ascending_scores() {
         let names: Vec<_> = (0..300).map(|n| format!("{n:03}")).collect();
         let members = names.iter().zip(0..).map(|(name, n)| (name.as_bytes(), f64::from(n)));
-        let set = SortedSet::of_members(members.collect());
+        let set = SortedSet::from_members(members.collect());
         assert_eq!([false, true].map(|it| set.count_below_member(b"200", it)), [200, 201]);
     }
 

@@ -36,15 +36,15 @@ pub struct Chunks(pub Journaled);
 
 impl Chunks {
     /// The length from which a string that is modified in place is stored in chunks.
-    pub const LEAST_BYTES: usize = 4 * 1024;
+    pub const MIN_STRING_BYTES: usize = 4 * 1024;
 
     /// Splits `string` into chunks. See [`Journaled::origin`] for `origin`.
     pub fn new(string: &[u8], origin: Option<(u16, Bytes)>) -> Self {
-        Chunks(Journaled::new(Chunks::tree_of(string), origin))
+        Chunks(Journaled::new(Chunks::build_tree(string), origin))
     }
 
     /// Builds the tree of chunks for `string`.
-    pub fn tree_of(string: &[u8]) -> Tree {
+    pub fn build_tree(string: &[u8]) -> Tree {
         let mut tree = Tree::default();
         Chunks::pack(string).for_each(|packed| tree.append(&packed));
         tree
@@ -133,7 +133,7 @@ impl<'a> StringView<'a> {
     /// Creates a view of a stored string, using the item's tree if it has one and its `value`
     /// otherwise.
     #[inline]
-    pub fn of_item(value: &'a [u8], tree: Option<&'a Tree>) -> Self {
+    pub fn from_item(value: &'a [u8], tree: Option<&'a Tree>) -> Self {
         tree.map_or(StringView::Flat(value), StringView::Chunked)
     }
 
@@ -181,7 +181,7 @@ impl<'a> StringView<'a> {
 
     /// Like [`StringView::slice`], but returns the entire string.
     #[inline]
-    pub fn whole(self) -> Cow<'a, [u8]> {
+    pub fn full_slice(self) -> Cow<'a, [u8]> {
         self.slice(0..usize::MAX)
     }
 
@@ -195,7 +195,7 @@ impl<'a> StringView<'a> {
     pub fn count_ones(self, range: Range<usize>) -> u64 {
         /// The number of set bits in the two length prefixes of a full chunk's entry. The second
         /// prefix takes two bytes.
-        const IN_LENGTHS: u32 = 4_u8.count_ones() + CHUNK_BYTES.count_ones() + 1;
+        const LENGTH_PREFIX_ONES: u32 = 4_u8.count_ones() + CHUNK_BYTES.count_ones() + 1;
         let by_parts = |range| self.parts(range).map(count_ones).sum::<u64>();
         let Range { start, end } = self.clamp(range);
         let full = start.div_ceil(CHUNK_BYTES)..end / CHUNK_BYTES;
@@ -206,7 +206,8 @@ impl<'a> StringView<'a> {
                 let in_entries = count_in_leaves(tree.pieces_of(full.clone()));
                 let at_ends = by_parts(start..full.start * CHUNK_BYTES)
                     + by_parts(full.end * CHUNK_BYTES..end);
-                let in_heads = full.map(|number| u64::from(IN_LENGTHS + number.count_ones()));
+                let in_heads =
+                    full.map(|number| u64::from(LENGTH_PREFIX_ONES + number.count_ones()));
                 in_entries - in_heads.sum::<u64>() + at_ends
             }
             _ => by_parts(start..end),
@@ -243,7 +244,7 @@ const LANES: usize = 4;
 type Block = [[[u8; 8]; LANES]; 16];
 
 /// The size of the buffer into which leaves are concatenated, chosen to stay in the L1 cache.
-const JOINED_BYTES: usize = 16 * 1024;
+const CONCAT_BUFFER_BYTES: usize = 16 * 1024;
 
 fn count_ones(bytes: &[u8]) -> u64 {
     let blocks: &[Block] = bytes.as_chunks().0.as_chunks().0.as_chunks().0;
@@ -255,9 +256,9 @@ fn count_ones(bytes: &[u8]) -> u64 {
 
 fn count_in_leaves<'a>(leaves: impl Iterator<Item = &'a [u8]>) -> u64 {
     let mut count = 0;
-    let mut joined = Vec::with_capacity(JOINED_BYTES);
+    let mut joined = Vec::with_capacity(CONCAT_BUFFER_BYTES);
     for leaf in leaves {
-        if joined.len() + leaf.len() > JOINED_BYTES {
+        if joined.len() + leaf.len() > CONCAT_BUFFER_BYTES {
             count += count_ones(&joined);
             joined.clear();
         }
@@ -297,7 +298,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::tree::Remains;
+    use crate::tree::DetachedNodes;
     use crate::types::{Chunks, StringView};
 
     fn pattern(seed: usize, length: usize) -> Vec<u8> {
@@ -332,15 +333,15 @@ mod tests {
                     assert_eq!(view.at(from), twin.get(from).copied());
                 }
             }
-            chunks.0.splices().for_each(|splice| replica.apply(splice, &mut Remains::default()));
-            assert_eq!(replica, Chunks::tree_of(&twin));
+            chunks.0.splices().for_each(|splice| replica.apply(splice, &mut DetachedNodes::default()));
+            assert_eq!(replica, Chunks::build_tree(&twin));
         }
     }
 
     #[test]
     fn string_length_is_derived_from_the_totals() {
         for length in 0..3 * CHUNK_BYTES {
-            let packed = Chunks::tree_of(&vec![0; length]).totals().bytes;
+            let packed = Chunks::build_tree(&vec![0; length]).totals().bytes;
             assert_eq!(
                 (Chunks::packed_bytes(length), Chunks::string_bytes(packed)),
                 (packed, length)
@@ -351,7 +352,7 @@ mod tests {
     #[test]
     fn the_hash_covers_the_order_of_chunks() {
         let hash = |bytes: [u8; 2]| {
-            Chunks::tree_of(bytes.map(|byte| [byte; CHUNK_BYTES]).as_flattened()).totals().hash
+            Chunks::build_tree(bytes.map(|byte| [byte; CHUNK_BYTES]).as_flattened()).totals().hash
         };
         assert_ne!(hash([1, 2]), hash([2, 1]));
     }
@@ -368,7 +369,7 @@ mod tests {
         let mixed = Vec::from_iter((0..50_000_u32).map(|at| (at * at / 7) as u8));
         let ends = [0, 7, 163, 326, 1023, 1024, 1956, 2048, 9000, 49_878, 50_000, 60_000];
         for bytes in [mixed, vec![0xff; 50_000]] {
-            let tree = Chunks::tree_of(&bytes);
+            let tree = Chunks::build_tree(&bytes);
             for range in ends.into_iter().flat_map(|start| ends.map(|end| start..end)) {
                 let each = bytes.iter().take(range.end).skip(range.start);
                 let sum: u64 = each.map(|byte| u64::from(byte.count_ones())).sum();

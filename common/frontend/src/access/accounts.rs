@@ -11,7 +11,7 @@ use model::commands::acl::{Password, Renames, User};
 use model::settings::{ClusterSettings, DEFAULT_USER, RedisConf, USER};
 
 use super::hashing::PasswordCheck;
-use super::users::{Rights, Users};
+use super::users::{UserPermissions, Users};
 
 /// The users that a port currently accepts.
 pub(crate) struct Accounts {
@@ -25,7 +25,7 @@ pub(crate) struct Accounts {
 
 struct Account {
     user: User,
-    rights: Arc<Rights>,
+    permissions: Arc<UserPermissions>,
     /// The user's serialized form. The rules are parsed again only when this changes.
     stored: String,
 }
@@ -34,7 +34,7 @@ impl Accounts {
     /// Combines the node's own users file and redis.conf with the cluster's settings. Returns
     /// `None` if access is unrestricted. Parsed rules and cached password checks are reused from
     /// `before` where they still apply.
-    pub(super) fn in_force(
+    pub(super) fn effective(
         (file, own): (Option<&Users>, RedisConf<'_>),
         settings: &ClusterSettings,
         before: Option<&Accounts>,
@@ -52,7 +52,7 @@ impl Accounts {
         // has that user too. Such a file acts like `requirepass`, so the settings decide.
         let is_default = |name: &[u8]| name == DEFAULT_USER.as_bytes();
         let is_requirepass = |file: &Users| {
-            file.rights().all(|it| is_default(&it.name))
+            file.permissions().all(|it| is_default(&it.name))
                 && settings.file_users().any(|it| is_default(&it.name))
         };
         let needs_login =
@@ -61,7 +61,7 @@ impl Accounts {
         // Collect the renamed commands and the users that have ACL rules.
         let renaming = if own.get("rename-command").is_some() { own } else { shared };
         let renames = Renames::parse(renaming.all("rename-command"));
-        let open = User::open().stored();
+        let open = User::open().to_stored();
         let mut users = BTreeMap::from_iter(
             settings.acl_users(conf).map(|(name, text)| (name.as_bytes(), text)),
         );
@@ -83,7 +83,7 @@ impl Accounts {
 
         // ACL rules replace any other definition of a user with the same name.
         let old_logins = before.map(|it| &it.logins);
-        let mut logins = Users::in_force(file, settings, old_logins);
+        let mut logins = Users::effective(file, settings, old_logins);
         logins.restrict(|name| !users.contains_key(name), &renames);
         let mut with_rules = BTreeMap::new();
         for (name, stored) in users {
@@ -91,13 +91,17 @@ impl Accounts {
             // always rebuilt, because it also depends on `needs_login`.
             let old = before.and_then(|it| it.with_rules.get(name)).filter(|old| {
                 old.stored == stored
-                    && old.rights.scope.renames().map_or(renames.is_empty(), |it| *it == renames)
+                    && old
+                        .permissions
+                        .scope
+                        .renames()
+                        .map_or(renames.is_empty(), |it| *it == renames)
             });
             let new = || {
                 let mut user = User::from_stored(stored)?;
                 user.is_nopass &= !(is_default(name) && user.is_enabled && needs_login);
-                let rights = Rights::of(name, &user, &renames);
-                Some(Arc::new(Account { user, rights, stored: stored.to_owned() }))
+                let permissions = UserPermissions::of(name, &user, &renames);
+                Some(Arc::new(Account { user, permissions, stored: stored.to_owned() }))
             };
             let Some(account) = old.filter(|_| !is_default(name)).cloned().or_else(new) else {
                 continue;
@@ -106,7 +110,7 @@ impl Accounts {
             // Salted hashes are expensive to check, so they go into `logins`, which caches results.
             for password in account.user.passwords.iter().filter(|_| account.user.is_enabled) {
                 if let Password::Salted(hash) = password {
-                    logins.add(Arc::clone(&account.rights), hash.clone(), old_logins);
+                    logins.add(Arc::clone(&account.permissions), hash.clone(), old_logins);
                 }
             }
             with_rules.insert(name.to_vec(), account);
@@ -119,8 +123,8 @@ impl Accounts {
         })
     }
 
-    fn account(&self, name: &[u8]) -> Option<(&User, &Arc<Rights>)> {
-        self.with_rules.get(name).map(|it| (&it.user, &it.rights))
+    fn account(&self, name: &[u8]) -> Option<(&User, &Arc<UserPermissions>)> {
+        self.with_rules.get(name).map(|it| (&it.user, &it.permissions))
     }
 
     /// Returns whether `name` is a user with ACL rules.
@@ -130,7 +134,7 @@ impl Accounts {
 
     /// Returns the permissions of a client that has not logged in, or `None` if a login is
     /// required.
-    pub(super) fn anonymous(&self) -> Option<Arc<Rights>> {
+    pub(super) fn anonymous(&self) -> Option<Arc<UserPermissions>> {
         let (user, rights) = self.account(DEFAULT_USER.as_bytes())?;
         (user.is_enabled && user.is_nopass).then(|| Arc::clone(rights))
     }
@@ -138,11 +142,11 @@ impl Accounts {
     /// Returns the permissions that an existing client keeps under these accounts, or `None` if it
     /// must authenticate again. `old` holds its previous permissions, and is `None` if the port was
     /// unrestricted.
-    pub(super) fn continued(
+    pub(super) fn retained_permissions(
         &self,
-        old: Option<&Rights>,
+        old: Option<&UserPermissions>,
         has_logged_in: bool,
-    ) -> Option<Arc<Rights>> {
+    ) -> Option<Arc<UserPermissions>> {
         let (name, created) = old.map_or((DEFAULT_USER.as_bytes(), 0), |it| (&it.name, it.created));
         let rights = match self.account(name) {
             // The client never logged in, and no client's command changed `default`.
@@ -151,7 +155,7 @@ impl Accounts {
             }
             // A user that was deleted and created again is a different user.
             Some((_, rights)) => Some(rights).filter(|it| it.created == created),
-            None => self.logins.like(old.filter(|_| has_logged_in)?),
+            None => self.logins.find_equivalent(old.filter(|_| has_logged_in)?),
         };
         rights.cloned()
     }
@@ -163,7 +167,7 @@ impl Accounts {
     }
 
     /// Returns the permissions of the user `name` if `password` is known to be correct.
-    pub(super) fn log_in(&self, name: &[u8], password: &[u8]) -> Option<Arc<Rights>> {
+    pub(super) fn log_in(&self, name: &[u8], password: &[u8]) -> Option<Arc<UserPermissions>> {
         match self.account(name).filter(|(user, _)| user.is_enabled) {
             Some((user, rights))
                 if user.is_nopass || user.passwords.contains(&Password::of(password)) =>
@@ -182,13 +186,13 @@ impl Accounts {
     pub(crate) fn names(&self) -> BTreeSet<&[u8]> {
         self.with_rules
             .keys()
-            .chain(self.logins.rights().map(|it| &it.name))
+            .chain(self.logins.permissions().map(|it| &it.name))
             .map(Vec::as_slice)
             .collect()
     }
 
     /// Returns one ACL file line for each user with ACL rules.
-    pub(crate) fn lines(&self) -> impl Iterator<Item = Vec<u8>> {
+    pub(crate) fn acl_lines(&self) -> impl Iterator<Item = Vec<u8>> {
         let each = self.with_rules.iter();
         each.map(|(name, it)| {
             [b"user ", &name[..], b" ", it.user.rules().join(" ").as_bytes()].concat()
@@ -197,7 +201,7 @@ impl Accounts {
 
     /// Renders an ACL file. Passwords of `default` that are among the `known` plaintexts are
     /// written as unsalted hashes, which Redis can read.
-    pub(crate) fn file(&self, known: &[Vec<u8>]) -> String {
+    pub(crate) fn render_acl_file(&self, known: &[Vec<u8>]) -> String {
         let lines = self.with_rules.iter().map(|(name, account)| {
             let mut user = account.user.clone();
             user.unsalt(if name == DEFAULT_USER.as_bytes() { known } else { &[] });
@@ -208,26 +212,28 @@ impl Accounts {
 
     /// Returns the closest equivalent ACL line, without passwords, for each user that has no ACL
     /// rules.
-    pub(crate) fn summaries(&self) -> impl Iterator<Item = Vec<u8>> {
-        self.logins.rights().filter(|it| !self.with_rules.contains_key(&it.name)).map(|rights| {
-            let mut pattern = Vec::new();
-            for byte in &rights.scope.prefix {
-                pattern.extend(b"*?[]\\".contains(byte).then_some(b'\\'));
-                pattern.push(*byte);
-            }
-            let denied = if rights.writes() { "" } else { " -@write -publish -spublish" };
-            [
-                b"user ",
-                &rights.name[..],
-                b" on ~",
-                &pattern,
-                b"* &",
-                &pattern,
-                b"* +@all",
-                denied.as_bytes(),
-            ]
-            .concat()
-        })
+    pub(crate) fn equivalent_acl_lines(&self) -> impl Iterator<Item = Vec<u8>> {
+        self.logins.permissions().filter(|it| !self.with_rules.contains_key(&it.name)).map(
+            |rights| {
+                let mut pattern = Vec::new();
+                for byte in &rights.scope.prefix {
+                    pattern.extend(b"*?[]\\".contains(byte).then_some(b'\\'));
+                    pattern.push(*byte);
+                }
+                let denied = if rights.may_write() { "" } else { " -@write -publish -spublish" };
+                [
+                    b"user ",
+                    &rights.name[..],
+                    b" on ~",
+                    &pattern,
+                    b"* &",
+                    &pattern,
+                    b"* +@all",
+                    denied.as_bytes(),
+                ]
+                .concat()
+            },
+        )
     }
 }
 
@@ -247,7 +253,7 @@ mod tests {
     fn accounts(file: Option<&Users>, own: &str, shared: &str) -> Accounts {
         let mut settings = ClusterSettings::default();
         settings.apply(1, settings.adoption([(REDIS_CONF.into(), shared.into())].into()));
-        Accounts::in_force((file, RedisConf(own)), &settings, None).unwrap()
+        Accounts::effective((file, RedisConf(own)), &settings, None).unwrap()
     }
 
     #[test]
@@ -261,7 +267,7 @@ mod tests {
         };
         let port = |settings: &ClusterSettings, line: &[u8]| {
             let file = Users::parse(Path::new("users"), line).unwrap().0;
-            Accounts::in_force((Some(&file), RedisConf("")), settings, None).unwrap()
+            Accounts::effective((Some(&file), RedisConf("")), settings, None).unwrap()
         };
         let mut settings = ClusterSettings::default();
         adopt(&mut settings, b"first");
@@ -280,7 +286,7 @@ mod tests {
         let own = format!("{CLOSED}\t#{}", Password::of(b"secret").text());
         let mut settings = ClusterSettings::default();
         settings.set_by_client(1, b"user.default", b"acl\t0\ton\tnopass\t+get");
-        let all = Accounts::in_force((None, RedisConf(&own)), &settings, None).unwrap();
+        let all = Accounts::effective((None, RedisConf(&own)), &settings, None).unwrap();
         assert!(all.anonymous().is_none() && all.log_in(b"default", b"other").is_none());
         assert!(all.log_in(b"default", b"secret").is_some());
     }
@@ -297,7 +303,7 @@ mod tests {
         ] {
             let all = accounts(file, own, shared);
             assert_eq!(
-                [all.anonymous().is_some(), all.continued(None, false).is_some()],
+                [all.anonymous().is_some(), all.retained_permissions(None, false).is_some()],
                 [is_open; 2],
                 "{own} and {shared}"
             );

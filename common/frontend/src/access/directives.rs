@@ -77,7 +77,7 @@ impl Directives {
     }
 
     /// Creates directives from `text`, without a backing file.
-    pub(super) fn of_text(text: &str) -> Directives {
+    pub(super) fn from_text(text: &str) -> Directives {
         Directives {
             path: Some(PathBuf::new()),
             text: Mutex::new(text.into()),
@@ -99,7 +99,7 @@ impl Directives {
     }
 
     /// Returns the value of the directive `name` in the host's configuration.
-    pub(crate) fn own(&self, name: &str) -> Option<String> {
+    pub(crate) fn host_value(&self, name: &str) -> Option<String> {
         RedisConf(&self.text()).get(name).map(str::to_owned)
     }
 
@@ -117,7 +117,7 @@ impl Directives {
 
     /// Recomputes the port's parameters and client limits. Values in the cluster's `settings` take
     /// precedence over the host's directives.
-    pub(super) fn obey(&self, settings: &ClusterSettings) {
+    pub(super) fn apply_settings(&self, settings: &ClusterSettings) {
         let limits = ClientLimits::new(RedisConf(&self.text()), settings);
         *locked(&self.client_limits) = limits;
         self.has_client_limits.store(limits != ClientLimits::default(), Ordering::Relaxed);
@@ -125,7 +125,7 @@ impl Directives {
         {
             // Skip the file's value if the directive corresponds to a command-line option. That
             // option was either filled in from the file at startup or deliberately overrides it.
-            let own = self.own(row.name).filter(|_| row.option.is_none());
+            let own = self.host_value(row.name).filter(|_| row.option.is_none());
             let number =
                 settings.parameter(row.name).or(own.as_deref()).and_then(|it| it.parse().ok());
             value.store(number.unwrap_or(UNSET), Ordering::Relaxed);
@@ -135,7 +135,7 @@ impl Directives {
     /// Returns the options that this node reports to the cluster. They consist of the `given`
     /// startup options, plus the host's directives that apply to the whole cluster, such as its
     /// users.
-    pub(super) fn added_to(&self, given: &Options) -> Options {
+    pub(super) fn reported_options(&self, given: &Options) -> Options {
         let mut all = given.clone();
         if self.path.is_none() {
             return all;

@@ -6,7 +6,7 @@ use tokio::net::TcpStream;
 
 /// How the listening sockets of a port differ in their access rules. By default, all are alike.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
-pub struct Entrances {
+pub struct SocketRules {
     /// The TCP port on which clients may connect without TLS.
     pub plain_port: Option<u16>,
     /// Whether clients may use the Unix socket without TLS.
@@ -21,27 +21,27 @@ pub struct Entrances {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Entrance {
     /// TLS is required if the port has a certificate.
-    Usual,
+    Normal,
     /// The client chooses whether to use TLS.
     Plain,
     /// The client is rejected.
     Closed,
 }
 
-impl Entrances {
+impl SocketRules {
     /// Returns the entrance through which `socket` connected. This depends only on the socket's
     /// local address, so a proxy cannot claim a different entrance, and it also works for
     /// connections inherited from the previous process.
-    pub(super) fn of(self, socket: &TcpStream) -> Entrance {
-        if self == Entrances::default() {
-            return Entrance::Usual;
+    pub(super) fn for_socket(self, socket: &TcpStream) -> Entrance {
+        if self == SocketRules::default() {
+            return Entrance::Normal;
         }
         let Ok(local) = SockRef::from(socket).local_addr() else { return Entrance::Closed };
         match local.as_socket() {
             Some(_) if self.is_unix_only => Entrance::Closed,
             Some(tcp) if Some(tcp.port()) == self.plain_port => Entrance::Plain,
             None if self.is_unix_plain => Entrance::Plain,
-            _ => Entrance::Usual,
+            _ => Entrance::Normal,
         }
     }
 }

@@ -26,14 +26,14 @@ use protocol::{Login, Notice};
 
 use super::accounts::Accounts;
 use super::hashing::PasswordCheck;
-use super::in_force::Published;
-use super::users::Rights;
+use super::in_force::SharedRules;
+use super::users::UserPermissions;
 
 /// The authentication state of one connection. If the port has no users, every request passes.
 #[derive(Default)]
 pub(crate) struct Gate {
     users: Option<Arc<Accounts>>,
-    rights: Option<Arc<Rights>>,
+    permissions: Option<Arc<UserPermissions>>,
     /// The name and password of the current login, or the last ones sent while the port required no
     /// login.
     credentials: Option<(Vec<u8>, Vec<u8>)>,
@@ -45,12 +45,12 @@ pub(crate) struct Gate {
     has_failed: bool,
     /// Whether the client connected before logins were required, and may stay only if its current
     /// login attempt succeeds.
-    has_one_chance: bool,
+    must_log_in_now: bool,
     /// Whether the client was admitted under rules that the port knew to be outdated.
-    is_early: bool,
+    was_admitted_on_stale_rules: bool,
     /// The port's rules. `None` for a client with the cluster key, which rule changes do not
     /// affect.
-    rules: Option<Arc<Published>>,
+    rules: Option<Arc<SharedRules>>,
     /// The generation of the rules under which the client was last admitted.
     generation: u64,
 }
@@ -65,18 +65,18 @@ pub(crate) enum Review {
 
 impl Gate {
     /// Creates the gate for a client that has passed every check except the login.
-    pub(super) fn new(rules: &Arc<Published>, pending_auth: PendingAuth) -> Self {
-        let is_early = rules.is_behind();
+    pub(super) fn new(rules: &Arc<SharedRules>, pending_auth: PendingAuth) -> Self {
+        let was_admitted_on_stale_rules = rules.is_behind();
         let now = rules.rules();
         Gate {
-            is_early,
+            was_admitted_on_stale_rules,
             pending_auth: now.needs_login().then_some(pending_auth),
-            rights: now.users.as_ref().and_then(|users| users.anonymous()),
+            permissions: now.users.as_ref().and_then(|users| users.anonymous()),
             users: now.users,
             // The port may have started to reject all clients during the handshake. In that case,
             // record an older generation, so that the gate looks outdated and a review disconnects
             // the client.
-            generation: now.generation - u64::from(now.closed.is_some()),
+            generation: now.generation - u64::from(now.closed_reason.is_some()),
             rules: Some(Arc::clone(rules)),
             ..Gate::default()
         }
@@ -91,7 +91,7 @@ impl Gate {
     /// next review.
     pub(crate) fn resume(&mut self, credentials: (Vec<u8>, Vec<u8>)) {
         self.credentials = Some(credentials);
-        self.rights = None;
+        self.permissions = None;
         self.pending_auth = None;
         self.generation = self.generation.wrapping_sub(1);
     }
@@ -104,40 +104,42 @@ impl Gate {
 
     /// Returns whether the client is being served without a login.
     fn is_anonymous(&self) -> bool {
-        self.is_open() || self.rights.is_some() && self.credentials.is_none()
+        self.is_open() || self.permissions.is_some() && self.credentials.is_none()
     }
 
     /// Returns whether the client may run a command that affects the data of all users, such as
     /// `sync`.
     pub(crate) fn allows(&self, command: &'static str) -> bool {
-        self.scope()
-            .is_some_and(|it| !it.is_confined() && it.decide_as(command, Keyspace::Unnamed).is_ok())
+        self.scope().is_some_and(|it| {
+            !it.is_confined() && it.check_selectors_as(command, Keyspace::Unnamed).is_ok()
+        })
     }
 
     /// Returns the client's permissions, or `None` if it must log in first.
     #[inline]
     pub(crate) fn scope(&self) -> Option<&Scope> {
         static ALL: Scope = Scope { prefix: Bytes::new(), is_read_only: false, rules: None };
-        self.rights.as_ref().map(|it| &it.scope).or(self.is_open().then_some(&ALL))
+        self.permissions.as_ref().map(|it| &it.scope).or(self.is_open().then_some(&ALL))
     }
 
     /// Returns the name and permissions of the client's user, if the port has users.
     pub(crate) fn user(&self) -> Option<(&[u8], Scope)> {
-        self.rights.as_ref().map(|rights| (&rights.name[..], rights.scope.clone()))
+        self.permissions.as_ref().map(|rights| (&rights.name[..], rights.scope.clone()))
     }
 
     /// Returns the permissions that the client keeps under `users` without authenticating again.
     /// Permissions granted before the port knew the cluster's settings are never kept.
-    fn continued(&self, users: &Accounts) -> Option<Arc<Rights>> {
+    fn retained_permissions(&self, users: &Accounts) -> Option<Arc<UserPermissions>> {
         let is_settled =
             self.generation >= self.rules.as_ref()?.first_confirmed.load(Ordering::Acquire);
-        let rights = users.continued(self.rights.as_deref(), self.credentials.is_some());
-        rights.filter(|_| is_settled && !self.is_early && self.scope().is_some())
+        let rights =
+            users.retained_permissions(self.permissions.as_deref(), self.credentials.is_some());
+        rights.filter(|_| is_settled && !self.was_admitted_on_stale_rules && self.scope().is_some())
     }
 
     /// Returns whether the connection must close after the reply to its login.
     pub(crate) fn must_close_after_login(&self) -> bool {
-        self.has_one_chance && self.scope().is_none()
+        self.must_log_in_now && self.scope().is_none()
     }
 
     /// Returns whether the rules have changed since the last [`Gate::review`].
@@ -147,10 +149,10 @@ impl Gate {
     }
 
     /// Returns whether the port has started to require a login since the last [`Gate::review`].
-    pub(crate) fn is_open_no_longer(&self) -> bool {
+    pub(crate) fn newly_requires_login(&self) -> bool {
         let users =
             self.rules.as_ref().filter(|_| self.is_anonymous()).and_then(|it| it.rules().users);
-        users.is_some_and(|it| it.anonymous().or_else(|| self.continued(&it)).is_none())
+        users.is_some_and(|it| it.anonymous().or_else(|| self.retained_permissions(&it)).is_none())
     }
 
     /// Returns whether the client has sent a password that a review can check.
@@ -163,42 +165,42 @@ impl Gate {
     pub(crate) fn review(&mut self, is_logging_in: bool) -> Review {
         let Some(rules) = self.rules.as_ref().map(|it| it.rules()) else { return Review::Admitted };
         let was_open = self.is_anonymous();
-        let continued = rules.users.as_ref().and_then(|users| self.continued(users));
+        let continued = rules.users.as_ref().and_then(|users| self.retained_permissions(users));
         self.users = rules.users;
         // The pending login replaces any password that was sent while none was required.
         self.credentials.take_if(|_| was_open && (is_logging_in || continued.is_some()));
         match (&self.users, &self.credentials) {
-            _ if rules.closed.is_some() => return Review::Revoked,
+            _ if rules.closed_reason.is_some() => return Review::Revoked,
             // A client whose user was deleted by `ACL DELUSER` must not fall back to `default`.
-            (None, _) if self.rights.as_ref().is_some_and(|it| it.created != 0) => {
+            (None, _) if self.permissions.as_ref().is_some_and(|it| it.created != 0) => {
                 return Review::Revoked;
             }
             // The port has no users, so the client has full access.
             (None, _) => {
-                self.rights = None;
+                self.permissions = None;
                 self.pending_auth = None;
             }
-            (Some(_), _) if continued.is_some() => self.rights = continued,
+            (Some(_), _) if continued.is_some() => self.permissions = continued,
             // The client has not logged in. If a login is newly required, it must log in now.
             (Some(users), None) => {
-                self.rights = users.anonymous();
-                match self.rights {
+                self.permissions = users.anonymous();
+                match self.permissions {
                     Some(_) => self.pending_auth = None,
                     None if was_open && !is_logging_in => return Review::Revoked,
-                    None => self.has_one_chance |= was_open,
+                    None => self.must_log_in_now |= was_open,
                 }
             }
             // Check the stored credentials against the new users.
             (Some(users), Some((name, password))) => {
-                self.rights = None;
+                self.permissions = None;
                 if users.password_check(name, password).is_some() {
                     return Review::NeedsHash;
                 }
                 let Some(rights) = users.log_in(name, password) else { return Review::Revoked };
-                self.rights = Some(rights);
+                self.permissions = Some(rights);
             }
         }
-        self.is_early &= self.rules.as_ref().is_some_and(|it| it.is_behind());
+        self.was_admitted_on_stale_rules &= self.rules.as_ref().is_some_and(|it| it.is_behind());
         self.generation = rules.generation;
         Review::Admitted
     }
@@ -211,7 +213,7 @@ impl Gate {
     pub(crate) fn password_check(&self, login: Option<&Login>) -> Option<PasswordCheck> {
         let users = self.users.as_ref()?;
         match (&self.credentials, login) {
-            (Some((name, password)), _) if self.rights.is_none() => {
+            (Some((name, password)), _) if self.permissions.is_none() => {
                 users.password_check(name, password)
             }
             (_, Some(Login::Password { name, password })) => {
@@ -226,7 +228,7 @@ impl Gate {
     /// Returns whether all requests may pass without being inspected.
     #[inline]
     pub(crate) fn passes_all(&self) -> bool {
-        match &self.rights {
+        match &self.permissions {
             Some(rights) => !rights.scope.is_confined() && rights.scope.rules.is_none(),
             None => self.is_open(),
         }
@@ -242,7 +244,7 @@ impl Gate {
     }
 
     /// Returns whether the client authenticated with the cluster key.
-    pub(crate) fn is_by_key(&self) -> bool {
+    pub(crate) fn has_cluster_key(&self) -> bool {
         self.rules.is_none()
     }
 
@@ -265,13 +267,13 @@ impl Gate {
             {
                 None => Notice::LoginFailed,
                 rights => {
-                    self.rights = rights;
+                    self.permissions = rights;
                     // A `nopass` user accepts any password, so this login proves nothing. Do not
                     // keep the credentials, so that later reviews treat the client as anonymous.
-                    let is_anyone = self.rights == users.anonymous();
+                    let is_anyone = self.permissions == users.anonymous();
                     self.credentials = (!is_anyone).then(|| (name.to_vec(), password.to_vec()));
                     self.pending_auth = None;
-                    self.has_one_chance = false;
+                    self.must_log_in_now = false;
                     Notice::LoggedIn
                 }
             },
@@ -279,7 +281,7 @@ impl Gate {
         self.has_failed |= notice == Notice::LoginFailed;
         self.pending_auth.iter().for_each(|it| it.set_waiting(false));
         if notice == Notice::LoggedOut || (notice == Notice::LoginFailed && failure_logs_out) {
-            self.rights = self.users.as_ref().and_then(|users| users.anonymous());
+            self.permissions = self.users.as_ref().and_then(|users| users.anonymous());
             self.credentials = None;
         }
         notice

@@ -21,7 +21,7 @@ use ring::digest::{SHA256, digest};
 use tokio::sync::{OwnedMutexGuard, Semaphore, oneshot};
 
 /// Held while a guess is hashed, and during the pause after a wrong one.
-static GUESSING: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
+static GUESS_LOCK: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
 
 /// The waiting checks of users for whom no wrong password has been seen yet, oldest first. Each
 /// user has at most one.
@@ -31,13 +31,13 @@ static CPU_PERMITS: LazyLock<Semaphore> =
     LazyLock::new(|| Semaphore::new(std::thread::available_parallelism().map_or(1, usize::from)));
 
 /// How many wrong passwords a node remembers for one user.
-const WRONG_PASSWORDS: usize = 32;
+const MAX_CACHED_WRONG_PASSWORDS: usize = 32;
 
 /// The SHA-256 of a name, a zero byte and a password. The time taken to compare two such digests
 /// reveals nothing about the password.
-pub(super) type Secret = [u8; 32];
+pub(super) type LoginDigest = [u8; 32];
 
-pub(super) fn secret(name: &[u8], password: &[u8]) -> Secret {
+pub(super) fn login_digest(name: &[u8], password: &[u8]) -> LoginDigest {
     let both = [name, b"\0", password].concat();
     digest(&SHA256, &both).as_ref().try_into().expect("a SHA-256 digest has 32 bytes")
 }
@@ -46,29 +46,34 @@ pub(super) fn secret(name: &[u8], password: &[u8]) -> Secret {
 pub(super) struct Verifier {
     pub(super) hash: PasswordHash,
     /// The digest of the correct password, once a check has found it.
-    right: OnceLock<Secret>,
+    correct: OnceLock<LoginDigest>,
     /// The digests of recent wrong passwords, newest first.
-    wrong: Mutex<VecDeque<Secret>>,
+    wrong: Mutex<VecDeque<LoginDigest>>,
     /// Held while a check against this hash is queued or running.
-    turn: Arc<tokio::sync::Mutex<()>>,
+    check_lock: Arc<tokio::sync::Mutex<()>>,
 }
 
 impl Verifier {
     pub(super) fn new(hash: PasswordHash) -> Self {
-        Verifier { hash, right: OnceLock::new(), wrong: Mutex::default(), turn: Arc::default() }
+        Verifier {
+            hash,
+            correct: OnceLock::new(),
+            wrong: Mutex::default(),
+            check_lock: Arc::default(),
+        }
     }
 
     /// Returns whether `secret` is correct, or `None` if the password must be hashed to find out.
-    pub(super) fn known_result(&self, secret: &Secret) -> Option<bool> {
+    pub(super) fn known_result(&self, secret: &LoginDigest) -> Option<bool> {
         let is_wrong = || locked(&self.wrong).contains(secret);
-        self.right.get().map(|right| right == secret).or_else(|| is_wrong().then_some(false))
+        self.correct.get().map(|right| right == secret).or_else(|| is_wrong().then_some(false))
     }
 }
 
 /// A password that must be hashed. The result is cached for all connections.
 pub struct PasswordCheck {
     pub(super) verifier: Arc<Verifier>,
-    pub(super) secret: Secret,
+    pub(super) secret: LoginDigest,
     pub(super) password: Vec<u8>,
 }
 
@@ -76,7 +81,7 @@ impl PasswordCheck {
     /// Hashes the password on the calling thread and returns whether it is correct.
     pub fn run(&self) -> bool {
         let is_right = self.verifier.hash.is_of(&self.password);
-        self.remember(is_right);
+        self.cache_result(is_right);
         is_right
     }
 
@@ -85,20 +90,20 @@ impl PasswordCheck {
         Candidate { password: &self.password, iterations, salt, hash }
     }
 
-    fn remember(&self, is_right: bool) {
+    fn cache_result(&self, is_right: bool) {
         if is_right {
-            self.verifier.right.get_or_init(|| self.secret);
+            self.verifier.correct.get_or_init(|| self.secret);
         } else {
             let mut wrong = locked(&self.verifier.wrong);
-            wrong.truncate(WRONG_PASSWORDS - 1);
+            wrong.truncate(MAX_CACHED_WRONG_PASSWORDS - 1);
             wrong.push_front(self.secret);
         }
     }
 
     /// Hashes the password on a blocking thread, unless another connection determines the result
     /// first.
-    pub(crate) async fn run_in_turn(self) {
-        let users_turn = Arc::clone(&self.verifier.turn).lock_owned().await;
+    pub(crate) async fn run_rate_limited(self) {
+        let users_turn = Arc::clone(&self.verifier.check_lock).lock_owned().await;
         if self.verifier.known_result(&self.secret).is_some() {
             return;
         }
@@ -111,7 +116,7 @@ impl PasswordCheck {
             locked(&FIRST_CHECKS).push_back(pending);
             tokio::task::spawn_blocking(run_first_checks);
         } else {
-            let turn = GUESSING.lock().await;
+            let turn = GUESS_LOCK.lock().await;
             tokio::task::spawn_blocking(move || {
                 let began = Instant::now();
                 let is_right = pending.check.run();
@@ -151,7 +156,7 @@ fn run_first_checks() {
         drop(waiting);
         let candidates = Vec::from_iter(batch.iter().map(|it| it.check.candidate()));
         for (pending, is_right) in batch.iter().zip(pbkdf2::verify(&candidates)) {
-            pending.check.remember(is_right);
+            pending.check.cache_result(is_right);
         }
     }
 }

@@ -17,16 +17,16 @@ use super::users::Users;
 
 /// The effective requirements for clients without the cluster key.
 #[derive(Clone, Default)]
-pub(super) struct InForce {
+pub(super) struct EffectiveRules {
     /// The users, or `None` if access is unrestricted.
     pub(super) users: Option<Arc<Accounts>>,
     /// If the port rejects all clients, the reason and the remedy.
-    pub(super) closed: Option<String>,
+    pub(super) closed_reason: Option<String>,
     /// Incremented on every change.
     pub(super) generation: u64,
 }
 
-impl InForce {
+impl EffectiveRules {
     /// Returns whether clients must log in with a name and a password.
     pub(super) fn needs_login(&self) -> bool {
         self.users.as_ref().is_some_and(|it| it.anonymous().is_none())
@@ -40,7 +40,7 @@ impl InForce {
         tls: RequiredTls,
         settings: &ClusterSettings,
     ) -> Self {
-        let users = Accounts::in_force((own, conf), settings, self.users.as_deref()).map(Arc::new);
+        let users = Accounts::effective((own, conf), settings, self.users.as_deref()).map(Arc::new);
 
         // Reject all clients if this node cannot enforce the cluster's rules: it lacks the required
         // TLS files, or it has no users file and the cluster's copy is only a placeholder.
@@ -64,13 +64,17 @@ impl InForce {
             ),
             None => None,
         };
-        InForce { users, closed: closed.map(str::to_owned), generation: self.generation + 1 }
+        EffectiveRules {
+            users,
+            closed_reason: closed.map(str::to_owned),
+            generation: self.generation + 1,
+        }
     }
 }
 
 /// The effective rules, shared by all connections of a port.
 #[derive(Default)]
-pub(super) struct Published {
+pub(super) struct SharedRules {
     /// The generation of the rules. A connection reads it before each batch.
     generation: AtomicU64,
     /// The first generation of the rules that was based on settings confirmed by the cluster. It is
@@ -80,24 +84,24 @@ pub(super) struct Published {
     /// After a client of this port has changed the settings, the version that contains its change.
     /// Reset to 0 once the port has applied that version.
     pub(super) awaited_version: AtomicU64,
-    state: Mutex<RulesInForce>,
+    state: Mutex<SharedRulesState>,
 }
 
 #[derive(Default)]
-struct RulesInForce {
-    rules: InForce,
+struct SharedRulesState {
+    rules: EffectiveRules,
     wakers: HashMap<u64, Waker>,
-    next: u64,
+    last_subscription: u64,
 }
 
 /// Wakes a task on every change of the rules until it is dropped.
 pub(crate) struct Subscription {
-    published: Arc<Published>,
+    published: Arc<SharedRules>,
     number: u64,
 }
 
-impl Published {
-    fn state(&self) -> MutexGuard<'_, RulesInForce> {
+impl SharedRules {
+    fn state(&self) -> MutexGuard<'_, SharedRulesState> {
         locked(&self.state)
     }
 
@@ -112,11 +116,11 @@ impl Published {
         self.awaited_version.load(Ordering::Acquire) != 0
     }
 
-    pub(super) fn rules(&self) -> InForce {
+    pub(super) fn rules(&self) -> EffectiveRules {
         self.state().rules.clone()
     }
 
-    pub(super) fn set_rules(&self, rules: InForce) {
+    pub(super) fn set_rules(&self, rules: EffectiveRules) {
         let mut state = self.state();
         self.generation.store(rules.generation, Ordering::Release);
         state.rules = rules;
@@ -128,8 +132,8 @@ impl Published {
 
     pub(super) fn subscribe(self: &Arc<Self>, waker: Waker) -> Subscription {
         let mut state = self.state();
-        state.next += 1;
-        let number = state.next;
+        state.last_subscription += 1;
+        let number = state.last_subscription;
         state.wakers.insert(number, waker);
         Subscription { published: Arc::clone(self), number }
     }

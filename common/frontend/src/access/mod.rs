@@ -63,7 +63,7 @@ use cluster::control::CertificateGap;
 use model::limits::REQUEST_DEADLINE;
 use model::settings::{ClusterSettings, DEFAULT_USER, PROTECTED_BY_PASSWORD, RequiredTls, VOTERS};
 use protocol::Protocol;
-use protocol::memcached::{PORT_CLOSED, PROVES_KEY, SPEAK_TLS, TLS_HANDSHAKE};
+use protocol::memcached::{CLUSTER_KEY_MAGIC, PORT_CLOSED, TLS_HANDSHAKE, TLS_REQUIRED};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
@@ -71,20 +71,20 @@ use tokio::sync::watch;
 
 use accounts::Accounts;
 use entrances::Entrance;
-use in_force::Published;
-use settings::Copier;
+use in_force::SharedRules;
+use settings::UsersFileHasher;
 use tls::{Expiries, Tls};
 use users::Users;
 
 pub use client_address::ClientAddress;
 pub(crate) use client_limits::ClientLimits;
 pub(crate) use directives::{Directives, Parameter};
-pub use entrances::Entrances;
+pub use entrances::SocketRules;
 pub(crate) use gate::{Gate, Review};
 pub use hashing::PasswordCheck;
-pub use proxy::{Proxies, ProxyPlace};
+pub use proxy::{Proxies, ProxySource};
 pub use saving::Servers;
-pub use settings::copy_of_users;
+pub use settings::hashed_users_file;
 pub use tls::TlsFiles;
 pub(crate) use tls::TlsSession;
 pub(crate) use unix_socket::BACKLOG;
@@ -95,9 +95,10 @@ pub use unix_socket::{UnixSocket, UnixSocketFile};
 pub(crate) const LINGER: Duration = Duration::from_secs(1);
 
 // The reasons that a rejected client is given.
-const PROTECTED: &str = "protected mode: without a password, only its own host is served";
-const INTERNAL: &str = "other machines are served only at this host's port for Redis";
-const UNIX_ONLY: &str = "clients are served only at the Unix socket";
+const PROTECTED_MODE_REASON: &str =
+    "protected mode: without a password, only its own host is served";
+const INTERNAL_PORT_REASON: &str = "other machines are served only at this host's port for Redis";
+const UNIX_ONLY_REASON: &str = "clients are served only at the Unix socket";
 
 /// An error from reading or parsing an access file.
 pub type AccessError = FileError;
@@ -124,13 +125,13 @@ impl AccessFiles {
     /// # Errors
     /// Fails in the same cases as [`Access::load`].
     pub fn warnings(&self) -> Result<Vec<String>, AccessError> {
-        Ok(Rules::read(self)?.warnings)
+        Ok(FileRules::read(self)?.warnings)
     }
 }
 
 /// The parsed contents of the access files.
 #[derive(Default)]
-struct Rules {
+struct FileRules {
     users: Option<Arc<Users>>,
     tls: Option<Arc<rustls::ServerConfig>>,
     /// The raw contents of the files, used to detect changes.
@@ -144,10 +145,10 @@ struct Rules {
 #[derive(Default)]
 pub struct Access {
     files: AccessFiles,
-    entrances: Entrances,
+    entrances: SocketRules,
     /// The TLS configuration for management commands that have the cluster key.
-    by_key: Mutex<Option<Arc<rustls::ServerConfig>>>,
-    rules: Mutex<Arc<Rules>>,
+    cluster_key_tls: Mutex<Option<Arc<rustls::ServerConfig>>>,
+    file_rules: Mutex<Arc<FileRules>>,
     /// The cluster's settings. This lock also serializes changes to the rules.
     settings: Mutex<Arc<ClusterSettings>>,
     /// Whether `settings` may be outdated, in which case requests for data wait.
@@ -161,8 +162,8 @@ pub struct Access {
     /// The cluster's maximum value size, or 0 if it has none.
     max_value_bytes: AtomicUsize,
     /// The effective rules, which combine the files with the cluster's settings.
-    in_force: Arc<Published>,
-    copier: Mutex<Copier>,
+    shared_rules: Arc<SharedRules>,
+    users_hasher: Mutex<UsersFileHasher>,
     changes: watch::Sender<()>,
     refusals: LimitedLog,
     expiries: Expiries,
@@ -174,38 +175,38 @@ impl Access {
     /// # Errors
     /// Fails if a file cannot be read or parsed. The error names the file and the reason.
     pub fn load(files: AccessFiles, key: &ClusterKey) -> Result<Self, AccessError> {
-        let rules = Rules::read(&files)?;
-        rules.warn(&Rules::default());
-        let by_key = Mutex::new(Some(key.accepting_tls()));
-        let rules = Mutex::new(Arc::new(rules));
-        let access = Access { files, by_key, rules, ..Access::default() };
+        let file_rules = FileRules::read(&files)?;
+        file_rules.warn(&FileRules::default());
+        let cluster_key_tls = Mutex::new(Some(key.accepting_tls()));
+        let file_rules = Mutex::new(Arc::new(file_rules));
+        let access = Access { files, cluster_key_tls, file_rules, ..Access::default() };
         access.expiries.set_host_ms(key.expires_ms());
-        access.combine(&ClusterSettings::default());
+        access.recompute_rules(&ClusterSettings::default());
         Ok(access)
     }
 
     /// Creates the rules of a simulated host from the directives in `text`, without reading any
     /// file.
-    pub fn of_directives(text: &str) -> Self {
-        Access::default().with_directives(Directives::of_text(text))
+    pub fn from_directives(text: &str) -> Self {
+        Access::default().with_directives(Directives::from_text(text))
     }
 
     /// Sets the per-socket rules of the port.
-    pub(crate) fn with_entrances(self, entrances: Entrances) -> Self {
+    pub(crate) fn with_entrances(self, entrances: SocketRules) -> Self {
         Access { entrances, ..self }
     }
 
     /// Adds the directives of a redis.conf to the rules.
     pub(crate) fn with_directives(self, directives: Directives) -> Self {
         let access = Access { directives, ..self };
-        access.combine(&ClusterSettings::default());
+        access.recompute_rules(&ClusterSettings::default());
         access
     }
 
     /// Replaces the cluster key that new management connections must have.
     pub fn set_key(&self, key: &ClusterKey) {
         let by_key = Some(key.accepting_tls());
-        *locked(&self.by_key) = by_key;
+        *locked(&self.cluster_key_tls) = by_key;
         self.expiries.set_host_ms(key.expires_ms());
     }
 
@@ -213,7 +214,7 @@ impl Access {
     /// defaults.
     pub(crate) fn vitals(&self) -> Vitals {
         Vitals {
-            tls_cert_expires_ms: self.rules().expires_ms,
+            tls_cert_expires_ms: self.file_rules().expires_ms,
             host_cert_expires_ms: self.expiries.host_ms(),
             expiring_client_cert: self.expiries.client(unix_ms()),
             open_plain_port: self.entrances.plain_port.filter(|_| {
@@ -226,8 +227,8 @@ impl Access {
     }
 
     /// If the port's certificate does not cover `ip`, returns what it covers instead.
-    pub fn certificate_gap(&self, ip: IpAddr) -> Option<CertificateGap> {
-        tls::gap(self.rules().certificate.as_ref()?, ip)
+    pub fn certificate_mismatch(&self, ip: IpAddr) -> Option<CertificateGap> {
+        tls::certificate_gap(self.file_rules().certificate.as_ref()?, ip)
     }
 
     /// Reads the files again and applies any changes. Returns whether the files changed. Blocks on
@@ -237,21 +238,21 @@ impl Access {
     /// Fails in the same cases as [`Access::load`], and then keeps the previous rules.
     pub fn reload(&self) -> Result<bool, AccessError> {
         self.reload_directives();
-        let before = self.rules();
-        let new = Rules::read(&self.files)?;
+        let before = self.file_rules();
+        let new = FileRules::read(&self.files)?;
         new.warn(&before);
         let is_new = before.bytes != new.bytes;
         // The warnings can change even if the files do not, because certificates expire.
         if is_new || before.warnings != new.warnings {
-            *locked(&self.rules) = Arc::new(new);
-            self.combine(&locked(&self.settings));
+            *locked(&self.file_rules) = Arc::new(new);
+            self.recompute_rules(&locked(&self.settings));
         }
         Ok(is_new)
     }
 
     fn reload_directives(&self) {
         if self.directives.reload() {
-            self.combine(&locked(&self.settings));
+            self.recompute_rules(&locked(&self.settings));
         }
     }
 
@@ -262,14 +263,14 @@ impl Access {
 
     /// Returns whether every client that can reach the port is admitted.
     pub(crate) fn is_open(&self) -> bool {
-        let Entrances { plain_port, is_unix_only, .. } = self.entrances;
+        let SocketRules { plain_port, is_unix_only, .. } = self.entrances;
         (self.files.required_tls() < RequiredTls::ClientCertificate || plain_port.is_some())
             && !is_unix_only
             && self.is_open_to_plain()
     }
 
     fn is_open_to_plain(&self) -> bool {
-        !self.needs_login() && self.closed().is_none()
+        !self.needs_login() && self.closed_reason().is_none()
     }
 
     /// Returns whether clients need TLS or a login, or are rejected altogether.
@@ -279,37 +280,37 @@ impl Access {
 
     /// Returns whether the client of `socket` needs TLS or a login, or is rejected altogether.
     pub(crate) fn is_guarded_at(&self, socket: &TcpStream) -> bool {
-        match self.entrances.of(socket) {
-            Entrance::Usual => self.is_guarded(),
+        match self.entrances.for_socket(socket) {
+            Entrance::Normal => self.is_guarded(),
             Entrance::Plain => !self.is_open_to_plain(),
             Entrance::Closed => true,
         }
     }
 
     /// Returns the reason if the port rejects all clients.
-    pub(crate) fn closed(&self) -> Option<String> {
-        self.in_force.rules().closed
+    pub(crate) fn closed_reason(&self) -> Option<String> {
+        self.shared_rules.rules().closed_reason
     }
 
     /// Returns whether clients must log in with a name and a password.
     pub(crate) fn needs_login(&self) -> bool {
-        self.in_force.rules().needs_login()
+        self.shared_rules.rules().needs_login()
     }
 
     /// Returns whether a client that has not logged in has less than full access.
     pub(crate) fn is_restricted(&self) -> bool {
         self.accounts()
-            .is_some_and(|all| all.anonymous().is_none_or(|it| !it.scope.has_all_rights()))
+            .is_some_and(|all| all.anonymous().is_none_or(|it| !it.scope.has_all_permissions()))
     }
 
     /// Returns the port's users, or `None` if access is unrestricted.
     pub(crate) fn accounts(&self) -> Option<Arc<Accounts>> {
-        self.in_force.rules().users
+        self.shared_rules.rules().users
     }
 
     /// Returns the plaintext passwords of `default` from this node's users file.
     pub(crate) fn own_default_passwords(&self) -> Vec<Vec<u8>> {
-        let rules = self.rules();
+        let rules = self.file_rules();
         let all = rules.users.iter().flat_map(|users| users.with_passwords());
         all.filter(|it| it.0.name == DEFAULT_USER.as_bytes()).map(|it| it.1.to_vec()).collect()
     }
@@ -319,7 +320,7 @@ impl Access {
     fn is_protected_from(&self, client: ClientAddress) -> bool {
         !client.ip().to_canonical().is_loopback()
             && self.accounts().is_some_and(|all| all.anonymous().is_some())
-            && self.directives.own(PROTECTED_BY_PASSWORD).is_some()
+            && self.directives.host_value(PROTECTED_BY_PASSWORD).is_some()
     }
 
     /// Returns whether this is the internal port of a single-host cluster and the client is on
@@ -335,18 +336,18 @@ impl Access {
 
     /// Creates a gate for a plaintext client, with no login deadline.
     pub(crate) fn gate(&self) -> Gate {
-        Gate::new(&self.in_force, PendingAuth::default())
+        Gate::new(&self.shared_rules, PendingAuth::default())
     }
 
     /// Creates a gate for a plaintext client inherited from the previous process. Returns `None` if
     /// its entrance does not admit plaintext clients.
     pub(crate) fn readmit(&self, pending_auth: PendingAuth, socket: &TcpStream) -> Option<Gate> {
-        let is_admitted = match self.entrances.of(socket) {
-            Entrance::Usual => self.files.tls.is_none(),
+        let is_admitted = match self.entrances.for_socket(socket) {
+            Entrance::Normal => self.files.tls.is_none(),
             Entrance::Plain => true,
             Entrance::Closed => false,
         };
-        is_admitted.then(|| Gate::new(&self.in_force, pending_auth))
+        is_admitted.then(|| Gate::new(&self.shared_rules, pending_auth))
     }
 
     /// Waits until the port's settings are confirmed to be the cluster's current ones.
@@ -355,8 +356,8 @@ impl Access {
         let _ = self.changes().wait_for(|()| self.is_confirmed()).await;
     }
 
-    fn rules(&self) -> Arc<Rules> {
-        locked(&self.rules).clone()
+    fn file_rules(&self) -> Arc<FileRules> {
+        locked(&self.file_rules).clone()
     }
 
     /// Waits for a client's first bytes and performs the TLS handshake if the client starts one.
@@ -380,41 +381,44 @@ impl Access {
         if input.is_empty() && from.read_buf(input).await? == 0 {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
-        if self.is_behind() && input[0] != PROVES_KEY {
+        if self.is_behind() && input[0] != CLUSTER_KEY_MAGIC {
             // If the settings do not arrive in time, the client's requests will wait for them
             // instead.
             let _ = tokio::time::timeout(REQUEST_DEADLINE, self.confirmed()).await;
         }
 
         // Determine whether TLS applies, and whether there is a reason to reject the client.
-        let entrance = self.entrances.of(from.as_ref());
+        let entrance = self.entrances.for_socket(from.as_ref());
         let is_plain = entrance == Entrance::Plain && input[0] != TLS_HANDSHAKE;
-        let tls = self.rules().tls.clone().filter(|_| !is_plain);
-        let closed = (entrance == Entrance::Closed).then(|| UNIX_ONLY.to_owned()).or(self.closed());
-        let closed =
-            closed.or_else(|| self.is_protected_from(client).then(|| PROTECTED.to_owned()));
-        let closed =
-            closed.or_else(|| self.is_internal_to(from.as_ref()).then(|| INTERNAL.to_owned()));
+        let tls = self.file_rules().tls.clone().filter(|_| !is_plain);
+        let closed = (entrance == Entrance::Closed)
+            .then(|| UNIX_ONLY_REASON.to_owned())
+            .or(self.closed_reason());
+        let closed = closed
+            .or_else(|| self.is_protected_from(client).then(|| PROTECTED_MODE_REASON.to_owned()));
+        let closed = closed.or_else(|| {
+            self.is_internal_to(from.as_ref()).then(|| INTERNAL_PORT_REASON.to_owned())
+        });
 
         // The first byte selects the TLS configuration, if any. The cluster key is checked first,
         // so that management commands can connect even if the port rejects all other clients.
-        let by_key = locked(&self.by_key).clone();
-        let is_by_key = input[0] == PROVES_KEY;
+        let by_key = locked(&self.cluster_key_tls).clone();
+        let is_by_key = input[0] == CLUSTER_KEY_MAGIC;
         let config = match (input[0], tls, by_key, closed) {
-            (PROVES_KEY, _, Some(by_key), _) => {
+            (CLUSTER_KEY_MAGIC, _, Some(by_key), _) => {
                 input.advance(1);
                 by_key
             }
             (_, _, _, Some(why)) => {
-                let line = Protocol::turning_away(input, &format!("{PORT_CLOSED}: {why}"));
+                let line = Protocol::rejection_line(input, &format!("{PORT_CLOSED}: {why}"));
                 to.write_all(line.as_bytes()).await?;
                 linger(from, to).await;
                 return Err(io::Error::other(why));
             }
             (TLS_HANDSHAKE, Some(tls), ..) => tls,
-            (_, None, ..) => return Ok((None, Gate::new(&self.in_force, pending_auth))),
+            (_, None, ..) => return Ok((None, Gate::new(&self.shared_rules, pending_auth))),
             (_, Some(_), ..) => {
-                to.write_all(Protocol::turning_away(input, SPEAK_TLS).as_bytes()).await?;
+                to.write_all(Protocol::rejection_line(input, TLS_REQUIRED).as_bytes()).await?;
                 return Err(io::Error::other("it does not speak TLS"));
             }
         };
@@ -426,11 +430,14 @@ impl Access {
         let expires_ms =
             handshake.as_ref().map_or_else(tls::expired_ms, |()| session.client_expires_ms());
         if let Some(expires_ms) = expires_ms.filter(|_| !is_by_key) {
-            self.expiries.shown(ClientCertificate { from: client.ip(), expires_ms }, unix_ms());
+            self.expiries.record_client_certificate(
+                ClientCertificate { from: client.ip(), expires_ms },
+                unix_ms(),
+            );
         }
 
         if let Err(error) = handshake {
-            if let Some(why) = tls::refusal(&error).filter(|_| !is_by_key) {
+            if let Some(why) = tls::explain_handshake_error(&error).filter(|_| !is_by_key) {
                 self.log_failed_handshake(client, &why);
                 linger(from, to).await;
             }
@@ -438,13 +445,13 @@ impl Access {
         }
 
         // A client with the cluster key gets the default gate, which allows everything.
-        let gate = (!is_by_key).then(|| Gate::new(&self.in_force, pending_auth));
+        let gate = (!is_by_key).then(|| Gate::new(&self.shared_rules, pending_auth));
         Ok((Some(session), gate.unwrap_or_default()))
     }
 
     /// Logs a failed handshake, unless one from the same host was logged recently.
     fn log_failed_handshake(&self, client: ClientAddress, why: &str) {
-        if self.refusals.is_due(client.host(), std::time::Instant::now()) {
+        if self.refusals.should_log(client.host(), std::time::Instant::now()) {
             let why = why.replace(char::is_control, " ");
             tracing::warn!(%client, "TLS handshake with a client failed: {why}");
         }
@@ -457,9 +464,9 @@ impl std::fmt::Debug for Access {
     }
 }
 
-impl Rules {
+impl FileRules {
     fn read(files: &AccessFiles) -> Result<Self, FileError> {
-        let mut rules = Rules::default();
+        let mut rules = FileRules::default();
         if let Some(path) = &files.users {
             let bytes = text_file::read(path)?;
             let (users, warnings) = Users::parse(path, &bytes)?;
@@ -479,7 +486,7 @@ impl Rules {
     }
 
     /// Logs the warnings that are new compared to `before`.
-    fn warn(&self, before: &Rules) {
+    fn warn(&self, before: &FileRules) {
         let known: HashSet<_> = before.warnings.iter().collect();
         for warning in self.warnings.iter().filter(|warning| !known.contains(warning)) {
             tracing::warn!("{warning}");

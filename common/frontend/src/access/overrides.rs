@@ -13,7 +13,7 @@ impl Access {
     /// Returns the password hashes of `default` from `requirepass` or, failing that, from the users
     /// file.
     fn own_password_hashes(&self) -> Vec<Password> {
-        match self.directives.own("requirepass") {
+        match self.directives.host_value("requirepass") {
             Some(saved) if saved.is_empty() => Vec::new(),
             Some(saved) => vec![Password::Sha256(saved)],
             None => self.own_default_passwords().iter().map(|it| Password::of(it)).collect(),
@@ -22,7 +22,7 @@ impl Access {
 
     /// Returns whether this host's own configuration prevents clients from acting as `default`
     /// without a login.
-    pub(super) fn gives_password(&self) -> bool {
+    pub(super) fn host_requires_login(&self) -> bool {
         !self.own_password_hashes().is_empty()
             || ClusterSettings::default().needs_login_by(RedisConf(&self.directives.text()))
     }

@@ -27,27 +27,27 @@ const MAX_HEADER_BYTES: usize = 4096;
 
 /// A proxy sends its header as soon as it connects, so a peer that stays silent for this long is
 /// treated as a direct client.
-const HEADER_WITHIN: Duration = Duration::from_secs(3);
+const HEADER_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// A location from which proxies are trusted.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum ProxyPlace {
+pub enum ProxySource {
     /// A network, or a single IP address.
     Network(IpNet),
     /// The Unix socket.
     Unix,
 }
 
-impl FromStr for ProxyPlace {
+impl FromStr for ProxySource {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
         let text = text.trim();
         if text.eq_ignore_ascii_case("unix") {
-            return Ok(ProxyPlace::Unix);
+            return Ok(ProxySource::Unix);
         }
         let one = |_| text.parse().map(|ip: IpAddr| ip.to_canonical().into());
-        text.parse().or_else(one).map(ProxyPlace::Network).map_err(|_| {
+        text.parse().or_else(one).map(ProxySource::Network).map_err(|_| {
             format!(
                 "`{text}` is not a proxy address: use a form like 10.0.0.7, 10.0.0.0/24 or unix"
             )
@@ -55,13 +55,13 @@ impl FromStr for ProxyPlace {
     }
 }
 
-impl ProxyPlace {
-    fn has(self, peer: ClientAddress) -> bool {
+impl ProxySource {
+    fn contains(self, peer: ClientAddress) -> bool {
         match (self, peer) {
-            (ProxyPlace::Network(network), ClientAddress::Tcp(peer)) => {
+            (ProxySource::Network(network), ClientAddress::Tcp(peer)) => {
                 network.contains(&peer.ip().to_canonical())
             }
-            (ProxyPlace::Unix, ClientAddress::Unix { .. }) => true,
+            (ProxySource::Unix, ClientAddress::Unix { .. }) => true,
             _ => false,
         }
     }
@@ -71,18 +71,18 @@ impl ProxyPlace {
 /// headers.
 #[derive(Default)]
 pub struct Proxies {
-    trusted: Vec<ProxyPlace>,
+    trusted: Vec<ProxySource>,
     refusals: LimitedLog,
 }
 
 impl Proxies {
-    pub(crate) fn new(trusted: Vec<ProxyPlace>) -> Self {
+    pub(crate) fn new(trusted: Vec<ProxySource>) -> Self {
         Proxies { trusted, refusals: LimitedLog::default() }
     }
 
     /// Reads the PROXY header from `peer`, if there is one, and returns the client's address. Bytes
     /// that follow the header are left in `input`. Returns `None` if the connection must be closed.
-    pub(crate) async fn client(
+    pub(crate) async fn read_client_address(
         &self,
         peer: ClientAddress,
         socket: &mut (impl AsyncRead + Unpin),
@@ -91,20 +91,21 @@ impl Proxies {
         if self.trusted.is_empty() {
             return Some(peer);
         }
-        let read = tokio::time::timeout(HEADER_WITHIN, self.read(peer, socket, input)).await;
+        let read =
+            tokio::time::timeout(HEADER_TIMEOUT, self.read_header(peer, socket, input)).await;
         let why = match read {
             Ok(Ok(client)) => return Some(client),
             Ok(Err(why)) => why,
             Err(_) if has_signature(input) => "its header did not arrive in time",
             Err(_) => return Some(peer),
         };
-        if self.refusals.is_due(peer.host(), Instant::now()) {
+        if self.refusals.should_log(peer.host(), Instant::now()) {
             tracing::warn!(%peer, "closed a connection with the PROXY protocol: {why}");
         }
         None
     }
 
-    async fn read(
+    async fn read_header(
         &self,
         peer: ClientAddress,
         socket: &mut (impl AsyncRead + Unpin),
@@ -118,7 +119,7 @@ impl Proxies {
                 return Ok(peer);
             }
         }
-        if !self.trusted.iter().any(|place| place.has(peer)) {
+        if !self.trusted.iter().any(|place| place.contains(peer)) {
             return Err("if that is a proxy of yours, add its address to --proxy-protocol");
         }
         let config = ParseConfig { include_tlvs: false, allow_v1: true, allow_v2: true };
@@ -174,11 +175,11 @@ mod tests {
         let sent = sent.to_vec();
         tokio::spawn(async move {
             let _ = far.write_all(&sent).await;
-            tokio::time::sleep(HEADER_WITHIN * 2).await;
+            tokio::time::sleep(HEADER_TIMEOUT * 2).await;
         });
         let peer = ClientAddress::Tcp(PEER.parse().unwrap());
         let mut input = BytesMut::new();
-        let client = proxies.client(peer, &mut near, &mut input).await?;
+        let client = proxies.read_client_address(peer, &mut near, &mut input).await?;
         let mut rest = input.to_vec();
         near.read_to_end(&mut rest).await.unwrap();
         Some((client.to_string(), rest))
@@ -234,12 +235,15 @@ mod tests {
     #[test]
     fn proxy_place_parses_addresses_networks_and_unix() {
         let has = |place: &str, peer: &str| {
-            place.parse::<ProxyPlace>().unwrap().has(ClientAddress::Tcp(peer.parse().unwrap()))
+            place
+                .parse::<ProxySource>()
+                .unwrap()
+                .contains(ClientAddress::Tcp(peer.parse().unwrap()))
         };
         assert!(has(" 10.0.0.7", "[::ffff:10.0.0.7]:1") && has("fd00::/8", "[fd00::1]:1"));
         assert!(!has("UNIX", "127.0.0.1:1"));
         for bad in ["true", "10.0.0.0/33", "10.0.0.7:80", "proxy.example.com"] {
-            assert!(bad.parse::<ProxyPlace>().unwrap_err().contains("like 10.0.0.7"), "{bad}");
+            assert!(bad.parse::<ProxySource>().unwrap_err().contains("like 10.0.0.7"), "{bad}");
         }
     }
 }

@@ -21,14 +21,14 @@ use model::settings::{
 };
 use tokio::sync::{oneshot, watch};
 
-use super::hashing::{Secret, secret};
+use super::hashing::{LoginDigest, login_digest};
 use super::in_force::Subscription;
 use super::users::Users;
 use super::{Access, AccessError, AccessFiles};
 
 /// If a server's users file has at most this many users, the server hashes their passwords before
 /// it starts serving.
-const FEW_USERS: usize = 8;
+const MAX_USERS_HASHED_AT_STARTUP: usize = 8;
 
 impl AccessFiles {
     /// Returns the level of TLS that a port with these files requires of its clients.
@@ -45,9 +45,13 @@ impl AccessFiles {
 ///
 /// # Errors
 /// Fails if the file cannot be read or parsed.
-pub fn copy_of_users(file: &Path, cluster: ClusterId) -> Result<String, AccessError> {
+pub fn hashed_users_file(file: &Path, cluster: ClusterId) -> Result<String, AccessError> {
     let (users, _) = Users::parse(file, &text_file::read(file)?)?;
-    let copy = Copier::default().copy(&users, (cluster, &ClusterSettings::default()), || true);
+    let copy = UsersFileHasher::default().hashed_copy(
+        &users,
+        (cluster, &ClusterSettings::default()),
+        || true,
+    );
     Ok(copy.expect("the copy is complete because hashing is always allowed"))
 }
 
@@ -58,14 +62,14 @@ impl Access {
         if own.version() != settings.version() {
             *own = Arc::clone(settings);
             self.max_value_bytes.store(own.get(MAX_ITEM_SIZE).unwrap_or(0), Ordering::Relaxed);
-            self.combine(&own);
+            self.recompute_rules(&own);
         }
 
         // Once confirmed settings are compatible with the password from startup, later settings may
         // remove that password. Warn about overridden directives at this point.
         if are_confirmed
             && !self.may_lose_password.load(Ordering::Relaxed)
-            && (own.password_reset().is_none() || !self.gives_password())
+            && (own.password_reset().is_none() || !self.host_requires_login())
         {
             self.may_lose_password.store(true, Ordering::Relaxed);
             if let Some((cause, advice)) = Conflict::overrides_in_words(&self.overridden(&own)) {
@@ -74,21 +78,23 @@ impl Access {
         }
 
         // Record the first confirmed generation. Gates discard permissions granted before it.
-        let first_confirmed = &self.in_force.first_confirmed;
+        let first_confirmed = &self.shared_rules.first_confirmed;
         if are_confirmed {
-            first_confirmed.fetch_min(self.in_force.generation(), Ordering::AcqRel);
+            first_confirmed.fetch_min(self.shared_rules.generation(), Ordering::AcqRel);
         } else if own.version() == 0 && first_confirmed.load(Ordering::Acquire) == 0 {
             first_confirmed.store(u64::MAX, Ordering::Release);
         }
 
         // The settings count as confirmed only if they include the changes of this port's clients.
-        if are_confirmed && own.version() >= self.in_force.awaited_version.load(Ordering::Acquire) {
-            self.in_force.awaited_version.store(0, Ordering::Release);
+        if are_confirmed
+            && own.version() >= self.shared_rules.awaited_version.load(Ordering::Acquire)
+        {
+            self.shared_rules.awaited_version.store(0, Ordering::Release);
         }
         let are_confirmed = are_confirmed && !self.is_behind();
         // Release waiting requests only now that the new settings have been applied.
         if self.is_unconfirmed.swap(!are_confirmed, Ordering::AcqRel) == are_confirmed {
-            self.in_force.wake_all();
+            self.shared_rules.wake_all();
             self.changes.send_replace(());
         }
     }
@@ -98,7 +104,7 @@ impl Access {
     pub fn await_settings(&self, version: u64) {
         let own = locked(&self.settings);
         if own.version() < version {
-            self.in_force.awaited_version.fetch_max(version, Ordering::AcqRel);
+            self.shared_rules.awaited_version.fetch_max(version, Ordering::AcqRel);
             self.is_unconfirmed.store(true, Ordering::Release);
         }
     }
@@ -111,7 +117,7 @@ impl Access {
 
     /// Returns whether the port is still waiting for settings that one of its own clients changed.
     pub(crate) fn is_behind(&self) -> bool {
-        self.in_force.is_behind()
+        self.shared_rules.is_behind()
     }
 
     /// Returns the settings that the port currently applies.
@@ -121,43 +127,44 @@ impl Access {
 
     /// Wakes the tasks of all connections.
     pub(crate) fn wake_all(&self) {
-        self.in_force.wake_all();
+        self.shared_rules.wake_all();
     }
 
     /// Recomputes and publishes the effective rules from the files and `settings`.
-    pub(super) fn combine(&self, settings: &ClusterSettings) {
+    pub(super) fn recompute_rules(&self, settings: &ClusterSettings) {
         // A client may have removed the password of `default`. If this node was started with a
         // password and may not lose it yet, compute the rules as if that removal had been undone.
         let reset = settings.password_reset();
-        let reset = reset
-            .filter(|_| !self.may_lose_password.load(Ordering::Relaxed) && self.gives_password());
+        let reset = reset.filter(|_| {
+            !self.may_lose_password.load(Ordering::Relaxed) && self.host_requires_login()
+        });
         let closed = reset.map(|change| {
             let mut closed = settings.clone();
             closed.apply(settings.version(), change);
             closed
         });
         let settings = closed.as_ref().unwrap_or(settings);
-        let own = self.rules();
+        let own = self.file_rules();
         let tls = self.files.required_tls();
-        let rules = self.in_force.rules().next(
+        let rules = self.shared_rules.rules().next(
             (own.users.as_deref(), RedisConf(&self.directives.text())),
             tls,
             settings,
         );
-        self.directives.obey(settings);
+        self.directives.apply_settings(settings);
         if self.needs_login() && !rules.needs_login() && rules.users.is_some() {
             tracing::warn!(
                 "a client has left the user `default` without a password: set one with \
                      CONFIG SET requirepass"
             );
         }
-        match (self.in_force.rules().closed, &rules.closed) {
+        match (self.shared_rules.rules().closed_reason, &rules.closed_reason) {
             (None, Some(why)) => tracing::error!("this node serves no clients: {why}"),
             (Some(_), None) => tracing::info!("this node serves clients again"),
             _ => {}
         }
-        self.in_force.set_rules(rules);
-        self.in_force.wake_all();
+        self.shared_rules.set_rules(rules);
+        self.shared_rules.wake_all();
         self.changes.send_replace(());
     }
 
@@ -179,7 +186,7 @@ impl Access {
 
     /// Wakes `waker` whenever the rules change or are confirmed.
     pub(crate) fn subscribe(&self, waker: Waker) -> Subscription {
-        self.in_force.subscribe(waker)
+        self.shared_rules.subscribe(waker)
     }
 
     /// Returns a receiver that is notified whenever the rules change.
@@ -197,9 +204,11 @@ impl Access {
     /// can include them. Completes without yielding if there is nothing to hash.
     pub async fn prepare_options(self: &Arc<Self>, cluster: ClusterId) {
         let settings = Arc::<ClusterSettings>::default();
-        let needs_hash = self.rules().users.as_ref().is_some_and(|users| {
-            users.with_passwords().count() <= FEW_USERS
-                && locked(&self.copier).copy(users, (cluster, &settings), || false).is_none()
+        let needs_hash = self.file_rules().users.as_ref().is_some_and(|users| {
+            users.with_passwords().count() <= MAX_USERS_HASHED_AT_STARTUP
+                && locked(&self.users_hasher)
+                    .hashed_copy(users, (cluster, &settings), || false)
+                    .is_none()
         });
         if needs_hash {
             self.hash_users(cluster, settings).await;
@@ -210,20 +219,25 @@ impl Access {
     /// host's cluster-wide directives, and a copy of its users file. If the passwords have not been
     /// hashed yet, `UNHASHED_USERS` takes the place of that copy.
     pub fn options(&self, cluster: ClusterId, given: &Options) -> Options {
-        let copy = self.rules().users.as_ref().map(|users| {
-            let copy =
-                locked(&self.copier).copy(users, (cluster, &ClusterSettings::default()), || false);
+        let copy = self.file_rules().users.as_ref().map(|users| {
+            let copy = locked(&self.users_hasher).hashed_copy(
+                users,
+                (cluster, &ClusterSettings::default()),
+                || false,
+            );
             copy.unwrap_or_else(|| UNHASHED_USERS.to_owned())
         });
-        self.complete(given, copy)
+        self.build_options(given, copy)
     }
 
     /// Returns the `given` startup options, plus the host's cluster-wide directives and the hashed
     /// `copy` of its users file.
-    fn complete(&self, given: &Options, copy: Option<String>) -> Options {
-        let mut all = self.directives.added_to(given);
+    fn build_options(&self, given: &Options, copy: Option<String>) -> Options {
+        let mut all = self.directives.reported_options(given);
         all.extend(copy.map(|copy| (AUTH_FILE.to_owned(), copy)));
-        all.extend(self.gives_password().then(|| (GIVES_PASSWORD.to_owned(), true.to_string())));
+        all.extend(
+            self.host_requires_login().then(|| (GIVES_PASSWORD.to_owned(), true.to_string())),
+        );
         all
     }
 
@@ -234,13 +248,13 @@ impl Access {
         cluster: ClusterId,
         settings: Arc<ClusterSettings>,
     ) -> Option<String> {
-        let users = self.rules().users.clone()?;
+        let users = self.file_rules().users.clone()?;
         let access = Arc::clone(self);
         let (done, copy) = oneshot::channel();
         tokio::task::spawn_blocking(move || {
-            let mut copier = locked(&access.copier).clone();
-            let copy = copier.copy(&users, (cluster, &settings), || !done.is_closed());
-            *locked(&access.copier) = copier;
+            let mut copier = locked(&access.users_hasher).clone();
+            let copy = copier.hashed_copy(&users, (cluster, &settings), || !done.is_closed());
+            *locked(&access.users_hasher) = copier;
             let _ = done.send(copy);
         });
         copy.await.ok()?
@@ -258,19 +272,19 @@ impl Access {
         let in_force = || locked(&self.settings).clone();
         let mut last = None;
         loop {
-            let rules = self.rules();
+            let rules = self.file_rules();
             let settings = in_force();
             let directives = self.directives.text();
             let copy = self.hash_users(cluster, Arc::clone(&settings)).await;
             let is_complete = copy.is_some() || self.files.users.is_none();
-            let options = self.complete(&given, copy);
+            let options = self.build_options(&given, copy);
             if is_complete && last.replace(options.clone()).is_none_or(|last| last != options) {
                 take(options);
             }
 
             // Wait until the access files, the directives or the cluster's copy of the users
             // file change.
-            while Arc::ptr_eq(&rules, &self.rules())
+            while Arc::ptr_eq(&rules, &self.file_rules())
                 && Arc::ptr_eq(&directives, &self.directives.text())
                 && in_force().entry(AUTH_FILE) == settings.entry(AUTH_FILE)
             {
@@ -290,15 +304,15 @@ impl Access {
 /// Builds hashed copies of a users file. It caches the hashes, so that only new passwords are
 /// hashed after the file changes.
 #[derive(Clone, Default)]
-pub(super) struct Copier {
+pub(super) struct UsersFileHasher {
     /// Cached hashes, keyed by the digest of the salt and the password.
-    hashes: HashMap<Secret, PasswordHash>,
+    hashes: HashMap<LoginDigest, PasswordHash>,
 }
 
-impl Copier {
+impl UsersFileHasher {
     /// Builds the copy for a cluster with the given settings. Returns `None` if an expensive hash
     /// is needed and `may_hash` returns false.
-    pub(super) fn copy(
+    pub(super) fn hashed_copy(
         &mut self,
         users: &Users,
         (cluster, settings): (ClusterId, &ClusterSettings),
@@ -314,8 +328,8 @@ impl Copier {
         let mut used = HashSet::new();
         for (rights, password) in users {
             let name = rights.name.clone();
-            let salt = &secret(&name, &cluster.0.to_le_bytes())[..16];
-            let key = secret(salt, password);
+            let salt = &login_digest(&name, &cluster.0.to_le_bytes())[..16];
+            let key = login_digest(salt, password);
             used.insert(key);
 
             // Prefer a matching hash from an earlier release, then a cached one, then a new one.
@@ -330,7 +344,9 @@ impl Copier {
                         .clone(),
                 };
             let prefix = rights.scope.prefix.to_vec();
-            lines.push(StoredUser { name, prefix, writes: rights.writes(), password }.to_string());
+            lines.push(
+                StoredUser { name, prefix, writes: rights.may_write(), password }.to_string(),
+            );
         }
         self.hashes.retain(|key, _| used.contains(key));
         Some(lines.join("\n"))

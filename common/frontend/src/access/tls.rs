@@ -15,7 +15,7 @@ use base::os::sync::locked;
 use base::telemetry::vitals::ClientCertificate;
 use bytes::{Buf, BytesMut};
 use cluster::control::CertificateGap;
-use model::limits::EXPIRES_SOON;
+use model::limits::CERT_EXPIRY_WARNING;
 use rustls::crypto::ring as provider;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::{ParsedCertificate, WebPkiClientVerifier};
@@ -59,7 +59,7 @@ impl Tls {
         let mut bytes = vec![cert.bytes().to_vec(), key.bytes().to_vec()];
         // A flawed certificate is only a warning, because some TLS libraries are more lenient and
         // some clients skip verification.
-        let flaw = pki::flaw(&own.cert, Usage::Server, UnixTime::now());
+        let flaw = pki::find_flaw(&own.cert, Usage::Server, UnixTime::now());
         let flaw = flaw.map(|why| format!("`client` and others refuse this certificate: {why}"));
         let mut warnings = Vec::from_iter(flaw.map(|why| FileError::new(&files.cert, why)));
 
@@ -89,7 +89,10 @@ impl Tls {
 
 /// Returns `None` if `certificate` is valid for `ip`, and otherwise what kind of names it covers
 /// instead.
-pub(super) fn gap(certificate: &CertificateDer<'_>, ip: IpAddr) -> Option<CertificateGap> {
+pub(super) fn certificate_gap(
+    certificate: &CertificateDer<'_>,
+    ip: IpAddr,
+) -> Option<CertificateGap> {
     let parsed = ParsedCertificate::try_from(certificate).ok()?;
     let error = rustls::client::verify_server_name(&parsed, &ServerName::from(ip)).err()?;
     let rustls::Error::InvalidCertificate(CertificateError::NotValidForNameContext {
@@ -111,7 +114,7 @@ pub(super) fn gap(certificate: &CertificateDer<'_>, ip: IpAddr) -> Option<Certif
 
 /// Explains a failed handshake if the operator can do something about it. Returns `None` for cases
 /// not worth logging, such as a client that disconnected or does not speak TLS.
-pub(super) fn refusal(error: &io::Error) -> Option<String> {
+pub(super) fn explain_handshake_error(error: &io::Error) -> Option<String> {
     Some(match error.get_ref()?.downcast_ref()? {
         rustls::Error::InvalidCertificate(refusal) => {
             format!("its certificate is refused: {}", pki::explain(refusal, Usage::Client))
@@ -173,7 +176,7 @@ impl TlsSession {
         sealed.extend_from_slice(input);
         input.clear();
         loop {
-            let opened = self.open(&mut sealed, input);
+            let opened = self.decrypt(&mut sealed, input);
             // Send the pending output even after a failure, because the alert in it tells the
             // client why.
             let answer = take_written(&mut locked(&self.0));
@@ -195,7 +198,7 @@ impl TlsSession {
 
     /// Consumes the ciphertext in `sealed`, appends the plaintext to `input`, and returns the
     /// number of bytes appended.
-    pub(crate) fn open(&self, sealed: &mut BytesMut, input: &mut BytesMut) -> io::Result<usize> {
+    pub(crate) fn decrypt(&self, sealed: &mut BytesMut, input: &mut BytesMut) -> io::Result<usize> {
         let mut session = locked(&self.0);
         let before = input.len();
         while sealed.has_remaining() {
@@ -220,7 +223,7 @@ impl TlsSession {
     }
 
     /// Consumes up to `max_bytes` bytes of `plain` and returns them encrypted.
-    pub(crate) fn seal(&self, plain: &mut impl Buf, max_bytes: usize) -> io::Result<BytesMut> {
+    pub(crate) fn encrypt(&self, plain: &mut impl Buf, max_bytes: usize) -> io::Result<BytesMut> {
         let mut left = plain.remaining().min(max_bytes);
         if left == 0 {
             return Ok(BytesMut::new());
@@ -263,10 +266,10 @@ fn take_written(session: &mut ServerConnection) -> Vec<u8> {
 const FORGET_AFTER_MS: u64 = 60 * 60 * 1000;
 
 #[derive(Default)]
-pub(super) struct Expiries(Mutex<Known>);
+pub(super) struct Expiries(Mutex<ExpiryState>);
 
 #[derive(Default)]
-struct Known {
+struct ExpiryState {
     host_ms: Option<u64>,
     /// The most recently presented certificate that had expired or was about to, and when it was
     /// presented.
@@ -274,29 +277,31 @@ struct Known {
 }
 
 impl Expiries {
-    fn known(&self) -> MutexGuard<'_, Known> {
+    fn state(&self) -> MutexGuard<'_, ExpiryState> {
         locked(&self.0)
     }
 
     /// Returns when the host certificate named by the cluster key expires, in Unix milliseconds.
     pub(super) fn host_ms(&self) -> Option<u64> {
-        self.known().host_ms
+        self.state().host_ms
     }
 
     pub(super) fn set_host_ms(&self, expires_ms: Option<u64>) {
-        self.known().host_ms = expires_ms;
+        self.state().host_ms = expires_ms;
     }
 
     /// Records a certificate that a client presented, if it has expired or expires soon.
-    pub(super) fn shown(&self, certificate: ClientCertificate, now_ms: u64) {
-        if u128::from(certificate.expires_ms.saturating_sub(now_ms)) < EXPIRES_SOON.as_millis() {
-            self.known().client = Some((certificate, now_ms));
+    pub(super) fn record_client_certificate(&self, certificate: ClientCertificate, now_ms: u64) {
+        if u128::from(certificate.expires_ms.saturating_sub(now_ms))
+            < CERT_EXPIRY_WARNING.as_millis()
+        {
+            self.state().client = Some((certificate, now_ms));
         }
     }
 
     /// Returns a recently presented client certificate that has expired or expires soon.
     pub(super) fn client(&self, now_ms: u64) -> Option<ClientCertificate> {
-        let (certificate, shown_ms) = self.known().client?;
+        let (certificate, shown_ms) = self.state().client?;
         (now_ms < shown_ms + FORGET_AFTER_MS).then_some(certificate)
     }
 }
@@ -309,10 +314,10 @@ mod tests {
     fn expiring_client_certificate_is_remembered_for_an_hour() {
         let expiries = Expiries::default();
         let until = |expires_ms| ClientCertificate { from: [10, 0, 0, 1].into(), expires_ms };
-        expiries.shown(until(u64::MAX), 1000);
+        expiries.record_client_certificate(until(u64::MAX), 1000);
         assert_eq!(expiries.client(1000), None);
-        expiries.shown(until(5000), 1000);
-        expiries.shown(until(u64::MAX), 2000);
+        expiries.record_client_certificate(until(5000), 1000);
+        expiries.record_client_certificate(until(u64::MAX), 2000);
         assert_eq!(expiries.client(FORGET_AFTER_MS), Some(until(5000)));
         assert_eq!(expiries.client(FORGET_AFTER_MS + 1000), None);
     }

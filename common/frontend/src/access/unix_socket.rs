@@ -109,7 +109,7 @@ impl UnixSocketFile {
             socket.listen(BACKLOG)?;
             let listener = UnixListener::from_std(OwnedFd::from(socket).into())?;
             Ok(UnixSocket {
-                _listening: handover::listening(&listener),
+                _listening: handover::register_listener(&listener),
                 is_activated,
                 listener,
                 path: self.path.clone(),

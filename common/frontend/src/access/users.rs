@@ -27,15 +27,15 @@ use model::limits::MAX_LOGIN_BYTES;
 use model::settings::{ClusterSettings, PasswordHash, StoredUser};
 use model::transaction::Scope;
 
-use super::hashing::{PasswordCheck, Secret, Verifier, secret};
+use super::hashing::{LoginDigest, PasswordCheck, Verifier, login_digest};
 
-const COLONS: &str = "write a colon in a password as \\:";
+const COLON_HINT: &str = "write a colon in a password as \\:";
 
-const TWO_READINGS: &str = "the password ends at the second colon, and the rest is read as a key prefix, whereas \
+const AMBIGUOUS_LINE_WARNING: &str = "the password ends at the second colon, and the rest is read as a key prefix, whereas \
      memcached reads it as part of the password. For a prefix, write name:password:prefix:rw. \
      For a colon in the password, write name:pass\\:word";
 
-const BLANKS: &str = "the name or the password begins or ends with a space: the user can log in \
+const WHITESPACE_WARNING: &str = "the name or the password begins or ends with a space: the user can log in \
     with the spaces or without them. Remove them";
 
 /// The logins whose passwords come from a users file or are stored as salted hashes.
@@ -44,20 +44,20 @@ pub(super) struct Users(Vec<User>);
 #[derive(Clone)]
 struct User {
     password: Password,
-    rights: Arc<Rights>,
+    permissions: Arc<UserPermissions>,
 }
 
 #[derive(Clone)]
 enum Password {
     /// A plaintext password from this node's file.
-    Plain(Vec<u8>, Secret),
+    Plain(Vec<u8>, LoginDigest),
     /// A salted hash from the cluster's settings.
     Hashed(Arc<Verifier>),
 }
 
 /// The identity and permissions of a user.
 #[derive(PartialEq, Eq, Debug)]
-pub(super) struct Rights {
+pub(super) struct UserPermissions {
     pub(super) name: Vec<u8>,
     /// See [`acl::User::created`].
     pub(super) created: u64,
@@ -66,22 +66,33 @@ pub(super) struct Rights {
 
 impl User {
     fn plain(name: &[u8], password: &[u8], prefix: &Bytes, writes: bool) -> User {
-        let rights = Rights::confined(name, prefix, writes);
-        User { password: Password::Plain(password.to_vec(), secret(name, password)), rights }
+        let permissions = UserPermissions::confined(name, prefix, writes);
+        User {
+            password: Password::Plain(password.to_vec(), login_digest(name, password)),
+            permissions,
+        }
     }
 
     /// Creates a user from the cluster's settings.
     fn stored(user: StoredUser, before: Option<&Users>) -> User {
-        User::hashed(Rights::confined(&user.name, &user.prefix, user.writes), user.password, before)
+        User::hashed(
+            UserPermissions::confined(&user.name, &user.prefix, user.writes),
+            user.password,
+            before,
+        )
     }
 
     /// Creates a user with a hashed password. If `before` has the same hash, its cached login
     /// results are reused.
-    fn hashed(rights: Arc<Rights>, hash: PasswordHash, before: Option<&Users>) -> User {
-        let known =
-            before.and_then(|all| all.verifiers(&rights.name).find(|it| it.hash == hash).cloned());
+    fn hashed(
+        permissions: Arc<UserPermissions>,
+        hash: PasswordHash,
+        before: Option<&Users>,
+    ) -> User {
+        let known = before
+            .and_then(|all| all.verifiers(&permissions.name).find(|it| it.hash == hash).cloned());
         let verifier = known.unwrap_or_else(|| Arc::new(Verifier::new(hash)));
-        User { password: Password::Hashed(verifier), rights }
+        User { password: Password::Hashed(verifier), permissions }
     }
 }
 
@@ -108,23 +119,23 @@ impl Users {
             let (prefix, writes) = match rest {
                 [] => (Bytes::new(), true),
                 [prefix] => {
-                    warnings.push(about(TWO_READINGS));
-                    (without_blanks(prefix).to_vec().into(), true)
+                    warnings.push(about(AMBIGUOUS_LINE_WARNING));
+                    (trim_field(prefix).to_vec().into(), true)
                 }
                 [prefix, rights] => match rights.trim_ascii() {
                     b"rw" => (prefix.clone().into(), true),
                     b"r" => (prefix.clone().into(), false),
-                    _ => return Err(about(&format!("the permissions are r or rw; {COLONS}"))),
+                    _ => return Err(about(&format!("the permissions are r or rw; {COLON_HINT}"))),
                 },
-                _ => return Err(about(&format!("too many fields; {COLONS}"))),
+                _ => return Err(about(&format!("too many fields; {COLON_HINT}"))),
             };
             warnings.extend(prefix_warning(&prefix).map(about));
             users.push(User::plain(name, password, &prefix, writes));
 
             // Also accept the name and password without surrounding whitespace.
-            let bare = (without_blanks(name), without_blanks(password));
+            let bare = (trim_field(name), trim_field(password));
             if bare != (&name[..], &password[..]) {
-                warnings.push(about(BLANKS));
+                warnings.push(about(WHITESPACE_WARNING));
                 trimmed.push(User::plain(bare.0, bare.1, &prefix, writes));
             }
             warnings.extend(login_warning(bare.0, bare.1).map(about));
@@ -140,7 +151,7 @@ impl Users {
     /// Returns the effective users of a node. They start from the node's `own` users file or, if it
     /// has none, from the cluster's copy of the file. Users that the cluster has added, removed or
     /// redefined take precedence in either case.
-    pub(super) fn in_force(
+    pub(super) fn effective(
         own: Option<&Users>,
         settings: &ClusterSettings,
         before: Option<&Users>,
@@ -151,7 +162,7 @@ impl Users {
         };
         let is_replaced =
             |name: &[u8]| settings.overrides_user(name) || settings.has_redefined_user(name);
-        let own = own.iter().filter(|user| !is_replaced(&user.rights.name));
+        let own = own.iter().filter(|user| !is_replaced(&user.permissions.name));
         let redefined = settings.file_users().filter(|user| {
             settings.has_redefined_user(&user.name) && !settings.overrides_user(&user.name)
         });
@@ -161,22 +172,27 @@ impl Users {
     /// Keeps only the users for which `is_wanted` is true, and applies `renames` to their
     /// permissions.
     pub(super) fn restrict(&mut self, is_wanted: impl Fn(&[u8]) -> bool, renames: &Renames) {
-        self.0.retain(|user| is_wanted(&user.rights.name));
-        for User { rights, .. } in self.0.iter_mut().filter(|_| !renames.is_empty()) {
-            let user = acl::User::confined(&rights.scope.prefix, rights.writes());
-            *rights = Rights::of(&rights.name, &user, renames);
+        self.0.retain(|user| is_wanted(&user.permissions.name));
+        for User { permissions, .. } in self.0.iter_mut().filter(|_| !renames.is_empty()) {
+            let user = acl::User::confined(&permissions.scope.prefix, permissions.may_write());
+            *permissions = UserPermissions::of(&permissions.name, &user, renames);
         }
     }
 
-    pub(super) fn add(&mut self, rights: Arc<Rights>, hash: PasswordHash, before: Option<&Users>) {
+    pub(super) fn add(
+        &mut self,
+        rights: Arc<UserPermissions>,
+        hash: PasswordHash,
+        before: Option<&Users>,
+    ) {
         self.0.push(User::hashed(rights, hash, before));
     }
 
     /// Returns the user `name` as an equivalent ACL user.
     pub(super) fn as_acl(&self, name: &[u8]) -> Option<acl::User> {
-        let rights = self.rights().find(|it| it.name == name)?;
-        let mut user = acl::User::confined(&rights.scope.prefix, rights.writes());
-        for login in self.0.iter().filter(|it| *it.rights == *rights) {
+        let rights = self.permissions().find(|it| it.name == name)?;
+        let mut user = acl::User::confined(&rights.scope.prefix, rights.may_write());
+        for login in self.0.iter().filter(|it| *it.permissions == *rights) {
             user.add_password(match &login.password {
                 Password::Plain(plain, _) => acl::Password::of(plain),
                 Password::Hashed(verifier) => acl::Password::Salted(verifier.hash.clone()),
@@ -186,31 +202,31 @@ impl Users {
     }
 
     /// Returns the users from this node's file, with their plaintext passwords.
-    pub(super) fn with_passwords(&self) -> impl Iterator<Item = (&Rights, &[u8])> {
+    pub(super) fn with_passwords(&self) -> impl Iterator<Item = (&UserPermissions, &[u8])> {
         self.0.iter().filter_map(|user| match &user.password {
-            Password::Plain(password, _) => Some((&*user.rights, &password[..])),
+            Password::Plain(password, _) => Some((&*user.permissions, &password[..])),
             Password::Hashed(_) => None,
         })
     }
 
-    pub(super) fn rights(&self) -> impl Iterator<Item = &Rights> {
-        self.0.iter().map(|user| &*user.rights)
+    pub(super) fn permissions(&self) -> impl Iterator<Item = &UserPermissions> {
+        self.0.iter().map(|user| &*user.permissions)
     }
 
     /// Returns the permissions of the user that matches `old` in name, key prefix and write access.
-    pub(super) fn like(&self, old: &Rights) -> Option<&Arc<Rights>> {
-        self.0.iter().map(|user| &user.rights).find(|new| {
+    pub(super) fn find_equivalent(&self, old: &UserPermissions) -> Option<&Arc<UserPermissions>> {
+        self.0.iter().map(|user| &user.permissions).find(|new| {
             (&new.name, new.created, &new.scope.prefix)
                 == (&old.name, old.created, &old.scope.prefix)
-                && new.writes() == old.writes()
-                && (new.scope == old.scope || old.scope.has_all_rights())
+                && new.may_write() == old.may_write()
+                && (new.scope == old.scope || old.scope.has_all_permissions())
         })
     }
 
     /// Returns the next hash that must be computed before [`Users::log_in`] can decide on this
     /// password.
     pub(super) fn password_check(&self, name: &[u8], password: &[u8]) -> Option<PasswordCheck> {
-        let secret = secret(name, password);
+        let secret = login_digest(name, password);
         let mut results = self.verifiers(name).map(|it| (it, it.known_result(&secret)));
         let (verifier, None) = results.find(|(_, result)| *result != Some(false))? else {
             return None;
@@ -219,7 +235,7 @@ impl Users {
     }
 
     fn verifiers(&self, name: &[u8]) -> impl Iterator<Item = &Arc<Verifier>> {
-        let named = self.0.iter().filter(move |user| user.rights.name == name);
+        let named = self.0.iter().filter(move |user| user.permissions.name == name);
         named.filter_map(|user| match &user.password {
             Password::Hashed(verifier) => Some(verifier),
             Password::Plain(..) => None,
@@ -227,19 +243,19 @@ impl Users {
     }
 
     /// Returns the permissions of the user `name` if `password` is known to be correct.
-    pub(super) fn log_in(&self, name: &[u8], password: &[u8]) -> Option<Arc<Rights>> {
-        let secret = secret(name, password);
+    pub(super) fn log_in(&self, name: &[u8], password: &[u8]) -> Option<Arc<UserPermissions>> {
+        let secret = login_digest(name, password);
         let user = self.0.iter().find(|user| match &user.password {
             Password::Plain(_, own) => *own == secret,
             Password::Hashed(verifier) => verifier.known_result(&secret) == Some(true),
         })?;
-        Some(Arc::clone(&user.rights))
+        Some(Arc::clone(&user.permissions))
     }
 }
 
 /// Trims whitespace from a field. An all-whitespace field is left unchanged, because an empty
 /// prefix would allow all keys.
-fn without_blanks(field: &[u8]) -> &[u8] {
+fn trim_field(field: &[u8]) -> &[u8] {
     Some(field.trim_ascii()).filter(|rest| !rest.is_empty()).unwrap_or(field)
 }
 
@@ -256,13 +272,13 @@ fn login_warning(name: &[u8], password: &[u8]) -> Option<&'static str> {
     }
 }
 
-impl Rights {
-    fn confined(name: &[u8], prefix: &[u8], writes: bool) -> Arc<Rights> {
-        Rights::of(name, &acl::User::confined(prefix, writes), &Renames::default())
+impl UserPermissions {
+    fn confined(name: &[u8], prefix: &[u8], writes: bool) -> Arc<UserPermissions> {
+        UserPermissions::of(name, &acl::User::confined(prefix, writes), &Renames::default())
     }
 
-    pub(super) fn of(name: &[u8], user: &acl::User, renames: &Renames) -> Arc<Rights> {
-        Arc::new(Rights {
+    pub(super) fn of(name: &[u8], user: &acl::User, renames: &Renames) -> Arc<UserPermissions> {
+        Arc::new(UserPermissions {
             name: name.to_vec(),
             created: user.created,
             scope: user.scope(name, renames),
@@ -270,7 +286,7 @@ impl Rights {
     }
 
     /// Returns whether the user may write.
-    pub(super) fn writes(&self) -> bool {
+    pub(super) fn may_write(&self) -> bool {
         !self.scope.is_read_only
     }
 }

@@ -11,7 +11,7 @@ use std::sync::{Arc, OnceLock};
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use model::commands::{REDIS_VERSION, Spec, Verb, integer};
-use model::transaction::{Reply, ReplyForm};
+use model::transaction::{Reply, ReplyEncoding};
 use protocol::Replies;
 use protocol::resp::encode::{OK, put_reply};
 use protocol::resp::parse::Command;
@@ -36,7 +36,7 @@ pub(super) struct Questions {
 struct Question {
     node: Arc<Registration>,
     /// The command's index in its transaction, or `None` outside `MULTI`.
-    place: Option<usize>,
+    position: Option<usize>,
     spec: &'static Spec,
     arguments: Vec<Bytes>,
     /// The state of the connection after the preceding commands.
@@ -56,16 +56,16 @@ impl Questions {
     pub(super) fn add(
         &mut self,
         node: Arc<Registration>,
-        place: Option<usize>,
+        position: Option<usize>,
         command: Command<'_>,
         state: ClientState,
     ) -> Result<(), Reply> {
-        let spec = Spec::of(command.words()).expect("the command has been validated");
+        let spec = Spec::of(command.args()).expect("the command has been validated");
         // A configuration command runs on a server. The node only processes its short reply, so the
         // arguments are not stored and the limits below do not apply.
         if spec.verb == Some(Verb::Configure) {
             self.bytes += size_of::<Question>();
-            self.all.push(Question { node, place, spec, arguments: Vec::new(), state });
+            self.all.push(Question { node, position, spec, arguments: Vec::new(), state });
             return Ok(());
         }
         if self.all.len() >= MAX_QUESTIONS || command.bytes() > MAX_QUESTION_BYTES {
@@ -74,17 +74,17 @@ impl Questions {
                  transaction {MAX_QUESTIONS} of them: split it"
             )));
         }
-        let arguments = command.words().skip(spec.name.split('|').count());
+        let arguments = command.args().skip(spec.name.split('|').count());
         let arguments = arguments.map(Bytes::copy_from_slice).collect();
-        self.bytes += command.bytes() + command.words().len() * size_of::<Bytes>();
-        self.all.push(Question { node, place, spec, arguments, state });
+        self.bytes += command.bytes() + command.args().len() * size_of::<Bytes>();
+        self.all.push(Question { node, position, spec, arguments, state });
         Ok(())
     }
 
     /// Returns a fallback reply to a standalone `INFO` that no server has answered. The reply omits
     /// the role, so that a proxy that checks it picks another node.
     pub(super) fn info_without_cluster(&self) -> Option<Replies> {
-        let is_info = |it: &&Question| it.place.is_none() && it.spec.name == "info";
+        let is_info = |it: &&Question| it.position.is_none() && it.spec.name == "info";
         let info = self.all.first().filter(is_info)?;
         let is_named =
             |name: &str| info.arguments.iter().any(|it| it.eq_ignore_ascii_case(name.as_bytes()));
@@ -109,19 +109,19 @@ impl Questions {
     /// run.
     pub(super) fn answer(&self, reply: &mut Replies) {
         let Some(first) = self.all.first() else { return };
-        let mut out = reply.successor();
-        if first.place.is_some() && !scan::pass_on_array_head(reply, &mut out) {
+        let mut out = reply.empty_for_rewrite();
+        if first.position.is_some() && !scan::move_array_header(reply, &mut out) {
             return;
         }
 
         // Copy the replies one by one, replacing those of questions. Errors are left unchanged.
         let mut questions = self.all.iter().peekable();
         for (place, length) in scan::lengths(reply).into_iter().enumerate() {
-            match questions.next_if(|question| question.place.unwrap_or(0) == place) {
+            match questions.next_if(|question| question.position.unwrap_or(0) == place) {
                 Some(question) if !reply.chunk().starts_with(b"-") => {
                     question.answer(&reply.copy_to_bytes(length), &mut out);
                 }
-                _ => scan::pass_on(length, reply, &mut out),
+                _ => scan::move_bytes(length, reply, &mut out),
             }
         }
         *reply = out;
@@ -133,12 +133,12 @@ impl Question {
     /// for this command. For some commands, it holds the server's part of the answer.
     fn answer(&self, placeholder: &[u8], out: &mut Replies) {
         let arguments: Vec<_> = self.arguments.iter().map(|argument| &argument[..]).collect();
-        self.node.show(self.state.clone());
+        self.node.publish_state(self.state.clone());
 
         // A change of the settings returns `[new version, reply]`. Make later commands wait for
         // that version, and send the client only the reply.
         if self.spec.verb == Some(Verb::Configure) {
-            let (_, parts) = scan::parts_of(placeholder);
+            let (_, parts) = scan::split_array(placeholder);
             let [version, reply] = parts[..] else { return out.text.put_slice(placeholder) };
             self.node.await_settings(
                 integer(version[1..].trim_ascii_end()).map_or(0, i64::unsigned_abs),
@@ -151,7 +151,7 @@ impl Question {
 
         // `CONFIG GET`, `ROLE` and `INFO` combine the placeholder with the node's own data.
         let answer = if self.spec.verb == Some(Verb::ConfigGet) {
-            let (_, parts) = scan::parts_of(placeholder);
+            let (_, parts) = scan::split_array(placeholder);
             let texts = Vec::from_iter(parts.into_iter().filter_map(text_of_bulk));
             self.node.parameters().get(&arguments, texts.as_chunks().0)
         } else if self.spec.name == "role" {
@@ -171,8 +171,8 @@ impl Question {
         put_reply(&answer, self.form(), out);
     }
 
-    fn form(&self) -> ReplyForm {
-        if self.state.resp == 3 { ReplyForm::Resp3 } else { ReplyForm::Resp2 }
+    fn form(&self) -> ReplyEncoding {
+        if self.state.resp == 3 { ReplyEncoding::Resp3 } else { ReplyEncoding::Resp2 }
     }
 }
 
@@ -183,7 +183,7 @@ fn text_of_bulk(encoded: &[u8]) -> Option<&[u8]> {
 /// The pending reply to the last request of a batch, on which later commands depend. The thread
 /// that finishes the batch inspects the reply on behalf of the connection.
 #[derive(Clone, Debug)]
-pub struct Awaited {
+pub struct AwaitedReply {
     is_watch: bool,
     pub(super) questions: Questions,
     /// Set if the reply is an array. For `WATCH`, it holds the array's integers.
@@ -193,14 +193,19 @@ pub struct Awaited {
     withheld: Option<Arc<OnceLock<BytesMut>>>,
 }
 
-impl Awaited {
+impl AwaitedReply {
     pub(super) fn new(is_watch: bool) -> Self {
-        Awaited { is_watch, questions: Questions::default(), array: Arc::default(), withheld: None }
+        AwaitedReply {
+            is_watch,
+            questions: Questions::default(),
+            array: Arc::default(),
+            withheld: None,
+        }
     }
 
-    /// Creates an `Awaited` for an `EXEC` whose array reply must be held back.
+    /// Creates an `AwaitedReply` for an `EXEC` whose array reply must be held back.
     pub(super) fn withholding() -> Self {
-        Awaited { withheld: Some(Arc::default()), ..Awaited::new(false) }
+        AwaitedReply { withheld: Some(Arc::default()), ..AwaitedReply::new(false) }
     }
 
     /// Returns the array reply that was held back.
@@ -209,11 +214,11 @@ impl Awaited {
     }
 
     /// Attaches the commands of the request that the node answers itself.
-    pub(super) fn asking(self, questions: Questions) -> Self {
-        Awaited { questions, ..self }
+    pub(super) fn with_questions(self, questions: Questions) -> Self {
+        AwaitedReply { questions, ..self }
     }
 
-    /// Returns whether [`Awaited::read`] writes a file, and so must not run on the port's thread.
+    /// Returns whether [`AwaitedReply::process_reply`] writes a file, and so must not run on the port's thread.
     pub(crate) fn writes_file(&self) -> bool {
         self.questions
             .all
@@ -223,7 +228,7 @@ impl Awaited {
 
     /// Inspects and completes the last reply in `replies`. The reply to a `WATCH` is replaced by
     /// `OK`.
-    pub fn read(&self, replies: &mut Replies) {
+    pub fn process_reply(&self, replies: &mut Replies) {
         self.questions.answer(replies);
         let Some(at) = scan::last_array(replies) else { return };
         if let Some(withheld) = &self.withheld {

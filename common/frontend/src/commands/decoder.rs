@@ -12,12 +12,12 @@ use std::sync::atomic::Ordering;
 use base::telemetry::commands::Tally;
 use bytes::{BufMut, BytesMut};
 use model::commands::acl::Denial;
-use model::commands::draft::longer_than;
+use model::commands::draft::too_long_error;
 use model::commands::{NO_PERMISSION, Spec, Verb};
 use model::operation::FIRST_HIGH_DB;
 use model::request::Request;
-use model::transaction::{Reply, ReplyForm, Scope};
-use protocol::resp::encode::{INVALIDATIONS, put_bulk, put_number, put_push, refusal, replied};
+use model::transaction::{Reply, ReplyEncoding, Scope};
+use protocol::resp::encode::{INVALIDATIONS, local_reply, put_bulk, put_number, put_push, refusal};
 use protocol::resp::parse::{Limits, Parser, Step};
 use protocol::{
     BatchEnd, Change, Decoder, Invalidation, Notice, Parsed, RdbRequest, Replies, Topic,
@@ -25,11 +25,11 @@ use protocol::{
 };
 use serde::{Deserialize, Serialize};
 
-use super::awaited::Awaited;
+use super::awaited::AwaitedReply;
 use super::dispatch::Dispatcher;
 use super::login::{NO_AUTH, NO_PASSWORD, WRONG_PASSWORD};
 use super::multi::{WatchedKey, Watches};
-use super::profile::Replying;
+use super::profile::ReplyMode;
 use super::subscriptions::next_topics;
 use super::tracking::Tracking;
 use crate::introspection::Registration;
@@ -106,7 +106,7 @@ impl Decoder for RedisDecoder {
     fn decode(&mut self, input: &mut BytesMut) -> Parsed {
         let RedisDecoder { parser, state } = self;
         if state.pending.is_some() {
-            state.settle();
+            state.apply_pending();
         }
 
         // A paused command has already been parsed, so handle it again without reading further.
@@ -116,9 +116,9 @@ impl Decoder for RedisDecoder {
             Ok(Step::Incomplete) => return Parsed::Incomplete,
             Ok(Step::Command) => state.handle(parser.command(input)),
             Ok(Step::TooLarge) => Parsed::Request(state.refuse_large(parser.command(input))),
-            Ok(Step::LongerThan(limit)) => {
-                Parsed::Request(state.refuse(parser.command(input), &longer_than(limit as usize)))
-            }
+            Ok(Step::LongerThan(limit)) => Parsed::Request(
+                state.refuse(parser.command(input), &too_long_error(limit as usize)),
+            ),
             Err(error) => {
                 state.is_closed = true;
                 let mut request = state.reply(&error);
@@ -177,20 +177,20 @@ impl Decoder for RedisDecoder {
     fn as_login(request: Request) -> Unauthenticated {
         match matches!(request, Request::Replied(_)) {
             true => Unauthenticated::Other(request),
-            false => Unauthenticated::Other(replied(&NO_AUTH, ReplyForm::Resp2)),
+            false => Unauthenticated::Other(local_reply(&NO_AUTH, ReplyEncoding::Resp2)),
         }
     }
 
-    fn answer(&mut self, notice: Notice, _: bool) -> Request {
+    fn notice_request(&mut self, notice: Notice, _: bool) -> Request {
         let state = &mut self.state;
         // A Redis without a password has only the user `default`, and accepts any password from a
         // client that names that user.
         let is_anyone = notice == Notice::NoLogins && state.names_default_user;
         let notice = if is_anyone { Notice::LoggedIn } else { notice };
         let reply = match notice {
-            Notice::LoggedIn => std::mem::take(&mut state.greeting).apply(&mut state.profile),
+            Notice::LoggedIn => std::mem::take(&mut state.login_action).apply(&mut state.profile),
             Notice::LoggedOut => Reply::status("RESET"),
-            Notice::NoLogins if !state.greeting.names_user() => NO_PASSWORD,
+            Notice::NoLogins if !state.login_action.names_user() => NO_PASSWORD,
             Notice::LoginFailed | Notice::LoginMethods | Notice::NoLogins => WRONG_PASSWORD,
             Notice::NotPermitted | Notice::NoShutdown | Notice::BadShutdown => NO_PERMISSION,
             Notice::Refused(why) => refusal(why),
@@ -198,7 +198,7 @@ impl Decoder for RedisDecoder {
         let mut request = state.reply(&reply);
         if let Notice::LoggedIn | Notice::LoggedOut = notice {
             state.defer(&mut request);
-            state.show();
+            state.report_state();
         }
         request
     }
@@ -210,7 +210,7 @@ impl RedisDecoder {
         self.state.profile.id = node.client.id;
         self.state.is_monitored = node.is_monitored();
         self.state.node = Some(node);
-        self.state.show();
+        self.state.report_state();
     }
 
     /// Returns the size that `client-query-buffer-limit` applies to: the argument being read, plus
@@ -227,18 +227,18 @@ impl RedisDecoder {
 
     /// Reports the connection's state to its node if recent requests changed it.
     #[inline]
-    pub(crate) fn show_changes(&mut self) {
+    pub(crate) fn report_state_changes(&mut self) {
         if self.state.has_changed {
-            self.state.show();
+            self.state.report_state();
         }
     }
 
     /// If an `EXEC` among `requests` exceeded a limit, rewrites its error in `replies` into a form
     /// that client libraries notice. This is skipped for a client that has named its library with
     /// `CLIENT SETINFO`.
-    pub(crate) fn word_limits(&self, requests: &[Request], replies: Replies) -> Replies {
+    pub(crate) fn rewrite_limit_errors(&self, requests: &[Request], replies: Replies) -> Replies {
         match self.state.profile.library.is_empty() {
-            true => resp::spread_errors(requests, replies),
+            true => resp::rewrite_dropped_execs(requests, replies),
             false => replies,
         }
     }
@@ -251,9 +251,9 @@ impl RedisDecoder {
 
     /// Returns whether the decoder has paused before a command that the node can answer only once
     /// it knows the users.
-    pub(crate) fn asks_node(&self, input: &[u8]) -> bool {
+    pub(crate) fn is_paused_for_node_command(&self, input: &[u8]) -> bool {
         self.state.is_paused
-            && match Spec::of(self.parser.command(input).words()).and_then(|it| it.verb) {
+            && match Spec::of(self.parser.command(input).args()).and_then(|it| it.verb) {
                 Some(Verb::Shutdown) => {
                     self.state.node.as_ref().is_some_and(|it| !it.knows_client())
                 }
@@ -276,7 +276,7 @@ impl RedisDecoder {
     /// Returns whether `CLIENT REPLY` suppresses the replies to the current batch.
     #[inline]
     pub(crate) fn is_muted(&self) -> bool {
-        self.state.replying != Replying::On
+        self.state.replying != ReplyMode::On
     }
 
     /// Advances the `CLIENT REPLY` mode after a batch with suppressed replies has been answered.
@@ -298,7 +298,7 @@ impl RedisDecoder {
 
     /// Returns the RDB request if the client's last command asked for an RDB file.
     pub(crate) fn wanted_rdb(&self) -> Option<RdbRequest> {
-        self.state.replica_options.wanted()
+        self.state.replica_options.rdb_request()
     }
 
     /// Returns whether the client has subscriptions or has asked to change them.
@@ -315,7 +315,7 @@ impl RedisDecoder {
     /// Records that the client has lost its subscriptions.
     pub(crate) fn forget_subscriptions(&mut self) {
         self.state.subscriptions = None;
-        self.state.show();
+        self.state.report_state();
     }
 
     /// Returns the tracking options if the client tracks keys. They never change within a batch.
@@ -342,7 +342,7 @@ impl RedisDecoder {
 
     /// Returns the pending reply if later commands depend on the reply to the last request.
     #[inline]
-    pub fn awaited(&self) -> Option<&Awaited> {
+    pub fn awaited(&self) -> Option<&AwaitedReply> {
         self.state.pending.as_ref().map(|(awaited, _)| awaited)
     }
 
@@ -351,7 +351,7 @@ impl RedisDecoder {
     #[cold]
     pub(crate) fn take_change(&mut self) -> Option<Change> {
         let state = &mut self.state;
-        state.settle();
+        state.apply_pending();
         let change = state.subscriptions.as_mut()?.take_change(state.profile.is_resp3());
         state.subscriptions.take_if(|it| it.bytes() == 0);
         change
@@ -374,14 +374,14 @@ impl RedisDecoder {
         is_redirected: bool,
         out: &mut BytesMut,
     ) {
-        let is_resp3 = self.state.profile.form == ReplyForm::Resp3;
+        let is_resp3 = self.state.profile.form == ReplyEncoding::Resp3;
         if let Invalidation::Undeliverable(id) = invalidation {
             self.state.tracking.iter_mut().for_each(|it| it.has_broken_redirect = true);
             if is_resp3 {
                 put_push(2, "tracking-redir-broken", true, out);
                 put_number(b':', *id, out);
             }
-            return self.state.show();
+            return self.state.report_state();
         }
         if is_resp3 {
             put_push(2, "invalidate", true, out);
@@ -404,7 +404,7 @@ impl RedisDecoder {
     /// are changing.
     pub(crate) fn save(&mut self) -> Option<SavedCommands> {
         let RedisDecoder { parser, state } = self;
-        state.settle();
+        state.apply_pending();
         let is_changing = state.subscriptions.as_ref().is_some_and(|it| it.is_changing());
         let tracking = state.tracking.as_ref();
         let watched = state.watches.saved();
@@ -412,32 +412,33 @@ impl RedisDecoder {
         let uses_high_database = databases.any(|db| db >= FIRST_HIGH_DB);
 
         (!is_changing && !parser.is_skipping() && !state.replying.skips()).then(|| SavedCommands {
-            is_resp3: state.profile.form == ReplyForm::Resp3,
-            is_muted: state.replying == Replying::Off,
+            is_resp3: state.profile.form == ReplyEncoding::Resp3,
+            is_muted: state.replying == ReplyMode::Off,
             db: state.profile.db,
             uses_high_database,
-            peeks: state.profile.peeks,
+            peeks: state.profile.is_no_touch,
             name: state.profile.name.to_vec(),
             library: state.profile.library.to_vec(),
             library_version: state.profile.library_version.to_vec(),
             watched,
-            tracking: tracking.map(|it| Box::new(((*it.options).clone(), it.is_exception))),
+            tracking: tracking.map(|it| Box::new(((*it.options).clone(), it.has_caching_override))),
         })
     }
 
     /// Restores the state that another process saved.
     pub(crate) fn restore(&mut self, saved: SavedCommands) {
         let state = &mut self.state;
-        state.profile.form = if saved.is_resp3 { ReplyForm::Resp3 } else { ReplyForm::Resp2 };
-        state.replying = if saved.is_muted { Replying::Off } else { Replying::On };
+        state.profile.form =
+            if saved.is_resp3 { ReplyEncoding::Resp3 } else { ReplyEncoding::Resp2 };
+        state.replying = if saved.is_muted { ReplyMode::Off } else { ReplyMode::On };
         state.profile.db = saved.db;
-        state.profile.peeks = saved.peeks;
+        state.profile.is_no_touch = saved.peeks;
         state.profile.name = saved.name.into();
         state.profile.library = saved.library.into();
         state.profile.library_version = saved.library_version.into();
         state.watches = Watches::restored(saved.watched);
         state.tracking = saved.tracking.map(|it| Tracking::new(it.0, it.1));
-        state.show();
+        state.report_state();
     }
 
     /// Restores the subscriptions of an inherited client. Call this after
@@ -447,6 +448,6 @@ impl RedisDecoder {
         topics.for_each(|topic| own.set(topic, true));
         // Discard the change, because the port already knows these subscriptions.
         self.take_change();
-        self.state.show();
+        self.state.report_state();
     }
 }

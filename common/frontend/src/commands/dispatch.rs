@@ -17,24 +17,24 @@ use model::commands;
 use model::commands::{
     CHANGE_SETTINGS, LOAD_USERS, NOT_IN_A_TRANSACTION, Spec, Verb, unknown_command, wrong_arity,
 };
-use model::limits::{MAX_COMMANDS, MAX_WORDS, Sizes};
+use model::limits::{MAX_COMMANDS, MAX_TRANSACTION_ARGS, SizeLimits};
 use model::operation::TopicKind;
 use model::request::Request;
 use model::response::Refusal;
-use model::transaction::{Reply, ReplyForm, Scope, Transaction, put_single};
+use model::transaction::{Reply, ReplyEncoding, Scope, Transaction, put_single};
 use model::version::NEWEST;
 use protocol::resp::CLUSTER_DISABLED;
-use protocol::resp::encode::{QUEUED, all_commands, put_command, refusal, replied};
+use protocol::resp::encode::{QUEUED, all_commands, local_reply, put_command, refusal};
 use protocol::resp::parse::{Command, Limits, Parser, Step};
 use protocol::{Login, Parsed};
 
-use super::awaited::{Awaited, Questions};
-use super::login::{Greeting, HELLO_NEEDS_AUTH, NO_AUTH, NO_PASSWORD, auth, hello};
+use super::awaited::{AwaitedReply, Questions};
+use super::login::{HELLO_NEEDS_AUTH, LoginAction, NO_AUTH, NO_PASSWORD, parse_auth, parse_hello};
 use super::multi::{Queue, WATCH_BYTES, Watches};
-use super::profile::{DEFAULT_USER, Mode, Profile, Replying};
+use super::profile::{ConnectionProfile, DEFAULT_USER, Mode, ReplyMode};
 use super::replconf::ReplicaOptions;
 use super::shutdown;
-use super::subscriptions::{Subscribing, Subscriptions};
+use super::subscriptions::{SubscriptionCommand, Subscriptions};
 use super::tracking::{Tracking, caching};
 use crate::introspection::{ClientState, Registration};
 
@@ -53,7 +53,7 @@ const ACL_LOAD: &str = "acl|load";
 /// Converts commands to requests, and holds the connection state that persists between commands.
 #[derive(Debug)]
 pub(super) struct Dispatcher {
-    pub(super) profile: Profile,
+    pub(super) profile: ConnectionProfile,
     /// The maximum value size, or `None` until the client is admitted.
     pub(super) max_value_bytes: Option<usize>,
     /// The user's permissions. `None` if nobody has ever logged in.
@@ -63,11 +63,11 @@ pub(super) struct Dispatcher {
     /// Whether `scope` no longer allows one of the client's subscriptions.
     pub(super) has_lost_topic: bool,
     /// The action to take if the pending login succeeds.
-    pub(super) greeting: Greeting,
+    pub(super) login_action: LoginAction,
     /// Whether the pending login explicitly names the user `default`.
     pub(super) names_default_user: bool,
     /// Set if later commands depend on the reply to the last request.
-    pub(super) pending: Option<(Awaited, Pending)>,
+    pub(super) pending: Option<(AwaitedReply, PendingChange)>,
     /// Whether the last request ends the connection.
     pub(super) is_closed: bool,
     /// `None` while the client has no subscriptions.
@@ -87,7 +87,7 @@ pub(super) struct Dispatcher {
     /// Whether the node has any monitor. `is_monitor` says whether this connection is one.
     pub(super) is_monitored: Arc<AtomicBool>,
     pub(super) is_monitor: bool,
-    pub(super) replying: Replying,
+    pub(super) replying: ReplyMode,
     pub(super) replica_options: ReplicaOptions,
 
     pub(super) tracking: Option<Tracking>,
@@ -96,22 +96,22 @@ pub(super) struct Dispatcher {
 
 /// The change that a request makes to the connection if it succeeds.
 #[derive(Debug)]
-pub(super) enum Pending {
+pub(super) enum PendingChange {
     Nothing,
     Watch(Vec<Box<[u8]>>),
-    Exec(Profile, Vec<(usize, Subscribing)>),
+    Exec(ConnectionProfile, Vec<(usize, SubscriptionCommand)>),
 }
 
 impl Dispatcher {
     pub(super) fn new() -> Self {
         Dispatcher {
             names_default_user: false,
-            profile: Profile::new(),
+            profile: ConnectionProfile::new(),
             max_value_bytes: None,
             scope: None,
             is_restricted: false,
             has_lost_topic: false,
-            greeting: Greeting::Auth,
+            login_action: LoginAction::Auth,
             pending: None,
             is_closed: false,
             subscriptions: None,
@@ -124,7 +124,7 @@ impl Dispatcher {
             takes_only_data: false,
             is_monitored: Arc::default(),
             is_monitor: false,
-            replying: Replying::On,
+            replying: ReplyMode::On,
             replica_options: ReplicaOptions::default(),
             tracking: None,
             watches: Watches::default(),
@@ -135,7 +135,7 @@ impl Dispatcher {
     #[inline]
     pub(super) fn held_bytes(&self) -> usize {
         let pending = match &self.pending {
-            Some((_, Pending::Watch(keys))) => keys.len() * WATCH_BYTES,
+            Some((_, PendingChange::Watch(keys))) => keys.len() * WATCH_BYTES,
             _ => 0,
         };
         pending + self.queued_bytes() + self.watches.held_bytes()
@@ -148,12 +148,14 @@ impl Dispatcher {
     }
 
     /// Applies the last request's pending change, now that the request has been answered.
-    pub(super) fn settle(&mut self) {
+    pub(super) fn apply_pending(&mut self) {
         let Some((awaited, pending)) = self.pending.take() else { return };
         match (pending, awaited.array()) {
-            (Pending::Watch(keys), Some(reply)) => self.watches.add(self.profile.db, keys, reply),
-            (Pending::Watch(_), None) => self.watches.fail(),
-            (Pending::Exec(profile, subscribing), Some(_)) => {
+            (PendingChange::Watch(keys), Some(reply)) => {
+                self.watches.add(self.profile.db, keys, reply)
+            }
+            (PendingChange::Watch(_), None) => self.watches.fail(),
+            (PendingChange::Exec(profile, subscribing), Some(_)) => {
                 self.profile = profile;
                 if let Some(reply) = awaited.withheld() {
                     let prefix = self.prefix();
@@ -166,9 +168,9 @@ impl Dispatcher {
                     );
                 }
             }
-            (Pending::Exec(..), None) | (Pending::Nothing, _) => {}
+            (PendingChange::Exec(..), None) | (PendingChange::Nothing, _) => {}
         }
-        self.show();
+        self.report_state();
     }
 
     /// Sets the user's permissions, and checks the subscriptions and the open `MULTI` against them.
@@ -180,8 +182,10 @@ impl Dispatcher {
         else {
             return;
         };
-        self.has_lost_topic |=
-            self.subscriptions.as_ref().is_some_and(|it| !it.are_within(scope, old.is_none()));
+        self.has_lost_topic |= self
+            .subscriptions
+            .as_ref()
+            .is_some_and(|it| !it.are_permitted_by(scope, old.is_none()));
         // An open `MULTI` is aborted if it contains subscription commands or if the renames
         // changed. Its other commands are checked again at `EXEC`.
         let has_other_names = scope.renames() != old.as_ref().and_then(Scope::renames);
@@ -196,7 +200,7 @@ impl Dispatcher {
     #[inline(always)]
     pub(super) fn handle(&mut self, command: Command<'_>) -> Parsed {
         if self.is_restricted
-            && let Some(parsed) = self.restrict(command)
+            && let Some(parsed) = self.handle_restricted(command)
         {
             return parsed;
         }
@@ -206,12 +210,12 @@ impl Dispatcher {
     /// Handles a command that is denied or renamed. Returns `None` if it is allowed under its own
     /// name.
     #[inline(never)]
-    fn restrict(&mut self, command: Command<'_>) -> Option<Parsed> {
+    fn handle_restricted(&mut self, command: Command<'_>) -> Option<Parsed> {
         let Some(name) = self.scope.as_ref()?.resolve(command.name()) else {
-            return Some(Parsed::Request(self.refuse(command, &unknown_command(command.words()))));
+            return Some(Parsed::Request(self.refuse(command, &unknown_command(command.args()))));
         };
         if name == command.name() {
-            return self.deny(command);
+            return self.refuse_if_denied(command);
         }
 
         // The command was renamed. Encode it under its original name and parse it again.
@@ -222,19 +226,19 @@ impl Dispatcher {
             return Some(Parsed::Request(self.refuse_large(command)));
         }
         let command = parser.command(&input);
-        Some(self.deny(command).unwrap_or_else(|| self.handle_allowed(command)))
+        Some(self.refuse_if_denied(command).unwrap_or_else(|| self.handle_allowed(command)))
     }
 
     /// Refuses the command if the user's permissions forbid it. Returns `None` if they do not, or
     /// if the command is invalid and will be refused later anyway. While `takes_only_data` is set,
     /// pauses before a forbidden command instead of refusing it.
-    fn deny(&mut self, command: Command<'_>) -> Option<Parsed> {
+    fn refuse_if_denied(&mut self, command: Command<'_>) -> Option<Parsed> {
         let scope = self
             .scope
             .as_ref()
-            .filter(|it| self.max_value_bytes.is_some() && !it.has_all_rights())?;
-        let spec = commands::check(command.words()).ok()?;
-        let denial = scope.check(spec, command.words()).err()?;
+            .filter(|it| self.max_value_bytes.is_some() && !it.has_all_permissions())?;
+        let spec = commands::check(command.args()).ok()?;
+        let denial = scope.check(spec, command.args()).err()?;
         if self.takes_only_data {
             return Some(Parsed::Incomplete);
         }
@@ -258,26 +262,28 @@ impl Dispatcher {
         {
             return Parsed::Request(self.refuse(command, &reply));
         }
-        let request = match commands::check(command.words()) {
+        let request = match commands::check(command.args()) {
             Err(_) if is_http(command.name()) => return Parsed::Broken,
             Err(error) => Err(self.explain_unknown(command, error)),
-            Ok(spec) if self.max_value_bytes.is_none() && !spec.needs_no_login() => Err(NO_AUTH),
+            Ok(spec) if self.max_value_bytes.is_none() && !spec.is_allowed_before_auth() => {
+                Err(NO_AUTH)
+            }
             Ok(spec @ Spec { verb: Some(verb), .. }) if self.must_pause(*verb, spec.name) => {
                 self.reads_file = spec.name == ACL_LOAD;
                 return Parsed::Incomplete;
             }
-            Ok(spec) => match self.count(spec, command) {
+            Ok(spec) => match self.record_command(spec, command) {
                 // The common case: a data command outside `MULTI`.
                 None if self.queue.is_none() => {
-                    let body = self.body_of(command.words(), command.bytes());
+                    let body = self.encode_body(command.args(), command.bytes());
                     let form = self.profile.form;
                     let limit = self.max_value_bytes.unwrap_or(0);
-                    match Transaction::of_command((spec, command.words()), body, form, limit) {
+                    match Transaction::from_command((spec, command.args()), body, form, limit) {
                         Ok(mut single) => {
-                            single.peeks = self.profile.peeks;
+                            single.peeks = self.profile.is_no_touch;
                             return Parsed::Request(Request::Transaction(single));
                         }
-                        Err(_) => Err(self.too_large()),
+                        Err(_) => Err(self.too_large_error()),
                     }
                 }
                 None => self.enqueue(None, command),
@@ -294,7 +300,7 @@ impl Dispatcher {
 
     /// Counts an accepted command, shows it to any monitors, and returns its verb.
     #[inline(always)]
-    fn count(&mut self, spec: &'static Spec, command: Command<'_>) -> Option<Verb> {
+    fn record_command(&mut self, spec: &'static Spec, command: Command<'_>) -> Option<Verb> {
         if self.is_monitored.load(Ordering::Relaxed) {
             self.send_to_monitors(spec, command);
         }
@@ -313,12 +319,12 @@ impl Dispatcher {
         if verb_of(command) == Some(Verb::Watch) {
             self.watches.fail();
         }
-        self.refuse(command, &self.too_large())
+        self.refuse(command, &self.too_large_error())
     }
 
     /// Creates a request that the connection itself answers with `reply`.
     pub(super) fn reply(&self, reply: &Reply) -> Request {
-        replied(reply, self.profile.form)
+        local_reply(reply, self.profile.form)
     }
 
     /// Refuses a command. This makes an open `MULTI` fail at `EXEC`. If the command is `EXEC`
@@ -351,9 +357,9 @@ impl Dispatcher {
                 self.queue = Some(Queue::new(self.profile.clone()));
                 Reply::OK
             }
-            (Verb::Multi, true) => Reply::fixed_error("ERR MULTI calls can not be nested"),
+            (Verb::Multi, true) => Reply::static_error("ERR MULTI calls can not be nested"),
             (Verb::Exec, _) => return self.exec(),
-            (Verb::Discard, false) => Reply::fixed_error("ERR DISCARD without MULTI"),
+            (Verb::Discard, false) => Reply::static_error("ERR DISCARD without MULTI"),
             (Verb::Discard, true) | (Verb::Unwatch, false) => {
                 self.discard();
                 Reply::OK
@@ -361,11 +367,11 @@ impl Dispatcher {
             (Verb::Watch, false) => {
                 return self.watch(command).inspect_err(|_| self.watches.fail());
             }
-            (Verb::Watch, true) => Reply::fixed_error("ERR WATCH inside MULTI is not allowed"),
+            (Verb::Watch, true) => Reply::static_error("ERR WATCH inside MULTI is not allowed"),
             (Verb::Subscribe(kind) | Verb::Unsubscribe(kind), is_queued) => {
                 let adds = verb == Verb::Subscribe(kind);
                 let prefix = self.prefix();
-                let subscribing = Subscribing::check(
+                let subscribing = SubscriptionCommand::check(
                     (kind, adds),
                     command,
                     &prefix,
@@ -390,12 +396,12 @@ impl Dispatcher {
             // wrong database.
             (Verb::Select, _) if self.selects_missing_database(command) => {
                 self.is_closed = true;
-                return Err(Reply::fixed_error(
+                return Err(Reply::static_error(
                     "ERR DB index is out of range: this store has 256 databases",
                 ));
             }
             (Verb::Ping, false) if base::os::loading::is_loading() => {
-                return Err(Reply::fixed_error("LOADING Redis is loading the dataset in memory"));
+                return Err(Reply::static_error("LOADING Redis is loading the dataset in memory"));
             }
             (Verb::Configure, _) => return self.configure(command),
             (Verb::ConfigGet | Verb::Info | Verb::Node | Verb::ResetStats, _) => {
@@ -415,7 +421,7 @@ impl Dispatcher {
             (Verb::Monitor, false) => self.start_monitoring()?,
             (Verb::Replconf, false) => self.replica_options.replconf(command)?,
             (Verb::Sync, false) if self.subscriptions.is_some() => {
-                return Err(Reply::fixed_error(
+                return Err(Reply::static_error(
                     "ERR SYNC needs a connection without subscriptions",
                 ));
             }
@@ -436,10 +442,10 @@ impl Dispatcher {
                 Reply::OK
             }
             (Verb::Caching, false) => caching(self.tracking.as_mut(), command, false),
-            (Verb::Command, false) if command.words().len() == 1 => {
+            (Verb::Command, false) if command.args().len() == 1 => {
                 return Ok(all_commands(self.profile.form));
             }
-            (_, false) => answer(verb, command, &mut self.profile),
+            (_, false) => answer_locally(verb, command, &mut self.profile),
             (_, true) => return self.enqueue(Some(verb), command),
         };
         if reply.is_error() {
@@ -450,7 +456,7 @@ impl Dispatcher {
 
     #[cold]
     fn count_failure(&self, command: Command<'_>, is_rejected: bool) {
-        let spec = Spec::of(command.words()).filter(|spec| !spec.is_internal());
+        let spec = Spec::of(command.args()).filter(|spec| !spec.is_internal());
         if let (Some(node), Some(spec)) = (&self.node, spec) {
             node.count_failure(spec, is_rejected);
         }
@@ -461,19 +467,23 @@ impl Dispatcher {
     }
 
     /// Builds the transaction for a single command. `bytes` is the command's size on the wire.
-    pub(super) fn single<'a>(
+    pub(super) fn single_command_transaction<'a>(
         &mut self,
         words: impl ExactSizeIterator<Item = &'a [u8]>,
         bytes: usize,
     ) -> Result<Transaction, Reply> {
-        let body = self.body_of(words, bytes);
+        let body = self.encode_body(words, bytes);
         self.transaction(body)
     }
 
     /// Encodes a single command as the body of a transaction. Small bodies share the thread's
     /// buffer, which avoids an allocation per command.
     #[inline(always)]
-    fn body_of<'a>(&self, words: impl ExactSizeIterator<Item = &'a [u8]>, bytes: usize) -> Bytes {
+    fn encode_body<'a>(
+        &self,
+        words: impl ExactSizeIterator<Item = &'a [u8]>,
+        bytes: usize,
+    ) -> Bytes {
         let bytes = bytes + 16;
         let put = |buffer: &mut BytesMut| {
             if buffer.capacity() < bytes {
@@ -488,21 +498,21 @@ impl Dispatcher {
     #[inline]
     fn transaction(&self, body: Bytes) -> Result<Transaction, Reply> {
         let new = Transaction::new(body, self.profile.form, self.max_value_bytes.unwrap_or(0));
-        let mut transaction = new.map_err(|_| self.too_large())?;
-        transaction.peeks = self.profile.peeks;
+        let mut transaction = new.map_err(|_| self.too_large_error())?;
+        transaction.peeks = self.profile.is_no_touch;
         Ok(transaction)
     }
 
     /// Returns the maximum size of a transaction, in bytes.
     fn max_transaction_bytes(&self) -> usize {
-        Sizes::of(self.max_value_bytes.unwrap_or(0), NEWEST).transaction
+        SizeLimits::new(self.max_value_bytes.unwrap_or(0), NEWEST).transaction
     }
 
-    fn too_large(&self) -> Reply {
+    fn too_large_error(&self) -> Reply {
         let max_transaction_bytes = self.max_transaction_bytes();
         Reply::error(format!(
             "STORELIMIT the command or transaction is too large, not executed: split it. The limits are \
-             {MAX_COMMANDS} commands, {MAX_WORDS} arguments and {max_transaction_bytes} bytes"
+             {MAX_COMMANDS} commands, {MAX_TRANSACTION_ARGS} arguments and {max_transaction_bytes} bytes"
         ))
     }
 
@@ -512,7 +522,7 @@ impl Dispatcher {
         let max_transaction_bytes = self.max_transaction_bytes();
         let mut constant = Vec::new();
         if verb == Some(Verb::Caching) {
-            let has_queued = self.queue.as_ref().is_some_and(|it| it.commands() > 0);
+            let has_queued = self.queue.as_ref().is_some_and(|it| it.command_count() > 0);
             caching(self.tracking.as_mut(), command, has_queued).encode(&mut constant);
         }
         let queue = self.queue.as_mut().expect("only commands within MULTI are queued");
@@ -527,31 +537,31 @@ impl Dispatcher {
                 | Verb::Subscribe(_)
                 | Verb::Unsubscribe(_)),
             ) => {
-                answer(verb, command, &mut queue.profile).encode(&mut constant);
+                answer_locally(verb, command, &mut queue.profile).encode(&mut constant);
                 vec![&b"item.echo"[..], &constant]
             }
             Some(verb @ Verb::Select) => {
                 // Send the command to the server too. The server gives the same reply, and switches
                 // the database for the commands that follow.
-                answer(verb, command, &mut queue.profile);
-                command.words().collect()
+                answer_locally(verb, command, &mut queue.profile);
+                command.args().collect()
             }
-            _ => command.words().collect(),
+            _ => command.args().collect(),
         };
         match queue.push(&words, &self.watches, max_transaction_bytes) {
             true => Ok(Request::Replied(QUEUED)),
-            false => Err(self.too_large()),
+            false => Err(self.too_large_error()),
         }
     }
 
     fn exec(&mut self) -> Result<Request, Reply> {
         let Some(mut queue) = self.queue.take() else {
-            return Ok(self.reply(&Reply::fixed_error("ERR EXEC without MULTI")));
+            return Ok(self.reply(&Reply::static_error("ERR EXEC without MULTI")));
         };
         let watches = std::mem::take(&mut self.watches);
         if queue.is_aborted() {
             let error = "EXECABORT Transaction discarded because of previous errors.";
-            return Ok(self.reply(&Reply::fixed_error(error)));
+            return Ok(self.reply(&Reply::static_error(error)));
         }
         if watches.have_failed() {
             return Ok(self.reply(&Reply::NilArray));
@@ -563,13 +573,13 @@ impl Dispatcher {
         if !queue.subscribing.is_empty() {
             self.subscriptions.get_or_insert_default();
             self.pending = Some((
-                Awaited::withholding().asking(queue.questions),
-                Pending::Exec(queue.profile, queue.subscribing),
+                AwaitedReply::withholding().with_questions(queue.questions),
+                PendingChange::Exec(queue.profile, queue.subscribing),
             ));
         } else if queue.profile != self.profile || !queue.questions.is_empty() {
             self.pending = Some((
-                Awaited::new(false).asking(queue.questions),
-                Pending::Exec(queue.profile, Vec::new()),
+                AwaitedReply::new(false).with_questions(queue.questions),
+                PendingChange::Exec(queue.profile, Vec::new()),
             ));
         }
         Ok(Request::Transaction(transaction))
@@ -577,13 +587,13 @@ impl Dispatcher {
 
     fn watch(&mut self, command: Command<'_>) -> Result<Request, Reply> {
         let keys = command.arguments();
-        if !self.watches.have_room(&keys, self.max_transaction_bytes()) {
-            return Err(self.too_large());
+        if !self.watches.have_capacity(&keys, self.max_transaction_bytes()) {
+            return Err(self.too_large_error());
         }
         let words = [&[&b"item.watch"[..]], &keys[..]].concat();
-        let transaction = self.single(words.into_iter(), command.bytes())?;
+        let transaction = self.single_command_transaction(words.into_iter(), command.bytes())?;
         let keys = keys.into_iter().map(Box::from).collect();
-        self.pending = Some((Awaited::new(true), Pending::Watch(keys)));
+        self.pending = Some((AwaitedReply::new(true), PendingChange::Watch(keys)));
         Ok(Request::Transaction(transaction))
     }
 
@@ -602,8 +612,8 @@ impl Dispatcher {
         let arguments = command.arguments();
         let awaits_login = self.max_value_bytes.is_none();
         let (greeting, credentials) = match verb {
-            Verb::Auth => auth(&arguments)?,
-            _ => hello(&arguments)?,
+            Verb::Auth => parse_auth(&arguments)?,
+            _ => parse_hello(&arguments)?,
         };
         match credentials {
             Some(_)
@@ -614,7 +624,7 @@ impl Dispatcher {
             }
             Some((name, password)) => {
                 self.names_default_user = name == DEFAULT_USER && greeting.names_user();
-                self.greeting = greeting;
+                self.login_action = greeting;
                 let [name, password] = [name, password].map(Bytes::copy_from_slice);
                 Ok(Parsed::Login(Login::Password { name, password }))
             }
@@ -632,7 +642,7 @@ impl Dispatcher {
         self.stop_monitoring();
         self.profile.reset();
         self.tracking = None;
-        self.replying = Replying::On;
+        self.replying = ReplyMode::On;
         if self.scope.is_some() {
             self.max_value_bytes = None;
         }
@@ -655,18 +665,18 @@ impl Dispatcher {
             ) => true,
             (Verb::Configure, Some(_)) => name == ACL_LOAD,
             (Verb::Exec, Some(queue)) => !queue.questions.is_empty(),
-            (Verb::Reset, _) => self.replying != Replying::On || self.tracking.is_some(),
+            (Verb::Reset, _) => self.replying != ReplyMode::On || self.tracking.is_some(),
             _ => false,
         };
         self.takes_only_data || (begins_batch && !self.is_paused)
     }
 
     fn node(&self) -> Result<Arc<Registration>, Reply> {
-        self.node.clone().ok_or(Reply::fixed_error("ERR this connection belongs to no node"))
+        self.node.clone().ok_or(Reply::static_error("ERR this connection belongs to no node"))
     }
 
     fn selects_missing_database(&self, command: Command<'_>) -> bool {
-        let number = command.words().nth(1).and_then(commands::integer);
+        let number = command.args().nth(1).and_then(commands::integer);
         number
             .zip(self.node.as_ref())
             .is_some_and(|(number, node)| node.lacks_declared_database(number))
@@ -682,7 +692,7 @@ impl Dispatcher {
         if command.name().eq_ignore_ascii_case(b"psync") && self.max_value_bytes.is_some() {
             self.node.iter().for_each(|node| node.note_replica());
         }
-        match (Spec::of(command.words()).map(|spec| spec.name), command.words().nth(1)) {
+        match (Spec::of(command.args()).map(|spec| spec.name), command.args().nth(1)) {
             (Some("cluster"), Some(_)) if !self.is_cluster_enabled() => CLUSTER_DISABLED,
             _ => error,
         }
@@ -696,8 +706,8 @@ impl Dispatcher {
         let state = self.client_state();
         if let Some(queue) = &mut self.queue {
             let ClientState { subscriptions, tracking, .. } = state;
-            let state = ClientState { subscriptions, tracking, ..queue.profile.shown() };
-            queue.questions.add(node, Some(queue.commands()), command, state)?;
+            let state = ClientState { subscriptions, tracking, ..queue.profile.client_state() };
+            queue.questions.add(node, Some(queue.command_count()), command, state)?;
             return self.enqueue(Some(verb), command);
         }
         let mut questions = Questions::default();
@@ -705,18 +715,21 @@ impl Dispatcher {
         let needs_server = matches!(verb, Verb::ConfigGet | Verb::ResetStats)
             || verb == Verb::Info && node.needs_server(&command.arguments());
         let request = if needs_server {
-            Request::Transaction(self.single(command.words(), command.bytes())?)
+            Request::Transaction(self.single_command_transaction(command.args(), command.bytes())?)
         } else if node.knows_users() {
             self.reply(&Reply::OK)
         } else if command.name().eq_ignore_ascii_case(b"cluster") {
             // A client uses the reply to `CLUSTER` to choose between cluster and standalone mode,
             // so the reply must be based on the cluster's settings. Send a `PING` to the service in
             // its place, which waits for the settings like any read.
-            Request::Transaction(self.single([&b"ping"[..]].into_iter(), command.bytes())?)
+            Request::Transaction(
+                self.single_command_transaction([&b"ping"[..]].into_iter(), command.bytes())?,
+            )
         } else {
             return Err(refusal(Refusal::NoLeader));
         };
-        self.pending = Some((Awaited::new(false).asking(questions), Pending::Nothing));
+        self.pending =
+            Some((AwaitedReply::new(false).with_questions(questions), PendingChange::Nothing));
         Ok(request)
     }
 
@@ -724,12 +737,12 @@ impl Dispatcher {
     #[cold]
     fn configure(&mut self, command: Command<'_>) -> Result<Request, Reply> {
         let node = self.node()?;
-        let mut words = Vec::from_iter(command.words());
+        let mut words = Vec::from_iter(command.args());
         let mut concerns_node = true;
         let file: Vec<u8>;
-        match commands::check(command.words())?.name {
-            "acl|setuser" if node.is_only_own_user(words[2]) => {
-                return Err(Reply::fixed_error(
+        match commands::check(command.args())?.name {
+            "acl|setuser" if node.is_local_only_user(words[2]) => {
+                return Err(Reply::static_error(
                     "ERR only a file of this node has that user: change it there, or give the file to the servers",
                 ));
             }
@@ -757,7 +770,7 @@ impl Dispatcher {
         let max_transaction_bytes = self.max_transaction_bytes();
         if concerns_node {
             words.insert(0, CHANGE_SETTINGS.as_bytes());
-            let place = self.queue.as_ref().map(Queue::commands);
+            let place = self.queue.as_ref().map(Queue::command_count);
             self.queue
                 .as_mut()
                 .map_or(&mut standalone, |it| &mut it.questions)
@@ -765,10 +778,11 @@ impl Dispatcher {
         }
         if let Some(queue) = &mut self.queue {
             let fits = queue.push(&words, &self.watches, max_transaction_bytes);
-            return if fits { Ok(Request::Replied(QUEUED)) } else { Err(self.too_large()) };
+            return if fits { Ok(Request::Replied(QUEUED)) } else { Err(self.too_large_error()) };
         }
-        let transaction = self.single(words.into_iter(), command.bytes())?;
-        self.pending = Some((Awaited::new(false).asking(standalone), Pending::Nothing));
+        let transaction = self.single_command_transaction(words.into_iter(), command.bytes())?;
+        self.pending =
+            Some((AwaitedReply::new(false).with_questions(standalone), PendingChange::Nothing));
         Ok(Request::Transaction(transaction))
     }
 
@@ -792,36 +806,36 @@ impl Dispatcher {
     #[cold]
     fn send_to_monitors(&self, spec: &Spec, command: Command<'_>) {
         let Some(node) = &self.node else { return };
-        if matches!(spec.first_word(), "config" | "monitor")
+        if matches!(spec.base_name(), "config" | "monitor")
             || matches!(spec.name, "acl|setuser" | "acl|dryrun")
         {
             return;
         }
-        let plain_words = match (spec.verb, command.words().nth(1)) {
+        let plain_words = match (spec.verb, command.args().nth(1)) {
             (Some(Verb::Hello), Some(b"2" | b"3")) => 2,
             (Some(Verb::Hello | Verb::Auth), _) => 1,
             _ => usize::MAX,
         };
-        let words = command.words().enumerate();
+        let words = command.args().enumerate();
         let mut words = words.map(|(at, word)| if at < plain_words { word } else { b"(redacted)" });
         let profile = self.queue.as_ref().map_or(&self.profile, |queue| &queue.profile);
-        node.show_command(profile.db, &mut words);
+        node.publish_command(profile.db, &mut words);
     }
 
     /// Returns the reply to a command that is forbidden or behaves differently while the client is
     /// subscribed. In RESP2, a subscriber could not distinguish most replies from messages.
     #[cold]
     fn subscribers_reply(&mut self, command: Command<'_>) -> Option<Reply> {
-        let spec = commands::check(command.words()).ok()?;
-        if self.profile.form == ReplyForm::Resp3 || self.subscription_counts() == [0; 3] {
+        let spec = commands::check(command.args()).ok()?;
+        if self.profile.form == ReplyEncoding::Resp3 || self.subscription_counts() == [0; 3] {
             let own = self.subscriptions.as_mut().filter(|_| self.queue.is_none())?;
             own.await_own_message(spec, command);
             return None;
         }
         match spec.verb {
-            Some(Verb::Ping) if command.words().len() <= 2 => {
+            Some(Verb::Ping) if command.args().len() <= 2 => {
                 self.tally.count(spec);
-                let text = command.words().nth(1).unwrap_or_default();
+                let text = command.args().nth(1).unwrap_or_default();
                 Some(Reply::Array(vec![Reply::bulk("pong"), Reply::bulk(text)]))
             }
             Some(Verb::Subscribe(_) | Verb::Unsubscribe(_)) => None,
@@ -836,23 +850,23 @@ impl Dispatcher {
 
     /// Reports the connection's current state to the node.
     #[inline(never)]
-    pub(super) fn show(&mut self) {
+    pub(super) fn report_state(&mut self) {
         self.has_changed = false;
         if let Some(node) = &self.node {
-            node.show(self.client_state());
+            node.publish_state(self.client_state());
         }
     }
 
     fn client_state(&self) -> ClientState {
         ClientState {
-            queued: self.queue.as_ref().map(Queue::commands),
+            queued: self.queue.as_ref().map(Queue::command_count),
             watched: self.watches.count(),
             is_monitor: self.is_monitor,
             queued_bytes: self.held_bytes(),
             subscriptions: self.subscription_counts(),
             tracking: self.tracking.as_ref().map(|it| Arc::clone(&it.options)),
             has_broken_redirect: self.tracking.as_ref().is_some_and(|it| it.has_broken_redirect),
-            ..self.profile.shown()
+            ..self.profile.client_state()
         }
     }
 
@@ -885,7 +899,7 @@ fn verb_of(command: Command<'_>) -> Option<Verb> {
 }
 
 /// Answers a command that needs only the connection's own state.
-fn answer(verb: Verb, command: Command<'_>, profile: &mut Profile) -> Reply {
+fn answer_locally(verb: Verb, command: Command<'_>, profile: &mut ConnectionProfile) -> Reply {
     let arguments = command.arguments();
     let result = match (verb, &arguments[..]) {
         (Verb::Ping, []) => Ok(Reply::status("PONG")),
@@ -895,7 +909,7 @@ fn answer(verb: Verb, command: Command<'_>, profile: &mut Profile) -> Reply {
         (Verb::Client, _) => profile.client(&arguments),
         (Verb::Command, _) => Ok(commands::describe(&arguments)),
         (Verb::Subscribe(TopicKind::Shard), _) => {
-            Err(Reply::fixed_error("ERR SSUBSCRIBE isn't allowed for a DENY BLOCKING client"))
+            Err(Reply::static_error("ERR SSUBSCRIBE isn't allowed for a DENY BLOCKING client"))
         }
         // `READONLY`, and `UNWATCH` within `MULTI`, have no effect. For the remaining verbs, `OK`
         // is a placeholder.

@@ -1,23 +1,23 @@
 //! Parses `AUTH` and `HELLO`. They take effect only after the port has checked the password.
 
 use bytes::Bytes;
-use model::commands::{REDIS_VERSION, SYNTAX_ERROR, integer, quoting};
-use model::transaction::{Reply, ReplyForm};
+use model::commands::{REDIS_VERSION, SYNTAX_ERROR, error_quoting, integer};
+use model::transaction::{Reply, ReplyEncoding};
 
-use super::profile::{DEFAULT_USER, Mode, Profile, client_name};
+use super::profile::{ConnectionProfile, DEFAULT_USER, Mode, client_name};
 
-pub(super) const NO_AUTH: Reply = Reply::fixed_error("NOAUTH Authentication required.");
+pub(super) const NO_AUTH: Reply = Reply::static_error("NOAUTH Authentication required.");
 
 pub(super) const WRONG_PASSWORD: Reply =
-    Reply::fixed_error("WRONGPASS invalid username-password pair or user is disabled.");
+    Reply::static_error("WRONGPASS invalid username-password pair or user is disabled.");
 
-pub(super) const HELLO_NEEDS_AUTH: Reply = Reply::fixed_error(
+pub(super) const HELLO_NEEDS_AUTH: Reply = Reply::static_error(
     "NOAUTH HELLO must be called with the client already authenticated, otherwise the HELLO \
      <proto> AUTH <user> <pass> option can be used to authenticate the client and select the RESP \
      protocol version at the same time",
 );
 
-pub(super) const NO_PASSWORD: Reply = Reply::fixed_error(
+pub(super) const NO_PASSWORD: Reply = Reply::static_error(
     "ERR AUTH <password> called without any password configured for the default user. Are you \
      sure your configuration is correct?",
 );
@@ -27,39 +27,39 @@ type Credentials<'a> = (&'a [u8], &'a [u8]);
 
 /// What `AUTH` or `HELLO` does once the login has succeeded.
 #[derive(Default, Debug)]
-pub(super) enum Greeting {
+pub(super) enum LoginAction {
     #[default]
     Auth,
     /// `AUTH` without a user name.
     PasswordOnly,
     Hello {
-        form: Option<ReplyForm>,
+        form: Option<ReplyEncoding>,
         name: Option<Bytes>,
     },
 }
 
 /// Parses the arguments of `AUTH [user] password`.
-pub(super) fn auth<'a>(
+pub(super) fn parse_auth<'a>(
     arguments: &[&'a [u8]],
-) -> Result<(Greeting, Option<Credentials<'a>>), Reply> {
+) -> Result<(LoginAction, Option<Credentials<'a>>), Reply> {
     match arguments {
-        [password] => Ok((Greeting::PasswordOnly, Some((DEFAULT_USER, password)))),
-        [user, password] => Ok((Greeting::Auth, Some((user, password)))),
+        [password] => Ok((LoginAction::PasswordOnly, Some((DEFAULT_USER, password)))),
+        [user, password] => Ok((LoginAction::Auth, Some((user, password)))),
         _ => Err(SYNTAX_ERROR),
     }
 }
 
 /// Parses the arguments of `HELLO [version [AUTH user password] [SETNAME name]]`.
-pub(super) fn hello<'a>(
+pub(super) fn parse_hello<'a>(
     mut arguments: &[&'a [u8]],
-) -> Result<(Greeting, Option<Credentials<'a>>), Reply> {
+) -> Result<(LoginAction, Option<Credentials<'a>>), Reply> {
     let form = match arguments.split_off_first().map(|version| integer(version)) {
         None => None,
-        Some(Some(2)) => Some(ReplyForm::Resp2),
-        Some(Some(3)) => Some(ReplyForm::Resp3),
-        Some(Some(_)) => return Err(Reply::fixed_error("NOPROTO unsupported protocol version")),
+        Some(Some(2)) => Some(ReplyEncoding::Resp2),
+        Some(Some(3)) => Some(ReplyEncoding::Resp3),
+        Some(Some(_)) => return Err(Reply::static_error("NOPROTO unsupported protocol version")),
         Some(None) => {
-            return Err(Reply::fixed_error(
+            return Err(Reply::static_error(
                 "ERR Protocol version is not an integer or out of range",
             ));
         }
@@ -72,20 +72,20 @@ pub(super) fn hello<'a>(
                 (credentials, arguments) = (Some((*user, *password)), rest);
             }
             (b"setname", [new, rest @ ..]) => (name, arguments) = (Some(client_name(new)?), rest),
-            _ => return Err(quoting("ERR Syntax error in HELLO option '", option, "'")),
+            _ => return Err(error_quoting("ERR Syntax error in HELLO option '", option, "'")),
         }
     }
-    Ok((Greeting::Hello { form, name }, credentials))
+    Ok((LoginAction::Hello { form, name }, credentials))
 }
 
-impl Greeting {
+impl LoginAction {
     pub(super) fn names_user(&self) -> bool {
-        !matches!(self, Greeting::PasswordOnly)
+        !matches!(self, LoginAction::PasswordOnly)
     }
 
     /// Applies the command to `profile` and returns its reply.
-    pub(super) fn apply(self, profile: &mut Profile) -> Reply {
-        let Greeting::Hello { form, name } = self else { return Reply::OK };
+    pub(super) fn apply(self, profile: &mut ConnectionProfile) -> Reply {
+        let LoginAction::Hello { form, name } = self else { return Reply::OK };
         profile.form = form.unwrap_or(profile.form);
         if let Some(name) = name {
             profile.name = name;

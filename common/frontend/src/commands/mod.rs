@@ -37,7 +37,7 @@ mod subscriptions;
 mod tests;
 mod tracking;
 
-pub use awaited::Awaited;
+pub use awaited::AwaitedReply;
 pub use decoder::RedisDecoder;
 pub(crate) use decoder::SavedCommands;
 pub(crate) use sentinel::{Sentinel, SentinelStep};

@@ -7,13 +7,13 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use model::limits::{MAX_COMMANDS, MAX_WORDS};
-use model::transaction::{Builder, Condition, Shape, Test};
+use model::limits::{MAX_COMMANDS, MAX_TRANSACTION_ARGS};
+use model::transaction::{Builder, Condition, Predicate, ReplyShape};
 use serde::{Deserialize, Serialize};
 
 use super::awaited::Questions;
-use super::profile::Profile;
-use super::subscriptions::Subscribing;
+use super::profile::ConnectionProfile;
+use super::subscriptions::SubscriptionCommand;
 
 /// The memory overhead of a watched key, in addition to the key's length.
 pub(super) const WATCH_BYTES: usize = 64;
@@ -22,25 +22,25 @@ pub(super) const WATCH_BYTES: usize = 64;
 #[derive(Debug)]
 pub(super) struct Queue {
     builder: Builder,
-    commands: usize,
-    words: usize,
+    command_count: usize,
+    argument_count: usize,
     /// Whether a command was refused, which makes `EXEC` fail.
     is_aborted: bool,
     /// The profile that the connection will have after these commands.
-    pub(super) profile: Profile,
+    pub(super) profile: ConnectionProfile,
     pub(super) questions: Questions,
     /// The commands that subscribe or unsubscribe, each with its index in the transaction. They run
     /// after the other commands.
-    pub(super) subscribing: Vec<(usize, Subscribing)>,
+    pub(super) subscribing: Vec<(usize, SubscriptionCommand)>,
     pub(super) subscribing_bytes: usize,
 }
 
 impl Queue {
-    pub(super) fn new(profile: Profile) -> Self {
+    pub(super) fn new(profile: ConnectionProfile) -> Self {
         Queue {
             builder: Builder::default(),
-            commands: 0,
-            words: 0,
+            command_count: 0,
+            argument_count: 0,
             is_aborted: false,
             profile,
             questions: Questions::default(),
@@ -55,16 +55,17 @@ impl Queue {
             return true;
         }
         self.builder.then(words);
-        (self.commands, self.words) = (self.commands + 1, self.words + words.len());
-        self.commands <= MAX_COMMANDS
-            && self.words + watches.keys.len() <= MAX_WORDS
+        (self.command_count, self.argument_count) =
+            (self.command_count + 1, self.argument_count + words.len());
+        self.command_count <= MAX_COMMANDS
+            && self.argument_count + watches.keys.len() <= MAX_TRANSACTION_ARGS
             && self.builder.bytes() + watches.bytes <= max_bytes
     }
 
     /// Records a subscription command. The next command pushed is its placeholder.
-    pub(super) fn push_subscribing(&mut self, subscribing: Subscribing) {
-        self.subscribing_bytes += size_of::<Subscribing>() + subscribing.bytes;
-        self.subscribing.push((self.commands, subscribing));
+    pub(super) fn push_subscribing(&mut self, subscribing: SubscriptionCommand) {
+        self.subscribing_bytes += size_of::<SubscriptionCommand>() + subscribing.bytes;
+        self.subscribing.push((self.command_count, subscribing));
     }
 
     /// Makes `EXEC` fail. Commands are no longer stored after this.
@@ -72,8 +73,8 @@ impl Queue {
         (self.builder, self.is_aborted) = (Builder::default(), true);
     }
 
-    pub(super) fn commands(&self) -> usize {
-        self.commands
+    pub(super) fn command_count(&self) -> usize {
+        self.command_count
     }
 
     pub(super) fn is_aborted(&self) -> bool {
@@ -89,7 +90,7 @@ impl Queue {
         for ((db, key), test) in &watches.keys {
             self.builder.when(Condition { db: *db, key, test: *test });
         }
-        self.builder.body(Shape::Exec, db)
+        self.builder.body(ReplyShape::Exec, db)
     }
 }
 
@@ -97,7 +98,7 @@ impl Queue {
 #[derive(Default, Debug)]
 pub(super) struct Watches {
     /// The condition for each watched key, indexed by database and key.
-    keys: BTreeMap<(u8, Box<[u8]>), Test<'static>>,
+    keys: BTreeMap<(u8, Box<[u8]>), Predicate<'static>>,
     bytes: usize,
     /// Whether a `WATCH` was refused, in which case it is unknown whether its keys have changed.
     has_failed: bool,
@@ -109,9 +110,9 @@ impl Watches {
     }
 
     /// Returns whether `keys` can be added without exceeding the limits of a transaction.
-    pub(super) fn have_room(&self, keys: &[&[u8]], max_bytes: usize) -> bool {
+    pub(super) fn have_capacity(&self, keys: &[&[u8]], max_bytes: usize) -> bool {
         self.bytes + keys.iter().map(|key| key.len() + WATCH_BYTES).sum::<usize>() <= max_bytes
-            && self.keys.len() + keys.len() <= MAX_WORDS
+            && self.keys.len() + keys.len() <= MAX_TRANSACTION_ARGS
     }
 
     /// Adds `keys`, given the `reply` of `item.watch` for them. A key that is already watched keeps
@@ -125,7 +126,7 @@ impl Watches {
             let bytes = key.len() + WATCH_BYTES;
             self.keys.entry((db, key)).or_insert_with(|| {
                 self.bytes += bytes;
-                Test::Unchanged { since: since.cast_unsigned(), existed: *existed != 0 }
+                Predicate::Unchanged { since: since.cast_unsigned(), existed: *existed != 0 }
             });
         }
     }
@@ -133,7 +134,7 @@ impl Watches {
     /// Returns the watched keys for handover to another process, or `None` if `EXEC` must fail.
     pub(super) fn saved(&self) -> Option<Vec<WatchedKey>> {
         let keys = self.keys.iter().map(|((db, key), test)| {
-            let Test::Unchanged { since, existed } = *test else { return None };
+            let Predicate::Unchanged { since, existed } = *test else { return None };
             Some(WatchedKey { db: *db, key: key.clone(), since, existed })
         });
         if self.has_failed { None } else { keys.collect() }

@@ -2,8 +2,8 @@
 //! and change them.
 
 use bytes::Bytes;
-use model::commands::{SYNTAX_ERROR, database, help, quoting};
-use model::transaction::{Reply, ReplyForm};
+use model::commands::{SYNTAX_ERROR, database, error_quoting, help};
+use model::transaction::{Reply, ReplyEncoding};
 use protocol::resp::parse::Command;
 
 use crate::introspection::ClientState;
@@ -16,13 +16,13 @@ pub(super) const DEFAULT_USER: &[u8] = model::settings::DEFAULT_USER.as_bytes();
 
 /// The state of a connection, apart from `MULTI` and `WATCH`.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(super) struct Profile {
+pub(super) struct ConnectionProfile {
     /// The `CLIENT ID`, assigned by the node.
     pub(super) id: u64,
-    pub(super) form: ReplyForm,
+    pub(super) form: ReplyEncoding,
     pub(super) db: u8,
     /// Whether `CLIENT NO-TOUCH` is on.
-    pub(super) peeks: bool,
+    pub(super) is_no_touch: bool,
     /// Whether `CLIENT NO-EVICT` is on. `maxmemory-clients` never disconnects such a client.
     pub(super) is_no_evict: bool,
     pub(super) name: Bytes,
@@ -42,13 +42,13 @@ pub(super) enum Mode {
     Sentinel,
 }
 
-impl Profile {
+impl ConnectionProfile {
     pub(super) fn new() -> Self {
-        Profile {
+        ConnectionProfile {
             id: 0,
-            form: ReplyForm::Resp2,
+            form: ReplyEncoding::Resp2,
             db: 0,
-            peeks: false,
+            is_no_touch: false,
             is_no_evict: false,
             name: Bytes::new(),
             library: Bytes::new(),
@@ -60,9 +60,9 @@ impl Profile {
 
     /// Handles `RESET`, which keeps the library name and version.
     pub(super) fn reset(&mut self) {
-        self.peeks = false;
+        self.is_no_touch = false;
         self.is_no_evict = false;
-        (self.form, self.db, self.name) = (ReplyForm::Resp2, 0, Bytes::new());
+        (self.form, self.db, self.name) = (ReplyEncoding::Resp2, 0, Bytes::new());
     }
 
     /// Handles `SELECT`.
@@ -77,8 +77,8 @@ impl Profile {
             (b"id", _) => return Ok(Reply::count(self.id)),
             (b"getname", _) if self.name.is_empty() => return Ok(Reply::Nil),
             (b"getname", _) => return Ok(Reply::Bulk(self.name.clone())),
-            (b"no-touch", [word]) if word.eq_ignore_ascii_case(b"on") => self.peeks = true,
-            (b"no-touch", [word]) if word.eq_ignore_ascii_case(b"off") => self.peeks = false,
+            (b"no-touch", [word]) if word.eq_ignore_ascii_case(b"on") => self.is_no_touch = true,
+            (b"no-touch", [word]) if word.eq_ignore_ascii_case(b"off") => self.is_no_touch = false,
             (b"no-evict", [word]) if word.eq_ignore_ascii_case(b"on") => self.is_no_evict = true,
             (b"no-evict", [word]) if word.eq_ignore_ascii_case(b"off") => self.is_no_evict = false,
             (b"no-touch" | b"no-evict", _) => return Err(SYNTAX_ERROR),
@@ -87,7 +87,7 @@ impl Profile {
                 let field = match &what.to_ascii_lowercase()[..] {
                     b"lib-name" => &mut self.library,
                     b"lib-ver" => &mut self.library_version,
-                    _ => return Err(quoting("ERR Unrecognized option '", what, "'")),
+                    _ => return Err(error_quoting("ERR Unrecognized option '", what, "'")),
                 };
                 *field = valid_name(value, &String::from_utf8_lossy(what))?;
             }
@@ -97,23 +97,23 @@ impl Profile {
     }
 
     pub(super) fn is_resp3(&self) -> bool {
-        self.form == ReplyForm::Resp3
+        self.form == ReplyEncoding::Resp3
     }
 
     /// Returns the RESP version, 2 or 3.
     pub(super) fn version(&self) -> u8 {
-        if self.form == ReplyForm::Resp3 { 3 } else { 2 }
+        if self.form == ReplyEncoding::Resp3 { 3 } else { 2 }
     }
 
     /// Returns the part of the profile that other clients can see.
-    pub(super) fn shown(&self) -> ClientState {
-        let Profile { name, library, library_version, db, .. } = self.clone();
+    pub(super) fn client_state(&self) -> ClientState {
+        let ConnectionProfile { name, library, library_version, db, .. } = self.clone();
         ClientState {
             name,
             library,
             library_version,
             db,
-            peeks: self.peeks,
+            is_no_touch: self.is_no_touch,
             is_no_evict: self.is_no_evict,
             resp: self.version(),
             ..ClientState::default()
@@ -139,7 +139,7 @@ fn valid_name(name: &[u8], what: &str) -> Result<Bytes, Reply> {
 
 /// The mode set by `CLIENT REPLY`. It applies to entire batches, so changing it starts a new batch.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
-pub(super) enum Replying {
+pub(super) enum ReplyMode {
     #[default]
     On,
     Off,
@@ -149,20 +149,20 @@ pub(super) enum Replying {
     SkipsOne,
 }
 
-impl Replying {
+impl ReplyMode {
     #[inline]
     pub(super) fn skips(self) -> bool {
-        matches!(self, Replying::SkipsTwo | Replying::SkipsOne)
+        matches!(self, ReplyMode::SkipsTwo | ReplyMode::SkipsOne)
     }
 
     /// Handles `CLIENT REPLY ON | OFF | SKIP`.
     #[cold]
     pub(super) fn set(&mut self, command: Command<'_>) -> Result<Reply, Reply> {
-        let mode = command.words().last().unwrap_or_default().to_ascii_lowercase();
+        let mode = command.args().last().unwrap_or_default().to_ascii_lowercase();
         *self = match (&mode[..], *self) {
-            (b"on", _) => Replying::On,
-            (b"off", _) | (b"skip", Replying::Off) => Replying::Off,
-            (b"skip", _) => Replying::SkipsTwo,
+            (b"on", _) => ReplyMode::On,
+            (b"off", _) | (b"skip", ReplyMode::Off) => ReplyMode::Off,
+            (b"skip", _) => ReplyMode::SkipsTwo,
             _ => return Err(SYNTAX_ERROR),
         };
         Ok(Reply::OK)
@@ -171,9 +171,9 @@ impl Replying {
     /// Returns the mode for the next batch.
     pub(super) fn next(self) -> Self {
         match self {
-            Replying::On | Replying::SkipsOne => Replying::On,
-            Replying::Off => Replying::Off,
-            Replying::SkipsTwo => Replying::SkipsOne,
+            ReplyMode::On | ReplyMode::SkipsOne => ReplyMode::On,
+            ReplyMode::Off => ReplyMode::Off,
+            ReplyMode::SkipsTwo => ReplyMode::SkipsOne,
         }
     }
 }

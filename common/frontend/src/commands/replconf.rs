@@ -2,13 +2,13 @@
 //! stream follows the file, so real replicas are rejected. They would otherwise fetch the file over
 //! and over.
 
-use model::commands::{SYNTAX_ERROR, quoting};
+use model::commands::{SYNTAX_ERROR, error_quoting};
 use model::transaction::Reply;
 use protocol::resp::parse::Command;
 use protocol::{RdbFraming, RdbRequest};
 
 const NO_REPLICAS: Reply =
-    Reply::fixed_error("ERR this store feeds no replicas: fetch a file with redis-cli --rdb");
+    Reply::static_error("ERR this store feeds no replicas: fetch a file with redis-cli --rdb");
 
 /// What a client has requested with `REPLCONF` and `SYNC`.
 #[derive(Default, Debug)]
@@ -17,12 +17,12 @@ pub(super) struct ReplicaOptions {
     /// Whether the client has sent `REPLCONF listening-port`, which identifies a real replica.
     is_replica: bool,
     /// Whether the client has sent a `SYNC` that was accepted.
-    is_asked: bool,
+    is_sync_requested: bool,
 }
 
 impl ReplicaOptions {
-    pub(super) fn wanted(&self) -> Option<RdbRequest> {
-        self.is_asked.then_some(self.request)
+    pub(super) fn rdb_request(&self) -> Option<RdbRequest> {
+        self.is_sync_requested.then_some(self.request)
     }
 
     /// Handles `REPLCONF [option value]...`.
@@ -41,7 +41,11 @@ impl ReplicaOptions {
                     self.request.has_only_functions = true;
                 }
                 b"rdb-filter-only" => {
-                    return Err(quoting("ERR Unsupported rdb-filter-only option: ", value, ""));
+                    return Err(error_quoting(
+                        "ERR Unsupported rdb-filter-only option: ",
+                        value,
+                        "",
+                    ));
                 }
                 b"listening-port" => {
                     self.is_replica = true;
@@ -58,7 +62,7 @@ impl ReplicaOptions {
 
     /// Records a `SYNC`. The handler checks the permissions and sends the file.
     pub(super) fn sync(&mut self) -> Result<(), Reply> {
-        self.is_asked = !self.is_replica;
+        self.is_sync_requested = !self.is_replica;
         if self.is_replica { Err(NO_REPLICAS) } else { Ok(()) }
     }
 }

@@ -6,9 +6,9 @@
 
 use bytes::BytesMut;
 use model::commands;
-use model::commands::{Verb, glob, quoting, wrong_arity};
+use model::commands::{Verb, error_quoting, glob, wrong_arity};
 use model::request::Request;
-use model::transaction::{Reply, ReplyForm, Scope};
+use model::transaction::{Reply, ReplyEncoding, Scope};
 use protocol::resp::SentinelView;
 use protocol::resp::encode::{put_bulk, put_push};
 use protocol::resp::parse::{Command, Limits, Step};
@@ -72,7 +72,7 @@ impl Sentinel {
             Ok(Step::Incomplete) => return SentinelStep::Read,
             Ok(Step::Command) => Ok(handle(state, parser.command(input), view)),
             Ok(Step::TooLarge | Step::LongerThan(_)) => {
-                Err(Reply::fixed_error("ERR too long a command for a sentinel"))
+                Err(Reply::static_error("ERR too long a command for a sentinel"))
             }
             Err(error) => Err(error),
         };
@@ -81,7 +81,7 @@ impl Sentinel {
             Err(_) => state.is_closed = true,
         }
         match outcome.unwrap_or_else(|error| Parsed::Request(state.reply(&error))) {
-            Parsed::Request(request) => self.put(&request),
+            Parsed::Request(request) => self.write_reply(&request),
             Parsed::Login(login) => return SentinelStep::Login(login),
             _ => return SentinelStep::Close,
         }
@@ -90,8 +90,8 @@ impl Sentinel {
 
     /// Answers the login that the port has checked.
     pub(crate) fn handle_login(&mut self, outcome: Notice) {
-        let request = self.resp.answer(outcome, false);
-        self.put(&request);
+        let request = self.resp.notice_request(outcome, false);
+        self.write_reply(&request);
     }
 
     /// Returns whether the client is subscribed to any channel or pattern.
@@ -103,7 +103,7 @@ impl Sentinel {
     pub(crate) fn handle_change(&mut self, old: &SentinelView, view: &SentinelView) {
         let Some(subscriptions) = &self.resp.state.subscriptions else { return };
         let [channels, patterns, _] = &subscriptions.names;
-        let is_resp3 = self.resp.state.profile.form == ReplyForm::Resp3;
+        let is_resp3 = self.resp.state.profile.form == ReplyEncoding::Resp3;
         let mut push = |kind, parts: &[&[u8]]| {
             put_push(1 + parts.len(), kind, is_resp3, &mut self.out);
             parts.iter().for_each(|part| put_bulk(part, &mut self.out));
@@ -119,7 +119,7 @@ impl Sentinel {
         }
     }
 
-    fn put(&mut self, request: &Request) {
+    fn write_reply(&mut self, request: &Request) {
         if let Some(change) = self.resp.take_change() {
             self.out.extend_from_slice(&change.replies);
         }
@@ -133,20 +133,20 @@ impl Sentinel {
 /// to this connection's dispatcher, and all other commands are rejected.
 fn handle(state: &mut Dispatcher, command: Command<'_>, view: &SentinelView) -> Parsed {
     let name = command.name().to_ascii_lowercase();
-    let verb = commands::check(command.words()).map(|spec| spec.verb);
+    let verb = commands::check(command.args()).map(|spec| spec.verb);
     let is_full = state.subscription_counts().iter().sum::<usize>() >= MAX_SUBSCRIPTIONS;
     let reply = match (&name[..], &command.arguments()[..], verb) {
         _ if is_http(&name) => return Parsed::Broken,
         // The dispatcher has no value limit until the client is admitted.
         (b"sentinel" | b"role" | b"info", ..) if state.max_value_bytes.is_none() => NO_AUTH,
         (b"sentinel", [], _) => wrong_arity("sentinel"),
-        (b"sentinel", [subcommand, rest @ ..], _) => view.answer(subcommand, rest),
+        (b"sentinel", [subcommand, rest @ ..], _) => view.reply(subcommand, rest),
         (b"info", sections, _) => view.info(sections),
         (b"role", [], _) => {
             Reply::Array(vec![Reply::bulk("sentinel"), Reply::Array(vec![Reply::bulk(&view.name)])])
         }
         (.., Err(error)) => error,
-        (.., Ok(Some(Verb::Subscribe(_)))) if is_full => Reply::fixed_error(
+        (.., Ok(Some(Verb::Subscribe(_)))) if is_full => Reply::static_error(
             "ERR too many subscriptions: only +switch-master, +sentinel, +slave and +sdown have messages",
         ),
         // rueidis enables tracking on every connection. That is harmless, because a sentinel has no
@@ -169,7 +169,11 @@ fn handle(state: &mut Dispatcher, command: Command<'_>, view: &SentinelView) -> 
             state.tally = Default::default();
             return parsed;
         }
-        _ => quoting("ERR unknown command '", &name, "': a sentinel only tells where to connect"),
+        _ => error_quoting(
+            "ERR unknown command '",
+            &name,
+            "': a sentinel only tells where to connect",
+        ),
     };
     Parsed::Request(state.reply(&reply))
 }

@@ -9,7 +9,7 @@ use model::transaction::Reply;
 /// effect, and `ABORT` never finds a shutdown to cancel.
 pub(super) fn parse(options: &[&[u8]]) -> Result<FinalSave, Reply> {
     if !options.is_empty() && options.iter().all(|it| it.eq_ignore_ascii_case(b"abort")) {
-        return Err(Reply::fixed_error("ERR No shutdown in progress."));
+        return Err(Reply::static_error("ERR No shutdown in progress."));
     }
     options.iter().try_fold(FinalSave::Usual, |save, option| match &option.to_ascii_lowercase()[..]
     {

@@ -20,7 +20,7 @@ use protocol::resp::parse::{Command, Limits, Parser, Step};
 use protocol::resp::scan;
 use protocol::{Change, Topic};
 
-const NO_CHANNEL: Reply = Reply::fixed_error("NOPERM No permissions to access a channel");
+const NO_CHANNEL: Reply = Reply::static_error("NOPERM No permissions to access a channel");
 
 /// The subscriptions of a connection after all commands decoded so far.
 #[derive(Default, Debug)]
@@ -38,7 +38,7 @@ pub(super) struct Subscriptions {
 
 /// A validated subscribe or unsubscribe command.
 #[derive(Debug)]
-pub(super) struct Subscribing {
+pub(super) struct SubscriptionCommand {
     kind: TopicKind,
     adds: bool,
     names: Vec<Bytes>,
@@ -46,7 +46,7 @@ pub(super) struct Subscribing {
     pub(super) bytes: usize,
 }
 
-impl Subscribing {
+impl SubscriptionCommand {
     /// Validates a command that subscribes (if `adds`) or unsubscribes. `prefix` is the user's key
     /// prefix, and `used_bytes` is how much of the subscription limit is already used.
     pub(super) fn check(
@@ -54,8 +54,8 @@ impl Subscribing {
         command: Command<'_>,
         prefix: &Bytes,
         used_bytes: usize,
-    ) -> Result<Subscribing, Reply> {
-        let names = || command.words().skip(1);
+    ) -> Result<SubscriptionCommand, Reply> {
+        let names = || command.args().skip(1);
         let bytes = names().map(|name| name.len() + SUBSCRIPTION_OVERHEAD_BYTES).sum();
 
         if used_bytes + bytes > MAX_SUBSCRIBED_BYTES {
@@ -71,7 +71,12 @@ impl Subscribing {
             _ if !may_subscribe(prefix, name) && name != INVALIDATIONS => Err(NO_CHANNEL),
             TopicKind::Channel | TopicKind::Shard => check_channel(name),
         })?;
-        Ok(Subscribing { kind, adds, names: names().map(Bytes::copy_from_slice).collect(), bytes })
+        Ok(SubscriptionCommand {
+            kind,
+            adds,
+            names: names().map(Bytes::copy_from_slice).collect(),
+            bytes,
+        })
     }
 }
 
@@ -83,14 +88,14 @@ impl Subscriptions {
 
     /// Returns whether `scope` permits all of these subscriptions. If `are_unchecked`, it must also
     /// permit the commands that created them.
-    pub(super) fn are_within(&self, scope: &Scope, are_unchecked: bool) -> bool {
+    pub(super) fn are_permitted_by(&self, scope: &Scope, are_unchecked: bool) -> bool {
         TopicKind::ALL.into_iter().zip(["subscribe", "psubscribe", "ssubscribe"]).all(
             |(kind, command)| {
                 let has_command =
                     !are_unchecked || scope.check_as(command, Keyspace::Unnamed).is_ok();
                 self.names[kind as usize]
                     .iter()
-                    .all(|name| has_command && scope.has_topic(kind, name))
+                    .all(|name| has_command && scope.permits_topic(kind, name))
             },
         )
     }
@@ -104,13 +109,13 @@ impl Subscriptions {
     /// in `reply`, the reply to `EXEC`.
     pub(super) fn run_after_exec(
         &mut self,
-        queued: Vec<(usize, Subscribing)>,
+        queued: Vec<(usize, SubscriptionCommand)>,
         reply: &[u8],
         is_resp3: bool,
         prefix: &Bytes,
     ) {
         let mut queued = queued.into_iter().peekable();
-        let (head, parts) = scan::parts_of(reply);
+        let (head, parts) = scan::split_array(reply);
         self.replies().put_slice(head);
         for (place, part) in parts.into_iter().enumerate() {
             match queued.next_if(|(at, _)| *at == place) {
@@ -193,8 +198,8 @@ impl Subscriptions {
     }
 
     /// Runs a subscribe or unsubscribe command, and appends its replies to the pending change.
-    pub(super) fn run(&mut self, subscribing: Subscribing, is_resp3: bool, prefix: &Bytes) {
-        let Subscribing { kind, adds, mut names, .. } = subscribing;
+    pub(super) fn run(&mut self, subscribing: SubscriptionCommand, is_resp3: bool, prefix: &Bytes) {
+        let SubscriptionCommand { kind, adds, mut names, .. } = subscribing;
         self.change.get_or_insert_default().prefix = prefix.clone();
 
         // An unsubscribe command without names ends all subscriptions of its kind.
@@ -229,7 +234,7 @@ impl Subscriptions {
     /// Returns whether `command` may publish to a topic that this connection subscribes to.
     fn publishes_to_self(&self, spec: &Spec, command: Command<'_>) -> bool {
         let [channels, patterns, shards] = &self.names;
-        let channel = command.words().nth(1).unwrap_or_default();
+        let channel = command.args().nth(1).unwrap_or_default();
         let matches = |pattern: &Bytes| glob::matches(pattern, channel);
         // With many patterns, assume a match, because an unnecessary wait is cheaper than the
         // search.
@@ -245,7 +250,7 @@ impl Subscriptions {
 }
 
 /// Returns the topics of the subscribe commands at the start of `undecoded`. See
-/// [`Subscribing::check`] for the other parameters.
+/// [`SubscriptionCommand::check`] for the other parameters.
 pub(super) fn next_topics(
     mut undecoded: BytesMut,
     prefix: &Bytes,
@@ -256,10 +261,10 @@ pub(super) fn next_topics(
     let mut parser = Parser::default();
     while parser.next(limits, &mut undecoded) == Ok(Step::Command) {
         let command = parser.command(&undecoded);
-        match check(command.words()).ok().and_then(|spec| spec.verb) {
+        match check(command.args()).ok().and_then(|spec| spec.verb) {
             Some(Verb::Unsubscribe(_) | Verb::Ping) => {}
             Some(Verb::Subscribe(kind)) => {
-                let allowed = Subscribing::check((kind, true), command, prefix, used_bytes);
+                let allowed = SubscriptionCommand::check((kind, true), command, prefix, used_bytes);
                 let names = allowed.into_iter().flat_map(|it| it.names);
                 next.extend(names.map(|name| Topic { kind, name }));
             }

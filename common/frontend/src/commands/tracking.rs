@@ -22,13 +22,13 @@ const MAX_PREFIXES: usize = 16 * 1024;
 pub(super) struct Tracking {
     pub(super) options: Arc<TrackingOptions>,
     /// Whether a `CLIENT CACHING` applies to the next command or transaction.
-    pub(super) is_exception: bool,
+    pub(super) has_caching_override: bool,
     pub(super) has_broken_redirect: bool,
 }
 
 impl Tracking {
-    pub(super) fn new(options: TrackingOptions, is_exception: bool) -> Self {
-        Tracking { options: Arc::new(options), is_exception, has_broken_redirect: false }
+    pub(super) fn new(options: TrackingOptions, has_caching_override: bool) -> Self {
+        Tracking { options: Arc::new(options), has_caching_override, has_broken_redirect: false }
     }
 
     /// Handles `CLIENT TRACKING ON | OFF [REDIRECT id] [BCAST] [PREFIX prefix ...] [OPTIN] [OPTOUT]
@@ -39,7 +39,7 @@ impl Tracking {
         command: Command<'_>,
         node: Option<&Registration>,
     ) -> Result<Option<Tracking>, Reply> {
-        let mut words = command.words().skip(2);
+        let mut words = command.args().skip(2);
         let switch = words.next().unwrap_or_default().to_ascii_lowercase();
         let mut arguments = TrackingArguments::default();
         while let Some(option) = words.next() {
@@ -55,13 +55,16 @@ impl Tracking {
                     ));
                 }
                 b"redirect" => {
-                    arguments.redirect = Some(target(node, words.next().ok_or(SYNTAX_ERROR)?)?);
+                    arguments.redirect =
+                        Some(parse_redirect_target(node, words.next().ok_or(SYNTAX_ERROR)?)?);
                 }
                 _ => return Err(SYNTAX_ERROR),
             }
         }
         match &switch[..] {
-            b"on" => Ok(Some(Tracking::new(arguments.after(old.map(|it| &*it.options))?, false))),
+            b"on" => {
+                Ok(Some(Tracking::new(arguments.into_options(old.map(|it| &*it.options))?, false)))
+            }
             b"off" => Ok(None),
             _ => Err(SYNTAX_ERROR),
         }
@@ -71,14 +74,14 @@ impl Tracking {
     /// footprint), if tracking may need them.
     #[inline(never)]
     pub(super) fn track(&mut self, command: Command<'_>, parsed: &mut Parsed) {
-        let spec = Spec::of(command.words());
-        if spec.is_some_and(|spec| spec.first_word() == "client") {
+        let spec = Spec::of(command.args());
+        if spec.is_some_and(|spec| spec.base_name() == "client") {
             return;
         }
 
         // In `OPTIN` mode, the client caches a reply only after `CLIENT CACHING YES`. In the other
         // modes, it caches every reply except after `CLIENT CACHING NO`.
-        let caches = (self.options.mode == OptIn) == std::mem::take(&mut self.is_exception);
+        let caches = (self.options.mode == OptIn) == std::mem::take(&mut self.has_caching_override);
         let uses_keys = spec.is_some_and(|spec| match spec.verb {
             Some(verb) => verb == Verb::Exec,
             None => !spec.keys.is_empty() || (spec.access == Access::Write && !spec.publishes()),
@@ -107,7 +110,7 @@ struct TrackingArguments<'a> {
 
 impl TrackingArguments<'_> {
     /// Validates the arguments against the connection's `old` options and returns the new options.
-    fn after(self, old: Option<&TrackingOptions>) -> Result<TrackingOptions, Reply> {
+    fn into_options(self, old: Option<&TrackingOptions>) -> Result<TrackingOptions, Reply> {
         let switch = |what| {
             Reply::error(format!(
                 "ERR You can't switch {what} before disabling tracking for this client, and then \
@@ -148,10 +151,10 @@ impl TrackingArguments<'_> {
         let mut new = TrackingOptions { mode, redirect, skips_own, prefixes: [].into() };
         for prefix in self.prefixes {
             if let Some(other) = old.overlap(prefix) {
-                return Err(overlaps(prefix, "an existing", other));
+                return Err(overlap_error(prefix, "an existing", other));
             }
             if let Some(other) = new.overlap(prefix) {
-                return Err(overlaps(other, "another provided", prefix));
+                return Err(overlap_error(other, "another provided", prefix));
             }
             new.prefixes.insert(prefix.to_vec());
         }
@@ -165,7 +168,7 @@ impl TrackingArguments<'_> {
     }
 }
 
-fn overlaps(prefix: &[u8], which: &str, other: &[u8]) -> Reply {
+fn overlap_error(prefix: &[u8], which: &str, other: &[u8]) -> Reply {
     let [prefix, other] = [prefix, other].map(String::from_utf8_lossy);
     Reply::error(format!(
         "ERR Prefix '{prefix}' overlaps with {which} prefix '{other}'. Prefixes for a single client \
@@ -180,7 +183,7 @@ fn flags(tracking: &Tracking) -> Vec<Reply> {
         ("bcast", mode == Broadcast),
         ("optin", mode == OptIn),
         ("optout", mode == OptOut),
-        (if mode == OptIn { "caching-yes" } else { "caching-no" }, tracking.is_exception),
+        (if mode == OptIn { "caching-yes" } else { "caching-no" }, tracking.has_caching_override),
         ("noloop", skips_own),
         ("broken_redirect", tracking.has_broken_redirect),
     ];
@@ -188,7 +191,7 @@ fn flags(tracking: &Tracking) -> Vec<Reply> {
 }
 
 /// Parses the client id after `REDIRECT`, and checks that this client may redirect to it.
-fn target(node: Option<&Registration>, id: &[u8]) -> Result<u64, Reply> {
+fn parse_redirect_target(node: Option<&Registration>, id: &[u8]) -> Result<u64, Reply> {
     let id = integer(id).ok_or(NOT_AN_INTEGER)?.cast_unsigned();
     match node.is_some_and(|node| node.may_redirect_to(id)) {
         true => Ok(id),
@@ -207,7 +210,7 @@ pub(super) fn caching(
     let redirect = |it: &Tracking| Reply::count(it.options.redirect.unwrap_or(0));
     let redirect = tracking.as_deref().map_or(Reply::Integer(-1), redirect);
     match command.arguments()[..] {
-        [_, choice] => make_exception(tracking, choice, has_queued),
+        [_, choice] => set_caching_override(tracking, choice, has_queued),
         [name] if name.eq_ignore_ascii_case(b"getredir") => redirect,
         _ => {
             let prefixes = tracking.iter().flat_map(|it| &it.options.prefixes);
@@ -222,9 +225,9 @@ pub(super) fn caching(
 }
 
 /// Handles `CLIENT CACHING YES | NO`.
-fn make_exception(tracking: Option<&mut Tracking>, choice: &[u8], has_queued: bool) -> Reply {
+fn set_caching_override(tracking: Option<&mut Tracking>, choice: &[u8], has_queued: bool) -> Reply {
     let Some(tracking) = tracking else {
-        return Reply::fixed_error(
+        return Reply::static_error(
             "ERR CLIENT CACHING can be called only when the client is in tracking mode with OPTIN \
                  or OPTOUT mode enabled",
         );
@@ -238,7 +241,7 @@ fn make_exception(tracking: Option<&mut Tracking>, choice: &[u8], has_queued: bo
         // Ignore the opt-out in the middle of a `MULTI`. Tracking applies to a transaction as a
         // whole, so opting out here would also stop tracking the reads that are already queued.
         (b"no", OptOut) if has_queued => {}
-        (b"yes", OptIn) | (b"no", OptOut) => tracking.is_exception = true,
+        (b"yes", OptIn) | (b"no", OptOut) => tracking.has_caching_override = true,
         (b"yes", _) => return only("YES", "OPTIN"),
         (b"no", _) => return only("NO", "OPTOUT"),
         _ => return SYNTAX_ERROR,

@@ -18,20 +18,20 @@
 
 use std::time::Duration;
 
-use super::STOP_WITHIN;
-use crate::config::DRAIN_WITHIN;
+use super::STOP_TIMEOUT;
+use crate::config::DRAIN_TIMEOUT;
 
 /// The number of bytes that any network delivers in one packet. A pipeline that is shorter than
 /// this cannot have been split in transit, so it is known to be complete.
 pub(crate) const UNSPLIT_BYTES: usize = 512;
 
 /// How long to wait for the rest of a pipeline. TCP retransmits a lost packet after 200 ms.
-pub(crate) const WITHHOLD: Duration = Duration::from_millis(250);
+pub(crate) const WITHHOLD_PERIOD: Duration = Duration::from_millis(250);
 
 /// If a client keeps sending small requests for this long while its replies are withheld, it is
 /// evidently not waiting for them. Such a client retries only unanswered requests, so its
 /// connection can close without waiting for a pause.
-const TRICKLES_AFTER: Duration = Duration::from_millis(500);
+const TRICKLE_THRESHOLD: Duration = Duration::from_millis(500);
 
 /// The state of a connection whose port is draining.
 #[derive(Default)]
@@ -52,18 +52,18 @@ pub(crate) struct Draining {
 
 impl Draining {
     pub(super) fn new(now: Duration, may_move: bool) -> Self {
-        Draining { until: now + DRAIN_WITHIN, may_move, ..Draining::default() }
+        Draining { until: now + DRAIN_TIMEOUT, may_move, ..Draining::default() }
     }
 
     /// Records that a batch was answered. If the first batch took almost the entire drain, for
     /// example behind a slow script, extends the drain briefly so that the rest of its pipeline can
     /// run. Returns whether the drain was extended.
     #[cold]
-    pub(super) fn handle_answered(&mut self, now: Duration) -> bool {
+    pub(super) fn handle_batch_done(&mut self, now: Duration) -> bool {
         let is_first = !std::mem::replace(&mut self.has_had_reply, true);
-        let is_late = is_first && self.may_move && now + STOP_WITHIN > self.until;
+        let is_late = is_first && self.may_move && now + STOP_TIMEOUT > self.until;
         if is_late {
-            self.until = now + STOP_WITHIN;
+            self.until = now + STOP_TIMEOUT;
         }
         is_late
     }
@@ -77,9 +77,9 @@ impl Draining {
     /// executed.
     pub(super) fn closes_at(&mut self, now: Duration) -> Duration {
         let trickles = self.last_read_bytes <= UNSPLIT_BYTES
-            && self.first_read_at.is_some_and(|at| now >= at + TRICKLES_AFTER);
+            && self.first_read_at.is_some_and(|at| now >= at + TRICKLE_THRESHOLD);
         let since = *self.silent_since.get_or_insert(now);
-        if trickles { now } else { since + WITHHOLD }
+        if trickles { now } else { since + WITHHOLD_PERIOD }
     }
 
     #[cold]

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 
 use bytes::BytesMut;
 
-use crate::config::{INITIAL_BYTES, KEEP_BYTES};
+use crate::config::{INITIAL_BYTES, SMALL_BUFFER_BYTES};
 
 /// The decoder's input buffer, and a backlog of the bytes that follow it. The backlog is stored in
 /// chunks, so it is never moved as a whole and its memory is freed as decoding proceeds.
@@ -44,9 +44,9 @@ impl Inbox {
         if self.is_starved() {
             return &mut self.input;
         }
-        if self.backlog.back().is_none_or(|last| last.len() + INITIAL_BYTES > KEEP_BYTES) {
+        if self.backlog.back().is_none_or(|last| last.len() + INITIAL_BYTES > SMALL_BUFFER_BYTES) {
             // A waiting client usually sends nothing, so the first chunk starts small.
-            let bytes = if self.backlog.is_empty() { INITIAL_BYTES } else { KEEP_BYTES };
+            let bytes = if self.backlog.is_empty() { INITIAL_BYTES } else { SMALL_BUFFER_BYTES };
             self.backlog.push_back(BytesMut::with_capacity(bytes));
         }
         self.backlog.back_mut().expect("a chunk was just added if the backlog was empty")

@@ -24,21 +24,21 @@ use std::time::Duration;
 use bytes::BytesMut;
 
 use crate::access::ClientAddress;
-use crate::config::{INITIAL_BYTES, KEEP_BYTES, PortConfig};
+use crate::config::{INITIAL_BYTES, PortConfig, SMALL_BUFFER_BYTES};
 use crate::introspection::Load;
-use crate::polls::channels::{Dismissal, Mail};
+use crate::polls::channels::{DropReason, Mail};
 
 use draining::Draining;
 use outbox::Outbox;
 use slow_clients::{GRACE_PERIOD, HeldBytes};
 
-pub(crate) use draining::{UNSPLIT_BYTES, WITHHOLD};
+pub(crate) use draining::{UNSPLIT_BYTES, WITHHOLD_PERIOD};
 pub(crate) use inbox::Inbox;
-pub use outbox::Written;
+pub use outbox::WriteProgress;
 
 /// How long a pipeline that has already started may continue when the port stops. Many clients
 /// would repeat the entire pipeline if the connection closed partway through.
-const STOP_WITHIN: Duration = Duration::from_millis(500);
+const STOP_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The next action that a handler needs from its caller. Polling returns the same step until it has
 /// been performed.
@@ -80,7 +80,7 @@ pub enum Ending {
     /// The client has exceeded a limit that the user has set.
     OverLimit(Limit),
     /// The client is a subscriber and would otherwise miss a message.
-    Dismissed(Dismissal),
+    Dismissed(DropReason),
 }
 
 /// A user-configurable limit on client memory.
@@ -199,9 +199,9 @@ impl Connection {
         self.is_readable = !self.has_input_ended;
     }
 
-    /// Records the result of one round of writing. After [`Written::Blocked`], the caller writes
+    /// Records the result of one round of writing. After [`WriteProgress::Blocked`], the caller writes
     /// again only once the socket is writable.
-    pub fn handle_written(&mut self, now: Duration, how: Written) {
+    pub fn handle_written(&mut self, now: Duration, how: WriteProgress) {
         self.active_at = now;
         // The client caused this delay, so it must not count toward the deadline of its requests.
         if self.outbox.is_blocked {
@@ -210,11 +210,11 @@ impl Connection {
         if let Some((bytes, took)) = self.outbox.written(now, how)
             && self.config.counters.slow().is_slow(took)
         {
-            self.config.counters.slow().reader(self.client, bytes, took);
+            self.config.counters.slow().log_slow_reader(self.client, bytes, took);
         }
     }
 
-    /// Returns whether the last round of writing ended with [`Written::Blocked`].
+    /// Returns whether the last round of writing ended with [`WriteProgress::Blocked`].
     pub fn is_blocked(&self) -> bool {
         self.outbox.is_blocked
     }
@@ -240,7 +240,7 @@ impl Connection {
 
     /// Tells the connection that its port is stopping.
     pub fn handle_stop(&mut self, now: Duration) {
-        self.stops_at.get_or_insert(now + STOP_WITHIN);
+        self.stops_at.get_or_insert(now + STOP_TIMEOUT);
     }
 
     /// Handles `CLIENT KILL`. The connection ends as if its port were stopping, but starts no
@@ -249,7 +249,7 @@ impl Connection {
         self.stops_at = Some(*self.killed_at.get_or_insert(now));
     }
 
-    /// Tells the connection that its port is draining. After [`DRAIN_WITHIN`](crate::DRAIN_WITHIN),
+    /// Tells the connection that its port is draining. After [`DRAIN_TIMEOUT`](crate::DRAIN_TIMEOUT),
     /// it starts no further batch.
     pub fn handle_drain(&mut self, now: Duration, may_move: bool) {
         self.draining.get_or_insert_with(|| Box::new(Draining::new(now, may_move)));
@@ -279,7 +279,7 @@ impl Connection {
     pub(crate) fn withholds_for_drain(&self) -> bool {
         self.draining
             .as_ref()
-            .is_some_and(|it| !it.may_move && self.ending.is_none() && self.has_room())
+            .is_some_and(|it| !it.may_move && self.ending.is_none() && self.has_capacity())
     }
 
     /// Starts a poll by clearing the timeout and parked state of the previous one.
@@ -314,9 +314,9 @@ impl Connection {
     /// Records that a batch was answered. `held_bytes` returns how much the decoder still holds for
     /// later requests.
     #[inline]
-    pub(crate) fn handle_answered(&mut self, now: Duration, held_bytes: impl FnOnce() -> usize) {
+    pub(crate) fn handle_batch_done(&mut self, now: Duration, held_bytes: impl FnOnce() -> usize) {
         self.active_at = now;
-        if self.draining.as_mut().is_some_and(|it| it.handle_answered(now)) {
+        if self.draining.as_mut().is_some_and(|it| it.handle_batch_done(now)) {
             self.stops_at = self.killed_at;
         }
         self.permit_contended = None;
@@ -330,42 +330,42 @@ impl Connection {
     }
 
     /// Returns whether further requests may run even though replies may still be unread. If
-    /// `runs_on` is true, they may run even if the unread replies are larger than the client's
+    /// `keeps_running` is true, they may run even if the unread replies are larger than the client's
     /// input.
     #[inline]
-    pub(crate) fn may_run(&self, runs_on: bool) -> bool {
+    pub(crate) fn may_run(&self, keeps_running: bool) -> bool {
         if self.outbox.is_empty() {
             return true;
         }
         let is_cheaper = self.outbox.growth() <= self.inbox.backlog_bytes();
-        (is_cheaper || runs_on) && self.has_room()
+        (is_cheaper || keeps_running) && self.has_capacity()
     }
 
     /// Returns whether the connection may read ahead. A trusted connection may always read a
     /// little, to detect a disconnect.
     pub(crate) fn may_read_ahead(&self) -> bool {
-        self.has_room() || (self.inbox.backlog_bytes() == 0 && self.is_trusted)
+        self.has_capacity() || (self.inbox.backlog_bytes() == 0 && self.is_trusted)
     }
 
     /// Returns whether the connection may buffer more: the client is trusted, and neither its own
     /// buffer limit nor the port's is exceeded.
-    pub(crate) fn has_room(&self) -> bool {
-        !self.is_over_its_bound() && !self.config.counters.is_over_budget() && self.is_trusted
+    pub(crate) fn has_capacity(&self) -> bool {
+        !self.is_over_pipeline_limit() && !self.config.counters.is_over_budget() && self.is_trusted
     }
 
-    fn is_over_its_bound(&self) -> bool {
+    fn is_over_pipeline_limit(&self) -> bool {
         self.inbox.backlog_bytes() + self.outbox.earlier_bytes() > self.config.max_pipeline_bytes
     }
 
     /// If the client holds nothing but a few `undecoded` bytes, sets its memory count to zero and
     /// returns true.
     #[inline]
-    pub(crate) fn count_if_little(&mut self, undecoded: usize) -> bool {
+    pub(crate) fn clear_count_if_small(&mut self, undecoded: usize) -> bool {
         let is_little = !self.has_large_request(undecoded)
             && self.outbox.is_empty()
             && self.inbox.backlog_bytes() == 0;
         if is_little {
-            self.held.count(0);
+            self.held.set(0);
         }
         is_little
     }
@@ -385,12 +385,12 @@ impl Connection {
         missing: Option<usize>,
     ) -> Option<Ending> {
         // Time spent waiting for a read permit is not the client's fault.
-        let lacks_permit = missing > Some(KEEP_BYTES) && self.permit_contended.is_none();
+        let lacks_permit = missing > Some(SMALL_BUFFER_BYTES) && self.permit_contended.is_none();
         let is_half_sent = self.has_large_request(undecoded) && missing.is_some() && !lacks_permit;
         let is_slow = is_half_sent || self.outbox.is_blocked;
 
         let unread = self.outbox.held_bytes(self.config.counters.replaced_bytes());
-        self.held.count(self.inbox.backlog_bytes() + unread + if is_slow { undecoded } else { 0 });
+        self.held.set(self.inbox.backlog_bytes() + unread + if is_slow { undecoded } else { 0 });
         if !is_slow {
             return None;
         }
@@ -403,7 +403,8 @@ impl Connection {
         // Check again later, because other clients can make memory scarce without waking this
         // connection.
         self.wake_at(now + GRACE_PERIOD);
-        if self.is_over_its_bound() && self.is_due(now, self.outbox.written_at + GRACE_PERIOD) {
+        if self.is_over_pipeline_limit() && self.is_due(now, self.outbox.written_at + GRACE_PERIOD)
+        {
             return Some(Ending::OverItsBound);
         }
 

@@ -9,20 +9,20 @@ use std::time::Duration;
 use bytes::{Buf, BufMut, BytesMut};
 use protocol::Replies;
 
-use crate::config::{INITIAL_BYTES, KEEP_BYTES, QUANTUM_BYTES};
+use crate::config::{INITIAL_BYTES, QUANTUM_BYTES, SMALL_BUFFER_BYTES};
 use crate::polls::Unacked;
 use crate::polls::channels::Mail;
 use crate::polls::tracking::Fence;
 
 /// Messages of at least this size are shared. Shorter ones are copied.
-const SHARED_FROM: usize = 1024;
+const MIN_SHARED_BYTES: usize = 1024;
 
 /// The time allowed for a round trip to the client. See [`Outbox::probe`].
-const PROBE_FOR: Duration = Duration::from_millis(100);
+const PROBE_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// The result of one round of writing.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Written {
+pub enum WriteProgress {
     /// All of the given replies were written.
     All,
     /// Some output remains, but the connection must yield to other clients.
@@ -85,7 +85,7 @@ struct Chunk {
 
 impl Chunk {
     /// Returns whether more output may be appended, given a size limit of `below_bytes`.
-    fn takes_more(&self, below_bytes: usize) -> bool {
+    fn can_append(&self, below_bytes: usize) -> bool {
         self.size.replies < below_bytes && self.unacked.is_none() && self.fence.is_none()
     }
 }
@@ -125,7 +125,8 @@ impl Outbox {
         self.newest_bytes = size.replies;
         // Merge short replies into the last chunk, so that each does not pin an entire buffer.
         let is_joined = self.chunks.len() > 1 && size.replies < INITIAL_BYTES;
-        match self.chunks.back_mut().filter(|last| is_joined && last.takes_more(KEEP_BYTES)) {
+        match self.chunks.back_mut().filter(|last| is_joined && last.can_append(SMALL_BUFFER_BYTES))
+        {
             Some(last) => {
                 last.replies.text.put(replies);
                 last.size.add(size);
@@ -148,7 +149,7 @@ impl Outbox {
                 self.chunks.push_front(ahead);
                 Probe::Queued
             }
-            Probe::Queued => Probe::WaitsUntil(now + PROBE_FOR),
+            Probe::Queued => Probe::WaitsUntil(now + PROBE_TIMEOUT),
             Probe::WaitsUntil(until) if now < until => self.probe,
             Probe::Unsent | Probe::WaitsUntil(_) | Probe::Over => Probe::Over,
         };
@@ -219,13 +220,13 @@ impl Outbox {
     /// Otherwise a flood of messages could keep the client's `UNSUBSCRIBE` from running.
     pub(crate) fn push_mail(&mut self, now: Duration, mail: Mail, replaced: u64) {
         for piece in mail.pieces {
-            if self.chunks.back().is_none_or(|last| !last.takes_more(QUANTUM_BYTES)) {
+            if self.chunks.back().is_none_or(|last| !last.can_append(QUANTUM_BYTES)) {
                 self.push(now, Replies::default(), 0, replaced);
             }
             let Some(last) = self.chunks.back_mut() else { continue };
             let bytes = piece.len();
             let before = last.replies.own_bytes();
-            match bytes < SHARED_FROM {
+            match bytes < MIN_SHARED_BYTES {
                 true => last.replies.text.put_slice(&piece),
                 false => last.replies.share(piece),
             }
@@ -266,10 +267,14 @@ impl Outbox {
 
     /// Records one round of writing. If that completed the first chunk, returns the chunk's size
     /// and how long it was at the front of the queue.
-    pub(crate) fn written(&mut self, now: Duration, how: Written) -> Option<(usize, Duration)> {
-        self.is_blocked = how == Written::Blocked;
+    pub(crate) fn written(
+        &mut self,
+        now: Duration,
+        how: WriteProgress,
+    ) -> Option<(usize, Duration)> {
+        self.is_blocked = how == WriteProgress::Blocked;
         self.written_at = now;
-        if how != Written::All {
+        if how != WriteProgress::All {
             return None;
         }
         let Chunk { size, unacked, has_only_copy, .. } = self.chunks.pop_front()?;

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::config::KEEP_BYTES;
+use crate::config::SMALL_BUFFER_BYTES;
 use crate::introspection::Counters;
 
 /// How long a client may take to send more of a request or to read its replies while memory is
@@ -31,7 +31,7 @@ impl HeldBytes {
     }
 
     #[inline]
-    pub(super) fn count(&mut self, bytes: usize) {
+    pub(super) fn set(&mut self, bytes: usize) {
         let before = std::mem::replace(&mut self.bytes, bytes);
         if bytes > before {
             self.counters.buffer_bytes.add((bytes - before) as u64);
@@ -40,12 +40,12 @@ impl HeldBytes {
         }
     }
 
-    /// Returns when the client last added another [`KEEP_BYTES`] to its incomplete request, whose
+    /// Returns when the client last added another [`SMALL_BUFFER_BYTES`] to its incomplete request, whose
     /// size is now `bytes`. The total time for the request would be an unfair measure, because it
     /// also depends on how busy this process is.
     pub(super) fn progress(&mut self, now: Duration, bytes: usize) -> Duration {
         match self.half_sent {
-            Some((since, before)) if bytes < before + KEEP_BYTES => since,
+            Some((since, before)) if bytes < before + SMALL_BUFFER_BYTES => since,
             _ => self.half_sent.insert((now, bytes)).0,
         }
     }
@@ -53,6 +53,6 @@ impl HeldBytes {
 
 impl Drop for HeldBytes {
     fn drop(&mut self) {
-        self.count(0);
+        self.set(0);
     }
 }

@@ -11,7 +11,7 @@ use base::telemetry::{audit, log_levels};
 use bytes::Bytes;
 use model::commands::acl::{Denial, Keyspace, Renames};
 use model::limits::{MAX_BATCH_BYTES, MAX_BATCH_REQUESTS, MAX_PLAIN_TRANSACTION_BYTES};
-use model::request::{Kind, Request, WriteIds};
+use model::request::{Request, RequestKind, WriteIds};
 use model::settings::DEFAULT_USER;
 use protocol::{BatchEnd, Decoder, Login, Notice, Parsed, Unauthenticated};
 
@@ -140,9 +140,9 @@ impl<D: Decoder> Batcher<D> {
                     return;
                 }
                 Parsed::Request(request) if self.gate.passes_all() => Ok(request),
-                Parsed::Request(request) => self.pass(request),
+                Parsed::Request(request) => self.authorize(request),
                 Parsed::Login(login) => Err(login),
-                Parsed::Shutdown { understood } => self.shut_down(understood, config),
+                Parsed::Shutdown { is_valid } => self.shut_down(is_valid, config),
             };
 
             // Stop at a login, because its outcome decides what the following requests may do.
@@ -168,7 +168,7 @@ impl<D: Decoder> Batcher<D> {
     pub(super) fn log_in(&mut self, config: &PortConfig) -> bool {
         let Some(login) = self.login.take() else { return false };
         let notice = self.gate.log_in(&login, D::FAILED_LOGIN_LOGS_OUT);
-        let answer = self.decoder.answer(notice, false);
+        let answer = self.decoder.notice_request(notice, false);
         self.add(answer, None, 0);
         if let (Login::Password { name, .. }, Some(node)) = (&login, &self.registration)
             && (notice == Notice::LoginFailed || notice == Notice::NoLogins && name != DEFAULT_USER)
@@ -176,7 +176,7 @@ impl<D: Decoder> Batcher<D> {
             node.log_failed_login(name);
         }
         if let Notice::LoggedIn | Notice::LoginFailed = notice {
-            config.counters.logged_in(notice == Notice::LoggedIn);
+            config.counters.record_login(notice == Notice::LoggedIn);
         }
         self.publish_user(config);
         if self.gate.must_close_after_login() {
@@ -186,16 +186,16 @@ impl<D: Decoder> Batcher<D> {
     }
 
     /// Checks the decoded requests again after the access rules have changed.
-    pub(super) fn check_again(&mut self, config: &PortConfig) {
+    pub(super) fn reauthorize(&mut self, config: &PortConfig) {
         let old_names = self.renames.clone();
         self.publish_user(config);
         let deferred = self.deferred.as_mut().map(|deferred| &mut deferred.request);
         let postponed = self.postponed.iter_mut().flat_map(|batch| &mut batch.requests);
         for request in self.requests.iter_mut().chain(postponed).chain(deferred) {
             let result = match self.gate.scope() {
-                _ if request.kind() == Kind::Local => Ok(()),
+                _ if request.kind() == RequestKind::Local => Ok(()),
                 None => Err(Denial::Command("auth")),
-                Some(scope) => request.confine(scope).and_then(|()| {
+                Some(scope) => request.authorize(scope).and_then(|()| {
                     // If the renames have changed, the transaction was decoded under the old ones.
                     let outdated = request.transaction().filter(|_| old_names != self.renames);
                     outdated.map_or(Ok(()), |it| it.check_names(scope))
@@ -215,8 +215,8 @@ impl<D: Decoder> Batcher<D> {
     /// # Errors
     /// Returns the login if the request is one.
     #[inline(never)]
-    fn pass(&mut self, mut request: Request) -> Result<Request, Login> {
-        match self.gate.scope().map(|scope| request.confine(scope)) {
+    fn authorize(&mut self, mut request: Request) -> Result<Request, Login> {
+        match self.gate.scope().map(|scope| request.authorize(scope)) {
             Some(Ok(())) => Ok(request),
             Some(Err(denial)) => {
                 Ok(deny(&mut self.decoder, self.registration.as_deref(), &request, &denial))
@@ -279,8 +279,8 @@ impl<D: Decoder> Batcher<D> {
             }
             true => Notice::NotPermitted,
         };
-        let request = self.decoder.answer(refusal, false);
-        self.pass(request)
+        let request = self.decoder.notice_request(refusal, false);
+        self.authorize(request)
     }
 
     /// Returns whether a request with `ids` may join the current batch. Either all requests of a
@@ -289,7 +289,8 @@ impl<D: Decoder> Batcher<D> {
     fn continues_ids(&self, ids: Option<&WriteIds>) -> bool {
         let Some(ids) = ids else { return self.ids.session == 0 };
         let sequence = self.ids.first_sequence + self.requests.len() as u64;
-        (ids.session, ids.first_sequence, ids.again) == (self.ids.session, sequence, self.ids.again)
+        (ids.session, ids.first_sequence, ids.is_retry)
+            == (self.ids.session, sequence, self.ids.is_retry)
     }
 
     /// Adds a request to the current batch, or defers it to the next. Returns whether more requests
@@ -321,7 +322,7 @@ impl<D: Decoder> Batcher<D> {
 
     fn set_verbosity(&self, level: u8) {
         if self.may_manage("config|set") && log_levels::set_verbosity(level) {
-            audit::note("client", self.client, &format!("verbosity {}", log_levels::verbosity()));
+            audit::record("client", self.client, &format!("verbosity {}", log_levels::verbosity()));
         }
     }
 }
@@ -352,5 +353,5 @@ fn decoded_bytes(request: &Request) -> usize {
 
 /// Returns whether only a server can answer `request`.
 pub(super) fn needs_data(request: &Request) -> bool {
-    matches!(request.kind(), Kind::Read | Kind::Write)
+    matches!(request.kind(), RequestKind::Read | RequestKind::Write)
 }

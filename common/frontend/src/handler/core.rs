@@ -15,11 +15,11 @@ use model::transaction::{Scope, Transaction};
 use protocol::{Decoder, Notice, Replies};
 
 use super::batcher::{Batcher, needs_data};
-use super::limits::{Limited, Limiter, has_final_pop};
-use super::resumed::Resumed;
+use super::limits::{Limited, Limiter, has_irreversible_pop};
+use super::resumed::SavedConnection;
 use crate::access::Gate;
-use crate::batch::{Batch, Finish, Rest};
-use crate::config::{INITIAL_BYTES, KEEP_BYTES, USUAL_REPLY_BYTES};
+use crate::batch::{Batch, BatchOrigin, DeferredRequests};
+use crate::config::{INITIAL_BYTES, SMALL_BUFFER_BYTES, TYPICAL_REPLY_BYTES};
 use crate::connection::{Connection, Ending, Limit, Step};
 use crate::polls::watch;
 
@@ -41,7 +41,7 @@ pub enum Delivery {
 #[derive(Default)]
 pub(super) struct Exchange {
     /// Whether the service currently has the batch.
-    pub(super) is_out: bool,
+    pub(super) is_in_flight: bool,
     /// Whether the service also has later batches of this connection.
     pub(super) has_follow_ups: bool,
     /// Whether the batch starts with the second half of a split request.
@@ -65,9 +65,9 @@ pub(super) struct Exchange {
 #[derive(Clone, Copy)]
 pub(super) struct Flow {
     /// Keep reading while requests are waiting, to detect a disconnect.
-    pub(super) reads_on: bool,
+    pub(super) keeps_reading: bool,
     /// Keep running requests even though their replies cannot be written yet.
-    pub(super) runs_on: bool,
+    pub(super) keeps_running: bool,
     /// Read while a batch is in flight, to build a follow-up batch.
     pub(super) follows_up: bool,
 }
@@ -88,7 +88,7 @@ pub(super) struct Core<D> {
     pub(super) behind_subscription: u64,
     /// Set once the connection is moving to the next process. Holds the saved state and the command
     /// that the client was blocked in.
-    pub(super) moved: Option<Box<(Resumed, BytesMut)>>,
+    pub(super) moved: Option<Box<(SavedConnection, BytesMut)>>,
     limiter: Limiter,
 }
 
@@ -170,11 +170,11 @@ impl<D: Decoder> Core<D> {
     /// Returns whether decoding must wait because the access rules may be outdated.
     #[inline]
     pub(super) fn awaits_rules(&mut self, now: Duration) -> bool {
-        let has_rules = |scope: &Scope| scope.rules.is_some() && !scope.has_all_rights();
+        let has_rules = |scope: &Scope| scope.rules.is_some() && !scope.has_all_permissions();
         let is_behind = || self.connection.config.access.is_behind();
         !self.is_confirmed
             && (is_behind() || self.batcher.gate.scope().is_some_and(has_rules))
-            && !self.batcher.gate.is_by_key()
+            && !self.batcher.gate.has_cluster_key()
             && !self.is_overdue(now)
     }
 
@@ -203,12 +203,12 @@ impl<D: Decoder> Core<D> {
             .config
             .counters
             .client_pause
-            .left(self.batcher.requests.iter().any(writes));
+            .remaining(self.batcher.requests.iter().any(writes));
         // Do not hold health checks or the `store` command. They use memcached's protocol and
         // request no data.
         let is_concerned = |it: &Request| needs_data(it) || matches!(it, Request::Replied(_));
         let remaining = remaining.filter(|_| {
-            self.batcher.requests.iter().any(is_concerned) && !self.batcher.gate.is_by_key()
+            self.batcher.requests.iter().any(is_concerned) && !self.batcher.gate.has_cluster_key()
         });
 
         // Time spent in the pause does not count toward the deadline of the requests.
@@ -287,7 +287,7 @@ impl<D: Decoder> Core<D> {
     pub(super) fn take_batch(
         &mut self,
         now: Duration,
-        origin: Arc<dyn Finish>,
+        origin: Arc<dyn BatchOrigin>,
         is_refused: bool,
     ) -> Batch {
         let Core { exchange, batcher, connection, .. } = self;
@@ -296,17 +296,18 @@ impl<D: Decoder> Core<D> {
             connection.inbox.shrink();
         }
         let requests = std::mem::take(&mut batcher.requests);
-        exchange.is_out = true;
+        exchange.is_in_flight = true;
         exchange.is_silent = requests.last().is_some_and(Request::noreply);
         exchange.count = requests.len();
         exchange.began = if self.is_confirmed { now } else { connection.read_at };
         exchange.replaced = config.counters.replaced_bytes();
-        let out = BytesMut::with_capacity((USUAL_REPLY_BYTES * requests.len()).min(KEEP_BYTES));
+        let out =
+            BytesMut::with_capacity((TYPICAL_REPLY_BYTES * requests.len()).min(SMALL_BUFFER_BYTES));
         let mut batch = Batch::new(requests, out, batcher.bytes, origin)
-            .named(batcher.ids)
-            .after(now.saturating_sub(connection.read_at))
-            .within(config.answer_within)
-            .with_items(config.items_in_an_answer());
+            .with_write_ids(batcher.ids)
+            .with_waited(now.saturating_sub(connection.read_at))
+            .with_time_limit(config.answer_within)
+            .with_max_items(config.max_items_per_reply());
 
         // A batch that still lacks the settings or a subscription has waited too long for them.
         if is_refused || !self.is_confirmed || self.behind_subscription != 0 {
@@ -317,9 +318,14 @@ impl<D: Decoder> Core<D> {
 
     /// Records the requests that the service left unanswered, which become the next batch.
     #[inline]
-    pub(super) fn handle_rest(&mut self, now: Duration, rest: Rest, delivery: Delivery) {
+    pub(super) fn handle_rest(
+        &mut self,
+        now: Duration,
+        rest: DeferredRequests,
+        delivery: Delivery,
+    ) {
         self.exchange.is_rest = !rest.requests.is_empty();
-        self.exchange.is_second_half = rest.is_halved;
+        self.exchange.is_second_half = rest.is_split;
         if self.exchange.is_rest {
             let answered = self.exchange.count.saturating_sub(rest.requests.len());
             self.batcher.ids.first_sequence += answered as u64;
@@ -343,7 +349,7 @@ impl<D: Decoder> Core<D> {
         out: Replies,
         delivery: Delivery,
     ) -> Option<Replies> {
-        self.connection.handle_answered(now, || self.batcher.decoder.held_bytes());
+        self.connection.handle_batch_done(now, || self.batcher.decoder.held_bytes());
         (delivery != Delivery::Written).then_some(out)
     }
 
@@ -357,7 +363,7 @@ impl<D: Decoder> Core<D> {
     /// Exempts the client from the user's memory limits if the replies just queued for `requests`
     /// may contain popped elements.
     pub(super) fn protect_pops(&mut self, requests: &[Request]) {
-        if has_final_pop(requests) {
+        if has_irreversible_pop(requests) {
             self.connection.outbox.mark_only_copy();
         }
     }
@@ -397,16 +403,16 @@ impl<D: Decoder> Core<D> {
         if self.connection.has_input_ended {
             return false;
         }
-        if flow.reads_on {
+        if flow.keeps_reading {
             return self.connection.may_read_ahead();
         }
-        if self.exchange.is_out {
+        if self.exchange.is_in_flight {
             return flow.follows_up;
         }
 
         // While requests can run, read only once all buffered ones have been handled.
         if self.connection.ending.is_none()
-            && self.connection.may_run(flow.runs_on)
+            && self.connection.may_run(flow.keeps_running)
             && !self.connection.is_parked
         {
             return self.connection.inbox.is_starved() && !self.batcher.has_requests();
@@ -443,14 +449,15 @@ impl<D: Decoder> Core<D> {
         D: Limited,
     {
         let undecoded = self.undecoded_bytes();
-        if self.connection.count_if_little(undecoded) {
+        if self.connection.clear_count_if_small(undecoded) {
             self.limiter.reset();
             return None;
         }
         let missing = self.missing_bytes().filter(|_| self.wants_input(flow));
         let ending = self.connection.check_slow_client(now, undecoded, missing);
         let Core { limiter, connection, batcher, exchange, .. } = self;
-        let ending = ending.or_else(|| limiter.check(now, connection, batcher, exchange.is_out))?;
+        let ending =
+            ending.or_else(|| limiter.check(now, connection, batcher, exchange.is_in_flight))?;
         let counters = &self.connection.config.counters;
         if ending == Ending::OverLimit(Limit::Query) {
             counters.query_limit_disconnections.add(1);
@@ -473,7 +480,7 @@ impl<D: Decoder> Core<D> {
 
     /// If the connection ended in order to move to the next process, takes its saved state and
     /// remaining input.
-    pub(super) fn take_moved(&mut self) -> Option<(Resumed, BytesMut)> {
+    pub(super) fn take_moved(&mut self) -> Option<(SavedConnection, BytesMut)> {
         let is_wanted = !self.connection.has_input_ended && self.connection.killed_at.is_none();
         let (resumed, mut input) = *self.moved.take().filter(|_| is_wanted)?;
         while self.connection.inbox.backlog_bytes() > 0 {
@@ -486,14 +493,14 @@ impl<D: Decoder> Core<D> {
 
 /// Replaces the batch's data requests with the refusal that they would get without a leader.
 fn refuse_data(decoder: &mut impl Decoder, batch: &mut Batch) {
-    let refusal = if batch.ids.again { Refusal::OutcomeUnknown } else { Refusal::NoLeader };
+    let refusal = if batch.ids.is_retry { Refusal::OutcomeUnknown } else { Refusal::NoLeader };
     for request in &mut batch.requests {
         if needs_data(request) {
-            *request = decoder.answer(Notice::Refused(refusal), request.noreply());
+            *request = decoder.notice_request(Notice::Refused(refusal), request.noreply());
         }
     }
     // The refusal of the first half answers the entire request.
-    if batch.rest.is_halved {
+    if batch.rest.is_split {
         batch.rest.drop_second_half();
     }
 }

@@ -21,7 +21,7 @@ use crate::eviction::Account;
 
 /// Buffers up to this size never get a client disconnected. Redis has a fixed reply buffer of this
 /// size, which its output limits do not count either.
-const FREE_BYTES: u64 = 16 * 1024;
+const EXEMPT_BYTES: u64 = 16 * 1024;
 
 /// The properties of a client that determine which limits apply to it.
 #[derive(Default)]
@@ -82,7 +82,7 @@ impl LimitState {
         limit: OutputLimit,
         bytes: u64,
     ) -> bool {
-        let reaches = |limit: u64| limit > 0 && bytes >= limit && bytes > FREE_BYTES;
+        let reaches = |limit: u64| limit > 0 && bytes >= limit && bytes > EXEMPT_BYTES;
         self.over_soft_since =
             reaches(limit.soft_bytes).then(|| self.over_soft_since.unwrap_or(now));
         // Redis counts whole seconds, and waits until more than `soft_seconds` have passed.
@@ -131,7 +131,7 @@ impl Limiter {
         let kind = batcher.decoder.client_kind();
         // The `store` commands authenticate with the cluster key, and must work under any limit.
         let is_exempt = kind.wants_rdb
-            || batcher.gate.is_by_key()
+            || batcher.gate.has_cluster_key()
             || connection.outbox.has_only_copy()
             || matches!(connection.ending, Some(Ending::OverLimit(_)));
         if is_exempt {
@@ -168,7 +168,7 @@ impl Limiter {
             return Some(Limit::Output);
         }
 
-        let Some(limit) = limits.total_bytes.filter(|_| held_bytes > FREE_BYTES) else {
+        let Some(limit) = limits.total_bytes.filter(|_| held_bytes > EXEMPT_BYTES) else {
             state.account = None;
             return None;
         };
@@ -181,6 +181,6 @@ impl Limiter {
 
 /// Returns whether any of `requests` is a non-blocking pop, which, unlike a blocking pop, cannot be
 /// undone.
-pub(super) fn has_final_pop(requests: &[Request]) -> bool {
+pub(super) fn has_irreversible_pop(requests: &[Request]) -> bool {
     requests.iter().filter_map(Request::transaction).any(|it| !it.may_block() && it.pops())
 }

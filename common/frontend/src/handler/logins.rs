@@ -19,11 +19,11 @@ pub(crate) const FAILED_LOGIN_PAUSE: Duration = Duration::from_millis(500);
 
 /// How long a connected client has to send its login when the port starts to require one. This is
 /// ample for bytes that are already in the socket.
-pub(crate) const LAST_CALL: Duration = Duration::from_millis(100);
+pub(crate) const LOGIN_GRACE_PERIOD: Duration = Duration::from_millis(100);
 
 /// The state of the wait for a login after the port has started to require one.
 #[derive(Clone, Copy)]
-enum LastCall {
+enum LoginGrace {
     Until(Duration),
     /// The time is up. The socket is read once more, in case this process was stalled.
     Over,
@@ -34,7 +34,7 @@ enum LastCall {
 pub(super) struct Logins {
     /// When the current login was decoded.
     began: Option<Duration>,
-    last_call: Option<LastCall>,
+    grace: Option<LoginGrace>,
     /// The time until which the reply to a wrong password is delayed.
     paused_until: Option<Duration>,
 }
@@ -75,8 +75,8 @@ impl Logins {
         core: &mut Core<D>,
         is_subscribed: bool,
     ) -> Option<Step> {
-        if !core.batcher.gate.is_open_no_longer() || core.batcher.has_requests() {
-            self.last_call = None;
+        if !core.batcher.gate.newly_requires_login() || core.batcher.has_requests() {
+            self.grace = None;
             return review(core);
         }
 
@@ -88,13 +88,13 @@ impl Logins {
         let is_login = match D::before_login().decode(&mut core.connection.inbox.peek()) {
             Parsed::Login(_) => true,
             Parsed::Request(request) => matches!(D::as_login(request), Unauthenticated::Login(_)),
-            Parsed::Incomplete if !is_subscribed && self.awaits_last_call(now, core) => {
+            Parsed::Incomplete if !is_subscribed && self.is_in_grace_period(now, core) => {
                 core.connection.inbox.is_exhausted |= core.connection.inbox.backlog_bytes() == 0;
                 return Some(Step::Wait);
             }
             _ => false,
         };
-        self.last_call = None;
+        self.grace = None;
         if !is_login {
             return review(core);
         }
@@ -113,17 +113,17 @@ impl Logins {
     }
 
     /// Returns whether to keep waiting for a login to arrive.
-    fn awaits_last_call<D>(&mut self, now: Duration, core: &mut Core<D>) -> bool {
+    fn is_in_grace_period<D>(&mut self, now: Duration, core: &mut Core<D>) -> bool {
         if core.connection.has_input_ended || core.batcher.gate.has_password() {
             return false;
         }
-        let LastCall::Until(until) =
-            *self.last_call.get_or_insert(LastCall::Until(now + LAST_CALL))
+        let LoginGrace::Until(until) =
+            *self.grace.get_or_insert(LoginGrace::Until(now + LOGIN_GRACE_PERIOD))
         else {
             return false;
         };
         if core.connection.is_due(now, until) {
-            self.last_call = Some(LastCall::Over);
+            self.grace = Some(LoginGrace::Over);
             core.connection.wake_at(now);
         }
         true
@@ -136,7 +136,7 @@ pub(super) fn review<D: Decoder>(core: &mut Core<D>) -> Option<Step> {
     match core.batcher.gate.review(core.batcher.login.is_some()) {
         Review::NeedsHash => return Some(Step::Hash),
         Review::Revoked => return core.connection.end(Ending::Revoked),
-        Review::Admitted => core.batcher.check_again(&core.connection.config),
+        Review::Admitted => core.batcher.reauthorize(&core.connection.config),
     }
     core.update_trust();
     // If a request is now denied, close the connection in the two cases where no error can be sent.

@@ -10,20 +10,20 @@ use protocol::{Protocol, Replies};
 
 use super::core::{Core, Delivery, Flow};
 use super::logins::Logins;
-use super::resumed::{Resumed, SavedDecoder};
-use crate::batch::{Batch, Finish, Finished};
+use super::resumed::{SavedConnection, SavedDecoder};
+use crate::batch::{Batch, BatchOrigin, FinishedBatch};
 use crate::connection::{Ending, Step};
 
 /// Wraps the origin of a binary-protocol batch, and frames the replies before they are sent.
 struct Framing {
-    origin: Arc<dyn Finish>,
+    origin: Arc<dyn BatchOrigin>,
     heads: Arc<Vec<RequestHead>>,
     /// The number of requests answered by earlier parts of the batch.
     earlier: usize,
 }
 
-impl Finish for Framing {
-    fn finish(&self, mut finished: Finished) {
+impl BatchOrigin for Framing {
+    fn finish(&self, mut finished: FinishedBatch) {
         if finished.complete {
             let later = finished.rest.requests.len();
             Memcached::frame(&self.heads, self.earlier, later, &mut finished.out);
@@ -47,7 +47,7 @@ impl MemcachedHandler {
 
     #[inline]
     pub(super) fn flow(&self) -> Flow {
-        Flow { reads_on: false, runs_on: self.withholds_replies(), follows_up: false }
+        Flow { keeps_reading: false, keeps_running: self.withholds_replies(), follows_up: false }
     }
 
     #[inline]
@@ -59,7 +59,8 @@ impl MemcachedHandler {
     pub(super) fn poll(&mut self, now: Duration) -> Step {
         self.core.connection.begin_poll(now);
         loop {
-            let step = if self.core.exchange.is_out { Some(Step::Wait) } else { self.advance(now) };
+            let step =
+                if self.core.exchange.is_in_flight { Some(Step::Wait) } else { self.advance(now) };
             match step {
                 None => {}
                 Some(step @ Step::Close(_)) => return step,
@@ -86,9 +87,9 @@ impl MemcachedHandler {
         // During a restart, hand the connection to the next process between two batches.
         if core.connection.has_successor()
             && core.is_between_batches()
-            && core.batcher.decoder.can_move()
+            && core.batcher.decoder.can_hand_over()
         {
-            let resumed = Resumed::new(SavedDecoder::Memcached, &core.batcher.gate);
+            let resumed = SavedConnection::new(SavedDecoder::Memcached, &core.batcher.gate);
             core.moved = Some(Box::new((resumed, BytesMut::new())));
             return core.connection.end(Ending::Orderly);
         }
@@ -157,7 +158,7 @@ impl MemcachedHandler {
     }
 
     #[inline]
-    pub(super) fn take_batch(&mut self, now: Duration, mut origin: Arc<dyn Finish>) -> Batch {
+    pub(super) fn take_batch(&mut self, now: Duration, mut origin: Arc<dyn BatchOrigin>) -> Batch {
         let Core { exchange, batcher, .. } = &mut self.core;
         if !exchange.is_rest {
             self.heads = batcher.decoder.take_framing().map(Arc::new);
@@ -172,7 +173,7 @@ impl MemcachedHandler {
             origin = Arc::new(Framing { origin, heads, earlier: exchange.earlier });
         }
         let mut batch = self.core.take_batch(now, origin, false);
-        batch.breaks_on_error = breaks;
+        batch.closes_on_error = breaks;
         batch
     }
 
@@ -180,14 +181,14 @@ impl MemcachedHandler {
     pub(super) fn handle_finished(
         &mut self,
         now: Duration,
-        finished: Finished,
+        finished: FinishedBatch,
         delivery: Delivery,
     ) {
-        let Finished { requests, out, rest, complete, .. } = finished;
+        let FinishedBatch { requests, out, rest, complete, .. } = finished;
         let core = &mut self.core;
-        core.exchange.is_out = false;
+        core.exchange.is_in_flight = false;
         if delivery == Delivery::HasRefusals {
-            core.connection.config.counters.failed(Protocol::Memcached.count_refusals(&out));
+            core.connection.config.counters.record_errors(Protocol::Memcached.count_refusals(&out));
         }
         if !complete || core.connection.ending.is_some() {
             // Linger, because closing with unread requests causes a reset, which libmemcached
@@ -205,7 +206,7 @@ impl MemcachedHandler {
     pub(super) fn handle_watched(&mut self, now: Duration, out: Replies) {
         let core = &mut self.core;
         core.take_polled(now);
-        core.connection.config.counters.failed(Protocol::Memcached.count_refusals(&out));
+        core.connection.config.counters.record_errors(Protocol::Memcached.count_refusals(&out));
         if let Some(out) = core.handle_replies(now, out, Delivery::Pending) {
             core.queue(now, out);
         }

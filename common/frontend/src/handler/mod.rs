@@ -40,12 +40,12 @@ use std::task::Waker;
 use std::time::Duration;
 
 use bytes::BytesMut;
-use model::request::poll::KeysAnswer;
+use model::request::poll::KeysReply;
 use model::transaction::Transaction;
 use protocol::{Protocol, Replies};
 
 use crate::access::{ClientAddress, Gate, PasswordCheck};
-use crate::batch::{Batch, Finish, Finished, LogPlace};
+use crate::batch::{Batch, BatchOrigin, FinishedBatch, LogPosition};
 use crate::config::PortConfig;
 use crate::connection::{Connection, Ending, Step};
 use crate::introspection::Registration;
@@ -53,10 +53,10 @@ use crate::polls::Call;
 use core::Core;
 
 pub use core::Delivery;
-pub(crate) use logins::{FAILED_LOGIN_PAUSE, LAST_CALL};
+pub(crate) use logins::{FAILED_LOGIN_PAUSE, LOGIN_GRACE_PERIOD};
 pub use memcached::MemcachedHandler;
 pub use redis::RedisHandler;
-pub(crate) use resumed::Resumed;
+pub(crate) use resumed::SavedConnection;
 
 /// The handler of one client, specialized for its protocol.
 pub enum Handler {
@@ -134,7 +134,7 @@ impl Handler {
     }
 
     /// Restores the state that the previous process saved for this connection.
-    pub(crate) fn resume(&mut self, mut resumed: Resumed) {
+    pub(crate) fn resume(&mut self, mut resumed: SavedConnection) {
         if let Some(credentials) = resumed.credentials.take() {
             either!(self, it => it.core.batcher.gate.resume(credentials));
         }
@@ -199,7 +199,7 @@ impl Handler {
     /// requires that the client wants them and that no other output is queued. Replies to a client
     /// with a cache must be sent together with their invalidations instead.
     #[inline]
-    pub fn may_write_at_once(&self) -> bool {
+    pub fn may_write_directly(&self) -> bool {
         either!(self, it => it.core.connection.outbox.is_empty() && !it.withholds_replies())
             && !self.redis().is_some_and(RedisHandler::filters_replies)
     }
@@ -221,16 +221,16 @@ impl Handler {
 
     /// Takes the batch for the service. Call this right after [`Step::Call`]. The batch returns to
     /// `origin`, which must pass it to [`Handler::handle_finished`]. If another batch [is in
-    /// flight](Handler::is_batch_out), this one is a follow-up.
+    /// flight](Handler::is_batch_in_flight), this one is a follow-up.
     #[inline]
-    pub fn take_batch(&mut self, now: Duration, origin: Arc<dyn Finish>) -> Batch {
+    pub fn take_batch(&mut self, now: Duration, origin: Arc<dyn BatchOrigin>) -> Batch {
         either!(self, it => it.take_batch(now, origin))
     }
 
     /// Returns whether the service currently has a batch of this handler.
     #[inline]
-    pub fn is_batch_out(&self) -> bool {
-        either!(self, it => it.core.exchange.is_out)
+    pub fn is_batch_in_flight(&self) -> bool {
+        either!(self, it => it.core.exchange.is_in_flight)
     }
 
     /// Returns whether the handler must be woken when its batch returns with the replies already
@@ -238,12 +238,12 @@ impl Handler {
     #[inline]
     pub(crate) fn awaits_batch(&self) -> bool {
         either!(self, it => it.core.awaits_batch())
-            || self.redis().is_some_and(RedisHandler::gets_mail)
+            || self.redis().is_some_and(RedisHandler::gets_unsolicited_output)
     }
 
     /// Records where the leader has logged the newest batch. Call this before that batch returns.
     #[inline]
-    pub fn handle_place(&mut self, place: LogPlace) {
+    pub fn handle_place(&mut self, place: LogPosition) {
         if let Handler::Redis(it) = self {
             it.handle_place(place);
         }
@@ -251,7 +251,7 @@ impl Handler {
 
     /// Handles the return of the oldest batch in flight.
     #[inline]
-    pub fn handle_finished(&mut self, now: Duration, finished: Finished, delivery: Delivery) {
+    pub fn handle_finished(&mut self, now: Duration, finished: FinishedBatch, delivery: Delivery) {
         either!(self, it => it.handle_finished(now, finished, delivery));
     }
 
@@ -273,18 +273,18 @@ impl Handler {
         self.redis_mut()?.take_call()
     }
 
-    /// Handles the reply to the last call that [wants one](Call::wants_answer).
-    pub fn handle_answer(&mut self, now: Duration, finished: Finished) {
+    /// Handles the reply to the last call that [wants one](Call::wants_reply).
+    pub fn handle_call_reply(&mut self, now: Duration, finished: FinishedBatch) {
         if let Handler::Redis(it) = self {
-            it.tell_waiter(|waiter| waiter.handle_answer(now, finished));
+            it.update_waiter(|waiter| waiter.handle_reply(now, finished));
         }
     }
 
     /// Handles the leader's early notice that it has queued a blocking command. This *receipt*
     /// arrives before the reply to the last call.
-    pub fn handle_receipt(&mut self, receipt: &KeysAnswer) {
+    pub fn handle_receipt(&mut self, receipt: &KeysReply) {
         if let Handler::Redis(it) = self {
-            it.tell_waiter(|waiter| waiter.handle_receipt(receipt));
+            it.update_waiter(|waiter| waiter.handle_receipt(receipt));
         }
     }
 
@@ -300,7 +300,7 @@ impl Handler {
 
     /// If the connection ended in order to move to the next process, takes its saved state and
     /// remaining input.
-    pub(crate) fn take_moved(&mut self) -> Option<(Resumed, BytesMut)> {
+    pub(crate) fn take_moved(&mut self) -> Option<(SavedConnection, BytesMut)> {
         either!(self, it => it.core.take_moved())
     }
 }

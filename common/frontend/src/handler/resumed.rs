@@ -1,5 +1,5 @@
 //! The handler state that is handed over to the node's next process. When a node restarts, the old
-//! process passes its open client sockets to the new one, each with a [`Resumed`], so that the
+//! process passes its open client sockets to the new one, each with a [`SavedConnection`], so that the
 //! clients stay connected.
 
 use std::time::Duration;
@@ -9,12 +9,12 @@ use serde::{Deserialize, Serialize};
 
 use crate::access::Gate;
 use crate::commands::SavedCommands;
-use crate::polls::channels::{Channels, Departure, Subscriber};
+use crate::polls::channels::{Channels, SavedSubscriber, Subscriber};
 
 /// The saved state of a client's connection. The next process reads it as JSON.
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct Resumed {
+pub(crate) struct SavedConnection {
     #[serde(rename = "codec")]
     pub(super) decoder: SavedDecoder,
     /// The client's name and password, which the next process checks against its own rules.
@@ -22,7 +22,7 @@ pub(crate) struct Resumed {
     /// Set if the input begins with a blocking command. Holds that command's remaining timeout.
     pub(super) wait_left: Option<Duration>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(super) subscriptions: Option<Departure>,
+    pub(super) subscriptions: Option<SavedSubscriber>,
     /// Whether the client receives redirected invalidations, for keys that the next process does
     /// not know.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -41,10 +41,10 @@ pub(super) enum SavedDecoder {
     Resp(SavedCommands),
 }
 
-impl Resumed {
+impl SavedConnection {
     /// Creates a saved state that contains only the decoder and the login.
     pub(super) fn new(decoder: SavedDecoder, gate: &Gate) -> Self {
-        Resumed {
+        SavedConnection {
             decoder,
             credentials: gate.credentials(),
             wait_left: None,

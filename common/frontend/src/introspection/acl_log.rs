@@ -5,19 +5,19 @@ use std::sync::Mutex;
 
 use base::os::sync::locked;
 use base::os::time::unix_ms;
-use model::commands::draft::Answer;
+use model::commands::draft::CommandResult;
 use model::commands::{NOT_AN_INTEGER, double_text, integer};
 use model::transaction::Reply;
 
-use super::slow_requests::MOST_LOG_ENTRIES;
+use super::slow_requests::MAX_LOG_ENTRIES;
 
 /// As in Redis, a new event is merged into an identical one that is among the newest
-/// `COMPARED_ENTRIES` entries and no older than `JOINS_WITHIN_MS`.
+/// `COMPARED_ENTRIES` entries and no older than `MERGE_WINDOW_MS`.
 const COMPARED_ENTRIES: usize = 10;
-const JOINS_WITHIN_MS: u64 = 60_000;
+const MERGE_WINDOW_MS: u64 = 60_000;
 
 /// The length in bytes to which names and keys are truncated.
-const KEPT_BYTES: usize = 1024;
+const MAX_NAME_BYTES: usize = 1024;
 
 /// A denied command or a failed login.
 #[derive(PartialEq, Eq, Debug)]
@@ -36,7 +36,8 @@ impl Event {
         context: &'static str,
         user: &[u8],
     ) -> Event {
-        let [object, user] = [object, user].map(|it| Reply::bulk(&it[..it.len().min(KEPT_BYTES)]));
+        let [object, user] =
+            [object, user].map(|it| Reply::bulk(&it[..it.len().min(MAX_NAME_BYTES)]));
         Event { reason, context, object, user }
     }
 }
@@ -69,7 +70,7 @@ impl AclLog {
         let now_ms = unix_ms();
         *by_reason.entry(event.reason).or_default() += 1;
         let is_equal =
-            |it: &Entry| it.event == event && now_ms.abs_diff(it.last_ms) <= JOINS_WITHIN_MS;
+            |it: &Entry| it.event == event && now_ms.abs_diff(it.last_ms) <= MERGE_WINDOW_MS;
         let place = newest_first.iter().take(COMPARED_ENTRIES).position(is_equal);
         let entry = match place.and_then(|place| newest_first.remove(place)) {
             Some(old) => Entry { count: old.count + 1, client, last_ms: now_ms, ..old },
@@ -86,7 +87,7 @@ impl AclLog {
             }
         };
         newest_first.push_front(entry);
-        newest_first.truncate(max_len.unwrap_or(128).clamp(0, MOST_LOG_ENTRIES) as usize);
+        newest_first.truncate(max_len.unwrap_or(128).clamp(0, MAX_LOG_ENTRIES) as usize);
     }
 
     /// Returns the total number of events with this `reason`.
@@ -95,7 +96,7 @@ impl AclLog {
     }
 
     /// Handles `ACL LOG [count | RESET]`.
-    pub(super) fn answer(&self, argument: Option<&[u8]>) -> Answer {
+    pub(super) fn answer(&self, argument: Option<&[u8]>) -> CommandResult {
         let entries = &mut locked(&self.0).newest_first;
         if argument.is_some_and(|it| it.eq_ignore_ascii_case(b"reset")) {
             entries.clear();

@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::hash::BuildHasher;
 use std::time::Duration;
 
-use model::request::waiter::Blocking;
+use model::request::waiter::BlockingCommand;
 
 #[derive(Default, Debug)]
 pub(crate) struct AwaitedKeys {
@@ -18,7 +18,7 @@ pub(crate) struct AwaitedKeys {
 
 impl AwaitedKeys {
     /// Updates the counts. `change` is 1 when `command` starts waiting, and -1 when it stops.
-    pub(crate) fn count(&mut self, command: &Blocking, change: i64) {
+    pub(crate) fn count(&mut self, command: &BlockingCommand, change: i64) {
         // An unlimited wait is represented as `Duration::MAX` minus any delay.
         self.with_timeout += change * i64::from(command.timeout < Duration::MAX / 2);
         let db = command.transaction.parts().db;
@@ -26,7 +26,7 @@ impl AwaitedKeys {
             let hash = self.waiters.hasher().hash_one((db, key));
             let [all, needing] = self.waiters.entry(hash).or_default();
             *all += change;
-            *needing += change * i64::from(command.needs_its_keys());
+            *needing += change * i64::from(command.stops_on_key_removal());
             if *all == 0 {
                 self.waiters.remove(&hash);
             }

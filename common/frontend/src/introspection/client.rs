@@ -32,7 +32,7 @@ pub(crate) struct ClientState {
     /// The selected database.
     pub(crate) db: u8,
     /// Whether `CLIENT NO-TOUCH` is on.
-    pub(crate) peeks: bool,
+    pub(crate) is_no_touch: bool,
     /// Whether `CLIENT NO-EVICT` is on.
     pub(crate) is_no_evict: bool,
     /// The number of watched keys.
@@ -59,7 +59,7 @@ impl ClientState {
 }
 
 /// Reports a connection's last activity, from state that each batch updates anyway.
-pub(crate) trait Active: Send + Sync {
+pub(crate) trait ActivitySource: Send + Sync {
     /// Returns the time since the last request, and the name of the last Redis command.
     fn activity(&self) -> (Duration, Option<&'static str>);
 }
@@ -77,7 +77,7 @@ pub(crate) struct Client {
     stop: CancellationToken,
     is_killed: AtomicBool,
     /// The connection's task, set once its protocol is known.
-    task: OnceLock<(Weak<dyn Active>, Waker)>,
+    task: OnceLock<(Weak<dyn ActivitySource>, Waker)>,
     details: Mutex<Details>,
     pub(crate) redirected: Redirected,
     /// Set when the client sends `SHUTDOWN`, which takes effect once its earlier replies have been
@@ -133,7 +133,7 @@ impl User {
 
     /// Returns whether this user may see the clients and requests of `other`. Client names and slow
     /// requests reveal keys, so seeing those of other users requires access to all keys.
-    pub(super) fn sees(&self, other: &User) -> bool {
+    pub(super) fn may_see(&self, other: &User) -> bool {
         self.scope.prefix.is_empty() || self.name == other.name
     }
 
@@ -152,7 +152,7 @@ impl Client {
     ) -> Self {
         let local = socket2::SockRef::from(socket).local_addr().ok();
         let local_address = local.and_then(|local| match local.as_pathname() {
-            Some(path) => Some(word(path.as_os_str().as_encoded_bytes()) + ":0"),
+            Some(path) => Some(field_value(path.as_os_str().as_encoded_bytes()) + ":0"),
             None => Some(local.as_socket()?.to_string()),
         });
         let local_address = local_address.unwrap_or_else(|| "?:0".to_owned());
@@ -179,7 +179,7 @@ impl Client {
         self.origin
     }
 
-    pub(crate) fn set_task(&self, active: Weak<dyn Active>, waker: Waker) {
+    pub(crate) fn set_task(&self, active: Weak<dyn ActivitySource>, waker: Waker) {
         self.task.get_or_init(|| (active, waker));
     }
 
@@ -268,7 +268,7 @@ impl Client {
             ('B', tracking.is_some_and(|it| it.mode == TrackingMode::Broadcast)),
             ('U', matches!(self.origin, ClientAddress::Unix { .. })),
             ('e', state.is_no_evict),
-            ('T', state.peeks),
+            ('T', state.is_no_touch),
         ];
         let flags: String = flags.iter().filter(|flag| flag.1).map(|flag| flag.0).collect();
         format!(
@@ -279,7 +279,7 @@ impl Client {
              obl=0 oll={output_chunks} omem={output_bytes} tot-mem={bytes} events={events} \
              cmd={command} user={user} redir={redirect} resp={resp} lib-name={library} \
              lib-ver={version}\n",
-            name = word(&state.name),
+            name = field_value(&state.name),
             age = self.age().as_secs(),
             idle = idle.as_secs(),
             flags = if flags.is_empty() { "N" } else { &flags },
@@ -287,16 +287,16 @@ impl Client {
             bytes = input_bytes + queued_bytes + output_bytes,
             events = if output_chunks > 0 { "rw" } else { "r" },
             command = command.unwrap_or("NULL"),
-            user = word(user.name()),
+            user = field_value(user.name()),
             redirect = tracking.map_or(-1, |it| it.redirect.unwrap_or(0).cast_signed()),
-            library = word(&state.library),
-            version = word(&state.library_version),
+            library = field_value(&state.library),
+            version = field_value(&state.library_version),
         )
     }
 }
 
 /// Formats `text` as a field value, replacing whitespace and control characters with `_`.
-fn word(text: &[u8]) -> String {
+fn field_value(text: &[u8]) -> String {
     String::from_utf8_lossy(text).replace(|it: char| it.is_whitespace() || it.is_control(), "_")
 }
 
@@ -332,9 +332,12 @@ impl Redirected {
                 return;
             }
             let keys = if let Invalidation::Keys(keys) = &invalidation { &keys[..] } else { &[] };
-            let bytes = 1 + keys.iter().map(|it| it.len() + Invalidation::KEY_BYTES).sum::<usize>();
+            let bytes = 1 + keys
+                .iter()
+                .map(|it| it.len() + Invalidation::KEY_OVERHEAD_BYTES)
+                .sum::<usize>();
             let before = self.bytes.fetch_add(bytes, Ordering::Release);
-            match keys.is_empty() || before + bytes > Invalidation::MOST_UNREAD_BYTES {
+            match keys.is_empty() || before + bytes > Invalidation::MAX_QUEUED_BYTES {
                 true => *unread = vec![Invalidation::Everything],
                 false => unread.push(invalidation),
             }

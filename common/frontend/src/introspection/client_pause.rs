@@ -5,13 +5,13 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use base::os::sync::locked;
-use model::commands::draft::Answer;
+use model::commands::draft::CommandResult;
 use model::commands::{integer, wrong_arity};
 use model::transaction::Reply;
 use tokio::time::Instant;
 
 /// The cap on the length of a pause, which keeps it within the range of timers.
-const LONGEST: Duration = Duration::from_secs(365 * 24 * 60 * 60);
+const MAX_DURATION: Duration = Duration::from_secs(365 * 24 * 60 * 60);
 
 #[derive(Default, Debug)]
 pub(crate) struct ClientPause {
@@ -23,22 +23,26 @@ pub(crate) struct ClientPause {
 
 impl ClientPause {
     /// Handles `CLIENT PAUSE milliseconds [WRITE | ALL]`. An existing pause is never shortened.
-    pub(super) fn begin(&self, arguments: &[&[u8]]) -> Answer {
+    pub(super) fn begin(&self, arguments: &[&[u8]]) -> CommandResult {
         let holds_all = match arguments {
             [_] => true,
             [_, mode] if mode.eq_ignore_ascii_case(b"all") => true,
             [_, mode] if mode.eq_ignore_ascii_case(b"write") => false,
-            [_, _] => return Err(Reply::fixed_error("ERR CLIENT PAUSE mode must be WRITE or ALL")),
+            [_, _] => {
+                return Err(Reply::static_error("ERR CLIENT PAUSE mode must be WRITE or ALL"));
+            }
             _ => return Err(wrong_arity("client|pause")),
         };
         let ms = integer(arguments[0])
-            .ok_or(Reply::fixed_error("ERR timeout is not an integer or out of range"))?;
-        let ms = u64::try_from(ms).map_err(|_| Reply::fixed_error("ERR timeout is negative"))?;
+            .ok_or(Reply::static_error("ERR timeout is not an integer or out of range"))?;
+        let ms = u64::try_from(ms).map_err(|_| Reply::static_error("ERR timeout is negative"))?;
         let now = Instant::now();
         let mut state = locked(&self.state);
         let (until, held_all) = state.filter(|it| it.0 > now).unwrap_or((now, false));
-        *state =
-            Some((until.max(now + Duration::from_millis(ms).min(LONGEST)), holds_all || held_all));
+        *state = Some((
+            until.max(now + Duration::from_millis(ms).min(MAX_DURATION)),
+            holds_all || held_all,
+        ));
         self.may_be_on.store(true, Ordering::Release);
         Ok(Reply::OK)
     }
@@ -53,7 +57,7 @@ impl ClientPause {
     }
 
     /// Returns how long a batch must still wait, depending on whether it `writes`.
-    pub(crate) fn left(&self, writes: bool) -> Option<Duration> {
+    pub(crate) fn remaining(&self, writes: bool) -> Option<Duration> {
         let now = Instant::now();
         let mut state = locked(&self.state);
         state.take_if(|it| it.0 <= now);

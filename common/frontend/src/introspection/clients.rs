@@ -7,8 +7,8 @@ use std::sync::{Arc, Mutex};
 
 use base::os::sync::locked;
 use base::telemetry::audit;
-use model::commands::draft::Answer;
-use model::commands::{NOT_AN_INTEGER, SYNTAX_ERROR, integer, quoting};
+use model::commands::draft::CommandResult;
+use model::commands::{NOT_AN_INTEGER, SYNTAX_ERROR, error_quoting, integer};
 use model::transaction::Reply;
 
 use super::client::{Client, User};
@@ -16,7 +16,7 @@ use super::client::{Client, User};
 /// Client ids start at a random number below this bound. A client behind a proxy may send an id to
 /// a different node than the one that issued it, and the id must not match an unrelated client
 /// there. The bound is low enough for Lua to print ids exactly.
-const FIRST_IDS: u64 = 1 << 46;
+const MAX_FIRST_ID: u64 = 1 << 46;
 
 /// The open connections of a port, indexed by id.
 #[derive(Debug)]
@@ -27,7 +27,7 @@ pub(crate) struct Clients {
 
 impl Default for Clients {
     fn default() -> Self {
-        let first_id = 1 + RandomState::new().hash_one(0) % FIRST_IDS;
+        let first_id = 1 + RandomState::new().hash_one(0) % MAX_FIRST_ID;
         Clients { next_id: first_id.into(), open: Mutex::default() }
     }
 }
@@ -49,7 +49,7 @@ impl Clients {
     }
 
     /// Handles `CLIENT LIST [TYPE type | ID id ...]`.
-    pub(super) fn list(&self, user: &User, arguments: &[&[u8]]) -> Answer {
+    pub(super) fn list(&self, user: &User, arguments: &[&[u8]]) -> CommandResult {
         let mut filter = Filter::default();
         match arguments {
             [] => {}
@@ -59,16 +59,16 @@ impl Clients {
             [option, ids @ ..] if option.eq_ignore_ascii_case(b"id") && !ids.is_empty() => {
                 let ids = ids.iter().map(|id| integer(id).map(i64::cast_unsigned));
                 let ids: Option<_> = ids.collect();
-                filter.ids = Some(ids.ok_or(Reply::fixed_error("ERR Invalid client ID"))?);
+                filter.ids = Some(ids.ok_or(Reply::static_error("ERR Invalid client ID"))?);
             }
             _ => return Err(SYNTAX_ERROR),
         }
-        let seen = self.matching(&filter).filter(|client| user.sees(&client.user()));
+        let seen = self.matching(&filter).filter(|client| user.may_see(&client.user()));
         Ok(Reply::Text(seen.map(|client| client.line()).collect::<String>().into()))
     }
 
     /// Handles `CLIENT KILL address` and `CLIENT KILL filter value ...`.
-    pub(super) fn kill(&self, asker: &Client, arguments: &[&[u8]]) -> Answer {
+    pub(super) fn kill(&self, asker: &Client, arguments: &[&[u8]]) -> CommandResult {
         let filter = match arguments {
             [address] => Filter { address: Some(address), ..Filter::default() },
             _ => Filter::of_kill(asker, arguments)?,
@@ -83,17 +83,17 @@ impl Clients {
         }
         if killed > 0 {
             let who = String::from_utf8_lossy(user.name());
-            audit::note(&who, asker.origin(), &format!("client kill, {killed} closed"));
+            audit::record(&who, asker.origin(), &format!("client kill, {killed} closed"));
         }
         match (arguments, killed) {
-            ([_], 0) => Err(Reply::fixed_error("ERR No such client")),
+            ([_], 0) => Err(Reply::static_error("ERR No such client")),
             ([_], _) => Ok(Reply::OK),
             _ => Ok(Reply::Integer(killed)),
         }
     }
 
     /// Handles `CLIENT UNBLOCK id [TIMEOUT | ERROR]`.
-    pub(super) fn unblock(&self, user: &User, arguments: &[&[u8]]) -> Answer {
+    pub(super) fn unblock(&self, user: &User, arguments: &[&[u8]]) -> CommandResult {
         let (id, as_error) = match arguments {
             [id] => (id, false),
             [id, how] if how.eq_ignore_ascii_case(b"timeout") => (id, false),
@@ -102,18 +102,18 @@ impl Clients {
                 return Err(Reply::error("ERR CLIENT UNBLOCK reason should be TIMEOUT or ERROR"));
             }
             _ => {
-                return Err(Reply::fixed_error(
+                return Err(Reply::static_error(
                     "ERR unknown subcommand or wrong number of arguments for 'unblock'. Try CLIENT HELP.",
                 ));
             }
         };
         let id = integer(id).ok_or(NOT_AN_INTEGER)?.cast_unsigned();
-        let client = self.within_reach(user, id);
+        let client = self.get_if_permitted(user, id);
         Ok(Reply::count(client.is_some_and(|client| client.unblock(as_error))))
     }
 
     /// Returns the client with this `id` if `user` may interrupt it.
-    pub(super) fn within_reach(&self, user: &User, id: u64) -> Option<Arc<Client>> {
+    pub(super) fn get_if_permitted(&self, user: &User, id: u64) -> Option<Arc<Client>> {
         let client = locked(&self.open).get(&id).cloned();
         client.filter(|client| user.may_interrupt(&client.user()))
     }
@@ -142,7 +142,7 @@ impl Kind {
             b"normal" => Ok(Kind::Normal),
             b"pubsub" => Ok(Kind::Subscriber),
             b"master" | b"replica" | b"slave" => Ok(Kind::Replication),
-            _ => Err(quoting("ERR Unknown client type '", name, "'")),
+            _ => Err(error_quoting("ERR Unknown client type '", name, "'")),
         }
     }
 }
@@ -151,12 +151,12 @@ impl Kind {
 #[derive(Default)]
 struct Filter<'a> {
     ids: Option<BTreeSet<u64>>,
-    spared_id: Option<u64>,
+    skipped_id: Option<u64>,
     kind: Option<Kind>,
     address: Option<&'a [u8]>,
     local_address: Option<&'a [u8]>,
     user: Option<&'a [u8]>,
-    least_age_s: u64,
+    min_age_s: u64,
 }
 
 impl<'a> Filter<'a> {
@@ -165,7 +165,7 @@ impl<'a> Filter<'a> {
             let number = integer(word).filter(|number| *number > 0).map(i64::cast_unsigned);
             number.ok_or_else(|| Reply::error(format!("ERR {name} should be greater than 0")))
         };
-        let mut filter = Filter { spared_id: Some(asker.id), ..Filter::default() };
+        let mut filter = Filter { skipped_id: Some(asker.id), ..Filter::default() };
         for pair in arguments.chunks(2) {
             let &[option, value] = pair else { return Err(SYNTAX_ERROR) };
             match &option.to_ascii_lowercase()[..] {
@@ -174,10 +174,10 @@ impl<'a> Filter<'a> {
                 b"addr" => filter.address = Some(value),
                 b"laddr" => filter.local_address = Some(value),
                 b"user" => filter.user = Some(value),
-                b"maxage" => filter.least_age_s = positive(value, "maxage")?,
-                b"skipme" if value.eq_ignore_ascii_case(b"no") => filter.spared_id = None,
+                b"maxage" => filter.min_age_s = positive(value, "maxage")?,
+                b"skipme" if value.eq_ignore_ascii_case(b"no") => filter.skipped_id = None,
                 b"skipme" if value.eq_ignore_ascii_case(b"yes") => {
-                    filter.spared_id = Some(asker.id);
+                    filter.skipped_id = Some(asker.id);
                 }
                 _ => return Err(SYNTAX_ERROR),
             }
@@ -189,11 +189,11 @@ impl<'a> Filter<'a> {
     fn admits(&self, client: &Client) -> bool {
         let details = client.details();
         let kind = if details.state.is_subscribed() { Kind::Subscriber } else { Kind::Normal };
-        self.spared_id != Some(client.id)
+        self.skipped_id != Some(client.id)
             && self.kind.is_none_or(|wanted| wanted == kind)
             && self.address.is_none_or(|wanted| wanted == client.address.as_bytes())
             && self.local_address.is_none_or(|wanted| wanted == client.local_address.as_bytes())
             && self.user.is_none_or(|wanted| wanted == details.user.name())
-            && client.age().as_secs() >= self.least_age_s
+            && client.age().as_secs() >= self.min_age_s
     }
 }

@@ -221,9 +221,9 @@ counters! {
 }
 
 /// The newest batch has a weight of `1 / BATCHES` in the moving average of request latency.
-const BATCHES: u64 = 256;
+const REQUEST_AVERAGE_WINDOW: u64 = 256;
 /// The newest log sync has a weight of `1 / SYNCS` in the moving average of sync latency.
-const SYNCS: u64 = 16;
+const SYNC_AVERAGE_WINDOW: u64 = 16;
 
 impl Counters {
     /// Returns the `SLOWLOG GET` entries of all users. They contain keys and values.
@@ -236,7 +236,7 @@ impl Counters {
         self.connections.all().iter().for_each(|client| client.wake());
     }
 
-    pub(crate) fn logged_in(&self, succeeded: bool) {
+    pub(crate) fn record_login(&self, succeeded: bool) {
         self.logins.add(1);
         self.failed_logins.add(u64::from(!succeeded));
     }
@@ -271,8 +271,8 @@ impl Counters {
     }
 
     /// Records the duration of a durable write to the log.
-    pub fn synced(&self, after: Duration) {
-        average(&self.sync_ns, after, SYNCS);
+    pub fn record_sync(&self, after: Duration) {
+        update_average(&self.sync_ns, after, SYNC_AVERAGE_WINDOW);
         self.sync_times.add(after, 1);
     }
 
@@ -295,7 +295,7 @@ impl Counters {
     }
 
     /// Records the size and duration of a checkpoint that has just completed.
-    pub fn checkpointed(&self, bytes: u64, took: Duration) {
+    pub fn record_checkpoint(&self, bytes: u64, took: Duration) {
         let mut written = locked(&self.checkpoints);
         written.checkpoints += 1;
         written.checkpoint_at_ms = unix_ms();
@@ -310,7 +310,7 @@ impl Counters {
     }
 
     /// Returns statistics about the server's log and checkpoint writes.
-    pub fn written_to_disk(&self) -> WrittenToDisk {
+    pub fn disk_write_stats(&self) -> WrittenToDisk {
         WrittenToDisk {
             log_written_bytes: self.log_written_bytes(),
             log_syncs: self.sync_times.durations().count(),
@@ -378,7 +378,7 @@ impl Counters {
 
     /// Returns why the port rejects all clients, if its node cannot comply with the cluster's
     /// settings.
-    pub fn closed_because(&self) -> Option<String> {
+    pub fn closed_reason(&self) -> Option<String> {
         locked(&self.closed_because).clone()
     }
 
@@ -387,14 +387,14 @@ impl Counters {
         &self.slow
     }
 
-    pub(crate) fn opened(&self, client: ClientAddress) {
+    pub(crate) fn record_open(&self, client: ClientAddress) {
         *locked(&self.clients).entry(client).or_default() += 1;
         self.current_connections.add(1);
         self.total_connections.add(1);
     }
 
     /// Reassigns the connection from `peer` to the address `client` that a proxy has reported.
-    pub(crate) fn renamed(&self, peer: ClientAddress, client: ClientAddress) {
+    pub(crate) fn reassign_address(&self, peer: ClientAddress, client: ClientAddress) {
         if peer != client {
             self.forget(peer);
             *locked(&self.clients).entry(client).or_default() += 1;
@@ -408,27 +408,27 @@ impl Counters {
         }
     }
 
-    pub(crate) fn closed(&self, client: ClientAddress) {
+    pub(crate) fn record_close(&self, client: ClientAddress) {
         self.forget(client);
         self.current_connections.sub(1);
     }
 
-    pub(crate) fn failed(&self, requests: u64) {
+    pub(crate) fn record_errors(&self, requests: u64) {
         if requests > 0 {
             self.errors.add(requests);
         }
     }
 
     /// Records the duration of a batch.
-    pub(crate) fn answered(&self, requests: usize, after: Duration) {
-        average(&self.request_ns, after, BATCHES);
+    pub(crate) fn record_batch(&self, requests: usize, after: Duration) {
+        update_average(&self.request_ns, after, REQUEST_AVERAGE_WINDOW);
         self.request_times.add(after, requests as u64);
     }
 }
 
 /// Adds a sample to a moving average in nanoseconds, with a weight of `1 / window`. The first
 /// sample initializes the average.
-fn average(counter: &Counter, newest: Duration, window: u64) {
+fn update_average(counter: &Counter, newest: Duration, window: u64) {
     let average = counter.get();
     let newest = newest.as_nanos() as u64;
     let sum = average * (window - 1) + newest;

@@ -7,12 +7,12 @@ use std::path::{Path, PathBuf};
 use std::sync::{LazyLock, OnceLock};
 
 use base::os::systemd;
-use base::os::usage::{children_times, main_thread_times, processor_times};
+use base::os::usage::{children_times, cpu_times, main_thread_times};
 use base::telemetry::commands::Failures;
 use protocol::resp::Shard;
 
 use super::counters::Counters;
-use super::statistics::named;
+use super::statistics::named_port_values;
 
 /// Forty random hex digits that identify this run of the process.
 static RUN_ID: LazyLock<String> = LazyLock::new(|| {
@@ -49,14 +49,14 @@ pub(super) fn needs_server(names: &[&[u8]]) -> bool {
     names.is_empty() || !names.iter().all(is_own)
 }
 
-/// Builds the complete `INFO` reply for the sections `names` from the server's reply `of_server`.
+/// Builds the complete `INFO` reply for the sections `names` from the server's reply `server_reply`.
 pub(super) fn complete_info(
     counters: &Counters,
     shard: &Shard,
     names: &[&[u8]],
-    of_server: &str,
+    server_reply: &str,
 ) -> String {
-    let texts = of_server.trim_end_matches(['\r', '\n']).split_terminator("\r\n\r\n");
+    let texts = server_reply.trim_end_matches(['\r', '\n']).split_terminator("\r\n\r\n");
     let mut sections: Vec<Vec<String>> =
         texts.map(|text| text.split("\r\n").map(str::to_owned).collect()).collect();
 
@@ -95,14 +95,17 @@ fn is_wanted(title: &str, names: &[&[u8]]) -> bool {
 
 /// Performs the node's part of `CONFIG RESETSTAT`. The values exported as metrics are not reset.
 pub(super) fn reset_statistics(counters: &Counters) {
-    counters.info_baseline.reset(named(counters, |it| Some(it.info.filter(|_| it.is_total)?.1)));
+    counters
+        .info_baseline
+        .reset(named_port_values(counters, |it| Some(it.info.filter(|_| it.is_total)?.1)));
     counters.forgotten_calls.add(counters.commands.reset());
     counters.error_stats.reset();
 }
 
 /// Returns the lines that the statistics table defines for `section`.
 fn lines_of(counters: &Counters, section: &str) -> Vec<String> {
-    let fields = named(counters, |it| Some(it.info.filter(|(title, _)| *title == section)?.1));
+    let fields =
+        named_port_values(counters, |it| Some(it.info.filter(|(title, _)| *title == section)?.1));
     counters
         .info_baseline
         .since(fields)
@@ -113,7 +116,7 @@ fn lines_of(counters: &Counters, section: &str) -> Vec<String> {
 
 fn server(counters: &Counters) -> Vec<String> {
     let texts = [
-        format!("process_supervised:{}", if systemd::listens() { "systemd" } else { "no" }),
+        format!("process_supervised:{}", if systemd::is_supervised() { "systemd" } else { "no" }),
         format!("run_id:{}", *RUN_ID),
         format!("executable:{}", std::env::current_exe().unwrap_or_default().display()),
         format!("config_file:{}", CONFIG_FILE.get().cloned().unwrap_or_default().display()),
@@ -136,11 +139,8 @@ fn stats(counters: &Counters) -> Vec<String> {
 }
 
 fn cpu(_: &Counters) -> Vec<String> {
-    let all = [
-        ("", processor_times()),
-        ("_children", children_times()),
-        ("_main_thread", main_thread_times()),
-    ];
+    let all =
+        [("", cpu_times()), ("_children", children_times()), ("_main_thread", main_thread_times())];
     let lines = all.into_iter().flat_map(|(whose, (user, system))| {
         let times = [("sys", system), ("user", user)];
         times.map(|(name, time)| format!("used_cpu_{name}{whose}:{:.6}", time.as_secs_f64()))

@@ -28,11 +28,11 @@ pub mod statistics;
 pub mod stats;
 pub mod usage;
 
-pub(crate) use client::{Active, Client, ClientState, Load};
+pub(crate) use client::{ActivitySource, Client, ClientState, Load};
 pub use counters::Counters;
 pub use info::set_config_file;
 pub(crate) use node::Registration;
 pub use node::ShardSource;
-pub(crate) use parameters::most_clients;
+pub(crate) use parameters::max_clients_for_fd_limit;
 pub(crate) use slow_log::describe;
 pub use slow_log::{Sender, SlowLog};

@@ -23,7 +23,7 @@ const MAX_MONITORS: usize = 16;
 
 /// Longer arguments are truncated. Once a line reaches `MAX_LINE_BYTES`, its remaining arguments
 /// are omitted.
-const MAX_WORD_BYTES: usize = 4 * 1024;
+const MAX_ARG_BYTES: usize = 4 * 1024;
 const MAX_LINE_BYTES: usize = 32 * 1024;
 
 /// The memory overhead of a queued line, in addition to its text.
@@ -56,7 +56,7 @@ impl Monitors {
                  shows them with the flag O"
             )));
         }
-        audit::note(&String::from_utf8_lossy(user.name()), client.origin(), "monitor");
+        audit::record(&String::from_utf8_lossy(user.name()), client.origin(), "monitor");
         all.insert(
             client.id,
             Monitor { client: client.clone(), user, lines: Vec::new(), bytes: 0 },
@@ -73,7 +73,7 @@ impl Monitors {
     }
 
     /// Sends a command to the monitors that may see its sender.
-    pub(super) fn show(
+    pub(super) fn publish_command(
         &self,
         sender: &Client,
         db: u8,
@@ -85,17 +85,17 @@ impl Monitors {
                 format!("{db} unix:{}", sender.address.trim_end_matches(":0"))
             }
         };
-        self.show_from(sender, &source, words);
+        self.publish_line(sender, &source, words);
     }
 
     /// Sends the encoded `calls` of a script to the monitors that may see its sender.
-    pub(super) fn show_calls(&self, sender: &Client, calls: &[u8]) {
+    pub(super) fn publish_script_calls(&self, sender: &Client, calls: &[u8]) {
         for (db, words) in ScriptCalls::decode(calls) {
-            self.show_from(sender, &format!("{db} lua"), &mut words.into_iter());
+            self.publish_line(sender, &format!("{db} lua"), &mut words.into_iter());
         }
     }
 
-    fn show_from(
+    fn publish_line(
         &self,
         sender: &Client,
         source: &str,
@@ -103,7 +103,7 @@ impl Monitors {
     ) {
         let user = sender.user();
         let line = line(SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default(), source, words);
-        for monitor in locked(&self.by_id).values_mut().filter(|it| it.user.sees(&user)) {
+        for monitor in locked(&self.by_id).values_mut().filter(|it| it.user.may_see(&user)) {
             monitor.push(&line);
         }
     }
@@ -156,7 +156,7 @@ fn line(time: Duration, source: &str, words: &mut dyn ExactSizeIterator<Item = &
     while line.len() < MAX_LINE_BYTES
         && let Some(word) = words.next()
     {
-        let (shown, rest) = word.split_at(word.len().min(MAX_WORD_BYTES));
+        let (shown, rest) = word.split_at(word.len().min(MAX_ARG_BYTES));
         line.extend(b" \"");
         for byte in shown {
             match byte {
@@ -195,7 +195,7 @@ mod tests {
 
     #[test]
     fn truncated_line_reports_omitted_bytes_and_arguments() {
-        let line = line_of(&[&[0; MAX_WORD_BYTES + 5][..]; 10]);
+        let line = line_of(&[&[0; MAX_ARG_BYTES + 5][..]; 10]);
         assert!(line.ends_with(b"\\x00... (5 more bytes)\" \"... (8 more arguments)\"\r\n"));
     }
 }

@@ -72,13 +72,13 @@ impl Registration {
         }
         let on_loopback = SocketAddr::from((Ipv4Addr::LOCALHOST, self.counters.tcp_port() as u16));
         let own = self.client.local_address.parse().unwrap_or(on_loopback);
-        Shard::alone(SocketAddr::new(own.ip().to_canonical(), own.port()))
+        Shard::single_node(SocketAddr::new(own.ip().to_canonical(), own.port()))
     }
 
     /// Sends invalidations to the connection `id`. Returns false if it no longer exists or this
     /// user may not reach it.
     pub(crate) fn redirect(&self, id: u64, invalidations: Vec<Invalidation>) -> bool {
-        let target = self.counters.connections.within_reach(&self.client.user(), id);
+        let target = self.counters.connections.get_if_permitted(&self.client.user(), id);
         let Some(target) = target else { return false };
         target.redirected.add(invalidations);
         target.wake();
@@ -97,7 +97,7 @@ impl Registration {
     }
 
     /// Publishes the connection's state for other clients to see.
-    pub(crate) fn show(&self, state: ClientState) {
+    pub(crate) fn publish_state(&self, state: ClientState) {
         self.client.details().state = state;
     }
 
@@ -106,7 +106,7 @@ impl Registration {
         let Counters { connections: clients, slow_requests: slow, commands, .. } = &*self.counters;
         let user = self.client.user();
         // The permissions may have changed since the command was queued.
-        if let Err(denial) = user.scope.decide_as(spec.name, Keyspace::Unnamed) {
+        if let Err(denial) = user.scope.check_selectors_as(spec.name, Keyspace::Unnamed) {
             return user.scope.refusal(&denial);
         }
         let answer = match spec.name {
@@ -128,7 +128,7 @@ impl Registration {
                 Ok(Reply::OK)
             }
             "config|rewrite" => self.parameters().rewrite(),
-            _ if spec.first_word() == "acl" => {
+            _ if spec.base_name() == "acl" => {
                 acl::answer((&self.access, &self.counters.acl_log), &user, spec, arguments)
             }
             "client|pause" | "client|unpause" if user.is_confined() => Err(NO_PERMISSION),
@@ -139,11 +139,11 @@ impl Registration {
                 Ok(Reply::OK)
             }
             "module|list" => Ok(Reply::Array(Vec::new())),
-            name if spec.first_word() == "cluster" => match self.is_cluster_enabled() {
-                true => Ok(self.shard().answer(name, arguments, self.access.has_tls())),
+            name if spec.base_name() == "cluster" => match self.is_cluster_enabled() {
+                true => Ok(self.shard().cluster_reply(name, arguments, self.access.has_tls())),
                 false => Err(CLUSTER_DISABLED),
             },
-            _ => Ok(help(spec.first_word())),
+            _ => Ok(help(spec.base_name())),
         };
         answer.unwrap_or_else(|error| error)
     }
@@ -173,7 +173,7 @@ impl Registration {
     /// Returns whether the database `number` would exist in Redis, according to the host's
     /// `databases` directive, but is beyond the store's limit.
     pub(crate) fn lacks_declared_database(&self, number: i64) -> bool {
-        let declared = || self.access.directives.own("databases")?.parse::<i64>().ok();
+        let declared = || self.access.directives.host_value("databases")?.parse::<i64>().ok();
         number >= DATABASES.into() && Some(number) < declared()
     }
 
@@ -188,7 +188,7 @@ impl Registration {
 
     /// Returns whether the user `name` exists only in this node's files. The leader does not know
     /// such a user, so `ACL SETUSER` would create a new one instead of changing it.
-    pub(crate) fn is_only_own_user(&self, name: &[u8]) -> bool {
+    pub(crate) fn is_local_only_user(&self, name: &[u8]) -> bool {
         let is_implied = name == DEFAULT_USER.as_bytes() && !self.access.needs_login();
         self.knows_users()
             && !is_implied
@@ -239,7 +239,7 @@ impl Registration {
     /// confirmed yet.
     pub(crate) fn shut_down(&self, save: FinalSave) -> Result<(), Reply> {
         if self.counters.allows_shutdown.get() == 0 {
-            return Err(Reply::fixed_error(
+            return Err(Reply::static_error(
                 "ERR SHUTDOWN is not enabled here: use `store down`, or start with --enable-shutdown",
             ));
         }
@@ -267,13 +267,13 @@ impl Registration {
     }
 
     /// Sends a command of this connection to the monitors.
-    pub(crate) fn show_command(&self, db: u8, words: &mut dyn ExactSizeIterator<Item = &[u8]>) {
-        self.counters.monitors.show(&self.client, db, words);
+    pub(crate) fn publish_command(&self, db: u8, words: &mut dyn ExactSizeIterator<Item = &[u8]>) {
+        self.counters.monitors.publish_command(&self.client, db, words);
     }
 
     /// Sends the calls made by this connection's scripts to the monitors.
-    pub(crate) fn show_calls(&self, calls: &[u8]) {
-        self.counters.monitors.show_calls(&self.client, calls);
+    pub(crate) fn publish_script_calls(&self, calls: &[u8]) {
+        self.counters.monitors.publish_script_calls(&self.client, calls);
     }
 
     /// Makes this connection a monitor.
@@ -291,7 +291,7 @@ impl Registration {
 
     /// Returns whether the connection `id` exists and this client may send invalidations to it.
     pub(crate) fn may_redirect_to(&self, id: u64) -> bool {
-        self.counters.connections.within_reach(&self.client.user(), id).is_some()
+        self.counters.connections.get_if_permitted(&self.client.user(), id).is_some()
     }
 
     /// Returns whether any of these `INFO` sections has fields that only a server knows.

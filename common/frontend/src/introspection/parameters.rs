@@ -17,12 +17,12 @@ use crate::access::Access;
 /// Parameters for which `CONFIG GET` shows the value from the host's file instead of the server's
 /// value. The server reports what the store actually does. That may differ from the file, but it
 /// always satisfies what the file asks for.
-const AS_IN_THE_FILE: [&str; 5] =
+const REPORTED_FROM_FILE: [&str; 5] =
     ["appendfsync", "appendonly", "databases", "save", "slowlog-max-len"];
 
 /// The number of file descriptors that `maxclients` must leave for the log, for links and for a
 /// second port.
-const OWN_FILES: u64 = 512;
+const RESERVED_FDS: u64 = 512;
 
 /// One client's view of the `CONFIG` parameters.
 pub(crate) struct Parameters<'a> {
@@ -32,15 +32,15 @@ pub(crate) struct Parameters<'a> {
 }
 
 /// Returns the highest `maxclients` that this process's file descriptor limit allows.
-pub(crate) fn most_clients() -> usize {
+pub(crate) fn max_clients_for_fd_limit() -> usize {
     getrlimit(Resource::RLIMIT_NOFILE)
-        .map_or(0, |(soft, _)| soft.saturating_sub(OWN_FILES) as usize)
+        .map_or(0, |(soft, _)| soft.saturating_sub(RESERVED_FDS) as usize)
 }
 
 impl Parameters<'_> {
-    /// Builds the complete reply to `CONFIG GET`. `of_server` holds the names and values that a
+    /// Builds the complete reply to `CONFIG GET`. `server_values` holds the names and values that a
     /// server returned.
-    pub(crate) fn get(&self, patterns: &[&[u8]], of_server: &[[&[u8]; 2]]) -> Reply {
+    pub(crate) fn get(&self, patterns: &[&[u8]], server_values: &[[&[u8]; 2]]) -> Reply {
         // A name is removed from this list once it has matched, so that it is reported only once.
         let mut unmatched = Vec::from_iter(
             directives::parameters().flat_map(|row| row.names().map(move |it| (it, row))),
@@ -53,9 +53,9 @@ impl Parameters<'_> {
                 unmatched.extract_if(.., |it| glob::matches(&pattern, it.0.as_bytes()))
             {
                 // Prefer the server's value, unless the host's file takes precedence.
-                let is_own = self.is_as_in_the_file(row)
+                let is_own = self.is_reported_from_file(row)
                     && self.access.settings().parameter(row.name).is_none();
-                let reported = of_server
+                let reported = server_values
                     .iter()
                     .find(|it| !is_own && it[0].eq_ignore_ascii_case(alias.as_bytes()));
                 let value = match (row.syntax, reported) {
@@ -73,20 +73,20 @@ impl Parameters<'_> {
     /// Returns the output limits of all client classes: the defaults, overridden by this host's
     /// directives and then by what clients have set.
     fn output_limits(&self, row: &Directive, by_clients: Option<&[u8]>) -> Vec<u8> {
-        let own = self.access.directives.own(row.name);
+        let own = self.access.directives.host_value(row.name);
         let by_clients = by_clients.and_then(|it| str::from_utf8(it).ok());
         let values = [Some(row.default), own.as_deref(), by_clients];
         OutputLimits::merged(values.into_iter().flatten()).to_string().into_bytes()
     }
 
-    /// Returns whether `row` is one of `AS_IN_THE_FILE`, and the host's file sets it to a value
+    /// Returns whether `row` is one of `REPORTED_FROM_FILE`, and the host's file sets it to a value
     /// that the store satisfies.
-    fn is_as_in_the_file(&self, row: &Directive) -> bool {
+    fn is_reported_from_file(&self, row: &Directive) -> bool {
         let is_satisfied = |it: String| {
             row.name != "databases" || it.parse().is_ok_and(|it: u32| it <= DATABASES.into())
         };
-        AS_IN_THE_FILE.contains(&row.name)
-            && self.access.directives.own(row.name).is_some_and(is_satisfied)
+        REPORTED_FROM_FILE.contains(&row.name)
+            && self.access.directives.host_value(row.name).is_some_and(is_satisfied)
     }
 
     /// Handles `CONFIG REWRITE`. Blocks until all hosts have written their files.
@@ -97,8 +97,8 @@ impl Parameters<'_> {
             return Ok(Reply::OK);
         } else if self.user.is_confined() {
             return Err(NO_PERMISSION);
-        } else if self.access.directives.own(CONFIG_FILE).is_none() {
-            return Err(Reply::fixed_error("ERR The server is running without a config file"));
+        } else if self.access.directives.host_value(CONFIG_FILE).is_none() {
+            return Err(Reply::static_error("ERR The server is running without a config file"));
         }
         let saved =
             self.access.save_everywhere(|| self.access.conf_change(&self.known_passwords()));
@@ -115,7 +115,7 @@ impl Parameters<'_> {
 
     /// Returns the value of a parameter according to this node, without asking a server.
     fn own_value(&self, row: &Directive) -> Vec<u8> {
-        let text = match (row.name, self.access.directives.own(row.name)) {
+        let text = match (row.name, self.access.directives.host_value(row.name)) {
             ("requirepass", _) => return self.password(),
             ("maxclients", _) => self.counters.max_connections().to_string(),
             ("timeout", _) => self.counters.idle_timeout_s().to_string(),
@@ -137,7 +137,7 @@ impl Parameters<'_> {
         }
         let default = self.access.accounts().and_then(|all| all.get(DEFAULT_USER.as_bytes()));
         let hashes = default
-            .filter(|_| self.user.scope.has_all_rights())
+            .filter(|_| self.user.scope.has_all_permissions())
             .map(|it| it.passwords)
             .unwrap_or_default();
         self.known_passwords()
@@ -165,7 +165,7 @@ impl Parameters<'_> {
                 return Ok((arguments.to_vec(), false));
             };
             let name = row.name;
-            let most = most_clients().max(self.counters.max_connections() as usize);
+            let most = max_clients_for_fd_limit().max(self.counters.max_connections() as usize);
             if name == "maxclients" && integer(value).is_some_and(|it| it > most as i64) {
                 let why = format!(
                     "The operating system is not able to handle the specified number of clients, try with {most}"
@@ -179,8 +179,9 @@ impl Parameters<'_> {
             if row.is_mutable() || self.own_value(row) != *value {
                 kept.extend([*word, *value]);
             }
-            concerns_node |=
-                name == "requirepass" || row.scope == Scope::Port || self.is_as_in_the_file(row);
+            concerns_node |= name == "requirepass"
+                || row.scope == Scope::Port
+                || self.is_reported_from_file(row);
         }
         Ok((kept, concerns_node))
     }

@@ -18,13 +18,13 @@ use model::operation::{Description, packed_keys};
 use model::request::Request;
 
 use crate::access::ClientAddress;
-use crate::batch::Waits;
+use crate::batch::WaitTimes;
 
 /// The maximum number of lines logged per second.
-const LINES: u32 = 10;
+const MAX_LINES_PER_SECOND: u32 = 10;
 
 /// The length in bytes to which logged keys are truncated.
-const KEY_BYTES: usize = 64;
+const MAX_LOGGED_KEY_BYTES: usize = 64;
 
 /// The sender of a batch.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -39,26 +39,26 @@ pub enum Sender {
 #[derive(Debug, Default)]
 pub struct SlowLog {
     /// The threshold for slow requests in nanoseconds, or 0 if logging is disabled.
-    from_ns: AtomicU64,
-    lines: Mutex<Lines>,
+    threshold_ns: AtomicU64,
+    lines: Mutex<RateLimiter>,
 }
 
 /// The rate limiter for the current one-second window.
 #[derive(Debug, Default)]
-struct Lines {
+struct RateLimiter {
     began: Option<Instant>,
     written: u32,
     left_out: u64,
 }
 
-impl Lines {
+impl RateLimiter {
     /// If a line may be logged at `now`, returns how many lines were omitted before it.
     fn admit(&mut self, now: Instant) -> Option<u64> {
         let is_over = |began| now.saturating_duration_since(began) >= Duration::from_secs(1);
         if self.began.is_none_or(is_over) {
             (self.began, self.written) = (Some(now), 0);
         }
-        if self.written >= LINES {
+        if self.written >= MAX_LINES_PER_SECOND {
             self.left_out += 1;
             return None;
         }
@@ -69,18 +69,24 @@ impl Lines {
 
 impl SlowLog {
     /// Sets the threshold for slow requests. `None` disables logging.
-    pub(crate) fn set(&self, from: Option<Duration>) {
-        self.from_ns.store(from.map_or(0, |from| from.as_nanos() as u64), Ordering::Relaxed);
+    pub(crate) fn set_threshold(&self, from: Option<Duration>) {
+        self.threshold_ns.store(from.map_or(0, |from| from.as_nanos() as u64), Ordering::Relaxed);
     }
 
     /// Returns whether a request that took this long should be logged.
     pub fn is_slow(&self, took: Duration) -> bool {
-        let from_ns = self.from_ns.load(Ordering::Relaxed);
+        let from_ns = self.threshold_ns.load(Ordering::Relaxed);
         from_ns > 0 && took.as_nanos() as u64 >= from_ns
     }
 
     /// Logs a batch that [is slow](Self::is_slow).
-    pub fn batch(&self, sender: Sender, requests: &[Request], waits: &Waits, took: Duration) {
+    pub fn log_batch(
+        &self,
+        sender: Sender,
+        requests: &[Request],
+        waits: &WaitTimes,
+        took: Duration,
+    ) {
         // Polls wait by design.
         if matches!(requests, [Request::Poll(_)]) {
             return;
@@ -116,7 +122,7 @@ impl SlowLog {
     }
 
     /// Logs that a client took long to read its replies.
-    pub(crate) fn reader(&self, client: ClientAddress, bytes: usize, took: Duration) {
+    pub(crate) fn log_slow_reader(&self, client: ClientAddress, bytes: usize, took: Duration) {
         if let Some(left_out) = self.admit() {
             let client = tracing::field::display(client);
             let took_ms = took.as_millis() as u64;
@@ -138,8 +144,8 @@ impl SlowLog {
 
 /// Truncates and escapes a key so that it fits on one line.
 fn shortened(key: &[u8]) -> String {
-    let end = if key.len() > KEY_BYTES { "..." } else { "" };
-    format!("{}{end}", key[..key.len().min(KEY_BYTES)].escape_ascii())
+    let end = if key.len() > MAX_LOGGED_KEY_BYTES { "..." } else { "" };
+    format!("{}{end}", key[..key.len().min(MAX_LOGGED_KEY_BYTES)].escape_ascii())
 }
 
 /// Returns the name of a request, its first key, and the size of its value.
@@ -179,13 +185,13 @@ mod tests {
 
     #[test]
     fn millis_assigns_remaining_time_to_the_last_wait() {
-        let mut waits = Waits::default();
+        let mut waits = WaitTimes::default();
         waits.begin(Wait::Leader, MS(1000));
         waits.begin(Wait::Majority, MS(1300));
         waits.synced(MS(1302));
         // The service did not report when it finished, so the last wait gets the remaining time.
         assert_eq!(waits.millis(MS(350)), ([0, 300, 0, 48], 2));
-        assert_eq!(Waits::default().millis(MS(7)), ([7, 0, 0, 0], 0));
+        assert_eq!(WaitTimes::default().millis(MS(7)), ([7, 0, 0, 0], 0));
         // The disk time is capped at the wait for a majority, of which it is a part.
         waits.synced(MS(9000));
         assert_eq!(waits.millis(MS(350)), ([0, 300, 0, 0], 50));
@@ -193,10 +199,10 @@ mod tests {
 
     #[test]
     fn rate_limiter_counts_omitted_lines() {
-        let mut lines = Lines::default();
+        let mut lines = RateLimiter::default();
         let start = Instant::now();
         let admitted = (0..100).filter(|_| lines.admit(start).is_some()).count();
-        assert_eq!(admitted, LINES as usize);
+        assert_eq!(admitted, MAX_LINES_PER_SECOND as usize);
         assert_eq!(lines.admit(start + Duration::from_secs(1)), Some(90));
         assert_eq!(lines.admit(start + Duration::from_secs(1)), Some(0));
     }
@@ -205,9 +211,9 @@ mod tests {
     fn is_slow_is_false_without_a_threshold() {
         let log = SlowLog::default();
         assert!(!log.is_slow(MS(60_000)));
-        log.set(Some(MS(100)));
+        log.set_threshold(Some(MS(100)));
         assert!(log.is_slow(MS(100)) && !log.is_slow(MS(99)));
-        log.set(None);
+        log.set_threshold(None);
         assert!(!log.is_slow(MS(60_000)));
     }
 
@@ -232,6 +238,6 @@ mod tests {
             assert_eq!(described(line), (command, Bytes::from(key), bytes));
         }
         assert_eq!(shortened(b"a\r\n"), "a\\r\\n");
-        assert_eq!(shortened(&[b'k'; 250]), format!("{}...", "k".repeat(KEY_BYTES)));
+        assert_eq!(shortened(&[b'k'; 250]), format!("{}...", "k".repeat(MAX_LOGGED_KEY_BYTES)));
     }
 }

@@ -8,23 +8,23 @@ use std::time::Duration;
 use base::os::sync::locked;
 use base::os::time::unix_ms;
 use base::telemetry::commands::{Calls, CommandStats};
-use model::commands::draft::Answer;
+use model::commands::draft::CommandResult;
 use model::commands::{CHANGE_SETTINGS, Spec, Verb, integer, wrong_arity};
-use model::request::{Kind, Request};
-use model::transaction::{Reply, ReplyForm, Shape};
+use model::request::{Request, RequestKind};
+use model::transaction::{Reply, ReplyEncoding, ReplyShape};
 
 use super::client::{Client, User};
 use super::slow_log::describe;
 
 /// The default number of entries. This constant and the next three, which limit the arguments per
 /// entry, the bytes per argument and the latency spikes, match Redis.
-const MAX_ENTRIES: usize = model::limits::MAX_SLOW_REQUESTS;
-const MAX_WORDS: usize = 32;
-const MAX_WORD_BYTES: usize = 128;
+const DEFAULT_MAX_ENTRIES: usize = model::limits::MAX_SLOW_REQUESTS;
+const MAX_ARGS: usize = 32;
+const MAX_ARG_BYTES: usize = 128;
 const MAX_SPIKES: usize = 160;
 
 /// The hard cap on the length of `SLOWLOG` and `ACL LOG`, regardless of their parameters.
-pub(super) const MOST_LOG_ENTRIES: i64 = 16 * 1024;
+pub(super) const MAX_LOG_ENTRIES: i64 = 16 * 1024;
 
 /// The only one of Redis's latency events that occurs here.
 const EVENT: &[u8] = b"command";
@@ -40,7 +40,7 @@ pub(crate) struct SlowRequests {
 #[derive(Default, Debug)]
 struct Recent {
     next_id: u64,
-    most_entries: usize,
+    max_entries: usize,
     /// The entries, newest first, each with the user who sent the request.
     entries: VecDeque<(User, Reply)>,
     /// For each second with a slow request, its Unix time and the longest duration in milliseconds.
@@ -53,8 +53,8 @@ impl SlowRequests {
     /// Applies `slowlog-log-slower-than` and `slowlog-max-len`.
     pub(crate) fn set_limits(&self, from_us: i64, entries: Option<i64>) {
         self.from_us.store(from_us, Ordering::Relaxed);
-        locked(&self.recent).most_entries =
-            entries.map_or(MAX_ENTRIES, |it| it.clamp(0, MOST_LOG_ENTRIES) as usize);
+        locked(&self.recent).max_entries =
+            entries.map_or(DEFAULT_MAX_ENTRIES, |it| it.clamp(0, MAX_LOG_ENTRIES) as usize);
     }
 
     pub(super) fn threshold_us(&self) -> i64 {
@@ -70,8 +70,10 @@ impl SlowRequests {
     /// or else its first read.
     pub(crate) fn add(&self, client: &Client, requests: &[Request], took: Duration) {
         let first = |kind| requests.iter().find(|request| request.kind() == kind);
-        let Some(request) = first(Kind::Write).or_else(|| first(Kind::Read)) else { return };
-        let words = words_of(request);
+        let Some(request) = first(RequestKind::Write).or_else(|| first(RequestKind::Read)) else {
+            return;
+        };
+        let words = args_of(request);
         let details = client.details().clone();
         let now_s = unix_ms() / 1000;
         let mut recent = locked(&self.recent);
@@ -79,7 +81,7 @@ impl SlowRequests {
         entry.extend([words, Reply::bulk(&client.address), Reply::Bulk(details.state.name)]);
         recent.next_id += 1;
         recent.entries.push_front((details.user, Reply::Array(entry)));
-        let max_len = recent.most_entries;
+        let max_len = recent.max_entries;
         recent.entries.truncate(max_len);
 
         let took_ms = took.as_millis() as u64;
@@ -92,12 +94,12 @@ impl SlowRequests {
     }
 
     /// Handles `SLOWLOG GET [count]`.
-    pub(super) fn get(&self, user: &User, arguments: &[&[u8]]) -> Answer {
+    pub(super) fn get(&self, user: &User, arguments: &[&[u8]]) -> CommandResult {
         let count = match arguments {
             [] => 10,
             [count] => integer(count)
                 .filter(|count| *count >= -1)
-                .ok_or(Reply::fixed_error("ERR count should be greater than or equal to -1"))?,
+                .ok_or(Reply::static_error("ERR count should be greater than or equal to -1"))?,
             _ => return Err(wrong_arity("slowlog|get")),
         };
         let count = usize::try_from(count).unwrap_or(usize::MAX);
@@ -150,15 +152,15 @@ impl SlowRequests {
 
 impl Recent {
     fn seen_by(&self, user: &User) -> impl Iterator<Item = &Reply> {
-        self.entries.iter().filter(|(sender, _)| user.sees(sender)).map(|(_, entry)| entry)
+        self.entries.iter().filter(|(sender, _)| user.may_see(sender)).map(|(_, entry)| entry)
     }
 }
 
 /// Returns the arguments to show for `request`. For anything but a single Redis command, only the
 /// name and the first key are shown.
-fn words_of(request: &Request) -> Reply {
-    let transaction = request.transaction().filter(|it| it.form != ReplyForm::Packed);
-    let single = transaction.map(|it| it.parts()).filter(|parts| parts.shape == Shape::Single);
+fn args_of(request: &Request) -> Reply {
+    let transaction = request.transaction().filter(|it| it.form != ReplyEncoding::Packed);
+    let single = transaction.map(|it| it.parts()).filter(|parts| parts.shape == ReplyShape::Single);
     // Commands that change settings may contain passwords.
     let is_secret =
         |spec: &Spec| spec.name == CHANGE_SETTINGS || spec.verb == Some(Verb::Configure);
@@ -169,7 +171,7 @@ fn words_of(request: &Request) -> Reply {
             [name.as_bytes()].into_iter().chain(key).map(shortened_bulk).collect(),
         );
     };
-    let count = if words.len() > MAX_WORDS { MAX_WORDS - 1 } else { MAX_WORDS };
+    let count = if words.len() > MAX_ARGS { MAX_ARGS - 1 } else { MAX_ARGS };
     let mut shown: Vec<_> = words.by_ref().take(count).map(shortened_bulk).collect();
     if let left @ 1.. = words.len() {
         shown.push(Reply::bulk(format!("... ({left} more arguments)")));
@@ -178,7 +180,7 @@ fn words_of(request: &Request) -> Reply {
 }
 
 fn shortened_bulk(word: &[u8]) -> Reply {
-    match word.split_at_checked(MAX_WORD_BYTES) {
+    match word.split_at_checked(MAX_ARG_BYTES) {
         None | Some((_, [])) => Reply::bulk(word),
         Some((start, rest)) => {
             Reply::bulk([start, format!("... ({} more bytes)", rest.len()).as_bytes()].concat())
@@ -190,7 +192,7 @@ fn shortened_bulk(word: &[u8]) -> Reply {
 pub(super) fn histograms(commands: &CommandStats, names: &[&[u8]]) -> Reply {
     let is_named = |own: &str| names.iter().any(|name| name.eq_ignore_ascii_case(own.as_bytes()));
     let mut all = commands.all();
-    all.retain(|it| names.is_empty() || is_named(it.spec.name) || is_named(it.spec.first_word()));
+    all.retain(|it| names.is_empty() || is_named(it.spec.name) || is_named(it.spec.base_name()));
     Reply::Map(all.iter().map(|calls| (Reply::bulk(calls.spec.name), histogram(calls))).collect())
 }
 

@@ -200,22 +200,22 @@ impl Statistic {
     }
 
     /// Returns the value of this statistic if it counts requests.
-    pub fn of_requests(&self, counts: &Counts) -> Option<u64> {
+    pub fn request_value(&self, counts: &Counts) -> Option<u64> {
         if let Requests(read) = self.source { Some(read(counts)) } else { None }
     }
 
     /// Returns the value of this statistic if its source is a server or its requests.
-    pub fn of_server(&self, report: &Report) -> Option<u64> {
+    pub fn server_value(&self, report: &Report) -> Option<u64> {
         if let Server(read) = self.source {
             Some(read(report))
         } else {
-            self.of_requests(&report.counts)
+            self.request_value(&report.counts)
         }
     }
 }
 
 /// Returns the names and values of the port statistics for which `name_of` returns a name.
-pub(super) fn named(
+pub(super) fn named_port_values(
     counters: &Counters,
     name_of: impl Fn(&Statistic) -> Option<&'static str>,
 ) -> Vec<(&'static str, u64)> {

@@ -10,7 +10,7 @@ use model::response::{Response, Statistics};
 use protocol::memcached::VERSION_REPLY;
 
 use super::counters::Counters;
-use super::statistics::named;
+use super::statistics::named_port_values;
 use crate::batch::Responder;
 
 /// The names in `stats`, in memcached's order. Those without a value here are 0.
@@ -73,17 +73,17 @@ pub struct Stats<'a> {
 /// Returns whether `stats <what>` resets the counters. The caller must reset [`Stats::counts`]
 /// itself, while [`Stats::answer`] resets the connection counters.
 pub fn resets(what: &[u8]) -> bool {
-    words(what).next() == Some(b"reset")
+    split_args(what).next() == Some(b"reset")
 }
 
-fn words(what: &[u8]) -> impl Iterator<Item = &[u8]> {
+fn split_args(what: &[u8]) -> impl Iterator<Item = &[u8]> {
     what.split(|byte| *byte == b' ').filter(|word| !word.is_empty())
 }
 
 impl Stats<'_> {
     /// Answers `stats <what>`. `own` appends the store's own statistics after memcached's.
     pub fn answer(&self, what: &[u8], own: impl FnOnce(&mut Statistics), to: &mut Responder<'_>) {
-        let mut words = words(what);
+        let mut words = split_args(what);
         let mut values = Statistics::default();
         let out = &mut values;
         match (words.next().unwrap_or_default(), words.next().unwrap_or_default()) {
@@ -98,9 +98,9 @@ impl Stats<'_> {
             (b"conns", _) => self.conns(out),
             (b"detail", b"dump") => {}
             (b"reset", _) => {
-                self.connections
-                    .stats_baseline
-                    .reset(named(self.connections, |it| it.stats.filter(|_| it.is_total)));
+                self.connections.stats_baseline.reset(named_port_values(self.connections, |it| {
+                    it.stats.filter(|_| it.is_total)
+                }));
                 return to.send(Response::CountersReset);
             }
             (b"detail", b"on" | b"off") => return to.send(Response::Done),
@@ -124,7 +124,8 @@ impl Stats<'_> {
             ("bytes", self.items_bytes),
             ("curr_items", self.items),
         ];
-        let totals = connections.stats_baseline.since(named(connections, |it| it.stats));
+        let totals =
+            connections.stats_baseline.since(named_port_values(connections, |it| it.stats));
         for name in GENERAL.split_ascii_whitespace() {
             let known = known.iter().chain(&totals).find(|(known, _)| *known == name);
             match (name, known) {
@@ -242,7 +243,7 @@ mod tests {
 
     fn answer(what: &str, items: u64) -> String {
         let counters = Counters::default();
-        counters.opened("10.0.0.7:51234".parse::<std::net::SocketAddr>().unwrap().into());
+        counters.record_open("10.0.0.7:51234".parse::<std::net::SocketAddr>().unwrap().into());
         answer_with(&counters, what, items)
     }
 
@@ -269,7 +270,7 @@ mod tests {
             evicted_idle_s: 0,
         };
         let request = Request::Stats { what: Bytes::copy_from_slice(what.as_bytes()) };
-        let mut batch = Batch::unheard(vec![request]);
+        let mut batch = Batch::detached(vec![request]);
         stats.answer(what.as_bytes(), |out| out.put("own", "x"), &mut batch.responder(0));
         String::from_utf8(batch.out.text.to_vec()).unwrap()
     }
@@ -291,9 +292,9 @@ mod tests {
     fn stats_reset_leaves_underlying_counters_unchanged() {
         let counters = Counters::default();
         let client = "10.0.0.7:51234".parse::<std::net::SocketAddr>().unwrap().into();
-        counters.opened(client);
+        counters.record_open(client);
         counters.bytes_read.add(100);
-        counters.logged_in(false);
+        counters.record_login(false);
         assert!(resets(b"reset") && resets(b" reset x") && !resets(b"") && !resets(b"resets"));
         assert_eq!(answer_with(&counters, "reset", 0), "RESET\r\n");
         counters.bytes_read.add(7);

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use base::os::sync::locked;
 use base::os::usage::{
-    self, disk_bytes, free_bytes, processor_times, resident_bytes, usable_bytes,
+    self, cpu_times, disk_usage_bytes, free_disk_bytes, resident_bytes, usable_memory_bytes,
 };
 
 use super::counters::Counters;
@@ -23,16 +23,17 @@ pub fn watch(paths: Vec<PathBuf>, counters: &Arc<Counters>) {
     let measure = move || {
         let mut totals = [0; 4];
         while let Some(counters) = counters.upgrade() {
-            counters.usable_bytes.set(usable_bytes().unwrap_or(0));
+            counters.usable_bytes.set(usable_memory_bytes().unwrap_or(0));
             // Set the used space first. As soon as the free space is known, readers add the two
             // together.
-            counters.disk_bytes.set(paths.iter().map(|path| disk_bytes(path)).sum());
-            *locked(&counters.disk_free_bytes) = paths.iter().filter_map(|it| free_bytes(it)).min();
+            counters.disk_bytes.set(paths.iter().map(|path| disk_usage_bytes(path)).sum());
+            *locked(&counters.disk_free_bytes) =
+                paths.iter().filter_map(|it| free_disk_bytes(it)).min();
             wake_allocator();
             counters.resident_bytes.set(resident_bytes());
             *locked(&counters.cgroup) =
                 usage::cgroup_memory().map(|it| (it.used_bytes, it.limit_bytes));
-            let (user, system) = processor_times();
+            let (user, system) = cpu_times();
             counters.user_us.set(user.as_micros() as u64);
             counters.system_us.set(system.as_micros() as u64);
             let rates = [

@@ -18,9 +18,9 @@ use tokio_util::sync::CancellationToken;
 use crate::access::{ClientAddress, Gate, TlsSession};
 use crate::batch::Service;
 use crate::config::{INITIAL_BYTES, PortConfig};
-use crate::handler::{Handler, Resumed};
+use crate::handler::{Handler, SavedConnection};
 use crate::introspection::{Counters, Registration};
-use crate::task::{Arrival, LargeRequests, Reader, ReplySide, RequestSide, Task};
+use crate::task::{LargeRequests, NewClient, Reader, ReplySide, RequestSide, Task};
 
 /// The idle time after which the OS starts sending TCP keepalive probes. With the usual system
 /// settings, it closes a dead connection eleven minutes later. Without keepalive, clients that
@@ -28,7 +28,7 @@ use crate::task::{Arrival, LargeRequests, Reader, ReplySide, RequestSide, Task};
 const KEEPALIVE_AFTER: Duration = Duration::from_secs(300);
 
 /// A client that has been admitted and whose protocol is known.
-struct Entered {
+struct AdmittedClient {
     protocol: Protocol,
     registration: Arc<Registration>,
     read: RequestSide,
@@ -36,10 +36,10 @@ struct Entered {
     session: Option<Arc<TlsSession>>,
     gate: Gate,
     input: BytesMut,
-    resumed: Option<Box<Resumed>>,
+    resumed: Option<Box<SavedConnection>>,
 }
 
-impl Entered {
+impl AdmittedClient {
     fn serve(
         self,
         reader: Option<Reader>,
@@ -48,7 +48,8 @@ impl Entered {
         service: Arc<dyn Service>,
         shutdown: CancellationToken,
     ) -> impl Future<Output = bool> {
-        let Entered { protocol, registration, read, write, session, gate, input, resumed } = self;
+        let AdmittedClient { protocol, registration, read, write, session, gate, input, resumed } =
+            self;
         let client = registration.client.origin();
         let link = ReplySide::new(
             protocol,
@@ -67,17 +68,17 @@ impl Entered {
 }
 
 /// A guard that counts the connection as closed when dropped, however its task ends.
-struct Open(Arc<Counters>, ClientAddress);
+struct OpenConnectionGuard(Arc<Counters>, ClientAddress);
 
-impl Drop for Open {
+impl Drop for OpenConnectionGuard {
     fn drop(&mut self) {
-        self.0.closed(self.1);
+        self.0.record_close(self.1);
     }
 }
 
 /// Serves one client until its connection ends.
-pub(super) fn serve_one(
-    client: (TcpStream, Arrival, Reader),
+pub(super) fn serve_connection(
+    client: (TcpStream, NewClient, Reader),
     pending_auth: PendingAuth,
     config: PortConfig,
     large: Arc<LargeRequests>,
@@ -89,7 +90,7 @@ pub(super) fn serve_one(
     async move {
         let Some((serving, open)) = entering.await else { return };
         if serving.await {
-            audit::note("client", open.1, "shutdown");
+            audit::record("client", open.1, "shutdown");
             // Shut down through the normal SIGTERM path. Signaling our own process cannot fail.
             let _ = kill(Pid::this(), Signal::SIGTERM);
         }
@@ -98,13 +99,13 @@ pub(super) fn serve_one(
 
 /// Admits a client and returns the future that serves it (see [`Task::serve`]).
 async fn start_task(
-    (mut socket, mut arrival, mut reader): (TcpStream, Arrival, Reader),
+    (mut socket, mut arrival, mut reader): (TcpStream, NewClient, Reader),
     pending_auth: PendingAuth,
     mut config: PortConfig,
     large: Arc<LargeRequests>,
     service: Arc<dyn Service>,
     shutdown: CancellationToken,
-) -> Option<(Pin<Box<impl Future<Output = bool>>>, Open)> {
+) -> Option<(Pin<Box<impl Future<Output = bool>>>, OpenConnectionGuard)> {
     // Without `TCP_NODELAY`, small replies would wait for the client's delayed ACK. If this call
     // fails, the socket is either a Unix socket or broken, which the next read will detect.
     let _ = socket.set_nodelay(true);
@@ -117,8 +118,8 @@ async fn start_task(
     let _ =
         socket2::SockRef::from(&socket).set_tcp_notsent_lowat(crate::config::QUANTUM_BYTES as u32);
     let client = arrival.client;
-    config.counters.opened(client);
-    let mut open = Open(config.counters.clone(), client);
+    config.counters.record_open(client);
+    let mut open = OpenConnectionGuard(config.counters.clone(), client);
     // Publishers wait for connections that may have an unread `SUBSCRIBE` (see
     // `task/publish_order.rs`). They must not wait for a client that has yet to authenticate.
     let is_trusted = !config.access.is_guarded_at(&socket);
@@ -126,20 +127,20 @@ async fn start_task(
     // Read the PROXY header, if any. A client that has an id was inherited from the previous
     // process, which has already done so.
     if arrival.id.is_none() {
-        let named = config.proxies.client(client, &mut socket, &mut arrival.input);
-        match reader.during(is_trusted, shutdown.run_until_cancelled(named)).await {
+        let named = config.proxies.read_client_address(client, &mut socket, &mut arrival.input);
+        match reader.run_reading(is_trusted, shutdown.run_until_cancelled(named)).await {
             Some(Some(client)) => arrival.client = client,
             None if config.drains => {
-                arrival.pass_on(socket);
+                arrival.hand_over(socket);
                 return None;
             }
             None | Some(None) => return None,
         }
     }
     let client = arrival.client;
-    config.counters.renamed(std::mem::replace(&mut open.1, client), client);
-    let entering = enter((socket, arrival), pending_auth, &mut config, &shutdown);
-    let entered = reader.during(is_trusted, entering).await?;
+    config.counters.reassign_address(std::mem::replace(&mut open.1, client), client);
+    let entering = admit_client((socket, arrival), pending_auth, &mut config, &shutdown);
+    let entered = reader.run_reading(is_trusted, entering).await?;
     let reader = Some(reader).filter(|_| entered.protocol == Protocol::Resp);
     Some((Box::pin(entered.serve(reader, config, large, service, shutdown)), open))
 }
@@ -153,13 +154,13 @@ async fn idle(timeout: Option<Duration>) {
 }
 
 /// Admits a client, performing a TLS handshake if the port requires one, and detects its protocol.
-async fn enter(
-    (socket, arrival): (TcpStream, Arrival),
+async fn admit_client(
+    (socket, arrival): (TcpStream, NewClient),
     pending_auth: PendingAuth,
     config: &mut PortConfig,
     shutdown: &CancellationToken,
-) -> Option<Entered> {
-    let Arrival { client, id, resumed, mut input } = arrival;
+) -> Option<AdmittedClient> {
+    let NewClient { client, id, resumed, mut input } = arrival;
     let access = &config.access;
     let registration = Registration::new(
         &socket,
@@ -182,7 +183,7 @@ async fn enter(
             biased;
             () = shutdown.cancelled() => {
                 if config.drains && !registration.client.is_killed() {
-                    Arrival { client, id: Some(registration.client.id), resumed, input }.pass_on(socket);
+                    NewClient { client, id: Some(registration.client.id), resumed, input }.hand_over(socket);
                 }
                 return None;
             }
@@ -212,7 +213,7 @@ async fn enter(
         Some(resumed) => Some(resumed.protocol()),
         None => tokio::select! {
             biased;
-            protocol = read.protocol(&mut input, gate.is_open()) => protocol,
+            protocol = read.detect_protocol(&mut input, gate.is_open()) => protocol,
             () = shutdown.cancelled() => None,
             () = idle(config.idle_limit()) => None,
         },
@@ -223,7 +224,8 @@ async fn enter(
         let may_move = config.drains && session.is_none() && !registration.client.is_killed();
         if may_move && shutdown.is_cancelled() {
             let socket = read.into_socket().reunite(write).ok()?;
-            Arrival { client, id: Some(registration.client.id), resumed, input }.pass_on(socket);
+            NewClient { client, id: Some(registration.client.id), resumed, input }
+                .hand_over(socket);
             return None;
         }
         // The client has sent no request, so all that remains is to close the connection cleanly.
@@ -232,5 +234,5 @@ async fn enter(
         shutdown.cancel();
     }
     let protocol = protocol.unwrap_or_default();
-    Some(Entered { protocol, registration, read, write, session, gate, input, resumed })
+    Some(AdmittedClient { protocol, registration, read, write, session, gate, input, resumed })
 }

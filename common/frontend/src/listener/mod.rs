@@ -24,31 +24,31 @@ use tokio_util::sync::CancellationToken;
 
 use crate::access::Access;
 use crate::batch::{Batch, Service};
-use crate::config::{DRAIN_WITHIN, LATE_REPLIES_WITHIN, PortConfig};
+use crate::config::{DRAIN_TIMEOUT, LATE_REPLY_TIMEOUT, PortConfig};
 use crate::introspection::Counters;
-use crate::polls::{leave_acks, run_hub, send_acks, unsent_acks};
-use crate::task::{Arrival, LargeRequests, Reader, Workers};
-use entry::serve_one;
+use crate::polls::{run_hub, save_unsent_acks, send_acks, unsent_acks};
+use crate::task::{LargeRequests, NewClient, Reader, Workers};
+use entry::serve_connection;
 use sockets::ListeningSockets;
 
 pub use sentinel::serve_sentinel;
 
 /// How long the service has to return its outstanding batches after a shutdown.
-const RETURN_WITHIN: Duration = Duration::from_secs(1);
+const BATCH_RETURN_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// How long a stopping port has to report to the cluster that its subscribers are gone, and to
 /// acknowledge or requeue its last pops.
-const LEAVE_WITHIN: Duration = Duration::from_millis(200);
+const FINAL_REPORT_TIMEOUT: Duration = Duration::from_millis(200);
 
 /// A client must complete its TLS handshake and log in within this time, if the port requires it.
-const ENTER_WITHIN: Duration = Duration::from_secs(10);
+const LOGIN_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The pause after a failed accept. The most likely cause is running out of file descriptors, and
 /// without a pause the loop would spin until some are freed.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
 /// The minimum interval between warnings about failed accepts.
-const ACCEPT_WARNING: Duration = Duration::from_secs(60);
+const ACCEPT_WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Accepts connections and serves them.
 #[derive(Debug)]
@@ -69,7 +69,7 @@ impl Listener {
         shutdown: CancellationToken,
     ) -> Pin<Box<dyn Future<Output = ()> + Send>> {
         let service =
-            if config.max_pause.is_some() { service } else { Arc::new(Punctual(service)) };
+            if config.max_pause.is_some() { service } else { Arc::new(StrictDeadline(service)) };
         config.dir.iter().for_each(|dir| config.acks.inherit(unsent_acks(dir)));
         // Boxing the future means that it is compiled once here, not in every calling crate.
         Box::pin(Listener::accept(listener, config, service, shutdown))
@@ -93,7 +93,7 @@ impl Listener {
         // Only a draining port hands connections over to the next process. This process may also
         // have another port, which must not take them.
         let mut inherited =
-            if config.drains { Arrival::inherited(&config.channels) } else { Vec::new() };
+            if config.drains { NewClient::inherited(&config.channels) } else { Vec::new() };
         let own_requests = spawn_own_requests(&config, &service, &closed);
         let workers = Workers::start(config.threads);
         let mut connections = JoinSet::new();
@@ -117,14 +117,14 @@ impl Listener {
                 Some(_) = connections.join_next() => {}
                 () = &mut rereading => {}
                 _ = changes.changed() => publish_rules(&config, is_reachable),
-                () = unauthenticated.end_late(ENTER_WITHIN) => {}
+                () = unauthenticated.abort_next_timed_out(LOGIN_TIMEOUT) => {}
                 accepted = next_client(&mut inherited, &mut reader, &mut sockets) => match accepted {
                     Ok((socket, client)) => {
                         let is_full = connections.len() >= config.connection_limit();
                         // At the limit, evict the oldest unauthenticated client, but only if the
                         // port requires TLS or a login. On other ports, a client counts as
                         // unauthenticated only because its task has not started yet.
-                        if is_full && !(config.access.is_guarded() && unauthenticated.end_oldest()) {
+                        if is_full && !(config.access.is_guarded() && unauthenticated.abort_oldest()) {
                             over_limit.add(socket, &config.counters);
                             continue;
                         }
@@ -136,11 +136,11 @@ impl Listener {
                         unauthenticated.add(|pending_auth| {
                             workers.spawn(&mut connections, socket, move |socket| {
                                 let client = (socket, client, reader);
-                                serve_one(client, pending_auth, config, large, service, shutdown)
+                                serve_connection(client, pending_auth, config, large, service, shutdown)
                             })
                         });
                     }
-                    Err(error) => pause(&error, &mut warned).await,
+                    Err(error) => back_off_after_accept_error(&error, &mut warned).await,
                 },
             }
         }
@@ -149,7 +149,7 @@ impl Listener {
         // open connections to end.
         drop(reader);
         let unlinking = sockets.close();
-        inherited.into_iter().for_each(|(socket, arrival)| arrival.pass_on(socket));
+        inherited.into_iter().for_each(|(socket, arrival)| arrival.hand_over(socket));
         let drained = async { while connections.join_next().await.is_some() {} };
         tokio::select! {
             biased;
@@ -163,12 +163,12 @@ impl Listener {
         // Let the port's own tasks send their last requests, and save the acks that remain unsent
         // for the next process.
         closed.cancel();
-        let _ = tokio::time::timeout(LEAVE_WITHIN, own_requests.join_all()).await;
+        let _ = tokio::time::timeout(FINAL_REPORT_TIMEOUT, own_requests.join_all()).await;
         let unsent = config.acks.unsent();
         let saving = config
             .dir
             .clone()
-            .map(|dir| tokio::task::spawn_blocking(move || leave_acks(&dir, &unsent)));
+            .map(|dir| tokio::task::spawn_blocking(move || save_unsent_acks(&dir, &unsent)));
         for work in [unlinking, saving].into_iter().flatten() {
             let _ = work.await;
         }
@@ -179,22 +179,22 @@ impl Listener {
 async fn closing_time(config: &PortConfig) {
     const POLL_INTERVAL: Duration = Duration::from_millis(50);
     if config.drains {
-        tokio::time::sleep(DRAIN_WITHIN).await;
+        tokio::time::sleep(DRAIN_TIMEOUT).await;
         let answered = async {
             while handover::has_successor() && Arc::weak_count(&config.awaited_replies) > 0 {
                 tokio::time::sleep(POLL_INTERVAL).await;
             }
         };
-        let _ = timeout(LATE_REPLIES_WITHIN.saturating_sub(DRAIN_WITHIN), answered).await;
+        let _ = timeout(LATE_REPLY_TIMEOUT.saturating_sub(DRAIN_TIMEOUT), answered).await;
     }
-    tokio::time::sleep(RETURN_WITHIN).await;
+    tokio::time::sleep(BATCH_RETURN_TIMEOUT).await;
 }
 
 /// Wraps the service of a port with `--answer-within`, so that the limit applies even when the
 /// cluster is only waiting for a slow disk.
-struct Punctual(Arc<dyn Service>);
+struct StrictDeadline(Arc<dyn Service>);
 
-impl Service for Punctual {
+impl Service for StrictDeadline {
     fn call(&self, mut batch: Batch) {
         batch.waits_for_disk = false;
         self.0.call(batch);
@@ -218,16 +218,16 @@ fn spawn_own_requests(
 
 /// Returns the next client. Connections inherited from the previous process come before new ones.
 async fn next_client(
-    inherited: &mut Vec<(TcpStream, Arrival)>,
+    inherited: &mut Vec<(TcpStream, NewClient)>,
     reader: &mut Reader,
     sockets: &mut ListeningSockets,
-) -> io::Result<(TcpStream, Arrival)> {
+) -> io::Result<(TcpStream, NewClient)> {
     if let Some(client) = inherited.pop() {
         return Ok(client);
     }
-    let accepted = reader.during(true, poll_fn(|cx| sockets.poll_accept(cx))).await;
+    let accepted = reader.run_reading(true, poll_fn(|cx| sockets.poll_accept(cx))).await;
     let (socket, client) = accepted.inspect_err(|_| reader.release())?;
-    Ok((socket, Arrival::new(client)))
+    Ok((socket, NewClient::new(client)))
 }
 
 /// Updates the counters to reflect the current access rules. `is_reachable` is true if other hosts
@@ -244,7 +244,7 @@ fn publish_rules(config: &PortConfig, is_reachable: bool) {
     config.counters.needs_login.set(config.access.is_restricted().into());
     config.publish_limits();
     config.counters.max_value_bytes.set(config.item_size() as u64);
-    *locked(&config.counters.closed_because) = config.access.closed();
+    *locked(&config.counters.closed_because) = config.access.closed_reason();
 }
 
 /// Reloads the access files whenever they change. Never returns.
@@ -258,12 +258,12 @@ async fn reload_access_files(access: Arc<Access>) {
         }
         Ok(())
     };
-    reload::regularly(read, "users and certificates stay as they were").await;
+    reload::run_periodically(read, "users and certificates stay as they were").await;
 }
 
 /// Waits briefly after a failed accept, and logs a rate-limited warning.
-async fn pause(error: &io::Error, warned: &mut Option<Instant>) {
-    if warned.is_none_or(|at| at.elapsed() >= ACCEPT_WARNING) {
+async fn back_off_after_accept_error(error: &io::Error, warned: &mut Option<Instant>) {
+    if warned.is_none_or(|at| at.elapsed() >= ACCEPT_WARNING_INTERVAL) {
         *warned = Some(Instant::now());
         tracing::warn!(
             %error,
@@ -292,15 +292,15 @@ pub const WATCHING: &[u8] = b"watching\r\n";
 
 /// The maximum number of open connections above the limit. They count against the file descriptors
 /// that a node reserves for its own use.
-const MAX_CONNECTIONS: usize = 32;
+const MAX_OVER_LIMIT_CONNECTIONS: usize = 32;
 
 /// How long to wait for the first byte, which shows whether the client speaks RESP. Client
 /// libraries send a command immediately.
-const FIRST_BYTE_WITHIN: Duration = Duration::from_millis(50);
+const FIRST_BYTE_TIMEOUT: Duration = Duration::from_millis(50);
 
 /// How long to wait for a connection above the limit to send a server's `WATCHING` response or, if
 /// it is a Redis client, to close.
-const ANSWER_WITHIN: Duration = Duration::from_millis(250);
+const OVER_LIMIT_READ_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// The connections above the limit that are still open.
 #[derive(Default)]
@@ -312,17 +312,17 @@ impl OverLimit {
     fn add(&mut self, socket: TcpStream, counters: &Arc<Counters>) {
         counters.rejected_connections.add(1);
         while self.0.try_join_next().is_some() {}
-        if self.0.len() < MAX_CONNECTIONS {
-            self.0.spawn(turn_away(socket));
+        if self.0.len() < MAX_OVER_LIMIT_CONNECTIONS {
+            self.0.spawn(reject_connection(socket));
         } else {
             try_write_line(&socket, OVER_LIMIT);
         }
     }
 }
 
-async fn turn_away(mut socket: TcpStream) {
+async fn reject_connection(mut socket: TcpStream) {
     let mut first = [0];
-    let _ = timeout(FIRST_BYTE_WITHIN, socket.peek(&mut first)).await;
+    let _ = timeout(FIRST_BYTE_TIMEOUT, socket.peek(&mut first)).await;
     if first != [resp::ARRAY] {
         try_write_line(&socket, OVER_LIMIT);
         return keep_if_watching(socket).await;
@@ -330,7 +330,8 @@ async fn turn_away(mut socket: TcpStream) {
     try_write_line(&socket, resp::TOO_MANY_CONNECTIONS);
     // Closing a socket with unread data resets the connection, and the client could miss the error.
     let _ = socket.shutdown().await;
-    let _ = timeout(ANSWER_WITHIN, tokio::io::copy(&mut socket, &mut tokio::io::sink())).await;
+    let _ = timeout(OVER_LIMIT_READ_TIMEOUT, tokio::io::copy(&mut socket, &mut tokio::io::sink()))
+        .await;
 }
 
 /// Writes `line` without waiting. A new socket's buffer always has space for it, and an error only
@@ -341,7 +342,7 @@ fn try_write_line(socket: &TcpStream, line: &str) {
 
 async fn keep_if_watching(mut socket: TcpStream) {
     let mut answer = [0; WATCHING.len()];
-    let read = timeout(ANSWER_WITHIN, socket.read(&mut answer)).await;
+    let read = timeout(OVER_LIMIT_READ_TIMEOUT, socket.read(&mut answer)).await;
     if matches!(read, Ok(Ok(_))) && answer == WATCHING {
         // The server sends nothing more, so this read completes when it disconnects.
         let _ = socket.read(&mut answer).await;

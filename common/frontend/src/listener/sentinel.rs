@@ -17,12 +17,12 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until, timeout};
 
-use super::{ENTER_WITHIN, OverLimit, pause};
+use super::{LOGIN_TIMEOUT, OverLimit, back_off_after_accept_error};
 use crate::access::{BACKLOG, ClientAddress, Gate, Review, TlsSession};
 use crate::commands::{Sentinel, SentinelStep};
 use crate::config::PortConfig;
-use crate::handler::{FAILED_LOGIN_PAUSE, LAST_CALL};
-use crate::task::{QUIET, RequestSide};
+use crate::handler::{FAILED_LOGIN_PAUSE, LOGIN_GRACE_PERIOD};
+use crate::task::{LINGER_IDLE_TIMEOUT, RequestSide};
 
 /// The topology that the sentinel reports. Clients wait while it is `None`.
 type Views = watch::Receiver<Option<SentinelView>>;
@@ -31,12 +31,12 @@ type Views = watch::Receiver<Option<SentinelView>>;
 /// the last view.
 pub async fn serve_sentinel(listener: TcpListener, mut config: PortConfig, mut views: Views) {
     let _ = socket2::SockRef::from(&listener).listen(BACKLOG);
-    let listening = handover::listening(&listener);
+    let listening = handover::register_listener(&listener);
     let port = listener.local_addr().map_or(0, |at| at.port());
     // Use separate counters, so that these clients do not count toward the client port.
     config.counters = Arc::default();
     config.unix_socket = None;
-    config.further_sockets.clear();
+    config.extra_listeners.clear();
     let mut connections = JoinSet::new();
     let mut over_limit = OverLimit::default();
     let mut unauthenticated = UnauthenticatedTasks::default();
@@ -48,28 +48,30 @@ pub async fn serve_sentinel(listener: TcpListener, mut config: PortConfig, mut v
             biased;
             changed = views.changed() => if changed.is_err() { break },
             Some(_) = connections.join_next() => {}
-            () = unauthenticated.end_late(ENTER_WITHIN) => {}
+            () = unauthenticated.abort_next_timed_out(LOGIN_TIMEOUT) => {}
             accepted = listener.accept(), if !is_for_successor => match accepted {
                 Ok((socket, from)) => {
                     let is_full = connections.len() >= config.max_connections;
-                    if is_full && !(config.access.is_guarded() && unauthenticated.end_oldest()) {
+                    if is_full && !(config.access.is_guarded() && unauthenticated.abort_oldest()) {
                         over_limit.add(socket, &config.counters);
                         continue;
                     }
                     let client = (socket, from.into(), id);
                     unauthenticated.add(|pending| {
-                        connections.spawn(serve_one(client, pending, config.clone(), views.clone()))
+                        connections.spawn(serve_connection(client, pending, config.clone(), views.clone()))
                     });
                 }
-                Err(error) => pause(&error, &mut warned).await,
+                Err(error) => back_off_after_accept_error(&error, &mut warned).await,
             },
         }
     }
     drop((listener, listening));
-    let _ = timeout(QUIET, async { while connections.join_next().await.is_some() {} }).await;
+    let _ =
+        timeout(LINGER_IDLE_TIMEOUT, async { while connections.join_next().await.is_some() {} })
+            .await;
 }
 
-async fn serve_one(
+async fn serve_connection(
     (mut socket, from, id): (TcpStream, ClientAddress, u64),
     pending_auth: PendingAuth,
     config: PortConfig,
@@ -77,7 +79,7 @@ async fn serve_one(
 ) -> io::Result<()> {
     let _ = socket.set_nodelay(true);
     let mut input = BytesMut::new();
-    let Some(from) = config.proxies.client(from, &mut socket, &mut input).await else {
+    let Some(from) = config.proxies.read_client_address(from, &mut socket, &mut input).await else {
         return Ok(());
     };
     // The users and the master's name are unknown until the settings are confirmed. On timeout,
@@ -96,7 +98,7 @@ async fn serve_one(
         client.write.write_all(&tls.close_notify()).await?;
     }
     if !client.input.is_empty() {
-        client.read.linger(QUIET).await;
+        client.read.linger(LINGER_IDLE_TIMEOUT).await;
     }
     Ok(())
 }
@@ -123,7 +125,7 @@ impl Client {
             if let Some(old) = previous_view.replace(view.clone()) {
                 self.sentinel.handle_change(&old, &view);
             }
-            if view.turns_away && !self.sentinel.is_subscribed() {
+            if view.rejects_clients && !self.sentinel.is_subscribed() {
                 self.deny_master(&view).await;
                 return self.flush().await;
             }
@@ -153,10 +155,10 @@ impl Client {
     /// Applies the current access rules. Returns whether the client may stay connected.
     async fn is_admitted(&mut self, view: &SentinelView) -> bool {
         while self.gate.is_outdated() {
-            let is_logging_in = self.gate.is_open_no_longer() && self.sends_login(view).await;
+            let is_logging_in = self.gate.newly_requires_login() && self.sends_login(view).await;
             match self.gate.review(is_logging_in) {
                 Review::Admitted => {}
-                Review::NeedsHash => self.hash(None).await,
+                Review::NeedsHash => self.run_password_checks(None).await,
                 Review::Revoked => return false,
             }
         }
@@ -168,7 +170,7 @@ impl Client {
 
     /// Returns whether the next command, which may still be in the socket, is a login.
     async fn sends_login(&mut self, view: &SentinelView) -> bool {
-        self.read_last_call().await;
+        self.read_in_transit().await;
         let step = Sentinel::new(0).next(&mut self.input.clone(), view);
         matches!(step, SentinelStep::Login(_))
     }
@@ -178,7 +180,7 @@ impl Client {
     /// reconnect and then wait a minute for the reply, without sending its question again.
     async fn deny_master(&mut self, view: &SentinelView) {
         if view.shard.is_down {
-            self.read_last_call().await;
+            self.read_in_transit().await;
             let input = self.input.to_ascii_lowercase();
             if memchr::memmem::find(&input, b"-addr-by-name").is_some() {
                 self.sentinel.next(&mut self.input, view);
@@ -187,23 +189,23 @@ impl Client {
     }
 
     /// Waits briefly for a command that may be in transit.
-    async fn read_last_call(&mut self) {
+    async fn read_in_transit(&mut self) {
         if self.input.is_empty() {
             let read = poll_fn(|cx| self.read.poll_read(cx, &mut self.input, false, false));
             // A socket error just means that there is no command.
-            let _ = timeout(LAST_CALL, read).await;
+            let _ = timeout(LOGIN_GRACE_PERIOD, read).await;
         }
     }
 
-    async fn hash(&self, login: Option<&Login>) {
+    async fn run_password_checks(&self, login: Option<&Login>) {
         while let Some(check) = self.gate.password_check(login) {
-            check.run_in_turn().await;
+            check.run_rate_limited().await;
         }
     }
 
     async fn log_in(&mut self, login: &Login) {
         let began = Instant::now();
-        self.hash(Some(login)).await;
+        self.run_password_checks(Some(login)).await;
         let outcome = self.gate.log_in(login, false);
         if outcome == Notice::LoginFailed {
             sleep_until(began + FAILED_LOGIN_PAUSE).await;
@@ -214,8 +216,8 @@ impl Client {
     async fn flush(&mut self) -> io::Result<()> {
         let mut out = self.sentinel.out.split();
         if let Some(tls) = &self.tls {
-            out = tls.seal(&mut out, usize::MAX)?;
+            out = tls.encrypt(&mut out, usize::MAX)?;
         }
-        timeout(ENTER_WITHIN, self.write.write_all(&out)).await?
+        timeout(LOGIN_TIMEOUT, self.write.write_all(&out)).await?
     }
 }

@@ -24,11 +24,11 @@ impl ListeningSockets {
     /// Combines `first` with the listeners in `config`, removing them from it so that its clones do
     /// not keep them open.
     pub(super) fn take(first: TcpListener, config: &mut PortConfig) -> Self {
-        let all = [Arc::new(first)].into_iter().chain(config.further_sockets.drain(..));
+        let all = [Arc::new(first)].into_iter().chain(config.extra_listeners.drain(..));
         let tcp = all.map(|socket| {
             // If this fails, the backlog stays shorter, and clients that overflow it retry.
             let _ = socket2::SockRef::from(&socket).listen(BACKLOG);
-            let listening = handover::listening(&socket);
+            let listening = handover::register_listener(&socket);
             (socket, listening)
         });
         ListeningSockets { tcp: tcp.collect(), unix: config.unix_socket.take(), turn: 0 }
@@ -72,7 +72,7 @@ impl ListeningSockets {
 
 /// Describes a port's listening sockets in the format of `INFO`.
 pub(super) fn describe(first: &TcpListener, config: &PortConfig) -> Vec<String> {
-    let further = config.further_sockets.iter().map(|socket| socket.local_addr());
+    let further = config.extra_listeners.iter().map(|socket| socket.local_addr());
     let addresses = [first.local_addr()].into_iter().chain(further).flatten();
     let tcp = addresses.map(|at| format!("name=tcp,bind={},port={}", at.ip(), at.port()));
     let unix = config.unix_socket.iter().map(|it| format!("name=unix,bind={}", it.path.display()));

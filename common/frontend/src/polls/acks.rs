@@ -22,7 +22,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::poller::{Call, Outcome, Poller};
-use crate::batch::{Finished, Service};
+use crate::batch::{FinishedBatch, Service};
 
 /// How long settlements are collected so that many share one log entry. If the node dies in that
 /// time, their pops are *in doubt*: the cluster does not know whether the elements reached a
@@ -31,7 +31,7 @@ use crate::batch::{Finished, Service};
 /// If no settlements have been sent for this long and a pop starts, they are sent at once, so that
 /// they share the pop's disk sync. Sent separately, a busy worker's ack would start a sync of its
 /// own, and the worker's next pop would have to wait for that sync.
-const GATHER: Duration = Duration::from_millis(2);
+const COALESCE_WINDOW: Duration = Duration::from_millis(2);
 
 /// The maximum number of acked tags, and of requeued tags, in one request.
 const MAX_TAGS: usize = 1024;
@@ -126,10 +126,10 @@ impl Acks {
         if waiting.is_empty() {
             return None;
         }
-        let poller = poller.get_or_insert_with(|| Poller::new(now + GATHER, None));
+        let poller = poller.get_or_insert_with(|| Poller::new(now + COALESCE_WINDOW, None));
         let joins_pop = std::mem::take(has_pop) && now >= *joins_pops_from;
         (joins_pop || poller.is_due(now)).then(|| {
-            *joins_pops_from = now + GATHER;
+            *joins_pops_from = now + COALESCE_WINDOW;
             let take = |tags: &mut Vec<u64>| tags.split_off(tags.len().saturating_sub(MAX_TAGS));
             sent.acked = take(&mut waiting.acked);
             sent.requeued = take(&mut waiting.requeued);
@@ -138,10 +138,10 @@ impl Acks {
     }
 
     /// Handles the reply to the request that `poll` returned last.
-    pub fn handle_answer(&self, now: Duration, finished: Finished) {
+    pub fn handle_reply(&self, now: Duration, finished: FinishedBatch) {
         let Queue { waiting, sent, poller, .. } = &mut *locked(&self.0);
         let sent = std::mem::take(sent);
-        match poller.as_mut().map(|poller| poller.handle_answer(now, finished)) {
+        match poller.as_mut().map(|poller| poller.handle_reply(now, finished)) {
             // Retry, unless the cluster runs an earlier release, which does not keep popped
             // elements.
             Some(Outcome::Refused(why)) if why != Refusal::NotUpgraded => waiting.extend(sent),
@@ -220,7 +220,7 @@ pub(crate) async fn send_acks(
         });
         let Some(call) = next.await else { return };
         let finished = call.submit(&*service, answer_within).await;
-        acks.handle_answer(began.elapsed(), finished);
+        acks.handle_reply(began.elapsed(), finished);
     }
 }
 
@@ -233,7 +233,7 @@ pub fn unsent_acks(dir: &Path) -> Settlements {
 }
 
 /// Saves settlements in `dir` for the next process, replacing any earlier ones.
-pub(crate) fn leave_acks(dir: &Path, unsent: &Settlements) {
+pub(crate) fn save_unsent_acks(dir: &Path, unsent: &Settlements) {
     let path = dir.join(UNSENT_FILE);
     let result = match unsent.is_empty() {
         true => std::fs::remove_file(&path),
@@ -260,15 +260,16 @@ mod tests {
         assert!(acks.poll(Duration::ZERO).is_none());
         pop().forget();
         let call = acks.poll(Duration::ZERO).expect("it shares the sync");
-        acks.handle_answer(GATHER / 4, finish(call, Ok(Reply::OK)));
+        acks.handle_reply(COALESCE_WINDOW / 4, finish(call, Ok(Reply::OK)));
 
         (0..2).for_each(|_| pop().ack());
-        assert!(acks.poll(GATHER / 2).is_none(), "the last ones have just left");
-        assert!(acks.poll(GATHER).is_none());
-        let _under_way = acks.poll(GATHER / 2 + GATHER).expect("they wait for no pop");
+        assert!(acks.poll(COALESCE_WINDOW / 2).is_none(), "the last ones have just left");
+        assert!(acks.poll(COALESCE_WINDOW).is_none());
+        let _under_way =
+            acks.poll(COALESCE_WINDOW / 2 + COALESCE_WINDOW).expect("they wait for no pop");
 
         (0..2).for_each(|_| pop().ack());
-        assert!(acks.poll(10 * GATHER).is_none(), "one request at a time");
+        assert!(acks.poll(10 * COALESCE_WINDOW).is_none(), "one request at a time");
         assert_eq!(acks.unsent().acked, [3, 4, 5, 6]);
     }
 }

@@ -13,7 +13,7 @@ mod waiter;
 pub(crate) mod watch;
 
 pub use acks::{Acks, Unacked, unsent_acks};
-pub(crate) use acks::{leave_acks, send_acks};
+pub(crate) use acks::{save_unsent_acks, send_acks};
 pub(crate) use channels::run_hub;
 pub use poller::Call;
 pub(crate) use poller::PendingCall;

@@ -11,19 +11,19 @@ use std::time::Duration;
 use base::os::sync::locked;
 use bytes::BytesMut;
 use model::request::Request;
-use model::request::poll::{Answer, KeysAnswer, PollKind};
+use model::request::poll::{KeysReply, PollKind, PollReply};
 use model::response::Refusal;
 use model::transaction::Reply;
 use tokio::sync::oneshot;
 
-use crate::batch::{Batch, Finish, Finished, Returning, Service, return_channel};
+use crate::batch::{Batch, BatchOrigin, FinishedBatch, FinishedFuture, Service, return_channel};
 
 /// The delay before a failed request is retried.
 const RETRY_AFTER: Duration = Duration::from_millis(50);
 
 /// While the cluster is busy, the retry delay doubles up to this limit, so that retries do not keep
 /// it busy.
-const LONGEST_PAUSE: Duration = Duration::from_millis(800);
+const MAX_RETRY_DELAY: Duration = Duration::from_millis(800);
 
 /// A request that the port makes on behalf of its clients.
 #[derive(Debug)]
@@ -33,7 +33,7 @@ pub struct Call {
     /// forwarder, which sends requests on to the leader, retries the call only while that `Arc`
     /// exists.
     pub(super) interest: Option<Weak<()>>,
-    /// See [`Batch::lapses_at`].
+    /// See [`Batch::leader_wait_deadline`].
     pub(super) lapses_after: Option<Duration>,
 }
 
@@ -42,12 +42,12 @@ impl Call {
         Call { request: request.into(), interest: None, lapses_after: None }
     }
     /// Returns whether a waiter wants the reply to this call, which supersedes its earlier calls.
-    pub fn wants_answer(&self) -> bool {
+    pub fn wants_reply(&self) -> bool {
         self.interest.is_some()
     }
 
     /// Converts the call to a batch that has the default time limit and returns to `origin`.
-    pub fn into_batch(self, origin: Arc<dyn Finish>) -> Batch {
+    pub fn into_batch(self, origin: Arc<dyn BatchOrigin>) -> Batch {
         // Count a pop as 0 bytes, because it shares memory that its connection already holds. If
         // its bytes were counted, large batches of other clients could use up the capacity for
         // requests that wait for a new leader, and the pop would be refused.
@@ -64,9 +64,9 @@ impl Call {
         batch
     }
 
-    pub(crate) fn submit(self, service: &dyn Service, answer_within: Duration) -> Returning {
+    pub(crate) fn submit(self, service: &dyn Service, answer_within: Duration) -> FinishedFuture {
         let (origin, returning) = return_channel();
-        service.call(self.into_batch(origin).within(answer_within));
+        service.call(self.into_batch(origin).with_time_limit(answer_within));
         returning
     }
 }
@@ -75,7 +75,7 @@ impl Call {
 #[derive(PartialEq, Debug)]
 pub(super) enum Outcome {
     /// A reply of the kind of poll that the poller expects.
-    Answered(Answer),
+    Answered(PollReply),
     /// An error reply, or a reply that the poller was not asked to decode.
     Replied(Reply),
     Refused(Refusal),
@@ -129,13 +129,13 @@ impl Poller {
     }
 
     /// Decodes the outcome of the call in flight, and schedules the next call.
-    pub(super) fn handle_answer(&mut self, now: Duration, finished: Finished) -> Outcome {
+    pub(super) fn handle_reply(&mut self, now: Duration, finished: FinishedBatch) -> Outcome {
         let outcome = finished.result_of_transaction().map_or_else(Outcome::Refused, |reply| {
-            let answer = self.kind.and_then(|kind| Answer::of(kind, &reply));
+            let answer = self.kind.and_then(|kind| PollReply::from_reply(kind, &reply));
             answer.map_or(Outcome::Replied(reply), Outcome::Answered)
         });
         let is_busy = matches!(outcome, Outcome::Refused(Refusal::Busy));
-        self.pause = if is_busy { (2 * self.pause).min(LONGEST_PAUSE) } else { RETRY_AFTER };
+        self.pause = if is_busy { (2 * self.pause).min(MAX_RETRY_DELAY) } else { RETRY_AFTER };
         match outcome {
             Outcome::Answered(_) => self.repeat(now),
             Outcome::Replied(_) | Outcome::Refused(_) => self.back_off(now),
@@ -158,38 +158,38 @@ impl Poller {
 
 /// A waiter's call that is in flight.
 pub(crate) struct PendingCall {
-    receipt: Option<oneshot::Receiver<KeysAnswer>>,
-    pub(crate) answer: Returning,
+    receipt: Option<oneshot::Receiver<KeysReply>>,
+    pub(crate) reply: FinishedFuture,
 }
 
 /// Passes a call's receipt and its final reply to the [`PendingCall`], on separate channels.
 struct Origin {
-    receipt: Mutex<Option<oneshot::Sender<KeysAnswer>>>,
-    answer: Arc<dyn Finish>,
+    receipt: Mutex<Option<oneshot::Sender<KeysReply>>>,
+    reply: Arc<dyn BatchOrigin>,
 }
 
-impl Finish for Origin {
-    fn finish(&self, finished: Finished) {
-        self.answer.finish(finished);
+impl BatchOrigin for Origin {
+    fn finish(&self, finished: FinishedBatch) {
+        self.reply.finish(finished);
     }
 
-    fn take_receipt(&self, receipt: &KeysAnswer) -> bool {
+    fn take_receipt(&self, receipt: &KeysReply) -> bool {
         locked(&self.receipt).take().is_some_and(|to| to.send(receipt.clone()).is_ok())
     }
 }
 
 impl PendingCall {
     pub(crate) fn submit(call: Call, service: &dyn Service, within: Duration) -> Self {
-        let (back, answer) = return_channel();
+        let (back, reply) = return_channel();
         let (sender, receipt) = oneshot::channel();
-        let origin = Origin { receipt: Some(sender).into(), answer: back };
-        service.call(call.into_batch(Arc::new(origin)).within(within));
-        PendingCall { receipt: Some(receipt), answer }
+        let origin = Origin { receipt: Some(sender).into(), reply: back };
+        service.call(call.into_batch(Arc::new(origin)).with_time_limit(within));
+        PendingCall { receipt: Some(receipt), reply }
     }
 
     /// Returns the call's receipt once it has arrived. A receipt is the leader's early notice that
     /// it has queued a blocking command. Most calls never get one.
-    pub(crate) fn poll_receipt(&mut self, cx: &mut Context<'_>) -> Option<KeysAnswer> {
+    pub(crate) fn poll_receipt(&mut self, cx: &mut Context<'_>) -> Option<KeysReply> {
         let Poll::Ready(receipt) = Pin::new(self.receipt.as_mut()?).poll(cx) else { return None };
         self.receipt = None;
         receipt.ok()

@@ -27,9 +27,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use model::limits::LONGEST_FAILOVER;
-use model::request::poll::{Answer, KeysAnswer, KeysPoll, Poll, PollKind, QueueTicket};
-use model::request::waiter::Blocking;
+use model::limits::MAX_FAILOVER_TIME;
+use model::request::poll::{KeysPoll, KeysReply, Poll, PollKind, PollReply, QueueTicket};
+use model::request::waiter::BlockingCommand;
 use model::response::Refusal;
 use model::transaction::Reply;
 use protocol::Replies;
@@ -38,7 +38,7 @@ use protocol::resp::Popped;
 use super::acks::{Acks, Unacked};
 use super::poller::{Call, Outcome, Poller};
 use super::watch::encode;
-use crate::batch::Finished;
+use crate::batch::FinishedBatch;
 
 /// The leader normally replies at the timeout. If its reply is this much later, the waiter times
 /// out by itself.
@@ -51,7 +51,7 @@ const GRACE: Duration = Duration::from_millis(250);
 /// How long a waiter that must end still waits for its ticket, counted from its first poll. It
 /// needs the ticket to leave the leader's queue. If it stayed in the queue, the next element would
 /// be offered to it first, which would delay the other waiters.
-const TICKET_WITHIN: Duration = Duration::from_millis(500);
+const TICKET_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The refusals that a failover may cause, or that lead to one. Nothing was executed.
 const TRANSIENT: [Refusal; 6] = [
@@ -63,12 +63,12 @@ const TRANSIENT: [Refusal; 6] = [
     Refusal::DataDiffer,
 ];
 
-const UNBLOCKED: Reply = Reply::fixed_error("UNBLOCKED client unblocked via CLIENT UNBLOCK");
+const UNBLOCKED: Reply = Reply::static_error("UNBLOCKED client unblocked via CLIENT UNBLOCK");
 
 /// The reply to a lapsed command that is not the first of its pipeline. It is a plain `ERR`,
 /// because `LOADING` or a closed connection might make the client resend the whole pipeline,
 /// including commands that have already run.
-const LAPSED: Reply = Reply::fixed_error("ERR the timeout has passed while there was no leader");
+const LAPSED: Reply = Reply::static_error("ERR the timeout has passed while there was no leader");
 
 /// The reply to a command that `CLIENT UNBLOCK` ends.
 pub(crate) fn unblocked(as_error: bool) -> Reply {
@@ -98,7 +98,7 @@ enum WaiterState {
 /// The state machine of one blocking command. Times count from any fixed moment.
 #[derive(Debug)]
 pub struct Waiter {
-    command: Blocking,
+    command: BlockingCommand,
     state: WaiterState,
     poller: Poller,
     ticket: Option<QueueTicket>,
@@ -107,13 +107,13 @@ pub struct Waiter {
     must_leave: bool,
     /// Whether the leader gives up the ticket by itself when the waiter's pop arrives.
     pop_leaves: bool,
-    /// Set while a first poll has neither a receipt nor an answer: see [`TICKET_WITHIN`].
+    /// Set while a first poll has neither a receipt nor an answer: see [`TICKET_TIMEOUT`].
     ticket_due_at: Option<Duration>,
     /// Whether the command's keys were empty at some moment, so that nil is a linearizable reply.
     was_empty: bool,
     has_waited: bool,
     began: Duration,
-    answer_within: Duration,
+    reply_timeout: Duration,
     /// When the waiter last heard from a leader, or when it started if it has not.
     last_contact_at: Duration,
     /// Whether the cluster is known to have had no leader for longer than a failover takes.
@@ -141,7 +141,12 @@ pub struct Waiter {
 impl Waiter {
     /// Creates a waiter for `command`. If `is_eager`, it starts with an attempt instead of a poll,
     /// which saves a round trip if there is an element and costs one otherwise.
-    pub fn new(now: Duration, command: Blocking, is_eager: bool, answer_within: Duration) -> Self {
+    pub fn new(
+        now: Duration,
+        command: BlockingCommand,
+        is_eager: bool,
+        reply_timeout: Duration,
+    ) -> Self {
         Waiter {
             command,
             state: if is_eager { WaiterState::Ready } else { WaiterState::Polling },
@@ -156,7 +161,7 @@ impl Waiter {
             last_contact_at: now,
             is_in_outage: false,
             lapsed: None,
-            answer_within,
+            reply_timeout,
             max_pause: None,
             interest: None,
             interrupted: None,
@@ -168,14 +173,14 @@ impl Waiter {
 
     /// Makes the waiter wait through an outage of up to `max_pause`.
     #[must_use]
-    pub fn pausing(self, max_pause: Option<Duration>) -> Self {
+    pub fn with_max_pause(self, max_pause: Option<Duration>) -> Self {
         Waiter { max_pause, ..self }
     }
 
     /// Makes the waiter settle its pops through `acks`. The cluster keeps the popped elements until
     /// they are acked or requeued.
     #[must_use]
-    pub fn acked_by(self, acks: &Acks) -> Self {
+    pub fn with_acks(self, acks: &Acks) -> Self {
         Waiter { acks: self.command.transaction.needs().entry.then(|| acks.clone()), ..self }
     }
 
@@ -221,12 +226,12 @@ impl Waiter {
         self.began
     }
 
-    pub(crate) fn command(&self) -> &Blocking {
+    pub(crate) fn command(&self) -> &BlockingCommand {
         &self.command
     }
 
     /// Returns the command with its timeout reduced to the remaining time.
-    pub(crate) fn rest(&self, now: Duration) -> Blocking {
+    pub(crate) fn remaining_command(&self, now: Duration) -> BlockingCommand {
         let mut rest = self.command.clone();
         rest.timeout = self.deadline().saturating_sub(now);
         rest
@@ -299,7 +304,7 @@ impl Waiter {
             WaiterState::Polling if self.poller.is_due(now) => {
                 self.must_leave = self.ticket.is_some();
                 self.pop_leaves = false;
-                self.ticket_due_at = self.ticket.is_none().then(|| now + TICKET_WITHIN);
+                self.ticket_due_at = self.ticket.is_none().then(|| now + TICKET_TIMEOUT);
                 let wait = self.deadline().saturating_sub(now);
                 let mut poll = KeysPoll::waiting(&self.command, self.ticket, wait);
                 poll.tag = self.take_tag();
@@ -325,30 +330,30 @@ impl Waiter {
         WaiterStep::Call(call)
     }
 
-    /// Handles the reply to the last call that [wants one](Call::wants_answer).
-    pub fn handle_answer(&mut self, now: Duration, finished: Finished) {
+    /// Handles the reply to the last call that [wants one](Call::wants_reply).
+    pub fn handle_reply(&mut self, now: Duration, finished: FinishedBatch) {
         self.ticket_due_at = None;
         self.state = match self.state {
             WaiterState::Attempting if finished.is_given_back() => {
-                self.attempted(now, Popped::Refused(Refusal::NoLeader))
+                self.handle_attempt_outcome(now, Popped::Refused(Refusal::NoLeader))
             }
             WaiterState::Attempting if finished.complete => {
-                self.attempted(now, Popped::of(finished.out))
+                self.handle_attempt_outcome(now, Popped::of(finished.out))
             }
             WaiterState::Attempting if self.command.transaction.needs().entry => {
-                self.unknown(now, self.encode(&Err(Refusal::OutcomeUnknown)))
+                self.handle_unknown_outcome(now, self.encode(&Err(Refusal::OutcomeUnknown)))
             }
-            WaiterState::Attempting => self.refused(now, Refusal::NoLeader),
-            WaiterState::Polling => self.polled(now, finished),
+            WaiterState::Attempting => self.handle_refusal(now, Refusal::NoLeader),
+            WaiterState::Polling => self.handle_poll_reply(now, finished),
             WaiterState::Ready | WaiterState::Done(_) => return,
         };
     }
 
     /// Handles the receipt for the current poll. The poll itself remains parked at the leader.
-    pub fn handle_receipt(&mut self, receipt: &KeysAnswer) {
+    pub fn handle_receipt(&mut self, receipt: &KeysReply) {
         self.ticket_due_at = None;
         self.must_leave = true;
-        self.learn(receipt);
+        self.update_from_leader(receipt);
     }
 
     /// Ends the wait because the client has disconnected or may not continue. An attempt that was
@@ -372,10 +377,12 @@ impl Waiter {
     }
 
     /// Handles the reply to a poll, and returns the next state.
-    fn polled(&mut self, now: Duration, finished: Finished) -> WaiterState {
-        let answer = match self.poller.handle_answer(now, finished) {
-            Outcome::Answered(Answer::Keys(answer)) => answer,
-            Outcome::Refused(why) if TRANSIENT.contains(&why) => return self.refused(now, why),
+    fn handle_poll_reply(&mut self, now: Duration, finished: FinishedBatch) -> WaiterState {
+        let answer = match self.poller.handle_reply(now, finished) {
+            Outcome::Answered(PollReply::Keys(answer)) => answer,
+            Outcome::Refused(why) if TRANSIENT.contains(&why) => {
+                return self.handle_refusal(now, why);
+            }
             // Run the command itself, which produces a clearer error, for example from a server of
             // an earlier release.
             _ if !self.was_empty => return WaiterState::Ready,
@@ -384,14 +391,14 @@ impl Waiter {
             }
         };
         self.last_contact_at = now;
-        self.learn(&answer);
+        self.update_from_leader(&answer);
         self.must_leave = answer.is_ready && self.command.transaction.needs().entry;
         self.pop_leaves = answer.is_ready && answer.knows_pop;
         if answer.is_ready { WaiterState::Ready } else { WaiterState::Polling }
     }
 
     /// Updates the waiter from the leader's receipt or reply to a poll.
-    fn learn(&mut self, answer: &KeysAnswer) {
+    fn update_from_leader(&mut self, answer: &KeysReply) {
         self.is_in_outage = false;
         self.command.set_ids(&answer.ids);
         self.ticket = Some(answer.ticket);
@@ -404,7 +411,7 @@ impl Waiter {
     }
 
     /// Handles the outcome of an attempt, and returns the next state.
-    fn attempted(&mut self, now: Duration, popped: Popped) -> WaiterState {
+    fn handle_attempt_outcome(&mut self, now: Duration, popped: Popped) -> WaiterState {
         let is_empty = matches!(popped, Popped::Nothing | Popped::Refused(_));
         self.unacked.take_if(|_| is_empty).into_iter().for_each(Unacked::forget);
         // Only these outcomes prove that the pop has reached the leader.
@@ -419,18 +426,18 @@ impl Waiter {
                 self.poller.repeat(now);
                 WaiterState::Polling
             }
-            Popped::Refused(why) if TRANSIENT.contains(&why) => self.refused(now, why),
+            Popped::Refused(why) if TRANSIENT.contains(&why) => self.handle_refusal(now, why),
             Popped::Refused(why) => WaiterState::Done(Some(self.encode(&Err(why)))),
-            Popped::Unknown(error) => self.unknown(now, error),
+            Popped::Unknown(error) => self.handle_unknown_outcome(now, error),
             Popped::Replied(reply) => WaiterState::Done(Some(reply)),
         }
     }
 
     /// Handles an attempt that may have been executed: undoes it if possible, or else gives the
     /// client `error`.
-    fn unknown(&mut self, now: Duration, error: Replies) -> WaiterState {
+    fn handle_unknown_outcome(&mut self, now: Duration, error: Replies) -> WaiterState {
         match self.unacked.take() {
-            Some(_requeued) => self.refused(now, Refusal::NoLeader),
+            Some(_requeued) => self.handle_refusal(now, Refusal::NoLeader),
             None => WaiterState::Done(Some(error)),
         }
     }
@@ -439,11 +446,11 @@ impl Waiter {
     /// polling long enough for a failover, even if the command's timeout is shorter. When it gives
     /// up, it replies nil. The exception is a waiter with a `max_pause` that has never found its
     /// keys empty, which replies with the refusal.
-    fn refused(&mut self, now: Duration, why: Refusal) -> WaiterState {
+    fn handle_refusal(&mut self, now: Duration, why: Refusal) -> WaiterState {
         self.has_waited = true;
         self.poller.back_off(now);
         let max_pause = self.max_pause.filter(|_| !self.was_empty);
-        let max_wait = max_pause.filter(|_| why.is_outage()).unwrap_or(self.answer_within);
+        let max_wait = max_pause.filter(|_| why.is_outage()).unwrap_or(self.reply_timeout);
         let lapses_at = self.lapses_at().filter(|_| why.is_outage() && why != Refusal::Busy);
         match max_pause {
             _ if now < lapses_at.unwrap_or(self.deadline().max(self.began + max_wait)) => {
@@ -467,8 +474,8 @@ impl Waiter {
             _ if !self.command.transaction.needs().entry => return None,
             _ if self.was_empty && self.can_requeue() => Duration::ZERO,
             Some(_) if self.is_in_outage => Duration::ZERO,
-            Some(_) => LONGEST_FAILOVER,
-            None if self.can_requeue() => self.answer_within,
+            Some(_) => MAX_FAILOVER_TIME,
+            None if self.can_requeue() => self.reply_timeout,
             None => return None,
         };
         Some(self.deadline().checked_add(GRACE)?.max(self.last_contact_at + min_wait))

@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 use model::limits::MAX_POLL_WAIT;
 use model::operation::EventId;
 use model::request::Request;
-use model::request::poll::{Answer, EventsAnswer, EventsPoll, Poll, PollKind};
+use model::request::poll::{EventsPoll, EventsReply, Poll, PollKind, PollReply};
 use model::response::{Refusal, Response};
 use model::transaction::{Reply, Transaction};
 use protocol::resp::Xread;
@@ -39,7 +39,7 @@ pub(crate) type LastRead = Option<Box<(Xread, EventId)>>;
 /// Answers one step of a watch.
 pub(crate) struct Watcher {
     service: Arc<dyn Service>,
-    answer_within: Duration,
+    reply_timeout: Duration,
     /// How long to keep retrying a request that is refused because of an outage.
     max_pause: Duration,
     began: Instant,
@@ -52,7 +52,7 @@ pub(crate) fn may_wait(transaction: &Transaction) -> bool {
     match Xread::of(transaction) {
         Some(read) => read.is_ok_and(|read| !read.block.is_zero() && read.listing().is_none()),
         None => {
-            matches!(Poll::of(transaction), Some(Ok(Poll::Events(poll))) if !poll.wait.is_zero())
+            matches!(Poll::from_transaction(transaction), Some(Ok(Poll::Events(poll))) if !poll.wait.is_zero())
         }
     }
 }
@@ -60,25 +60,25 @@ pub(crate) fn may_wait(transaction: &Transaction) -> bool {
 impl Watcher {
     pub(crate) fn new(
         service: Arc<dyn Service>,
-        (answer_within, max_pause): (Duration, Option<Duration>),
+        (reply_timeout, max_pause): (Duration, Option<Duration>),
         last_read: LastRead,
     ) -> Self {
         let poller = Poller::new(Duration::ZERO, None);
         let max_pause = max_pause.unwrap_or_default();
-        Watcher { service, answer_within, max_pause, began: Instant::now(), poller, last_read }
+        Watcher { service, reply_timeout, max_pause, began: Instant::now(), poller, last_read }
     }
 
     /// Runs `step` and returns the reply for the client. A client that sends polls itself gets
     /// their replies undecoded.
     pub(crate) async fn answer(mut self, step: Transaction) -> (Replies, LastRead) {
-        let outcome = match (Xread::of(&step), Poll::of(&step)) {
+        let outcome = match (Xread::of(&step), Poll::from_transaction(&step)) {
             (Some(Ok(read)), _) => match self.read(read).await {
                 Ok(entries) => return (entries, self.last_read),
                 Err(outcome) => outcome,
             },
             (Some(Err(error)), _) | (_, Some(Err(error))) => Outcome::Replied(error),
             (None, Some(Ok(Poll::Events(poll)))) => self.poll(&poll).await,
-            (None, _) => self.ask(Ok(step.clone().into())).await,
+            (None, _) => self.send_with_retries(Ok(step.clone().into())).await,
         };
         (encode(&step, &outcome.into_result()), self.last_read)
     }
@@ -91,7 +91,7 @@ impl Watcher {
             let mut permit = None;
             loop {
                 let answer = self
-                    .ask(listing.request().map(Request::from))
+                    .send_with_retries(listing.request().map(Request::from))
                     .await
                     .into_result()
                     .map_err(Outcome::Refused)?;
@@ -106,11 +106,11 @@ impl Watcher {
         self.poller = Poller::new(Duration::ZERO, Some(PollKind::Events));
         // Resolve `$` only once. A retried poll would resolve it at a later position and skip
         // events.
-        if read.needs_now() {
-            read.set_now(self.events(&EventsPoll::default()).await?.through);
+        if read.has_unresolved_ids() {
+            read.resolve_ids(self.events(&EventsPoll::default()).await?.through);
         }
         let mut poll = read.poll();
-        if let Some(last) = self.last_read.take().filter(|last| read.repeats(&last.0)) {
+        if let Some(last) = self.last_read.take().filter(|last| read.reads_same_events(&last.0)) {
             poll.after = last.1;
         }
 
@@ -130,30 +130,31 @@ impl Watcher {
         }
     }
 
-    async fn events(&mut self, poll: &EventsPoll) -> Result<EventsAnswer, Outcome> {
+    async fn events(&mut self, poll: &EventsPoll) -> Result<EventsReply, Outcome> {
         let outcome = self.poll(poll).await;
-        let Outcome::Answered(Answer::Events(answer)) = outcome else { return Err(outcome) };
+        let Outcome::Answered(PollReply::Events(answer)) = outcome else { return Err(outcome) };
         Ok(answer)
     }
 
     /// Sends a poll. If a failover has used up its waiting time, sends a non-waiting poll instead.
     async fn poll(&mut self, poll: &EventsPoll) -> Outcome {
         if !poll.wait.is_zero()
-            && let waiting = self.ask_once(request_of(poll.clone()))
+            && let waiting = self.send_once(request_of(poll.clone()))
             && let Ok(answer) = tokio::time::timeout(poll.wait + OVERDUE_AFTER, waiting).await
             && answer != Outcome::Refused(Refusal::NoLeader)
             && (self.max_pause.is_zero() || !answer.is_outage())
         {
             return answer;
         }
-        self.ask(request_of(EventsPoll { wait: Duration::ZERO, ..poll.clone() })).await
+        self.send_with_retries(request_of(EventsPoll { wait: Duration::ZERO, ..poll.clone() }))
+            .await
     }
 
     /// Sends a request, and retries it during an outage.
-    async fn ask(&mut self, request: Result<Request, Reply>) -> Outcome {
+    async fn send_with_retries(&mut self, request: Result<Request, Reply>) -> Outcome {
         let until = self.began.elapsed() + self.max_pause;
         loop {
-            let outcome = self.ask_once(request.clone()).await;
+            let outcome = self.send_once(request.clone()).await;
             let again = self.poller.due_at().filter(|at| outcome.is_outage() && *at < until);
             let Some(again) = again else { return outcome };
             tokio::time::sleep(again.saturating_sub(self.began.elapsed())).await;
@@ -161,13 +162,13 @@ impl Watcher {
     }
 
     /// Sends a request once. If `request` is an error, returns that as the reply.
-    async fn ask_once(&mut self, request: Result<Request, Reply>) -> Outcome {
+    async fn send_once(&mut self, request: Result<Request, Reply>) -> Outcome {
         let call = match request {
             Ok(request) => self.poller.send(request),
             Err(error) => return Outcome::Replied(error),
         };
-        let finished = call.submit(&*self.service, self.answer_within).await;
-        self.poller.handle_answer(self.began.elapsed(), finished)
+        let finished = call.submit(&*self.service, self.reply_timeout).await;
+        self.poller.handle_reply(self.began.elapsed(), finished)
     }
 }
 
@@ -180,6 +181,6 @@ pub(crate) fn encode(transaction: &Transaction, answer: &Result<Reply, Refusal>)
     let request = [Request::Transaction(transaction.clone())];
     let mut out = Replies::default();
     let response = answer.as_ref().map_or_else(|why| Response::Refused(*why), Response::Replied);
-    Protocol::of_requests(&request).encode(&request[0], response, &mut out);
+    Protocol::from_requests(&request).encode(&request[0], response, &mut out);
     out
 }

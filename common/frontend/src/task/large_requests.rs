@@ -6,7 +6,7 @@
 //! | requests | state | limited by |
 //! | --- | --- | --- |
 //! | 256 | are read | [`PortOptions::max_buffer_bytes`](crate::PortOptions::max_buffer_bytes) |
-//! | 3 of those | are with the service | [`MAX_LARGE_BYTES`] |
+//! | 3 of those | are with the service | [`MAX_LARGE_IN_FLIGHT_BYTES`] |
 //! | the others | wait in the sockets, which blocks their clients | |
 //!
 //! Each reply frees capacity for the next request, in order of arrival.
@@ -16,7 +16,9 @@
 
 use std::sync::Arc;
 
-use model::limits::{DEFAULT_MAX_CONNECTIONS, MAX_LANE_QUEUE_BYTES, MAX_LARGE_BYTES, SMALL_BYTES};
+use model::limits::{
+    DEFAULT_MAX_CONNECTIONS, MAX_LANE_QUEUE_BYTES, MAX_LARGE_IN_FLIGHT_BYTES, MAX_SMALL_BATCH_BYTES,
+};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 /// The number of bytes that one semaphore permit represents.
@@ -28,15 +30,17 @@ const WRITERS: u64 = 4;
 
 // Ensure that a load balancer can queue the simultaneous requests of all its clients for one
 // server.
-const _: () =
-    assert!(MAX_LARGE_BYTES + DEFAULT_MAX_CONNECTIONS * SMALL_BYTES <= MAX_LANE_QUEUE_BYTES);
+const _: () = assert!(
+    MAX_LARGE_IN_FLIGHT_BYTES + DEFAULT_MAX_CONNECTIONS * MAX_SMALL_BATCH_BYTES
+        <= MAX_LANE_QUEUE_BYTES
+);
 
 /// The budgets for the large requests and replies of a port.
 pub(crate) struct LargeRequests {
     /// The budget for reading requests.
     reading: Budget,
     /// The budget for requests that are with the service.
-    under_way: Budget,
+    in_flight: Budget,
     /// The budget for writing replies.
     writing: Budget,
 }
@@ -69,19 +73,22 @@ impl LargeRequests {
     pub(crate) fn new(max_buffer_bytes: u64) -> Self {
         LargeRequests {
             reading: Budget::new(max_buffer_bytes),
-            under_way: Budget::new(MAX_LARGE_BYTES as u64),
+            in_flight: Budget::new(MAX_LARGE_IN_FLIGHT_BYTES as u64),
             writing: Budget::new(WRITERS * PERMIT_BYTES),
         }
     }
 
     /// Waits until a part of a large reply may be written. The caller must hold the permit until it
     /// has yielded to other tasks.
-    pub(super) fn to_write(&self) -> impl Future<Output = Option<Permit>> + use<> {
+    pub(super) fn acquire_write(&self) -> impl Future<Output = Option<Permit>> + use<> {
         self.writing.permit(1)
     }
 
     /// Waits until there is capacity to read a request of this size.
-    pub(super) fn to_read(&self, bytes: usize) -> impl Future<Output = Option<Permit>> + use<> {
+    pub(super) fn acquire_read(
+        &self,
+        bytes: usize,
+    ) -> impl Future<Output = Option<Permit>> + use<> {
         self.reading.permit(bytes)
     }
 
@@ -93,7 +100,10 @@ impl LargeRequests {
     }
 
     /// Waits until a batch of this size may be passed to the service.
-    pub(super) fn to_call(&self, bytes: usize) -> impl Future<Output = Option<Permit>> + use<> {
-        self.under_way.permit(bytes)
+    pub(super) fn acquire_call(
+        &self,
+        bytes: usize,
+    ) -> impl Future<Output = Option<Permit>> + use<> {
+        self.in_flight.permit(bytes)
     }
 }

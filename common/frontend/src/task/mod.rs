@@ -23,15 +23,15 @@ use std::time::Duration;
 
 use base::os::handover;
 use base::telemetry::commands::Tally;
-use model::limits::SMALL_BYTES;
+use model::limits::MAX_SMALL_BATCH_BYTES;
 use model::transaction::Transaction;
 use protocol::Replies;
 use tokio::time::Sleep;
 use tokio_util::sync::CancellationToken;
 
 use crate::access::LINGER;
-use crate::batch::{Finish as _, Returning, Service, detour};
-use crate::config::KEEP_BYTES;
+use crate::batch::{BatchOrigin as _, FinishedFuture, Service, return_channel_via};
+use crate::config::SMALL_BUFFER_BYTES;
 use crate::connection::{Ending, Step};
 use crate::handler::{Handler, RedisHandler};
 use crate::introspection::Load;
@@ -39,20 +39,20 @@ use crate::polls::{LastRead, PendingCall, Watcher};
 use large_requests::Permit;
 use publish_order::PublishOrder;
 
-pub(crate) use arrival::Arrival;
+pub(crate) use arrival::NewClient;
 pub(crate) use large_requests::LargeRequests;
 pub(crate) use publish_order::Reader;
 pub(crate) use reply_side::ReplySide;
-pub(crate) use request_side::{QUIET, RequestSide};
+pub(crate) use request_side::{LINGER_IDLE_TIMEOUT, RequestSide};
 pub(crate) use workers::Workers;
 
 /// The number of reads, writes and batches after which a connection yields to other tasks.
 const STEPS_PER_TURN: usize = 16;
 
 /// A future that a task rarely needs. It is allocated only while it is pending.
-struct Awaited<T>(Option<Pin<Box<dyn Future<Output = T> + Send>>>);
+struct LazyFuture<T>(Option<Pin<Box<dyn Future<Output = T> + Send>>>);
 
-impl<T> Awaited<T> {
+impl<T> LazyFuture<T> {
     /// Polls the future, first creating it with `start` if there is none.
     fn poll<F>(&mut self, cx: &mut Context<'_>, start: impl FnOnce() -> F) -> Poll<T>
     where
@@ -83,7 +83,7 @@ enum Break {
 /// A batch that was sent while an earlier batch of the connection was still in flight. The other
 /// fields are passed to the [`ReplySide`] once this batch becomes the oldest.
 struct FollowUp {
-    finished: Returning,
+    finished: FinishedFuture,
     requests: usize,
     tally: Tally,
     began: Duration,
@@ -93,10 +93,10 @@ struct FollowUp {
 /// A handler together with its socket, service and timer.
 pub(crate) struct Task {
     handler: Handler,
-    client: RequestSide,
+    request_side: RequestSide,
     /// `None` for a protocol without Pub/Sub.
     order: Option<PublishOrder>,
-    link: Arc<ReplySide>,
+    reply_side: Arc<ReplySide>,
     service: Arc<dyn Service>,
     large: Arc<LargeRequests>,
     is_on_worker: bool,
@@ -104,22 +104,22 @@ pub(crate) struct Task {
     /// held from its submission until its reply.
     read_permit: Option<Permit>,
     call_permit: Option<Permit>,
-    to_read: Awaited<Option<Permit>>,
-    to_call: Awaited<Option<Permit>>,
-    to_write: Awaited<Option<Permit>>,
+    read_permit_wait: LazyFuture<Option<Permit>>,
+    call_permit_wait: LazyFuture<Option<Permit>>,
+    write_permit_wait: LazyFuture<Option<Permit>>,
     /// Awaits the oldest batch if it is a follow-up, or if the connection runs on a worker thread.
-    batch: Awaited<()>,
+    batch: LazyFuture<()>,
     /// The batches in flight after the oldest one, in order.
     follow_ups: VecDeque<FollowUp>,
     /// Awaits the hashing of a password.
-    hash: Awaited<()>,
-    watch: Awaited<(Replies, LastRead)>,
+    hash: LazyFuture<()>,
+    watch: LazyFuture<(Replies, LastRead)>,
     /// The request that `watch` is running. The handler may since have refused it or changed its
     /// permissions.
     watched: Option<Transaction>,
     last_read: LastRead,
     /// The waiter's last call, while its reply is pending.
-    answer: Option<PendingCall>,
+    pending_call: Option<PendingCall>,
     /// Set while a restart must wait for this connection's reply.
     awaited_reply: Option<Weak<()>>,
     has_short_keepalive: bool,
@@ -130,7 +130,7 @@ pub(crate) struct Task {
 
 impl Task {
     pub(crate) fn new(
-        (client, reader): (RequestSide, Option<Reader>),
+        (request_side, reader): (RequestSide, Option<Reader>),
         link: ReplySide,
         handler: Handler,
         large: Arc<LargeRequests>,
@@ -138,24 +138,24 @@ impl Task {
     ) -> Self {
         Task {
             handler,
-            client,
+            request_side,
             order: reader.map(PublishOrder::new),
-            link: Arc::new(link),
+            reply_side: Arc::new(link),
             service,
             large,
             is_on_worker: workers::is_worker(),
             read_permit: None,
             call_permit: None,
-            to_read: Awaited(None),
-            to_call: Awaited(None),
-            to_write: Awaited(None),
-            batch: Awaited(None),
+            read_permit_wait: LazyFuture(None),
+            call_permit_wait: LazyFuture(None),
+            write_permit_wait: LazyFuture(None),
+            batch: LazyFuture(None),
             follow_ups: VecDeque::new(),
-            hash: Awaited(None),
-            watch: Awaited(None),
+            hash: LazyFuture(None),
+            watch: LazyFuture(None),
             watched: None,
             last_read: None,
-            answer: None,
+            pending_call: None,
             awaited_reply: None,
             has_short_keepalive: false,
             load: None,
@@ -169,15 +169,17 @@ impl Task {
         let waker = poll_fn(|cx| Poll::Ready(cx.waker().clone())).await;
         self.handler.set_waker(waker.clone());
         self.order.iter().for_each(|order| order.reader.set_waker(&waker));
-        self.link.client().set_task(Arc::<ReplySide>::downgrade(&self.link), waker.clone());
+        self.reply_side
+            .client()
+            .set_task(Arc::<ReplySide>::downgrade(&self.reply_side), waker.clone());
         let _subscription = self.handler.connection().config.access.subscribe(waker);
         let mut stopped = pin!(shutdown.cancelled());
         let ending = loop {
             let turn = poll_fn(|cx| {
-                let now = self.link.now();
-                self.order.iter_mut().for_each(|order| order.reader.begin());
+                let now = self.reply_side.now();
+                self.order.iter_mut().for_each(|order| order.reader.begin_reading());
                 if stopped.as_mut().poll(cx).is_ready() {
-                    match self.link.client().is_killed() {
+                    match self.reply_side.client().is_killed() {
                         true => self.handler.connection_mut().handle_kill(now),
                         false if self.handler.connection().config.drains => self.drain(cx, now),
                         false => self.handler.connection_mut().handle_stop(now),
@@ -187,7 +189,10 @@ impl Task {
                 if self.handler.connection().draining.is_some() {
                     self.update_awaited_reply();
                 }
-                self.order.iter().filter(|_| turn.is_pending()).for_each(|it| it.reader.end());
+                self.order
+                    .iter()
+                    .filter(|_| turn.is_pending())
+                    .for_each(|it| it.reader.end_reading());
                 turn
             });
             match turn.await {
@@ -218,16 +223,19 @@ impl Task {
         // The client sent `SHUTDOWN`. Its socket is passed on to the process's shutdown code.
         if let Some(&save) = link.client().shutdown.get().filter(|_| ending != Ending::Revoked) {
             let socket = client.into_socket().reunite(link.into_socket().await).ok();
-            base::os::shutdown::note(save, socket.and_then(|it| Some(it.into_std().ok()?.into())));
+            base::os::shutdown::record_request(
+                save,
+                socket.and_then(|it| Some(it.into_std().ok()?.into())),
+            );
             return true;
         }
 
         // The connection moves to the node's next process, along with its unexecuted input.
         if let Some((resumed, input)) = moved {
             let known =
-                Arrival { id: Some(link.client().id), ..Arrival::new(link.client().origin()) };
+                NewClient { id: Some(link.client().id), ..NewClient::new(link.client().origin()) };
             if let Ok(socket) = client.into_socket().reunite(link.into_socket().await) {
-                Arrival { resumed: Some(Box::new(resumed)), input, ..known }.pass_on(socket);
+                NewClient { resumed: Some(Box::new(resumed)), input, ..known }.hand_over(socket);
             }
             return false;
         }
@@ -237,7 +245,7 @@ impl Task {
         if matches!(ending, Ending::Lingering | Ending::OverLimit(_)) {
             client.linger(LINGER).await;
         } else if was_busy {
-            client.linger(QUIET).await;
+            client.linger(LINGER_IDLE_TIMEOUT).await;
         }
         ends_process
     }
@@ -246,7 +254,7 @@ impl Task {
     fn drain(&mut self, cx: &mut Context<'_>, now: Duration) {
         self.handler
             .connection_mut()
-            .handle_drain(now, handover::has_successor() && !self.client.has_tls());
+            .handle_drain(now, handover::has_successor() && !self.request_side.has_tls());
         // A drain treats a silent client as idle. Read first, because the client may have sent
         // bytes that are still in the socket.
         let _ = self.read(cx, now);
@@ -256,21 +264,21 @@ impl Task {
     #[cold]
     fn update_awaited_reply(&mut self) {
         let connection = self.handler.connection();
-        let waits =
-            (self.handler.is_batch_out() || self.answer.is_some()) && connection.ending.is_none();
+        let waits = (self.handler.is_batch_in_flight() || self.pending_call.is_some())
+            && connection.ending.is_none();
         self.awaited_reply = waits.then(|| Arc::downgrade(&connection.config.awaited_replies));
     }
 
     /// Drops the handler and all permits, and returns the two halves of the socket.
     fn into_socket(self) -> (RequestSide, Arc<ReplySide>) {
-        (self.client, self.link)
+        (self.request_side, self.reply_side)
     }
 
     /// Polls the handler and performs its steps, along with any reads and writes, until the task
     /// must sleep, yield, decode on another thread or close.
     fn turn(&mut self, cx: &mut Context<'_>, now: Duration) -> Poll<Break> {
         for _ in 0..STEPS_PER_TURN {
-            while self.handler.is_batch_out() && self.take_back(cx, now) {}
+            while self.handler.is_batch_in_flight() && self.collect_finished_batch(cx, now) {}
             if self.read_permit.is_some() {
                 self.handler.connection_mut().handle_permit(self.large.has_waiting_readers());
             }
@@ -278,7 +286,8 @@ impl Task {
             // Get the next step. If the client is unblocked or more input is read here, that step
             // may be out of date, so poll again.
             let step = self.handler.poll(now);
-            if (self.handler.connection().has_load() || self.load.is_some()) && self.show_load(now)
+            if (self.handler.connection().has_load() || self.load.is_some())
+                && self.publish_load(now)
             {
                 continue;
             }
@@ -293,13 +302,13 @@ impl Task {
                 && !self.has_short_keepalive
             {
                 self.has_short_keepalive = true;
-                self.client.shorten_keepalive();
+                self.request_side.shorten_keepalive();
             }
             let done = match step {
                 Step::Wait => Poll::Pending,
                 Step::Call(bytes) => self.call(cx, now, bytes),
                 Step::Watch => self.watch(cx, now),
-                Step::Ask => self.ask(now),
+                Step::Ask => self.submit_waiter_call(now),
                 Step::Hash => self.hash(cx),
                 Step::Decode => return Poll::Ready(Break::Decode),
                 Step::Close(ending) => return Poll::Ready(Break::Close(ending)),
@@ -315,7 +324,7 @@ impl Task {
             }
             // Read before taking a waiter's reply, so that no pop starts for a client whose close
             // has already arrived.
-            if self.read(cx, now).is_pending() && self.receive_answer(cx, now).is_pending() {
+            if self.read(cx, now).is_pending() && self.poll_waiter_reply(cx, now).is_pending() {
                 let Some(at) = self.handler.connection().timeout() else { return Poll::Pending };
                 ready!(self.sleep_until(cx, at));
                 break;
@@ -327,13 +336,13 @@ impl Task {
     /// Publishes the connection's load to the client list. Returns true if another client has
     /// unblocked this one.
     #[inline(never)]
-    fn show_load(&mut self, now: Duration) -> bool {
+    fn publish_load(&mut self, now: Duration) -> bool {
         let load = self.handler.connection().load(self.handler.is_waiting());
         if load != self.load.unwrap_or_default() {
-            self.link.client().set_load(load);
+            self.reply_side.client().set_load(load);
             self.load = Some(load).filter(|load| *load != Load::default());
         }
-        let order = if load.is_blocked { self.link.client().take_unblock() } else { None };
+        let order = if load.is_blocked { self.reply_side.client().take_unblock() } else { None };
         let Some(as_error) = order else { return false };
         self.watch.0 = None;
         self.load = Some(Load { is_blocked: false, ..load });
@@ -360,7 +369,9 @@ impl Task {
     /// abandoned wait would keep its position in the shared queue and block other clients.
     #[inline]
     fn cancel_all_but(&mut self, step: Step) {
-        self.to_call.0.take_if(|_| !matches!(step, Step::Call(bytes) if bytes > SMALL_BYTES));
+        self.call_permit_wait
+            .0
+            .take_if(|_| !matches!(step, Step::Call(bytes) if bytes > MAX_SMALL_BATCH_BYTES));
         self.hash.0.take_if(|_| step != Step::Hash);
     }
 
@@ -368,26 +379,26 @@ impl Task {
     /// to wait for other connections (see [`PublishOrder`]) or, if it is large, for a permit.
     #[inline]
     fn call(&mut self, cx: &mut Context<'_>, now: Duration, bytes: usize) -> Poll<()> {
-        if let Some(order) = self.order.as_mut().filter(|it| it.holds(&self.handler)) {
+        if let Some(order) = self.order.as_mut().filter(|it| it.must_wait(&self.handler)) {
             return order.await_others(cx, &mut self.handler);
         }
         let permit = match bytes {
-            0..=SMALL_BYTES => None,
-            _ => ready!(self.to_call.poll(cx, || self.large.to_call(bytes))),
+            0..=MAX_SMALL_BATCH_BYTES => None,
+            _ => ready!(self.call_permit_wait.poll(cx, || self.large.acquire_call(bytes))),
         };
         self.watch.0 = None;
         self.order.iter_mut().for_each(PublishOrder::handle_sent);
-        if self.handler.is_batch_out() {
+        if self.handler.is_batch_in_flight() {
             self.follow_up(now, permit);
             return Poll::Ready(());
         }
         self.call_permit = permit;
-        let is_counted = self.handler.redis().is_some_and(RedisHandler::is_repeating);
-        let batch = self.handler.take_batch(now, self.link.clone());
+        let is_counted = self.handler.redis().is_some_and(RedisHandler::is_retrying);
+        let batch = self.handler.take_batch(now, self.reply_side.clone());
         let requests =
             if is_counted { 0 } else { batch.requests.len() + batch.rest.requests.len() };
-        let may_write = self.handler.may_write_at_once();
-        self.link.begins(
+        let may_write = self.handler.may_write_directly();
+        self.reply_side.start_batch(
             requests,
             self.handler.redis_mut().map(RedisHandler::tally),
             now,
@@ -406,7 +417,7 @@ impl Task {
     /// which keeps the replies in order.
     #[inline(never)]
     fn follow_up(&mut self, now: Duration, permit: Option<Permit>) {
-        let (origin, finished) = detour(Some(self.link.clone()));
+        let (origin, finished) = return_channel_via(Some(self.reply_side.clone()));
         let batch = self.handler.take_batch(now, origin);
         let mut tally = Tally::default();
         self.handler.redis_mut().into_iter().for_each(|it| it.tally().move_to(&mut tally));
@@ -421,8 +432,13 @@ impl Task {
     fn await_follow_up(&mut self, follow_up: FollowUp) {
         let FollowUp { finished, requests, mut tally, began, permit } = follow_up;
         self.call_permit = permit;
-        self.link.begins(requests, Some(&mut tally), began, self.handler.may_write_at_once());
-        let link = Arc::clone(&self.link);
+        self.reply_side.start_batch(
+            requests,
+            Some(&mut tally),
+            began,
+            self.handler.may_write_directly(),
+        );
+        let link = Arc::clone(&self.reply_side);
         self.batch.0 = Some(Box::pin(async move { link.finish(finished.await) }));
     }
 
@@ -430,12 +446,12 @@ impl Task {
     /// batch usually writes its own replies without waking this task. The task then collects it
     /// here when the client's next request arrives.
     #[inline]
-    fn take_back(&mut self, cx: &mut Context<'_>, now: Duration) -> bool {
+    fn collect_finished_batch(&mut self, cx: &mut Context<'_>, now: Duration) -> bool {
         let _ = self.batch.resume(cx);
-        let Task { handler, link, client, call_permit, read_permit, .. } = self;
+        let Task { handler, reply_side, request_side, call_permit, read_permit, .. } = self;
         let mut place = None;
-        let back = link.poll_back(cx, &mut place, |cx| {
-            if client.poll_ready(cx).is_ready() {
+        let back = reply_side.poll_finished(cx, &mut place, |cx| {
+            if request_side.poll_ready(cx).is_ready() {
                 handler.connection_mut().handle_readable();
             }
             handler.awaits_batch() || call_permit.is_some() || read_permit.is_some()
@@ -447,7 +463,7 @@ impl Task {
         self.read_permit = None;
         self.handler.handle_finished(now, finished, delivery);
         // The batch may have contained a `CLIENT KILL` of this same client.
-        if self.link.client().is_killed() {
+        if self.reply_side.client().is_killed() {
             self.handler.connection_mut().handle_kill(now);
         }
         if let Some(next) = self.follow_ups.pop_front() {
@@ -459,7 +475,8 @@ impl Task {
     /// Runs the handler's watch request, such as an `XREAD`, and passes the reply to the handler.
     #[cold]
     fn watch(&mut self, cx: &mut Context<'_>, now: Duration) -> Poll<()> {
-        self.link.begins_waiting(self.handler.redis_mut().map(RedisHandler::tally), now);
+        self.reply_side
+            .start_blocking_command(self.handler.redis_mut().map(RedisHandler::tally), now);
         let transaction = self.handler.watch().expect("`Step::Watch` implies a watch request");
 
         // Discard the state of the previous request if it does not apply to this one.
@@ -486,18 +503,19 @@ impl Task {
     }
 
     /// Submits the waiter's next call to the service, without waiting for the reply.
-    fn ask(&mut self, now: Duration) -> Poll<()> {
-        self.link.begins_waiting(self.handler.redis_mut().map(RedisHandler::tally), now);
+    fn submit_waiter_call(&mut self, now: Duration) -> Poll<()> {
+        self.reply_side
+            .start_blocking_command(self.handler.redis_mut().map(RedisHandler::tally), now);
         self.read_permit = None;
         let call = self.handler.take_call().expect("`Step::Ask` implies a call to submit");
-        let wants_answer = call.wants_answer();
+        let wants_answer = call.wants_reply();
         let answer = PendingCall::submit(
             call,
             &*self.service,
             self.handler.connection().config.answer_within,
         );
         if wants_answer {
-            self.answer = Some(answer);
+            self.pending_call = Some(answer);
         }
         Poll::Ready(())
     }
@@ -505,22 +523,22 @@ impl Task {
     /// Passes the receipt or the reply of the waiter's pending call to the handler, once either
     /// has arrived.
     #[inline]
-    fn receive_answer(&mut self, cx: &mut Context<'_>, now: Duration) -> Poll<()> {
-        let Some(asked) = &mut self.answer else { return Poll::Pending };
+    fn poll_waiter_reply(&mut self, cx: &mut Context<'_>, now: Duration) -> Poll<()> {
+        let Some(asked) = &mut self.pending_call else { return Poll::Pending };
         if let Some(receipt) = asked.poll_receipt(cx) {
             self.handler.handle_receipt(&receipt);
             return Poll::Ready(());
         }
-        let finished = ready!(Pin::new(&mut asked.answer).poll(cx));
-        self.answer = None;
-        self.handler.handle_answer(now, finished);
+        let finished = ready!(Pin::new(&mut asked.reply).poll(cx));
+        self.pending_call = None;
+        self.handler.handle_call_reply(now, finished);
         Poll::Ready(())
     }
 
     #[cold]
     fn hash(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         let Some(check) = self.handler.password_check() else { return Poll::Ready(()) };
-        self.hash.poll(cx, || check.run_in_turn())
+        self.hash.poll(cx, || check.run_rate_limited())
     }
 
     /// Writes one quantum of output. Returns the permit that was needed if the output is large.
@@ -528,19 +546,19 @@ impl Task {
     fn write(&mut self, cx: &mut Context<'_>, now: Duration) -> Poll<Option<Permit>> {
         let is_blocked = self.handler.connection().is_blocked();
         let Some(out) = self.handler.output() else {
-            self.to_write.0 = None;
+            self.write_permit_wait.0 = None;
             return Poll::Pending;
         };
         if is_blocked {
             // If the socket has failed, the write below reports it.
-            let _ = ready!(self.link.poll_writable(cx));
+            let _ = ready!(self.reply_side.poll_writable(cx));
         }
         // A small remainder needs no permit, so that the client's next request is not delayed.
-        let permit = match out.len() + self.link.sealed_bytes() {
-            0..=SMALL_BYTES => None,
-            _ => ready!(self.to_write.poll(cx, || self.large.to_write())),
+        let permit = match out.len() + self.reply_side.sealed_bytes() {
+            0..=MAX_SMALL_BATCH_BYTES => None,
+            _ => ready!(self.write_permit_wait.poll(cx, || self.large.acquire_write())),
         };
-        match self.link.write_quantum(out) {
+        match self.reply_side.write_quantum(out) {
             Ok(how) => self.handler.connection_mut().handle_written(now, how),
             Err(_) => self.handler.handle_broken(),
         }
@@ -551,18 +569,21 @@ impl Task {
     #[inline]
     fn read(&mut self, cx: &mut Context<'_>, now: Duration) -> Poll<()> {
         if !self.handler.wants_input() {
-            self.to_read.0 = None;
+            self.read_permit_wait.0 = None;
             return Poll::Pending;
         }
         let missing = self.handler.missing_bytes();
         let is_trusted = self.handler.connection().is_trusted;
         let buffer = self.handler.connection_mut().input_buffer();
-        if let Some(missing) = missing.filter(|it| *it > KEEP_BYTES && self.read_permit.is_none()) {
+        if let Some(missing) =
+            missing.filter(|it| *it > SMALL_BUFFER_BYTES && self.read_permit.is_none())
+        {
             let bytes = buffer.len() + missing;
-            self.read_permit = ready!(self.to_read.poll(cx, || self.large.to_read(bytes)));
+            self.read_permit =
+                ready!(self.read_permit_wait.poll(cx, || self.large.acquire_read(bytes)));
             return Poll::Ready(());
         }
-        match ready!(self.client.poll_read(cx, buffer, missing != Some(0), is_trusted)) {
+        match ready!(self.request_side.poll_read(cx, buffer, missing != Some(0), is_trusted)) {
             Ok(bytes) => self.handler.handle_input(now, bytes),
             Err(_) => self.handler.handle_broken(),
         }
@@ -570,14 +591,14 @@ impl Task {
     }
 
     fn sleep_until(&mut self, cx: &mut Context<'_>, at: Duration) -> Poll<()> {
-        let Some(at) = self.link.opened().checked_add(at) else { return Poll::Pending };
+        let Some(at) = self.reply_side.opened().checked_add(at) else { return Poll::Pending };
         let timer = self.timer.get_or_insert_with(|| Box::pin(tokio::time::sleep_until(at)));
         timer.as_mut().reset(at);
         timer.as_mut().poll(cx)
     }
 
     fn log(&self, ending: Ending) {
-        let client = self.link.client().origin();
+        let client = self.reply_side.client().origin();
         match ending {
             Ending::Orderly | Ending::Lingering => {}
             Ending::Revoked => {

@@ -20,25 +20,25 @@ use mio::unix::SourceFd;
 use mio::{Events, Interest, Token};
 use tokio::sync::oneshot;
 
-use super::Awaited;
+use super::LazyFuture;
 use crate::handler::{Handler, RedisHandler};
 
 /// One connection's role in the [sweeps](self) of its port.
 pub(super) struct PublishOrder {
     pub(super) reader: Reader,
-    others: Awaited<()>,
+    others: LazyFuture<()>,
     /// Whether the next batch has already waited for the other connections.
     has_waited: bool,
 }
 
 impl PublishOrder {
     pub(super) fn new(reader: Reader) -> Self {
-        PublishOrder { reader, others: Awaited(None), has_waited: false }
+        PublishOrder { reader, others: LazyFuture(None), has_waited: false }
     }
 
     /// Returns whether the next batch must [wait](PublishOrder::await_others) first.
     #[inline]
-    pub(super) fn holds(&self, handler: &Handler) -> bool {
+    pub(super) fn must_wait(&self, handler: &Handler) -> bool {
         !self.has_waited && handler.redis().is_some_and(RedisHandler::follows_unread)
     }
 
@@ -141,7 +141,7 @@ struct Table {
     /// The readers that have started reading since the last sweep.
     active: BTreeSet<Token>,
     /// The last number assigned to a reader or a sweep.
-    last: u64,
+    last_id: u64,
     open: OpenSweeps,
 }
 
@@ -179,9 +179,9 @@ impl Table {
                 continue;
             };
             other.mark = Some(Arc::clone(sweep.get_or_insert_with(|| {
-                self.last += 1;
-                locked(&self.open).insert(self.last, Vec::new());
-                Arc::new(Sweep { number: self.last, open: Arc::clone(&self.open) })
+                self.last_id += 1;
+                locked(&self.open).insert(self.last_id, Vec::new());
+                Arc::new(Sweep { number: self.last_id, open: Arc::clone(&self.open) })
             })));
             other.state.fetch_or(MARKED, Ordering::SeqCst);
             other.waker.wake_by_ref();
@@ -218,8 +218,8 @@ impl Reader {
 
     fn new(shared: &Arc<Mutex<Table>>, sockets: Vec<RawFd>, parent: Option<&Reader>) -> Self {
         let mut table = locked(shared);
-        table.last += 1;
-        let token = Token(table.last as usize);
+        table.last_id += 1;
+        let token = Token(table.last_id as usize);
         let state = Arc::new(AtomicU8::new(READING | ACTIVE));
         let entry = Entry { state: Arc::clone(&state), waker: Waker::noop().clone(), mark: None };
         table.readers.insert(token, entry);
@@ -241,15 +241,15 @@ impl Reader {
 
     /// Announces that the task may be about to read.
     #[inline]
-    pub(super) fn begin(&mut self) {
+    pub(super) fn begin_reading(&mut self) {
         if self.state.fetch_or(READING | ACTIVE, Ordering::SeqCst) & (ACTIVE | MARKED) != ACTIVE {
-            self.report();
+            self.activate();
         }
     }
 
     /// Adds this reader to the table's active set, and takes any mark that a sweep has left for it.
     #[cold]
-    fn report(&mut self) {
+    fn activate(&mut self) {
         let mut table = locked(&self.table);
         table.active.insert(self.token);
         self.state.store(READING | ACTIVE, Ordering::SeqCst);
@@ -259,7 +259,7 @@ impl Reader {
 
     /// Announces that the task has decoded everything it read and is going to sleep.
     #[inline]
-    pub(super) fn end(&self) {
+    pub(super) fn end_reading(&self) {
         self.state.fetch_and(!READING, Ordering::SeqCst);
     }
 
@@ -291,7 +291,7 @@ impl Reader {
     /// Runs `future`, which does the reading on this reader's sockets, for example for a handshake.
     /// If `reads_at_once` is true, publishers wait until it has read the available data. Otherwise
     /// they are released as soon as it returns `Pending`.
-    pub(crate) async fn during<T>(
+    pub(crate) async fn run_reading<T>(
         &mut self,
         reads_at_once: bool,
         future: impl Future<Output = T>,
@@ -299,14 +299,14 @@ impl Reader {
         let mut future = pin!(future);
         poll_fn(|cx| {
             self.set_waker(cx.waker());
-            self.begin();
+            self.begin_reading();
             let result = future.as_mut().poll(cx);
             if result.is_pending() {
                 match reads_at_once && self.is_marked() {
                     true => self.release_if_idle(),
                     false => self.release(),
                 }
-                self.end();
+                self.end_reading();
             }
             result
         })
@@ -354,13 +354,13 @@ mod tests {
         let mut publisher = Reader::of_listeners(Vec::new());
         let (mut client, mut socket) = UnixStream::pair().unwrap();
         let mut reader = publisher.accepted(socket.as_raw_fd());
-        reader.end();
-        publisher.end();
+        reader.end_reading();
+        publisher.end_reading();
         assert!(publisher.await_others().is_none());
 
         client.write_all(b"x").unwrap();
         let mut both = [(); 2].map(|()| publisher.await_others().unwrap());
-        reader.begin();
+        reader.begin_reading();
         reader.release_if_idle();
         assert!(both.iter_mut().all(waits));
         socket.read_exact(&mut [0]).unwrap();
@@ -377,7 +377,7 @@ mod tests {
         let (first, second) = UnixStream::pair().unwrap();
         let mut receiver = listener.accepted(first.as_raw_fd()).await_others().unwrap();
         let mut new = listener.accepted(second.as_raw_fd());
-        listener.begin();
+        listener.begin_reading();
         listener.release();
         assert!(waits(&mut receiver));
         new.release();

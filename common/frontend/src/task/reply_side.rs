@@ -20,14 +20,14 @@ use tokio::net::tcp::OwnedWriteHalf;
 use tokio::time::Instant;
 
 use crate::access::{LINGER, TlsSession};
-use crate::batch::{Finish, Finished, LogPlace};
+use crate::batch::{BatchOrigin, FinishedBatch, LogPosition};
 use crate::config::QUANTUM_BYTES;
-use crate::connection::Written;
+use crate::connection::WriteProgress;
 use crate::handler::Delivery;
-use crate::introspection::{Active, Client, Counters, Sender};
+use crate::introspection::{ActivitySource, Client, Counters, Sender};
 
 /// The maximum number of buffers in one vectored write.
-const PIECES: usize = 32;
+const MAX_IO_SLICES: usize = 32;
 
 /// The write half of a connection. It is also the *origin* of the connection's batches, the object
 /// that receives them when they are finished. Each connection has one, and reuses it for every
@@ -61,9 +61,9 @@ struct Tls {
 #[derive(Default)]
 struct Slot {
     /// The finished batch, until the task collects it.
-    back: Option<(Finished, Delivery)>,
+    finished: Option<(FinishedBatch, Delivery)>,
     /// The log position of the newest batch, until the task has seen it.
-    place: Option<LogPlace>,
+    log_position: Option<LogPosition>,
     /// Whether the batch may write its replies itself.
     may_write: bool,
     /// Whether the task is asleep and has not seen the finished batch.
@@ -150,7 +150,7 @@ impl ReplySide {
     /// Starts timing a batch that is being sent to the service. `may_write` is true if no other
     /// replies are waiting to be written.
     #[inline]
-    pub(super) fn begins(
+    pub(super) fn start_batch(
         &self,
         requests: usize,
         tally: Option<&mut Tally>,
@@ -168,10 +168,10 @@ impl ReplySide {
 
     /// Counts a command that is meant to wait, such as a blocking pop, in the statistics. Its
     /// duration is recorded as zero.
-    pub(super) fn begins_waiting(&self, tally: Option<&mut Tally>, now: Duration) {
+    pub(super) fn start_blocking_command(&self, tally: Option<&mut Tally>, now: Duration) {
         let Some(tally) = tally.filter(|tally| !tally.is_empty()) else { return };
         self.counters.commands.add(tally, Duration::ZERO);
-        self.begins(0, Some(tally), now, false);
+        self.start_batch(0, Some(tally), now, false);
     }
 
     /// Returns the batch once it has finished, with the replies that could not be written yet.
@@ -182,16 +182,16 @@ impl ReplySide {
     ///
     /// `place` receives the log position of the newest batch, once that batch is logged.
     #[inline]
-    pub(super) fn poll_back(
+    pub(super) fn poll_finished(
         &self,
         cx: &mut Context<'_>,
-        place: &mut Option<LogPlace>,
+        place: &mut Option<LogPosition>,
         is_wanted: impl FnOnce(&mut Context<'_>) -> bool,
-    ) -> Poll<(Finished, Delivery)> {
+    ) -> Poll<(FinishedBatch, Delivery)> {
         let mut slot = locked(&self.slot);
-        *place = slot.place.take();
-        slot.wanted = !matches!(slot.back, Some((_, Delivery::Written))) && is_wanted(cx);
-        if let Some(back) = slot.back.take() {
+        *place = slot.log_position.take();
+        slot.wanted = !matches!(slot.finished, Some((_, Delivery::Written))) && is_wanted(cx);
+        if let Some(back) = slot.finished.take() {
             slot.asleep = false;
             return Poll::Ready(back);
         }
@@ -215,19 +215,19 @@ impl ReplySide {
     }
 
     /// Writes as much as the socket accepts, and no more than the bytes of one quantum.
-    pub(super) fn write_quantum(&self, out: &mut Replies) -> io::Result<Written> {
+    pub(super) fn write_quantum(&self, out: &mut Replies) -> io::Result<WriteProgress> {
         let mut left = QUANTUM_BYTES;
         while left > 0 {
             let written = match &self.tls {
-                None if out.is_empty() => return Ok(Written::All),
+                None if out.is_empty() => return Ok(WriteProgress::All),
                 None => self.write_plain(out, left),
                 Some(tls) => {
                     let mut sealed = locked(&tls.sealed);
                     if sealed.is_empty() {
-                        *sealed = tls.session.seal(out, left)?;
+                        *sealed = tls.session.encrypt(out, left)?;
                     }
                     if sealed.is_empty() {
-                        return Ok(Written::All);
+                        return Ok(WriteProgress::All);
                     }
                     let written = self.socket.try_write(&sealed);
                     written.inspect(|bytes| sealed.advance(*bytes))
@@ -241,18 +241,22 @@ impl ReplySide {
                     left = left.saturating_sub(bytes);
                 }
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
-                    return Ok(Written::Blocked);
+                    return Ok(WriteProgress::Blocked);
                 }
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
                 Err(error) => return Err(error),
             }
         }
-        Ok(if out.is_empty() && self.sealed_bytes() == 0 { Written::All } else { Written::Part })
+        Ok(if out.is_empty() && self.sealed_bytes() == 0 {
+            WriteProgress::All
+        } else {
+            WriteProgress::Part
+        })
     }
 
     fn write_plain(&self, out: &mut Replies, max_bytes: usize) -> io::Result<usize> {
-        let mut pieces = [IoSlice::new(b""); PIECES];
-        let written = match out.pieces(max_bytes, &mut pieces) {
+        let mut pieces = [IoSlice::new(b""); MAX_IO_SLICES];
+        let written = match out.fill_io_slices(max_bytes, &mut pieces) {
             1 => self.socket.try_write(&pieces[0]),
             count => self.socket.try_write_vectored(&pieces[..count]),
         };
@@ -260,26 +264,26 @@ impl ReplySide {
     }
 
     #[cold]
-    fn log_slow(&self, finished: &Finished, took: Duration) {
+    fn log_slow(&self, finished: &FinishedBatch, took: Duration) {
         if self.counters.slow_requests.is_slow(took) {
             self.counters.slow_requests.add(&self.client, &finished.requests, took);
         }
         if self.counters.slow().is_slow(took) {
             let client = Sender::Client(self.client.origin());
-            self.counters.slow().batch(client, &finished.requests, &finished.waits, took);
+            self.counters.slow().log_batch(client, &finished.requests, &finished.waits, took);
         }
     }
 }
 
-impl Active for ReplySide {
+impl ActivitySource for ReplySide {
     fn activity(&self) -> (Duration, Option<&'static str>) {
         let slot = locked(&self.slot);
         (self.now().saturating_sub(slot.began), slot.tally.last())
     }
 }
 
-impl Finish for ReplySide {
-    fn finish(&self, mut finished: Finished) {
+impl BatchOrigin for ReplySide {
+    fn finish(&self, mut finished: FinishedBatch) {
         // The service returns a dump one page at a time. The next page is requested only after the
         // client has read this one, so a dump never uses more memory than a page.
         if let [Request::List(list)] = &finished.requests[..]
@@ -299,7 +303,8 @@ impl Finish for ReplySide {
         let writes = slot.may_write && finished.complete && finished.out.len() <= QUANTUM_BYTES;
         let delivery = if refusals > 0 {
             Delivery::HasRefusals
-        } else if writes && matches!(self.write_quantum(&mut finished.out), Ok(Written::All)) {
+        } else if writes && matches!(self.write_quantum(&mut finished.out), Ok(WriteProgress::All))
+        {
             Delivery::Written
         } else {
             Delivery::Pending
@@ -314,7 +319,7 @@ impl Finish for ReplySide {
         let has_work_left = delivery != Delivery::Written || unanswered > 0;
         let took = self.now().saturating_sub(slot.began);
         let answered = slot.requests.saturating_sub(unanswered);
-        self.counters.answered(answered, took);
+        self.counters.record_batch(answered, took);
         match slot.tally.last() {
             Some(_) => self.counters.commands.add(&mut slot.tally, took),
             None => self.counters.memcached_requests.add(answered as u64),
@@ -327,7 +332,7 @@ impl Finish for ReplySide {
         if delivery == Delivery::Written {
             finished.requests = Vec::new();
         }
-        slot.back = Some((finished, delivery));
+        slot.finished = Some((finished, delivery));
         if slot.asleep && (slot.wanted || has_work_left) {
             slot.asleep = false;
             if let Some(waker) = &slot.waker {
@@ -336,9 +341,9 @@ impl Finish for ReplySide {
         }
     }
 
-    fn take_place(&self, place: LogPlace) {
+    fn take_position(&self, place: LogPosition) {
         let mut slot = locked(&self.slot);
-        slot.place = Some(place);
+        slot.log_position = Some(place);
         if let Some(waker) = slot.waker.as_ref().filter(|_| slot.wanted) {
             waker.wake_by_ref();
         }

@@ -17,16 +17,16 @@ use tokio::net::TcpStream;
 use tokio::net::tcp::OwnedReadHalf;
 
 use crate::access::{LINGER, TlsSession};
-use crate::config::{INITIAL_BYTES, KEEP_BYTES};
+use crate::config::{INITIAL_BYTES, SMALL_BUFFER_BYTES};
 use crate::introspection::Counters;
 
 /// How long to wait for more input after an initial empty line. Redis ignores an empty line but
 /// memcached replies to it, so a client that sends nothing more is assumed to be waiting for
 /// memcached's reply.
-const NEXT_LINE_WITHIN: Duration = Duration::from_millis(250);
+const NEXT_LINE_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// When a port stops, lingering ends early if the client sends nothing for this long.
-pub(crate) const QUIET: Duration = Duration::from_millis(250);
+pub(crate) const LINGER_IDLE_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// Reads and decrypts what a client sends.
 pub(crate) struct RequestSide {
@@ -70,7 +70,7 @@ impl RequestSide {
     }
 
     /// Reads until `input` reveals the protocol. Returns `None` if the connection ends first.
-    pub(crate) async fn protocol(
+    pub(crate) async fn detect_protocol(
         &mut self,
         input: &mut BytesMut,
         is_trusted: bool,
@@ -85,7 +85,7 @@ impl RequestSide {
             let is_empty_line = input.contains(&b'\n') && input.trim_ascii().is_empty();
             let read = poll_fn(|cx| self.poll_read(cx, input, false, false));
             if is_empty_line {
-                if !matches!(tokio::time::timeout(NEXT_LINE_WITHIN, read).await, Ok(Ok(1..))) {
+                if !matches!(tokio::time::timeout(NEXT_LINE_TIMEOUT, read).await, Ok(Ok(1..))) {
                     return Some(Protocol::Memcached);
                 }
             } else if let Ok(0) | Err(_) = read.await {
@@ -159,9 +159,10 @@ impl RequestSide {
         if !is_trusted {
             // The buffer of an unauthenticated client does not grow.
         } else if self.tls.is_some() {
-            self.read_bytes = if 2 * bytes >= self.read_bytes { KEEP_BYTES } else { INITIAL_BYTES };
+            self.read_bytes =
+                if 2 * bytes >= self.read_bytes { SMALL_BUFFER_BYTES } else { INITIAL_BYTES };
         } else if bytes == spare {
-            self.read_bytes = (self.read_bytes * 2).min(KEEP_BYTES);
+            self.read_bytes = (self.read_bytes * 2).min(SMALL_BUFFER_BYTES);
             bytes += self.read_more(cx, input);
         } else if bytes < self.read_bytes / 4 {
             self.read_bytes = (self.read_bytes / 2).max(INITIAL_BYTES);
@@ -180,7 +181,7 @@ impl RequestSide {
             if ready!(pin!(self.socket.read_buf(sealed)).poll(cx))? == 0 {
                 break;
             }
-            let bytes = session.open(sealed, input)?;
+            let bytes = session.decrypt(sealed, input)?;
             *has_ended = session.has_ended();
             // The socket may have held only part of a TLS record, in which case keep reading.
             if bytes > 0 {
@@ -195,12 +196,12 @@ impl RequestSide {
     /// arrival time. Bytes left in the socket during an outage would seem to have arrived after it.
     fn read_more(&mut self, cx: &mut Context<'_>, input: &mut BytesMut) -> usize {
         let mut more = 0;
-        while input.len() == input.capacity() && input.len() < KEEP_BYTES {
-            input.reserve(self.read_bytes.min(KEEP_BYTES - input.len()));
+        while input.len() == input.capacity() && input.len() < SMALL_BUFFER_BYTES {
+            input.reserve(self.read_bytes.min(SMALL_BUFFER_BYTES - input.len()));
             // The next read reports the EOF or error.
             let Poll::Ready(Ok(bytes @ 1..)) = self.poll_once(cx, input) else { break };
             more += bytes;
-            self.read_bytes = (self.read_bytes * 2).min(KEEP_BYTES);
+            self.read_bytes = (self.read_bytes * 2).min(SMALL_BUFFER_BYTES);
         }
         self.counters.bytes_read.add(more as u64);
         more
@@ -214,7 +215,7 @@ impl RequestSide {
         if socket2::SockRef::from(socket).shutdown(std::net::Shutdown::Write).is_err() {
             return;
         }
-        let mut discarded = BytesMut::with_capacity(KEEP_BYTES);
+        let mut discarded = BytesMut::with_capacity(SMALL_BUFFER_BYTES);
         let drain = async {
             while let Ok(Ok(bytes @ 1..)) =
                 tokio::time::timeout(pause, self.socket.read_buf(&mut discarded)).await

@@ -16,7 +16,7 @@ use tokio::runtime::{Builder, Handle, Runtime, RuntimeFlavor};
 use tokio::task::{AbortHandle, JoinSet};
 
 /// The number of open connections that stay on the loop's thread.
-const ON_THE_LOOP: usize = 4;
+const MAX_MAIN_THREAD_CONNECTIONS: usize = 4;
 
 /// Returns whether the calling task runs on a worker thread.
 pub(super) fn is_worker() -> bool {
@@ -27,7 +27,7 @@ pub(super) fn is_worker() -> bool {
 pub(crate) struct Workers {
     runtime: Option<Runtime>,
     /// Each connection on the loop's thread holds a clone.
-    on_the_loop: Arc<()>,
+    main_thread_connections: Arc<()>,
 }
 
 impl Workers {
@@ -39,7 +39,10 @@ impl Workers {
             let warn = |error: &io::Error| tracing::warn!(%error, "could not start the worker threads, so one thread serves all clients");
             started.build().inspect_err(warn).ok()
         };
-        Workers { runtime: (threads > 1).then(start).flatten(), on_the_loop: Arc::default() }
+        Workers {
+            runtime: (threads > 1).then(start).flatten(),
+            main_thread_connections: Arc::default(),
+        }
     }
 
     /// Spawns the task of a connection on the loop's thread if that has a free slot, and otherwise
@@ -50,10 +53,11 @@ impl Workers {
         socket: TcpStream,
         serve: impl FnOnce(TcpStream) -> F + Send + 'static,
     ) -> AbortHandle {
-        let is_full = Arc::strong_count(&self.on_the_loop) > ON_THE_LOOP;
+        let is_full =
+            Arc::strong_count(&self.main_thread_connections) > MAX_MAIN_THREAD_CONNECTIONS;
         let workers = self.runtime.as_ref().filter(|_| is_full).map(Runtime::handle);
         let (slot, socket) = match workers {
-            None => (Some(Arc::clone(&self.on_the_loop)), Ok(socket)),
+            None => (Some(Arc::clone(&self.main_thread_connections)), Ok(socket)),
             Some(workers) => {
                 // Register the socket with the workers' runtime, by entering that runtime.
                 let socket = socket.into_std();
@@ -106,11 +110,11 @@ mod tests {
             (told.await.unwrap(), client)
         };
         let mut clients = Vec::new();
-        for number in 0..ON_THE_LOOP + 2 {
+        for number in 0..MAX_MAIN_THREAD_CONNECTIONS + 2 {
             clients.push(connect(&mut tasks).await);
-            assert_eq!(clients[number].0, number >= ON_THE_LOOP);
+            assert_eq!(clients[number].0, number >= MAX_MAIN_THREAD_CONNECTIONS);
         }
-        for (leaves, next_is_on_worker) in [(ON_THE_LOOP, true), (0, false)] {
+        for (leaves, next_is_on_worker) in [(MAX_MAIN_THREAD_CONNECTIONS, true), (0, false)] {
             clients.remove(leaves);
             tasks.join_next().await.unwrap().unwrap();
             clients.push(connect(&mut tasks).await);

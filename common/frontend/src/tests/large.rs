@@ -1,6 +1,6 @@
 //! Tests with many concurrent large requests and replies.
 
-use model::limits::MAX_LARGE_BYTES;
+use model::limits::MAX_LARGE_IN_FLIGHT_BYTES;
 use tokio::task::JoinSet;
 
 use super::*;
@@ -49,7 +49,7 @@ async fn large_requests_in_flight_are_limited() {
     let running = start(Memory::holding(), CLIENTS).await;
     let crowd = crowd(&running, CLIENTS).await;
     // Each request is slightly larger than its value, so one fewer fits.
-    let batches = take(&running, MAX_LARGE_BYTES / VALUE_BYTES - 1).await;
+    let batches = take(&running, MAX_LARGE_IN_FLIGHT_BYTES / VALUE_BYTES - 1).await;
     running.until(|counters| counters.bytes_read() > (CLIENTS * VALUE_BYTES) as u64).await;
     let held = running.service.held.as_ref().expect("a holding service");
     assert_eq!(held.lock().expect("no panic").len(), 0);
@@ -58,7 +58,7 @@ async fn large_requests_in_flight_are_limited() {
 
 #[tokio::test]
 async fn idle_clients_release_their_permits() {
-    const CLIENTS: usize = 2 * MAX_LARGE_BYTES / 100_000;
+    const CLIENTS: usize = 2 * MAX_LARGE_IN_FLIGHT_BYTES / 100_000;
     let running = start(Memory::holding(), CLIENTS).await;
     let set = format!("set k 0 0 100000\r\n{}\r\n", "v".repeat(100_000));
     let mut clients = Vec::new();
@@ -89,7 +89,7 @@ async fn reading_large_requests_is_limited_by_buffer_budget() {
         running.service.answer(running.service.take().await);
         expect(&mut other, "END\r\n").await;
     }
-    let most = max_buffer_bytes + (CLIENTS * 2 * KEEP_BYTES) as u64;
+    let most = max_buffer_bytes + (CLIENTS * 2 * SMALL_BUFFER_BYTES) as u64;
     assert!(running.counters.bytes_read() < most, "{}", running.counters.bytes_read());
     answer(&running, batches, crowd).await;
 }

@@ -17,8 +17,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use model::operation::{ItemView, Marks, Operation, Outcome};
-use model::request::{Kind, Request};
-use model::response::{Found, Hit, Response};
+use model::request::{Request, RequestKind};
+use model::response::{Hit, ItemWithUsage, Response};
 use protocol::memcached::VERSION_REPLY;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
@@ -51,7 +51,7 @@ fn send_item(key: &[u8], value: &Bytes, to: &mut Responder<'_>) {
         value,
         ..ItemView::default()
     };
-    let found = &Found { item, was_read: false, idle_s: 0, ttl_s: None };
+    let found = &ItemWithUsage { item, was_read: false, idle_s: 0, ttl_s: None };
     to.send(Response::Item(Hit { found, share: &|| value.clone() }));
 }
 
@@ -64,7 +64,7 @@ impl Memory {
         for position in 0..batch.requests.len() {
             let mut to = batch.responder(position);
             match to.request {
-                local if local.kind() == Kind::Local => to.send(Response::Done),
+                local if local.kind() == RequestKind::Local => to.send(Response::Done),
                 Request::Get { keys, .. } => {
                     let values = self.values.lock().expect("no panic");
                     for key in keys.iter() {
@@ -288,7 +288,7 @@ async fn batches_split_where_write_ids_are_not_consecutive() {
         let batch = running.service.take().await;
         let found = (batch.ids.session, batch.ids.first_sequence, batch.ids.done_below);
         assert_eq!((found, batch.requests.len()), (*ids, lines.len()), "{lines:?}");
-        assert_eq!(batch.ids.again, lines[0].contains('!'));
+        assert_eq!(batch.ids.is_retry, lines[0].contains('!'));
         bytes += batch.bytes;
         running.service.answer(batch);
     }
@@ -432,7 +432,7 @@ async fn answer_within_sets_the_batch_time_limit() {
     client.write_all(b"get none\r\n").await.expect("sent");
     let batch = running.service.take().await;
     assert_eq!(batch.time_left(), limit.saturating_sub(batch.waited));
-    assert_eq!(batch.late_chance(), limit);
+    assert_eq!(batch.min_time_limit(), limit);
     running.service.answer(batch);
     expect(&mut client, "END\r\n").await;
 }

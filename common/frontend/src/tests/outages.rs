@@ -8,7 +8,7 @@ use model::transaction::Reply;
 use super::calls::{finish, returned};
 use super::pipelines::Driven;
 use super::*;
-use crate::connection::{Step, Written};
+use crate::connection::{Step, WriteProgress};
 use crate::handler::Delivery;
 
 const LOADING: &str = "-LOADING no leader, not executed\r\n";
@@ -35,26 +35,26 @@ impl Driven {
                 Step::Close(_) => return,
                 _ if self.handler.output().is_some_and(|out| !out.is_empty()) => return,
                 _ if self.handler.output().is_some() => {
-                    self.handler.connection_mut().handle_written(self.now, Written::All);
+                    self.handler.connection_mut().handle_written(self.now, WriteProgress::All);
                 }
                 Step::Call(_) => self.answer(REQUEST_DEADLINE, ALL),
                 Step::Ask => {
                     let call = self.handler.take_call().unwrap();
                     self.now += REQUEST_DEADLINE;
-                    self.handler.handle_answer(self.now, finish(call, Err(Refusal::NoLeader)));
+                    self.handler.handle_call_reply(self.now, finish(call, Err(Refusal::NoLeader)));
                 }
                 _ => self.now = self.handler.connection().timeout().unwrap_or(until).min(until),
             }
         }
     }
 
-    fn take(&mut self) -> (Batch, Returning) {
+    fn take(&mut self) -> (Batch, FinishedFuture) {
         assert!(matches!(self.poll(), Step::Call(_)));
         let (origin, back) = return_channel();
         (self.handler.take_batch(self.now, origin), back)
     }
 
-    fn fail(&mut self, (mut batch, back): (Batch, Returning), failure: Failure) {
+    fn fail(&mut self, (mut batch, back): (Batch, FinishedFuture), failure: Failure) {
         batch.fail(0..batch.requests.len(), failure);
         batch.finish();
         self.handler.handle_finished(self.now, returned(back), Delivery::HasRefusals);
@@ -128,10 +128,10 @@ fn lapse_ms(port: &PortConfig, request: &str) -> u128 {
     let call = driven.handler.take_call().unwrap();
     let (origin, back) = return_channel();
     let mut batch = call.into_batch(origin);
-    driven.now = batch.lapses_at(driven.now);
+    driven.now = batch.leader_wait_deadline(driven.now);
     batch.fail(0..1, Failure::not_executed(Refusal::NoLeader));
     batch.finish();
-    driven.handler.handle_answer(driven.now, returned(back));
+    driven.handler.handle_call_reply(driven.now, returned(back));
     driven.outage(MAX_PAUSE);
     assert_eq!(driven.replies(), LOADING);
     assert_eq!((driven.is_closed(), driven.executed), (false, 0));
@@ -159,7 +159,7 @@ fn a_port_remembers_an_outage_until_a_waiter_hears_a_leader() {
     for _ in 0..2 {
         assert!(matches!(driven.poll(), Step::Ask));
         let call = driven.handler.take_call().unwrap();
-        driven.handler.handle_answer(driven.now, finish(call, Ok(Reply::NilArray)));
+        driven.handler.handle_call_reply(driven.now, finish(call, Ok(Reply::NilArray)));
     }
     assert_eq!(lapse_ms(&port, "BRPOP q 1\n"), 2300);
 }
@@ -280,7 +280,7 @@ fn a_paused_command_moves_to_the_next_process() {
 
 #[test]
 fn isolated_port_disconnects_clients_that_could_be_served_elsewhere() {
-    for reach in [Reach::Nothing, Reach::OthersMay] {
+    for reach in [Reachability::Nothing, Reachability::OthersMay] {
         let port = PortConfig::default();
         let clients = || {
             ["BRPOP q 0\n", "SUBSCRIBE c\n", "INCR a\n"].map(|request| client_at(&port, request))
@@ -294,7 +294,7 @@ fn isolated_port_disconnects_clients_that_could_be_served_elsewhere() {
         let mut earlier = clients();
         assert_eq!(are_closed(&mut earlier), [false; 3]);
         port.isolation.set(reach, &port.counters);
-        let has_others = reach == Reach::OthersMay;
+        let has_others = reach == Reachability::OthersMay;
         assert_eq!(are_closed(&mut earlier), [true, true, has_others]);
         assert_eq!(are_closed(&mut clients()), [has_others; 3], "those that have come back");
         assert_eq!(client_at(&port, "PING\n").replies(), "+PONG\r\n");
@@ -308,7 +308,7 @@ async fn isolation_wakes_a_connection_whose_batch_is_away_and_info_is_answered()
     let mut client = running.connect().await;
     exchange(&mut client, "INCR a\r\n", "").await;
     let mut batch = running.service.take().await;
-    config.isolation.set(Reach::OthersMay, &config.counters);
+    config.isolation.set(Reachability::OthersMay, &config.counters);
     running.until(|_| batch.is_abandoned()).await;
     batch.fail(0..1, Failure::not_executed(Refusal::NoLeader));
     batch.finish();

@@ -1,7 +1,7 @@
 //! Tests of replies that are sent in parts, and of errors that could be mistaken for items.
 
 use cluster::forward::Failure;
-use model::request::Left;
+use model::request::DeferredCount;
 use model::response::Refusal;
 
 use super::*;
@@ -15,15 +15,15 @@ async fn leftover_requests_are_resubmitted_as_a_new_batch() {
     client.write_all(b"version\r\nget a b c d\r\nget e\r\n").await.expect("sent");
     let answers = [
         // Two keys of the first `get` are left for later.
-        ("1\r\n(a)(b)", Left { requests: 2, keys: 2 }),
-        ("(c)", Left { requests: 2, keys: 1 }),
-        ("(d)", Left { requests: 1, keys: 0 }),
-        ("(e)", Left::default()),
+        ("1\r\n(a)(b)", DeferredCount { requests: 2, keys: 2 }),
+        ("(c)", DeferredCount { requests: 2, keys: 1 }),
+        ("(d)", DeferredCount { requests: 1, keys: 0 }),
+        ("(e)", DeferredCount::default()),
     ];
     for (answer, left) in answers {
         let mut batch = running.service.take().await;
-        batch.leave(left);
-        assert_eq!(batch.has_rest(), left.requests > 0);
+        batch.defer(left);
+        assert_eq!(batch.has_deferred(), left.requests > 0);
         batch.out.text.extend_from_slice(answer.as_bytes());
         batch.responder(batch.requests.len() - 1).send(Response::End);
         batch.finish();
@@ -37,7 +37,7 @@ async fn no_error_follows_the_first_half_of_an_answer() {
     let mut client = running.connect().await;
     client.write_all(b"get a b\r\n").await.expect("sent");
     let mut batch = running.service.take().await;
-    batch.leave(Left { requests: 1, keys: 1 });
+    batch.defer(DeferredCount { requests: 1, keys: 1 });
     batch.out.text.extend_from_slice(b"(a)");
     batch.responder(0).send(Response::End);
     batch.finish();

@@ -8,7 +8,7 @@ use protocol::Protocol;
 
 use super::calls::returned;
 use super::*;
-use crate::connection::{Ending, Step, Written};
+use crate::connection::{Ending, Step, WriteProgress};
 use crate::handler::{Delivery, Handler};
 
 const TRY_AGAIN: &str = "-TRYAGAIN no leader, not executed\r\n";
@@ -105,7 +105,7 @@ impl Driven {
         let (origin, back) = return_channel();
         let mut batch = self.handler.take_batch(self.now, origin);
         for at in 0..batch.requests.len() {
-            if refused.contains(&at) || batch.requests[at].kind() == Kind::Local {
+            if refused.contains(&at) || batch.requests[at].kind() == RequestKind::Local {
                 batch.fail(at..at + 1, Failure::not_executed(Refusal::NoLeader));
             } else {
                 batch.responder(at).send(Response::Replied(&Reply::OK));
@@ -130,7 +130,7 @@ impl Driven {
             }
             let Some(out) = self.handler.output() else { return text };
             text += str::from_utf8(&std::mem::take(out).into_text()).expect("text");
-            self.handler.connection_mut().handle_written(self.now, Written::All);
+            self.handler.connection_mut().handle_written(self.now, WriteProgress::All);
         }
     }
 }
@@ -198,7 +198,7 @@ fn writes_run_while_their_short_replies_are_unread() {
     let mut driven = Driven::new(&set);
     for _ in 0..1000 {
         driven.answer(Duration::ZERO, 0..0);
-        driven.handler.connection_mut().handle_written(driven.now, Written::Blocked);
+        driven.handler.connection_mut().handle_written(driven.now, WriteProgress::Blocked);
         driven.send(&set);
     }
     assert_eq!(driven.handler.connection().held_bytes(), 1000 * "+OK\r\n".len());
@@ -226,7 +226,7 @@ fn time_behind_other_batches_counts_only_if_those_fail() {
     for (refused, waited) in [(0..0, Duration::ZERO), (0..MAX_BATCH_REQUESTS, SECOND)] {
         let mut driven = Driven::new(&"INCR a\n".repeat(2 * MAX_BATCH_REQUESTS));
         driven.answer(SECOND, refused);
-        driven.handler.connection_mut().handle_written(driven.now, Written::All);
+        driven.handler.connection_mut().handle_written(driven.now, WriteProgress::All);
         assert!(matches!(driven.poll(), Step::Call(_)));
         assert_eq!(driven.handler.take_batch(driven.now, return_channel().0).waited, waited);
     }

@@ -1,6 +1,6 @@
 //! Tests of a port with clients that speak RESP.
 
-use model::request::Left;
+use model::request::DeferredCount;
 use model::response::Refusal;
 use model::transaction::Reply;
 
@@ -14,7 +14,7 @@ pub(super) fn answer(mut batch: Batch, responses: &[Response<'_>]) {
     for position in 0..batch.requests.len() {
         let mut to = batch.responder(position);
         match to.request.kind() {
-            Kind::Local => to.send(Response::Done),
+            RequestKind::Local => to.send(Response::Done),
             _ => to.send(*responses.next().expect("a response for each")),
         }
     }
@@ -45,7 +45,7 @@ async fn a_watch_ends_its_batch_even_if_that_is_answered_in_parts() {
     let numbers = |revision| Reply::Array(vec![Reply::Integer(revision), Reply::Integer(1)]);
     let mut batch = running.service.take().await;
     assert_eq!(batch.requests.len(), 2);
-    batch.leave(Left { requests: 1, keys: 0 });
+    batch.defer(DeferredCount { requests: 1, keys: 0 });
     answer(batch, &[Response::Replied(&numbers(5))]);
     answer(running.service.take().await, &[Response::Replied(&numbers(7))]);
 

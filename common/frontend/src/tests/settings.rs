@@ -2,7 +2,7 @@
 
 use bytes::BytesMut;
 use model::commands::acl::User;
-use model::request::Kind;
+use model::request::RequestKind;
 use model::settings::{ACL_USER, Change, ClusterSettings, MAX_ITEM_SIZE, Source};
 use protocol::Protocol;
 
@@ -51,7 +51,7 @@ fn an_item_obeys_the_clusters_limit() {
 
 #[test]
 fn a_client_keeps_its_connection_when_the_first_setting_of_a_cluster_is_a_password() {
-    let access = Arc::new(Access::of_directives(""));
+    let access = Arc::new(Access::from_directives(""));
     access.set_settings(&Arc::default(), false);
     access.set_settings(&Arc::default(), true);
     let client = ClientAddress::Unix { uid: None, pid: None };
@@ -59,7 +59,7 @@ fn a_client_keeps_its_connection_when_the_first_setting_of_a_cluster_is_a_passwo
     // A load balancer learns that newer settings exist before it receives them.
     access.set_settings(&Arc::default(), false);
     let rules = ["on", ">secret", "~*", "+@all"].map(str::as_bytes);
-    let user = User::new(false).with_rules(rules, false).unwrap().stored();
+    let user = User::new(false).with_rules(rules, false).unwrap().to_stored();
     let mut settings = ClusterSettings::default();
     settings.set_by_client(1, b"user.default", format!("{ACL_USER}{user}").as_bytes());
     access.set_settings(&Arc::new(settings), true);
@@ -68,7 +68,7 @@ fn a_client_keeps_its_connection_when_the_first_setting_of_a_cluster_is_a_passwo
     let mut handler = Handler::admitted(Protocol::Resp, client, gate, "GET a\r\n".into(), port);
     assert!(matches!(handler.poll(Duration::ZERO), Step::Call(_)));
     let batch = handler.take_batch(Duration::ZERO, return_channel().0);
-    assert_eq!(batch.requests[0].kind(), Kind::Read);
+    assert_eq!(batch.requests[0].kind(), RequestKind::Read);
 }
 
 #[test]

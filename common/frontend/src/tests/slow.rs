@@ -50,7 +50,7 @@ async fn client_that_does_not_read_is_disconnected_when_memory_is_short() {
 
 #[tokio::test]
 async fn client_with_incomplete_request_is_disconnected_when_memory_is_short() {
-    for value_bytes in [VALUE_BYTES, KEEP_BYTES / 2] {
+    for value_bytes in [VALUE_BYTES, SMALL_BUFFER_BYTES / 2] {
         let running = start_short_of_memory().await;
         let mut slow = running.connect().await;
         let mut other = running.connect().await;

@@ -30,8 +30,8 @@ pub(super) fn number(word: &[u8]) -> Result<i64, Reply> {
 
 /// Parses an integer whose sign selects a direction or mode. Rejects `i64::MIN`, which cannot be
 /// negated.
-pub(super) fn symmetric_number(word: &[u8]) -> Result<i64, Reply> {
-    const TOO_SMALL: Reply = Reply::fixed_error(
+pub(super) fn negatable_number(word: &[u8]) -> Result<i64, Reply> {
+    const TOO_SMALL: Reply = Reply::static_error(
         "ERR value is out of range, value must between -9223372036854775807 and \
          9223372036854775807",
     );
@@ -39,19 +39,19 @@ pub(super) fn symmetric_number(word: &[u8]) -> Result<i64, Reply> {
 }
 
 /// Parses a count of at least `min`, failing with `error` on any other input.
-pub(super) fn count_from(min: usize, word: &[u8], error: &'static str) -> Result<usize, Reply> {
+pub(super) fn count_at_least(min: usize, word: &[u8], error: &'static str) -> Result<usize, Reply> {
     let count = integer(word).and_then(|count| usize::try_from(count).ok());
-    count.filter(|count| *count >= min).ok_or(Reply::fixed_error(error))
+    count.filter(|count| *count >= min).ok_or(Reply::static_error(error))
 }
 
 /// Parses the count argument of `LPOP` and similar commands.
 pub(super) fn pop_count(word: &[u8]) -> Result<usize, Reply> {
-    count_from(0, word, "ERR value is out of range, must be positive")
+    count_at_least(0, word, "ERR value is out of range, must be positive")
 }
 
 /// Parses the `numkeys` argument of `LMPOP`, `SINTERCARD` and similar commands.
 pub(super) fn key_count(word: &[u8]) -> Result<usize, Reply> {
-    count_from(1, word, "ERR numkeys should be greater than 0")
+    count_at_least(1, word, "ERR numkeys should be greater than 0")
 }
 
 /// Converts the inclusive indexes `start` and `stop` to a range of ranks among `len` elements.
@@ -78,15 +78,15 @@ pub(super) fn valid_timeout_ms(word: &[u8]) -> Option<u64> {
 }
 
 fn seconds_as_ms(word: &[u8], now_ms: i64, work_bytes: &mut usize) -> Result<u64, Reply> {
-    const INVALID: Reply = Reply::fixed_error("ERR timeout is not a float or out of range");
+    const INVALID: Reply = Reply::static_error("ERR timeout is not a float or out of range");
     // Redis parses the timeout as a `long double`, so accept only what is valid for that type.
     let is_valid = integer(word).is_some() || Float::parse(word, work_bytes).is_some();
     let text = str::from_utf8(word).ok().filter(|_| is_valid);
     let seconds: f64 = text.and_then(|text| text.parse().ok()).ok_or(INVALID)?;
     match (seconds * 1000.0).ceil() as i64 {
-        ..0 => Err(Reply::fixed_error("ERR timeout is negative")),
+        ..0 => Err(Reply::static_error("ERR timeout is negative")),
         ms if ms > i64::MAX - now_ms.max(1) => {
-            Err(Reply::fixed_error("ERR timeout is out of range"))
+            Err(Reply::static_error("ERR timeout is out of range"))
         }
         ms => Ok(ms.unsigned_abs()),
     }
@@ -113,8 +113,8 @@ impl<'a, E> MultiPop<'a, E> {
         };
         let end = end(name)?;
         let (count, rest) = match options {
-            [name, count, rest @ ..] if is(name, "count") => {
-                (count_from(1, count, "ERR count should be greater than 0")?, rest)
+            [name, count, rest @ ..] if is_keyword(name, "count") => {
+                (count_at_least(1, count, "ERR count should be greater than 0")?, rest)
             }
             _ => (1, options),
         };
@@ -127,16 +127,16 @@ impl<'a, E> MultiPop<'a, E> {
 /// # Errors
 /// Returns the same errors as `SELECT`.
 pub fn database(word: &[u8]) -> Result<u8, Reply> {
-    const TOO_LARGE: Reply = Reply::fixed_error(
+    const TOO_LARGE: Reply = Reply::static_error(
         "ERR value is out of range, value must between -2147483648 and 2147483647",
     );
     let number = i32::try_from(number(word)?).map_err(|_| TOO_LARGE)?;
-    u8::try_from(number).or(Err(Reply::fixed_error("ERR DB index is out of range")))
+    u8::try_from(number).or(Err(Reply::static_error("ERR DB index is out of range")))
 }
 
 /// Returns whether `word` equals `name`, ignoring ASCII case.
 #[inline]
-pub(super) fn is(word: &[u8], name: &str) -> bool {
+pub(super) fn is_keyword(word: &[u8], name: &str) -> bool {
     word.eq_ignore_ascii_case(name.as_bytes())
 }
 
@@ -145,7 +145,7 @@ pub(super) fn is(word: &[u8], name: &str) -> bool {
 pub(super) fn is_flush_mode(arguments: &[impl AsRef<[u8]>]) -> bool {
     match arguments {
         [] => true,
-        [mode] => is(mode.as_ref(), "sync") || is(mode.as_ref(), "async"),
+        [mode] => is_keyword(mode.as_ref(), "sync") || is_keyword(mode.as_ref(), "async"),
         _ => false,
     }
 }
@@ -158,7 +158,7 @@ pub(super) fn check_timeout(draft: &Draft<'_>, word: &[u8]) -> Result<(), Reply>
 /// Parses a timeout in milliseconds, and checks that adding it to the Unix time `now_ms` does not
 /// overflow.
 pub(super) fn milliseconds(word: &[u8], now_ms: i64) -> Result<u64, Reply> {
-    Err(Reply::fixed_error(match integer(word) {
+    Err(Reply::static_error(match integer(word) {
         None => "ERR timeout is not an integer or out of range",
         Some(..0) => "ERR timeout is negative",
         Some(ms) if ms.checked_add(now_ms).is_none() => "ERR timeout is out of range",

@@ -18,7 +18,7 @@ pub(super) const FAR_FUTURE_MS: i64 = 1 << 42;
 /// If a consumer was last seen at least this long ago, its `XREADGROUP` runs once before waiting.
 /// Otherwise the consumer's `idle` time would keep growing, and other clients would consider it
 /// dead.
-const SEEN_FOR_MS: u64 = 100;
+const SEEN_REFRESH_INTERVAL_MS: u64 = 100;
 
 /// What a blocking command waits for.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -68,8 +68,9 @@ impl Demand {
             (Want::Group(name), Some(consumer)) => {
                 let stream = draft.open::<Stream>(key).ok();
                 let consumer = stream.and_then(|it| it.consumer(&it.group(name)?, consumer));
-                consumer
-                    .is_none_or(|it| now_ms.saturating_sub(draft.seen_ms(key, &it)) >= SEEN_FOR_MS)
+                consumer.is_none_or(|it| {
+                    now_ms.saturating_sub(draft.seen_ms(key, &it)) >= SEEN_REFRESH_INTERVAL_MS
+                })
             }
             _ => want.elements(draft, key).is_none(),
         })
@@ -88,7 +89,7 @@ impl Demand {
 
 impl Want {
     /// Returns whether the command consumes the elements, making them unavailable to other waiters.
-    pub fn takes(&self) -> bool {
+    pub fn consumes(&self) -> bool {
         !matches!(self, Want::Above(_) | Want::Last)
     }
 
@@ -97,7 +98,7 @@ impl Want {
     /// As in Redis, waiters keep waiting if the key has the wrong type. If a consumer group no
     /// longer exists, the supply is unlimited so that every waiting consumer wakes up and receives
     /// an error.
-    pub fn supply(&self, draft: &mut Draft<'_>, key: &Bytes) -> usize {
+    pub fn available_count(&self, draft: &mut Draft<'_>, key: &Bytes) -> usize {
         let on_failure = if matches!(self, Want::Group(_)) { usize::MAX } else { 0 };
         self.elements(draft, key).unwrap_or(on_failure)
     }

@@ -7,11 +7,11 @@
 use std::collections::HashMap;
 use std::sync::LazyLock;
 
-use super::arguments::is;
+use super::arguments::is_keyword;
 use super::category;
-use super::draft::{Answer, Reply};
+use super::draft::{CommandResult, Reply};
 use super::errors::SYNTAX_ERROR;
-use super::spec::{Access, Keys, Rule, Spec};
+use super::spec::{Access, CommandFn, KeySpec, Spec};
 use super::{docs, glob, labels};
 
 /// The maximum number of names accepted by `COMMAND INFO` and `COMMAND DOCS`. This bounds the reply
@@ -20,11 +20,11 @@ const MAX_NAMES: usize = 1024;
 
 /// The reply that describes all commands. It is cached because some client libraries request it on
 /// every new connection.
-static ALL: LazyLock<Reply> = LazyLock::new(|| Reply::Array(Spec::all().map(info).collect()));
+static ALL_INFO: LazyLock<Reply> = LazyLock::new(|| Reply::Array(Spec::all().map(info).collect()));
 
 /// The `COMMAND INFO` entries of all commands and subcommands by name. They are cached because
 /// looking up labels is slow.
-static EACH: LazyLock<HashMap<&str, Reply>> =
+static INFO_BY_NAME: LazyLock<HashMap<&str, Reply>> =
     LazyLock::new(|| with_subcommands().map(|spec| (spec.name, info(spec))).collect());
 
 /// Returns the reply to `COMMAND`. The arguments must already have passed [`check`](super::check).
@@ -32,13 +32,13 @@ pub fn describe(arguments: &[&[u8]]) -> Reply {
     let Some((subcommand, rest)) = arguments.split_first() else { return describe(&[b"info"]) };
     match (&subcommand.to_ascii_lowercase()[..], rest.len()) {
         (b"count", _) => Reply::count(Spec::all().count()),
-        (b"info", 0) => ALL.clone(),
+        (b"info", 0) => ALL_INFO.clone(),
         (b"info", 1..=MAX_NAMES) => {
-            let entry = |name| EACH.get(named(name)?.name).cloned();
+            let entry = |name| INFO_BY_NAME.get(named(name)?.name).cloned();
             Reply::Array(rest.iter().map(|name| entry(name).unwrap_or(Reply::Nil)).collect())
         }
-        (b"docs", 0) => documents(Spec::all()),
-        (b"docs", 1..=MAX_NAMES) => documents(rest.iter().filter_map(|name| named(name))),
+        (b"docs", 0) => docs_reply(Spec::all()),
+        (b"docs", 1..=MAX_NAMES) => docs_reply(rest.iter().filter_map(|name| named(name))),
         (b"info" | b"docs", _) => {
             Reply::error(format!("STORELIMIT ask for at most {MAX_NAMES} commands at once"))
         }
@@ -61,7 +61,7 @@ pub fn help(name: &str) -> Reply {
 }
 
 /// Returns the reply to `COMMAND DOCS`.
-fn documents(specs: impl Iterator<Item = &'static Spec>) -> Reply {
+fn docs_reply(specs: impl Iterator<Item = &'static Spec>) -> Reply {
     static ENTRIES: LazyLock<HashMap<&str, (Reply, Reply)>> = LazyLock::new(|| {
         let entry = |spec| docs::entry(spec, |it| key_specifications(it).len());
         with_subcommands().filter_map(|spec| Some((spec.name, entry(spec)?))).collect()
@@ -70,19 +70,19 @@ fn documents(specs: impl Iterator<Item = &'static Spec>) -> Reply {
 }
 
 /// `COMMAND LIST [FILTERBY MODULE name | ACLCAT category | PATTERN pattern]`
-fn list(options: &[&[u8]]) -> Answer {
+fn list(options: &[&[u8]]) -> CommandResult {
     let names = |is_wanted: &dyn Fn(&Spec) -> bool| {
         let all = with_subcommands();
         Ok(Reply::Array(all.filter(|it| is_wanted(it)).map(|it| Reply::bulk(it.name)).collect()))
     };
     match options {
         [] => names(&|_| true),
-        [option, ..] if !is(option, "filterby") => Err(SYNTAX_ERROR),
-        [_, filter, _] if is(filter, "module") => names(&|_| false),
-        [_, filter, category] if is(filter, "aclcat") => {
+        [option, ..] if !is_keyword(option, "filterby") => Err(SYNTAX_ERROR),
+        [_, filter, _] if is_keyword(filter, "module") => names(&|_| false),
+        [_, filter, category] if is_keyword(filter, "aclcat") => {
             Ok(Reply::Array(super::acl::commands_in(category).map(Reply::bulk).collect()))
         }
-        [_, filter, pattern] if is(filter, "pattern") => {
+        [_, filter, pattern] if is_keyword(filter, "pattern") => {
             glob::check(pattern)?;
             let pattern = pattern.to_ascii_lowercase();
             names(&|spec| glob::matches(&pattern, spec.name.as_bytes()))
@@ -106,7 +106,9 @@ fn info(spec: &Spec) -> Reply {
     let flags = set_of(labels::flags(spec));
     let mut parts = vec![Reply::bulk(spec.name), Reply::Integer(spec.arity.into()), flags];
     let range = match spec.keys.first() {
-        Some(&Keys::Range { first, last, step }) => [first.cast_signed(), last, step.cast_signed()],
+        Some(&KeySpec::Range { first, last, step }) => {
+            [first.cast_signed(), last, step.cast_signed()]
+        }
         _ => [0; 3],
     };
     parts.extend(range.map(Reply::count));
@@ -134,11 +136,11 @@ fn key_specifications(spec: &Spec) -> Vec<Reply> {
         }
         // A client that searches for the keyword must skip the group and consumer names after
         // `GROUP`.
-        [Keys::HalfAfter(keyword, _)] if spec.name == "xreadgroup" => {
-            &[Keys::HalfAfter(keyword, 4)][..]
+        [KeySpec::HalfAfter(keyword, _)] if spec.name == "xreadgroup" => {
+            &[KeySpec::HalfAfter(keyword, 4)][..]
         }
-        [Keys::Range { first, last, step }] if flags[0] != flags[1] => {
-            &[Keys::at(first), Keys::Range { first: first + step, last, step }]
+        [KeySpec::Range { first, last, step }] if flags[0] != flags[1] => {
+            &[KeySpec::at(first), KeySpec::Range { first: first + step, last, step }]
         }
         _ => spec.keys,
     };
@@ -150,8 +152,8 @@ fn key_specifications(spec: &Spec) -> Vec<Reply> {
 
 /// Builds one key specification: `begin_search` says where the keys start, and `find_keys` how to
 /// step through them. `None` stands for keys whose positions are unknown.
-fn key_specification(keys: Option<Keys>, flags: &'static str) -> Reply {
-    let map = |pairs: Vec<(&str, Reply)>| Reply::named(pairs);
+fn key_specification(keys: Option<KeySpec>, flags: &'static str) -> Reply {
+    let map = |pairs: Vec<(&str, Reply)>| Reply::from_fields(pairs);
     let step = |kind, pairs| map(vec![("type", Reply::bulk(kind)), ("spec", map(pairs))]);
     let numbers = |kind, names: [&'static str; 3], numbers: [isize; 3]| {
         step(kind, names.into_iter().zip(numbers.map(Reply::count)).collect())
@@ -164,18 +166,18 @@ fn key_specification(keys: Option<Keys>, flags: &'static str) -> Reply {
     let range = |range| numbers("range", ["lastkey", "keystep", "limit"], range);
     let (begin, find) = match keys {
         None => (step("unknown", Vec::new()), step("unknown", Vec::new())),
-        Some(Keys::Range { first, last, step }) => {
+        Some(KeySpec::Range { first, last, step }) => {
             let last = if last < 0 { last } else { last - first.cast_signed() };
             (index(first), range([last, step.cast_signed(), 0]))
         }
-        Some(Keys::Counted(at)) => {
+        Some(KeySpec::Counted(at)) => {
             (index(at), numbers("keynum", ["keynumidx", "firstkey", "keystep"], [0, 1, 1]))
         }
-        Some(Keys::CountedPairs(at)) => {
+        Some(KeySpec::CountedPairs(at)) => {
             (index(at), numbers("keynum", ["keynumidx", "firstkey", "keystep"], [0, 1, 2]))
         }
-        Some(Keys::After(word, from)) => (keyword(word, from), range([0, 1, 0])),
-        Some(Keys::HalfAfter(word, from)) => (keyword(word, from), range([-1, 1, 2])),
+        Some(KeySpec::After(word, from)) => (keyword(word, from), range([0, 1, 0])),
+        Some(KeySpec::HalfAfter(word, from)) => (keyword(word, from), range([-1, 1, 2])),
     };
     map(vec![("flags", set_of(flags.split(' '))), ("begin_search", begin), ("find_keys", find)])
 }
@@ -184,19 +186,19 @@ fn key_specification(keys: Option<Keys>, flags: &'static str) -> Reply {
 /// each key.
 fn keys(args: &[&[u8]], part: impl Fn(Reply, &'static str) -> Reply) -> Reply {
     let is_known = |spec: &&Spec| {
-        !spec.is_internal() && (args.len() == 1 || !matches!(spec.rule, Rule::Family(_)))
+        !spec.is_internal() && (args.len() == 1 || !matches!(spec.rule, CommandFn::Family(_)))
     };
-    Reply::fixed_error(match Spec::of(args.iter().copied()).filter(is_known) {
+    Reply::static_error(match Spec::of(args.iter().copied()).filter(is_known) {
         None => "ERR Invalid command specified",
         Some(spec) if spec.keys.is_empty() || labels::key_flags(spec)[0] == "not_key" => {
             "ERR The command has no key arguments"
         }
-        Some(spec) if !spec.takes(args.len()) => {
+        Some(spec) if !spec.accepts_arg_count(args.len()) => {
             "ERR Invalid number of arguments specified for command"
         }
         Some(spec) => {
             let keys = used_keys(spec, args).into_iter().map(Reply::bulk).enumerate();
-            let flags = labels::key_flags_with(spec, args);
+            let flags = labels::key_flags_for_args(spec, args);
             let keys: Vec<_> = keys.map(|(at, key)| part(key, flags[at.min(1)])).collect();
             if !keys.is_empty() || spec.access == Access::Script {
                 return Reply::Array(keys);
@@ -215,9 +217,9 @@ fn used_keys<'a>(spec: &Spec, args: &[&'a [u8]]) -> Vec<&'a [u8]> {
     let mut options = args.iter().copied().skip(2);
     let mut destination = None;
     while let Some(option) = options.next() {
-        if is(option, "store") {
+        if is_keyword(option, "store") {
             destination = options.next().or(destination);
-        } else if is(option, "by") || is(option, "get") {
+        } else if is_keyword(option, "by") || is_keyword(option, "get") {
             options.next();
         }
     }

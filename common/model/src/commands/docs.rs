@@ -112,8 +112,8 @@ impl Argument {
                 Reply::Set(self.flags.iter().copied().map(Reply::status).collect()),
             ));
         }
-        fields.extend(listed(&self.parts, key_specs));
-        Reply::named(fields)
+        fields.extend(arguments_field(&self.parts, key_specs));
+        Reply::from_fields(fields)
     }
 }
 
@@ -157,7 +157,7 @@ fn take_group(rest: &mut &'static str) -> Argument {
 }
 
 /// Builds the `arguments` field of an entry, or returns `None` if there are no arguments.
-fn listed(
+fn arguments_field(
     arguments: &[Argument],
     key_specs: &mut dyn Iterator<Item = usize>,
 ) -> Option<(&'static str, Reply)> {
@@ -174,12 +174,12 @@ pub(super) fn entry(spec: &Spec, count_key_specs: fn(&Spec) -> usize) -> Option<
     // Skip the second key specification of `SORT`, which describes its patterns.
     let step = if spec.name == "sort" { 2 } else { 1 };
     let mut key_specs = (0..last).step_by(step).chain(std::iter::repeat(last));
-    fields.extend(listed(&take_sequence(&mut syntax), &mut key_specs));
+    fields.extend(arguments_field(&take_sequence(&mut syntax), &mut key_specs));
     let members: Vec<_> = spec.subcommands().filter_map(|it| entry(it, count_key_specs)).collect();
     if !members.is_empty() {
         fields.push(("subcommands", Reply::Map(members)));
     }
-    Some((Reply::bulk(spec.name), Reply::named(fields)))
+    Some((Reply::bulk(spec.name), Reply::from_fields(fields)))
 }
 
 #[cfg(test)]

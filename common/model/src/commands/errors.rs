@@ -4,31 +4,32 @@ use super::draft::Reply;
 
 /// The error for a command or a key that is outside of the client's
 /// [`Scope`](crate::transaction::Scope).
-pub const NO_PERMISSION: Reply = Reply::fixed_error(
+pub const NO_PERMISSION: Reply = Reply::static_error(
     "NOPERM this user has no permissions to run this command or to access one of its keys",
 );
 
 /// The error for a command that would write a file on a memory-only server.
-pub const MEMORY_ONLY: Reply = Reply::fixed_error(
+pub const MEMORY_ONLY: Reply = Reply::static_error(
     "ERR this server runs with --memory-only, and writes no file: redis-cli --rdb fetches a copy",
 );
 
 /// The error for a connection-level command used inside a transaction.
 pub const NOT_IN_A_TRANSACTION: Reply =
-    Reply::fixed_error("ERR Command not allowed inside a transaction");
+    Reply::static_error("ERR Command not allowed inside a transaction");
 
 /// The error for an unknown option or for mutually exclusive options.
-pub const SYNTAX_ERROR: Reply = Reply::fixed_error("ERR syntax error");
+pub const SYNTAX_ERROR: Reply = Reply::static_error("ERR syntax error");
 
 /// The error for an argument that [`integer`](super::integer) rejects.
-pub const NOT_AN_INTEGER: Reply = Reply::fixed_error("ERR value is not an integer or out of range");
+pub const NOT_AN_INTEGER: Reply =
+    Reply::static_error("ERR value is not an integer or out of range");
 
 /// The error for copying or moving an item onto itself.
 pub(super) const SAME_OBJECT: Reply =
-    Reply::fixed_error("ERR source and destination objects are the same");
+    Reply::static_error("ERR source and destination objects are the same");
 
 /// The maximum number of bytes of a client's argument that an error message quotes.
-const QUOTED_BYTES: usize = 128;
+const MAX_QUOTED_BYTES: usize = 128;
 
 /// Returns the error for a command with the wrong number of arguments.
 pub fn wrong_arity(name: &str) -> Reply {
@@ -39,10 +40,10 @@ pub fn wrong_arity(name: &str) -> Reply {
 /// Redis's complete message, because clients match on it.
 #[cold]
 pub fn unknown_command<'a>(mut args: impl Iterator<Item = &'a [u8]>) -> Reply {
-    let name = quoted(args.next().unwrap_or_default());
+    let name = truncate_argument(args.next().unwrap_or_default());
     let mut arguments = Vec::new();
     for arg in args {
-        let Some(remaining @ 1..) = QUOTED_BYTES.checked_sub(arguments.len()) else { break };
+        let Some(remaining @ 1..) = MAX_QUOTED_BYTES.checked_sub(arguments.len()) else { break };
         arguments.extend([b"'", &arg[..arg.len().min(remaining)], b"' "].concat());
     }
     let begin = &b"ERR unknown command '"[..];
@@ -63,17 +64,17 @@ pub(super) fn unknown_subcommand<'a>(
         Some(help) => format!("'. Try {help}."),
         None => format!("'. This store lacks it: it has {}.", known.join(", ")),
     };
-    quoting("ERR unknown subcommand '", name, &hint)
+    error_quoting("ERR unknown subcommand '", name, &hint)
 }
 
 /// Returns an error that quotes a client's argument, truncated if necessary, between `before` and
 /// `after`.
-pub fn quoting(before: &str, arg: &[u8], after: &str) -> Reply {
-    Reply::error([before.as_bytes(), quoted(arg), after.as_bytes()].concat())
+pub fn error_quoting(before: &str, arg: &[u8], after: &str) -> Reply {
+    Reply::error([before.as_bytes(), truncate_argument(arg), after.as_bytes()].concat())
 }
 
-fn quoted(arg: &[u8]) -> &[u8] {
-    &arg[..arg.len().min(QUOTED_BYTES)]
+fn truncate_argument(arg: &[u8]) -> &[u8] {
+    &arg[..arg.len().min(MAX_QUOTED_BYTES)]
 }
 
 /// Returns the error for a command that needs a newer format than the cluster writes.
@@ -86,7 +87,7 @@ pub(super) fn not_upgraded(name: &str) -> Reply {
 
 /// Returns the error for a command that was forwarded by a node too old to know it.
 #[cold]
-pub(super) fn through_older_node(name: &str) -> Reply {
+pub(super) fn forwarded_by_older_node(name: &str) -> Reply {
     Reply::error(format!(
         "STORELIMIT '{name}' has come through a node of an earlier release, not executed: upgrade that node"
     ))

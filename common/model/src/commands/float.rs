@@ -9,7 +9,7 @@
 const MAX_TEXT_BYTES: usize = 5 * 1024 - 1;
 
 /// The number of decimal places in a result.
-const PLACES: usize = 17;
+const DECIMAL_PLACES: usize = 17;
 
 /// The range of exponents, from the smallest number that does not round to 0 to the largest finite
 /// number.
@@ -37,7 +37,7 @@ impl Float {
         if text.len() > MAX_TEXT_BYTES {
             return None;
         }
-        let (is_negative, text) = signed(str::from_utf8(text).ok()?);
+        let (is_negative, text) = split_sign(str::from_utf8(text).ok()?);
         if text.eq_ignore_ascii_case("inf") || text.eq_ignore_ascii_case("infinity") {
             return Some(Float::INFINITY);
         }
@@ -46,7 +46,7 @@ impl Float {
         let (digits, power) = text.split_once(['e', 'E']).unwrap_or((text, "0"));
         let (whole, fraction) = digits.split_once('.').unwrap_or((digits, ""));
         let digits = [whole, fraction].concat();
-        let (is_negative_power, power) = signed(power);
+        let (is_negative_power, power) = split_sign(power);
         let is_decimal = |it: &str| !it.is_empty() && it.bytes().all(|byte| byte.is_ascii_digit());
         *work_bytes += 8 * text.len();
         if !is_decimal(&digits) || !is_decimal(power) {
@@ -61,13 +61,13 @@ impl Float {
         if (power + digits.len() as i64).abs() > MAX_MAGNITUDE {
             return None;
         }
-        let float = Float::of_decimal(is_negative, digits, power as i32, work_bytes);
+        let float = Float::from_decimal(is_negative, digits, power as i32, work_bytes);
         EXPONENTS.contains(&float.exponent).then_some(float)
     }
 
     /// Returns the number nearest to `digits * 10^power`.
-    fn of_decimal(is_negative: bool, digits: &str, power: i32, work_bytes: &mut usize) -> Float {
-        let mut number = Natural { limbs: Vec::new(), work_bytes };
+    fn from_decimal(is_negative: bool, digits: &str, power: i32, work_bytes: &mut usize) -> Float {
+        let mut number = BigUint { limbs: Vec::new(), work_bytes };
         for part in digits.as_bytes().chunks(19) {
             let value = part.iter().fold(0, |value, digit| value * 10 + u64::from(digit - b'0'));
             number.multiply_and_add(10_u64.pow(part.len() as u32), value);
@@ -128,11 +128,11 @@ impl Float {
 
     /// Formats a finite number in decimal, without an exponent.
     pub(super) fn to_text(self, work_bytes: &mut usize) -> String {
-        let mut number = Natural { limbs: Vec::new(), work_bytes };
+        let mut number = BigUint { limbs: Vec::new(), work_bytes };
 
         // Compute the value times 10^17 with one extra bit, and use that bit to round half to even.
         number.multiply_and_add(1, self.mantissa);
-        number.scale(10, PLACES as i32);
+        number.scale(10, DECIMAL_PLACES as i32);
         let is_inexact = number.scale(2, self.exponent + 1);
         let has_half = number.divide(2) == 1;
         let is_odd = number.limbs.first().is_some_and(|limb| limb % 2 == 1);
@@ -145,7 +145,7 @@ impl Float {
             parts.push(number.divide(10_u64.pow(19)));
         }
         let digits: String = parts.iter().rev().map(|part| format!("{part:019}")).collect();
-        let (whole, fraction) = digits.split_at(digits.len() - PLACES);
+        let (whole, fraction) = digits.split_at(digits.len() - DECIMAL_PLACES);
         let whole = whole.trim_start_matches('0');
         let fraction = fraction.trim_end_matches('0');
         let point = if fraction.is_empty() { "" } else { "." };
@@ -154,18 +154,18 @@ impl Float {
 }
 
 /// Returns whether `text` starts with a minus sign, and the text without its sign.
-fn signed(text: &str) -> (bool, &str) {
+fn split_sign(text: &str) -> (bool, &str) {
     (text.starts_with('-'), text.strip_prefix(['-', '+']).unwrap_or(text))
 }
 
 /// An arbitrary-precision natural number that adds the cost of its operations to `work_bytes`.
-struct Natural<'a> {
+struct BigUint<'a> {
     /// The digits in base 2^64, least significant first. The most significant digit is never 0.
     limbs: Vec<u64>,
     work_bytes: &'a mut usize,
 }
 
-impl Natural<'_> {
+impl BigUint<'_> {
     /// An upper bound on the cost of processing one limb, as the number of bytes that could be
     /// copied in the same time.
     const BYTES_PER_LIMB: usize = 32;

@@ -91,7 +91,7 @@ pub fn matches_channel(pattern: &[u8], name: &[u8], work_bytes: &mut usize) -> b
 
 /// Returns whether `pattern` matches every text that starts with `prefix`, which requires it to end
 /// in a `*` wildcard.
-pub fn matches_all_with(pattern: &[u8], prefix: &[u8]) -> bool {
+pub fn matches_all_with_prefix(pattern: &[u8], prefix: &[u8]) -> bool {
     let mut rest = pattern;
     while rest.len() > 1 {
         rest = match_one(rest, 0).1;

@@ -4,10 +4,11 @@
 use std::collections::HashMap;
 use std::sync::LazyLock;
 
-use super::arguments::is;
+use super::arguments::is_keyword;
 use super::category::{self, Categories};
 use super::spec::{
-    ADMIN, Access, BLOCKING, DENY_OOM, FAST, Keys, NO_AUTH, NO_SCRIPT, READ_ONLY, Rule, Spec,
+    ADMIN, Access, BLOCKING, CommandFn, DENY_OOM, FAST, KeySpec, NO_AUTH, NO_SCRIPT, READ_ONLY,
+    Spec,
 };
 
 /// Commands and their key flags. If the first key's flags differ from the others', the two are
@@ -105,10 +106,10 @@ const TIPS: &[(&str, &str)] = &[
 ];
 
 /// Commands that Valkey allows in scripts. In this store, most of them need a connection.
-const FOR_SCRIPTS: &str = "cluster command lastsave readonly readwrite slowlog";
+const ALLOWED_IN_SCRIPTS: &str = "cluster command lastsave readonly readwrite slowlog";
 
 /// Commands that Valkey accepts while a script is busy.
-const WHILE_BUSY: &str = "client|caching client|getname client|getredir client|id client|reply \
+const ALLOWED_WHILE_BUSY: &str = "client|caching client|getname client|getredir client|id client|reply \
     client|setinfo client|setname discard function|kill function|stats multi replconf script|kill \
     select shutdown unwatch watch \
     client|no-touch client|no-evict";
@@ -117,28 +118,28 @@ const WHILE_BUSY: &str = "client|caching client|getname client|getredir client|i
 pub(super) fn flags(spec: &Spec) -> impl Iterator<Item = &'static str> {
     let runs_script = spec.access == Access::Script && !spec.keys.is_empty();
     let needs_no_data = needs_no_data(spec);
-    let among = |names| is_among(spec, names);
+    let among = |names| is_listed_in(spec, names);
     let may_be_stale = among("cluster script|exists script|flush script|load script|show");
-    let has_movable_keys = spec.keys.iter().any(|keys| !matches!(keys, Keys::Range { .. }));
+    let has_movable_keys = spec.keys.iter().any(|keys| !matches!(keys, KeySpec::Range { .. }));
     let flags = [
         ("write", is_write(spec)),
         ("readonly", is_read_only(spec)),
-        ("denyoom", spec.has(DENY_OOM)),
-        ("admin", spec.has(ADMIN)),
-        ("pubsub", is_for_channels(spec)),
-        ("noscript", spec.has(NO_SCRIPT) && !is_help(spec) && !among(FOR_SCRIPTS)),
-        ("blocking", spec.has(BLOCKING) || spec.declares(category::BLOCKING)),
+        ("denyoom", spec.has_flag(DENY_OOM)),
+        ("admin", spec.has_flag(ADMIN)),
+        ("pubsub", is_pubsub(spec)),
+        ("noscript", spec.has_flag(NO_SCRIPT) && !is_help(spec) && !among(ALLOWED_IN_SCRIPTS)),
+        ("blocking", spec.has_flag(BLOCKING) || spec.declares(category::BLOCKING)),
         ("loading", needs_no_data || among("memory|malloc-stats memory|purge")),
         ("stale", needs_no_data || runs_script || may_be_stale),
         ("skip_monitor", runs_script),
         ("skip_commandlog", among("exec")),
-        ("fast", spec.has(FAST)),
-        ("no_auth", spec.has(NO_AUTH)),
+        ("fast", spec.has_flag(FAST)),
+        ("no_auth", spec.has_flag(NO_AUTH)),
         ("no_mandatory_keys", runs_script),
         ("no_async_loading", among("bgrewriteaof bgsave save sync")),
         ("no_multi", among("client|reply multi save shutdown sync watch")),
         ("movablekeys", has_movable_keys || among("sort_ro")),
-        ("allow_busy", spec.has(NO_AUTH) || among(WHILE_BUSY)),
+        ("allow_busy", spec.has_flag(NO_AUTH) || among(ALLOWED_WHILE_BUSY)),
     ];
     let has_flags = !is_container(spec);
     flags.into_iter().filter(move |flag| flag.1 && has_flags).map(|flag| flag.0)
@@ -154,7 +155,7 @@ pub(super) fn categories(spec: &Spec) -> Categories {
         "blocking" => category::BLOCKING,
         _ => 0,
     });
-    let speed = if spec.has(FAST) { category::FAST } else { category::SLOW };
+    let speed = if spec.has_flag(FAST) { category::FAST } else { category::SLOW };
     implied.fold(spec.categories | speed, |all, more| all | more)
 }
 
@@ -164,16 +165,16 @@ pub(super) fn key_flags(spec: &Spec) -> [&'static str; 2] {
     static BY_NAME: LazyLock<HashMap<&str, &str>> = LazyLock::new(|| {
         KEY_FLAGS.iter().flat_map(|row| row.0.split(' ').map(|name| (name, row.1))).collect()
     });
-    let only_reads = spec.access == Access::Read || spec.has(READ_ONLY);
+    let only_reads = spec.access == Access::Read || spec.has_flag(READ_ONLY);
     let default = if only_reads { "RO access" } else { "RW access update" };
     let flags =
-        *BY_NAME.get(spec.name).or_else(|| BY_NAME.get(spec.first_word())).unwrap_or(&default);
+        *BY_NAME.get(spec.name).or_else(|| BY_NAME.get(spec.base_name())).unwrap_or(&default);
     flags.split_once('/').map_or([flags; 2], Into::into)
 }
 
 /// Like [`key_flags`], but takes the command's actual arguments into account.
-pub(super) fn key_flags_with(spec: &Spec, args: &[&[u8]]) -> [&'static str; 2] {
-    let has_option = |from, option| args.iter().skip(from).any(|arg| is(arg, option));
+pub(super) fn key_flags_for_args(spec: &Spec, args: &[&[u8]]) -> [&'static str; 2] {
+    let has_option = |from, option| args.iter().skip(from).any(|arg| is_keyword(arg, option));
     let flags = match spec.name {
         "set" if !has_option(3, "get") => "OW update",
         "bitfield" if !has_option(2, "set") && !has_option(2, "incrby") => "RO access",
@@ -189,31 +190,32 @@ pub(super) fn key_flags_with(spec: &Spec, args: &[&[u8]]) -> [&'static str; 2] {
 pub(super) fn tips(spec: &Spec) -> impl Iterator<Item = &'static str> {
     let has_none = is_help(spec)
         || is_container(spec)
-        || is_among(spec, "command|count command|getkeys command|getkeysandflags");
-    TIPS.iter().filter(move |row| !has_none && is_among(spec, row.1)).map(|row| row.0)
+        || is_listed_in(spec, "command|count command|getkeys command|getkeysandflags");
+    TIPS.iter().filter(move |row| !has_none && is_listed_in(spec, row.1)).map(|row| row.0)
 }
 
 fn is_write(spec: &Spec) -> bool {
     // These commands need a log entry here, but Redis does not count them as writes.
-    let changes_no_data = spec.has(ADMIN) || spec.declares(category::PUBSUB | category::SCRIPTING);
+    let changes_no_data =
+        spec.has_flag(ADMIN) || spec.declares(category::PUBSUB | category::SCRIPTING);
     spec.access == Access::Write && !changes_no_data || spec.declares(category::WRITE)
 }
 
 fn is_read_only(spec: &Spec) -> bool {
     let reads_keys = spec.access == Access::Read && !spec.keys.is_empty();
-    spec.has(READ_ONLY) || reads_keys && spec.verb.is_none() && !is_for_channels(spec)
+    spec.has_flag(READ_ONLY) || reads_keys && spec.verb.is_none() && !is_pubsub(spec)
 }
 
-fn is_for_channels(spec: &Spec) -> bool {
+fn is_pubsub(spec: &Spec) -> bool {
     spec.declares(category::PUBSUB)
 }
 
 /// Returns whether Redis accepts the command while loading its data or after losing its master.
 fn needs_no_data(spec: &Spec) -> bool {
     is_help(spec)
-        || is_for_channels(spec)
-        || is_among(spec, "acl config lastsave readonly readwrite role time")
-        || spec.verb.is_some() && !is_among(spec, "cluster|keyslot module ping sync")
+        || is_pubsub(spec)
+        || is_listed_in(spec, "acl config lastsave readonly readwrite role time")
+        || spec.verb.is_some() && !is_listed_in(spec, "cluster|keyslot module ping sync")
 }
 
 fn is_help(spec: &Spec) -> bool {
@@ -222,11 +224,11 @@ fn is_help(spec: &Spec) -> bool {
 
 /// Returns whether the command requires a subcommand.
 fn is_container(spec: &Spec) -> bool {
-    matches!(spec.rule, Rule::Family(_)) && spec.arity != -1
+    matches!(spec.rule, CommandFn::Family(_)) && spec.arity != -1
 }
 
 /// Returns whether the command or its parent command is in the space-separated list `names`.
-fn is_among(spec: &Spec, names: &str) -> bool {
-    let first_word = spec.first_word();
+fn is_listed_in(spec: &Spec, names: &str) -> bool {
+    let first_word = spec.base_name();
     names.split(' ').any(|name| name == spec.name || name == first_word)
 }

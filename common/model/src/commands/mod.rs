@@ -8,7 +8,7 @@
 //!
 //! - If it fails, it has changed nothing. As in Redis, only scripts are exempt.
 //! - Errors for limits that Redis does not have use the code
-//!   [`STORELIMIT`](draft::Reply::is_limit).
+//!   [`STORELIMIT`](draft::Reply::is_limit_error).
 //! - It checks the size of a value before allocating one that is larger than the request.
 //! - It builds each element of a long reply with [`bulk`](draft::Draft::bulk).
 //! - It [charges](draft::Draft::charge) for work that grows with the size of a value, and exits
@@ -38,19 +38,19 @@ mod table;
 use bytes::Bytes;
 
 use draft::{Aborted, Draft, Interpreter, Reply};
-use spec::Rule;
+use spec::CommandFn;
 
 pub use arguments::{database, integer};
 pub use demand::{Demand, Want};
 pub use description::{describe, help};
 pub use double::text as double_text;
 pub use errors::{
-    MEMORY_ONLY, NO_PERMISSION, NOT_AN_INTEGER, NOT_IN_A_TRANSACTION, SYNTAX_ERROR, quoting,
+    MEMORY_ONLY, NO_PERMISSION, NOT_AN_INTEGER, NOT_IN_A_TRANSACTION, SYNTAX_ERROR, error_quoting,
     unknown_command, wrong_arity,
 };
 pub use families::changes::{entry_fields, stream_prefix};
 pub use families::channels::{PORTS, SILENT_PORT, check_channel, subscriptions_key};
-pub use families::config::failed as config_set_failed;
+pub use families::config::config_set_error as config_set_failed;
 pub use families::field_expiry::REMOVE_EXPIRED_FIELDS;
 pub use families::functions::{LIBRARIES, libraries_in};
 pub use families::held_expiry::{RELEASE_EXPIRIES, held_ms};
@@ -62,8 +62,8 @@ pub(crate) use families::unacked::keep as keep_unacked;
 pub use families::unacked::{IN_DOUBT_AFTER, Origin, UNACKED, UnackedPop};
 pub use families::users::{CHANGE_SETTINGS, LOAD_USERS};
 pub(crate) use families::withdrawn::is_withdrawn;
-pub use spec::{Access, Keys, Spec, Verb};
-pub use table::longest_argument;
+pub use spec::{Access, KeySpec, Spec, Verb};
+pub use table::max_argument_bytes;
 
 /// Looks up and validates a command sent by a Redis client.
 ///
@@ -79,11 +79,14 @@ where
         return Err(unknown_command(args));
     };
     match spec.rule {
-        _ if !spec.takes(args.len()) => Err(wrong_arity(spec.name)),
-        Rule::Family(_) if args.len() > 1 => {
+        _ if !spec.accepts_arg_count(args.len()) => Err(wrong_arity(spec.name)),
+        CommandFn::Family(_) if args.len() > 1 => {
             Err(errors::unknown_subcommand(spec.subcommands().map(|it| it.name), args))
         }
-        Rule::Plain(_) | Rule::Script(_) | Rule::Family(_) | Rule::Connection => Ok(spec),
+        CommandFn::Plain(_)
+        | CommandFn::Script(_)
+        | CommandFn::Family(_)
+        | CommandFn::Connection => Ok(spec),
     }
 }
 
@@ -97,17 +100,17 @@ pub(crate) fn execute(
     let slices = || args.iter().map(|arg| &arg[..]);
     let Some(spec) = Spec::of(slices()) else { return Ok(unknown_command(slices())) };
     Ok(match spec.rule {
-        _ if spec.since() > origin => errors::through_older_node(spec.name),
-        _ if !spec.takes(args.len()) => wrong_arity(spec.name),
-        Rule::Plain(rule) => {
-            draft.needs_room |= spec.needs_room();
+        _ if spec.since() > origin => errors::forwarded_by_older_node(spec.name),
+        _ if !spec.accepts_arg_count(args.len()) => wrong_arity(spec.name),
+        CommandFn::Plain(rule) => {
+            draft.needs_memory |= spec.needs_memory();
             spec.run(rule, draft, args).unwrap_or_else(|error| error)
         }
-        Rule::Script(_) if spec.is_too_new(draft) => errors::not_upgraded(spec.name),
-        Rule::Script(rule) => rule(draft, interpreter, args)?,
-        Rule::Family(_) if args.len() > 1 => {
+        CommandFn::Script(_) if spec.is_too_new(draft) => errors::not_upgraded(spec.name),
+        CommandFn::Script(rule) => rule(draft, interpreter, args)?,
+        CommandFn::Family(_) if args.len() > 1 => {
             errors::unknown_subcommand(spec.subcommands().map(|it| it.name), slices())
         }
-        Rule::Family(_) | Rule::Connection => NOT_IN_A_TRANSACTION,
+        CommandFn::Family(_) | CommandFn::Connection => NOT_IN_A_TRANSACTION,
     })
 }

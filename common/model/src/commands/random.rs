@@ -6,9 +6,9 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use collections::LEAF_BYTES;
+use collections::MAX_LEAF_BYTES;
 
-use super::arguments::{is, symmetric_number};
+use super::arguments::{is_keyword, negatable_number};
 use super::draft::{Draft, Reply};
 use super::errors::SYNTAX_ERROR;
 
@@ -24,14 +24,14 @@ impl Sample {
     /// Parses `[count [option]]`, where `option` is the keyword that requests values or scores.
     pub(super) fn parse(args: &[Bytes], option: &str) -> Result<Option<Sample>, Reply> {
         let [count, options @ ..] = args else { return Ok(None) };
-        let count = symmetric_number(count)?;
+        let count = negatable_number(count)?;
         let has_values = match options {
             [] => false,
-            [name] if is(name, option) => true,
+            [name] if is_keyword(name, option) => true,
             _ => return Err(SYNTAX_ERROR),
         };
         if has_values && count.abs() > i64::MAX / 2 {
-            return Err(Reply::fixed_error("ERR value is out of range"));
+            return Err(Reply::static_error("ERR value is out of range"));
         }
         Ok(Some(Sample { count, has_values }))
     }
@@ -53,8 +53,8 @@ pub(super) fn ranks(
     let may_repeat = count < 0 && len > 0;
     let count = usize::try_from(count.unsigned_abs()).unwrap_or(usize::MAX);
     let count = if may_repeat { count } else { count.min(len) };
-    draft.expect_parts(count)?;
-    draft.spend(count.saturating_mul(LEAF_BYTES))?;
+    draft.check_reply_elements(count)?;
+    draft.spend(count.saturating_mul(MAX_LEAF_BYTES))?;
     let ranks: Vec<_> = match may_repeat {
         true => (0..count).map(|_| rank(draft, len)).collect(),
         false if count == len => (0..len).collect(),

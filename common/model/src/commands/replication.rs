@@ -14,10 +14,10 @@ use super::{Spec, held_ms, integer};
 use crate::limits::MAX_ELEMENT_BYTES;
 
 /// A command's name followed by its arguments.
-pub type Words = Vec<Vec<u8>>;
+pub type OwnedArgs = Vec<Vec<u8>>;
 
 /// The maximum number of bytes of a command's name that an error message shows.
-const SHOWN_BYTES: usize = 60;
+const MAX_SHOWN_NAME_BYTES: usize = 60;
 
 /// A script that emulates `HSETEX ... KEEPTTL`, which Redis 8 also sends for `HINCRBYFLOAT`.
 const SET_FIELDS_KEEPING_EXPIRY: &[u8] = b"\
@@ -31,7 +31,7 @@ end";
 #[derive(Clone, Copy, Debug)]
 pub struct Translator {
     /// The only database to follow, or `None` to follow all of them.
-    only: Option<u8>,
+    only_db: Option<u8>,
     /// The highest database number that can be followed.
     pub last_db: u8,
     /// The database currently selected in the Redis stream.
@@ -43,23 +43,27 @@ pub struct Translator {
 }
 
 /// Returns whether this is a command that Redis sends when a key or field expires.
-pub fn may_be_expiry(args: &Words) -> bool {
-    is_among(&args[0], "del unlink hdel")
+pub fn may_be_expiry(args: &OwnedArgs) -> bool {
+    is_any_of(&args[0], "del unlink hdel")
 }
 
 impl Translator {
     /// Creates a translator that follows all databases, or just the database `only`.
-    pub fn new(only: Option<u8>) -> Self {
-        Translator { only, last_db: u8::MAX, db: 0, runs_scripts: false, is_in_multi: false }
+    pub fn new(only_db: Option<u8>) -> Self {
+        Translator { only_db, last_db: u8::MAX, db: 0, runs_scripts: false, is_in_multi: false }
     }
 
     /// Translates one Redis command into zero or more commands, each paired with its database.
     /// Returns an explanation if the command cannot be translated.
-    pub fn translate(&mut self, mut args: Words, now_ms: u64) -> Result<Vec<(u8, Words)>, String> {
+    pub fn translate(
+        &mut self,
+        mut args: OwnedArgs,
+        now_ms: u64,
+    ) -> Result<Vec<(u8, OwnedArgs)>, String> {
         args[0].make_ascii_lowercase();
         let name = args[0].clone();
         let error = |reason: &str| {
-            let shown = name[..name.len().min(SHOWN_BYTES)].to_ascii_uppercase();
+            let shown = name[..name.len().min(MAX_SHOWN_NAME_BYTES)].to_ascii_uppercase();
             format!("the Redis has run {}, {reason}", shown.escape_ascii())
         };
         let unsupported = || {
@@ -68,8 +72,8 @@ impl Translator {
              rename-command, give the store that directive, too",
             )
         };
-        let is_followed = |db: &[u8]| self.only.is_none_or(|it| integer(db) == Some(it.into()));
-        let follows_selected_db = self.only.is_none_or(|only| self.db == i64::from(only));
+        let is_followed = |db: &[u8]| self.only_db.is_none_or(|it| integer(db) == Some(it.into()));
+        let follows_selected_db = self.only_db.is_none_or(|only| self.db == i64::from(only));
         match (&name[..], &args[1..]) {
             (b"select", [db]) => self.db = integer(db).ok_or_else(unsupported)?,
             (b"multi" | b"exec", _) => self.is_in_multi = name == b"multi",
@@ -77,29 +81,29 @@ impl Translator {
             // with their applications. `PFCOUNT` can be skipped too: Redis propagates it only
             // because it cached its result in the value.
             (b"ping" | b"replconf" | b"publish" | b"spublish" | b"pfcount", _) => {}
-            (b"script", [verb, _]) if is_among(verb, "load") => return Ok(vec![(0, args)]),
+            (b"script", [verb, _]) if is_any_of(verb, "load") => return Ok(vec![(0, args)]),
             (b"script", _) => {}
-            (b"function", _) if self.only.is_none() => return Ok(vec![(0, args)]),
+            (b"function", _) if self.only_db.is_none() => return Ok(vec![(0, args)]),
             // When following a single database, never remove a library, because applications that
             // use the cluster's other databases may need it.
-            (b"function", [verb, .., code]) if is_among(verb, "load") => {
-                return Ok(vec![(0, join(&[&name, verb, b"replace", code], &[]))]);
+            (b"function", [verb, .., code]) if is_any_of(verb, "load") => {
+                return Ok(vec![(0, build_command(&[&name, verb, b"replace", code], &[]))]);
             }
-            (b"function", [verb, payload, ..]) if is_among(verb, "restore") => {
-                return Ok(vec![(0, join(&[&name, verb, payload, b"replace"], &[]))]);
+            (b"function", [verb, payload, ..]) if is_any_of(verb, "restore") => {
+                return Ok(vec![(0, build_command(&[&name, verb, payload, b"replace"], &[]))]);
             }
-            (b"function", [verb, ..]) if is_among(verb, "delete flush") => {}
+            (b"function", [verb, ..]) if is_any_of(verb, "delete flush") => {}
             (b"eval" | b"evalsha", _) if !self.runs_scripts => {
                 return Err(error(
                     "and sent the script, not its writes: set lua-replicate-commands",
                 ));
             }
-            (b"flushall", _) if self.only.is_none() && self.last_db == u8::MAX => {
+            (b"flushall", _) if self.only_db.is_none() && self.last_db == u8::MAX => {
                 return Ok(vec![(0, vec![name])]);
             }
             (b"flushall", _) => {
-                let databases = self.only.map_or(0..=self.last_db, |db| db..=db);
-                return Ok(databases.map(|db| (db, join(&[b"flushdb"], &[]))).collect());
+                let databases = self.only_db.map_or(0..=self.last_db, |db| db..=db);
+                return Ok(databases.map(|db| (db, build_command(&[b"flushdb"], &[]))).collect());
             }
             (b"swapdb", both) if !both.iter().any(|db| is_followed(db)) => {}
             (b"swapdb", both) if both.iter().all(|db| is_followed(db)) => {
@@ -114,7 +118,9 @@ impl Translator {
                     destination(&args).map_or(follows_selected_db, is_followed),
                 ) {
                     (true, true) => rewrite(args, now_ms).ok_or_else(unsupported)?,
-                    (true, false) if name == b"move" => vec![join(&[b"del", &args[1]], &[])],
+                    (true, false) if name == b"move" => {
+                        vec![build_command(&[b"del", &args[1]], &[])]
+                    }
                     (_, false) => return Ok(Vec::new()),
                     (false, true) => {
                         return Err(error("from another database: follow all of them"));
@@ -132,33 +138,38 @@ impl Translator {
 }
 
 /// Returns the database that `MOVE` or `COPY` writes to.
-fn destination(args: &Words) -> Option<&[u8]> {
+fn destination(args: &OwnedArgs) -> Option<&[u8]> {
     match (&args[0][..], &args[1..]) {
         (b"move", [_, db, ..]) => Some(db),
         (b"copy", [_, _, options @ ..]) => {
-            options.windows(2).rfind(|pair| is_among(&pair[0], "db")).map(|pair| &pair[1][..])
+            options.windows(2).rfind(|pair| is_any_of(&pair[0], "db")).map(|pair| &pair[1][..])
         }
         _ => None,
     }
 }
 
 /// Rewrites a command into equivalent commands of this store, or returns `None` if there are none.
-fn rewrite(args: Words, now_ms: u64) -> Option<Vec<Words>> {
+fn rewrite(args: OwnedArgs, now_ms: u64) -> Option<Vec<OwnedArgs>> {
     let expire = |key: &[u8], unit: &[u8], time: &[u8]| {
-        Some(vec![join(&[b"pexpireat", key, &held(unit, time, now_ms)?], &[])])
+        Some(vec![build_command(&[b"pexpireat", key, &held_time_arg(unit, time, now_ms)?], &[])])
     };
     match (&args[0][..], &args[1..]) {
         (b"set", [key, value, options @ ..]) if !options.is_empty() => {
-            Some(vec![join(&[b"set", key, value], &lifetime(options, now_ms)?)])
+            Some(vec![build_command(&[b"set", key, value], &expiry_args(options, now_ms)?)])
         }
         (name @ (b"setex" | b"psetex"), [key, time, value]) => {
-            let at = held(if name == b"setex" { b"ex" } else { b"px" }, time, now_ms)?;
-            Some(vec![join(&[b"set", key, value, b"pxat", &at], &[])])
+            let at = held_time_arg(if name == b"setex" { b"ex" } else { b"px" }, time, now_ms)?;
+            Some(vec![build_command(&[b"set", key, value, b"pxat", &at], &[])])
         }
         (b"msetex", counted) => {
             let (pairs, options) = split_counted(counted, 2)?;
-            let lifetime = lifetime(options, now_ms)?;
-            Some(pairs.chunks(2).map(|it| join(&[b"set", &it[0], &it[1]], &lifetime)).collect())
+            let lifetime = expiry_args(options, now_ms)?;
+            Some(
+                pairs
+                    .chunks(2)
+                    .map(|it| build_command(&[b"set", &it[0], &it[1]], &lifetime))
+                    .collect(),
+            )
         }
         (b"expire", [key, time, ..]) => expire(key, b"ex", time),
         (b"pexpire", [key, time, ..]) => expire(key, b"px", time),
@@ -166,20 +177,25 @@ fn rewrite(args: Words, now_ms: u64) -> Option<Vec<Words>> {
         (b"pexpireat", [key, time, ..]) => expire(key, b"pxat", time),
         (b"hpexpireat", [key, time, rest @ ..]) => {
             let (names, conditions) = split_fields(rest, 1)?;
-            Some(vec![expire_fields(key, &held(b"pxat", time, now_ms)?, &conditions, names)])
+            Some(vec![expire_fields(
+                key,
+                &held_time_arg(b"pxat", time, now_ms)?,
+                &conditions,
+                names,
+            )])
         }
         (b"hsetex", [key, rest @ ..]) => {
             let (pairs, options) = split_fields(rest, 2)?;
-            Some(set_fields(key, pairs, &lifetime(&options, now_ms)?))
+            Some(set_fields(key, pairs, &expiry_args(&options, now_ms)?))
         }
-        (b"delex", [key, ..]) => Some(vec![join(&[b"del", key], &[])]),
+        (b"delex", [key, ..]) => Some(vec![build_command(&[b"del", key], &[])]),
         (b"hgetdel", [key, rest @ ..]) => {
-            Some(vec![join(&[b"hdel", key], split_fields(rest, 1)?.0)])
+            Some(vec![build_command(&[b"hdel", key], split_fields(rest, 1)?.0)])
         }
         (b"restore" | b"restore-asking", [key, time, payload, options @ ..]) => {
             let mut commands = restore(key, payload)?;
             if time != b"0" {
-                let is_absolute = options.iter().any(|option| is_among(option, "absttl"));
+                let is_absolute = options.iter().any(|option| is_any_of(option, "absttl"));
                 commands.extend(expire(key, if is_absolute { b"pxat" } else { b"px" }, time)?);
             }
             Some(commands)
@@ -190,7 +206,7 @@ fn rewrite(args: Words, now_ms: u64) -> Option<Vec<Words>> {
 }
 
 /// Converts a time argument to held Unix milliseconds. Redis 6 sends relative times.
-fn held(unit: &[u8], time: &[u8], now_ms: u64) -> Option<Vec<u8>> {
+fn held_time_arg(unit: &[u8], time: &[u8], now_ms: u64) -> Option<Vec<u8>> {
     let (step_ms, zero_ms) = match &unit.to_ascii_lowercase()[..] {
         b"ex" => (1000, now_ms),
         b"px" => (1, now_ms),
@@ -204,15 +220,18 @@ fn held(unit: &[u8], time: &[u8], now_ms: u64) -> Option<Vec<u8>> {
 
 /// Reduces the options of `SET` and similar commands to nothing, to `keepttl`, or to `pxat` and a
 /// time.
-fn lifetime(mut options: &[Vec<u8>], now_ms: u64) -> Option<Words> {
+fn expiry_args(mut options: &[Vec<u8>], now_ms: u64) -> Option<OwnedArgs> {
     let mut lifetime = Vec::new();
     while let Some(option) = options.split_off_first() {
-        if is_among(option, "keepttl") {
-            lifetime = join(&[b"keepttl"], &[]);
-        } else if is_among(option, "ifeq ifne ifdeq ifdne") {
+        if is_any_of(option, "keepttl") {
+            lifetime = build_command(&[b"keepttl"], &[]);
+        } else if is_any_of(option, "ifeq ifne ifdeq ifdne") {
             options.split_off_first()?;
-        } else if !is_among(option, "nx xx fnx fxx get") {
-            lifetime = join(&[b"pxat", &held(option, options.split_off_first()?, now_ms)?], &[]);
+        } else if !is_any_of(option, "nx xx fnx fxx get") {
+            lifetime = build_command(
+                &[b"pxat", &held_time_arg(option, options.split_off_first()?, now_ms)?],
+                &[],
+            );
         }
     }
     Some(lifetime)
@@ -226,40 +245,41 @@ fn split_counted<W: AsRef<[u8]>>(args: &[W], width: usize) -> Option<(&[W], &[W]
 }
 
 /// Returns the arguments announced by `FIELDS count`, and the options that surround them.
-fn split_fields(args: &[Vec<u8>], width: usize) -> Option<(&[Vec<u8>], Words)> {
-    let at = args.iter().position(|arg| is_among(arg, "fields"))?;
+fn split_fields(args: &[Vec<u8>], width: usize) -> Option<(&[Vec<u8>], OwnedArgs)> {
+    let at = args.iter().position(|arg| is_any_of(arg, "fields"))?;
     let (fields, after) = split_counted(&args[at + 1..], width)?;
     Some((fields, [&args[..at], after].concat()))
 }
 
-fn expire_fields(key: &[u8], at: &[u8], conditions: &[Vec<u8>], names: &[Vec<u8>]) -> Words {
-    let fields = join(&[b"fields", names.len().to_string().as_bytes()], names);
-    [join(&[b"hpexpireat", key, at], conditions), fields].concat()
+fn expire_fields(key: &[u8], at: &[u8], conditions: &[Vec<u8>], names: &[Vec<u8>]) -> OwnedArgs {
+    let fields = build_command(&[b"fields", names.len().to_string().as_bytes()], names);
+    [build_command(&[b"hpexpireat", key, at], conditions), fields].concat()
 }
 
 /// Returns commands that set hash fields. `lifetime` holds the expiry arguments: nothing,
 /// `keepttl`, or `pxat` and a time.
-fn set_fields(key: &[u8], pairs: &[Vec<u8>], lifetime: &[Vec<u8>]) -> Vec<Words> {
+fn set_fields(key: &[u8], pairs: &[Vec<u8>], lifetime: &[Vec<u8>]) -> Vec<OwnedArgs> {
     match lifetime {
-        [] => vec![join(&[b"hset", key], pairs)],
-        [_keepttl] => vec![join(&[b"eval", SET_FIELDS_KEEPING_EXPIRY, b"1", key], pairs)],
+        [] => vec![build_command(&[b"hset", key], pairs)],
+        [_keepttl] => vec![build_command(&[b"eval", SET_FIELDS_KEEPING_EXPIRY, b"1", key], pairs)],
         [.., at] => {
             let names: Vec<_> = pairs.iter().step_by(2).cloned().collect();
-            vec![join(&[b"hset", key], pairs), expire_fields(key, at, &[], &names)]
+            vec![build_command(&[b"hset", key], pairs), expire_fields(key, at, &[], &names)]
         }
     }
 }
 
 /// Translates `RESTORE`. Expiring hash fields are set again afterward, because the expiry times
 /// inside the payload are not held.
-fn restore(key: &[u8], bytes: &[u8]) -> Option<Vec<Words>> {
-    let mut commands = vec![join(&[b"restore", key, b"0", bytes, b"replace"], &[])];
+fn restore(key: &[u8], bytes: &[u8]) -> Option<Vec<OwnedArgs>> {
+    let mut commands = vec![build_command(&[b"restore", key, b"0", bytes, b"replace"], &[])];
     let payload = Payload::open(bytes)?;
     if payload.value_type().ok()? == ValueType::Hash {
         let read = payload.value(MAX_ELEMENT_BYTES, &mut |element: Element<'_>| {
             if let Element::Field(name, value, Some(at_ms)) = element {
-                let lifetime = join(&[b"pxat", held_ms(at_ms).to_string().as_bytes()], &[]);
-                commands.extend(set_fields(key, &join(&[name, value], &[]), &lifetime));
+                let lifetime =
+                    build_command(&[b"pxat", held_ms(at_ms).to_string().as_bytes()], &[]);
+                commands.extend(set_fields(key, &build_command(&[name, value], &[]), &lifetime));
             }
             Ok(())
         });
@@ -270,12 +290,12 @@ fn restore(key: &[u8], bytes: &[u8]) -> Option<Vec<Words>> {
 
 /// Removes `LIMIT` and `KEEPREF` from `XADD` or `XTRIM`. Redis rewrites approximate trimming as
 /// exact trimming but keeps the `LIMIT`, a combination that only replicas accept.
-fn without_limit(mut args: Words) -> Words {
+fn without_limit(mut args: OwnedArgs) -> OwnedArgs {
     let mut at = 2;
     while let [option, next, ..] = args.get(at..).unwrap_or_default() {
         match &option.to_ascii_lowercase()[..] {
             b"nomkstream" | b"delref" | b"acked" => at += 1,
-            b"maxlen" | b"minid" => at += 2 + usize::from(is_among(next, "= ~")),
+            b"maxlen" | b"minid" => at += 2 + usize::from(is_any_of(next, "= ~")),
             b"limit" => drop(args.drain(at..at + 2)),
             b"keepref" => drop(args.remove(at)),
             _ => break,
@@ -284,10 +304,10 @@ fn without_limit(mut args: Words) -> Words {
     args
 }
 
-fn join(first: &[&[u8]], rest: &[Vec<u8>]) -> Words {
+fn build_command(first: &[&[u8]], rest: &[Vec<u8>]) -> OwnedArgs {
     first.iter().map(|arg| arg.to_vec()).chain(rest.iter().cloned()).collect()
 }
 
-fn is_among(arg: &[u8], names: &str) -> bool {
+fn is_any_of(arg: &[u8], names: &str) -> bool {
     names.split(' ').any(|name| arg.eq_ignore_ascii_case(name.as_bytes()))
 }

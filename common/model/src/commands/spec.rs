@@ -6,9 +6,9 @@
 
 use bytes::Bytes;
 
-use super::arguments::{integer, is};
+use super::arguments::{integer, is_keyword};
 use super::category::Categories;
-use super::draft::{Aborted, Answer, CHANGES_PREFIX, Draft, Footprint, Interpreter, Reply};
+use super::draft::{Aborted, CHANGES_PREFIX, CommandResult, Draft, Footprint, Interpreter, Reply};
 use super::errors::not_upgraded;
 use crate::operation::TopicKind;
 use crate::version::{ACLS, COLLECTIONS, TRANSACTIONS};
@@ -24,14 +24,14 @@ pub enum Access {
     Script,
 }
 
-pub(super) type PlainRule = fn(&mut Draft<'_>, &[Bytes]) -> Answer;
+pub(super) type PlainRule = fn(&mut Draft<'_>, &[Bytes]) -> CommandResult;
 pub(super) type ScriptRule =
     fn(&mut Draft<'_>, &mut dyn Interpreter, &[Bytes]) -> Result<Reply, Aborted>;
 
 /// A command's implementation. A rule receives the command's name followed by its arguments, whose
 /// number has already been checked against the arity.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Rule {
+pub(super) enum CommandFn {
     Plain(PlainRule),
     Script(ScriptRule),
     /// The first argument after the name selects a subcommand.
@@ -50,7 +50,7 @@ pub(super) const SET_OPTIONS: Flags = 1 << 1;
 /// See [`Spec::reaches_any_key`].
 pub(super) const ANY_KEY: Flags = 1 << 2;
 /// The command affects all users, so a user who is confined to a key prefix may not run it.
-pub(super) const FULL_RIGHTS: Flags = 1 << 3;
+pub(super) const FULL_PERMISSIONS: Flags = 1 << 3;
 /// See [`Spec::is_allowed_in_scripts`].
 pub(super) const NO_SCRIPT: Flags = 1 << 4;
 /// See [`Spec::is_internal`].
@@ -107,7 +107,7 @@ pub struct Spec {
     /// What the command does to the data.
     pub access: Access,
     /// Which arguments are keys.
-    pub keys: &'static [Keys],
+    pub keys: &'static [KeySpec],
     /// What the connection's handler does with the command, or `None` if it simply forwards it to a
     /// server.
     pub verb: Option<Verb>,
@@ -115,12 +115,17 @@ pub struct Spec {
     /// The ACL categories that do not follow from the flags.
     pub(super) categories: Categories,
     since: u32,
-    pub(super) rule: Rule,
+    pub(super) rule: CommandFn,
 }
 
 /// Constructors for the rows of the table: name, arity, keys and rule.
 impl Spec {
-    const fn new(name: &'static str, arity: i32, keys: &'static [Keys], rule: Rule) -> Spec {
+    const fn new(
+        name: &'static str,
+        arity: i32,
+        keys: &'static [KeySpec],
+        rule: CommandFn,
+    ) -> Spec {
         let since = COLLECTIONS;
         Spec {
             name,
@@ -138,16 +143,16 @@ impl Spec {
     pub(super) const fn read(
         name: &'static str,
         arity: i32,
-        keys: &'static [Keys],
+        keys: &'static [KeySpec],
         rule: PlainRule,
     ) -> Spec {
-        Spec::new(name, arity, keys, Rule::Plain(rule))
+        Spec::new(name, arity, keys, CommandFn::Plain(rule))
     }
 
     pub(super) const fn write(
         name: &'static str,
         arity: i32,
-        keys: &'static [Keys],
+        keys: &'static [KeySpec],
         rule: PlainRule,
     ) -> Spec {
         Spec { access: Access::Write, ..Spec::read(name, arity, keys, rule) }
@@ -156,10 +161,10 @@ impl Spec {
     pub(super) const fn script(
         name: &'static str,
         arity: i32,
-        keys: &'static [Keys],
+        keys: &'static [KeySpec],
         rule: ScriptRule,
     ) -> Spec {
-        let spec = Spec::new(name, arity, keys, Rule::Script(rule));
+        let spec = Spec::new(name, arity, keys, CommandFn::Script(rule));
         Spec { access: Access::Script, ..spec }.with(NO_SCRIPT | ANY_KEY)
     }
 
@@ -168,19 +173,21 @@ impl Spec {
     pub(super) const fn connection(
         name: &'static str,
         arity: i32,
-        keys: &'static [Keys],
+        keys: &'static [KeySpec],
         verb: Verb,
     ) -> Spec {
-        Spec::new(name, arity, keys, Rule::Connection).with(NO_SCRIPT | BLIND | FORMAT_3).by(verb)
+        Spec::new(name, arity, keys, CommandFn::Connection)
+            .with(NO_SCRIPT | BLIND | FORMAT_3)
+            .handled_by(verb)
     }
 
     /// Describes a command whose first argument selects one of the subcommands in `members`.
     pub(super) const fn family(name: &'static str, members: &'static [Spec]) -> Spec {
-        Spec::new(name, -2, NO_KEY, Rule::Family(members))
+        Spec::new(name, -2, NO_KEY, CommandFn::Family(members))
     }
 
     /// Lets the handler answer the command, outside of `MULTI` and scripts.
-    pub(super) const fn by(self, verb: Verb) -> Spec {
+    pub(super) const fn handled_by(self, verb: Verb) -> Spec {
         Spec { verb: Some(verb), ..self }
     }
 
@@ -195,8 +202,8 @@ impl Spec {
     }
 
     /// Lets the handler also answer this command when it is sent without a subcommand.
-    pub(super) const fn also_alone(self, verb: Verb) -> Spec {
-        Spec { arity: -1, ..self.by(verb) }
+    pub(super) const fn without_subcommand(self, verb: Verb) -> Spec {
+        Spec { arity: -1, ..self.handled_by(verb) }
     }
 
     /// Adds `flags`, which may include a format version from [`since`].
@@ -218,34 +225,34 @@ impl Spec {
 
     /// Returns the command's subcommands, if it has any.
     pub fn subcommands(&self) -> impl Iterator<Item = &'static Spec> + use<> {
-        if let Rule::Family(members) = self.rule { members.iter() } else { [].iter() }
+        if let CommandFn::Family(members) = self.rule { members.iter() } else { [].iter() }
     }
 
     /// Returns whether the command is reserved for the store's own programs. Redis clients and
     /// scripts cannot call it.
     pub fn is_internal(&self) -> bool {
-        self.has(INTERNAL)
+        self.has_flag(INTERNAL)
     }
 
     /// Returns whether the command is read-only but must go to the leader, because successive calls
     /// have to reach the same server.
     pub fn needs_leader(&self) -> bool {
-        self.has(AT_LEADER)
+        self.has_flag(AT_LEADER)
     }
 
     /// Returns whether only the handler of a Redis connection can answer the command.
     pub fn needs_connection(&self) -> bool {
-        self.verb.is_some() && matches!(self.rule, Rule::Connection | Rule::Family(_))
+        self.verb.is_some() && matches!(self.rule, CommandFn::Connection | CommandFn::Family(_))
     }
 
     /// Returns whether a script may call the command.
-    pub fn is_for_scripts(&self) -> bool {
-        !self.has(NO_SCRIPT | INTERNAL)
+    pub fn is_allowed_in_scripts(&self) -> bool {
+        !self.has_flag(NO_SCRIPT | INTERNAL)
     }
 
     /// Returns whether a client may send the command before logging in.
-    pub fn needs_no_login(&self) -> bool {
-        self.has(NO_AUTH)
+    pub fn is_allowed_before_auth(&self) -> bool {
+        self.has_flag(NO_AUTH)
     }
 
     /// Returns whether this call is [standalone](crate::transaction::Transaction::is_standalone). A
@@ -255,18 +262,19 @@ impl Spec {
     where
         W: ExactSizeIterator<Item = &'a [u8]> + Clone,
     {
-        self.has(STANDALONE)
-            && (self.keys.is_empty() || self.keys_of(args).any(|key| self.names_history(key)))
+        self.has_flag(STANDALONE)
+            && (self.keys.is_empty() || self.keys_of(args).any(|key| self.is_change_stream(key)))
     }
 
     /// Returns whether this call may wait for an element. Stream commands wait only with `BLOCK`.
     #[inline]
     pub fn may_block<'a>(&self, mut args: impl Iterator<Item = &'a [u8]>) -> bool {
-        self.has(BLOCKING) && (self.name.starts_with('b') || args.any(|arg| is(arg, "block")))
+        self.has_flag(BLOCKING)
+            && (self.name.starts_with('b') || args.any(|arg| is_keyword(arg, "block")))
     }
 
-    fn names_history(&self, key: &[u8]) -> bool {
-        self.has(READS_CHANGES) && key.starts_with(CHANGES_PREFIX)
+    fn is_change_stream(&self, key: &[u8]) -> bool {
+        self.has_flag(READS_CHANGES) && key.starts_with(CHANGES_PREFIX)
     }
 
     /// Returns the arguments that are keys. The number of arguments need not match the arity.
@@ -275,7 +283,7 @@ impl Spec {
     where
         W: ExactSizeIterator<Item = &'a [u8]> + Clone,
     {
-        self.keys.iter().flat_map(move |keys| keys.among(args.clone()))
+        self.keys.iter().flat_map(move |keys| keys.select(args.clone()))
     }
 
     /// Returns whether this call's effects and reply are independent of the stored data.
@@ -285,22 +293,22 @@ impl Spec {
         // for one of them. That is harmless, because the command is then merely treated as one that
         // reads.
         const READING: &[&str] = &["nx", "xx", "get", "keepttl", "ifeq", "ifne", "ifdeq", "ifdne"];
-        let reads = |arg| READING.iter().any(|name| is(arg, name));
-        let has_options = self.has(SET_OPTIONS) && args.size_hint().1 != Some(3);
-        self.has(BLIND) && !(has_options && args.skip(3).any(reads))
+        let reads = |arg| READING.iter().any(|name| is_keyword(arg, name));
+        let has_options = self.has_flag(SET_OPTIONS) && args.size_hint().1 != Some(3);
+        self.has_flag(BLIND) && !(has_options && args.skip(3).any(reads))
     }
 
     /// Returns whether the command may access keys other than those of [`Spec::keys_of`] in the
     /// initially selected database.
     #[inline]
     pub fn reaches_any_key(&self) -> bool {
-        self.has(ANY_KEY)
+        self.has_flag(ANY_KEY)
     }
 
     /// Returns whether the command publishes to the channel in its first argument.
     #[inline]
     pub fn publishes(&self) -> bool {
-        self.has(PUBLISHES)
+        self.has_flag(PUBLISHES)
     }
 
     /// Returns whether the command may change users, which servers older than [`ACLS`] cannot do.
@@ -311,8 +319,8 @@ impl Spec {
 
     /// Returns whether the command may be rejected at the memory limit.
     #[inline]
-    pub(super) fn needs_room(&self) -> bool {
-        self.has(DENY_OOM) && !self.has(DRAINS)
+    pub(super) fn needs_memory(&self) -> bool {
+        self.has_flag(DENY_OOM) && !self.has_flag(DRAINS)
     }
 
     /// Returns whether some server in the cluster might be unable to read the command's effects.
@@ -323,7 +331,12 @@ impl Spec {
 
     /// Runs `rule`, unless the command is too new for the cluster.
     #[inline]
-    pub(super) fn run(&self, rule: PlainRule, draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+    pub(super) fn run(
+        &self,
+        rule: PlainRule,
+        draft: &mut Draft<'_>,
+        args: &[Bytes],
+    ) -> CommandResult {
         if self.is_too_new(draft) {
             return Err(not_upgraded(self.name));
         }
@@ -343,14 +356,14 @@ impl Spec {
 
     /// Returns whether `count` arguments, including the command name, match the arity.
     #[inline]
-    pub(super) fn takes(&self, count: usize) -> bool {
+    pub(super) fn accepts_arg_count(&self, count: usize) -> bool {
         let min = self.arity.unsigned_abs() as usize;
         count == min || self.arity < 0 && count > min
     }
 
     /// Returns whether the command has any of `flags`.
     #[inline]
-    pub(super) fn has(&self, flags: Flags) -> bool {
+    pub(super) fn has_flag(&self, flags: Flags) -> bool {
         self.flags & flags != 0
     }
 }
@@ -358,16 +371,16 @@ impl Spec {
 // Key specifications describe which arguments of a command are keys. Permission checks depend on
 // them, so they must cover every key that the rule may access.
 
-pub(super) const NO_KEY: &[Keys] = &[];
-pub(super) const ONE_KEY: &[Keys] = &[Keys::at(1)];
-pub(super) const TWO_KEYS: &[Keys] = &[Keys::Range { first: 1, last: 2, step: 1 }];
-pub(super) const ALL_KEYS: &[Keys] = &[Keys::Range { first: 1, last: -1, step: 1 }];
-pub(super) const PAIRS: &[Keys] = &[Keys::Range { first: 1, last: -1, step: 2 }];
+pub(super) const NO_KEY: &[KeySpec] = &[];
+pub(super) const ONE_KEY: &[KeySpec] = &[KeySpec::at(1)];
+pub(super) const TWO_KEYS: &[KeySpec] = &[KeySpec::Range { first: 1, last: 2, step: 1 }];
+pub(super) const ALL_KEYS: &[KeySpec] = &[KeySpec::Range { first: 1, last: -1, step: 1 }];
+pub(super) const PAIRS: &[KeySpec] = &[KeySpec::Range { first: 1, last: -1, step: 2 }];
 
 /// A key specification, which locates some of a command's keys. The command's name is at
 /// position 0.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Keys {
+pub enum KeySpec {
     /// Keys at fixed positions.
     Range {
         /// The position of the first key.
@@ -389,36 +402,36 @@ pub enum Keys {
     HalfAfter(&'static str, usize),
 }
 
-impl Keys {
+impl KeySpec {
     /// Returns the specification of a single key at position `position`.
-    pub const fn at(position: usize) -> Keys {
-        Keys::Range { first: position, last: position.cast_signed(), step: 1 }
+    pub const fn at(position: usize) -> KeySpec {
+        KeySpec::Range { first: position, last: position.cast_signed(), step: 1 }
     }
 
     /// Returns the keys that this specification selects from `args`. The number of arguments need
     /// not match the arity.
     #[inline]
-    pub(super) fn among<'a, W>(self, args: W) -> impl Iterator<Item = &'a [u8]> + use<'a, W>
+    pub(super) fn select<'a, W>(self, args: W) -> impl Iterator<Item = &'a [u8]> + use<'a, W>
     where
         W: ExactSizeIterator<Item = &'a [u8]> + Clone,
     {
         // Determine the positions to examine. For `After`, the filter below then keeps only the
         // arguments that follow the keyword.
         let (first, end, step) = match self {
-            Keys::Range { first, last: last @ ..0, step } => {
+            KeySpec::Range { first, last: last @ ..0, step } => {
                 (first, args.len().saturating_add_signed(last + 1), step)
             }
-            Keys::Range { first, last, step } => (first, last.unsigned_abs() + 1, step),
-            Keys::Counted(at) | Keys::CountedPairs(at) => {
-                let step = if self == Keys::Counted(at) { 1 } else { 2 };
+            KeySpec::Range { first, last, step } => (first, last.unsigned_abs() + 1, step),
+            KeySpec::Counted(at) | KeySpec::CountedPairs(at) => {
+                let step = if self == KeySpec::Counted(at) { 1 } else { 2 };
                 let count = args.clone().nth(at).and_then(integer).and_then(|n| n.try_into().ok());
                 (at + 1, count.unwrap_or(0_usize).saturating_mul(step).saturating_add(at + 1), step)
             }
-            Keys::After(_, from) => (from, args.len(), 1),
-            Keys::HalfAfter(keyword, from) => {
+            KeySpec::After(_, from) => (from, args.len(), 1),
+            KeySpec::HalfAfter(keyword, from) => {
                 let mut rest = args.clone().skip(from);
-                while let Some(arg) = rest.next().filter(|arg| !is(arg, keyword)) {
-                    if is(arg, "group") {
+                while let Some(arg) = rest.next().filter(|arg| !is_keyword(arg, keyword)) {
+                    if is_keyword(arg, "group") {
                         rest.nth(1);
                     }
                 }
@@ -428,10 +441,13 @@ impl Keys {
         };
         let mut follows_keyword = false;
         args.take(end).skip(first).step_by(step).filter(move |arg| match self {
-            Keys::After(keyword, _) => std::mem::replace(&mut follows_keyword, is(arg, keyword)),
-            Keys::Range { .. } | Keys::Counted(_) | Keys::CountedPairs(_) | Keys::HalfAfter(..) => {
-                true
+            KeySpec::After(keyword, _) => {
+                std::mem::replace(&mut follows_keyword, is_keyword(arg, keyword))
             }
+            KeySpec::Range { .. }
+            | KeySpec::Counted(_)
+            | KeySpec::CountedPairs(_)
+            | KeySpec::HalfAfter(..) => true,
         })
     }
 }

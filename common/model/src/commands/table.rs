@@ -3,10 +3,10 @@
 //! Each command is described by a [`Spec`]. The files in `families` define the specs, and this file
 //! collects them into a hash table that is built at compile time.
 
-use super::arguments::is;
+use super::arguments::is_keyword;
 use super::families;
-use super::spec::{DENY_OOM, Rule, Spec};
-use crate::limits::Sizes;
+use super::spec::{CommandFn, DENY_OOM, Spec};
+use crate::limits::SizeLimits;
 
 /// All command groups, each with the title of its row in the manual's table. The most frequent
 /// commands come first so that they get the hash slots that are probed first.
@@ -53,8 +53,8 @@ static FAMILIES: &[(&str, &[Spec])] = &[
 
 /// Returns the maximum length of an argument that the command `name` can store or publish, or
 /// `None` if the command does not store its arguments verbatim.
-pub fn longest_argument(name: &[u8], sizes: Sizes) -> Option<usize> {
-    let spec = Spec::named(name).filter(|spec| spec.has(DENY_OOM) || spec.publishes())?;
+pub fn max_argument_bytes(name: &[u8], sizes: SizeLimits) -> Option<usize> {
+    let spec = Spec::named(name).filter(|spec| spec.has_flag(DENY_OOM) || spec.publishes())?;
     match FAMILIES.iter().find(|(_, specs)| specs.iter().any(|it| it.name == spec.name))?.0 {
         "strings" => Some(sizes.string),
         "hashes" | "lists" | "sets" | "sorted sets" | "geo" | "streams" | "channels" => {
@@ -82,7 +82,7 @@ static SLOTS: [Option<(u128, &Spec)>; 1 << SLOT_BITS] = {
         while let [spec, rest @ ..] = specs {
             count += 1;
             assert!(count < slots.len() / 2 && spec.name.len() <= MAX_NAME_BYTES);
-            let code = code(spec.name.as_bytes());
+            let code = pack_name(spec.name.as_bytes());
             let mut slot = first_slot(code);
             while slots[slot].is_some() {
                 slot = (slot + 1) % slots.len();
@@ -98,7 +98,7 @@ static SLOTS: [Option<(u128, &Spec)>; 1 << SLOT_BITS] = {
 /// Packs a name's length and its lowercase bytes into one number. For a long name, only the last
 /// bytes are retained.
 #[inline]
-const fn code(mut name: &[u8]) -> u128 {
+const fn pack_name(mut name: &[u8]) -> u128 {
     let mut code = name.len() as u128;
     while let [first, rest @ ..] = name {
         (code, name) = (code << 8 | first.to_ascii_lowercase() as u128, rest);
@@ -124,7 +124,7 @@ impl Spec {
     }
 
     /// Returns the command's name without the subcommand.
-    pub fn first_word(&self) -> &'static str {
+    pub fn base_name(&self) -> &'static str {
         self.name.split_once('|').map_or(self.name, |(first, _)| first)
     }
 
@@ -135,11 +135,11 @@ impl Spec {
         if name.len() > MAX_NAME_BYTES {
             return None;
         }
-        let wanted = code(name);
+        let wanted = pack_name(name);
         let mut slot = first_slot(wanted);
         loop {
             let (code, spec) = SLOTS[slot]?;
-            if code == wanted && (name.len() <= SHORT_NAME_BYTES || is(name, spec.name)) {
+            if code == wanted && (name.len() <= SHORT_NAME_BYTES || is_keyword(name, spec.name)) {
                 return Some(spec);
             }
             slot = (slot + 1) % SLOTS.len();
@@ -150,11 +150,12 @@ impl Spec {
     #[inline]
     pub fn of<'a>(mut args: impl Iterator<Item = &'a [u8]>) -> Option<&'static Spec> {
         let spec = Spec::named(args.next()?)?;
-        let Rule::Family(members) = spec.rule else { return Some(spec) };
+        let CommandFn::Family(members) = spec.rule else { return Some(spec) };
         let second = args.next().unwrap_or_default();
 
         // A subcommand is named `command|subcommand`, so compare only the part after the bar.
-        let member = members.iter().find(|member| is(second, &member.name[spec.name.len() + 1..]));
+        let member =
+            members.iter().find(|member| is_keyword(second, &member.name[spec.name.len() + 1..]));
         Some(member.unwrap_or(spec))
     }
 }
@@ -164,7 +165,7 @@ mod tests {
     use std::path::Path;
 
     use super::*;
-    use crate::commands::spec::{FAST, Rule, since};
+    use crate::commands::spec::{CommandFn, FAST, since};
 
     const HEAD: &str = "| for | commands |\n| --- | --- |\n";
 
@@ -232,7 +233,7 @@ mod tests {
     #[test]
     fn released_formats_gain_no_commands() {
         let all = || Spec::with_internal().flat_map(|spec| spec.subcommands().chain([spec]));
-        let of_servers = || all().filter(|spec| !matches!(spec.rule, Rule::Connection));
+        let of_servers = || all().filter(|spec| !matches!(spec.rule, CommandFn::Connection));
         let counts = [3, 4].map(|version| of_servers().filter(|it| it.since() == version).count());
         assert_eq!(counts, [89, 163], "a new command needs the flag `since(version)`");
         assert!(all().all(|spec| spec.since() <= crate::version::NEWEST));

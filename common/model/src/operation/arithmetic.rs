@@ -20,8 +20,8 @@ use crate::limits::MAX_ITEM_BYTES;
 
 pub(super) const INCR: u8 = 8;
 pub(super) const DECR: u8 = 9;
-pub(super) const INCR_OR_MAKE: u8 = 14;
-pub(super) const DECR_OR_MAKE: u8 = 15;
+pub(super) const INCR_OR_CREATE: u8 = 14;
+pub(super) const DECR_OR_CREATE: u8 = 15;
 
 /// The number of decimal digits in the largest 64-bit number.
 pub const MAX_DIGITS: usize = 20;
@@ -73,8 +73,8 @@ impl<B: AsRef<[u8]>> Arithmetic<B> {
         let (code, delta) = match (self.delta, self.initial) {
             (Delta::Incr(delta), None) => (INCR, delta),
             (Delta::Decr(delta), None) => (DECR, delta),
-            (Delta::Incr(delta), Some(_)) => (INCR_OR_MAKE, delta),
-            (Delta::Decr(delta), Some(_)) => (DECR_OR_MAKE, delta),
+            (Delta::Incr(delta), Some(_)) => (INCR_OR_CREATE, delta),
+            (Delta::Decr(delta), Some(_)) => (DECR_OR_CREATE, delta),
         };
         out.put_u8(code);
         out.put_u64_le(delta);
@@ -98,8 +98,8 @@ impl<B: AsRef<[u8]>> Arithmetic<B> {
         let (delta, has_initial) = match code {
             INCR => (Delta::Incr(delta), false),
             DECR => (Delta::Decr(delta), false),
-            INCR_OR_MAKE => (Delta::Incr(delta), true),
-            DECR_OR_MAKE => (Delta::Decr(delta), true),
+            INCR_OR_CREATE => (Delta::Incr(delta), true),
+            DECR_OR_CREATE => (Delta::Decr(delta), true),
             other => return Err(OperationError::Unknown(other)),
         };
         let initial = match has_initial {
@@ -123,8 +123,11 @@ impl<B: AsRef<[u8]>> Arithmetic<B> {
             let marks = Marks::default();
             return (Change::Put { flags: 0, deadline_ms, marks, cas: None, value }, outcome);
         };
-        let number =
-            if old.tree.is_none() { unsigned(old.value) } else { unsigned_in(old.string()) };
+        let number = if old.tree.is_none() {
+            unsigned(old.value)
+        } else {
+            parse_chunked_unsigned(old.string())
+        };
         let Some(number) = number else {
             return (Change::Keep, Outcome::NonNumeric);
         };
@@ -141,8 +144,8 @@ impl<B: AsRef<[u8]>> Arithmetic<B> {
 /// Parses a chunked string. A string too large for memcached clients to read does not count as a
 /// number.
 #[cold]
-fn unsigned_in(string: StringView<'_>) -> Option<u64> {
-    (string.len() <= MAX_ITEM_BYTES).then(|| unsigned(&string.whole()))?
+fn parse_chunked_unsigned(string: StringView<'_>) -> Option<u64> {
+    (string.len() <= MAX_ITEM_BYTES).then(|| unsigned(&string.full_slice()))?
 }
 
 /// Parses an unsigned number as memcached does with C's `strtoull`.

@@ -182,7 +182,7 @@ pub fn pack_any_key(db: Db, key: &[u8], out: &mut impl BufMut) {
 
 /// Returns an iterator over the databases and keys that were packed by [`pack_any_key`].
 pub fn any_packed_keys(mut packed: &[u8]) -> impl Iterator<Item = (Db, &[u8])> {
-    std::iter::from_fn(move || any_key(&mut packed).ok())
+    std::iter::from_fn(move || take_any_key(&mut packed).ok())
 }
 
 /// Like [`check_packed`], but for keys packed by [`pack_any_key`].
@@ -190,15 +190,15 @@ pub fn any_packed_keys(mut packed: &[u8]) -> impl Iterator<Item = (Db, &[u8])> {
 /// # Errors
 /// Returns the error for the first invalid key.
 pub fn check_any_packed(mut packed: &[u8]) -> Result<(), OperationError> {
-    any_key(&mut packed)?;
+    take_any_key(&mut packed)?;
     while !packed.is_empty() {
-        any_key(&mut packed)?;
+        take_any_key(&mut packed)?;
     }
     Ok(())
 }
 
 /// Reads one key written by [`pack_any_key`], and returns it with its database.
-fn any_key<'a>(input: &mut &'a [u8]) -> Result<(Db, &'a [u8]), OperationError> {
+fn take_any_key<'a>(input: &mut &'a [u8]) -> Result<(Db, &'a [u8]), OperationError> {
     // A plain key starts with its length, which is never 0. A leading 0 marks the longer form.
     let Some(mut rest) = input.strip_prefix(&[0]) else { return Ok((0, key(input)?)) };
     let db = take_slot(&mut rest).filter(|db| *db != CHANNELS_DB);

@@ -33,16 +33,16 @@ pub const CHANNELS_DB: Db = SCRIPTS_DB + 1;
 pub const ALL_DATABASES: u16 = CHANNELS_DB + 1;
 
 /// The number of client databases whose slots precede those of the internal databases.
-const LOW: u16 = FIRST_HIGH_DB as u16;
-const INTERNAL: u16 = ALL_DATABASES - DATABASES;
+const LOW_DATABASES: u16 = FIRST_HIGH_DB as u16;
+const INTERNAL_DATABASES: u16 = ALL_DATABASES - DATABASES;
 
 /// Returns the slot of a database.
 #[inline(always)]
 pub const fn slot_of(db: Db) -> u16 {
     match db {
-        ..LOW => db,
-        LOW..DATABASES => db + INTERNAL,
-        DATABASES.. => db - DATABASES + LOW,
+        ..LOW_DATABASES => db,
+        LOW_DATABASES..DATABASES => db + INTERNAL_DATABASES,
+        DATABASES.. => db - DATABASES + LOW_DATABASES,
     }
 }
 
@@ -50,9 +50,9 @@ pub const fn slot_of(db: Db) -> u16 {
 #[inline(always)]
 pub const fn db_in_slot(slot: u16) -> Db {
     match slot {
-        ..LOW => slot,
-        _ if slot < LOW + INTERNAL => slot - LOW + DATABASES,
-        _ => slot - INTERNAL,
+        ..LOW_DATABASES => slot,
+        _ if slot < LOW_DATABASES + INTERNAL_DATABASES => slot - LOW_DATABASES + DATABASES,
+        _ => slot - INTERNAL_DATABASES,
     }
 }
 

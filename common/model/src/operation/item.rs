@@ -100,7 +100,7 @@ impl<'a> ItemView<'a> {
     /// Returns the contents of a string item.
     #[inline]
     pub fn string(&self) -> StringView<'a> {
-        StringView::of_item(self.value, self.tree)
+        StringView::from_item(self.value, self.tree)
     }
 
     /// Returns a copy with an empty key and value.
@@ -111,7 +111,7 @@ impl<'a> ItemView<'a> {
 
     /// Returns the collection of an item that is not a string.
     pub fn collection(&self) -> Collection {
-        Collection::of_item(self.value, self.tree)
+        Collection::from_item(self.value, self.tree)
     }
 
     /// Returns whether memcached clients can see the item, which must be a string in database 0
@@ -184,7 +184,7 @@ pub enum NewValue<'a> {
 
 /// Expiry times up to this many seconds are relative, and larger ones are Unix times. This is
 /// memcached's `REALTIME_MAXDELTA`, 30 days.
-const LONGEST_RELATIVE_S: i64 = 60 * 60 * 24 * 30;
+const MAX_RELATIVE_EXPTIME_S: i64 = 60 * 60 * 24 * 30;
 
 /// The granularity in milliseconds at which expired items are subtracted from the keystore's
 /// totals. In format 1, every deadline is a multiple of this.
@@ -243,7 +243,7 @@ pub fn deadline_ms(exptime: i64, stamp: impl Into<Stamp>) -> u64 {
         0 => return 0,
         ..0 => return EXPIRY_STEP_MS,
         // Stamps are rounded down, so add one millisecond to keep the item from expiring early.
-        1..=LONGEST_RELATIVE_S => {
+        1..=MAX_RELATIVE_EXPTIME_S => {
             clock_ms.saturating_add(exptime.unsigned_abs() * 1000 + u64::from(is_exact))
         }
         _ => exptime.unsigned_abs().saturating_mul(1000).saturating_add(offset_ms),
@@ -281,29 +281,29 @@ pub fn step_of(deadline_ms: u64) -> u64 {
 pub const LOCK_SUFFIX: &str = ".lock";
 
 /// The separator before the holder's ID in a lock's value.
-const BEFORE_ID: &str = " #";
+const HOLDER_ID_SEPARATOR: &str = " #";
 const ID_DIGITS: usize = 16;
 
 /// The key prefix of a migration mark.
-const MIGRATED: &str = "migrated:";
+const MIGRATION_MARK_PREFIX: &str = "migrated:";
 
 /// Formats the value of a lock. `holder` is a human-readable description, and `id` uniquely
 /// identifies the holder.
 pub fn lock_value(holder: &str, id: u64) -> String {
-    format!("{holder}{BEFORE_ID}{id:0ID_DIGITS$x}")
+    format!("{holder}{HOLDER_ID_SEPARATOR}{id:0ID_DIGITS$x}")
 }
 
 /// Returns the description of the holder, or `None` if `value` is not the value of a lock.
 pub fn lock_holder(value: &[u8]) -> Option<&[u8]> {
     let (rest, id) = value.split_last_chunk::<ID_DIGITS>()?;
     let is_id = id.iter().all(|digit| matches!(digit, b'0'..=b'9' | b'a'..=b'f'));
-    rest.strip_suffix(BEFORE_ID.as_bytes()).filter(|_| is_id)
+    rest.strip_suffix(HOLDER_ID_SEPARATOR.as_bytes()).filter(|_| is_id)
 }
 
 /// Returns the key of the item that records that the clients of the server `memcached` have moved
 /// to the cluster.
 pub fn migration_mark(memcached: impl std::fmt::Display) -> String {
-    format!("{MIGRATED}{memcached}{LOCK_SUFFIX}")
+    format!("{MIGRATION_MARK_PREFIX}{memcached}{LOCK_SUFFIX}")
 }
 
 impl ItemView<'_> {
@@ -318,7 +318,7 @@ impl ItemView<'_> {
 
     /// Returns whether the value ends with a holder's ID, as the value of a lock does.
     fn has_holder(&self) -> bool {
-        let from = self.string().len().saturating_sub(BEFORE_ID.len() + ID_DIGITS);
+        let from = self.string().len().saturating_sub(HOLDER_ID_SEPARATOR.len() + ID_DIGITS);
         lock_holder(&self.string().slice(from..usize::MAX)).is_some()
     }
 
@@ -327,7 +327,7 @@ impl ItemView<'_> {
     #[inline]
     pub fn is_evictable(&self) -> bool {
         let is_mark = self.value.is_empty()
-            && self.key.starts_with(MIGRATED.as_bytes())
+            && self.key.starts_with(MIGRATION_MARK_PREFIX.as_bytes())
             && self.key.ends_with(LOCK_SUFFIX.as_bytes());
         !is_mark && !self.is_lock() && self.db < DATABASES
     }

@@ -314,8 +314,8 @@ impl<B: AsRef<[u8]>> Operation<B> {
             delete::CODE => Operation::Delete(Delete::decode(&mut input)?),
             arithmetic::INCR
             | arithmetic::DECR
-            | arithmetic::INCR_OR_MAKE
-            | arithmetic::DECR_OR_MAKE => {
+            | arithmetic::INCR_OR_CREATE
+            | arithmetic::DECR_OR_CREATE => {
                 Operation::Arithmetic(Arithmetic::decode(code, &mut input)?)
             }
             touch::TOUCH..=touch::GATS => Operation::Touch(Touch::decode(code, &mut input)?),

@@ -5,7 +5,9 @@
 
 use collections::Collection;
 use collections::packing::{put_number, take_number};
-use collections::types::{Element, Group, Hash, List, Set, SortedSet, Stream, StreamId, Type};
+use collections::types::{
+    CollectionType, Element, Group, Hash, List, Set, SortedSet, Stream, StreamId,
+};
 
 use super::item::ItemType;
 
@@ -21,7 +23,7 @@ pub struct PageCursor {
     section: u64,
     /// The rank of the next element, a hash's scan cursor, or the position among a group's
     /// consumers.
-    at: u64,
+    position: u64,
     /// The ID of the next stream entry or pending entry.
     id: StreamId,
 }
@@ -31,21 +33,21 @@ impl PageCursor {
         let [section, at, ms, sequence] = [(); 4].map(|()| take_number(&mut bytes));
         Some(PageCursor {
             section: section?,
-            at: at?,
+            position: at?,
             id: StreamId { ms: ms?, sequence: sequence? },
         })
     }
 
     pub(crate) fn encode(self) -> Vec<u8> {
         let mut bytes = Vec::new();
-        for number in [self.section, self.at, self.id.ms, self.id.sequence] {
+        for number in [self.section, self.position, self.id.ms, self.id.sequence] {
             put_number(number, &mut bytes);
         }
         bytes
     }
 
     fn rank(self) -> usize {
-        self.at.try_into().unwrap_or(usize::MAX)
+        self.position.try_into().unwrap_or(usize::MAX)
     }
 }
 
@@ -78,7 +80,7 @@ impl<E, F: FnMut(Element<'_>) -> Result<(), E>> PageSink for F {
 }
 
 /// The cursor of the next page, or `None` at the end of the collection.
-type Next<S> = Result<Option<PageCursor>, <S as PageSink>::Error>;
+type PageResult<S> = Result<Option<PageCursor>, <S as PageSink>::Error>;
 
 /// Passes a collection's elements to `sink`, starting at the cursor `from` and skipping those that
 /// have expired by `clock_ms`. Returns the cursor of the next page, if any.
@@ -93,44 +95,44 @@ pub fn read_page<S: PageSink>(
     clock_ms: u64,
     from: PageCursor,
     sink: &mut S,
-) -> Next<S> {
+) -> PageResult<S> {
     match item_type {
         ItemType::String => Ok(None),
         ItemType::Hash => {
             let mut hash = Hash::of(collection);
             hash.hide_expired(clock_ms);
-            of_hash(sink, &hash, from)
+            read_hash_page(sink, &hash, from)
         }
         ItemType::List => {
             let list = List::of(collection);
-            of_ranks(sink, list.range(from.rank()..list.len()).map(Element::Member), from)
+            read_ranked_page(sink, list.range(from.rank()..list.len()).map(Element::Member), from)
         }
         ItemType::Set => {
             let set = Set::of(collection);
-            of_ranks(sink, set.range(from.rank()..set.len()).map(Element::Member), from)
+            read_ranked_page(sink, set.range(from.rank()..set.len()).map(Element::Member), from)
         }
         ItemType::SortedSet => {
             let set = SortedSet::of(collection);
-            of_ranks(
+            read_ranked_page(
                 sink,
                 set.range(from.rank()..set.len())
                     .map(|(member, score)| Element::Scored(member, score)),
                 from,
             )
         }
-        ItemType::Stream => of_stream(sink, &Stream::of(collection), from),
+        ItemType::Stream => read_stream_page(sink, &Stream::of(collection), from),
     }
 }
 
 /// Pages through a list, set or sorted set. `elements` must start at the cursor's rank.
-fn of_ranks<'v, S: PageSink>(
+fn read_ranked_page<'v, S: PageSink>(
     sink: &mut S,
     elements: impl Iterator<Item = Element<'v>>,
     from: PageCursor,
-) -> Next<S> {
+) -> PageResult<S> {
     for (offset, element) in elements.enumerate() {
         if sink.is_full() {
-            return Ok(Some(PageCursor { at: from.at + offset as u64, ..from }));
+            return Ok(Some(PageCursor { position: from.position + offset as u64, ..from }));
         }
         sink.push(element)?;
     }
@@ -140,23 +142,23 @@ fn of_ranks<'v, S: PageSink>(
 /// Pages through a hash with its scan cursor. A field's position cannot serve as the cursor,
 /// because positions shift when a field expires. The reader would not notice the shift, since
 /// expiry does not change the item's CAS token.
-fn of_hash<S: PageSink>(sink: &mut S, hash: &Hash, mut from: PageCursor) -> Next<S> {
+fn read_hash_page<S: PageSink>(sink: &mut S, hash: &Hash, mut from: PageCursor) -> PageResult<S> {
     while !sink.is_full() {
-        sink.spend(hash.lookup_bytes())?;
-        let (fields, next) = hash.page(from.at, 1);
+        sink.spend(hash.lookup_cost())?;
+        let (fields, next) = hash.page(from.position, 1);
         for (field, value) in fields {
             sink.push(Element::Field(field, value, hash.deadline_ms(field)))?;
         }
         if next == 0 {
             return Ok(None);
         }
-        from.at = next;
+        from.position = next;
     }
     Ok(Some(from))
 }
 
 /// Pages through a stream's sections in order: its entries, then its groups.
-fn of_stream<S: PageSink>(sink: &mut S, stream: &Stream, from: PageCursor) -> Next<S> {
+fn read_stream_page<S: PageSink>(sink: &mut S, stream: &Stream, from: PageCursor) -> PageResult<S> {
     for entry in stream.range(from.id..=StreamId::MAX).take_while(|_| from.section == 0) {
         if sink.is_full() {
             return Ok(Some(PageCursor { id: entry.id, ..from }));
@@ -174,10 +176,10 @@ fn of_stream<S: PageSink>(sink: &mut S, stream: &Stream, from: PageCursor) -> Ne
         sink.spend(SKIP_BYTES)?;
         let mut next = None;
         if section >= from.section {
-            next = of_group(sink, stream, (name, &group), cursor_for(section))?;
+            next = read_group_page(sink, stream, (name, &group), cursor_for(section))?;
         }
         if next.is_none() && section + 1 >= from.section {
-            next = of_pending(sink, stream, (name, &group), cursor_for(section + 1))?;
+            next = read_pending_page(sink, stream, (name, &group), cursor_for(section + 1))?;
         }
         if next.is_some() {
             return Ok(next);
@@ -194,27 +196,27 @@ fn of_stream<S: PageSink>(sink: &mut S, stream: &Stream, from: PageCursor) -> Ne
 }
 
 /// Pages through a group and its consumers. Position 0 is the group itself.
-fn of_group<S: PageSink>(
+fn read_group_page<S: PageSink>(
     sink: &mut S,
     stream: &Stream,
     (name, group): (&[u8], &Group),
     from: PageCursor,
-) -> Next<S> {
+) -> PageResult<S> {
     if sink.is_full() {
         return Ok(Some(from));
     }
-    if from.at == 0 {
+    if from.position == 0 {
         sink.push(Element::Group {
             name,
             last_id: group.last_id,
             entries_read: group.entries_read,
         })?;
     }
-    for ((consumer_name, consumer), at) in stream.consumers(group).zip(1..) {
-        if at < from.at {
+    for ((consumer_name, consumer), position) in stream.consumers(group).zip(1..) {
+        if position < from.position {
             sink.spend(SKIP_BYTES)?;
         } else if sink.is_full() {
-            return Ok(Some(PageCursor { at, ..from }));
+            return Ok(Some(PageCursor { position, ..from }));
         } else {
             sink.push(Element::Consumer {
                 group: name,
@@ -228,12 +230,12 @@ fn of_group<S: PageSink>(
 }
 
 /// Pages through a group's pending entries, which were delivered but not acknowledged.
-fn of_pending<S: PageSink>(
+fn read_pending_page<S: PageSink>(
     sink: &mut S,
     stream: &Stream,
     (name, group): (&[u8], &Group),
     from: PageCursor,
-) -> Next<S> {
+) -> PageResult<S> {
     for pending in stream.pending_range(group, None, from.id..=StreamId::MAX) {
         if sink.is_full() {
             return Ok(Some(PageCursor { id: pending.id, ..from }));

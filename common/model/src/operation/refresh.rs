@@ -49,7 +49,7 @@ impl<B: AsRef<[u8]>> Refresh<B> {
         Refresh { key, exptime: None, vivify: None, recache: None, cas: None }
     }
 
-    fn wishes(&self) -> [Option<u64>; 4] {
+    fn options(&self) -> [Option<u64>; 4] {
         let times = [self.exptime, self.vivify, self.recache];
         let [exptime, vivify, recache] = times.map(|time| time.map(i64::cast_unsigned));
         [exptime, vivify, recache, self.cas]
@@ -63,12 +63,12 @@ impl<B: AsRef<[u8]>> Refresh<B> {
 
     pub(super) fn encode(&self, out: &mut impl BufMut) {
         out.put_u8(CODE);
-        codec::put_options(self.wishes(), 0, out);
+        codec::put_options(self.options(), 0, out);
         codec::put_key(&self.key, out);
     }
 
     pub(super) fn encoded_bytes(&self) -> usize {
-        1 + codec::options_bytes(self.wishes()) + codec::key_bytes(&self.key)
+        1 + codec::options_bytes(self.options()) + codec::key_bytes(&self.key)
     }
 
     pub(super) fn decode<I: Input<Slice = B>>(input: &mut I) -> Result<Self, OperationError> {

@@ -57,7 +57,7 @@ impl Registration {
 }
 
 /// Builds the transaction that drops `port` if its registry entry still equals `value`.
-pub fn dropping(port: &[u8], value: &[u8]) -> Transaction {
+pub fn drop_port_transaction(port: &[u8], value: &[u8]) -> Transaction {
     transaction(&[b"channels.drop", port, value])
 }
 

@@ -19,10 +19,10 @@ const EXACT_REQUESTS: f64 = 128.0;
 const MAX_GAP: u64 = 2048;
 
 /// The fraction of a count that remains after one second.
-const FADING: f64 = 59.0 / 60.0;
+const DECAY_PER_SECOND: f64 = 59.0 / 60.0;
 
 /// Commands that are not counted, because tools send them for every key.
-const INSPECTIONS: [&str; 3] = ["object", "memory", "type"];
+const IGNORED_COMMANDS: [&str; 3] = ["object", "memory", "type"];
 
 /// Samples the requests of a server.
 #[derive(Default, Debug)]
@@ -36,7 +36,7 @@ pub struct Sampler {
     /// The total number of requests, which decays like the per-key counts.
     requests: f64,
     random: u64,
-    faded_at_s: u64,
+    decayed_at_s: u64,
 }
 
 impl Sampler {
@@ -51,12 +51,12 @@ impl Sampler {
 
     /// Decays the counts. `now_s` may be measured from any fixed point in time.
     pub fn tick(&mut self, now_s: u64) {
-        let elapsed_s = now_s.saturating_sub(std::mem::replace(&mut self.faded_at_s, now_s));
+        let elapsed_s = now_s.saturating_sub(std::mem::replace(&mut self.decayed_at_s, now_s));
         if elapsed_s == 0 {
             return;
         }
-        let decay = FADING.powf(elapsed_s as f64);
-        self.keys.fade(decay);
+        let decay = DECAY_PER_SECOND.powf(elapsed_s as f64);
+        self.keys.decay(decay);
         self.requests *= decay;
         // Pick a new gap so that a long gap left over from a burst does not hide the few requests
         // after it.
@@ -89,9 +89,9 @@ impl Sampler {
 
     fn add_request(&mut self, request: &Request) {
         if let Request::Transaction(transaction) = request {
-            let inspects = |name: &&str| transaction.single(name).is_some();
+            let inspects = |name: &&str| transaction.single_command(name).is_some();
             // Skip huge transactions, because extracting their keys would stall the server.
-            if !transaction.needs().long_work && !INSPECTIONS.iter().any(inspects) {
+            if !transaction.needs().long_work && !IGNORED_COMMANDS.iter().any(inspects) {
                 self.add(transaction.keys());
             }
         } else if let Request::Write { operation, .. } = request {
@@ -125,18 +125,20 @@ mod tests {
     use bytes::{Bytes, BytesMut};
 
     use super::*;
-    use crate::request::{Form, Keys};
-    use crate::transaction::{ReplyForm, Transaction, put_single};
+    use crate::request::{ItemFormat, Keys};
+    use crate::transaction::{ReplyEncoding, Transaction, put_single};
 
     fn get(key: impl Into<Bytes>) -> Request {
-        Request::Get { keys: Keys::One(key.into()), form: Form::Lines }
+        Request::Get { keys: Keys::One(key.into()), form: ItemFormat::Lines }
     }
 
     fn command(db: u8, line: &str) -> Request {
         let words: Vec<_> = line.split(' ').map(str::as_bytes).collect();
         let mut body = BytesMut::new();
         put_single(db, words.into_iter(), &mut body);
-        Request::Transaction(Transaction::new(body.freeze(), ReplyForm::Resp2, 1 << 20).unwrap())
+        Request::Transaction(
+            Transaction::new(body.freeze(), ReplyEncoding::Resp2, 1 << 20).unwrap(),
+        )
     }
 
     #[test]

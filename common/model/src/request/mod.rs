@@ -1,7 +1,7 @@
 //! Client requests, independent of the protocol in which they arrived.
 //!
-//! A request describes what to do and the form in which the client wants the reply ([`Form`],
-//! [`Confirm`], [`ListForm`] or flags). Only a protocol's codec interprets the form.
+//! A request describes what to do and the form in which the client wants the reply ([`ItemFormat`],
+//! [`AckFormat`], [`ListFormat`] or flags). Only a protocol's codec interprets the form.
 //!
 //! A *batch* is a group of consecutive requests from one connection. A *forwarder* is a load
 //! balancer, a follower or the client library when it sends a batch to a server. Its *session*
@@ -21,7 +21,7 @@ use bytes::{Bytes, BytesMut};
 
 use crate::limits::MAX_LINE_BYTES;
 use crate::operation::{Fetch, Operation, Refresh, Touch, pack_key, packed_keys};
-use crate::transaction::{ReplyForm, Transaction};
+use crate::transaction::{ReplyEncoding, Transaction};
 use crate::version::ERROR_CAUSES;
 use poll::Poll;
 
@@ -33,7 +33,7 @@ pub enum Request {
         /// The keys to read.
         keys: Keys,
         /// How the items are formatted in the reply.
-        form: Form,
+        form: ItemFormat,
     },
     /// `mg` without flags that write, and `me`.
     MetaGet {
@@ -55,7 +55,7 @@ pub enum Request {
         /// The operation to apply.
         operation: Operation<Bytes>,
         /// The form of the reply.
-        confirm: Confirm,
+        confirm: AckFormat,
     },
     /// A list of conditions and commands, which may read and write several keys.
     Transaction(Transaction),
@@ -153,7 +153,7 @@ impl<B: AsRef<[u8]>> FromIterator<B> for Keys {
 
 /// How items are formatted in the reply to a get.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Form {
+pub enum ItemFormat {
     /// Text lines, for `get`.
     Lines,
     /// Text lines with CAS tokens, for `gets`.
@@ -164,7 +164,7 @@ pub enum Form {
 
 /// The form of the reply to a write.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Confirm {
+pub enum AckFormat {
     /// No reply, as requested with `noreply`.
     Nothing,
     /// The outcome of the write.
@@ -179,23 +179,23 @@ pub enum Confirm {
     Meta(Bytes),
 }
 
-impl Confirm {
+impl AckFormat {
     /// Returns the reply form for a text command, which is `Nothing` if `noreply` is set.
-    pub fn unless(noreply: bool) -> Self {
-        if noreply { Confirm::Nothing } else { Confirm::Outcome }
+    pub fn from_noreply(noreply: bool) -> Self {
+        if noreply { AckFormat::Nothing } else { AckFormat::Outcome }
     }
 
     /// Returns whether the reply may include data about the item after the write.
     #[inline]
     pub fn needs_item(&self) -> bool {
-        matches!(self, Confirm::Meta(_))
+        matches!(self, AckFormat::Meta(_))
     }
 }
 
 /// What a node needs in order to answer a request. Code that distinguishes between requests must
 /// use either this type or a `match` without a wildcard.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Kind {
+pub enum RequestKind {
     /// The request needs a log entry.
     Write,
     /// The request needs the current items.
@@ -226,25 +226,25 @@ impl Request {
 
     /// Returns what a node needs in order to answer the request.
     #[inline]
-    pub fn kind(&self) -> Kind {
+    pub fn kind(&self) -> RequestKind {
         match self {
-            Request::Write { .. } => Kind::Write,
-            Request::Transaction(transaction) if transaction.needs().entry => Kind::Write,
-            Request::Transaction(_) | Request::Poll(_) => Kind::Read,
-            Request::Get { .. } | Request::MetaGet { .. } | Request::List(_) => Kind::Read,
-            Request::Stats { .. } | Request::Discover { .. } => Kind::Cluster,
+            Request::Write { .. } => RequestKind::Write,
+            Request::Transaction(transaction) if transaction.needs().entry => RequestKind::Write,
+            Request::Transaction(_) | Request::Poll(_) => RequestKind::Read,
+            Request::Get { .. } | Request::MetaGet { .. } | Request::List(_) => RequestKind::Read,
+            Request::Stats { .. } | Request::Discover { .. } => RequestKind::Cluster,
             Request::Version
             | Request::Verbosity { .. }
             | Request::Quit
             | Request::Replied(_)
-            | Request::Answered { .. } => Kind::Local,
+            | Request::Answered { .. } => RequestKind::Local,
         }
     }
 
     /// Returns whether the request must go through the log.
     #[inline]
     pub fn is_write(&self) -> bool {
-        self.kind() == Kind::Write
+        self.kind() == RequestKind::Write
     }
 
     /// Returns the transaction, or `None` for any other request.
@@ -261,19 +261,19 @@ impl Request {
 
     /// Returns the oldest format version whose servers can read this request.
     #[inline]
-    pub fn least_version(&self) -> u32 {
+    pub fn min_version(&self) -> u32 {
         match self.transaction() {
-            Some(transaction) => transaction.least_version(),
-            None => self.poll().map_or(0, Poll::least_version),
+            Some(transaction) => transaction.min_version(),
+            None => self.poll().map_or(0, Poll::min_version),
         }
     }
 
     /// Returns whether the request comes from a Redis client, and every node on its path accepts
     /// typed error causes.
     #[inline]
-    pub fn wants_causes(&self) -> bool {
+    pub fn accepts_error_causes(&self) -> bool {
         self.transaction()
-            .is_some_and(|it| it.form != ReplyForm::Packed && it.origin() >= ERROR_CAUSES)
+            .is_some_and(|it| it.form != ReplyEncoding::Packed && it.origin() >= ERROR_CAUSES)
     }
 
     /// Returns whether the request may take long to answer. Such a request is alone in its batch,
@@ -286,7 +286,7 @@ impl Request {
             Request::Write { .. } => self.touched_items() > 1,
             // Either all writes in a batch are transactions, or none of them is.
             Request::Transaction(transaction) => {
-                transaction.form == ReplyForm::Packed
+                transaction.form == ReplyEncoding::Packed
                     || (transaction.needs().any_key
                         && (transaction.lists_keys() || transaction.save_mode().is_some()))
                     || transaction.is_standalone()
@@ -356,7 +356,7 @@ impl Request {
     pub fn claim(&mut self) {
         if let Request::MetaGet { key, flags, claims: true, .. } = self {
             let operation = Operation::Refresh(Refresh::of(std::mem::take(key)));
-            *self = Request::Write { operation, confirm: Confirm::Meta(std::mem::take(flags)) };
+            *self = Request::Write { operation, confirm: AckFormat::Meta(std::mem::take(flags)) };
         }
     }
 
@@ -364,7 +364,7 @@ impl Request {
     #[inline]
     pub fn noreply(&self) -> bool {
         match self {
-            Request::Write { confirm, .. } => *confirm == Confirm::Nothing,
+            Request::Write { confirm, .. } => *confirm == AckFormat::Nothing,
             Request::Verbosity { noreply, .. } => *noreply,
             Request::Answered { silent, .. } => *silent,
             Request::Get { .. }
@@ -383,7 +383,7 @@ impl Request {
 
 /// The requests at the end of a batch that are deferred until later.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
-pub struct Left {
+pub struct DeferredCount {
     /// The number of deferred requests.
     pub requests: usize,
     /// If the first deferred request is a `get`, the number of its keys that remain. 0 means all of
@@ -403,7 +403,7 @@ pub struct WriteIds {
     /// replies no longer need to be kept.
     pub done_below: u64,
     /// Whether an earlier attempt may have taken effect.
-    pub again: bool,
+    pub is_retry: bool,
 }
 
 impl WriteIds {
@@ -442,12 +442,12 @@ pub struct List {
     /// each page quick regardless of the number of items.
     pub may_end_early: bool,
     /// The form of the reply.
-    pub form: ListForm,
+    pub form: ListFormat,
 }
 
 /// The form of a listing.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum ListForm {
+pub enum ListFormat {
     /// `ml` with these flags: one page.
     Keys(Bytes),
     /// `lru_crawler metadump`: all pages.
@@ -461,6 +461,6 @@ pub enum ListForm {
 impl List {
     /// Returns whether the client asked for all pages.
     pub fn is_dump(&self) -> bool {
-        matches!(self.form, ListForm::Metadump | ListForm::Mgdump)
+        matches!(self.form, ListFormat::Metadump | ListFormat::Mgdump)
     }
 }

@@ -15,7 +15,7 @@ impl Request {
     ///
     /// # Errors
     /// Returns the permission that the client lacks.
-    pub fn confine(&mut self, scope: &Scope) -> Result<(), Denial> {
+    pub fn authorize(&mut self, scope: &Scope) -> Result<(), Denial> {
         let may_get = |key: &[u8]| scope.check_as("get", Keyspace::Key(key));
         match self {
             Request::Get { keys, .. } => keys.iter().try_for_each(may_get),
@@ -41,7 +41,7 @@ impl Request {
                 // `stats conns` reveals the addresses of all users' clients.
                 Some(b"conns") if !scope.prefix.is_empty() => Err(Denial::Command("client|list")),
                 Some(b"conns") => scope.check_as("client|list", Keyspace::Unnamed),
-                Some(b"reset") => scope.decide_as("config|resetstat", Keyspace::Unnamed),
+                Some(b"reset") => scope.check_selectors_as("config|resetstat", Keyspace::Unnamed),
                 _ => scope.check_as("info", Keyspace::Unnamed),
             },
             // No protocol decoder produces this variant, because clients send polls as

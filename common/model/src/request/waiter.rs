@@ -25,39 +25,39 @@ use bytes::{Bytes, BytesMut};
 
 use crate::commands::{Demand, Origin, Spec};
 use crate::limits::{MAX_AWAITED_BYTES, MAX_AWAITED_KEYS};
-use crate::transaction::{Reply, Transaction, Words, put_single};
+use crate::transaction::{Args, Reply, Transaction, put_single};
 
 /// A blocking command with valid arguments.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Blocking {
+pub struct BlockingCommand {
     /// The transaction that runs the command.
     pub transaction: Transaction,
     /// How long the command waits. [`Duration::MAX`] means no timeout.
     pub timeout: Duration,
     /// The command's name and arguments.
-    pub(super) words: Vec<Bytes>,
+    pub(super) args: Vec<Bytes>,
 }
 
-impl Blocking {
+impl BlockingCommand {
     /// Interprets a transaction as a blocking command. Returns `None` if the transaction is
     /// answered immediately, and an error if it is too large to wait or is not permitted.
-    pub fn of(transaction: &Transaction) -> Option<Result<Blocking, Reply>> {
-        let words = transaction.may_block().then(|| transaction.parts().commands().next())??;
-        Some(parse(transaction, words)?.map(|(words, Demand { timeout, .. })| Blocking {
+    pub fn from_transaction(transaction: &Transaction) -> Option<Result<BlockingCommand, Reply>> {
+        let args = transaction.may_block().then(|| transaction.parts().commands().next())??;
+        Some(parse(transaction, args)?.map(|(args, Demand { timeout, .. })| BlockingCommand {
             transaction: transaction.clone(),
             timeout,
-            words,
+            args,
         }))
     }
 
     /// Returns whether the command also stops waiting when its key is removed.
-    pub fn needs_its_keys(&self) -> bool {
-        self.words[0].eq_ignore_ascii_case(b"xreadgroup")
+    pub fn stops_on_key_removal(&self) -> bool {
+        self.args[0].eq_ignore_ascii_case(b"xreadgroup")
     }
 
     /// Returns the keys that the command waits on.
     pub fn awaited_keys(&self) -> impl Iterator<Item = &[u8]> {
-        let words = self.words.iter().map(|word| &word[..]);
+        let words = self.args.iter().map(|word| &word[..]);
         Spec::of(words.clone()).into_iter().flat_map(move |spec| {
             let has_destination = matches!(spec.name, "blmove" | "brpoplpush");
             spec.keys_of(words.clone()).take(if has_destination { 1 } else { usize::MAX })
@@ -68,14 +68,14 @@ impl Blocking {
     /// *delivery tag*, under which the cluster keeps the elements until the client's node confirms
     /// that the reply was delivered.
     pub fn needs_ack(&self) -> bool {
-        Origin::of(&self.words).is_some()
+        Origin::of(&self.args).is_some()
     }
 
     /// Replaces the IDs of an `XREAD` with [those resolved by the
-    /// leader](super::poll::KeysAnswer::ids).
+    /// leader](super::poll::KeysReply::ids).
     pub fn set_ids(&mut self, ids: &[Bytes]) {
-        if replace_ids(&mut self.words, ids) {
-            let words: Vec<_> = self.words.iter().map(|word| &word[..]).collect();
+        if replace_ids(&mut self.args, ids) {
+            let words: Vec<_> = self.args.iter().map(|word| &word[..]).collect();
             self.transaction = self.in_same_scope(&words);
         }
     }
@@ -110,7 +110,7 @@ pub(super) fn replace_ids(words: &mut Vec<Bytes>, ids: &[Bytes]) -> bool {
 /// waits for.
 pub(super) fn parse(
     transaction: &Transaction,
-    words: Words<'_>,
+    words: Args<'_>,
 ) -> Option<Result<(Vec<Bytes>, Demand), Reply>> {
     let spec = Spec::of(words)?;
     let is_huge =

@@ -21,9 +21,9 @@ use bytes::{Bytes, BytesMut};
 use crate::commands::NO_PERMISSION;
 use crate::limits::{DEFAULT_MAX_VALUE_BYTES, MAX_PREFIX_BYTES};
 use crate::operation::{EventFormat, Events};
-use crate::transaction::{Reply, ReplyForm, Scope, Transaction, put_single};
+use crate::transaction::{Reply, ReplyEncoding, Scope, Transaction, put_single};
 
-pub(super) const MALFORMED: Reply = Reply::fixed_error("ERR the request of a watch is malformed");
+pub(super) const MALFORMED: Reply = Reply::static_error("ERR the request of a watch is malformed");
 
 /// A request for one page of the items with a key prefix, regardless of their types.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
@@ -65,12 +65,12 @@ impl Page {
     }
 
     /// Decodes a reply. Returns `None` if it is an error or is malformed.
-    pub fn of(reply: &Reply) -> Option<Page> {
+    pub fn from_reply(reply: &Reply) -> Option<Page> {
         let Reply::Array(parts) = reply else { return None };
         let [items, Reply::Integer(revision), Reply::Boolean(has_more), ..] = &parts[..] else {
             return None;
         };
-        let encoded = events_of(items)?;
+        let encoded = decode_events(items)?;
         let revision = u64::try_from(*revision).ok()?;
         Some(Page { encoded, revision, has_more: *has_more })
     }
@@ -80,13 +80,13 @@ impl Page {
 ///
 /// # Errors
 /// Returns an error reply if the prefix is too long or the client may watch none of its keys.
-pub fn narrow(prefix: &[u8], scope: &Scope) -> Result<Bytes, Reply> {
+pub fn narrow_prefix(prefix: &[u8], scope: &Scope) -> Result<Bytes, Reply> {
     if prefix.len() > MAX_PREFIX_BYTES {
         return Err(Reply::error(format!(
             "ERR the prefix is too long: it may have {MAX_PREFIX_BYTES} bytes"
         )));
     }
-    scope.narrow(prefix).map(Bytes::copy_from_slice).ok_or(NO_PERMISSION)
+    scope.narrow_prefix(prefix).map(Bytes::copy_from_slice).ok_or(NO_PERMISSION)
 }
 
 /// Builds a transaction with a single command and a packed reply.
@@ -96,12 +96,12 @@ pub fn narrow(prefix: &[u8], scope: &Scope) -> Result<Bytes, Reply> {
 pub(super) fn transaction(db: u8, args: &[&[u8]]) -> Result<Transaction, Reply> {
     let mut body = BytesMut::new();
     put_single(db, args.iter().copied(), &mut body);
-    Transaction::new(body.freeze(), ReplyForm::Packed, DEFAULT_MAX_VALUE_BYTES)
+    Transaction::new(body.freeze(), ReplyEncoding::Packed, DEFAULT_MAX_VALUE_BYTES)
         .map_err(|error| Reply::error(format!("ERR {error}")))
 }
 
 /// Returns the encoded events in a bulk reply, or `None` if any of them is malformed.
-pub(super) fn events_of(reply: &Reply) -> Option<Bytes> {
+pub(super) fn decode_events(reply: &Reply) -> Option<Bytes> {
     let Reply::Bulk(bytes) = reply else { return None };
     Events(bytes).are_whole().then(|| bytes.clone())
 }

@@ -7,7 +7,7 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use super::{REDIS_CONF, TOO_MANY_USERS, UNHASHED_USERS};
-use crate::units::{duration_text, memory_limit_text};
+use crate::units::{format_exact_duration, memory_limit_text};
 
 /// A copy of the users file, with one [`StoredUser`](super::StoredUser) per line.
 pub const AUTH_FILE: &str = "auth-file";
@@ -111,7 +111,7 @@ pub fn default(name: &str) -> &'static str {
 
 /// Formats a setting's value for display, in the form that an operator would type. For users, only
 /// their number is shown.
-pub(super) fn show(name: &str, value: &str) -> String {
+pub(super) fn format_value(name: &str, value: &str) -> String {
     match (find(name).map_or(Unit::Text, |setting| setting.unit), value.parse::<u64>()) {
         _ if value.is_empty() => "none".to_owned(),
         _ if name == REDIS_CONF => format!("{} lines about permissions", value.lines().count()),
@@ -124,7 +124,7 @@ pub(super) fn show(name: &str, value: &str) -> String {
         }
         // Always include a unit, because a memory limit without one is read as MiB.
         (Unit::Bytes, Ok(bytes @ 1..)) => memory_limit_text(bytes),
-        (Unit::Milliseconds, Ok(ms @ 1..)) => duration_text(Duration::from_millis(ms)),
+        (Unit::Milliseconds, Ok(ms @ 1..)) => format_exact_duration(Duration::from_millis(ms)),
         _ => value.to_owned(),
     }
 }

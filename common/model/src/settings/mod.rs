@@ -179,7 +179,9 @@ impl Change {
                 (_, None) if name == SWITCHOVER => "end of the switchover".to_owned(),
                 (_, Some(to)) if name == SWITCHOVER => format!("switchover {to}"),
                 (_, None) => format!("config unset {name}"),
-                (None, Some(value)) => format!("config set {name} {}", catalog::show(name, value)),
+                (None, Some(value)) => {
+                    format!("config set {name} {}", catalog::format_value(name, value))
+                }
             });
         commands.collect::<Vec<_>>().join(", ").replace(char::is_control, " ")
     }
@@ -214,7 +216,7 @@ impl ClusterSettings {
         let defers_to_operator = change.source == Source::Options && !self.is_restored();
         for (name, value) in change.values {
             match value {
-                _ if defers_to_operator && self.is_by_operator(&name) => None,
+                _ if defers_to_operator && self.is_set_by_operator(&name) => None,
                 Some(value) => {
                     self.entries.insert(name, Entry { value, source: change.source.clone() })
                 }
@@ -323,14 +325,19 @@ impl ClusterSettings {
         // Setting either of these options changes behavior even if the value equals the default.
         let unset = [MAX_ITEM_SIZE, DEAD_AFTER].into_iter().filter(|it| self.entry(it).is_none());
         let given = unset.filter_map(|name| options.get_key_value(name));
-        let candidates =
-            self.differing(options).chain(given).filter(|(it, _)| !self.is_by_operator(it));
+        let candidates = self
+            .differing_options(options)
+            .chain(given)
+            .filter(|(it, _)| !self.is_set_by_operator(it));
         candidates.map(|(name, value)| (name.clone(), value.clone())).collect()
     }
 
     /// Returns the options in `own` that differ from the cluster's values. An option from
     /// redis.conf does not count as different if a client has overridden it with `CONFIG SET`.
-    fn differing<'a>(&self, own: &'a Options) -> impl Iterator<Item = (&'a String, &'a String)> {
+    fn differing_options<'a>(
+        &self,
+        own: &'a Options,
+    ) -> impl Iterator<Item = (&'a String, &'a String)> {
         own.iter().filter(|(name, value)| match self.value_or_default(name) {
             _ if *name == GIVES_PASSWORD => false,
             // While the node is still hashing its passwords, its users differ only from a cluster
@@ -349,7 +356,7 @@ impl ClusterSettings {
     }
 
     /// Returns whether an operator has set `name`. A client's `CONFIG SET` does not count.
-    fn is_by_operator(&self, name: &str) -> bool {
+    fn is_set_by_operator(&self, name: &str) -> bool {
         let source = self.entry(name).map(|entry| &entry.source);
         source.is_some_and(|it| matches!(it, Source::Operator { .. }) && !it.is_client())
     }

@@ -130,25 +130,25 @@ impl ClusterSettings {
     /// Returns whether a new user gets access to all channels.
     pub fn gives_all_channels(&self) -> bool {
         const NAME: &str = "acl-pubsub-default";
-        self.parameter(NAME).or_else(|| self.in_file(NAME)) == Some("allchannels")
+        self.parameter(NAME).or_else(|| self.file_value(NAME)) == Some("allchannels")
     }
 
     /// Returns whether this value of a setting comes from redis.conf, in which case `CONFIG SET`
     /// may override it.
     pub fn is_from_file(&self, name: &str, value: &str) -> bool {
-        self.in_file(name)
+        self.file_value(name)
             .is_some_and(|it| value == if it.is_empty() { catalog::default(name) } else { it })
     }
 
     /// Returns the value that the servers' redis.conf has for `name`, as recorded by the cluster.
-    fn in_file(&self, name: &str) -> Option<&str> {
+    fn file_value(&self, name: &str) -> Option<&str> {
         self.entry(&format!("{IN_FILE}{name}")).map(|entry| &*entry.value)
     }
 
     /// Returns the change that adopts `options` and removes the entries that they supersede.
     pub fn adoption(&self, options: Options) -> Change {
         let is_save = options.contains_key(SAVED);
-        let mut values = self.users_after(&options);
+        let mut values = self.user_changes_for_adoption(&options);
 
         // An edited directive discards the value that a client has set for it. This does not apply
         // if the files changed only because they were saved.

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::catalog::show;
+use super::catalog::format_value;
 use super::{
     ALL, AUTH_FILE, ClusterSettings, IN_FILE, Options, REQUIRE_TLS, STOPPED_RIVALS, Source, VOTERS,
 };
@@ -122,7 +122,7 @@ impl ClusterSettings {
                 (None, Some(own)) => (&**own, format!("an option of {node}, not of the cluster")),
                 (None, None) => (setting.default, "default".to_owned()),
             };
-            let value = show(setting.name, value).replace(char::is_control, " ");
+            let value = format_value(setting.name, value).replace(char::is_control, " ");
             Shown { name: setting.name.to_owned(), value, source }
         });
 
@@ -146,15 +146,15 @@ impl ClusterSettings {
     pub fn conflicts(&self, options: &Options) -> Vec<Conflict> {
         let is_waived = |name: &str| {
             [AUTH_FILE, REQUIRE_TLS].contains(&name)
-                && self.is_by_operator(name)
+                && self.is_set_by_operator(name)
                 && self.value_or_default(name) == super::catalog::default(name)
         };
         let conflicting = self
-            .differing(options)
+            .differing_options(options)
             .filter(|(name, _)| !is_waived(name) && !name.starts_with(IN_FILE));
         let conflicting = conflicting.map(|(name, own)| {
-            let node = show(name, own);
-            let cluster = show(name, self.value_or_default(name));
+            let node = format_value(name, own);
+            let cluster = format_value(name, self.value_or_default(name));
             // Two different files may contain the same number of users.
             let node = if node == cluster { format!("{node} of another file") } else { node };
             Conflict { setting: name.clone(), node, cluster }

@@ -107,7 +107,7 @@ impl ClusterSettings {
 
     /// Returns the names of the users that the servers' files define.
     pub fn names_in_files(&self) -> BTreeSet<String> {
-        definitions(self.value_or_default(AUTH_FILE), self.redis_conf()).into_keys().collect()
+        user_definitions(self.value_or_default(AUTH_FILE), self.redis_conf()).into_keys().collect()
     }
 
     /// Returns whether the servers have `--auth-file` or `requirepass`.
@@ -144,7 +144,7 @@ impl ClusterSettings {
     /// Returns the users that ACL commands have changed, each with its stored form, or with `None`
     /// if it was deleted.
     pub fn users_by_clients(&self) -> BTreeMap<&str, Option<&str>> {
-        let entries = self.user_entries().filter(|(_, entry)| is_by_client(entry));
+        let entries = self.user_entries().filter(|(_, entry)| is_changed_by_client(entry));
         entries.map(|(name, entry)| (name, entry.value.strip_prefix(ACL_USER))).collect()
     }
 
@@ -162,14 +162,19 @@ impl ClusterSettings {
     ///
     /// If an edited file defines a user differently than before, the file wins, and any changes
     /// that ACL commands made to that user are discarded. All other users are unaffected.
-    pub(super) fn users_after(&self, adopted: &Options) -> BTreeMap<String, Option<String>> {
+    pub(super) fn user_changes_for_adoption(
+        &self,
+        adopted: &Options,
+    ) -> BTreeMap<String, Option<String>> {
         let new_value = |name: &str| adopted.get(name).map_or(self.value_or_default(name), |it| it);
         let first_start_value =
             |name: &str| adopted.get(name).filter(|_| self.is_restored()).map_or("", |it| it);
         // After a restore, the users given at the first start replace the backup's users of the
         // same names.
-        let replaced =
-            definitions(first_start_value(AUTH_FILE), RedisConf(first_start_value(REDIS_CONF)));
+        let replaced = user_definitions(
+            first_start_value(AUTH_FILE),
+            RedisConf(first_start_value(REDIS_CONF)),
+        );
 
         // Drop the backup's redis.conf rules for those users, because the rules would take
         // precedence over the new users file.
@@ -186,8 +191,8 @@ impl ClusterSettings {
         // Collect each user's definition before and after the adoption. `restricted` holds the
         // users that need an `IN_REDIS_CONF` placeholder. `rename-command` restricts all of them.
         let is_save = adopted.contains_key(SAVED);
-        let old = definitions(self.value_or_default(AUTH_FILE), self.redis_conf());
-        let mut new = definitions(new_value(AUTH_FILE), conf);
+        let old = user_definitions(self.value_or_default(AUTH_FILE), self.redis_conf());
+        let mut new = user_definitions(new_value(AUTH_FILE), conf);
         let mut restricted = BTreeSet::from_iter(conf.users().map(|(name, _)| name.to_owned()));
         if conf.get("rename-command").is_some() {
             restricted.extend(new.keys().cloned().chain([DEFAULT_USER.to_owned()]));
@@ -207,7 +212,9 @@ impl ClusterSettings {
             let is_redefined = !is_save && old.get(name) != new.get(name);
             let needs_reset = match self.entry(&key) {
                 Some(entry) if entry.value == IN_REDIS_CONF => !restricted.contains(name),
-                Some(entry) => is_by_client(entry) && is_redefined || replaced.contains_key(name),
+                Some(entry) => {
+                    is_changed_by_client(entry) && is_redefined || replaced.contains_key(name)
+                }
                 // A client deleted this user while the files were being saved.
                 None if is_save && !old.contains_key(name) && name != DEFAULT_USER => {
                     return Some((key, Some(DELETED_USER.to_owned())));
@@ -216,13 +223,16 @@ impl ClusterSettings {
             };
             needs_reset.then(|| (key, restricted.contains(name).then(|| IN_REDIS_CONF.to_owned())))
         });
-        changes.chain(conf_change).chain(self.marks_after(new_value(AUTH_FILE))).collect()
+        changes
+            .chain(conf_change)
+            .chain(self.mark_changes_for_adoption(new_value(AUTH_FILE)))
+            .collect()
     }
 
     /// Returns the [`REDEFINED`] marks to add or remove when the cluster adopts `auth_file`.
-    fn marks_after(&self, auth_file: &str) -> Vec<(String, Option<String>)> {
+    fn mark_changes_for_adoption(&self, auth_file: &str) -> Vec<(String, Option<String>)> {
         let [old, new] = [self.value_or_default(AUTH_FILE), auth_file]
-            .map(|file| definitions(file, RedisConf("")));
+            .map(|file| user_definitions(file, RedisConf("")));
         let redefined =
             old.keys().chain(new.keys()).filter(|name| old.get(*name) != new.get(*name));
         let changes = redefined.filter_map(|name| {
@@ -237,12 +247,12 @@ impl ClusterSettings {
     }
 }
 
-fn is_by_client(entry: &Entry) -> bool {
+fn is_changed_by_client(entry: &Entry) -> bool {
     entry.source.is_client() || entry.value == DELETED_USER
 }
 
 /// Returns each user's definition in the files. ACL rules in `conf` override the users file.
-fn definitions(auth_file: &str, conf: RedisConf<'_>) -> BTreeMap<String, String> {
+fn user_definitions(auth_file: &str, conf: RedisConf<'_>) -> BTreeMap<String, String> {
     let name_in = |line: &str| String::from_utf8(line.parse::<StoredUser>().ok()?.name).ok();
     let lines = auth_file.lines().filter_map(|line| Some((name_in(line)?, line)));
     let mut by_name = BTreeMap::<String, String>::new();

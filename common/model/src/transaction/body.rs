@@ -32,12 +32,12 @@ use crate::operation::ItemType;
 
 /// How the replies of the commands are combined into the reply of the transaction.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Shape {
+pub enum ReplyShape {
     /// The transaction has a single command, and returns that command's reply.
     Single,
     /// As for `EXEC`, the reply is an array of the commands' replies, or
     /// [`NilArray`](super::Reply::NilArray) if a condition is not met. A failing command does not
-    /// undo the others, unless it hits a [limit](super::Reply::is_limit).
+    /// undo the others, unless it hits a [limit](super::Reply::is_limit_error).
     Exec,
     /// The reply is a two-element array: 1 or 0 for whether the conditions were met, and an array
     /// of the commands' replies. If a command fails, its error is the reply and the transaction has
@@ -56,17 +56,17 @@ pub enum Tracked {
     Reads = 0x80,
 }
 
-/// The bits of a body's first byte that hold the `Shape`. The remaining bits hold `Tracked`.
+/// The bits of a body's first byte that hold the `ReplyShape`. The remaining bits hold `Tracked`.
 pub(super) const SHAPE_BITS: u8 = 0x3f;
 
 /// An iterator over the name and arguments of one command.
 #[derive(Clone, Copy, Debug)]
-pub struct Words<'a> {
+pub struct Args<'a> {
     count: usize,
     packed: &'a [u8],
 }
 
-impl<'a> Iterator for Words<'a> {
+impl<'a> Iterator for Args<'a> {
     type Item = &'a [u8];
 
     #[inline]
@@ -80,17 +80,17 @@ impl<'a> Iterator for Words<'a> {
     }
 }
 
-impl ExactSizeIterator for Words<'_> {}
+impl ExactSizeIterator for Args<'_> {}
 
 /// An iterator over encoded commands.
 #[derive(Clone, Copy, Debug)]
 pub struct Commands<'a>(pub(super) &'a [u8]);
 
 impl<'a> Iterator for Commands<'a> {
-    type Item = Words<'a>;
+    type Item = Args<'a>;
 
     #[inline]
-    fn next(&mut self) -> Option<Words<'a>> {
+    fn next(&mut self) -> Option<Args<'a>> {
         let mut rest = self.0;
         let count = take_length(&mut rest).filter(|count| *count > 0)?;
         let packed = rest;
@@ -98,7 +98,7 @@ impl<'a> Iterator for Commands<'a> {
             take_bytes(&mut rest)?;
         }
         self.0 = rest;
-        Some(Words { count, packed })
+        Some(Args { count, packed })
     }
 }
 
@@ -106,7 +106,7 @@ impl<'a> Iterator for Commands<'a> {
 #[derive(Clone, Copy, Debug)]
 pub struct Parts<'a> {
     /// The form of the reply.
-    pub shape: Shape,
+    pub shape: ReplyShape,
     /// The initially selected database.
     pub db: u8,
     conditions: &'a [u8],
@@ -118,8 +118,8 @@ pub struct Parts<'a> {
 
 impl<'a> Parts<'a> {
     #[inline]
-    pub(super) fn of(mut body: &'a [u8]) -> Option<Self> {
-        let shapes = [Shape::Single, Shape::Exec, Shape::Branch];
+    pub(super) fn parse(mut body: &'a [u8]) -> Option<Self> {
+        let shapes = [ReplyShape::Single, ReplyShape::Exec, ReplyShape::Branch];
         let shape = *shapes.get(usize::from(take_u8(&mut body)? & SHAPE_BITS))?;
         let db = take_u8(&mut body)?;
         let conditions = take_bytes(&mut body)?;
@@ -130,22 +130,22 @@ impl<'a> Parts<'a> {
     /// Returns an iterator over the conditions.
     pub fn conditions(&self) -> impl Iterator<Item = Condition<'a>> + use<'a> {
         let mut packed = self.conditions;
-        std::iter::from_fn(move || Condition::take(&mut packed))
+        std::iter::from_fn(move || Condition::decode(&mut packed))
     }
 
     /// Returns an iterator over the commands of both branches.
-    pub fn commands(&self) -> impl Iterator<Item = Words<'a>> + use<'a> {
+    pub fn commands(&self) -> impl Iterator<Item = Args<'a>> + use<'a> {
         self.then.chain(self.otherwise)
     }
 
     /// Calls `visit` for every command, and returns the number of conditions. Returns `None` if a
     /// condition or command is malformed.
     #[inline]
-    pub(super) fn check(mut self, mut visit: impl FnMut(Words<'a>)) -> Option<usize> {
+    pub(super) fn check(mut self, mut visit: impl FnMut(Args<'a>)) -> Option<usize> {
         // The numbers of conditions, `then` commands and `otherwise` commands.
         let mut counts = [0; 3];
         while !self.conditions.is_empty() {
-            Condition::take(&mut self.conditions)?;
+            Condition::decode(&mut self.conditions)?;
             counts[0] += 1;
         }
         for (count, mut commands) in counts[1..].iter_mut().zip([self.then, self.otherwise]) {
@@ -156,7 +156,7 @@ impl<'a> Parts<'a> {
         }
 
         // A `Single` transaction must have exactly one command and nothing else.
-        (self.shape != Shape::Single || counts == [0, 1, 0]).then_some(counts[0])
+        (self.shape != ReplyShape::Single || counts == [0, 1, 0]).then_some(counts[0])
     }
 }
 
@@ -190,7 +190,7 @@ impl Builder {
     }
 
     /// Builds the body, with database `db` initially selected.
-    pub fn body(&self, shape: Shape, db: u8) -> Bytes {
+    pub fn body(&self, shape: ReplyShape, db: u8) -> Bytes {
         let mut body = Vec::with_capacity(16 + self.bytes());
         body.put_slice(&[shape as u8, db]);
         put_bytes(&self.conditions, &mut body);
@@ -205,7 +205,7 @@ impl Builder {
 pub(super) fn first_argument(body: &[u8]) -> Option<&[u8]> {
     // Match a single command in database 0 with no conditions and no `otherwise` branch, then skip
     // its count and name.
-    let mut words = body.strip_prefix(&[Shape::Single as u8, 0, 0, 0])?;
+    let mut words = body.strip_prefix(&[ReplyShape::Single as u8, 0, 0, 0])?;
     take_length(&mut words)?;
     take_bytes(&mut words)?;
     take_bytes(&mut words)
@@ -215,7 +215,7 @@ pub(super) fn first_argument(body: &[u8]) -> Option<&[u8]> {
 #[inline]
 pub(super) fn key_of_get(body: &[u8]) -> Option<&[u8]> {
     // Match the same header as `first_argument`, followed by a count of 2 and a 3-byte name.
-    let words = body.strip_prefix(&[Shape::Single as u8, 0, 0, 0, 2, 3])?;
+    let words = body.strip_prefix(&[ReplyShape::Single as u8, 0, 0, 0, 2, 3])?;
     let (name, mut rest) = words.split_first_chunk()?;
     take_bytes(&mut rest).filter(|_| matches!(name, b"GET" | b"get"))
 }
@@ -228,7 +228,7 @@ pub fn put_single<'a>(db: u8, words: impl ExactSizeIterator<Item = &'a [u8]>, ou
         ..0x80 => out.extend_from_slice(&[length as u8]),
         _ => put_number(length as u64, out),
     };
-    out.extend_from_slice(&[Shape::Single as u8, db, 0, 0]);
+    out.extend_from_slice(&[ReplyShape::Single as u8, db, 0, 0]);
     put_length(words.len(), out);
     for word in words {
         put_length(word.len(), out);
@@ -262,12 +262,12 @@ pub struct Condition<'a> {
     /// The key to test.
     pub key: &'a [u8],
     /// The test that the key must pass.
-    pub test: Test<'a>,
+    pub test: Predicate<'a>,
 }
 
 /// The test that a condition applies to a key.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Test<'a> {
+pub enum Predicate<'a> {
     /// The key exists.
     Exists,
     /// The key does not exist.
@@ -289,12 +289,12 @@ impl<'a> Condition<'a> {
     /// Returns whether the condition is met in `source`.
     pub fn holds(&self, source: &dyn Source) -> bool {
         match (self.test, source.get(self.db.into(), self.key)) {
-            (Test::Exists, Some(_)) | (Test::Missing, None) => true,
-            (Test::Token(token), Some(item)) => item.cas == token,
-            (Test::Value(value), Some(item)) => {
+            (Predicate::Exists, Some(_)) | (Predicate::Missing, None) => true,
+            (Predicate::Token(token), Some(item)) => item.cas == token,
+            (Predicate::Value(value), Some(item)) => {
                 item.item_type == ItemType::String && item.string().equals(value)
             }
-            (Test::Unchanged { since, existed }, Some(item)) => {
+            (Predicate::Unchanged { since, existed }, Some(item)) => {
                 // A field may have expired in the meantime even though no log entry has removed it
                 // yet.
                 let first_ms = item.field_deadlines().and_then(FieldDeadlines::first_ms);
@@ -302,12 +302,11 @@ impl<'a> Condition<'a> {
                     && item.revision <= since
                     && first_ms.is_none_or(|at| at > source.passed_ms())
             }
-            (Test::Unchanged { since, existed }, None) => {
+            (Predicate::Unchanged { since, existed }, None) => {
                 !existed && !source.was_stored_after(self.db.into(), self.key, since)
             }
-            (Test::Missing, Some(_)) | (Test::Exists | Test::Token(_) | Test::Value(_), None) => {
-                false
-            }
+            (Predicate::Missing, Some(_))
+            | (Predicate::Exists | Predicate::Token(_) | Predicate::Value(_), None) => false,
         }
     }
 
@@ -315,32 +314,34 @@ impl<'a> Condition<'a> {
         out.put_u8(self.db);
         put_bytes(self.key, out);
         match self.test {
-            Test::Exists => out.put_u8(0),
-            Test::Missing => out.put_u8(1),
-            Test::Token(token) => {
+            Predicate::Exists => out.put_u8(0),
+            Predicate::Missing => out.put_u8(1),
+            Predicate::Token(token) => {
                 out.put_u8(2);
                 put_number(token, out);
             }
-            Test::Value(value) => {
+            Predicate::Value(value) => {
                 out.put_u8(3);
                 put_bytes(value, out);
             }
-            Test::Unchanged { since, existed } => {
+            Predicate::Unchanged { since, existed } => {
                 out.put_u8(4 + u8::from(existed));
                 put_number(since, out);
             }
         }
     }
 
-    pub(super) fn take(input: &mut &'a [u8]) -> Option<Self> {
+    pub(super) fn decode(input: &mut &'a [u8]) -> Option<Self> {
         let db = take_u8(input)?;
         let key = take_bytes(input)?;
         let test = match take_u8(input)? {
-            0 => Test::Exists,
-            1 => Test::Missing,
-            2 => Test::Token(take_number(input)?),
-            3 => Test::Value(take_bytes(input)?),
-            code @ (4 | 5) => Test::Unchanged { since: take_number(input)?, existed: code == 5 },
+            0 => Predicate::Exists,
+            1 => Predicate::Missing,
+            2 => Predicate::Token(take_number(input)?),
+            3 => Predicate::Value(take_bytes(input)?),
+            code @ (4 | 5) => {
+                Predicate::Unchanged { since: take_number(input)?, existed: code == 5 }
+            }
             _ => return None,
         };
         Some(Condition { db, key, test })

@@ -12,11 +12,11 @@ use crate::commands::load_key;
 use crate::limits::MAX_STRING_BYTES;
 
 /// A part ends after this many sections, or after `MAX_PART_BYTES` bytes of the snapshot.
-const SECTIONS: usize = 128;
-const BYTES: u64 = 256 * 1024;
+const MAX_PART_SECTIONS: usize = 128;
+const MAX_PART_BYTES: u64 = 256 * 1024;
 
 /// The maximum number of bytes of a key that an error message shows.
-const SHOWN_BYTES: usize = 60;
+const MAX_SHOWN_KEY_BYTES: usize = 60;
 
 /// A run of consecutive sections of a snapshot.
 #[derive(Debug, Default)]
@@ -44,14 +44,14 @@ impl SnapshotPart {
         let scope = Scope::default();
         let mut draft = Draft::new(empty, &scope, MAX_STRING_BYTES, Budget::UNLIMITED);
         let mut part = SnapshotPart::default();
-        let end = snapshot.position() + BYTES;
-        for _ in 0..SECTIONS {
+        let end = snapshot.position() + MAX_PART_BYTES;
+        for _ in 0..MAX_PART_SECTIONS {
             match snapshot.section().map_err(|error| error.to_string())? {
                 Some(Section::Key(key)) => {
                     let is_stored =
                         load_key(&mut draft, snapshot, &key, holds).map_err(|reason| {
                             let name = key.name.as_deref().unwrap_or_default();
-                            let name = name[..name.len().min(SHOWN_BYTES)].escape_ascii();
+                            let name = name[..name.len().min(MAX_SHOWN_KEY_BYTES)].escape_ascii();
                             format!("the key `{name}` in database {}: {reason}", key.db)
                         })?;
                     part.keys += u64::from(is_stored);

@@ -38,20 +38,22 @@ use bytes::{Bytes, BytesMut};
 use crate::commands::acl::{Denial, KeyUse};
 use crate::commands::draft::WRONG_TYPE;
 use crate::commands::{self, Access, Spec};
-use crate::limits::{MAX_COMMANDS, MAX_PLAIN_TRANSACTION_BYTES, MAX_WORDS, Sizes};
+use crate::limits::{MAX_COMMANDS, MAX_PLAIN_TRANSACTION_BYTES, MAX_TRANSACTION_ARGS, SizeLimits};
 use crate::operation::FIRST_HIGH_DB;
 use crate::version::{ACLS, HIGH_DATABASES, LARGE_VALUES, LONG_WORK, NEWEST, TRANSACTIONS};
 use body::SHAPE_BITS;
 
 pub use crate::commands::draft::{
-    Aborted, BYTES_PER_ITEM, Backlog, Base, Budget, Call, Draft, Edit, Effect, Effects, Facts,
-    Flushes, Footprint, HistorySummary, Hunk, Hunks, Interpreter, Item, KillSwitch, Measured,
-    OUT_OF_MEMORY, OwnedFlushes, OwnedSwap, Purpose, Put, REPLY_TOO_LARGE, Reply, Scope, Script,
-    ScriptCalls, Size, Source, Spliced, Stored, Swap,
+    Aborted, BYTES_PER_ITEM, Backlog, Base, Budget, CommandCallback, Draft, Edit, Effect, Effects,
+    Flushes, Footprint, HistorySummary, Hunk, Hunks, Interpreter, Item, KillSwitch, OUT_OF_MEMORY,
+    OwnedFlushes, OwnedSwap, Purpose, Put, QueueMeasurement, REPLY_TOO_LARGE, Reply, Scope, Script,
+    ScriptCalls, ServerInfo, Size, Source, Spliced, StoredItem, Swap,
 };
-pub use body::{Builder, Commands, Condition, Parts, Shape, Test, Tracked, Words, put_single};
+pub use body::{
+    Args, Builder, Commands, Condition, Parts, Predicate, ReplyShape, Tracked, put_single,
+};
 pub use load::SnapshotPart;
-pub use run::Done;
+pub use run::RunOutput;
 
 /// See [`Transaction::is_large`].
 const LARGE_BYTES: usize = 32 * 1024;
@@ -60,7 +62,7 @@ const LARGE_BYTES: usize = 32 * 1024;
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Transaction {
     body: Bytes,
-    needs: Needs,
+    needs: Requirements,
     /// See [`Transaction::origin`].
     origin: u32,
     may_block: bool,
@@ -77,8 +79,8 @@ pub struct Transaction {
     /// Whether the reply should include the [`ScriptCalls`].
     pub is_monitored: bool,
     /// The encoding of the reply.
-    pub form: ReplyForm,
-    /// The value size limit of the port that received the transaction. See [`Sizes::new`].
+    pub form: ReplyEncoding,
+    /// The value size limit of the port that received the transaction. See [`SizeLimits::new`].
     pub max_value_bytes: usize,
     /// The client's permissions.
     pub scope: Scope,
@@ -90,7 +92,7 @@ pub struct Transaction {
 
 /// The encoding of the reply to a transaction.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum ReplyForm {
+pub enum ReplyEncoding {
     /// The store's [binary encoding](Reply::encode), in a data block of memcached's text protocol.
     Packed,
     /// RESP2.
@@ -110,7 +112,7 @@ pub enum SaveMode {
 
 /// The requirements of a transaction's commands.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
-pub struct Needs {
+pub struct Requirements {
     /// Whether the transaction needs a log entry.
     pub entry: bool,
     /// Whether the transaction needs the current items. If not, its effects are the same in any
@@ -126,10 +128,10 @@ pub struct Needs {
     pub long_work: bool,
 }
 
-impl Needs {
+impl Requirements {
     /// Adds the requirements of one command in a transaction of the given shape.
     #[inline(always)]
-    fn add<'a, W>(&mut self, spec: &Spec, words: W, shape: Shape)
+    fn add<'a, W>(&mut self, spec: &Spec, words: W, shape: ReplyShape)
     where
         W: ExactSizeIterator<Item = &'a [u8]> + Clone,
     {
@@ -137,7 +139,7 @@ impl Needs {
         self.interpreter |= spec.access == Access::Script;
         self.state |= !spec.is_blind(words.clone());
         self.any_key |= spec.reaches_any_key();
-        self.standalone |= shape == Shape::Single && spec.is_standalone(words);
+        self.standalone |= shape == ReplyShape::Single && spec.is_standalone(words);
     }
 }
 
@@ -149,7 +151,7 @@ pub enum TransactionError {
     Malformed,
     /// The body exceeds a limit. The field is the maximum size in bytes.
     #[error(
-        "the transaction is too large: split it. It may have {MAX_COMMANDS} commands, {MAX_WORDS} \
+        "the transaction is too large: split it. It may have {MAX_COMMANDS} commands, {MAX_TRANSACTION_ARGS} \
          arguments and {0} bytes"
     )]
     TooLarge(usize),
@@ -163,10 +165,10 @@ impl Transaction {
     /// Returns a [`TransactionError`] if the body is malformed or too large.
     pub fn new(
         body: Bytes,
-        form: ReplyForm,
+        form: ReplyEncoding,
         max_value_bytes: usize,
     ) -> Result<Self, TransactionError> {
-        Transaction::of_origin(NEWEST, body, form, max_value_bytes)
+        Transaction::with_origin(NEWEST, body, form, max_value_bytes)
     }
 
     /// Like [`Transaction::new`], but for a body that a node with format `origin` accepted from its
@@ -179,14 +181,14 @@ impl Transaction {
     /// # Errors
     /// Returns a [`TransactionError`] if the body is malformed or too large.
     #[inline]
-    pub fn of_origin(
+    pub fn with_origin(
         origin: u32,
         body: Bytes,
-        form: ReplyForm,
+        form: ReplyEncoding,
         max_value_bytes: usize,
     ) -> Result<Self, TransactionError> {
-        let parts = Parts::of(&body).ok_or(TransactionError::Malformed)?;
-        let mut needs = Needs::default();
+        let parts = Parts::parse(&body).ok_or(TransactionError::Malformed)?;
+        let mut needs = Requirements::default();
         let mut commands = 0;
         let mut arg_count = 0;
         let mut may_block = false;
@@ -204,8 +206,8 @@ impl Transaction {
                 publishes |= spec.publishes();
                 needs_acls |= spec.changes_users();
                 may_block = spec.may_block(command)
-                    && parts.shape == Shape::Single
-                    && form != ReplyForm::Packed;
+                    && parts.shape == ReplyShape::Single
+                    && form != ReplyEncoding::Packed;
             }
         });
         let conditions = conditions.ok_or(TransactionError::Malformed)?;
@@ -213,7 +215,7 @@ impl Transaction {
 
         // The top bits of the first byte request key tracking, which only Redis clients can use.
         if body[0] > body::SHAPE_BITS {
-            if form == ReplyForm::Packed {
+            if form == ReplyEncoding::Packed {
                 return Err(TransactionError::Malformed);
             }
             // A tracked transaction needs the state, because its footprint reports its position in
@@ -224,8 +226,9 @@ impl Transaction {
         // A transaction within the limits of format 3 needs no further size check.
         needs.long_work = exceeds_format_3(commands, arg_count, body.len(), max_value_bytes);
         if needs.long_work {
-            let max_bytes = Sizes::of(max_value_bytes, origin).transaction;
-            if commands > MAX_COMMANDS || arg_count > MAX_WORDS || body.len() > max_bytes {
+            let max_bytes = SizeLimits::new(max_value_bytes, origin).transaction;
+            if commands > MAX_COMMANDS || arg_count > MAX_TRANSACTION_ARGS || body.len() > max_bytes
+            {
                 return Err(TransactionError::TooLarge(max_bytes));
             }
         }
@@ -251,8 +254,8 @@ impl Transaction {
     /// # Errors
     /// Fails if the transaction is too large for that limit.
     pub fn with_limit(&self, max_value_bytes: usize) -> Result<Self, TransactionError> {
-        let new = Self::of_origin(self.origin, self.body.clone(), self.form, max_value_bytes)?;
-        let needs = Needs { long_work: new.needs.long_work, ..self.needs };
+        let new = Self::with_origin(self.origin, self.body.clone(), self.form, max_value_bytes)?;
+        let needs = Requirements { long_work: new.needs.long_work, ..self.needs };
         Ok(Transaction { needs, max_value_bytes, ..self.clone() })
     }
 
@@ -262,20 +265,20 @@ impl Transaction {
     /// # Errors
     /// Returns [`TransactionError::TooLarge`] if the command exceeds a limit.
     #[inline(always)]
-    pub fn of_command<'a>(
+    pub fn from_command<'a>(
         (spec, words): (&Spec, impl ExactSizeIterator<Item = &'a [u8]> + Clone),
         body: Bytes,
-        form: ReplyForm,
+        form: ReplyEncoding,
         max_value_bytes: usize,
     ) -> Result<Self, TransactionError> {
         // A large command needs the full size checks.
         if exceeds_format_3(1, words.len(), body.len(), 0) {
             return Transaction::new(body, form, max_value_bytes);
         }
-        let mut needs = Needs::default();
+        let mut needs = Requirements::default();
         let scope = Scope::default();
-        needs.add(spec, words.clone(), Shape::Single);
-        let may_block = spec.may_block(words) && form != ReplyForm::Packed;
+        needs.add(spec, words.clone(), ReplyShape::Single);
+        let may_block = spec.may_block(words) && form != ReplyEncoding::Packed;
         let new = Transaction {
             body,
             needs,
@@ -304,14 +307,14 @@ impl Transaction {
     ///
     /// # Errors
     /// Fails if even the body's header is malformed.
-    pub fn checked(
+    pub fn from_validated(
         origin: u32,
         body: Bytes,
-        needs: Needs,
-        form: ReplyForm,
+        needs: Requirements,
+        form: ReplyEncoding,
         max_value_bytes: usize,
     ) -> Result<Self, TransactionError> {
-        Parts::of(&body).ok_or(TransactionError::Malformed)?;
+        Parts::parse(&body).ok_or(TransactionError::Malformed)?;
         Ok(Transaction {
             body,
             needs,
@@ -344,18 +347,18 @@ impl Transaction {
     /// Returns the conditions and commands.
     #[inline]
     pub fn parts(&self) -> Parts<'_> {
-        Parts::of(&self.body).expect("the body was validated when the transaction was created")
+        Parts::parse(&self.body).expect("the body was validated when the transaction was created")
     }
 
     /// Returns the requirements of the transaction's commands.
     #[inline]
-    pub fn needs(&self) -> Needs {
+    pub fn needs(&self) -> Requirements {
         self.needs
     }
 
     /// Returns the oldest format version whose servers accept this transaction, given its size, its
     /// databases and its ACL rules.
-    pub fn least_version(&self) -> u32 {
+    pub fn min_version(&self) -> u32 {
         let parts = self.parts();
         if parts.db >= FIRST_HIGH_DB || parts.conditions().any(|it| it.db >= FIRST_HIGH_DB) {
             return HIGH_DATABASES;
@@ -369,7 +372,7 @@ impl Transaction {
     }
 
     /// Forces a read-only transaction to get a log entry, so that a retry gets the same reply.
-    pub fn log(&mut self) {
+    pub fn force_log_entry(&mut self) {
         self.is_logged_read |= !self.needs.entry;
         self.needs.entry = true;
     }
@@ -398,17 +401,19 @@ impl Transaction {
     pub fn name(&self) -> &'static str {
         let parts = self.parts();
         match parts.shape {
-            Shape::Single => parts.commands().find_map(Spec::of).map_or("other", |spec| spec.name),
-            Shape::Exec => "exec",
-            Shape::Branch => "txn",
+            ReplyShape::Single => {
+                parts.commands().find_map(Spec::of).map_or("other", |spec| spec.name)
+            }
+            ReplyShape::Exec => "exec",
+            ReplyShape::Branch => "txn",
         }
     }
 
     /// Returns the command's name and arguments if the transaction is a single command named
     /// `name`.
-    pub fn single(&self, name: &str) -> Option<Words<'_>> {
+    pub fn single_command(&self, name: &str) -> Option<Args<'_>> {
         let parts = self.parts();
-        let words = parts.commands().next().filter(|_| parts.shape == Shape::Single)?;
+        let words = parts.commands().next().filter(|_| parts.shape == ReplyShape::Single)?;
         { words }.next()?.eq_ignore_ascii_case(name.as_bytes()).then_some(words)
     }
 
@@ -421,10 +426,10 @@ impl Transaction {
 
     /// Returns whether the transaction is a single `KEYS`, which examines all items.
     pub fn lists_keys(&self) -> bool {
-        let is_valid = |words: Words<'_>| {
+        let is_valid = |words: Args<'_>| {
             words.len() == 2 && words.last().is_some_and(|it| commands::glob::check(it).is_ok())
         };
-        self.needs.any_key && !self.needs.entry && self.single("keys").is_some_and(is_valid)
+        self.needs.any_key && !self.needs.entry && self.single_command("keys").is_some_and(is_valid)
     }
 
     /// Returns whether the reply may hold the only copy of elements that the transaction removes.
@@ -435,7 +440,7 @@ impl Transaction {
             return false;
         }
         let parts = self.parts();
-        let is_single = parts.shape == Shape::Single;
+        let is_single = parts.shape == ReplyShape::Single;
         parts.commands().filter_map(Spec::of).any(|spec| match spec.name {
             "lpop" | "rpop" | "lmpop" | "blpop" | "brpop" | "blmpop" | "spop" | "zpopmin"
             | "zpopmax" | "zmpop" | "bzpopmin" | "bzpopmax" | "bzmpop" | "getdel" | "hgetdel" => {
@@ -462,10 +467,10 @@ impl Transaction {
         if self.needs.entry || self.scope.is_confined() {
             return None;
         }
-        if self.single("save").is_some_and(|words| words.len() == 1) {
+        if self.single_command("save").is_some_and(|words| words.len() == 1) {
             return Some(SaveMode::Foreground);
         }
-        let words = self.single("bgsave").filter(|words| words.len() <= 2)?;
+        let words = self.single_command("bgsave").filter(|words| words.len() <= 2)?;
         let is_valid = words.skip(1).all(|option| option.eq_ignore_ascii_case(b"schedule"));
         is_valid.then_some(SaveMode::Background)
     }
@@ -481,8 +486,8 @@ impl Transaction {
     /// Returns the command's name and arguments if the transaction is standalone and the command is
     /// named `name`.
     #[inline]
-    pub fn standalone(&self, name: &str) -> Option<Words<'_>> {
-        self.is_standalone().then(|| self.single(name))?
+    pub fn standalone_command(&self, name: &str) -> Option<Args<'_>> {
+        self.is_standalone().then(|| self.single_command(name))?
     }
 
     /// Returns whether the transaction is a single command from a Redis client that may
@@ -504,7 +509,7 @@ impl Transaction {
     /// consumers.
     pub fn needs_leader(&self) -> bool {
         let needs_leader = |words| Spec::of(words).is_some_and(Spec::needs_leader);
-        let asks_leader = |mut words: Words<'_>| {
+        let asks_leader = |mut words: Args<'_>| {
             let name = words.next().unwrap_or_default();
             name.eq_ignore_ascii_case(b"script")
                 || name.eq_ignore_ascii_case(b"function")
@@ -542,9 +547,9 @@ impl Transaction {
     /// keys that it does not name.
     #[inline]
     pub fn set_scope(&mut self, scope: &Scope) {
-        let Needs { any_key, standalone, .. } = self.needs;
+        let Requirements { any_key, standalone, .. } = self.needs;
         let rules = scope.rules.as_ref().filter(|_| {
-            self.needs.interpreter || (any_key || standalone) && !scope.has_all_rights()
+            self.needs.interpreter || (any_key || standalone) && !scope.has_all_permissions()
         });
         self.scope = Scope {
             prefix: scope.prefix.clone(),
@@ -562,7 +567,7 @@ impl Transaction {
         let parts = self.parts();
         // A Redis client has already passed these checks, when it sent `SELECT` and when its
         // command names were resolved.
-        if self.form == ReplyForm::Packed && scope.rules.is_some() {
+        if self.form == ReplyEncoding::Packed && scope.rules.is_some() {
             self.check_names(scope)?;
             let select = Spec::named(b"select").expect("SELECT is in the command table");
             for db in parts.conditions().map(|it| it.db).chain([parts.db]).filter(|db| *db != 0) {
@@ -570,14 +575,14 @@ impl Transaction {
                 scope.check(select, [b"select", db.to_string().as_bytes()].into_iter())?;
             }
         }
-        if scope.has_all_rights() {
+        if scope.has_all_permissions() {
             return Ok(());
         }
 
         // A `WATCH` condition does not count as a read of its key, but all other conditions do.
         for Condition { key, test, .. } in parts.conditions() {
-            let reads = !matches!(test, Test::Unchanged { .. });
-            if !scope.has_key(key, KeyUse { reads, writes: false }) {
+            let reads = !matches!(test, Predicate::Unchanged { .. });
+            if !scope.permits_key(key, KeyUse { reads, writes: false }) {
                 return Err(Denial::Key(key.to_vec()));
             }
         }
@@ -609,7 +614,8 @@ fn exceeds_format_3(
 ) -> bool {
     commands > 10_000
         || arg_count > 100_000
-        || (bytes > 4 << 20 && bytes - (64 << 10) > Sizes::of(max_value_bytes, TRANSACTIONS).item)
+        || (bytes > 4 << 20
+            && bytes - (64 << 10) > SizeLimits::new(max_value_bytes, TRANSACTIONS).item)
 }
 
 // Tracked transactions. Their replies carry a `Footprint`, which lists the keys that they read or
@@ -648,7 +654,7 @@ impl Transaction {
     }
 }
 
-impl Done {
+impl RunOutput {
     /// Wraps the reply with its footprint, which lists the keys that the transaction read and
     /// changed. Most errors are left unwrapped, because nodes must recognize them in order to act
     /// on them. `WRONGTYPE` is wrapped like a normal reply, because it reveals information about an
@@ -659,7 +665,7 @@ impl Done {
             let mut footprint = draft.footprint.take().map_or_else(Footprint::default, |it| *it);
             footprint.index = index;
             footprint.add_effects(&self.effects(None, &[]));
-            self.reply = footprint.around(std::mem::replace(&mut self.reply, Reply::Nil));
+            self.reply = footprint.wrap_reply(std::mem::replace(&mut self.reply, Reply::Nil));
         }
     }
 }

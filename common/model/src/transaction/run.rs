@@ -2,27 +2,27 @@
 //! collecting the result.
 //!
 //! The commands run on a [`Draft`], which holds their changes on top of the unmodified keystore.
-//! The result is a [`Done`], with the reply and the *effects*: the changes in the form in which the
+//! The result is a [`RunOutput`], with the reply and the *effects*: the changes in the form in which the
 //! log stores them.
 
 use bytes::Bytes;
 use smallvec::SmallVec;
 
-use super::body::{Parts, Shape};
-use super::{ReplyForm, Transaction};
+use super::body::{Parts, ReplyShape};
+use super::{ReplyEncoding, Transaction};
 use crate::commands;
 use crate::commands::draft::{
     Aborted, BYTES_PER_ITEM, Budget, Draft, Effects, Interpreter, OUT_OF_MEMORY, OwnedFlushes,
     REPLY_TOO_LARGE, Reply, ScriptCalls, Source,
 };
 
-const TOO_MANY_CHANGES: Reply = Reply::fixed_error(
+const TOO_MANY_CHANGES: Reply = Reply::static_error(
     "STORELIMIT the changes and the reply of the transaction are too large, not executed: split it",
 );
 
 /// The result of running a transaction.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Done {
+pub struct RunOutput {
     /// The reply for the client.
     pub reply: Reply,
     /// The number of keys that were read for the reply.
@@ -36,17 +36,17 @@ pub struct Done {
     pub is_unfinished: bool,
     /// Whether the memory limit may reject the effects. As in Redis, the limit never rejects a
     /// command that removes elements, or a script whose first write is such a command.
-    pub needs_room: bool,
+    pub needs_memory: bool,
     /// Whether the transaction has observed the revision. If so, its entry must be the next one in
     /// the log.
-    pub knows_revision: bool,
+    pub observed_revision: bool,
     /// Whether the transaction has called `TIME`.
-    knows_time: bool,
+    observed_time: bool,
     flushes: OwnedFlushes,
     changes: Vec<u8>,
 }
 
-impl Done {
+impl RunOutput {
     /// Discards the effects, and replaces the reply with `error`.
     pub fn abort(&mut self, error: Reply) {
         (self.reply, self.flushes, self.changes) = (error, OwnedFlushes::default(), Vec::new());
@@ -56,11 +56,11 @@ impl Done {
     /// left unwrapped because nodes act on them.
     #[cold]
     fn add_calls(&mut self, calls: ScriptCalls, budget: Budget) {
-        let bytes = self.reply.bytes() + ScriptCalls::MOST_BYTES;
+        let bytes = self.reply.bytes() + ScriptCalls::MAX_BYTES;
         let fits =
             bytes <= budget.reply_bytes && self.changes.len() + bytes <= budget.effects_bytes;
-        if fits && !self.is_unfinished && !self.reply.is_limit() {
-            self.reply = calls.around(std::mem::replace(&mut self.reply, Reply::Nil));
+        if fits && !self.is_unfinished && !self.reply.is_limit_error() {
+            self.reply = calls.wrap_reply(std::mem::replace(&mut self.reply, Reply::Nil));
         }
     }
 
@@ -73,8 +73,8 @@ impl Done {
     /// has called `TIME` does need an entry. The entry records that time, so that no later
     /// transaction can see an earlier one.
     #[inline]
-    pub fn leaves_no_trace(&self) -> bool {
-        !self.has_effects() && !self.is_unfinished && !self.knows_time
+    pub fn needs_no_entry(&self) -> bool {
+        !self.has_effects() && !self.is_unfinished && !self.observed_time
     }
 
     /// Returns the effects for the log. `reply` is the already encoded reply.
@@ -92,7 +92,7 @@ impl Transaction {
         source: &dyn Source,
         interpreter: &mut dyn Interpreter,
         budget: Budget,
-    ) -> Done {
+    ) -> RunOutput {
         self.run_with(source, interpreter, budget, false)
     }
 
@@ -100,14 +100,14 @@ impl Transaction {
     /// script receives the out-of-memory error from its call, and may catch it. If it does not, the
     /// entire transaction is rejected.
     #[cold]
-    pub fn run_in_full_store(
+    pub fn run_after_oom(
         &self,
         source: &dyn Source,
         interpreter: &mut dyn Interpreter,
         budget: Budget,
-    ) -> Done {
+    ) -> RunOutput {
         let mut done = self.run_with(source, interpreter, budget, true);
-        if done.needs_room {
+        if done.needs_memory {
             done.abort(OUT_OF_MEMORY);
         }
         done
@@ -120,16 +120,16 @@ impl Transaction {
         interpreter: &mut dyn Interpreter,
         budget: Budget,
         is_full: bool,
-    ) -> Done {
+    ) -> RunOutput {
         let parts = self.parts();
         let mut draft = Draft::new(source, &self.scope, self.max_value_bytes, budget);
-        draft.origin = self.origin;
-        draft.is_full = is_full;
+        draft.client_node_format = self.origin;
+        draft.was_out_of_memory = is_full;
         if self.is_monitored {
             draft.calls = Some(Box::default());
         }
         draft.peeks = self.peeks;
-        draft.is_resp3 = self.form == ReplyForm::Resp3;
+        draft.is_resp3 = self.form == ReplyEncoding::Resp3;
         draft.is_logged = self.needs.entry;
 
         // Run the commands.
@@ -139,23 +139,23 @@ impl Transaction {
         let work_bytes = draft.work_bytes();
         let flushes = OwnedFlushes::default();
         let changes = Vec::new();
-        let needs_room = draft.needs_room;
+        let needs_memory = draft.needs_memory;
         let is_unfinished = result.is_err();
         let reply = result.unwrap_or_else(|Aborted(error)| error);
 
         // Nothing takes effect if the transaction was aborted, if it hit a limit, or if a command
         // of a `Branch` transaction failed.
         let is_undone = is_unfinished
-            || (reply.is_error() && (parts.shape == Shape::Branch || reply.is_limit()));
-        let mut done = Done {
+            || (reply.is_error() && (parts.shape == ReplyShape::Branch || reply.is_limit_error()));
+        let mut done = RunOutput {
             reply,
             keys_read,
             hits,
             work_bytes,
             is_unfinished,
-            needs_room,
-            knows_revision: draft.learned.revision.get(),
-            knows_time: draft.learned.time,
+            needs_memory,
+            observed_revision: draft.learned.revision.get(),
+            observed_time: draft.learned.time,
             flushes,
             changes,
         };
@@ -186,16 +186,16 @@ impl Transaction {
     #[cold]
     fn charge_request(&self, parts: &Parts<'_>, draft: &mut Draft<'_>) -> Result<(), Aborted> {
         draft.charge(self.body.len());
-        draft.within_limits()?;
+        draft.check_limits()?;
         let counts = parts.commands().map(|words| words.len());
         counts.chain(parts.conditions().map(|_| 2)).try_for_each(|words| {
             draft.charge(words * BYTES_PER_ITEM / 2);
-            draft.within_limits()
+            draft.check_limits()
         })
     }
 
     /// Checks the conditions, runs the commands of the selected branch, and combines their replies
-    /// according to the transaction's [`Shape`].
+    /// according to the transaction's [`ReplyShape`].
     fn run_commands(
         &self,
         parts: &Parts<'_>,
@@ -203,7 +203,7 @@ impl Transaction {
         draft: &mut Draft<'_>,
         interpreter: &mut dyn Interpreter,
     ) -> Result<Reply, Aborted> {
-        match draft.reach(parts.db) {
+        match draft.checked_db(parts.db) {
             Ok(db) => draft.select(db),
             Err(error) => return Ok(error),
         };
@@ -229,7 +229,7 @@ impl Transaction {
             if self.delivery_tag != 0 {
                 commands::keep_unacked(draft, self.delivery_tag, &args, &reply).map_err(Aborted)?;
             }
-            draft.within_limits()?;
+            draft.check_limits()?;
             total_reply_bytes += reply.bytes();
             match shape {
                 _ if total_reply_bytes > draft.budget().reply_bytes => {
@@ -238,18 +238,18 @@ impl Transaction {
                 _ if self.needs.interpreter && interpreter.has_exceeded() => {
                     return Err(Aborted(reply));
                 }
-                Shape::Single => return Ok(reply),
-                Shape::Branch if reply.is_error() => return Ok(reply),
-                Shape::Exec if reply.is_limit() => return Ok(reply),
-                Shape::Exec | Shape::Branch => replies.push(reply),
+                ReplyShape::Single => return Ok(reply),
+                ReplyShape::Branch if reply.is_error() => return Ok(reply),
+                ReplyShape::Exec if reply.is_limit_error() => return Ok(reply),
+                ReplyShape::Exec | ReplyShape::Branch => replies.push(reply),
             }
         }
         Ok(match shape {
-            Shape::Branch => {
+            ReplyShape::Branch => {
                 Reply::Array(vec![Reply::Integer(holds.into()), Reply::Array(replies)])
             }
-            Shape::Single | Shape::Exec if holds => Reply::Array(replies),
-            Shape::Single | Shape::Exec => Reply::NilArray,
+            ReplyShape::Single | ReplyShape::Exec if holds => Reply::Array(replies),
+            ReplyShape::Single | ReplyShape::Exec => Reply::NilArray,
         })
     }
 }

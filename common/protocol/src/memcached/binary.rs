@@ -25,10 +25,10 @@ use model::operation::{
     Arithmetic, Delete, Delta, Fetch, Flush, Initial, ItemView, Operation, Outcome, Plain, Store,
     StoreVerb, Terms, Touch, pack_key,
 };
-use model::request::{Confirm, Form, Keys, Request};
+use model::request::{AckFormat, ItemFormat, Keys, Request};
 use model::response::Refusal;
 
-use super::refusals::{SERVER_ERROR, TOO_LARGE, line_of, refusal_of};
+use super::refusals::{SERVER_ERROR, TOO_LARGE, line_of, parse_refusal};
 use super::status::{
     DONE, EXISTS, INTERNAL_ERROR, INVALID, NO_MEMORY, NOT_ALLOWED, NOT_FOUND, Status,
     TEMPORARY_FAILURE, TOO_BIG, UNKNOWN_COMMAND,
@@ -37,12 +37,12 @@ use super::texts::{
     BAD_FORMAT, BAD_LOGIN, END, ERROR, LOGIN_FAILED, NOT_PERMITTED, OK, RESET, SASL_MECHANISMS,
     STORED, UNAUTHENTICATED,
 };
-use super::wording::Wording;
+use super::wording::OutcomeStatus;
 use crate::decoder::{Login, Parsed};
 use crate::replies::Replies;
 
 /// The first byte of a request.
-pub(super) const REQUEST: u8 = 0x80;
+pub(super) const REQUEST_MAGIC: u8 = 0x80;
 /// The expiry time that tells `incr` and `decr` not to create a missing item.
 const NO_INITIAL: u32 = u32::MAX;
 /// Extra capacity reserved after a frame. If the read that completes the frame does not fill this
@@ -54,9 +54,9 @@ const READ_SLACK_BYTES: usize = 256;
 pub(super) struct Frames {
     /// The headers of the requests decoded since the last `take_heads`, needed to frame their
     /// replies.
-    asked: Vec<RequestHead>,
+    heads: Vec<RequestHead>,
     /// The number of body bytes that remain to be skipped.
-    pub(super) swallow: usize,
+    pub(super) skip_bytes: usize,
     /// The input length required for the next step.
     needed: usize,
 }
@@ -64,11 +64,11 @@ pub(super) struct Frames {
 impl Frames {
     /// Decodes the next request and removes it from the front of `input`. See `Parser::next`.
     pub(super) fn next(&mut self, max_value_bytes: usize, input: &mut BytesMut) -> Parsed {
-        let swallowed = self.swallow.min(input.len());
+        let swallowed = self.skip_bytes.min(input.len());
         input.advance(swallowed);
-        self.swallow -= swallowed;
+        self.skip_bytes -= swallowed;
         match input.first() {
-            Some(&REQUEST) => {}
+            Some(&REQUEST_MAGIC) => {}
             // Without the magic byte, the start of the next frame cannot be found.
             Some(_) => return Parsed::Broken,
             None => return Parsed::Incomplete,
@@ -85,7 +85,7 @@ impl Frames {
             _ if header.key().end > header.frame_bytes() => Some((ERROR, true)),
             _ if header.key_bytes > MAX_KEY_BYTES => Some((BAD_FORMAT, true)),
             None => Some((ERROR, false)),
-            Some(command) if !header.fits(command) => Some((BAD_FORMAT, true)),
+            Some(command) if !header.has_valid_lengths(command) => Some((BAD_FORMAT, true)),
             Some(_) => None,
         };
         if let Some((reply, close)) = refused {
@@ -109,7 +109,7 @@ impl Frames {
                 Some(Command::Store(StoreVerb::Set)) if header.cas == 0 => {
                     let key = Bytes::copy_from_slice(&input[header.key()]);
                     let operation = Operation::Delete(Delete { key });
-                    Request::Write { operation, confirm: Confirm::TooLarge }
+                    Request::Write { operation, confirm: AckFormat::TooLarge }
                 }
                 _ => Request::answered(TOO_LARGE, false),
             };
@@ -119,8 +119,9 @@ impl Frames {
         if let Some(key) = &mut asked.key {
             *key = frame.slice(header.key());
         }
-        let parsed = asked.command.map(|command| parsed(command, max_value_bytes, &header, frame));
-        self.asked.push(asked);
+        let parsed =
+            asked.command.map(|command| parse_frame(command, max_value_bytes, &header, frame));
+        self.heads.push(asked);
         parsed.unwrap_or(Parsed::Broken)
     }
 
@@ -133,19 +134,19 @@ impl Frames {
         input: &mut BytesMut,
     ) -> Parsed {
         input.advance(HEADER_BYTES);
-        self.swallow = header.body_bytes;
-        self.asked.push(asked);
+        self.skip_bytes = header.body_bytes;
+        self.heads.push(asked);
         Parsed::Request(request)
     }
 
     /// Returns the headers of the requests decoded since the last call, for framing their replies.
-    pub(super) fn take_asked(&mut self) -> Vec<RequestHead> {
-        std::mem::take(&mut self.asked)
+    pub(super) fn take_heads(&mut self) -> Vec<RequestHead> {
+        std::mem::take(&mut self.heads)
     }
 
     /// Returns `false` while the body of a rejected frame is being skipped.
     pub(super) fn is_between_requests(&self) -> bool {
-        self.swallow == 0
+        self.skip_bytes == 0
     }
 
     /// Returns the number of bytes still missing from the current frame.
@@ -155,7 +156,12 @@ impl Frames {
 }
 
 /// Converts a complete frame into a request.
-fn parsed(command: Command, max_value_bytes: usize, header: &Header, mut frame: Bytes) -> Parsed {
+fn parse_frame(
+    command: Command,
+    max_value_bytes: usize,
+    header: &Header,
+    mut frame: Bytes,
+) -> Parsed {
     let key = header.key();
     let mut copy = [0; MAX_EXTRAS_BYTES];
     copy[..header.extras_bytes].copy_from_slice(&frame[HEADER_BYTES..key.start]);
@@ -168,7 +174,7 @@ fn parsed(command: Command, max_value_bytes: usize, header: &Header, mut frame: 
     let terms = Terms { compare: Some(header.cas).filter(|cas| *cas != 0), ..Terms::default() };
     let operation = match command {
         Command::Get => {
-            return Parsed::Request(Request::Get { keys: Keys::One(key), form: Form::Typed });
+            return Parsed::Request(Request::Get { keys: Keys::One(key), form: ItemFormat::Typed });
         }
         Command::Quit => return Parsed::Request(Request::Quit),
         Command::Noop => {
@@ -214,7 +220,7 @@ fn parsed(command: Command, max_value_bytes: usize, header: &Header, mut frame: 
             Operation::Touch(Touch { fetch, exptime, keys: keys.freeze() })
         }
     };
-    Parsed::Request(Request::Write { operation, confirm: Confirm::Typed })
+    Parsed::Request(Request::Write { operation, confirm: AckFormat::Typed })
 }
 
 /// Parses a message of the SASL PLAIN mechanism (RFC 4616): `[identity] NUL name NUL password`.
@@ -313,14 +319,14 @@ impl RequestHead {
             0x21 | 0x22 => (Command::LogIn, false, false),
             0x23 => (Command::GetAndTouch, false, true),
             0x24 => (Command::GetAndTouch, true, true),
-            _ => return RequestHead { command: None, ..RequestHead::as_text(header) },
+            _ => return RequestHead { command: None, ..RequestHead::without_command(header) },
         };
         let key = with_key.then(Bytes::new);
-        RequestHead { command: Some(command), quiet, key, ..RequestHead::as_text(header) }
+        RequestHead { command: Some(command), quiet, key, ..RequestHead::without_command(header) }
     }
 
     /// Creates a head with only the opcode and the opaque value, which every reply echoes.
-    fn as_text(header: &Header) -> Self {
+    fn without_command(header: &Header) -> Self {
         let Header { opcode, opaque, .. } = *header;
         RequestHead { opcode, opaque, command: None, quiet: false, key: None }
     }
@@ -364,7 +370,7 @@ impl Header {
     }
 
     /// Returns whether the lengths are valid for `command`.
-    fn fits(&self, command: Command) -> bool {
+    fn has_valid_lengths(&self, command: Command) -> bool {
         // The allowed size of the extras, whether there must be a key, and whether there may be a
         // value.
         let (extras, key, value) = match command {
@@ -397,11 +403,11 @@ impl Header {
 // | lines, as in the text protocol | all other requests, and all errors |
 
 /// The first byte of a reply.
-pub(super) const REPLY: u8 = 0x81;
+pub(super) const REPLY_MAGIC: u8 = 0x81;
 
 /// The tag bytes that start an encoded outcome and an encoded item. No text line starts with them.
-const OUTCOME: u8 = 0;
-const ITEM: u8 = 1;
+const OUTCOME_TAG: u8 = 0;
+const ITEM_TAG: u8 = 1;
 /// The size of an encoded item, excluding its value.
 const ITEM_BYTES: usize = 17;
 
@@ -410,7 +416,7 @@ const ITEM_BYTES: usize = 17;
 pub(super) fn put_item(item: &ItemView<'_>, out: &mut BytesMut) {
     let mut head = [0; ITEM_BYTES];
     let mut fields = &mut head[..];
-    fields.put_u8(ITEM);
+    fields.put_u8(ITEM_TAG);
     fields.put_u64_le(item.cas);
     fields.put_u32_le(item.flags);
     fields.put_u32_le(item.string().len() as u32);
@@ -419,21 +425,21 @@ pub(super) fn put_item(item: &ItemView<'_>, out: &mut BytesMut) {
 
 /// Writes an outcome, and the new cas token if there is one.
 pub(super) fn put_outcome(outcome: Outcome, cas: Option<u64>, out: &mut impl BufMut) {
-    out.put_u8(OUTCOME);
+    out.put_u8(OUTCOME_TAG);
     out.put_u64_le(cas.unwrap_or(0));
     outcome.encode(out);
 }
 
 /// Removes the replies to `asked` from the front of `from` and converts them into frames.
-pub(super) fn write_replies(asked: &[RequestHead], from: &mut Replies) -> Replies {
-    let mut out = from.successor();
-    for asked in asked {
-        let mut reply = Reply { asked, out: &mut out };
+pub(super) fn write_replies(request: &[RequestHead], from: &mut Replies) -> Replies {
+    let mut out = from.empty_for_rewrite();
+    for request in request {
+        let mut reply = ReplyWriter { request, out: &mut out };
         let first = from.chunk().first();
-        match asked.command {
-            Some(Command::Quit) => reply.done(b""),
-            _ if first == Some(&ITEM) => reply.item(from),
-            _ if first == Some(&OUTCOME) => reply.written(from),
+        match request.command {
+            Some(Command::Quit) => reply.success(b""),
+            _ if first == Some(&ITEM_TAG) => reply.item(from),
+            _ if first == Some(&OUTCOME_TAG) => reply.convert_outcome(from),
             Some(Command::Stat) if from.chunk().starts_with(b"STAT ") => reply.stats(from),
             _ => take_line(from, |line| reply.line(line)),
         }
@@ -466,12 +472,12 @@ fn skip(from: &mut Replies, bytes: usize) {
 }
 
 /// Writes the frames that reply to one request.
-struct Reply<'a> {
-    asked: &'a RequestHead,
+struct ReplyWriter<'a> {
+    request: &'a RequestHead,
     out: &'a mut Replies,
 }
 
-impl Reply<'_> {
+impl ReplyWriter<'_> {
     fn frame(&mut self, status: u16, cas: u64, [extras, key, value]: [&[u8]; 3]) {
         self.head(status, cas, [extras, key], value.len());
         self.out.text.put_slice(value);
@@ -481,36 +487,36 @@ impl Reply<'_> {
     fn head(&mut self, status: u16, cas: u64, [extras, key]: [&[u8]; 2], value_bytes: usize) {
         let mut header = [0; HEADER_BYTES];
         let mut fields = &mut header[..];
-        fields.put_u8(REPLY);
-        fields.put_u8(self.asked.opcode);
+        fields.put_u8(REPLY_MAGIC);
+        fields.put_u8(self.request.opcode);
         fields.put_u16(key.len() as u16);
         fields.put_u8(extras.len() as u8);
         fields.put_u8(0);
         fields.put_u16(status);
         fields.put_u32((extras.len() + key.len() + value_bytes) as u32);
-        fields.put_u32(self.asked.opaque);
+        fields.put_u32(self.request.opaque);
         fields.put_u64(cas);
         for part in [&header, extras, key] {
             self.out.text.put_slice(part);
         }
     }
 
-    fn done(&mut self, value: &[u8]) {
-        self.done_with(0, value);
+    fn success(&mut self, value: &[u8]) {
+        self.success_with_cas(0, value);
     }
 
-    fn done_with(&mut self, cas: u64, value: &[u8]) {
-        if !self.asked.quiet {
+    fn success_with_cas(&mut self, cas: u64, value: &[u8]) {
+        if !self.request.quiet {
             self.frame(0, cas, [b"", b"", value]);
         }
     }
 
-    fn failed(&mut self, Status(status, text): Status) {
+    fn failure(&mut self, Status(status, text): Status) {
         self.frame(status, 0, [b"", b"", text.as_bytes()]);
     }
 
     /// Removes an outcome from the front of `from` and writes its frame.
-    fn written(&mut self, from: &mut Replies) {
+    fn convert_outcome(&mut self, from: &mut Replies) {
         skip(from, 1);
         let cas = from.try_get_u64_le().unwrap_or(0);
         match Outcome::decode(from) {
@@ -521,21 +527,21 @@ impl Reply<'_> {
     }
 
     fn outcome(&mut self, outcome: Outcome, cas: u64) {
-        let is_get = matches!(self.asked.command, Some(Command::Get | Command::GetAndTouch));
+        let is_get = matches!(self.request.command, Some(Command::Get | Command::GetAndTouch));
         if is_get && outcome == Outcome::NotFound {
-            return self.missed();
+            return self.miss();
         }
-        let mut status = Wording::of(outcome).binary;
-        if let (Outcome::NotStored, Some(Command::Store(verb))) = (outcome, self.asked.command) {
+        let mut status = OutcomeStatus::of(outcome).binary;
+        if let (Outcome::NotStored, Some(Command::Store(verb))) = (outcome, self.request.command) {
             // For these commands, memcached's status says which condition failed.
             status = if verb == StoreVerb::Add { EXISTS } else { NOT_FOUND };
         }
         if status != DONE {
-            self.failed(status);
+            self.failure(status);
         } else if let Outcome::Number(number) = outcome {
-            self.done_with(cas, &number.to_be_bytes());
+            self.success_with_cas(cas, &number.to_be_bytes());
         } else {
-            self.done_with(cas, b"");
+            self.success_with_cas(cas, b"");
         }
     }
 
@@ -545,22 +551,22 @@ impl Reply<'_> {
         if let Some(error) = line.strip_prefix(SERVER_ERROR) {
             self.error(error);
         } else if let Some(version) = line.strip_prefix(b"VERSION ") {
-            self.done(version);
+            self.success(version);
         } else if is(OK) || is(RESET) || is(END) {
-            self.done(b"");
+            self.success(b"");
         } else if is(STORED) {
-            self.done(b"Authenticated");
+            self.success(b"Authenticated");
         } else if is(SASL_MECHANISMS) {
-            self.done(line);
+            self.success(line);
         } else {
-            self.failed(match () {
+            self.failure(match () {
                 () if [UNAUTHENTICATED, LOGIN_FAILED, BAD_LOGIN, NOT_PERMITTED]
                     .into_iter()
                     .any(is) =>
                 {
                     NOT_ALLOWED
                 }
-                () if is(ERROR) && self.asked.command == Some(Command::Stat) => NOT_FOUND,
+                () if is(ERROR) && self.request.command == Some(Command::Stat) => NOT_FOUND,
                 () if is(ERROR) => UNKNOWN_COMMAND,
                 // Any other line is a `CLIENT_ERROR`.
                 () => INVALID,
@@ -570,27 +576,27 @@ impl Reply<'_> {
 
     /// Writes the frame for a `SERVER_ERROR` line. `text` is the part after that prefix.
     fn error(&mut self, text: &[u8]) {
-        let refusal = refusal_of(text);
+        let refusal = parse_refusal(text);
         if refusal == Some(Refusal::TooLarge) {
-            return self.failed(TOO_BIG);
+            return self.failure(TOO_BIG);
         }
         if refusal == Some(Refusal::OutOfMemory) {
-            return self.failed(NO_MEMORY);
+            return self.failure(NO_MEMORY);
         }
         // spymemcached treats a temporary failure status on a get as a miss.
-        let is_get = self.asked.command == Some(Command::Get);
-        let is_temporary = refusal.is_some_and(Refusal::can_be_repeated) && !is_get;
+        let is_get = self.request.command == Some(Command::Get);
+        let is_temporary = refusal.is_some_and(Refusal::is_retryable) && !is_get;
         let status = if is_temporary { TEMPORARY_FAILURE } else { INTERNAL_ERROR };
         self.frame(status, 0, [b"", b"", text]);
     }
 
-    fn missed(&mut self) {
-        if self.asked.quiet {
+    fn miss(&mut self) {
+        if self.request.quiet {
             return;
         }
-        match &self.asked.key {
+        match &self.request.key {
             Some(key) => self.frame(NOT_FOUND.0, 0, [b"", key, b""]),
-            None => self.failed(NOT_FOUND),
+            None => self.failure(NOT_FOUND),
         }
     }
 
@@ -602,13 +608,13 @@ impl Reply<'_> {
         let value_bytes = fields.try_get_u32_le().unwrap_or(0) as usize;
         skip(from, ITEM_BYTES);
         let value_bytes = value_bytes.min(from.len());
-        let key = self.asked.key.as_deref().unwrap_or_default();
-        if self.asked.command == Some(Command::Touch) {
+        let key = self.request.key.as_deref().unwrap_or_default();
+        if self.request.command == Some(Command::Touch) {
             self.frame(0, cas, [&flags, key, b""]);
             skip(from, value_bytes);
         } else {
             self.head(0, cas, [&flags, key], value_bytes);
-            from.pass_on(value_bytes, self.out);
+            from.move_to(value_bytes, self.out);
         }
     }
 
@@ -675,12 +681,12 @@ mod tests {
                 match parser.next(&mut buffer) {
                     Parsed::Incomplete => break,
                     other @ (Parsed::Login(_) | Parsed::Shutdown { .. }) => panic!("{other:?}"),
-                    Parsed::Broken => return (requests, parser.take_asked().unwrap(), true),
+                    Parsed::Broken => return (requests, parser.take_heads().unwrap(), true),
                     Parsed::Request(request) => requests.push(request),
                 }
             }
         }
-        (requests, parser.take_asked().unwrap_or_default(), false)
+        (requests, parser.take_heads().unwrap_or_default(), false)
     }
 
     fn parse_one(input: &[u8]) -> (Request, Vec<RequestHead>) {
@@ -735,7 +741,7 @@ mod tests {
 
     #[test]
     fn frames_decode_to_the_same_requests_as_text_commands() {
-        let write = |operation| Request::Write { operation, confirm: Confirm::Typed };
+        let write = |operation| Request::Write { operation, confirm: AckFormat::Typed };
         let key = Bytes::from_static(b"a b\r\n");
         let value = Bytes::from_static(b"v");
         let stored = [0, 0, 0, 5, 0, 0, 0, 9];
@@ -759,7 +765,7 @@ mod tests {
             assert_eq!(parse_one(&ask(opcode, [b"", &key, &value])).0, store(verb, 0, 0));
         }
         for opcode in [0x00, 0x09, 0x0c, 0x0d] {
-            let get = Request::Get { keys: Keys::One(key.clone()), form: Form::Typed };
+            let get = Request::Get { keys: Keys::One(key.clone()), form: ItemFormat::Typed };
             assert_eq!(parse_one(&ask(opcode, [b"", &key, b""])).0, get);
         }
         let mut counting = [0; 20];
@@ -791,7 +797,7 @@ mod tests {
         let refused = |reply, close| Request::Answered { reply, silent: false, close };
         let removed = || {
             let operation = Operation::Delete(Delete { key: Bytes::from_static(b"k") });
-            Request::Write { operation, confirm: Confirm::TooLarge }
+            Request::Write { operation, confirm: AckFormat::TooLarge }
         };
         let long = [b'k'; MAX_KEY_BYTES + 1];
         let large = [b'v'; MAX_VALUE_BYTES + 1];

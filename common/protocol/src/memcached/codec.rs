@@ -2,7 +2,7 @@
 
 use bytes::{Buf, Bytes, BytesMut};
 use model::operation::{Operation, StoreVerb};
-use model::request::{Form, Kind, List, Request, WriteIds};
+use model::request::{ItemFormat, List, Request, RequestKind, WriteIds};
 use model::response::Response;
 
 use super::binary::{RequestHead, write_replies};
@@ -24,7 +24,7 @@ pub struct Memcached(Parser);
 impl Memcached {
     /// Returns whether another process could take over the connection and continue decoding the
     /// same input.
-    pub fn can_move(&self) -> bool {
+    pub fn can_hand_over(&self) -> bool {
         !self.0.is_skipping()
     }
 
@@ -36,7 +36,7 @@ impl Memcached {
             && !matches!(request, Request::Answered { close: true, .. })
         {
             let is_too_large = matches!(request, Request::Answered { reply: TOO_LARGE, .. });
-            if is_too_large || request.kind() == Kind::Write {
+            if is_too_large || request.kind() == RequestKind::Write {
                 return true;
             }
         }
@@ -47,7 +47,7 @@ impl Memcached {
     /// replies are sent exactly as encoded.
     #[inline]
     pub fn take_framing(&mut self) -> Option<Vec<RequestHead>> {
-        self.0.take_asked()
+        self.0.take_heads()
     }
 
     /// Converts the encoded replies to a batch into binary frames. The first `earlier` and the last
@@ -70,7 +70,10 @@ impl Memcached {
         left: &[Request],
     ) -> bool {
         let is_text_get = |request: &Request| {
-            matches!(request, Request::Get { form: Form::Lines | Form::LinesWithCas, .. })
+            matches!(
+                request,
+                Request::Get { form: ItemFormat::Lines | ItemFormat::LinesWithCas, .. }
+            )
         };
         match heads {
             Some(heads) => heads.iter().skip(earlier).all(RequestHead::hides_errors),
@@ -89,8 +92,8 @@ impl Memcached {
     }
 
     /// Returns the maximum number of bytes that an item with this key occupies on a page of `list`.
-    pub(crate) fn listed_bytes(list: &List, key: &[u8]) -> usize {
-        list::line_bytes(list, key)
+    pub(crate) fn max_list_entry_bytes(list: &List, key: &[u8]) -> usize {
+        list::max_line_bytes(list, key)
     }
 
     /// Counts the refusals among these framed replies.
@@ -108,7 +111,7 @@ impl Memcached {
     /// Strips the [`Response::End`] from a relayed reply to the first half of a split request. The
     /// other node treated that half as a complete request, but the client's reply continues.
     /// Returns `None` if the reply is a refusal.
-    pub(crate) fn without_end(relayed: &Bytes) -> Option<Bytes> {
+    pub(crate) fn strip_end_line(relayed: &Bytes) -> Option<Bytes> {
         relayed.strip_suffix(END_LINE).map(|items| relayed.slice(..items.len()))
     }
 
@@ -128,7 +131,7 @@ impl Decoder for Memcached {
 
     #[inline]
     fn admit(&mut self, max_value_bytes: usize) {
-        self.0.logged_in(max_value_bytes);
+        self.0.set_logged_in(max_value_bytes);
     }
 
     #[inline]
@@ -174,7 +177,7 @@ impl Decoder for Memcached {
         Unauthenticated::Other(Request::answered(UNAUTHENTICATED, false))
     }
 
-    fn answer(&mut self, notice: Notice, silent: bool) -> Request {
+    fn notice_request(&mut self, notice: Notice, silent: bool) -> Request {
         let reply = match notice {
             Notice::LoginMethods => SASL_MECHANISMS,
             Notice::LoggedIn => STORED,
@@ -210,9 +213,9 @@ mod tests {
     #[test]
     fn without_end_handles_small_and_large_replies() {
         for value in ["v", &"v".repeat(LARGE)] {
-            let half = Memcached::without_end(&[value, "\r\nEND\r\n"].concat().into()).unwrap();
+            let half = Memcached::strip_end_line(&[value, "\r\nEND\r\n"].concat().into()).unwrap();
             assert!(half == [value, "\r\n"].concat());
-            assert_eq!(Memcached::without_end(&half), None);
+            assert_eq!(Memcached::strip_end_line(&half), None);
         }
     }
 }

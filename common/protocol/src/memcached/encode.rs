@@ -7,7 +7,7 @@
 use bytes::{BufMut, BytesMut};
 use model::limits::REPLY_PART_BYTES;
 use model::operation::{Fetch, MAX_DIGITS, Operation, Outcome, put_fields};
-use model::request::{Confirm, Form, Request};
+use model::request::{AckFormat, ItemFormat, Request};
 use model::response::{Hit, Refusal, Response, Statistics};
 use model::transaction::Reply;
 
@@ -30,12 +30,14 @@ pub(super) fn encode(request: &Request, response: Response<'_>, out: &mut Replie
         Response::Item(hit) => item(request, hit, out),
         Response::Miss => miss(request, &mut out.text),
         Response::End => {
-            if form_of(request) != Form::Typed {
+            if form_of(request) != ItemFormat::Typed {
                 out.text.put_slice(END_LINE);
             }
         }
-        Response::Written { outcome, cas, item } => written(request, outcome, cas, item, out),
-        Response::Replied(reply) => replied(reply, out),
+        Response::Written { outcome, cas, item } => {
+            encode_write_result(request, outcome, cas, item, out)
+        }
+        Response::Replied(reply) => encode_transaction_reply(reply, out),
         Response::Listed { found, now_ms } => {
             if let Request::List(list) = request {
                 list::write_item(list, found, now_ms, &mut out.text);
@@ -53,7 +55,7 @@ pub(super) fn encode(request: &Request, response: Response<'_>, out: &mut Replie
             discovery::write_config_cluster(version, servers, &mut out.text);
         }
         Response::Done | Response::Refused(_) if request.noreply() => {}
-        Response::Done => done(request, &mut out.text),
+        Response::Done => encode_done(request, &mut out.text),
         Response::Unsupported => put_line(ERROR, &mut out.text),
         Response::BadArguments => put_line(STATS_DETAIL_USAGE, &mut out.text),
         Response::Refused(why) => put_line(line_of(why), &mut out.text),
@@ -62,17 +64,17 @@ pub(super) fn encode(request: &Request, response: Response<'_>, out: &mut Replie
 
 /// Returns the form of the items in the reply to a `get` or `gat`.
 #[inline]
-fn form_of(request: &Request) -> Form {
+fn form_of(request: &Request) -> ItemFormat {
     if let Request::Get { form, .. } = request {
         *form
-    } else if let Request::Write { confirm: Confirm::Typed, .. } = request {
-        Form::Typed
+    } else if let Request::Write { confirm: AckFormat::Typed, .. } = request {
+        ItemFormat::Typed
     } else if let Request::Write { operation: Operation::Touch(touch), .. } = request
         && touch.fetch == Fetch::ItemsWithCas
     {
-        Form::LinesWithCas
+        ItemFormat::LinesWithCas
     } else {
-        Form::Lines
+        ItemFormat::Lines
     }
 }
 
@@ -81,16 +83,16 @@ fn item(request: &Request, hit: Hit<'_>, out: &mut Replies) {
     let item = &hit.found.item;
     if let Request::MetaGet { flags, debug, .. } = request {
         return match debug {
-            true => meta::write_all(flags, item.key, hit.found, &mut out.text),
+            true => meta::write_debug_line(flags, item.key, hit.found, &mut out.text),
             false => meta_item(flags, hit, false, out),
         };
     }
     let form = form_of(request);
-    if form == Form::Typed {
+    if form == ItemFormat::Typed {
         put_item(item, &mut out.text);
         return out.put_value(hit);
     }
-    let cas = (form == Form::LinesWithCas).then_some(item.cas);
+    let cas = (form == ItemFormat::LinesWithCas).then_some(item.cas);
     out.text.reserve(VALUE_LINE_BYTES + item.key.len());
     write_value_line(&mut out.text, item.key, item.flags, cas, item.string().len());
     out.put_value(hit);
@@ -109,13 +111,13 @@ fn meta_item(flags: &[u8], hit: Hit<'_>, wins: bool, out: &mut Replies) {
 fn miss(request: &Request, out: &mut BytesMut) {
     if let Request::MetaGet { key, flags, .. } = request {
         meta::write_miss(flags, key, out);
-    } else if form_of(request) == Form::Typed {
+    } else if form_of(request) == ItemFormat::Typed {
         put_outcome(Outcome::NotFound, None, out);
     }
 }
 
 #[inline(always)]
-fn written(
+fn encode_write_result(
     request: &Request,
     outcome: Outcome,
     cas: Option<u64>,
@@ -124,14 +126,14 @@ fn written(
 ) {
     let Request::Write { operation, confirm } = request else { return };
     match (confirm, item) {
-        (Confirm::Nothing, _) => {}
-        (Confirm::Outcome, _) => put_outcome_line(outcome, &mut out.text),
-        (Confirm::Typed, _) => put_outcome(outcome, cas, &mut out.text),
-        (Confirm::TooLarge, _) => put_line(line_of(Refusal::TooLarge), &mut out.text),
-        (Confirm::Meta(flags), Some(hit)) if outcome.returns_item() => {
+        (AckFormat::Nothing, _) => {}
+        (AckFormat::Outcome, _) => put_outcome_line(outcome, &mut out.text),
+        (AckFormat::Typed, _) => put_outcome(outcome, cas, &mut out.text),
+        (AckFormat::TooLarge, _) => put_line(line_of(Refusal::TooLarge), &mut out.text),
+        (AckFormat::Meta(flags), Some(hit)) if outcome.returns_item() => {
             meta_item(flags, hit, outcome == Outcome::Won, out);
         }
-        (Confirm::Meta(flags), _) => {
+        (AckFormat::Meta(flags), _) => {
             let found = item.map(|hit| *hit.found);
             meta::write_outcome(operation, flags, outcome, cas.is_some(), found, &mut out.text);
         }
@@ -140,7 +142,7 @@ fn written(
 
 /// Writes the reply to `txn`: a line with the length, followed by a data block with the encoded
 /// reply.
-fn replied(reply: &Reply, out: &mut Replies) {
+fn encode_transaction_reply(reply: &Reply, out: &mut Replies) {
     let plain = reply.limit_as_plain_error();
     let reply = plain.as_ref().unwrap_or(reply);
 
@@ -163,7 +165,7 @@ fn replied(reply: &Reply, out: &mut Replies) {
 }
 
 /// Writes the reply to a request that succeeded without returning data from the store.
-fn done(request: &Request, out: &mut BytesMut) {
+fn encode_done(request: &Request, out: &mut BytesMut) {
     match request {
         Request::Version => put_line(VERSION_REPLY, out),
         Request::Answered { reply, .. } => put_line(reply, out),

@@ -8,7 +8,7 @@ use std::sync::LazyLock;
 
 use memchr::memmem::Finder;
 
-use super::binary::{REPLY, read_head};
+use super::binary::{REPLY_MAGIC, read_head};
 use super::refusals::SERVER_ERROR;
 use crate::replies::Replies;
 
@@ -20,7 +20,7 @@ pub(crate) fn count_errors(replies: &Replies) -> u64 {
     // large values are parsed instead, so that the values can be skipped.
     let text = &replies.text[..];
     let is_contiguous = replies.len() == replies.text.len();
-    if is_contiguous && text.first() != Some(&REPLY) && ERROR.find(text).is_none() {
+    if is_contiguous && text.first() != Some(&REPLY_MAGIC) && ERROR.find(text).is_none() {
         return 0;
     }
     let mut errors = 0;
@@ -39,7 +39,7 @@ pub(crate) fn count_errors(replies: &Replies) -> u64 {
 
 /// Returns the length of the first reply, including its value, and whether it is an error.
 fn next_reply(text: &[u8]) -> Option<(usize, bool)> {
-    if text.first() == Some(&REPLY) {
+    if text.first() == Some(&REPLY_MAGIC) {
         return read_head(text);
     }
     let line = &text[..=memchr::memchr(b'\n', text)?];
@@ -93,7 +93,7 @@ mod tests {
     fn count_errors_classifies_frames_by_status() {
         let frame = |status: u8| {
             let mut head = [0; 24];
-            (head[0], head[7], head[11]) = (REPLY, status, FULL.len() as u8);
+            (head[0], head[7], head[11]) = (REPLY_MAGIC, status, FULL.len() as u8);
             [&head, FULL.as_bytes()].concat()
         };
         let count = |statuses: &[u8]| {

@@ -78,7 +78,7 @@ pub fn write_token(ids: &WriteIds, out: &mut impl BufMut) {
         out.put_u8(b'.');
         out.put_slice(number.format(part).as_bytes());
     }
-    if ids.again {
+    if ids.is_retry {
         out.put_u8(b'!');
     }
 }
@@ -98,24 +98,24 @@ fn put_session(session: u64, out: &mut impl BufMut) {
 }
 
 /// Parses a token, including its leading `@`.
-pub(super) fn token(word: &[u8]) -> Option<WriteIds> {
+pub(super) fn parse_token(word: &[u8]) -> Option<WriteIds> {
     let word = word.strip_prefix(b"@")?;
-    let (word, again) = match word.strip_suffix(b"!") {
+    let (word, is_retry) = match word.strip_suffix(b"!") {
         Some(word) => (word, true),
         None => (word, false),
     };
     let mut parts = word.split(|byte| *byte == b'.');
-    let session = session_id(parts.next()?)?;
+    let session = parse_session_id(parts.next()?)?;
     let first_sequence = number(parts.next()?, 10)?;
     let done_below = number(parts.next()?, 10)?;
     let is_valid = parts.next().is_none()
         && (1..SEQUENCE_END).contains(&first_sequence)
         && first_sequence.checked_sub(done_below).is_some_and(|gap| gap < MAX_UNANSWERED_WRITES);
-    is_valid.then_some(WriteIds { session, first_sequence, done_below, again })
+    is_valid.then_some(WriteIds { session, first_sequence, done_below, is_retry })
 }
 
 /// Parses a hexadecimal session id, rejecting 0.
-pub(super) fn session_id(word: &[u8]) -> Option<u64> {
+pub(super) fn parse_session_id(word: &[u8]) -> Option<u64> {
     number(word, 16).filter(|id| *id != 0)
 }
 
@@ -142,16 +142,16 @@ mod tests {
     #[test]
     fn tokens_round_trip() {
         let sessions = [1, 0xf, 0x10, 0xdead_beef, u64::MAX];
-        for (session, again) in sessions.into_iter().flat_map(|id| [(id, false), (id, true)]) {
+        for (session, is_retry) in sessions.into_iter().flat_map(|id| [(id, false), (id, true)]) {
             for (first_sequence, done_below) in [(1, 0), (1, 1), (70_000, 5_000)] {
-                let ids = WriteIds { session, first_sequence, done_below, again };
-                assert_eq!(token(written(&ids).as_bytes()), Some(ids));
+                let ids = WriteIds { session, first_sequence, done_below, is_retry };
+                assert_eq!(parse_token(written(&ids).as_bytes()), Some(ids));
             }
             let mut line = Vec::new();
             write_open_session(session, &mut line);
             assert_eq!(line, format!("session {session:x}\r\n").into_bytes());
         }
-        let ids = WriteIds { session: 0xa1, first_sequence: 17, done_below: 15, again: true };
+        let ids = WriteIds { session: 0xa1, first_sequence: 17, done_below: 15, is_retry: true };
         assert_eq!(written(&ids), "@a1.17.15!");
     }
 
@@ -183,7 +183,7 @@ mod tests {
             "@1.9223372036854775808.9223372036854775808",
         ];
         for word in words {
-            assert_eq!(token(word.as_bytes()), None, "{word}");
+            assert_eq!(parse_token(word.as_bytes()), None, "{word}");
         }
     }
 }

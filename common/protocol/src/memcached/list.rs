@@ -26,76 +26,76 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::{BufMut, Bytes, BytesMut};
-use model::request::{List, ListForm};
-use model::response::Found;
+use model::request::{List, ListFormat};
+use model::response::ItemWithUsage;
 
 use super::meta;
 use super::words::put_number;
 
 /// The prefix of a page's last line when it carries a cursor.
-const MORE: &[u8] = b"EN C";
+const CURSOR_LINE_PREFIX: &[u8] = b"EN C";
 
 /// Builds the request for one page of a listing.
 #[inline]
-pub fn list(prefix: Bytes, after: Bytes, count: u32, form: ListForm) -> List {
+pub fn list(prefix: Bytes, after: Bytes, count: u32, form: ListFormat) -> List {
     let may_end_early = match &form {
-        ListForm::Keys(flags) => meta::has(flags, b'e'),
-        ListForm::Metadump | ListForm::Mgdump => true,
-        ListForm::Cachedump => false,
+        ListFormat::Keys(flags) => meta::has_flag(flags, b'e'),
+        ListFormat::Metadump | ListFormat::Mgdump => true,
+        ListFormat::Cachedump => false,
     };
     List { prefix, after, count, may_end_early, form }
 }
 
 /// Builds a request that lists all items.
-pub(super) fn all(form: ListForm) -> List {
+pub(super) fn all(form: ListFormat) -> List {
     list(Bytes::new(), Bytes::new(), u32::MAX, form)
 }
 
 /// Returns an upper bound on the length of the line for an item with this key, in bytes.
-pub(super) fn line_bytes(list: &List, key: &[u8]) -> usize {
+pub(super) fn max_line_bytes(list: &List, key: &[u8]) -> usize {
     let encoded = key.len() * 4 / 3 + 8;
     match list.form {
         // The constant leaves space for the digits of all numeric fields.
-        ListForm::Keys(_) | ListForm::Cachedump => 96 + encoded,
-        ListForm::Mgdump => 6 + encoded,
-        ListForm::Metadump => {
-            128 + key.len() + 2 * key.iter().filter(|byte| !is_plain(**byte)).count()
+        ListFormat::Keys(_) | ListFormat::Cachedump => 96 + encoded,
+        ListFormat::Mgdump => 6 + encoded,
+        ListFormat::Metadump => {
+            128 + key.len() + 2 * key.iter().filter(|byte| !is_url_safe(**byte)).count()
         }
     }
 }
 
 /// Writes the line for an item. `now_ms` is the Unix time in milliseconds.
-pub(super) fn write_item(list: &List, found: &Found<'_>, now_ms: u64, out: &mut BytesMut) {
+pub(super) fn write_item(list: &List, found: &ItemWithUsage<'_>, now_ms: u64, out: &mut BytesMut) {
     let item = &found.item;
     match &list.form {
-        ListForm::Keys(flags) => {
+        ListFormat::Keys(flags) => {
             out.put_slice(b"KY ");
-            put_word(item.key, meta::has(flags, b'b'), out);
+            put_key(item.key, meta::has_flag(flags, b'b'), out);
             meta::put_item_flags(flags, found, out);
-            if meta::has(flags, b'x') {
+            if meta::has_flag(flags, b'x') {
                 out.put_slice(b" x");
                 put_expiry(found, out);
             }
             out.put_slice(b"\r\n");
         }
-        ListForm::Metadump => {
+        ListFormat::Metadump => {
             out.put_slice(b"key=");
             put_escaped(item.key, out);
             out.put_slice(b" exp=");
             put_expiry(found, out);
             out.put_slice(b" la=");
             put_number(out, (now_ms / 1000).saturating_sub(found.idle_s));
-            meta::put_rest(found, out);
+            meta::put_debug_fields(found, out);
             out.put_slice(b"\n");
         }
-        ListForm::Mgdump => {
+        ListFormat::Mgdump => {
             out.put_slice(b"mg ");
-            put_word(item.key, false, out);
+            put_key(item.key, false, out);
             out.put_slice(b"\r\n");
         }
-        ListForm::Cachedump => {
+        ListFormat::Cachedump => {
             out.put_slice(b"ITEM ");
-            put_word(item.key, false, out);
+            put_key(item.key, false, out);
             out.put_slice(b" [");
             put_number(out, item.string().len());
             out.put_slice(b" b; ");
@@ -109,13 +109,13 @@ pub(super) fn write_item(list: &List, found: &Found<'_>, now_ms: u64, out: &mut 
 /// one.
 pub(super) fn write_end(list: &List, more: Option<&[u8]>, out: &mut BytesMut) {
     match (more, &list.form) {
-        (_, ListForm::Cachedump) | (None, ListForm::Metadump) => out.put_slice(b"END\r\n"),
+        (_, ListFormat::Cachedump) | (None, ListFormat::Metadump) => out.put_slice(b"END\r\n"),
         (Some(last), _) => {
-            out.put_slice(MORE);
+            out.put_slice(CURSOR_LINE_PREFIX);
             out.put_slice(STANDARD.encode(last).as_bytes());
             out.put_slice(b"\r\n");
         }
-        (None, ListForm::Keys(_) | ListForm::Mgdump) => out.put_slice(b"EN\r\n"),
+        (None, ListFormat::Keys(_) | ListFormat::Mgdump) => out.put_slice(b"EN\r\n"),
     }
 }
 
@@ -124,18 +124,18 @@ pub(super) fn write_end(list: &List, more: Option<&[u8]>, out: &mut BytesMut) {
 pub(super) fn next_page(list: &List, page: &mut BytesMut) -> Option<List> {
     let line = page.strip_suffix(b"\r\n")?;
     let start = memchr::memrchr(b'\n', line).map_or(0, |end| end + 1);
-    let after = cursor(line[start..].strip_prefix(MORE)?)?;
+    let after = decode_cursor(line[start..].strip_prefix(CURSOR_LINE_PREFIX)?)?;
     page.truncate(start);
     Some(List { after, ..list.clone() })
 }
 
 /// Decodes the key in a cursor.
-pub(super) fn cursor(text: &[u8]) -> Option<Bytes> {
+pub(super) fn decode_cursor(text: &[u8]) -> Option<Bytes> {
     STANDARD.decode(text).ok().map(Bytes::from)
 }
 
 /// Writes the item's expiry time in Unix seconds, or -1 if it never expires.
-fn put_expiry(found: &Found<'_>, out: &mut BytesMut) {
+fn put_expiry(found: &ItemWithUsage<'_>, out: &mut BytesMut) {
     match found.item.deadline_ms {
         0 => out.put_slice(b"-1"),
         at => put_number(out, at / 1000),
@@ -143,7 +143,7 @@ fn put_expiry(found: &Found<'_>, out: &mut BytesMut) {
 }
 
 /// Writes a key as one word, in base64 if necessary.
-fn put_word(key: &[u8], encode: bool, out: &mut BytesMut) {
+fn put_key(key: &[u8], encode: bool, out: &mut BytesMut) {
     if encode || key.iter().any(|byte| matches!(byte, 0 | b' ' | b'\r' | b'\n')) {
         out.put_slice(STANDARD.encode(key).as_bytes());
         out.put_slice(b" b");
@@ -152,14 +152,14 @@ fn put_word(key: &[u8], encode: bool, out: &mut BytesMut) {
     }
 }
 
-fn is_plain(byte: u8) -> bool {
+fn is_url_safe(byte: u8) -> bool {
     byte.is_ascii_alphanumeric() || b"-._~".contains(&byte)
 }
 
 /// Writes a key with URL percent-encoding.
 fn put_escaped(key: &[u8], out: &mut BytesMut) {
     for &byte in key {
-        if is_plain(byte) {
+        if is_url_safe(byte) {
             out.put_u8(byte);
         } else {
             const DIGITS: &[u8; 16] = b"0123456789ABCDEF";
@@ -174,7 +174,7 @@ mod tests {
     use super::*;
     use model::operation::{ItemView, Marks};
 
-    fn item(key: &[u8]) -> Found<'_> {
+    fn item(key: &[u8]) -> ItemWithUsage<'_> {
         let marks = Marks::default();
         let item = ItemView {
             key,
@@ -185,16 +185,16 @@ mod tests {
             value: b"value",
             ..ItemView::default()
         };
-        Found { item, was_read: true, idle_s: 3, ttl_s: Some(40) }
+        ItemWithUsage { item, was_read: true, idle_s: 3, ttl_s: Some(40) }
     }
 
-    fn written(form: ListForm, keys: &[&[u8]], more: bool) -> String {
+    fn written(form: ListFormat, keys: &[&[u8]], more: bool) -> String {
         let list = all(form);
         let mut out = BytesMut::new();
         for key in keys {
             let before = out.len();
             write_item(&list, &item(key), 10_000, &mut out);
-            assert!(out.len() - before <= line_bytes(&list, key));
+            assert!(out.len() - before <= max_line_bytes(&list, key));
         }
         write_end(&list, keys.last().copied().filter(|_| more), &mut out);
         String::from_utf8(out.to_vec()).unwrap()
@@ -203,16 +203,16 @@ mod tests {
     #[test]
     fn items_are_written_in_each_form() {
         let keys: [&[u8]; 2] = [b"a/%c", b"\0\x01 "];
-        let flags = |flags: &'static str| ListForm::Keys(Bytes::from_static(flags.as_bytes()));
+        let flags = |flags: &'static str| ListFormat::Keys(Bytes::from_static(flags.as_bytes()));
         for (form, expected) in [
             (flags(""), "KY a/%c\r\nKY AAEg b\r\nEN\r\n"),
             (flags(" s N5 t c"), "KY a/%c s5 t40 c9\r\nKY AAEg b s5 t40 c9\r\nEN\r\n"),
             (flags(" b f"), "KY YS8lYw== b f7\r\nKY AAEg b f7\r\nEN\r\n"),
             (flags(" x e s"), "KY a/%c s5 x50\r\nKY AAEg b s5 x50\r\nEN\r\n"),
-            (ListForm::Mgdump, "mg a/%c\r\nmg AAEg b\r\nEN\r\n"),
-            (ListForm::Cachedump, "ITEM a/%c [5 b; 50 s]\r\nITEM AAEg b [5 b; 50 s]\r\nEND\r\n"),
+            (ListFormat::Mgdump, "mg a/%c\r\nmg AAEg b\r\nEN\r\n"),
+            (ListFormat::Cachedump, "ITEM a/%c [5 b; 50 s]\r\nITEM AAEg b [5 b; 50 s]\r\nEND\r\n"),
             (
-                ListForm::Metadump,
+                ListFormat::Metadump,
                 "key=a%2F%25c exp=50 la=7 cas=9 fetch=yes cls=1 size=9\n\
                  key=%00%01%20 exp=50 la=7 cas=9 fetch=yes cls=1 size=8\nEND\r\n",
             ),
@@ -224,7 +224,7 @@ mod tests {
     #[test]
     fn dump_continues_after_an_empty_page() {
         for after in [&b""[..], b"a"] {
-            let list = List { after: after.into(), ..all(ListForm::Metadump) };
+            let list = List { after: after.into(), ..all(ListFormat::Metadump) };
             let mut page = BytesMut::new();
             write_end(&list, Some(after), &mut page);
             assert_eq!(next_page(&list, &mut page).as_ref(), Some(&list));
@@ -234,7 +234,7 @@ mod tests {
 
     #[test]
     fn next_page_resumes_after_the_last_key() {
-        for form in [ListForm::Metadump, ListForm::Mgdump] {
+        for form in [ListFormat::Metadump, ListFormat::Mgdump] {
             let list = all(form.clone());
             for keys in [&[&b"a"[..], b"b\r\nEN"][..], &[b"EN"]] {
                 let mut page = BytesMut::from(&written(form.clone(), keys, true)[..]);

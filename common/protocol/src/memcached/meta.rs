@@ -18,15 +18,15 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::{BufMut, Bytes, BytesMut};
 use model::operation::{Operation, Outcome, Target};
 use model::request::Request;
-use model::response::Found;
+use model::response::ItemWithUsage;
 
-use super::wording::{META_DONE, Wording, put_outcome_line};
+use super::wording::{META_DONE, OutcomeStatus, put_outcome_line};
 use super::words::{put_number, unsigned};
 
 /// Builds the request for an `mg` that modifies nothing, or for `me` if `debug` is `true`.
 #[inline]
 pub fn meta_get(key: Bytes, flags: Bytes, debug: bool, claims: bool) -> Request {
-    let peeks = debug || has(&flags, b'u');
+    let peeks = debug || has_flag(&flags, b'u');
     Request::MetaGet { key, flags, debug, claims, peeks }
 }
 
@@ -37,25 +37,25 @@ enum FlagValue {
     Never,
 }
 
-fn words(flags: &[u8]) -> impl Iterator<Item = &[u8]> {
+fn split_flags(flags: &[u8]) -> impl Iterator<Item = &[u8]> {
     flags.split(|byte| *byte == b' ').filter(|word| !word.is_empty())
 }
 
 /// Returns whether `flags` contains the flag `letter`. Each flag must be preceded by a space.
-pub(super) fn has(flags: &[u8], letter: u8) -> bool {
+pub(super) fn has_flag(flags: &[u8], letter: u8) -> bool {
     flags.windows(2).any(|pair| pair == [b' ', letter])
 }
 
 /// Returns whether an `mg` with these flags asks for the item's value.
 pub fn asks_for_value(flags: &[u8]) -> bool {
-    has(flags, b'v')
+    has_flag(flags, b'v')
 }
 
 /// Returns whether the client already has the current value, according to the cas token in its `C`
 /// flag.
-fn is_known(flags: &[u8], cas: u64) -> bool {
-    let token = || words(flags).find_map(|word| word.strip_prefix(b"C"));
-    has(flags, b'C') && token().is_some_and(|token| unsigned(token) == Some(cas))
+fn client_has_value(flags: &[u8], cas: u64) -> bool {
+    let token = || split_flags(flags).find_map(|word| word.strip_prefix(b"C"));
+    has_flag(flags, b'C') && token().is_some_and(|token| unsigned(token) == Some(cas))
 }
 
 /// Writes the flags that ask for data. The opaque flag is echoed, `k` returns the key, and
@@ -66,13 +66,13 @@ fn put_flags(
     value_of: impl Fn(u8) -> Option<FlagValue>,
     out: &mut BytesMut,
 ) {
-    for word in words(flags) {
+    for word in split_flags(flags) {
         match word[0] {
             b'O' => {
                 out.put_u8(b' ');
                 out.put_slice(word);
             }
-            b'k' if has(flags, b'b') => {
+            b'k' if has_flag(flags, b'b') => {
                 out.put_slice(b" k");
                 out.put_slice(STANDARD.encode(key).as_bytes());
                 out.put_slice(b" b");
@@ -93,12 +93,12 @@ fn put_flags(
     }
 }
 
-fn ttl(found: &Found<'_>) -> FlagValue {
+fn ttl(found: &ItemWithUsage<'_>) -> FlagValue {
     found.ttl_s.map_or(FlagValue::Never, FlagValue::Number)
 }
 
 /// Returns the value of the flag `letter` for an item.
-fn flag_value(found: &Found<'_>, letter: u8) -> Option<FlagValue> {
+fn flag_value(found: &ItemWithUsage<'_>, letter: u8) -> Option<FlagValue> {
     Some(match letter {
         b's' => FlagValue::Number(found.item.string().len() as u64),
         b't' => ttl(found),
@@ -111,7 +111,7 @@ fn flag_value(found: &Found<'_>, letter: u8) -> Option<FlagValue> {
 }
 
 /// Writes the flags for an item.
-pub(super) fn put_item_flags(flags: &[u8], found: &Found<'_>, out: &mut BytesMut) {
+pub(super) fn put_item_flags(flags: &[u8], found: &ItemWithUsage<'_>, out: &mut BytesMut) {
     put_flags(flags, found.item.key, |letter| flag_value(found, letter), out);
 }
 
@@ -131,12 +131,12 @@ fn put_status(value: Option<usize>, out: &mut BytesMut) {
 pub(super) fn write_item(
     flags: &[u8],
     key: &[u8],
-    found: &Found<'_>,
+    found: &ItemWithUsage<'_>,
     wins: bool,
     out: &mut BytesMut,
 ) -> bool {
     let item = &found.item;
-    let with_value = asks_for_value(flags) && !is_known(flags, item.cas);
+    let with_value = asks_for_value(flags) && !client_has_value(flags, item.cas);
     out.reserve(64 + flags.len() + key.len());
     put_status(with_value.then_some(item.string().len()), out);
     put_flags(flags, key, |letter| flag_value(found, letter), out);
@@ -153,7 +153,7 @@ pub(super) fn write_item(
 
 /// Writes the reply to an `mg` that found no item.
 pub(super) fn write_miss(flags: &[u8], key: &[u8], out: &mut BytesMut) {
-    if !has(flags, b'q') {
+    if !has_flag(flags, b'q') {
         write_line("EN", flags, key, |_| None, out);
     }
 }
@@ -172,11 +172,16 @@ fn write_line(
 
 /// Writes the reply to `me`. The store does not have memcached's slab classes, so every item is
 /// reported in class 1.
-pub(super) fn write_all(flags: &[u8], key: &[u8], found: &Found<'_>, out: &mut BytesMut) {
+pub(super) fn write_debug_line(
+    flags: &[u8],
+    key: &[u8],
+    found: &ItemWithUsage<'_>,
+    out: &mut BytesMut,
+) {
     out.put_slice(b"ME ");
     // Also check the key itself, because load balancers of earlier releases do not forward the `b`
     // flag.
-    match has(flags, b'b') || key.iter().any(|byte| matches!(byte, b' ' | b'\n')) {
+    match has_flag(flags, b'b') || key.iter().any(|byte| matches!(byte, b' ' | b'\n')) {
         true => out.put_slice(STANDARD.encode(key).as_bytes()),
         false => out.put_slice(key),
     }
@@ -187,12 +192,12 @@ pub(super) fn write_all(flags: &[u8], key: &[u8], found: &Found<'_>, out: &mut B
     }
     out.put_slice(b" la=");
     put_number(out, found.idle_s);
-    put_rest(found, out);
+    put_debug_fields(found, out);
     out.put_slice(b"\r\n");
 }
 
 /// Writes the trailing fields that the replies to `me` and `lru_crawler metadump` share.
-pub(super) fn put_rest(found: &Found<'_>, out: &mut BytesMut) {
+pub(super) fn put_debug_fields(found: &ItemWithUsage<'_>, out: &mut BytesMut) {
     out.put_slice(b" cas=");
     put_number(out, found.item.cas);
     out.put_slice(if found.was_read { b" fetch=yes" } else { b" fetch=no" });
@@ -208,7 +213,7 @@ pub(super) fn write_outcome<B: AsRef<[u8]>>(
     flags: &[u8],
     outcome: Outcome,
     is_new: bool,
-    found: Option<Found<'_>>,
+    found: Option<ItemWithUsage<'_>>,
     out: &mut BytesMut,
 ) {
     let key = match operation.target() {
@@ -219,8 +224,10 @@ pub(super) fn write_outcome<B: AsRef<[u8]>>(
         // The item does not exist, or no longer does.
         return write_miss(flags, key, out);
     }
-    let Some(status) = Wording::of(outcome).meta else { return put_outcome_line(outcome, out) };
-    if status == META_DONE && has(flags, b'q') {
+    let Some(status) = OutcomeStatus::of(outcome).meta else {
+        return put_outcome_line(outcome, out);
+    };
+    if status == META_DONE && has_flag(flags, b'q') {
         return;
     }
     if let Outcome::Number(number) = outcome {
@@ -248,11 +255,11 @@ fn write_number(
     flags: &[u8],
     key: &[u8],
     number: u64,
-    found: Option<Found<'_>>,
+    found: Option<ItemWithUsage<'_>>,
     out: &mut BytesMut,
 ) {
     let mut digits = itoa::Buffer::new();
-    let value = has(flags, b'v').then(|| digits.format(number).as_bytes());
+    let value = has_flag(flags, b'v').then(|| digits.format(number).as_bytes());
     put_status(value.map(<[u8]>::len), out);
     let value_of = |letter| match (letter, &found) {
         (b't', Some(found)) => Some(ttl(found)),

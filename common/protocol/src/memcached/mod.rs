@@ -22,10 +22,12 @@ pub use codec::Memcached;
 pub use ids::{write_open_session, write_token};
 pub use list::list;
 pub use meta::{asks_for_value, meta_get};
-pub use parse::{PROVES_KEY, Parser, TLS_HANDSHAKE};
+pub use parse::{CLUSTER_KEY_MAGIC, Parser, TLS_HANDSHAKE};
 pub(crate) use refusals::known_refusal;
-pub use refusals::{line_of, refusal_of, refusal_of_line, result_of_transaction, result_of_write};
+pub use refusals::{
+    line_of, parse_refusal, parse_refusal_line, parse_transaction_reply, parse_write_reply,
+};
 pub use texts::{
-    ANSWERS, NON_NUMERIC, PORT_CLOSED, SPEAK_TLS, STORED, TOO_MANY_CONNECTIONS, UNAUTHENTICATED,
-    VERSION_REPLY, known_answer,
+    FIXED_REPLIES, NON_NUMERIC, PORT_CLOSED, STORED, TLS_REQUIRED, TOO_MANY_CONNECTIONS,
+    UNAUTHENTICATED, VERSION_REPLY, known_reply,
 };

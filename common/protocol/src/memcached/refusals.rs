@@ -51,13 +51,13 @@ pub(super) const TOO_LARGE: &str = line_of(Refusal::TooLarge);
 
 /// Suffixes that classify unknown refusal texts, which a newer version may send. Each suffix is
 /// paired with a known refusal that has the same consequence for the request.
-const ENDS: &[(&str, Refusal)] =
+const SUFFIXES: &[(&str, Refusal)] =
     &[("not executed", Refusal::NoLeader), ("outcome unknown", Refusal::OutcomeUnknown)];
 
 /// Maps the text after `SERVER_ERROR` to a refusal. Returns `None` if the text does not say what
 /// happened to the request.
-pub fn refusal_of(text: &[u8]) -> Option<Refusal> {
-    let newer = || ENDS.iter().find(|(end, _)| text.ends_with(end.as_bytes()));
+pub fn parse_refusal(text: &[u8]) -> Option<Refusal> {
+    let newer = || SUFFIXES.iter().find(|(end, _)| text.ends_with(end.as_bytes()));
     known_refusal(text).or_else(|| newer().map(|(_, refusal)| *refusal))
 }
 
@@ -66,10 +66,10 @@ pub(crate) fn known_refusal(text: &[u8]) -> Option<Refusal> {
     TEXTS.iter().find(|(known, _)| known.as_bytes() == text).map(|(_, refusal)| *refusal)
 }
 
-/// Like [`refusal_of`], but takes a complete line without its line ending. Also returns `None` if
+/// Like [`parse_refusal`], but takes a complete line without its line ending. Also returns `None` if
 /// the line is not a `SERVER_ERROR`.
-pub fn refusal_of_line(line: &[u8]) -> Option<Refusal> {
-    refusal_of(line.strip_prefix(SERVER_ERROR)?)
+pub fn parse_refusal_line(line: &[u8]) -> Option<Refusal> {
+    parse_refusal(line.strip_prefix(SERVER_ERROR)?)
 }
 
 /// Parses the reply to one `set` or `session` command.
@@ -77,21 +77,21 @@ pub fn refusal_of_line(line: &[u8]) -> Option<Refusal> {
 /// # Errors
 /// Returns the refusal if the write was refused. An unrecognized reply is reported as an unknown
 /// outcome.
-pub fn result_of_write(reply: &[u8]) -> Result<(), Refusal> {
+pub fn parse_write_reply(reply: &[u8]) -> Result<(), Refusal> {
     match reply {
         b"STORED\r\n" | b"OK\r\n" => Ok(()),
-        other => Err(refusal_of_line(other.trim_ascii_end()).unwrap_or(Refusal::OutcomeUnknown)),
+        other => Err(parse_refusal_line(other.trim_ascii_end()).unwrap_or(Refusal::OutcomeUnknown)),
     }
 }
 
 /// Parses the reply to one `txn`.
 ///
 /// # Errors
-/// Fails in the same cases as [`result_of_write`].
-pub fn result_of_transaction(mut reply: impl Buf) -> Result<Reply, Refusal> {
+/// Fails in the same cases as [`parse_write_reply`].
+pub fn parse_transaction_reply(mut reply: impl Buf) -> Result<Reply, Refusal> {
     let line = reply.chunk().split_inclusive(|byte| *byte == b'\n').next().unwrap_or_default();
     if !line.starts_with(b"TXN ") {
-        return Err(refusal_of_line(line.trim_ascii_end()).unwrap_or(Refusal::OutcomeUnknown));
+        return Err(parse_refusal_line(line.trim_ascii_end()).unwrap_or(Refusal::OutcomeUnknown));
     }
     reply.advance(line.len());
     let block_bytes = reply.remaining().saturating_sub(b"\r\n".len());
@@ -113,16 +113,16 @@ mod tests {
                 | Refusal::NotUpgraded => None,
                 _ => Some(Refusal::NoLeader),
             };
-            assert_eq!(refusal_of(text.as_bytes()), Some(refusal), "{text}");
-            assert_eq!(refusal_of_line(line_of(refusal).as_bytes()), Some(refusal));
-            assert_eq!(refusal.can_be_repeated(), by_end == Some(Refusal::NoLeader), "{text}");
-            assert_eq!(refusal_of(format!("newer {text}").as_bytes()), by_end, "{text}");
+            assert_eq!(parse_refusal(text.as_bytes()), Some(refusal), "{text}");
+            assert_eq!(parse_refusal_line(line_of(refusal).as_bytes()), Some(refusal));
+            assert_eq!(refusal.is_retryable(), by_end == Some(Refusal::NoLeader), "{text}");
+            assert_eq!(parse_refusal(format!("newer {text}").as_bytes()), by_end, "{text}");
             assert_eq!(
-                result_of_write(format!("SERVER_ERROR {text}\r\n").as_bytes()),
+                parse_write_reply(format!("SERVER_ERROR {text}\r\n").as_bytes()),
                 Err(refusal)
             );
         }
-        assert_eq!(result_of_write(b"STORED\r\n"), Ok(()));
-        assert_eq!(result_of_write(b"ERROR\r\n"), Err(Refusal::OutcomeUnknown));
+        assert_eq!(parse_write_reply(b"STORED\r\n"), Ok(()));
+        assert_eq!(parse_write_reply(b"ERROR\r\n"), Err(Refusal::OutcomeUnknown));
     }
 }

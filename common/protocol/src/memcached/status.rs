@@ -9,7 +9,8 @@ pub(super) const EXISTS: Status = Status(0x02, "Data exists for key.");
 pub(super) const TOO_BIG: Status = Status(0x03, "Too large.");
 pub(super) const INVALID: Status = Status(0x04, "Invalid arguments");
 pub(super) const NOT_STORED: Status = Status(0x05, "Not stored.");
-pub(super) const NO_NUMBER: Status = Status(0x06, "Non-numeric server-side value for incr or decr");
+pub(super) const NOT_A_NUMBER: Status =
+    Status(0x06, "Non-numeric server-side value for incr or decr");
 pub(super) const NOT_ALLOWED: Status = Status(0x20, "Auth failure.");
 pub(super) const UNKNOWN_COMMAND: Status = Status(0x81, "Unknown command");
 pub(super) const NO_MEMORY: Status = Status(0x82, "Out of memory allocating item");

@@ -89,7 +89,7 @@ pub(super) const BAD_LOGIN_END: &str = "CLIENT_ERROR bad command line terminatio
 /// A login is longer than any valid name and password.
 pub(super) const LOGIN_TOO_LONG: &str = "CLIENT_ERROR auth token too long";
 /// The client did not use TLS on a port that requires it.
-pub const SPEAK_TLS: &str = "CLIENT_ERROR this port speaks TLS only";
+pub const TLS_REQUIRED: &str = "CLIENT_ERROR this port speaks TLS only";
 /// The node cannot honor its cluster's settings. The line continues with a colon and the reason.
 pub const PORT_CLOSED: &str = "CLIENT_ERROR this port is closed";
 /// The user does not have permission for the request.
@@ -101,12 +101,12 @@ pub(super) const SASL_MECHANISMS: &str = "PLAIN";
 
 /// Maps the reply text of a `Request::Answered` received from another node back to its static
 /// string. An unknown text, possibly from a newer version, becomes `ERROR`.
-pub fn known_answer(text: &[u8]) -> &'static str {
-    ANSWERS.iter().find(|known| known.as_bytes() == text).unwrap_or(&ERROR)
+pub fn known_reply(text: &[u8]) -> &'static str {
+    FIXED_REPLIES.iter().find(|known| known.as_bytes() == text).unwrap_or(&ERROR)
 }
 
 /// Every reply that a `Request::Answered` can carry.
-pub const ANSWERS: &[&str] = &[
+pub const FIXED_REPLIES: &[&str] = &[
     NO_OP,
     TOO_MANY_FLAGS,
     DUPLICATE_FLAG,

@@ -8,7 +8,7 @@ use super::texts::{NON_NUMERIC, OK};
 use super::words::{put_line, put_number};
 
 /// The representation of one outcome in each protocol.
-pub(super) struct Wording {
+pub(super) struct OutcomeStatus {
     /// The reply line for a text command. Empty for `Outcome::Number`, whose reply is the number
     /// itself.
     pub(super) text: &'static str,
@@ -21,11 +21,11 @@ pub(super) struct Wording {
 /// The status of a successful meta command.
 pub(super) const META_DONE: &str = "HD";
 
-impl Wording {
+impl OutcomeStatus {
     /// Returns the representations of `outcome`. This is the one place to extend when an outcome is
     /// added.
     #[inline]
-    pub(super) fn of(outcome: Outcome) -> Wording {
+    pub(super) fn of(outcome: Outcome) -> OutcomeStatus {
         let (text, meta, binary) = match outcome {
             Outcome::Stored => ("STORED", Some(META_DONE), status::DONE),
             Outcome::NotStored => ("NOT_STORED", Some("NS"), status::NOT_STORED),
@@ -36,12 +36,12 @@ impl Wording {
             Outcome::Opened | Outcome::Flushed | Outcome::Replied => {
                 (OK, Some(META_DONE), status::DONE)
             }
-            Outcome::NonNumeric => (NON_NUMERIC, None, status::NO_NUMBER),
+            Outcome::NonNumeric => (NON_NUMERIC, None, status::NOT_A_NUMBER),
             Outcome::Number(_) => ("", Some(META_DONE), status::DONE),
             // Only `mg` produces these outcomes, and it replies with the item.
             Outcome::Found | Outcome::Won => (META_DONE, Some(META_DONE), status::DONE),
         };
-        Wording { text, meta, binary }
+        OutcomeStatus { text, meta, binary }
     }
 }
 
@@ -51,5 +51,5 @@ pub(super) fn put_outcome_line(outcome: Outcome, out: &mut BytesMut) {
     if let Outcome::Number(number) = outcome {
         put_number(out, number);
     }
-    put_line(Wording::of(outcome).text, out);
+    put_line(OutcomeStatus::of(outcome).text, out);
 }

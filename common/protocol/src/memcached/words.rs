@@ -22,19 +22,19 @@ pub(super) fn put_line(line: &str, out: &mut BytesMut) {
 }
 
 /// An iterator over the byte ranges of a line's words. As in memcached, only spaces separate words.
-pub(super) struct Words<'a> {
+pub(super) struct Tokens<'a> {
     line: &'a [u8],
     at: usize,
 }
 
-impl<'a> Words<'a> {
+impl<'a> Tokens<'a> {
     /// Iterates over the words of `line` starting at offset `at`.
     pub(super) fn new(line: &'a [u8], at: usize) -> Self {
-        Words { line, at }
+        Tokens { line, at }
     }
 }
 
-impl Iterator for Words<'_> {
+impl Iterator for Tokens<'_> {
     type Item = Range<usize>;
 
     #[inline]
@@ -56,7 +56,7 @@ impl Iterator for Words<'_> {
 
 /// The first `N` arguments of a command, and the total number of arguments.
 pub(super) struct Arguments<const N: usize> {
-    words: [Range<usize>; N],
+    ranges: [Range<usize>; N],
     /// The number of words, which may be more than `N`.
     pub(super) count: usize,
     /// The last word; empty if there is none.
@@ -68,13 +68,13 @@ pub(super) struct Arguments<const N: usize> {
 impl<const N: usize> Arguments<N> {
     pub(super) fn collect(line: &[u8], at: usize) -> Self {
         let mut arguments = Arguments {
-            words: std::array::from_fn(|_| 0..0),
+            ranges: std::array::from_fn(|_| 0..0),
             count: 0,
             last: 0..0,
             noreply: false,
         };
-        for word in Words::new(line, at) {
-            if let Some(place) = arguments.words.get_mut(arguments.count) {
+        for word in Tokens::new(line, at) {
+            if let Some(place) = arguments.ranges.get_mut(arguments.count) {
                 *place = word.clone();
             }
             arguments.count += 1;
@@ -85,8 +85,8 @@ impl<const N: usize> Arguments<N> {
     }
 
     /// Returns the range of the argument at `index`, which is empty if there is no such argument.
-    pub(super) fn word(&self, index: usize) -> Range<usize> {
-        self.words[index].clone()
+    pub(super) fn arg(&self, index: usize) -> Range<usize> {
+        self.ranges[index].clone()
     }
 }
 
@@ -97,7 +97,7 @@ pub(super) fn is_valid_key(key: &[u8]) -> bool {
 }
 
 /// Parses a signed number the way memcached does.
-pub(super) fn signed(word: &[u8]) -> Option<i64> {
+pub(super) fn parse_signed(word: &[u8]) -> Option<i64> {
     match sign_and_digits(word)? {
         (true, digits) => 0_i64.checked_sub_unsigned(digits),
         (false, digits) => i64::try_from(digits).ok(),
@@ -107,9 +107,9 @@ pub(super) fn signed(word: &[u8]) -> Option<i64> {
 /// Parses an expiry time. Django uses -1 for "expire immediately", but libmemcached sends that as
 /// the unsigned number 4294967295. Numbers within 30 days' worth of seconds below 2^32 are
 /// therefore treated as negative.
-pub(super) fn expiry(word: &[u8]) -> Option<i64> {
+pub(super) fn parse_expiry(word: &[u8]) -> Option<i64> {
     const END: i64 = 1 << 32;
     const BELOW_ZERO: Range<i64> = END - 30 * 24 * 60 * 60..END;
-    let seconds = signed(word)?;
+    let seconds = parse_signed(word)?;
     Some(if BELOW_ZERO.contains(&seconds) { seconds - END } else { seconds })
 }

@@ -8,14 +8,14 @@ use std::net::SocketAddr;
 use model::commands::help;
 use model::transaction::Reply;
 
-use super::shard::{Shard, id};
+use super::shard::{Shard, node_id};
 
 /// The error by which programs recognize a standalone Redis server.
 pub const CLUSTER_DISABLED: Reply =
-    Reply::fixed_error("ERR This instance has cluster support disabled");
+    Reply::static_error("ERR This instance has cluster support disabled");
 
 const DOWN: Reply =
-    Reply::fixed_error("CLUSTERDOWN this load balancer reaches no leader: ask another one");
+    Reply::static_error("CLUSTERDOWN this load balancer reaches no leader: ask another one");
 
 const SLOTS: u16 = 16384;
 
@@ -24,16 +24,16 @@ const SHARD_ID: &str = "0000000000000000000000000000000000000001";
 
 impl Shard {
     /// Returns the reply to the subcommand `name`, whose arguments have already been validated.
-    pub fn answer(&self, name: &str, arguments: &[&[u8]], has_tls: bool) -> Reply {
+    pub fn cluster_reply(&self, name: &str, arguments: &[&[u8]], has_tls: bool) -> Reply {
         match (name, arguments) {
             ("cluster|keyslot", [key]) => Reply::count(slot_of(key)),
-            ("cluster|myid", _) => Reply::bulk(id(self.own)),
+            ("cluster|myid", _) => Reply::bulk(node_id(self.own)),
             ("cluster|myshardid", _) => Reply::bulk(SHARD_ID),
             ("cluster|info", _) => Reply::Text(self.info().into()),
             ("cluster|nodes" | "cluster|shards" | "cluster|slots", _) if self.is_down => DOWN,
-            ("cluster|nodes", _) => {
-                Reply::Text(self.nodes().map(|node| self.line(node)).collect::<String>().into())
-            }
+            ("cluster|nodes", _) => Reply::Text(
+                self.nodes().map(|node| self.node_line(node)).collect::<String>().into(),
+            ),
             ("cluster|shards", _) => self.shards(has_tls),
             ("cluster|slots", _) => self.slots(),
             _ => help("cluster"),
@@ -59,20 +59,20 @@ impl Shard {
 
     /// Formats one line of `CLUSTER NODES`. There is no cluster bus, so the bus port and the ping
     /// times are 0.
-    fn line(&self, node: SocketAddr) -> String {
+    fn node_line(&self, node: SocketAddr) -> String {
         let myself = if node == self.own { "myself," } else { "" };
         let (role, slots) = match node == self.master {
             true => ("master -".to_owned(), format!(" 0-{}", SLOTS - 1)),
-            false => (format!("slave {}", id(self.master)), String::new()),
+            false => (format!("slave {}", node_id(self.master)), String::new()),
         };
         let address = format!("{}:{}@0", node.ip(), node.port());
-        format!("{} {address} {myself}{role} 0 0 {} connected{slots}\n", id(node), self.epoch)
+        format!("{} {address} {myself}{role} 0 0 {} connected{slots}\n", node_id(node), self.epoch)
     }
 
     fn slots(&self) -> Reply {
         let nodes = self.nodes().map(|node| {
             let ip = Reply::bulk(node.ip().to_string());
-            Reply::Array(vec![ip, Reply::count(node.port()), Reply::bulk(id(node)), map([])])
+            Reply::Array(vec![ip, Reply::count(node.port()), Reply::bulk(node_id(node)), map([])])
         });
         Reply::Array(vec![Reply::Array(all_slots().into_iter().chain(nodes).collect())])
     }
@@ -80,7 +80,7 @@ impl Shard {
     fn shards(&self, has_tls: bool) -> Reply {
         let nodes = self.nodes().map(|node| {
             map([
-                ("id", Reply::bulk(id(node))),
+                ("id", Reply::bulk(node_id(node))),
                 (if has_tls { "tls-port" } else { "port" }, Reply::count(node.port())),
                 ("ip", Reply::bulk(node.ip().to_string())),
                 ("endpoint", Reply::bulk(node.ip().to_string())),
@@ -132,14 +132,14 @@ mod tests {
     fn replica_reports_the_master_unless_it_is_down() {
         let [master, own] = ["10.0.0.2:5002", "[fd00::1]:5012"].map(|it| it.parse().unwrap());
         let mut shard = Shard { own, master, replicas: [own].into(), epoch: 3, is_down: false };
-        let [first, second] = [master, own].map(id);
+        let [first, second] = [master, own].map(node_id);
         let lines = format!(
             "{first} 10.0.0.2:5002@0 master - 0 0 3 connected 0-16383\n\
              {second} fd00::1:5012@0 myself,slave {first} 0 0 3 connected\n"
         );
-        assert_eq!(shard.answer("cluster|nodes", &[], false), Reply::Text(lines.into()));
+        assert_eq!(shard.cluster_reply("cluster|nodes", &[], false), Reply::Text(lines.into()));
         shard.is_down = true;
-        assert_eq!(shard.answer("cluster|slots", &[], false), DOWN);
+        assert_eq!(shard.cluster_reply("cluster|slots", &[], false), DOWN);
         assert!(shard.info().starts_with("cluster_state:fail\r\n"));
     }
 }

@@ -20,7 +20,7 @@ pub const ARRAY: u8 = b'*';
 const SET_OPTIONS: &str = "nx xx get ex px exat pxat keepttl ifeq ifne ifdeq ifdne";
 
 /// The arguments that memcached's `watch` accepts.
-const LOGS: &str = "rawcmds fetchers mutations evictions deletions sysevents connevents proxyreqs proxyevents proxyuser";
+const WATCH_ARGS: &str = "rawcmds fetchers mutations evictions deletions sysevents connevents proxyreqs proxyevents proxyuser";
 
 /// Returns whether a client whose first bytes are `input` speaks RESP, or `None` if more bytes are
 /// needed.
@@ -64,7 +64,7 @@ fn is_only_redis(name: &[u8], arguments: &[&[u8]]) -> bool {
         // A memcached key may contain a quote, which shows up here as a single empty word.
         (b"incr" | b"decr" | b"touch", [key]) => !key.is_empty(),
         (b"touch", [_, second, ..]) => !is_number(second),
-        (b"watch", [first, ..]) => !is_among(first, LOGS),
+        (b"watch", [first, ..]) => !is_among(first, WATCH_ARGS),
         (b"config", [_, what, ..]) => *what != b"cluster",
         (b"shutdown", [option, ..]) => is_among(option, "save nosave"),
         (b"get" | b"set" | b"append" | b"incr" | b"decr" | b"touch", _)

@@ -14,7 +14,7 @@
 
 use bytes::{Buf, BufMut, Bytes};
 use model::request::Request;
-use model::transaction::Shape;
+use model::transaction::ReplyShape;
 
 use super::encode::QUEUED;
 use super::scan;
@@ -26,7 +26,7 @@ const MAX_ERROR_BYTES: usize = 200;
 
 /// Rewrites the replies to `requests` so that each dropped `EXEC` is reported in a form that all
 /// clients notice.
-pub fn spread_errors(requests: &[Request], mut replies: Replies) -> Replies {
+pub fn rewrite_dropped_execs(requests: &[Request], mut replies: Replies) -> Replies {
     let is_silent = |it: &&Request| matches!(it, Request::Replied(reply) if reply.is_empty());
     let is_queued = |it: &&&Request| matches!(it, Request::Replied(reply) if *reply == QUEUED);
     let requests: Vec<_> = requests.iter().filter(|it| !is_silent(it)).collect();
@@ -39,7 +39,7 @@ pub fn spread_errors(requests: &[Request], mut replies: Replies) -> Replies {
         let line = &line[..line.len().min(MAX_ERROR_BYTES)];
         let is_limit = replies.cause_at(offset) == Some(ErrorCause::Limit);
         let parts = requests.get(at).and_then(|it| Some(it.transaction()?.parts()));
-        let Some(exec) = parts.filter(|it| is_limit && it.shape == Shape::Exec) else {
+        let Some(exec) = parts.filter(|it| is_limit && it.shape == ReplyShape::Exec) else {
             return replacements.push(None);
         };
 
@@ -58,10 +58,10 @@ pub fn spread_errors(requests: &[Request], mut replies: Replies) -> Replies {
     if replacements.iter().all(Option::is_none) {
         return replies;
     }
-    let mut rewritten = replies.successor();
+    let mut rewritten = replies.empty_for_rewrite();
     for (bytes, replacement) in scan::lengths(&replies).into_iter().zip(replacements) {
         match replacement {
-            None => scan::pass_on(bytes, &mut replies, &mut rewritten),
+            None => scan::move_bytes(bytes, &mut replies, &mut rewritten),
             Some(reply) => {
                 replies.advance(bytes);
                 rewritten.text.put_slice(&reply);

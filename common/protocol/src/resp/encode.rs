@@ -11,7 +11,7 @@ use model::commands::describe;
 use model::operation::{Audience, Message};
 use model::request::Request;
 use model::response::{Refusal, Response};
-use model::transaction::{OUT_OF_MEMORY, REPLY_TOO_LARGE, Reply, ReplyForm};
+use model::transaction::{OUT_OF_MEMORY, REPLY_TOO_LARGE, Reply, ReplyEncoding};
 
 use super::released;
 use crate::replies::Replies;
@@ -30,13 +30,13 @@ pub const OK: &[u8] = b"+OK\r\n";
 /// Encodes a response to `request` and appends it to `out`.
 #[inline]
 pub(crate) fn encode(request: &Request, response: Response<'_>, out: &mut Replies) {
-    let form = request.transaction().map_or(ReplyForm::Resp2, |transaction| transaction.form);
+    let form = request.transaction().map_or(ReplyEncoding::Resp2, |transaction| transaction.form);
     match response {
         Response::Replied(Reply::Error(line)) => put_error(request, line, out),
         Response::Replied(reply) => put_reply(reply, form, out),
         Response::Refused(why) => {
-            let has_failed = why.can_be_repeated()
-                || matches!(why, Refusal::OutcomeUnknown | Refusal::SessionOver);
+            let has_failed =
+                why.is_retryable() || matches!(why, Refusal::OutcomeUnknown | Refusal::SessionOver);
             out.add_cause(0, if has_failed { ErrorCause::Refused(why) } else { ErrorCause::Limit });
             put_reply(&refusal(why), form, out);
         }
@@ -84,8 +84,8 @@ fn put_error(request: &Request, line: &[u8], out: &mut Replies) {
         // A script's error looks like a refusal. The client's node runs an earlier release and
         // recognizes refusals by their text. Append a marker, or that node would run the script
         // again.
-        Some(ErrorCause::Refused(_)) if !request.wants_causes() => {
-            return put_line(b'-', &[line, released::FROM_A_SCRIPT].concat(), &mut out.text);
+        Some(ErrorCause::Refused(_)) if !request.accepts_error_causes() => {
+            return put_line(b'-', &[line, released::SCRIPT_ERROR_MARKER].concat(), &mut out.text);
         }
         Some(ErrorCause::Refused(_)) | None => {}
     }
@@ -93,7 +93,7 @@ fn put_error(request: &Request, line: &[u8], out: &mut Replies) {
 }
 
 /// Builds a request that the connection itself answers with `reply`.
-pub fn replied(reply: &Reply, form: ReplyForm) -> Request {
+pub fn local_reply(reply: &Reply, form: ReplyEncoding) -> Request {
     if *reply == Reply::OK {
         return Request::Replied(Bytes::from_static(OK));
     }
@@ -104,10 +104,10 @@ pub fn replied(reply: &Reply, form: ReplyForm) -> Request {
 
 /// Returns the pre-answered request for `COMMAND` without arguments. It is cached because some
 /// libraries send the command on every new connection.
-pub fn all_commands(form: ReplyForm) -> Request {
+pub fn all_commands(form: ReplyEncoding) -> Request {
     static ENCODED: [OnceLock<Request>; 2] = [const { OnceLock::new() }; 2];
-    let encoded = &ENCODED[usize::from(form == ReplyForm::Resp3)];
-    encoded.get_or_init(|| replied(&describe(&[]), form)).clone()
+    let encoded = &ENCODED[usize::from(form == ReplyEncoding::Resp3)];
+    encoded.get_or_init(|| local_reply(&describe(&[]), form)).clone()
 }
 
 /// Returns the error reply for a refusal. Its code tells the client whether the command may have
@@ -131,9 +131,9 @@ pub fn refusal(why: Refusal) -> Reply {
 }
 
 /// Appends a reply in the RESP version given by `form`.
-pub fn put_reply(reply: &Reply, form: ReplyForm, out: &mut Replies) {
+pub fn put_reply(reply: &Reply, form: ReplyEncoding, out: &mut Replies) {
     let text = &mut out.text;
-    match (reply, form == ReplyForm::Resp3) {
+    match (reply, form == ReplyEncoding::Resp3) {
         (Reply::Status(line), _) if **line == *b"OK" => text.extend_from_slice(OK),
         (Reply::Status(line), _) => put_line(b'+', line, text),
         (Reply::Error(line), _) => put_line(b'-', line, text),
@@ -153,8 +153,10 @@ pub fn put_reply(reply: &Reply, form: ReplyForm, out: &mut Replies) {
             put_number(b'=', "txt:".len() + lines.len(), text);
             [b"txt:", &lines[..], b"\r\n"].iter().for_each(|part| text.extend_from_slice(part));
         }
-        (Reply::Array(parts), _) | (Reply::Set(parts), false) => put_parts(b'*', parts, form, out),
-        (Reply::Set(parts), true) => put_parts(b'~', parts, form, out),
+        (Reply::Array(parts), _) | (Reply::Set(parts), false) => {
+            put_aggregate(b'*', parts, form, out)
+        }
+        (Reply::Set(parts), true) => put_aggregate(b'~', parts, form, out),
         (Reply::Map(pairs), has_maps) => {
             match has_maps {
                 true => put_number(b'%', pairs.len(), text),
@@ -168,7 +170,7 @@ pub fn put_reply(reply: &Reply, form: ReplyForm, out: &mut Replies) {
     }
 }
 
-fn put_parts(kind: u8, parts: &[Reply], form: ReplyForm, out: &mut Replies) {
+fn put_aggregate(kind: u8, parts: &[Reply], form: ReplyEncoding, out: &mut Replies) {
     put_number(kind, parts.len(), &mut out.text);
     parts.iter().for_each(|part| put_reply(part, form, out));
 }

@@ -31,9 +31,9 @@ mod xread;
 
 pub use cluster::CLUSTER_DISABLED;
 pub use detect::{ARRAY, is_resp};
-pub use dropped::spread_errors;
+pub use dropped::rewrite_dropped_execs;
 pub use inline::{quoted_byte, split as split_words};
-pub use refused::{Refused, are_writes_refused, has_failure, without_try_again};
+pub use refused::{RefusedReplies, are_writes_refused, has_failure, replace_tryagain_with_err};
 pub use scan::Popped;
 pub use sentinel::SentinelView;
 pub use shard::Shard;

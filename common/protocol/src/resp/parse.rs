@@ -13,33 +13,35 @@
 use std::ops::Range;
 
 use bytes::{Buf, BytesMut};
-use model::commands::{integer, longest_argument};
-use model::limits::{DEFAULT_MAX_VALUE_BYTES, MAX_LOGIN_BYTES, MAX_STRING_BYTES, MAX_WORDS, Sizes};
+use model::commands::{integer, max_argument_bytes};
+use model::limits::{
+    DEFAULT_MAX_VALUE_BYTES, MAX_LOGIN_BYTES, MAX_STRING_BYTES, MAX_TRANSACTION_ARGS, SizeLimits,
+};
 use model::transaction::Reply;
 use model::version::NEWEST;
 
 use super::detect::ARRAY;
 use super::inline;
-use crate::decoder::make_room;
+use crate::decoder::reserve_for_request;
 
 /// The maximum length of a line that holds a count or a length. No valid number needs more.
 const MAX_HEADER_BYTES: usize = 32;
 
 /// For words of at least this length, the input buffer is grown in advance to hold the entire word.
-const LARGE_WORD_BYTES: usize = 4 * 1024;
+const LARGE_ARG_BYTES: usize = 4 * 1024;
 
 /// The maximum capacity that the list of words retains between commands.
-const KEEP_WORDS: usize = 64;
+const RETAINED_ARGS_CAPACITY: usize = 64;
 
 /// The size limits for a client's commands.
 #[derive(Clone, Copy, Debug)]
 pub struct Limits {
-    /// Commands longer than this are checked against the [`Sizes`] for `max_value_bytes`, or
+    /// Commands longer than this are checked against the [`SizeLimits`] for `max_value_bytes`, or
     /// refused if `max_value_bytes` is 0.
     command_bytes: usize,
     max_value_bytes: usize,
     /// The maximum length of an inline command. A longer line closes the connection.
-    line_bytes: usize,
+    max_line_bytes: usize,
     awaits_login: bool,
 }
 
@@ -49,7 +51,7 @@ impl Limits {
     pub const BEFORE_LOGIN: Limits = Limits {
         command_bytes: 4 * MAX_LOGIN_BYTES,
         max_value_bytes: 0,
-        line_bytes: 4 * MAX_LOGIN_BYTES,
+        max_line_bytes: 4 * MAX_LOGIN_BYTES,
         awaits_login: true,
     };
 
@@ -57,7 +59,7 @@ impl Limits {
     #[inline]
     pub fn after_login(max_value_bytes: usize) -> Limits {
         let command_bytes = DEFAULT_MAX_VALUE_BYTES;
-        Limits { command_bytes, max_value_bytes, line_bytes: 64 * 1024, awaits_login: false }
+        Limits { command_bytes, max_value_bytes, max_line_bytes: 64 * 1024, awaits_login: false }
     }
 
     /// Returns the limits for a port that stores no values.
@@ -85,25 +87,25 @@ pub enum Step {
 #[derive(Clone, Copy, Debug)]
 pub struct Command<'a> {
     input: &'a [u8],
-    words: &'a [Range<usize>],
+    args: &'a [Range<usize>],
 }
 
 impl<'a> Command<'a> {
     /// Iterates over the command's name and then its arguments.
     #[inline]
-    pub fn words(self) -> impl ExactSizeIterator<Item = &'a [u8]> + Clone {
-        self.words.iter().map(move |word| &self.input[word.clone()])
+    pub fn args(self) -> impl ExactSizeIterator<Item = &'a [u8]> + Clone {
+        self.args.iter().map(move |word| &self.input[word.clone()])
     }
 
     /// Returns the command's name as it was sent, without normalizing its case.
     #[inline]
     pub fn name(self) -> &'a [u8] {
-        self.words().next().unwrap_or_default()
+        self.args().next().unwrap_or_default()
     }
 
     /// Returns the words after the name.
     pub fn arguments(self) -> Vec<&'a [u8]> {
-        self.words().skip(1).collect()
+        self.args().skip(1).collect()
     }
 
     /// Returns the encoded length of the command in bytes.
@@ -117,16 +119,16 @@ impl<'a> Command<'a> {
 #[derive(Default, Debug)]
 pub struct Parser {
     /// The complete words of the command at the front of the input.
-    words: Vec<Range<usize>>,
+    args: Vec<Range<usize>>,
     /// The input before this offset has been parsed, or has been searched for a line ending without
     /// finding one.
     at: usize,
     /// The number of words of the current array that have not been parsed yet.
-    left: usize,
+    remaining_args: usize,
     /// Whether the current array is refused.
     is_refused: bool,
     /// The number of bytes of a refused word that remain to be skipped.
-    skipped_bytes: usize,
+    bytes_to_skip: usize,
     /// The offset at which an incomplete large word ends, or 0 if there is none.
     awaited_bytes: usize,
 }
@@ -141,16 +143,16 @@ impl Parser {
     #[inline]
     pub fn next(&mut self, limits: Limits, input: &mut BytesMut) -> Result<Step, Reply> {
         loop {
-            if self.skipped_bytes > 0 {
-                let skipped = self.skipped_bytes.min(input.len());
+            if self.bytes_to_skip > 0 {
+                let skipped = self.bytes_to_skip.min(input.len());
                 input.advance(skipped);
-                self.skipped_bytes -= skipped;
+                self.bytes_to_skip -= skipped;
             }
             let step = match input.first() {
                 None => Some(Step::Incomplete),
-                Some(_) if self.left > 0 => self.word(limits, input)?,
-                Some(&ARRAY) => self.array(limits, input)?,
-                Some(_) => self.line(limits, input)?,
+                Some(_) if self.remaining_args > 0 => self.parse_bulk(limits, input)?,
+                Some(&ARRAY) => self.parse_array_header(limits, input)?,
+                Some(_) => self.parse_inline(limits, input)?,
             };
             if let Some(step) = step {
                 return Ok(step);
@@ -160,21 +162,21 @@ impl Parser {
 
     /// Returns whether the next bytes belong to a command that has already been refused.
     pub fn is_skipping(&self) -> bool {
-        self.skipped_bytes > 0 || (self.is_refused && self.left > 0)
+        self.bytes_to_skip > 0 || (self.is_refused && self.remaining_args > 0)
     }
 
     /// Returns the words found by the last step.
     #[inline]
     pub fn command<'a>(&'a self, input: &'a [u8]) -> Command<'a> {
-        Command { input: &input[..self.at], words: &self.words }
+        Command { input: &input[..self.at], args: &self.args }
     }
 
     /// Removes the words found by the last step from the input.
     #[inline]
     pub fn remove(&mut self, input: &mut BytesMut) {
         input.advance(std::mem::take(&mut self.at));
-        self.words.clear();
-        self.words.shrink_to(KEEP_WORDS);
+        self.args.clear();
+        self.args.shrink_to(RETAINED_ARGS_CAPACITY);
         self.awaited_bytes = 0;
     }
 
@@ -194,20 +196,24 @@ impl Parser {
     /// Returns the memory used to record the positions of the words.
     #[inline]
     pub fn held_bytes(&self) -> usize {
-        size_of_val(&self.words[..])
+        size_of_val(&self.args[..])
     }
 
     /// Parses an array header, `*<count>`.
     #[inline]
-    fn array(&mut self, limits: Limits, input: &mut BytesMut) -> Result<Option<Step>, Reply> {
-        let Some((count, bytes)) = header(input) else { return Ok(Some(Step::Incomplete)) };
+    fn parse_array_header(
+        &mut self,
+        limits: Limits,
+        input: &mut BytesMut,
+    ) -> Result<Option<Step>, Reply> {
+        let Some((count, bytes)) = parse_header(input) else { return Ok(Some(Step::Incomplete)) };
         let count = count.filter(|count| *count <= i32::MAX.into());
-        let count = count.ok_or_else(|| invalid("invalid multibulk length"))?;
+        let count = count.ok_or_else(|| protocol_error("invalid multibulk length"))?;
         if limits.awaits_login && count > 10 {
-            return Err(invalid("unauthenticated multibulk length"));
+            return Err(protocol_error("unauthenticated multibulk length"));
         }
-        (self.at, self.left, self.is_refused) = (bytes, count.max(0) as usize, false);
-        if self.left == 0 {
+        (self.at, self.remaining_args, self.is_refused) = (bytes, count.max(0) as usize, false);
+        if self.remaining_args == 0 {
             self.remove(input);
         }
         Ok(None)
@@ -215,75 +221,83 @@ impl Parser {
 
     /// Parses one word: `$<length>` followed by its bytes.
     #[inline]
-    fn word(&mut self, limits: Limits, input: &mut BytesMut) -> Result<Option<Step>, Reply> {
+    fn parse_bulk(&mut self, limits: Limits, input: &mut BytesMut) -> Result<Option<Step>, Reply> {
         let rest = &input[self.at..];
         if let Some(other) = rest.first().filter(|first| **first != b'$') {
             let text = [b"ERR Protocol error: expected '$', got '", &[*other][..], b"'"];
             return Err(Reply::error(text.concat()));
         }
-        let Some((length, bytes)) = header(rest) else { return Ok(Some(Step::Incomplete)) };
+        let Some((length, bytes)) = parse_header(rest) else { return Ok(Some(Step::Incomplete)) };
         let length = length.filter(|length| (0..=MAX_STRING_BYTES as i64).contains(length));
-        let length = length.ok_or_else(|| invalid("invalid bulk length"))? as usize;
+        let length = length.ok_or_else(|| protocol_error("invalid bulk length"))? as usize;
         if limits.awaits_login && length > 16 * 1024 {
-            return Err(invalid("unauthenticated bulk length"));
+            return Err(protocol_error("unauthenticated bulk length"));
         }
         let word = self.at + bytes..self.at + bytes + length;
         let end = word.end + 2;
 
         // Skip the remaining words of a refused command without buffering them.
         if self.is_refused {
-            (self.skipped_bytes, self.left) = (end, self.left - 1);
+            (self.bytes_to_skip, self.remaining_args) = (end, self.remaining_args - 1);
             return Ok(None);
         }
         // Check the word count only after the command's name has been read. The caller needs the
         // name, because refusing some commands has further effects.
-        if (end > limits.command_bytes || (self.words.len() == 1 && self.left >= MAX_WORDS))
+        if (end > limits.command_bytes
+            || (self.args.len() == 1 && self.remaining_args >= MAX_TRANSACTION_ARGS))
             && let Some(refusal) = self.refusal(limits, word.clone(), input)
         {
             self.is_refused = true;
             return Ok(Some(refusal));
         }
         if input.len() < end {
-            if length >= LARGE_WORD_BYTES {
+            if length >= LARGE_ARG_BYTES {
                 self.awaited_bytes = end;
-                make_room(end, input);
+                reserve_for_request(end, input);
             }
             return Ok(Some(Step::Incomplete));
         }
         // Redis 7 skips any two bytes here without checking them, so a client that miscounts would
         // store a truncated value.
         if input[word.end..end] != *b"\r\n" {
-            return Err(invalid("invalid CRLF in request"));
+            return Err(protocol_error("invalid CRLF in request"));
         }
-        self.words.push(word);
-        (self.at, self.left) = (end, self.left - 1);
-        Ok((self.left == 0).then_some(Step::Command))
+        self.args.push(word);
+        (self.at, self.remaining_args) = (end, self.remaining_args - 1);
+        Ok((self.remaining_args == 0).then_some(Step::Command))
     }
 
     /// Returns the refusal if `word` makes a long command exceed a limit.
     #[cold]
     fn refusal(&self, limits: Limits, word: Range<usize>, input: &[u8]) -> Option<Step> {
-        let sizes = Sizes::of(limits.max_value_bytes, NEWEST);
-        if sizes.string == 0 || word.end > sizes.transaction || self.left >= MAX_WORDS {
+        let sizes = SizeLimits::new(limits.max_value_bytes, NEWEST);
+        if sizes.string == 0
+            || word.end > sizes.transaction
+            || self.remaining_args >= MAX_TRANSACTION_ARGS
+        {
             return Some(Step::TooLarge);
         }
         let name = (word.len() > sizes.element).then(|| self.command(input).name())?;
-        let max_len = longest_argument(name, sizes).filter(|max_len| word.len() > *max_len)?;
+        let max_len = max_argument_bytes(name, sizes).filter(|max_len| word.len() > *max_len)?;
         Some(Step::LongerThan(max_len as u32))
     }
 
     /// Parses an inline command or an empty line.
-    fn line(&mut self, limits: Limits, input: &mut BytesMut) -> Result<Option<Step>, Reply> {
+    fn parse_inline(
+        &mut self,
+        limits: Limits,
+        input: &mut BytesMut,
+    ) -> Result<Option<Step>, Reply> {
         let end = memchr::memchr(b'\n', &input[self.at..]).map(|found| self.at + found);
         self.at = end.unwrap_or(input.len());
-        if self.at > limits.line_bytes {
-            return Err(invalid("too big inline request"));
+        if self.at > limits.max_line_bytes {
+            return Err(protocol_error("too big inline request"));
         }
         let Some(end) = end else { return Ok(Some(Step::Incomplete)) };
-        inline::split(&mut input[..end], &mut self.words)
-            .ok_or_else(|| invalid("unbalanced quotes in request"))?;
+        inline::split(&mut input[..end], &mut self.args)
+            .ok_or_else(|| protocol_error("unbalanced quotes in request"))?;
         self.at += 1;
-        if self.words.is_empty() {
+        if self.args.is_empty() {
             self.remove(input);
             return Ok(None);
         }
@@ -294,7 +308,7 @@ impl Parser {
 /// Parses a line that consists of a type byte and a number. Returns the number, if it is valid, and
 /// the length of the line. Returns `None` if the line is incomplete.
 #[inline(always)]
-fn header(input: &[u8]) -> Option<(Option<i64>, usize)> {
+fn parse_header(input: &[u8]) -> Option<(Option<i64>, usize)> {
     let digit = |byte: u8| i64::from(byte - b'0');
     match *input {
         [_, ones @ b'0'..=b'9', b'\r', b'\n', ..] => Some((Some(digit(ones)), 4)),
@@ -304,12 +318,12 @@ fn header(input: &[u8]) -> Option<(Option<i64>, usize)> {
         [_, hundreds @ b'1'..=b'9', tens @ b'0'..=b'9', ones @ b'0'..=b'9', b'\r', b'\n', ..] => {
             Some((Some(100 * digit(hundreds) + 10 * digit(tens) + digit(ones)), 6))
         }
-        _ => any_header(input),
+        _ => parse_header_slow(input),
     }
 }
 
 /// Parses a header line that has no fast path. The result is the same as for `parse_header`.
-fn any_header(input: &[u8]) -> Option<(Option<i64>, usize)> {
+fn parse_header_slow(input: &[u8]) -> Option<(Option<i64>, usize)> {
     let Some(end) = input.iter().take(MAX_HEADER_BYTES).position(|byte| *byte == b'\r') else {
         return (input.len() >= MAX_HEADER_BYTES).then_some((None, 0));
     };
@@ -318,6 +332,6 @@ fn any_header(input: &[u8]) -> Option<(Option<i64>, usize)> {
 }
 
 #[cold]
-fn invalid(what: &str) -> Reply {
+fn protocol_error(what: &str) -> Reply {
     Reply::error(format!("ERR Protocol error: {what}"))
 }

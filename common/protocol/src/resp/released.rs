@@ -12,7 +12,7 @@ use crate::replies::{ErrorCause, Replies};
 
 /// The marker appended to a script error that a release before format 6 would otherwise mistake for
 /// a refusal.
-pub(super) const FROM_A_SCRIPT: &[u8] = b" (from a script)";
+pub(super) const SCRIPT_ERROR_MARKER: &[u8] = b" (from a script)";
 
 /// Infers the cause of an error, which must be passed without its leading `-` and its line ending.
 pub(super) fn cause_of(error: &[u8]) -> Option<ErrorCause> {

@@ -6,7 +6,7 @@ use bytes::{Buf, Bytes, BytesMut};
 use model::commands::{Spec, integer};
 use model::request::Request;
 use model::response::Refusal;
-use model::transaction::{Footprint, ScriptCalls, Shape, Tracked, Transaction};
+use model::transaction::{Footprint, ReplyShape, ScriptCalls, Tracked, Transaction};
 
 use crate::ErrorCause;
 use crate::replies::Replies;
@@ -40,7 +40,7 @@ const REJECTIONS: [&[u8]; 4] = [b"-LOADING ", b"-MISCONF ", b"-NOPERM ", b"-OOM 
 /// Returns the command that the client sent, or `None` if the connection answered it itself.
 fn command_of(request: &Request) -> Option<&'static Spec> {
     let parts = request.transaction()?.parts();
-    if parts.shape != Shape::Single {
+    if parts.shape != ReplyShape::Single {
         return Spec::named(b"exec");
     }
     Spec::of(parts.commands().next()?).filter(|spec| !spec.is_internal())
@@ -62,7 +62,7 @@ pub fn last_array(replies: &Replies) -> Option<usize> {
 }
 
 /// Splits an encoded array into its header line and its elements.
-pub fn parts_of(array: &[u8]) -> (&[u8], Vec<&[u8]>) {
+pub fn split_array(array: &[u8]) -> (&[u8], Vec<&[u8]>) {
     let (head, body) = array.split_at(memchr::memchr(b'\n', array).map_or(0, |at| at + 1));
     let mut starts = Vec::new();
     visit_replies(&BytesMut::from(body).into(), |at, _| starts.push(at));
@@ -73,19 +73,19 @@ pub fn parts_of(array: &[u8]) -> (&[u8], Vec<&[u8]>) {
 /// Removes and returns the bytes from offset `at` onward. Large values before that offset are not
 /// copied.
 pub fn split_off(replies: &mut Replies, at: usize) -> BytesMut {
-    let mut before = replies.successor();
-    pass_on(at, replies, &mut before);
+    let mut before = replies.empty_for_rewrite();
+    move_bytes(at, replies, &mut before);
     std::mem::replace(replies, before).into_text()
 }
 
 /// If `reply` is an array, moves its header line to `to`, leaving only the elements, and returns
 /// `true`.
-pub fn pass_on_array_head(reply: &mut Replies, to: &mut Replies) -> bool {
+pub fn move_array_header(reply: &mut Replies, to: &mut Replies) -> bool {
     let mut head = None;
     visit_first(reply, 1, |_, line| {
         head = (line.starts_with(b"*") && line != b"*-1").then_some(line.len() + 2);
     });
-    head.map(|bytes| pass_on(bytes, reply, to)).is_some()
+    head.map(|bytes| move_bytes(bytes, reply, to)).is_some()
 }
 
 /// Returns the length of each reply in bytes.
@@ -97,10 +97,10 @@ pub fn lengths(replies: &Replies) -> Vec<usize> {
 }
 
 /// Moves `bytes` bytes from `from` to `to` without copying large values.
-pub fn pass_on(mut bytes: usize, from: &mut Replies, to: &mut Replies) {
+pub fn move_bytes(mut bytes: usize, from: &mut Replies, to: &mut Replies) {
     while bytes > 0 {
         let piece = from.chunk().len().min(bytes);
-        from.pass_on(piece, to);
+        from.move_to(piece, to);
         bytes -= piece;
     }
 }
@@ -170,7 +170,7 @@ impl Popped {
     /// Classifies the reply.
     pub fn of(reply: Replies) -> Popped {
         match reply.cause_at(0) {
-            Some(ErrorCause::Refused(why)) if why.can_be_repeated() => Popped::Refused(why),
+            Some(ErrorCause::Refused(why)) if why.is_retryable() => Popped::Refused(why),
             Some(ErrorCause::Refused(_)) => Popped::Unknown(reply),
             None if matches!(reply.chunk(), b"*-1\r\n" | b"$-1\r\n" | b"_\r\n") => Popped::Nothing,
             Some(ErrorCause::Limit) | None => Popped::Replied(reply),
@@ -185,7 +185,7 @@ pub fn take_footprints(requests: &[Request], replies: &mut Replies) -> Option<Ve
     let is_wrapped = |it: &Transaction, reply: &Replies| {
         it.tracked() != Tracked::Nothing && reply.chunk().starts_with(b"*")
     };
-    take_first_parts(requests, replies, is_wrapped)?
+    take_attachments(requests, replies, is_wrapped)?
         .iter()
         .map(|it| Footprint::decode(it))
         .collect()
@@ -195,25 +195,25 @@ pub fn take_footprints(requests: &[Request], replies: &mut Replies) -> Option<Ve
 /// if any is malformed. Within a reply, they precede the footprint.
 pub fn take_script_calls(requests: &[Request], replies: &mut Replies) -> Option<Vec<Bytes>> {
     /// Enough bytes for the mark and the two header lines before it.
-    const HEAD_BYTES: usize = 16 + ScriptCalls::MARK.len();
-    take_first_parts(requests, replies, |transaction, reply| {
-        let head = Vec::from_iter(reply.parts().flatten().copied().take(HEAD_BYTES));
+    const REPLY_PREFIX_BYTES: usize = 16 + ScriptCalls::MARKER.len();
+    take_attachments(requests, replies, |transaction, reply| {
+        let head = Vec::from_iter(reply.parts().flatten().copied().take(REPLY_PREFIX_BYTES));
         let first =
             head.strip_prefix(b"*2\r\n$").and_then(|it| it.splitn(2, |byte| *byte == b'\n').nth(1));
-        transaction.is_monitored && first.is_some_and(|it| it.starts_with(ScriptCalls::MARK))
+        transaction.is_monitored && first.is_some_and(|it| it.starts_with(ScriptCalls::MARKER))
     })
 }
 
 /// Unwraps replies to which the server has attached extra data. Such a reply is an array of two
 /// elements: the extra data and the real reply. This leaves only the real replies in `replies`, and
 /// returns the extra data.
-fn take_first_parts(
+fn take_attachments(
     requests: &[Request],
     replies: &mut Replies,
     is_wrapped: impl Fn(&Transaction, &Replies) -> bool,
 ) -> Option<Vec<Bytes>> {
     let mut attachments = Vec::new();
-    let mut unwrapped = replies.successor();
+    let mut unwrapped = replies.empty_for_rewrite();
     let answered =
         requests.iter().filter(|it| !matches!(it, Request::Replied(it) if it.is_empty()));
     for (request, length) in answered.zip(lengths(replies)) {
@@ -224,9 +224,9 @@ fn take_first_parts(
             attachments.push(replies.copy_to_bytes(bytes));
             replies.advance(2);
         }
-        pass_on(replies.len().checked_sub(later_bytes)?, replies, &mut unwrapped);
+        move_bytes(replies.len().checked_sub(later_bytes)?, replies, &mut unwrapped);
     }
-    pass_on(replies.len(), replies, &mut unwrapped);
+    move_bytes(replies.len(), replies, &mut unwrapped);
     *replies = unwrapped;
     Some(attachments)
 }

@@ -6,14 +6,14 @@
 
 use std::net::SocketAddr;
 
-use model::commands::{REDIS_VERSION, quoting, wrong_arity};
+use model::commands::{REDIS_VERSION, error_quoting, wrong_arity};
 use model::transaction::Reply;
 
-use super::shard::{Shard, id};
+use super::shard::{Shard, node_id};
 
-const NO_SUCH_MASTER: Reply = Reply::fixed_error("ERR No such master with that name");
+const NO_SUCH_MASTER: Reply = Reply::static_error("ERR No such master with that name");
 
-const NOT_MANAGED: Reply = Reply::fixed_error(
+const NOT_MANAGED: Reply = Reply::static_error(
     "ERR a load balancer is not managed by SENTINEL: stop it to move its clients to another one",
 );
 
@@ -45,14 +45,14 @@ pub struct SentinelView {
     pub shard: Shard,
     /// Whether the sentinel closes all connections except those of subscribers, so that clients ask
     /// another sentinel.
-    pub turns_away: bool,
+    pub rejects_clients: bool,
     /// The other sentinels.
     pub others: Vec<SocketAddr>,
 }
 
 impl SentinelView {
     /// Returns the reply to `SENTINEL subcommand [name]`.
-    pub fn answer(&self, subcommand: &[u8], arguments: &[&[u8]]) -> Reply {
+    pub fn reply(&self, subcommand: &[u8], arguments: &[&[u8]]) -> Reply {
         let lower = String::from_utf8_lossy(subcommand).to_ascii_lowercase();
         match (SUBCOMMANDS.iter().find(|(name, _)| *name == lower), &*lower) {
             (Some((_, count)), _) if *count == arguments.len() => {}
@@ -61,7 +61,11 @@ impl SentinelView {
                 return NOT_MANAGED;
             }
             (None, _) => {
-                return quoting("ERR unknown subcommand '", subcommand, "'. Try SENTINEL HELP.");
+                return error_quoting(
+                    "ERR unknown subcommand '",
+                    subcommand,
+                    "'. Try SENTINEL HELP.",
+                );
             }
         }
         let is_known = arguments.iter().all(|name| *name == self.name.as_bytes());
@@ -73,20 +77,20 @@ impl SentinelView {
             "get-master-addr-by-name" if !is_known || self.shard.is_down => Reply::NilArray,
             _ if !is_known => NO_SUCH_MASTER,
             "get-master-addr-by-name" => {
-                Reply::Array(words(self.shard.master).map(Reply::bulk).into())
+                Reply::Array(ip_and_port(self.shard.master).map(Reply::bulk).into())
             }
             "master" => self.master(),
             "masters" => Reply::Array(vec![self.master()]),
             "sentinels" => {
-                let each = |at: &SocketAddr| instance(&id(*at), *at, "sentinel", &[]);
+                let each = |at: &SocketAddr| instance(&node_id(*at), *at, "sentinel", &[]);
                 Reply::Array(self.others.iter().map(each).collect())
             }
             "replicas" | "slaves" => {
                 Reply::Array(self.shard.replicas.iter().map(|at| self.replica(*at)).collect())
             }
-            "myid" => Reply::bulk(id(self.own)),
+            "myid" => Reply::bulk(node_id(self.own)),
             "ckquorum" if self.shard.is_down => {
-                Reply::fixed_error("NOQUORUM this load balancer reaches no leader")
+                Reply::static_error("NOQUORUM this load balancer reaches no leader")
             }
             "ckquorum" => {
                 let count = self.others.len() + 1;
@@ -110,7 +114,7 @@ impl SentinelView {
     }
 
     fn replica(&self, address: SocketAddr) -> Reply {
-        let [host, port] = words(self.shard.master);
+        let [host, port] = ip_and_port(self.shard.master);
         let more = [
             ("role-reported", "slave"),
             ("master-link-down-time", "0"),
@@ -131,14 +135,14 @@ impl SentinelView {
         let server = format!(
             "# Server\r\nredis_version:{REDIS_VERSION}\r\nredis_mode:sentinel\r\nrun_id:{}\r\n\
              tcp_port:{}\r\n",
-            id(*own),
+            node_id(*own),
             own.port()
         );
         let sentinel = format!(
             "# Sentinel\r\nsentinel_masters:1\r\nsentinel_tilt:0\r\n\
              master0:name={name},status={},address={},slaves={},sentinels={}\r\n",
             if self.shard.is_down { "sdown" } else { "ok" },
-            words(shard.master).join(":"),
+            ip_and_port(shard.master).join(":"),
             shard.replicas.len(),
             self.others.len() + 1
         );
@@ -155,18 +159,21 @@ impl SentinelView {
     /// `old`.
     pub fn events_since(&self, old: &SentinelView) -> Vec<(&'static str, String)> {
         let name = &self.name;
-        let master = words(self.shard.master).join(" ");
+        let master = ip_and_port(self.shard.master).join(" ");
         let switch = (old.shard.master != self.shard.master).then(|| {
-            ("+switch-master", format!("{name} {} {master}", words(old.shard.master).join(" ")))
+            (
+                "+switch-master",
+                format!("{name} {} {master}", ip_and_port(old.shard.master).join(" ")),
+            )
         });
         // This event makes Lettuce subscribe to sentinels that were down when it started.
         let joined = self.others.iter().filter(|at| !old.others.contains(at)).map(|at| {
-            let address = words(*at).join(" ");
-            ("+sentinel", format!("sentinel {} {address} @ {name} {master}", id(*at)))
+            let address = ip_and_port(*at).join(" ");
+            ("+sentinel", format!("sentinel {} {address} @ {name} {master}", node_id(*at)))
         });
         // These events make clients that read from replicas refresh their list of replicas.
         let of_replica = |channel, at: &SocketAddr| {
-            (channel, format!("slave {at} {} @ {name} {master}", words(*at).join(" ")))
+            (channel, format!("slave {at} {} @ {name} {master}", ip_and_port(*at).join(" ")))
         };
         let [before, now] = [old, self].map(|view| &view.shard.replicas);
         let added = now.difference(before).map(|at| of_replica("+slave", at));
@@ -176,15 +183,20 @@ impl SentinelView {
     }
 }
 
-fn words(address: SocketAddr) -> [String; 2] {
+fn ip_and_port(address: SocketAddr) -> [String; 2] {
     [address.ip().to_string(), address.port().to_string()]
 }
 
 /// Builds the map that describes one master, replica or sentinel, followed by the fields `more`.
 fn instance(name: &str, address: SocketAddr, flags: &str, more: &[(&str, &str)]) -> Reply {
-    let [ip, port] = words(address);
-    let first =
-        [("name", name), ("ip", &ip), ("port", &port), ("runid", &id(address)), ("flags", flags)];
+    let [ip, port] = ip_and_port(address);
+    let first = [
+        ("name", name),
+        ("ip", &ip),
+        ("port", &port),
+        ("runid", &node_id(address)),
+        ("flags", flags),
+    ];
     let fields = first.iter().chain(more);
     Reply::Map(fields.map(|(name, value)| (Reply::bulk(name), Reply::bulk(value))).collect())
 }

@@ -28,7 +28,7 @@ pub struct Shard {
 
 impl Shard {
     /// Creates a shard that contains only this node, as the master.
-    pub fn alone(own: SocketAddr) -> Self {
+    pub fn single_node(own: SocketAddr) -> Self {
         Shard { own, master: own, replicas: BTreeSet::new(), epoch: 0, is_down: false }
     }
 
@@ -82,7 +82,7 @@ impl Shard {
 
 /// Derives a node id of forty hexadecimal digits, as in Redis. Every node derives the same id for a
 /// given address.
-pub(super) fn id(address: SocketAddr) -> String {
+pub(super) fn node_id(address: SocketAddr) -> String {
     let hash = digest(&SHA256, address.to_string().as_bytes());
     hash.as_ref()[..20].iter().map(|byte| format!("{byte:02x}")).collect()
 }

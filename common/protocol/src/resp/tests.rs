@@ -3,13 +3,13 @@
 use bytes::Bytes;
 use model::request::Request;
 use model::response::{Refusal, Response};
-use model::transaction::{Builder, Reply, ReplyForm, Shape, Transaction};
+use model::transaction::{Builder, Reply, ReplyEncoding, ReplyShape, Transaction};
 
 use super::encode::{put_reply, refusal};
 
 use crate::{Protocol, Replies};
 
-fn encoded(replies: &[Reply], form: ReplyForm) -> Replies {
+fn encoded(replies: &[Reply], form: ReplyEncoding) -> Replies {
     let mut out = Replies::default();
     replies.iter().for_each(|reply| put_reply(reply, form, &mut out));
     out
@@ -39,8 +39,8 @@ fn kinds() -> Vec<(Reply, &'static str, &'static str)> {
 fn every_reply_kind_encodes_in_resp2_and_resp3() {
     for (reply, resp2, resp3) in kinds() {
         let replies = [reply];
-        assert_eq!(text(encoded(&replies, ReplyForm::Resp2)), resp2);
-        assert_eq!(text(encoded(&replies, ReplyForm::Resp3)), resp3);
+        assert_eq!(text(encoded(&replies, ReplyEncoding::Resp2)), resp2);
+        assert_eq!(text(encoded(&replies, ReplyEncoding::Resp3)), resp3);
     }
 }
 
@@ -52,29 +52,29 @@ fn refusal_code_tells_whether_the_command_may_have_run() {
         (Refusal::SessionOver, "-UNKNOWN session unknown, outcome unknown"),
         (Refusal::OutOfMemory, "-OOM command not allowed when used memory > 'maxmemory'."),
     ] {
-        assert_eq!(text(encoded(&[refusal(why)], ReplyForm::Resp2)), line);
+        assert_eq!(text(encoded(&[refusal(why)], ReplyEncoding::Resp2)), line);
     }
 }
 
 #[test]
 fn large_values_are_shared_and_charged_only_if_unique() {
     let stored = Bytes::from(vec![b'v'; 1 << 20]);
-    let shared = encoded(&[Reply::Bulk(stored.clone())], ReplyForm::Resp2);
+    let shared = encoded(&[Reply::Bulk(stored.clone())], ReplyEncoding::Resp2);
     assert!(shared.len() > stored.len() && shared.own_bytes() < 200);
-    let own = encoded(&[Reply::bulk(&stored)], ReplyForm::Resp2);
+    let own = encoded(&[Reply::bulk(&stored)], ReplyEncoding::Resp2);
     assert!(own.text.len() < 200 && own.own_bytes() > stored.len());
 }
 
 #[test]
 fn a_forwarded_batch_is_answered_in_the_protocol_of_its_client() {
     let of = |form| {
-        let body = Builder::default().body(Shape::Exec, 0);
+        let body = Builder::default().body(ReplyShape::Exec, 0);
         let transaction = Request::Transaction(Transaction::new(body, form, 1).unwrap());
-        Protocol::of_requests(&[Request::Replied("+OK\r\n".into()), transaction])
+        Protocol::from_requests(&[Request::Replied("+OK\r\n".into()), transaction])
     };
-    assert_eq!([ReplyForm::Resp2, ReplyForm::Resp3].map(of), [Protocol::Resp; 2]);
-    assert_eq!(of(ReplyForm::Packed), Protocol::Memcached);
-    assert_eq!(Protocol::of_requests(&[Request::Version]), Protocol::Memcached);
+    assert_eq!([ReplyEncoding::Resp2, ReplyEncoding::Resp3].map(of), [Protocol::Resp; 2]);
+    assert_eq!(of(ReplyEncoding::Packed), Protocol::Memcached);
+    assert_eq!(Protocol::from_requests(&[Request::Version]), Protocol::Memcached);
 }
 
 #[test]
@@ -90,21 +90,23 @@ fn relay_finds_old_release_refusals_but_not_lookalikes() {
         others.push(Reply::bulk("-TRYAGAIN busy, not executed\r\n".repeat(large)));
         let with =
             |error: Reply| Vec::from_iter(others.iter().flat_map(|it| [it.clone(), error.clone()]));
-        for form in [ReplyForm::Resp2, ReplyForm::Resp3] {
+        for form in [ReplyEncoding::Resp2, ReplyEncoding::Resp3] {
             assert_eq!(relayed(&others, form).count_causes(), 0);
             let replies = relayed(&with(refusal(Refusal::Busy)), form);
             assert_eq!(replies.count_causes(), others.len());
             let reworded = encoded(&with(Reply::error("ERR busy, not executed")), form);
-            assert!(crate::resp::without_try_again(replies).into_text() == reworded.into_text());
+            assert!(
+                crate::resp::replace_tryagain_with_err(replies).into_text() == reworded.into_text()
+            );
         }
     }
 }
 
 #[test]
 fn script_errors_resembling_refusals_are_marked_for_old_releases() {
-    let body = Builder::default().body(Shape::Exec, 0);
+    let body = Builder::default().body(ReplyShape::Exec, 0);
     let request =
-        Request::Transaction(Transaction::of_origin(5, body, ReplyForm::Resp2, 1).unwrap());
+        Request::Transaction(Transaction::with_origin(5, body, ReplyEncoding::Resp2, 1).unwrap());
     let mut out = Replies::default();
     Protocol::Resp.encode(&request, Response::Replied(&refusal(Refusal::Busy)), &mut out);
     assert_eq!(text(out), "-TRYAGAIN busy, not executed (from a script)");

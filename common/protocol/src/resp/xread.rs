@@ -18,9 +18,9 @@ use bytes::{BufMut, Bytes, BytesMut};
 use model::commands::{NOT_AN_INTEGER, SYNTAX_ERROR, entry_fields, integer, stream_prefix};
 use model::limits::{MAX_READ_REPLY_BYTES, MAX_REPLY_BYTES, MAX_WATCHED_PREFIXES};
 use model::operation::{Event, EventFormat, EventId, Events};
-use model::request::poll::{EventsAnswer, EventsPoll};
-use model::request::watch::{ListItems, Page, narrow};
-use model::transaction::{REPLY_TOO_LARGE, Reply, ReplyForm, Transaction};
+use model::request::poll::{EventsPoll, EventsReply};
+use model::request::watch::{ListItems, Page, narrow_prefix};
+use model::transaction::{REPLY_TOO_LARGE, Reply, ReplyEncoding, Transaction};
 
 use super::encode::put_number;
 use crate::Replies;
@@ -29,12 +29,12 @@ use crate::Replies;
 /// have events. Beyond this, it gets a bookmark, which is an entry that only advances its id.
 const MAX_REVISIONS_BEHIND: u64 = 16;
 
-const UNBALANCED: Reply = Reply::fixed_error(
+const UNBALANCED: Reply = Reply::static_error(
     "ERR Unbalanced 'xread' list of streams: for each stream key an ID or '$' must be specified.",
 );
 
 const INVALID_ID: Reply =
-    Reply::fixed_error("ERR Invalid stream ID specified as stream command argument");
+    Reply::static_error("ERR Invalid stream ID specified as stream command argument");
 
 /// A parsed `XREAD` on change streams.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -44,7 +44,7 @@ pub struct Xread {
     count: u32,
     /// How long the command waits for an event.
     pub block: Duration,
-    form: ReplyForm,
+    form: ReplyEncoding,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -71,7 +71,7 @@ impl Xread {
     /// Parses the transaction as an `XREAD`, restricting the prefixes to the transaction's scope.
     /// Returns `None` if the transaction is not a standalone `XREAD`.
     pub fn of(transaction: &Transaction) -> Option<Result<Xread, Reply>> {
-        let words: Vec<_> = transaction.standalone("xread")?.skip(1).collect();
+        let words: Vec<_> = transaction.standalone_command("xread")?.skip(1).collect();
         Some(Xread::parse(transaction, &words))
     }
 
@@ -84,7 +84,7 @@ impl Xread {
             match &option.to_ascii_lowercase()[..] {
                 b"streams" if rest.len() % 2 == 0 => return Err(UNBALANCED),
                 b"streams" => break words[1..].split_at(words.len() / 2),
-                b"block" => read.block = block(value)?,
+                b"block" => read.block = parse_block_timeout(value)?,
                 b"count" => {
                     let count = integer(value).ok_or(NOT_AN_INTEGER)?;
                     read.count = count.clamp(0, u32::MAX.into()) as u32;
@@ -99,7 +99,7 @@ impl Xread {
             )));
         }
         for (name, id) in names.iter().zip(ids) {
-            let prefix = narrow(stream_prefix(name)?, &transaction.scope)?;
+            let prefix = narrow_prefix(stream_prefix(name)?, &transaction.scope)?;
             let start = match *id {
                 b"$" => Start::Now,
                 id if !id.eq_ignore_ascii_case(b"list") => {
@@ -107,7 +107,7 @@ impl Xread {
                 }
                 _ if names.len() == 1 => Start::List,
                 _ => {
-                    return Err(Reply::fixed_error(
+                    return Err(Reply::static_error(
                         "ERR the id 'list' is for one stream at a time",
                     ));
                 }
@@ -118,7 +118,7 @@ impl Xread {
     }
 
     /// Returns the state machine for listing the current items, if the command has the id `list`.
-    pub fn listing(&self) -> Option<Listing> {
+    pub fn listing(&self) -> Option<ListingReply> {
         let stream = self.streams.first().filter(|stream| stream.start == Start::List)?;
         let list = ListItems {
             db: self.db,
@@ -126,22 +126,22 @@ impl Xread {
             after: None,
             ..ListItems::default()
         };
-        Some(Listing::new(self.clone(), list))
+        Some(ListingReply::new(self.clone(), list))
     }
 
     /// Returns whether any stream has the id `$`.
-    pub fn needs_now(&self) -> bool {
+    pub fn has_unresolved_ids(&self) -> bool {
         self.streams.iter().any(|stream| stream.start == Start::Now)
     }
 
     /// Resolves every `$` id to the position `now`.
-    pub fn set_now(&mut self, now: EventId) {
+    pub fn resolve_ids(&mut self, now: EventId) {
         let streams = self.streams.iter_mut().filter(|stream| stream.start == Start::Now);
         streams.for_each(|stream| stream.start = Start::After(now));
     }
 
     /// Returns whether `self` and `other` ask for the same events.
-    pub fn repeats(&self, other: &Xread) -> bool {
+    pub fn reads_same_events(&self, other: &Xread) -> bool {
         self.db == other.db && self.streams == other.streams
     }
 
@@ -169,7 +169,7 @@ impl Xread {
     ///
     /// # Errors
     /// Fails if the reply would be too large.
-    pub fn encode_events(&self, polled: &EventsAnswer) -> Result<Option<BytesMut>, Reply> {
+    pub fn encode_events(&self, polled: &EventsReply) -> Result<Option<BytesMut>, Reply> {
         let events = |stream| self.events_of(stream, polled.events());
 
         // Select the streams that have events or need a bookmark, each with its event count.
@@ -208,12 +208,12 @@ impl Xread {
 
     fn begin(&self, streams: usize, bytes: usize) -> BytesMut {
         let mut out = BytesMut::with_capacity(256 + bytes);
-        put_number(if self.form == ReplyForm::Resp3 { b'%' } else { b'*' }, streams, &mut out);
+        put_number(if self.form == ReplyEncoding::Resp3 { b'%' } else { b'*' }, streams, &mut out);
         out
     }
 
     fn begin_stream(&self, stream: &Stream, entries: usize, out: &mut BytesMut) {
-        if self.form != ReplyForm::Resp3 {
+        if self.form != ReplyEncoding::Resp3 {
             out.put_slice(b"*2\r\n");
         }
         put_bulk(&[&stream.name], out);
@@ -222,10 +222,10 @@ impl Xread {
 }
 
 /// Parses the timeout of `BLOCK` in milliseconds. 0 means forever.
-fn block(word: &[u8]) -> Result<Duration, Reply> {
+fn parse_block_timeout(word: &[u8]) -> Result<Duration, Reply> {
     match integer(word) {
-        None => Err(Reply::fixed_error("ERR timeout is not an integer or out of range")),
-        Some(..0) => Err(Reply::fixed_error("ERR timeout is negative")),
+        None => Err(Reply::static_error("ERR timeout is not an integer or out of range")),
+        Some(..0) => Err(Reply::static_error("ERR timeout is negative")),
         Some(0) => Ok(Duration::MAX),
         Some(ms) => Ok(Duration::from_millis(ms.unsigned_abs())),
     }
@@ -268,7 +268,7 @@ fn put_bulk(parts: &[&[u8]], out: &mut BytesMut) {
     out.extend_from_slice(b"\r\n");
 }
 
-const TOO_MANY_ITEMS: Reply = Reply::fixed_error(
+const TOO_MANY_ITEMS: Reply = Reply::static_error(
     "STORELIMIT the items of this prefix are too large for one reply: list a longer prefix, or use `client \
      watch --list`",
 );
@@ -289,12 +289,12 @@ const TOO_MANY_ITEMS: Reply = Reply::fixed_error(
 /// **Invariant.** Applying the entries in order, up to and including a page, yields the items up to
 /// that page's last key as of that page's revision.
 #[derive(Debug)]
-pub struct Listing {
+pub struct ListingReply {
     read: Xread,
     /// The request for the next page.
     list: ListItems,
     /// The id of the last event that is reflected in the entries collected so far.
-    place: EventId,
+    position: EventId,
     /// A page that is held back until the events that precede it have been fetched.
     page: Option<Page>,
     parts: Vec<Bytes>,
@@ -302,10 +302,10 @@ pub struct Listing {
     bytes: usize,
 }
 
-impl Listing {
+impl ListingReply {
     fn new(read: Xread, list: ListItems) -> Self {
-        let place = EventId::default();
-        Listing { read, list, place, page: None, parts: Vec::new(), entries: 0, bytes: 0 }
+        let position = EventId::default();
+        ListingReply { read, list, position, page: None, parts: Vec::new(), entries: 0, bytes: 0 }
     }
 
     /// Returns the next request to send.
@@ -315,7 +315,9 @@ impl Listing {
     pub fn request(&self) -> Result<Transaction, Reply> {
         match self.page {
             None => self.list.transaction(),
-            Some(_) => EventsPoll { after: self.place, count: 0, ..self.read.poll() }.transaction(),
+            Some(_) => {
+                EventsPoll { after: self.position, count: 0, ..self.read.poll() }.transaction()
+            }
         }
     }
 
@@ -326,30 +328,30 @@ impl Listing {
     /// Returns the error reply for the client if the request failed or the listing is too large.
     pub fn handle(&mut self, answer: Reply) -> Result<Option<Replies>, Reply> {
         let page = if let Some(page) = self.page.take() {
-            self.add_events(&EventsAnswer::of(&answer).ok_or(answer)?, page.revision)?;
+            self.add_events(&EventsReply::from_reply(&answer).ok_or(answer)?, page.revision)?;
             page
         } else {
-            Page::of(&answer).ok_or(answer)?
+            Page::from_reply(&answer).ok_or(answer)?
         };
 
         // Hold a later page back until all events up to its revision have been added.
         let end = EventId::end_of(page.revision);
-        if self.list.after.is_some() && self.place < end {
+        if self.list.after.is_some() && self.position < end {
             self.page = Some(page);
             return Ok(None);
         }
         self.add(page.items())?;
-        self.place = end;
+        self.position = end;
         let last = page.items().last().filter(|_| page.has_more);
         self.list.after = last.map(|item| Bytes::copy_from_slice(item.key));
         Ok(self.list.after.is_none().then(|| self.finish()))
     }
 
     /// Adds the events up to `revision` that affect keys which have already been listed.
-    fn add_events(&mut self, polled: &EventsAnswer, revision: u64) -> Result<(), Reply> {
+    fn add_events(&mut self, polled: &EventsReply, revision: u64) -> Result<(), Reply> {
         let ListItems { db, prefix, after, .. } = self.list.clone();
         let events = polled.events().filter_map(|event| event.for_prefix(db, &prefix));
-        self.place = polled.through;
+        self.position = polled.through;
         self.add(events.filter(|it| it.id.revision <= revision && Some(it.key) <= after.as_deref()))
     }
 
@@ -368,7 +370,7 @@ impl Listing {
         let mut head = self.read.begin(1, 0);
         self.read.begin_stream(&self.read.streams[0], self.entries + 1, &mut head);
         let mut bookmark = BytesMut::new();
-        put_bookmark(self.place, &self.list.prefix, &mut bookmark);
+        put_bookmark(self.position, &self.list.prefix, &mut bookmark);
         let mut out = Replies::from(head);
         self.parts.drain(..).chain([bookmark.freeze()]).for_each(|part| out.append(part));
         out
@@ -378,8 +380,8 @@ impl Listing {
 #[cfg(test)]
 mod tests {
     use model::operation::EventKind::{self, Delete, Set};
-    use model::request::poll::{Answer, Poll};
-    use model::transaction::{Builder, ReplyForm, Shape};
+    use model::request::poll::{Poll, PollReply};
+    use model::transaction::{Builder, ReplyEncoding, ReplyShape};
 
     use super::*;
 
@@ -397,13 +399,14 @@ mod tests {
         let mut builder = Builder::default();
         builder.then(&["xread", "count", "1", "streams", "changes:", "list"]);
         let asked =
-            Transaction::new(builder.body(Shape::Single, 0), ReplyForm::Resp2, 100).unwrap();
+            Transaction::new(builder.body(ReplyShape::Single, 0), ReplyEncoding::Resp2, 100)
+                .unwrap();
         let mut listing = Xread::of(&asked).unwrap().unwrap().listing().unwrap();
         let page = |revision, key, has_more| {
             Page { encoded: encoded(&[(revision, Set, key)]), revision, has_more }.into_reply()
         };
         assert!(listing.handle(page(40, "b", true)).unwrap().is_none());
-        let next = ListItems::of(&listing.request().unwrap()).unwrap().unwrap();
+        let next = ListItems::from_transaction(&listing.request().unwrap()).unwrap().unwrap();
         assert_eq!(next.after.unwrap(), "b");
         let mut reply = listing.handle(page(45, "c", false)).unwrap();
         for (after, through, events) in [
@@ -411,14 +414,15 @@ mod tests {
             (42, 46, [(45, Set, "a"), (46, Delete, "a")]),
         ] {
             assert!(reply.is_none());
-            let Some(Ok(Poll::Events(poll))) = Poll::of(&listing.request().unwrap()) else {
+            let Some(Ok(Poll::Events(poll))) = Poll::from_transaction(&listing.request().unwrap())
+            else {
                 panic!("a poll follows each page")
             };
             assert_eq!(poll.after, EventId::end_of(after));
             let through = EventId::end_of(through);
             let polled =
-                EventsAnswer { encoded: encoded(&events), through, ..EventsAnswer::default() };
-            reply = listing.handle(Answer::Events(polled).into_reply()).unwrap();
+                EventsReply { encoded: encoded(&events), through, ..EventsReply::default() };
+            reply = listing.handle(PollReply::Events(polled).into_reply()).unwrap();
         }
         let text = reply.unwrap().into_text();
         let words = str::from_utf8(&text).unwrap().split_whitespace();

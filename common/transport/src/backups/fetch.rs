@@ -18,21 +18,21 @@ use model::version::{FUNCTION_FILES, RDB_FILES};
 use serde::de::DeserializeOwned;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 
-use super::link::{AboutRdb, DATA, MESSAGE, ToMember, ToOperator, WINDOW_BYTES, Wanted};
+use super::link::{DATA, FetchKind, MESSAGE, RdbInfo, ToMember, ToOperator, WINDOW_BYTES};
 use crate::endpoint::Endpoint;
 use crate::lanes::Lane;
 use crate::link::Link;
 use crate::read::Receive;
 
 /// A backup fails after this long without data from the server.
-const SILENCE: Duration = Duration::from_secs(60);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// How long to keep retrying while the server has no leader.
-const LEADERLESS: Duration = Duration::from_secs(10);
+const NO_LEADER_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The server sends only as many bytes as this side has allowed. Each time this many bytes have
 /// been written to the output, the server is allowed to send as many again.
-const ROOM_STEP_BYTES: u64 = (WINDOW_BYTES / 4) as u64;
+const CREDIT_STEP_BYTES: u64 = (WINDOW_BYTES / 4) as u64;
 
 /// An error from fetching a backup.
 #[derive(Debug, thiserror::Error)]
@@ -68,11 +68,11 @@ pub enum FetchError {
 
 /// The metadata and progress of a backup that is being fetched.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Fetched<About> {
+pub struct FetchProgress<About> {
     /// The backup's header, which describes its origin.
-    pub about: About,
+    pub header: About,
     /// The details of the RDB file, if the backup is one.
-    pub rdb: Option<AboutRdb>,
+    pub rdb: Option<RdbInfo>,
     /// The number of bytes written so far.
     pub bytes: u64,
 }
@@ -91,10 +91,10 @@ enum FromServer {
 pub fn fetch<About: DeserializeOwned>(
     peer: SocketAddr,
     key: &ClusterKey,
-    wanted: Wanted,
+    wanted: FetchKind,
     out: &mut dyn Write,
-    mut progress: impl FnMut(&Fetched<About>),
-) -> Result<Fetched<About>, FetchError> {
+    mut progress: impl FnMut(&FetchProgress<About>),
+) -> Result<FetchProgress<About>, FetchError> {
     let lost = |why: String| FetchError::Lost { peer, why };
     let (events_in, events) = channel();
     let (asks, asks_out) = unbounded_channel();
@@ -102,7 +102,7 @@ pub fn fetch<About: DeserializeOwned>(
     // Run the link on its own thread, so that a slow disk does not make this side look dead to the
     // server.
     let thread = std::thread::spawn(move || run_link(peer, &key, wanted, &events_in, asks_out));
-    let until = Instant::now() + LEADERLESS;
+    let until = Instant::now() + NO_LEADER_TIMEOUT;
 
     // Repeat the request while the refusal is temporary. Only the first request grants credit.
     let mut room = WINDOW_BYTES as u64;
@@ -110,16 +110,18 @@ pub fn fetch<About: DeserializeOwned>(
         let room = std::mem::take(&mut room);
         // If the link is gone, the next event reports that.
         let _ = asks.send(match wanted {
-            Wanted::Backup => ToMember::Backup { room },
-            Wanted::Functions => ToMember::Functions { room },
-            Wanted::Rdb(format) => ToMember::Rdb { room, format: format.map(|it| it.to_string()) },
+            FetchKind::Backup => ToMember::Backup { room },
+            FetchKind::Functions => ToMember::Functions { room },
+            FetchKind::Rdb(format) => {
+                ToMember::Rdb { room, format: format.map(|it| it.to_string()) }
+            }
         });
         match receive(peer, &events, &asks, out, &mut progress) {
-            Ok(Answer::Whole(fetched)) => break Ok(fetched),
-            Ok(Answer::NotNow(why)) if Instant::now() > until => {
+            Ok(FetchOutcome::Complete(fetched)) => break Ok(fetched),
+            Ok(FetchOutcome::RetryLater(why)) if Instant::now() > until => {
                 break Err(FetchError::Refused { peer, why });
             }
-            Ok(Answer::NotNow(_)) => std::thread::sleep(Duration::from_millis(100)),
+            Ok(FetchOutcome::RetryLater(_)) => std::thread::sleep(Duration::from_millis(100)),
             Err(error) => break Err(error),
         }
     };
@@ -134,10 +136,10 @@ pub fn fetch<About: DeserializeOwned>(
     }
 }
 
-enum Answer<About> {
-    Whole(Fetched<About>),
+enum FetchOutcome<About> {
+    Complete(FetchProgress<About>),
     /// A refusal that may be temporary.
-    NotNow(String),
+    RetryLater(String),
 }
 
 /// Receives the server's reply to one request, writes the data to `out`, and verifies its length
@@ -147,18 +149,18 @@ fn receive<About: DeserializeOwned>(
     events: &Receiver<FromServer>,
     asks: &UnboundedSender<ToMember>,
     out: &mut dyn Write,
-    progress: &mut impl FnMut(&Fetched<About>),
-) -> Result<Answer<About>, FetchError> {
+    progress: &mut impl FnMut(&FetchProgress<About>),
+) -> Result<FetchOutcome<About>, FetchError> {
     let incomplete = |why: &str| FetchError::Incomplete { peer, why: why.to_owned() };
-    let mut fetched: Option<Fetched<About>> = None;
+    let mut fetched: Option<FetchProgress<About>> = None;
     let mut crc = 0;
     let mut credit = 0;
     loop {
-        let frame = match events.recv_timeout(SILENCE) {
+        let frame = match events.recv_timeout(IDLE_TIMEOUT) {
             Ok(FromServer::Frame(frame)) => frame,
             Ok(FromServer::Closed(why)) => return Err(FetchError::Lost { peer, why }),
             Err(RecvTimeoutError::Timeout) => {
-                let why = format!("nothing was heard for {} s", SILENCE.as_secs());
+                let why = format!("nothing was heard for {} s", IDLE_TIMEOUT.as_secs());
                 return Err(FetchError::Lost { peer, why });
             }
             Err(RecvTimeoutError::Disconnected) => {
@@ -173,7 +175,7 @@ fn receive<About: DeserializeOwned>(
                 fetched.bytes += data.len() as u64;
                 credit += data.len() as u64;
                 progress(fetched);
-                if credit >= ROOM_STEP_BYTES {
+                if credit >= CREDIT_STEP_BYTES {
                     // If the link is gone, the next event reports that.
                     let _ = asks.send(ToMember::More { bytes: std::mem::take(&mut credit) });
                 }
@@ -182,9 +184,11 @@ fn receive<About: DeserializeOwned>(
                 match serde_json::from_slice(&frame[1..]) {
                     Ok(ToOperator::Measuring) => {}
                     Ok(ToOperator::Begins { about, rdb }) => {
-                        progress(fetched.insert(Fetched { about, rdb, bytes: 0 }));
+                        progress(fetched.insert(FetchProgress { header: about, rdb, bytes: 0 }));
                     }
-                    Ok(ToOperator::Refused { why, again: true }) => return Ok(Answer::NotNow(why)),
+                    Ok(ToOperator::Refused { why, again: true }) => {
+                        return Ok(FetchOutcome::RetryLater(why));
+                    }
                     Ok(ToOperator::Refused { why, again: false }) => {
                         return Err(FetchError::Refused { peer, why });
                     }
@@ -193,7 +197,7 @@ fn receive<About: DeserializeOwned>(
                         if (sent, crc32c) != (fetched.bytes, crc) {
                             return Err(incomplete("its checksum does not match"));
                         }
-                        return Ok(Answer::Whole(fetched));
+                        return Ok(FetchOutcome::Complete(fetched));
                     }
                     Err(error) => return Err(incomplete(&error.to_string())),
                 };
@@ -208,7 +212,7 @@ fn receive<About: DeserializeOwned>(
 fn run_link(
     peer: SocketAddr,
     key: &ClusterKey,
-    wanted: Wanted,
+    wanted: FetchKind,
     events: &Sender<FromServer>,
     asks: UnboundedReceiver<ToMember>,
 ) -> Result<(), String> {
@@ -217,23 +221,23 @@ fn run_link(
         .build()
         .map_err(|error| format!("cannot start the runtime: {error}"))?;
     runtime.block_on(async {
-        let endpoint = Endpoint::of_operator(peer, key);
+        let endpoint = Endpoint::for_operator(peer, key);
         let endpoint = endpoint.map_err(|error| format!("no UDP socket: {error}"))?;
-        endpoint.tolerate_pauses();
+        endpoint.use_long_idle_timeout();
         let (link, hello) = endpoint.connect(peer).await.map_err(|error| error.to_string())?;
         let outcome = match hello.from {
             Party::Member { .. }
-                if wanted != Wanted::Backup && hello.versions.newest < RDB_FILES =>
+                if wanted != FetchKind::Backup && hello.versions.newest < RDB_FILES =>
             {
                 Err("its release writes no RDB files: upgrade it".to_owned())
             }
             Party::Member { .. }
-                if wanted == Wanted::Functions && hello.versions.newest < FUNCTION_FILES =>
+                if wanted == FetchKind::Functions && hello.versions.newest < FUNCTION_FILES =>
             {
                 Err("its release writes no file of functions alone: upgrade it".to_owned())
             }
             Party::Member { .. } => {
-                ask(&link, events.clone(), asks).await;
+                send_requests(&link, events.clone(), asks).await;
                 Ok(())
             }
             Party::Fresh { .. } => Err("it is no member of a cluster yet".to_owned()),
@@ -245,7 +249,11 @@ fn run_link(
 }
 
 /// Sends the messages from `asks` until that channel or the link is closed.
-async fn ask(link: &Link, events: Sender<FromServer>, mut asks: UnboundedReceiver<ToMember>) {
+async fn send_requests(
+    link: &Link,
+    events: Sender<FromServer>,
+    mut asks: UnboundedReceiver<ToMember>,
+) {
     link.start(Arc::new(Events(events)));
     loop {
         let message = tokio::select! {
@@ -280,7 +288,7 @@ impl Receive for Events {
 ///
 /// # Errors
 /// Fails if the named server is unknown or not live, or if no server is live.
-pub fn choose(status: &Status, name: Option<&str>) -> Result<Vec<SocketAddr>, String> {
+pub fn choose_servers(status: &Status, name: Option<&str>) -> Result<Vec<SocketAddr>, String> {
     if let Some(name) = name {
         return match status.servers.get(name) {
             None => Err(format!("there is no server {name}")),
@@ -348,7 +356,7 @@ mod tests {
         });
         let status = Status::of_servers(&reports);
         let ports = |name| {
-            choose(&status, name)
+            choose_servers(&status, name)
                 .map(|peers| peers.iter().map(SocketAddr::port).collect::<Vec<_>>())
         };
         assert_eq!(ports(None).unwrap(), [3, 2, 1, 5]);

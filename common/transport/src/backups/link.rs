@@ -21,7 +21,7 @@ pub const WINDOW_BYTES: usize = 4 * 1024 * 1024;
 
 /// The kind of file to fetch.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Wanted {
+pub enum FetchKind {
     /// A backup in the store's own format.
     Backup,
     /// An RDB file. If no format is given, the cluster's settings determine it.
@@ -32,7 +32,7 @@ pub enum Wanted {
 
 /// The properties of an RDB file that are known before it is sent.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct AboutRdb {
+pub struct RdbInfo {
     /// The number of keys in the file.
     pub keys: u64,
     /// The size of the file in bytes.
@@ -81,7 +81,7 @@ pub enum ToOperator<About> {
         about: About,
         /// The details of the RDB file, if the backup is one.
         #[serde(default, skip_serializing_if = "Option::is_none")]
-        rdb: Option<AboutRdb>,
+        rdb: Option<RdbInfo>,
     },
     /// The backup is complete.
     Done {

@@ -5,5 +5,5 @@ mod fetch;
 pub mod link;
 mod relay;
 
-pub use fetch::{FetchError, Fetched, choose, fetch};
+pub use fetch::{FetchError, FetchProgress, choose_servers, fetch};
 pub use relay::RdbRelay;

@@ -21,8 +21,8 @@ use serde::de::IgnoredAny;
 use tokio::sync::Semaphore;
 use tokio::sync::mpsc::{Receiver, Sender, channel};
 
-use super::fetch::{FetchError, Fetched, fetch};
-use super::link::Wanted;
+use super::fetch::{FetchError, FetchProgress, fetch};
+use super::link::FetchKind;
 use crate::endpoint::Endpoint;
 
 /// The maximum number of files that a node relays at once. For each transfer, a server must keep a
@@ -30,7 +30,7 @@ use crate::endpoint::Endpoint;
 const MAX_TRANSFERS: usize = 4;
 
 /// The maximum number of pieces buffered for a connection.
-const PIECES_AHEAD: usize = 4;
+const MAX_BUFFERED_CHUNKS: usize = 4;
 
 /// How long to keep retrying while no server is reachable.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(10);
@@ -43,7 +43,7 @@ type Servers = dyn Fn() -> Vec<SocketAddr> + Send + Sync;
 pub struct RdbRelay {
     endpoint: Endpoint,
     servers: Arc<Servers>,
-    places: Arc<Semaphore>,
+    permits: Arc<Semaphore>,
 }
 
 impl RdbRelay {
@@ -53,8 +53,8 @@ impl RdbRelay {
         endpoint: Endpoint,
         servers: impl Fn() -> Vec<SocketAddr> + Send + Sync + 'static,
     ) -> Self {
-        let places = Arc::new(Semaphore::new(MAX_TRANSFERS));
-        RdbRelay { endpoint, servers: Arc::new(servers), places }
+        let permits = Arc::new(Semaphore::new(MAX_TRANSFERS));
+        RdbRelay { endpoint, servers: Arc::new(servers), permits }
     }
 
     /// Creates a relay that fetches from the server that owns `endpoint`. It uses the socket's
@@ -62,7 +62,7 @@ impl RdbRelay {
     ///
     /// # Errors
     /// Fails if the socket's local address cannot be determined.
-    pub fn of_server(endpoint: Endpoint) -> io::Result<Self> {
+    pub fn for_local_server(endpoint: Endpoint) -> io::Result<Self> {
         let mut own = endpoint.local_addr()?;
         match &mut own {
             SocketAddr::V4(own) if own.ip().is_unspecified() => own.set_ip(Ipv4Addr::LOCALHOST),
@@ -74,11 +74,12 @@ impl RdbRelay {
 
     /// Spawns the thread for one transfer. Fails if too many transfers are already running.
     fn start(&self, request: RdbRequest, to: Sender<Bytes>) -> Result<(), String> {
-        let permit = Arc::clone(&self.places).try_acquire_owned().map_err(|_| {
+        let permit = Arc::clone(&self.permits).try_acquire_owned().map_err(|_| {
             format!("this node is sending {MAX_TRANSFERS} others: wait, or end one by CLIENT KILL")
         })?;
         let mark = if request.framing == RdbFraming::Mark { Some(random_mark()?) } else { None };
-        let wanted = if request.has_only_functions { Wanted::Functions } else { Wanted::Rdb(None) };
+        let wanted =
+            if request.has_only_functions { FetchKind::Functions } else { FetchKind::Rdb(None) };
         let key = self.endpoint.key();
         let servers = Arc::clone(&self.servers);
         let thread = std::thread::Builder::new().name("rdb".to_owned()).spawn(move || {
@@ -93,7 +94,7 @@ impl RdbRelay {
     /// Returns the reply as a stream of pieces that form either a framed file or an error. Does not
     /// block.
     pub fn reply(&self, request: RdbRequest) -> Receiver<Bytes> {
-        let (to, pieces) = channel(PIECES_AHEAD);
+        let (to, pieces) = channel(MAX_BUFFERED_CHUNKS);
         if let Err(why) = self.start(request, to.clone()) {
             refuse(&to, &why);
         }
@@ -122,7 +123,7 @@ fn refuse(to: &Sender<Bytes>, why: &str) {
 fn relay(
     servers: &Servers,
     key: &ClusterKey,
-    wanted: Wanted,
+    wanted: FetchKind,
     mark: Option<&str>,
     to: &Sender<Bytes>,
 ) -> Result<(), String> {
@@ -150,21 +151,21 @@ fn relay(
 fn relay_from(
     server: SocketAddr,
     key: &ClusterKey,
-    wanted: Wanted,
+    wanted: FetchKind,
     mark: Option<&str>,
     to: &Sender<Bytes>,
 ) -> Result<(), FetchError> {
     // Sending fails only if the client has disconnected.
     let send = |text: String| drop(to.blocking_send(text.into()));
     let mut has_begun = false;
-    let begin = |so_far: &Fetched<IgnoredAny>| {
+    let begin = |so_far: &FetchProgress<IgnoredAny>| {
         if let Some(rdb) = so_far.rdb.as_ref().filter(|_| !has_begun) {
             has_begun = true;
             tracing::info!(%server, rdb.keys, rdb.bytes, rdb.readers, "an RDB file begins");
             send(mark.map_or_else(|| format!("${}\r\n", rdb.bytes), |it| format!("$EOF:{it}\r\n")));
         }
     };
-    match fetch(server, key, wanted, &mut Pieces(to), begin) {
+    match fetch(server, key, wanted, &mut ChannelWriter(to), begin) {
         Ok(_) => mark.into_iter().map(str::to_owned).for_each(send),
         Err(error) if has_begun => tracing::warn!(%error, "an RDB file has ended early"),
         Err(error) => return Err(error),
@@ -173,9 +174,9 @@ fn relay_from(
 }
 
 /// A writer that sends pieces to the connection, blocking while its channel is full.
-struct Pieces<'a>(&'a Sender<Bytes>);
+struct ChannelWriter<'a>(&'a Sender<Bytes>);
 
-impl Write for Pieces<'_> {
+impl Write for ChannelWriter<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         let sent = self.0.blocking_send(Bytes::copy_from_slice(bytes));
         sent.map(|()| bytes.len()).map_err(|_| io::Error::other("the connection is closed"))

@@ -123,7 +123,7 @@ async fn a_dialler_that_trusts_anybody_is_still_refused() {
     let stranger = ClusterKey::from_bytes([9; 32]);
     let (tls, _) = tls::configs_verified_by(&stranger, |pin| (Arc::new(AnyServer), Arc::new(pin)));
     let mut client = quinn::ClientConfig::new(tls);
-    client.transport_config(settings::transport(settings::SILENCE_LIMIT));
+    client.transport_config(settings::transport(settings::LINK_IDLE_TIMEOUT));
     let quinn = quinn::Endpoint::client(([127, 0, 0, 1], 0).into()).unwrap();
     // The client completes its side of the handshake before the server checks its key, so the
     // rejection arrives after connecting.
@@ -200,7 +200,7 @@ async fn peer_without_hello_does_not_delay_others() {
     let a = endpoint("a");
     let b = endpoint("b");
     // These peers authenticate but never send a hello.
-    let (client, _) = settings::sides(&super::key());
+    let (client, _) = settings::client_and_server_configs(&super::key());
     let quinn = quinn::Endpoint::client(([127, 0, 0, 1], 0).into()).unwrap();
     let mut silent = Vec::new();
     for _ in 0..20 {
@@ -220,7 +220,7 @@ async fn peer_without_hello_does_not_delay_others() {
 async fn stalled_handshakes_do_not_block_new_links() {
     let a = endpoint("a");
     let b = endpoint("b");
-    let (client, _) = settings::sides(&super::key());
+    let (client, _) = settings::client_and_server_configs(&super::key());
     let quinn = quinn::Endpoint::client(([127, 0, 0, 1], 0).into()).unwrap();
     // Finish before the stalled handshakes would time out by themselves.
     super::within(HANDSHAKE_TIMEOUT * 9 / 10, async {

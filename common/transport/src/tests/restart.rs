@@ -7,7 +7,7 @@ use tokio::task::JoinHandle;
 use tokio::time::{self, Instant};
 
 use super::{Endpoint, Events, Lane, accept, address, endpoint, hello, key, socket, start, within};
-use crate::{ConnectError, KEEP_ALIVE_INTERVAL, Link, SILENCE_LIMIT};
+use crate::{ConnectError, KEEP_ALIVE_INTERVAL, LINK_IDLE_TIMEOUT, Link};
 
 /// The product's guarantee: communication with a peer that restarts immediately resumes within 200
 /// ms.
@@ -33,7 +33,8 @@ impl Process {
 
     fn reached_at(addr: SocketAddr, socket: Socket, dial: Option<SocketAddr>) -> Self {
         let copy = UdpSocket::from(socket.try_clone().unwrap());
-        let endpoint = Endpoint::reached_at(addr, copy, &key(), hello("process")).unwrap();
+        let endpoint =
+            Endpoint::with_advertised_addr(addr, copy, &key(), hello("process")).unwrap();
         let task = tokio::spawn(async move { run(&endpoint, dial).await });
         Self { addr, socket, task }
     }
@@ -208,7 +209,7 @@ async fn queued_handshake_attempts_produce_only_one_link() {
     let _there = start(&accepted.0);
     accepted.0.send(Lane::Control, b"welcome").unwrap();
     assert_eq!(here.frame().await.1, "welcome");
-    let more = time::timeout(SILENCE_LIMIT, late.accept()).await;
+    let more = time::timeout(LINK_IDLE_TIMEOUT, late.accept()).await;
     assert!(more.is_err(), "one link");
     assert!(!link.is_closed());
     assert_eq!(warnings.take(), [""; 0]);
@@ -226,13 +227,13 @@ async fn a_peer_that_vanishes_is_noticed_by_silence() {
     assert_eq!(events.closed().await, "nothing heard for 1000 ms or more");
     let noticed = begin.elapsed();
     let slack = Duration::from_millis(50);
-    assert!(noticed <= SILENCE_LIMIT + KEEP_ALIVE_INTERVAL + slack, "after {noticed:?}");
+    assert!(noticed <= LINK_IDLE_TIMEOUT + KEEP_ALIVE_INTERVAL + slack, "after {noticed:?}");
 }
 
 #[tokio::test]
 async fn tolerate_pauses_extends_the_idle_timeout() {
     let operator = endpoint("operator");
-    operator.tolerate_pauses();
+    operator.use_long_idle_timeout();
     let process = Process::start(None);
     let (link, _) = operator.connect(process.addr).await.unwrap();
     let mut events = start(&link);
@@ -254,7 +255,7 @@ async fn an_idle_link_stays_open() {
     let a = endpoint("a");
     let b = endpoint("b");
     let (dialled, accepted) = super::pair(&a, &b).await;
-    time::sleep(SILENCE_LIMIT * 3 / 2).await;
+    time::sleep(LINK_IDLE_TIMEOUT * 3 / 2).await;
     let mut events = start(&accepted);
     dialled.send(Lane::Request, b"good morning").unwrap();
     assert_eq!(events.frame().await.1, "good morning");

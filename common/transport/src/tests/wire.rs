@@ -2,7 +2,7 @@ use bytes::Bytes;
 use model::limits::MAX_FRAME_BYTES;
 
 use super::{accept, address, endpoint, hello, key, start};
-use crate::read::{Fault, Frames};
+use crate::read::{FrameDecoder, LaneError};
 use crate::{Endpoint, settings};
 
 /// A peer that has the cluster key but writes arbitrary bytes.
@@ -13,7 +13,7 @@ struct Rogue {
 
 impl Rogue {
     async fn dial(endpoint: &Endpoint) -> Self {
-        let (client, _) = settings::sides(&key());
+        let (client, _) = settings::client_and_server_configs(&key());
         let quinn = quinn::Endpoint::client(([127, 0, 0, 1], 0).into()).unwrap();
         let connecting = quinn.connect_with(client, address(endpoint), "store").unwrap();
         Self { connection: connecting.await.unwrap(), _quinn: quinn }
@@ -118,7 +118,7 @@ fn framing_is_independent_of_chunk_size() {
         .collect();
     let stream: Vec<u8> = bodies.iter().flat_map(|body| frame(0, body)[1..].to_vec()).collect();
     for size in 1..stream.len() + 1 {
-        let mut frames = Frames::default();
+        let mut frames = FrameDecoder::default();
         let mut got = Vec::new();
         for chunk in stream.chunks(size) {
             let pushed = frames.push(Bytes::copy_from_slice(chunk), |frame| got.push(frame));
@@ -133,10 +133,10 @@ fn framing_is_independent_of_chunk_size() {
 fn oversized_length_is_rejected_wherever_the_header_is_split() {
     let header = (MAX_FRAME_BYTES as u32 + 1).to_le_bytes();
     for cut in 0..4 {
-        let mut frames = Frames::default();
+        let mut frames = FrameDecoder::default();
         let first = frames.push(Bytes::copy_from_slice(&header[..cut]), |_| panic!("no frame"));
         assert!(first.is_ok());
         let second = frames.push(Bytes::copy_from_slice(&header[cut..]), |_| panic!("no frame"));
-        assert!(matches!(second, Err(Fault::Rules(_))));
+        assert!(matches!(second, Err(LaneError::ProtocolViolation(_))));
     }
 }

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use indicatif::HumanBytes;
 use storage::replay::ReplayedState;
-use tools::backup::redis_files::{self, LOADED, Layout, Ledger, Source};
+use tools::backup::redis_files::{self, LOADED_SUFFIX, Layout, Ledger, Source};
 
 use super::replacement::{Replacement, reset_load_balancers};
 use crate::data_dir::{DataDir, Node, ServerSettings};
@@ -25,12 +25,12 @@ pub(crate) struct Load {
 
 impl Load {
     /// Prepares a load into a data directory that has no store yet.
-    pub(super) fn first(ledger: Ledger, source: Source) -> Self {
+    pub(super) fn initial(ledger: Ledger, source: Source) -> Self {
         Load { ledger, source, replacement: None }
     }
 
     /// Prepares a load that replaces the data of a single server. No node may be running yet.
-    pub(super) fn instead_of(
+    pub(super) fn replacing(
         server: (Node, ServerSettings),
         ledger: Ledger,
         source: Source,
@@ -51,10 +51,10 @@ impl Load {
         let mut state = read_and_keep(&self.source, &self.ledger.layout)?;
         match self.replacement {
             Some(replacement) => {
-                replacement.complete(&mut state, self.ledger, |it| it.note_load(&self.source))?;
+                replacement.complete(&mut state, self.ledger, |it| it.record_load(&self.source))?;
             }
             None => {
-                self.ledger.note_load(&self.source)?;
+                self.ledger.record_load(&self.source)?;
                 found(&state)?;
             }
         }
@@ -66,7 +66,7 @@ impl Load {
 /// Reads `source`. If `source` is the file that Redis itself would load, also keeps a copy of it,
 /// unless an earlier load has already left one.
 pub(super) fn read_and_keep(source: &Source, layout: &Layout) -> CommandResult<ReplayedState> {
-    let is_redis_file = layout.source().as_ref() == Some(source);
+    let is_redis_file = layout.startup_source().as_ref() == Some(source);
     let state = read(source, layout).map_err(|failure| {
         let advice = match is_redis_file {
             true => {
@@ -77,8 +77,8 @@ pub(super) fn read_and_keep(source: &Source, layout: &Layout) -> CommandResult<R
         };
         Failure { message: format!("{}. {advice}", failure.message), ..failure }
     })?;
-    if is_redis_file && !source.copy(LOADED).path().exists() {
-        match source.keep(LOADED) {
+    if is_redis_file && !source.copy_location(LOADED_SUFFIX).path().exists() {
+        match source.keep_copy(LOADED_SUFFIX) {
             Ok(copy) => complain!("store: Redis's data are kept as {}", copy.path().display()),
             Err(error) => complain!("store: warning: {error:#}"),
         }
@@ -93,8 +93,8 @@ pub(super) fn report_load(state: &ReplayedState, began: Instant) {
 
 /// Returns the initial data of a host without a disk, read from Redis's files if there are any. The
 /// files are left unchanged.
-pub(crate) fn in_memory(layout: Option<&Layout>) -> CommandResult<ReplayedState> {
-    let Some((source, layout)) = layout.and_then(Layout::source).zip(layout) else {
+pub(crate) fn load_in_memory(layout: Option<&Layout>) -> CommandResult<ReplayedState> {
+    let Some((source, layout)) = layout.and_then(Layout::startup_source).zip(layout) else {
         return Ok(ReplayedState::empty());
     };
     let state = read(&source, layout)?;

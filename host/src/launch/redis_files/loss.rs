@@ -12,14 +12,14 @@ use std::time::{Duration, Instant};
 
 use lb::cluster::bootstrap::BOOTSTRAP_WAIT;
 use lb::cluster::saved_state::{self, SavedState};
-use storage::identity::{Folder, FolderError};
+use storage::identity::{ServerDir, ServerDirError};
 use storage::keystore_file;
 use tools::backup::redis_files::Ledger;
 use tools::backup::restore::Survivor;
 
 use super::restore::NO_DATA;
 use super::{replay, restore_command, state_of};
-use crate::data_dir::{DataDir, Node, RESTORING, ServerSettings};
+use crate::data_dir::{DataDir, Node, RESTORING_SUFFIX, ServerSettings};
 use crate::node::server::lone_settings;
 use crate::operator::{Cluster, hosts};
 use crate::output::{CommandResult, Failure, complain, suggestions};
@@ -34,7 +34,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// that have lost their settings and their lock file.
 pub(super) fn subdirectories(data_dir: &DataDir) -> Vec<PathBuf> {
     let paths = fs::read_dir(data_dir.dir()).into_iter().flatten().flatten().map(|it| it.path());
-    paths.filter(|it| it.is_dir() && !it.to_string_lossy().ends_with(RESTORING)).collect()
+    paths.filter(|it| it.is_dir() && !it.to_string_lossy().ends_with(RESTORING_SUFFIX)).collect()
 }
 
 /// Returns whether `dir` contains a server's log or checkpoint.
@@ -49,11 +49,11 @@ pub(super) fn is_server_lost(data_dir: &DataDir) -> bool {
     let mut has_data_without_identity = false;
     let mut fresh_servers = Vec::new();
     for dir in &dirs {
-        match Folder::look(dir) {
+        match ServerDir::read_identity(dir) {
             Ok(Some(identity)) if identity.cluster.is_some() => return false,
             Ok(Some(identity)) => fresh_servers.push(identity.folder),
             Ok(None) => has_data_without_identity |= has_server_data(dir),
-            Err(FolderError::Damaged { .. }) => has_data_without_identity = true,
+            Err(ServerDirError::Damaged { .. }) => has_data_without_identity = true,
             // The identity may be intact. Its server reports the error when it starts.
             Err(_) if has_server_data(dir) => return false,
             Err(_) => {}
@@ -72,7 +72,7 @@ pub(super) fn is_server_lost(data_dir: &DataDir) -> bool {
 /// by `store addsrv` leaves no trace in the load balancer's files.
 pub(crate) fn has_other_servers(data_dir: &DataDir) -> bool {
     wait_until(2 * BOOTSTRAP_WAIT, || {
-        let status = Cluster::of_folder(data_dir).ok().and_then(|it| it.status().ok());
+        let status = Cluster::from_data_dir(data_dir).ok().and_then(|it| it.status().ok());
         status.is_some_and(|it| it.servers.values().any(|server| server.said.is_some()))
     })
 }
@@ -105,7 +105,7 @@ pub(super) fn lone_server(data_dir: &DataDir) -> CommandResult<(Node, ServerSett
 }
 
 /// Returns the error for a host for which [`is_server_lost`] is true.
-pub(super) fn refusal(data_dir: &DataDir, ledger: &Ledger) -> CommandResult<Failure> {
+pub(super) fn lost_server_failure(data_dir: &DataDir, ledger: &Ledger) -> CommandResult<Failure> {
     let (server, _) = lone_server(data_dir)?;
     Ok(Failure::refused(format!(
         "the files in {} are missing or incomplete, and no other server has the data. If the files \
@@ -127,7 +127,7 @@ pub(crate) fn refuse_lost_directory(data_dir: &DataDir) -> CommandResult {
     // A load balancer that has kept running still lists the lost server, so a single member counts
     // only if it is live.
     let has_other_members = || {
-        let status = Cluster::of_folder(data_dir).ok().and_then(|it| it.status().ok());
+        let status = Cluster::from_data_dir(data_dir).ok().and_then(|it| it.status().ok());
         let servers = status.into_iter().flat_map(|it| it.servers.into_values());
         let members = Vec::from_iter(servers.filter(|it| it.id.is_some()));
         members.len() > 1 || members.iter().any(|it| it.state.is_live())
@@ -161,7 +161,7 @@ pub(super) fn warn_of_lost_nodes(data_dir: &DataDir, ledger: &Ledger) {
 }
 
 /// If the files of a single server are unreadable, adds advice on how to recover to its `failure`.
-pub(crate) fn with_advice(failure: Failure, data_dir: &DataDir) -> Failure {
+pub(crate) fn with_recovery_advice(failure: Failure, data_dir: &DataDir) -> Failure {
     let server = data_dir.servers().unwrap_or_default().pop().filter(|(_, it)| it.registered);
     let Some((server, _)) = server.filter(|(node, _)| state_of(node).is_err()) else {
         return failure;
@@ -194,7 +194,8 @@ fn remedies(data_dir: &DataDir, server: &Node, ledger: Option<&Ledger>) -> Strin
     // Otherwise offer a Redis file, skipping guards (placeholder AOFs without data). Also offer
     // what is readable of the server's own files, if that is newer.
     let file = ledger.and_then(|ledger| {
-        let mut sources = ledger.layout.source().into_iter().chain(ledger.layout.present());
+        let mut sources =
+            ledger.layout.startup_source().into_iter().chain(ledger.layout.existing_sources());
         sources.find(|it| !it.is_guard()).map(|it| (ledger.is_final_file(&it), it))
     });
     let file_index = file.as_ref().and_then(|(_, it)| it.origin()).map_or(0, |it| it.index);
@@ -224,11 +225,11 @@ fn readable_part(data_dir: &DataDir, server: &Node) -> Option<(u64, String)> {
     if !has_server_data(&server.dir) {
         return None;
     }
-    wait_until(UNLOCK_TIMEOUT, || server.running().is_none());
+    wait_until(UNLOCK_TIMEOUT, || server.running_pid().is_none());
     if let Some(survivor) = Survivor::open(&server.dir).ok().filter(Survivor::has_caught_up) {
-        let dir = suggestions::path(&server.dir);
+        let dir = suggestions::quoted_path(&server.dir);
         let advice = format!("run `store recover {dir}` to keep what is readable of its own files");
-        return Some((survivor.last().index, advice));
+        return Some((survivor.last_position().index, advice));
     }
     let checkpoint = server.dir.join("keystore-file");
     let (_, meta) = keystore_file::load(&checkpoint).ok()??;

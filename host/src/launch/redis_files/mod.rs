@@ -25,13 +25,13 @@ use std::path::Path;
 use anyhow::Context as _;
 use cluster::ids::ClusterId;
 pub use load::read;
-pub(super) use load::{Load, in_memory};
-pub(super) use loss::{has_other_servers, refuse_lost_directory, with_advice};
-pub(super) use replacement::finish;
+pub(super) use load::{Load, load_in_memory};
+pub(super) use loss::{has_other_servers, refuse_lost_directory, with_recovery_advice};
+pub(super) use replacement::finish_replacement;
 pub use restore::restore;
 pub(super) use start::{Action, examine};
 pub use stop::save_final;
-use storage::identity::Folder;
+use storage::identity::ServerDir;
 use storage::replay::ReplayedState;
 use tools::backup::rdb::Origin;
 
@@ -40,7 +40,7 @@ use crate::output::suggestions;
 
 /// Returns a server's cluster, and the state after the last entry in its log.
 fn state_of(server: &Node) -> anyhow::Result<(ClusterId, ReplayedState)> {
-    let cluster = Folder::look(&server.dir)?.and_then(|it| it.cluster);
+    let cluster = ServerDir::read_identity(&server.dir)?.and_then(|it| it.cluster);
     let cluster = cluster.with_context(|| format!("{} belongs to no cluster", server.name))?;
     Ok((cluster, replay(&server.dir)?))
 }
@@ -49,22 +49,23 @@ fn state_of(server: &Node) -> anyhow::Result<(ClusterId, ReplayedState)> {
 /// lost. The entry need not be marked as committed, because commit marks lag behind after a kill.
 fn replay(dir: &Path) -> anyhow::Result<ReplayedState> {
     let log_file = dir.join("log-file");
-    let (_, last) = storage::log_file::look(&log_file)?.0.range();
+    let (_, last) = storage::log_file::open_read_only(&log_file)?.0.range();
     // Only the identity distinguishes a log that has lost all its entries from a new one.
-    let known_end = Folder::look(dir).ok().flatten().and_then(|it| it.log);
+    let known_end = ServerDir::read_identity(dir).ok().flatten().and_then(|it| it.log);
     if last == 0
         && let Some(damage) = storage::log_file::verify(&log_file, known_end)?.0.damage.first()
     {
         anyhow::bail!("{} is damaged: {}", damage.file.display(), damage.what);
     }
-    Ok(ReplayedState::of_files(&dir.join("keystore-file"), &log_file, last)?)
+    Ok(ReplayedState::from_files(&dir.join("keystore-file"), &log_file, last)?)
 }
 
 /// Returns a server's cluster and the index of its last log entry, or `None` if its files are
 /// unreadable. Unlike [`state_of`], this reads little more than the end of the log.
 fn log_end_of(server: &Node) -> Option<Origin> {
-    let cluster = Folder::look(&server.dir).ok()??.cluster?;
-    let (_, index) = storage::log_file::look(&server.dir.join("log-file")).ok()?.0.range();
+    let cluster = ServerDir::read_identity(&server.dir).ok()??.cluster?;
+    let (_, index) =
+        storage::log_file::open_read_only(&server.dir.join("log-file")).ok()?.0.range();
     Some(Origin { cluster, index })
 }
 
@@ -72,7 +73,7 @@ fn log_end_of(server: &Node) -> Option<Origin> {
 fn restore_command(path: &Path, data_dir: &DataDir) -> String {
     format!(
         "store restore {} --replace --dir {}",
-        suggestions::path(path),
-        suggestions::path(data_dir.dir())
+        suggestions::quoted_path(path),
+        suggestions::quoted_path(data_dir.dir())
     )
 }

@@ -18,7 +18,7 @@ use tools::backup::redis_files::Ledger;
 use tools::backup::restore::Founder;
 
 use super::{loss, replay, restore_command};
-use crate::data_dir::{DataDir, Node, RESTORING, ServerSettings};
+use crate::data_dir::{DataDir, Node, RESTORING_SUFFIX, ServerSettings};
 use crate::launch::founder;
 use crate::output::{CommandResult, Failure, complain};
 
@@ -62,7 +62,7 @@ impl Replacement {
                 // The inherited settings use an index of the old log as their version. Start the
                 // new log after the old one, so that later changes get higher versions.
                 state.skip(index);
-                state.keystore.inherit(settings);
+                state.keystore.inherit_settings(settings);
             }
             // A state that came from a server's own files already has its users and settings.
             None if !state.meta.membership.members.is_empty() => {}
@@ -97,7 +97,7 @@ impl Replacement {
 pub(super) fn reset_load_balancers(data_dir: &DataDir) -> anyhow::Result<()> {
     for dir in loss::subdirectories(data_dir) {
         let state_file = saved_state::path(&dir);
-        if state_file.exists() || files::copy_of(&state_file).exists() {
+        if state_file.exists() || files::copy_path(&state_file).exists() {
             saved_state::save(&dir, &SavedState::default())?;
         }
     }
@@ -106,33 +106,33 @@ pub(super) fn reset_load_balancers(data_dir: &DataDir) -> anyhow::Result<()> {
 
 /// Completes a replacement that was committed but interrupted, if there is one, by moving its
 /// directories into place.
-pub(crate) fn finish(data_dir: &DataDir) -> CommandResult {
+pub(crate) fn finish_replacement(data_dir: &DataDir) -> CommandResult {
     move_into_place(data_dir, |old| replay(old).is_ok())
 }
 
-/// Does the work of [`finish`]. `is_readable` gets the directory to which the old server has moved,
+/// Does the work of [`finish_replacement`]. `is_readable` gets the directory to which the old server has moved,
 /// and returns whether a restore can read it.
 fn move_into_place(data_dir: &DataDir, is_readable: impl FnOnce(&Path) -> bool) -> CommandResult {
     let Some(mut ledger) = Ledger::read(data_dir.dir())? else { return Ok(()) };
     let Some(name) = ledger.replacing.take() else { return Ok(()) };
     let path = |name: String| data_dir.dir().join(name);
     let place = data_dir.node(&name).dir;
-    let new = path(format!("{name}{RESTORING}"));
-    let aside = path(format!("{REPLACED}{RESTORING}"));
+    let new = path(format!("{name}{RESTORING_SUFFIX}"));
+    let aside = path(format!("{REPLACED}{RESTORING_SUFFIX}"));
     let moves = || -> io::Result<()> {
         // Swap the servers. Each step is skipped if an interrupted attempt has already done it.
         if new.exists() {
             if place.exists() {
-                files::make_dirs(&aside)?;
+                files::create_dirs(&aside)?;
                 move_tree(&place, &aside.join(&name))?;
             }
-            Disk::place(&new, &place)?;
+            Disk::rename_durably(&new, &place)?;
         }
 
         // Move the old server on to its permanent place, the first unused `replaced-N`.
         let free = (1..).map(|it| path(format!("{REPLACED}-{it}"))).find(|it| !it.exists());
         if let Some(kept) = free.filter(|_| aside.exists()) {
-            Disk::place(&aside, &kept)?;
+            Disk::rename_durably(&aside, &kept)?;
             let mut message = format!("its earlier data are set aside in {}", kept.display());
             if is_readable(&kept.join(&name)) {
                 let command = restore_command(&kept, data_dir);
@@ -143,17 +143,17 @@ fn move_into_place(data_dir: &DataDir, is_readable: impl FnOnce(&Path) -> bool) 
         Ok(())
     };
     moves().with_context(|| format!("cannot replace {}", place.display()))?;
-    Ok(ledger.record()?)
+    Ok(ledger.persist()?)
 }
 
 /// Moves a directory, file by file if necessary: overlayfs can rename the files of its lower layer,
 /// but not the directories.
 fn move_tree(from: &Path, to: &Path) -> io::Result<()> {
-    match Disk::place(from, to) {
+    match Disk::rename_durably(from, to) {
         Err(error)
             if from.is_dir() && (error.kind() == io::ErrorKind::CrossesDevices || to.exists()) =>
         {
-            files::make_dirs(to)?;
+            files::create_dirs(to)?;
             for entry in Vec::from_iter(fs::read_dir(from)?) {
                 let name = entry?.file_name();
                 move_tree(&from.join(&name), &to.join(&name))?;

@@ -15,7 +15,7 @@ use storage::replay::ReplayedState;
 use tools::backup::redis_files::{Layout, Ledger, Source};
 
 use super::load::{read_and_keep, report_load};
-use super::replacement::{Replacement, finish, reset_load_balancers};
+use super::replacement::{Replacement, finish_replacement, reset_load_balancers};
 use super::{loss, replay, save_final};
 use crate::data_dir::DataDir;
 use crate::data_dir::command_lock::CommandLock;
@@ -54,7 +54,7 @@ impl Input {
         let inside = fs::read_dir(path).into_iter().flatten().flatten().map(|it| it.path());
         match &Vec::from_iter(inside.filter(|it| loss::has_server_data(it)))[..] {
             [server] => Ok(Input::Server(server.clone())),
-            _ => Source::at(path).map(Input::Redis),
+            _ => Source::detect(path).map(Input::Redis),
         }
     }
 
@@ -102,15 +102,15 @@ pub fn restore(path: &Path, data_dir: &DataDir) -> CommandResult {
         ))
     };
     Ledger::read(data_dir.dir())?.ok_or_else(unfit)?;
-    let _lock = CommandLock::wait(data_dir)?;
-    if lifeline::listener(data_dir.dir()).is_some()
-        || data_dir.nodes()?.iter().any(|it| it.running().is_some())
+    let _lock = CommandLock::acquire(data_dir)?;
+    if lifeline::listener_pid(data_dir.dir()).is_some()
+        || data_dir.nodes()?.iter().any(|it| it.running_pid().is_some())
     {
         return Err(Failure::refused(format!("{dir} is in use: stop its nodes with `store down`")));
     }
 
     // Finish any interrupted replacement first. That may change the ledger, so read it again.
-    finish(data_dir)?;
+    finish_replacement(data_dir)?;
     let ledger = Ledger::read(data_dir.dir())?.ok_or_else(unfit)?;
     let has_server = !data_dir.servers()?.is_empty();
     let is_lost = ledger.is_single && loss::is_server_lost(data_dir);
@@ -126,7 +126,7 @@ pub fn restore(path: &Path, data_dir: &DataDir) -> CommandResult {
         // the restore then failed, the next start would begin without the data instead of refusing.
         reset_load_balancers(data_dir)?;
         match &input {
-            Input::Redis(source) => ledger.note_load(source),
+            Input::Redis(source) => ledger.record_load(source),
             Input::Server(_) | Input::Checkpoint(_) | Input::Empty => ledger.note_restore(),
         }
     })?;

@@ -6,11 +6,13 @@
 //! the store has the data.
 
 use tools::backup::rdb::Origin;
-use tools::backup::redis_files::{Choice, KEPT, Layout, Ledger, Progress, Source, choose};
+use tools::backup::redis_files::{
+    KEPT_SUFFIX, Layout, Ledger, Progress, Source, StartupData, choose,
+};
 
-use super::{Load, log_end_of, loss, restore_command, state_of, with_advice};
+use super::{Load, log_end_of, loss, restore_command, state_of, with_recovery_advice};
 use crate::data_dir::{DataDir, Node};
-use crate::launch::location::cluster_of_folder;
+use crate::launch::location::local_cluster_id;
 use crate::output::{CommandResult, Failure, complain, suggestions};
 
 /// What a start has to do before its server runs.
@@ -36,13 +38,13 @@ pub(crate) fn examine(
 ) -> CommandResult<Action> {
     let has_store = data_dir.has_cluster()?;
     let mut ledger = Ledger::open(data_dir.dir(), layout.clone(), is_single, has_store)?;
-    let cluster = cluster_of_folder(data_dir)?;
-    let is_down = data_dir.nodes()?.iter().all(|it| it.running().is_none());
+    let cluster = local_cluster_id(data_dir)?;
+    let is_down = data_dir.nodes()?.iter().all(|it| it.running_pid().is_none());
 
     // Only the data of a single, stopped server can be replaced by Redis's files.
     let server = data_dir.servers()?.pop().filter(|_| is_single && is_down && cluster.is_some());
     if is_single && is_down && loss::is_server_lost(data_dir) {
-        return Ok(Action::Refuse(loss::refusal(data_dir, &ledger)?));
+        return Ok(Action::Refuse(loss::lost_server_failure(data_dir, &ledger)?));
     }
     let log_end = server.as_ref().and_then(|(node, _)| log_end_of(node));
     if let Some(log_end) = log_end {
@@ -51,7 +53,7 @@ pub(crate) fn examine(
     if !has_store && !joins {
         loss::warn_of_lost_nodes(data_dir, &ledger);
     }
-    if let Some(part) = ledger.layout.orphan().filter(|_| !has_store) {
+    if let Some(part) = ledger.layout.orphaned_aof_part().filter(|_| !has_store) {
         complain!(
             "store: warning: {} is not loaded, because its manifest is missing",
             part.display()
@@ -60,10 +62,10 @@ pub(crate) fn examine(
 
     // `source` is the file that Redis would load. A new store loads it unless it joins other hosts,
     // and an existing single server compares it with its own data.
-    match (ledger.layout.source(), server) {
+    match (ledger.layout.startup_source(), server) {
         (Some(source), _) if !has_store && !joins => {
             refuse_guard(&source, data_dir)?;
-            return Ok(Action::Load(Box::new(Load::first(ledger, source))));
+            return Ok(Action::Load(Box::new(Load::initial(ledger, source))));
         }
         (Some(source), Some(_)) if source.is_guard() => complain!(
             "store: starting with its own data: {} has none, because an AOF is \
@@ -71,8 +73,8 @@ pub(crate) fn examine(
             source.path().display()
         ),
         (Some(source), Some((node, settings))) => {
-            if is_chosen(&ledger, &source, data_dir, &node, log_end)? {
-                let load = Load::instead_of((node, settings), ledger, source, data_dir)?;
+            if should_load_file(&ledger, &source, data_dir, &node, log_end)? {
+                let load = Load::replacing((node, settings), ledger, source, data_dir)?;
                 return Ok(Action::Load(Box::new(load)));
             }
         }
@@ -85,8 +87,8 @@ pub(crate) fn examine(
     }
 
     // Nothing is loaded. Warn about Redis files whose data the store does not have.
-    for source in ledger.foreign(cluster) {
-        let shown = suggestions::path(source.path());
+    for source in ledger.foreign_sources(cluster) {
+        let shown = suggestions::quoted_path(source.path());
         let why = match (has_store, joins) {
             (true, _) => "this store has its own data",
             (false, true) => "this host joins a cluster",
@@ -106,7 +108,7 @@ fn refuse_guard(source: &Source, data_dir: &DataDir) -> CommandResult {
     if !source.is_guard() {
         return Ok(());
     }
-    let shown = suggestions::path(source.path());
+    let shown = suggestions::quoted_path(source.path());
     Err(Failure::refused(format!(
         "{shown} has no data: a running store kept the data in {}, but it is missing \
              there. Put that directory back, or run `rm {shown}` and start again, which loads \
@@ -116,7 +118,7 @@ fn refuse_guard(source: &Source, data_dir: &DataDir) -> CommandResult {
 }
 
 /// Returns whether `source` should be served instead of the data of `server`.
-fn is_chosen(
+fn should_load_file(
     ledger: &Ledger,
     source: &Source,
     data_dir: &DataDir,
@@ -125,42 +127,43 @@ fn is_chosen(
 ) -> CommandResult<bool> {
     let progress =
         || state_of(server).map(|(cluster, state)| Progress::of(cluster, &state.keystore.freeze()));
-    let shown = suggestions::path(source.path());
+    let shown = suggestions::quoted_path(source.path());
     let choice = choose(ledger, source, log_end, progress)
-        .map_err(|error| with_advice(error.into(), data_dir))?;
+        .map_err(|error| with_recovery_advice(error.into(), data_dir))?;
     match choice {
-        Choice::File => return Ok(true),
-        Choice::Same if ledger.layout.appendonly && matches!(source, Source::Snapshot(_)) => {
+        StartupData::File => return Ok(true),
+        StartupData::Same if ledger.layout.appendonly && matches!(source, Source::Snapshot(_)) => {
             complain!(
                 "store: starting with its own data, although Redis would find no AOF and would \
                  start empty"
             );
         }
-        Choice::Same | Choice::Beside => {}
-        Choice::Older => {
+        StartupData::Same | StartupData::Beside => {}
+        StartupData::Older => {
             // Only warn if the copy fails, because a full disk must not prevent nodes from
             // starting.
-            let kept =
-                source.keep(KEPT).inspect_err(|error| complain!("store: warning: {error:#}"));
+            let kept = source
+                .keep_copy(KEPT_SUFFIX)
+                .inspect_err(|error| complain!("store: warning: {error:#}"));
             complain!(
                 "store: starting with its own data, which may be newer than {shown}. To go back to that file, stop the store and run `{}`",
                 restore_command(kept.as_ref().unwrap_or(source).path(), data_dir)
             );
         }
-        Choice::Conflict | Choice::Ahead => {
+        StartupData::Conflict | StartupData::Ahead => {
             let reason = match choice {
-                Choice::Ahead => format!("has later data than {}", server.dir.display()),
+                StartupData::Ahead => format!("has later data than {}", server.dir.display()),
                 _ => "was written by a Redis, or restored, and the store has writes that it lacks"
                     .to_owned(),
             };
             let unused = (1..)
-                .map(|it| base::os::files::beside(source.path(), &format!(".unused-{it}")))
+                .map(|it| base::os::files::with_suffix(source.path(), &format!(".unused-{it}")))
                 .find(|it| !it.exists());
             return Err(Failure::refused(format!(
                 "{shown} {reason}. To serve the file's data, run `{}`. To serve the store's, run \
                  `mv {shown} {}`. Then start again",
                 restore_command(source.path(), data_dir),
-                suggestions::path(&unused.unwrap_or_default())
+                suggestions::quoted_path(&unused.unwrap_or_default())
             )));
         }
     }

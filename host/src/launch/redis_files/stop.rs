@@ -11,14 +11,15 @@ use model::settings::RedisConf;
 use server::DiskSpace;
 use tools::backup::redis_files::{Ledger, Saver};
 
-use super::{finish, log_end_of, loss, state_of};
+use super::{finish_replacement, log_end_of, loss, state_of};
 use crate::data_dir::{DataDir, Node};
-use crate::launch::location::cluster_of_folder;
+use crate::launch::location::local_cluster_id;
 use crate::launch::redis::DIRECTIVES;
 use crate::operator::hosts::is_single;
 use crate::output::{CommandResult, Failure, complain};
 
-const SEVERAL: &str = "no files are written for Redis, because this cluster has several servers";
+const SEVERAL_SERVERS_MESSAGE: &str =
+    "no files are written for Redis, because this cluster has several servers";
 
 /// Writes the files that Redis would leave at shutdown. The caller must hold the data directory's
 /// lock.
@@ -26,12 +27,14 @@ const SEVERAL: &str = "no files are written for Redis, because this cluster has 
 /// `has_run` says whether the store was running until now. If it was not, a file that another
 /// program wrote may be newer, and is kept.
 pub fn save_final(data_dir: &DataDir, has_run: bool) -> CommandResult {
-    finish(data_dir)?;
+    finish_replacement(data_dir)?;
     let Some(mut ledger) = Ledger::read(data_dir.dir())? else { return Ok(()) };
-    let cluster = cluster_of_folder(data_dir)?;
-    let server =
-        data_dir.servers()?.pop().filter(|(node, _)| cluster.is_some() && node.running().is_none());
-    let source = ledger.layout.source();
+    let cluster = local_cluster_id(data_dir)?;
+    let server = data_dir
+        .servers()?
+        .pop()
+        .filter(|(node, _)| cluster.is_some() && node.running_pid().is_none());
+    let source = ledger.layout.startup_source();
 
     // If the user does not expect any files, a failure to write them is only a warning.
     let is_expected = ledger.is_in_use() || shutdown::final_save() == FinalSave::Always;
@@ -42,14 +45,14 @@ pub fn save_final(data_dir: &DataDir, has_run: bool) -> CommandResult {
         if has_run && ledger.is_single && is_single(data_dir)? && loss::is_server_lost(data_dir) {
             return Err(Failure::refused(format!(
                 "no files are written for Redis. {}",
-                loss::refusal(data_dir, &ledger)?.message
+                loss::lost_server_failure(data_dir, &ledger)?.message
             )));
         }
         return Ok(());
     };
     if !is_single(data_dir)? {
         if is_expected {
-            complain!("store: {SEVERAL}");
+            complain!("store: {SEVERAL_SERVERS_MESSAGE}");
         }
         return Ok(());
     }
@@ -76,7 +79,7 @@ pub fn save_final(data_dir: &DataDir, has_run: bool) -> CommandResult {
         return Ok(());
     }
     if let Some(source) =
-        source.filter(|it| !has_run && !keeps_file && ledger.foreign(cluster).contains(it))
+        source.filter(|it| !has_run && !keeps_file && ledger.foreign_sources(cluster).contains(it))
     {
         complain!(
             "store: {} stays as it is, because something else has written it. It may lack \
@@ -124,7 +127,7 @@ fn write(ledger: &mut Ledger, server: &Node, save: FinalSave) -> anyhow::Result<
     let (cluster, state) = state_of(server)?;
     // Only the log of a lone server is certain to contain all committed writes and no others.
     if state.meta.membership.voters().count() > 1 {
-        complain!("store: {SEVERAL}");
+        complain!("store: {SEVERAL_SERVERS_MESSAGE}");
         return Ok(());
     }
     let settings = state.keystore.settings();
@@ -136,7 +139,7 @@ fn write(ledger: &mut Ledger, server: &Node, save: FinalSave) -> anyhow::Result<
         }
         save => save == FinalSave::Always,
     };
-    if let Some(why) = ledger.obstacle(state.keystore.features()) {
+    if let Some(why) = ledger.predecessor_incompatibility(state.keystore.features()) {
         complain!("store: warning: the Redis before this store cannot load the data: {why}");
     }
     let mut saver = Saver {
@@ -145,7 +148,7 @@ fn write(ledger: &mut Ledger, server: &Node, save: FinalSave) -> anyhow::Result<
         cluster,
         state: &state.keystore.freeze(),
         needed_bytes: DiskSpace::needed_for(state.keystore.memory_bytes()),
-        stops: &AtomicBool::new(false),
+        is_stopping: &AtomicBool::new(false),
     };
     let report_written = |path: std::path::PathBuf| {
         complain!("store: wrote {} keys for Redis to {}", state.keystore.len(), path.display());

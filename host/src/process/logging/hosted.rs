@@ -21,7 +21,7 @@ thread_local! {
 /// Returns the node to which log lines with this `target` are attributed, or `None` if they concern
 /// the process itself. Both nodes run the same client port code on the same thread, so those lines
 /// cannot be told apart. They are all attributed to the load balancer.
-pub(super) fn of_target(target: &str) -> Option<NodeKind> {
+pub(super) fn node_kind_for_target(target: &str) -> Option<NodeKind> {
     let is_in = |modules: &[&str]| modules.iter().any(|it| target.starts_with(it));
     if is_in(&[
         "store_lb",
@@ -53,7 +53,7 @@ impl NodeLog {
             file.metadata().is_ok_and(|it| it.len() + line.len() as u64 > MAX_FILE_BYTES)
         };
         if self.file.take_if(is_full).is_some() {
-            let _ = fs::rename(&self.path, files::beside(&self.path, ".1"));
+            let _ = fs::rename(&self.path, files::with_suffix(&self.path, ".1"));
         }
         self.file = self.file.take().or_else(|| super::writer::append_to(&self.path).ok());
         let _ = self.file.as_mut().map(|file| file.write_all(line));

@@ -55,10 +55,10 @@ const ALIASES: [(&str, &str); 14] = [
 pub fn start(name: &str, format: LogFormat, file: Option<PathBuf>) -> Result<(), String> {
     let asked = std::env::var(VARIABLE).ok().filter(|asked| !asked.is_empty());
     let levels = asked.unwrap_or_else(|| "info".to_owned());
-    let targets = filter(&levels).map_err(|why| format!("{VARIABLE}={why}"))?;
+    let targets = parse_filter(&levels).map_err(|why| format!("{VARIABLE}={why}"))?;
     let (targets, handle) = reload::Layer::new(targets);
     log_levels::on_change(&levels, move |asked| {
-        handle.reload(filter(asked)?).map_err(|error| error.to_string())
+        handle.reload(parse_filter(asked)?).map_err(|error| error.to_string())
     });
     let (spans, warnings) = spans(name);
     let lines = LINES.get_or_init(|| LogLines::start(file, format));
@@ -85,7 +85,8 @@ pub fn start(name: &str, format: LogFormat, file: Option<PathBuf>) -> Result<(),
 /// Validates `STORE_LOG`, which a node started by this process would inherit.
 pub(crate) fn check_levels() -> Result<(), String> {
     let asked = std::env::var(VARIABLE).ok().filter(|asked| !asked.is_empty());
-    asked.map_or(Ok(()), |it| filter(&it).map(drop).map_err(|why| format!("{VARIABLE}={why}")))
+    asked
+        .map_or(Ok(()), |it| parse_filter(&it).map(drop).map_err(|why| format!("{VARIABLE}={why}")))
 }
 
 /// Without the `otlp` feature, only warns about OpenTelemetry variables. They are not an error,
@@ -99,10 +100,10 @@ fn spans(_: &str) -> (Option<tracing_subscriber::layer::Identity>, Vec<String>) 
 
 /// Appends an audit line to the log file of a stopped node, recording what an administrator did to
 /// it.
-pub fn note_act(log: &Path, act: &str) {
+pub fn audit_admin_action(log: &Path, act: &str) {
     let now = Timestamp::now();
     let target = audit::TARGET;
-    let who = audit::who();
+    let who = audit::current_user_and_host();
     let line = format!("{now}  INFO {target}: {act} who={who:?}\n");
     let written = append_to(log).and_then(|mut file| file.write_all(line.as_bytes()));
     if let Err(error) = written {
@@ -116,7 +117,7 @@ pub fn note_act(log: &Path, act: &str) {
 /// Parses a log filter such as `info` or `store_server=trace,info`. The audit log is always
 /// enabled. The parser of `tracing_subscriber` is not used, because it would take a misspelled
 /// level for a crate name and log nothing.
-fn filter(asked: &str) -> Result<Targets, String> {
+fn parse_filter(asked: &str) -> Result<Targets, String> {
     let is_name = |name: &str| {
         name.starts_with(|c: char| c.is_alphanumeric() || "_-:".contains(c))
             && !name.contains(['[', '='])
@@ -167,7 +168,7 @@ mod tests {
     #[test]
     fn most_specific_target_wins_and_audit_log_is_always_enabled() {
         let passes =
-            |asked: &str, target, level| filter(asked).unwrap().would_enable(target, &level);
+            |asked: &str, target, level| parse_filter(asked).unwrap().would_enable(target, &level);
         assert!(passes("store_server=trace,warn", "store_server::control", Level::TRACE));
         assert!(!passes("store_server=trace,warn", "store_lb", Level::INFO));
         assert!(!passes("store_lb=debug", "store_server", Level::ERROR));
@@ -184,7 +185,7 @@ mod tests {
         for asked in ["off".to_owned(), format!("{}=off", audit::TARGET)] {
             assert!(passes(&asked, audit::TARGET, Level::INFO), "{asked}");
         }
-        assert!(filter(&format!("{}[{{who}}]=off", audit::TARGET)).is_err());
+        assert!(parse_filter(&format!("{}[{{who}}]=off", audit::TARGET)).is_err());
     }
 
     #[test]
@@ -197,10 +198,10 @@ mod tests {
             "off",
             "store_*=debug,info",
         ] {
-            assert!(filter(good).is_ok(), "{good}");
+            assert!(parse_filter(good).is_ok(), "{good}");
         }
         for bad in ["nonsense", "store_server=loud", "info,,", "=", "store_server=trace,hm"] {
-            let why = filter(bad).unwrap_err();
+            let why = parse_filter(bad).unwrap_err();
             assert!(why.contains(bad), "{why}");
         }
     }

@@ -39,11 +39,11 @@ const MAX_QUEUED_SPANS: usize = 256;
 
 /// The number of attempts after which a batch of spans is dropped. With exponential backoff, they
 /// take about 40 s.
-const ATTEMPTS: u32 = 7;
-const FIRST_PAUSE: Duration = Duration::from_millis(500);
+const MAX_ATTEMPTS: u32 = 7;
+const MIN_BACKOFF: Duration = Duration::from_millis(500);
 
 /// The maximum pause between attempts, even if the collector asks for a longer one.
-const LONGEST_PAUSE: Duration = Duration::from_secs(60);
+const MAX_PAUSE: Duration = Duration::from_secs(60);
 
 /// A tracing layer that turns slow-request events into spans.
 pub(super) struct Spans(SyncSender<Value>);
@@ -99,12 +99,12 @@ impl Fields {
         let trace = match self.0.remove("trace") {
             Some(Value::String(trace)) => trace,
             // The request involved only this node, so generate a trace id.
-            _ => random() + &random(),
+            _ => random_id() + &random_id(),
         };
         // The root span's id is the second half of the trace id, so that every node can derive it.
         let root = trace[16..].to_owned();
         let (span, parent) = match self.0.contains_key("node") {
-            true => (random(), root),
+            true => (random_id(), root),
             false => (root, String::new()),
         };
         let attributes = self.0.iter().map(|(name, value)| match value {
@@ -126,7 +126,7 @@ impl Fields {
 }
 
 /// Returns 64 random bits as 16 hexadecimal digits.
-fn random() -> String {
+fn random_id() -> String {
     format!("{:016x}", rand::random::<u64>().max(1))
 }
 
@@ -142,30 +142,30 @@ fn send_all(collector: &Collector, waiting: &Receiver<Value>) {
             "scopeSpans": [{"scope": {"name": "store"}, "spans": spans}],
         }]});
         let body = body.to_string();
-        for attempt in 1..=ATTEMPTS {
-            let Err(Unsent { error, retry_after }) = send(collector, &body) else {
+        for attempt in 1..=MAX_ATTEMPTS {
+            let Err(ExportError { error, retry_after }) = send(collector, &body) else {
                 is_failing = false;
                 break;
             };
 
             // Warn only once until an export succeeds again.
             if !std::mem::replace(&mut is_failing, true) {
-                let url = collector.shown.as_str();
+                let url = collector.redacted_url.as_str();
                 tracing::warn!(url, %error, "the trace collector does not take spans");
             }
-            if attempt == ATTEMPTS || !is_transient(&error) {
+            if attempt == MAX_ATTEMPTS || !is_transient(&error) {
                 break;
             }
             // Add jitter, so that the nodes do not all retry at once.
             let backoff =
-                (FIRST_PAUSE * (1 << (attempt - 1))).mul_f64(1.0 + rand::random::<f64>() / 2.0);
-            std::thread::sleep(backoff.max(retry_after.unwrap_or_default()).min(LONGEST_PAUSE));
+                (MIN_BACKOFF * (1 << (attempt - 1))).mul_f64(1.0 + rand::random::<f64>() / 2.0);
+            std::thread::sleep(backoff.max(retry_after.unwrap_or_default()).min(MAX_PAUSE));
         }
     }
 }
 
 /// A failed export, with the pause that the collector requested, if any.
-struct Unsent {
+struct ExportError {
     error: ureq::Error,
     retry_after: Option<Duration>,
 }
@@ -179,21 +179,22 @@ fn is_transient(error: &ureq::Error) -> bool {
     }
 }
 
-fn send(collector: &Collector, body: &str) -> Result<(), Unsent> {
+fn send(collector: &Collector, body: &str) -> Result<(), ExportError> {
     let mut request = collector.agent.post(&collector.url).content_type("application/json");
     for (name, value) in &collector.headers {
         request = request.header(name, value);
     }
-    let answer = request.send(body).map_err(|error| Unsent { error, retry_after: None })?;
+    let answer = request.send(body).map_err(|error| ExportError { error, retry_after: None })?;
     if answer.status().is_success() {
         return Ok(());
     }
-    let retry_after = answer.headers().get(RETRY_AFTER).and_then(|it| pause(it.to_str().ok()?));
-    Err(Unsent { error: ureq::Error::StatusCode(answer.status().as_u16()), retry_after })
+    let retry_after =
+        answer.headers().get(RETRY_AFTER).and_then(|it| parse_retry_after(it.to_str().ok()?));
+    Err(ExportError { error: ureq::Error::StatusCode(answer.status().as_u16()), retry_after })
 }
 
 /// Parses a `Retry-After` header, which is either a number of seconds or a date.
-fn pause(text: &str) -> Option<Duration> {
+fn parse_retry_after(text: &str) -> Option<Duration> {
     text.parse().map(Duration::from_secs).ok().or_else(|| {
         let until = jiff::fmt::rfc2822::parse(text).ok()?.timestamp();
         until.duration_since(jiff::Timestamp::now()).try_into().ok()
@@ -213,7 +214,7 @@ pub(super) struct Collector {
     /// The URL without user and password. Its path or query may still be secret.
     pub(super) url: Uri,
     /// The scheme, host and port, which are safe to log.
-    pub(super) shown: String,
+    pub(super) redacted_url: String,
     pub(super) headers: HeaderMap,
     /// The resource attributes that describe this node.
     pub(super) resource: BTreeMap<String, String>,
@@ -258,12 +259,13 @@ impl Variables<'_> {
         if self.is_switched_off() {
             return Ok(None);
         }
-        let (url, login) = address(&endpoint, !variable.contains("TRACES")).ok_or_else(|| {
-            format!(
-                "{variable} is not an address for OTLP over HTTP: write it like \
+        let (url, login) =
+            parse_endpoint(&endpoint, !variable.contains("TRACES")).ok_or_else(|| {
+                format!(
+                    "{variable} is not an address for OTLP over HTTP: write it like \
                  http://127.0.0.1:4318, with %-escapes in a password"
-            )
-        })?;
+                )
+            })?;
         if let Some((variable, protocol)) = self.option("PROTOCOL")
             && !protocol.to_ascii_lowercase().starts_with("http/")
         {
@@ -280,10 +282,10 @@ impl Variables<'_> {
             // Do not follow redirects, because the headers are meant only for this collector.
             .max_redirects(0);
         let authority = url.authority().map_or("", |authority| authority.as_str());
-        let shown = format!("{}://{authority}", url.scheme_str().unwrap_or_default());
+        let redacted_url = format!("{}://{authority}", url.scheme_str().unwrap_or_default());
         let resource = self.resource(name);
         let agent = config.build().new_agent();
-        Ok(Some(Collector { url, shown, headers, resource, agent }))
+        Ok(Some(Collector { url, redacted_url, headers, resource, agent }))
     }
 
     fn is_switched_off(&mut self) -> bool {
@@ -414,7 +416,7 @@ impl Variables<'_> {
 /// Splits an endpoint into the URL for spans and an `Authorization` header for any user and
 /// password in it. If `is_base` is true, the endpoint serves all signals, and the path for traces
 /// is appended.
-fn address(endpoint: &str, is_base: bool) -> Option<(Uri, Option<HeaderValue>)> {
+fn parse_endpoint(endpoint: &str, is_base: bool) -> Option<(Uri, Option<HeaderValue>)> {
     let (scheme, rest) = endpoint.split_once("://")?;
     let scheme = ["http", "https"].into_iter().find(|known| known.eq_ignore_ascii_case(scheme))?;
     let (authority, rest) = rest.split_at(rest.find(['/', '?', '#']).unwrap_or(rest.len()));
@@ -487,7 +489,10 @@ mod tests {
         ] {
             let collector = read(&[(variable, value)]).0.unwrap();
             assert_eq!(collector.url.to_string(), url);
-            assert!(url.starts_with(&collector.shown) && !collector.shown.contains("hush"));
+            assert!(
+                url.starts_with(&collector.redacted_url)
+                    && !collector.redacted_url.contains("hush")
+            );
         }
     }
 

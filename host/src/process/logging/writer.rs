@@ -32,16 +32,16 @@ use crate::process::spawn_without_signals;
 
 /// The capacity of the queue. It is large enough for everything that a node logs in its busiest
 /// second.
-const MAX_WAITING: usize = 4096;
+const MAX_QUEUED_LINES: usize = 4096;
 
 /// How long `flush` waits for the queued lines to be written.
-const LAST_LINES: Duration = Duration::from_secs(1);
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// This process's log writer, once logging has started.
 pub(super) static LINES: OnceLock<LogLines> = OnceLock::new();
 
 /// The lifeline to `store up --foreground`, which receives and shows a copy of each line.
-pub(in crate::process) static COPY: OnceLock<UnixStream> = OnceLock::new();
+pub(in crate::process) static LIFELINE_STREAM: OnceLock<UnixStream> = OnceLock::new();
 
 /// Labels a log line with the name of its node.
 pub(crate) fn labelled(format: LogFormat, name: &str, line: &str) -> String {
@@ -63,7 +63,7 @@ pub(crate) fn append_to(path: &Path) -> io::Result<File> {
 /// that a slow reader cannot block a node for long.
 pub fn complain(line: &str) {
     let line = match io::stderr().is_terminal() {
-        true => base::os::terminal::escaped_but_colors(line) + "\n",
+        true => base::os::terminal::escaped_keeping_colors(line) + "\n",
         false => format!("{line}\n"),
     };
     match LINES.get() {
@@ -83,8 +83,8 @@ pub fn complain(line: &str) {
 pub fn flush() {
     let Some(lines) = LINES.get() else { return };
     let (sender, done) = sync_channel(1);
-    if lines.hand_over(Task::Tell(sender)) {
-        let _ = done.recv_timeout(LAST_LINES);
+    if lines.enqueue(Task::Flush(sender)) {
+        let _ = done.recv_timeout(FLUSH_TIMEOUT);
     }
 }
 
@@ -92,15 +92,15 @@ pub fn flush() {
 pub(crate) fn reopen() {
     if let Some(lines) = LINES.get() {
         // The request is dropped if the queue is full, but then nothing is being written anyway.
-        lines.hand_over(Task::Reopen);
+        lines.enqueue(Task::Reopen);
     }
 }
 
 /// Declares that the current thread hosts the node `name`, whose log file is at `path`.
-pub fn host(kind: NodeKind, name: &str, path: PathBuf) {
+pub fn register_hosted_node(kind: NodeKind, name: &str, path: PathBuf) {
     OF_THREAD.set(Some(kind));
     if let Some(lines) = LINES.get() {
-        lines.hand_over(Task::Host(kind, NodeLog { name: name.to_owned(), path, file: None }));
+        lines.enqueue(Task::Host(kind, NodeLog { name: name.to_owned(), path, file: None }));
     }
 }
 
@@ -114,7 +114,7 @@ enum Task {
     /// Reopens all log files, after an external rotation.
     Reopen,
     /// Requests a notification once all earlier tasks are done.
-    Tell(SyncSender<()>),
+    Flush(SyncSender<()>),
 }
 
 /// A handle that queues log lines. Each call to `write` must pass one complete line.
@@ -136,7 +136,7 @@ impl MakeWriter<'_> for LogLines {
 
     fn make_writer_for(&self, event: &tracing::Metadata<'_>) -> LogLines {
         LogLines {
-            node: OF_THREAD.get().or_else(|| super::hosted::of_target(event.target())),
+            node: OF_THREAD.get().or_else(|| super::hosted::node_kind_for_target(event.target())),
             ..self.clone()
         }
     }
@@ -147,7 +147,7 @@ impl LogLines {
     /// If no thread can be spawned, logging falls back to blocking writes, because the node must
     /// still be able to report why it does not start.
     pub(super) fn start(file: Option<PathBuf>, format: LogFormat) -> Self {
-        let (queue, tasks) = log_queue(MAX_WAITING);
+        let (queue, tasks) = log_queue(MAX_QUEUED_LINES);
         let writer = Writer {
             out: io::stderr(),
             file: file.map(LogFile::new),
@@ -160,7 +160,7 @@ impl LogLines {
 
     /// Queues a task for the writer thread. Returns `false` if the queue is full or there is no
     /// thread.
-    fn hand_over(&self, task: Task) -> bool {
+    fn enqueue(&self, task: Task) -> bool {
         self.queue.as_ref().is_some_and(|queue| queue.add(task))
     }
 }
@@ -209,8 +209,8 @@ impl<W: Write> Writer<W> {
                         file.open();
                     }
                 }
-                Task::Tell(done) => {
-                    self.note_missing(tasks.missing());
+                Task::Flush(done) => {
+                    self.report_dropped_lines(tasks.missing());
                     // The requester may have timed out.
                     let _ = done.send(());
                 }
@@ -220,13 +220,13 @@ impl<W: Write> Writer<W> {
 
     /// Writes a line, preceded by a warning if `missing` lines were dropped before it.
     fn line(&mut self, line: &[u8], missing: u64) {
-        self.note_missing(missing);
+        self.report_dropped_lines(missing);
         self.write(line);
     }
 
-    fn note_missing(&mut self, missing: u64) {
+    fn report_dropped_lines(&mut self, missing: u64) {
         if missing > 0 {
-            self.note(&format!(
+            self.write_warning(&format!(
                 "{missing} lines are missing here: the log could not be written \
                 fast enough"
             ));
@@ -234,7 +234,7 @@ impl<W: Write> Writer<W> {
     }
 
     /// Writes a warning about the log itself.
-    fn note(&mut self, text: &str) {
+    fn write_warning(&mut self, text: &str) {
         let now = Timestamp::now();
         let line = match self.format {
             LogFormat::Text => format!("{now}  WARN {text}\n"),
@@ -256,7 +256,7 @@ impl<W: Write> Writer<W> {
         super::logfile::copy(line);
         // Ignore errors, because there is nowhere to report a failure of standard error.
         let _ = self.out.write_all(line);
-        if let Some(mut copy) = COPY.get() {
+        if let Some(mut copy) = LIFELINE_STREAM.get() {
             let _ = copy.write_all(line);
         }
     }
@@ -279,7 +279,7 @@ impl LogFile {
         if self.bytes > MAX_FILE_BYTES {
             // If the rename fails, let the file keep growing, because the log matters more than its
             // size limit.
-            let _ = fs::rename(&self.path, files::beside(&self.path, ".1"));
+            let _ = fs::rename(&self.path, files::with_suffix(&self.path, ".1"));
             self.open();
             self.bytes += bytes as u64;
         }

@@ -141,12 +141,12 @@ impl World {
                 Output::Send { link, message } => self.sent.push((link, message)),
                 Output::Close { link, .. } => self.closed.push(link),
                 Output::Log(_) | Output::Audit { .. } => {}
-                Output::Probe { folder, peer } => {
+                Output::Probe { dir_id, peer } => {
                     let result = match self.unreachable.contains(&peer) {
                         true => Err("nobody answered within 3 s".to_owned()),
                         false => Ok(()),
                     };
-                    let probed = Input::Probed { folder, peer, result };
+                    let probed = Input::Probed { dir_id, peer, result };
                     self.balancer.handle_input(self.now, probed);
                 }
                 Output::Persist(saved) => {

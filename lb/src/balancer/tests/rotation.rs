@@ -197,7 +197,7 @@ fn stats_about_the_items_are_those_of_the_leader() {
         server.report.counts.add(Counted::Evictions, 2);
         world.connect(server);
     }
-    let (counts, items) = crate::stats::sums(&world.balancer);
+    let (counts, items) = crate::stats::total_counts(&world.balancer);
     assert_eq!(counts.of(Counted::Evictions), 4);
     assert_eq!(items.map(|report| report.evicted_idle_s), Some(40));
 }
@@ -210,7 +210,7 @@ fn stats_reset_survives_a_server_restart() {
     let sum = |world: &mut World, leader: &mut Server, more| {
         leader.report.counts.add(Counted::CmdSet, more);
         world.report(leader);
-        crate::stats::sums(&world.balancer).0.of(Counted::CmdSet)
+        crate::stats::total_counts(&world.balancer).0.of(Counted::CmdSet)
     };
     follower.report.counts.add(Counted::CmdSet, 10);
     world.connect(&mut leader);

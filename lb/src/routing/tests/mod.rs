@@ -15,8 +15,8 @@ use std::sync::{Arc, Mutex};
 
 use bytes::{Bytes, BytesMut};
 use cluster::forward::{ForwardFrame, Rejection, WriteIds, decode_forward, decode_requests};
-use frontend::{Batch, Finish, Finished, Responder};
-use model::limits::{LATE_CHANCE, REQUEST_DEADLINE};
+use frontend::{Batch, BatchOrigin, FinishedBatch, Responder};
+use model::limits::{LATE_BATCH_GRACE, REQUEST_DEADLINE};
 use model::operation::{OpenSession, Operation};
 use model::request::Request;
 use model::response::Response;
@@ -28,10 +28,10 @@ use fake_link::FakeLink;
 
 /// A fake client, which stores the reply that it receives.
 #[derive(Clone, Default)]
-struct Client(Arc<Mutex<Option<(String, Left)>>>);
+struct Client(Arc<Mutex<Option<(String, DeferredCount)>>>);
 
-impl Finish for Client {
-    fn finish(&self, finished: Finished) {
+impl BatchOrigin for Client {
+    fn finish(&self, finished: FinishedBatch) {
         let left = finished.left();
         let text = match finished.complete {
             true => String::from_utf8_lossy(&finished.out.into_text()).into_owned(),
@@ -46,8 +46,8 @@ impl Client {
         self.0.lock().unwrap().as_ref().map(|(text, _)| text.clone())
     }
 
-    fn left(&self) -> Left {
-        self.0.lock().unwrap().as_ref().map_or(Left::default(), |(_, left)| *left)
+    fn left(&self) -> DeferredCount {
+        self.0.lock().unwrap().as_ref().map_or(DeferredCount::default(), |(_, left)| *left)
     }
 }
 
@@ -146,8 +146,8 @@ impl World {
         }
         let client = Client::default();
         let batch = Batch::new(requests, BytesMut::new(), text.len(), Arc::new(client.clone()))
-            .named(ids.unwrap_or_default())
-            .after(waited);
+            .with_write_ids(ids.unwrap_or_default())
+            .with_waited(waited);
         let deadline = self.now + batch.time_left();
         self.proceed(Some(Job::new(batch, deadline)));
         client
@@ -156,7 +156,7 @@ impl World {
     fn proceed(&mut self, job: Option<Job>) {
         // This reply stands in for any reply that a load balancer generates itself.
         let own = |to: &mut Responder<'_>| to.send(Response::Servers(&[]));
-        proceed(job, own, |job| {
+        advance_jobs(job, own, |job| {
             if let Some(job) = job {
                 self.router.handle_job(self.now, job);
             }
@@ -299,7 +299,7 @@ fn refused_session_is_retried_after_a_pause() {
     world.pass(Duration::from_millis(50));
     world.open(1, OPENED);
     let seen = world.only(1);
-    assert!(!seen.ids.again);
+    assert!(!seen.ids.is_retry);
     world.reply(1, seen.number, done("STORED\r\n"));
     assert_eq!(client.answer().unwrap(), "STORED\r\n");
     world.assert_empty();
@@ -311,8 +311,12 @@ fn under_a_session_a_write_goes_to_the_new_leader_with_the_same_ids() {
     let clients = [world.ask("incr n 1\r\nget n\r\nincr n 1\r\n"), world.ask(SET)];
     let first = world.seen(0);
     let session = world.session;
-    let ids =
-        |first_sequence, done_below, again| WriteIds { session, first_sequence, done_below, again };
+    let ids = |first_sequence, done_below, is_retry| WriteIds {
+        session,
+        first_sequence,
+        done_below,
+        is_retry,
+    };
     assert_eq!((first[0].ids, first[1].ids), (ids(1, 1, false), ids(4, 1, false)));
     world.lose(0);
     assert!(clients.iter().all(|client| client.answer().is_none()));
@@ -343,7 +347,7 @@ fn lost_batch_is_retried_after_a_pause() {
     assert!(world.seen(0).is_empty(), "not at once: it may lead on, and lose it again");
     world.pass(Duration::from_millis(50));
     let second = world.only(0);
-    assert_eq!(second.ids, WriteIds { again: true, ..first.ids });
+    assert_eq!(second.ids, WriteIds { is_retry: true, ..first.ids });
     world.reply(0, second.number, LOST);
     world.leads(1);
     let third = world.only(1);
@@ -394,13 +398,13 @@ fn client_assigned_write_ids_are_preserved() {
     let mut world = World::new(Policy::Leader);
     world.router.session = Session::new(78);
     let client = world.ask("incr n 1 @5.7.6\r\nset k 0 0 1 @5.8.6\r\nv\r\n");
-    let ids = WriteIds { session: 5, first_sequence: 7, done_below: 6, again: false };
+    let ids = WriteIds { session: 5, first_sequence: 7, done_below: 6, is_retry: false };
     let seen = world.only(0);
     assert_eq!((seen.ids, seen.count), (ids, 2), "without a session of the load balancer");
     world.lose(0);
     world.leads(1);
     let again = world.seen(1);
-    assert_eq!(again[0].ids, WriteIds { again: true, ..ids });
+    assert_eq!(again[0].ids, WriteIds { is_retry: true, ..ids });
     world.reply(1, again[0].number, done("1\r\nSTORED\r\n"));
     assert_eq!(client.answer().unwrap(), "1\r\nSTORED\r\n");
 
@@ -449,7 +453,7 @@ fn queueing_time_counts_toward_the_deadline() {
     let mut world = World::new(Policy::Leader);
     let executed = world.ask_after(Duration::from_secs(60), SET);
     let seen = world.only(0);
-    world.pass(LATE_CHANCE - Duration::from_millis(1));
+    world.pass(LATE_BATCH_GRACE - Duration::from_millis(1));
     world.reply(0, seen.number, done("STORED\r\n"));
     assert_eq!(executed.answer().unwrap(), "STORED\r\n", "as somebody leads");
 

@@ -3,16 +3,17 @@
 use frontend::{Waiter, WaiterStep};
 use model::limits::SESSION_RENEWED_AFTER;
 use model::request::poll::{KeysPoll, QueueTicket};
-use model::request::waiter::Blocking;
-use model::transaction::{Builder, ReplyForm, Shape, Transaction};
+use model::request::waiter::BlockingCommand;
+use model::transaction::{Builder, ReplyEncoding, ReplyShape, Transaction};
 
 use super::*;
 
-fn blocking() -> Blocking {
+fn blocking() -> BlockingCommand {
     let mut builder = Builder::default();
     builder.then(&["brpoplpush", "a", "b", "1"]);
-    let pop = Transaction::new(builder.body(Shape::Single, 0), ReplyForm::Resp2, 100).unwrap();
-    Blocking::of(&pop).unwrap().unwrap()
+    let pop =
+        Transaction::new(builder.body(ReplyShape::Single, 0), ReplyEncoding::Resp2, 100).unwrap();
+    BlockingCommand::from_transaction(&pop).unwrap().unwrap()
 }
 
 /// Sends a pop to the first server, lets a minute pass without a leader, and then loses that
@@ -38,7 +39,7 @@ fn pop_is_retried_with_its_id_after_a_long_outage() {
     world.leads(1);
     world.pass(REQUEST_DEADLINE / 2);
     let second = world.only(1);
-    assert_eq!(second.ids, WriteIds { again: true, ..first.ids });
+    assert_eq!(second.ids, WriteIds { is_retry: true, ..first.ids });
     world.reply(1, second.number, done("$3\r\njob\r\n"));
     assert_eq!(client.answer().unwrap(), "$3\r\njob\r\n");
     world.assert_empty();
@@ -84,7 +85,7 @@ fn writes_are_retried_while_their_client_waits() {
         let presence = Arc::new(());
         let requests = vec![Request::Transaction(blocking().transaction)];
         let mut batch = Batch::new(requests, BytesMut::new(), 0, Arc::new(client.clone()));
-        batch.set_patience(&presence, frontend::MAX_PAUSE);
+        batch.set_outage_wait(&presence, frontend::MAX_PAUSE);
         world.proceed(Some(Job::new(batch, world.now + REQUEST_DEADLINE)));
         let first = world.only(0);
         world.nobody_leads();
@@ -95,7 +96,7 @@ fn writes_are_retried_while_their_client_waits() {
         let repeated = Vec::from_iter(world.seen(1).iter().map(|it| it.ids));
         assert_eq!(
             repeated,
-            Vec::from_iter(is_repeated.then_some(WriteIds { again: true, ..first.ids }))
+            Vec::from_iter(is_repeated.then_some(WriteIds { is_retry: true, ..first.ids }))
         );
         assert_eq!(
             client.answer().map(|it| it.starts_with("-UNKNOWN")),

@@ -3,7 +3,7 @@
 use cluster::forward::{Confirmation, Mandate};
 use cluster::ids::ServerId;
 
-use super::super::reads::{ASK_ALL_AFTER, REPEAT_AFTER};
+use super::super::reads::{ASK_ALL_AFTER, LONE_READ_RETRY_DELAY};
 use super::*;
 
 impl World {
@@ -198,6 +198,6 @@ fn a_lone_read_is_repeated_once_under_its_number() {
     let lone = world.only(0);
     world.ask("get beside it\r\n");
     world.only(0);
-    world.ring_after(REPEAT_AFTER);
+    world.ring_after(LONE_READ_RETRY_DELAY);
     assert_eq!((world.only(0), world.router.poll_timeout()), (lone, None));
 }

@@ -32,7 +32,7 @@ fn writes_use_a_follower_until_the_leader_is_reachable() {
     world.lose(0);
     unseen(&mut world, &[1, 2]);
     let again = world.only(1);
-    assert_eq!(again.ids, WriteIds { again: true, ..first.ids });
+    assert_eq!(again.ids, WriteIds { is_retry: true, ..first.ids });
     world.reply(1, again.number, done("STORED\r\n"));
     assert_eq!(client.answer().unwrap(), "STORED\r\n");
 
@@ -62,12 +62,12 @@ fn refusing_follower_is_skipped_after_a_pause() {
     assert_eq!(frames(&world), 0);
     world.pass(TICK);
     let seen = world.only(2);
-    assert!(!seen.ids.again);
+    assert!(!seen.ids.is_retry);
     world.reply(2, seen.number, LOST);
     assert_eq!(frames(&world), 0);
     world.pass(TICK);
     let seen = world.only(1);
-    assert!(seen.ids.again);
+    assert!(seen.ids.is_retry);
     world.reply(1, seen.number, done("STORED\r\n"));
     assert_eq!(client.answer().unwrap(), "STORED\r\n");
 
@@ -96,7 +96,7 @@ fn write_moves_to_the_next_follower_when_one_is_lost() {
     let first = world.only(1);
     world.lose(1);
     let again = world.only(2);
-    assert_eq!(again.ids, WriteIds { again: true, ..first.ids });
+    assert_eq!(again.ids, WriteIds { is_retry: true, ..first.ids });
     world.reply(2, again.number, done("1\r\n"));
     assert_eq!(client.answer().unwrap(), "1\r\n");
     world.assert_empty();
@@ -112,7 +112,7 @@ fn a_new_leader_is_sent_what_a_follower_of_the_old_one_has_lost() {
     world.leads(2);
     assert_eq!(frames(&world), 0, "it follows the new one, and will say what it knows");
     world.reply(1, first.number, LOST);
-    assert_eq!(world.only(2).ids, WriteIds { again: true, ..first.ids });
+    assert_eq!(world.only(2).ids, WriteIds { is_retry: true, ..first.ids });
 }
 
 #[test]
@@ -122,7 +122,7 @@ fn a_server_that_does_not_follow_the_new_leader_is_not_waited_for() {
     let first = world.only(0);
     unseen(&mut world, &[2]);
     let again = world.only(2);
-    assert_eq!(again.ids, WriteIds { again: true, ..first.ids });
+    assert_eq!(again.ids, WriteIds { is_retry: true, ..first.ids });
     world.reply(0, first.number, done("late\r\n"));
     world.reply(2, again.number, done("1\r\n"));
     assert_eq!(client.answer().unwrap(), "1\r\n");

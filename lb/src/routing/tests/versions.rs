@@ -1,6 +1,6 @@
 //! Tests routing to servers that run an older release.
 
-use model::transaction::{Builder, ReplyForm, Shape, Transaction};
+use model::transaction::{Builder, ReplyEncoding, ReplyShape, Transaction};
 use model::version::{HIGH_DATABASES, LONG_WORK, TRANSACTIONS};
 
 use super::*;
@@ -17,12 +17,13 @@ fn is_refused(commands: usize, db: u8, version: u32) {
     world.router.routes.version = version;
     let mut builder = Builder::default();
     (0..commands).for_each(|_| builder.then(&["get", "k"]));
-    let get = Transaction::new(builder.body(Shape::Exec, db), ReplyForm::Resp2, 1).unwrap();
+    let get =
+        Transaction::new(builder.body(ReplyShape::Exec, db), ReplyEncoding::Resp2, 1).unwrap();
     let client = Client::default();
     let batch =
         Batch::new(vec![Request::Transaction(get)], BytesMut::new(), 0, Arc::new(client.clone()));
     let job = Some(Job::new(batch, world.now + Duration::from_secs(1)));
-    proceed(
+    advance_jobs(
         job,
         |_| {},
         |job| {

@@ -34,9 +34,9 @@ const SILENCES_PER_TIMEOUT: u64 = 3;
 #[derive(Clone, Default, Debug)]
 pub(crate) struct AdaptiveTimeout {
     /// The term of the most recent leader, and the time of its last message.
-    heard: Option<(Term, Time)>,
+    latest_leader_contact: Option<(Term, Time)>,
     /// The term of the previous leader, and the time of its last message.
-    before: Option<(Term, Time)>,
+    previous_leader_contact: Option<(Term, Time)>,
     /// The two longest silences of the current window and of the previous window, longest first.
     longest: ([u64; 2], [u64; 2]),
     /// The end of the current window.
@@ -58,8 +58,9 @@ impl AdaptiveTimeout {
     /// Removes and returns the time of the last message from the leader of `term`. A leader that
     /// resumes delivers several messages at once, and removing the time makes them count as a
     /// single silence.
-    fn take_heard(&mut self, term: Term) -> Option<Time> {
-        let mut known = [&mut self.heard, &mut self.before].into_iter();
+    fn take_last_contact(&mut self, term: Term) -> Option<Time> {
+        let mut known =
+            [&mut self.latest_leader_contact, &mut self.previous_leader_contact].into_iter();
         let heard = known.find(|heard| heard.is_some_and(|(led, _)| led == term))?;
         heard.take().map(|(_, at)| at)
     }
@@ -117,32 +118,32 @@ impl<P: Payload> Node<P> {
 
     /// Returns the current minimum election timeout. A replica that has heard from a leader within
     /// this time refuses to elect another.
-    pub(crate) fn shortest_timeout(&self) -> u64 {
+    pub(crate) fn min_election_timeout(&self) -> u64 {
         self.election_timeouts().0
     }
 
     /// Returns the current maximum election timeout. A leader that has not heard from a majority
     /// for this long steps down.
-    pub(crate) fn longest_timeout(&self) -> u64 {
+    pub(crate) fn max_election_timeout(&self) -> u64 {
         self.election_timeouts().1
     }
 
     /// Records the arrival of a message from the leader of the current term.
-    pub(crate) fn note_heard(&mut self) {
+    pub(crate) fn record_leader_contact(&mut self) {
         if !self.has_adaptive_timeout() {
             return;
         }
         let heard = (self.term(), self.now);
-        match self.adaptive_timeout.heard.replace(heard) {
+        match self.adaptive_timeout.latest_leader_contact.replace(heard) {
             Some((term, at)) if term == self.term() => self.note_silence(self.now - at),
-            before => self.adaptive_timeout.before = before,
+            before => self.adaptive_timeout.previous_leader_contact = before,
         }
     }
 
     /// Records a message from the leader of the earlier `term`. If its silence was short, that
     /// leader had merely stalled and was replaced unnecessarily.
-    pub(crate) fn note_deposed(&mut self, term: Term) {
-        if let Some(at) = self.adaptive_timeout.take_heard(term) {
+    pub(crate) fn record_deposed_leader_contact(&mut self, term: Term) {
+        if let Some(at) = self.adaptive_timeout.take_last_contact(term) {
             self.note_silence(self.now - at);
         }
     }
@@ -198,13 +199,17 @@ mod tests {
     #[test]
     fn take_heard_returns_each_leaders_time_once() {
         let mut adaptive_timeout = AdaptiveTimeout {
-            heard: Some((2, 900_000)),
-            before: Some((1, 300_000)),
+            latest_leader_contact: Some((2, 900_000)),
+            previous_leader_contact: Some((1, 300_000)),
             ..AdaptiveTimeout::default()
         };
-        assert_eq!(adaptive_timeout.take_heard(1), Some(300_000));
-        assert_eq!(adaptive_timeout.take_heard(1), None, "its next message tells nothing new");
-        assert_eq!(adaptive_timeout.take_heard(3), None);
-        assert_eq!(adaptive_timeout.take_heard(2), Some(900_000));
+        assert_eq!(adaptive_timeout.take_last_contact(1), Some(300_000));
+        assert_eq!(
+            adaptive_timeout.take_last_contact(1),
+            None,
+            "its next message tells nothing new"
+        );
+        assert_eq!(adaptive_timeout.take_last_contact(3), None);
+        assert_eq!(adaptive_timeout.take_last_contact(2), Some(900_000));
     }
 }

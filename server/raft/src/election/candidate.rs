@@ -11,21 +11,21 @@ use crate::replication::progress::is_majority;
 
 /// The reason for an election.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Call {
+pub(crate) enum ElectionCause {
     /// A majority has not heard from a leader.
-    Silence,
+    Timeout,
     /// The driver requested the election with `Node::campaign`.
     Hint,
     /// The leader is transferring leadership to this replica.
-    Leader,
+    Transfer,
 }
 
 /// The state of a candidate during the pre-vote or the election itself.
 #[derive(Clone, Debug)]
 pub(crate) struct Candidate {
     /// Whether this is the pre-vote phase, in which the candidate has not incremented its term yet.
-    pub(crate) pre: bool,
-    pub(crate) call: Call,
+    pub(crate) is_pre_vote: bool,
+    pub(crate) cause: ElectionCause,
     /// The latest time at which an earlier leader's lease may expire, according to the vote
     /// replies.
     pub(crate) leased_until: Time,
@@ -45,14 +45,14 @@ impl<P: Payload> Node<P> {
     pub fn campaign(&mut self, now: Time) {
         self.advance(now);
         if !self.is_leader() && self.may_campaign() {
-            self.start_election(Call::Hint);
+            self.start_election(ElectionCause::Hint);
         }
     }
 
     /// Returns whether this replica is campaigning because the leader is transferring leadership to
     /// it.
-    pub fn takes_over(&self) -> bool {
-        matches!(&self.role, Role::Candidate(candidate) if candidate.call == Call::Leader)
+    pub fn is_transfer_candidate(&self) -> bool {
+        matches!(&self.role, Role::Candidate(candidate) if candidate.cause == ElectionCause::Transfer)
     }
 
     /// Returns whether this replica may campaign, which requires all of the following:
@@ -65,18 +65,18 @@ impl<P: Payload> Node<P> {
     ///   vote for itself.
     /// - Its term is below `MAX_TERM`.
     pub(crate) fn may_campaign(&self) -> bool {
-        self.memberships.may_need(self.config.id, self.commit)
+        self.memberships.may_be_voter(self.config.id, self.commit)
             && self.floor.is_none()
             && !self.is_installing()
             && self.term() < MAX_TERM
     }
 
     pub(crate) fn start_pre_vote(&mut self) {
-        self.become_candidate(true, Call::Silence);
+        self.become_candidate(true, ElectionCause::Timeout);
         self.count_vote(self.config.id, true);
     }
 
-    pub(crate) fn start_election(&mut self, call: Call) {
+    pub(crate) fn start_election(&mut self, call: ElectionCause) {
         let term = self.term() + 1;
         self.adopt_term(term);
         self.ballot.current.vote = Some(self.config.id);
@@ -84,21 +84,21 @@ impl<P: Payload> Node<P> {
         self.become_candidate(false, call);
     }
 
-    fn become_candidate(&mut self, pre: bool, call: Call) {
+    fn become_candidate(&mut self, is_pre_vote: bool, cause: ElectionCause) {
         self.fail_forwarded();
         self.incoming = None;
         self.leader = None;
         self.restart_election_timer();
         let candidate = Candidate {
-            pre,
-            call,
+            is_pre_vote,
+            cause,
             leased_until: 0,
             granted: Vec::new(),
             refused: Vec::new(),
             ask_again_at: self.now,
         };
         self.role = Role::Candidate(candidate);
-        self.note_role();
+        self.emit_role_event();
         self.ask_for_votes();
     }
 
@@ -116,7 +116,7 @@ impl<P: Payload> Node<P> {
         if self.now < candidate.ask_again_at {
             return;
         }
-        if candidate.pre || self.ballot.is_durable() {
+        if candidate.is_pre_vote || self.ballot.is_durable() {
             self.ask_for_votes();
         } else {
             // The first requests are still held back until the term and vote are durable.
@@ -130,39 +130,39 @@ impl<P: Payload> Node<P> {
     fn ask_for_votes(&mut self) {
         let last = self.log.last();
         let Role::Candidate(candidate) = &self.role else { return };
-        let ask_again_at = self.ask_again_at(candidate.pre);
+        let ask_again_at = self.ask_again_at(candidate.is_pre_vote);
         let Role::Candidate(candidate) = &mut self.role else { return };
         candidate.ask_again_at = ask_again_at;
         let membership = self.memberships.current();
         for voter in membership.voters() {
             let answered = candidate.granted.contains(&voter)
-                || (!candidate.pre && candidate.refused.contains(&voter));
+                || (!candidate.is_pre_vote && candidate.refused.contains(&voter));
             if voter == self.config.id || answered {
                 continue;
             }
             let last_index = last.index;
             let last_term = last.term;
-            if candidate.pre {
+            if candidate.is_pre_vote {
                 let term = self.ballot.term() + 1;
-                self.out.say_freely(voter, term, Message::PreVote { last_index, last_term });
+                self.out.send_now(voter, term, Message::PreVote { last_index, last_term });
             } else {
-                let transfer = candidate.call != Call::Silence;
+                let transfer = candidate.cause != ElectionCause::Timeout;
                 let vote = Message::Vote { last_index, last_term, transfer };
-                self.out.say(&self.ballot, voter, vote);
+                self.out.send_when_durable(&self.ballot, voter, vote);
             }
         }
     }
 
     pub(crate) fn on_pre_vote_reply(&mut self, from: NodeId, term: Term, granted: bool) {
         let Role::Candidate(candidate) = &self.role else { return };
-        if candidate.pre && granted && term == self.term() + 1 {
+        if candidate.is_pre_vote && granted && term == self.term() + 1 {
             self.count_vote(from, true);
         }
     }
 
     pub(crate) fn on_vote_reply(&mut self, from: NodeId, granted: bool, lease_us: u64) {
         let Role::Candidate(candidate) = &mut self.role else { return };
-        if !candidate.pre {
+        if !candidate.is_pre_vote {
             let leased_until = self.now.saturating_add(lease_us.min(self.config.lease_us));
             candidate.leased_until = candidate.leased_until.max(leased_until);
             self.count_vote(from, granted);
@@ -172,7 +172,7 @@ impl<P: Payload> Node<P> {
     /// Counts a candidate's vote for itself. Called once the term and vote are durable.
     pub(crate) fn count_own_vote(&mut self) {
         let Role::Candidate(candidate) = &self.role else { return };
-        if !candidate.pre && self.ballot.current.vote == Some(self.config.id) {
+        if !candidate.is_pre_vote && self.ballot.current.vote == Some(self.config.id) {
             self.count_vote(self.config.id, true);
         }
     }
@@ -184,7 +184,7 @@ impl<P: Payload> Node<P> {
             return;
         }
         let voters = self.memberships.current().voter_count();
-        let gone = self.gone_leader().map(|(leader, _)| leader);
+        let gone = self.exited_leader().map(|(leader, _)| leader);
         let gone = gone.filter(|leader| self.memberships.current().is_voter(*leader));
         let Role::Candidate(candidate) = &mut self.role else { return };
         let answers = if granted { &mut candidate.granted } else { &mut candidate.refused };
@@ -195,19 +195,19 @@ impl<P: Payload> Node<P> {
         // A leader that has exited will not reply, so count it as a refusal unless it has already
         // restarted and replied.
         let silent = gone.is_some_and(|gone| {
-            !candidate.pre
+            !candidate.is_pre_vote
                 && !candidate.granted.contains(&gone)
                 && !candidate.refused.contains(&gone)
         });
         let against = candidate.refused.len() + usize::from(silent);
         let lost = !is_majority(voters.saturating_sub(against), voters);
-        match (won, candidate.pre) {
+        match (won, candidate.is_pre_vote) {
             // The pre-vote has succeeded, so start the real election.
-            (true, true) => self.start_election(Call::Silence),
+            (true, true) => self.start_election(ElectionCause::Timeout),
             (true, false) => self.become_leader(),
             (false, _) if lost => {
                 self.become_follower(self.term());
-                self.try_again_soon();
+                self.schedule_early_retry();
             }
             (false, _) => {}
         }

@@ -17,11 +17,11 @@ const TURNS_PER_HEARTBEAT: u64 = 4;
 /// A replica that knows of the leader's exit repeats its pre-vote requests this many times per
 /// heartbeat interval. The other replicas refuse until they notice the exit too, which happens
 /// almost at the same time, so a quick retry is likely to succeed.
-const ASKS_PER_HEARTBEAT: u64 = 16;
+const PRE_VOTES_PER_HEARTBEAT: u64 = 16;
 
 /// Records that the leader's process has exited. Cleared when a new leader is known.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Gone {
+pub(crate) struct LeaderExit {
     leader: NodeId,
     /// The term in which `leader` led.
     term: Term,
@@ -32,7 +32,7 @@ pub(crate) struct Gone {
     wait_us: u64,
     /// The candidate to which this replica last yielded. It yields only once to the same candidate,
     /// in case that candidate cannot win.
-    gave_way_to: Option<NodeId>,
+    yielded_to: Option<NodeId>,
 }
 
 impl<P: Payload> Node<P> {
@@ -56,10 +56,10 @@ impl<P: Payload> Node<P> {
         let before = voters.filter(|voter| *voter != leader && *voter < self.config.id);
         let turn = self.config.heartbeat_us / TURNS_PER_HEARTBEAT;
         let wait_us = turn.saturating_mul(before.count() as u64);
-        self.gone = Some(Gone { leader, term, until, wait_us, gave_way_to: None });
+        self.leader_exit = Some(LeaderExit { leader, term, until, wait_us, yielded_to: None });
         self.leader = None;
         self.heard_at = None;
-        self.note_role();
+        self.emit_role_event();
         if self.may_campaign() {
             self.election_deadline = self.now.saturating_add(wait_us);
             self.tick_follower();
@@ -69,24 +69,24 @@ impl<P: Payload> Node<P> {
 
     /// Returns the id and term of the last leader, if its process was recently reported to have
     /// exited and no new leader is known yet.
-    pub fn gone_leader(&self) -> Option<(NodeId, Term)> {
-        self.gone.filter(|gone| self.now < gone.until).map(|gone| (gone.leader, gone.term))
+    pub fn exited_leader(&self) -> Option<(NodeId, Term)> {
+        self.leader_exit.filter(|gone| self.now < gone.until).map(|gone| (gone.leader, gone.term))
     }
 
     /// Returns the time at which a candidate should resend its vote or pre-vote requests.
     pub(crate) fn ask_again_at(&self, pre: bool) -> Time {
         let heartbeat = self.config.heartbeat_us;
-        let soon = pre && self.gone_leader().is_some();
-        let wait = if soon { (heartbeat / ASKS_PER_HEARTBEAT).max(1) } else { heartbeat };
+        let soon = pre && self.exited_leader().is_some();
+        let wait = if soon { (heartbeat / PRE_VOTES_PER_HEARTBEAT).max(1) } else { heartbeat };
         self.now.saturating_add(wait)
     }
 
     /// Postpones this replica's own campaign because it granted a pre-vote to `to`, whose log ends
     /// at `last`. If two replicas run a pre-vote at the same time, as happens when messages are
     /// slow, the one with the longer log continues. Ties go to the smaller id.
-    pub(crate) fn give_way(&mut self, to: NodeId, last: Position) {
-        let Some(gone) = &mut self.gone else { return };
-        if self.now >= gone.until || gone.gave_way_to.replace(to) == Some(to) {
+    pub(crate) fn yield_to_candidate(&mut self, to: NodeId, last: Position) {
+        let Some(gone) = &mut self.leader_exit else { return };
+        if self.now >= gone.until || gone.yielded_to.replace(to) == Some(to) {
             return;
         }
         let pause = self.config.heartbeat_us.saturating_add(gone.wait_us);
@@ -96,7 +96,7 @@ impl<P: Payload> Node<P> {
         let is_better = last != self.log.last() || to < self.config.id;
         match &self.role {
             Role::Follower(_) => self.election_deadline = self.election_deadline.max(later),
-            Role::Candidate(own) if own.pre && is_better => {
+            Role::Candidate(own) if own.is_pre_vote && is_better => {
                 self.become_follower(self.term());
                 self.election_deadline = later;
             }
@@ -107,9 +107,9 @@ impl<P: Payload> Node<P> {
     /// Starts a pre-vote without waiting for this replica's turn, because a candidate with a
     /// shorter log has asked for one. This is common, since a busy leader lets one follower lag
     /// (see `replication/replicate.rs`).
-    pub(crate) fn go_first(&mut self) {
+    pub(crate) fn campaign_out_of_turn(&mut self) {
         let waits =
-            self.gone.is_some_and(|gone| self.now < gone.until && gone.gave_way_to.is_none());
+            self.leader_exit.is_some_and(|gone| self.now < gone.until && gone.yielded_to.is_none());
         if waits && matches!(self.role, Role::Follower(_)) && self.may_campaign() {
             self.election_deadline = self.now;
             self.tick_follower();
@@ -118,8 +118,8 @@ impl<P: Payload> Node<P> {
 
     /// Schedules an early retry after a split vote that followed the leader's exit. The next
     /// election starts after a short random delay, unless a winner makes contact first.
-    pub(crate) fn try_again_soon(&mut self) {
-        if self.gone_leader().is_some() {
+    pub(crate) fn schedule_early_retry(&mut self) {
+        if self.exited_leader().is_some() {
             let heartbeat = self.config.heartbeat_us;
             let wait = self.rng.between(heartbeat / TURNS_PER_HEARTBEAT, heartbeat);
             self.election_deadline = self.now.saturating_add(wait);

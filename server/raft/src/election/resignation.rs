@@ -35,7 +35,7 @@ impl<P: Payload> Node<P> {
     pub(crate) fn resign(&mut self) {
         let Role::Leader(leader) = &self.role else { return };
         // Keep the committed entries, those of earlier terms, and all memberships.
-        let keeps = self.commit.max(leader.first_own).max(self.memberships.index());
+        let keeps = self.commit.max(leader.first_own_index).max(self.memberships.index());
         let newest = self.log.newest_command().filter(|_| keeps < self.log.last().index);
         if let Some(resignation) = newest.and_then(|command| command.resignation(keeps)) {
             self.append_own(Body::Command(resignation));

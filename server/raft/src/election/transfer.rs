@@ -1,6 +1,6 @@
 //! Leadership transfer (dissertation, section 3.10).
 
-use super::candidate::Call;
+use super::candidate::ElectionCause;
 use crate::interface::error::TransferError;
 use crate::interface::message::Message;
 use crate::interface::types::{NodeId, Payload, Time};
@@ -8,7 +8,7 @@ use crate::node::{Node, Role};
 
 /// The maximum duration of a transfer, regardless of the election timeout. A successful transfer
 /// takes milliseconds, and clients are blocked until a failing one is abandoned.
-const LONGEST_TRANSFER_US: Time = 500_000;
+const MAX_TRANSFER_US: Time = 500_000;
 
 /// A leadership transfer in progress.
 #[derive(Clone, Debug)]
@@ -17,7 +17,7 @@ pub(crate) struct Transfer {
     /// The time at which the transfer is abandoned and proposals are accepted again.
     pub(crate) deadline: Time,
     /// Whether `TimeoutNow` has been sent to the target since the last heartbeat.
-    pub(crate) told: bool,
+    pub(crate) timeout_now_sent: bool,
 }
 
 impl<P: Payload> Node<P> {
@@ -46,10 +46,10 @@ impl<P: Payload> Node<P> {
             Some(to) => to,
             None => self.best_successor().ok_or(TransferError::NoCandidate)?,
         };
-        let longest = self.config.election_timeout_max_us.min(LONGEST_TRANSFER_US);
+        let longest = self.config.election_timeout_max_us.min(MAX_TRANSFER_US);
         let deadline = self.now.saturating_add(longest);
         if let Role::Leader(leader) = &mut self.role {
-            leader.transfer = Some(Transfer { to, deadline, told: false });
+            leader.transfer = Some(Transfer { to, deadline, timeout_now_sent: false });
             leader.peers.iter_mut().for_each(|peer| peer.deferred_until = 0);
         }
         Ok(())
@@ -58,7 +58,7 @@ impl<P: Payload> Node<P> {
     /// Returns the most up-to-date voter among those that replied recently.
     pub(crate) fn best_successor(&self) -> Option<NodeId> {
         let Role::Leader(leader) = &self.role else { return None };
-        let recent = self.shortest_timeout();
+        let recent = self.min_election_timeout();
         let heard = |at: Time| self.now.saturating_sub(at) <= recent;
         let voters = leader.peers.iter().filter(|peer| peer.voter && heard(peer.last_contact));
         voters.max_by_key(|peer| peer.matched).map(|peer| peer.id)
@@ -74,7 +74,7 @@ impl<P: Payload> Node<P> {
         leader.transfer.as_ref().is_some_and(|transfer| {
             let mut peers = leader.peers.iter();
             let complete = |index| index == self.log.last().index;
-            !transfer.told
+            !transfer.timeout_now_sent
                 && self.has_committed_own_term()
                 && complete(self.commit)
                 && peers.any(|peer| peer.id == transfer.to && complete(peer.matched))
@@ -83,15 +83,15 @@ impl<P: Payload> Node<P> {
 
     /// Sends `TimeoutNow` to the transfer target once it has the whole log. The message may be
     /// lost, so it is resent after each heartbeat.
-    pub(crate) fn tell_successor(&mut self) {
+    pub(crate) fn send_timeout_now(&mut self) {
         if !self.transfer_due() {
             return;
         }
         let Role::Leader(leader) = &mut self.role else { return };
         let Some(transfer) = &mut leader.transfer else { return };
-        transfer.told = true;
+        transfer.timeout_now_sent = true;
         leader.gave_up_lease = true;
-        self.out.say(&self.ballot, transfer.to, Message::TimeoutNow);
+        self.out.send_when_durable(&self.ballot, transfer.to, Message::TimeoutNow);
     }
 
     /// Handles the leader's request that this replica start an election immediately.
@@ -99,7 +99,7 @@ impl<P: Payload> Node<P> {
         if self.leader != Some(from) || !matches!(self.role, Role::Follower(_)) {
             self.out.reject(from, "is not the leader and cannot hand leadership over");
         } else if self.may_campaign() {
-            self.start_election(Call::Leader);
+            self.start_election(ElectionCause::Transfer);
         }
     }
 }

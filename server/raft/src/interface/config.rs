@@ -72,7 +72,7 @@ impl Config {
 
 /// The state that a replica reads from its disk at startup.
 #[derive(Clone, Debug)]
-pub struct Restored<P> {
+pub struct RestoredState<P> {
     /// The persisted term and vote.
     pub hard_state: HardState,
     /// The checkpoint from which the state machine was restored. Without a checkpoint, the index
@@ -100,7 +100,7 @@ pub struct Restored<P> {
     pub floor: Option<Position>,
 }
 
-impl<P> Restored<P> {
+impl<P> RestoredState<P> {
     /// Discards the log if it does not connect to the last entry of the snapshot. This happens if
     /// the process crashed after installing a snapshot but before resetting the log file, or if the
     /// state machine was ahead of the disk.

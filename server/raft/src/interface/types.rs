@@ -135,7 +135,7 @@ impl Default for Membership {
 
 impl Membership {
     /// Creates an initial membership of `voters`, with `next_id` one above the highest id.
-    pub fn of_voters(voters: impl IntoIterator<Item = (NodeId, Arc<[u8]>)>) -> Self {
+    pub fn from_voters(voters: impl IntoIterator<Item = (NodeId, Arc<[u8]>)>) -> Self {
         let members: BTreeMap<_, _> = voters
             .into_iter()
             .map(|(id, info)| (id, Member { suffrage: Suffrage::Voter, info }))

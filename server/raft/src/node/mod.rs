@@ -12,8 +12,8 @@ use alloc::vec::Vec;
 
 use crate::election::adaptive_timeout::AdaptiveTimeout;
 use crate::election::candidate::Candidate;
-use crate::election::leader_exit::Gone;
-use crate::interface::config::{Config, Restored};
+use crate::election::leader_exit::LeaderExit;
+use crate::interface::config::{Config, RestoredState};
 use crate::interface::output::{DurableMark, Event, Output, Persist, RoleKind, Status};
 use crate::interface::types::{
     Entry, Index, Membership, NodeId, Payload, Position, SnapshotMeta, Term, Time,
@@ -22,7 +22,7 @@ use crate::log::Log;
 use crate::membership::Memberships;
 use crate::replication::follower::Follower;
 use crate::replication::leader::Leader;
-use crate::replication::snapshot::Incoming;
+use crate::replication::snapshot::IncomingSnapshot;
 use outbox::{Ballot, Outbox};
 use rng::Rng;
 
@@ -54,14 +54,14 @@ pub struct Node<P: Payload> {
     /// requested a lease.
     pub(crate) unleased_until: Option<Time>,
     /// Set while the last leader's process is known to have exited and no new leader is known.
-    pub(crate) gone: Option<Gone>,
+    pub(crate) leader_exit: Option<LeaderExit>,
     pub(crate) election_deadline: Time,
     pub(crate) adaptive_timeout: AdaptiveTimeout,
     /// Whether the election timer fired late and was already extended by one heartbeat interval.
     /// See `tick_follower`.
     pub(crate) was_late: bool,
     /// The snapshot that is being received from the leader, if any.
-    pub(crate) incoming: Option<Incoming>,
+    pub(crate) incoming: Option<IncomingSnapshot>,
     /// The number of snapshot chunks that the driver has not written yet, including those of
     /// abandoned transfers.
     pub(crate) unwritten_chunks: u64,
@@ -85,7 +85,7 @@ impl<P: Payload> Node<P> {
     /// # Panics
     /// Panics if `restored.entries` do not follow the snapshot consecutively. A driver must not
     /// skip over lost entries.
-    pub fn new(now: Time, config: Config, mut restored: Restored<P>) -> Self {
+    pub fn new(now: Time, config: Config, mut restored: RestoredState<P>) -> Self {
         restored.discard_unconnected();
         let indexes = restored.snapshot.index + 1..;
         assert!(
@@ -138,7 +138,7 @@ impl<P: Payload> Node<P> {
             heard_at: None,
             leased_until,
             unleased_until: None,
-            gone: None,
+            leader_exit: None,
             read_number,
         };
         node.restart_election_timer();
@@ -290,9 +290,9 @@ impl<P: Payload> Node<P> {
 
     /// Returns a lower bound for the term of the entry at `index`, or 0 if nothing is known. A
     /// leader also knows the term of its own entries after they have been compacted.
-    pub fn least_term_at(&self, index: Index) -> Term {
+    pub fn min_term_at(&self, index: Index) -> Term {
         let own = match &self.role {
-            Role::Leader(leader) if index >= leader.first_own => self.term(),
+            Role::Leader(leader) if index >= leader.first_own_index => self.term(),
             _ => 0,
         };
         self.log.term_at(index).unwrap_or(own)
@@ -399,16 +399,16 @@ impl<P: Payload> Node<P> {
             }
         }
         self.role = Role::Follower(follower);
-        self.note_role();
+        self.emit_role_event();
     }
 
     /// Reports a change of role, term or leader.
-    pub(crate) fn note_role(&mut self) {
+    pub(crate) fn emit_role_event(&mut self) {
         let event = Event::Role { role: self.role(), term: self.term(), leader: self.leader };
         self.out.events.push(event);
     }
 
-    pub(crate) fn note_membership(&mut self) {
+    pub(crate) fn emit_membership_event(&mut self) {
         self.out.events.push(Event::Membership {
             index: self.memberships.index(),
             membership: self.memberships.current().clone(),
@@ -418,7 +418,7 @@ impl<P: Payload> Node<P> {
     /// Clears the floor if the log has reached it. At that point, the log again contains every
     /// committed entry that was acknowledged before the loss (see "Damage" in the crate
     /// documentation).
-    pub(crate) fn note_floor(&mut self) {
+    pub(crate) fn clear_floor_if_reached(&mut self) {
         if self.floor.is_some_and(|floor| self.log.last().covers(floor)) {
             self.floor = None;
             self.out.events.push(Event::FloorReached { last: self.log.last() });
@@ -456,7 +456,7 @@ impl<P: Payload> Node<P> {
         self.forward_reads();
         self.begin_read_round();
         self.replicate();
-        self.tell_readers();
+        self.send_commit_to_readers();
 
         if out.persist.is_none() && !(out.holds_batch && self.has_batch()) {
             self.persist(out);
@@ -467,7 +467,7 @@ impl<P: Payload> Node<P> {
             self.log.copy(self.applied + 1, applicable, &mut out.committed);
             self.applied = applicable;
         }
-        self.log.trim_cache(self.applied, self.supplied());
+        self.log.trim_cache(self.applied, self.replicated_to_all());
         out.send.append(&mut self.out.send);
         out.reads.append(&mut self.out.reads);
         out.reads_failed.append(&mut self.out.reads_failed);
@@ -478,24 +478,24 @@ impl<P: Payload> Node<P> {
     /// Returns whether `take_output` would produce anything now, assuming that `out.persist` is
     /// empty.
     pub fn has_output(&self) -> bool {
-        self.has_batch() || !self.out.snapshots.is_empty() || self.has_output_beside_batch()
+        self.has_batch() || !self.out.snapshots.is_empty() || self.has_output_except_batch()
     }
 
     /// Returns whether `take_output` would produce anything now if it cannot return a batch. Output
     /// that has to wait for the batch is not counted, because a driver that loops while there is
     /// output would otherwise spin.
-    pub fn has_output_beside_batch(&self) -> bool {
-        !self.out.is_empty_beside_snapshots()
+    pub fn has_output_except_batch(&self) -> bool {
+        !self.out.is_empty_except_snapshots()
             || self.applicable() > self.applied
             || self.acknowledgement_due()
             || self.forward_due()
             || self.read_round_due()
-            || self.supply_due()
-            || self.readers_due()
+            || self.replication_due()
+            || self.commit_notice_due()
     }
 
     /// Returns the index up to which no peer needs entries from this replica.
-    fn supplied(&self) -> Index {
+    fn replicated_to_all(&self) -> Index {
         let Role::Leader(leader) = &self.role else { return Index::MAX };
         leader.peers.iter().map(|peer| peer.matched).min().unwrap_or(Index::MAX)
     }

@@ -71,7 +71,7 @@ impl<P> Outbox<P> {
     ///
     /// Vote requests are held too. A candidate that forgot its term could campaign in the same term
     /// again with a shorter log, and count votes that were granted to the longer log.
-    pub(crate) fn say(&mut self, ballot: &Ballot, to: NodeId, message: Message<P>) {
+    pub(crate) fn send_when_durable(&mut self, ballot: &Ballot, to: NodeId, message: Message<P>) {
         let envelope = Envelope { from: self.id, to, term: ballot.term(), message };
         if ballot.is_durable() {
             self.send.push(envelope);
@@ -82,7 +82,7 @@ impl<P> Outbox<P> {
 
     /// Sends a message without waiting for durability. This is only for pre-votes and their
     /// replies, which change no state and promise nothing.
-    pub(crate) fn say_freely(&mut self, to: NodeId, term: Term, message: Message<P>) {
+    pub(crate) fn send_now(&mut self, to: NodeId, term: Term, message: Message<P>) {
         self.send.push(Envelope { from: self.id, to, term, message });
     }
 
@@ -113,7 +113,7 @@ impl<P> Outbox<P> {
         }
     }
 
-    pub(crate) fn is_empty_beside_snapshots(&self) -> bool {
+    pub(crate) fn is_empty_except_snapshots(&self) -> bool {
         self.send.is_empty()
             && self.reads.is_empty()
             && self.reads_failed.is_empty()

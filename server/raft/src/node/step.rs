@@ -34,7 +34,7 @@ impl<P: Payload> Node<P> {
             _ => {}
         }
         if term < self.term() {
-            self.answer_stale(from, term, &message);
+            self.reply_to_stale(from, term, &message);
             return;
         }
         if term > self.term() && !self.enter_term(from, term, &message) {
@@ -52,7 +52,7 @@ impl<P: Payload> Node<P> {
                 | Message::HeartbeatReply { .. }
                 | Message::SnapshotReply { .. }
         );
-        if is_reply && !self.note_answer(from) {
+        if is_reply && !self.record_reply(from) {
             return self.out.reject(from, "acknowledges, but is no member");
         }
         match message {
@@ -119,9 +119,9 @@ impl<P: Payload> Node<P> {
 
     /// Handles a message from an earlier term. If the sender expects a reply or believes that it is
     /// the leader, it gets a reply that carries the current term.
-    fn answer_stale(&mut self, from: NodeId, term: Term, message: &Message<P>) {
+    fn reply_to_stale(&mut self, from: NodeId, term: Term, message: &Message<P>) {
         if matches!(message, Message::Append { .. } | Message::Heartbeat { .. }) {
-            self.note_deposed(term);
+            self.record_deposed_leader_contact(term);
         }
         let last_index = self.log.last().index;
         let answer = match *message {
@@ -132,7 +132,7 @@ impl<P: Payload> Node<P> {
             Message::ReadIndex { request } => Message::ReadIndexReply { request, index: None },
             _ => return,
         };
-        self.out.say(&self.ballot, from, answer);
+        self.out.send_when_durable(&self.ballot, from, answer);
     }
 
     /// Checks that a message is well-formed, independently of this replica's state.
@@ -164,7 +164,7 @@ impl<P: Payload> Node<P> {
                 if *offset > u64::MAX / 2 || data.len() as u64 > u64::MAX / 4 {
                     return Err("snapshot chunk out of range");
                 }
-                if !meta.membership.is_sound() {
+                if !meta.membership.is_valid() {
                     return Err("snapshot with an impossible membership");
                 }
             }
@@ -195,7 +195,7 @@ fn check_append<P>(term: Term, prev: Position, entries: &[Entry<P>]) -> Result<(
             return Err("append whose terms go back, or beyond the leader's");
         }
         if let Body::Membership(membership) = &entry.body
-            && !membership.is_sound()
+            && !membership.is_valid()
         {
             return Err("append with an impossible membership");
         }

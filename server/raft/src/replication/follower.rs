@@ -7,7 +7,7 @@ use crate::interface::message::Message;
 use crate::interface::output::{COMMITTED_DIFFERS, Event};
 use crate::interface::types::{Body, Entry, Index, NodeId, Payload, Position, Term, Time};
 use crate::node::{Node, Role};
-use crate::reads::Forward;
+use crate::reads::ForwardedReads;
 
 /// A follower's replication state for the current term.
 #[derive(Clone, Debug, Default)]
@@ -21,7 +21,7 @@ pub(crate) struct Follower {
     /// The newest read round in the leader's messages.
     read_round: u64,
     /// The reads that need a read index from the leader.
-    pub(crate) forward: Forward,
+    pub(crate) forward: ForwardedReads,
 }
 
 /// The header of an append.
@@ -50,7 +50,7 @@ impl<P: Payload> Node<P> {
             if self.may_campaign() {
                 self.start_pre_vote();
             } else if self.leader.take().is_some() {
-                self.note_role();
+                self.emit_role_event();
             }
             if self.leader.is_none() {
                 self.fail_forwarded();
@@ -72,11 +72,11 @@ impl<P: Payload> Node<P> {
         match self.leader {
             None => {
                 self.leader = Some(from);
-                self.gone = None;
+                self.leader_exit = None;
                 if let Role::Follower(follower) = &mut self.role {
-                    follower.forward.ask_again_at_once();
+                    follower.forward.resend_now();
                 }
-                self.note_role();
+                self.emit_role_event();
             }
             Some(leader) if leader != from => {
                 self.out.reject(from, "claims to lead in the term of another leader");
@@ -86,7 +86,7 @@ impl<P: Payload> Node<P> {
         }
         self.heard_at = Some(self.now);
         self.was_late = false;
-        self.note_heard();
+        self.record_leader_contact();
         self.restart_election_timer();
         true
     }
@@ -118,10 +118,10 @@ impl<P: Payload> Node<P> {
         } else if self.log.term_at(prev.index) != Some(prev.term) {
             // The logs do not match at `prev`. Tell the leader the last index at which they may.
             let near = prev.index.min(self.log.last().index);
-            let hint_index = self.log.last_not_after(near, prev.term);
+            let hint_index = self.log.last_possible_match(near, prev.term);
             let hint_term = self.log.term_at(hint_index).unwrap_or(0);
             let reject = Message::AppendReject { prev_index: prev.index, hint_index, hint_term };
-            self.out.say(&self.ballot, from, reject);
+            self.out.send_when_durable(&self.ballot, from, reject);
             return;
         }
 
@@ -164,11 +164,11 @@ impl<P: Payload> Node<P> {
         for entry in entries {
             if let Body::Membership(membership) = &entry.body {
                 self.memberships.push(entry.index, membership.clone());
-                self.note_membership();
+                self.emit_membership_event();
             }
             self.log.append(entry);
         }
-        self.note_floor();
+        self.clear_floor_if_reached();
         true
     }
 
@@ -176,7 +176,7 @@ impl<P: Payload> Node<P> {
         self.log.truncate(from);
         self.out.events.push(Event::Truncated { from });
         if self.memberships.truncate(from) {
-            self.note_membership();
+            self.emit_membership_event();
         }
     }
 
@@ -206,7 +206,11 @@ impl<P: Payload> Node<P> {
             self.commit_to(commit);
         }
         let last_index = self.log.last().index;
-        self.out.say(&self.ballot, from, Message::HeartbeatReply { read_round, last_index });
+        self.out.send_when_durable(
+            &self.ballot,
+            from,
+            Message::HeartbeatReply { read_round, last_index },
+        );
     }
 
     /// Advances the commit index towards the leader's commit `index`, but only over entries that
@@ -249,12 +253,16 @@ impl<P: Payload> Node<P> {
         follower.acked = match_index;
         follower.reply_due = match_index < follower.matched;
         let read_round = follower.read_round;
-        self.out.say(&self.ballot, leader, Message::AppendReply { match_index, read_round });
+        self.out.send_when_durable(
+            &self.ballot,
+            leader,
+            Message::AppendReply { match_index, read_round },
+        );
     }
 
     /// Returns the time of the last message from another leader. Returns `None` if leader
     /// stickiness has since been lifted, for example by a hint that the leader has exited.
-    pub fn heard_at(&self) -> Option<Time> {
+    pub fn last_leader_contact(&self) -> Option<Time> {
         self.heard_at
     }
 
@@ -262,7 +270,7 @@ impl<P: Payload> Node<P> {
     /// election timeout. In that case, no replica can have a valid reason to campaign
     /// (dissertation, section 4.2.3).
     pub(crate) fn is_sticky(&self) -> bool {
-        let is_recent = |heard| self.now.saturating_sub(heard) < self.shortest_timeout();
+        let is_recent = |heard| self.now.saturating_sub(heard) < self.min_election_timeout();
         self.is_leader() || self.heard_at.is_some_and(is_recent)
     }
 
@@ -275,12 +283,12 @@ impl<P: Payload> Node<P> {
     pub(crate) fn on_pre_vote(&mut self, from: NodeId, term: Term, last: Position) {
         let granted = term > self.term() && last.covers(self.vote_floor()) && !self.is_sticky();
         if granted {
-            self.give_way(from, last);
+            self.yield_to_candidate(from, last);
         }
         let term = if granted { term } else { self.term() };
-        self.out.say_freely(from, term, Message::PreVoteReply { granted });
+        self.out.send_now(from, term, Message::PreVoteReply { granted });
         if !last.covers(self.log.last()) {
-            self.go_first();
+            self.campaign_out_of_turn();
         }
     }
 
@@ -296,6 +304,6 @@ impl<P: Payload> Node<P> {
             self.restart_election_timer();
         }
         let lease_us = self.leased_until.saturating_sub(self.now);
-        self.out.say(&self.ballot, from, Message::VoteReply { granted, lease_us });
+        self.out.send_when_durable(&self.ballot, from, Message::VoteReply { granted, lease_us });
     }
 }

@@ -3,7 +3,7 @@
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 
-use super::progress::{Peer, Supply, reached};
+use super::progress::{Peer, ReplicationMode, majority_value};
 use super::replicate::CommitRate;
 use crate::election::transfer::Transfer;
 use crate::interface::error::{ChangeError, ProposeError};
@@ -21,7 +21,7 @@ pub(crate) struct Leader {
     pub(crate) commit_rate: CommitRate,
     pub(crate) transfer: Option<Transfer>,
     /// The index of this leader's first entry in its term.
-    pub(crate) first_own: Index,
+    pub(crate) first_own_index: Index,
     /// The time before which nothing may be committed, because an earlier leader may still hold a
     /// lease.
     pub(crate) commits_from: Option<Time>,
@@ -45,7 +45,7 @@ impl Leader {
         self.scratch.clear();
         self.scratch.extend(own);
         self.scratch.extend(self.peers.iter().filter(|peer| peer.voter).map(of));
-        reached(&mut self.scratch)
+        majority_value(&mut self.scratch)
     }
 }
 
@@ -99,14 +99,14 @@ impl<P: Payload> Node<P> {
             return Err(ChangeError::InFlight);
         }
         if let Change::Promote(id) = change
-            && !self.is_close(id)
+            && !self.is_caught_up(id)
         {
             return Err(ChangeError::Lagging(id));
         }
-        let next = self.memberships.current().changed(change)?;
+        let next = self.memberships.current().with_change(change)?;
         let at = self.append_own(Body::Membership(next.clone()));
         self.memberships.push(at.0, next);
-        self.note_membership();
+        self.emit_membership_event();
         self.refresh_peers();
         self.advance_commit();
         Ok(at)
@@ -114,11 +114,11 @@ impl<P: Payload> Node<P> {
 
     /// Returns whether the learner `id` is close enough to this leader's log to be promoted. A
     /// voter that is far behind would stall the commits that depend on it.
-    pub fn is_close(&self, id: NodeId) -> bool {
+    pub fn is_caught_up(&self, id: NodeId) -> bool {
         let Role::Leader(leader) = &self.role else { return false };
         let last = self.log.last().index;
         let limit = self.config.promote_lag;
-        let lags = |peer: &Peer| !peer.is_close && last.saturating_sub(peer.matched) > limit;
+        let lags = |peer: &Peer| !peer.is_caught_up && last.saturating_sub(peer.matched) > limit;
         let peer = leader.peers.iter().find(|peer| peer.id == id);
         !peer.is_some_and(lags)
     }
@@ -126,12 +126,12 @@ impl<P: Payload> Node<P> {
     pub(crate) fn become_leader(&mut self) {
         self.drop_resigned();
         let commits_from = self.end_of_leases();
-        let first_own = self.log.last().index + 1;
-        let leader = Leader { commits_from, first_own, ..Leader::default() };
+        let first_own_index = self.log.last().index + 1;
+        let leader = Leader { commits_from, first_own_index, ..Leader::default() };
         self.role = Role::Leader(Box::new(leader));
         self.leader = Some(self.config.id);
-        self.gone = None;
-        self.note_role();
+        self.leader_exit = None;
+        self.emit_role_event();
         self.refresh_peers();
         // Append an entry of this term. Entries of earlier terms are committed together with it,
         // and reads wait for it (paper, sections 5.4.2 and 8). The very first entry of a log
@@ -141,7 +141,7 @@ impl<P: Payload> Node<P> {
             let first = self.memberships.current().clone();
             let (index, _) = self.append_own(Body::Membership(first.clone()));
             self.memberships.push(index, first);
-            self.note_membership();
+            self.emit_membership_event();
         } else {
             self.append_own(Body::Noop);
         }
@@ -195,13 +195,13 @@ impl<P: Payload> Node<P> {
         if self.now >= leader.next_heartbeat {
             self.heartbeat_all();
             self.drop_removed_peers();
-            self.note_close_learners();
+            self.update_caught_up_learners();
         }
         self.ask_other_voters();
     }
 
     /// Returns `value` if this replica is a voter, and therefore counts towards a majority.
-    pub(crate) fn own_vote<T>(&self, value: T) -> Option<T> {
+    pub(crate) fn if_voter<T>(&self, value: T) -> Option<T> {
         self.memberships.current().is_voter(self.config.id).then_some(value)
     }
 
@@ -220,10 +220,10 @@ impl<P: Payload> Node<P> {
 
     /// Returns whether a majority of the voters has replied within the maximum election timeout.
     fn has_quorum_contact(&mut self) -> bool {
-        let own = self.own_vote(self.now);
+        let own = self.if_voter(self.now);
         let Role::Leader(leader) = &mut self.role else { return true };
         let heard = leader.majority(own, |peer| peer.last_contact).unwrap_or(self.now);
-        self.now.saturating_sub(heard) <= self.longest_timeout()
+        self.now.saturating_sub(heard) <= self.max_election_timeout()
     }
 
     /// Sends a heartbeat to every peer. This begins a new read round, so that the replies can be
@@ -234,14 +234,14 @@ impl<P: Payload> Node<P> {
         leader.next_heartbeat = self.now.saturating_add(self.config.heartbeat_us);
         leader.reads.ask_others_at = None;
         if let Some(transfer) = &mut leader.transfer {
-            transfer.told = false;
+            transfer.timeout_now_sent = false;
         }
         leader.reads.round += 1;
         for peer in &mut leader.peers {
-            peer.heartbeat_leaves(leader.reads.round, self.now);
+            peer.on_heartbeat_sent(leader.reads.round, self.now);
             let commit = self.commit.min(peer.matched);
             let heartbeat = Message::Heartbeat { commit, read_round: leader.reads.round, lease };
-            self.out.say(&self.ballot, peer.id, heartbeat);
+            self.out.send_when_durable(&self.ballot, peer.id, heartbeat);
         }
         self.confirm_reads();
     }
@@ -262,7 +262,7 @@ impl<P: Payload> Node<P> {
     /// Updates which learners have caught up: those that are within `promote_lag` entries, or have
     /// every entry that existed at the previous heartbeat. The second rule is for high write rates,
     /// at which `promote_lag` entries represent very little time.
-    fn note_close_learners(&mut self) {
+    fn update_caught_up_learners(&mut self) {
         let now = self.now;
         let last = self.log.last().index;
         let Role::Leader(leader) = &mut self.role else { return };
@@ -271,13 +271,13 @@ impl<P: Payload> Node<P> {
             let lag = last.saturating_sub(peer.matched);
             let heard = now.saturating_sub(peer.last_contact) <= 2 * self.config.heartbeat_us;
             let near = lag <= self.config.promote_lag || peer.matched >= before;
-            peer.is_close = heard && peer.matched > 0 && near;
+            peer.is_caught_up = heard && peer.matched > 0 && near;
         }
     }
 
     /// Records a reply from `from`. Returns `false` if this replica is the leader and `from` is not
     /// one of its peers.
-    pub(crate) fn note_answer(&mut self, from: NodeId) -> bool {
+    pub(crate) fn record_reply(&mut self, from: NodeId) -> bool {
         let now = self.now;
         let Role::Leader(leader) = &mut self.role else { return true };
         let Some(peer) = leader.peer(from) else { return false };
@@ -298,7 +298,7 @@ impl<P: Payload> Node<P> {
             self.out.reject(from, "acknowledges what was never sent");
             return;
         }
-        let echoed = peer.echoes(read_round);
+        let echoed = peer.record_echo(read_round);
         let moved = match_index > peer.matched;
         peer.acknowledged(match_index, now);
         if moved {
@@ -320,16 +320,18 @@ impl<P: Payload> Node<P> {
     ) {
         let Role::Leader(leader) = &mut self.role else { return };
         let Some(peer) = leader.peer(from) else { return };
-        let current = match &peer.supply {
-            Supply::Probe { sent, .. } => sent.is_some_and(|probe| probe.prev == prev_index),
-            Supply::Replicate => prev_index < peer.next,
-            Supply::Snapshot(_) => false,
+        let current = match &peer.mode {
+            ReplicationMode::Probe { sent, .. } => {
+                sent.is_some_and(|probe| probe.prev == prev_index)
+            }
+            ReplicationMode::Replicate => prev_index < peer.next,
+            ReplicationMode::Snapshot(_) => false,
         };
         // A rejection at or below `matched` is stale, because the peer has already acknowledged
         // those entries.
         if current && prev_index > peer.matched {
             let before = hint_index.min(prev_index - 1);
-            let agree = self.log.last_not_after(before, hint_term);
+            let agree = self.log.last_possible_match(before, hint_term);
             peer.probe_from(agree + 1, false);
         }
     }
@@ -352,20 +354,28 @@ impl<P: Payload> Node<P> {
             self.out.reject(from, "echoes a read round that never began");
             return;
         }
-        peer.answers_heartbeat(read_round);
-        let echoed = peer.echoes(read_round);
-        if peer.stays_short(last_index, now, self.config.heartbeat_us / 2) {
-            peer.lost(last_index);
+        peer.on_heartbeat_reply(read_round);
+        let echoed = peer.record_echo(read_round);
+        if peer.detect_lost_entries(last_index, now, self.config.heartbeat_us / 2) {
+            peer.rewind_to(last_index);
         }
         let stuck = now.saturating_sub(peer.progressed_at) >= self.config.heartbeat_us;
         // Read rounds cause many replies per heartbeat interval, so rate-limit the empty appends.
         // The limit is half an interval to allow for jitter in the replies.
         let may_send = now.saturating_sub(peer.nudged_at) >= self.config.heartbeat_us / 2;
-        if matches!(peer.supply, Supply::Replicate) && peer.has_inflight() && stuck && may_send {
+        if matches!(peer.mode, ReplicationMode::Replicate)
+            && peer.has_inflight()
+            && stuck
+            && may_send
+        {
             let sent = peer.next - 1;
             if let Some(prev_term) = self.log.term_at(sent) {
                 peer.nudged_at = now;
-                self.out.say(&self.ballot, from, nudge(sent, prev_term, self.commit, newest));
+                self.out.send_when_durable(
+                    &self.ballot,
+                    from,
+                    empty_append(sent, prev_term, self.commit, newest),
+                );
             } else {
                 peer.probe_from(peer.matched + 1, false);
             }
@@ -380,34 +390,39 @@ impl<P: Payload> Node<P> {
     /// (paper, section 5.4.2 and figure 8). The leader counts itself only for entries that are
     /// durable on its own disk.
     pub(crate) fn advance_commit(&mut self) {
-        let own = self.own_vote(self.log.durable());
+        let own = self.if_voter(self.log.durable());
         let Role::Leader(leader) = &mut self.role else { return };
         let Some(reached) = leader.majority(own, |peer| peer.matched) else { return };
         let own_term = self.log.term_at(reached) == Some(self.ballot.term());
         let may_commit = leader.commits_from.is_none_or(|from| from <= self.now);
         if reached > self.commit && own_term && may_commit {
             self.commit = reached;
-            leader.spare(&self.config, self.now, reached);
+            leader.defer_unneeded_voters(&self.config, self.now, reached);
         }
         let removed = !self.memberships.current().is_voter(self.config.id);
         if removed && self.memberships.index() <= self.commit {
-            self.leave();
+            self.step_down_after_removal();
         }
     }
 
     /// Steps down once a membership in which this leader is not a voter is committed (dissertation,
     /// section 4.2.2), and tells a successor to campaign immediately.
-    fn leave(&mut self) {
+    fn step_down_after_removal(&mut self) {
         self.heartbeat_all();
         let successor = self.best_successor().filter(|_| self.has_committed_own_term());
         if let Some(successor) = successor {
-            self.out.say(&self.ballot, successor, Message::TimeoutNow);
+            self.out.send_when_durable(&self.ballot, successor, Message::TimeoutNow);
         }
         self.become_follower(self.term());
     }
 }
 
 /// Builds an empty append, whose only purpose is to elicit a reply.
-fn nudge<P>(prev_index: Index, prev_term: Term, commit: Index, read_round: u64) -> Message<P> {
+fn empty_append<P>(
+    prev_index: Index,
+    prev_term: Term,
+    commit: Index,
+    read_round: u64,
+) -> Message<P> {
     Message::Append { prev_index, prev_term, commit, read_round, entries: Vec::new() }
 }

@@ -22,7 +22,7 @@ pub(crate) struct Peer {
     pub(crate) matched: Index,
     /// The next index to send.
     pub(crate) next: Index,
-    pub(crate) supply: Supply,
+    pub(crate) mode: ReplicationMode,
     /// The last index and the size in bytes of each append in flight.
     inflight: VecDeque<(Index, usize)>,
     inflight_bytes: usize,
@@ -35,14 +35,14 @@ pub(crate) struct Peer {
     pub(crate) nudged_at: Time,
     /// If the latest heartbeat reply reported a last index below `matched`, that index and the time
     /// at which it was first reported.
-    short: Option<(Index, Time)>,
+    short_log: Option<(Index, Time)>,
     pub(crate) last_contact: Time,
     /// A time at which the peer was certainly alive and following this leader. `last_contact` does
     /// not prove this, because messages can be delayed.
     pub(crate) alive_at: Option<Time>,
     /// The round and send time of an unanswered heartbeat. The reply will prove that the peer was
     /// alive at that time.
-    asked: Option<(u64, Time)>,
+    pending_heartbeat: Option<(u64, Time)>,
     /// The newest read round that the peer has echoed.
     pub(crate) echoed: u64,
     /// The last round that was sent to the peer specifically to confirm reads.
@@ -58,30 +58,30 @@ pub(crate) struct Peer {
     /// without delay.
     pub(crate) reads_until: Time,
     /// The last commit index sent to the peer while it was serving reads.
-    pub(crate) told_commit: Index,
+    pub(crate) sent_commit: Index,
     /// Whether this learner has caught up enough to be promoted.
-    pub(crate) is_close: bool,
+    pub(crate) is_caught_up: bool,
 }
 
 /// The mode in which the leader replicates to a peer.
 #[derive(Clone, Debug)]
-pub(crate) enum Supply {
+pub(crate) enum ReplicationMode {
     /// The leader does not know yet where the logs agree, and sends one append at a time.
     Probe {
         /// The probe that is awaiting a reply.
-        sent: Option<Probing>,
+        sent: Option<SentProbe>,
         /// Whether to send probes without entries, because the last probe got no reply.
         bare: bool,
     },
     /// Appends are pipelined within the window.
     Replicate,
     /// The peer is receiving a snapshot, because it needs entries that are no longer in the log.
-    Snapshot(Sending),
+    Snapshot(OutgoingSnapshot),
 }
 
 /// An append sent to find out where the logs agree.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Probing {
+pub(crate) struct SentProbe {
     /// The index that precedes the probe's entries.
     pub(crate) prev: Index,
     /// The index of the probe's last entry, or `prev` if it has no entries.
@@ -92,7 +92,7 @@ pub(crate) struct Probing {
 
 /// The state of an outgoing snapshot transfer, which sends one chunk at a time.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Sending {
+pub(crate) struct OutgoingSnapshot {
     /// The index of the snapshot, or 0 until the driver has selected one.
     pub(crate) index: Index,
     pub(crate) term: Term,
@@ -128,42 +128,42 @@ impl Peer {
             leaving: None,
             matched: 0,
             next,
-            supply: Supply::Probe { sent: None, bare: false },
+            mode: ReplicationMode::Probe { sent: None, bare: false },
             inflight: VecDeque::new(),
             inflight_bytes: 0,
             appended_at: 0,
             progressed_at: now,
             nudged_at: 0,
-            short: None,
+            short_log: None,
             last_contact: now,
             alive_at: None,
-            asked: None,
+            pending_heartbeat: None,
             echoed: 0,
             sent_round: 0,
             is_quick: false,
             fetch: None,
             deferred_until: 0,
             reads_until: 0,
-            told_commit: 0,
-            is_close: false,
+            sent_commit: 0,
+            is_caught_up: false,
         }
     }
 
     /// Records that a heartbeat for the new `round` is being sent.
-    pub(crate) fn heartbeat_leaves(&mut self, round: u64, now: Time) {
-        self.asked.get_or_insert((round, now));
+    pub(crate) fn on_heartbeat_sent(&mut self, round: u64, now: Time) {
+        self.pending_heartbeat.get_or_insert((round, now));
     }
 
     /// Records the peer's reply to a heartbeat of `round`, and updates `alive_at`.
-    pub(crate) fn answers_heartbeat(&mut self, round: u64) {
-        if let Some((_, sent_at)) = self.asked.take_if(|(asked, _)| *asked <= round) {
+    pub(crate) fn on_heartbeat_reply(&mut self, round: u64) {
+        if let Some((_, sent_at)) = self.pending_heartbeat.take_if(|(asked, _)| *asked <= round) {
             self.alive_at = Some(sent_at);
         }
     }
 
     /// Records that the peer echoed `round`. Returns whether that round is newer than any it echoed
     /// before.
-    pub(crate) fn echoes(&mut self, round: u64) -> bool {
+    pub(crate) fn record_echo(&mut self, round: u64) -> bool {
         let is_news = round > self.echoed;
         self.echoed = self.echoed.max(round);
         is_news
@@ -173,7 +173,7 @@ impl Peer {
     /// is in flight. If `bare` is set, the probes carry no entries.
     pub(crate) fn probe_from(&mut self, next: Index, bare: bool) {
         self.next = next.max(self.matched + 1);
-        self.supply = Supply::Probe { sent: None, bare };
+        self.mode = ReplicationMode::Probe { sent: None, bare };
         self.clear_inflight();
         self.fetch = None;
     }
@@ -181,29 +181,29 @@ impl Peer {
     /// Records that the peer reported `last` as its last index, and returns whether it has
     /// evidently lost acknowledged entries. A single reply may be stale, so two replies at least
     /// `apart` from each other must report the same index below `matched`.
-    pub(crate) fn stays_short(&mut self, last: Index, now: Time, apart: Time) -> bool {
-        let since = match self.short {
+    pub(crate) fn detect_lost_entries(&mut self, last: Index, now: Time, apart: Time) -> bool {
+        let since = match self.short_log {
             Some((before, since)) if before == last => since,
             _ => now,
         };
-        self.short = (last < self.matched).then_some((last, since));
-        self.short.is_some() && now.saturating_sub(since) >= apart && since < now
+        self.short_log = (last < self.matched).then_some((last, since));
+        self.short_log.is_some() && now.saturating_sub(since) >= apart && since < now
     }
 
     /// Resumes replication after `last`, because the peer has lost later entries that it had
     /// acknowledged. Those entries stay committed, since the peer votes as if it still had them. If
     /// the report was stale, the next reply corrects it.
-    pub(crate) fn lost(&mut self, last: Index) {
+    pub(crate) fn rewind_to(&mut self, last: Index) {
         self.matched = self.matched.min(last);
-        if !matches!(self.supply, Supply::Snapshot(_)) {
+        if !matches!(self.mode, ReplicationMode::Snapshot(_)) {
             self.probe_from(last + 1, false);
         }
-        self.short = None;
-        self.is_close = false;
+        self.short_log = None;
+        self.is_caught_up = false;
     }
 
     pub(crate) fn start_snapshot(&mut self) {
-        self.supply = Supply::Snapshot(Sending::default());
+        self.mode = ReplicationMode::Snapshot(OutgoingSnapshot::default());
         self.clear_inflight();
         self.fetch = None;
     }
@@ -219,22 +219,22 @@ impl Peer {
                 self.inflight_bytes -= bytes;
             }
         }
-        match &self.supply {
-            Supply::Probe { sent, .. } => {
+        match &self.mode {
+            ReplicationMode::Probe { sent, .. } => {
                 // Only a reply that reaches the probe's position ends probing. Others belong to
                 // earlier appends.
                 let reached = sent.map(|probe| (probe.prev, probe.last));
                 if let Some((prev, last)) = reached
                     && matched >= prev
                 {
-                    self.supply = Supply::Replicate;
+                    self.mode = ReplicationMode::Replicate;
                     self.next = last.max(self.matched) + 1;
                 }
             }
-            Supply::Replicate => {}
-            Supply::Snapshot(sending) => {
+            ReplicationMode::Replicate => {}
+            ReplicationMode::Snapshot(sending) => {
                 if self.matched >= sending.index && sending.index > 0 {
-                    self.supply = Supply::Replicate;
+                    self.mode = ReplicationMode::Replicate;
                 }
             }
         }
@@ -283,10 +283,16 @@ impl Peer {
     /// Returns the time at which to retry an unanswered fetch, probe or snapshot chunk.
     pub(crate) fn retry_at(&self, config: &Config) -> Time {
         let fetch = self.fetch.map_or(Time::MAX, |(_, at)| fetch_retry_at(config, at));
-        let supply = match &self.supply {
-            Supply::Probe { sent: Some(probe), .. } => probe.at.saturating_add(config.heartbeat_us),
-            Supply::Snapshot(sending) if sending.wait != Wait::Nothing => sending.retry_at(config),
-            Supply::Probe { sent: None, .. } | Supply::Snapshot(_) | Supply::Replicate => Time::MAX,
+        let supply = match &self.mode {
+            ReplicationMode::Probe { sent: Some(probe), .. } => {
+                probe.at.saturating_add(config.heartbeat_us)
+            }
+            ReplicationMode::Snapshot(sending) if sending.wait != Wait::Nothing => {
+                sending.retry_at(config)
+            }
+            ReplicationMode::Probe { sent: None, .. }
+            | ReplicationMode::Snapshot(_)
+            | ReplicationMode::Replicate => Time::MAX,
         };
         fetch.min(supply)
     }
@@ -302,10 +308,10 @@ impl Peer {
             suffrage: if self.voter { Suffrage::Voter } else { Suffrage::Learner },
             matched: self.matched,
             next: self.next,
-            state: match &self.supply {
-                Supply::Probe { .. } => PeerState::Probe,
-                Supply::Replicate => PeerState::Replicate,
-                Supply::Snapshot(sending) => {
+            state: match &self.mode {
+                ReplicationMode::Probe { .. } => PeerState::Probe,
+                ReplicationMode::Replicate => PeerState::Replicate,
+                ReplicationMode::Snapshot(sending) => {
                     PeerState::Snapshot { index: sending.index, offset: sending.offset }
                 }
             },
@@ -322,11 +328,11 @@ pub(crate) fn fetch_retry_at(config: &Config, asked: Time) -> Time {
     asked.saturating_add(config.election_timeout_max_us)
 }
 
-impl Sending {
+impl OutgoingSnapshot {
     /// Continues the transfer at `offset`, as requested by the peer. The next chunk is sent
     /// immediately, unless the peer has lost its progress more than once. Such a peer may never
     /// finish, so the leader backs off instead of resending the snapshot repeatedly at full speed.
-    pub(crate) fn go_on_from(&mut self, offset: u64, now: Time) {
+    pub(crate) fn resume_from(&mut self, offset: u64, now: Time) {
         let lost = offset < self.offset;
         self.offset = offset;
         self.retries = 0;
@@ -343,7 +349,12 @@ impl Sending {
     /// Restarts the transfer from the beginning, because the snapshot has changed or cannot be
     /// read.
     pub(crate) fn reset(&mut self, wait: Wait, now: Time) {
-        *self = Sending { wait, since: now, restarts: self.restarts, ..Sending::default() };
+        *self = OutgoingSnapshot {
+            wait,
+            since: now,
+            restarts: self.restarts,
+            ..OutgoingSnapshot::default()
+        };
     }
 
     /// Returns the time at which to retry the current chunk. A missing reply can mean a lost chunk
@@ -362,7 +373,7 @@ pub(crate) fn is_majority(count: usize, voters: usize) -> bool {
 
 /// Returns the highest value that a majority has reached, given one value per voter, or `None` if
 /// there are no voters. Sorts `values` in place.
-pub(crate) fn reached(values: &mut [u64]) -> Option<u64> {
+pub(crate) fn majority_value(values: &mut [u64]) -> Option<u64> {
     values.sort_unstable_by(|a, b| b.cmp(a));
     values.get(values.len() / 2).copied()
 }
@@ -371,7 +382,7 @@ pub(crate) fn reached(values: &mut [u64]) -> Option<u64> {
 mod tests {
     use proptest::prelude::*;
 
-    use super::{is_majority, reached};
+    use super::{is_majority, majority_value};
 
     proptest! {
         /// Compares `reached` with its definition: the largest value such that the voters at or
@@ -383,7 +394,7 @@ mod tests {
                 is_majority(at_least, values.len())
             });
             let mut values = values;
-            prop_assert_eq!(reached(&mut values), expected);
+            prop_assert_eq!(majority_value(&mut values), expected);
         }
 
         /// Any two majorities share a voter.

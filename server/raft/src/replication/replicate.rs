@@ -5,7 +5,7 @@
 use alloc::vec::Vec;
 
 use super::leader::Leader;
-use super::progress::{Peer, Probing, Supply, Wait, fetch_retry_at};
+use super::progress::{Peer, ReplicationMode, SentProbe, Wait, fetch_retry_at};
 use crate::interface::config::Config;
 use crate::interface::message::Message;
 use crate::interface::output::{Fetch, SnapshotTask};
@@ -15,7 +15,7 @@ use crate::node::outbox::{Ballot, Outbox};
 use crate::node::{Node, Role};
 
 /// Borrows the parts of a leader's state that are needed to replicate to a peer.
-struct Supplier<'a, P> {
+struct Replicator<'a, P> {
     config: &'a Config,
     ballot: &'a Ballot,
     log: &'a Log<P>,
@@ -29,16 +29,16 @@ struct Supplier<'a, P> {
 impl<P: Payload> Node<P> {
     /// Sends each peer whatever is ready to be sent to it.
     pub(crate) fn replicate(&mut self) {
-        let Some((mut supplier, leader)) = self.supplier() else { return };
+        let Some((mut supplier, leader)) = self.replicator() else { return };
         for peer in &mut leader.peers {
-            supplier.supply(peer);
+            supplier.replicate_to(peer);
         }
-        self.tell_successor();
+        self.send_timeout_now();
     }
 
-    fn supplier(&mut self) -> Option<(Supplier<'_, P>, &mut Leader)> {
+    fn replicator(&mut self) -> Option<(Replicator<'_, P>, &mut Leader)> {
         let Role::Leader(leader) = &mut self.role else { return None };
-        let supplier = Supplier {
+        let supplier = Replicator {
             config: &self.config,
             ballot: &self.ballot,
             log: &self.log,
@@ -52,25 +52,25 @@ impl<P: Payload> Node<P> {
     }
 
     /// Returns whether `replicate` would send anything.
-    pub(crate) fn supply_due(&self) -> bool {
+    pub(crate) fn replication_due(&self) -> bool {
         let Role::Leader(leader) = &self.role else { return false };
-        leader.peers.iter().any(|peer| self.supply_at(peer) <= self.now) || self.transfer_due()
+        leader.peers.iter().any(|peer| self.next_send_at(peer) <= self.now) || self.transfer_due()
     }
 
     /// Returns the time at which there is next something to send to `peer`, or 0 if there is
     /// something now.
-    fn supply_at(&self, peer: &Peer) -> Time {
-        let at_once = match &peer.supply {
-            Supply::Probe { sent, .. } => sent.is_none(),
-            Supply::Snapshot(sending) => sending.wait == Wait::Nothing,
-            Supply::Replicate => false,
+    fn next_send_at(&self, peer: &Peer) -> Time {
+        let at_once = match &peer.mode {
+            ReplicationMode::Probe { sent, .. } => sent.is_none(),
+            ReplicationMode::Snapshot(sending) => sending.wait == Wait::Nothing,
+            ReplicationMode::Replicate => false,
         };
         if at_once {
             return 0;
         }
         let mut at = peer.retry_at(&self.config);
         let pending = peer.next <= self.log.last().index && peer.fetch.is_none();
-        if matches!(peer.supply, Supply::Replicate) && pending {
+        if matches!(peer.mode, ReplicationMode::Replicate) && pending {
             let bytes = self.log.bytes_from(peer.next);
             match peer.may_append(&self.config, bytes, self.now) {
                 Ok(()) => at = 0,
@@ -85,8 +85,8 @@ impl<P: Payload> Node<P> {
     pub(crate) fn leader_deadline(&self) -> Time {
         let Role::Leader(leader) = &self.role else { return Time::MAX };
         let transfer = leader.transfer.as_ref().map_or(Time::MAX, |transfer| transfer.deadline);
-        let peers = leader.peers.iter().map(|peer| self.supply_at(peer)).min();
-        let next_round = leader.reads.overlaps_at(&self.config);
+        let peers = leader.peers.iter().map(|peer| self.next_send_at(peer)).min();
+        let next_round = leader.reads.next_round_at(&self.config);
         let others = [leader.reads.ask_others_at, next_round, leader.commits_from, peers];
         let others = others.into_iter().flatten().min().unwrap_or(Time::MAX);
         let heartbeat = if leader.peers.is_empty() { Time::MAX } else { leader.next_heartbeat };
@@ -97,25 +97,25 @@ impl<P: Payload> Node<P> {
     /// are no longer on disk. Stale results and entries that do not match the log are ignored.
     pub fn fetched(&mut self, now: Time, peer: NodeId, entries: Vec<Entry<P>>) {
         self.advance(now);
-        let Some((mut supplier, leader)) = self.supplier() else { return };
+        let Some((mut supplier, leader)) = self.replicator() else { return };
         let Some(peer) = leader.peer(peer) else { return };
         supplier.fetched(peer, entries);
     }
 }
 
-impl<P: Payload> Supplier<'_, P> {
-    fn supply(&mut self, peer: &mut Peer) {
-        match &peer.supply {
-            Supply::Probe { .. } => self.probe(peer),
-            Supply::Replicate => self.stream(peer),
-            Supply::Snapshot(_) => self.read_chunk(peer),
+impl<P: Payload> Replicator<'_, P> {
+    fn replicate_to(&mut self, peer: &mut Peer) {
+        match &peer.mode {
+            ReplicationMode::Probe { .. } => self.probe(peer),
+            ReplicationMode::Replicate => self.stream(peer),
+            ReplicationMode::Snapshot(_) => self.read_chunk(peer),
         }
     }
 
     /// Sends an append to find out where the logs agree. If a probe gets no reply, the following
     /// probes carry no entries, because the peer may be down.
     fn probe(&mut self, peer: &mut Peer) {
-        let Supply::Probe { sent, bare } = &peer.supply else { return };
+        let ReplicationMode::Probe { sent, bare } = &peer.mode else { return };
         let unanswered = sent.is_some();
         if sent.is_some_and(|probe| self.now < probe.at.saturating_add(self.config.heartbeat_us)) {
             return;
@@ -141,7 +141,8 @@ impl<P: Payload> Supplier<'_, P> {
         if bytes > 0 {
             peer.sent(last, bytes, self.now);
         }
-        peer.supply = Supply::Probe { sent: Some(Probing { prev, last, at: self.now }), bare };
+        peer.mode =
+            ReplicationMode::Probe { sent: Some(SentProbe { prev, last, at: self.now }), bare };
     }
 
     /// Sends as many appends as the window and the rule of `Config::append_full_bytes` allow.
@@ -196,7 +197,7 @@ impl<P: Payload> Supplier<'_, P> {
 
     fn fetched(&mut self, peer: &mut Peer, entries: Vec<Entry<P>>) {
         let Some((from, _)) = peer.fetch else { return };
-        if !matches!(peer.supply, Supply::Replicate) || from != peer.next {
+        if !matches!(peer.mode, ReplicationMode::Replicate) || from != peer.next {
             return;
         }
         if entries.is_empty() {
@@ -223,13 +224,13 @@ impl<P: Payload> Supplier<'_, P> {
         let commit = self.commit;
         let read_round = self.read_round;
         let append = Message::Append { prev_index, prev_term, commit, read_round, entries };
-        self.out.say(self.ballot, to, append);
+        self.out.send_when_durable(self.ballot, to, append);
         true
     }
 
     /// Asks the driver for the next chunk of a snapshot.
     fn read_chunk(&mut self, peer: &mut Peer) {
-        let Supply::Snapshot(sending) = &mut peer.supply else { return };
+        let ReplicationMode::Snapshot(sending) = &mut peer.mode else { return };
         if sending.wait != Wait::Nothing {
             if self.now < sending.retry_at(self.config) {
                 return;
@@ -275,13 +276,13 @@ impl<P: Payload> Supplier<'_, P> {
 
 /// A leader is busy if the average interval between its commits is below the heartbeat interval
 /// divided by this value. That duration also bounds how long sparing a voter can delay a commit.
-const BUSY_SHARE: Time = 8;
+const BUSY_INTERVAL_DIVISOR: Time = 8;
 
 /// The number of average commit intervals after which the next commit is overdue.
 const OVERDUE_AFTER: Time = 3;
 
 /// The reciprocal of the newest interval's weight in the moving average.
-const AVERAGE_OF: Time = 8;
+const AVERAGE_WINDOW: Time = 8;
 
 /// Tracks how often a leader commits.
 #[derive(Clone, Debug, Default)]
@@ -296,10 +297,10 @@ impl CommitRate {
     /// overdue.
     fn committed(&mut self, config: &Config, now: Time) -> Option<Time> {
         let heartbeat = config.heartbeat_us;
-        let busy_threshold = config.heartbeat_us / BUSY_SHARE;
+        let busy_threshold = config.heartbeat_us / BUSY_INTERVAL_DIVISOR;
         let average = self.commits.map_or(heartbeat, |(last, average)| {
             let interval = now.saturating_sub(last).min(heartbeat);
-            average - average / AVERAGE_OF + interval / AVERAGE_OF
+            average - average / AVERAGE_WINDOW + interval / AVERAGE_WINDOW
         });
         self.commits = Some((now, average));
         self.is_busy = average < busy_threshold;
@@ -310,7 +311,7 @@ impl CommitRate {
 impl Leader {
     /// Chooses the voters whose appends are deferred, now that the entries up to `commit` are
     /// committed.
-    pub(crate) fn spare(&mut self, config: &Config, now: Time, commit: Index) {
+    pub(crate) fn defer_unneeded_voters(&mut self, config: &Config, now: Time, commit: Index) {
         let overdue = self.commit_rate.committed(config, now).filter(|_| self.transfer.is_none());
         for peer in &mut self.peers {
             let is_spared = peer.voter && peer.matched < commit && now >= peer.reads_until;
@@ -326,7 +327,8 @@ impl Leader {
         let mut voters = self.peers.iter().filter(|peer| peer.voter).peekable();
         self.commit_rate.is_busy
             && voters.peek().is_some()
-            && voters
-                .all(|peer| matches!(peer.supply, Supply::Replicate) && peer.next <= persisted + 1)
+            && voters.all(|peer| {
+                matches!(peer.mode, ReplicationMode::Replicate) && peer.next <= persisted + 1
+            })
     }
 }

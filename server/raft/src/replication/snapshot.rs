@@ -7,7 +7,7 @@
 use alloc::vec::Vec;
 
 use super::leader::Leader;
-use super::progress::{Supply, Wait};
+use super::progress::{ReplicationMode, Wait};
 use crate::interface::message::Message;
 use crate::interface::output::SnapshotTask;
 use crate::interface::types::{Index, NodeId, Payload, Position, SnapshotMeta, Term, Time};
@@ -16,7 +16,7 @@ use crate::node::{Node, Role};
 
 /// A snapshot that is being received.
 #[derive(Clone, Debug)]
-pub(crate) struct Incoming {
+pub(crate) struct IncomingSnapshot {
     from: NodeId,
     /// The term in which the transfer began.
     term: Term,
@@ -79,7 +79,7 @@ impl<P: Payload> Node<P> {
             Some(same) if same.from == from && same.term == term && same.meta == meta => same,
             before => {
                 let next_offset = if before.is_some() { 0 } else { header.offset };
-                self.incoming.insert(Incoming {
+                self.incoming.insert(IncomingSnapshot {
                     from,
                     term,
                     meta,
@@ -119,7 +119,7 @@ impl<P: Payload> Node<P> {
         if self.log.durable() >= index {
             self.matched_by_snapshot(index);
             let reply = Message::SnapshotReply { index, next_offset: 0, installed: true };
-            self.out.say(&self.ballot, from, reply);
+            self.out.send_when_durable(&self.ballot, from, reply);
         }
         true
     }
@@ -129,7 +129,7 @@ impl<P: Payload> Node<P> {
         let index = incoming.meta.index;
         let next_offset = incoming.next_offset;
         let reply = Message::SnapshotReply { index, next_offset, installed: false };
-        self.out.say(&self.ballot, to, reply);
+        self.out.send_when_durable(&self.ballot, to, reply);
     }
 
     /// Reports the result of [`SnapshotTask::Write`].
@@ -184,12 +184,12 @@ impl<P: Payload> Node<P> {
         self.applied = index;
         self.checkpoint = position;
         self.memberships = Memberships::new(index, meta.membership);
-        self.note_membership();
-        self.note_floor();
+        self.emit_membership_event();
+        self.clear_floor_if_reached();
         self.matched_by_snapshot(index);
         if let Some(leader) = self.leader {
             let reply = Message::SnapshotReply { index, next_offset: 0, installed: true };
-            self.out.say(&self.ballot, leader, reply);
+            self.out.send_when_durable(&self.ballot, leader, reply);
         }
     }
 
@@ -210,7 +210,7 @@ impl<P: Payload> Node<P> {
         let usable = meta.index >= base && meta.index > 0 && meta.index <= self.commit;
         let Role::Leader(leader) = &mut self.role else { return };
         let Some(peer) = leader.peer(peer) else { return };
-        let Supply::Snapshot(sending) = &mut peer.supply else { return };
+        let ReplicationMode::Snapshot(sending) = &mut peer.mode else { return };
         if sending.wait != Wait::Read {
             return;
         }
@@ -236,7 +236,7 @@ impl<P: Payload> Node<P> {
         sending.wait = Wait::Reply;
         sending.since = now;
         let chunk = Message::SnapshotChunk { meta, offset, data, done };
-        self.out.say(&self.ballot, peer.id, chunk);
+        self.out.send_when_durable(&self.ballot, peer.id, chunk);
     }
 
     /// Handles a peer's report of its progress in receiving a snapshot.
@@ -251,7 +251,7 @@ impl<P: Payload> Node<P> {
         let Role::Leader(leader) = &mut self.role else { return };
         let Leader { peers, .. } = &mut **leader;
         let Some(peer) = peers.iter_mut().find(|peer| peer.id == from) else { return };
-        let Supply::Snapshot(sending) = &mut peer.supply else { return };
+        let ReplicationMode::Snapshot(sending) = &mut peer.mode else { return };
         if sending.index != index || index == 0 {
             return;
         }
@@ -259,7 +259,7 @@ impl<P: Payload> Node<P> {
             peer.acknowledged(index, now);
             peer.probe_from(index + 1, false);
         } else if next_offset != sending.offset {
-            sending.go_on_from(next_offset, now);
+            sending.resume_from(next_offset, now);
         }
     }
 }

@@ -2,7 +2,7 @@
 //! checkpoint.
 
 use raft::{
-    Body, Entry, HardState, Index, Membership, Persist, Position, Restored, SnapshotMeta, Term,
+    Body, Entry, HardState, Index, Membership, Persist, Position, RestoredState, SnapshotMeta, Term,
 };
 
 /// Commands are `P`, and the state in a checkpoint is `S`.
@@ -97,7 +97,7 @@ impl<P: Clone, S: Default> Disk<P, S> {
     }
 
     /// The data that a start finds.
-    pub(crate) fn restore(&mut self) -> Restored<P> {
+    pub(crate) fn restore(&mut self) -> RestoredState<P> {
         // The checkpoint was ahead of the log.
         if self.last().index < self.checkpoint.index {
             self.restart_log();
@@ -117,7 +117,7 @@ pub(crate) fn restored<P: Clone>(
     hard_state: HardState,
     checkpoint: SnapshotMeta,
     log: &[Entry<P>],
-) -> Restored<P> {
+) -> RestoredState<P> {
     let mut spans: Vec<(Index, Term)> = Vec::new();
     for entry in log {
         if spans.last().is_none_or(|&(_, term)| term != entry.term) {
@@ -130,7 +130,7 @@ pub(crate) fn restored<P: Clone>(
         Body::Membership(membership) => Some((entry.index, membership.clone())),
         Body::Command(_) | Body::Noop => None,
     };
-    Restored {
+    RestoredState {
         hard_state,
         snapshot: checkpoint,
         spans,

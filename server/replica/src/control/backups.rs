@@ -23,8 +23,8 @@ use cluster::control::{self, OrderOutcome, Shipped, ToPeer, WrittenBackup};
 use raft::{Index, NodeId, PeerState, Time};
 
 use super::disk::log::Log;
-use super::network::tell_peer;
-use super::settings::InForce;
+use super::network::send_to_peer;
+use super::settings::EffectiveSettings;
 use super::shutdown::Shutdown;
 use super::{BackupStore, Links, Settings, elapsed};
 use crate::requests::{Driver, Now};
@@ -40,7 +40,7 @@ const COLLECT_REPORTS_FOR: Duration = Duration::from_secs(3);
 
 /// If the chosen server has not produced a backup after this time, and none is in progress, the
 /// leader chooses again.
-const AGAIN_AFTER: Duration = Duration::from_secs(10);
+const RETRY_AFTER: Duration = Duration::from_secs(10);
 
 /// A backup that takes longer than both this and the backup interval may be stuck, for example on a
 /// lost mount. It then no longer prevents other servers from writing backups.
@@ -55,7 +55,7 @@ pub(super) struct Backups {
     /// When this server became leader, or `None` if it is not the leader.
     leads_since: Option<Time>,
     /// The latest report from each other server, and when it arrived.
-    others: BTreeMap<NodeId, (Time, control::Backups)>,
+    reports: BTreeMap<NodeId, (Time, control::Backups)>,
     /// The servers that are writing a backup, and when the leader first noticed each of them.
     writers: BTreeMap<NodeId, Time>,
     ordered: Option<Order>,
@@ -81,10 +81,10 @@ struct Order {
 impl Backups {
     /// Adopts the backup schedule from the cluster settings. Work for the previous schedule must
     /// finish first, because its result would not apply to a different backup location.
-    pub(super) fn follow_plan(
+    pub(super) fn adopt_schedule(
         &mut self,
         driver: &mut Driver,
-        in_force: &mut InForce,
+        in_force: &mut EffectiveSettings,
         log: &mut Log,
         config: &Settings,
         devices: &mut impl BackupStore,
@@ -116,7 +116,7 @@ impl Backups {
             return self.report_to_leader(now, driver, devices);
         }
         let since = *self.leads_since.get_or_insert_with(|| {
-            self.others.clear();
+            self.reports.clear();
             self.writers.clear();
             self.ordered = None;
             self.newest = None;
@@ -127,9 +127,9 @@ impl Backups {
         }
         self.shipping.tick(now, driver, devices);
         self.note_writers(now, driver);
-        let Some(newest_ms) = self.due_after(now, driver) else { return };
+        let Some(newest_ms) = self.check_due(now, driver) else { return };
         let Some(chosen) = self.choose_for_backup(now, driver) else { return };
-        let known_ms = self.known_to(chosen, driver).and_then(|known| known.last_ms);
+        let known_ms = self.state_of(chosen, driver).and_then(|known| known.last_ms);
         self.ordered = Some(Order { at: now.mono_us, newest_ms, chosen, known_ms });
         self.is_wanted = false;
         self.order_backup(chosen, driver, shutdown, devices);
@@ -144,7 +144,7 @@ impl Backups {
     ) {
         match chosen == driver.node().id() {
             true => self.begin_backup(driver, shutdown, devices),
-            false => drop(tell_peer(chosen, &ToPeer::BackUp, devices)),
+            false => drop(send_to_peer(chosen, &ToPeer::BackUp, devices)),
         }
     }
 
@@ -171,7 +171,7 @@ impl Backups {
             return OrderOutcome::Pending("an earlier backup is being written".to_owned());
         }
         self.order_backup(chosen, driver, shutdown, devices);
-        let name = driver.roster().info_of(chosen).map_or_else(String::new, |info| info.name);
+        let name = driver.roster().member_info(chosen).map_or_else(String::new, |info| info.name);
         OrderOutcome::Done(format!("{name} writes a backup"))
     }
 
@@ -180,14 +180,14 @@ impl Backups {
         if let (Some(own), Some(leader), true) =
             (driver.published().backups.as_ref(), driver.node().leader(), is_due)
         {
-            tell_peer(leader, &ToPeer::Backups(own.clone()), devices);
+            send_to_peer(leader, &ToPeer::Backups(own.clone()), devices);
             self.reported_at = Some(now.mono_us);
         }
     }
 
     /// Records a follower's report of its backup state.
-    pub(super) fn told_of_backups(&mut self, now: Now, from: NodeId, backups: control::Backups) {
-        self.others.insert(from, (now.mono_us, backups));
+    pub(super) fn record_report(&mut self, now: Now, from: NodeId, backups: control::Backups) {
+        self.reports.insert(from, (now.mono_us, backups));
     }
 
     /// Returns `None` if no backup is due. Otherwise returns `Some` with the timestamp of the
@@ -197,14 +197,14 @@ impl Backups {
     /// checks its own monotonic clock. A writer whose clock is a day ahead therefore does not delay
     /// the next backup by a day. A writer whose clock is behind does not trigger the next backup
     /// immediately.
-    fn due_after(&mut self, now: Now, driver: &Driver) -> Option<Option<u64>> {
+    fn check_due(&mut self, now: Now, driver: &Driver) -> Option<Option<u64>> {
         let own = driver.published().backups.as_ref();
-        let others = self.others.values();
+        let others = self.reports.values();
         let merged = control::Backups::together(others.map(|(_, backups)| backups).chain(own))?;
 
         // Wait while a recent order has not produced a backup yet, or a backup is being written.
         let is_ordered = self.ordered.is_some_and(|order| {
-            order.newest_ms == merged.last_ms && elapsed(now, order.at) < AGAIN_AFTER
+            order.newest_ms == merged.last_ms && elapsed(now, order.at) < RETRY_AFTER
         });
         let must_wait = is_ordered || self.is_backup_in_progress(now, driver);
 
@@ -216,7 +216,7 @@ impl Backups {
         // due, whatever timestamp the writer's clock gave it.
         let every = Duration::from_secs(merged.every_secs);
         let is_order_fulfilled = self.ordered.is_some_and(|order| {
-            let known_ms = self.known_to(order.chosen, driver).and_then(|known| known.last_ms);
+            let known_ms = self.state_of(order.chosen, driver).and_then(|known| known.last_ms);
             // Compare whole seconds. A restarted server also knows of the backups that other
             // servers wrote, but only to the second.
             let second = |ms: Option<u64>| ms.map(|ms| ms / 1000);
@@ -230,16 +230,16 @@ impl Backups {
     }
 
     /// Returns the last known backup state of `server`, which may be this server.
-    fn known_to<'a>(&'a self, server: NodeId, driver: &'a Driver) -> Option<&'a control::Backups> {
+    fn state_of<'a>(&'a self, server: NodeId, driver: &'a Driver) -> Option<&'a control::Backups> {
         match server == driver.node().id() {
             true => driver.published().backups.as_ref(),
-            false => self.others.get(&server).map(|(_, backups)| backups),
+            false => self.reports.get(&server).map(|(_, backups)| backups),
         }
     }
 
     /// Updates `writers` from the recent reports of all servers, including this one.
     fn note_writers(&mut self, now: Now, driver: &Driver) {
-        let others = self.others.iter();
+        let others = self.reports.iter();
         let alive = others.filter(|(_, (at, _))| elapsed(now, *at) < SILENT_AFTER);
         let alive = alive.map(|(id, (_, backups))| (*id, backups));
         let all =
@@ -254,7 +254,7 @@ impl Backups {
     /// Returns whether a live server is writing a backup and does not appear to be stuck.
     fn is_backup_in_progress(&self, now: Now, driver: &Driver) -> bool {
         self.writers.iter().any(|(writer, since)| {
-            let every_secs = self.known_to(*writer, driver).map_or(0, |known| known.every_secs);
+            let every_secs = self.state_of(*writer, driver).map_or(0, |known| known.every_secs);
             elapsed(now, *since) < HANGS_AFTER.max(Duration::from_secs(every_secs))
         })
     }
@@ -271,7 +271,7 @@ impl Backups {
         // Each candidate becomes a tuple of these criteria, and the smallest tuple wins.
         let peers = driver.node().status().peers;
         let followers = peers.iter().filter_map(|peer| {
-            let (at, backups) = self.others.get(&peer.id)?;
+            let (at, backups) = self.reports.get(&peer.id)?;
             let follows = peer.state == PeerState::Replicate && elapsed(now, *at) < SILENT_AFTER;
             let has_trouble = (backups.is_busy, backups.failed.is_some());
             let is_standby = driver.roster().is_standby(peer.id);
@@ -293,7 +293,7 @@ impl Backups {
         devices: &mut impl BackupStore,
     ) {
         let is_idle = driver.published().backups.as_ref().is_some_and(|own| !own.is_busy);
-        if is_idle && !shutdown.takes_nothing() {
+        if is_idle && !shutdown.is_draining() {
             self.update_own_state(driver, |own| own.is_busy = true);
             devices.back_up();
         }

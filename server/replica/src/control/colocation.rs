@@ -19,11 +19,11 @@ use crate::requests::{Driver, Now};
 
 const SECOND_US: Time = 1_000_000;
 /// How long a server must be continuously eligible before it receives leadership.
-const STEADY_US: Time = 3 * SECOND_US;
+const MIN_ELIGIBLE_US: Time = 3 * SECOND_US;
 /// How long leadership stays on the server that a slow leader handed it to.
 const AFTER_SLOWNESS_US: Time = 20 * SECOND_US;
 /// The maximum backoff between moves. The backoff also resets after this long without a move.
-const CALM_US: Time = 600 * SECOND_US;
+const MAX_BACKOFF_US: Time = 600 * SECOND_US;
 
 /// The state from which a leader decides when to move leadership to the master's host.
 #[derive(Default, Debug)]
@@ -86,7 +86,7 @@ impl Colocation {
         let near = follows
             .filter(|it| it.matched == node.last_index() || node.entry(it.matched + 1).is_some());
         near.map(|it| it.id)
-            .find(|id| driver.roster().info_of(*id).is_some_and(|it| it.client.ip() == host))
+            .find(|id| driver.roster().member_info(*id).is_some_and(|it| it.client.ip() == host))
     }
 
     /// Returns whether this server became leader through a transfer that must not be undone yet.
@@ -111,8 +111,8 @@ impl Colocation {
         let (to, since) = *self.candidate.get_or_insert((candidate?, now));
 
         // Each recent move doubles the delay.
-        let moves = if since < self.moved.0 + CALM_US { self.moved.1 } else { 0 };
-        (now >= since + (STEADY_US << moves.min(8)).min(CALM_US)).then(|| {
+        let moves = if since < self.moved.0 + MAX_BACKOFF_US { self.moved.1 } else { 0 };
+        (now >= since + (MIN_ELIGIBLE_US << moves.min(8)).min(MAX_BACKOFF_US)).then(|| {
             (self.candidate, self.moved) = (None, (now, moves + 1));
             to
         })
@@ -162,10 +162,10 @@ mod tests {
         let mut it = Colocation { leading: (5, 60 * SECOND_US, 1), ..Colocation::default() };
         let handed = Some(Cause::HandOver(ServerId(2)));
         it.lost_at.insert(PEER, 10 * SECOND_US);
-        assert!(it.is_deliberate_transfer(CALM_US, handed, 1));
-        assert!(!it.is_deliberate_transfer(CALM_US, handed, 2));
-        assert!(!it.is_deliberate_transfer(CALM_US, Some(Cause::Silence(300)), 1));
+        assert!(it.is_deliberate_transfer(MAX_BACKOFF_US, handed, 1));
+        assert!(!it.is_deliberate_transfer(MAX_BACKOFF_US, handed, 2));
+        assert!(!it.is_deliberate_transfer(MAX_BACKOFF_US, Some(Cause::Silence(300)), 1));
         it.lost_at.insert(PEER, 60 * SECOND_US);
-        assert!(!it.is_deliberate_transfer(CALM_US, handed, 1));
+        assert!(!it.is_deliberate_transfer(MAX_BACKOFF_US, handed, 1));
     }
 }

@@ -11,15 +11,15 @@ use std::sync::Arc;
 
 use bytes::{Buf, BufMut, BytesMut};
 use cluster::control::{Backups, Incarnation, ToLb};
-use frontend::Finish;
+use frontend::BatchOrigin;
 use model::settings::ClusterSettings;
 use raft::{Envelope, Fetch, Index, NodeId, Output, Persist, SnapshotMeta, Term, Time};
 use state::command::Payload;
-use state::keystore::{Frozen, Keystore};
+use state::keystore::{FrozenKeystore, Keystore};
 use transport::{Lane, PathStats};
 
 use super::DiskSpace;
-use super::progress::{Arriving, Progress};
+use super::progress::{SnapshotProgress, StartupStep};
 use crate::requests::{Driver, DumpState, ForwardId, Forwarder, Node, Task};
 
 #[cfg(doc)]
@@ -38,9 +38,9 @@ pub struct Leader {
 
 /// A thread's cumulative CPU usage since it started.
 #[derive(Clone, Copy, Default, Debug)]
-pub struct ProcessorUse {
+pub struct CpuUsage {
     /// The time spent running, in microseconds.
-    pub ran: Time,
+    pub run_us: Time,
     /// The time spent runnable but waiting for a CPU, in microseconds.
     pub queued: Time,
     /// The number of times the thread was scheduled onto a CPU.
@@ -55,28 +55,28 @@ pub trait Links {
 
     /// Sends a frame to a server, or to a load balancer over its request link. Returns `false` if
     /// the link does not exist or its queue is full.
-    fn say(&mut self, to: Forwarder, lane: Lane, write: impl FnOnce(&mut BytesMut)) -> bool;
+    fn send_frame(&mut self, to: Forwarder, lane: Lane, write: impl FnOnce(&mut BytesMut)) -> bool;
 
-    /// Like [`Links::say`], but for a frame that carries many megabytes of requests.
-    fn say_long(&mut self, to: Forwarder, frame: impl Buf + Send + 'static) -> bool {
-        self.say(to, Lane::Request, |out| out.put(frame))
+    /// Like [`Links::send_frame`], but for a frame that carries many megabytes of requests.
+    fn send_large_frame(&mut self, to: Forwarder, frame: impl Buf + Send + 'static) -> bool {
+        self.send_frame(to, Lane::Request, |out| out.put(frame))
     }
 
     /// Sends a short frame over the fastest path, without guaranteeing delivery.
-    fn say_unreliably(&mut self, to: Forwarder, write: impl Fn(&mut BytesMut)) {
-        self.say(to, Lane::Urgent, write);
+    fn send_unreliably(&mut self, to: Forwarder, write: impl Fn(&mut BytesMut)) {
+        self.send_frame(to, Lane::Urgent, write);
     }
 
     /// Returns the handle through which the replies to a forwarded batch are sent back. Returns
     /// `None` if the server or load balancer that forwarded the batch is gone.
-    fn way_back(&mut self, id: ForwardId) -> Option<Arc<dyn Finish>>;
+    fn reply_handle(&mut self, id: ForwardId) -> Option<Arc<dyn BatchOrigin>>;
 
     /// Closes a link without producing an [`Input::LinkLost`]. Returns `false` if there was no such
     /// link.
     fn close_link(&mut self, to: Forwarder, why: &str) -> bool;
 
     /// Returns the statistics of the link to `peer`, or `None` if there is no link.
-    fn path(&self, peer: NodeId) -> Option<PathStats>;
+    fn path_stats(&self, peer: NodeId) -> Option<PathStats>;
 }
 
 /// Manages which servers this server connects to, their addresses, and the watch on the leader's
@@ -92,11 +92,11 @@ pub trait Peers {
 
     /// Adopts the member addresses that a load balancer reported, and tries to reach the members
     /// there.
-    fn set_whereabouts(&mut self, members: &[(cluster::ids::ServerId, SocketAddr)]);
+    fn set_member_addresses(&mut self, members: &[(cluster::ids::ServerId, SocketAddr)]);
 
     /// Dials an address once. If a server of a rival cluster is there, both ends receive
     /// [`Input::Rival`]. See `control/rivals.rs` for what makes two clusters rivals.
-    fn seek_rival(&mut self, _address: SocketAddr) {}
+    fn probe_rival(&mut self, _address: SocketAddr) {}
 
     /// Watches the process of `leader`, replacing any previous watch. [`Input::LeaderGone`] reports
     /// that the process has exited.
@@ -106,7 +106,7 @@ pub trait Peers {
 /// This server's registrations with its load balancers.
 pub trait LoadBalancers {
     /// Sends a message to the load balancer at `lb`.
-    fn tell_lb(&mut self, lb: SocketAddr, message: ToLb);
+    fn send_to_lb(&mut self, lb: SocketAddr, message: ToLb);
 
     /// Reports this server's state to all load balancers.
     fn report(&mut self, driver: &Driver);
@@ -127,10 +127,10 @@ pub trait ClientPort {
 /// Provides measurements of this process and exposes its state to observers.
 pub trait Monitor {
     /// Returns the event loop's cumulative CPU usage.
-    fn processor(&self) -> ProcessorUse;
+    fn cpu_usage(&self) -> CpuUsage;
 
     /// Reports progress to the command that started the server.
-    fn tell(&mut self, step: Progress);
+    fn report_progress(&mut self, step: StartupStep);
 
     /// Exposes the Raft core and its output to an observer, for example to check invariants.
     fn observe(&mut self, node: &Node, output: &Output<Payload>) {
@@ -147,7 +147,7 @@ pub trait LogStore {
 
     /// Records the commit index in the log, for tools that read the files. Returns `false` if there
     /// is currently no space for it.
-    fn note_commit(&mut self, commit: Index) -> bool;
+    fn record_commit(&mut self, commit: Index) -> bool;
 
     /// Reads old entries from the log, then produces [`Input::Fetched`].
     fn fetch(&mut self, fetch: Fetch);
@@ -157,7 +157,7 @@ pub trait LogStore {
 
     /// Sets the maximum size of future log segments. Existing segments that are much larger than
     /// this release their disk space.
-    fn limit_segments(&mut self, _bytes: u64) {}
+    fn limit_segment_size(&mut self, _bytes: u64) {}
 
     /// Returns the latest measurement of the disk, or `None` if its space should be treated as
     /// unlimited.
@@ -165,10 +165,10 @@ pub trait LogStore {
         None
     }
 
-    /// Maintains a reserve of disk space, and releases it to the log once `is_needed` is set.
+    /// Maintains a reserve of disk space, and releases it to the log once `must_keep_version` is set.
     /// Returns whether the log is using the reserve. Called several times a second while the disk
     /// is low on space.
-    fn tend_reserve(&mut self, _is_needed: bool) -> bool {
+    fn maintain_reserve(&mut self, _is_needed: bool) -> bool {
         false
     }
 }
@@ -177,7 +177,12 @@ pub trait LogStore {
 pub trait CheckpointStore {
     /// Writes `dump`, if present, as a Redis snapshot, and then writes a checkpoint. Produces
     /// [`Input::Checkpointed`].
-    fn write_checkpoint(&mut self, state: Frozen, meta: SnapshotMeta, dump: Option<DumpState>);
+    fn write_checkpoint(
+        &mut self,
+        state: FrozenKeystore,
+        meta: SnapshotMeta,
+        dump: Option<DumpState>,
+    );
 
     /// Lets the checkpoint in progress continue at full speed.
     fn hurry_checkpoint(&mut self);
@@ -195,29 +200,29 @@ pub trait SnapshotStore {
     fn forget_snapshot(&mut self, peer: NodeId);
 
     /// Writes a received snapshot chunk to a file next to the keystore-file, then produces
-    /// [`Input::ChunkWritten`]. After the last chunk, produces [`Input::Arrived`] if the snapshot
+    /// [`Input::ChunkWritten`]. After the last chunk, produces [`Input::SnapshotReceived`] if the snapshot
     /// is intact and durable.
     fn write_chunk(&mut self, meta: SnapshotMeta, offset: u64, data: Vec<u8>, done: bool);
 
     /// Returns the progress of the snapshot being received, if any.
-    fn arriving(&self) -> Option<Arriving>;
+    fn snapshot_progress(&self) -> Option<SnapshotProgress>;
 
     /// Replaces the keystore-file with the received snapshot and resets the log to start after it,
-    /// then produces [`Input::Placed`]. Never called while a batch is being written.
+    /// then produces [`Input::SnapshotPlaced`]. Never called while a batch is being written.
     fn place_snapshot(&mut self, meta: &SnapshotMeta);
 
     /// Removes the partial snapshot left by an abandoned transfer.
-    fn remove_leftover(&mut self);
+    fn remove_partial(&mut self);
 
     /// Frees a replaced keystore on another thread. With millions of items, freeing takes longer
     /// than a heartbeat interval.
-    fn let_go(&mut self, state: Keystore);
+    fn drop_in_background(&mut self, state: Keystore);
 }
 
 /// The threads that run long transactions.
 pub trait Threads {
     /// Runs a task concurrently with the event loop and all other tasks, then produces
-    /// [`Input::Ran`].
+    /// [`Input::TaskFinished`].
     fn run(&mut self, task: Task);
 }
 
@@ -243,7 +248,7 @@ pub trait BackupStore {
 }
 
 /// The metadata that the server's data directory holds about itself.
-pub trait ServerFolder {
+pub trait DataDirMetadata {
     /// Returns the directory's incarnations, oldest first. An incarnation identifies one start of a
     /// server on this directory.
     fn incarnations(&self) -> Vec<Incarnation>;
@@ -253,7 +258,7 @@ pub trait ServerFolder {
 
     /// Records on disk that the next start must fetch all data from the other servers. Returns
     /// `false` if the record is not durable yet, in which case the caller must try again.
-    fn want_refetch(&mut self, why: &str) -> bool;
+    fn request_refetch(&mut self, why: &str) -> bool;
 }
 
 /// All devices of a server.
@@ -268,7 +273,7 @@ pub trait Devices:
     + SnapshotStore
     + Threads
     + BackupStore
-    + ServerFolder
+    + DataDirMetadata
 {
 }
 
@@ -283,6 +288,6 @@ impl<D> Devices for D where
         + SnapshotStore
         + Threads
         + BackupStore
-        + ServerFolder
+        + DataDirMetadata
 {
 }

@@ -17,8 +17,8 @@ use state::keystore::Keystore;
 use storage::keystore_file::WriteError;
 use transport::Lane;
 
-use super::disk::snapshots::{Arrived, Chunk, Unread};
-use crate::requests::Ran;
+use super::disk::snapshots::{Chunk, ChunkReadError, ReceivedSnapshot};
+use crate::requests::TaskResult;
 
 /// An event for the replica.
 #[derive(Debug)]
@@ -65,7 +65,7 @@ pub enum Input {
     LbCount(usize),
     /// The other members of a fixed cluster, with the addresses that their names currently resolve
     /// to.
-    LookedUp(Vec<MemberRecord>),
+    AddressesResolved(Vec<MemberRecord>),
     /// A link to a member was established.
     LinkUp {
         /// The member at the other end of the link.
@@ -82,10 +82,10 @@ pub enum Input {
     /// The link to a member was lost.
     LinkLost(NodeId),
     /// A member refused to let this server participate, for the given reason.
-    TurnedAway(String),
+    RefusedByPeer(String),
     /// A new link reached a server of another cluster, which has the given ID. That server runs an
     /// earlier release, which does not send the claim that `Input::Rival` carries.
-    Met(cluster::ids::ClusterId),
+    MetOtherCluster(cluster::ids::ClusterId),
     /// A server of a rival cluster sent its claim, the description of its cluster that is used to
     /// decide which of the two clusters prevails.
     Rival(Box<cluster::rivals::Claim>),
@@ -108,7 +108,7 @@ pub enum Input {
     },
     /// The log is temporarily not writable. The devices report each failed attempt and retry after
     /// [`RETRY_LOG_AFTER`](super::RETRY_LOG_AFTER).
-    NotLogged {
+    LogUnwritable {
         /// The kind of trouble.
         trouble: Trouble,
         /// The operating system's error message.
@@ -132,7 +132,7 @@ pub enum Input {
         /// The peer that the chunk is for.
         peer: NodeId,
         /// The chunk, or the error.
-        chunk: Result<Chunk, Unread>,
+        chunk: Result<Chunk, ChunkReadError>,
     },
     /// A received snapshot chunk was written.
     ChunkWritten {
@@ -146,16 +146,16 @@ pub enum Input {
     /// hold both.
     ReleaseState(Sender<Keystore>),
     /// A complete snapshot was received.
-    Arrived(Box<Arrived>),
+    SnapshotReceived(Box<ReceivedSnapshot>),
     /// The received snapshot has replaced the keystore-file, and the log now starts after it.
-    Placed,
+    SnapshotPlaced,
     /// The backup repository was read or written. On success, this holds the cluster's newest
     /// backup, if there is one.
     BackedUp(Result<Option<WrittenBackup>, String>),
     /// The result of a log shipping attempt, or `None` if it failed.
     Shipped(Option<Shipped>),
     /// A long transaction has finished running on its thread.
-    Ran(Box<Ran>),
+    TaskFinished(Box<TaskResult>),
     /// This server's options have changed.
     Options(Options),
     /// The process was asked to stop.
@@ -164,7 +164,7 @@ pub enum Input {
 
 /// The result of a log write that the event loop performed synchronously during a turn.
 #[derive(Debug)]
-pub enum Wrote {
+pub enum WriteOutcome {
     /// The batch is durable.
     Synced {
         /// The end of the durable log.
@@ -174,7 +174,7 @@ pub enum Wrote {
     },
     /// The write continues in the background, and [`Input::Synced`] reports success. Either the
     /// disk temporarily rejects writes, or the caller chose not to block on it.
-    Waits,
+    Pending,
     /// The log has failed permanently, for the given reason.
     Failed(String),
 }

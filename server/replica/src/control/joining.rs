@@ -11,8 +11,8 @@ use cluster::ids::ServerId;
 use raft::{Body, Index, Message, NodeId, SnapshotMeta, Time};
 use state::command::Payload;
 
-use crate::control::membership::replacement::succeeds;
-use crate::control::progress::Progress;
+use crate::control::membership::replacement::is_successor;
+use crate::control::progress::StartupStep;
 use crate::control::{Monitor, SnapshotStore, elapsed};
 use crate::requests::{Driver, Now, records};
 
@@ -31,11 +31,11 @@ pub(crate) struct Joining {
     /// The highest commit index received from a leader.
     leader_commit: Index,
     reported_member: bool,
-    reported_progress: Option<(Time, Progress)>,
+    reported_progress: Option<(Time, StartupStep)>,
     /// The predecessors of this server: earlier members with the same address or name.
     replaces: Vec<ServerId>,
     /// Whether the final report has been sent.
-    is_over: bool,
+    is_finished: bool,
 }
 
 impl Joining {
@@ -46,14 +46,14 @@ impl Joining {
             reported_member: false,
             reported_progress: None,
             replaces: Vec::new(),
-            is_over: false,
+            is_finished: false,
         }
     }
 
     /// Extracts the leader's commit index from a peer's message. Also records the members that this
     /// server replaces, because the same message may already remove them.
-    pub(crate) fn hear(&mut self, own: NodeId, message: &Message<Payload>) {
-        if self.is_over {
+    pub(crate) fn observe_message(&mut self, own: NodeId, message: &Message<Payload>) {
+        if self.is_finished {
             return;
         }
         if let Message::Append { entries, .. } = message {
@@ -74,13 +74,13 @@ impl Joining {
     }
 
     /// Reports the next step, if there is one. Called several times a second.
-    pub(crate) fn look(
+    pub(crate) fn tick(
         &mut self,
         now: Now,
         driver: &mut Driver,
         devices: &mut (impl Monitor + SnapshotStore),
     ) {
-        if self.is_over {
+        if self.is_finished {
             return;
         }
         let role = driver.roster().own_role();
@@ -89,7 +89,11 @@ impl Joining {
             return;
         }
         if !std::mem::replace(&mut self.reported_member, true) {
-            devices.tell(Progress::Member { cluster: driver.process().cluster, id, role });
+            devices.report_progress(StartupStep::Member {
+                cluster: driver.process().cluster,
+                id,
+                role,
+            });
         }
         let members = driver.roster().committed();
         let own = members.iter().find(|member| member.id == id);
@@ -112,17 +116,17 @@ impl Joining {
         // predecessors that have actually been removed.
         let format = driver.keystore().stamp().version;
         if own.is_some_and(|own| own.voter) && is_in_sync {
-            self.is_over = true;
+            self.is_finished = true;
             let mut replaces = std::mem::take(&mut self.replaces);
             replaces.retain(|old| members.iter().all(|member| member.id != *old));
-            return devices.tell(Progress::Voter { id, role, replaces, format });
+            return devices.report_progress(StartupStep::Voter { id, role, replaces, format });
         }
         if own.is_some_and(|own| own.info.standby) && is_in_sync {
-            self.is_over = true;
-            return devices.tell(Progress::Standby { id, format });
+            self.is_finished = true;
+            return devices.report_progress(StartupStep::Standby { id, format });
         }
         if needed.is_some() || applied < commit {
-            self.tell_progress(now, applied, commit, devices);
+            self.report_sync_progress(now, applied, commit, devices);
         }
     }
 
@@ -131,7 +135,7 @@ impl Joining {
     fn note_replaced(&mut self, own: ServerId, members: &[MemberRecord]) {
         let Some(own) = members.iter().find(|member| member.id == own) else { return };
         let gone =
-            members.iter().filter(|member| succeeds(own, member, true)).map(|member| member.id);
+            members.iter().filter(|member| is_successor(own, member, true)).map(|member| member.id);
         for id in gone {
             if !self.replaces.contains(&id) {
                 self.replaces.push(id);
@@ -139,7 +143,7 @@ impl Joining {
         }
     }
 
-    fn tell_progress(
+    fn report_sync_progress(
         &mut self,
         now: Now,
         applied: Index,
@@ -151,9 +155,10 @@ impl Joining {
             return;
         }
         let commit = commit.max(applied);
-        let progress = Progress::Syncing { applied, commit, snapshot: devices.arriving() };
+        let progress =
+            StartupStep::Syncing { applied, commit, snapshot: devices.snapshot_progress() };
         if self.reported_progress.as_ref().is_none_or(|(_, reported)| *reported != progress) {
-            devices.tell(progress.clone());
+            devices.report_progress(progress.clone());
             self.reported_progress = Some((now.mono_us, progress));
         }
     }
@@ -166,7 +171,7 @@ mod tests {
     use raft::{Entry, Membership};
 
     use super::*;
-    use crate::requests::info_bytes;
+    use crate::requests::encode_raft_info;
 
     /// Returns a membership entry for the given pairs of server ID and port.
     fn membership(index: Index, members: &[(u64, u16)]) -> Entry<Payload> {
@@ -176,9 +181,9 @@ mod tests {
             let peer = ([0; 4], port).into();
             let info =
                 MemberInfo { folder, name, peer, client: peer, incarnation: None, standby: false };
-            (NodeId(id), info_bytes(&info))
+            (NodeId(id), encode_raft_info(&info))
         });
-        Entry { index, term: 1, body: Body::Membership(Membership::of_voters(voters)) }
+        Entry { index, term: 1, body: Body::Membership(Membership::from_voters(voters)) }
     }
 
     #[test]
@@ -193,7 +198,7 @@ mod tests {
             Message::Append { prev_index: 0, prev_term: 0, commit: 4, read_round: 0, entries };
         let now = Now { mono_us: 0, wall_ms: 0 };
         let mut joining = Joining::new(now);
-        joining.hear(NodeId(4), &append);
+        joining.observe_message(NodeId(4), &append);
         assert_eq!(joining.replaces, [ServerId(3)]);
     }
 }

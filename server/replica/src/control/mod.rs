@@ -74,9 +74,9 @@ use cluster::control::Reached;
 use cluster::rivals::Claim;
 use model::limits::REPORT_INTERVAL;
 use model::settings::ClusterSettings;
-use raft::{DurableMark, Index, NodeId, Persist, Restored, SnapshotMeta, Time};
+use raft::{DurableMark, Index, NodeId, Persist, RestoredState, SnapshotMeta, Time};
 use state::command::Payload;
-use state::keystore::Frozen;
+use state::keystore::FrozenKeystore;
 use storage::replay::entry_bytes;
 use transport::Lane;
 
@@ -98,22 +98,22 @@ use network::messages::Forwarders;
 use network::missing_links::MissingLinks;
 use reporter::Reporter;
 use rivals::{Rivals, RivalsHandler};
-use settings::{InForce, SettingsHandler};
+use settings::{EffectiveSettings, SettingsHandler};
 use shutdown::Shutdown;
 
 pub use devices::{
-    BackupStore, CheckpointStore, ClientPort, Devices, Leader, Links, LoadBalancers, LogStore,
-    Monitor, Peers, ProcessorUse, ServerFolder, SnapshotStore, Threads,
+    BackupStore, CheckpointStore, ClientPort, CpuUsage, DataDirMetadata, Devices, Leader, Links,
+    LoadBalancers, LogStore, Monitor, Peers, SnapshotStore, Threads,
 };
 pub use disk::log::RETRY_LOG_AFTER;
-pub use disk::snapshots::{Arrived, CHUNK_BYTES, Chunk, Unread};
+pub use disk::snapshots::{CHUNK_BYTES, Chunk, ChunkReadError, ReceivedSnapshot};
 pub use disk::space::{DiskSpace, RESERVE_BYTES};
-pub use input::{Input, Wrote};
-pub use network::leader_watch::{DIAL_WITHIN, Dialled, Watch};
-pub use shutdown::{Ending, NeedsRestart};
+pub use input::{Input, WriteOutcome};
+pub use network::leader_watch::{DIAL_TIMEOUT, DialOutcome, Watch};
+pub use shutdown::{ExitReason, NeedsRestart};
 
 /// The maximum interval between two checks of request deadlines while requests are waiting.
-const LONGEST_SLEEP: Duration = Duration::from_millis(50);
+const MAX_SLEEP: Duration = Duration::from_millis(50);
 
 /// Settings of a replica.
 #[derive(Clone, Copy, Debug)]
@@ -131,7 +131,7 @@ pub struct Settings {
 
 /// A summary of what was found on disk at startup.
 #[derive(Clone, Copy, Default, Debug)]
-pub struct Found {
+pub struct StartupFiles {
     /// The index of the last entry in the newest checkpoint.
     pub checkpoint: Index,
     /// The size of the data in the newest checkpoint.
@@ -144,12 +144,12 @@ pub struct Found {
     pub log_bytes: u64,
 }
 
-impl Found {
+impl StartupFiles {
     /// Describes the data that the node was restored from. `data_bytes` is the size of the data in
     /// the checkpoint.
-    pub fn new(restored: &Restored<Payload>, data_bytes: u64, checkpoint_lost: bool) -> Self {
+    pub fn new(restored: &RestoredState<Payload>, data_bytes: u64, checkpoint_lost: bool) -> Self {
         let replayed_bytes = restored.entries.iter().map(entry_bytes).sum();
-        Found {
+        StartupFiles {
             checkpoint: restored.snapshot.index,
             data_bytes,
             checkpoint_lost,
@@ -163,14 +163,14 @@ impl Found {
 #[derive(Debug)]
 pub enum Turn {
     /// Wait until an input arrives or [`Replica::poll_timeout`] is reached.
-    Rest,
+    Idle,
     /// Write and sync this batch with this commit index, call [`Replica::handle_write_outcome`],
     /// and poll again.
     Sync(Persist<Payload>, Index),
     /// Let the links flush their queues, and poll again.
     Send,
     /// The replica has shut down for the given reason.
-    Ended(Ending),
+    Ended(ExitReason),
 }
 
 /// The state machine of a server that is a cluster member. See the module documentation.
@@ -184,7 +184,7 @@ pub struct Replica {
     hand_overs: HandOvers,
     tracker: Tracker,
     balancers: Balancers,
-    in_force: InForce,
+    effective_settings: EffectiveSettings,
     health: Health,
     colocation: Colocation,
     divergence: Divergence,
@@ -196,7 +196,7 @@ pub struct Replica {
     rivals: Rivals,
     shutdown: Shutdown,
     /// When the periodic work is next due.
-    rings_at: Time,
+    next_tick_at: Time,
     /// Whether any input other than a load balancer's control message has arrived since the
     /// periodic work last ran.
     had_input: bool,
@@ -206,7 +206,7 @@ pub struct Replica {
 
 impl Replica {
     /// Creates a replica around `driver`. `found` describes the disk's contents at startup.
-    pub fn new(now: Now, mut driver: Driver, config: Settings, found: Found) -> Self {
+    pub fn new(now: Now, mut driver: Driver, config: Settings, found: StartupFiles) -> Self {
         // A report may be sent before the first input. Mark the settings as pending, or a load
         // balancer would treat the empty settings as confirmed and admit clients accordingly.
         driver.published_mut().settings.is_pending = true;
@@ -223,7 +223,7 @@ impl Replica {
             hand_overs: HandOvers::default(),
             tracker: Tracker::default(),
             balancers: Balancers::default(),
-            in_force: InForce::new(&driver),
+            effective_settings: EffectiveSettings::new(&driver),
             health: Health::new(now),
             colocation: Colocation::default(),
             divergence: Divergence::default(),
@@ -234,7 +234,7 @@ impl Replica {
             joining: Joining::new(now),
             rivals: Rivals::default(),
             shutdown: Shutdown::default(),
-            rings_at: 0,
+            next_tick_at: 0,
             had_input: true,
             applies_next: false,
             driver,
@@ -260,29 +260,31 @@ impl Replica {
 
     /// Returns the effective cluster settings, and whether a leader has confirmed them.
     pub fn cluster_settings(&self) -> (&Arc<ClusterSettings>, bool) {
-        (self.in_force.settings(), self.in_force.is_confirmed())
+        (self.effective_settings.settings(), self.effective_settings.is_confirmed())
     }
 
     /// Returns the *claim* that this server presents to a rival cluster. A rival is a cluster that
     /// a recovery has separated from this one. The two compare their claims to decide which of them
     /// must stop.
     pub fn claim(&self) -> Claim {
-        rivals::claim(&self.driver, &self.in_force)
+        rivals::claim(&self.driver, &self.effective_settings)
     }
 
     fn rivals(&mut self) -> RivalsHandler<'_> {
-        let Replica { rivals, in_force, driver, shutdown, .. } = self;
-        RivalsHandler { rivals, in_force, driver, shutdown }
+        let Replica { rivals, effective_settings, driver, shutdown, .. } = self;
+        RivalsHandler { rivals, effective_settings, driver, shutdown }
     }
 
     fn settings(&mut self) -> SettingsHandler<'_> {
-        let Replica { in_force, config, driver, members, reporter, .. } = self;
-        SettingsHandler { in_force, config, driver, members, reporter }
+        let Replica { effective_settings, config, driver, members, reporter, .. } = self;
+        SettingsHandler { effective_settings, config, driver, members, reporter }
     }
 
     fn switchover(&mut self) -> Switchover<'_> {
-        let Replica { in_force, config, driver, members, reporter, lags, hand_overs, .. } = self;
-        let settings = SettingsHandler { in_force, config, driver, members, reporter };
+        let Replica {
+            effective_settings, config, driver, members, reporter, lags, hand_overs, ..
+        } = self;
+        let settings = SettingsHandler { effective_settings, config, driver, members, reporter };
         Switchover { settings, lags, hand_overs }
     }
 
@@ -291,19 +293,19 @@ impl Replica {
         // An idle single server sleeps longer between ticks. Return to the normal interval as soon
         // as there is activity.
         if !matches!(input, Input::FromLb { .. }) && !std::mem::replace(&mut self.had_input, true) {
-            self.rings_at = self.rings_at.min(now.mono_us + LONGEST_SLEEP.as_micros() as Time);
+            self.next_tick_at = self.next_tick_at.min(now.mono_us + MAX_SLEEP.as_micros() as Time);
         }
         let Replica { driver, files, reporter, shutdown, .. } = self;
         let Files { checkpoints, snapshots, write_errors, .. } = files;
         match input {
             Input::Client(batch) => driver.handle_client(now, batch),
             Input::Frame { from, lane, frame } => {
-                if let Err(why) = self.frame(now, from, lane, &frame, devices) {
+                if let Err(why) = self.handle_peer_frame(now, from, lane, &frame, devices) {
                     self.refuse_frame(now, Forwarder::Peer(from), &why, devices);
                 }
             }
             Input::Routed { link, newest, frame } => {
-                if let Err(why) = self.routed(now, link, newest, &frame, devices) {
+                if let Err(why) = self.handle_lb_frame(now, link, newest, &frame, devices) {
                     self.refuse_frame(now, Forwarder::LoadBalancer(link), &why, devices);
                 }
             }
@@ -315,7 +317,9 @@ impl Replica {
             Input::FromLb { lb, message } => self.lb_message(now, lb, message, devices),
             Input::LbCount(count) => self.config.lbs = count,
             Input::Options(options) => self.settings().set_options(now, options, devices),
-            Input::LookedUp(members) => tracker::looked_up(now, &members, driver, devices),
+            Input::AddressesResolved(members) => {
+                tracker::adopt_resolved_addresses(now, &members, driver, devices)
+            }
             Input::LinkUp { peer, incarnation, newest, replaces } => {
                 if replaces {
                     self.colocation.link_lost(now, peer);
@@ -323,22 +327,22 @@ impl Replica {
                 }
                 self.missing_links.link_up(peer);
                 driver.handle_link_up(peer, newest);
-                self.members.heard_incarnation(peer, incarnation);
+                self.members.record_claimed_incarnation(peer, incarnation);
             }
             Input::LinkLost(peer) => {
                 self.missing_links.link_lost(peer);
                 self.colocation.link_lost(now, peer);
                 driver.handle_link_lost(now, peer);
             }
-            Input::TurnedAway(why) => shutdown.refuse(why),
-            Input::Met(cluster) => shutdown.end_if_superseded(cluster, driver),
-            Input::Rival(claim) => self.rivals().meet(now, *claim, devices),
+            Input::RefusedByPeer(why) => shutdown.refuse(why),
+            Input::MetOtherCluster(cluster) => shutdown.end_if_superseded(cluster, driver),
+            Input::Rival(claim) => self.rivals().handle_claim(now, *claim, devices),
             Input::LeaderGone { leader, term } => leader_gone(now, leader, term, driver, devices),
             Input::Syncing(mark) => files.log.syncing(mark),
             Input::Synced { mark, took } => self.synced(now, mark, took, devices),
-            Input::NotLogged { trouble, error } => {
-                self.health.not_synced();
-                write_errors.not_logged(now, trouble, &error, driver, reporter, devices);
+            Input::LogUnwritable { trouble, error } => {
+                self.health.cancel_write_timing();
+                write_errors.record_failure(now, trouble, &error, driver, reporter, devices);
             }
             Input::LogFailed(error) => shutdown.end(NeedsRestart::disk_failed(error).into()),
             Input::LogDamaged => checkpoints.replace_log(),
@@ -355,24 +359,27 @@ impl Replica {
                 snapshots.chunk_written(now, index, next_offset, driver, shutdown);
             }
             Input::ReleaseState(to) => snapshots.release_state(now, to, driver, checkpoints),
-            Input::Arrived(arrived) => snapshots.arrived(now, *arrived, driver),
-            Input::Placed => files.placed(now, driver, reporter, devices),
+            Input::SnapshotReceived(arrived) => snapshots.arrived(now, *arrived, driver),
+            Input::SnapshotPlaced => files.placed(now, driver, reporter, devices),
             Input::BackedUp(result) => self.backups.backed_up(result, driver),
             Input::Shipped(shipped) => self.backups.shipped(shipped, driver),
-            Input::Ran(ran) => driver.handle_ran(now, *ran),
+            Input::TaskFinished(ran) => driver.handle_task_result(now, *ran),
             Input::Stop => shutdown.begin(now, driver, devices),
         }
     }
 
     /// Begins a turn by running any timed work that is due.
     pub fn handle_timeout<D: Devices>(&mut self, now: Now, devices: &mut D) {
-        if now.mono_us >= self.rings_at {
-            self.health.woke(now.mono_us, self.rings_at, devices.processor());
-            self.timer(now, devices);
-            let rests = !std::mem::take(&mut self.had_input) && self.may_rest();
-            let sleep =
-                if rests { REPORT_INTERVAL.as_micros() as Time } else { self.health.rings_after() };
-            self.rings_at = now.mono_us + sleep;
+        if now.mono_us >= self.next_tick_at {
+            self.health.woke(now.mono_us, self.next_tick_at, devices.cpu_usage());
+            self.tick(now, devices);
+            let rests = !std::mem::take(&mut self.had_input) && self.can_sleep_until_report();
+            let sleep = if rests {
+                REPORT_INTERVAL.as_micros() as Time
+            } else {
+                self.health.timer_interval()
+            };
+            self.next_tick_at = now.mono_us + sleep;
         } else {
             self.driver.handle_timeout(now);
         }
@@ -385,31 +392,38 @@ impl Replica {
         let node = self.driver.node();
         node.is_leader()
             && node.membership().members.len() == 1
-            && self.driver.local.obstacles.to_all().is_none()
+            && self.driver.local.obstacles.refusal_for_all().is_none()
     }
 
     /// Returns whether the timer can sleep until the next report, because there are no peers, no
     /// pending requests, and no items about to expire.
-    fn may_rest(&self) -> bool {
+    fn can_sleep_until_report(&self) -> bool {
         let keystore = self.driver.keystore();
         let soon_ms = keystore.now_ms() + 2 * REPORT_INTERVAL.as_millis() as u64;
-        self.is_alone() && self.driver.is_idle() && keystore.stays_until(soon_ms)
+        self.is_alone() && self.driver.is_idle() && keystore.nothing_expires_by(soon_ms)
     }
 
     /// Handles the result of a [`Turn::Sync`].
-    pub fn handle_wrote<D: Devices>(&mut self, now: Now, wrote: Wrote, devices: &mut D) {
-        self.health.waited(now.mono_us);
+    pub fn handle_write_outcome<D: Devices>(
+        &mut self,
+        now: Now,
+        wrote: WriteOutcome,
+        devices: &mut D,
+    ) {
+        self.health.record_disk_wait(now.mono_us);
         match wrote {
-            Wrote::Synced { mark, took } => self.synced(now, mark, took, devices),
-            Wrote::Waits => {}
-            Wrote::Failed(error) => self.shutdown.end(NeedsRestart::disk_failed(error).into()),
+            WriteOutcome::Synced { mark, took } => self.synced(now, mark, took, devices),
+            WriteOutcome::Pending => {}
+            WriteOutcome::Failed(error) => {
+                self.shutdown.end(NeedsRestart::disk_failed(error).into())
+            }
         }
     }
 
     /// Returns the deadline for the next turn, on the scale of [`Now::mono_us`]. Inputs that arrive
     /// before then can only move it earlier.
     pub fn poll_timeout(&self) -> Time {
-        self.rings_at.min(self.driver.poll_timeout())
+        self.next_tick_at.min(self.driver.poll_timeout())
     }
 
     /// Does the work that results from the inputs, until the turn ends or the caller has to act.
@@ -421,7 +435,7 @@ impl Replica {
             }
         }
         loop {
-            self.actions.log_is_busy = !self.files.log.takes_batch();
+            self.actions.log_is_busy = !self.files.log.can_accept_batch();
             let observe = |node: &_, output: &_| devices.observe(node, output);
             self.driver.poll_actions(now, &mut self.actions, observe);
             let sends = !self.actions.send.is_empty();
@@ -429,11 +443,11 @@ impl Replica {
 
             // Write the next batch, either on a thread or by returning it to the caller.
             let log = &mut self.files.log;
-            if log.takes_batch()
+            if log.can_accept_batch()
                 && let Some(persist) = self.actions.persist.take()
             {
                 let commit = log.begin(now.mono_us, &persist);
-                self.health.syncs_since(log.syncs_since());
+                self.health.set_write_start(log.sync_wait_start());
                 if !log.prefers_thread(self.driver.node().is_leader()) {
                     return Turn::Sync(persist, commit);
                 }
@@ -465,10 +479,10 @@ impl Replica {
             shutdown.refuse(why.to_owned());
         }
         let Files { log, checkpoints, snapshots, .. } = &mut self.files;
-        snapshots.consider_install(actions.persist.is_some(), log, checkpoints, devices);
+        snapshots.install_if_ready(actions.persist.is_some(), log, checkpoints, devices);
         let has_changed = std::mem::take(&mut actions.changed);
-        self.tracker.follow(now, has_changed, driver, reporter, shutdown, devices);
-        if self.in_force.is_due(driver) {
+        self.tracker.handle_changes(now, has_changed, driver, reporter, shutdown, devices);
+        if self.effective_settings.is_due(driver) {
             self.settings().tick(now, devices);
         }
         self.shutdown.stop_if_handed_over(now, &mut self.driver, devices);
@@ -477,7 +491,7 @@ impl Replica {
                 self.driver.handle_end(now);
                 Turn::Ended(ending)
             }
-            None => Turn::Rest,
+            None => Turn::Idle,
         }
     }
 
@@ -493,15 +507,15 @@ impl Replica {
             network::messages::send_forward(now, forward, &mut self.driver, devices);
         }
         for refused in self.actions.refuse.drain(..) {
-            devices.say(refused.id.from, Lane::Request, |out| refused.encode(out));
+            devices.send_frame(refused.id.from, Lane::Request, |out| refused.encode(out));
         }
         for (leader, report) in self.actions.digests.drain(..) {
-            devices.say(Forwarder::Peer(leader), Lane::Request, |out| {
+            devices.send_frame(Forwarder::Peer(leader), Lane::Request, |out| {
                 cluster::forward::encode_digest(report.index, report.digest, out);
             });
         }
-        for (peer, message) in self.actions.tell.drain(..) {
-            network::tell_peer(peer, &message, devices);
+        for (peer, message) in self.actions.peer_messages.drain(..) {
+            network::send_to_peer(peer, &message, devices);
         }
         while let Some(task) = self.actions.tasks.pop() {
             devices.run(task);
@@ -510,35 +524,35 @@ impl Replica {
             devices.fetch(fetch);
         }
         for task in self.actions.snapshots.drain(..) {
-            self.files.snapshots.task(now, task, &self.driver, devices);
+            self.files.snapshots.handle_task(now, task, &self.driver, devices);
         }
         let Replica { driver, reporter, shutdown, .. } = self;
         if let Some(failure) = self.actions.integrity_failure.take() {
-            self.divergence.data_differ(now, failure, driver, reporter, devices);
+            self.divergence.handle_data_mismatch(now, failure, driver, reporter, devices);
         }
         if let Some(leader) = self.actions.contradicted_by.take() {
-            self.divergence.log_differs(now, leader, driver, reporter, shutdown, devices);
+            self.divergence.handle_log_conflict(now, leader, driver, reporter, shutdown, devices);
         }
     }
 
     /// Handles a log batch becoming durable.
     fn synced<D: Devices>(&mut self, now: Now, mark: DurableMark, took: Duration, devices: &mut D) {
-        let pause = self.health.pause_in_write(now.mono_us, self.rings_at);
-        self.files.log.done(took.saturating_sub(pause));
+        let pause = self.health.pause_in_write(now.mono_us, self.next_tick_at);
+        self.files.log.record_synced(took.saturating_sub(pause));
         self.health.synced(now.mono_us, self.files.log.latency());
-        self.health.syncs_since(self.files.log.syncs_since());
-        self.driver.process().counters.synced(took);
-        self.files.write_errors.logged(now, &mut self.driver, &mut self.reporter, devices);
+        self.health.set_write_start(self.files.log.sync_wait_start());
+        self.driver.process().counters.record_sync(took);
+        self.files.write_errors.record_success(now, &mut self.driver, &mut self.reporter, devices);
         self.driver.handle_synced(now, mark);
         self.files.synced(now, &mut self.driver, devices);
     }
 
     /// Runs the periodic work of all components, several times a second.
-    fn timer<D: Devices>(&mut self, now: Now, devices: &mut D) {
+    fn tick<D: Devices>(&mut self, now: Now, devices: &mut D) {
         let Replica { driver, files, reporter, .. } = self;
         driver.handle_tick(now);
-        self.forwarders.tell(driver, devices);
-        if !self.shutdown.takes_nothing() {
+        self.forwarders.report_progress(driver, devices);
+        if !self.shutdown.is_draining() {
             self.members.tick(driver, now);
         }
         self.lags.tick(now, driver, files.log.written_bytes());
@@ -548,22 +562,23 @@ impl Replica {
         files.note_commit(driver, devices);
         files.write_errors.tick(now, driver, devices);
         self.health.tick(now, driver, &files.log, reporter, devices);
-        let is_fit = |peer| self.health.is_fit(now, peer) && !files.write_errors.has_reported(peer);
+        let is_fit =
+            |peer| self.health.is_fit_to_lead(now, peer) && !files.write_errors.has_reported(peer);
         self.colocation.tick(now, driver, is_fit);
         self.settings().tick(now, devices);
-        if !self.shutdown.takes_nothing() {
+        if !self.shutdown.is_draining() {
             self.switchover().tick(now);
         }
         self.rivals().tick(now, devices);
-        let Replica { config, driver, files, in_force, reporter, shutdown, .. } = self;
-        self.backups.follow_plan(driver, in_force, &mut files.log, config, devices);
+        let Replica { config, driver, files, effective_settings, reporter, shutdown, .. } = self;
+        self.backups.adopt_schedule(driver, effective_settings, &mut files.log, config, devices);
         self.backups.tick(now, driver, shutdown, devices);
-        self.divergence.end_if_data_differ(now, driver, shutdown, devices);
-        self.joining.look(now, driver, devices);
+        self.divergence.shut_down_if_diverged(now, driver, shutdown, devices);
+        self.joining.tick(now, driver, devices);
         if reporter.is_due(now) {
             reporter.report(now, driver, devices);
         }
-        files.fit(now, driver, reporter, devices);
+        files.adapt_to_disk_space(now, driver, reporter, devices);
         files.tick_checkpoints(now, driver, devices);
     }
 
@@ -571,7 +586,7 @@ impl Replica {
     /// long time, during which the links to load balancers stay open.
     pub fn abandon(&mut self, now: Now, devices: &mut impl Links) {
         for refused in self.driver.abandon_forwarded(now) {
-            devices.say(refused.id.from, Lane::Request, |out| refused.encode(out));
+            devices.send_frame(refused.id.from, Lane::Request, |out| refused.encode(out));
         }
     }
 
@@ -580,7 +595,7 @@ impl Replica {
     /// Records the commit index in the log, so that tools reading the files see every acknowledged
     /// write. Returns a final checkpoint to write if anything has changed. Without that checkpoint,
     /// the next start replays the log.
-    pub fn close(&mut self, devices: &mut impl LogStore) -> Option<(Frozen, SnapshotMeta)> {
+    pub fn close(&mut self, devices: &mut impl LogStore) -> Option<(FrozenKeystore, SnapshotMeta)> {
         self.files.note_commit(&self.driver, devices);
         self.files.last_checkpoint(&self.driver)
     }

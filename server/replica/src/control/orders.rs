@@ -9,14 +9,14 @@ use std::net::SocketAddr;
 use cluster::control::{Order, OrderOutcome, ToLb, ToPeer, ToServer};
 use model::version::STANDBYS;
 
-use super::membership::not_handed_on;
-use super::network::tell_peer;
+use super::membership::forward_failure_reply;
+use super::network::send_to_peer;
 use super::{Devices, Replica};
 use crate::requests::Now;
 
 impl Replica {
     /// Executes an order from the load balancer at `lb`, or forwards it to the leader.
-    pub(super) fn order<D: Devices>(
+    pub(super) fn execute_or_forward_order<D: Devices>(
         &mut self,
         now: Now,
         lb: SocketAddr,
@@ -28,24 +28,24 @@ impl Replica {
             // voter.
             Some(leader)
                 if matches!(&order, ToServer::Admit { info, .. } if info.standby)
-                    && !self.driver.local.versions.shares(leader, STANDBYS) =>
+                    && !self.driver.local.versions.both_support(leader, STANDBYS) =>
             {
                 None
             }
             Some(leader) => {
-                let refusal = not_handed_on(&self.driver, &order);
+                let refusal = forward_failure_reply(&self.driver, &order);
                 let order = ToPeer::Order { lb, order: Box::new(order) };
-                if tell_peer(leader, &order, devices) { None } else { refusal }
+                if send_to_peer(leader, &order, devices) { None } else { refusal }
             }
-            None => self.carry_out(now, &order, devices),
+            None => self.execute_order(now, &order, devices),
         };
         if let Some(reply) = reply {
-            devices.tell_lb(lb, reply);
+            devices.send_to_lb(lb, reply);
         }
     }
 
     /// Executes or refuses an order on this server. Returns the reply if it is already available.
-    pub(super) fn carry_out<D: Devices>(
+    pub(super) fn execute_order<D: Devices>(
         &mut self,
         now: Now,
         order: &ToServer,
@@ -69,7 +69,7 @@ impl Replica {
         let before = voters(self);
         let reply = self.members.order(&mut self.driver, now, order);
         if matches!(order, ToServer::Operate { .. }) && voters(self) < before {
-            self.settings().want_fewer_voters(now);
+            self.settings().lower_voter_target(now);
         }
         reply
     }

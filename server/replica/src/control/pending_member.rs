@@ -19,7 +19,7 @@ use crate::control::membership::Assignment;
 
 /// What a pending member must do in response to a load balancer's message.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Heard {
+pub enum LbMessageOutcome {
     /// The server is registered.
     Registered {
         /// The load balancer's name.
@@ -28,7 +28,7 @@ pub enum Heard {
         waiting_for: Option<Waiting>,
         /// Whether the [report](PendingMember::report) has changed and must be sent to all load
         /// balancers.
-        is_news: bool,
+        report_changed: bool,
     },
     /// The server must stop, for the given reason.
     Stops(String),
@@ -60,24 +60,34 @@ impl PendingMember {
     }
 
     /// Handles a message from the load balancer at `lb`.
-    pub fn hear(&mut self, lb: SocketAddr, message: ToServer) -> Heard {
+    pub fn handle_lb_message(&mut self, lb: SocketAddr, message: ToServer) -> LbMessageOutcome {
         match message {
             ToServer::Registered { lb: name, cluster, waiting_for } => {
-                let is_news = self.record_reply(lb, cluster);
-                Heard::Registered { lb: name, waiting_for, is_news }
+                let report_changed = self.record_reply(lb, cluster);
+                LbMessageOutcome::Registered { lb: name, waiting_for, report_changed }
             }
             ToServer::Refused { why, dismissed, .. } => {
                 let why = format!("refused this server: {why}");
-                if dismissed { Heard::Dismissed(why) } else { Heard::Stops(why) }
+                if dismissed {
+                    LbMessageOutcome::Dismissed(why)
+                } else {
+                    LbMessageOutcome::Stops(why)
+                }
             }
             ToServer::Adopt { cluster, id, voters, campaign, formats } => {
                 let own = self.report.info.folder;
                 match voters.iter().find(|voter| voter.id == id) {
-                    Some(voter) if voter.info.folder != own => Heard::Stops(format!(
+                    Some(voter) if voter.info.folder != own => LbMessageOutcome::Stops(format!(
                         "takes this server for directory {}, but it is {own}: nothing was changed",
                         voter.info.folder
                     )),
-                    _ => Heard::Joins(Assignment { cluster, id, voters, campaign, formats }),
+                    _ => LbMessageOutcome::Joins(Assignment {
+                        cluster,
+                        id,
+                        voters,
+                        campaign,
+                        formats,
+                    }),
                 }
             }
             ToServer::Whereabouts { .. }
@@ -89,7 +99,7 @@ impl PendingMember {
             | ToServer::Meet { .. }
             | ToServer::RegisterWith { .. }
             | ToServer::LbReport { .. }
-            | ToServer::Campaign { .. } => Heard::Nothing,
+            | ToServer::Campaign { .. } => LbMessageOutcome::Nothing,
         }
     }
 
@@ -110,8 +120,8 @@ impl PendingMember {
     /// Replies to a client's batch. Nothing can be read or written without a cluster, so such
     /// requests are refused. If a member may have executed the batch earlier, its outcome is
     /// reported as unknown.
-    pub fn answer(&self, mut batch: Batch) {
-        let why = if batch.ids.again { Refusal::OutcomeUnknown } else { Refusal::NoLeader };
+    pub fn reply_to_client(&self, mut batch: Batch) {
+        let why = if batch.ids.is_retry { Refusal::OutcomeUnknown } else { Refusal::NoLeader };
         for position in 0..batch.requests.len() {
             let mut to = batch.responder(position);
             match to.request {
@@ -146,7 +156,7 @@ impl PendingMember {
 
 /// Returns the batch number and the rejection for a frame of requests that a load balancer
 /// forwarded to a non-member. Returns `None` for other frames.
-pub fn refusal(frame: &Bytes) -> Option<(u64, Rejection)> {
+pub fn rejection_for(frame: &Bytes) -> Option<(u64, Rejection)> {
     match forward::decode_forward(frame) {
         Ok(ForwardFrame::Requests { number, .. } | ForwardFrame::Reads { number, .. }) => {
             Some((number, Rejection::NotLeader))
@@ -192,19 +202,22 @@ mod tests {
             campaign: false,
             formats: Vec::new(),
         };
-        let heard = |message| pending().hear(lb(1), message);
-        assert!(matches!(heard(adopt(2, vec![voter(1), voter(2)])), Heard::Joins(_)));
-        assert!(matches!(heard(adopt(9, Vec::new())), Heard::Joins(_)));
-        let Heard::Stops(why) = heard(adopt(1, vec![voter(1), voter(2)])) else {
+        let heard = |message| pending().handle_lb_message(lb(1), message);
+        assert!(matches!(heard(adopt(2, vec![voter(1), voter(2)])), LbMessageOutcome::Joins(_)));
+        assert!(matches!(heard(adopt(9, Vec::new())), LbMessageOutcome::Joins(_)));
+        let LbMessageOutcome::Stops(why) = heard(adopt(1, vec![voter(1), voter(2)])) else {
             panic!("took the assignment of another directory");
         };
         assert!(why.contains("nothing was changed"), "{why}");
         let admit = ToServer::Admit { info: info(3), incarnations: Vec::new() };
-        assert_eq!(heard(admit), Heard::Nothing);
+        assert_eq!(heard(admit), LbMessageOutcome::Nothing);
         let refused =
             |dismissed| ToServer::Refused { why: "no".to_owned(), cluster: None, dismissed };
-        assert!(matches!(heard(refused(false)), Heard::Stops(_)));
-        assert!(matches!(heard(refused(true)), Heard::Dismissed(_)), "its incarnation was noted");
+        assert!(matches!(heard(refused(false)), LbMessageOutcome::Stops(_)));
+        assert!(
+            matches!(heard(refused(true)), LbMessageOutcome::Dismissed(_)),
+            "its incarnation was noted"
+        );
     }
 
     #[test]
@@ -214,7 +227,10 @@ mod tests {
             let name = "lb".to_owned();
             let cluster = cluster.map(ClusterId);
             let message = ToServer::Registered { lb: name, cluster, waiting_for: None };
-            matches!(pending.hear(lb(from), message), Heard::Registered { is_news: true, .. })
+            matches!(
+                pending.handle_lb_message(lb(from), message),
+                LbMessageOutcome::Registered { report_changed: true, .. }
+            )
         };
         assert!(is_news(2, None) && !is_news(2, None));
         assert!(!is_news(1, None), "nobody waits for the founder's answer");

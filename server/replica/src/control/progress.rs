@@ -9,7 +9,7 @@ use cluster::ids::{ClusterId, ServerId};
 
 /// The progress of a snapshot that this server is receiving.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, serde::Serialize, serde::Deserialize)]
-pub struct Arriving {
+pub struct SnapshotProgress {
     /// The number of bytes received so far.
     pub bytes: u64,
     /// The fraction received, in thousandths. This is an estimate, because the total size is known
@@ -20,7 +20,7 @@ pub struct Arriving {
 /// The steps of a server's startup, in the order in which they happen.
 #[derive(Clone, PartialEq, Debug, serde::Serialize, serde::Deserialize)]
 #[serde(rename_all = "kebab-case", tag = "step")]
-pub enum Progress {
+pub enum StartupStep {
     /// The server has read its disk and is listening on its sockets.
     Serving {
         /// The address for clients.
@@ -65,7 +65,7 @@ pub enum Progress {
         /// The highest commit index received from the leader.
         commit: u64,
         /// The snapshot being received, if any.
-        snapshot: Option<Arriving>,
+        snapshot: Option<SnapshotProgress>,
     },
     /// The server is a voter and has everything that the leader had committed. Startup is complete.
     Voter {

@@ -53,7 +53,7 @@ impl Reporter {
 
     /// Records a condition, passes the most severe current trouble to the driver, and sends a
     /// report immediately.
-    pub(crate) fn note(
+    pub(crate) fn set_condition(
         &mut self,
         now: Now,
         condition: Condition,

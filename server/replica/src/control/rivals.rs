@@ -16,8 +16,8 @@ use cluster::rivals::{self, Claim, Fork, StoppedRival, Verdict};
 use model::settings::{Change, FORKS, STOPPED_RIVALS, Source};
 use raft::{Index, Term, Time};
 
-use super::network::tell_peer;
-use super::settings::InForce;
+use super::network::send_to_peer;
+use super::settings::EffectiveSettings;
 use super::shutdown::Shutdown;
 use super::{Links, Peers, elapsed};
 use crate::requests::{Driver, Now};
@@ -26,7 +26,7 @@ use crate::requests::{Driver, Now};
 const SEARCH_EVERY: Duration = Duration::from_secs(3);
 
 /// How long a rival's claim stays valid while the leader waits for its own log to be applied.
-const CLAIM_HOLDS: Duration = Duration::from_secs(1);
+const CLAIM_TTL: Duration = Duration::from_secs(1);
 
 /// A server's state regarding rival clusters.
 #[derive(Default)]
@@ -45,7 +45,7 @@ pub(super) struct Rivals {
 }
 
 /// Returns this server's claim: the facts that rivals compare to decide which of them yields.
-pub(super) fn claim(driver: &Driver, in_force: &InForce) -> Claim {
+pub(super) fn claim(driver: &Driver, in_force: &EffectiveSettings) -> Claim {
     let node = driver.node();
     let members = driver.roster().linked();
     let leader = node.leader().map(|id| {
@@ -57,7 +57,7 @@ pub(super) fn claim(driver: &Driver, in_force: &InForce) -> Claim {
         name: driver.process().info.name.clone(),
         peer: driver.process().info.peer,
         leader,
-        last: (node.least_term_at(node.last_index()), node.last_index()),
+        last: (node.min_term_at(node.last_index()), node.last_index()),
         applied: driver.keystore().applied(),
         writes: driver.keystore().position().writes,
         forks: rivals::decode(in_force.settings().get(FORKS)),
@@ -70,29 +70,33 @@ pub(super) fn claim(driver: &Driver, in_force: &InForce) -> Claim {
 /// [`Rivals`], bundled with the other components that it needs.
 pub(super) struct RivalsHandler<'a> {
     pub(super) rivals: &'a mut Rivals,
-    pub(super) in_force: &'a InForce,
+    pub(super) effective_settings: &'a EffectiveSettings,
     pub(super) driver: &'a mut Driver,
     pub(super) shutdown: &'a mut Shutdown,
 }
 
 impl RivalsHandler<'_> {
     /// Handles a claim received directly from a rival.
-    pub(super) fn meet(&mut self, now: Now, rival: Claim, links: &mut impl Links) {
-        let own = claim(self.driver, self.in_force);
+    pub(super) fn handle_claim(&mut self, now: Now, rival: Claim, links: &mut impl Links) {
+        let own = claim(self.driver, self.effective_settings);
         if self.rivals.logged.replace(rival.cluster) != Some(rival.cluster) {
             tracing::warn!(cluster = %rival.cluster, server = rival.name, "met a rival cluster that a recovery has split off");
         }
         // If the rival has stopped or is certain to yield, record that now. The rival sends a final
         // claim when it stops, but that message may be lost.
-        if (rival.has_stopped || rival.verdict(&own) == Verdict::GivesWay)
+        if (rival.has_stopped || rival.verdict(&own) == Verdict::Yield)
             && let Some(loss) = rival.loss_for(&own)
         {
             self.note_stopped(loss);
         }
-        if own.verdict(&rival) == Verdict::GivesWayIfUnwritten
+        if own.verdict(&rival) == Verdict::YieldIfNoWrites
             && let Some(leader) = self.driver.local.other_leader()
         {
-            tell_peer(leader, &ToPeer::Rival { claim: Box::new(rival), is_decided: false }, links);
+            send_to_peer(
+                leader,
+                &ToPeer::Rival { claim: Box::new(rival), is_decided: false },
+                links,
+            );
             return;
         }
         self.judge(now.mono_us, rival, false, links);
@@ -107,27 +111,27 @@ impl RivalsHandler<'_> {
         is_decided: bool,
         links: &mut impl Links,
     ) {
-        let own = claim(self.driver, self.in_force);
+        let own = claim(self.driver, self.effective_settings);
         let node = self.driver.node();
         let is_up_to_date = node.is_leader() && own.knows_forks && own.applied == node.last_index();
         match own.verdict(&rival) {
-            Verdict::Stays => {}
-            Verdict::GivesWayIfUnwritten if !is_up_to_date && !is_decided => {
+            Verdict::KeepRunning => {}
+            Verdict::YieldIfNoWrites if !is_up_to_date && !is_decided => {
                 self.rivals.undecided = Some((at, rival));
             }
-            Verdict::GivesWay | Verdict::GivesWayIfUnwritten => self.give_way(rival, links),
+            Verdict::Yield | Verdict::YieldIfNoWrites => self.yield_to(rival, links),
         }
     }
 
     /// Shuts this server down and notifies its peers, which may not be able to reach the rival
     /// themselves.
-    fn give_way(&mut self, rival: Claim, links: &mut impl Links) {
+    fn yield_to(&mut self, rival: Claim, links: &mut impl Links) {
         self.driver.local.obstacles.stopping = true;
-        self.shutdown.give_way(rival.cluster, Some(rival.peer));
+        self.shutdown.end_superseded(rival.cluster, Some(rival.peer));
         let message = ToPeer::Rival { claim: Box::new(rival), is_decided: true };
         let node = self.driver.node();
         for peer in node.membership().members.keys().filter(|id| **id != node.id()) {
-            tell_peer(*peer, &message, links);
+            send_to_peer(*peer, &message, links);
         }
     }
 
@@ -140,7 +144,7 @@ impl RivalsHandler<'_> {
     /// several times a second.
     pub(super) fn tick(&mut self, now: Now, devices: &mut (impl Links + Peers)) {
         if let Some((at, rival)) = self.rivals.undecided.take()
-            && elapsed(now, at) < CLAIM_HOLDS
+            && elapsed(now, at) < CLAIM_TTL
         {
             self.judge(at, rival, false, devices);
         }
@@ -148,7 +152,7 @@ impl RivalsHandler<'_> {
             self.record(now, devices);
         }
         let is_due = self.rivals.searched_at.is_none_or(|at| elapsed(now, at) >= SEARCH_EVERY);
-        if is_due && self.driver.node().is_leader() && self.in_force.is_confirmed() {
+        if is_due && self.driver.node().is_leader() && self.effective_settings.is_confirmed() {
             self.rivals.searched_at = Some(now.mono_us);
             self.search(devices);
         }
@@ -156,10 +160,10 @@ impl RivalsHandler<'_> {
 
     /// Dials the former peers that are not members of this cluster, in case they belong to a rival.
     fn search(&self, peers: &mut impl Peers) {
-        let forks: Vec<Fork> = rivals::decode(self.in_force.settings().get(FORKS));
+        let forks: Vec<Fork> = rivals::decode(self.effective_settings.settings().get(FORKS));
         for address in BTreeSet::from_iter(forks.into_iter().flat_map(|fork| fork.peers)) {
             if self.driver.roster().linked().iter().all(|member| member.info.peer != address) {
-                peers.seek_rival(address);
+                peers.probe_rival(address);
             }
         }
     }
@@ -169,11 +173,11 @@ impl RivalsHandler<'_> {
     fn record(&mut self, now: Now, links: &mut impl Links) {
         let Rivals { unrecorded, proposed, .. } = &mut *self.rivals;
         let mut all: Vec<StoppedRival> =
-            rivals::decode(self.in_force.settings().get(STOPPED_RIVALS));
+            rivals::decode(self.effective_settings.settings().get(STOPPED_RIVALS));
         unrecorded.retain(|new| !all.iter().any(|known| known.covers(new)));
         if let Some(leader) = self.driver.local.other_leader() {
             for rival in unrecorded {
-                tell_peer(leader, &ToPeer::StoppedRival(rival.clone()), links);
+                send_to_peer(leader, &ToPeer::StoppedRival(rival.clone()), links);
             }
             return;
         }
@@ -182,7 +186,7 @@ impl RivalsHandler<'_> {
         let term = node.term();
         // The proposal replaces the entire list of stopped rivals. Wait until all earlier settings
         // changes are applied, because a list built from outdated settings could omit a rival.
-        let is_current = node.least_term_at(applied) == term && *proposed <= (term, applied);
+        let is_current = node.min_term_at(applied) == term && *proposed <= (term, applied);
         if unrecorded.is_empty() || !node.is_leader() || !is_current {
             return;
         }

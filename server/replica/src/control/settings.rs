@@ -29,16 +29,16 @@ use raft::{Index, NodeId, Term, Time};
 use state::keystore::KeystoreLimits;
 
 use super::membership::{Members, live_voters};
-use super::network::tell_peer;
+use super::network::send_to_peer;
 use super::reporter::Reporter;
 use super::{ClientPort, Links, LoadBalancers, Settings, elapsed};
 use crate::requests::{Driver, Now};
 
 /// How often a follower reports its options to the leader.
-const TELL_EVERY: Duration = Duration::from_secs(1);
+const REPORT_EVERY: Duration = Duration::from_secs(1);
 
 /// How often a follower reports its options while its settings are unconfirmed.
-const ASK_EVERY: Duration = Duration::from_millis(200);
+const REPORT_UNCONFIRMED_EVERY: Duration = Duration::from_millis(200);
 
 /// How long a server's reported options remain valid.
 const OPTIONS_VALID_FOR: Duration = Duration::from_secs(3);
@@ -48,7 +48,7 @@ const OPTIONS_VALID_FOR: Duration = Duration::from_secs(3);
 const DECISION_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// This server's effective settings, and the state used to determine them.
-pub(super) struct InForce {
+pub(super) struct EffectiveSettings {
     settings: Arc<ClusterSettings>,
     is_confirmed: bool,
     options: Options,
@@ -57,7 +57,7 @@ pub(super) struct InForce {
     own_lease_reads: bool,
     /// The leader to which this follower last reported its options, and when.
     last_report: Option<(NodeId, Time)>,
-    leading: Leading,
+    leading: LeaderState,
     /// Whether the settings were reapplied since the last [`EffectiveSettings::take_change`].
     has_changed: bool,
 }
@@ -65,10 +65,10 @@ pub(super) struct InForce {
 /// The state that a leader keeps for the duration of its term. `reports` holds the options that
 /// each follower last reported.
 #[derive(Default)]
-struct Leading {
+struct LeaderState {
     term: Term,
     since: Time,
-    heard: BTreeMap<NodeId, OptionsReport>,
+    reports: BTreeMap<NodeId, OptionsReport>,
     /// The index of the last proposed change, and when it was proposed.
     proposed: Option<(Index, Time)>,
     /// The source of the last proposed change that came from an operator's order.
@@ -84,16 +84,16 @@ struct OptionsReport {
     is_answered: bool,
 }
 
-impl InForce {
+impl EffectiveSettings {
     pub(super) fn new(driver: &Driver) -> Self {
-        InForce {
+        EffectiveSettings {
             settings: Arc::default(),
             is_confirmed: false,
             options: Options::new(),
             own_limits: driver.keystore().limits(),
             own_lease_reads: driver.node().config().lease_reads,
             last_report: None,
-            leading: Leading::default(),
+            leading: LeaderState::default(),
             has_changed: false,
         }
     }
@@ -121,7 +121,7 @@ impl InForce {
 
 /// The effective settings, bundled with the components that they configure.
 pub(super) struct SettingsHandler<'a> {
-    pub(super) in_force: &'a mut InForce,
+    pub(super) effective_settings: &'a mut EffectiveSettings,
     pub(super) config: &'a Settings,
     pub(super) driver: &'a mut Driver,
     pub(super) members: &'a mut Members,
@@ -136,10 +136,10 @@ impl SettingsHandler<'_> {
         options: Options,
         devices: &mut (impl ClientPort + LoadBalancers),
     ) {
-        (self.in_force.options, self.in_force.last_report) = (options, None);
+        (self.effective_settings.options, self.effective_settings.last_report) = (options, None);
         let applied = Arc::clone(self.driver.keystore().settings());
-        if applied.version() > self.in_force.settings.version() {
-            self.in_force.settings = applied;
+        if applied.version() > self.effective_settings.settings.version() {
+            self.effective_settings.settings = applied;
         }
         self.apply_settings(now, devices);
     }
@@ -152,30 +152,30 @@ impl SettingsHandler<'_> {
         devices: &mut (impl Links + ClientPort + LoadBalancers),
     ) {
         let applied = Arc::clone(self.driver.keystore().settings());
-        self.take_settings(now, applied, false, devices);
+        self.adopt_settings(now, applied, false, devices);
         match self.driver.node().leader() {
-            Some(_) if self.driver.node().is_leader() => self.lead(now, devices),
+            Some(_) if self.driver.node().is_leader() => self.tick_as_leader(now, devices),
             // The leader runs a release without cluster settings, so it will never confirm them. No
             // settings entry is written while such a server is a member, so there is nothing to
             // wait for. Treat the settings as confirmed.
             Some(leader) if self.driver.local.lacks_settings(leader) => {
-                self.take_settings(now, Arc::default(), true, devices);
+                self.adopt_settings(now, Arc::default(), true, devices);
             }
-            Some(leader) => self.tell_options(now, leader, devices),
-            None => self.in_force.last_report = None,
+            Some(leader) => self.report_options(now, leader, devices),
+            None => self.effective_settings.last_report = None,
         }
     }
 
     /// Makes committed settings effective if they are newer. `confirms` is whether they come from a
     /// leader.
-    pub(super) fn take_settings(
+    pub(super) fn adopt_settings(
         &mut self,
         now: Now,
         settings: Arc<ClusterSettings>,
         confirms: bool,
         devices: &mut (impl ClientPort + LoadBalancers),
     ) {
-        let own = &mut self.in_force;
+        let own = &mut self.effective_settings;
         let is_newer = settings.version() > own.settings.version();
         if is_newer {
             tracing::info!(version = settings.version(), "the cluster's settings have changed");
@@ -193,8 +193,9 @@ impl SettingsHandler<'_> {
 
     /// Passes the effective settings to the components that they affect.
     fn apply_settings(&mut self, now: Now, devices: &mut (impl ClientPort + LoadBalancers)) {
-        let InForce { settings, is_confirmed, options, own_limits, own_lease_reads, .. } =
-            &self.in_force;
+        let EffectiveSettings {
+            settings, is_confirmed, options, own_limits, own_lease_reads, ..
+        } = &self.effective_settings;
         let is = |name, word: &str| settings.get::<String>(name).map(|value| value == word);
         let limit = settings.get::<u64>(MEMORY_LIMIT);
         let memory_bytes = limit.or(own_limits.memory_bytes).filter(|bytes| *bytes > 0);
@@ -208,14 +209,15 @@ impl SettingsHandler<'_> {
             SettingsReport::new(settings, !is_confirmed, &self.driver.process().info.name, options);
         self.driver.published_mut().settings = report;
         devices.set_client_rules(settings, *is_confirmed);
-        self.in_force.has_changed = true;
+        self.effective_settings.has_changed = true;
         self.reporter.report(now, self.driver, devices);
     }
 
     /// Reports to the leader the options that differ from the settings, if a report is due.
-    fn tell_options(&mut self, now: Now, leader: NodeId, devices: &mut impl Links) {
-        let InForce { settings, is_confirmed, options, last_report, .. } = &mut self.in_force;
-        let every = if *is_confirmed { TELL_EVERY } else { ASK_EVERY };
+    fn report_options(&mut self, now: Now, leader: NodeId, devices: &mut impl Links) {
+        let EffectiveSettings { settings, is_confirmed, options, last_report, .. } =
+            &mut self.effective_settings;
+        let every = if *is_confirmed { REPORT_EVERY } else { REPORT_UNCONFIRMED_EVERY };
         if last_report.is_none_or(|(whom, at)| whom != leader || elapsed(now, at) >= every) {
             let confirmed = is_confirmed.then_some(settings.version());
             let mut differing = settings.adoptable(options);
@@ -223,22 +225,22 @@ impl SettingsHandler<'_> {
             // leader would adopt the ACL rules without enforcing them, and would keep admitting the
             // users that they restrict.
             differing.retain(|name, _| {
-                name != REDIS_CONF || self.driver.local.versions.shares(leader, ACLS)
+                name != REDIS_CONF || self.driver.local.versions.both_support(leader, ACLS)
             });
-            if !*is_confirmed && self.driver.local.versions.shares(leader, SAVED_FILES) {
+            if !*is_confirmed && self.driver.local.versions.both_support(leader, SAVED_FILES) {
                 differing.extend(
                     options.get(GIVES_PASSWORD).map(|it| (GIVES_PASSWORD.to_owned(), it.clone())),
                 );
             }
             let message = ToPeer::Options { confirmed, differing };
-            if tell_peer(leader, &message, devices) {
+            if send_to_peer(leader, &message, devices) {
                 *last_report = Some((leader, now.mono_us));
             }
         }
     }
 
     /// Records the options that a follower reported.
-    pub(super) fn told_options(
+    pub(super) fn handle_options_report(
         &mut self,
         now: Now,
         from: NodeId,
@@ -247,17 +249,17 @@ impl SettingsHandler<'_> {
     ) {
         if self.driver.node().is_leader() {
             let heard = OptionsReport { at: now.mono_us, options, confirmed, is_answered: false };
-            self.leading(now).heard.insert(from, heard);
+            self.leading(now).reports.insert(from, heard);
             self.tick(now, devices);
         }
     }
 
     /// Returns this leader's state, after resetting it if the term has changed.
-    fn leading(&mut self, now: Now) -> &mut Leading {
+    fn leading(&mut self, now: Now) -> &mut LeaderState {
         let term = self.driver.node().term();
-        let leading = &mut self.in_force.leading;
+        let leading = &mut self.effective_settings.leading;
         if leading.term != term {
-            *leading = Leading { term, since: now.mono_us, ..Leading::default() };
+            *leading = LeaderState { term, since: now.mono_us, ..LeaderState::default() };
         }
         leading
     }
@@ -265,10 +267,14 @@ impl SettingsHandler<'_> {
     /// Does the leader's periodic work on the settings. It proposes the options that a majority
     /// shares, and raises the desired number of voters. Once those changes are applied, or after
     /// `DECISION_TIMEOUT`, it confirms the settings and sends them to the followers that lack them.
-    fn lead(&mut self, now: Now, devices: &mut (impl Links + ClientPort + LoadBalancers)) {
+    fn tick_as_leader(
+        &mut self,
+        now: Now,
+        devices: &mut (impl Links + ClientPort + LoadBalancers),
+    ) {
         let applied = self.driver.keystore().applied();
         let leading = self.leading(now);
-        leading.heard.retain(|_, heard| elapsed(now, heard.at) < OPTIONS_VALID_FOR);
+        leading.reports.retain(|_, heard| elapsed(now, heard.at) < OPTIONS_VALID_FOR);
         leading.proposed.take_if(|(index, _)| *index <= applied);
         let since = leading.since;
         let has_no_proposal = leading.proposed.is_none();
@@ -280,14 +286,14 @@ impl SettingsHandler<'_> {
         let mut is_decided = self.has_heard_a_majority();
         if has_no_proposal && self.driver.local.version() >= SINCE_VERSION {
             is_decided &= self.adoption().is_none_or(|change| self.propose(now, &change).is_ok());
-            if let Some(change) = self.more_voters(now) {
+            if let Some(change) = self.voter_target_increase(now) {
                 // If this fails, the next call retries.
                 let _ = self.propose(now, &change);
             }
         }
 
         // Delay the confirmation while a proposal is pending or a majority has not reported.
-        let waits_since = match self.in_force.leading.proposed {
+        let waits_since = match self.effective_settings.leading.proposed {
             Some((_, at)) => Some(at),
             None => (!is_decided).then_some(since),
         };
@@ -297,14 +303,14 @@ impl SettingsHandler<'_> {
 
         // Confirm the effective settings. The default settings are never newer, so passing them
         // changes no value. Then reply to the followers whose settings are unconfirmed or older.
-        self.take_settings(now, Arc::default(), true, devices);
-        let InForce { settings, leading, .. } = &mut self.in_force;
-        for (peer, heard) in &mut leading.heard {
+        self.adopt_settings(now, Arc::default(), true, devices);
+        let EffectiveSettings { settings, leading, .. } = &mut self.effective_settings;
+        for (peer, heard) in &mut leading.reports {
             if !heard.is_answered
                 && heard.confirmed.is_none_or(|version| version < settings.version())
             {
                 let settings = Box::new(ClusterSettings::clone(settings));
-                tell_peer(*peer, &ToPeer::Settings { settings }, devices);
+                send_to_peer(*peer, &ToPeer::Settings { settings }, devices);
             }
             heard.is_answered = true;
         }
@@ -315,7 +321,7 @@ impl SettingsHandler<'_> {
         let voters = || self.driver.node().membership().voters();
         let is_heard = |id: &NodeId| {
             *id == own
-                || self.in_force.leading.heard.contains_key(id)
+                || self.effective_settings.leading.reports.contains_key(id)
                 || self.driver.local.lacks_settings(*id)
         };
         2 * voters().filter(is_heard).count() > voters().count()
@@ -325,9 +331,9 @@ impl SettingsHandler<'_> {
     /// if a majority of the voters was started with the same value, and the cluster settings do not
     /// have that value yet.
     fn adoption(&self) -> Option<Change> {
-        let InForce { settings, options, leading, .. } = &self.in_force;
+        let EffectiveSettings { settings, options, leading, .. } = &self.effective_settings;
         let membership = self.driver.node().membership();
-        let others = leading.heard.iter().map(|(id, heard)| (*id, &heard.options));
+        let others = leading.reports.iter().map(|(id, heard)| (*id, &heard.options));
         let mut votes = BTreeMap::<_, usize>::new();
         for (_, options) in others
             .chain([(self.driver.node().id(), options)])
@@ -349,8 +355,9 @@ impl SettingsHandler<'_> {
     /// If a server is then started with a password for `default`, the stored settings must not
     /// override it. The change makes the servers' configuration files define that user again.
     fn password_reset(&self) -> Option<Change> {
-        let InForce { settings, options, leading, is_confirmed, .. } = &self.in_force;
-        let waiting = leading.heard.values().filter(|it| !it.is_answered).map(|it| &it.options);
+        let EffectiveSettings { settings, options, leading, is_confirmed, .. } =
+            &self.effective_settings;
+        let waiting = leading.reports.values().filter(|it| !it.is_answered).map(|it| &it.options);
         let mut starting = waiting.chain((!is_confirmed).then_some(options));
         starting.any(|it| it.contains_key(GIVES_PASSWORD)).then(|| settings.password_reset())?
     }
@@ -358,11 +365,11 @@ impl SettingsHandler<'_> {
     /// Returns a change that raises the desired number of voters, if more voters than that are
     /// alive now. The setting thus records the highest number of voters that were alive at once.
     /// Returns `None` during a switchover, which temporarily adds voters.
-    fn more_voters(&self, now: Now) -> Option<Change> {
-        if self.in_force.settings.entry(SWITCHOVER).is_some() {
+    fn voter_target_increase(&self, now: Now) -> Option<Change> {
+        if self.effective_settings.settings.entry(SWITCHOVER).is_some() {
             return None;
         }
-        let wanted = self.in_force.settings.get(VOTERS).unwrap_or(0);
+        let wanted = self.effective_settings.settings.get(VOTERS).unwrap_or(0);
         if self.config.is_fixed || self.driver.node().membership().voters().count() <= wanted {
             return None;
         }
@@ -371,10 +378,10 @@ impl SettingsHandler<'_> {
     }
 
     /// Lowers the desired number of voters by one after an operator has removed a voter.
-    pub(super) fn want_fewer_voters(&mut self, now: Now) {
+    pub(super) fn lower_voter_target(&mut self, now: Now) {
         let remaining = self.driver.node().membership().voters().count();
         if let Some(wanted) =
-            self.in_force.settings.get::<usize>(VOTERS).filter(|it| *it > remaining)
+            self.effective_settings.settings.get::<usize>(VOTERS).filter(|it| *it > remaining)
         {
             let change = Change::of(Source::Membership, VOTERS, Some((wanted - 1).to_string()));
             // If this fails, `store status` explains how to accept the lower number.
@@ -399,7 +406,7 @@ impl SettingsHandler<'_> {
         if self.driver.keystore().settings().has_applied(change) {
             return OrderOutcome::Done(change.in_words());
         }
-        if let Err(outcome) = self.must_lead() {
+        if let Err(outcome) = self.require_leader() {
             return outcome;
         }
         let wanted = change.values.get(VOTERS);
@@ -422,14 +429,14 @@ impl SettingsHandler<'_> {
 
     /// Returns the settings as JSON for an operator, including the format that the cluster writes.
     pub(super) fn read_settings(&self) -> OrderOutcome {
-        self.must_lead().err().unwrap_or_else(|| {
+        self.require_leader().err().unwrap_or_else(|| {
             let mut json = serde_json::json!(**self.driver.keystore().settings());
             json["format"] = self.driver.local.version().into();
             OrderOutcome::Done(json.to_string())
         })
     }
 
-    fn must_lead(&self) -> Result<(), OrderOutcome> {
+    fn require_leader(&self) -> Result<(), OrderOutcome> {
         let pending =
             || OrderOutcome::Pending(format!("{} does not lead", self.driver.process().info.name));
         leads_with_all_applied(self.driver).then_some(()).ok_or_else(pending)
@@ -446,5 +453,5 @@ fn audit(change: &Change) {
 /// committed.
 fn leads_with_all_applied(driver: &Driver) -> bool {
     let node = driver.node();
-    node.is_leader() && node.least_term_at(driver.keystore().applied()) == node.term()
+    node.is_leader() && node.min_term_at(driver.keystore().applied()) == node.term()
 }

@@ -17,7 +17,7 @@ use crate::control::disk::log::Log;
 use crate::requests::{Driver, Now};
 
 /// The maximum time that a stopping server waits for its successor and for its last replies.
-const STOP_WITHIN: Duration = Duration::from_secs(2);
+const STOP_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The maximum time that a stopping leader keeps serving while it waits for its successor to take
 /// over.
@@ -25,7 +25,7 @@ const HAND_OVER_WITHIN: Duration = Duration::from_millis(500);
 
 /// The reason why a replica has shut down.
 #[derive(Debug)]
-pub enum Ending {
+pub enum ExitReason {
     /// The server was asked to stop.
     Stopped,
     /// The cluster removed the server and has readmitted its directory under this ID.
@@ -46,9 +46,9 @@ pub enum Ending {
     Refused(String),
 }
 
-impl From<NeedsRestart> for Ending {
+impl From<NeedsRestart> for ExitReason {
     fn from(why: NeedsRestart) -> Self {
-        Ending::Restart(why)
+        ExitReason::Restart(why)
     }
 }
 
@@ -74,7 +74,7 @@ impl NeedsRestart {
     }
 
     /// Creates the error for data that differs from the other servers'.
-    pub(crate) fn data_differ(why: impl std::fmt::Display) -> Self {
+    pub(crate) fn data_mismatch(why: impl std::fmt::Display) -> Self {
         NeedsRestart(format!("{why}: the next start fetches all data from the other servers"))
     }
 }
@@ -87,26 +87,26 @@ pub(crate) struct Shutdown {
     hand_over_by: Option<Time>,
     /// Once new requests are refused, the deadline for ending the replica.
     stop_by: Option<Time>,
-    ending: Option<Ending>,
+    ending: Option<ExitReason>,
 }
 
 impl Shutdown {
     /// Ends the replica at the end of this turn. The first reason wins, except that any reason
-    /// replaces [`Ending::Rejoins`].
-    pub(crate) fn end(&mut self, ending: Ending) {
-        if matches!(self.ending, None | Some(Ending::Rejoins(_))) {
+    /// replaces [`ExitReason::Rejoins`].
+    pub(crate) fn end(&mut self, ending: ExitReason) {
+        if matches!(self.ending, None | Some(ExitReason::Rejoins(_))) {
             self.ending = Some(ending);
         }
     }
 
     /// Ends the replica until an operator has investigated.
     pub(crate) fn refuse(&mut self, why: String) {
-        self.end(Ending::Refused(why));
+        self.end(ExitReason::Refused(why));
     }
 
     /// Ends the replica permanently, overriding any other reason.
-    pub(crate) fn give_way(&mut self, by: ClusterId, at: Option<SocketAddr>) {
-        self.ending = Some(Ending::Superseded { by, at });
+    pub(crate) fn end_superseded(&mut self, by: ClusterId, at: Option<SocketAddr>) {
+        self.ending = Some(ExitReason::Superseded { by, at });
     }
 
     /// Stops this server permanently if the cluster `met` was recovered from this server's cluster.
@@ -114,13 +114,13 @@ impl Shutdown {
     /// rule applies to releases that do not send claims.
     pub(crate) fn end_if_superseded(&mut self, met: ClusterId, driver: &Driver) {
         if met.supersedes(driver.process().cluster) {
-            self.give_way(met, None);
+            self.end_superseded(met, None);
         }
     }
 
     /// Returns whether the replica is ending for a reason other than rejoining.
-    pub(crate) fn is_ending(&self) -> bool {
-        !matches!(self.ending, None | Some(Ending::Rejoins(_)))
+    pub(crate) fn is_exiting(&self) -> bool {
+        !matches!(self.ending, None | Some(ExitReason::Rejoins(_)))
     }
 
     /// Returns whether the replica was asked to stop.
@@ -129,16 +129,16 @@ impl Shutdown {
     }
 
     /// Returns whether the replica has stopped accepting new work.
-    pub(crate) fn takes_nothing(&self) -> bool {
+    pub(crate) fn is_draining(&self) -> bool {
         self.stop_by.is_some()
     }
 
     /// Returns the reason for ending, once the replica has ended.
-    pub(crate) fn ended(&mut self, now: Now, driver: &Driver, log: &Log) -> Option<Ending> {
+    pub(crate) fn ended(&mut self, now: Now, driver: &Driver, log: &Log) -> Option<ExitReason> {
         let is_stopped = || {
             let by = self.stop_by?;
             let is_done = driver.is_idle() && !log.is_busy();
-            (is_done || now.mono_us >= by).then_some(Ending::Stopped)
+            (is_done || now.mono_us >= by).then_some(ExitReason::Stopped)
         };
         let stopped = is_stopped();
         self.ending.take().or(stopped)
@@ -150,7 +150,7 @@ impl Shutdown {
             return;
         }
         // A server that must stop does not rejoin, even if it was just told to.
-        self.ending.take_if(|ending| matches!(ending, Ending::Rejoins(_)));
+        self.ending.take_if(|ending| matches!(ending, ExitReason::Rejoins(_)));
         // Requests are still accepted during the transfer. The transfer fails if this server is not
         // the leader or has no peers.
         let transfer = driver.local.transfer(now, None, HandOver::Stop);
@@ -168,7 +168,7 @@ impl Shutdown {
         driver: &mut Driver,
         devices: &mut impl ClientPort,
     ) {
-        if !self.takes_nothing()
+        if !self.is_draining()
             && let Some(by) = self.hand_over_by
             && (driver.has_handed_over() || now.mono_us >= by)
         {
@@ -179,7 +179,7 @@ impl Shutdown {
     /// Stops accepting new requests.
     fn stop(&mut self, now: Now, driver: &mut Driver, devices: &mut impl ClientPort) {
         tracing::info!("stopping");
-        self.stop_by = Some(after(now, STOP_WITHIN));
+        self.stop_by = Some(after(now, STOP_TIMEOUT));
         devices.close_to_clients();
         driver.handle_stop(now);
     }

@@ -22,8 +22,8 @@
 
 use bytes::{Buf, BufMut, BytesMut};
 use cluster::forward::{
-    self, Ended, Failure, ForwardReply, HEAD_BYTES, InFlight, Next, ParkingLot, Rejection, Session,
-    Unnamed, WriteIds,
+    self, AssignError, AttemptOutcome, Failure, ForwardReply, InFlight, MAX_HEADER_BYTES, NextStep,
+    ParkingLot, Rejection, Session, WriteIds,
 };
 use frontend::Wait;
 use model::limits::{MAX_BATCH_BYTES, MAX_FRAME_BYTES};
@@ -83,10 +83,14 @@ impl Forwarding {
 
     /// Opens this server's session at the leader.
     fn open_session(&mut self, now: Now, leader: NodeId) {
-        let number = self.sent.number();
+        let number = self.sent.next_number();
         if let Some(session) = self.session.open(now.mono(), leader, number) {
             let mut requests = Replies::default();
-            forward::share_requests(&[forward::open_session(session)], OLDEST, &mut requests);
+            forward::encode_requests_shared(
+                &[forward::open_session(session)],
+                OLDEST,
+                &mut requests,
+            );
             let ids = WriteIds::default();
             self.outgoing.push(Forward { to: leader, number, ids, requests });
         }
@@ -95,43 +99,43 @@ impl Forwarding {
     /// Sends a batch to the leader, unless no leader is known or the batch came from a peer.
     pub(super) fn forward(&mut self, now: Now, local: &LocalState, mut job: Box<Job>) {
         let Some(leader) = local.node.leader() else { return self.retry(now, local, job) };
-        if job.batch.stays_here {
-            return job.give_up(Refusal::NoLeader);
+        if job.batch.must_not_forward {
+            return job.abandon(Refusal::NoLeader);
         }
         // Wait until the leader's version is known. Encoding for an older version would cause the
         // batch's newer commands to be refused.
-        let Some(version) = local.versions.shared_with(leader) else {
+        let Some(version) = local.versions.common_version(leader) else {
             return self.retry(now, local, job);
         };
         if version < TRANSACTIONS && (job.has_transactions || job.poll().is_some()) {
-            return job.give_up(Refusal::NotUpgraded);
+            return job.abandon(Refusal::NotUpgraded);
         }
         if version < HIGH_DATABASES
-            && job.left().iter().any(|it| it.least_version() > version.max(TRANSACTIONS))
+            && job.remaining().iter().any(|it| it.min_version() > version.max(TRANSACTIONS))
         {
-            return job.give_up(Refusal::NotUpgraded);
+            return job.abandon(Refusal::NotUpgraded);
         }
 
         // Determine the write IDs to send, unless the batch cannot be forwarded.
-        let requests = job.left().len();
+        let requests = job.remaining().len();
         let ids = match job.forwarded.map(|id| id.from) {
             Some(Forwarder::Peer(_)) => return self.retry(now, local, job),
             // A mandate names one leader's term, and only that leader may answer a batch that
             // carries it.
             Some(_) if job.mandate.is_some() => return self.retry(now, local, job),
             // The batch was already split to fit into this server's reply.
-            Some(_) if job.batch.has_rest() => return self.retry(now, local, job),
+            Some(_) if job.batch.has_deferred() => return self.retry(now, local, job),
             // Part of the batch is already answered, and no log entry holds the replies to its
             // latest reads. A retry could not reproduce them once the next write has run, so send
             // them now.
             Some(_) if job.is_done_in_part() => return job.finish_in_part(),
             // The load balancer has already assigned IDs to the writes.
             Some(Forwarder::LoadBalancer(_)) => job.attempt.ids(),
-            None if !job.has_writes() => self.session.name_reads(),
-            None => match self.session.name(now.mono(), &mut job.attempt, requests) {
+            None if !job.has_writes() => self.session.read_only_ids(),
+            None => match self.session.assign_ids(now.mono(), &mut job.attempt, requests) {
                 Ok(ids) => ids,
                 Err(why) => {
-                    if why == Unnamed::NoSession {
+                    if why == AssignError::NoSession {
                         self.open_session(now, leader);
                     }
                     return self.retry(now, local, job);
@@ -140,14 +144,14 @@ impl Forwarding {
         };
 
         // A batch that waits past its deadline for the outcome gets a new one for this attempt.
-        if job.persists(now.mono()) {
+        if job.waits_past_deadline(now.mono()) {
             job.deadline = now.mono() + job.batch.time_limit();
         }
         job.waits.send(&ids, now.mono());
         let capacity = job.batch.bytes.min(MAX_BATCH_BYTES) + 64;
         let mut requests = BytesMut::with_capacity(capacity).into();
-        forward::share_requests(job.left(), version, &mut requests);
-        let number = self.sent.number();
+        forward::encode_requests_shared(job.remaining(), version, &mut requests);
+        let number = self.sent.next_number();
         self.sent.insert(number, leader, job);
         self.outgoing.push(Forward { to: leader, number, ids, requests });
     }
@@ -162,13 +166,13 @@ impl Forwarding {
         reply: &ForwardReply,
     ) {
         if self.session.is_opening(from, number) {
-            self.session.opened(now.mono(), reply.is_ok());
+            self.session.on_open_reply(now.mono(), reply.is_ok());
             // If the session was refused, do not request it again immediately.
             self.unpark |= reply.is_ok();
             if let Some(why) = reply.refusal_of_all_writes() {
                 let writes =
-                    self.parked.take_if(|job| job.has_writes() && !job.attempt.is_exposed());
-                writes.into_iter().for_each(|job| job.give_up(why));
+                    self.parked.take_if(|job| job.has_writes() && !job.attempt.may_have_executed());
+                writes.into_iter().for_each(|job| job.abandon(why));
             }
             return;
         }
@@ -178,7 +182,7 @@ impl Forwarding {
             // only a single frame.
             ForwardReply::Done(replies) | ForwardReply::DoneInPart(_, replies)
                 if job.batch.needs_one_frame
-                    && replies.bytes.len() + HEAD_BYTES > MAX_FRAME_BYTES =>
+                    && replies.bytes.len() + MAX_HEADER_BYTES > MAX_FRAME_BYTES =>
             {
                 job.fail(Failure { others: Refusal::ReplyTooLarge, ..Failure::UNKNOWN });
             }
@@ -188,7 +192,7 @@ impl Forwarding {
             }
             ForwardReply::DoneInPart(left, replies) => {
                 job.batch.relay(replies.clone());
-                job.batch.leave(*left);
+                job.batch.defer(*left);
                 job.finish();
             }
             ForwardReply::Receipt(receipt) => {
@@ -196,16 +200,22 @@ impl Forwarding {
                 job.deadline = now.mono() + job.batch.time_left();
                 self.sent.insert(number, from, job);
             }
-            ForwardReply::Refused(why) => self.ended(now, local, job, (*why).into()),
+            ForwardReply::Refused(why) => self.attempt_ended(now, local, job, (*why).into()),
         }
     }
 
     /// Retries or fails a batch whose attempt ended without replies. The attempt went either to the
     /// leader or into this server's own log.
-    pub(super) fn ended(&mut self, now: Now, local: &LocalState, mut job: Box<Job>, how: Ended) {
+    pub(super) fn attempt_ended(
+        &mut self,
+        now: Now,
+        local: &LocalState,
+        mut job: Box<Job>,
+        how: AttemptOutcome,
+    ) {
         // If the batch was forwarded to this server, its sender decides whether to retry.
         if let Some(id) = job.forwarded {
-            if how == Ended::NotExecuted && job.is_done_in_part() {
+            if how == AttemptOutcome::NotExecuted && job.is_done_in_part() {
                 return job.finish_in_part();
             }
             let why = match how.rejection() {
@@ -216,29 +226,35 @@ impl Forwarding {
             };
             return self.refuse(id, why);
         }
-        if how == Ended::NotExecuted && job.follows().is_some() {
-            return job.batch.give_back();
+        if how == AttemptOutcome::NotExecuted && job.follows().is_some() {
+            return job.batch.defer_all();
         }
         job.clear_refusals();
         let has_writes = job.has_writes();
-        match self.session.ended(&mut job.attempt, how, has_writes) {
-            Next::Retry => {
+        match self.session.on_attempt_failed(&mut job.attempt, how, has_writes) {
+            NextStep::Retry => {
                 self.unpark = true;
                 self.park(now, local, job);
             }
-            Next::Park => self.park(now, local, job),
-            Next::Fail(failure) => job.fail(failure),
+            NextStep::Park => self.park(now, local, job),
+            NextStep::Fail(failure) => job.fail(failure),
         }
     }
 
     /// Calls `ended` for each batch, in order.
-    pub(super) fn all_ended(&mut self, now: Now, local: &LocalState, jobs: Jobs, how: Ended) {
-        jobs.into_iter().for_each(|job| self.ended(now, local, job, how));
+    pub(super) fn attempts_ended(
+        &mut self,
+        now: Now,
+        local: &LocalState,
+        jobs: Jobs,
+        how: AttemptOutcome,
+    ) {
+        jobs.into_iter().for_each(|job| self.attempt_ended(now, local, job, how));
     }
 
     /// Handles a batch that this attempt definitely did not execute.
     pub(super) fn retry(&mut self, now: Now, local: &LocalState, job: Box<Job>) {
-        self.ended(now, local, job, Ended::NotExecuted);
+        self.attempt_ended(now, local, job, AttemptOutcome::NotExecuted);
     }
 
     /// Removes and returns the matching batches among those that were forwarded.
@@ -255,9 +271,11 @@ impl Forwarding {
     /// - A batch from this server's own client is retried if that client is still waiting for the
     ///   outcome.
     pub(super) fn refuse_busy(&mut self, now: Now, local: &LocalState, job: Box<Job>) {
-        match job.attempt.is_exposed() && (job.forwarded.is_some() || job.persists(now.mono())) {
+        match job.attempt.may_have_executed()
+            && (job.forwarded.is_some() || job.waits_past_deadline(now.mono()))
+        {
             true => self.retry(now, local, job),
-            false => job.give_up(Refusal::Busy),
+            false => job.abandon(Refusal::Busy),
         }
     }
 
@@ -267,13 +285,13 @@ impl Forwarding {
         let cannot_wait_for_leader = local.progress.deadline_of(&job) <= now.mono()
             || local.obstacles.cut_off.is_certain(now, &local.node);
         if local.obstacles.stopping {
-            job.give_up(Refusal::ShuttingDown);
+            job.abandon(Refusal::ShuttingDown);
         } else if job.can_go_to_router() && !local.node.is_leader() {
             job.finish_in_part();
-        } else if cannot_wait_for_leader && !job.persists(now.mono()) {
-            job.give_up(Refusal::NoLeader);
+        } else if cannot_wait_for_leader && !job.waits_past_deadline(now.mono()) {
+            job.abandon(Refusal::NoLeader);
         } else if let Err(job) = self.parked.park(job) {
-            job.give_up(Refusal::Busy);
+            job.abandon(Refusal::Busy);
         }
     }
 
@@ -284,13 +302,17 @@ impl Forwarding {
             job.deadline = local.progress.deadline_of(job);
         }
         let overdue = self.parked.take_overdue(now.mono());
-        self.give_up(now, local, overdue, why);
+        self.abandon(now, local, overdue, why);
     }
 
     /// Refuses batches that were parked. Batches that must learn their outcome are parked again.
-    pub(super) fn give_up(&mut self, now: Now, local: &LocalState, jobs: Jobs, why: Refusal) {
+    pub(super) fn abandon(&mut self, now: Now, local: &LocalState, jobs: Jobs, why: Refusal) {
         for job in jobs {
-            if job.persists(now.mono()) { self.park(now, local, job) } else { job.give_up(why) }
+            if job.waits_past_deadline(now.mono()) {
+                self.park(now, local, job)
+            } else {
+                job.abandon(why)
+            }
         }
     }
 
@@ -302,16 +324,21 @@ impl Forwarding {
     /// can be resent to the next leader, which repeats the original reply.
     ///
     /// Returns `false` if the pop must wait for its IDs.
-    pub(super) fn name_own_pop(&mut self, now: Now, local: &mut LocalState, job: &mut Job) -> bool {
-        let named = self.session.name_for_own_log(now.mono(), &mut job.attempt);
-        let number = self.sent.number();
-        if named == Err(Unnamed::NoSession)
+    pub(super) fn assign_ids_to_own_pop(
+        &mut self,
+        now: Now,
+        local: &mut LocalState,
+        job: &mut Job,
+    ) -> bool {
+        let named = self.session.assign_ids_for_local_log(now.mono(), &mut job.attempt);
+        let number = self.sent.next_number();
+        if named == Err(AssignError::NoSession)
             && let Some(session) = self.session.open(now.mono(), local.node.id(), number)
         {
             let open = Operation::OpenSession(OpenSession { session });
-            match local.propose_own(now, Action::Write(open)) {
+            match local.propose_internal(now, Action::Write(open)) {
                 true => self.opening = (local.node.term(), local.node.last_index()),
-                false => self.session.opened(now.mono(), false),
+                false => self.session.on_open_reply(now.mono(), false),
             }
         }
         named.is_ok()
@@ -321,14 +348,14 @@ impl Forwarding {
     #[cold]
     pub(super) fn note_session(&mut self, now: Now, local: &LocalState, session: u64) {
         if self.session.has_asked_for(local.node.id(), session) {
-            self.session.opened(now.mono(), true);
+            self.session.on_open_reply(now.mono(), true);
             self.unpark = true;
         }
     }
 
     /// Returns whether pops are waiting for this leader's session to open, or are about to resume
     /// in it.
-    pub(super) fn opens_session(&self, local: &LocalState) -> bool {
+    pub(super) fn is_opening_session(&self, local: &LocalState) -> bool {
         let (term, index) = self.opening;
         term == local.node.term() && (local.keystore.applied() < index || self.unpark)
     }
@@ -350,14 +377,14 @@ pub struct Forward {
 impl Forward {
     /// Appends the batch to `out` as a frame.
     pub fn encode(self, out: &mut BytesMut) {
-        forward::encode_requests_head(self.number, &self.ids, out);
+        forward::encode_requests_header(self.number, &self.ids, out);
         out.put(self.requests);
     }
 
     /// Returns the batch as a frame, without copying the requests.
     pub fn into_frame(self) -> impl Buf + Send {
         let mut head = BytesMut::new();
-        forward::encode_requests_head(self.number, &self.ids, &mut head);
+        forward::encode_requests_header(self.number, &self.ids, &mut head);
         head.chain(self.requests)
     }
 }

@@ -8,15 +8,16 @@ type Operation = fn(i32, i32) -> i32;
 
 /// Registers the library's functions in the table `bit`.
 pub(super) fn add(bit: &Library<'_>) -> Result<()> {
-    bit.add("tobit", |native| bits(native, 1))?;
-    bit.add("bnot", |native| Ok(!bits(native, 1)?))?;
-    bit.add("bswap", |native| Ok(bits(native, 1)?.swap_bytes()))?;
+    bit.add("tobit", |native| int32_argument(native, 1))?;
+    bit.add("bnot", |native| Ok(!int32_argument(native, 1)?))?;
+    bit.add("bswap", |native| Ok(int32_argument(native, 1)?.swap_bytes()))?;
     let folds: [(_, Operation); 3] =
         [("band", |a, b| a & b), ("bor", |a, b| a | b), ("bxor", |a, b| a ^ b)];
     for (name, operation) in folds {
         bit.add(name, move |native| {
-            (2..=native.arguments.len())
-                .try_fold(bits(native, 1)?, |all, next| Ok(operation(all, bits(native, next)?)))
+            (2..=native.arguments.len()).try_fold(int32_argument(native, 1)?, |all, next| {
+                Ok(operation(all, int32_argument(native, next)?))
+            })
         })?;
     }
     let shifts: [(_, Operation); 5] = [
@@ -27,12 +28,14 @@ pub(super) fn add(bit: &Library<'_>) -> Result<()> {
         ("ror", |a, by| a.rotate_right(by.cast_unsigned())),
     ];
     for (name, operation) in shifts {
-        bit.add(name, move |native| Ok(operation(bits(native, 1)?, bits(native, 2)? & 31)))?;
+        bit.add(name, move |native| {
+            Ok(operation(int32_argument(native, 1)?, int32_argument(native, 2)? & 31))
+        })?;
     }
     bit.add("tohex", |native| {
-        let number = bits(native, 1)?;
+        let number = int32_argument(native, 1)?;
         // A negative digit count selects uppercase digits.
-        let digits = if native.value(2).is_nil() { 8 } else { bits(native, 2)? };
+        let digits = if native.value(2).is_nil() { 8 } else { int32_argument(native, 2)? };
         let text = if digits < 0 { format!("{number:08X}") } else { format!("{number:08x}") };
         native.new_string(&text[8 - digits.unsigned_abs().min(8) as usize..])
     })
@@ -40,6 +43,6 @@ pub(super) fn add(bit: &Library<'_>) -> Result<()> {
 
 /// Returns the low 32 bits of an argument whose magnitude is below 2^51. Adding the constant rounds
 /// the number to an integer and leaves those bits at the low end of the mantissa.
-fn bits(native: &Native<'_>, position: usize) -> Result<i32> {
+fn int32_argument(native: &Native<'_>, position: usize) -> Result<i32> {
     Ok((native.number(position)? + (3_u64 << 51) as f64).to_bits() as i32)
 }

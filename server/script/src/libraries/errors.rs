@@ -25,19 +25,19 @@ const NO_MEMORY: &[u8] = b"not enough memory";
 /// An error that starts with a Redis error code, such as a command's error. In Lua it appears as
 /// `{err = text}`.
 #[derive(Debug)]
-struct Coded(Bytes);
+struct CodedError(Bytes);
 
-impl fmt::Display for Coded {
+impl fmt::Display for CodedError {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.0.escape_ascii().fmt(out)
     }
 }
 
-impl std::error::Error for Coded {}
+impl std::error::Error for CodedError {}
 
 /// Creates an error whose text starts with its error code.
-pub(super) fn coded(text: impl Into<Bytes>) -> Error {
-    Error::external(Coded(text.into()))
+pub(super) fn coded_error(text: impl Into<Bytes>) -> Error {
+    Error::external(CodedError(text.into()))
 }
 
 /// Registers two helpers for the sandbox: `caught`, which converts an error for a script, and
@@ -63,7 +63,7 @@ fn caught(native: &Native<'_>, error: Value, line: Option<usize>) -> Result<Valu
     match &error {
         // An error from a Rust function.
         Value::Error(error) => match (cause(error), error.downcast_ref()) {
-            (_, Some(Coded(text))) => native.new_record("err", native.new_string(text)?),
+            (_, Some(CodedError(text))) => native.new_record("err", native.new_string(text)?),
             (Error::MemoryError(_), _) => Err(native.meter.abort(Limit::Memory)),
             (Error::RuntimeError(text), _) => {
                 native.new_string(text.split("\nstack traceback:").next().unwrap_or(text))
@@ -98,7 +98,7 @@ pub(crate) fn reply(
     line: usize,
 ) -> Result<Reply> {
     let error = caught(native, error, Some(line))?;
-    let mut text = match (&error, native.text_of(&error)?) {
+    let mut text = match (&error, native.coerce_to_string(&error)?) {
         (_, Some(text)) => [b"ERR ", &*text.as_bytes()].concat(),
         (Value::Table(table), _) => match table.raw_get("err")? {
             Value::String(text) => text.as_bytes().to_vec(),

@@ -32,15 +32,15 @@ pub(super) fn add(cjson: &Library<'_>, settings: &SharedSettings) -> Result<()> 
     settings.add_functions(cjson)?;
     let shared = settings.clone();
     cjson.add("encode", move |native| {
-        one_argument(native)?;
+        expect_one_argument(native)?;
         let mut encoder =
-            Encoder { native, settings: shared.get(), out: Vec::new(), open: Vec::new() };
+            Encoder { native, settings: shared.get(), out: Vec::new(), ancestors: Vec::new() };
         encoder.value(native.value(1), 0)?;
         native.new_string(encoder.out)
     })?;
     let shared = settings.clone();
     cjson.add("decode", move |native| {
-        one_argument(native)?;
+        expect_one_argument(native)?;
         let text = native.string(1)?.as_bytes();
         let mut decoder =
             Decoder { native, settings: shared.get(), text: &text, at: 0, token_start: 0 };
@@ -61,7 +61,7 @@ fn new(native: &Native<'_>) -> Result<Table> {
     Ok(cjson.table)
 }
 
-fn one_argument(native: &Native<'_>) -> Result<()> {
+fn expect_one_argument(native: &Native<'_>) -> Result<()> {
     match native.arguments.len() {
         1 => Ok(()),
         _ => Err(native.bad_argument(1, "expected 1 argument")),
@@ -73,7 +73,7 @@ struct Encoder<'a> {
     settings: Settings,
     out: Vec<u8>,
     /// The addresses of the tables that are currently being encoded, used to detect cycles.
-    open: Vec<usize>,
+    ancestors: Vec<usize>,
 }
 
 impl Encoder<'_> {
@@ -81,17 +81,17 @@ impl Encoder<'_> {
         self.native.append(&mut self.out, text.as_ref())
     }
 
-    fn refuse(&self, value: &Value, reason: &str) -> Error {
+    fn cannot_serialize(&self, value: &Value, reason: &str) -> Error {
         self.native.error(format_args!("Cannot serialise {}: {reason}", type_name(value)))
     }
 
     fn value(&mut self, value: &Value, depth: usize) -> Result<()> {
         match (value, as_number(value)) {
             (_, Some(number)) if number.is_finite() => {
-                self.put(numbers::rounded(number, self.settings.digits as i32))
+                self.put(numbers::format_significant(number, self.settings.digits as i32))
             }
             (_, Some(number)) => match self.settings.encodes_invalid {
-                Switch::Off => Err(self.refuse(value, "must not be NaN or Inf")),
+                Switch::Off => Err(self.cannot_serialize(value, "must not be NaN or Inf")),
                 Switch::On => self.put(number.to_string().to_lowercase()),
                 Switch::Null => self.put("null"),
             },
@@ -99,7 +99,7 @@ impl Encoder<'_> {
             (Value::Boolean(is_true), _) => self.put(if *is_true { "true" } else { "false" }),
             (Value::String(text), _) => self.string(&text.as_bytes()),
             (Value::Table(table), _) => self.table(table, depth + 1),
-            _ => Err(self.refuse(value, "type not supported")),
+            _ => Err(self.cannot_serialize(value, "type not supported")),
         }
     }
 
@@ -122,18 +122,19 @@ impl Encoder<'_> {
     /// as an object. Depending on the settings, a sparse array becomes an object or an error.
     fn table(&mut self, table: &Table, depth: usize) -> Result<()> {
         let address = table.to_pointer().addr();
-        self.open.truncate(depth - 1);
+        self.ancestors.truncate(depth - 1);
 
         // A cycle would nest forever, so it gets the same error as excessive nesting.
         let too_deep = self.settings.encode_depth + 1;
-        if depth == too_deep || self.open.contains(&address) {
+        if depth == too_deep || self.ancestors.contains(&address) {
             let text = format!("Cannot serialise, excessive nesting ({too_deep})");
             return Err(self.native.error(text));
         } else if depth > MAX_NESTING {
             return Err(self.native.meter.abort(Limit::Nesting));
         }
-        self.open.push(address);
-        let (entries, Some(length @ 1..=0x7fff_ffff)) = self.native.shape(table)? else {
+        self.ancestors.push(address);
+        let (entries, Some(length @ 1..=0x7fff_ffff)) = self.native.len_and_max_index(table)?
+        else {
             return self.object(table, depth);
         };
         if self.settings.is_sparse(entries, length) {
@@ -161,7 +162,9 @@ impl Encoder<'_> {
                     self.value(&key, depth)?;
                     self.put("\"")?;
                 }
-                _ => return Err(self.refuse(&key, "table key must be a number or string")),
+                _ => {
+                    return Err(self.cannot_serialize(&key, "table key must be a number or string"));
+                }
             }
             self.put(":")?;
             self.value(&value, depth)
@@ -172,7 +175,7 @@ impl Encoder<'_> {
 
 enum Token {
     /// One of `{}[]:,`.
-    Mark(u8),
+    Punctuation(u8),
     Scalar(Value),
     End,
     /// A malformed token, with a description of the problem.
@@ -191,12 +194,12 @@ struct Decoder<'a> {
 impl Decoder<'_> {
     fn unexpected(&self, expected: &str, token: &Token) -> Error {
         let found = match token {
-            Token::Mark(b'{') => "T_OBJ_BEGIN",
-            Token::Mark(b'}') => "T_OBJ_END",
-            Token::Mark(b'[') => "T_ARR_BEGIN",
-            Token::Mark(b']') => "T_ARR_END",
-            Token::Mark(b':') => "T_COLON",
-            Token::Mark(_) => "T_COMMA",
+            Token::Punctuation(b'{') => "T_OBJ_BEGIN",
+            Token::Punctuation(b'}') => "T_OBJ_END",
+            Token::Punctuation(b'[') => "T_ARR_BEGIN",
+            Token::Punctuation(b']') => "T_ARR_END",
+            Token::Punctuation(b':') => "T_COLON",
+            Token::Punctuation(_) => "T_COMMA",
             Token::Scalar(Value::String(_)) => "T_STRING",
             Token::Scalar(Value::Number(_)) => "T_NUMBER",
             Token::Scalar(Value::Boolean(_)) => "T_BOOLEAN",
@@ -212,8 +215,8 @@ impl Decoder<'_> {
     fn value(&mut self, first: Token, depth: usize) -> Result<Value> {
         let (close, after_entry) = match first {
             Token::Scalar(value) => return Ok(value),
-            Token::Mark(b'[') => (b']', "comma or array end"),
-            Token::Mark(b'{') => (b'}', "comma or object end"),
+            Token::Punctuation(b'[') => (b']', "comma or array end"),
+            Token::Punctuation(b'{') => (b'}', "comma or object end"),
             other => return Err(self.unexpected("value", &other)),
         };
         if depth == MAX_NESTING.min(self.settings.decode_depth) {
@@ -221,7 +224,7 @@ impl Decoder<'_> {
         }
         let table = self.native.lua.create_table()?;
         let mut token = self.token()?;
-        if matches!(token, Token::Mark(mark) if mark == close) {
+        if matches!(token, Token::Punctuation(mark) if mark == close) {
             return Ok(Value::Table(table));
         }
         for index in 1.. {
@@ -232,8 +235,8 @@ impl Decoder<'_> {
             }
             table.raw_set(key, self.value(token, depth + 1)?)?;
             token = match self.token()? {
-                Token::Mark(b',') => self.token()?,
-                Token::Mark(mark) if mark == close => break,
+                Token::Punctuation(b',') => self.token()?,
+                Token::Punctuation(mark) if mark == close => break,
                 other => return Err(self.unexpected(after_entry, &other)),
             };
         }
@@ -246,9 +249,9 @@ impl Decoder<'_> {
     fn too_deep(&mut self, mut depth: usize) -> Result<Error> {
         while depth <= self.settings.decode_depth {
             match self.token()? {
-                Token::Mark(b'[' | b'{') => depth += 1,
-                Token::Mark(b']' | b'}') => depth = depth.saturating_sub(1),
-                Token::Mark(_) | Token::Scalar(_) => {}
+                Token::Punctuation(b'[' | b'{') => depth += 1,
+                Token::Punctuation(b']' | b'}') => depth = depth.saturating_sub(1),
+                Token::Punctuation(_) | Token::Scalar(_) => {}
                 Token::End | Token::Invalid(_) => {
                     return Ok(self.native.meter.abort(Limit::Nesting));
                 }
@@ -265,7 +268,7 @@ impl Decoder<'_> {
             return Err(self.unexpected("object key string", &token));
         };
         match self.token()? {
-            Token::Mark(b':') => Ok(key),
+            Token::Punctuation(b':') => Ok(key),
             other => Err(self.unexpected("colon", &other)),
         }
     }
@@ -281,7 +284,9 @@ impl Decoder<'_> {
             // A zero byte ends the text, except in the first two bytes, where it indicates UTF-16.
             [0, ..] if self.at >= 2 => (0, Token::End),
             [] => (0, Token::End),
-            [mark @ (b'{' | b'}' | b'[' | b']' | b':' | b','), ..] => (1, Token::Mark(*mark)),
+            [mark @ (b'{' | b'}' | b'[' | b']' | b':' | b','), ..] => {
+                (1, Token::Punctuation(*mark))
+            }
             [b'"', ..] => return self.string(),
             [b't', b'r', b'u', b'e', ..] => (4, Token::Scalar(Value::Boolean(true))),
             [b'f', b'a', b'l', b's', b'e', ..] => (5, Token::Scalar(Value::Boolean(false))),
@@ -334,7 +339,7 @@ impl Decoder<'_> {
                     return self.native.new_string(out).map(Token::Scalar);
                 }
                 escape @ [b'\\', b'u', ..] => {
-                    let Some(character) = unicode(escape) else {
+                    let Some(character) = decode_unicode_escape(escape) else {
                         break "invalid unicode escape code";
                     };
                     out.extend(character.encode_utf8(&mut [0; 4]).bytes());
@@ -355,7 +360,7 @@ impl Decoder<'_> {
 }
 
 /// Decodes one escape such as `\u00e9`, or two escapes that form a surrogate pair.
-fn unicode(text: &[u8]) -> Option<char> {
+fn decode_unicode_escape(text: &[u8]) -> Option<char> {
     let units = text.chunks_exact(6).map_while(|escape| {
         let digit = |unit: u16, byte: &u8| Some(unit << 4 | char::from(*byte).to_digit(16)? as u16);
         escape.strip_prefix(b"\\u")?.iter().try_fold(0, digit)
@@ -432,31 +437,31 @@ impl SharedSettings {
     }
 
     fn add_functions(&self, cjson: &Library<'_>) -> Result<()> {
-        const MOST: usize = i32::MAX as usize;
+        const MAX_SETTING: usize = i32::MAX as usize;
         self.add(cjson, "encode_sparse_array", 3, |native, it| {
             Ok((
-                switch(native, false, &mut it.converts_sparse)?,
-                number(native, 2, 0..=MOST, &mut it.sparse_ratio)?,
-                number(native, 3, 0..=MOST, &mut it.sparse_safe)?,
+                switch_setting(native, false, &mut it.converts_sparse)?,
+                integer_setting(native, 2, 0..=MAX_SETTING, &mut it.sparse_ratio)?,
+                integer_setting(native, 3, 0..=MAX_SETTING, &mut it.sparse_safe)?,
             ))
         })?;
         self.add(cjson, "encode_max_depth", 1, |native, it| {
-            number(native, 1, 1..=MOST, &mut it.encode_depth)
+            integer_setting(native, 1, 1..=MAX_SETTING, &mut it.encode_depth)
         })?;
         self.add(cjson, "decode_max_depth", 1, |native, it| {
-            number(native, 1, 1..=MOST, &mut it.decode_depth)
+            integer_setting(native, 1, 1..=MAX_SETTING, &mut it.decode_depth)
         })?;
         self.add(cjson, "encode_number_precision", 1, |native, it| {
-            number(native, 1, 1..=14, &mut it.digits)
+            integer_setting(native, 1, 1..=14, &mut it.digits)
         })?;
         self.add(cjson, "encode_invalid_numbers", 1, |native, it| {
-            switch(native, true, &mut it.encodes_invalid)
+            switch_setting(native, true, &mut it.encodes_invalid)
         })?;
         self.add(cjson, "decode_invalid_numbers", 1, |native, it| {
-            switch(native, false, &mut it.decodes_invalid)
+            switch_setting(native, false, &mut it.decodes_invalid)
         })?;
         self.add(cjson, "encode_keep_buffer", 1, |native, it| {
-            switch(native, false, &mut it.keeps_buffer)
+            switch_setting(native, false, &mut it.keeps_buffer)
         })
     }
 
@@ -478,7 +483,7 @@ impl SharedSettings {
 }
 
 /// Updates an integer setting from the argument at `position`, if given, and returns its value.
-fn number(
+fn integer_setting(
     native: &Native<'_>,
     position: usize,
     range: RangeInclusive<usize>,
@@ -495,7 +500,7 @@ fn number(
 
 /// Updates an on/off setting from the first argument, if given, and returns its value for Lua. If
 /// `takes_null` is set, `"null"` is accepted too.
-fn switch(native: &Native<'_>, takes_null: bool, setting: &mut Switch) -> Result<Value> {
+fn switch_setting(native: &Native<'_>, takes_null: bool, setting: &mut Switch) -> Result<Value> {
     *setting = match native.value(1) {
         Value::Nil => *setting,
         Value::Boolean(true) => Switch::On,

@@ -8,7 +8,7 @@ use crate::native::Native;
 use crate::source;
 
 /// The maximum length of a chunk's name. Lua's messages never show more than this.
-const NAME_BYTES: usize = 80;
+const MAX_NAME_BYTES: usize = 80;
 
 /// Compiles a string. The Lua arguments are the source, an optional chunk name and the globals.
 /// Returns a function, or nil and an error message.
@@ -16,7 +16,8 @@ pub(super) fn loadstring(native: &Native<'_>) -> Result<MultiValue> {
     let code = native.string(1)?.as_bytes();
     source::check(&code, &native.meter.limits).map_err(|limit| native.meter.abort(limit))?;
     let name = native.string(if native.value(2).is_nil() { 1 } else { 2 })?.as_bytes();
-    let name = Vec::from_iter(name.iter().copied().take(NAME_BYTES).take_while(|byte| *byte != 0));
+    let name =
+        Vec::from_iter(name.iter().copied().take(MAX_NAME_BYTES).take_while(|byte| *byte != 0));
     native.meter.before_long_step(native.lua)?;
     let chunk = native.lua.load(&code[..]).set_name(String::from_utf8_lossy(&name));
     let chunk = chunk.set_mode(ChunkMode::Text).set_environment(native.table(3)?.clone());

@@ -6,7 +6,7 @@ use crate::limits::{Limit, MAX_NESTING};
 use crate::native::{Library, Native};
 
 /// The maximum nesting depth when packing. As in Redis, deeper tables are packed as nil.
-const PACKED_DEPTH: usize = 16;
+const MAX_PACK_DEPTH: usize = 16;
 
 const NIL: u8 = 0xc0;
 
@@ -39,7 +39,12 @@ impl Packer<'_> {
 
     /// Writes the header of a string, an array or a map. A length below `short_limit` is embedded
     /// in the code `short`. Longer lengths follow the code `long` in 2 bytes, or `long + 1` in 4.
-    fn head(&mut self, length: usize, (short, short_limit): (u8, usize), long: u8) -> Result<()> {
+    fn put_header(
+        &mut self,
+        length: usize,
+        (short, short_limit): (u8, usize),
+        long: u8,
+    ) -> Result<()> {
         match length {
             _ if length < short_limit => self.put(short | length as u8, 0, 0),
             ..=0xffff => self.put(long, length as u64, 2),
@@ -61,11 +66,11 @@ impl Packer<'_> {
                 let text = text.as_bytes();
                 match text.len() {
                     length @ 32..=0xff => self.put(0xd9, length as u64, 1)?,
-                    length => self.head(length, (0xa0, 32), 0xda)?,
+                    length => self.put_header(length, (0xa0, 32), 0xda)?,
                 }
                 self.native.append(&mut self.out, &text)
             }
-            Value::Table(ref table) if depth < PACKED_DEPTH => self.table(table, depth + 1),
+            Value::Table(ref table) if depth < MAX_PACK_DEPTH => self.table(table, depth + 1),
             _ => self.put(NIL, 0, 0),
         }
     }
@@ -89,12 +94,12 @@ impl Packer<'_> {
 
     /// Writes a table as an array if its keys are exactly 1 to n, and as a map otherwise.
     fn table(&mut self, table: &Table, depth: usize) -> Result<()> {
-        let (entries, greatest) = self.native.shape(table)?;
+        let (entries, greatest) = self.native.len_and_max_index(table)?;
         if greatest == Some(entries) {
-            self.head(entries, (0x90, 16), 0xdc)?;
+            self.put_header(entries, (0x90, 16), 0xdc)?;
             return (1..=entries).try_for_each(|index| self.value(&table.raw_get(index)?, depth));
         }
-        self.head(entries, (0x80, 16), 0xde)?;
+        self.put_header(entries, (0x80, 16), 0xde)?;
         self.native.for_each(table, |key, value| {
             self.value(&key, depth)?;
             self.value(&value, depth)

@@ -48,7 +48,7 @@ impl<'a> Matcher<'a> {
     /// Returns the first match that starts at or after `from`.
     pub(super) fn find(&mut self, from: usize) -> Result<Option<Range<usize>>> {
         for start in (from..=self.text.len()).take(if self.is_anchored { 1 } else { usize::MAX }) {
-            if let Some(end) = self.attempt(start, self.pattern, 0)? {
+            if let Some(end) = self.match_at(start, self.pattern, 0)? {
                 return Ok(Some(start..end));
             }
         }
@@ -87,7 +87,7 @@ impl<'a> Matcher<'a> {
 
     /// Matches `pattern` starting at `at`, and returns the end of the match. If there is no match,
     /// the captures are left unchanged.
-    fn attempt(
+    fn match_at(
         &mut self,
         mut at: usize,
         mut pattern: &[u8],
@@ -102,14 +102,14 @@ impl<'a> Matcher<'a> {
                 [] => return Ok(Some(at)),
                 [b'$'] => return Ok(Some(at).filter(|at| *at == self.text.len())),
                 [b'(', b')', rest @ ..] => {
-                    return self.open(Capture::Position(at), at, rest, depth);
+                    return self.open_capture(Capture::Position(at), at, rest, depth);
                 }
-                [b'(', rest @ ..] => return self.open(Capture::Open(at), at, rest, depth),
-                [b')', rest @ ..] => return self.close(at, rest, depth),
+                [b'(', rest @ ..] => return self.open_capture(Capture::Open(at), at, rest, depth),
+                [b')', rest @ ..] => return self.close_capture(at, rest, depth),
                 [b'%', b'b', open, close, rest @ ..] => (self.balanced(at, *open, *close)?, rest),
                 [b'%', b'b', ..] => return Err(self.native.error("unbalanced pattern")),
                 [b'%', b'f', rest @ ..] => self.frontier(at, rest)?,
-                [b'%', digit @ b'0'..=b'9', rest @ ..] => (self.repeated(at, *digit)?, rest),
+                [b'%', digit @ b'0'..=b'9', rest @ ..] => (self.back_reference(at, *digit)?, rest),
                 _ => match self.split_class(pattern)? {
                     (class, [repeat @ (b'?' | b'*' | b'+' | b'-'), rest @ ..]) => {
                         match self.repeat(at, class, *repeat, rest, depth)? {
@@ -120,7 +120,7 @@ impl<'a> Matcher<'a> {
                             None => (Some(at).filter(|_| !matches!(repeat, b'+' | b'-')), rest),
                         }
                     }
-                    (class, rest) => (self.is_at(at, class)?.then_some(at + 1), rest),
+                    (class, rest) => (self.class_matches_at(at, class)?.then_some(at + 1), rest),
                 },
             };
             let Some(next) = next else { return Ok(None) };
@@ -143,8 +143,8 @@ impl<'a> Matcher<'a> {
         // `-` is lazy: it tries the fewest repetitions first.
         if repeat == b'-' {
             loop {
-                let found = self.attempt(end, rest, depth + 1)?;
-                if found.is_some() || !self.is_at(end, class)? {
+                let found = self.match_at(end, rest, depth + 1)?;
+                if found.is_some() || !self.class_matches_at(end, class)? {
                     return Ok(found);
                 }
                 end += 1;
@@ -152,11 +152,11 @@ impl<'a> Matcher<'a> {
         }
 
         // `?`, `*` and `+` are greedy: take as many bytes as possible, then backtrack one by one.
-        while (repeat != b'?' || end == at) && self.is_at(end, class)? {
+        while (repeat != b'?' || end == at) && self.class_matches_at(end, class)? {
             end += 1;
         }
         for end in (at + 1..=end).rev() {
-            if let found @ Some(_) = self.attempt(end, rest, depth + 1)? {
+            if let found @ Some(_) = self.match_at(end, rest, depth + 1)? {
                 return Ok(found);
             }
         }
@@ -164,7 +164,7 @@ impl<'a> Matcher<'a> {
     }
 
     /// Starts the capture `new` and matches `rest`. Removes the capture again if that fails.
-    fn open(
+    fn open_capture(
         &mut self,
         new: Capture,
         at: usize,
@@ -175,7 +175,7 @@ impl<'a> Matcher<'a> {
             return Err(self.native.error("too many captures"));
         }
         self.captures.push(new);
-        let found = self.attempt(at, rest, depth + 1)?;
+        let found = self.match_at(at, rest, depth + 1)?;
         if found.is_none() {
             self.captures.pop();
         }
@@ -184,7 +184,7 @@ impl<'a> Matcher<'a> {
 
     /// Ends the innermost open capture at `at` and matches `rest`. Reopens the capture if that
     /// fails.
-    fn close(&mut self, at: usize, rest: &[u8], depth: usize) -> Result<Option<usize>> {
+    fn close_capture(&mut self, at: usize, rest: &[u8], depth: usize) -> Result<Option<usize>> {
         let innermost = self.captures.iter().enumerate().rev().find_map(|(index, it)| match it {
             Capture::Open(start) => Some((index, *start)),
             Capture::Closed(..) | Capture::Position(_) => None,
@@ -192,7 +192,7 @@ impl<'a> Matcher<'a> {
         let (index, start) =
             innermost.ok_or_else(|| self.native.error("invalid pattern capture"))?;
         self.captures[index] = Capture::Closed(start, at);
-        let found = self.attempt(at, rest, depth + 1)?;
+        let found = self.match_at(at, rest, depth + 1)?;
         if found.is_none() {
             self.captures[index] = Capture::Open(start);
         }
@@ -228,7 +228,7 @@ impl<'a> Matcher<'a> {
     }
 
     /// Matches a back reference, `%1` to `%9`.
-    fn repeated(&self, at: usize, digit: u8) -> Result<Option<usize>> {
+    fn back_reference(&self, at: usize, digit: u8) -> Result<Option<usize>> {
         match self.captures.get(usize::from(digit.wrapping_sub(b'1'))) {
             None | Some(Capture::Open(_)) => Err(self.native.error("invalid capture index")),
             Some(Capture::Position(_)) => Ok(None),
@@ -264,7 +264,7 @@ impl<'a> Matcher<'a> {
         Ok(pattern.split_at(length))
     }
 
-    fn is_at(&self, at: usize, class: &[u8]) -> Result<bool> {
+    fn class_matches_at(&self, at: usize, class: &[u8]) -> Result<bool> {
         self.native.spend(class.len())?;
         Ok(self.text.get(at).is_some_and(|byte| is_in_class(*byte, class)))
     }
@@ -273,7 +273,7 @@ impl<'a> Matcher<'a> {
 fn is_in_class(byte: u8, class: &[u8]) -> bool {
     match class {
         [b'.'] => true,
-        [b'%', letter] => is_of_kind(byte, *letter),
+        [b'%', letter] => is_in_named_class(byte, *letter),
         [b'[', b'^', members @ .., b']'] => !is_in_set(byte, members),
         [b'[', members @ .., b']'] => is_in_set(byte, members),
         _ => class == [byte],
@@ -284,7 +284,7 @@ fn is_in_set(byte: u8, mut members: &[u8]) -> bool {
     loop {
         let (is_member, rest) = match members {
             [] => return false,
-            [b'%', letter, rest @ ..] => (is_of_kind(byte, *letter), rest),
+            [b'%', letter, rest @ ..] => (is_in_named_class(byte, *letter), rest),
             [first, b'-', last, rest @ ..] => ((*first..=*last).contains(&byte), rest),
             [member, rest @ ..] => (*member == byte, rest),
         };
@@ -297,7 +297,7 @@ fn is_in_set(byte: u8, mut members: &[u8]) -> bool {
 
 /// Returns whether `byte` matches a class such as `%a`. An uppercase letter negates the class, and
 /// any other character matches itself.
-fn is_of_kind(byte: u8, letter: u8) -> bool {
+fn is_in_named_class(byte: u8, letter: u8) -> bool {
     let is_member = match letter.to_ascii_lowercase() {
         b'a' => byte.is_ascii_alphabetic(),
         b'c' => byte.is_ascii_control(),

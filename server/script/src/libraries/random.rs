@@ -42,7 +42,7 @@ fn next(native: &Native<'_>, state: &RunState) -> f64 {
     // The script has not called `math.randomseed`. Pick a random seed, or a reproducible one if the
     // meter counts steps instead of real time.
     if last == 0 {
-        let mut hasher = match native.meter.ignores_the_clock() {
+        let mut hasher = match native.meter.uses_step_clock() {
             true => DefaultHasher::new(),
             false => RandomState::new().build_hasher(),
         };

@@ -10,11 +10,11 @@ use std::sync::atomic::Ordering::Relaxed;
 use bytes::{Bytes, BytesMut};
 use mlua::{LightUserData, Result, Value};
 use model::commands::REDIS_VERSION;
-use model::transaction::{Call, Reply};
+use model::transaction::{CommandCallback, Reply};
 use ring::digest::{Context, SHA1_FOR_LEGACY_USE_ONLY};
 
 use super::RunState;
-use super::errors::coded;
+use super::errors::coded_error;
 use crate::native::{Library, Native, as_number};
 use crate::{numbers, replies};
 
@@ -39,13 +39,13 @@ const WRONG_ARGUMENTS: &str = "ERR wrong number or type of arguments";
 
 /// Command arguments of up to `MAX_SHORT_ARG_BYTES` share one buffer, which is created with
 /// `TYPICAL_ARG_BYTES` of capacity per argument.
-const SHORT_WORD_BYTES: usize = 128;
-const USUAL_WORD_BYTES: usize = 32;
+const MAX_SHORT_ARG_BYTES: usize = 128;
+const TYPICAL_ARG_BYTES: usize = 32;
 
-scoped_tls_hkt::scoped_thread_local!(static mut COMMANDS: for<'a> &'a mut Call<'a>);
+scoped_tls_hkt::scoped_thread_local!(static mut COMMANDS: for<'a> &'a mut CommandCallback<'a>);
 
 /// Runs `script` with `redis.call` dispatched to `call`.
-pub(crate) fn with_commands<T>(call: &mut Call<'_>, script: impl FnOnce() -> T) -> T {
+pub(crate) fn with_commands<T>(call: &mut CommandCallback<'_>, script: impl FnOnce() -> T) -> T {
     COMMANDS.set(call, script)
 }
 
@@ -65,11 +65,11 @@ pub(super) fn add(redis: &Library<'_>, helpers: &Library<'_>, state: &Arc<RunSta
     // The message is discarded, because the server's log is reserved for the operator.
     redis.add("log", |native| match native.integer(1) {
         _ if native.arguments.len() < 2 => {
-            Err(coded("ERR redis.log() requires two arguments or more."))
+            Err(coded_error("ERR redis.log() requires two arguments or more."))
         }
         Ok(0..=3) => Ok(()),
-        Ok(_) => Err(coded("ERR Invalid debug level.")),
-        Err(_) => Err(coded("ERR First argument must be a number (log level).")),
+        Ok(_) => Err(coded_error("ERR Invalid debug level.")),
+        Err(_) => Err(coded_error("ERR First argument must be a number (log level).")),
     })?;
     // There is no debugger.
     redis.add("breakpoint", |_| Ok(false))?;
@@ -78,70 +78,70 @@ pub(super) fn add(redis: &Library<'_>, helpers: &Library<'_>, state: &Arc<RunSta
     redis.add("replicate_commands", |_| Ok(true))?;
     redis.add("set_repl", |native| match native.integer(1) {
         _ if native.arguments.len() != 1 => {
-            Err(coded("ERR redis.set_repl() requires one argument."))
+            Err(coded_error("ERR redis.set_repl() requires one argument."))
         }
         Ok(0..=3) => Ok(()),
-        _ => Err(coded(
+        _ => Err(coded_error(
             "ERR Invalid replication flags. Use REPL_AOF, REPL_REPLICA, REPL_ALL or REPL_NONE.",
         )),
     })?;
     let state = Arc::clone(state);
     redis.add("setresp", move |native| match native.integer(1) {
         _ if native.arguments.len() != 1 => {
-            Err(coded("ERR redis.setresp() requires one argument."))
+            Err(coded_error("ERR redis.setresp() requires one argument."))
         }
         Ok(version @ (2 | 3)) => {
             state.is_resp3.store(version == 3, Relaxed);
             Ok(())
         }
-        _ => Err(coded("ERR RESP version must be 2 or 3.")),
+        _ => Err(coded_error("ERR RESP version must be 2 or 3.")),
     })
 }
 
 /// Implements `redis.call` and `redis.pcall`.
 fn call(native: &Native<'_>, state: &RunState) -> Result<Value> {
     let is_protected = matches!(native.value(1), Value::LightUserData(it) if *it == PROTECTED);
-    let reply = match words(native, usize::from(is_protected))? {
+    let reply = match command_args(native, usize::from(is_protected))? {
         None => {
-            Reply::fixed_error("ERR Lua redis lib command arguments must be strings or integers")
+            Reply::static_error("ERR Lua redis lib command arguments must be strings or integers")
         }
         Some(words) if words.is_empty() => {
-            Reply::fixed_error("ERR Please specify at least one argument for this redis lib call")
+            Reply::static_error("ERR Please specify at least one argument for this redis lib call")
         }
         // A finalizer may run between two scripts.
-        Some(_) if !COMMANDS.is_set() => Reply::fixed_error("ERR no script is running"),
+        Some(_) if !COMMANDS.is_set() => Reply::static_error("ERR no script is running"),
         Some(words) => COMMANDS
             .with(|call| call(&words, state.is_resp3.load(Relaxed)))
             .map_err(|aborted| native.meter.abort(aborted))?,
     };
     match reply {
-        Reply::Error(text) if !is_protected => Err(coded(text)),
+        Reply::Error(text) if !is_protected => Err(coded_error(text)),
         reply => replies::to_lua(native, &reply, state.is_resp3.load(Relaxed)),
     }
 }
 
 /// Converts the Lua arguments after the first `skipped` into command arguments. Returns `None` if
 /// any is neither a string nor a number.
-fn words(native: &Native<'_>, skipped: usize) -> Result<Option<Vec<Bytes>>> {
+fn command_args(native: &Native<'_>, skipped: usize) -> Result<Option<Vec<Bytes>>> {
     let mut words = Vec::with_capacity(native.arguments.len());
     let mut bytes = 0;
-    let mut shared_buffer = BytesMut::with_capacity(USUAL_WORD_BYTES * native.arguments.len());
+    let mut shared_buffer = BytesMut::with_capacity(TYPICAL_ARG_BYTES * native.arguments.len());
     for argument in native.arguments.iter().skip(skipped) {
         let arg = match (argument, as_number(argument)) {
             (Value::String(string), _) => match &*string.as_bytes() {
-                long if long.len() > SHORT_WORD_BYTES => Bytes::copy_from_slice(long),
+                long if long.len() > MAX_SHORT_ARG_BYTES => Bytes::copy_from_slice(long),
                 arg => {
                     shared_buffer.extend_from_slice(arg);
                     shared_buffer.split().freeze()
                 }
             },
-            (_, Some(number)) => numbers::argument(number).into(),
+            (_, Some(number)) => numbers::format_argument(number).into(),
             _ => return Ok(None),
         };
         bytes += arg.len();
         // `allow` accepts a quarter of the memory limit, so the arguments may use three quarters in
         // total. This leaves space for the longest allowed string and other arguments.
-        native.allow(bytes / 3)?;
+        native.check_string_size(bytes / 3)?;
         words.push(arg);
     }
     native.spend_bytes(bytes)?;
@@ -166,9 +166,9 @@ fn error_reply(native: &Native<'_>) -> Result<Value> {
 
 fn sha1hex(native: &Native<'_>) -> Result<Value> {
     if native.arguments.len() != 1 {
-        return Err(coded("ERR wrong number of arguments"));
+        return Err(coded_error("ERR wrong number of arguments"));
     }
-    let text = native.text_of(native.value(1))?.map(|text| text.as_bytes());
+    let text = native.coerce_to_string(native.value(1))?.map(|text| text.as_bytes());
     let mut context = Context::new(&SHA1_FOR_LEGACY_USE_ONLY);
     for block in text.as_deref().unwrap_or_default().chunks(4096) {
         native.spend(block.len() / 16)?;

@@ -17,9 +17,9 @@ pub(super) fn add(string: &Library<'_>, table: &Library<'_>, helpers: &Library<'
     string.add("gsub", gsub)?;
     string.add("rep", rep)?;
     // Lua's own versions of these functions create garbage many times the size of a long string.
-    string.add("lower", |native| changed(native, <[u8]>::make_ascii_lowercase))?;
-    string.add("upper", |native| changed(native, <[u8]>::make_ascii_uppercase))?;
-    string.add("reverse", |native| changed(native, <[u8]>::reverse))?;
+    string.add("lower", |native| transform_bytes(native, <[u8]>::make_ascii_lowercase))?;
+    string.add("upper", |native| transform_bytes(native, <[u8]>::make_ascii_uppercase))?;
+    string.add("reverse", |native| transform_bytes(native, <[u8]>::reverse))?;
     table.add("concat", concat)?;
     // These two helpers only validate and convert the arguments.
     helpers.add("gmatch", |native| Ok((native.string(1)?, native.string(2)?)))?;
@@ -31,7 +31,7 @@ pub(super) fn add(string: &Library<'_>, table: &Library<'_>, helpers: &Library<'
 
 /// Returns the offset at which a search starts, from the third argument. A negative position counts
 /// from the end.
-fn start(native: &Native<'_>, length: usize) -> Result<usize> {
+fn start_offset(native: &Native<'_>, length: usize) -> Result<usize> {
     let position = native.integer_or(3, 1)?;
     let length = length as i64;
     Ok(if position < 0 { length + position } else { position - 1 }.clamp(0, length) as usize)
@@ -49,7 +49,7 @@ fn no_match() -> MultiValue {
 fn find(native: &Native<'_>) -> Result<MultiValue> {
     let text = native.string(1)?.as_bytes();
     let pattern = native.string(2)?.as_bytes();
-    let from = start(native, text.len())?;
+    let from = start_offset(native, text.len())?;
     let is_plain = !matches!(native.value(4), Value::Nil | Value::Boolean(false));
     native.spend_bytes(pattern.len())?;
     if is_plain || !pattern.iter().take_while(|it| **it != 0).any(|it| SPECIALS.contains(it)) {
@@ -69,7 +69,9 @@ fn first_match(native: &Native<'_>) -> Result<MultiValue> {
     let text = native.string(1)?.as_bytes();
     let pattern = native.string(2)?.as_bytes();
     let mut matcher = Matcher::new(native, &text, &pattern, true);
-    let Some(found) = matcher.find(start(native, text.len())?)? else { return Ok(no_match()) };
+    let Some(found) = matcher.find(start_offset(native, text.len())?)? else {
+        return Ok(no_match());
+    };
     let mut results = MultiValue::new();
     matcher.add_captures(&found, 1, &mut results)?;
     Ok(results)
@@ -94,7 +96,8 @@ fn gsub(native: &Native<'_>) -> Result<(Value, i64)> {
     let text = native.string(1)?.as_bytes();
     let pattern = native.string(2)?.as_bytes();
     let max_matches = native.integer_or(4, i64::MAX)?;
-    let Some(replacement) = native.text_of(native.value(3))?.map(|it| it.as_bytes()) else {
+    let Some(replacement) = native.coerce_to_string(native.value(3))?.map(|it| it.as_bytes())
+    else {
         return Err(native.bad_argument(3, "string/function/table expected"));
     };
     let mut matcher = Matcher::new(native, &text, &pattern, true);
@@ -116,7 +119,7 @@ fn gsub(native: &Native<'_>) -> Result<(Value, i64)> {
                 b'0' => native.append(&mut out, &text[found.clone()])?,
                 digit @ b'1'..=b'9' => {
                     let capture = matcher.capture(usize::from(digit - b'1'), &found)?;
-                    let capture = native.text_of(&capture)?.map(|it| it.as_bytes());
+                    let capture = native.coerce_to_string(&capture)?.map(|it| it.as_bytes());
                     native.append(&mut out, capture.as_deref().unwrap_or_default())?;
                 }
                 other => native.append(&mut out, &[other])?,
@@ -140,12 +143,12 @@ fn rep(native: &Native<'_>) -> Result<Value> {
     let text = native.string(1)?.as_bytes();
     let count = if text.is_empty() { native.integer(2).map(|_| 0) } else { native.integer(2) }?;
     let count = usize::try_from(count).unwrap_or(0);
-    native.allow(text.len().saturating_mul(count))?;
+    native.check_string_size(text.len().saturating_mul(count))?;
     native.new_string(text.repeat(count))
 }
 
 /// Returns a copy of the first argument, a string, with `change` applied to its bytes.
-fn changed(native: &Native<'_>, change: fn(&mut [u8])) -> Result<Value> {
+fn transform_bytes(native: &Native<'_>, change: fn(&mut [u8])) -> Result<Value> {
     let mut bytes = native.string(1)?.as_bytes().to_vec();
     change(&mut bytes);
     native.new_string(bytes)
@@ -159,7 +162,7 @@ fn concat(native: &Native<'_>) -> Result<Value> {
     let mut out = Vec::new();
     for index in native.integer_or(3, 1)?..=last {
         let value = table.raw_get(index)?;
-        let Some(text) = native.text_of(&value)? else {
+        let Some(text) = native.coerce_to_string(&value)? else {
             let found = type_name(&value);
             return Err(native.error(format_args!(
                 "invalid value ({found}) at index {index} in table for 'concat'"

@@ -6,7 +6,7 @@ use mlua::{MultiValue, Result, Value};
 use crate::native::{Library, Native};
 
 /// The maximum size of an integer field. Bytes beyond the first word are zero.
-const INTEGER_BYTES: usize = 32;
+const MAX_INTEGER_BYTES: usize = 32;
 
 /// The number of significant bytes in an integer, and the alignment that `!` selects without a
 /// number.
@@ -67,9 +67,10 @@ impl<'a> Format<'a> {
                 b'h' | b'H' => (integer, 2),
                 b'l' | b'L' | b'T' => (integer, WORD_BYTES),
                 b'i' | b'I' => match self.number_or(4)? {
-                    size @ 1..=INTEGER_BYTES => (integer, size),
+                    size @ 1..=MAX_INTEGER_BYTES => (integer, size),
                     size => {
-                        let text = format!("integral size {size} is not from 1 to {INTEGER_BYTES}");
+                        let text =
+                            format!("integral size {size} is not from 1 to {MAX_INTEGER_BYTES}");
                         return Err(self.native.error(text));
                     }
                 },
@@ -79,7 +80,7 @@ impl<'a> Format<'a> {
                 b'c' => return Ok(Some((Field::Characters, offset, self.number_or(1)?))),
                 b's' => return Ok(Some((Field::Terminated, offset, 0))),
                 _ => {
-                    self.set(letter)?;
+                    self.apply_option(letter)?;
                     continue;
                 }
             };
@@ -93,7 +94,7 @@ impl<'a> Format<'a> {
     }
 
     /// Applies a format character that sets the byte order or the alignment. Spaces are ignored.
-    fn set(&mut self, letter: u8) -> Result<()> {
+    fn apply_option(&mut self, letter: u8) -> Result<()> {
         match letter {
             b' ' => {}
             b'<' | b'>' => self.is_big_endian = letter == b'>',
@@ -114,7 +115,7 @@ impl<'a> Format<'a> {
     }
 
     /// Converts bytes between little-endian order and the format's byte order.
-    fn order(&self, bytes: &mut [u8]) {
+    fn convert_byte_order(&self, bytes: &mut [u8]) {
         if self.is_big_endian {
             bytes.reverse();
         }
@@ -145,7 +146,7 @@ fn pack(native: &Native<'_>) -> Result<Value> {
         };
         native.append(&mut out, &bits.to_le_bytes()[..size.min(WORD_BYTES)])?;
         out.resize(start + size, 0);
-        format.order(&mut out[start..]);
+        format.convert_byte_order(&mut out[start..]);
     }
     native.new_string(out)
 }
@@ -184,9 +185,9 @@ fn unpack(native: &Native<'_>) -> Result<MultiValue> {
             Field::Characters => native.new_string(bytes)?,
             Field::Terminated => native.new_string(&bytes[..size - 1])?,
             Field::Signed | Field::Unsigned | Field::Float => {
-                let mut word = [0; INTEGER_BYTES];
+                let mut word = [0; MAX_INTEGER_BYTES];
                 word[..size].copy_from_slice(bytes);
-                format.order(&mut word[..size]);
+                format.convert_byte_order(&mut word[..size]);
                 let bits = u64::from_le_bytes(std::array::from_fn(|at| word[at]));
                 let unused = 64 - 8 * size.min(WORD_BYTES);
                 Value::Number(match kind {

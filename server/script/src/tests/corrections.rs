@@ -24,7 +24,7 @@ fn strings_that_differ_anywhere_do_not_collide() {
         let string = |id| Bytes::from([vec![0; at], vec![id], vec![0; length - at - 1]].concat());
         let reply = run_within(&mut scripts, source, &Vec::from_iter((0..130).map(string)));
         assert!(matches!(reply, Ok(Reply::Integer(..40))), "byte {at} of {length}: {reply:?}");
-        scripts.take_time();
+        scripts.take_cpu_time();
     }
 }
 
@@ -79,7 +79,7 @@ fn the_basic_types_have_no_metatable_to_change() {
 /// CVE-2025-46819: the lexer counts the `=` of a long bracket in an int, and doubles that.
 #[test]
 fn longest_long_bracket_is_lexed_correctly() {
-    const { assert!(Limits::whole(LIMITS.time).source_bytes < 1 << 29) };
+    const { assert!(Limits::full(LIMITS.time).source_bytes < 1 << 29) };
     let level = "=".repeat(LIMITS.source_bytes / 2 - 8);
     check(&format!("return [{level}[a]{level}] => 'a'"));
 }

@@ -14,7 +14,7 @@ fn library(scripts: &mut Scripts, source: &str, rank: Option<usize>) -> String {
     let script =
         Script { sha: &sha(source), source, purpose, keys: &words[3..4], arguments: &words[4..] };
     let reply = scripts.run(script, &mut command).unwrap_or_else(|Aborted(error)| error);
-    scripts.take_time();
+    scripts.take_cpu_time();
     show(&reply)
 }
 

@@ -86,7 +86,7 @@ fn the_clock_aborts_scripts_too() {
     for source in [ENDLESS[0], ENDLESS[3], ENDLESS[10]].iter().chain(SLOW) {
         let error = run_within(&mut scripts, source.as_bytes(), &[]).unwrap_err().0;
         assert!(show(&error).contains("time limit"), "{error:?}");
-        assert!(scripts.take_time() >= LIMITS.time);
+        assert!(scripts.take_cpu_time() >= LIMITS.time);
     }
 }
 
@@ -115,7 +115,7 @@ fn the_scripts_of_a_transaction_share_its_time() {
     let runs = (0..100).take_while(|_| run_within(&mut scripts, source, &[]).is_ok()).count();
     assert_eq!(runs, 6);
     assert!(scripts.compile("other", b"return 1").is_err());
-    assert_eq!(scripts.take_time(), LIMITS.time);
+    assert_eq!(scripts.take_cpu_time(), LIMITS.time);
     assert_eq!(run_within(&mut scripts, source, &[]), Ok(Reply::Integer(1)));
 }
 
@@ -136,8 +136,8 @@ fn greedy_scripts_are_aborted() {
 /// Resizing a table is one instruction, and quadratic if its keys collide.
 #[test]
 fn event_loop_memory_limit_prevents_slow_instructions() {
-    let mut scripts = Scripts::new(Limits { time: LIMITS.time, ..Limits::TURN });
-    scripts.ignore_the_clock();
+    let mut scripts = Scripts::new(Limits { time: LIMITS.time, ..Limits::EVENT_LOOP });
+    scripts.use_step_clock();
     let table = "local t = {} for i = 1, 8193 do t[i + 0.5] = 1 end";
     for source in SLOW.iter().chain(GREEDY).chain([&table]) {
         assert_aborted(&mut scripts, source, "memory limit");

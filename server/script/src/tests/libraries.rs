@@ -166,7 +166,7 @@ fn patterns_match_as_in_lua() {
         let source = PATTERN_FUNCTIONS.as_bytes();
         let words = words.map(Bytes::from);
         let found = run_within(&mut scripts.borrow_mut(), source, &words);
-        scripts.borrow_mut().take_time();
+        scripts.borrow_mut().take_cpu_time();
         prop_assert_eq!(found, Ok(Reply::bulk(expected.as_bytes())));
     });
 }
@@ -180,8 +180,8 @@ fn numbers_are_printed_as_in_c_and_without_loss() {
         (any::<i32>(), -20..20).prop_map(|(digits, power)| f64::from(digits) * 10_f64.powi(power)),
     ];
     proptest!(seeded(), |(number in numbers)| {
-        prop_assert_eq!(crate::numbers::rounded(number, 14), tostring.call::<String>(number).unwrap());
-        prop_assert_eq!(crate::numbers::argument(number).parse(), Ok(number));
+        prop_assert_eq!(crate::numbers::format_significant(number, 14), tostring.call::<String>(number).unwrap());
+        prop_assert_eq!(crate::numbers::format_argument(number).parse(), Ok(number));
     });
 }
 
@@ -196,7 +196,7 @@ fn decoders_survive_any_input() {
     proptest!(seeded(), |((json, bytes, format) in inputs)| {
         let words = [json.into(), bytes.into(), format.into()];
         let found = run_within(&mut scripts.borrow_mut(), source, &words);
-        scripts.borrow_mut().take_time();
+        scripts.borrow_mut().take_cpu_time();
         prop_assert_eq!(found, Ok(Reply::Integer(1)));
     });
 }

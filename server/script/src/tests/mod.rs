@@ -19,13 +19,13 @@ const LIMITS: Limits = Limits {
     time: std::time::Duration::from_millis(50),
     memory_bytes: 32 << 20,
     reply_bytes: 15 << 20,
-    ..Limits::TURN
+    ..Limits::EVENT_LOOP
 };
 
 /// Creates an interpreter that counts steps, so that no result depends on the machine's speed.
 fn scripts() -> Scripts {
     let mut scripts = Scripts::new(LIMITS);
-    scripts.ignore_the_clock();
+    scripts.use_step_clock();
     scripts
 }
 
@@ -42,8 +42,8 @@ fn command(words: &[Bytes], _: bool) -> Result<Reply, Aborted> {
         b"incr" => Reply::Integer(42),
         b"hgetall" => Reply::Map(vec![(Reply::bulk("f"), Reply::bulk("v"))]),
         b"info" => Reply::Text("lines".into()),
-        b"abort" => return Err(Aborted(Reply::fixed_error("STORELIMIT too much, not executed"))),
-        _ => Reply::fixed_error("WRONGTYPE no"),
+        b"abort" => return Err(Aborted(Reply::static_error("STORELIMIT too much, not executed"))),
+        _ => Reply::static_error("WRONGTYPE no"),
     })
 }
 
@@ -63,7 +63,7 @@ fn run_within(scripts: &mut Scripts, source: &[u8], arguments: &[Bytes]) -> Resu
 /// for an abort. The suffix of an error that names the script and its line is shortened to `@line`.
 fn run(scripts: &mut Scripts, source: &str) -> String {
     let result = run_within(scripts, source.as_bytes(), &["a".into(), "7".into()]);
-    scripts.take_time();
+    scripts.take_cpu_time();
     match result {
         Ok(reply) => {
             let end = format!(" script: {}, on @user_script:", sha(source.as_bytes()));
@@ -121,11 +121,11 @@ fn check(cases: &str) {
 fn a_large_source_runs_on_the_loop_once_a_thread_has_compiled_it() {
     let source = "if not KEYS then return 0 end\n".repeat(5000) + "return missing";
     let mut on_loop = scripts();
-    let mut on_thread = Scripts::new(Limits::whole(std::time::Duration::from_secs(60)));
+    let mut on_thread = Scripts::new(Limits::full(std::time::Duration::from_secs(60)));
     assert!(run(&mut on_loop, &source).contains("size limit"));
     let reply = run(&mut on_thread, &source);
     assert!(reply.contains("nonexistent global variable 'missing' @5001"), "{reply}");
-    on_loop.learn_from(&mut on_thread);
+    on_loop.take_bytecodes_from(&mut on_thread);
     assert_eq!(run(&mut on_loop, &source), reply);
 }
 

@@ -128,7 +128,7 @@ fn a_server_without_scripts_has_no_lua_state() {
     fn is_send(_: &impl Send) {}
     let mut scripts = Scripts::default();
     is_send(&scripts);
-    assert_eq!(scripts.take_time(), Duration::ZERO);
+    assert_eq!(scripts.take_cpu_time(), Duration::ZERO);
     assert!(scripts.machine.is_none());
 }
 
@@ -137,7 +137,7 @@ fn without_the_clock_runs_are_repeatable() {
     let source = b"for i = 1, 1000 do end return {math.random(1e9), tostring({}), tostring(type)}";
     let two_runs = || {
         let mut scripts = scripts();
-        [(); 2].map(|()| (run_within(&mut scripts, source, &[]).unwrap(), scripts.take_time()))
+        [(); 2].map(|()| (run_within(&mut scripts, source, &[]).unwrap(), scripts.take_cpu_time()))
     };
     let [first, second] = two_runs();
     assert_ne!(first.0, second.0, "each run has other random numbers");

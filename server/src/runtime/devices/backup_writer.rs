@@ -13,25 +13,25 @@ use base::os::sync::locked;
 use bytes::BytesMut;
 use cluster::control::{Backups, MemberInfo};
 use cluster::ids::ClusterId;
-use frontend::{Batch, Finish, Finished};
+use frontend::{Batch, BatchOrigin, FinishedBatch};
 use model::settings::{BACKUP_EVERY, BACKUP_TO, ClusterSettings, KEEP, KEEP_LOG};
 use raft::Index;
 use replica::control::Input;
 use replica::requests::Driver;
-use state::keystore::Frozen;
+use state::keystore::FrozenKeystore;
 use storage::backup_file::BackupMeta;
 use storage::keystore_file::CheckpointMeta;
 use storage::log_file::LogReader;
 use tools::backup::repository::Repository;
 
 use crate::config::BackupPlan;
-use crate::runtime::inbox::{Arrival, Asker, Inbox};
+use crate::runtime::inbox::{BackupRequester, Inbox, InboxEvent};
 use crate::runtime::{Resources, unix_ms};
 
 /// Returns this server's backup schedule under the cluster's `settings`. A memory-only server has
 /// none.
 pub(crate) fn plan(resources: &Resources, settings: &ClusterSettings) -> Option<BackupPlan> {
-    let config = resources.folder.is_on_disk().then_some(&resources.config)?;
+    let config = resources.server_dir.is_on_disk().then_some(&resources.config)?;
     let own = config.backups.as_ref();
     let to = match settings.get::<String>(BACKUP_TO) {
         None => own?.to.clone(),
@@ -63,7 +63,7 @@ pub(crate) fn plan(resources: &Resources, settings: &ClusterSettings) -> Option<
 /// A fixed cluster derives its id from its configuration, so it keeps that id when it is wiped. If
 /// all servers are new, any backups with this id belong to the data from before the wipe. Ignoring
 /// them makes the cluster write a new backup, which must exist before its new log is stored.
-pub(crate) fn look(
+pub(crate) fn find_newest(
     plan: &BackupPlan,
     cluster: ClusterId,
     is_new: bool,
@@ -74,7 +74,7 @@ pub(crate) fn look(
     tokio::task::spawn_blocking(move || {
         let all = Repository::open(&location).and_then(|repository| repository.list());
         let newest = all.map(|all| {
-            all.into_iter().rfind(|kept| !is_new && kept.cluster == cluster).map(|it| it.written())
+            all.into_iter().rfind(|kept| !is_new && kept.cluster == cluster).map(|it| it.summary())
         });
         inbox.push(Input::BackedUp(newest.map_err(|error| log_failure(&error))));
     });
@@ -89,7 +89,7 @@ pub(crate) fn begin(resources: &Resources) {
     let inbox = Arc::clone(&resources.inbox);
     tokio::task::spawn_blocking(move || {
         match Repository::open(&plan.to).and_then(|repository| repository.list()) {
-            Ok(_) => inbox.push(Arrival::BackupAsked(Asker::Schedule)),
+            Ok(_) => inbox.push(InboxEvent::BackupAsked(BackupRequester::Schedule)),
             Err(error) => inbox.push(Input::BackedUp(Err(log_failure(&error)))),
         }
     });
@@ -104,33 +104,33 @@ fn log_failure(error: &anyhow::Error) -> String {
 
 /// Notifies the server when the read barrier for a backup has been reached.
 struct Confirmation {
-    asker: Asker,
+    asker: BackupRequester,
     inbox: Arc<Inbox>,
 }
 
-impl Finish for Confirmation {
-    fn finish(&self, finished: Finished) {
+impl BatchOrigin for Confirmation {
+    fn finish(&self, finished: FinishedBatch) {
         let result = match finished.complete {
             true => Ok(()),
             false => {
                 Err("the server cannot currently confirm that its data is up to date".to_owned())
             }
         };
-        self.inbox.push(Arrival::BackupConfirmed(self.asker.clone(), result));
+        self.inbox.push(InboxEvent::BackupConfirmed(self.asker.clone(), result));
     }
 }
 
 /// Builds the empty batch that acts as the read barrier for a backup.
-pub(crate) fn barrier(resources: &Resources, asker: Asker) -> Input {
+pub(crate) fn barrier(resources: &Resources, asker: BackupRequester) -> Input {
     let origin = Arc::new(Confirmation { asker, inbox: Arc::clone(&resources.inbox) });
     Input::Client(Batch::new(Vec::new(), BytesMut::new(), 0, origin))
 }
 
 /// Reports to whoever requested a backup that it cannot be written.
-pub(crate) fn refuse(resources: &Resources, asker: &Asker, why: &str) {
+pub(crate) fn refuse(resources: &Resources, asker: &BackupRequester, why: &str) {
     match asker {
-        Asker::Operator(asked) => asked.refuse(why, true),
-        Asker::Schedule => {
+        BackupRequester::Operator(asked) => asked.refuse(why, true),
+        BackupRequester::Schedule => {
             resources.inbox.push(Input::BackedUp(Err(log_failure(&anyhow::anyhow!("{why}")))));
         }
     }
@@ -138,14 +138,14 @@ pub(crate) fn refuse(resources: &Resources, asker: &Asker, why: &str) {
 
 /// Returns whether the barrier was reached while an entry was partly applied, in which case the
 /// backup needs another barrier.
-pub(crate) fn is_too_early(driver: &Driver) -> bool {
-    !driver.local.awaits_state && driver.keystore().is_half_applied()
+pub(crate) fn needs_another_barrier(driver: &Driver) -> bool {
+    !driver.local.awaits_snapshot && driver.keystore().is_half_applied()
 }
 
 /// Freezes the keystore and writes the backup on another thread. Called once the barrier has been
 /// reached.
-pub(crate) fn write(resources: &Resources, driver: &Driver, asker: Asker) {
-    if driver.local.awaits_state {
+pub(crate) fn write(resources: &Resources, driver: &Driver, asker: BackupRequester) {
+    if driver.local.awaits_snapshot {
         return refuse(resources, &asker, "the server is installing a snapshot");
     }
     let frozen = driver.keystore().freeze();
@@ -156,27 +156,27 @@ pub(crate) fn write(resources: &Resources, driver: &Driver, asker: Asker) {
     let cluster = Some(driver.process().cluster);
     let server = name.clone();
     let id = Some(cluster::ids::ServerId(driver.node().id().0));
-    let about = move |frozen: &Frozen, meta: &CheckpointMeta| {
+    let about = move |frozen: &FrozenKeystore, meta: &CheckpointMeta| {
         let about = BackupMeta { cluster, server, id, ..BackupMeta::new(frozen, meta, unix_ms()) };
         tracing::info!(index = about.index, items = about.visible_items(), "a backup begins");
         about
     };
     match asker {
-        Asker::Operator(asked) => {
-            // `Frozen::settled` may scan all items, so keep it off the event loop.
-            let settled = tokio::task::spawn_blocking(|| frozen.settled());
+        BackupRequester::Operator(asked) => {
+            // `FrozenKeystore::with_exact_sums` may scan all items, so keep it off the event loop.
+            let settled = tokio::task::spawn_blocking(|| frozen.with_exact_sums());
             tokio::spawn(async move {
                 let Ok(frozen) = settled.await else { return };
                 let about = about(&frozen, &meta);
                 asked.send(frozen, meta, about).await;
             });
         }
-        Asker::Schedule => {
+        BackupRequester::Schedule => {
             let Some(plan) = resources.backups.clone() else { return };
             let dir = resources.config.dir.clone();
             let inbox = Arc::clone(&resources.inbox);
             tokio::task::spawn_blocking(move || {
-                let frozen = frozen.settled();
+                let frozen = frozen.with_exact_sums();
                 let about = about(&frozen, &meta);
                 let added = Repository::open(&plan.to)
                     .and_then(|repository| repository.add(plan.keep, &dir, frozen, &meta, &about));
@@ -186,7 +186,7 @@ pub(crate) fn write(resources: &Resources, driver: &Driver, asker: Asker) {
                     tracing::info!(location = %plan.to, file, bytes, "a backup is complete");
                 }
                 inbox.push(Input::BackedUp(
-                    added.map(|it| Some(it.written())).map_err(|error| log_failure(&error)),
+                    added.map(|it| Some(it.summary())).map_err(|error| log_failure(&error)),
                 ));
             });
         }
@@ -236,7 +236,7 @@ impl LogShipper {
 
     /// Ships all entries that a stopped replica knows to be committed, and blocks until that is
     /// done. Every server does this, because none can know whether there will be another leader.
-    pub(crate) fn ship_rest(&self, resources: &Resources, driver: &Driver) {
+    pub(crate) fn ship_at_shutdown(&self, resources: &Resources, driver: &Driver) {
         let Some(plan) = resources.backups.clone().filter(|plan| plan.keep_log) else { return };
         let LogShipper { cluster, log, busy } = self.clone();
         let dir = resources.config.dir.clone();
@@ -245,8 +245,9 @@ impl LogShipper {
         tokio::task::spawn_blocking(move || {
             let _busy = locked(&busy);
             let progress = || drop(progress_sender.send(Ok(())));
-            let shipped = Repository::open(&plan.to)
-                .and_then(|repository| repository.ship_rest(&dir, cluster, &log, end, progress));
+            let shipped = Repository::open(&plan.to).and_then(|repository| {
+                repository.ship_at_shutdown(&dir, cluster, &log, end, progress)
+            });
             // The stopping server may have given up waiting.
             let _ = progress_sender.send(shipped);
         });

@@ -17,7 +17,7 @@ use frontend::Counters;
 use raft::SnapshotMeta;
 use replica::control::Input;
 use replica::requests::DumpState;
-use state::keystore::Frozen;
+use state::keystore::FrozenKeystore;
 use storage::files::File;
 use storage::keystore_file::{self, CHECKPOINT_BYTES_PER_SECOND, Progress};
 
@@ -33,9 +33,9 @@ pub(crate) struct CheckpointWriter {
     inbox: Arc<Inbox>,
     counters: Arc<Counters>,
     /// Set to abort the current checkpoint.
-    stops: Arc<AtomicBool>,
+    should_stop: Arc<AtomicBool>,
     /// Set to lift the rate limit of the current checkpoint.
-    hurries: Arc<AtomicBool>,
+    is_unthrottled: Arc<AtomicBool>,
     /// Set when the next checkpoint starts. The current thread may still be freeing the old
     /// checkpoint file gradually. It must then free the rest at once, because the next checkpoint
     /// needs the space.
@@ -47,13 +47,13 @@ pub(crate) struct CheckpointWriter {
 
 impl CheckpointWriter {
     pub(crate) fn new(path: PathBuf, inbox: Arc<Inbox>, counters: Arc<Counters>) -> Self {
-        let (stops, hurries, has_successor, gauge) = Default::default();
+        let (should_stop, is_unthrottled, has_successor, gauge) = Default::default();
         CheckpointWriter {
             path,
             inbox,
             counters,
-            stops,
-            hurries,
+            should_stop,
+            is_unthrottled,
             has_successor,
             gauge,
             thread: None,
@@ -70,13 +70,18 @@ impl CheckpointWriter {
 
     /// Starts a thread that writes `dump` as a Redis RDB file, if given, and then a checkpoint. The
     /// result arrives as [`Input::Checkpointed`].
-    pub(crate) fn write(&mut self, state: Frozen, meta: SnapshotMeta, dump: Option<DumpState>) {
+    pub(crate) fn write(
+        &mut self,
+        state: FrozenKeystore,
+        meta: SnapshotMeta,
+        dump: Option<DumpState>,
+    ) {
         let path = self.path.clone();
         let inbox = Arc::clone(&self.inbox);
         let counters = Arc::clone(&self.counters);
-        let stops = Arc::clone(&self.stops);
-        self.hurries = Arc::default();
-        let hurries = Arc::clone(&self.hurries);
+        let stops = Arc::clone(&self.should_stop);
+        self.is_unthrottled = Arc::default();
+        let hurries = Arc::clone(&self.is_unthrottled);
         let dump_file = self.dump.clone().filter(|it| dump.is_some() || it.is_rewrite_pending());
         std::mem::take(&mut self.has_successor).store(true, Ordering::Relaxed);
         let has_successor = Arc::clone(&self.has_successor);
@@ -88,7 +93,7 @@ impl CheckpointWriter {
                 (Some(file), None) => file.renew_guard(),
                 (None, _) => {}
             }
-            let mut at_rate = keystore_file::at_rate(CHECKPOINT_BYTES_PER_SECOND);
+            let mut at_rate = keystore_file::rate_limiter(CHECKPOINT_BYTES_PER_SECOND);
             let mut pace = |progress: Progress| match () {
                 () if stops.load(Ordering::Relaxed) => Err(io::ErrorKind::Interrupted.into()),
                 () if hurries.load(Ordering::Relaxed) => Ok(()),
@@ -107,7 +112,7 @@ impl CheckpointWriter {
                 if let Err(error) = keystore_file::write_members(&path, &meta.membership) {
                     tracing::warn!(%error, "the members could not be recorded");
                 }
-                counters.checkpointed(written.bytes, began.elapsed());
+                counters.record_checkpoint(written.bytes, began.elapsed());
                 meta.index
             });
             // Do not free the old checkpoint after a failure. Its replacement may not be durable,
@@ -127,14 +132,14 @@ impl CheckpointWriter {
     }
 
     /// Lifts the rate limit for the rest of the current checkpoint.
-    pub(crate) fn hurry(&self) {
-        self.hurries.store(true, Ordering::Relaxed);
+    pub(crate) fn lift_rate_limit(&self) {
+        self.is_unthrottled.store(true, Ordering::Relaxed);
     }
 }
 
 impl Drop for CheckpointWriter {
     fn drop(&mut self) {
-        self.stops.store(true, Ordering::Relaxed);
+        self.should_stop.store(true, Ordering::Relaxed);
         if let Some(thread) = self.thread.take() {
             // Ignore a panic in the thread, since the old checkpoint is still in place.
             let _ = thread.join();
@@ -149,7 +154,7 @@ impl Drop for CheckpointWriter {
 mod tests {
     use std::time::Duration;
 
-    use base::os::files::unfinished;
+    use base::os::files::temp_path_for;
     use raft::{Membership, NodeId};
     use state::keystore::{Keystore, KeystoreLimits};
     use storage::files::faults::{Faults, Kind};
@@ -158,7 +163,7 @@ mod tests {
 
     /// Returns the metadata of a state with no entries.
     fn empty() -> SnapshotMeta {
-        let membership = Membership::of_voters([(NodeId(1), b"here".as_slice().into())]);
+        let membership = Membership::from_voters([(NodeId(1), b"here".as_slice().into())]);
         SnapshotMeta { index: 0, term: 0, membership }
     }
 
@@ -178,7 +183,7 @@ mod tests {
         }
         drop(writer);
         assert_eq!(Arc::strong_count(&inbox), 1, "the thread has ended");
-        assert!(!unfinished(&path).exists());
+        assert!(!temp_path_for(&path).exists());
     }
 
     #[test]
@@ -189,7 +194,7 @@ mod tests {
         let mut writer = CheckpointWriter::new(path.clone(), Arc::default(), Arc::clone(&counters));
         writer.write(Keystore::new(KeystoreLimits::default()).freeze(), empty(), None);
         writer.thread.take().unwrap().join().unwrap();
-        let written = counters.written_to_disk();
+        let written = counters.disk_write_stats();
         let bytes = File::open(&path).unwrap().len().unwrap();
         assert_eq!((written.checkpoints, written.checkpoint_bytes), (1, bytes));
         assert!(written.checkpoint_at_ms > 0);

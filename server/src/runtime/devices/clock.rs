@@ -30,7 +30,7 @@ impl Clock {
 
     /// Converts `at` to a tokio `Instant` for a timer. Unlike this clock, timers stop while the
     /// machine is suspended.
-    pub(crate) fn moment(&self, at: Time) -> Instant {
+    pub(crate) fn to_instant(&self, at: Time) -> Instant {
         Instant::now() + Duration::from_micros(at).saturating_sub(self.uptime())
     }
 }

@@ -7,9 +7,9 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use base::os::files::folder_of;
+use base::os::files::parent_dir;
 use base::os::sync::locked;
-use base::os::usage::{disk_bytes, free_bytes};
+use base::os::usage::{disk_usage_bytes, free_disk_bytes};
 use replica::control::DiskSpace;
 use storage::files;
 
@@ -67,17 +67,17 @@ impl DiskGauge {
     }
 
     fn measure(&self) -> Option<DiskSpace> {
-        let dir = folder_of(&self.keystore_file);
-        let incoming = snapshot_files::side_path(&self.keystore_file);
+        let dir = parent_dir(&self.keystore_file);
+        let incoming = snapshot_files::incoming_path(&self.keystore_file);
         let paths = [&self.keystore_file, &incoming, &self.reserve];
         let own_bytes = || {
             files::bytes_of_files_in(&self.log_file)
-                + paths.iter().map(|path| disk_bytes(path)).sum::<u64>()
+                + paths.iter().map(|path| disk_usage_bytes(path)).sum::<u64>()
         };
         // Measure the files both before and after the free space, so that a log segment that is
         // created or deleted in between counts as either free or used.
         let own_before = own_bytes();
-        let free_bytes = free_bytes(dir)?.min(free_bytes(&self.log_file)?);
+        let free_bytes = free_disk_bytes(dir)?.min(free_disk_bytes(&self.log_file)?);
         Some(DiskSpace {
             free_bytes,
             total_bytes: free_bytes.saturating_add(own_before.max(own_bytes())),

@@ -18,7 +18,7 @@ use cluster::ids::ClusterId;
 use model::commands::draft::{DumpStatus, Saves};
 use replica::control::DiskSpace;
 use replica::requests::DumpState;
-use tools::backup::redis_files::{Ledger, Saver, guard_aof, outdate};
+use tools::backup::redis_files::{Ledger, Saver, guard_aof, mark_snapshot_outdated};
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -59,11 +59,12 @@ impl DumpFile {
         saves: &Saves,
     ) -> anyhow::Result<Option<Arc<DumpFile>>> {
         let Some(mut ledger) = Ledger::read(data_dir)? else { return Ok(None) };
-        let recorded = if std::mem::take(&mut ledger.is_final) { ledger.record() } else { Ok(()) };
-        if let Err(error) = recorded.and(guard(&mut ledger, cluster, None)) {
+        let recorded = if std::mem::take(&mut ledger.is_final) { ledger.persist() } else { Ok(()) };
+        if let Err(error) = recorded.and(install_guard(&mut ledger, cluster, None)) {
             tracing::warn!("a Redis would find stale files if this process were killed: {error:#}");
         }
-        let is_missing = ledger.is_single && ledger.is_in_use() && ledger.layout.source().is_none();
+        let is_missing =
+            ledger.is_single && ledger.is_in_use() && ledger.layout.startup_source().is_none();
         let now_s = unix_ms() / 1000;
         *saves.dump() = Some(DumpStatus {
             dir: ledger.layout.dir.display().to_string(),
@@ -106,7 +107,7 @@ impl DumpFile {
     }
 
     /// Writes `dump.rdb`, unless it would take the space that checkpoints need.
-    pub(super) fn write(&self, dump: &DumpState, stops: &AtomicBool) {
+    pub(super) fn write(&self, dump: &DumpState, is_stopping: &AtomicBool) {
         let mut last = locked(&self.last);
         let state = &dump.frozen;
         let result = self.ledger().and_then(|mut ledger| {
@@ -118,14 +119,14 @@ impl DumpFile {
                 cluster: self.cluster,
                 state,
                 needed_bytes,
-                stops,
+                is_stopping,
             }
             .snapshot()
         });
         let error = result.err().map(|it| format!("{it:#}").replace(char::is_control, " "));
         last.tried_at_s = unix_ms() / 1000;
         last.is_missing = false;
-        self.status(|it| it.error.clone_from(&error));
+        self.with_status(|it| it.error.clone_from(&error));
         if let Some(error) = &error {
             tracing::error!(error, "the snapshot for Redis was not written");
         } else {
@@ -137,7 +138,7 @@ impl DumpFile {
             // advancing.
             last.is_unannounced = self.saves.has_queued_save() && !last.is_unannounced;
             if !last.is_unannounced {
-                self.status(|it| it.saved_at_s = last.tried_at_s);
+                self.with_status(|it| it.saved_at_s = last.tried_at_s);
             }
             self.saves.end_dump();
         }
@@ -162,31 +163,32 @@ impl DumpFile {
         let mut ledger = self.ledger()?;
 
         // Log each of the two warnings only when its condition begins.
-        let foreign = ledger.foreign(Some(self.cluster));
-        let had_foreign =
-            self.status(|it| std::mem::replace(&mut it.has_foreign_files, !foreign.is_empty()));
+        let foreign = ledger.foreign_sources(Some(self.cluster));
+        let had_foreign = self
+            .with_status(|it| std::mem::replace(&mut it.has_foreign_files, !foreign.is_empty()));
         if !had_foreign && !foreign.is_empty() {
             tracing::warn!(files = ?foreign, "the store has neither loaded nor written these Redis files");
         }
-        let obstacle = ledger.obstacle(self.status(|it| it.features));
-        let was_known =
-            self.status(|it| std::mem::replace(&mut it.has_no_way_back, obstacle.is_some()));
+        let obstacle = ledger.predecessor_incompatibility(self.with_status(|it| it.features));
+        let was_known = self.with_status(|it| {
+            std::mem::replace(&mut it.is_unloadable_by_old_redis, obstacle.is_some())
+        });
         if let Some(why) = obstacle.filter(|_| !was_known) {
             tracing::warn!("the Redis before this store could not load the data any more: {why}");
         }
-        if self.status(|it| it.follows) {
+        if self.with_status(|it| it.is_follower) {
             last.is_written = false;
-            return outdate(&ledger, &self.server);
+            return mark_snapshot_outdated(&ledger, &self.server);
         }
 
         // Request a save if a save point is reached, and once if no RDB file existed at startup.
         let seconds = (unix_ms() / 1000).saturating_sub(last.tried_at_s);
         let writes = if last.is_written {
-            self.status(|it| it.writes.abs_diff(last.writes))
+            self.with_status(|it| it.writes.abs_diff(last.writes))
         } else {
             u64::MAX
         };
-        let save = self.status(|it| it.save.clone());
+        let save = self.with_status(|it| it.save.clone());
         let points = ledger.save_points(save.as_deref());
         let is_due = points.iter().any(|it| seconds >= it.seconds && writes >= it.writes);
         if (is_due || last.is_missing) && !self.saves.is_saving() {
@@ -199,7 +201,7 @@ impl DumpFile {
     /// left for the next start.
     fn keep_guard(&self, ledger: &mut Ledger) -> anyhow::Result<()> {
         match !ledger.layout.appendonly || ledger.layout.aof().is_none_or(|it| ledger.knows(&it)) {
-            true => guard(ledger, self.cluster, self.status(|it| it.appendonly)),
+            true => install_guard(ledger, self.cluster, self.with_status(|it| it.appendonly)),
             false => Ok(()),
         }
     }
@@ -210,14 +212,18 @@ impl DumpFile {
             .ok_or_else(|| anyhow::anyhow!("redis-files.json is gone: start the store again"))
     }
 
-    fn status<T>(&self, with: impl FnOnce(&mut DumpStatus) -> T) -> T {
+    fn with_status<T>(&self, with: impl FnOnce(&mut DumpStatus) -> T) -> T {
         with(self.saves.dump().get_or_insert_default())
     }
 }
 
 /// Installs the guard that keeps a Redis with `appendonly` from starting without the data.
 /// `by_client` is the value of `appendonly` that a client has set, if any.
-fn guard(ledger: &mut Ledger, cluster: ClusterId, by_client: Option<bool>) -> anyhow::Result<()> {
+fn install_guard(
+    ledger: &mut Ledger,
+    cluster: ClusterId,
+    by_client: Option<bool>,
+) -> anyhow::Result<()> {
     let has_aof = ledger.layout.appendonly || by_client == Some(true);
     match has_aof && (ledger.is_single || ledger.layout.aof().is_some()) {
         true => guard_aof(ledger, cluster),

@@ -8,10 +8,10 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, mpsc};
 use std::time::Instant;
 
-use base::os::files::folder_of;
+use base::os::files::parent_dir;
 use base::os::sync::locked;
 use raft::{Index, Persist, Position, SnapshotMeta};
-use replica::control::{Input, RETRY_LOG_AFTER, Wrote};
+use replica::control::{Input, RETRY_LOG_AFTER, WriteOutcome};
 use state::command::Payload;
 use storage::files;
 use storage::log_file::{Context as _, LogError, LogFile};
@@ -22,14 +22,14 @@ use crate::runtime::inbox::Inbox;
 enum Work {
     /// Write and sync a batch.
     Write(Persist<Payload>, Index),
-    /// See [`LogFile::note_commit`].
+    /// See [`LogFile::record_commit`].
     NoteCommit(Index),
     /// Remove the log before this entry.
     Compact(Index),
-    /// See [`LogFile::limit_segments`].
+    /// See [`LogFile::limit_segment_size`].
     LimitSegments(usize),
     /// Replace the checkpoint with a received snapshot, and reset the log to start after it.
-    Place { side: PathBuf, path: PathBuf, meta: SnapshotMeta },
+    InstallSnapshot { incoming: PathBuf, path: PathBuf, meta: SnapshotMeta },
 }
 
 pub(crate) struct LogWriter {
@@ -52,15 +52,19 @@ impl LogWriter {
     }
 
     /// Writes and syncs a batch on the caller's thread.
-    pub(crate) fn write_here(&mut self, persist: Persist<Payload>, commit: Index) -> Wrote {
+    pub(crate) fn write_inline(
+        &mut self,
+        persist: Persist<Payload>,
+        commit: Index,
+    ) -> WriteOutcome {
         let started = Instant::now();
         match write(&self.log, &persist, commit) {
-            Ok(()) => Wrote::Synced { mark: persist.mark, took: started.elapsed() },
+            Ok(()) => WriteOutcome::Synced { mark: persist.mark, took: started.elapsed() },
             Err(LogError::NoRoom { .. }) => {
                 self.write_in_thread(persist, commit);
-                Wrote::Waits
+                WriteOutcome::Pending
             }
-            Err(error) => Wrote::Failed(error.to_string()),
+            Err(error) => WriteOutcome::Failed(error.to_string()),
         }
     }
 
@@ -71,9 +75,14 @@ impl LogWriter {
     }
 
     /// Asks the thread to replace the checkpoint at `path` with the complete, durable snapshot at
-    /// `side`. [`Input::Placed`] reports completion.
-    pub(crate) fn place(&mut self, side: PathBuf, path: PathBuf, meta: SnapshotMeta) {
-        let _ = self.work.send(Work::Place { side, path, meta });
+    /// `side`. [`Input::SnapshotPlaced`] reports completion.
+    pub(crate) fn install_snapshot(
+        &mut self,
+        incoming: PathBuf,
+        path: PathBuf,
+        meta: SnapshotMeta,
+    ) {
+        let _ = self.work.send(Work::InstallSnapshot { incoming, path, meta });
     }
 
     /// Asks the thread to remove the log before `first`.
@@ -103,7 +112,7 @@ impl Drop for LogWriter {
             let _ = thread.join();
         }
         let mut log = locked(&self.log);
-        if let Err(error) = log.note_commit(self.commit).and_then(|()| log.finish()) {
+        if let Err(error) = log.record_commit(self.commit).and_then(|()| log.finish()) {
             tracing::debug!(%error, "the log was closed without its end mark");
         }
     }
@@ -117,7 +126,7 @@ fn write(log: &Mutex<LogFile>, persist: &Persist<Payload>, commit: Index) -> Res
 
 /// Writes a batch on the log thread. The batch is then synced directly or, on a slow disk, handed
 /// to `syncers`.
-fn write_beside(
+fn write_in_background(
     log: &Mutex<LogFile>,
     (persist, commit): (&Persist<Payload>, Index),
     syncers: &mut Syncers,
@@ -149,25 +158,25 @@ fn run(log: &Arc<Mutex<LogFile>>, queue: &mpsc::Receiver<Work>, inbox: &Arc<Inbo
     while let Some(work) = next_work(queue, pending_commit) {
         let done = match work {
             Work::NoteCommit(commit) => {
-                let noted = locked(log).note_commit(commit);
+                let noted = locked(log).record_commit(commit);
                 pending_commit = matches!(noted, Err(LogError::NoRoom { .. })).then_some(commit);
                 if pending_commit.is_some() { Ok(()) } else { noted }
             }
             Work::Write(persist, commit) => retry_until_space(log, queue, inbox, || {
                 // Wait for earlier syncs before reporting a failure. Otherwise, their success would
                 // clear the problem reported for this batch.
-                write_beside(log, (&persist, commit), &mut syncers, inbox)
+                write_in_background(log, (&persist, commit), &mut syncers, inbox)
                     .inspect_err(|_| syncers.wait())
             }),
             Work::Compact(first) => compact(log, first),
             Work::LimitSegments(bytes) => limit_segments(log, bytes),
-            Work::Place { side, path, meta } => {
+            Work::InstallSnapshot { incoming, path, meta } => {
                 record_members(&path, &meta);
                 let end = Position { index: meta.index, term: meta.term };
-                retry_until_space(log, queue, inbox, || place(&side, &path))
-                    .and_then(|()| files::sync_dir(folder_of(&path)).context("cannot sync", &path))
-                    .and_then(|()| retry_until_space(log, queue, inbox, || restart(log, end)))
-                    .map(|()| inbox.push(Input::Placed))
+                retry_until_space(log, queue, inbox, || rename_snapshot(&incoming, &path))
+                    .and_then(|()| files::sync_dir(parent_dir(&path)).context("cannot sync", &path))
+                    .and_then(|()| retry_until_space(log, queue, inbox, || reset_log(log, end)))
+                    .map(|()| inbox.push(Input::SnapshotPlaced))
             }
         };
         if let Err(error) = done {
@@ -214,7 +223,7 @@ fn retry_until_space(
                 }
                 let trouble = error.trouble();
                 let error = error.to_string();
-                inbox.push(Input::NotLogged { trouble, error });
+                inbox.push(Input::LogUnwritable { trouble, error });
                 std::thread::sleep(RETRY_LOG_AFTER);
             }
             done => return done,
@@ -237,7 +246,7 @@ fn compact(log: &Mutex<LogFile>, first: Index) -> Result<(), LogError> {
 }
 
 fn limit_segments(log: &Mutex<LogFile>, bytes: usize) -> Result<(), LogError> {
-    match locked(log).limit_segments(bytes) {
+    match locked(log).limit_segment_size(bytes) {
         Err(LogError::NoRoom { .. }) => Ok(()),
         done => done,
     }
@@ -251,14 +260,14 @@ fn record_members(path: &Path, meta: &SnapshotMeta) {
     }
 }
 
-fn place(side: &Path, path: &Path) -> Result<(), LogError> {
+fn rename_snapshot(side: &Path, path: &Path) -> Result<(), LogError> {
     let what = "cannot install a snapshot as";
     files::rename(side, path).map_err(|source| LogError::of_call(what, path, source))
 }
 
 /// Resets the log after a snapshot. If the process crashes before this, the log does not connect to
 /// the checkpoint, which the next start detects and repairs.
-fn restart(log: &Mutex<LogFile>, end: Position) -> Result<(), LogError> {
+fn reset_log(log: &Mutex<LogFile>, end: Position) -> Result<(), LogError> {
     let mut log = locked(log);
     log.reset(end)?;
     log.sync()
@@ -271,7 +280,7 @@ mod tests {
     use raft::DurableMark;
 
     use super::*;
-    use crate::runtime::inbox::Arrival;
+    use crate::runtime::inbox::InboxEvent;
     use storage::files::faults::{Errno, Faults, Kind};
     use storage::log_file::LogOptions;
 
@@ -308,11 +317,11 @@ mod tests {
             orders.send(Work::Compact(full)).unwrap();
             // The thread keeps reporting the full disk until space has been freed.
             let mut later = std::iter::repeat_with(|| next(inbox)).take(50);
-            let then = later.find(|input| !matches!(input, Input::NotLogged { .. }));
+            let then = later.find(|input| !matches!(input, Input::LogUnwritable { .. }));
             drop(orders);
             [Some(waits), then]
         });
-        let [Some(Input::NotLogged { .. }), Some(Input::Synced { .. })] = inputs else {
+        let [Some(Input::LogUnwritable { .. }), Some(Input::Synced { .. })] = inputs else {
             panic!("{inputs:?}");
         };
     }
@@ -340,12 +349,12 @@ mod tests {
             drop(syncers);
             let mut inputs = Vec::new();
             inbox.take(&mut inputs);
-            let is_synced = |(it, index): &(&Arrival, Index)| matches!(it, Arrival::Replica(Input::Synced { mark, .. }) if mark.index == *index);
+            let is_synced = |(it, index): &(&InboxEvent, Index)| matches!(it, InboxEvent::Replica(Input::Synced { mark, .. }) if mark.index == *index);
             let synced = inputs.iter().zip(2..).take_while(is_synced).count();
             assert!(
                 inputs[synced..]
                     .iter()
-                    .all(|it| matches!(it, Arrival::Replica(Input::LogFailed(_))))
+                    .all(|it| matches!(it, InboxEvent::Replica(Input::LogFailed(_))))
             );
             assert_eq!(synced == 30, succeeding >= 30, "{synced} batches");
         }
@@ -360,7 +369,7 @@ mod tests {
             inbox.take(&mut inputs);
         }
         match inputs.pop() {
-            Some(Arrival::Replica(input)) => input,
+            Some(InboxEvent::Replica(input)) => input,
             _ => panic!("the thread says nothing"),
         }
     }

@@ -20,29 +20,29 @@ use base::os::usage;
 use bytes::BytesMut;
 use cluster::control::{Backups, Incarnation, Report, ToLb};
 use cluster::ids::{ClusterId, ServerId};
-use frontend::Finish;
+use frontend::BatchOrigin;
 use model::commands::draft::Saves;
 use model::settings::ClusterSettings;
 use nix::time::{ClockId, clock_gettime};
 use raft::{Envelope, Fetch, Index, NodeId, Persist, SnapshotMeta, Time};
 use replica::control::{
-    BackupStore, CheckpointStore, ClientPort, DiskSpace, Input, Leader, Links, LoadBalancers,
-    LogStore, Monitor, Peers, ProcessorUse, ServerFolder, SnapshotStore, Threads, Wrote,
+    BackupStore, CheckpointStore, ClientPort, CpuUsage, DataDirMetadata, DiskSpace, Input, Leader,
+    Links, LoadBalancers, LogStore, Monitor, Peers, SnapshotStore, Threads, WriteOutcome,
 };
 use replica::requests::{Driver, DumpState, ForwardId, Forwarder, Task};
 use state::command::Payload;
-use state::keystore::{Frozen, Keystore};
+use state::keystore::{FrozenKeystore, Keystore};
 use storage::log_file::{LogFile, LogReader, LogUsage};
 use transport::{Lane, Link, PathStats};
 
 use super::Resources;
 use super::network::reply_path::{ForwardOrigin, LbLinks};
 use super::network::rivals;
-use super::network::transport::{Me, Transport};
+use super::network::transport::{OwnIdentity, Transport};
 use super::network::watch_connection::LeaderWatch;
 use super::startup::identity::incarnations_of;
 use super::startup::quarantine;
-use crate::config::{Arriving, Progress};
+use crate::config::{SnapshotProgress, StartupStep};
 use backup_writer::LogShipper;
 use checkpoint_writer::CheckpointWriter;
 use disk_gauge::DiskGauge;
@@ -95,7 +95,7 @@ impl Files {
             refetch: FileJob::default(),
             has_tried_refetch: false,
             reader: log.reader(),
-            reserve: reserve::Reserve::of(&resources.config.dir),
+            reserve: reserve::Reserve::open(&resources.config.dir),
             shipper: LogShipper::new(cluster, log.reader()),
             log: LogWriter::start(log, Arc::clone(&resources.inbox))?,
             checkpoints: CheckpointWriter::new(
@@ -120,7 +120,7 @@ impl RealDevices {
         if log.is_none() {
             saves.set_memory_only();
         }
-        let me = Me { cluster, id };
+        let me = OwnIdentity { cluster, id };
         Ok(RealDevices {
             cluster,
             transport: Transport::new(me, resources.endpoint.clone(), Arc::clone(&resources.inbox)),
@@ -137,10 +137,14 @@ impl RealDevices {
     }
 
     /// Writes and syncs a batch on the caller's thread.
-    pub(super) fn write_here(&mut self, persist: Persist<Payload>, commit: Index) -> Wrote {
+    pub(super) fn write_inline(
+        &mut self,
+        persist: Persist<Payload>,
+        commit: Index,
+    ) -> WriteOutcome {
         match &mut self.files {
-            Some(files) => files.log.write_here(persist, commit),
-            None => Wrote::Synced { mark: persist.mark, took: Duration::ZERO },
+            Some(files) => files.log.write_inline(persist, commit),
+            None => WriteOutcome::Synced { mark: persist.mark, took: Duration::ZERO },
         }
     }
 
@@ -157,7 +161,7 @@ impl RealDevices {
 }
 
 /// Returns the peers to which the Raft core is replicating, including recently removed members.
-fn supplied(driver: &Driver) -> Vec<NodeId> {
+fn replication_targets(driver: &Driver) -> Vec<NodeId> {
     driver.node().status().peers.iter().map(|peer| peer.id).collect()
 }
 
@@ -166,26 +170,32 @@ impl Links for RealDevices {
         self.transport.send(envelope);
     }
 
-    fn say(&mut self, to: Forwarder, lane: Lane, write: impl FnOnce(&mut BytesMut)) -> bool {
+    fn send_frame(&mut self, to: Forwarder, lane: Lane, write: impl FnOnce(&mut BytesMut)) -> bool {
         self.link(to).is_some_and(|link| link.send_with(lane, write).is_ok())
     }
 
-    fn say_long(&mut self, to: Forwarder, frame: impl bytes::Buf + Send + 'static) -> bool {
+    fn send_large_frame(&mut self, to: Forwarder, frame: impl bytes::Buf + Send + 'static) -> bool {
         self.link(to).is_some_and(|link| link.send_long(Lane::Request, frame).is_ok())
     }
 
-    fn say_unreliably(&mut self, to: Forwarder, write: impl Fn(&mut BytesMut)) {
+    fn send_unreliably(&mut self, to: Forwarder, write: impl Fn(&mut BytesMut)) {
         if let Some(link) = self.link(to) {
             let _ = link.send_unreliably(Lane::Urgent, write);
         }
     }
 
-    fn way_back(&mut self, id: ForwardId) -> Option<Arc<dyn Finish>> {
+    fn reply_handle(&mut self, id: ForwardId) -> Option<Arc<dyn BatchOrigin>> {
         let link = self.link(id.from)?.clone();
         let number = id.number;
         let counters = Arc::clone(&self.resources.counters);
-        let lone_of = self.lbs.lone_of(id);
-        Some(Arc::new(ForwardOrigin { link, number, lone_of, counters, arrived: Instant::now() }))
+        let lone_read_link = self.lbs.lone_read_link(id);
+        Some(Arc::new(ForwardOrigin {
+            link,
+            number,
+            lone_read_link,
+            counters,
+            arrived: Instant::now(),
+        }))
     }
 
     fn close_link(&mut self, to: Forwarder, why: &str) -> bool {
@@ -198,7 +208,7 @@ impl Links for RealDevices {
         }
     }
 
-    fn path(&self, peer: NodeId) -> Option<PathStats> {
+    fn path_stats(&self, peer: NodeId) -> Option<PathStats> {
         self.transport.link_to(peer).map(Link::path)
     }
 }
@@ -206,21 +216,21 @@ impl Links for RealDevices {
 impl Peers for RealDevices {
     fn set_members(&mut self, driver: &Driver) -> Vec<NodeId> {
         let next_id = driver.node().membership().next_id;
-        self.transport.set_noted(&driver.roster().committed());
-        self.transport.set_members(&driver.roster().linked(), next_id, &supplied(driver))
+        self.transport.set_committed_incarnations(&driver.roster().committed());
+        self.transport.set_members(&driver.roster().linked(), next_id, &replication_targets(driver))
     }
 
     fn prune_links(&mut self, driver: &Driver) {
-        if self.transport.keeps_removed() {
-            self.transport.let_go(&supplied(driver));
+        if self.transport.has_removed_peers() {
+            self.transport.prune_removed(&replication_targets(driver));
         }
     }
 
-    fn set_whereabouts(&mut self, members: &[(ServerId, SocketAddr)]) {
-        self.transport.set_whereabouts(members);
+    fn set_member_addresses(&mut self, members: &[(ServerId, SocketAddr)]) {
+        self.transport.set_reported_addresses(members);
     }
 
-    fn seek_rival(&mut self, address: SocketAddr) {
+    fn probe_rival(&mut self, address: SocketAddr) {
         let Resources { endpoint, inbox, .. } = &self.resources;
         tokio::spawn(rivals::seek(endpoint.clone(), Arc::clone(inbox), self.cluster, address));
     }
@@ -231,8 +241,8 @@ impl Peers for RealDevices {
 }
 
 impl LoadBalancers for RealDevices {
-    fn tell_lb(&mut self, lb: SocketAddr, message: ToLb) {
-        self.resources.tell_lb(lb, message);
+    fn send_to_lb(&mut self, lb: SocketAddr, message: ToLb) {
+        self.resources.send_to_lb(lb, message);
     }
 
     fn report(&mut self, driver: &Driver) {
@@ -240,7 +250,7 @@ impl LoadBalancers for RealDevices {
             let LogUsage { written_bytes, bytes, segments } = files.reader.usage();
             self.resources.counters.set_log(written_bytes, bytes, segments);
         }
-        let incarnations = incarnations_of(&self.resources.folder);
+        let incarnations = incarnations_of(&self.resources.server_dir);
         let report = Report { incarnations, ..driver.report(self.resources.uptime_secs()) };
         self.resources.reports.send_replace(report);
     }
@@ -257,15 +267,16 @@ impl ClientPort for RealDevices {
 }
 
 impl Monitor for RealDevices {
-    fn processor(&self) -> ProcessorUse {
+    fn cpu_usage(&self) -> CpuUsage {
         // The event loop always runs on this thread, and this clock is always available on Linux.
-        let ran = clock_gettime(ClockId::CLOCK_THREAD_CPUTIME_ID).map(Duration::from);
-        let (runs, queued) = usage::waits_for_processor();
-        let [ran, queued] = [ran.unwrap_or_default(), queued].map(|time| time.as_micros() as Time);
-        ProcessorUse { ran, queued, runs }
+        let run_us = clock_gettime(ClockId::CLOCK_THREAD_CPUTIME_ID).map(Duration::from);
+        let (runs, queued) = usage::run_queue_stats();
+        let [run_us, queued] =
+            [run_us.unwrap_or_default(), queued].map(|time| time.as_micros() as Time);
+        CpuUsage { run_us, queued, runs }
     }
 
-    fn tell(&mut self, step: Progress) {
+    fn report_progress(&mut self, step: StartupStep) {
         (self.resources.progress)(step);
     }
 }
@@ -283,7 +294,7 @@ impl LogStore for RealDevices {
         }
     }
 
-    fn note_commit(&mut self, commit: Index) -> bool {
+    fn record_commit(&mut self, commit: Index) -> bool {
         if let Some(files) = &mut self.files {
             files.log.note_commit(commit);
         }
@@ -313,7 +324,7 @@ impl LogStore for RealDevices {
         }
     }
 
-    fn limit_segments(&mut self, bytes: u64) {
+    fn limit_segment_size(&mut self, bytes: u64) {
         if let Some(files) = &self.files {
             files.log.limit_segments(bytes as usize);
         }
@@ -323,13 +334,18 @@ impl LogStore for RealDevices {
         self.files.as_ref()?.gauge.last()
     }
 
-    fn tend_reserve(&mut self, is_needed: bool) -> bool {
-        self.files.as_mut().is_some_and(|files| files.reserve.tend(is_needed))
+    fn maintain_reserve(&mut self, is_needed: bool) -> bool {
+        self.files.as_mut().is_some_and(|files| files.reserve.release_or_refill(is_needed))
     }
 }
 
 impl CheckpointStore for RealDevices {
-    fn write_checkpoint(&mut self, state: Frozen, meta: SnapshotMeta, dump: Option<DumpState>) {
+    fn write_checkpoint(
+        &mut self,
+        state: FrozenKeystore,
+        meta: SnapshotMeta,
+        dump: Option<DumpState>,
+    ) {
         if let Some(files) = &mut self.files {
             files.checkpoints.write(state, meta, dump);
         }
@@ -337,7 +353,7 @@ impl CheckpointStore for RealDevices {
 
     fn hurry_checkpoint(&mut self) {
         if let Some(files) = &self.files {
-            files.checkpoints.hurry();
+            files.checkpoints.lift_rate_limit();
         }
     }
 }
@@ -361,24 +377,24 @@ impl SnapshotStore for RealDevices {
         }
     }
 
-    fn arriving(&self) -> Option<Arriving> {
+    fn snapshot_progress(&self) -> Option<SnapshotProgress> {
         self.files.as_ref()?.snapshots.arriving()
     }
 
     fn place_snapshot(&mut self, meta: &SnapshotMeta) {
         let path = self.resources.config.keystore_file.clone();
         if let Some(files) = &mut self.files {
-            files.log.place(snapshot_files::side_path(&path), path, meta.clone());
+            files.log.install_snapshot(snapshot_files::incoming_path(&path), path, meta.clone());
         }
     }
 
-    fn remove_leftover(&mut self) {
+    fn remove_partial(&mut self) {
         if let Some(files) = &mut self.files {
             files.snapshots.remove_leftover();
         }
     }
 
-    fn let_go(&mut self, state: Keystore) {
+    fn drop_in_background(&mut self, state: Keystore) {
         tokio::task::spawn_blocking(move || drop(state));
     }
 }
@@ -388,11 +404,11 @@ impl Threads for RealDevices {
     /// process from exiting while a script runs.
     fn run(&mut self, task: Task) {
         let inbox = Arc::clone(&self.resources.inbox);
-        let failed = task.not_run();
+        let failed = task.no_thread_result();
         let thread = std::thread::Builder::new().name("transaction".to_owned());
-        if let Err(error) = thread.spawn(move || inbox.push(Input::Ran(task.run()))) {
+        if let Err(error) = thread.spawn(move || inbox.push(Input::TaskFinished(task.run()))) {
             tracing::warn!(%error, "cannot start a thread for a long transaction: raise the process limit");
-            self.resources.inbox.push(Input::Ran(failed));
+            self.resources.inbox.push(Input::TaskFinished(failed));
         }
     }
 }
@@ -403,7 +419,8 @@ impl BackupStore for RealDevices {
         if plan == self.resources.backups {
             return false;
         }
-        let look = |plan| backup_writer::look(plan, self.cluster, false, &self.resources.inbox);
+        let look =
+            |plan| backup_writer::find_newest(plan, self.cluster, false, &self.resources.inbox);
         *known = plan.as_ref().map(look);
         self.resources.backups = plan;
         true
@@ -420,16 +437,16 @@ impl BackupStore for RealDevices {
     }
 }
 
-impl ServerFolder for RealDevices {
+impl DataDirMetadata for RealDevices {
     fn incarnations(&self) -> Vec<Incarnation> {
-        incarnations_of(&self.resources.folder)
+        incarnations_of(&self.resources.server_dir)
     }
 
     fn confirm_incarnation(&mut self, incarnation: Incarnation) {
-        self.resources.folder.confirm(incarnation);
+        self.resources.server_dir.confirm(incarnation);
     }
 
-    fn want_refetch(&mut self, why: &str) -> bool {
+    fn request_refetch(&mut self, why: &str) -> bool {
         let Some(files) = &mut self.files else { return true };
         if files.refetch.poll() == Some(true) {
             return true;
@@ -438,7 +455,7 @@ impl ServerFolder for RealDevices {
         let why = why.to_owned();
         let is_retry = files.has_tried_refetch;
         files.has_tried_refetch |= files.refetch.start(move || {
-            let noted = quarantine::want_refetch(&dir, &why);
+            let noted = quarantine::request_refetch(&dir, &why);
             if !is_retry && let Err(error) = &noted {
                 tracing::error!(%error, "cannot record on disk that this server needs a repair; this will be \
                      retried");

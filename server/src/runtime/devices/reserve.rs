@@ -4,7 +4,7 @@
 
 use std::path::{Path, PathBuf};
 
-use base::os::usage::free_bytes;
+use base::os::usage::free_disk_bytes;
 use replica::control::RESERVE_BYTES;
 use storage::files::{self, File};
 
@@ -22,14 +22,14 @@ pub(super) struct Reserve {
 
 impl Reserve {
     /// Opens the reserve in the server directory `dir`.
-    pub(super) fn of(dir: &Path) -> Self {
+    pub(super) fn open(dir: &Path) -> Self {
         let length = length_of(&dir.join(FILE_NAME));
         Reserve { dir: dir.to_owned(), length, job: FileJob::default() }
     }
 
     /// Releases the reserve if it `is_needed`, and otherwise refills it if there is space. Returns
     /// whether the reserve is currently released. A failed operation is retried by a later call.
-    pub(super) fn tend(&mut self, is_needed: bool) -> bool {
+    pub(super) fn release_or_refill(&mut self, is_needed: bool) -> bool {
         self.length = self.job.poll().unwrap_or(self.length);
         let is_filled = self.length.is_some_and(|length| length > 0);
 
@@ -40,7 +40,7 @@ impl Reserve {
                 let path = dir.join(FILE_NAME);
                 if is_needed {
                     let _ = File::create(&path);
-                } else if free_bytes(&dir).is_some_and(|free| free >= 4 * RESERVE_BYTES) {
+                } else if free_disk_bytes(&dir).is_some_and(|free| free >= 4 * RESERVE_BYTES) {
                     fill(&path);
                 }
                 length_of(&path)

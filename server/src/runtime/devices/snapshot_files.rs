@@ -22,13 +22,13 @@ use std::time::Duration;
 
 use base::os::sync::locked;
 use raft::{Index, NodeId, SnapshotMeta};
-use replica::control::{Arrived, CHUNK_BYTES, Chunk, Input, Unread};
+use replica::control::{CHUNK_BYTES, Chunk, ChunkReadError, Input, ReceivedSnapshot};
 use state::keystore::Keystore;
 use storage::files::{self, File};
-use storage::keystore_file::{self, Growth, KeystoreFileError};
+use storage::keystore_file::{self, KeystoreFileError, TransferEstimator};
 use tokio::runtime::Handle;
 
-use crate::config::Arriving;
+use crate::config::SnapshotProgress;
 use crate::runtime::inbox::Inbox;
 
 /// The number of bytes after which an incoming snapshot is synced, to avoid one long sync at the
@@ -36,7 +36,7 @@ use crate::runtime::inbox::Inbox;
 const SYNC_EVERY_BYTES: u64 = 8 * 1024 * 1024;
 
 /// The delay before a transfer restarts after a write has failed, such as on a full disk.
-const FULL_PAUSE: Duration = Duration::from_secs(1);
+const WRITE_RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// How often the writer thread checks for shutdown while it waits for the old state to be freed.
 const SHUTDOWN_POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -64,8 +64,8 @@ pub(crate) struct SnapshotFiles {
     outgoing: Arc<Mutex<BTreeMap<NodeId, Outgoing>>>,
     writer: Option<Writer>,
     /// Tells the writer thread to exit.
-    stops: Arc<AtomicBool>,
-    arrival: Arc<Arrival>,
+    should_stop: Arc<AtomicBool>,
+    arrival: Arc<ReceiveProgress>,
 }
 
 /// The thread that writes arriving snapshots.
@@ -76,7 +76,7 @@ struct Writer {
 
 impl Drop for SnapshotFiles {
     fn drop(&mut self) {
-        self.stops.store(true, Ordering::Relaxed);
+        self.should_stop.store(true, Ordering::Relaxed);
         if let Some(Writer { queue, thread }) = self.writer.take() {
             drop(queue);
             // Ignore a panic in the thread, since the next server verifies the partial file.
@@ -87,12 +87,12 @@ impl Drop for SnapshotFiles {
 
 /// The progress of an arriving snapshot.
 #[derive(Debug, Default)]
-struct Arrival {
+struct ReceiveProgress {
     bytes: AtomicU64,
     permille: AtomicU16,
 }
 
-impl Arrival {
+impl ReceiveProgress {
     fn set_progress(&self, bytes: u64, permille: u16) {
         self.permille.store(permille, Ordering::Relaxed);
         self.bytes.store(bytes, Ordering::Relaxed);
@@ -100,7 +100,7 @@ impl Arrival {
 }
 
 /// Returns the path at which an incoming snapshot is stored until it is complete.
-pub(crate) fn side_path(path: &Path) -> PathBuf {
+pub(crate) fn incoming_path(path: &Path) -> PathBuf {
     let mut name = path.as_os_str().to_owned();
     name.push(".incoming");
     name.into()
@@ -108,15 +108,15 @@ pub(crate) fn side_path(path: &Path) -> PathBuf {
 
 impl SnapshotFiles {
     pub(crate) fn new(path: PathBuf, inbox: Arc<Inbox>) -> Self {
-        let (outgoing, writer, stops, arrival) = Default::default();
-        SnapshotFiles { path, inbox, outgoing, writer, stops, arrival }
+        let (outgoing, writer, should_stop, arrival) = Default::default();
+        SnapshotFiles { path, inbox, outgoing, writer, should_stop, arrival }
     }
 
     /// Returns the progress of the incoming snapshot, if there is one.
-    pub(crate) fn arriving(&self) -> Option<Arriving> {
+    pub(crate) fn arriving(&self) -> Option<SnapshotProgress> {
         let bytes = self.arrival.bytes.load(Ordering::Relaxed);
         let permille = self.arrival.permille.load(Ordering::Relaxed);
-        (bytes > 0).then_some(Arriving { bytes, permille })
+        (bytes > 0).then_some(SnapshotProgress { bytes, permille })
     }
 
     /// Reads a chunk for `peer` in the background, and then sends [`Input::ChunkRead`].
@@ -130,9 +130,9 @@ impl SnapshotFiles {
                 locked(&outgoing).insert(peer, open);
                 chunk
             });
-            let chunk = read.map_err(|error| match error.passes() {
-                true => Unread::ForNow(error.to_string()),
-                false => Unread::Damaged(error.to_string()),
+            let chunk = read.map_err(|error| match error.is_temporary() {
+                true => ChunkReadError::Transient(error.to_string()),
+                false => ChunkReadError::Damaged(error.to_string()),
             });
             inbox.push(Input::ChunkRead { peer, chunk });
         });
@@ -154,7 +154,7 @@ impl SnapshotFiles {
     }
 
     /// Writes a received chunk in the background, and then sends [`Input::ChunkWritten`], or
-    /// [`Input::Arrived`] after the last chunk.
+    /// [`Input::SnapshotReceived`] after the last chunk.
     pub(crate) fn write(&mut self, meta: SnapshotMeta, offset: u64, data: Vec<u8>, done: bool) {
         let index = meta.index;
         if let Err(error) = self.send(Work::Write(Chunk { meta, offset, data, done })) {
@@ -176,12 +176,13 @@ impl SnapshotFiles {
 
     fn start_writer(&self) -> io::Result<Writer> {
         let (queue, chunks) = mpsc::channel();
-        let path = side_path(&self.path);
+        let path = incoming_path(&self.path);
         let inbox = Arc::clone(&self.inbox);
-        let stops = Arc::clone(&self.stops);
+        let should_stop = Arc::clone(&self.should_stop);
         let arrival = Arc::clone(&self.arrival);
         let runtime = Handle::try_current().ok();
-        let side = Side { path, open: None, stops, arrival, given_up: None, runtime };
+        let side =
+            SnapshotReceiver { path, open: None, should_stop, arrival, last_error: None, runtime };
         let thread = std::thread::Builder::new().name("snapshot".to_owned());
         let thread = thread.spawn(move || side.run(&chunks, &inbox))?;
         Ok(Writer { queue, thread })
@@ -222,45 +223,45 @@ fn read_chunk(
 }
 
 /// The state of the thread that writes an incoming snapshot to its temporary file.
-struct Side {
+struct SnapshotReceiver {
     path: PathBuf,
-    open: Option<Incoming>,
-    stops: Arc<AtomicBool>,
-    arrival: Arc<Arrival>,
+    open: Option<IncomingFile>,
+    should_stop: Arc<AtomicBool>,
+    arrival: Arc<ReceiveProgress>,
     /// The error for which the last snapshot was abandoned, until one is received successfully.
-    given_up: Option<String>,
+    last_error: Option<String>,
     /// The runtime of the server's event loop.
     runtime: Option<Handle>,
 }
 
 /// The partly written file of an incoming snapshot.
-struct Incoming {
+struct IncomingFile {
     meta: SnapshotMeta,
     file: File,
     length: u64,
     synced: u64,
-    growth: Growth,
+    growth: TransferEstimator,
 }
 
 /// A file whose reads fail once the server is shutting down.
-struct Reading<'a> {
+struct InterruptibleFile<'a> {
     file: File,
-    stops: &'a AtomicBool,
+    should_stop: &'a AtomicBool,
 }
 
-impl Read for Reading<'_> {
+impl Read for InterruptibleFile<'_> {
     fn read(&mut self, bytes: &mut [u8]) -> io::Result<usize> {
-        match self.stops.load(Ordering::Relaxed) {
+        match self.should_stop.load(Ordering::Relaxed) {
             true => Err(io::Error::other("the server is shutting down")),
             false => self.file.read(bytes),
         }
     }
 }
 
-impl Side {
+impl SnapshotReceiver {
     fn run(mut self, chunks: &mpsc::Receiver<Work>, inbox: &Inbox) {
         while let Ok(work) = chunks.recv()
-            && !self.stops.load(Ordering::Relaxed)
+            && !self.should_stop.load(Ordering::Relaxed)
         {
             let Work::Write(Chunk { meta, offset, data, done }) = work else {
                 self.open = None;
@@ -271,7 +272,7 @@ impl Side {
             let written = self.write(&meta, offset, &data);
             let next_offset = match written {
                 Ok(next_offset) => next_offset,
-                Err(error) => self.give_up(index, &error.to_string(), FULL_PAUSE),
+                Err(error) => self.abandon(index, &error.to_string(), WRITE_RETRY_DELAY),
             };
 
             // Unless this was the last chunk and it was written, report where to continue.
@@ -282,14 +283,14 @@ impl Side {
             match self.load(&meta, inbox) {
                 Ok(keystore) => {
                     tracing::info!(index, bytes = next_offset, "snapshot received");
-                    self.given_up = None;
-                    let arrived = Arrived { meta, next_offset, keystore };
-                    inbox.push(Input::Arrived(Box::new(arrived)));
+                    self.last_error = None;
+                    let arrived = ReceivedSnapshot { meta, next_offset, keystore };
+                    inbox.push(Input::SnapshotReceived(Box::new(arrived)));
                 }
                 // Keep the received data for the next start.
-                Err(_) if self.stops.load(Ordering::Relaxed) => return,
+                Err(_) if self.should_stop.load(Ordering::Relaxed) => return,
                 Err(error) => {
-                    let next_offset = self.give_up(index, &error, Duration::ZERO);
+                    let next_offset = self.abandon(index, &error, Duration::ZERO);
                     inbox.push(Input::ChunkWritten { index, next_offset });
                 }
             }
@@ -302,8 +303,8 @@ impl Side {
             let file = File::create(&self.path)?;
             tracing::info!(index = meta.index, "receiving a snapshot");
             let meta = meta.clone();
-            let growth = Growth::default();
-            self.open = Some(Incoming { meta, file, length: 0, synced: 0, growth });
+            let growth = TransferEstimator::default();
+            self.open = Some(IncomingFile { meta, file, length: 0, synced: 0, growth });
         } else if self.open.as_ref().is_none_or(|open| open.meta != *meta) {
             self.open = self.resume(meta)?;
         }
@@ -320,12 +321,13 @@ impl Side {
             open.file.sync_data()?;
             open.synced = open.length;
         }
-        self.arrival.set_progress(open.length, open.growth.look(&self.path, open.length));
+        self.arrival
+            .set_progress(open.length, open.growth.estimate_permille(&self.path, open.length));
         Ok(open.length)
     }
 
     /// Reopens the partial file after a restart, if it belongs to the same snapshot.
-    fn resume(&self, meta: &SnapshotMeta) -> io::Result<Option<Incoming>> {
+    fn resume(&self, meta: &SnapshotMeta) -> io::Result<Option<IncomingFile>> {
         let Some((found, length)) = keystore_file::verified_prefix(&self.path) else {
             return Ok(None);
         };
@@ -336,8 +338,8 @@ impl Side {
         file.set_len(length)?;
         tracing::info!(index = meta.index, bytes = length, "resuming a snapshot");
         let meta = meta.clone();
-        let growth = Growth::default();
-        Ok(Some(Incoming { meta, file, length, synced: 0, growth }))
+        let growth = TransferEstimator::default();
+        Ok(Some(IncomingFile { meta, file, length, synced: 0, growth }))
     }
 
     /// Verifies the complete snapshot, syncs it, and loads it once the old state has been freed.
@@ -346,7 +348,7 @@ impl Side {
         let Some(open) = self.open.take() else { return Err("nothing has arrived".to_owned()) };
         self.arrival.set_progress(0, 0);
         let file = || match File::open(&self.path) {
-            Ok(file) => Ok(Reading { file, stops: &self.stops }),
+            Ok(file) => Ok(InterruptibleFile { file, should_stop: &self.should_stop }),
             Err(error) => Err(error.to_string()),
         };
         let found = keystore_file::verify(&self.path, file()?, open.length)
@@ -390,7 +392,8 @@ impl Side {
     fn wait_for<T>(&self, answer: &mpsc::Receiver<T>) -> Option<T> {
         loop {
             match answer.recv_timeout(SHUTDOWN_POLL_INTERVAL) {
-                Err(mpsc::RecvTimeoutError::Timeout) if !self.stops.load(Ordering::Relaxed) => {}
+                Err(mpsc::RecvTimeoutError::Timeout)
+                    if !self.should_stop.load(Ordering::Relaxed) => {}
                 received => return received.ok(),
             }
         }
@@ -398,9 +401,9 @@ impl Side {
 
     /// Discards the incoming snapshot after `error`, and sleeps for `pause`. Returns the offset at
     /// which the transfer restarts, which is 0.
-    fn give_up(&mut self, index: Index, error: &str, pause: Duration) -> u64 {
+    fn abandon(&mut self, index: Index, error: &str, pause: Duration) -> u64 {
         // Log each error once, not every second.
-        if self.given_up.replace(error.to_owned()).as_deref() != Some(error) {
+        if self.last_error.replace(error.to_owned()).as_deref() != Some(error) {
             tracing::error!(
                 index,
                 error,
@@ -421,7 +424,7 @@ mod tests {
     use raft::{Membership, NodeId};
 
     use super::*;
-    use crate::runtime::inbox::{Arrival, Share};
+    use crate::runtime::inbox::{ClientBudget, InboxEvent};
     use state::keystore::KeystoreLimits;
 
     /// Waits for the next input to the server.
@@ -429,16 +432,16 @@ mod tests {
         let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
         runtime.block_on(inbox.wait());
         let mut events = Vec::new();
-        inbox.take_share(&Share::default(), &mut events);
+        inbox.take_within_budget(&ClientBudget::default(), &mut events);
         match events.pop() {
-            Some(Arrival::Replica(input)) if events.is_empty() => input,
+            Some(InboxEvent::Replica(input)) if events.is_empty() => input,
             _ => panic!("one input"),
         }
     }
 
     /// Writes a checkpoint to `path`, and returns its metadata and bytes.
     fn snapshot(path: &Path) -> (SnapshotMeta, Vec<u8>) {
-        let membership = Membership::of_voters([(NodeId(1), b"here".as_slice().into())]);
+        let membership = Membership::from_voters([(NodeId(1), b"here".as_slice().into())]);
         let meta = SnapshotMeta { index: 7, term: 1, membership };
         let mut keystore = Keystore::new(KeystoreLimits::default());
         keystore.advance(7);
@@ -456,7 +459,7 @@ mod tests {
         files.write(meta.clone(), 0, data.clone(), true);
         let Input::ReleaseState(reader) = next(&inbox) else { panic!("it needs room first") };
         reader.send(Keystore::new(KeystoreLimits::default())).unwrap();
-        let Input::Arrived(arrived) = next(&inbox) else { panic!("it is read") };
+        let Input::SnapshotReceived(arrived) = next(&inbox) else { panic!("it is read") };
         assert_eq!((arrived.meta, arrived.keystore.applied()), (meta.clone(), 7));
 
         // A damaged snapshot is rejected before the server releases its state.
@@ -478,6 +481,6 @@ mod tests {
         let Input::ReleaseState(_reader) = next(&inbox) else { panic!("it waits for room") };
         drop(files);
         assert_eq!(Arc::strong_count(&inbox), 1, "the thread has let go of everything");
-        assert_eq!(std::fs::read(side_path(&path)).unwrap(), data);
+        assert_eq!(std::fs::read(incoming_path(&path)).unwrap(), data);
     }
 }

@@ -24,7 +24,7 @@ use crate::runtime::inbox::Inbox;
 const THREADS: usize = 8;
 /// Syncs are overlapped if even the fastest recent sync took this long. On a faster disk, the
 /// smaller batches would only cost CPU time.
-const SLOW: Duration = Duration::from_micros(800);
+const SLOW_SYNC: Duration = Duration::from_micros(800);
 /// The minimum and maximum time between the starts of two syncs. Cloud disks often allow no more
 /// than 3,000 operations per second.
 const SPACING: (Duration, Duration) = (Duration::from_micros(350), Duration::from_millis(5));
@@ -87,7 +87,7 @@ impl Syncers {
     /// overlap.
     pub(super) fn spacing(&self) -> Option<Duration> {
         let fastest = Duration::from_micros(self.shared.fastest_us.load(Relaxed));
-        (fastest >= SLOW).then(|| (fastest / THREADS as u32).clamp(SPACING.0, SPACING.1))
+        (fastest >= SLOW_SYNC).then(|| (fastest / THREADS as u32).clamp(SPACING.0, SPACING.1))
     }
 
     /// Hands a batch to the next thread, which syncs and reports it. Blocks until that thread is

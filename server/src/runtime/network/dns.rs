@@ -17,16 +17,16 @@ use crate::config::FixedCluster;
 use crate::runtime::inbox::Inbox;
 
 /// The minimum time between two lookups of a name.
-const LOOK_UP_EVERY: Duration = Duration::from_secs(1);
+const LOOKUP_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The maximum time to wait for a lookup. A result that arrives later is kept for the next call.
-const WAIT: Duration = Duration::from_millis(100);
+const LOOKUP_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// The interval of the lookups in a fixed cluster.
-const FOLLOW_EVERY: Duration = Duration::from_secs(5);
+const RESOLVE_MEMBERS_EVERY: Duration = Duration::from_secs(5);
 
 /// Starts a lookup of `remote`. The receiver fails if no thread can be started.
-fn look_up(remote: &Remote) -> oneshot::Receiver<Vec<SocketAddr>> {
+fn start_lookup(remote: &Remote) -> oneshot::Receiver<Vec<SocketAddr>> {
     let (sender, found) = oneshot::channel();
     if let Remote::Address(address) = remote {
         let _ = sender.send(vec![*address]);
@@ -52,11 +52,11 @@ impl Lookups {
     /// Returns the addresses of `remote` if a lookup has finished since the last call, and starts a
     /// new lookup when one is due.
     pub(crate) async fn poll(&mut self, remote: &Remote) -> Option<Vec<SocketAddr>> {
-        if self.pending.is_none() && self.started.is_none_or(|at| at.elapsed() > LOOK_UP_EVERY) {
+        if self.pending.is_none() && self.started.is_none_or(|at| at.elapsed() > LOOKUP_INTERVAL) {
             self.started = Some(Instant::now());
-            self.pending = Some(look_up(remote));
+            self.pending = Some(start_lookup(remote));
         }
-        let found = tokio::time::timeout(WAIT, self.pending.as_mut()?).await.ok()?;
+        let found = tokio::time::timeout(LOOKUP_TIMEOUT, self.pending.as_mut()?).await.ok()?;
         self.pending = None;
         found.ok()
     }
@@ -64,7 +64,7 @@ impl Lookups {
 
 /// Periodically resolves the other members of a fixed cluster, and sends their addresses to the
 /// replica.
-pub(crate) async fn follow(cluster: FixedCluster, inbox: Arc<Inbox>) {
+pub(crate) async fn resolve_members(cluster: FixedCluster, inbox: Arc<Inbox>) {
     let FixedCluster { id: own, members, named, .. } = cluster;
     let others = named.into_iter().filter(|named| named.id != own);
     let record = |id| members.iter().find(|member| member.id == id).cloned();
@@ -74,9 +74,9 @@ pub(crate) async fn follow(cluster: FixedCluster, inbox: Arc<Inbox>) {
             for (remote, address) in
                 [(&mut named.peer, &mut info.peer), (&mut named.client, &mut info.client)]
             {
-                if let Ok(found) = look_up(remote).await {
+                if let Ok(found) = start_lookup(remote).await {
                     *address = found[0];
-                    remote.note(found[0]);
+                    remote.set_resolved_address(found[0]);
                 }
             }
         }
@@ -84,8 +84,8 @@ pub(crate) async fn follow(cluster: FixedCluster, inbox: Arc<Inbox>) {
         let members = others.iter().map(|(member, _)| member);
         let found = members
             .filter(|MemberRecord { info, .. }| is_found(info.peer) && is_found(info.client));
-        inbox.push(Input::LookedUp(found.cloned().collect()));
-        tokio::time::sleep(FOLLOW_EVERY).await;
+        inbox.push(Input::AddressesResolved(found.cloned().collect()));
+        tokio::time::sleep(RESOLVE_MEMBERS_EVERY).await;
     }
 }
 

@@ -25,31 +25,31 @@ pub(crate) struct LoneRead {
 
 /// What to do with a lone read that has arrived.
 #[derive(PartialEq, Eq, Debug)]
-pub(crate) enum Treatment {
+pub(crate) enum LoneReadAction {
     /// The read is new, so execute it.
     Execute,
     /// Send this earlier reply again, on a reliable lane.
-    Answer(Bytes),
+    Resend(Bytes),
     /// The read is outdated, or its reply is sent on a reliable lane anyway.
     Ignore,
 }
 
 impl LoneRead {
     /// Handles read `number` or its retransmission, which may arrive in either order.
-    pub(crate) fn arrives(&mut self, number: u64, is_repetition: bool) -> Treatment {
+    pub(crate) fn receive(&mut self, number: u64, is_repetition: bool) -> LoneReadAction {
         if number > self.number {
             *self = LoneRead { number, may_lose_reply: !is_repetition, reply: None };
-            return Treatment::Execute;
+            return LoneReadAction::Execute;
         }
         if number < self.number {
-            return Treatment::Ignore;
+            return LoneReadAction::Ignore;
         }
         self.may_lose_reply = false;
-        self.reply.take().map_or(Treatment::Ignore, Treatment::Answer)
+        self.reply.take().map_or(LoneReadAction::Ignore, LoneReadAction::Resend)
     }
 
     /// Returns whether the reply to batch `number` may be sent as a datagram.
-    pub(crate) fn may_lose(&self, number: u64) -> bool {
+    pub(crate) fn may_reply_by_datagram(&self, number: u64) -> bool {
         self.may_lose_reply && self.number == number
     }
 
@@ -66,21 +66,21 @@ mod tests {
     #[test]
     fn a_lost_reply_is_sent_again_and_not_computed_again() {
         let mut read = LoneRead::default();
-        assert_eq!(read.arrives(5, false), Treatment::Execute);
-        assert!(read.may_lose(5) && !read.may_lose(6));
+        assert_eq!(read.receive(5, false), LoneReadAction::Execute);
+        assert!(read.may_reply_by_datagram(5) && !read.may_reply_by_datagram(6));
         read.keep("END".into());
-        assert_eq!(read.arrives(4, true), Treatment::Ignore);
-        assert_eq!(read.arrives(5, true), Treatment::Answer("END".into()));
+        assert_eq!(read.receive(4, true), LoneReadAction::Ignore);
+        assert_eq!(read.receive(5, true), LoneReadAction::Resend("END".into()));
     }
 
     #[test]
     fn after_the_repetition_the_reply_goes_by_a_lane() {
         for repetition_is_first in [false, true] {
             let mut read = LoneRead::default();
-            assert_eq!(read.arrives(5, repetition_is_first), Treatment::Execute);
-            assert_eq!(read.may_lose(5), !repetition_is_first);
-            assert_eq!(read.arrives(5, !repetition_is_first), Treatment::Ignore);
-            assert!(!read.may_lose(5));
+            assert_eq!(read.receive(5, repetition_is_first), LoneReadAction::Execute);
+            assert_eq!(read.may_reply_by_datagram(5), !repetition_is_first);
+            assert_eq!(read.receive(5, !repetition_is_first), LoneReadAction::Ignore);
+            assert!(!read.may_reply_by_datagram(5));
         }
     }
 }

@@ -13,13 +13,14 @@ use tokio::sync::watch;
 use tools::backup::serve;
 use transport::{Endpoint, Lane, Link};
 
-use crate::runtime::inbox::{Arrival, Asker, Inbox};
+use crate::runtime::inbox::{BackupRequester, Inbox, InboxEvent};
 
 /// Starts handling the requests of the operator `who` on `link`.
 pub(crate) fn listen(link: &Link, who: &str, inbox: &Arc<Inbox>, access: &Arc<Access>) {
     let access = Arc::clone(access);
     let backups = Arc::clone(inbox);
-    let asked = move |asked| backups.push(Arrival::BackupAsked(Asker::Operator(asked)));
+    let asked =
+        move |asked| backups.push(InboxEvent::BackupAsked(BackupRequester::Operator(asked)));
     let inbox = Arc::clone(inbox);
     let operator = link.clone();
     let name = who.to_owned();
@@ -27,15 +28,15 @@ pub(crate) fn listen(link: &Link, who: &str, inbox: &Arc<Inbox>, access: &Arc<Ac
         match ToLb::from_json(frame) {
             Ok(ToLb::Operate(order)) => {
                 if order == Order::ResetTime {
-                    audit::note(&name, operator.remote(), "reset-time");
+                    audit::record(&name, operator.remote(), "reset-time");
                 }
-                inbox.push(Arrival::Order(operator.clone(), order));
+                inbox.push(InboxEvent::Order(operator.clone(), order));
             }
-            Ok(ToLb::Survey) => inbox.push(Arrival::Survey(operator.clone())),
+            Ok(ToLb::Survey) => inbox.push(InboxEvent::Survey(operator.clone())),
             Ok(ToLb::Save(save)) => {
                 let access = Arc::clone(&access);
                 let operator = operator.clone();
-                tokio::task::spawn_blocking(move || answer(&operator, access.save(&save)));
+                tokio::task::spawn_blocking(move || send_outcome(&operator, access.save(&save)));
             }
             _ => return false,
         }
@@ -44,7 +45,7 @@ pub(crate) fn listen(link: &Link, who: &str, inbox: &Arc<Inbox>, access: &Arc<Ac
 }
 
 /// Sends the outcome of an order to the operator.
-pub(crate) fn answer(link: &Link, outcome: OrderOutcome) {
+pub(crate) fn send_outcome(link: &Link, outcome: OrderOutcome) {
     let json = ToServer::Operated(outcome).to_json().into_bytes();
     if let Err(error) = link.send(Lane::Control, &json) {
         tracing::debug!(%error, "an operator has disconnected");
@@ -59,7 +60,7 @@ impl Servers for Members {
         self.0.borrow().members.iter().map(|it| (it.info.name.clone(), it.info.peer)).collect()
     }
 
-    fn ask(&self, peer: SocketAddr, save: &Save) -> Result<OrderOutcome, String> {
-        transport::ask_to_save(peer, &self.1.key(), save)
+    fn request_save(&self, peer: SocketAddr, save: &Save) -> Result<OrderOutcome, String> {
+        transport::request_save(peer, &self.1.key(), save)
     }
 }

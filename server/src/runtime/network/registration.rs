@@ -15,7 +15,7 @@ use base::os::dns::Remote;
 use base::os::sync::locked;
 use bytes::Bytes;
 use cluster::control::{Hello, Party, Report, SentinelInfo, ToLb, ToServer};
-use cluster::forward::{PROGRESS_FRAME, number_of_requests};
+use cluster::forward::{PROGRESS_FRAME, attempt_number};
 use cluster::ids::FolderId;
 use cluster::json::Json;
 use frontend::{Batch, Direct, DirectServer, Service};
@@ -28,12 +28,12 @@ use tokio::task::JoinSet;
 use transport::{ConnectError, Endpoint, Lane, Link, Receive};
 
 use super::dns::Lookups;
-use super::lone_read::Treatment;
-use crate::config::{Progress, ProgressFn};
-use crate::runtime::inbox::{Arrival, Inbox, LbLink};
+use super::lone_read::LoneReadAction;
+use crate::config::{ProgressFn, StartupStep};
+use crate::runtime::inbox::{Inbox, InboxEvent, LbLink};
 
 /// The delay before reconnecting after a lost link or a failed attempt.
-const REDIAL_PAUSE: Duration = Duration::from_millis(50);
+const RECONNECT_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The delay before reconnecting if the node is not a load balancer, or refuses this server. It is
 /// short enough that a load balancer starting at that address hears from the members within its
@@ -42,7 +42,7 @@ const REFUSED_PAUSE: Duration = Duration::from_millis(400);
 
 /// The delay before reconnecting to a load balancer that is already connected under another
 /// address.
-const KNOWN_PAUSE: Duration = Duration::from_secs(5);
+const DUPLICATE_PAUSE: Duration = Duration::from_secs(5);
 
 /// The delay between dialing successive addresses of one name. Without it, a load balancer with two
 /// addresses would get two links.
@@ -53,10 +53,10 @@ const HEAD_START: Duration = Duration::from_millis(250);
 const REPORT_FAILURE_AFTER: Duration = Duration::from_millis(4000);
 
 /// How late the replica's periodic report may be before the previous report is resent.
-const LATE: Duration = Duration::from_millis(10);
+const REPORT_GRACE: Duration = Duration::from_millis(10);
 
 /// The counter from which links to load balancers get their numbers.
-static LINKS: AtomicU64 = AtomicU64::new(0);
+static NEXT_LINK_NUMBER: AtomicU64 = AtomicU64::new(0);
 
 /// Receives the frames of one link to a load balancer, and passes them to the inbox.
 struct LbReceiver {
@@ -64,7 +64,7 @@ struct LbReceiver {
     lb: SocketAddr,
     link: Arc<LbLink>,
     /// The id of this server's data directory when the link was opened.
-    folder: FolderId,
+    dir_id: FolderId,
 }
 
 impl Service for LbReceiver {
@@ -74,12 +74,12 @@ impl Service for LbReceiver {
 }
 
 impl DirectServer for LbReceiver {
-    fn folder(&self) -> FolderId {
-        self.folder
+    fn dir_id(&self) -> FolderId {
+        self.dir_id
     }
 
     fn forward(&self, number: u64, ids: WriteIds, batch: Batch) {
-        self.inbox.push(Arrival::Direct {
+        self.inbox.push(InboxEvent::Direct {
             link: Arc::clone(&self.link),
             number,
             ids,
@@ -90,21 +90,21 @@ impl DirectServer for LbReceiver {
 
 impl LbReceiver {
     fn route(&self, frame: Bytes) {
-        self.inbox.push(Arrival::Routed { link: Arc::clone(&self.link), frame });
+        self.inbox.push(InboxEvent::Routed { link: Arc::clone(&self.link), frame });
     }
 
     /// Handles a frame that a load balancer may send as a datagram. This is either a question about
     /// who the leader is, or a *lone read*: a read sent while nothing else was in flight. A lone
     /// read is executed only once, even if it is retransmitted.
     fn route_once(&self, frame: Bytes, is_repetition: bool) {
-        let Some(number) = number_of_requests(&frame) else { return self.route(frame) };
-        let treatment = locked(&self.link.lone_read).arrives(number, is_repetition);
+        let Some(number) = attempt_number(&frame) else { return self.route(frame) };
+        let treatment = locked(&self.link.lone_read).receive(number, is_repetition);
         match treatment {
-            Treatment::Execute => self.route(frame),
+            LoneReadAction::Execute => self.route(frame),
             // The reply is short enough for this lane, so the send fails only if the link has
             // failed.
-            Treatment::Answer(reply) => _ = self.link.link.send(Lane::Urgent, &reply),
-            Treatment::Ignore => {}
+            LoneReadAction::Resend(reply) => _ = self.link.link.send(Lane::Urgent, &reply),
+            LoneReadAction::Ignore => {}
         }
     }
 }
@@ -123,7 +123,7 @@ impl Receive for LbReceiver {
             }
         }
         match ToServer::from_json(&frame) {
-            Ok(ToServer::RegisterWith { lb }) => self.inbox.push(Arrival::Introduced(lb)),
+            Ok(ToServer::RegisterWith { lb }) => self.inbox.push(InboxEvent::Introduced(lb)),
             // Ignore an answer on a closed link: this server may have registered again since.
             Ok(ToServer::Registered { .. }) if self.link.link.is_closed() => {}
             Ok(message) => self.inbox.push(Input::FromLb { lb: self.lb, message }),
@@ -139,7 +139,7 @@ impl Receive for LbReceiver {
 
     fn closed(&self, reason: String) {
         tracing::info!(lb = %self.lb, reason, "load balancer lost");
-        self.inbox.push(Arrival::LbLost(self.link.number));
+        self.inbox.push(InboxEvent::LbLost(self.link.number));
     }
 }
 
@@ -159,7 +159,7 @@ pub(crate) struct Lb {
     /// The file with this server's cluster key, which the load balancer must have as well.
     pub(crate) key_file: PathBuf,
     /// The load balancers that this server has links to.
-    pub(crate) linked: Linked,
+    pub(crate) linked: LinkedLbs,
     /// Whether the server's list contains other load balancers.
     pub(crate) has_others: bool,
     /// Set if this process has a load balancer, which may be this one.
@@ -170,7 +170,7 @@ pub(crate) struct Lb {
 /// balancer that is listed by name may also be introduced by its address, and two links to it would
 /// keep replacing each other.
 #[derive(Clone, Default)]
-pub(crate) struct Linked(Arc<Mutex<Vec<LinkedLb>>>);
+pub(crate) struct LinkedLbs(Arc<Mutex<Vec<LinkedLb>>>);
 
 struct LinkedLb {
     process: u64,
@@ -178,12 +178,12 @@ struct LinkedLb {
     sentinel: Option<SentinelInfo>,
 }
 
-impl Linked {
+impl LinkedLbs {
     fn with<T>(&self, act: impl FnOnce(&mut Vec<LinkedLb>) -> T) -> T {
         act(&mut locked(&self.0))
     }
 
-    fn has(&self, process: u64) -> bool {
+    fn contains(&self, process: u64) -> bool {
         self.with(|linked| linked.iter().any(|it| it.process == process))
     }
 
@@ -232,11 +232,11 @@ pub(crate) async fn keep_registered(
     while !listed.iter().any(|addresses| addresses.borrow().first() == Some(&listed_at)) {
         if let Some(mut found) = lookups.poll(&remote).await {
             found.sort_by_key(|at| *at != listed_at);
-            remote.note(found[0]);
+            remote.set_resolved_address(found[0]);
             addresses.send_replace(found);
         }
         let to_dial = addresses.borrow().clone();
-        let mut pause = REDIAL_PAUSE;
+        let mut pause = RECONNECT_INTERVAL;
         match dial(&endpoint, &to_dial, last_connected.elapsed()).await {
             // A load balancer that predates standbys would have this server admitted as a voter.
             Ok((_, link, hello))
@@ -247,7 +247,7 @@ pub(crate) async fn keep_registered(
                     "load balancer {remote} runs a release without standbys: upgrade it first"
                 );
                 report_failure_once(&progress, &mut is_reported, lb, true, why);
-                pause = KNOWN_PAUSE;
+                pause = DUPLICATE_PAUSE;
             }
             // The name now resolves to another address, which may change which load balancer may
             // found a cluster. A server without a cluster therefore restarts all registrations.
@@ -255,23 +255,23 @@ pub(crate) async fn keep_registered(
                 if at != listed_at && has_others && knows_no_cluster(&reports.borrow()) =>
             {
                 link.close("this server registers again");
-                remote.note(at);
-                inbox.push(Arrival::LbMoved(Box::new(remote.clone())));
+                remote.set_resolved_address(at);
+                inbox.push(InboxEvent::LbMoved(Box::new(remote.clone())));
             }
             // This load balancer already has a link under another name or address. If this
             // registration is for a bare address, keep the existing link. If it is for a name,
             // replace the existing link after a while: that link may belong to a stale name, which
             // is only resolved again once its link has closed.
             Ok((_, link, Hello { from: Party::LoadBalancer { process, .. }, .. }))
-                if linked.has(process)
+                if linked.contains(process)
                     && (remote.host().is_empty()
                         || duplicate_since
-                            .is_none_or(|at: Instant| at.elapsed() < KNOWN_PAUSE)) =>
+                            .is_none_or(|at: Instant| at.elapsed() < DUPLICATE_PAUSE)) =>
             {
                 link.close("this server knows the load balancer by another address");
                 is_reported = true;
                 duplicate_since.get_or_insert_with(Instant::now);
-                pause = if remote.host().is_empty() { KNOWN_PAUSE } else { REFUSED_PAUSE };
+                pause = if remote.host().is_empty() { DUPLICATE_PAUSE } else { REFUSED_PAUSE };
             }
             // The normal case: receive from the link and send reports until it closes.
             Ok((
@@ -285,16 +285,16 @@ pub(crate) async fn keep_registered(
                 linked
                     .with(|linked| linked.push(LinkedLb { process, link: link.clone(), sentinel }));
                 tracing::info!(lb = %link.remote(), "load balancer reached");
-                let number = LINKS.fetch_add(1, Ordering::Relaxed);
+                let number = NEXT_LINK_NUMBER.fetch_add(1, Ordering::Relaxed);
                 let known = Arc::new(LbLink {
                     number,
                     newest: versions.newest,
                     link: link.clone(),
                     lone_read: Mutex::default(),
                 });
-                let folder = reports.borrow().info.folder;
+                let dir_id = reports.borrow().info.folder;
                 let receiver =
-                    Arc::new(LbReceiver { inbox: Arc::clone(&inbox), lb, link: known, folder });
+                    Arc::new(LbReceiver { inbox: Arc::clone(&inbox), lb, link: known, dir_id });
                 link.start(receiver.clone());
                 let direct = direct.as_ref().filter(|it| it.is_load_balancer(process));
                 direct.inspect(|it| it.set_server(Some(receiver)));
@@ -302,7 +302,7 @@ pub(crate) async fn keep_registered(
                 link.close("this server cannot report");
                 linked.remove_closed();
                 // Do not clear the receiver if a newer link to the same process has set its own.
-                direct.filter(|_| !linked.has(process)).inspect(|it| it.set_server(None));
+                direct.filter(|_| !linked.contains(process)).inspect(|it| it.set_server(None));
                 last_connected = Instant::now();
             }
             Ok((_, link, _)) => {
@@ -320,7 +320,7 @@ pub(crate) async fn keep_registered(
             Err(errors) => {
                 tracing::debug!(%lb, ?errors, "load balancer not reached");
                 let soonest = errors.iter().map(ConnectError::retry_after).min();
-                pause = soonest.unwrap_or_default().clamp(REDIAL_PAUSE, REFUSED_PAUSE);
+                pause = soonest.unwrap_or_default().clamp(RECONNECT_INTERVAL, REFUSED_PAUSE);
                 if let Some(why) = errors.iter().find_map(|error| refusal(error, &key_file)) {
                     report_failure_once(&progress, &mut is_reported, lb, true, why);
                 } else if started.elapsed() > REPORT_FAILURE_AFTER {
@@ -390,7 +390,7 @@ fn report_failure_once(
     if !*is_reported {
         *is_reported = true;
         tracing::warn!(why, "not registered");
-        progress(Progress::NotRegistered { lb, refuses, why });
+        progress(StartupStep::NotRegistered { lb, refuses, why });
     }
 }
 
@@ -398,7 +398,7 @@ fn report_failure_once(
 async fn report_while_open(
     link: &Link,
     may_found: bool,
-    linked: &Linked,
+    linked: &LinkedLbs,
     reports: &mut watch::Receiver<Report>,
     messages: &mut mpsc::UnboundedReceiver<ToLb>,
 ) {
@@ -414,7 +414,7 @@ async fn report_while_open(
         message = tokio::select! {
             Some(message) = messages.recv() => message,
             Ok(()) = reports.changed() => report(&reports.borrow_and_update()),
-            () = tokio::time::sleep(REPORT_INTERVAL + LATE) => report(&reports.borrow()),
+            () = tokio::time::sleep(REPORT_INTERVAL + REPORT_GRACE) => report(&reports.borrow()),
             _ = link.closed() => return,
         };
     }

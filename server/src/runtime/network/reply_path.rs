@@ -8,63 +8,63 @@ use std::time::{Duration, Instant};
 use base::os::sync::locked;
 use bytes::{Buf, BytesMut};
 use cluster::forward;
-use cluster::forward::BatchAnswer;
-use frontend::{Counters, Finish, Finished, Sender};
-use model::limits::SMALL_BYTES;
-use model::request::poll::KeysAnswer;
+use cluster::forward::BatchReply;
+use frontend::{BatchOrigin, Counters, FinishedBatch, Sender};
+use model::limits::MAX_SMALL_BATCH_BYTES;
+use model::request::poll::KeysReply;
 use replica::control::pending_member;
 use replica::requests::{ForwardId, Forwarder, Rejection};
 use transport::{Lane, Link, MAX_DATAGRAM_BYTES, SendError};
 
 use crate::runtime::Resources;
-use crate::runtime::inbox::{Arrival, LbLink};
+use crate::runtime::inbox::{InboxEvent, LbLink};
 
 /// Sends the replies to a forwarded batch back to its sender.
 pub(crate) struct ForwardOrigin {
     pub(crate) link: Link,
     pub(crate) number: u64,
     /// Set if the batch is a lone read (a single read sent as a datagram) from this load balancer.
-    pub(crate) lone_of: Option<Arc<LbLink>>,
+    pub(crate) lone_read_link: Option<Arc<LbLink>>,
     pub(crate) counters: Arc<Counters>,
     /// The time at which the batch arrived.
     pub(crate) arrived: Instant,
 }
 
-impl Finish for ForwardOrigin {
-    fn finish(&self, finished: Finished) {
+impl BatchOrigin for ForwardOrigin {
+    fn finish(&self, finished: FinishedBatch) {
         // If the batch was dropped, the driver sends a refusal itself.
         if finished.complete {
             let took = self.arrived.elapsed();
             if self.counters.slow().is_slow(took) {
-                let Finished { requests, waits, .. } = &finished;
+                let FinishedBatch { requests, waits, .. } = &finished;
                 let sender = Sender::Node(self.link.remote());
-                self.counters.slow().batch(sender, requests, waits, took);
+                self.counters.slow().log_batch(sender, requests, waits, took);
             }
-            match &self.lone_of {
-                Some(lb) => answer_lone(lb, self.number, finished.into_answer()),
-                None => answer(&self.link, self.number, finished.into_answer()),
+            match &self.lone_read_link {
+                Some(lb) => send_lone_reply(lb, self.number, finished.into_forward_reply()),
+                None => send_reply(&self.link, self.number, finished.into_forward_reply()),
             }
         }
     }
 
-    fn take_receipt(&self, receipt: &KeysAnswer) -> bool {
+    fn take_receipt(&self, receipt: &KeysReply) -> bool {
         let encode = |out: &mut BytesMut| forward::encode_receipt(self.number, receipt, out);
         self.link.send_with(Lane::Request, encode).is_ok()
     }
 }
 
 /// The delay before retrying a rejection on a link whose send queue is full.
-const ROOM_PAUSE: Duration = Duration::from_millis(20);
+const QUEUE_FULL_PAUSE: Duration = Duration::from_millis(20);
 
 /// Sends the replies to a forwarder's batch `number`. Large replies use a separate lane, so that a
 /// small reply does not wait behind megabytes that other clients requested.
-fn answer(link: &Link, number: u64, reply: BatchAnswer) {
-    let (lane, sent) = if reply.replies.len() <= SMALL_BYTES {
+fn send_reply(link: &Link, number: u64, reply: BatchReply) {
+    let (lane, sent) = if reply.replies.len() <= MAX_SMALL_BATCH_BYTES {
         let encode = |out: &mut BytesMut| reply.encode(number, out);
         (Lane::Request, link.send_with(Lane::Request, encode))
     } else {
-        let mut head = BytesMut::with_capacity(forward::HEAD_BYTES);
-        reply.encode_head(number, &mut head);
+        let mut head = BytesMut::with_capacity(forward::MAX_HEADER_BYTES);
+        reply.encode_header(number, &mut head);
         (Lane::Large, link.send_long(Lane::Large, head.chain(reply.replies)))
     };
     if let Err(error) = sent {
@@ -73,11 +73,11 @@ fn answer(link: &Link, number: u64, reply: BatchAnswer) {
 }
 
 /// Sends the replies to a lone read, as a datagram if possible.
-fn answer_lone(lb: &LbLink, number: u64, reply: BatchAnswer) {
+fn send_lone_reply(lb: &LbLink, number: u64, reply: BatchReply) {
     let bytes = reply.frame_bytes();
     let mut read = locked(&lb.lone_read);
-    if bytes > MAX_DATAGRAM_BYTES || !read.may_lose(number) {
-        return answer(&lb.link, number, reply);
+    if bytes > MAX_DATAGRAM_BYTES || !read.may_reply_by_datagram(number) {
+        return send_reply(&lb.link, number, reply);
     }
     let mut frame = BytesMut::with_capacity(bytes);
     reply.encode(number, &mut frame);
@@ -96,7 +96,7 @@ fn refuse_later(link: &Link, lane: Lane, number: u64, why: Rejection, error: Sen
         tokio::spawn(async move {
             let refuse = |out: &mut BytesMut| forward::encode_rejection(number, why, out);
             while link.send_with(lane, refuse) == Err(SendError::Full) {
-                tokio::time::sleep(ROOM_PAUSE).await;
+                tokio::time::sleep(QUEUE_FULL_PAUSE).await;
             }
         });
     }
@@ -118,9 +118,12 @@ impl LbLinks {
 
     /// Returns the sender of batch `id`, if the batch is a lone read whose reply may be sent as a
     /// datagram.
-    pub(crate) fn lone_of(&self, id: ForwardId) -> Option<Arc<LbLink>> {
+    pub(crate) fn lone_read_link(&self, id: ForwardId) -> Option<Arc<LbLink>> {
         let Forwarder::LoadBalancer(link) = id.from else { return None };
-        self.0.get(&link).filter(|lb| locked(&lb.lone_read).may_lose(id.number)).cloned()
+        self.0
+            .get(&link)
+            .filter(|lb| locked(&lb.lone_read).may_reply_by_datagram(id.number))
+            .cloned()
     }
 
     pub(crate) fn lost(&mut self, number: u64) {
@@ -132,10 +135,12 @@ impl LbLinks {
 const SHUTDOWN_GRACE: Duration = Duration::from_millis(25);
 
 /// If `event` is a batch from a load balancer, replies that it was not executed.
-pub(crate) fn refuse(event: &Arrival) {
+pub(crate) fn refuse(event: &InboxEvent) {
     let (link, refusal) = match event {
-        Arrival::Routed { link, frame } => (&link.link, pending_member::refusal(frame)),
-        Arrival::Direct { link, number, .. } => (&link.link, Some((*number, Rejection::NotLeader))),
+        InboxEvent::Routed { link, frame } => (&link.link, pending_member::rejection_for(frame)),
+        InboxEvent::Direct { link, number, .. } => {
+            (&link.link, Some((*number, Rejection::NotLeader)))
+        }
         _ => return,
     };
     let Some((number, why)) = refusal else { return };
@@ -220,8 +225,8 @@ mod tests {
         answers
     }
 
-    fn replies(bytes: &Bytes) -> BatchAnswer {
-        let mut answer = BatchAnswer::default();
+    fn replies(bytes: &Bytes) -> BatchReply {
+        let mut answer = BatchReply::default();
         answer.replies.share(bytes.clone());
         answer
     }
@@ -229,13 +234,15 @@ mod tests {
     #[tokio::test]
     async fn reply_dropped_on_a_full_lane_is_reported_as_lost() {
         test_clock::start();
-        for (lane, size) in [(Lane::Request, SMALL_BYTES), (Lane::Large, SMALL_BYTES + 1)] {
+        for (lane, size) in
+            [(Lane::Request, MAX_SMALL_BATCH_BYTES), (Lane::Large, MAX_SMALL_BATCH_BYTES + 1)]
+        {
             let (to, from, _endpoints) = link().await;
             // Fill the lane, so that not even a rejection fits.
             for bytes in [1 << 20, 1 << 10, 1] {
                 while to.send(lane, &vec![0; bytes]).is_ok() {}
             }
-            answer(&to, 7, replies(&vec![0; size].into()));
+            send_reply(&to, 7, replies(&vec![0; size].into()));
             assert_eq!(answers(&from, 1).await, [(7, ForwardReply::Refused(Rejection::Lost))]);
         }
     }
@@ -247,9 +254,9 @@ mod tests {
         let large = Bytes::from(vec![7; 1 << 20]);
         let small = Bytes::from_static(b"STORED\r\n");
         for number in 0..50 {
-            answer(&to, number, replies(&large));
+            send_reply(&to, number, replies(&large));
         }
-        answer(&to, 50, replies(&small));
+        send_reply(&to, 50, replies(&small));
         let answers = answers(&from, 51).await;
         // The small reply may wait for data already in flight, but not for the queued large
         // replies.

@@ -18,7 +18,7 @@ use replica::control::Input;
 use tokio::time::timeout;
 use transport::{Endpoint, Lane, Link, Receive};
 
-use crate::runtime::inbox::{Arrival, Inbox};
+use crate::runtime::inbox::{Inbox, InboxEvent};
 
 /// How long a link is kept open, because closing it would discard a claim that is still in flight.
 const OPEN_FOR: Duration = Duration::from_secs(1);
@@ -56,7 +56,7 @@ pub(crate) async fn seek(
     if let Ok((link, hello)) = endpoint.connect(address).await
         && rival_in(&hello, own).is_some()
     {
-        inbox.push(Arrival::Link { link, hello });
+        inbox.push(InboxEvent::Link { link, hello });
     }
 }
 

@@ -19,19 +19,19 @@ use cluster::control::{Hello, Incarnation, MemberRecord, Party, Reached};
 use cluster::forward::PROGRESS_FRAME;
 use cluster::ids::{ClusterId, ServerId};
 use raft::{Envelope, Index, Message, NodeId};
-use replica::control::membership::gate::{Gate, TurnedAway, no_member};
-use replica::control::network::{dials_after, wire};
+use replica::control::membership::gate::{Gate, LinkRefusal, removed_message};
+use replica::control::network::{dial_delay, wire};
 use state::command::Payload;
 use tokio::time::Instant;
 use transport::{Endpoint, Lane, Link, Receive};
 
-use crate::runtime::inbox::{Arrival, Inbox};
+use crate::runtime::inbox::{Inbox, InboxEvent};
 
 /// The delay before redialing after a link was lost.
-const REDIAL_PAUSE: Duration = Duration::from_millis(20);
+const RECONNECT_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The maximum delay before redialing an address at which a different node was found.
-const LONGEST_PAUSE: Duration = Duration::from_secs(1);
+const MAX_REDIAL_PAUSE: Duration = Duration::from_secs(1);
 
 /// How long to wait for a snapshot chunk's acknowledgement before the chunk may be resent on the
 /// same link. The time counts from when the chunk has been fully sent.
@@ -39,18 +39,18 @@ const REPEAT_CHUNK_AFTER: Duration = Duration::from_secs(2);
 
 /// The counter from which links get their numbers. It is process-wide, so that late frames from a
 /// closed link are never attributed to a new link, even after this server has changed its id.
-static LINKS: AtomicU64 = AtomicU64::new(1);
+static NEXT_LINK_NUMBER: AtomicU64 = AtomicU64::new(1);
 
 /// The identity of this server, for checks of incoming links.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Me {
+pub(crate) struct OwnIdentity {
     pub(crate) cluster: ClusterId,
     pub(crate) id: NodeId,
 }
 
 /// The links of one server.
 pub(crate) struct Transport {
-    me: Me,
+    me: OwnIdentity,
     endpoint: Endpoint,
     inbox: Arc<Inbox>,
     /// Decides which servers may open a link.
@@ -60,7 +60,7 @@ pub(crate) struct Transport {
     /// The members' addresses according to a load balancer, which may be more recent while there is
     /// no leader. A link is attributed to whichever server answers, regardless of which one was
     /// dialed.
-    whereabouts: BTreeMap<NodeId, SocketAddr>,
+    reported_addresses: BTreeMap<NodeId, SocketAddr>,
     peers: BTreeMap<NodeId, Peer>,
     /// Returns whether to drop the frames from a peer. Only the tests of programs that embed a
     /// server cut links.
@@ -85,13 +85,13 @@ struct Peer {
 /// A chunk of a snapshot that was passed to a link.
 struct SentChunk {
     /// The link, the snapshot's index and the chunk's offset.
-    what: (u64, Index, u64),
+    id: (u64, Index, u64),
     /// The link's sent-bytes counter must reach at least this value before the chunk can have been
     /// fully sent.
-    leaves_at: u64,
+    sent_after_bytes: u64,
     /// The last time at which the chunk was known to be still waiting, at least in part, to be
     /// sent.
-    waits_since: Instant,
+    last_queued_at: Instant,
 }
 
 /// Passes the frames of one link to the driver.
@@ -103,7 +103,7 @@ struct PeerReceiver {
 
 impl Receive for PeerReceiver {
     fn frame(&self, lane: Lane, frame: Bytes) {
-        self.inbox.push(Arrival::Frame { from: self.from, link: self.link, lane, frame });
+        self.inbox.push(InboxEvent::Frame { from: self.from, link: self.link, lane, frame });
     }
 
     fn piece(&self) {
@@ -111,19 +111,19 @@ impl Receive for PeerReceiver {
     }
 
     fn closed(&self, reason: String) {
-        self.inbox.push(Arrival::LinkClosed { from: self.from, link: self.link, reason });
+        self.inbox.push(InboxEvent::LinkClosed { from: self.from, link: self.link, reason });
     }
 }
 
 impl Transport {
-    pub(crate) fn new(me: Me, endpoint: Endpoint, inbox: Arc<Inbox>) -> Self {
-        let (addresses, whereabouts, peers, is_cut_from) = Default::default();
+    pub(crate) fn new(me: OwnIdentity, endpoint: Endpoint, inbox: Arc<Inbox>) -> Self {
+        let (addresses, reported_addresses, peers, is_cut_from) = Default::default();
         let gate = Gate::new(me.cluster, me.id);
-        Transport { me, endpoint, inbox, gate, addresses, whereabouts, peers, is_cut_from }
+        Transport { me, endpoint, inbox, gate, addresses, reported_addresses, peers, is_cut_from }
     }
 
     /// Drops all frames from the peers for which `is_cut_from` returns `true`.
-    pub(crate) fn cut_by(&mut self, is_cut_from: CutFrom) {
+    pub(crate) fn set_link_filter(&mut self, is_cut_from: CutFrom) {
         self.is_cut_from = Some(is_cut_from);
     }
 
@@ -136,8 +136,8 @@ impl Transport {
 
     /// Records the incarnations in the committed membership. Call this before
     /// [`Self::set_members`].
-    pub(crate) fn set_noted(&mut self, committed: &[MemberRecord]) {
-        self.gate.set_noted(committed);
+    pub(crate) fn set_committed_incarnations(&mut self, committed: &[MemberRecord]) {
+        self.gate.set_committed(committed);
     }
 
     /// Updates the set of members with which to keep links.
@@ -160,17 +160,17 @@ impl Transport {
             members.iter().map(|member| (NodeId(member.id.0), member.info.peer)).collect();
         if self.addresses != addresses {
             // Discard the addresses from load balancers, which predate this membership entry.
-            self.whereabouts.clear();
+            self.reported_addresses.clear();
             self.addresses = addresses;
         }
-        self.let_go(replicating_to);
+        self.prune_removed(replicating_to);
         for member in members.iter().filter(|member| member.id.0 != self.me.id.0) {
             self.peers.entry(NodeId(member.id.0)).or_default().is_known = true;
         }
         let mut turned_away = Vec::new();
         for (id, why) in outdated {
             if let Some((_, link)) = self.peers.get_mut(&id).and_then(|peer| peer.link.take()) {
-                turn_away(&link, &why);
+                reject_link(&link, &why);
                 turned_away.push(id);
             }
         }
@@ -184,28 +184,29 @@ impl Transport {
     }
 
     /// Closes the links to removed members, except those in `replicating_to`.
-    pub(crate) fn let_go(&mut self, replicating_to: &[NodeId]) {
+    pub(crate) fn prune_removed(&mut self, replicating_to: &[NodeId]) {
         let addresses = &self.addresses;
         self.peers.retain(|id, peer| {
             let keep = !peer.is_known || addresses.contains_key(id) || replicating_to.contains(id);
             if let (false, Some((_, link))) = (keep, &peer.link) {
-                link.close(&no_member(*id));
+                link.close(&removed_message(*id));
             }
             keep
         });
     }
 
     /// Returns whether a removed member is still tracked as a peer.
-    pub(crate) fn keeps_removed(&self) -> bool {
+    pub(crate) fn has_removed_peers(&self) -> bool {
         let removed =
             |(id, peer): (&NodeId, &Peer)| peer.is_known && !self.addresses.contains_key(id);
         self.peers.iter().any(removed)
     }
 
     /// Records the members' addresses as reported by a load balancer, and dials the members there.
-    pub(crate) fn set_whereabouts(&mut self, members: &[(ServerId, SocketAddr)]) {
+    pub(crate) fn set_reported_addresses(&mut self, members: &[(ServerId, SocketAddr)]) {
         let members = members.iter().map(|(id, at)| (NodeId(id.0), *at));
-        self.whereabouts = members.filter(|(id, _)| self.addresses.contains_key(id)).collect();
+        self.reported_addresses =
+            members.filter(|(id, _)| self.addresses.contains_key(id)).collect();
         self.update_diallers();
     }
 
@@ -220,8 +221,8 @@ impl Transport {
     /// this server is responsible for dialing it. The first attempt is delayed by at least `pause`.
     fn update_dialler(&mut self, id: NodeId, pause: Duration) {
         let mut addresses = self.addresses.clone();
-        addresses.extend(&self.whereabouts);
-        let after = dials_after(self.me.id, id, &addresses);
+        addresses.extend(&self.reported_addresses);
+        let after = dial_delay(self.me.id, id, &addresses);
         let Some(peer) = self.peers.get_mut(&id) else { return };
         let (Some(after), Some(&address), None) = (after, addresses.get(&id), &peer.link) else {
             peer.dialler = None;
@@ -250,12 +251,12 @@ impl Transport {
             match self.gate.check(caller, acknowledged, self.other_live_address(caller, link)) {
                 Ok(from) => from,
                 Err(why) => {
-                    turn_away(link, &why);
+                    reject_link(link, &why);
                     return None;
                 }
             };
-        self.gate.enters(from, caller);
-        let number = LINKS.fetch_add(1, Ordering::Relaxed);
+        self.gate.record_process(from, caller);
+        let number = NEXT_LINK_NUMBER.fetch_add(1, Ordering::Relaxed);
         let peer = self.peers.entry(from).or_default();
         peer.dialler = None;
         let old = peer.link.replace((number, link.clone()));
@@ -281,17 +282,17 @@ impl Transport {
     }
 
     /// Returns whether the peer closed this link because it permanently rejects this server.
-    pub(crate) fn is_turned_away(&self, from: NodeId, link: u64) -> bool {
-        self.link(from).is_some_and(|(number, known)| *number == link && known.is_turned_away())
+    pub(crate) fn is_rejected(&self, from: NodeId, link: u64) -> bool {
+        self.link(from).is_some_and(|(number, known)| *number == link && known.is_rejected())
     }
 
     /// Removes a lost link and starts redialing. Returns `false` if a newer link had already
     /// replaced it.
-    pub(crate) fn lost(&mut self, from: NodeId, link: u64) -> bool {
+    pub(crate) fn handle_link_lost(&mut self, from: NodeId, link: u64) -> bool {
         match self.peers.get_mut(&from) {
             Some(peer) if peer.link.as_ref().is_some_and(|(number, _)| *number == link) => {
                 peer.link = None;
-                self.update_dialler(from, REDIAL_PAUSE);
+                self.update_dialler(from, RECONNECT_INTERVAL);
                 true
             }
             _ => false,
@@ -303,7 +304,7 @@ impl Transport {
         let link = self.peers.get_mut(&peer).and_then(|peer| peer.link.take());
         if let Some((_, link)) = &link {
             link.close(why);
-            self.update_dialler(peer, REDIAL_PAUSE);
+            self.update_dialler(peer, RECONNECT_INTERVAL);
         }
         link.is_some()
     }
@@ -335,7 +336,7 @@ impl Transport {
                 wire::encode(envelope, out);
             };
             let lane = wire::lane_of(&envelope.message);
-            let sent = match wire::share(envelope) {
+            let sent = match wire::encode_shared(envelope) {
                 Some(frame) => link.send_shared(lane, frame),
                 None if wire::may_be_datagram(&envelope.message) => {
                     link.send_unreliably(lane, encode)
@@ -357,30 +358,30 @@ impl Transport {
         };
         let Some(peer) = self.peers.get_mut(&envelope.to) else { return false };
         let Some((number, link)) = &peer.link else { return false };
-        let what = (*number, meta.index, *offset);
+        let id = (*number, meta.index, *offset);
         let now = Instant::now();
         let sent = link.bytes_sent();
-        if let Some(chunk) = peer.chunk.as_mut().filter(|chunk| chunk.what == what) {
-            if sent < chunk.leaves_at {
-                chunk.waits_since = now;
+        if let Some(chunk) = peer.chunk.as_mut().filter(|chunk| chunk.id == id) {
+            if sent < chunk.sent_after_bytes {
+                chunk.last_queued_at = now;
             }
-            if now - chunk.waits_since < REPEAT_CHUNK_AFTER {
+            if now - chunk.last_queued_at < REPEAT_CHUNK_AFTER {
                 return true;
             }
         }
-        let leaves_at = sent + data.len() as u64;
-        peer.chunk = Some(SentChunk { what, leaves_at, waits_since: now });
+        let sent_after_bytes = sent + data.len() as u64;
+        peer.chunk = Some(SentChunk { id, sent_after_bytes, last_queued_at: now });
         false
     }
 }
 
 /// Closes a link that the gate has refused, and tells the peer if the refusal is permanent.
-fn turn_away(link: &Link, why: &TurnedAway) {
-    let (TurnedAway::Now(text) | TurnedAway::ForGood(text)) = why;
-    let for_good = matches!(why, TurnedAway::ForGood(_));
+fn reject_link(link: &Link, why: &LinkRefusal) {
+    let (LinkRefusal::Temporary(text) | LinkRefusal::Permanent(text)) = why;
+    let for_good = matches!(why, LinkRefusal::Permanent(_));
     tracing::warn!(address = %link.remote(), why = text, for_good, "link refused");
     match for_good {
-        true => link.turn_away(text),
+        true => link.reject_peer(text),
         false => link.close(text),
     }
 }
@@ -394,14 +395,14 @@ async fn dial(
     after: Duration,
 ) {
     tokio::time::sleep(after).await;
-    let mut pause = REDIAL_PAUSE;
+    let mut pause = RECONNECT_INTERVAL;
     let began = Instant::now();
     loop {
         match endpoint.reconnect(address, began.elapsed()).await {
             // Accept any member, not just the expected one. A member that this server does not know
             // yet may be the only one that can tell it about the newer membership.
             Ok((link, hello)) if matches!(hello.from, Party::Member { .. }) => {
-                inbox.push(Arrival::Link { link: link.clone(), hello });
+                inbox.push(InboxEvent::Link { link: link.clone(), hello });
                 link.closed().await;
             }
             Ok((link, hello)) => {
@@ -417,7 +418,7 @@ async fn dial(
         // The link was refused, or another server was found. The pause keeps this from becoming a
         // busy loop.
         tokio::time::sleep(pause).await;
-        pause = (pause * 2).min(LONGEST_PAUSE);
+        pause = (pause * 2).min(MAX_REDIAL_PAUSE);
     }
 }
 
@@ -484,7 +485,7 @@ mod tests {
             }
             inbox.take(&mut inputs);
             found.extend(inputs.drain(..).filter_map(|input| match input {
-                Arrival::Link { hello, .. } => Some(hello),
+                InboxEvent::Link { hello, .. } => Some(hello),
                 _ => None,
             }));
         }
@@ -492,7 +493,7 @@ mod tests {
     }
 
     fn transport(id: u64, inbox: &Arc<Inbox>) -> Transport {
-        let me = Me { cluster: CLUSTER, id: NodeId(id) };
+        let me = OwnIdentity { cluster: CLUSTER, id: NodeId(id) };
         Transport::new(me, endpoint(id), Arc::clone(inbox))
     }
 
@@ -560,7 +561,7 @@ mod tests {
         assert!(!is_dialled(&transport));
 
         let number = transport.link(NodeId(1)).unwrap().0;
-        assert!(transport.lost(NodeId(1), number));
+        assert!(transport.handle_link_lost(NodeId(1), number));
         assert!(is_dialled(&transport));
     }
 
@@ -608,13 +609,13 @@ mod tests {
         let mut heard = false;
         for input in inputs {
             match input {
-                Arrival::Link { link, hello } => {
+                InboxEvent::Link { link, hello } => {
                     transport.accept(&link, &hello, None);
                 }
-                Arrival::LinkClosed { from, link, .. } => {
-                    transport.lost(from, link);
+                InboxEvent::LinkClosed { from, link, .. } => {
+                    transport.handle_link_lost(from, link);
                 }
-                Arrival::Frame { from, link, .. } => heard |= transport.is_current(from, link),
+                InboxEvent::Frame { from, link, .. } => heard |= transport.is_current(from, link),
                 _ => {}
             }
         }
@@ -635,14 +636,14 @@ mod tests {
         let (link, _) = dialled.unwrap();
         let (other_end, _) = hello.unwrap();
         transport.accept(&link, &party(4, there), None);
-        assert!(!transport.keeps_removed());
+        assert!(!transport.has_removed_peers());
 
         transport.set_members(std::slice::from_ref(&here), 5, &[NodeId(4)]);
-        assert!(transport.keeps_removed() && transport.link_to(NodeId(4)).is_some());
-        transport.let_go(&[NodeId(4)]);
-        assert!(transport.keeps_removed());
-        transport.let_go(&[]);
-        assert!(!transport.keeps_removed() && transport.link_to(NodeId(4)).is_none());
+        assert!(transport.has_removed_peers() && transport.link_to(NodeId(4)).is_some());
+        transport.prune_removed(&[NodeId(4)]);
+        assert!(transport.has_removed_peers());
+        transport.prune_removed(&[]);
+        assert!(!transport.has_removed_peers() && transport.link_to(NodeId(4)).is_none());
         other_end.closed().await;
     }
 
@@ -677,13 +678,13 @@ mod tests {
         let another = noted(Some(incarnation(5, 2)));
         assert_eq!(transport.set_members(&another, 5, &[]), [NodeId(2)]);
         let why = dialled.closed().await;
-        assert!(!dialled.is_turned_away() && why.contains("not committed yet"), "{why}");
+        assert!(!dialled.is_rejected() && why.contains("not committed yet"), "{why}");
         let (dialled, accepted) = tokio::join!(peer.connect(here), transport.endpoint.accept());
         let dialled = dialled.unwrap().0;
         let (link, hello) = accepted.unwrap();
         assert_eq!(transport.accept(&link, &hello, None), None);
         dialled.closed().await;
-        assert!(!dialled.is_turned_away());
+        assert!(!dialled.is_rejected());
         transport.set_members(&noted(Some(incarnation(4, 1))), 5, &[]);
         let (dialled, accepted) = tokio::join!(peer.connect(here), transport.endpoint.accept());
         let dialled = dialled.unwrap().0;
@@ -691,11 +692,11 @@ mod tests {
         assert!(transport.accept(&link, &hello, None).is_some());
 
         // Once that membership is committed, the rejection is permanent.
-        transport.set_noted(&another);
+        transport.set_committed_incarnations(&another);
         assert_eq!(transport.set_members(&another, 5, &[]), [NodeId(2)]);
         let why = dialled.closed().await;
-        assert!(dialled.is_turned_away() && why.contains("a copy of the directory"), "{why}");
-        assert!(!link.is_turned_away(), "this end is not meant");
+        assert!(dialled.is_rejected() && why.contains("a copy of the directory"), "{why}");
+        assert!(!link.is_rejected(), "this end is not meant");
 
         // A new link from the copy is rejected too.
         let (dialled, accepted) = tokio::join!(peer.connect(here), transport.endpoint.accept());
@@ -703,7 +704,7 @@ mod tests {
         let (link, hello) = accepted.unwrap();
         assert_eq!(transport.accept(&link, &hello, None), None);
         dialled.closed().await;
-        assert!(dialled.is_turned_away());
+        assert!(dialled.is_rejected());
     }
 
     /// Builds the greeting of server 2 for the incarnation with this count and nonce.
@@ -744,7 +745,7 @@ mod tests {
         let (link, taken) = is_taken(&mut transport, &copy, copied.clone()).await;
         assert!(!taken, "the original is still heard");
         let why = link.closed().await;
-        assert!(!link.is_turned_away() && why.contains("alive at"), "{why}");
+        assert!(!link.is_rejected() && why.contains("alive at"), "{why}");
         assert_eq!(transport.incarnation_of(NodeId(2)), Some(Incarnation { count: 5, nonce: 1 }));
 
         // A process at the same address replaces the old one, even before the old one's exit is
@@ -823,7 +824,7 @@ mod tests {
             tokio::time::sleep(POLL_INTERVAL).await;
             inbox.take(&mut inputs);
             chunks +=
-                inputs.drain(..).filter(|input| matches!(input, Arrival::Frame { .. })).count();
+                inputs.drain(..).filter(|input| matches!(input, InboxEvent::Frame { .. })).count();
         }
         assert!(began.elapsed() > REPEAT_CHUNK_AFTER);
         // Send the next chunk as a marker. Any duplicates would arrive before it.
@@ -833,7 +834,7 @@ mod tests {
             inbox.wait().await;
             inbox.take(&mut inputs);
             for input in inputs.drain(..) {
-                let Arrival::Frame { frame, .. } = input else { continue };
+                let InboxEvent::Frame { frame, .. } = input else { continue };
                 (last, chunks) = (frame.len(), chunks + 1);
             }
         }

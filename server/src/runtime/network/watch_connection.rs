@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use frontend::{OVER_LIMIT, WATCHING};
-use replica::control::{DIAL_WITHIN, Dialled, Input, Leader, Watch};
+use replica::control::{DIAL_TIMEOUT, DialOutcome, Input, Leader, Watch};
 use tokio::io::AsyncReadExt as _;
 use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep, timeout};
@@ -46,7 +46,7 @@ impl LeaderWatch {
 /// refused.
 async fn until_refused<F: Future>(address: SocketAddr, sleep: impl Fn(Duration) -> F) {
     let mut watch = Watch::default();
-    while let Some(pause) = watch.after(dial(address).await) {
+    while let Some(pause) = watch.next_delay(dial(address).await) {
         if !pause.is_zero() {
             sleep(pause).await;
         }
@@ -54,21 +54,21 @@ async fn until_refused<F: Future>(address: SocketAddr, sleep: impl Fn(Duration) 
 }
 
 /// Connects to `address`, and waits for the connection to close.
-async fn dial(address: SocketAddr) -> Dialled {
-    let Ok(connected) = timeout(DIAL_WITHIN, TcpStream::connect(address)).await else {
-        return Dialled::Failed;
+async fn dial(address: SocketAddr) -> DialOutcome {
+    let Ok(connected) = timeout(DIAL_TIMEOUT, TcpStream::connect(address)).await else {
+        return DialOutcome::Failed;
     };
     match connected {
         Ok(connection) => {
             let since = Instant::now();
             until_closed(connection).await;
-            Dialled::Closed(since.elapsed())
+            DialOutcome::Closed(since.elapsed())
         }
-        Err(error) if error.kind() == ErrorKind::ConnectionRefused => Dialled::Refused,
-        Err(error) if error.kind() == ErrorKind::ConnectionReset => Dialled::Reset,
+        Err(error) if error.kind() == ErrorKind::ConnectionRefused => DialOutcome::Refused,
+        Err(error) if error.kind() == ErrorKind::ConnectionReset => DialOutcome::Reset,
         Err(error) => {
             tracing::debug!(%address, %error, "the leader cannot be watched");
-            Dialled::Failed
+            DialOutcome::Failed
         }
     }
 }
@@ -92,7 +92,7 @@ mod tests {
     use std::sync::atomic::{AtomicU8, Ordering};
 
     use frontend::{Counters, Listener, PortConfig};
-    use replica::control::network::leader_watch::{FIRST_PAUSE, QUICK_DIALS, STEADY_AFTER};
+    use replica::control::network::leader_watch::{MIN_BACKOFF, QUICK_DIALS, STEADY_AFTER};
     use tokio::net::TcpListener;
     use tokio_util::sync::CancellationToken;
 
@@ -159,7 +159,7 @@ mod tests {
         drop(listener);
         timeout(LONG, watching).await.unwrap().unwrap();
         let paused: Duration = pauses.try_iter().sum();
-        assert!(paused < FIRST_PAUSE, "it has paused for {paused:?} between its dials");
+        assert!(paused < MIN_BACKOFF, "it has paused for {paused:?} between its dials");
     }
 
     #[tokio::test]
@@ -207,7 +207,7 @@ mod tests {
                 turned_away += 1;
             }
         };
-        assert!(timeout(2 * FIRST_PAUSE, counting).await.is_err());
+        assert!(timeout(2 * MIN_BACKOFF, counting).await.is_err());
         assert!(!watching.is_finished());
         let most = 3 + QUICK_DIALS;
         assert!((2..=most).contains(&turned_away), "{turned_away} connections");

@@ -19,14 +19,14 @@ use std::io;
 use std::path::Path;
 
 use anyhow::{Context as _, bail, ensure};
-use base::os::files::beside;
+use base::os::files::with_suffix;
 use base::os::folder_lock::FolderLock;
 use bytes::{Buf, Bytes};
 use model::operation::{Operation, Store, StoreVerb};
 use raft::{Body, Entry, Membership, NodeId, Position};
-use replica::control::membership::info_bytes;
+use replica::control::membership::encode_raft_info;
 use state::command::{Command, Payload};
-use storage::identity::{Folder, Identity};
+use storage::identity::{Identity, ServerDir};
 use storage::log_file::{self, LogFile, take_membership};
 use storage::recovery::LogScan;
 use storage::replay::ReplayedState;
@@ -35,7 +35,7 @@ use storage::{files, keystore_file};
 use crate::config::{FixedCluster, ServerConfig};
 
 /// The number of entries per write to the new log.
-const BATCH: usize = 64;
+const ENTRIES_PER_WRITE: usize = 64;
 
 /// Converts the directory if it is in format 0, taking the members from `cluster`.
 ///
@@ -45,9 +45,9 @@ const BATCH: usize = 64;
 pub(crate) fn convert(config: &ServerConfig, cluster: &FixedCluster) -> anyhow::Result<()> {
     let dir = &config.dir;
     let log = &config.log_file;
-    let old_log = beside(log, ".format-0");
+    let old_log = with_suffix(log, ".format-0");
     let snapshot = dir.join("snapshot");
-    let is_converted = || anyhow::Ok(Folder::look(dir)?.is_some());
+    let is_converted = || anyhow::Ok(ServerDir::read_identity(dir)?.is_some());
 
     // If the renamed log exists, an earlier conversion was interrupted and must be completed.
     let is_moved = old_log.try_exists()?;
@@ -76,8 +76,8 @@ pub(crate) fn convert(config: &ServerConfig, cluster: &FixedCluster) -> anyhow::
 /// Reads the snapshot at `path`, or returns the empty state if the file does not exist.
 fn read_snapshot(path: &Path, cluster: &FixedCluster) -> anyhow::Result<ReplayedState> {
     let mut state = ReplayedState::empty();
-    let members = cluster.members.iter().map(|it| (NodeId(it.id.0), info_bytes(&it.info)));
-    state.meta.membership = Membership::of_voters(members);
+    let members = cluster.members.iter().map(|it| (NodeId(it.id.0), encode_raft_info(&it.info)));
+    state.meta.membership = Membership::from_voters(members);
     let bytes = match files::read(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(state),
         read => read.with_context(|| format!("cannot read {}", path.display()))?,
@@ -142,13 +142,17 @@ fn write(
     state: &ReplayedState,
     found: LogScan<Payload>,
 ) -> anyhow::Result<()> {
-    let mut dir = Folder::open(&config.dir)?;
+    let mut dir = ServerDir::open(&config.dir)?;
     let (mut log, _) = LogFile::open(&config.log_file, config.log_options(), 0)?;
     log.append(Some(found.hard_state), &[], 0)?;
     log.reset(Position { index: state.meta.index, term: state.meta.term })?;
     for stretch in found.stretches {
-        for entries in stretch.entries.chunks(BATCH) {
-            log.append(None, &entries.iter().map(stamped).collect::<Vec<_>>(), stretch.commit)?;
+        for entries in stretch.entries.chunks(ENTRIES_PER_WRITE) {
+            log.append(
+                None,
+                &entries.iter().map(convert_entry).collect::<Vec<_>>(),
+                stretch.commit,
+            )?;
         }
     }
     log.finish()?;
@@ -172,7 +176,7 @@ fn write(
 /// The storage command used here is a `replace` of a missing key, which passes the value to the
 /// program but stores nothing. This matters because replicas took their snapshots at different
 /// entries, and so convert different parts of the log. Their keystores must still end up identical.
-fn stamped(entry: &Entry<Payload>) -> Entry<Payload> {
+fn convert_entry(entry: &Entry<Payload>) -> Entry<Payload> {
     let Body::Command(Payload(value)) = &entry.body else {
         // Old membership entries have no addresses. They can be dropped, because the members were
         // fixed and are recorded in the checkpoint.

@@ -10,34 +10,37 @@ use std::net::SocketAddr;
 use base::os::dns::Remote;
 use cluster::control::{Hello, Incarnation, MemberInfo, Party, Report};
 use cluster::ids::{ClusterId, ServerId};
-use replica::control::membership::reached;
+use replica::control::membership::startup_position;
 use replica::requests::{Driver, ProcessInfo};
-use storage::identity::{Folder, FolderError, Identity};
+use storage::identity::{Identity, ServerDir, ServerDirError};
 use storage::{log_file, superseded};
 
 use super::quarantine;
-use crate::config::{self, Progress, ProgressFn, ServerConfig};
+use crate::config::{self, ProgressFn, ServerConfig, StartupStep};
 
 /// Opens the server's directory. If its identity is damaged or outdated, the data is quarantined
 /// and the server starts as a new one.
-pub(crate) fn open_folder(config: &ServerConfig, progress: &ProgressFn) -> anyhow::Result<Folder> {
+pub(crate) fn open_server_dir(
+    config: &ServerConfig,
+    progress: &ProgressFn,
+) -> anyhow::Result<ServerDir> {
     superseded::check(&config.dir)?;
-    let why = match Folder::open(&config.dir) {
-        Err(error @ FolderError::Damaged { .. }) => error.to_string(),
+    let why = match ServerDir::open(&config.dir) {
+        Err(error @ ServerDirError::Damaged { .. }) => error.to_string(),
         opened => {
             let dir = opened?;
-            match super::older_than_its_log(&dir, &config.log_file)? {
+            match super::check_identity_outdated(&dir, &config.log_file)? {
                 None => return Ok(dir),
                 Some(why) => why,
             }
         }
     };
-    quarantine_folder(config, progress, &why)?;
-    Ok(Folder::open(&config.dir)?)
+    quarantine_server_dir(config, progress, &why)?;
+    Ok(ServerDir::open(&config.dir)?)
 }
 
 /// Moves the directory's data into quarantine, and reports this.
-pub(crate) fn quarantine_folder(
+pub(crate) fn quarantine_server_dir(
     config: &ServerConfig,
     progress: &ProgressFn,
     why: &str,
@@ -49,14 +52,14 @@ pub(crate) fn quarantine_folder(
         "this server has lost the record of its votes and acknowledgements: its data is \
              set aside, and it joins as a new server"
     );
-    progress(Progress::SetAside { why: why.to_owned(), aside });
+    progress(StartupStep::SetAside { why: why.to_owned(), aside });
     Ok(())
 }
 
 /// Records the start of an incarnation, with the server's current name and addresses. The directory
 /// id and the cluster, if any, are preserved.
 pub(crate) fn identify(
-    dir: &mut Folder,
+    dir: &mut ServerDir,
     config: &ServerConfig,
     peer: SocketAddr,
     client: SocketAddr,
@@ -85,7 +88,7 @@ pub(crate) fn identify(
     let own = identity.folder;
     if let Err(error) = dir.save(identity) {
         // Tolerate a full disk, so that the server can still serve reads.
-        let Some(known) = dir.identity().filter(|_| error.is_want_of_room()) else {
+        let Some(known) = dir.identity().filter(|_| error.is_temporary()) else {
             return Err(error.into());
         };
         incarnation = known.incarnations.last();
@@ -95,25 +98,25 @@ pub(crate) fn identify(
 }
 
 /// Returns the cluster that a directory belongs to, and the server's id in it.
-pub(crate) fn member_of(dir: &Folder) -> Option<(ClusterId, ServerId)> {
+pub(crate) fn member_of(dir: &ServerDir) -> Option<(ClusterId, ServerId)> {
     let identity = dir.identity()?;
     identity.cluster.zip(identity.server)
 }
 
 /// Returns the incarnations of a directory, oldest first.
-pub(crate) fn incarnations_of(dir: &Folder) -> Vec<Incarnation> {
+pub(crate) fn incarnations_of(dir: &ServerDir) -> Vec<Incarnation> {
     dir.identity().map_or_else(Vec::new, |identity| identity.incarnations.chain())
 }
 
 /// Builds the greeting of a server that is not in a cluster. Returns `None` for a member, which has
 /// no greeting until it has read its disk.
-pub(crate) fn fresh_hello(dir: &Folder, info: &MemberInfo) -> Option<Hello> {
+pub(crate) fn fresh_hello(dir: &ServerDir, info: &MemberInfo) -> Option<Hello> {
     member_of(dir).is_none().then(|| Hello::new(Party::Fresh { folder: info.folder }))
 }
 
 /// Builds the greeting of a member. Peers detect a rolled-back directory from the log position in
 /// the greeting, so this needs the driver, which exists only after the disk has been read.
-pub(crate) fn member_hello(dir: &Folder, driver: &Driver) -> Hello {
+pub(crate) fn member_hello(dir: &ServerDir, driver: &Driver) -> Hello {
     let ProcessInfo { info, cluster, .. } = driver.process();
     Hello::new(Party::Member {
         cluster: *cluster,
@@ -121,13 +124,13 @@ pub(crate) fn member_hello(dir: &Folder, driver: &Driver) -> Hello {
         folder: info.folder,
         peer: info.peer,
         incarnations: incarnations_of(dir),
-        disk: Some(reached(driver)),
+        disk: Some(startup_position(driver)),
     })
 }
 
 /// Builds the report of a server that is not in a cluster. It lists all load balancers except the
 /// [founder](config::founder) as not heard from yet.
-pub(crate) fn fresh_report(config: &ServerConfig, dir: &Folder, info: &MemberInfo) -> Report {
+pub(crate) fn fresh_report(config: &ServerConfig, dir: &ServerDir, info: &MemberInfo) -> Report {
     let founder = config::founder(&config.lbs);
     let others = config.lbs.iter().map(Remote::address).filter(|lb| Some(*lb) != founder);
     Report {

@@ -11,24 +11,26 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::Context as _;
-use base::os::files::beside;
+use base::os::files::with_suffix;
 use cluster::control::MemberRecord;
 use cluster::ids::{ClusterId, ServerId};
-use raft::{Membership, NodeId, Restored};
+use raft::{Membership, NodeId, RestoredState};
 use replica::control;
-use replica::control::membership::info_bytes;
+use replica::control::membership::encode_raft_info;
 use state::command::Payload;
 use state::keystore::{Keystore, KeystoreLimits};
 use storage::files;
-use storage::files::errors::{Meaning, judge};
-use storage::identity::Folder;
+use storage::files::errors::{Reaction, diagnose};
+use storage::identity::ServerDir;
 use storage::keystore_file::{self, CheckpointMeta, KeystoreFileError};
 use storage::log_file::{self, LogEnd, LogError, LogFile, LogOptions};
-use storage::recovery::{self, Damage, Decision, Found, FoundCheckpoint, FoundLog, Recovery};
+use storage::recovery::{
+    self, Damage, Decision, DiskContents, FoundCheckpoint, FoundLog, Recovery,
+};
 use storage::replay::{self, ReplayedState, Replaying};
 
 use super::Resources;
-use crate::config::{Progress, ServerConfig};
+use crate::config::{ServerConfig, StartupStep};
 
 /// The lease duration of every leader (`raft::Config::lease_us`). After a failover, writes wait for
 /// the old lease to expire. This is not configurable, because all servers must use the same value.
@@ -49,27 +51,31 @@ pub(super) fn adopt(
     // a server that lost its log must not vote. Do this first, so that nothing is changed if the
     // log is already in use.
     LogFile::open(&resources.config.log_file, resources.config.log_options(), 0)?;
-    let membership = Membership::of_voters(
-        voters.iter().map(|voter| (NodeId(voter.id.0), info_bytes(&voter.info))),
+    let membership = Membership::from_voters(
+        voters.iter().map(|voter| (NodeId(voter.id.0), encode_raft_info(&voter.info))),
     );
     let meta = CheckpointMeta { index: 0, term: 0, membership };
     let empty = Keystore::new(KeystoreLimits::default());
     keystore_file::write(&resources.config.keystore_file, &empty.freeze(), &meta)?;
     keystore_file::write_members(&resources.config.keystore_file, &meta.membership)?;
-    resources.folder.adopt(cluster, id, log_file::high_water(&resources.config.log_file)?)?;
+    resources.server_dir.record_membership(
+        cluster,
+        id,
+        log_file::high_water(&resources.config.log_file)?,
+    )?;
     resources.endpoint.set_hello(None);
     Ok(())
 }
 
 /// Returns an explanation if the identity is older than the log: it names no cluster, although the
 /// log was written in one. Both copies of the identity are then outdated.
-pub(crate) fn older_than_its_log(
-    folder: &Folder,
+pub(crate) fn check_identity_outdated(
+    folder: &ServerDir,
     log_file: &Path,
 ) -> Result<Option<String>, LogError> {
     let is_member = folder.identity().is_some_and(|identity| identity.cluster.is_some());
     let high_water = log_file::high_water(log_file)?;
-    let is_older = !is_member && high_water.is_some_and(LogEnd::is_behind_records);
+    let is_older = !is_member && high_water.is_some_and(LogEnd::is_after_records);
     Ok(is_older.then(|| {
         let dir = folder.dir().display();
         let log_file = log_file.display();
@@ -78,19 +84,19 @@ pub(crate) fn older_than_its_log(
 }
 
 /// The server's state, as read from the disk.
-pub(super) struct Disk {
+pub(super) struct LoadedState {
     pub(super) node: raft::Node<Payload>,
     pub(super) keystore: Keystore,
     /// `None` for a memory-only server.
     pub(super) log: Option<LogFile>,
     /// The number of replayed entries.
     pub(super) replayed: u64,
-    pub(super) found: control::Found,
+    pub(super) found: control::StartupFiles,
 }
 
 /// The result of opening the server's directory.
-pub(super) enum Opened {
-    Disk(Box<Disk>),
+pub(super) enum OpenedDir {
+    Loaded(Box<LoadedState>),
     /// The server has lost the record of its votes or acknowledgements, and must not rejoin under
     /// its id. The string explains why.
     Amnesia(String),
@@ -98,19 +104,19 @@ pub(super) enum Opened {
 
 /// The state that was read from a server's directory.
 #[derive(Debug)]
-pub(crate) struct Start {
-    pub(crate) restored: Restored<Payload>,
+pub(crate) struct StartupState {
+    pub(crate) restored: RestoredState<Payload>,
     pub(crate) keystore: Keystore,
     pub(crate) log: LogFile,
     /// The number of replayed entries.
     pub(crate) replayed: u64,
-    pub(crate) found: control::Found,
+    pub(crate) found: control::StartupFiles,
 }
 
 /// The result of reading a server's directory.
 #[derive(Debug)]
-pub(crate) enum Read {
-    Start(Box<Start>),
+pub(crate) enum ReadOutcome {
+    Start(Box<StartupState>),
     /// The server has lost the record of its votes or acknowledgements, and must not rejoin under
     /// its id. The string explains why.
     Amnesia(String),
@@ -125,9 +131,9 @@ pub(super) fn open(
     resources: &Resources,
     id: ServerId,
     newest_bytes: u64,
-) -> anyhow::Result<Opened> {
+) -> anyhow::Result<OpenedDir> {
     let options = resources.config.log_options();
-    let log_end = resources.folder.identity().and_then(|identity| identity.log);
+    let log_end = resources.server_dir.identity().and_then(|identity| identity.log);
     let start = match read(
         &resources.config,
         id,
@@ -135,10 +141,10 @@ pub(super) fn open(
         (options, newest_bytes),
         &*resources.progress,
     )? {
-        Read::Start(start) => *start,
-        Read::Amnesia(why) => return Ok(Opened::Amnesia(why)),
+        ReadOutcome::Start(start) => *start,
+        ReadOutcome::Amnesia(why) => return Ok(OpenedDir::Amnesia(why)),
     };
-    let Start { restored, mut keystore, log, replayed, found } = start;
+    let StartupState { restored, mut keystore, log, replayed, found } = start;
     if let Err(error) =
         keystore_file::restore_usages(&resources.config.keystore_file, &mut keystore)
     {
@@ -155,8 +161,8 @@ pub(super) fn open(
     let mut node =
         raft::Node::new(resources.clock.now().mono_us, raft_config(resources, id), restored);
     node.set_checkpoint(found.checkpoint);
-    let disk = Disk { node, keystore, log: Some(log), replayed, found };
-    Ok(Opened::Disk(Box::new(disk)))
+    let disk = LoadedState { node, keystore, log: Some(log), replayed, found };
+    Ok(OpenedDir::Loaded(Box::new(disk)))
 }
 
 /// Reads the checkpoint and the log after it, and repairs any damage that can be repaired safely
@@ -167,8 +173,8 @@ pub(crate) fn read(
     id: ServerId,
     log_end: Option<LogEnd>,
     (options, newest_bytes): (LogOptions, u64),
-    report_progress: &dyn Fn(Progress),
-) -> anyhow::Result<Read> {
+    report_progress: &dyn Fn(StartupStep),
+) -> anyhow::Result<ReadOutcome> {
     let (state, mut checkpoint, loss) = read_checkpoint(config)?;
     let is_checkpoint_lost = state.is_none();
     let log_file = &config.log_file;
@@ -189,9 +195,9 @@ pub(crate) fn read(
     }
 
     // Decide whether the server can start from what was found, and which repairs that needs.
-    let mut found = match recovery::decide(Found { id: NodeId(id.0), checkpoint, log }) {
+    let mut found = match recovery::decide(DiskContents { id: NodeId(id.0), checkpoint, log }) {
         Decision::Start(found) => found,
-        Decision::Amnesia(why) => return Ok(Read::Amnesia(why)),
+        Decision::Amnesia(why) => return Ok(ReadOutcome::Amnesia(why)),
         Decision::Refuse(why) => anyhow::bail!(
             "{}{why}. Restore the damaged files from a copy, or create a new cluster from a \
                  backup with `store restore`",
@@ -207,7 +213,7 @@ pub(crate) fn read(
     }
 
     // An earlier run found that its data differs from that of the other servers, so discard it.
-    if let Some(why) = quarantine::wanted_refetch(&config.dir)? {
+    if let Some(why) = quarantine::refetch_reason(&config.dir)? {
         found.notes.push(format!("{why}: all data is fetched again from the other servers"));
         forget_state(config, &mut found)?;
         state = None;
@@ -218,16 +224,16 @@ pub(crate) fn read(
         for note in &found.notes {
             tracing::warn!("repairing the server's files: {note}");
         }
-        report_progress(Progress::Repairing { what: found.notes.join("; ") });
+        report_progress(StartupStep::Repairing { what: found.notes.join("; ") });
     }
     if let Some(state) = &mut state {
         state.prepare(&config.keystore_file, &mut found)?;
     }
     let Recovery { mut restored, repair, .. } = *found;
     let log = opener.repair(options, repair, &mut restored)?;
-    quarantine::refetched(&config.dir)?;
+    quarantine::clear_refetch_marker(&config.dir)?;
     let data_bytes = state.as_ref().map_or(0, Replaying::data_bytes);
-    let mut found = control::Found::new(&restored, data_bytes, is_checkpoint_lost);
+    let mut found = control::StartupFiles::new(&restored, data_bytes, is_checkpoint_lost);
     found.log_bytes = log.bytes();
     let mut replayed = restored.entries.len() as u64;
     let mut keystore = match state {
@@ -239,12 +245,12 @@ pub(crate) fn read(
         }
         None => Keystore::new(KeystoreLimits::default()),
     };
-    limit(&mut keystore, config);
-    Ok(Read::Start(Box::new(Start { restored, keystore, log, replayed, found })))
+    apply_limits(&mut keystore, config);
+    Ok(ReadOutcome::Start(Box::new(StartupState { restored, keystore, log, replayed, found })))
 }
 
 /// Applies this server's own limits, which are used while the cluster has none.
-pub(super) fn limit(keystore: &mut Keystore, config: &ServerConfig) {
+pub(super) fn apply_limits(keystore: &mut Keystore, config: &ServerConfig) {
     keystore
         .set_limits(KeystoreLimits { memory_bytes: config.memory_bytes, policy: config.eviction });
     limit_history(keystore, config);
@@ -254,7 +260,7 @@ fn limit_history(keystore: &mut Keystore, config: &ServerConfig) {
     if config.history_starts_small {
         keystore.shrink_unwatched_history();
     }
-    keystore.limit_history(config.history_bytes);
+    keystore.set_default_history_limit(config.history_bytes);
 }
 
 /// Reads the checkpoint. The returned state is `None` if the checkpoint is missing or damaged. A
@@ -270,7 +276,7 @@ fn read_checkpoint(
         Ok(Some((mut keystore, meta))) => {
             // Apply the history limit now, so that it also holds during log replay.
             limit_history(&mut keystore, config);
-            let found = FoundCheckpoint::Whole(meta.clone());
+            let found = FoundCheckpoint::Intact(meta.clone());
             return Ok((Some(ReplayedState { keystore, meta }), found, None));
         }
         Ok(None) => None,
@@ -278,7 +284,7 @@ fn read_checkpoint(
         Err(KeystoreFileError::Truncated { offset, .. }) => Some((offset, "its end is missing")),
         Err(error) => return Err(error.into()),
     };
-    let aside = beside(path, ".damaged");
+    let aside = with_suffix(path, ".damaged");
     let found = match damage {
         None => FoundCheckpoint::Missing(path.clone()),
         Some((offset, what)) => {
@@ -292,7 +298,7 @@ fn read_checkpoint(
     };
     // The checkpoint is lost, so read the membership from the members file, which holds a copy of
     // the last checkpoint's membership.
-    match keystore_file::load(&beside(path, keystore_file::MEMBERS)) {
+    match keystore_file::load(&with_suffix(path, keystore_file::MEMBERS)) {
         Ok(Some((_, meta))) => {
             let (file, kept) = (path.display(), aside.display());
             let loss = match damage {
@@ -306,11 +312,13 @@ fn read_checkpoint(
                 }
                 None => format!("{file} is missing"),
             };
-            return Ok((None, FoundCheckpoint::Whole(meta), Some(loss)));
+            return Ok((None, FoundCheckpoint::Intact(meta), Some(loss)));
         }
         // The error is transient, so the members file may be intact and must not be treated as
         // lost.
-        Err(KeystoreFileError::Io { file, source }) if judge(&source).meaning == Meaning::Wait => {
+        Err(KeystoreFileError::Io { file, source })
+            if diagnose(&source).reaction == Reaction::Wait =>
+        {
             return Err(source).with_context(|| format!("cannot read {}", file.display()));
         }
         _ => {}
@@ -323,7 +331,7 @@ fn forget_state(config: &ServerConfig, found: &mut Recovery<Payload>) -> anyhow:
     let path = &config.keystore_file;
     found.forget_state();
     keystore_file::write_members(path, &found.restored.snapshot.membership)?;
-    match files::rename(path, &beside(path, ".damaged")) {
+    match files::rename(path, &with_suffix(path, ".damaged")) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => {
             return Err(error).context(format!("cannot move {} out of the way", path.display()));
         }

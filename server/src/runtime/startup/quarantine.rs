@@ -5,8 +5,8 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
-use base::os::files::{FileSystem as _, beside};
-use cluster::incarnations::FIXED_WAY_ON;
+use base::os::files::{FileSystem as _, with_suffix};
+use cluster::incarnations::FIXED_CLUSTER_ADVICE;
 use storage::files::{self, Disk};
 
 use crate::config::ServerConfig;
@@ -19,7 +19,10 @@ use crate::config::ServerConfig;
 /// Fails if the cluster has no load balancer that could admit the server as a new one, if no other
 /// server has the data, or if a file operation fails.
 pub(super) fn move_files(config: &ServerConfig, why: &str) -> anyhow::Result<PathBuf> {
-    anyhow::ensure!(config.fixed.is_none() && !config.lbs.is_empty(), "{why}. {FIXED_WAY_ON}");
+    anyhow::ensure!(
+        config.fixed.is_none() && !config.lbs.is_empty(),
+        "{why}. {FIXED_CLUSTER_ADVICE}"
+    );
     anyhow::ensure!(
         !config.is_alone,
         "{why}. There is no other server to recover the data from. Restore the damaged files \
@@ -30,7 +33,8 @@ pub(super) fn move_files(config: &ServerConfig, why: &str) -> anyhow::Result<Pat
     let keystore = &config.keystore_file;
     let mut paths = vec![config.log_file.clone(), keystore.clone()];
     paths.extend(
-        [".members", ".usages", ".incoming", ".damaged", ".tmp"].map(|part| beside(keystore, part)),
+        [".members", ".usages", ".incoming", ".damaged", ".tmp"]
+            .map(|part| with_suffix(keystore, part)),
     );
     // Move the identity last, because the old server ceases to exist at that point.
     paths.extend(["identity", "identity.copy"].map(|name| config.dir.join(name)));
@@ -63,12 +67,12 @@ fn marker(dir: &Path) -> PathBuf {
 }
 
 /// Durably records that the next start must fetch all data, and why.
-pub(crate) fn want_refetch(dir: &Path, why: &str) -> io::Result<()> {
+pub(crate) fn request_refetch(dir: &Path, why: &str) -> io::Result<()> {
     Disk::replace(&marker(dir), why.as_bytes())
 }
 
 /// Returns the recorded reason for fetching all data, if the marker exists.
-pub(crate) fn wanted_refetch(dir: &Path) -> anyhow::Result<Option<String>> {
+pub(crate) fn refetch_reason(dir: &Path) -> anyhow::Result<Option<String>> {
     match files::read(&marker(dir)) {
         Ok(why) => Ok(Some(String::from_utf8_lossy(&why).into_owned())),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
@@ -77,7 +81,7 @@ pub(crate) fn wanted_refetch(dir: &Path) -> anyhow::Result<Option<String>> {
 }
 
 /// Removes the marker. From then on, the log itself records what is missing.
-pub(crate) fn refetched(dir: &Path) -> anyhow::Result<()> {
+pub(crate) fn clear_refetch_marker(dir: &Path) -> anyhow::Result<()> {
     let removed = files::remove_file(&marker(dir)).and_then(|()| files::sync_dir(dir));
     match removed {
         Err(error) if error.kind() != io::ErrorKind::NotFound => {

@@ -1,7 +1,7 @@
 //! The entire state as of one entry: freezing it for a checkpoint, and restoring it from one.
 //!
 //! The hash table of items is divided into *groups*, each of which holds several *shards*. A
-//! [`Frozen`] snapshot shares the groups with the live keystore instead of copying their items, and
+//! [`FrozenKeystore`] snapshot shares the groups with the live keystore instead of copying their items, and
 //! a [`Restorer`] rebuilds them. The *sums* are running totals of the items' count, memory and
 //! content hashes.
 
@@ -18,8 +18,9 @@ use crate::keystore::feeds::{History, Ring};
 use crate::keystore::indexes::removals::Removals;
 use crate::keystore::indexes::{Indexes, Replaced};
 use crate::keystore::items::{
-    Alive, Databases, Due, GROUPS, Group, Hidden, Item, ItemRef, KeyHasher, Keyspace, NewItem,
-    Position, SHARDS_PER_GROUP, Sum, Sums, Table, Tombstones, UsageCell, group_of, in_db, shard_of,
+    Databases, Due, GROUPS, Group, HiddenItems, Item, ItemLiveness, ItemRef, KeyHasher, Keyspace,
+    NewItem, Position, SHARDS_PER_GROUP, Sum, Sums, Table, Tombstones, UsageCell, group_of,
+    hash_in_db, shard_of,
 };
 use crate::keystore::sessions::Sessions;
 
@@ -31,18 +32,18 @@ pub use super::program::Program;
 /// twice. If one pass over the items is enough, use `into_groups`, which frees each group as soon
 /// as it is dropped.
 #[derive(Clone)]
-pub struct Frozen {
+pub struct FrozenKeystore {
     /// The groups that may have items, with their numbers in the table, in ascending order.
     groups: Vec<(usize, Group)>,
     position: Position,
     tombstones: Arc<Tombstones>,
     /// Whether the sums cover exactly the visible items.
-    is_settled: bool,
+    has_exact_sums: bool,
     hidden_items: u64,
     /// The state other than the items.
     pub sections: Sections,
     hasher: KeyHasher,
-    kept: Kept,
+    retained_bytes: RetainedBytes,
 }
 
 /// The contents of a checkpoint other than its position and its items.
@@ -65,19 +66,19 @@ pub struct Sections {
     pub program: Bytes,
 }
 
-impl Frozen {
+impl FrozenKeystore {
     pub(crate) fn new(data: &Dataset, sections: Sections) -> Self {
         let Keyspace { table, position, tombstones, .. } = &data.keyspace;
-        let counter = Arc::clone(&data.sweeper.kept);
-        Frozen {
+        let counter = Arc::clone(&data.sweeper.retained_bytes);
+        FrozenKeystore {
             groups: table.occupied_groups().map(|(at, group)| (at, group.clone())).collect(),
             position: position.clone(),
             tombstones: Arc::clone(tombstones),
-            is_settled: tombstones.is_empty(),
+            has_exact_sums: tombstones.is_empty(),
             hidden_items: position.sum.items.wrapping_sub(data.keyspace.len()),
             sections,
             hasher: table.hasher(),
-            kept: Kept { before: counter.load(Ordering::Relaxed), counter },
+            retained_bytes: RetainedBytes { at_freeze: counter.load(Ordering::Relaxed), counter },
         }
     }
 
@@ -89,22 +90,22 @@ impl Frozen {
     /// Makes the snapshot's totals exact. Items that a prefix delete has removed are still counted
     /// until the sweep reaches them, so this subtracts them. If there may be such items, it
     /// examines every item.
-    pub fn settled(mut self) -> Self {
-        if !self.is_settled {
-            self.is_settled = true;
+    pub fn with_exact_sums(mut self) -> Self {
+        if !self.has_exact_sums {
+            self.has_exact_sums = true;
             let alive = &self.position.alive;
             let tombstones = &self.tombstones;
             let items = self.groups.iter().flat_map(|(_, group)| group.items());
             items
-                .filter(|item| alive.holds(*item) && tombstones.hide(*item))
+                .filter(|item| alive.is_counted(*item) && tombstones.covers(*item))
                 .for_each(|item| self.position.sum.subtract(Sum::of(item)));
         }
         self
     }
 
     /// Returns whether the sums count only live items.
-    pub fn is_settled(&self) -> bool {
-        self.is_settled
+    pub fn has_exact_sums(&self) -> bool {
+        self.has_exact_sums
     }
 
     /// Returns the number of items, including scripts and subscriptions.
@@ -127,7 +128,7 @@ impl Frozen {
     pub fn items(&self) -> impl Iterator<Item = ItemView<'_>> {
         let stamp = self.position.stamp();
         let items = self.groups.iter().flat_map(|(_, group)| group.items());
-        let shown = items.filter(|item| self.position.alive.shows(*item, &self.tombstones));
+        let shown = items.filter(|item| self.position.alive.is_visible(*item, &self.tombstones));
         let views = shown.map(|item| item.view_in(self.db_of(item)));
         views.map(move |item| ItemView {
             deadline_ms: stamp.deadline_in_unix_ms(item.deadline_ms),
@@ -148,14 +149,14 @@ impl Frozen {
     /// Returns the visible item under `key`, whatever its type.
     pub(crate) fn get(&self, hash: u64, key: &[u8]) -> Option<ItemRef<'_>> {
         let item = self.group(group_of(hash))?.get(hash, key)?;
-        self.position.alive.shows(item, &self.tombstones).then_some(item)
+        self.position.alive.is_visible(item, &self.tombstones).then_some(item)
     }
 
     /// Returns this snapshot without its history and its messages, and undoes
     /// `Keystore::hide_until`. Items that were only hidden from reads become visible again, because
     /// no log entry has removed them yet.
     pub(crate) fn without_hiding(mut self) -> Self {
-        self.position.alive.hidden = Hidden::default();
+        self.position.alive.hidden = HiddenItems::default();
         self.without_history()
     }
 
@@ -165,20 +166,17 @@ impl Frozen {
         let tombstones = &self.tombstones;
         let group = self.group(at / SHARDS_PER_GROUP);
         let items = group.into_iter().flat_map(move |group| group.shard(at % SHARDS_PER_GROUP));
-        items.filter(move |item| alive.shows(*item, tombstones))
+        items.filter(move |item| alive.is_visible(*item, tombstones))
     }
 
     /// Consumes the snapshot and yields its non-empty groups with their numbers. Dropping a group
     /// frees the memory that only the group kept alive.
-    pub fn into_groups(self) -> impl Iterator<Item = (usize, LivingGroup)> {
+    pub fn into_groups(self) -> impl Iterator<Item = (usize, LiveGroup)> {
         let alive = self.position.alive;
         let tombstones = self.tombstones;
         let groups = self.groups.into_iter().filter(|(_, group)| !group.is_empty());
         groups.map(move |(number, group)| {
-            (
-                number,
-                LivingGroup { group, alive: alive.clone(), tombstones: Arc::clone(&tombstones) },
-            )
+            (number, LiveGroup { group, alive: alive.clone(), tombstones: Arc::clone(&tombstones) })
         })
     }
 
@@ -214,41 +212,41 @@ impl Frozen {
 
     /// Returns a counter of the bytes of items that have been overwritten or deleted since the
     /// freeze, but that this or another snapshot keeps alive. The count never decreases.
-    pub fn kept(&self) -> Kept {
-        self.kept.clone()
+    pub fn retained_bytes(&self) -> RetainedBytes {
+        self.retained_bytes.clone()
     }
 }
 
-impl std::fmt::Debug for Frozen {
+impl std::fmt::Debug for FrozenKeystore {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Frozen").field("position", &self.position).finish_non_exhaustive()
     }
 }
 
 /// The live items of one group of the table.
-pub struct LivingGroup {
+pub struct LiveGroup {
     group: Group,
-    alive: Alive,
+    alive: ItemLiveness,
     tombstones: Arc<Tombstones>,
 }
 
-impl LivingGroup {
+impl LiveGroup {
     pub fn items(&self) -> impl Iterator<Item = ItemRef<'_>> {
-        self.group.items().filter(|item| self.alive.keeps(*item, &self.tombstones))
+        self.group.items().filter(|item| self.alive.is_retained(*item, &self.tombstones))
     }
 }
 
-/// A counter of the memory that snapshots keep alive. See [`Frozen::retained_bytes`].
+/// A counter of the memory that snapshots keep alive. See [`FrozenKeystore::retained_bytes`].
 #[derive(Clone)]
-pub struct Kept {
+pub struct RetainedBytes {
     counter: Arc<AtomicU64>,
-    before: u64,
+    at_freeze: u64,
 }
 
-impl Kept {
+impl RetainedBytes {
     /// Returns the total size of the items that have been kept alive since the freeze.
     pub fn bytes(&self) -> u64 {
-        self.counter.load(Ordering::Relaxed) - self.before
+        self.counter.load(Ordering::Relaxed) - self.at_freeze
     }
 }
 
@@ -260,21 +258,21 @@ type RestoredGroup = (Group, [u64; SHARDS_PER_GROUP]);
 pub struct Restorer {
     groups: Vec<Option<Box<RestoredGroup>>>,
     hasher: KeyHasher,
-    expected: u64,
+    expected_items: u64,
     sum: Sum,
     sums: Sums,
     indexes: Indexes,
     /// An item whose tree has only been partly restored.
-    growing: Option<(Item, Tree)>,
+    partial_item: Option<(Item, Tree)>,
 }
 
 impl Restorer {
     /// Creates a restorer. `expected` is the approximate number of items in the entire keystore,
     /// and is used to size the tables.
-    pub fn new(hasher: KeyHasher, expected: u64) -> Self {
+    pub fn new(hasher: KeyHasher, expected_items: u64) -> Self {
         let groups = (0..GROUPS).map(|_| None).collect();
         let (sum, sums, indexes) = Default::default();
-        Restorer { groups, hasher, expected, sum, sums, indexes, growing: None }
+        Restorer { groups, hasher, expected_items, sum, sums, indexes, partial_item: None }
     }
 
     /// Adds an encoded item, or the next [piece](Tree::pieces) of the previous item's tree.
@@ -283,7 +281,7 @@ impl Restorer {
     /// Fails if the bytes are invalid, the key already exists, or the key does not belong to
     /// `group`.
     pub fn put(&mut self, group: Option<usize>, bytes: &[u8]) -> Result<(), &'static str> {
-        let (item, tree) = match self.growing.take() {
+        let (item, tree) = match self.partial_item.take() {
             // A new item. Unless it has a tree, whose pieces follow, it is already complete.
             None => {
                 let usage = UsageCell::default();
@@ -293,7 +291,7 @@ impl Restorer {
                 }
                 (item.to_item(), Tree::default())
             }
-            Some(_) if !Entries(bytes).are_whole() => return Err("these bytes are no entries"),
+            Some(_) if !Entries(bytes).are_valid() => return Err("these bytes are no entries"),
             Some((item, mut tree)) => {
                 tree.append(bytes);
                 (item, tree)
@@ -306,7 +304,7 @@ impl Restorer {
                 self.insert(group, NewItem::Boxed(Item::copy_of(item.borrowed(), Some(&tree))))
             }
             Some(totals) if totals.bytes > tree.totals().bytes => {
-                self.growing = Some((item, tree));
+                self.partial_item = Some((item, tree));
                 Ok(())
             }
             _ => Err("the entries of a collection are not those that were written"),
@@ -315,12 +313,13 @@ impl Restorer {
 
     fn insert(&mut self, group: Option<usize>, new: NewItem<'_>) -> Result<(), &'static str> {
         let item = new.borrowed();
-        let hash = in_db(self.hasher.hash(item.key()), item.database());
+        let hash = hash_in_db(self.hasher.hash(item.key()), item.database());
         let number = group_of(hash);
         if group.is_some_and(|group| group != number) {
             return Err("an item in the wrong group");
         }
-        let empty = || (Group::with_capacity(self.expected as usize / GROUPS), Default::default());
+        let empty =
+            || (Group::with_capacity(self.expected_items as usize / GROUPS), Default::default());
         let (group, ids) = &mut **self.groups[number].get_or_insert_with(|| empty().into());
         ids[shard_of(hash)] |= item.database().bit();
         if group.get(hash, item.key()).is_some() {
@@ -330,7 +329,7 @@ impl Restorer {
         // The item's current database number is not known here, so pass its original one. That is
         // enough, because the indexes use the number only to recognize internal databases, which
         // are never swapped.
-        let head = item.view_in(item.database().first_number());
+        let head = item.view_in(item.database().initial_number());
         self.indexes.stored(hash, item, &head, Replaced::default());
         self.sum.add(sum);
         self.sums.add(item.database(), Due { ms: head.deadline_ms, hash }, sum);
@@ -354,7 +353,7 @@ impl Restorer {
                 keyspace.table.put_group(number, group, &ids);
             }
         }
-        indexes.deadlines.pass(keyspace.clock_ms());
+        indexes.deadlines.advance_to(keyspace.clock_ms());
         Dataset::new(keyspace, indexes)
     }
 }
@@ -363,7 +362,7 @@ impl Restorer {
 mod tests {
     use model::operation::Marks;
 
-    use crate::keystore::items::{DatabaseId, Head};
+    use crate::keystore::items::{DatabaseId, ItemFields};
     use model::operation::ItemView;
 
     use super::*;
@@ -382,7 +381,7 @@ mod tests {
                 value: b"",
                 ..ItemView::default()
             };
-            let head = Head { item, database: DatabaseId(0), index: 1 };
+            let head = ItemFields { item, database: DatabaseId(0), index: 1 };
             let mut bytes = Vec::new();
             Item::build(&mut Default::default(), &head).borrowed().encode(&mut bytes);
             let mut part = Restorer::new(hasher, 1);

@@ -44,12 +44,12 @@ pub mod sessions;
 #[cfg(test)]
 mod tests;
 
-pub use checkpoint::{Frozen, Kept, Program, Restorer, Sections};
+pub use checkpoint::{FrozenKeystore, Program, Restorer, RetainedBytes, Sections};
 pub use dataset::{Evicted, KeystoreLimits, Reclaimed, Victims, encode_settings, format0};
 pub use feeds::{Excerpt, Gap, History, Ring};
 pub use indexes::{common_prefix, index_key};
-pub use items::{Alive, Databases, GROUPS, KeyHasher, Position, Share, Sum, Work};
-pub use machine::{Applied, AsWritten, Keystore};
+pub use items::{Databases, GROUPS, ItemLiveness, KeyHasher, Position, Sum, Work, WorkShare};
+pub use machine::{Applied, Keystore, PostWriteView};
 pub use model::limits::{ITEM_OVERHEAD_BYTES, item_bytes};
 pub use model::operation::ItemView;
 pub use model::response::PREFETCH_KEYS;

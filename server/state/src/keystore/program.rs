@@ -33,7 +33,7 @@ pub(crate) enum ProgramState {
     /// The program's state as read from a checkpoint. Empty if there is no program, as in a
     /// standalone store.
     Saved(Bytes),
-    Runs(Box<dyn Program>),
+    Running(Box<dyn Program>),
 }
 
 impl Default for ProgramState {
@@ -47,7 +47,7 @@ impl ProgramState {
     /// other than `Operation::Store` are ignored.
     #[inline]
     pub(crate) fn executed(&mut self, index: u64, operation: &Operation<&[u8]>) {
-        if let ProgramState::Runs(program) = self
+        if let ProgramState::Running(program) = self
             && let Operation::Store(store) = operation
         {
             program.apply(index, store.value);
@@ -57,7 +57,7 @@ impl ProgramState {
     pub(crate) fn save(&self) -> Bytes {
         match self {
             ProgramState::Saved(state) => state.clone(),
-            ProgramState::Runs(program) => program.save().into(),
+            ProgramState::Running(program) => program.save().into(),
         }
     }
 }

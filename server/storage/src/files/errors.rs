@@ -27,7 +27,7 @@ const EMFILE: i32 = 24;
 
 /// How a server should react to a file system error.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Meaning {
+pub enum Reaction {
     /// The error is temporary, as with a full disk, so retry the call until it succeeds. Earlier
     /// writes are unaffected.
     Wait,
@@ -41,7 +41,7 @@ pub enum Meaning {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Diagnosis {
     /// How the server should react to the error.
-    pub meaning: Meaning,
+    pub reaction: Reaction,
     /// The name of the problem in `store status`.
     pub(crate) trouble: Trouble,
     /// Advice for the operator, which is printed after the error.
@@ -49,9 +49,9 @@ pub struct Diagnosis {
 }
 
 /// Classifies an error from any file system call other than a sync.
-pub fn judge(error: &io::Error) -> Diagnosis {
-    use Meaning::{Refuse, Restart, Wait};
-    let (meaning, trouble, advice) = match (error.kind(), error.raw_os_error()) {
+pub fn diagnose(error: &io::Error) -> Diagnosis {
+    use Reaction::{Refuse, Restart, Wait};
+    let (reaction, trouble, advice) = match (error.kind(), error.raw_os_error()) {
         (ErrorKind::StorageFull | ErrorKind::WriteZero, _) => {
             (Wait, Trouble::DiskFull, "free space on its disk")
         }
@@ -82,7 +82,7 @@ pub fn judge(error: &io::Error) -> Diagnosis {
         }
         _ => (Restart, Trouble::DiskFails, "check its disk"),
     };
-    Diagnosis { meaning, trouble, advice }
+    Diagnosis { reaction, trouble, advice }
 }
 
 #[cfg(test)]
@@ -93,28 +93,28 @@ mod tests {
     fn judge_maps_each_errno_to_a_meaning_and_trouble() {
         let expected = [
             // EPERM, ENOENT, EINTR, EIO
-            (1, Meaning::Refuse, "no-permission"),
-            (2, Meaning::Refuse, "disk-fails"),
-            (4, Meaning::Wait, "disk-fails"),
-            (5, Meaning::Restart, "disk-fails"),
+            (1, Reaction::Refuse, "no-permission"),
+            (2, Reaction::Refuse, "disk-fails"),
+            (4, Reaction::Wait, "disk-fails"),
+            (5, Reaction::Restart, "disk-fails"),
             // EAGAIN, ENOMEM, EACCES
-            (11, Meaning::Wait, "disk-fails"),
-            (12, Meaning::Wait, "no-memory"),
-            (13, Meaning::Refuse, "no-permission"),
+            (11, Reaction::Wait, "disk-fails"),
+            (12, Reaction::Wait, "no-memory"),
+            (13, Reaction::Refuse, "no-permission"),
             // ENFILE, EMFILE, EFBIG
-            (23, Meaning::Wait, "too-many-files"),
-            (24, Meaning::Wait, "too-many-files"),
-            (27, Meaning::Refuse, "disk-fails"),
+            (23, Reaction::Wait, "too-many-files"),
+            (24, Reaction::Wait, "too-many-files"),
+            (27, Reaction::Refuse, "disk-fails"),
             // ENOSPC, EROFS, EDQUOT
-            (28, Meaning::Wait, "disk-full"),
-            (30, Meaning::Wait, "read-only"),
-            (122, Meaning::Wait, "over-quota"),
+            (28, Reaction::Wait, "disk-full"),
+            (30, Reaction::Wait, "read-only"),
+            (122, Reaction::Wait, "over-quota"),
         ];
         for (errno, meaning, name) in expected {
-            let diagnosis = judge(&io::Error::from_raw_os_error(errno));
-            assert_eq!((diagnosis.meaning, diagnosis.trouble.name()), (meaning, name), "{errno}");
+            let diagnosis = diagnose(&io::Error::from_raw_os_error(errno));
+            assert_eq!((diagnosis.reaction, diagnosis.trouble.name()), (meaning, name), "{errno}");
         }
-        assert_eq!(judge(&ErrorKind::WriteZero.into()).meaning, Meaning::Wait);
-        assert_eq!(judge(&io::Error::other("what?")).meaning, Meaning::Restart);
+        assert_eq!(diagnose(&ErrorKind::WriteZero.into()).reaction, Reaction::Wait);
+        assert_eq!(diagnose(&io::Error::other("what?")).reaction, Reaction::Restart);
     }
 }

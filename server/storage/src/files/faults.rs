@@ -70,11 +70,11 @@ pub(super) struct Watch(Option<(Arc<Root>, FileId)>);
 #[derive(Debug)]
 struct Root {
     dir: PathBuf,
-    state: Mutex<WatchedFolder>,
+    state: Mutex<WatchedDir>,
 }
 
 #[derive(Debug, Default)]
-struct WatchedFolder {
+struct WatchedDir {
     journal: Journal,
     failures: Vec<Failure>,
     /// The file whose next sync fails.
@@ -100,7 +100,7 @@ static ROOTS: Mutex<Vec<Arc<Root>>> = Mutex::new(Vec::new());
 impl Faults {
     /// Starts watching `dir`, which must exist.
     pub fn watch(dir: &Path) -> Faults {
-        let state = WatchedFolder { journal: Journal::begin(dir), ..WatchedFolder::default() };
+        let state = WatchedDir { journal: Journal::begin(dir), ..WatchedDir::default() };
         let root = Arc::new(Root { dir: dir.to_owned(), state: Mutex::new(state) });
         lock(&ROOTS).push(Arc::clone(&root));
         Faults { root }
@@ -144,7 +144,7 @@ impl Faults {
         let mut state = lock(&self.root.state);
         let journal = std::mem::take(&mut state.journal);
         let calls = state.calls;
-        *state = WatchedFolder { journal, calls, ..WatchedFolder::default() };
+        *state = WatchedDir { journal, calls, ..WatchedDir::default() };
     }
 
     /// Returns the number of calls of `kind` so far, including failed ones.
@@ -184,11 +184,11 @@ fn root_of(path: &Path) -> Option<Arc<Root>> {
     lock(&ROOTS).iter().find(|root| path.starts_with(&root.dir)).cloned()
 }
 
-fn refuse(errno: Errno) -> io::Result<()> {
+fn fail_with(errno: Errno) -> io::Result<()> {
     Err(io::Error::from_raw_os_error(errno as i32))
 }
 
-impl WatchedFolder {
+impl WatchedDir {
     /// Counts a call and returns an error if a fault applies to it.
     fn admit(&mut self, kind: Kind) -> io::Result<()> {
         self.calls[kind as usize] += 1;
@@ -198,19 +198,19 @@ impl WatchedFolder {
                 (0, 0) => {}
                 (0, _) => {
                     failure.times -= 1;
-                    result = refuse(failure.errno);
+                    result = fail_with(failure.errno);
                 }
                 _ => failure.skip -= 1,
             }
         }
         if self.read_only && matches!(kind, Kind::Write | Kind::Name) {
-            return refuse(Errno::ReadOnly);
+            return fail_with(Errno::ReadOnly);
         }
         result
     }
 
     /// Returns the number of bytes left under the quota.
-    fn room(&self) -> u64 {
+    fn free_bytes(&self) -> u64 {
         self.quota.map_or(u64::MAX, |quota| quota.saturating_sub(self.journal.used()))
     }
 }
@@ -240,7 +240,7 @@ impl Watch {
         let mut state = lock(&root.state);
         match mode {
             Mode::Read => {}
-            Mode::Write if state.read_only => refuse(Errno::ReadOnly)?,
+            Mode::Write if state.read_only => fail_with(Errno::ReadOnly)?,
             Mode::Write => {}
             Mode::Create | Mode::CreateNew => state.admit(Kind::Name)?,
         }
@@ -285,7 +285,7 @@ impl Watch {
         }
         let mut state = lock(&root.state);
         state.admit(kind)?;
-        let before = state.journal.before(change, &root.dir);
+        let before = state.journal.dirs_to_create(change, &root.dir);
         act()?;
         state.journal.changed(change, before);
         Ok(())
@@ -320,11 +320,11 @@ impl Watch {
             }
             return Err(error);
         }
-        let bound = state.journal.len(*id).saturating_add(state.room());
+        let bound = state.journal.len(*id).saturating_add(state.free_bytes());
         let fits = bound.saturating_sub(offset).min(bytes.len() as u64) as usize;
         act(&bytes[..fits])?;
         state.journal.wrote(*id, offset, &bytes[..fits]);
-        if fits < bytes.len() { refuse(Errno::NoSpace) } else { Ok(()) }
+        if fits < bytes.len() { fail_with(Errno::NoSpace) } else { Ok(()) }
     }
 
     pub(super) fn set_len(
@@ -356,7 +356,7 @@ impl Watch {
         let mut state = lock(&root.state);
         state.admit(Kind::Sync)?;
         if state.failing_sync.take_if(|failing| failing == id).is_some() {
-            return refuse(Errno::Io);
+            return fail_with(Errno::Io);
         }
         act()?;
         state.journal.push(Op::Sync(*id));
@@ -404,7 +404,7 @@ impl Journal {
                 self.push(Op::PresentDir(self.relative(&path)));
                 self.register_existing_files(&path);
             } else {
-                self.found(&path);
+                self.register_file(&path);
             }
         }
     }
@@ -414,7 +414,7 @@ impl Journal {
     }
 
     /// Registers a file that exists on disk, and adds its contents to the journal.
-    fn found(&mut self, path: &Path) -> FileId {
+    fn register_file(&mut self, path: &Path) -> FileId {
         let name = self.relative(path);
         let bytes = fs::read(path).unwrap_or_default();
         let id = *self.names.entry(name.clone()).or_insert_with(|| {
@@ -461,7 +461,7 @@ impl Journal {
                 id
             }
             (Some(&id), _) => id,
-            (None, Mode::Read | Mode::Write) => self.found(path),
+            (None, Mode::Read | Mode::Write) => self.register_file(path),
             (None, Mode::Create | Mode::CreateNew) => {
                 self.next += 1;
                 let id = FileId(self.next);
@@ -494,7 +494,7 @@ impl Journal {
     }
 
     /// Returns the directories that `change` will create. Must be called before the change is made.
-    fn before(&self, change: Change<'_>, root: &Path) -> Vec<PathBuf> {
+    fn dirs_to_create(&self, change: Change<'_>, root: &Path) -> Vec<PathBuf> {
         let Change::MakeDirs(dir) = change else {
             return Vec::new();
         };

@@ -32,7 +32,7 @@ const BLOCK_BYTES: usize = 4096;
 ///
 /// # Errors
 /// Returns any error from `fill` or the operating system.
-pub fn write_directly<T, E: From<io::Error>>(
+pub fn write_direct<T, E: From<io::Error>>(
     file: &File,
     fill: impl FnOnce(&mut DirectWriter<'_>) -> Result<T, E>,
 ) -> Result<T, E> {
@@ -48,7 +48,7 @@ pub fn write_directly<T, E: From<io::Error>>(
     Ok(filled)
 }
 
-/// A sequential writer that writes a file in small, aligned parts. See `write_directly`.
+/// A sequential writer that writes a file in small, aligned parts. See `write_direct`.
 pub struct DirectWriter<'a> {
     file: &'a File,
     /// The buffer. The next part starts at `begin`, which is an aligned address.
@@ -105,7 +105,7 @@ impl Write for DirectWriter<'_> {
 // Cached writes, for writing a large file at full disk speed and leaving it in the page cache for
 // its reader.
 //
-// This delays other syncs on the same disk. Use `write_directly` if a log is being written there.
+// This delays other syncs on the same disk. Use `write_direct` if a log is being written there.
 
 /// The number of bytes after which the background thread starts another sync.
 const CACHED_SYNC_BYTES: u64 = 16 * 1024 * 1024;
@@ -173,7 +173,7 @@ const PAUSE: Duration = Duration::from_millis(16);
 impl File {
     /// Takes a shared lock that prevents [`File::free_slowly`] from truncating this file. Returns
     /// `false` if the file has already been unlinked, in which case truncation may have begun.
-    pub(super) fn hold(&self) -> bool {
+    pub(super) fn lock_against_truncation(&self) -> bool {
         // Ignoring an error is safe: where locking does not work, `free_slowly` cannot lock the
         // file either and does not truncate it.
         let _ = self.inner.try_lock_shared();
@@ -216,7 +216,7 @@ mod tests {
     use crate::files::read;
 
     fn write(file: &File, bytes: &[u8]) -> io::Result<()> {
-        write_directly(file, |out| bytes.chunks(50_000).try_for_each(|some| out.write_all(some)))
+        write_direct(file, |out| bytes.chunks(50_000).try_for_each(|some| out.write_all(some)))
     }
 
     #[test]
@@ -291,8 +291,8 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("file");
         let file = File::create(&path).unwrap();
-        assert!(file.hold());
+        assert!(file.lock_against_truncation());
         fs::remove_file(&path).unwrap();
-        assert!(!file.hold());
+        assert!(!file.lock_against_truncation());
     }
 }

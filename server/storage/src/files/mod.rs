@@ -20,11 +20,11 @@ use std::io::{self, Read, Seek, Write};
 use std::os::unix::fs::{FileExt, MetadataExt as _, OpenOptionsExt, PermissionsExt as _, chown};
 use std::path::{Path, PathBuf};
 
-use base::os::files::{FILE_MODE, FileSystem, make_dirs};
+use base::os::files::{FILE_MODE, FileSystem, create_dirs};
 use nix::fcntl::{FcntlArg, OFlag, fcntl};
 
 pub(crate) use large::write_cached;
-pub use large::{DirectWriter, write_directly};
+pub use large::{DirectWriter, write_direct};
 
 #[cfg(any(test, feature = "faults"))]
 use faults::Watch;
@@ -55,12 +55,12 @@ impl File {
     /// Opens a file for reading. The contents remain intact even if the file is later replaced.
     pub fn open(path: &Path) -> io::Result<File> {
         let file = Self::open_as(path, Mode::Read)?;
-        if file.hold() {
+        if file.lock_against_truncation() {
             return Ok(file);
         }
         // The file was replaced just after it was opened. Retry once, since the replacement will
         // not be replaced again so soon.
-        Self::open_as(path, Mode::Read).inspect(|file| _ = file.hold())
+        Self::open_as(path, Mode::Read).inspect(|file| _ = file.lock_against_truncation())
     }
 
     /// Opens an existing file for reading and writing.
@@ -184,7 +184,7 @@ pub fn list(dir: &Path) -> io::Result<Vec<PathBuf>> {
 /// Creates the directory `dir` and any missing parents.
 #[inline]
 pub fn create_dir_all(dir: &Path) -> io::Result<()> {
-    Watch::make_dirs(dir, || make_dirs(dir))
+    Watch::make_dirs(dir, || create_dirs(dir))
 }
 
 /// The file system implementation for [`FileSystem::replace`], which replaces a small file by
@@ -268,7 +268,7 @@ impl Ownership {
     ///
     /// The owner is changed only when running as root, because Debian's systemd unit for Redis
     /// kills a process that even attempts `chown`.
-    pub fn give_to(self, path: &Path) -> io::Result<()> {
+    pub fn apply_to(self, path: &Path) -> io::Result<()> {
         let current = Ownership::of(path)?;
         if current.uid == 0 && (current.uid, current.gid) != (self.uid, self.gid) {
             let _ = chown(path, Some(self.uid), Some(self.gid));
@@ -296,7 +296,7 @@ pub fn bytes_of_files_in(dir: &Path) -> u64 {
 pub fn link_or_copy(from: &Path, to: &Path) -> io::Result<()> {
     let mut file = File::open(from)?;
     match fs::hard_link(from, to) {
-        Ok(()) => file.sync_all().and_then(|()| sync_dir(base::os::files::folder_of(to))),
+        Ok(()) => file.sync_all().and_then(|()| sync_dir(base::os::files::parent_dir(to))),
         Err(_) => Disk::replace_with(to, |copy| io::copy(&mut file, copy).map(drop)),
     }
 }

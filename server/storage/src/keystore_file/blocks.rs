@@ -10,20 +10,20 @@ use bytes::{Buf, Bytes, BytesMut};
 use model::operation::EventId;
 use state::command::Part;
 use state::keystore::sessions::Sessions;
-use state::keystore::{Alive, Databases, History, KeyHasher, Position, Ring, Sections, Sum};
+use state::keystore::{Databases, History, ItemLiveness, KeyHasher, Position, Ring, Sections, Sum};
 
 use super::{
     BLOCK_HEADER_BYTES, CheckpointMeta, DATABASES, FOOTER, HEADER_BYTES, HISTORY,
     KeystoreFileError, MAGIC, MESSAGES, PART, POSITION, PROGRAM, SESSIONS, SETTINGS, VERSION,
-    VERSIONS, digest_of,
+    VERSIONS, extend_digest,
 };
 use crate::format0;
-use crate::log_file::{REJOIN, take_membership};
+use crate::log_file::{REJOIN_ADVICE, take_membership};
 
 pub(super) const BAD_CRC: &str = "the checksum of the block does not match";
 
 /// The decoded position block, which is the first block of a checkpoint.
-pub(super) struct Start {
+pub(super) struct PositionBlock {
     pub(super) position: Position,
     pub(super) hasher: KeyHasher,
     pub(super) meta: CheckpointMeta,
@@ -38,14 +38,14 @@ pub(super) struct Footer {
 }
 
 /// Decodes the body of a position block that was written in format `version`.
-fn take_start(mut body: Bytes, version: u32) -> Option<Start> {
+fn take_start(mut body: Bytes, version: u32) -> Option<PositionBlock> {
     let mut number = || body.try_get_u64_le().ok();
     let index = number()?;
     let term = number()?;
     let mut position = Position {
         applied: index,
         cas_counter: number()?,
-        alive: Alive { clock_ms: number()?, ..Alive::default() },
+        alive: ItemLiveness { clock_ms: number()?, ..ItemLiveness::default() },
         offset_ms: 0,
         version,
         flush_at_ms: number()?,
@@ -66,7 +66,7 @@ fn take_start(mut body: Bytes, version: u32) -> Option<Start> {
     }
     let membership = take_membership(&mut body)?;
     let meta = CheckpointMeta { index, term, membership };
-    body.is_empty().then_some(Start { position, hasher, meta })
+    body.is_empty().then_some(PositionBlock { position, hasher, meta })
 }
 
 fn take_event_id(body: &mut &[u8]) -> Option<EventId> {
@@ -95,14 +95,14 @@ pub(super) struct Block {
 
 impl Block {
     /// Returns whether the block's checksum matches.
-    pub(super) fn is_whole(&self) -> bool {
+    pub(super) fn is_intact(&self) -> bool {
         let sum = crc32c::crc32c_append(self.number as u32, &self.header[4..]);
         self.header[..4] == crc32c::crc32c_append(sum, &self.body).to_le_bytes()
     }
 }
 
 /// A sequential reader of the blocks in a checkpoint.
-pub(super) struct Blocks<'a, R> {
+pub(super) struct BlockReader<'a, R> {
     path: &'a Path,
     file: R,
     pub(super) size: u64,
@@ -122,14 +122,25 @@ pub(super) struct Blocks<'a, R> {
     format0: Option<Vec<u8>>,
 }
 
-impl<'a, R: Read> Blocks<'a, R> {
+impl<'a, R: Read> BlockReader<'a, R> {
     pub(super) fn new(path: &'a Path, file: R, size: u64) -> Self {
         let (at, number, digest, sections, has_sessions, program, format0) = Default::default();
-        Blocks { path, file, size, at, number, digest, sections, has_sessions, program, format0 }
+        BlockReader {
+            path,
+            file,
+            size,
+            at,
+            number,
+            digest,
+            sections,
+            has_sessions,
+            program,
+            format0,
+        }
     }
 
     /// Reads and verifies the file header and the position block.
-    pub(super) fn start(&mut self) -> Result<Start, KeystoreFileError> {
+    pub(super) fn start(&mut self) -> Result<PositionBlock, KeystoreFileError> {
         let version = self.header()?;
         let first = self.next(Vec::new())?;
         self.check(&first)?;
@@ -138,33 +149,33 @@ impl<'a, R: Read> Blocks<'a, R> {
     }
 
     /// Decodes the position block. Format 0 is detected here, by the length of this block.
-    fn position(&mut self, body: &[u8], version: u32) -> Option<Start> {
+    fn position(&mut self, body: &[u8], version: u32) -> Option<PositionBlock> {
         take_start(Bytes::copy_from_slice(body), version).or_else(|| {
-            let converted = format0::position(body).filter(|_| version == 1)?;
+            let converted = format0::convert_position(body).filter(|_| version == 1)?;
             self.format0 = Some(Vec::new());
             take_start(converted.into(), version)
         })
     }
 
     /// Decodes a sessions block, or the `uses` block that follows it in format 0.
-    fn sessions_with(&mut self, block: &Block) -> Option<Sessions> {
+    fn decode_sessions(&mut self, block: &Block) -> Option<Sessions> {
         let Some(old) = &mut self.format0 else { return Sessions::decode(&block.body) };
         if block.kind == SESSIONS {
             old.clone_from(&block.body);
         }
         let uses = (block.kind == format0::USES).then_some(&block.body[..]);
-        Sessions::decode(&format0::sessions(old, uses)?)
+        Sessions::decode(&format0::convert_sessions(old, uses)?)
     }
 
     /// Decodes a block into `self.sections`. On failure, returns a description of the problem.
-    fn take_section(&mut self, block: &Block) -> Result<(), &'static str> {
+    fn load_section(&mut self, block: &Block) -> Result<(), &'static str> {
         let Sections { settings, databases, history, ring, parts, .. } = &mut self.sections;
         let mut body = &block.body[..];
         match block.kind {
             SESSIONS if self.has_sessions => return Err("it has two session blocks"),
             kind if kind == SESSIONS || (kind == format0::USES && block.is_format0) => {
                 self.sections.sessions =
-                    self.sessions_with(block).ok_or("the sessions cannot be decoded")?;
+                    self.decode_sessions(block).ok_or("the sessions cannot be decoded")?;
                 self.has_sessions = true;
             }
             SETTINGS => {
@@ -204,7 +215,7 @@ impl<'a, R: Read> Blocks<'a, R> {
     /// footer.
     ///
     /// `count` and `digest` are the number and the digest of the preceding blocks.
-    pub(super) fn beside_items(
+    pub(super) fn process_non_item_block(
         &mut self,
         block: Block,
         count: u64,
@@ -212,7 +223,7 @@ impl<'a, R: Read> Blocks<'a, R> {
     ) -> Result<Option<Footer>, KeystoreFileError> {
         self.check(&block)?;
         if block.kind != FOOTER {
-            self.take_section(&block).map_err(|what| self.damaged(&block, what))?;
+            self.load_section(&block).map_err(|what| self.damaged(&block, what))?;
             return Ok(None);
         }
         let footer = take_footer(&block.body);
@@ -263,7 +274,7 @@ impl<'a, R: Read> Blocks<'a, R> {
         }
         body.resize(length as usize, 0);
         self.read(&mut body)?;
-        self.digest = digest_of(&header, self.digest);
+        self.digest = extend_digest(&header, self.digest);
         self.number += 1;
         Ok(Block { number, offset, header, kind, body, is_format0: self.format0.is_some() })
     }
@@ -279,13 +290,13 @@ impl<'a, R: Read> Blocks<'a, R> {
     }
 
     pub(super) fn check(&self, block: &Block) -> Result<(), KeystoreFileError> {
-        if block.is_whole() { Ok(()) } else { Err(self.damaged(block, BAD_CRC)) }
+        if block.is_intact() { Ok(()) } else { Err(self.damaged(block, BAD_CRC)) }
     }
 
     pub(super) fn truncated(&self) -> KeystoreFileError {
         let file = self.path.to_owned();
         let offset = self.size;
-        KeystoreFileError::Truncated { file, offset, way_out: REJOIN }
+        KeystoreFileError::Truncated { file, offset, advice: REJOIN_ADVICE }
     }
 
     pub(super) fn damaged(&self, block: &Block, what: &'static str) -> KeystoreFileError {

@@ -7,7 +7,7 @@ use std::path::Path;
 use bytes::Buf;
 use state::keystore::GROUPS;
 
-use super::blocks::Blocks;
+use super::blocks::BlockReader;
 use super::{BLOCK_HEADER_BYTES, CheckpointMeta, FOOTER, HEADER_BYTES, ITEMS, KeystoreFileError};
 use crate::files::File;
 
@@ -23,7 +23,7 @@ pub fn verify<R: Read>(
     file: R,
     size: u64,
 ) -> Result<CheckpointMeta, KeystoreFileError> {
-    let mut blocks = Blocks::new(path, BufReader::with_capacity(READ_BYTES, file), size);
+    let mut blocks = BlockReader::new(path, BufReader::with_capacity(READ_BYTES, file), size);
     let start = blocks.start()?;
     let mut buffer = Vec::new();
     loop {
@@ -33,7 +33,7 @@ pub fn verify<R: Read>(
         if block.kind == ITEMS {
             blocks.check(&block)?;
             buffer = block.body;
-        } else if blocks.beside_items(block, count, digest)?.is_some() {
+        } else if blocks.process_non_item_block(block, count, digest)?.is_some() {
             return Ok(start.meta);
         } else {
             buffer = Vec::new();
@@ -43,7 +43,7 @@ pub fn verify<R: Read>(
 
 /// The result of [`examine`].
 #[derive(Debug, Default)]
-pub struct Checked {
+pub struct CheckReport {
     /// The checkpoint's position and membership, if the first block is readable.
     pub meta: Option<CheckpointMeta>,
     /// Number of items, according to the first block.
@@ -54,9 +54,9 @@ pub struct Checked {
 
 /// Verifies a checkpoint like [`verify`], but continues past a damaged block as long as its length
 /// field leads to another block.
-pub fn examine<R: Read>(path: &Path, file: R, size: u64) -> Checked {
-    let mut blocks = Blocks::new(path, BufReader::with_capacity(READ_BYTES, file), size);
-    let mut checked = Checked::default();
+pub fn examine<R: Read>(path: &Path, file: R, size: u64) -> CheckReport {
+    let mut blocks = BlockReader::new(path, BufReader::with_capacity(READ_BYTES, file), size);
+    let mut checked = CheckReport::default();
     match blocks.start() {
         Ok(start) => (checked.meta, checked.items) = (Some(start.meta), start.position.sum.items),
         Err(error) => {
@@ -80,7 +80,7 @@ pub fn examine<R: Read>(path: &Path, file: R, size: u64) -> Checked {
                 return checked;
             }
         };
-        if block.kind == ITEMS || !block.is_whole() {
+        if block.kind == ITEMS || !block.is_intact() {
             checked.flaws.extend(blocks.check(&block).err());
             buffer = block.body;
             if blocks.at == size && !checked.flaws.is_empty() {
@@ -89,7 +89,7 @@ pub fn examine<R: Read>(path: &Path, file: R, size: u64) -> Checked {
             }
             continue;
         }
-        match blocks.beside_items(block, count, digest) {
+        match blocks.process_non_item_block(block, count, digest) {
             Ok(None) => {}
             Ok(Some(_)) => return checked,
             Err(error) => {
@@ -109,7 +109,7 @@ pub fn examine<R: Read>(path: &Path, file: R, size: u64) -> Checked {
 pub fn read_meta(path: &Path) -> Option<CheckpointMeta> {
     let file = File::open(path).ok()?;
     let size = file.len().ok()?;
-    Blocks::new(path, BufReader::new(file), size).start().ok().map(|start| start.meta)
+    BlockReader::new(path, BufReader::new(file), size).start().ok().map(|start| start.meta)
 }
 
 /// Determines how much of an incomplete checkpoint is valid.
@@ -119,13 +119,13 @@ pub fn read_meta(path: &Path) -> Option<CheckpointMeta> {
 pub fn verified_prefix(path: &Path) -> Option<(CheckpointMeta, u64)> {
     let file = File::open(path).ok()?;
     let size = file.len().ok()?;
-    let mut blocks = Blocks::new(path, BufReader::with_capacity(READ_BYTES, file), size);
+    let mut blocks = BlockReader::new(path, BufReader::with_capacity(READ_BYTES, file), size);
     let start = blocks.start().ok()?;
     let mut valid_end = blocks.at;
     let mut buffer = Vec::new();
     while let Ok(block) = blocks.next(buffer)
         && block.kind != FOOTER
-        && block.is_whole()
+        && block.is_intact()
     {
         valid_end = blocks.at;
         buffer = block.body;
@@ -136,31 +136,31 @@ pub fn verified_prefix(path: &Path) -> Option<(CheckpointMeta, u64)> {
 // Progress estimation for a checkpoint that is being received.
 
 /// The size of a block header plus the group number with which an item block begins.
-const HEAD_BYTES: usize = BLOCK_HEADER_BYTES + 4;
+const BLOCK_PREFIX_BYTES: usize = BLOCK_HEADER_BYTES + 4;
 
 /// Estimates the progress of a checkpoint file that is still being written.
 ///
 /// The final size is unknown. However, the groups of items are written in order and have similar
 /// sizes, so the group number in the latest block indicates the progress. Nothing is verified here.
 #[derive(Debug)]
-pub struct Growth {
+pub struct TransferEstimator {
     /// The offset of the next block.
     next: u64,
     permille: u16,
 }
 
-impl Default for Growth {
+impl Default for TransferEstimator {
     fn default() -> Self {
-        Growth { next: HEADER_BYTES as u64, permille: 0 }
+        TransferEstimator { next: HEADER_BYTES as u64, permille: 0 }
     }
 }
 
-impl Growth {
+impl TransferEstimator {
     /// Returns how much of the file at `path` has been received, in thousandths. `length` is the
     /// file's current length.
-    pub fn look(&mut self, path: &Path, length: u64) -> u16 {
+    pub fn estimate_permille(&mut self, path: &Path, length: u64) -> u16 {
         if let Ok(file) = File::open(path) {
-            while self.next + HEAD_BYTES as u64 <= length && self.skip_block(&file) {}
+            while self.next + BLOCK_PREFIX_BYTES as u64 <= length && self.skip_block(&file) {}
         }
         self.permille
     }
@@ -168,7 +168,7 @@ impl Growth {
     /// Updates the estimate from the next block and skips past it. Returns `false` if the block
     /// cannot be read.
     fn skip_block(&mut self, file: &File) -> bool {
-        let mut head = [0; HEAD_BYTES];
+        let mut head = [0; BLOCK_PREFIX_BYTES];
         if file.read_exact_at(&mut head, self.next).is_err() {
             return false;
         }

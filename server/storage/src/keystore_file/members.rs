@@ -3,7 +3,7 @@
 
 use std::path::Path;
 
-use base::os::files::beside;
+use base::os::files::with_suffix;
 use raft::Membership;
 use state::keystore::{Keystore, KeystoreLimits};
 
@@ -18,7 +18,7 @@ pub const MEMBERS: &str = ".members";
 /// # Errors
 /// Fails if the file cannot be written.
 pub fn write_members(path: &Path, membership: &Membership) -> Result<(), WriteError> {
-    let members = beside(path, MEMBERS);
+    let members = with_suffix(path, MEMBERS);
     if let Ok(Some((_, meta))) = load(&members)
         && meta.membership == *membership
     {

@@ -69,17 +69,17 @@ mod write;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use crate::files::errors::{Meaning, judge};
-use crate::log_file::REJOIN;
+use crate::files::errors::{Reaction, diagnose};
+use crate::log_file::REJOIN_ADVICE;
 
-pub use check::{Checked, Growth, examine, read_meta, verified_prefix, verify};
+pub use check::{CheckReport, TransferEstimator, examine, read_meta, verified_prefix, verify};
 pub use members::{MEMBERS, write_members};
 pub use raft::SnapshotMeta as CheckpointMeta;
 pub use read::{load, read, read_from, read_in_parts};
 pub use usages::{USAGES, restore_usages, save_usages};
 pub use write::{
-    CHECKPOINT_BYTES_PER_SECOND, Progress, WriteError, Written, at_rate, write, write_beside_log,
-    write_first, write_paced, write_to,
+    CHECKPOINT_BYTES_PER_SECOND, CheckpointStats, Progress, WriteError, rate_limiter, write,
+    write_initial, write_paced, write_paced_to, write_to,
 };
 
 #[cfg(doc)]
@@ -104,7 +104,7 @@ const MESSAGES: u32 = 10;
 const DATABASES: u32 = 11;
 
 /// Extends the digest `before` with the header of one more block.
-fn digest_of(header: &[u8], before: u64) -> u64 {
+fn extend_digest(header: &[u8], before: u64) -> u64 {
     xxhash_rust::xxh3::xxh3_64_with_seed(header, before)
 }
 
@@ -120,7 +120,7 @@ pub enum KeystoreFileError {
         source: io::Error,
     },
     /// The file is damaged.
-    #[error("{file} is damaged at byte {offset}: {what}; {way_out}", file = file.display())]
+    #[error("{file} is damaged at byte {offset}: {what}; {advice}", file = file.display())]
     Damaged {
         /// The path of the damaged file.
         file: PathBuf,
@@ -129,17 +129,17 @@ pub enum KeystoreFileError {
         /// A description of the damage.
         what: &'static str,
         /// Advice for the operator.
-        way_out: &'static str,
+        advice: &'static str,
     },
     /// The end of the file is missing.
-    #[error("{file} ends at byte {offset}, before its footer; {way_out}", file = file.display())]
+    #[error("{file} ends at byte {offset}, before its footer; {advice}", file = file.display())]
     Truncated {
         /// The path of the truncated file.
         file: PathBuf,
         /// The length of the file.
         offset: u64,
         /// Advice for the operator.
-        way_out: &'static str,
+        advice: &'static str,
     },
     /// The file is not of the expected type.
     #[error("{file} {what}", file = file.display())]
@@ -170,22 +170,22 @@ impl KeystoreFileError {
     }
 
     fn damaged(file: &Path, offset: u64, what: &'static str) -> Self {
-        KeystoreFileError::Damaged { file: file.to_owned(), offset, what, way_out: REJOIN }
+        KeystoreFileError::Damaged { file: file.to_owned(), offset, what, advice: REJOIN_ADVICE }
     }
 
     /// Returns whether the error is a disk failure, as opposed to a temporary condition or a
     /// configuration problem.
     fn is_unreadable(&self) -> bool {
-        matches!(self, KeystoreFileError::Io { source, .. } if judge(source).meaning == Meaning::Restart)
+        matches!(self, KeystoreFileError::Io { source, .. } if diagnose(source).reaction == Reaction::Restart)
     }
 
     /// Returns whether the error is temporary, in which case the file may be intact.
-    pub fn passes(&self) -> bool {
-        matches!(self, KeystoreFileError::Io { source, .. } if judge(source).meaning == Meaning::Wait)
+    pub fn is_temporary(&self) -> bool {
+        matches!(self, KeystoreFileError::Io { source, .. } if diagnose(source).reaction == Reaction::Wait)
     }
 }
 
 /// Returns the temporary path under which a checkpoint is written.
-fn side_path(path: &Path) -> PathBuf {
-    base::os::files::beside(path, ".tmp")
+fn temp_path(path: &Path) -> PathBuf {
+    base::os::files::with_suffix(path, ".tmp")
 }

@@ -12,8 +12,8 @@ use std::thread::{self, Scope, ScopedJoinHandle};
 use bytes::Buf;
 use state::keystore::{GROUPS, Keystore, Restorer, Sections};
 
-use super::blocks::{BAD_CRC, Block, Blocks, Footer};
-use super::{CheckpointMeta, ITEMS, KeystoreFileError, side_path};
+use super::blocks::{BAD_CRC, Block, BlockReader, Footer};
+use super::{CheckpointMeta, ITEMS, KeystoreFileError, temp_path};
 use crate::files::{self, File};
 use crate::format0;
 
@@ -41,7 +41,7 @@ const SMALLEST_ITEM_BYTES: u64 = 13;
 /// Returns a [`KeystoreFileError`] with the file, the offset and advice. A damaged checkpoint is
 /// never loaded partially.
 pub fn read(path: &Path) -> Result<Option<(Keystore, CheckpointMeta)>, KeystoreFileError> {
-    let temp_file = side_path(path);
+    let temp_file = temp_path(path);
     match files::remove_file(&temp_file) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => {
             return Err(KeystoreFileError::io(&temp_file, error));
@@ -82,7 +82,7 @@ pub fn read_from<R: Read>(
     file: R,
     size: u64,
 ) -> Result<(Keystore, CheckpointMeta), KeystoreFileError> {
-    let mut blocks = Blocks::new(path, file, size);
+    let mut blocks = BlockReader::new(path, file, size);
     let start = blocks.start()?;
     let expected = start.position.sum.items.min(size / SMALLEST_ITEM_BYTES);
     let threads = match size {
@@ -91,7 +91,7 @@ pub fn read_from<R: Read>(
         _ => 1,
     };
     thread::scope(|scope| {
-        let mut crew = Crew::new(scope, threads, || Restorer::new(start.hasher, expected));
+        let mut crew = WorkerPool::new(scope, threads, || Restorer::new(start.hasher, expected));
         let mut contents = None;
         let read = read_items(&mut blocks, &mut crew, &mut contents);
         // Report the error that comes first in the file, since it causes the later ones.
@@ -123,8 +123,8 @@ pub fn read_from<R: Read>(
 /// Format 0 hashes items differently, so the keystore's own sum cannot be compared with the footer
 /// of such a file. The items' format 0 hashes are therefore added up here, in `contents`.
 fn read_items<R: Read>(
-    blocks: &mut Blocks<'_, R>,
-    crew: &mut Crew<'_>,
+    blocks: &mut BlockReader<'_, R>,
+    crew: &mut WorkerPool<'_>,
     contents: &mut Option<u64>,
 ) -> Result<Footer, KeystoreFileError> {
     loop {
@@ -134,16 +134,16 @@ fn read_items<R: Read>(
         if block.kind == ITEMS {
             if block.is_format0 {
                 let sum = contents.get_or_insert(0);
-                *sum = sum.wrapping_add(format0::contents(&block.body));
+                *sum = sum.wrapping_add(format0::sum_item_hashes(&block.body));
             }
             // A worker found damage and exited. The caller reports the worker's error in place of
             // this one.
-            if !crew.give(block) {
+            if !crew.submit(block) {
                 return Err(blocks.truncated());
             }
             continue;
         }
-        if let Some(footer) = blocks.beside_items(block, count, digest)? {
+        if let Some(footer) = blocks.process_non_item_block(block, count, digest)? {
             return Ok(footer);
         }
     }
@@ -151,15 +151,15 @@ fn read_items<R: Read>(
 
 /// Damage in a block.
 #[derive(Debug)]
-pub(super) struct Flaw {
+pub(super) struct BlockDamage {
     offset: u64,
     pub(super) what: &'static str,
 }
 
 /// Verifies the checksum of an item block and adds its items to `restorer`.
-pub(super) fn restore(restorer: &mut Restorer, block: &Block) -> Result<(), Flaw> {
+pub(super) fn restore(restorer: &mut Restorer, block: &Block) -> Result<(), BlockDamage> {
     let mut take = || {
-        if !block.is_whole() {
+        if !block.is_intact() {
             return Err(BAD_CRC);
         }
         let mut body = &block.body[..];
@@ -172,7 +172,7 @@ pub(super) fn restore(restorer: &mut Restorer, block: &Block) -> Result<(), Flaw
             let length = body.try_get_u32_le().map_err(|_| "an item is cut short")? as usize;
             let (mut item, rest) = body.split_at_checked(length).ok_or("an item is cut short")?;
             if block.is_format0 {
-                format0::item(item, &mut converted).ok_or("an item cannot be decoded")?;
+                format0::convert_item(item, &mut converted).ok_or("an item cannot be decoded")?;
                 item = &converted;
             }
             restorer.put(Some(group), item)?;
@@ -180,61 +180,65 @@ pub(super) fn restore(restorer: &mut Restorer, block: &Block) -> Result<(), Flaw
         }
         Ok(())
     };
-    take().map_err(|what| Flaw { offset: block.offset, what })
+    take().map_err(|what| BlockDamage { offset: block.offset, what })
 }
 
 /// The workers that verify item blocks and fill the hash tables. Each worker owns a disjoint set of
 /// groups, so they never wait for each other.
-enum Crew<'scope> {
+enum WorkerPool<'scope> {
     /// The calling thread does the work itself. `spare` is a buffer for the next block.
-    Here { restorer: Box<Restorer>, flaw: Option<Flaw>, spare: Vec<u8> },
+    Inline { restorer: Box<Restorer>, flaw: Option<BlockDamage>, spare: Vec<u8> },
     /// Worker threads, which return the buffers of processed blocks through `spare`.
     Threads { threads: Vec<Worker<'scope>>, spare: Receiver<Vec<u8>> },
 }
 
 struct Worker<'scope> {
     blocks: SyncSender<Block>,
-    handle: ScopedJoinHandle<'scope, Result<Restorer, Flaw>>,
+    handle: ScopedJoinHandle<'scope, Result<Restorer, BlockDamage>>,
 }
 
-impl<'scope> Crew<'scope> {
+impl<'scope> WorkerPool<'scope> {
     fn new(
         scope: &'scope Scope<'scope, '_>,
         threads: usize,
         restorer: impl Fn() -> Restorer,
     ) -> Self {
         if threads < 2 {
-            return Crew::Here { restorer: Box::new(restorer()), flaw: None, spare: Vec::new() };
+            return WorkerPool::Inline {
+                restorer: Box::new(restorer()),
+                flaw: None,
+                spare: Vec::new(),
+            };
         }
         let (give_back, spare) = channel();
         let start = |_| {
             let (blocks, queue) = sync_channel(QUEUED_BLOCKS);
             let restorer = restorer();
             let give_back = give_back.clone();
-            let handle = scope.spawn(move || work(restorer, &queue, &give_back));
+            let handle = scope.spawn(move || run_worker(restorer, &queue, &give_back));
             Worker { blocks, handle }
         };
-        Crew::Threads { threads: (0..threads).map(start).collect(), spare }
+        WorkerPool::Threads { threads: (0..threads).map(start).collect(), spare }
     }
 
     /// Returns a recycled buffer, or an empty one if none is available.
     fn buffer(&mut self) -> Vec<u8> {
         match self {
-            Crew::Here { spare, .. } => std::mem::take(spare),
-            Crew::Threads { spare, .. } => spare.try_recv().unwrap_or_default(),
+            WorkerPool::Inline { spare, .. } => std::mem::take(spare),
+            WorkerPool::Threads { spare, .. } => spare.try_recv().unwrap_or_default(),
         }
     }
 
     /// Hands a block to its worker. Returns `false` if damage has been found and reading should
     /// stop.
-    fn give(&mut self, block: Block) -> bool {
+    fn submit(&mut self, block: Block) -> bool {
         match self {
-            Crew::Here { restorer, flaw, spare } => {
+            WorkerPool::Inline { restorer, flaw, spare } => {
                 *flaw = restore(restorer, &block).err();
                 *spare = block.body;
                 flaw.is_none()
             }
-            Crew::Threads { threads, .. } => {
+            WorkerPool::Threads { threads, .. } => {
                 // The group number is not verified yet, but a corrupt one merely selects a
                 // different worker.
                 let group = block.body.first_chunk().map_or(0, |group| u32::from_le_bytes(*group));
@@ -245,11 +249,11 @@ impl<'scope> Crew<'scope> {
     }
 
     /// Waits for the workers and returns their tables, or the damage that comes first in the file.
-    fn finish(self) -> Result<Vec<Restorer>, Flaw> {
+    fn finish(self) -> Result<Vec<Restorer>, BlockDamage> {
         let results = match self {
-            Crew::Here { flaw: Some(flaw), .. } => vec![Err(flaw)],
-            Crew::Here { restorer, .. } => vec![Ok(*restorer)],
-            Crew::Threads { threads, .. } => {
+            WorkerPool::Inline { flaw: Some(flaw), .. } => vec![Err(flaw)],
+            WorkerPool::Inline { restorer, .. } => vec![Ok(*restorer)],
+            WorkerPool::Threads { threads, .. } => {
                 // Close all queues before joining any thread. A worker exits once its queue is
                 // closed and empty.
                 let end = |worker: Worker<'scope>| {
@@ -263,7 +267,7 @@ impl<'scope> Crew<'scope> {
                 handles.into_iter().map(join).collect()
             }
         };
-        let (mut parts, mut first): (Vec<_>, Option<Flaw>) = (Vec::new(), None);
+        let (mut parts, mut first): (Vec<_>, Option<BlockDamage>) = (Vec::new(), None);
         for result in results {
             match result {
                 Ok(part) => parts.push(part),
@@ -276,11 +280,11 @@ impl<'scope> Crew<'scope> {
 }
 
 /// The loop of a worker thread. Restores blocks until the channel closes or a block is damaged.
-fn work(
+fn run_worker(
     mut restorer: Restorer,
     blocks: &Receiver<Block>,
     give_back: &Sender<Vec<u8>>,
-) -> Result<Restorer, Flaw> {
+) -> Result<Restorer, BlockDamage> {
     for block in blocks {
         restore(&mut restorer, &block)?;
         // The receiver has been dropped if reading has finished.
@@ -308,7 +312,7 @@ pub fn read_in_parts<R: Read>(
     size: u64,
     visit: &mut dyn FnMut(&Keystore),
 ) -> Result<CheckpointMeta, KeystoreFileError> {
-    let mut blocks = Blocks::new(path, file, size);
+    let mut blocks = BlockReader::new(path, file, size);
     let start = blocks.start()?;
     let expected = start.position.sum.items.min(size / SMALLEST_ITEM_BYTES);
     let empty = || Restorer::new(start.hasher, expected);
@@ -341,7 +345,7 @@ pub fn read_in_parts<R: Read>(
             last_group = group;
             part_bytes += block.body.len();
             restore(&mut part, &block).map_err(|flaw| blocks.damaged(&block, flaw.what))?;
-        } else if let Some(footer) = blocks.beside_items(block, count, digest)? {
+        } else if let Some(footer) = blocks.process_non_item_block(block, count, digest)? {
             break footer;
         }
     };

@@ -6,7 +6,7 @@
 use std::io::{self, BufWriter, Write as _};
 use std::path::Path;
 
-use base::os::files::beside;
+use base::os::files::with_suffix;
 use state::keystore::Keystore;
 
 use crate::files::{self, File};
@@ -22,7 +22,7 @@ pub fn save_usages(path: &Path, keystore: &Keystore) -> io::Result<()> {
     if !keystore.evicts_by_usage() {
         return Ok(());
     }
-    let path = beside(path, USAGES);
+    let path = with_suffix(path, USAGES);
     let mut out = BufWriter::with_capacity(1 << 20, File::create(&path)?);
     let written = keystore.save_usages(&mut out).and_then(|()| out.flush());
     written.inspect_err(|_| drop(files::remove_file(&path)))
@@ -34,7 +34,7 @@ pub fn save_usages(path: &Path, keystore: &Keystore) -> io::Result<()> {
 /// # Errors
 /// Fails if the file exists but cannot be read or removed.
 pub fn restore_usages(path: &Path, keystore: &mut Keystore) -> io::Result<()> {
-    let path = beside(path, USAGES);
+    let path = with_suffix(path, USAGES);
     match files::read(&path) {
         Ok(saved) => {
             keystore.restore_usages(saved.into());

@@ -11,13 +11,13 @@ use base::os::files::FileSystem as _;
 use bytes::BufMut;
 use model::collections::{Totals, Tree};
 use model::operation::EventId;
-use state::keystore::{Frozen, History, Kept, Sections, encode_settings};
+use state::keystore::{FrozenKeystore, History, RetainedBytes, Sections, encode_settings};
 
 use super::{
     BLOCK_HEADER_BYTES, CheckpointMeta, DATABASES, FOOTER, HEADER_BYTES, HISTORY, ITEMS, MAGIC,
-    MESSAGES, PART, POSITION, PROGRAM, SESSIONS, SETTINGS, VERSION, VERSIONS, digest_of,
+    MESSAGES, PART, POSITION, PROGRAM, SESSIONS, SETTINGS, VERSION, VERSIONS, extend_digest,
 };
-use crate::files::{DirectWriter, Disk, write_cached, write_directly};
+use crate::files::{DirectWriter, Disk, write_cached, write_direct};
 use crate::log_file::put_membership;
 
 /// The size at which an item block is ended and a new one started.
@@ -42,7 +42,7 @@ const AHEAD_OF_WRITES: u64 = 8;
 
 /// Statistics about a finished checkpoint.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Written {
+pub struct CheckpointStats {
     /// The size of the file in bytes.
     pub bytes: u64,
     /// The number of items in the file.
@@ -56,14 +56,14 @@ pub struct Progress {
     pub bytes: u64,
     /// The size of the items that have been replaced since the keystore was frozen. This is an
     /// upper bound on the extra memory that the checkpoint needs.
-    pub kept_bytes: u64,
+    pub retained_bytes: u64,
 }
 
 impl Progress {
     /// Returns whether so much has been overwritten that the checkpoint must continue without
     /// pausing, even if that delays other work.
-    pub fn hurries(&self) -> bool {
-        self.bytes < AHEAD_OF_WRITES * self.kept_bytes
+    pub fn must_hurry(&self) -> bool {
+        self.bytes < AHEAD_OF_WRITES * self.retained_bytes
     }
 }
 
@@ -108,12 +108,12 @@ impl From<WriteError> for io::Error {
 
 /// Returns a pacing callback for [`write_paced`] that limits the rate to `bytes_per_second`, except
 /// while `Progress::must_hurry` is true.
-pub fn at_rate(bytes_per_second: u64) -> impl FnMut(Progress) -> io::Result<()> {
+pub fn rate_limiter(bytes_per_second: u64) -> impl FnMut(Progress) -> io::Result<()> {
     // The time and byte count from which the rate is measured. They are reset whenever the
     // checkpoint has to hurry.
     let mut since = (Instant::now(), 0);
     move |progress| {
-        if progress.hurries() {
+        if progress.must_hurry() {
             since = (Instant::now(), progress.bytes);
         }
         let seconds = (progress.bytes - since.1) as f64 / bytes_per_second.max(1) as f64;
@@ -126,7 +126,11 @@ pub fn at_rate(bytes_per_second: u64) -> impl FnMut(Progress) -> io::Result<()> 
 ///
 /// # Errors
 /// Fails like [`write_paced`].
-pub fn write(path: &Path, frozen: &Frozen, meta: &CheckpointMeta) -> Result<Written, WriteError> {
+pub fn write(
+    path: &Path,
+    frozen: &FrozenKeystore,
+    meta: &CheckpointMeta,
+) -> Result<CheckpointStats, WriteError> {
     write_paced(path, frozen.clone(), meta, &mut |_| Ok(()))
 }
 
@@ -135,11 +139,11 @@ pub fn write(path: &Path, frozen: &Frozen, meta: &CheckpointMeta) -> Result<Writ
 ///
 /// # Errors
 /// Fails like [`write_paced`].
-pub fn write_first(
+pub fn write_initial(
     path: &Path,
-    frozen: &Frozen,
+    frozen: &FrozenKeystore,
     meta: &CheckpointMeta,
-) -> Result<Written, WriteError> {
+) -> Result<CheckpointStats, WriteError> {
     Disk::replace_with(path, |file| {
         write_cached(file, |out| write_to(out, frozen, meta).map(|(_, written)| written))
     })
@@ -155,12 +159,12 @@ pub fn write_first(
 /// Returns a [`WriteError`], in which case the old checkpoint is unchanged.
 pub fn write_paced(
     path: &Path,
-    frozen: Frozen,
+    frozen: FrozenKeystore,
     meta: &CheckpointMeta,
     pace: &mut dyn FnMut(Progress) -> io::Result<()>,
-) -> Result<Written, WriteError> {
+) -> Result<CheckpointStats, WriteError> {
     Disk::replace_with(path, |file| {
-        write_directly(file, |out| write_beside_log(out, frozen, meta, pace))
+        write_direct(file, |out| write_paced_to(out, frozen, meta, pace))
     })
 }
 
@@ -168,12 +172,12 @@ pub fn write_paced(
 ///
 /// # Errors
 /// [`WriteError`].
-pub fn write_beside_log(
+pub fn write_paced_to(
     out: &mut DirectWriter<'_>,
-    frozen: Frozen,
+    frozen: FrozenKeystore,
     meta: &CheckpointMeta,
     pace: &mut dyn FnMut(Progress) -> io::Result<()>,
-) -> Result<Written, WriteError> {
+) -> Result<CheckpointStats, WriteError> {
     stream(out, frozen, meta, pace).map(|(_, written)| written)
 }
 
@@ -184,27 +188,27 @@ pub fn write_beside_log(
 /// [`WriteError`].
 pub fn write_to<W: Write>(
     file: W,
-    frozen: &Frozen,
+    frozen: &FrozenKeystore,
     meta: &CheckpointMeta,
-) -> Result<(W, Written), WriteError> {
+) -> Result<(W, CheckpointStats), WriteError> {
     stream(file, frozen.clone(), meta, &mut |_| Ok(()))
 }
 
 /// Encodes the checkpoint into `file`, calling `pace` after each write.
 fn stream<W: Write>(
     file: W,
-    frozen: Frozen,
+    frozen: FrozenKeystore,
     meta: &CheckpointMeta,
     pace: &mut dyn FnMut(Progress) -> io::Result<()>,
-) -> Result<(W, Written), WriteError> {
-    let frozen = frozen.settled();
+) -> Result<(W, CheckpointStats), WriteError> {
+    let frozen = frozen.with_exact_sums();
     let position = frozen.position().clone();
     if meta.index != position.applied {
         return Err(WriteError::Index { meta: meta.index, keystore: position.applied });
     }
-    let kept = frozen.kept();
+    let kept = frozen.retained_bytes();
     let buffer = Vec::with_capacity(BLOCK_BYTES * 5 / 4);
-    let mut out = Blocks { file, pace, kept, buffer, bytes: 0, blocks: 0, digest: 0 };
+    let mut out = BlockWriter { file, pace, kept, buffer, bytes: 0, blocks: 0, digest: 0 };
     let version = position.stamp().version.min(VERSION);
     out.header(version);
 
@@ -258,7 +262,7 @@ fn stream<W: Write>(
         let mut begin = out.begin_items(number);
         for item in group.items() {
             out.continue_items(&mut begin, number)?;
-            contents = contents.wrapping_add(item.contents());
+            contents = contents.wrapping_add(item.content_hash());
             items += 1;
             out.buffer.put_u32_le(item.encoded_bytes() as u32);
             item.encode(&mut out.buffer);
@@ -282,17 +286,17 @@ fn stream<W: Write>(
     let footer = [out.blocks, items, contents, out.digest];
     out.block(FOOTER, |out| footer.into_iter().for_each(|number| out.put_u64_le(number)))?;
     out.flush()?;
-    let written = Written { bytes: out.bytes, items };
+    let written = CheckpointStats { bytes: out.bytes, items };
     Ok((out.file, written))
 }
 
 /// Writes blocks to a file.
-struct Blocks<'a, W> {
+struct BlockWriter<'a, W> {
     file: W,
     pace: &'a mut dyn FnMut(Progress) -> io::Result<()>,
     /// Counts the bytes of items that have been overwritten or deleted since the keystore was
     /// frozen, but that a snapshot keeps alive.
-    kept: Kept,
+    kept: RetainedBytes,
     /// The finished blocks that have not been written yet, followed by the current block.
     buffer: Vec<u8>,
     /// Bytes written.
@@ -301,7 +305,7 @@ struct Blocks<'a, W> {
     digest: u64,
 }
 
-impl<W: Write> Blocks<'_, W> {
+impl<W: Write> BlockWriter<'_, W> {
     fn block(&mut self, kind: u32, body: impl FnOnce(&mut Vec<u8>)) -> io::Result<()> {
         let begin = self.begin(kind);
         body(&mut self.buffer);
@@ -379,7 +383,7 @@ impl<W: Write> Blocks<'_, W> {
         block[8..12].copy_from_slice(&length.to_le_bytes());
         let crc = crc32c::crc32c_append(self.blocks as u32, &block[4..]);
         block[..4].copy_from_slice(&crc.to_le_bytes());
-        self.digest = digest_of(&block[..BLOCK_HEADER_BYTES], self.digest);
+        self.digest = extend_digest(&block[..BLOCK_HEADER_BYTES], self.digest);
         self.blocks += 1;
         if self.buffer.len() >= WRITE_BYTES { self.flush() } else { Ok(()) }
     }
@@ -388,6 +392,6 @@ impl<W: Write> Blocks<'_, W> {
         self.file.write_all(&self.buffer)?;
         self.bytes += self.buffer.len() as u64;
         self.buffer.clear();
-        (self.pace)(Progress { bytes: self.bytes, kept_bytes: self.kept.bytes() })
+        (self.pace)(Progress { bytes: self.bytes, retained_bytes: self.kept.bytes() })
     }
 }

@@ -8,7 +8,7 @@ use state::command::Payload;
 
 use super::error::LogError;
 use super::reader::LogReader;
-use super::scan::{Depth, scan};
+use super::scan::{ScanDepth, scan};
 use crate::recovery::Damage;
 
 /// The number of log bytes read at a time.
@@ -42,7 +42,7 @@ impl LogArchive {
     /// # Errors
     /// Fails like [`LogFile::scan`](super::LogFile::scan).
     pub fn open_up_to(dir: &Path, known: Index) -> Result<LogArchive, LogError> {
-        let (found, scan) = scan(dir, Index::MAX, Depth::History, None)?;
+        let (found, scan) = scan(dir, Index::MAX, ScanDepth::History, None)?;
         let (first, last) = scan.index.range();
         let last = last.min(scan.commit.max(known));
         let reader = LogReader::new(scan.index);

@@ -6,10 +6,10 @@ use std::path::{Path, PathBuf};
 
 use cluster::control::Trouble;
 
-use crate::files::errors::{Meaning, judge};
+use crate::files::errors::{Reaction, diagnose};
 
 /// Advice for a server that has lost data.
-pub const REJOIN: &str = "if the other servers are healthy, move this server's directory away \
+pub const REJOIN_ADVICE: &str = "if the other servers are healthy, move this server's directory away \
      and start it again: it joins as a new server and fetches everything from them";
 
 /// An error from opening, reading or writing the log-file.
@@ -29,7 +29,7 @@ pub enum LogError {
     /// `files::errors`). The call had no effect, and can be retried until the condition clears.
     #[error(
         "{path} cannot be written for now: {source}; {advice}, then writes resume",
-        path = path.display(), advice = judge(source).advice
+        path = path.display(), advice = diagnose(source).advice
     )]
     NoRoom {
         /// The file being written, or the log directory.
@@ -116,9 +116,9 @@ impl LogError {
     /// may be retried, and `Io` otherwise.
     pub fn of_call(what: &'static str, path: &Path, source: io::Error) -> Self {
         let path = path.to_owned();
-        match judge(&source).meaning {
-            Meaning::Restart => LogError::Io { what, path, source },
-            Meaning::Wait | Meaning::Refuse => LogError::NoRoom { path, source },
+        match diagnose(&source).reaction {
+            Reaction::Restart => LogError::Io { what, path, source },
+            Reaction::Wait | Reaction::Refuse => LogError::NoRoom { path, source },
         }
     }
 
@@ -126,7 +126,7 @@ impl LogError {
     /// them.
     pub fn is_damage(&self) -> bool {
         match self {
-            LogError::Io { source, .. } => judge(source).meaning == Meaning::Restart,
+            LogError::Io { source, .. } => diagnose(source).reaction == Reaction::Restart,
             error => matches!(error, LogError::Damaged { .. }),
         }
     }
@@ -134,13 +134,20 @@ impl LogError {
     /// Returns the condition that `store status` reports for this error.
     pub fn trouble(&self) -> Trouble {
         match self {
-            LogError::Io { source, .. } | LogError::NoRoom { source, .. } => judge(source).trouble,
+            LogError::Io { source, .. } | LogError::NoRoom { source, .. } => {
+                diagnose(source).trouble
+            }
             _ => Trouble::DiskFails,
         }
     }
 
     pub(crate) fn damaged(file: &Path, offset: u64, what: impl Into<String>) -> Self {
-        LogError::Damaged { file: file.to_owned(), offset, what: what.into(), way_out: REJOIN }
+        LogError::Damaged {
+            file: file.to_owned(),
+            offset,
+            what: what.into(),
+            way_out: REJOIN_ADVICE,
+        }
     }
 }
 

@@ -18,18 +18,18 @@ use bytes::{Buf, BufMut, Bytes};
 use raft::Entry;
 use state::command::Payload;
 
-use super::frame::{Found, FrameContext, HEAD_BYTES as FRAME_HEAD_BYTES, look};
+use super::frame::{FrameContext, ProbeResult, RECORD_HEADER_BYTES as FRAME_HEAD_BYTES, probe};
 use super::record::{Record, decode, entry_bytes, put_entry};
 
 const MAGIC: &[u8; 8] = b"STOREEXC";
 const VERSION: u32 = 1;
-const HEAD_BYTES: usize = 32;
+const EXCERPT_HEADER_BYTES: usize = 32;
 
 /// Encodes `entries`, which must be consecutive, as an excerpt.
 pub fn write_excerpt(entries: &[Entry<Payload>]) -> Vec<u8> {
     let index = |entry: Option<&Entry<Payload>>| entry.map_or(0, |entry| entry.index);
     let length = entries.iter().map(entry_bytes).sum::<usize>();
-    let mut out = Vec::with_capacity(HEAD_BYTES + length);
+    let mut out = Vec::with_capacity(EXCERPT_HEADER_BYTES + length);
     out.put_slice(MAGIC);
     out.put_u32_le(VERSION);
     out.put_u64_le(index(entries.first()));
@@ -47,22 +47,22 @@ pub fn write_excerpt(entries: &[Entry<Payload>]) -> Vec<u8> {
 /// # Errors
 /// Returns a description of the problem. A damaged excerpt is never decoded partially.
 pub fn read_excerpt(bytes: &Bytes) -> Result<Vec<Entry<Payload>>, &'static str> {
-    let head = bytes.get(..HEAD_BYTES).ok_or("its header is truncated")?;
+    let head = bytes.get(..EXCERPT_HEADER_BYTES).ok_or("its header is truncated")?;
     let mut fields = head.strip_prefix(MAGIC).ok_or("it is not a log excerpt")?;
     let version = fields.get_u32_le();
     let first = fields.get_u64_le();
     let last = fields.get_u64_le();
     let seed = fields.get_u32_le();
-    if seed != crc32c::crc32c(&head[..HEAD_BYTES - 4]) {
+    if seed != crc32c::crc32c(&head[..EXCERPT_HEADER_BYTES - 4]) {
         return Err("the checksum of its header does not match");
     }
     if version != VERSION {
         return Err("a newer program wrote it");
     }
     let mut entries = Vec::new();
-    let mut at = HEAD_BYTES;
+    let mut at = EXCERPT_HEADER_BYTES;
     for index in first..=last {
-        let Found::Record(head) = look(&bytes[at..], seed, at) else {
+        let ProbeResult::Record(head) = probe(&bytes[at..], seed, at) else {
             return Err("an entry in it is damaged");
         };
         let body = at + FRAME_HEAD_BYTES..at + FRAME_HEAD_BYTES + head.length;
@@ -83,7 +83,7 @@ mod tests {
 
     #[test]
     fn excerpt_round_trips_and_rejects_any_damage() {
-        let membership = Membership::of_voters([(NodeId(3), b"there".as_slice().into())]);
+        let membership = Membership::from_voters([(NodeId(3), b"there".as_slice().into())]);
         let bodies = [
             Body::Noop,
             Body::Command(Payload(Bytes::from_static(b"set color blue"))),

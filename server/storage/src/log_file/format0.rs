@@ -2,14 +2,14 @@
 
 use raft::{Body, Entry};
 
-use super::frame::{HEAD_BYTES, Head, parse};
+use super::frame::{RECORD_HEADER_BYTES, RecordHeader, parse};
 use super::record::{COMMAND, Record, START};
 use super::segment::HEADER_BYTES;
 use super::walk::Walk;
 use crate::format0::{self, START_BODY_BYTES};
 
 /// Returns whether `head` is the header of a format 0 start record.
-pub(super) fn starts(head: Head) -> bool {
+pub(super) fn is_start_record(head: RecordHeader) -> bool {
     head.kind == START && head.length == START_BODY_BYTES
 }
 
@@ -24,10 +24,10 @@ pub(super) fn is_segment(bytes: &[u8], walk: &Walk) -> bool {
             at = gap.end;
             continue;
         }
-        let head = parse(&bytes[at..at + HEAD_BYTES]);
-        let body = &bytes[at + HEAD_BYTES..][..head.length];
+        let head = parse(&bytes[at..at + RECORD_HEADER_BYTES]);
+        let body = &bytes[at + RECORD_HEADER_BYTES..][..head.length];
         match head.kind {
-            START => return starts(head),
+            START => return is_start_record(head),
             // Skip the entry's index and term, which take 16 bytes.
             COMMAND if body.get(16..).is_some_and(format0::is_command) => has_commands = true,
             COMMAND => return false,

@@ -4,14 +4,14 @@
 use bytes::{Buf, BufMut};
 
 /// The length of the header that precedes a record's body.
-pub(super) const HEAD_BYTES: usize = 20;
+pub(super) const RECORD_HEADER_BYTES: usize = 20;
 
 /// The last byte of every record. Without it, a torn record whose body ends in mostly zeros could
 /// differ from the intact record in only one bit, and would be mistaken for a bit flip on the disk.
 const END: u8 = 0xa5;
 
 /// The length of a record without its body.
-pub(super) const FRAME_BYTES: usize = HEAD_BYTES + 1;
+pub(super) const FRAME_BYTES: usize = RECORD_HEADER_BYTES + 1;
 
 /// The offset of the kind within the record header.
 const KIND_AT: usize = 18;
@@ -38,7 +38,7 @@ pub(super) struct FrameContext {
 
 /// A decoded record header whose own checksum is valid.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) struct Head {
+pub(super) struct RecordHeader {
     pub(super) kind: u8,
     pub(super) durable: u32,
     pub(super) votes: u16,
@@ -46,7 +46,7 @@ pub(super) struct Head {
     pub(super) length: usize,
 }
 
-impl Head {
+impl RecordHeader {
     /// Returns the length of the record including its framing.
     pub(super) fn total(&self) -> usize {
         FRAME_BYTES.saturating_add(self.length)
@@ -55,11 +55,11 @@ impl Head {
 
 /// What was found at an offset in a segment.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Found {
+pub(super) enum ProbeResult {
     /// An intact record.
-    Record(Head),
+    Record(RecordHeader),
     /// A valid record header whose body is missing or damaged.
-    HeadAlone(Head),
+    HeaderOnly(RecordHeader),
     /// No record begins here.
     Nothing,
 }
@@ -73,10 +73,10 @@ pub(super) fn put(
 ) {
     let at = out.len();
     let seed = context.seed ^ (context.offset + at as u32);
-    out.put_slice(&[0; HEAD_BYTES]);
+    out.put_slice(&[0; RECORD_HEADER_BYTES]);
     body(out);
     out.put_u8(END);
-    let (head, body) = out[at..].split_at_mut(HEAD_BYTES);
+    let (head, body) = out[at..].split_at_mut(RECORD_HEADER_BYTES);
     let mut fields = &mut head[4..];
     fields.put_u32_le(crc32c::crc32c_append(seed, body));
     fields.put_u32_le(body.len() as u32 - 1);
@@ -91,22 +91,22 @@ pub(super) fn put(
 ///
 /// For inputs of the same length, different CRC seeds always produce different checksums. A record
 /// from an earlier use of the file, or one copied to another offset, is therefore never valid.
-pub(super) fn look(bytes: &[u8], seed: u32, offset: usize) -> Found {
-    let Some(head) = head(bytes, seed, offset) else { return Found::Nothing };
+pub(super) fn probe(bytes: &[u8], seed: u32, offset: usize) -> ProbeResult {
+    let Some(head) = head(bytes, seed, offset) else { return ProbeResult::Nothing };
     if body_is_valid(bytes, head, seed, offset) {
-        Found::Record(head)
+        ProbeResult::Record(head)
     } else {
-        Found::HeadAlone(head)
+        ProbeResult::HeaderOnly(head)
     }
 }
 
 /// Returns the record header at the beginning of `bytes`, if it is valid.
-pub(super) fn head(bytes: &[u8], seed: u32, offset: usize) -> Option<Head> {
-    let head = bytes.get(..HEAD_BYTES)?;
+pub(super) fn head(bytes: &[u8], seed: u32, offset: usize) -> Option<RecordHeader> {
+    let head = bytes.get(..RECORD_HEADER_BYTES)?;
     let parsed = parse(head);
     // Reject most garbage with cheap checks before computing the checksum.
     if !(1..=LAST_KIND).contains(&parsed.kind)
-        || head[HEAD_BYTES - 1] != 0
+        || head[RECORD_HEADER_BYTES - 1] != 0
         || parsed.durable as usize > offset
     {
         return None;
@@ -116,31 +116,31 @@ pub(super) fn head(bytes: &[u8], seed: u32, offset: usize) -> Option<Head> {
 }
 
 /// Decodes a record header without validating it.
-pub(super) fn parse(head: &[u8]) -> Head {
-    let mut fields = &head[8..HEAD_BYTES];
+pub(super) fn parse(head: &[u8]) -> RecordHeader {
+    let mut fields = &head[8..RECORD_HEADER_BYTES];
     let length = fields.get_u32_le() as usize;
     let durable = fields.get_u32_le();
     let votes = fields.get_u16_le();
-    Head { kind: fields.get_u8(), durable, votes, length }
+    RecordHeader { kind: fields.get_u8(), durable, votes, length }
 }
 
-fn body_is_valid(bytes: &[u8], head: Head, seed: u32, offset: usize) -> bool {
+fn body_is_valid(bytes: &[u8], head: RecordHeader, seed: u32, offset: usize) -> bool {
     body_difference(bytes, head, seed, offset) == Some(0)
 }
 
 /// Returns the XOR of the body's stored and actual checksums, or `None` if the file ends before the
 /// body does.
-fn body_difference(bytes: &[u8], head: Head, seed: u32, offset: usize) -> Option<u32> {
-    let body = bytes.get(HEAD_BYTES..head.total())?;
+fn body_difference(bytes: &[u8], head: RecordHeader, seed: u32, offset: usize) -> Option<u32> {
+    let body = bytes.get(RECORD_HEADER_BYTES..head.total())?;
     let stored = (&bytes[4..8]).get_u32_le();
     Some(stored ^ crc32c::crc32c_append(seed ^ offset as u32, body))
 }
 
 /// The single flipped bit that explains why a record fails its checksums.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct WrongBit {
+pub(super) struct FlippedBit {
     /// The record's header, with the bit corrected.
-    pub(super) head: Head,
+    pub(super) head: RecordHeader,
     /// The offset, within the record, of the byte that contains the bit.
     pub(super) at: usize,
     pub(super) mask: u8,
@@ -150,25 +150,26 @@ pub(super) struct WrongBit {
 ///
 /// Do not use the result to correct the record. Other corruption can produce the same checksum as a
 /// single flip, with a probability of 2⁻³² per bit of the record, which is too high a risk.
-pub(super) fn one_bit_off(bytes: &[u8], seed: u32, offset: usize) -> Option<WrongBit> {
+pub(super) fn find_flipped_bit(bytes: &[u8], seed: u32, offset: usize) -> Option<FlippedBit> {
     // If the header is valid, the bit must be in the body, where the checksum difference locates
     // it.
     if let Some(head) = head(bytes, seed, offset) {
         let difference = body_difference(bytes, head, seed, offset)?;
-        let from_end = bit_for(difference, head.total() - HEAD_BYTES)?;
+        let from_end = bit_for(difference, head.total() - RECORD_HEADER_BYTES)?;
         let last = head.total() - 1;
-        let bit = WrongBit { head, at: last - from_end / 8, mask: 0x80 >> (from_end % 8) };
+        let bit = FlippedBit { head, at: last - from_end / 8, mask: 0x80 >> (from_end % 8) };
         // If the end marker is wrong as well, the checksum matched a single flip only by chance.
         let end = if bit.at == last { END ^ bit.mask } else { END };
         return (bytes[last] == end).then_some(bit);
     }
 
     // Otherwise, try flipping each bit of the header until both checksums match.
-    let mut flipped: [u8; HEAD_BYTES] = bytes.get(..HEAD_BYTES)?.try_into().ok()?;
-    for bit in 0..HEAD_BYTES * 8 {
+    let mut flipped: [u8; RECORD_HEADER_BYTES] =
+        bytes.get(..RECORD_HEADER_BYTES)?.try_into().ok()?;
+    for bit in 0..RECORD_HEADER_BYTES * 8 {
         flipped[bit / 8] ^= 1 << (bit % 8);
         if let Some(head) = head_and_body(&flipped, bytes, seed, offset) {
-            return Some(WrongBit { head, at: bit / 8, mask: 1 << (bit % 8) });
+            return Some(FlippedBit { head, at: bit / 8, mask: 1 << (bit % 8) });
         }
         flipped[bit / 8] ^= 1 << (bit % 8);
     }
@@ -176,9 +177,9 @@ pub(super) fn one_bit_off(bytes: &[u8], seed: u32, offset: usize) -> Option<Wron
 }
 
 /// Returns the decoded header if `other` is a valid header for the body of the record in `bytes`.
-fn head_and_body(other: &[u8], bytes: &[u8], seed: u32, offset: usize) -> Option<Head> {
+fn head_and_body(other: &[u8], bytes: &[u8], seed: u32, offset: usize) -> Option<RecordHeader> {
     let head = head(other, seed, offset)?;
-    let body = bytes.get(HEAD_BYTES..head.total())?;
+    let body = bytes.get(RECORD_HEADER_BYTES..head.total())?;
     let stored = (&other[4..8]).get_u32_le();
     (stored == crc32c::crc32c_append(seed ^ offset as u32, body)).then_some(head)
 }
@@ -201,17 +202,17 @@ fn bit_for(difference: u32, length: usize) -> Option<usize> {
 
 /// Returns the offset of the first intact record at or after `from`.
 pub(super) fn next_record(bytes: &[u8], seed: u32, from: usize) -> Option<usize> {
-    next(bytes, from, |at| matches!(look(&bytes[at..], seed, at), Found::Record(_)))
+    find_offset(bytes, from, |at| matches!(probe(&bytes[at..], seed, at), ProbeResult::Record(_)))
 }
 
 /// Returns the first valid record header at or after `from`, with its offset.
-pub(super) fn next_head(bytes: &[u8], seed: u32, from: usize) -> Option<(usize, Head)> {
-    let at = next(bytes, from, |at| head(&bytes[at..], seed, at).is_some())?;
+pub(super) fn next_head(bytes: &[u8], seed: u32, from: usize) -> Option<(usize, RecordHeader)> {
+    let at = find_offset(bytes, from, |at| head(&bytes[at..], seed, at).is_some())?;
     head(&bytes[at..], seed, at).map(|head| (at, head))
 }
 
 /// Returns the first offset at or after `from` that has a valid kind byte and satisfies `is_match`.
-fn next(bytes: &[u8], from: usize, is_match: impl Fn(usize) -> bool) -> Option<usize> {
+fn find_offset(bytes: &[u8], from: usize, is_match: impl Fn(usize) -> bool) -> Option<usize> {
     const STEP: usize = 256;
     let mut kind_at = from + KIND_AT;
     while kind_at < bytes.len() {

@@ -36,7 +36,7 @@ pub struct LogEnd {
 
 impl LogEnd {
     /// Returns whether any record precedes this position.
-    pub fn is_behind_records(self) -> bool {
+    pub fn is_after_records(self) -> bool {
         (self.segment, self.offset as usize) > (1, HEADER_BYTES)
     }
 
@@ -100,11 +100,11 @@ pub(super) fn read(dir: &Path) -> Result<Option<HighWater>, LogError> {
 
 fn read_one(path: &Path) -> Result<Option<HighWater>, LogError> {
     // A file that cannot be read counts as missing.
-    let Ok(bytes) = bytes_of(path) else { return Ok(None) };
+    let Ok(bytes) = read_bytes(path) else { return Ok(None) };
     HighWater::decode(&bytes, path)
 }
 
-fn bytes_of(path: &Path) -> io::Result<[u8; BYTES]> {
+fn read_bytes(path: &Path) -> io::Result<[u8; BYTES]> {
     let mut bytes = [0; BYTES];
     File::open(path)?.read_exact_at(&mut bytes, 0)?;
     Ok(bytes)
@@ -114,7 +114,7 @@ fn bytes_of(path: &Path) -> io::Result<[u8; BYTES]> {
 /// files nor the identity records how far the log had reached. Records could then be missing from
 /// the end of the log unnoticed. One of them could be a vote, so the term and vote become
 /// uncertain.
-pub(super) fn demand(dir: &Path, end_is_unknown: bool, found: &mut LogScan<Payload>) {
+pub(super) fn report_unknown_end(dir: &Path, end_is_unknown: bool, found: &mut LogScan<Payload>) {
     if end_is_unknown {
         let what = "the log's last position cannot be read from this file or its copy".to_owned();
         found.damage.push(Damage { file: dir.join(COPIES[0]), offset: 0, bytes: 0, what });
@@ -123,9 +123,9 @@ pub(super) fn demand(dir: &Path, end_is_unknown: bool, found: &mut LogScan<Paylo
 }
 
 /// Returns the damage to the two high-water files. The next start rewrites both.
-pub(super) fn flaws(dir: &Path) -> Vec<Damage> {
+pub(super) fn find_damage(dir: &Path) -> Vec<Damage> {
     let flaw = |path: PathBuf| {
-        let what = match bytes_of(&path) {
+        let what = match read_bytes(&path) {
             Ok(bytes) => match HighWater::decode(&bytes, &path) {
                 Ok(None) => "its checksum does not match".to_owned(),
                 _ => return None,

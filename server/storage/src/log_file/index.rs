@@ -187,7 +187,7 @@ impl LogIndex {
     /// Adds an index point for the entry at `index`, unless there is one nearby. A segment that was
     /// skipped at startup has a point only at its beginning, so without this, every read would have
     /// to scan it from there.
-    pub(super) fn learn(&mut self, index: Index, segment: u64, offset: usize) {
+    pub(super) fn add_point(&mut self, index: Index, segment: u64, offset: usize) {
         let after = self.points.partition_point(|point| point.index <= index);
         let Some(before) = after.checked_sub(1).map(|before| self.points[before]) else { return };
         if before.segment == segment && offset.wrapping_sub(before.offset) >= POINT_BYTES {

@@ -212,11 +212,11 @@ use raft::Index;
 use state::command::Payload;
 
 use crate::recovery::{Damage, LogScan};
-use scan::Depth;
+use scan::ScanDepth;
 
 pub use archive::LogArchive;
 pub use error::LogError;
-pub use error::{Context, REJOIN};
+pub use error::{Context, REJOIN_ADVICE};
 pub use excerpt::{read_excerpt, write_excerpt};
 pub use high_water::LogEnd;
 pub use open::{LogOpener, Recovered};
@@ -251,22 +251,21 @@ impl Default for LogOptions {
 ///
 /// # Errors
 /// Fails like [`LogFile::open`], and also if there is no log.
-pub fn look(dir: &Path) -> Result<(LogReader, Index), LogError> {
+pub fn open_read_only(dir: &Path) -> Result<(LogReader, Index), LogError> {
     let mut previous_error = String::new();
     loop {
         let result =
-            scan::scan(dir, Index::MAX, Depth::Needed, None).and_then(|(found, scan)| match found
-                .damage
-                .first()
-            {
-                Some(damage) => {
-                    Err(LogError::damaged(&damage.file, damage.offset, damage.what.as_str()))
+            scan::scan(dir, Index::MAX, ScanDepth::Needed, None).and_then(|(found, scan)| {
+                match found.damage.first() {
+                    Some(damage) => {
+                        Err(LogError::damaged(&damage.file, damage.offset, damage.what.as_str()))
+                    }
+                    None if scan.is_new => {
+                        segment::list(dir)?;
+                        Ok((LogReader::new(scan.index), 0))
+                    }
+                    None => Ok((LogReader::new(scan.index), scan.commit)),
                 }
-                None if scan.is_new => {
-                    segment::list(dir)?;
-                    Ok((LogReader::new(scan.index), 0))
-                }
-                None => Ok((LogReader::new(scan.index), scan.commit)),
             });
         match result {
             Err(error) if error.to_string() != previous_error => previous_error = error.to_string(),
@@ -289,9 +288,9 @@ pub fn high_water(dir: &Path) -> Result<Option<LogEnd>, LogError> {
 /// # Errors
 /// Fails like [`LogFile::scan`].
 pub fn has_format0(dir: &Path) -> Result<bool, LogError> {
-    let (_, scan) = scan::scan(dir, Index::MAX, Depth::Needed, None)?;
+    let (_, scan) = scan::scan(dir, Index::MAX, ScanDepth::Needed, None)?;
     let is_blank = scan.is_new && !scan.absent;
-    Ok(is_blank || (scan.untold && scan.index.segments().any(|segment| segment.is_format0)))
+    Ok(is_blank || (scan.end_is_unknown && scan.index.segments().any(|segment| segment.is_format0)))
 }
 
 /// Reads a format 0 log without converting its entries, for logs whose entries are not commands of
@@ -300,7 +299,7 @@ pub fn has_format0(dir: &Path) -> Result<bool, LogError> {
 /// # Errors
 /// Fails like [`LogFile::open`].
 pub fn read_unconverted(dir: &Path, after: Index) -> Result<LogScan<Payload>, LogError> {
-    let (found, _) = scan::scan(dir, after, Depth::Unconverted, None)?;
+    let (found, _) = scan::scan(dir, after, ScanDepth::Unconverted, None)?;
     match found.damage.first() {
         Some(damage) => Err(LogError::damaged(&damage.file, damage.offset, damage.what.as_str())),
         None => Ok(found),
@@ -309,8 +308,8 @@ pub fn read_unconverted(dir: &Path, after: Index) -> Result<LogScan<Payload>, Lo
 
 /// Returns the damage to the high-water files of the log in `dir`. The next start rewrites both
 /// files.
-pub fn stale_marks(dir: &Path) -> Vec<Damage> {
-    high_water::flaws(dir)
+pub fn high_water_damage(dir: &Path) -> Vec<Damage> {
+    high_water::find_damage(dir)
 }
 
 /// Reads and verifies every byte of the log in `dir` without modifying it. No process may be
@@ -322,7 +321,7 @@ pub fn verify(
     dir: &Path,
     known_end: Option<LogEnd>,
 ) -> Result<(LogScan<Payload>, Option<TornTail>), LogError> {
-    let (mut found, scan) = scan::scan(dir, Index::MAX, Depth::Everything, known_end)?;
-    high_water::demand(dir, scan.untold, &mut found);
+    let (mut found, scan) = scan::scan(dir, Index::MAX, ScanDepth::Everything, known_end)?;
+    high_water::report_unknown_end(dir, scan.end_is_unknown, &mut found);
     Ok((found, scan.torn))
 }

@@ -8,21 +8,21 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::AtomicBool;
 
-use raft::{Entry, HardState, Index, Membership, Position, Restored, Term};
+use raft::{Entry, HardState, Index, Membership, Position, RestoredState, Term};
 use state::command::Payload;
 
 use super::LogOptions;
-use super::error::{Context, LogError, REJOIN};
+use super::error::{Context, LogError, REJOIN_ADVICE};
 use super::frame::FrameContext;
 use super::high_water::{self, HighWater, HighWaterFiles, LogEnd};
 use super::reader::LogReader;
 use super::record::{
-    COMMIT_BYTES, LAST_BYTES, Promise, Record, START_BYTES, STOP_BYTES, Start, entry_bytes, put,
-    put_entry,
+    COMMIT_BYTES, Promise, RESERVED_TAIL_BYTES, Record, START_BYTES, STOP_BYTES, SegmentStart,
+    entry_bytes, put, put_entry,
 };
-use super::scan::{Active, Depth, Scan, Take, TornTail, scan, scan_taking};
-use super::segment::{HEADER_BYTES, Segment, fill, path_of};
-use super::spare::{SpareMaker, Yard};
+use super::scan::{ActiveSegment, ApplyEntries, Scan, ScanDepth, TornTail, scan, scan_and_apply};
+use super::segment::{HEADER_BYTES, Segment, fill_with_zeros, path_of};
+use super::spare::{SegmentWorker, SpareMaker};
 use super::writer::{LogFile, MAX_SEGMENT_BYTES};
 use crate::files::{self, File, sync_dir};
 use crate::recovery::{LogRepair, LogScan};
@@ -32,9 +32,9 @@ use crate::recovery::{LogRepair, LogScan};
 const FIRST_SEGMENT_BYTES: usize = 1024 * 1024;
 
 /// The number of bytes per write when rebuilding or rewriting a segment.
-const PIECE_BYTES: usize = 1024 * 1024;
+const WRITE_CHUNK_BYTES: usize = 1024 * 1024;
 
-/// The contents of an undamaged log-file, as needed for `raft::Restored`.
+/// The contents of an undamaged log-file, as needed for `raft::RestoredState`.
 #[derive(Debug, Default)]
 pub struct Recovered {
     /// Whether no log existed and a new one was created.
@@ -75,7 +75,7 @@ impl LogFile {
     /// [`LogError::Damaged`] only if records with valid checksums contradict each other, which a
     /// disk fault cannot cause.
     pub fn scan(dir: &Path, after: Index) -> Result<(LogScan<Payload>, LogOpener), LogError> {
-        Self::scan_told(dir, after, None)
+        Self::scan_with_known_end(dir, after, None)
     }
 
     /// Like [`LogFile::scan`], but also takes `known_end`, a position that the log is known to have
@@ -83,12 +83,12 @@ impl LogFile {
     ///
     /// # Errors
     /// Fails like [`LogFile::scan`].
-    pub fn scan_told(
+    pub fn scan_with_known_end(
         dir: &Path,
         after: Index,
         known_end: Option<LogEnd>,
     ) -> Result<(LogScan<Payload>, LogOpener), LogError> {
-        Ok(LogOpener::of(dir, scan(dir, after, Depth::Needed, known_end)?))
+        Ok(LogOpener::of(dir, scan(dir, after, ScanDepth::Needed, known_end)?))
     }
 
     /// Like [`LogFile::scan_with_known_end`], but passes committed entries to `take` after each
@@ -101,15 +101,21 @@ impl LogFile {
     ///
     /// # Errors
     /// Fails like [`LogFile::scan`].
-    pub(crate) fn scan_taking(
+    pub(crate) fn scan_and_apply(
         dir: &Path,
         after: Position,
         known_end: Option<LogEnd>,
-        take: Take<'_>,
+        take: ApplyEntries<'_>,
     ) -> Result<(LogScan<Payload>, LogOpener), LogError> {
         Ok(LogOpener::of(
             dir,
-            scan_taking(dir, after.index, Depth::Needed, known_end, Some((after.term, take)))?,
+            scan_and_apply(
+                dir,
+                after.index,
+                ScanDepth::Needed,
+                known_end,
+                Some((after.term, take)),
+            )?,
         ))
     }
 
@@ -142,7 +148,7 @@ impl LogFile {
         // The log must connect to the checkpoint. Otherwise, the segments in between are missing.
         let lost = |number, what| {
             let file = path_of(dir, number);
-            Err(LogError::MissingSegment { file, what, way_out: REJOIN })
+            Err(LogError::MissingSegment { file, what, way_out: REJOIN_ADVICE })
         };
         if recovered.is_new && after > 0 {
             return lost(1, format!("the checkpoint ends at entry {after}, but the log is gone"));
@@ -174,7 +180,7 @@ impl LogFile {
 impl LogOpener {
     fn of(dir: &Path, read: (LogScan<Payload>, Scan)) -> (LogScan<Payload>, Self) {
         let (mut found, scan) = read;
-        high_water::demand(dir, scan.untold, &mut found);
+        high_water::report_unknown_end(dir, scan.end_is_unknown, &mut found);
         (found, LogOpener { dir: dir.to_owned(), scan })
     }
 
@@ -205,7 +211,7 @@ impl LogOpener {
         if let Some(parent) = dir.parent().filter(|parent| !parent.as_os_str().is_empty()) {
             sync_dir(parent).context("cannot sync", parent)?;
         }
-        for side in &scan.side {
+        for side in &scan.temp_files {
             files::remove_file(side).context("cannot remove", side)?;
         }
         let segment_bytes = options.segment_bytes.min(MAX_SEGMENT_BYTES);
@@ -222,15 +228,15 @@ impl LogOpener {
                 scan.log = rand::random();
                 scan.first_segment = 1;
                 let segment = first_segment(&dir, scan.log, options)?;
-                Active { segment, end: HEADER_BYTES, started: false }
+                ActiveSegment { segment, end: HEADER_BYTES, started: false }
             }
             None => {
                 let file = path_of(&dir, scan.highest + 1);
                 let what = "the log continued in this segment".to_owned();
-                return Err(LogError::MissingSegment { file, what, way_out: REJOIN });
+                return Err(LogError::MissingSegment { file, what, way_out: REJOIN_ADVICE });
             }
         };
-        let Active { segment: mut active, end, started } = active;
+        let ActiveSegment { segment: mut active, end, started } = active;
 
         // Overwrite an unfinished last write with zeros, so that none of its records can be
         // mistaken for part of a later batch.
@@ -243,7 +249,7 @@ impl LogOpener {
         // now on they count as durable. After a failed sync, the kernel may even consider their
         // pages clean although they exist only in memory. Rewrite them so that the sync below
         // really stores them.
-        write_again(&file, end).context("cannot rewrite", &active.path)?;
+        rewrite_in_place(&file, end).context("cannot rewrite", &active.path)?;
         file.sync_data().context("cannot sync", &active.path)?;
         let mut end = end;
         if started {
@@ -253,7 +259,7 @@ impl LogOpener {
         // Record the position before anything is appended and before old segments are removed.
         let now = LogEnd { segment: active.number, offset: end as u32 };
         let high_water = HighWaterFiles::open(&dir, HighWater { end: now, log: scan.log })?;
-        let spare = SpareMaker::start(yard(&dir, &scan, options, high_water));
+        let spare = SpareMaker::start(new_segment_worker(&dir, &scan, options, high_water));
         let mut log = LogFile {
             options,
             segment_bytes,
@@ -270,12 +276,12 @@ impl LogOpener {
             first_segment: scan.first_segment,
             freed: Vec::new(),
             buffer: Vec::new(),
-            left: 0,
+            failed_write_end: 0,
             spare: spare.context("cannot start a thread for", &dir)?,
             reader: LogReader::new(scan.index),
             active,
             dir,
-            noteworthy: false,
+            high_water_is_stale: false,
             poisoned: false,
         };
 
@@ -285,7 +291,7 @@ impl LogOpener {
         }
         match scan.spare {
             Some(spare) => log.spare.put(spare),
-            None => log.order_spare(),
+            None => log.request_spare(),
         }
         Ok(log)
     }
@@ -299,7 +305,7 @@ impl LogOpener {
         self,
         options: LogOptions,
         repair: LogRepair,
-        restored: &mut Restored<Payload>,
+        restored: &mut RestoredState<Payload>,
     ) -> Result<LogFile, LogError> {
         match repair {
             LogRepair::Keep => self.open(options),
@@ -334,7 +340,7 @@ impl LogOpener {
     pub fn rebuild(
         self,
         options: LogOptions,
-        content: &Restored<Payload>,
+        content: &RestoredState<Payload>,
     ) -> Result<LogFile, LogError> {
         let LogOpener { dir, scan } = self;
         files::create_dir_all(&dir).context("cannot make", &dir)?;
@@ -345,7 +351,7 @@ impl LogOpener {
             + content.entries.iter().map(entry_bytes).sum::<usize>()
             + COMMIT_BYTES
             + STOP_BYTES
-            + LAST_BYTES;
+            + RESERVED_TAIL_BYTES;
         let path = path_of(&dir, number);
         if capacity > MAX_SEGMENT_BYTES {
             let error: io::Error = io::ErrorKind::FileTooLarge.into();
@@ -354,7 +360,7 @@ impl LogOpener {
         let capacity = capacity.max(options.segment_bytes.min(MAX_SEGMENT_BYTES));
         let made = Segment::create_with(&dir, log, number, |file, seed| {
             let end = write_rebuilt(file, seed, (number, capacity), &scan, content)?;
-            fill(file, end, capacity, &AtomicBool::new(false))
+            fill_with_zeros(file, end, capacity, &AtomicBool::new(false))
         });
         made.context("cannot rebuild the log as", &path)?;
         // Read the new segment back. This is cheap because it is short, and it exposes a bad disk
@@ -365,10 +371,10 @@ impl LogOpener {
 }
 
 /// Rewrites the first `end` bytes of `file` in place.
-fn write_again(file: &File, end: usize) -> io::Result<()> {
-    let mut piece = vec![0; end.min(PIECE_BYTES)];
-    for at in (0..end).step_by(PIECE_BYTES) {
-        let piece = &mut piece[..PIECE_BYTES.min(end - at)];
+fn rewrite_in_place(file: &File, end: usize) -> io::Result<()> {
+    let mut piece = vec![0; end.min(WRITE_CHUNK_BYTES)];
+    for at in (0..end).step_by(WRITE_CHUNK_BYTES) {
+        let piece = &mut piece[..WRITE_CHUNK_BYTES.min(end - at)];
         file.read_exact_at(piece, at as u64)?;
         file.write_all_at(piece, at as u64)?;
     }
@@ -384,7 +390,7 @@ fn write_startup_marker(
     end: usize,
     votes: u16,
 ) -> io::Result<usize> {
-    if end + STOP_BYTES + LAST_BYTES > active.capacity {
+    if end + STOP_BYTES + RESERVED_TAIL_BYTES > active.capacity {
         return Ok(0);
     }
     let mut record = Vec::with_capacity(STOP_BYTES);
@@ -403,12 +409,12 @@ fn write_rebuilt(
     seed: u32,
     (number, capacity): (u64, usize),
     scan: &Scan,
-    content: &Restored<Payload>,
+    content: &RestoredState<Payload>,
 ) -> io::Result<usize> {
-    let Restored { snapshot, entries, hard_state, floor, .. } = content;
+    let RestoredState { snapshot, entries, hard_state, floor, .. } = content;
     let base = Position { index: snapshot.index, term: snapshot.term };
     let mut end = HEADER_BYTES;
-    let mut buffer = Vec::with_capacity(PIECE_BYTES);
+    let mut buffer = Vec::with_capacity(WRITE_CHUNK_BYTES);
     // Each record header counts the promise records (term and vote) before it. The start record
     // below carries a promise, so make the count nonzero. If the start record is damaged later, the
     // count in the next record then reveals that a promise was lost.
@@ -419,7 +425,7 @@ fn write_rebuilt(
         durable: durable as u32,
         votes,
     };
-    let start = Start {
+    let start = SegmentStart {
         last: base,
         promise: Promise { hard_state: *hard_state, floor: floor.unwrap_or_default() },
         commit: base.index,
@@ -430,7 +436,7 @@ fn write_rebuilt(
     put(&mut buffer, context(end, 0), &Record::Start(start));
     for entry in entries {
         put_entry(&mut buffer, context(end, 0), entry);
-        if buffer.len() >= PIECE_BYTES {
+        if buffer.len() >= WRITE_CHUNK_BYTES {
             file.write_all_at(&buffer, end as u64)?;
             end += buffer.len();
             buffer.clear();
@@ -452,12 +458,17 @@ fn write_rebuilt(
 }
 
 /// Creates the state of the log's background thread, including its pool of reusable segments.
-fn yard(dir: &Path, scan: &Scan, options: LogOptions, high_water: HighWaterFiles) -> Yard {
-    let mut yard = Yard {
+fn new_segment_worker(
+    dir: &Path,
+    scan: &Scan,
+    options: LogOptions,
+    high_water: HighWaterFiles,
+) -> SegmentWorker {
+    let mut yard = SegmentWorker {
         dir: dir.to_owned(),
         log: scan.log,
         keep: options.keep,
-        usual_bytes: options.segment_bytes,
+        segment_bytes: options.segment_bytes,
         pool: Vec::new(),
         high_water,
     };

@@ -49,7 +49,7 @@ impl LogFile {
         let file = File::open_rw(&self.active.path);
         let segment = self.active.number;
         self.append(hard_state, entries, commit)?;
-        let is_usual = segment == self.active.number && !self.noteworthy;
+        let is_usual = segment == self.active.number && !self.high_water_is_stale;
         Ok(file.ok().filter(|_| is_usual).map(|file| PendingSync { file, segment, end: self.end }))
     }
 

@@ -11,7 +11,7 @@ use state::command::Payload;
 
 use super::error::{Context, LogError};
 use super::format0;
-use super::frame::{Found, HEAD_BYTES, look, parse};
+use super::frame::{ProbeResult, RECORD_HEADER_BYTES, parse, probe};
 use super::index::{LogIndex, POINT_BYTES, Span};
 use super::record::{Record, decode, entry_position, is_entry};
 use super::segment::Segment;
@@ -96,8 +96,8 @@ impl LogReader {
         if from > to {
             return Ok(Vec::new());
         }
-        let mut taken = Taken { entries: Vec::new(), bytes: 0, next: from, to, max_bytes };
-        while !taken.full() {
+        let mut taken = PendingRead { entries: Vec::new(), bytes: 0, next: from, to, max_bytes };
+        while !taken.is_done() {
             let (span, (first, last)) = {
                 let index = self.lock();
                 (index.locate(taken.next), index.range())
@@ -108,13 +108,13 @@ impl LogReader {
                 }
                 break;
             };
-            let reached = taken.span(&span)?;
+            let reached = taken.read_span(&span)?;
 
             // Remember where the read stopped, so that the next read need not scan the span from
             // its beginning.
             let mut index = self.lock();
             if index.generation() == generation && taken.next <= span.end {
-                index.learn(taken.next, span.segment.number, reached);
+                index.add_point(taken.next, span.segment.number, reached);
             }
         }
         Ok(taken.entries)
@@ -122,7 +122,7 @@ impl LogReader {
 }
 
 /// The entries collected by a read so far, and the limits of that read.
-struct Taken {
+struct PendingRead {
     entries: Vec<Entry<Payload>>,
     bytes: usize,
     next: Index,
@@ -130,19 +130,19 @@ struct Taken {
     max_bytes: usize,
 }
 
-impl Taken {
-    fn full(&self) -> bool {
+impl PendingRead {
+    fn is_done(&self) -> bool {
         !self.entries.is_empty() && (self.next > self.to || self.bytes >= self.max_bytes)
     }
 
     /// Reads the requested entries from `span`. Returns the file offset at which reading stopped.
-    fn span(&mut self, span: &Span) -> Result<usize, LogError> {
+    fn read_span(&mut self, span: &Span) -> Result<usize, LogError> {
         let file = span.segment.file().context("cannot open", &span.segment.path)?;
         let mut offset = span.offset;
         let mut want = POINT_BYTES;
-        while self.next <= span.end && !self.full() {
+        while self.next <= span.end && !self.is_done() {
             let buffer = span.segment.read(&file, offset, want)?;
-            let (used, needed) = self.buffer(span, offset, &buffer)?;
+            let (used, needed) = self.decode_buffer(span, offset, &buffer)?;
             offset += used;
             want = needed.max(POINT_BYTES);
         }
@@ -151,17 +151,19 @@ impl Taken {
 
     /// Decodes the complete records in `buffer`. Returns the number of bytes consumed and the
     /// number of bytes needed for the next record.
-    fn buffer(
+    fn decode_buffer(
         &mut self,
         span: &Span,
         start: usize,
         buffer: &Bytes,
     ) -> Result<(usize, usize), LogError> {
         let mut at = 0;
-        while self.next <= span.end && !self.full() {
+        while self.next <= span.end && !self.is_done() {
             let rest = &buffer[at..];
             let file_offset = start + at;
-            let total = rest.get(..HEAD_BYTES).map_or(HEAD_BYTES, |head| parse(head).total());
+            let total = rest
+                .get(..RECORD_HEADER_BYTES)
+                .map_or(RECORD_HEADER_BYTES, |head| parse(head).total());
 
             // The record extends past the buffer, so the caller must read more.
             if total > rest.len() {
@@ -171,18 +173,18 @@ impl Taken {
                 }
                 return Ok((at, total));
             }
-            let Found::Record(head) = look(rest, span.segment.seed, file_offset) else {
+            let ProbeResult::Record(head) = probe(rest, span.segment.seed, file_offset) else {
                 let what = "the checksum of the record does not match";
                 return Err(span.segment.damaged(file_offset, what));
             };
-            let body = at + HEAD_BYTES..at + HEAD_BYTES + head.length;
+            let body = at + RECORD_HEADER_BYTES..at + RECORD_HEADER_BYTES + head.length;
             at += total;
 
             // Skip other kinds of records, and entries before the requested one.
             if !is_entry(head.kind) {
                 continue;
             }
-            let index = entry_position(&rest[HEAD_BYTES..]).map(|position| position.index);
+            let index = entry_position(&rest[RECORD_HEADER_BYTES..]).map(|position| position.index);
             if index.is_some_and(|index| index < self.next) {
                 continue;
             }

@@ -5,7 +5,7 @@ use bytes::{Buf, BufMut, Bytes};
 use raft::{Body, Entry, HardState, Index, Member, Membership, NodeId, Position, Suffrage};
 use state::command::Payload;
 
-use super::frame::{self, FRAME_BYTES, FrameContext, Head};
+use super::frame::{self, FRAME_BYTES, FrameContext, RecordHeader};
 
 // The record kinds, as stored in a record's header.
 pub(super) const START: u8 = 1;
@@ -22,7 +22,7 @@ const STOP: u8 = 10;
 /// The state of the log at the beginning of a segment. Recording it allows earlier segments to be
 /// removed.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
-pub(super) struct Start {
+pub(super) struct SegmentStart {
     /// The position of the last entry in the log.
     pub(super) last: Position,
     pub(super) promise: Promise,
@@ -48,7 +48,7 @@ pub(super) struct Promise {
 
 impl Promise {
     /// Clears the floor if the log, which now ends at `last`, has caught up with it.
-    pub(super) fn reached(&mut self, last: Position) {
+    pub(super) fn clear_floor_if_reached(&mut self, last: Position) {
         if self.floor != Position::default() && last.covers(self.floor) {
             self.floor = Position::default();
         }
@@ -59,7 +59,7 @@ impl Promise {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) enum Record {
     /// The first record of every segment that has been written to.
-    Start(Start),
+    Start(SegmentStart),
     Promise(Promise),
     /// A log entry, which replaces all entries from its index on.
     Entry(Entry<Payload>),
@@ -89,10 +89,10 @@ pub(super) const STOP_BYTES: usize = FRAME_BYTES;
 /// The space reserved at the end of each segment for a compaction mark and a seal. On a full disk,
 /// the next segment cannot be created until old ones are freed, and freeing them requires writing a
 /// compaction mark first.
-pub(super) const LAST_BYTES: usize = COMPACTED_BYTES + SEAL_BYTES;
+pub(super) const RESERVED_TAIL_BYTES: usize = COMPACTED_BYTES + SEAL_BYTES;
 /// The size of the smallest record that changes the log's entries.
-pub(super) const CHANGE_BYTES: usize = FRAME_BYTES + 16;
-const _: () = assert!(CHANGE_BYTES <= RESET_BYTES);
+pub(super) const MIN_CHANGE_BYTES: usize = FRAME_BYTES + 16;
+const _: () = assert!(MIN_CHANGE_BYTES <= RESET_BYTES);
 
 /// Returns whether losing a record of this kind is harmless, because a later start record or the
 /// counters in the record headers repeat its information.
@@ -108,7 +108,7 @@ pub(super) fn is_entry(kind: u8) -> bool {
 /// Returns the size of an entry's record on disk. The result is exact for commands and no-ops.
 #[inline]
 pub(super) fn entry_bytes(entry: &Entry<Payload>) -> usize {
-    CHANGE_BYTES
+    MIN_CHANGE_BYTES
         + match &entry.body {
             Body::Noop => 0,
             Body::Command(payload) => payload.0.len(),
@@ -166,9 +166,9 @@ pub(super) fn entry_position(mut body: &[u8]) -> Option<Position> {
 
 /// Decodes the body of a record whose checksums are valid. Returns `None` if the body is
 /// nevertheless malformed.
-pub(super) fn decode(head: Head, mut body: Bytes) -> Option<Record> {
+pub(super) fn decode(head: RecordHeader, mut body: Bytes) -> Option<Record> {
     let record = match head.kind {
-        START => Record::Start(Start {
+        START => Record::Start(SegmentStart {
             last: take_position(&mut body)?,
             promise: take_promise(&mut body)?,
             commit: take_u64(&mut body)?,
@@ -288,7 +288,7 @@ mod tests {
         \x02\0\0\0\0\0\0\0\x01\x02\0\0\0ab\x03\0\0\0\0\0\0\0\0\0\0\0\0";
 
     fn membership() -> Membership {
-        let mut membership = Membership::of_voters([(NodeId(2), b"ab".as_slice().into())]);
+        let mut membership = Membership::from_voters([(NodeId(2), b"ab".as_slice().into())]);
         let learner = Member { suffrage: Suffrage::Learner, info: b"".as_slice().into() };
         membership.members.insert(NodeId(3), learner);
         membership.next_id = 5;

@@ -12,13 +12,13 @@ use state::command::Payload;
 
 use super::error::LogError;
 use super::format0;
-use super::frame::{HEAD_BYTES, Head, parse};
+use super::frame::{RECORD_HEADER_BYTES, RecordHeader, parse};
 use super::index::LogIndex;
 use super::record::{
-    CHANGE_BYTES, PROMISE_BYTES, Promise, Record, START, Start, decode, entry_position, is_entry,
-    is_harmless,
+    MIN_CHANGE_BYTES, PROMISE_BYTES, Promise, Record, START, SegmentStart, decode, entry_position,
+    is_entry, is_harmless,
 };
-use super::scan::Take;
+use super::scan::ApplyEntries;
 use super::segment::{HEADER_BYTES, Segment};
 use super::walk::{Gap, Walk};
 use crate::recovery::{Damage, Stretch};
@@ -36,7 +36,7 @@ pub(super) struct Replay {
     /// The damage found so far with its segment numbers, in ascending order.
     damage: Vec<(u64, Damage)>,
     /// Damage that has not yet been followed by an intact record.
-    open: Option<Open>,
+    unresolved: Option<UnresolvedDamage>,
     pub(super) promise: Promise,
     /// Whether `promise` is known to be the latest one, because no damage can hide a later one.
     pub(super) promise_certain: bool,
@@ -52,21 +52,21 @@ pub(super) struct Replay {
     hidden: Index,
     pub(super) index: LogIndex,
     /// Whether any record has been read.
-    begun: bool,
+    has_records: bool,
     /// Whether there has been damage since the last start record.
-    doubt: bool,
+    damaged_since_start: bool,
 }
 
 /// Damage whose consequences are unknown until the next intact record is read.
 #[derive(Clone, Copy, Debug)]
-struct Open {
+struct UnresolvedDamage {
     bytes: usize,
     /// The kind of the damaged record, if the damage is known to cover only one record.
     kind: Option<u8>,
 }
 
 /// The result of a replay, excluding the state that is only needed for writing.
-pub(super) struct Sum {
+pub(super) struct ReplaySummary {
     pub(super) stretches: Vec<Stretch<Payload>>,
     pub(super) damage: Vec<Damage>,
     pub(super) end: Position,
@@ -93,11 +93,11 @@ impl Replay {
                 at = gap.end;
                 continue;
             }
-            let head = parse(&bytes[at..at + HEAD_BYTES]);
+            let head = parse(&bytes[at..at + RECORD_HEADER_BYTES]);
             if (head.kind == START) != (at == HEADER_BYTES) {
                 return Err(segment.damaged(at, "a segment must begin with its start record"));
             }
-            let body = at + HEAD_BYTES..at + HEAD_BYTES + head.length;
+            let body = at + RECORD_HEADER_BYTES..at + RECORD_HEADER_BYTES + head.length;
             self.record(head, bytes, body, segment, at)
                 .map_err(|what| segment.damaged(at, what))?;
             at += head.total();
@@ -115,13 +115,19 @@ impl Replay {
         let file = path.to_owned();
         let damage = Damage { file, offset, bytes: known, what: gap.what.to_owned() };
         self.damage.push((segment, damage));
-        let before = self.open.map_or(0, |open| open.bytes);
-        let kind = if self.open.is_some() { None } else { gap.kind };
-        self.open = Some(Open { bytes: bytes.saturating_add(before), kind });
+        let before = self.unresolved.map_or(0, |open| open.bytes);
+        let kind = if self.unresolved.is_some() { None } else { gap.kind };
+        self.unresolved = Some(UnresolvedDamage { bytes: bytes.saturating_add(before), kind });
     }
 
     /// Records damage that did not destroy any record.
-    pub(super) fn note(&mut self, segment: u64, path: &Path, bytes: u64, what: &str) {
+    pub(super) fn record_harmless_damage(
+        &mut self,
+        segment: u64,
+        path: &Path,
+        bytes: u64,
+        what: &str,
+    ) {
         let file = path.to_owned();
         self.damage.push((segment, Damage { file, offset: 0, bytes, what: what.to_owned() }));
     }
@@ -129,34 +135,34 @@ impl Replay {
     /// Uses the header of the next intact record to determine what the preceding damage may have
     /// hidden. If the damage may have hidden a change to the log's entries, this ends the current
     /// stretch.
-    fn close(&mut self, head: Head, segment: u64) -> Result<(), String> {
+    fn resolve_damage(&mut self, head: RecordHeader, segment: u64) -> Result<(), String> {
         // Each header counts the promise records before it, so the difference from the replayed
         // count is the number of lost promises. Without damage, it must be zero.
         let lost_promises = head.votes.wrapping_sub(self.votes);
-        let Some(open) = self.open.take() else {
-            if lost_promises != 0 && self.begun {
+        let Some(open) = self.unresolved.take() else {
+            if lost_promises != 0 && self.has_records {
                 return Err(format!("{lost_promises} records of term and vote are missing"));
             }
             return Ok(());
         };
-        if !self.begun {
+        if !self.has_records {
             // The start record of segment 1 holds only the initial state, so losing it loses no
             // promise.
             self.promise_certain = segment == 1;
         }
         self.promise_certain &= lost_promises == 0;
-        self.doubt = true;
+        self.damaged_since_start = true;
         self.votes = head.votes;
 
         // Subtract the lost promises from the damaged bytes. If the remainder could hold a record
         // that changes the entries, assume that it did, unless the damaged record's kind is known
         // to be harmless.
         let other_bytes = open.bytes.checked_sub(usize::from(lost_promises) * PROMISE_BYTES);
-        let may_hide_change = other_bytes.is_none_or(|other_bytes| other_bytes >= CHANGE_BYTES);
+        let may_hide_change = other_bytes.is_none_or(|other_bytes| other_bytes >= MIN_CHANGE_BYTES);
         if may_hide_change && !open.kind.is_some_and(is_harmless) {
             self.end_stretch();
             let max_hidden =
-                if open.kind.is_some_and(is_entry) { 1 } else { open.bytes / CHANGE_BYTES };
+                if open.kind.is_some_and(is_entry) { 1 } else { open.bytes / MIN_CHANGE_BYTES };
             self.hidden = self.hidden.saturating_add(max_hidden as u64);
         }
         Ok(())
@@ -171,14 +177,14 @@ impl Replay {
     /// contradicts earlier records.
     fn record(
         &mut self,
-        head: Head,
+        head: RecordHeader,
         bytes: &Bytes,
         body: std::ops::Range<usize>,
         segment: &Segment,
         offset: usize,
     ) -> Result<(), String> {
         let location = (segment.number, offset);
-        self.close(head, location.0)?;
+        self.resolve_damage(head, location.0)?;
         let unknown = || "a record has unknown content".to_owned();
         if is_entry(head.kind) {
             let at = entry_position(&bytes[body.clone()]).ok_or_else(unknown)?;
@@ -187,7 +193,7 @@ impl Replay {
                 let record = decode(head, bytes.slice(body)).ok_or_else(unknown)?;
                 self.keep(format0::convert(segment.is_format0, record).ok_or_else(unknown)?);
             }
-            self.begun = true;
+            self.has_records = true;
             return Ok(());
         }
         match decode(head, bytes.slice(body)).ok_or_else(unknown)? {
@@ -202,14 +208,14 @@ impl Replay {
             Record::Compacted { segment, base } => self.compacted(segment, base),
             Record::Entry(_) | Record::Seal | Record::Stop => {}
         }
-        self.begun = true;
+        self.has_records = true;
         Ok(())
     }
 
     /// Replays a start record, which restates the state of the log. Unless there was damage since
     /// the previous start record, it must agree with the state replayed so far.
-    fn start(&mut self, head: Head, start: Start) -> Result<(), String> {
-        let expected = Start {
+    fn start(&mut self, head: RecordHeader, start: SegmentStart) -> Result<(), String> {
+        let expected = SegmentStart {
             last: self.last,
             promise: self.promise,
             commit: self.commit,
@@ -217,7 +223,7 @@ impl Replay {
             turns: self.turns,
             bytes: start.bytes,
         };
-        let had_damage = std::mem::take(&mut self.doubt);
+        let had_damage = std::mem::take(&mut self.damaged_since_start);
         if self.stretch.is_some() && !had_damage && start != expected {
             return Err("the segment does not continue the previous one".to_owned());
         }
@@ -239,9 +245,9 @@ impl Replay {
     }
 
     /// Starts a new stretch whose first entry follows `base`.
-    fn begin_stretch(&mut self, anew: bool, base: Position) {
+    fn begin_stretch(&mut self, is_log_start: bool, base: Position) {
         self.stretch = Some(Stretch {
-            anew,
+            is_log_start,
             first: base.index + 1,
             prev_term: Some(base.term),
             last: base.index,
@@ -293,7 +299,7 @@ impl Replay {
         }
         self.done.clear();
         let Some(stretch) = &mut self.stretch else { return };
-        stretch.anew = true;
+        stretch.is_log_start = true;
 
         // Trim the stretch so that it begins after `base`, unless it already does.
         if stretch.first > base.index {
@@ -336,7 +342,7 @@ impl Replay {
             // segment was removed because a later reset in this segment declares it unnecessary.
             // That reset will start a new stretch. Until then, treat this stretch as not connected
             // to anything.
-            stretch.anew = false;
+            stretch.is_log_start = false;
             stretch.first = index;
             stretch.prev_term = None;
         }
@@ -360,7 +366,7 @@ impl Replay {
         }
         stretch.last = index;
         self.last = at;
-        self.promise.reached(at);
+        self.promise.clear_floor_if_reached(at);
         self.index.appended(at, location.0, location.1);
         Ok(())
     }
@@ -380,7 +386,11 @@ impl Replay {
     ///
     /// A commit mark applies only to the entries of its own stretch, because damage before the mark
     /// may hide that earlier entries were replaced.
-    pub(super) fn hand_over(&mut self, applied: Position, take: Take<'_>) -> Position {
+    pub(super) fn apply_committed(
+        &mut self,
+        applied: Position,
+        take: ApplyEntries<'_>,
+    ) -> Position {
         let Some(stretch) = &mut self.stretch else { return applied };
         // The checkpoint disagrees with the log, perhaps because it came from elsewhere. Leave the
         // decision to `recovery`.
@@ -416,13 +426,13 @@ impl Replay {
     pub(super) fn skip(
         &mut self,
         segment: &Segment,
-        start: (Head, Start),
-        next: (Head, Start),
+        start: (RecordHeader, SegmentStart),
+        next: (RecordHeader, SegmentStart),
     ) -> Result<(), LogError> {
         let damaged = |what| segment.damaged(HEADER_BYTES, what);
-        self.close(start.0, segment.number).map_err(damaged)?;
+        self.resolve_damage(start.0, segment.number).map_err(damaged)?;
         self.start(start.0, start.1).map_err(damaged)?;
-        self.begun = true;
+        self.has_records = true;
         let (head, next) = next;
         let Some(stretch) = &mut self.stretch else { return Ok(()) };
         if next.last.index > stretch.last {
@@ -451,17 +461,17 @@ impl Replay {
 
     /// Ends the replay. Damage with no intact record after it is assumed to have hidden as many
     /// entries as fit into it.
-    pub(super) fn finish(&mut self) -> Sum {
-        if let Some(open) = self.open.take()
+    pub(super) fn finish(&mut self) -> ReplaySummary {
+        if let Some(open) = self.unresolved.take()
             && !open.kind.is_some_and(is_harmless)
         {
             self.end_stretch();
             let is_entry = open.kind.is_some_and(is_entry);
             self.promise_certain &= is_entry;
-            let max_hidden = if is_entry { 1 } else { open.bytes / CHANGE_BYTES };
+            let max_hidden = if is_entry { 1 } else { open.bytes / MIN_CHANGE_BYTES };
             self.hidden = self.hidden.saturating_add(max_hidden as u64);
         }
-        if !self.begun && self.damage.is_empty() {
+        if !self.has_records && self.damage.is_empty() {
             // The log was created but never written to, so no promise can have been lost.
             self.begin_stretch(true, Position::default());
             self.promise_certain = true;
@@ -482,7 +492,7 @@ impl Replay {
         let floor = self.promise.floor;
         let floor = (floor != Position::default() && !self.last.covers(floor)).then_some(floor);
         let damage = self.damage.drain(..).map(|(_, damage)| damage).collect();
-        Sum { stretches, damage, end, floor }
+        ReplaySummary { stretches, damage, end, floor }
     }
 
     pub(super) fn last(&self) -> Position {

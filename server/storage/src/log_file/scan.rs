@@ -16,17 +16,17 @@ use state::command::Payload;
 
 use super::error::{Context, LogError};
 use super::format0;
-use super::frame::{self, Found, HEAD_BYTES, Head, is_zero};
+use super::frame::{self, ProbeResult, RECORD_HEADER_BYTES, RecordHeader, is_zero};
 use super::high_water::{self, LogEnd};
 use super::index::LogIndex;
-use super::record::{Promise, Record, START_BYTES, Start, decode};
+use super::record::{Promise, Record, START_BYTES, SegmentStart, decode};
 use super::replay::Replay;
 use super::segment::{
     ARCHIVE, HEADER_BYTES, Header, HeaderFound, Listing, Segment, list, path_of, read_all,
     read_head,
 };
-use super::walk::{Gap, Known, Walk, walk};
-use crate::files::errors::{Meaning, judge};
+use super::walk::{Gap, SegmentFacts, Walk, walk};
+use crate::files::errors::{Reaction, diagnose};
 use crate::recovery::LogScan;
 
 /// The remains of an unfinished last write.
@@ -49,7 +49,7 @@ pub(super) struct Scan {
     /// Whether there are no segments at all.
     pub(super) absent: bool,
     /// Whether the log has been used, but no source records the position that it had reached.
-    pub(super) untold: bool,
+    pub(super) end_is_unknown: bool,
     pub(super) torn: Option<TornTail>,
     /// The id of the log.
     pub(super) log: u128,
@@ -65,7 +65,7 @@ pub(super) struct Scan {
     pub(super) last: Position,
     pub(super) index: LogIndex,
     /// The segment for the next write, or `None` if there is none or it has been lost.
-    pub(super) active: Option<Active>,
+    pub(super) active: Option<ActiveSegment>,
     /// A prepared segment that was never used.
     pub(super) spare: Option<Segment>,
     /// Segments that are no longer needed.
@@ -73,12 +73,12 @@ pub(super) struct Scan {
     /// The segments waiting to be reused.
     pub(super) free: Vec<(u64, PathBuf)>,
     /// Temporary files left by a process that exited while creating a segment.
-    pub(super) side: Vec<PathBuf>,
+    pub(super) temp_files: Vec<PathBuf>,
 }
 
 /// The segment and the offset at which the next write goes.
 #[derive(Debug)]
-pub(super) struct Active {
+pub(super) struct ActiveSegment {
     pub(super) segment: Segment,
     pub(super) end: usize,
     /// Whether the segment has its start record.
@@ -87,7 +87,7 @@ pub(super) struct Active {
 
 /// How much of the log to read.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Depth {
+pub(super) enum ScanDepth {
     /// Skips a segment that has no entries after the checkpoint if its contents can be inferred
     /// from the start records.
     Needed,
@@ -104,63 +104,64 @@ pub(super) enum Depth {
 /// It receives all entries in memory, which directly follow the last entry that it applied, and the
 /// commit index. It must remove the entries that it applies from the front of the vector, and
 /// return the position of the last entry included in its state.
-pub(crate) type Take<'a> = &'a mut (dyn FnMut(&mut Vec<Entry<Payload>>, Index) -> Position + 'a);
+pub(crate) type ApplyEntries<'a> =
+    &'a mut (dyn FnMut(&mut Vec<Entry<Payload>>, Index) -> Position + 'a);
 
 /// The header and start record of a segment.
 #[derive(Debug)]
-struct Opening {
+struct SegmentPrefix {
     path: PathBuf,
     size: usize,
     header: HeaderFound,
-    start: Option<(Head, Start)>,
+    start: Option<(RecordHeader, SegmentStart)>,
     /// Whether the space for the first record contains only zeros.
     blank: bool,
 }
 
-impl Opening {
+impl SegmentPrefix {
     fn read(path: &Path, number: u64) -> Result<Self, LogError> {
         let path = path.to_owned();
         let (bytes, size) = match read_head(&path, HEADER_BYTES + START_BYTES) {
             Ok(read) => read,
             // Errors such as too many open files or denied permission do not mean that the file is
             // damaged.
-            Err(error) if judge(&error).meaning != Meaning::Restart => {
+            Err(error) if diagnose(&error).reaction != Reaction::Restart => {
                 return Err(error).context("cannot open", &path);
             }
             Err(_) => {
                 let header = HeaderFound::Damaged("its header cannot be read");
-                return Ok(Opening { path, size: 0, header, start: None, blank: false });
+                return Ok(SegmentPrefix { path, size: 0, header, start: None, blank: false });
             }
         };
         let header = Header::decode(&bytes, &path, number)?;
         let blank = is_zero(bytes.get(HEADER_BYTES..).unwrap_or_default());
-        let mut opening = Opening { path, size, header, start: None, blank };
+        let mut opening = SegmentPrefix { path, size, header, start: None, blank };
         if let Some(header) = opening.header() {
-            opening.start = start_of(&bytes, header.seed);
+            opening.start = decode_start_record(&bytes, header.seed);
         }
         Ok(opening)
     }
 
     fn header(&self) -> Option<&Header> {
         match &self.header {
-            HeaderFound::Good(header) | HeaderFound::Mended(header) => Some(header),
+            HeaderFound::Good(header) | HeaderFound::Corrected(header) => Some(header),
             HeaderFound::Damaged(_) => None,
         }
     }
 
     fn segment(&self) -> Option<Segment> {
-        let mut segment = Segment::found(&self.path, *self.header()?, self.size);
+        let mut segment = Segment::from_header(&self.path, *self.header()?, self.size);
         segment.before = self.start.map(|(_, start)| start.last.index);
-        segment.is_format0 = self.start.is_some_and(|(head, _)| format0::starts(head));
+        segment.is_format0 = self.start.is_some_and(|(head, _)| format0::is_start_record(head));
         Some(segment)
     }
 }
 
 /// Decodes the start record of the segment that begins with `bytes`, if that record is intact.
-fn start_of(bytes: &[u8], seed: u32) -> Option<(Head, Start)> {
+fn decode_start_record(bytes: &[u8], seed: u32) -> Option<(RecordHeader, SegmentStart)> {
     let bytes = bytes.get(HEADER_BYTES..)?;
-    let Found::Record(head) = frame::look(bytes, seed, HEADER_BYTES) else { return None };
-    match decode(head, Bytes::copy_from_slice(&bytes[HEAD_BYTES..][..head.length]))? {
+    let ProbeResult::Record(head) = frame::probe(bytes, seed, HEADER_BYTES) else { return None };
+    match decode(head, Bytes::copy_from_slice(&bytes[RECORD_HEADER_BYTES..][..head.length]))? {
         Record::Start(start) => Some((head, start)),
         _ => None,
     }
@@ -171,36 +172,36 @@ fn start_of(bytes: &[u8], seed: u32) -> Option<(Head, Start)> {
 pub(super) fn scan(
     dir: &Path,
     after: Index,
-    depth: Depth,
+    depth: ScanDepth,
     external_end: Option<LogEnd>,
 ) -> Result<(LogScan<Payload>, Scan), LogError> {
-    scan_taking(dir, after, depth, external_end, None)
+    scan_and_apply(dir, after, depth, external_end, None)
 }
 
 /// Like [`scan`], but passes committed entries to the callback in `take`, which is paired with the
 /// term of the entry at `after`.
-pub(super) fn scan_taking(
+pub(super) fn scan_and_apply(
     dir: &Path,
     after: Index,
-    depth: Depth,
+    depth: ScanDepth,
     external_end: Option<LogEnd>,
-    take: Option<(Term, Take<'_>)>,
+    take: Option<(Term, ApplyEntries<'_>)>,
 ) -> Result<(LogScan<Payload>, Scan), LogError> {
     // Read the high-water files before the segments. If a running server appends in between, the
     // log only grows past the recorded position, so it never appears to have lost its end.
     let high_water = high_water::read(dir)?;
     let known = high_water.map(|high_water| high_water.end).max(external_end);
-    let mut listing = list_if_there(dir)?;
-    if depth == Depth::History {
-        listing.segments.extend(list_if_there(&dir.join(ARCHIVE))?.segments);
+    let mut listing = list_if_exists(dir)?;
+    if depth == ScanDepth::History {
+        listing.segments.extend(list_if_exists(&dir.join(ARCHIVE))?.segments);
     }
 
     // Read the header and the start record of every segment.
     let mut openings = BTreeMap::new();
     for (number, path) in &listing.segments {
-        openings.insert(*number, Opening::read(path, *number)?);
+        openings.insert(*number, SegmentPrefix::read(path, *number)?);
     }
-    let log = same_log(&openings, high_water.map(|high_water| high_water.log))?;
+    let log = common_log_id(&openings, high_water.map(|high_water| high_water.log))?;
     // No record is written before the high-water files exist. A log without them and without any
     // record is therefore new.
     let is_new = known.is_none() && openings.values().all(|opening| opening.blank);
@@ -210,23 +211,23 @@ pub(super) fn scan_taking(
     let last_started = started.map(|(number, _)| *number).max();
     let last_used = last_started.max(known.map(|known| known.segment));
     let first = first_to_read(&openings, depth, known);
-    let mut reading = Reading {
+    let mut reading = Scanner {
         dir,
         after,
         depth,
         openings: &openings,
         last_used: last_used.unwrap_or(first),
         known,
-        replay: Replay::new(after, depth == Depth::History),
+        replay: Replay::new(after, depth == ScanDepth::History),
         applied: Position { index: after, term: take.as_ref().map_or(0, |(term, _)| *term) },
-        take: take.map(|(_, take)| take as Take<'_>),
+        take: take.map(|(_, take)| take as ApplyEntries<'_>),
         torn: None,
         active: None,
     };
     if !is_new {
         reading.run(first)?;
     }
-    let Reading { mut replay, torn, active, .. } = reading;
+    let Scanner { mut replay, torn, active, .. } = reading;
     let summary = replay.finish();
 
     // The segment after the active one may already be prepared, in which case it becomes the spare.
@@ -237,8 +238,10 @@ pub(super) fn scan_taking(
         None => u64::MAX,
     };
     let needed = replay.first_segment.max(first)..next_number;
-    let has_intact_header = |opening: &&Opening| matches!(opening.header, HeaderFound::Good(_));
-    let spare = openings.get(&next_number).filter(has_intact_header).and_then(Opening::segment);
+    let has_intact_header =
+        |opening: &&SegmentPrefix| matches!(opening.header, HeaderFound::Good(_));
+    let spare =
+        openings.get(&next_number).filter(has_intact_header).and_then(SegmentPrefix::segment);
     let is_leftover =
         |number: &u64| !needed.contains(number) && (spare.is_none() || *number != next_number);
     let leftovers =
@@ -255,7 +258,7 @@ pub(super) fn scan_taking(
     let rest = Scan {
         is_new,
         absent: openings.is_empty(),
-        untold: known.is_none() && !is_new,
+        end_is_unknown: known.is_none() && !is_new,
         torn,
         log,
         highest: openings.keys().copied().chain(free).chain(last_used).max().unwrap_or(0),
@@ -270,17 +273,21 @@ pub(super) fn scan_taking(
         spare,
         leftovers,
         free: listing.free,
-        side: listing.side,
+        temp_files: listing.temp_files,
     };
     Ok((scan, rest))
 }
 
 /// Returns the number of the first segment that belongs to the log. This is normally the highest
 /// `first_segment` in any start record.
-fn first_to_read(openings: &BTreeMap<u64, Opening>, depth: Depth, known: Option<LogEnd>) -> u64 {
+fn first_to_read(
+    openings: &BTreeMap<u64, SegmentPrefix>,
+    depth: ScanDepth,
+    known: Option<LogEnd>,
+) -> u64 {
     let starts = openings.iter().filter_map(|(number, found)| Some((*number, found.start?.1)));
     let lowest = openings.keys().next().copied().unwrap_or(1);
-    if depth == Depth::History {
+    if depth == ScanDepth::History {
         // If the log was rebuilt after damage, its history begins at the rebuilt segment.
         let rebuilt = starts.filter(|(number, start)| start.first_segment == *number);
         rebuilt.map(|(number, _)| number).max().unwrap_or(lowest).max(lowest)
@@ -290,7 +297,7 @@ fn first_to_read(openings: &BTreeMap<u64, Opening>, depth: Depth, known: Option<
     }
 }
 
-fn list_if_there(dir: &Path) -> Result<Listing, LogError> {
+fn list_if_exists(dir: &Path) -> Result<Listing, LogError> {
     match list(dir) {
         Err(LogError::Io { source, .. }) if source.kind() == ErrorKind::NotFound => {
             Ok(Listing::default())
@@ -300,7 +307,10 @@ fn list_if_there(dir: &Path) -> Result<Listing, LogError> {
 }
 
 /// Checks that all segments belong to the same log, and returns its id.
-fn same_log(openings: &BTreeMap<u64, Opening>, mut known: Option<u128>) -> Result<u128, LogError> {
+fn common_log_id(
+    openings: &BTreeMap<u64, SegmentPrefix>,
+    mut known: Option<u128>,
+) -> Result<u128, LogError> {
     for opening in openings.values() {
         let Some(header) = opening.header() else { continue };
         if *known.get_or_insert(header.log) != header.log {
@@ -311,8 +321,8 @@ fn same_log(openings: &BTreeMap<u64, Opening>, mut known: Option<u128>) -> Resul
     Ok(known.unwrap_or_default())
 }
 
-/// A segment to be read, with what is already known about it. See [`Known`] for the fields.
-struct Wanted {
+/// A segment to be read, with what is already known about it. See [`SegmentFacts`] for the fields.
+struct SegmentToRead {
     segment: Segment,
     complete: bool,
     durable: usize,
@@ -326,31 +336,31 @@ struct Walked {
 }
 
 /// The state of one pass over the log's segments.
-struct Reading<'a> {
+struct Scanner<'a> {
     dir: &'a Path,
     after: Index,
-    depth: Depth,
-    openings: &'a BTreeMap<u64, Opening>,
+    depth: ScanDepth,
+    openings: &'a BTreeMap<u64, SegmentPrefix>,
     /// The last segment that has, or once had, a start record.
     last_used: u64,
     known: Option<LogEnd>,
     replay: Replay,
     /// The last entry that `take` has applied, or that the checkpoint contains.
     applied: Position,
-    take: Option<Take<'a>>,
+    take: Option<ApplyEntries<'a>>,
     torn: Option<TornTail>,
-    active: Option<Active>,
+    active: Option<ActiveSegment>,
 }
 
-impl Reading<'_> {
+impl Scanner<'_> {
     /// Reads the segments from `first` on. A second thread reads and verifies the next segment
     /// while this thread replays the records of the current one.
     fn run(&mut self, first: u64) -> Result<(), LogError> {
         let skipped: HashSet<u64> =
             (first..self.last_used).filter(|number| self.may_skip(*number)).collect();
-        let wanted: Vec<Wanted> = (first..=self.last_used)
+        let wanted: Vec<SegmentToRead> = (first..=self.last_used)
             .filter(|number| !skipped.contains(number))
-            .filter_map(|number| self.wanted(number))
+            .filter_map(|number| self.segment_to_read(number))
             .collect();
         std::thread::scope(|scope| {
             // The receiver is dropped at the end of this closure, which unblocks the reading thread
@@ -358,7 +368,7 @@ impl Reading<'_> {
             let (sender, walked) = sync_channel(0);
             if wanted.len() <= 1 {
                 drop(sender);
-                return self.play(first, &skipped, &walked);
+                return self.replay_segments(first, &skipped, &walked);
             }
             scope.spawn(move || {
                 for wanted in wanted {
@@ -367,13 +377,13 @@ impl Reading<'_> {
                     }
                 }
             });
-            self.play(first, &skipped, &walked)
+            self.replay_segments(first, &skipped, &walked)
         })
     }
 
     /// Replays the segments from `first` to the end of the log, and records missing segments as
     /// damage. `walked` delivers the segments that the reading thread has verified.
-    fn play(
+    fn replay_segments(
         &mut self,
         first: u64,
         skipped: &HashSet<u64>,
@@ -384,20 +394,20 @@ impl Reading<'_> {
             let sealed = if skipped.contains(&number) {
                 self.skip(number)?;
                 true
-            } else if let Some(wanted) = self.wanted(number) {
+            } else if let Some(wanted) = self.segment_to_read(number) {
                 // If there is no reading thread or it has finished, read the segment on this
                 // thread. The reading thread stops at `last_used`, and at most one more segment
                 // follows that.
                 let walked = walked.recv().unwrap_or_else(|_| read_and_walk(&wanted));
                 self.segment(wanted.segment, &walked?)?
             } else if number >= self.last_used {
-                let (path, what) = self.absent(number);
+                let (path, what) = self.describe_missing(number);
 
                 // No later segment has records, so the end of the log is lost.
                 self.replay.end_lost(&path, 0, what);
                 return Ok(());
             } else {
-                let (path, what) = self.absent(number);
+                let (path, what) = self.describe_missing(number);
 
                 // A later segment was used, so this is a gap in the middle of the log.
                 let gap = Gap { at: 0, end: usize::MAX, kind: None, what };
@@ -413,10 +423,10 @@ impl Reading<'_> {
 
     /// Returns segment `number` and what is known about it, or `None` if it is missing or its
     /// header is damaged.
-    fn wanted(&self, number: u64) -> Option<Wanted> {
+    fn segment_to_read(&self, number: u64) -> Option<SegmentToRead> {
         let opening = self.openings.get(&number)?;
         let known = self.known.filter(|known| known.segment == number);
-        Some(Wanted {
+        Some(SegmentToRead {
             segment: opening.segment()?,
             complete: number < self.last_used,
             durable: known.map_or(0, |known| known.offset as usize),
@@ -425,9 +435,11 @@ impl Reading<'_> {
     }
 
     /// Returns the path of a segment that cannot be read, and the reason.
-    fn absent(&self, number: u64) -> (PathBuf, &'static str) {
+    fn describe_missing(&self, number: u64) -> (PathBuf, &'static str) {
         match self.openings.get(&number) {
-            Some(Opening { header: HeaderFound::Damaged(what), path, .. }) => (path.clone(), *what),
+            Some(SegmentPrefix { header: HeaderFound::Damaged(what), path, .. }) => {
+                (path.clone(), *what)
+            }
             _ => (path_of(self.dir, number), "the segment is missing"),
         }
     }
@@ -437,8 +449,8 @@ impl Reading<'_> {
     fn may_skip(&self, number: u64) -> bool {
         let start = |number| Some(self.openings.get(&number)?.start?.1);
         let (Some(here), Some(next)) = (start(number), start(number + 1)) else { return false };
-        let mended = |opening: &Opening| matches!(opening.header, HeaderFound::Mended(_));
-        self.depth != Depth::Everything
+        let mended = |opening: &SegmentPrefix| matches!(opening.header, HeaderFound::Corrected(_));
+        self.depth != ScanDepth::Everything
             && !self.openings.get(&number).is_some_and(mended)
             && next.last.index <= self.after
             && here.turns == next.turns
@@ -461,14 +473,16 @@ impl Reading<'_> {
     fn segment(&mut self, mut segment: Segment, walked: &Walked) -> Result<bool, LogError> {
         let Walked { bytes, walk } = walked;
         let number = segment.number;
-        segment.is_format0 = self.depth != Depth::Unconverted && format0::is_segment(bytes, walk);
-        if self.openings.get(&number).is_some_and(|o| matches!(o.header, HeaderFound::Mended(_))) {
+        segment.is_format0 =
+            self.depth != ScanDepth::Unconverted && format0::is_segment(bytes, walk);
+        if self.openings.get(&number).is_some_and(|o| matches!(o.header, HeaderFound::Corrected(_)))
+        {
             let what = "one bit of its header has changed";
-            self.replay.note(number, &segment.path, HEADER_BYTES as u64, what);
+            self.replay.record_harmless_damage(number, &segment.path, HEADER_BYTES as u64, what);
         }
         self.replay.segment(bytes, &segment, walk)?;
         if let Some(take) = &mut self.take {
-            self.applied = self.replay.hand_over(self.applied, take);
+            self.applied = self.replay.apply_committed(self.applied, take);
         }
         let complete = walk.sealed || number < self.last_used;
         if let Some(to) = walk.torn_to {
@@ -482,16 +496,17 @@ impl Reading<'_> {
         if let Some(what) = walk.lost {
             self.replay.end_lost(&segment.path, walk.end, what);
         } else if !complete {
-            self.active = Some(Active { segment, end: walk.end, started: walk.end > HEADER_BYTES });
+            self.active =
+                Some(ActiveSegment { segment, end: walk.end, started: walk.end > HEADER_BYTES });
         }
         Ok(complete)
     }
 }
 
-fn read_and_walk(wanted: &Wanted) -> Result<Walked, LogError> {
-    let Wanted { segment, complete, durable, length } = wanted;
+fn read_and_walk(wanted: &SegmentToRead) -> Result<Walked, LogError> {
+    let SegmentToRead { segment, complete, durable, length } = wanted;
     let content = read_all(&segment.path)?;
-    let known = Known {
+    let known = SegmentFacts {
         seed: segment.seed,
         zeroed: segment.zeroed,
         complete: *complete,

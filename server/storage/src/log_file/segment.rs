@@ -14,7 +14,7 @@ use raft::Index;
 
 use super::error::{Context, LogError};
 use super::high_water;
-use crate::files::errors::{Meaning, judge};
+use crate::files::errors::{Reaction, diagnose};
 use crate::files::{self, File, sync_dir};
 
 /// The size of a segment's header, which is also the offset of the first record.
@@ -24,7 +24,7 @@ const MAGIC: &[u8; 8] = b"STORELOG";
 const VERSION: u32 = 1;
 const SUFFIX: &str = "segment";
 /// The suffix of a segment that is being created.
-pub(super) const SIDE_SUFFIX: &str = "segment.tmp";
+pub(super) const TEMP_SUFFIX: &str = "segment.tmp";
 /// The suffix of an old segment that waits to be reused.
 pub(super) const FREE_SUFFIX: &str = "segment.free";
 /// The subdirectory of the log for segments that are kept permanently.
@@ -68,10 +68,10 @@ pub(super) struct Segment {
 }
 
 pub(super) fn path_of(dir: &Path, number: u64) -> PathBuf {
-    named(dir, number, SUFFIX)
+    path_with_suffix(dir, number, SUFFIX)
 }
 
-pub(super) fn named(dir: &Path, number: u64, suffix: &str) -> PathBuf {
+pub(super) fn path_with_suffix(dir: &Path, number: u64, suffix: &str) -> PathBuf {
     dir.join(format!("{number:010}.{suffix}"))
 }
 
@@ -81,7 +81,7 @@ pub(super) struct Listing {
     pub(super) segments: Vec<(u64, PathBuf)>,
     pub(super) free: Vec<(u64, PathBuf)>,
     /// Temporary files left by a process that exited while creating a segment.
-    pub(super) side: Vec<PathBuf>,
+    pub(super) temp_files: Vec<PathBuf>,
 }
 
 /// Lists the segments in `dir`.
@@ -96,11 +96,12 @@ pub(super) fn list(dir: &Path) -> Result<Listing, LogError> {
             continue;
         }
         let (number, suffix) = name.split_once('.').unwrap_or((&name, ""));
-        let number = number.parse::<u64>().ok().filter(|n| path == named(dir, *n, suffix));
+        let number =
+            number.parse::<u64>().ok().filter(|n| path == path_with_suffix(dir, *n, suffix));
         match (number, suffix) {
             (Some(number), SUFFIX) => listing.segments.push((number, path)),
             (Some(number), FREE_SUFFIX) => listing.free.push((number, path)),
-            (Some(_), SIDE_SUFFIX) => listing.side.push(path),
+            (Some(_), TEMP_SUFFIX) => listing.temp_files.push(path),
             _ => return Err(LogError::Foreign { file: path, what: "its name".to_owned() }),
         }
     }
@@ -114,7 +115,7 @@ pub(super) fn list(dir: &Path) -> Result<Listing, LogError> {
 pub(super) enum HeaderFound {
     Good(Header),
     /// The header had one flipped bit, which has been corrected here.
-    Mended(Header),
+    Corrected(Header),
     Damaged(&'static str),
 }
 
@@ -152,7 +153,7 @@ impl Header {
         for bit in 0..HEADER_BYTES * 8 {
             header[bit / 8] ^= 1 << (bit % 8);
             if &header[..8] == MAGIC && checksum_matches(&header) {
-                return Ok(HeaderFound::Mended(Self::parse(&header, path, number)?));
+                return Ok(HeaderFound::Corrected(Self::parse(&header, path, number)?));
             }
             header[bit / 8] ^= 1 << (bit % 8);
         }
@@ -207,7 +208,7 @@ impl Segment {
         capacity: usize,
         stop: &AtomicBool,
     ) -> io::Result<Segment> {
-        Self::create_with(dir, log, number, |file, _| fill(file, 0, capacity, stop))
+        Self::create_with(dir, log, number, |file, _| fill_with_zeros(file, 0, capacity, stop))
     }
 
     /// Durably creates segment `number`. `content` receives the file and the checksum seed, and
@@ -218,10 +219,10 @@ impl Segment {
         number: u64,
         content: impl FnOnce(&File, u32) -> io::Result<()>,
     ) -> io::Result<Segment> {
-        let temp_path = named(dir, number, SIDE_SUFFIX);
+        let temp_path = path_with_suffix(dir, number, TEMP_SUFFIX);
         let header = Header { log, number, seed: 0, zeroed: true };
         let result = File::create(&temp_path)
-            .and_then(|file| Self::take_into_use(dir, file, &temp_path, header, content));
+            .and_then(|file| Self::install(dir, file, &temp_path, header, content));
         if result.is_err() {
             // Do not let a partial file occupy space on a full disk. If it cannot be removed now,
             // the next start removes it.
@@ -234,12 +235,12 @@ impl Segment {
     /// allocated, and the new salt invalidates its old records.
     pub(super) fn recycle(dir: &Path, log: u128, number: u64, free: &Path) -> io::Result<Segment> {
         let header = Header { log, number, seed: 0, zeroed: false };
-        Self::take_into_use(dir, File::open_rw(free)?, free, header, |_, _| Ok(()))
+        Self::install(dir, File::open_rw(free)?, free, header, |_, _| Ok(()))
     }
 
     /// Writes the contents and the header, syncs the file and renames it into place. Nothing
     /// depends on the file's contents until the rename.
-    fn take_into_use(
+    fn install(
         dir: &Path,
         file: File,
         from: &Path,
@@ -262,7 +263,7 @@ impl Segment {
     }
 
     /// Creates a handle for an existing segment whose header has been read.
-    pub(super) fn found(path: &Path, header: Header, capacity: usize) -> Segment {
+    pub(super) fn from_header(path: &Path, header: Header, capacity: usize) -> Segment {
         let Header { number, seed, zeroed, .. } = header;
         let path = path.into();
         let is_format0 = false;
@@ -295,7 +296,7 @@ impl Segment {
     /// Enlarges the segment for a batch that would not fit.
     pub(super) fn grow(&mut self, capacity: usize) -> io::Result<()> {
         let file = self.open()?;
-        fill(&file, self.capacity, capacity, &AtomicBool::new(false))?;
+        fill_with_zeros(&file, self.capacity, capacity, &AtomicBool::new(false))?;
         file.sync_all()?;
         self.capacity = capacity;
         Ok(())
@@ -304,7 +305,7 @@ impl Segment {
     /// Durably overwrites `from..to` with zeros.
     pub(super) fn erase(&mut self, from: usize, to: usize) -> io::Result<()> {
         let file = self.open()?;
-        fill(&file, from, to, &AtomicBool::new(false))?;
+        fill_with_zeros(&file, from, to, &AtomicBool::new(false))?;
         file.sync_all()
     }
 
@@ -315,7 +316,12 @@ impl Segment {
 
 /// Fills `from..to` with real zeros, so that the blocks are allocated and initialized and a later
 /// fdatasync has no metadata to write.
-pub(super) fn fill(file: &File, from: usize, to: usize, stop: &AtomicBool) -> io::Result<()> {
+pub(super) fn fill_with_zeros(
+    file: &File,
+    from: usize,
+    to: usize,
+    stop: &AtomicBool,
+) -> io::Result<()> {
     let zeros = vec![0; STEP_BYTES.min(to.saturating_sub(from))];
     let mut at = from;
     while at < to {
@@ -350,7 +356,7 @@ pub(super) fn read_all(path: &Path) -> Result<Content, LogError> {
     for (number, block) in bytes.chunks_mut(BLOCK_BYTES).enumerate() {
         let from = number * BLOCK_BYTES;
         if let Err(error) = file.read_exact_at(block, from as u64) {
-            if judge(&error).meaning != Meaning::Restart {
+            if diagnose(&error).reaction != Reaction::Restart {
                 return Err(error).context("cannot read", path);
             }
             block.fill(0);

@@ -10,7 +10,7 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 use std::thread::JoinHandle;
 
 use super::high_water::{HighWater, HighWaterFiles};
-use super::segment::{ARCHIVE, FREE_SUFFIX, Segment, named, path_of};
+use super::segment::{ARCHIVE, FREE_SUFFIX, Segment, path_of, path_with_suffix};
 use crate::files::{self, sync_dir};
 
 /// The number of free segments that the pool may always hold.
@@ -18,17 +18,17 @@ use crate::files::{self, sync_dir};
 /// The pool may grow beyond this, to the number of segments that the last checkpoint freed. The log
 /// will need that many again before the next checkpoint. Reusing them is cheaper than creating new
 /// ones, which must first be filled with zeros.
-const POOL: usize = 4;
+const BASE_POOL_SIZE: usize = 4;
 
 /// The state of the background thread.
 #[derive(Debug)]
-pub(super) struct Yard {
+pub(super) struct SegmentWorker {
     pub(super) dir: PathBuf,
     pub(super) log: u128,
     /// Whether old segments are moved to the archive directory and kept permanently.
     pub(super) keep: bool,
     /// The full size of a segment. Smaller segments are not kept for reuse.
-    pub(super) usual_bytes: usize,
+    pub(super) segment_bytes: usize,
     /// The free segments, with their sizes.
     pub(super) pool: Vec<(PathBuf, usize)>,
     pub(super) high_water: HighWaterFiles,
@@ -44,21 +44,21 @@ enum Task {
     /// Remove these segments.
     Free(Vec<(u64, PathBuf)>),
     /// Write this position to the high-water files.
-    Note(HighWater),
+    WriteHighWater(HighWater),
     /// Signal that all earlier requests have been handled.
     #[cfg(any(test, feature = "faults"))]
-    Tell(Sender<()>),
+    Barrier(Sender<()>),
 }
 
 /// Prepares segments on request, one at a time, and removes old ones.
 #[derive(Debug)]
 pub(super) struct SpareMaker {
     /// The thread's request queue. Dropping the sender ends the thread.
-    orders: Option<Sender<Task>>,
+    tasks: Option<Sender<Task>>,
     /// Delivers the result of each request for a segment.
     made: Receiver<io::Result<Segment>>,
     /// Whether a segment has been requested and its result has not been received yet.
-    ordered: bool,
+    is_requested: bool,
     ready: Option<Segment>,
     /// Set to abort the creation of a segment.
     stop: Arc<AtomicBool>,
@@ -66,8 +66,8 @@ pub(super) struct SpareMaker {
 }
 
 impl SpareMaker {
-    pub(super) fn start(mut yard: Yard) -> io::Result<Self> {
-        let (orders, inbox) = channel();
+    pub(super) fn start(mut yard: SegmentWorker) -> io::Result<Self> {
+        let (tasks, inbox) = channel();
         let (outbox, made) = channel();
         let stop = Arc::new(AtomicBool::new(false));
         let stopped = Arc::clone(&stop);
@@ -85,11 +85,11 @@ impl SpareMaker {
                         yard.free_all(&mut unneeded);
                     }
                     Task::Resize(bytes) => {
-                        yard.usual_bytes = bytes;
+                        yard.segment_bytes = bytes;
                         // The next start finds any segments that cannot be removed now.
                         yard.pool.drain(..).for_each(|(path, _)| drop(files::remove_file(&path)));
                     }
-                    Task::Note(now) => {
+                    Task::WriteHighWater(now) => {
                         if let Err(error) = yard.high_water.write(now) {
                             // The old position is still a valid lower bound, and the next update
                             // will replace it.
@@ -97,12 +97,12 @@ impl SpareMaker {
                         }
                     }
                     #[cfg(any(test, feature = "faults"))]
-                    Task::Tell(done) => drop(done.send(())),
+                    Task::Barrier(done) => drop(done.send(())),
                 }
             }
         })?;
-        let orders = Some(orders);
-        Ok(SpareMaker { orders, made, ordered: false, ready: None, stop, thread: Some(thread) })
+        let tasks = Some(tasks);
+        Ok(SpareMaker { tasks, made, is_requested: false, ready: None, stop, thread: Some(thread) })
     }
 
     /// Adopts a prepared segment that was found on disk.
@@ -111,9 +111,9 @@ impl SpareMaker {
     }
 
     /// Requests segment `number`, unless a segment is already prepared or requested.
-    pub(super) fn order(&mut self, number: u64, capacity: usize) {
-        if self.ready.is_none() && !self.ordered {
-            self.ordered = self.send(Task::Make { number, capacity });
+    pub(super) fn request(&mut self, number: u64, capacity: usize) {
+        if self.ready.is_none() && !self.is_requested {
+            self.is_requested = self.send(Task::Make { number, capacity });
         }
     }
 
@@ -135,32 +135,32 @@ impl SpareMaker {
     }
 
     /// Requests an update of the high-water files. Everything up to `now` must be durable.
-    pub(super) fn note(&self, now: HighWater) {
-        self.send(Task::Note(now));
+    pub(super) fn update_high_water(&self, now: HighWater) {
+        self.send(Task::WriteHighWater(now));
     }
 
     /// Waits until the thread has handled all requests.
     #[cfg(any(test, feature = "faults"))]
     pub(super) fn settle(&self) {
         let (done, finished) = channel();
-        if self.send(Task::Tell(done)) {
+        if self.send(Task::Barrier(done)) {
             let _ = finished.recv();
         }
     }
 
     fn send(&self, job: Task) -> bool {
-        self.orders.as_ref().is_some_and(|orders| orders.send(job).is_ok())
+        self.tasks.as_ref().is_some_and(|orders| orders.send(job).is_ok())
     }
 
     /// Waits for the requested segment. After an error, the segment must be requested again.
     pub(super) fn wait(&mut self) -> io::Result<&mut Segment> {
         if self.ready.is_none() {
             let gone = || io::Error::other("the thread that makes segments has ended");
-            if !self.ordered {
+            if !self.is_requested {
                 return Err(gone());
             }
             let made = self.made.recv().map_err(|_| gone())?;
-            self.ordered = false;
+            self.is_requested = false;
             self.ready = Some(made?);
         }
         self.ready.as_mut().ok_or_else(|| io::Error::other("no segment"))
@@ -172,13 +172,13 @@ impl SpareMaker {
     }
 }
 
-impl Yard {
+impl SegmentWorker {
     /// Adds the free segments found on disk to the pool, and removes those that are too small or
     /// exceed its limit.
     pub(super) fn adopt(&mut self, free: &[(u64, PathBuf)]) {
         for (_, path) in free {
             let size = files::File::open(path).and_then(|file| file.len()).unwrap_or(0) as usize;
-            if self.pool.len() < POOL && size >= self.usual_bytes {
+            if self.pool.len() < BASE_POOL_SIZE && size >= self.segment_bytes {
                 self.pool.push((path.clone(), size));
             } else {
                 // If the removal fails, the next start finds the file again.
@@ -202,7 +202,7 @@ impl Yard {
 
     /// Disposes of `segments`, leaving in the vector those that cannot be removed yet.
     fn free_all(&mut self, segments: &mut Vec<(u64, PathBuf)>) {
-        let pool_limit = segments.len().max(POOL);
+        let pool_limit = segments.len().max(BASE_POOL_SIZE);
         for (path, _) in self.pool.drain(pool_limit.min(self.pool.len())..) {
             // If the removal fails, the next start removes the file.
             let _ = files::remove_file(&path);
@@ -241,10 +241,13 @@ impl Yard {
             return files::rename(path, &path_of(&archive, number));
         }
         let size = files::File::open(path)?.len()? as usize;
-        if self.pool.len() >= pool_limit || size < self.usual_bytes || size > 2 * self.usual_bytes {
+        if self.pool.len() >= pool_limit
+            || size < self.segment_bytes
+            || size > 2 * self.segment_bytes
+        {
             return files::remove_file(path);
         }
-        let free = named(&self.dir, number, FREE_SUFFIX);
+        let free = path_with_suffix(&self.dir, number, FREE_SUFFIX);
         files::rename(path, &free)?;
         // The rename must be durable before a new header is written. Otherwise a crash could leave
         // the new header under the old name, and the file would be rejected as foreign.
@@ -257,7 +260,7 @@ impl Yard {
 impl Drop for SpareMaker {
     fn drop(&mut self) {
         self.stop.store(true, Ordering::Relaxed);
-        self.orders = None;
+        self.tasks = None;
         if let Some(thread) = self.thread.take() {
             // A panic on that thread leaves at most an unfinished file.
             let _ = thread.join();

@@ -3,7 +3,8 @@
 //! the `scan` module can examine one segment while it replays another.
 
 use super::frame::{
-    self, Found, HEAD_BYTES, Head, is_zero, look, next_head, next_record, one_bit_off,
+    self, ProbeResult, RECORD_HEADER_BYTES, RecordHeader, find_flipped_bit, is_zero, next_head,
+    next_record, probe,
 };
 use super::record::SEAL;
 use super::segment::HEADER_BYTES;
@@ -36,7 +37,7 @@ pub(super) struct Walk {
 
 /// What is known about a segment before its records are examined.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Known<'a> {
+pub(super) struct SegmentFacts<'a> {
     pub(super) seed: u32,
     /// Whether the file was filled with zeros, as opposed to being reused from an old segment.
     pub(super) zeroed: bool,
@@ -52,14 +53,14 @@ pub(super) struct Known<'a> {
 }
 
 /// Finds the records of a segment.
-pub(super) fn walk(bytes: &[u8], known: Known<'_>) -> Walk {
+pub(super) fn walk(bytes: &[u8], known: SegmentFacts<'_>) -> Walk {
     let mut walk = Walk { end: HEADER_BYTES, ..Walk::default() };
     // Everything before this offset was durable when a later record was written.
     let mut durable = if known.complete { usize::MAX } else { known.durable };
     let mut at = HEADER_BYTES;
     loop {
-        match look(bytes.get(at..).unwrap_or_default(), known.seed, at) {
-            Found::Record(head) => {
+        match probe(bytes.get(at..).unwrap_or_default(), known.seed, at) {
+            ProbeResult::Record(head) => {
                 durable = durable.max(head.durable as usize);
                 at += head.total();
                 walk.end = at;
@@ -70,7 +71,12 @@ pub(super) fn walk(bytes: &[u8], known: Known<'_>) -> Walk {
             }
             found => {
                 let Some(next) = next_intact_record(bytes, known.seed, at, found) else { break };
-                walk.gaps.push(Gap { at, end: next, kind: kind_of(found, next - at), what: WHAT });
+                walk.gaps.push(Gap {
+                    at,
+                    end: next,
+                    kind: kind_of(found, next - at),
+                    what: BAD_CHECKSUM,
+                });
                 at = next;
             }
         }
@@ -83,17 +89,20 @@ pub(super) fn walk(bytes: &[u8], known: Known<'_>) -> Walk {
 const SECTOR_BYTES: usize = 512;
 
 // The descriptions of damage that are reported to the operator.
-const WHAT: &str = "the checksum of the record does not match";
+const BAD_CHECKSUM: &str = "the checksum of the record does not match";
 const UNREADABLE: &str = "it cannot be read";
 const ONE_BIT: &str = "one bit of the record has changed";
-const GONE: &str = "records that were here are gone";
-const CUT: &str = "the file was longer, and records may be gone with the rest";
+const RECORDS_MISSING: &str = "records that were here are gone";
+const FILE_TRUNCATED: &str = "the file was longer, and records may be gone with the rest";
 
 /// Returns the offset of the next intact record after the invalid bytes at `at`.
-fn next_intact_record(bytes: &[u8], seed: u32, at: usize, found: Found) -> Option<usize> {
-    if let Found::HeadAlone(head) = found {
+fn next_intact_record(bytes: &[u8], seed: u32, at: usize, found: ProbeResult) -> Option<usize> {
+    if let ProbeResult::HeaderOnly(head) = found {
         let next = at.saturating_add(head.total());
-        if matches!(look(bytes.get(next..).unwrap_or_default(), seed, next), Found::Record(_)) {
+        if matches!(
+            probe(bytes.get(next..).unwrap_or_default(), seed, next),
+            ProbeResult::Record(_)
+        ) {
             return Some(next);
         }
     }
@@ -102,9 +111,9 @@ fn next_intact_record(bytes: &[u8], seed: u32, at: usize, found: Found) -> Optio
 
 /// Returns the kind of a record that has an intact header but a damaged body, provided that the
 /// record is exactly `bytes` long.
-fn kind_of(found: Found, bytes: usize) -> Option<u8> {
+fn kind_of(found: ProbeResult, bytes: usize) -> Option<u8> {
     match found {
-        Found::HeadAlone(head) if head.total() == bytes => Some(head.kind),
+        ProbeResult::HeaderOnly(head) if head.total() == bytes => Some(head.kind),
         _ => None,
     }
 }
@@ -115,7 +124,7 @@ fn kind_of(found: Found, bytes: usize) -> Option<u8> {
 /// later pages without earlier ones. However, each record states how much was durable when it was
 /// written. A gap below that offset was once valid, so it is damage. A [`flipped_record`] is also
 /// damage.
-fn classify_gaps(bytes: &[u8], known: Known<'_>, durable: usize, walk: &mut Walk) {
+fn classify_gaps(bytes: &[u8], known: SegmentFacts<'_>, durable: usize, walk: &mut Walk) {
     let is_damage = |gap: &mut Gap| {
         let unreadable = overlaps(known.unreadable, gap.at, gap.end);
         if unreadable {
@@ -126,7 +135,7 @@ fn classify_gaps(bytes: &[u8], known: Known<'_>, durable: usize, walk: &mut Walk
         }
         let head = flipped_record(bytes, known, gap.at);
         if let Some(head) = head {
-            gap.kind = kind_of(Found::HeadAlone(head), gap.end - gap.at);
+            gap.kind = kind_of(ProbeResult::HeaderOnly(head), gap.end - gap.at);
             gap.what = ONE_BIT;
         }
         head.is_some()
@@ -138,7 +147,7 @@ fn classify_gaps(bytes: &[u8], known: Known<'_>, durable: usize, walk: &mut Walk
         walk.end = walk.gaps[torn].at;
         walk.gaps.truncate(torn);
         walk.sealed = false;
-        walk.torn_to = Some(used_to(bytes, known, walk.end).max(walk.end));
+        walk.torn_to = Some(written_end(bytes, known, walk.end).max(walk.end));
         return;
     }
     if walk.sealed {
@@ -155,13 +164,15 @@ fn classify_gaps(bytes: &[u8], known: Known<'_>, durable: usize, walk: &mut Walk
 }
 
 /// Examines the bytes after the last record of a segment that is still being written.
-fn classify_tail(bytes: &[u8], known: Known<'_>, walk: &mut Walk) {
+fn classify_tail(bytes: &[u8], known: SegmentFacts<'_>, walk: &mut Walk) {
     let at = walk.end;
     let tail = bytes.get(at..).unwrap_or_default();
-    let here = look(tail, known.seed, at);
+    let here = probe(tail, known.seed, at);
     let (end, kind) = match here {
-        Found::Record(head) | Found::HeadAlone(head) => (at + head.total(), Some(head.kind)),
-        Found::Nothing => (at + HEAD_BYTES, None),
+        ProbeResult::Record(head) | ProbeResult::HeaderOnly(head) => {
+            (at + head.total(), Some(head.kind))
+        }
+        ProbeResult::Nothing => (at + RECORD_HEADER_BYTES, None),
     };
     let mut damaged = |end: usize, kind, what| {
         walk.gaps.push(Gap { at, end, kind, what });
@@ -172,26 +183,26 @@ fn classify_tail(bytes: &[u8], known: Known<'_>, walk: &mut Walk) {
     // flipped bit, or if they are a record that was known to be durable.
     if overlaps(known.unreadable, at, end) {
         damaged(if kind.is_some() { end } else { bytes.len() }, kind, UNREADABLE);
-    } else if is_zero(&tail[..tail.len().min(HEAD_BYTES)]) {
+    } else if is_zero(&tail[..tail.len().min(RECORD_HEADER_BYTES)]) {
         // This is unused space. It cannot be a flipped record, because no record is one bit away
         // from all zeros.
     } else if let Some(head) = flipped_record(bytes, known, at) {
         damaged(at + head.total(), Some(head.kind), ONE_BIT);
     } else if kind.is_some() && at < known.durable && end <= bytes.len() {
-        damaged(end, kind, WHAT);
+        damaged(end, kind, BAD_CHECKSUM);
     }
 
     // Records are lost if they end before the offset known to be durable. They may also be lost if
     // the file has been truncated and no unused space follows the last record.
-    let next = bytes.get(walk.end..walk.end + HEAD_BYTES);
+    let next = bytes.get(walk.end..walk.end + RECORD_HEADER_BYTES);
     if walk.end < known.durable {
-        walk.lost = Some(GONE);
+        walk.lost = Some(RECORDS_MISSING);
     } else if bytes.len() < known.length && !next.is_some_and(is_zero) {
-        walk.lost = Some(CUT);
+        walk.lost = Some(FILE_TRUNCATED);
     }
 
     // Anything else that was written after the last record is a torn write.
-    let used = used_to(bytes, known, walk.end);
+    let used = written_end(bytes, known, walk.end);
     walk.torn_to = (used > walk.end).then_some(used);
 }
 
@@ -206,8 +217,8 @@ fn classify_tail(bytes: &[u8], known: Known<'_>, walk: &mut Walk) {
 /// - In a segment that was filled with zeros, this is the case if the sector contains only zeros.
 /// - In a reused segment, the old contents are unknown. The sector counts as possibly unwritten if
 ///   all of its bytes are equal, either as found or with the bit corrected.
-fn flipped_record(bytes: &[u8], known: Known<'_>, at: usize) -> Option<Head> {
-    let bit = one_bit_off(&bytes[at..], known.seed, at)?;
+fn flipped_record(bytes: &[u8], known: SegmentFacts<'_>, at: usize) -> Option<RecordHeader> {
+    let bit = find_flipped_bit(&bytes[at..], known.seed, at)?;
     let sector = (at + bit.at) / SECTOR_BYTES * SECTOR_BYTES;
     let from = sector.max(at);
     let found = &bytes[from..bytes.len().min(sector + SECTOR_BYTES)];
@@ -225,7 +236,7 @@ fn overlaps(ranges: &[(usize, usize)], from: usize, to: usize) -> bool {
 
 /// Returns the end of the bytes that have been written after `end`, ignoring leftovers from an
 /// earlier use of the file.
-fn used_to(bytes: &[u8], known: Known<'_>, end: usize) -> usize {
+fn written_end(bytes: &[u8], known: SegmentFacts<'_>, end: usize) -> usize {
     let mut used = end;
     if known.zeroed {
         // The file began as zeros, so the last nonzero byte is the last one written.
@@ -244,7 +255,7 @@ fn used_to(bytes: &[u8], known: Known<'_>, end: usize) -> usize {
     while let Some((found, head)) = next_head(bytes, known.seed, at) {
         used = bytes.len().min(found + head.total());
         at = found + 1;
-        if matches!(frame::look(&bytes[found..], known.seed, found), Found::Record(_)) {
+        if matches!(frame::probe(&bytes[found..], known.seed, found), ProbeResult::Record(_)) {
             at = found + head.total();
         }
     }
@@ -286,7 +297,8 @@ mod tests {
         let length = 16_384;
         bytes.resize(length, 0);
         bytes[at] ^= mask;
-        let known = Known { seed: 7, zeroed, complete: false, durable: 0, length, unreadable: &[] };
+        let known =
+            SegmentFacts { seed: 7, zeroed, complete: false, durable: 0, length, unreadable: &[] };
         let found = walk(&bytes, known);
         assert_eq!(found.torn_to.is_some(), found.gaps.is_empty(), "{found:?}");
         found.torn_to.is_some()

@@ -17,8 +17,8 @@ use super::frame::FrameContext;
 use super::high_water::{HighWater, LogEnd};
 use super::reader::LogReader;
 use super::record::{
-    COMMIT_BYTES, COMPACTED_BYTES, LAST_BYTES, PROMISE_BYTES, Promise, RESET_BYTES, Record,
-    START_BYTES, STOP_BYTES, Start, entry_bytes, put, put_entry,
+    COMMIT_BYTES, COMPACTED_BYTES, PROMISE_BYTES, Promise, RESERVED_TAIL_BYTES, RESET_BYTES,
+    Record, START_BYTES, STOP_BYTES, SegmentStart, entry_bytes, put, put_entry,
 };
 use super::segment::{HEADER_BYTES, Segment};
 use super::spare::SpareMaker;
@@ -64,12 +64,12 @@ pub struct LogFile {
     pub(super) freed: Vec<Segment>,
     pub(super) buffer: Vec<u8>,
     /// The end of the bytes that a failed attempt may have left after `end`.
-    pub(super) left: usize,
+    pub(super) failed_write_end: usize,
     /// The background thread that prepares the next segment and disposes of old ones.
     pub(super) spare: SpareMaker,
     pub(super) reader: LogReader,
     /// Whether the high-water files must be updated after the next sync.
-    pub(super) noteworthy: bool,
+    pub(super) high_water_is_stale: bool,
     /// Whether a write or sync has failed in a way that leaves the state of the disk unknown.
     pub(super) poisoned: bool,
 }
@@ -114,7 +114,7 @@ impl LogFile {
             put(&mut self.buffer, context, &Record::Promise(self.promise));
             self.votes = self.votes.wrapping_add(1);
             context.votes = self.votes;
-            self.noteworthy = true;
+            self.high_water_is_stale = true;
         }
         let entries_offset = self.end + self.buffer.len();
         for entry in entries {
@@ -130,7 +130,7 @@ impl LogFile {
         if let (Some(first), Some(last)) = (entries.first(), entries.last()) {
             self.turns += u64::from(first.index <= self.last.index);
             self.last = Position { index: last.index, term: last.term };
-            self.promise.reached(self.last);
+            self.promise.clear_floor_if_reached(self.last);
             self.reader.lock().appended_batch(entries, self.active.number, entries_offset);
         }
         Ok(())
@@ -149,8 +149,8 @@ impl LogFile {
             self.file.sync_data().map_err(|source| self.sync_failed(source))?;
             self.durable = self.end;
         }
-        if std::mem::take(&mut self.noteworthy) {
-            self.spare.note(self.high_water());
+        if std::mem::take(&mut self.high_water_is_stale) {
+            self.spare.update_high_water(self.high_water());
         }
         if !self.freed.is_empty() {
             let freed = self.freed.drain(..);
@@ -171,13 +171,13 @@ impl LogFile {
     ///
     /// # Errors
     /// Fails like [`LogFile::append`]. The limit takes effect regardless.
-    pub fn limit_segments(&mut self, bytes: usize) -> Result<(), LogError> {
+    pub fn limit_segment_size(&mut self, bytes: usize) -> Result<(), LogError> {
         if self.poisoned {
             return Err(LogError::Poisoned);
         }
         self.segment_bytes = bytes.min(self.options.segment_bytes);
         self.spare.resize(self.segment_bytes);
-        self.order_spare();
+        self.request_spare();
         if self.started && self.active.capacity > 2 * self.segment_bytes {
             self.roll(0)?;
             // Write the new segment's start record now. Compaction always keeps the last segment
@@ -196,7 +196,7 @@ impl LogFile {
     ///
     /// # Errors
     /// Fails like [`LogFile::append`].
-    pub fn note_commit(&mut self, commit: Index) -> Result<(), LogError> {
+    pub fn record_commit(&mut self, commit: Index) -> Result<(), LogError> {
         let commit = commit.min(self.last.index);
         if commit > self.commit && self.started && self.fits(COMMIT_BYTES) {
             return self.append(None, &[], commit);
@@ -218,9 +218,9 @@ impl LogFile {
         self.turns += 1;
         self.last = base;
         self.commit = self.commit.max(base.index);
-        self.promise.reached(base);
+        self.promise.clear_floor_if_reached(base);
         self.first_segment = segment;
-        self.noteworthy = true;
+        self.high_water_is_stale = true;
         let mut index = self.reader.lock();
         index.reset(base);
         self.freed.extend(index.drop_segments(segment));
@@ -258,7 +258,7 @@ impl LogFile {
         put(&mut self.buffer, context, &Record::Compacted { segment, base });
         self.write()?;
         self.first_segment = segment;
-        self.noteworthy = true;
+        self.high_water_is_stale = true;
         let mut index = self.reader.lock();
         index.compact(base);
         self.freed.extend(index.drop_segments(segment));
@@ -278,7 +278,7 @@ impl LogFile {
             put(&mut self.buffer, context, &Record::Stop);
             self.write()?;
         }
-        self.noteworthy = true;
+        self.high_water_is_stale = true;
         self.sync()
     }
 
@@ -320,7 +320,7 @@ impl LogFile {
     /// Returns whether `size` more bytes fit into the active segment without using the space
     /// reserved at its end.
     fn fits(&self, size: usize) -> bool {
-        self.end + size + LAST_BYTES <= self.active.capacity
+        self.end + size + RESERVED_TAIL_BYTES <= self.active.capacity
     }
 
     /// Starts a batch, moving to the next segment if the active one cannot hold `size` more bytes.
@@ -333,7 +333,7 @@ impl LogFile {
         // full.
         let start = if self.started { 0 } else { START_BYTES };
         if !self.fits(start + size) || (self.active.is_format0 && size > 0) {
-            self.roll(HEADER_BYTES + START_BYTES + size + LAST_BYTES)?;
+            self.roll(HEADER_BYTES + START_BYTES + size + RESERVED_TAIL_BYTES)?;
         }
         self.buffer.clear();
         self.buffer.shrink_to(BUFFER_BYTES.max(8 * size));
@@ -341,9 +341,9 @@ impl LogFile {
         if !self.started {
             let LogFile { last, promise, commit, first_segment, turns, .. } = *self;
             let bytes = self.active.capacity as u64;
-            let start = Start { last, promise, commit, first_segment, turns, bytes };
+            let start = SegmentStart { last, promise, commit, first_segment, turns, bytes };
             put(&mut self.buffer, context, &Record::Start(start));
-            self.noteworthy = true;
+            self.high_water_is_stale = true;
             self.active.before = Some(last.index);
             self.reader.lock().add_segment(self.active.clone());
         }
@@ -358,15 +358,16 @@ impl LogFile {
         // read the page first.
         let begins_page = (end - 1) / PAGE_BYTES * PAGE_BYTES >= self.end;
         let filled = if begins_page { end.next_multiple_of(PAGE_BYTES) } else { end };
-        self.buffer.resize(filled.min(self.active.capacity).max(self.left) - self.end, 0);
+        self.buffer
+            .resize(filled.min(self.active.capacity).max(self.failed_write_end) - self.end, 0);
         if let Err(source) = self.file.write_all_at(&self.buffer, self.end as u64) {
-            self.left = self.left.max(end);
+            self.failed_write_end = self.failed_write_end.max(end);
             let error = LogError::of_call("cannot write", &self.active.path, source);
             self.poisoned = !matches!(error, LogError::NoRoom { .. });
             return Err(error);
         }
         self.end = end;
-        self.left = 0;
+        self.failed_write_end = 0;
         self.started = true;
         Ok(())
     }
@@ -374,13 +375,13 @@ impl LogFile {
     /// Moves to the next segment, ensuring that it has a capacity of at least `needed` bytes.
     fn roll(&mut self, needed: usize) -> Result<(), LogError> {
         if needed > MAX_SEGMENT_BYTES {
-            return Err(self.no_room(std::io::ErrorKind::InvalidInput.into()));
+            return Err(self.no_space_error(std::io::ErrorKind::InvalidInput.into()));
         }
         if !self.started {
             // The active segment is still empty, so it is enlarged instead.
-            return self.active.grow(needed).map_err(|source| self.no_room(source));
+            return self.active.grow(needed).map_err(|source| self.no_space_error(source));
         }
-        self.order_spare();
+        self.request_spare();
         let dir = &self.dir;
         let no_room = |source| LogError::NoRoom { path: dir.clone(), source };
         let spare = self.spare.wait().map_err(no_room)?;
@@ -397,7 +398,7 @@ impl LogFile {
             self.end = HEADER_BYTES;
             self.durable = HEADER_BYTES;
         }
-        self.order_spare();
+        self.request_spare();
         Ok(())
     }
 
@@ -421,12 +422,12 @@ impl LogFile {
         FrameContext { seed: self.active.seed, offset, durable, votes: self.votes }
     }
 
-    pub(super) fn order_spare(&mut self) {
+    pub(super) fn request_spare(&mut self) {
         let capacity = (self.active.capacity * 2).min(self.segment_bytes);
-        self.spare.order(self.active.number + 1, capacity);
+        self.spare.request(self.active.number + 1, capacity);
     }
 
-    fn no_room(&self, source: std::io::Error) -> LogError {
+    fn no_space_error(&self, source: std::io::Error) -> LogError {
         LogError::NoRoom { path: self.dir.clone(), source }
     }
 }

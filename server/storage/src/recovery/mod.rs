@@ -32,7 +32,7 @@
 //! - **Its term and vote** (the hard state). Without them, it could vote twice in one term. If they
 //!   are lost or uncertain, the server has *amnesia* and must not rejoin under its old id.
 //! - **The position where its log ended**, or a later one. This position becomes the *floor*
-//!   (`raft::Restored::floor`). While its log ends below the floor, the server does not campaign,
+//!   (`raft::RestoredState::floor`). While its log ends below the floor, the server does not campaign,
 //!   and votes only for candidates whose logs reach the floor, just as an undamaged server would.
 //!   It follows the leader, receives the lost entries and acknowledges them again. The
 //!   documentation of the `raft` crate has the full argument.
@@ -54,7 +54,8 @@ use std::ops::RangeInclusive;
 use std::path::PathBuf;
 
 use raft::{
-    Entry, HardState, Index, Membership, NodeId, Position, Restored, SnapshotMeta, Suffrage, Term,
+    Entry, HardState, Index, Membership, NodeId, Position, RestoredState, SnapshotMeta, Suffrage,
+    Term,
 };
 
 #[cfg(test)]
@@ -90,7 +91,7 @@ impl fmt::Display for Damage {
 pub struct Stretch<P> {
     /// Whether the log begins in this stretch, either at the first record of the first segment or
     /// at a reset for a snapshot. If so, nothing before the stretch belongs to the log.
-    pub anew: bool,
+    pub is_log_start: bool,
     /// The index of the stretch's first entry, or of the next entry if it has none. If the stretch
     /// truncates or replaces earlier entries, this is the first replaced index.
     pub first: Index,
@@ -156,7 +157,7 @@ pub enum FoundLog<P> {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum FoundCheckpoint {
     /// The checkpoint is intact.
-    Whole(SnapshotMeta),
+    Intact(SnapshotMeta),
     /// The checkpoint at this path does not exist, although the server is a cluster member.
     Missing(PathBuf),
     /// The checkpoint is unusable. The log is then scanned as if the checkpoint were at index 0.
@@ -165,7 +166,7 @@ pub enum FoundCheckpoint {
 
 /// The contents of a member's disk.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Found<P> {
+pub struct DiskContents<P> {
     /// The server's id.
     pub id: NodeId,
     /// The state of the server's checkpoint.
@@ -196,7 +197,7 @@ pub enum LogRepair {
 #[derive(Clone, Debug)]
 pub struct Recovery<P> {
     /// The state for the Raft node.
-    pub restored: Restored<P>,
+    pub restored: RestoredState<P>,
     /// Whether the checkpoint was lost, in which case the state machine starts empty.
     pub checkpoint_lost: bool,
     /// The repair that the log-file needs. `restored.floor` is recorded as part of the repair.
@@ -247,7 +248,7 @@ pub enum Decision<P> {
 }
 
 /// Decides how a server starts.
-pub fn decide<P>(found: Found<P>) -> Decision<P> {
+pub fn decide<P>(found: DiskContents<P>) -> Decision<P> {
     let scan = match found.log {
         FoundLog::Read(scan) => scan,
         FoundLog::Missing(file) => {
@@ -265,7 +266,7 @@ pub fn decide<P>(found: Found<P>) -> Decision<P> {
     }
     // A term is written to the log before any entry of that term, so a checkpoint with a later term
     // proves that the log is outdated.
-    if let FoundCheckpoint::Whole(SnapshotMeta { index, term, .. }) = found.checkpoint
+    if let FoundCheckpoint::Intact(SnapshotMeta { index, term, .. }) = found.checkpoint
         && term > scan.hard_state.term
     {
         return Decision::Amnesia(format!(
@@ -280,7 +281,7 @@ pub fn decide<P>(found: Found<P>) -> Decision<P> {
     // operator.
     let mut notes: Vec<String> = scan.damage.iter().map(|damage| damage.to_string()).collect();
     let checkpoint = match found.checkpoint {
-        FoundCheckpoint::Whole(meta) => Some(meta),
+        FoundCheckpoint::Intact(meta) => Some(meta),
         FoundCheckpoint::Missing(file) => {
             notes.push(format!("{} is missing", file.display()));
             None
@@ -305,7 +306,7 @@ pub fn decide<P>(found: Found<P>) -> Decision<P> {
     // entries can be used, so continue with an empty log.
     let joined = Log::join(scan.stretches, &snapshot).filter(|log| log.connects_to(&snapshot));
     let connected = joined.is_some();
-    let mut log = joined.unwrap_or_else(|| Log::behind(&snapshot));
+    let mut log = joined.unwrap_or_else(|| Log::empty_after(&snapshot));
     if log.first == snapshot.index + 1 {
         log.prev_term = Some(snapshot.term);
     }
@@ -317,7 +318,7 @@ pub fn decide<P>(found: Found<P>) -> Decision<P> {
     let floor = (!last.covers(floor)).then_some(floor);
     let repair = if !connected {
         LogRepair::Restart(snapshot.index)
-    } else if damaged || last.index != end.index || log.left_out {
+    } else if damaged || last.index != end.index || log.has_dropped_stretch {
         LogRepair::Cut { first: log.first, last: last.index }
     } else {
         LogRepair::Keep
@@ -340,7 +341,7 @@ pub fn decide<P>(found: Found<P>) -> Decision<P> {
         notes.push("the usable part of the log does not list the cluster's members".to_owned());
     }
     notes.extend(describe(repair, floor, last, checkpoint_lost));
-    let restored = Restored {
+    let restored = RestoredState {
         hard_state: scan.hard_state,
         commit: log.commit.min(last.index),
         snapshot,
@@ -422,7 +423,7 @@ fn term_at(
 /// The log that results from joining the stretches that connect.
 struct Log<P> {
     /// Whether the log is known to begin at `first`. If not, there is damage before that index.
-    anew: bool,
+    is_log_start: bool,
     first: Index,
     prev_term: Option<Term>,
     spans: Vec<(Index, Term)>,
@@ -431,20 +432,31 @@ struct Log<P> {
     entries: Vec<Entry<P>>,
     commit: Index,
     /// Whether some stretch did not connect and was dropped.
-    left_out: bool,
+    has_dropped_stretch: bool,
 }
 
 impl<P> Log<P> {
     fn of(stretch: Stretch<P>) -> Self {
-        let Stretch { anew, first, prev_term, spans, last, memberships, entries, commit } = stretch;
+        let Stretch { is_log_start, first, prev_term, spans, last, memberships, entries, commit } =
+            stretch;
         let prev_term = if first <= 1 { Some(0) } else { prev_term };
-        Log { anew, first, prev_term, spans, last, memberships, entries, commit, left_out: false }
+        Log {
+            is_log_start,
+            first,
+            prev_term,
+            spans,
+            last,
+            memberships,
+            entries,
+            commit,
+            has_dropped_stretch: false,
+        }
     }
 
     /// Creates an empty log that starts after `snapshot`.
-    fn behind(snapshot: &SnapshotMeta) -> Self {
+    fn empty_after(snapshot: &SnapshotMeta) -> Self {
         Log {
-            anew: true,
+            is_log_start: true,
             first: snapshot.index + 1,
             prev_term: Some(snapshot.term),
             spans: Vec::new(),
@@ -452,7 +464,7 @@ impl<P> Log<P> {
             memberships: Vec::new(),
             entries: Vec::new(),
             commit: snapshot.index,
-            left_out: false,
+            has_dropped_stretch: false,
         }
     }
 
@@ -460,26 +472,28 @@ impl<P> Log<P> {
     /// does not need any earlier stretch.
     fn join(stretches: Vec<Stretch<P>>, snapshot: &SnapshotMeta) -> Option<Self> {
         let mut log: Option<Log<P>> = None;
-        let mut left_out = false;
+        let mut has_dropped_stretch = false;
         for stretch in stretches {
             match &mut log {
-                Some(log) if !stretch.anew && log.is_continued_by(&stretch) => log.append(stretch),
+                Some(log) if !stretch.is_log_start && log.is_continued_by(&stretch) => {
+                    log.append(stretch)
+                }
                 // The stretch does not continue the log so far. It replaces that log if it connects
                 // to the checkpoint, and is dropped otherwise.
-                Some(_) if !stretch.anew => {
-                    left_out = true;
+                Some(_) if !stretch.is_log_start => {
+                    has_dropped_stretch = true;
                     let next = Log::of(stretch);
                     if next.connects_to(snapshot) {
                         log = Some(next);
                     }
                 }
                 _ => {
-                    left_out = false;
+                    has_dropped_stretch = false;
                     log = Some(Log::of(stretch));
                 }
             }
         }
-        log.map(|log| Log { left_out, ..log })
+        log.map(|log| Log { has_dropped_stretch, ..log })
     }
 
     fn term_at(&self, index: Index) -> Option<Term> {
@@ -531,7 +545,10 @@ impl<P> Log<P> {
             // The log begins directly after the checkpoint but does not state the preceding term.
             // It connects if it was reset by installing a snapshot. After damage, it connects only
             // if its first entry has the checkpoint's term.
-            None => self.anew || self.spans.first().is_some_and(|(_, term)| *term == snapshot.term),
+            None => {
+                self.is_log_start
+                    || self.spans.first().is_some_and(|(_, term)| *term == snapshot.term)
+            }
         }
     }
 }

@@ -13,9 +13,9 @@ use model::commands::{libraries_in, rdb_value};
 use model::operation::ItemType;
 use model::rdb::{Format, Outline, Record, SnapshotWriter, Value};
 use protocol::resp::encode::put_command;
-use state::keystore::Frozen;
-use storage::backup_file::Opened;
-use transport::backups::link::AboutRdb;
+use state::keystore::FrozenKeystore;
+use storage::backup_file::BackupReader;
+use transport::backups::link::RdbInfo;
 
 use crate::inspect::print::with_own_deadline;
 
@@ -31,9 +31,9 @@ type Visit<'a> = &'a mut dyn FnMut(Part<'_>) -> io::Result<()>;
 #[derive(Clone, Copy, Debug)]
 pub enum Items<'a> {
     /// All items of a frozen keystore.
-    Frozen(&'a Frozen),
+    Frozen(&'a FrozenKeystore),
     /// Only the function libraries of a frozen keystore.
-    Functions(&'a Frozen),
+    Functions(&'a FrozenKeystore),
     /// The items of the backup at this path. Only a few of them are in memory at a time.
     Backup(&'a Path),
 }
@@ -44,12 +44,12 @@ impl Items<'_> {
     /// # Errors
     /// Fails if the format cannot hold an item, or the backup cannot be read.
     pub fn outline(self, format: Format) -> io::Result<Outline> {
-        self.complete(Outline::new(format))
+        self.fill_outline(Outline::new(format))
     }
 
     /// Adds all items to an empty outline.
-    pub(super) fn complete(self, mut outline: Outline) -> io::Result<Outline> {
-        self.each(&mut |part| match part {
+    pub(super) fn fill_outline(self, mut outline: Outline) -> io::Result<Outline> {
+        self.for_each_part(&mut |part| match part {
             Part::Key(record) => outline.add(record),
             Part::Library(code) => outline.add_library(code),
         })?;
@@ -62,16 +62,16 @@ impl Items<'_> {
     /// Fails if `out` cannot be written, or the backup cannot be read.
     pub fn write(self, outline: &Outline, out: &mut dyn Write) -> io::Result<()> {
         let mut writer = SnapshotWriter::new(outline, out)?;
-        self.each(&mut |part| match part {
+        self.for_each_part(&mut |part| match part {
             Part::Key(record) => writer.add(record),
             Part::Library(code) => writer.add_library(code),
         })?;
         writer.finish()
     }
 
-    fn each(self, visit: Visit<'_>) -> io::Result<()> {
+    fn for_each_part(self, visit: Visit<'_>) -> io::Result<()> {
         let path = match self {
-            Items::Frozen(frozen) => return each_of(frozen, visit),
+            Items::Frozen(frozen) => return visit_frozen(frozen, visit),
             Items::Functions(frozen) => {
                 let mut libraries = frozen.items().flat_map(|item| libraries_in(&item));
                 return libraries.try_for_each(|code| visit(Part::Library(&code)));
@@ -79,10 +79,10 @@ impl Items<'_> {
             Items::Backup(path) => path,
         };
         let mut visited = Ok(());
-        let read = Opened::open(path).and_then(|opened| {
+        let read = BackupReader::open(path).and_then(|opened| {
             opened.read_in_parts(path, &mut |part| {
                 if visited.is_ok() {
-                    visited = each_of(&part.freeze(), visit);
+                    visited = visit_frozen(&part.freeze(), visit);
                 }
             })
         });
@@ -91,13 +91,17 @@ impl Items<'_> {
 }
 
 /// Summarizes the RDB file for the operator who requested it.
-pub fn about(outline: &Outline) -> AboutRdb {
-    AboutRdb { keys: outline.keys(), bytes: outline.bytes(), readers: outline.readers().to_owned() }
+pub fn summarize(outline: &Outline) -> RdbInfo {
+    RdbInfo {
+        keys: outline.keys(),
+        bytes: outline.bytes(),
+        readers: outline.compatible_servers().to_owned(),
+    }
 }
 
 /// Visits each key and function library. Redis's expiry time is the last millisecond in which a key
 /// exists, so it is the key's deadline minus 1.
-fn each_of(frozen: &Frozen, visit: Visit<'_>) -> io::Result<()> {
+fn visit_frozen(frozen: &FrozenKeystore, visit: Visit<'_>) -> io::Result<()> {
     let stamp = frozen.position().stamp();
     for item in frozen.items() {
         // An item outside the clients' databases is internal. Only its function libraries, if any,
@@ -119,13 +123,13 @@ fn each_of(frozen: &Frozen, visit: Visit<'_>) -> io::Result<()> {
 /// Writes an `HPEXPIREAT` command for each hash field that expires. `select` and `hpexpireat` are
 /// the names under which the reader knows these commands.
 pub(super) fn write_field_expiries(
-    frozen: &Frozen,
+    frozen: &FrozenKeystore,
     (select, hpexpireat): (&str, &str),
     out: &mut dyn Write,
 ) -> io::Result<()> {
     let mut text = BytesMut::new();
     let mut selected = None;
-    each_of(frozen, &mut |part| {
+    visit_frozen(frozen, &mut |part| {
         let Part::Key(Record { db, key, value: Value::Hash { hash, ahead_ms }, .. }) = part else {
             return Ok(());
         };
@@ -164,7 +168,7 @@ impl Origin {
         outline.add_field(Origin::FIELD, format!("{:032x} {}", self.cluster.0, self.index));
     }
 
-    pub(super) fn among(fields: &[[String; 2]]) -> Option<Origin> {
+    pub(super) fn from_fields(fields: &[[String; 2]]) -> Option<Origin> {
         let [_, value] = fields.iter().find(|[name, _]| name == Origin::FIELD)?;
         let (cluster, index) = value.split_once(' ')?;
         Some(Origin {

@@ -21,36 +21,37 @@ use model::operation::{REVISION_OFFSET, Stamp};
 use model::settings::{Change, FORKS, Source};
 use model::version::{LONG_WORK, RIVALS};
 use raft::{
-    Body, Entry, HardState, Index, Member, Membership, NodeId, Position, Restored, Suffrage, Term,
+    Body, Entry, HardState, Index, Member, Membership, NodeId, Position, RestoredState, Suffrage,
+    Term,
 };
 use state::command::{Action, Command, Payload};
 use state::keystore::Keystore;
 use storage::backup_file::BackupMeta;
-use storage::identity::{Folder, Identity};
+use storage::identity::{Identity, ServerDir};
 use storage::keystore_file::{self, CheckpointMeta, KeystoreFileError};
 use storage::log_file::{LogArchive, LogFile, LogOpener, LogOptions};
 use storage::recovery::{
-    self, Damage, Decision, Found, FoundCheckpoint, FoundLog, LogRepair, Recovery,
+    self, Damage, Decision, DiskContents, FoundCheckpoint, FoundLog, LogRepair, Recovery,
 };
-use storage::replay::{self, ReplayedState, Replaying, command};
+use storage::replay::{self, ReplayedState, Replaying, decode_command};
 
-use super::repository::KeptLog;
+use super::repository::StoredLog;
 
 /// The point at which a log replay stops.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Until {
+pub enum ReplayTarget {
     /// Stop after the entry at this index.
     Index(Index),
     /// Stop before the first entry whose time is later than this, in Unix milliseconds.
     ClockMs(u64),
 }
 
-impl Until {
+impl ReplayTarget {
     /// Returns whether the backup contains nothing after this point.
     pub fn covers(self, about: &BackupMeta) -> bool {
         match self {
-            Until::Index(index) => about.index <= index,
-            Until::ClockMs(clock_ms) => about.clock_ms <= clock_ms,
+            ReplayTarget::Index(index) => about.index <= index,
+            ReplayTarget::ClockMs(clock_ms) => about.clock_ms <= clock_ms,
         }
     }
 }
@@ -76,23 +77,27 @@ pub struct Founder {
 /// Fails if the directory already exists, or the disk fails.
 pub fn found(dir: &Path, founder: &Founder, state: &ReplayedState) -> anyhow::Result<ClusterId> {
     ensure!(!dir.exists(), "{} exists already: choose another directory", dir.display());
-    fill(dir, founder, state)
+    write_server_dir(dir, founder, state)
         .with_context(|| format!("cannot create the directory {}", dir.display()))
 }
 
 /// Writes the checkpoint, the log and the identity of the founder, and returns the new cluster's
 /// id.
-fn fill(dir: &Path, founder: &Founder, state: &ReplayedState) -> anyhow::Result<ClusterId> {
+fn write_server_dir(
+    dir: &Path,
+    founder: &Founder,
+    state: &ReplayedState,
+) -> anyhow::Result<ClusterId> {
     let cluster = ClusterId(rand::random());
     let id = NodeId(1);
-    let mut folder = Folder::open(dir)?;
+    let mut folder = ServerDir::open(dir)?;
     let identity = Identity::new(&founder.name, founder.peer, founder.client, Vec::new());
-    let info = info_of(&identity);
-    let membership = Membership::of_voters([(id, info)]);
+    let info = encode_member_info(&identity);
+    let membership = Membership::from_voters([(id, info)]);
     let CheckpointMeta { index, term, .. } = state.meta;
     let meta = CheckpointMeta { index, term, membership };
     let keystore_file = dir.join("keystore-file");
-    keystore_file::write_first(&keystore_file, &state.keystore.freeze().for_restore(), &meta)?;
+    keystore_file::write_initial(&keystore_file, &state.keystore.freeze().for_restore(), &meta)?;
     keystore_file::write_members(&keystore_file, &meta.membership)?;
 
     // Start an empty log that continues after the checkpoint.
@@ -121,7 +126,7 @@ fn fill(dir: &Path, founder: &Founder, state: &ReplayedState) -> anyhow::Result<
 pub fn replay(
     state: &mut ReplayedState,
     log_file: &Path,
-    until: Option<Until>,
+    until: Option<ReplayTarget>,
 ) -> anyhow::Result<u64> {
     replay_archive(state, &LogArchive::open(log_file)?, log_file, until)
 }
@@ -134,7 +139,7 @@ pub fn replay_archive(
     state: &mut ReplayedState,
     archive: &LogArchive,
     log_file: &Path,
-    until: Option<Until>,
+    until: Option<ReplayTarget>,
 ) -> anyhow::Result<u64> {
     let (first, commit) = archive.range();
     let begin = state.meta.index;
@@ -156,7 +161,7 @@ pub fn replay_archive(
             log_file.display()
         );
     }
-    let to = last_entry(state, until, commit, &log_file.display())?;
+    let to = replay_end_index(state, until, commit, &log_file.display())?;
     let entries = archive.entries(begin + 1..=to).map(|entry| Ok(entry?));
     apply(state, entries, until)
 }
@@ -165,26 +170,26 @@ pub fn replay_archive(
 ///
 /// # Errors
 /// Fails if the log does not reach `until`, or cannot be read.
-pub fn replay_kept(
+pub fn replay_stored_log(
     state: &mut ReplayedState,
-    log: &KeptLog<'_>,
-    until: Option<Until>,
+    log: &StoredLog<'_>,
+    until: Option<ReplayTarget>,
 ) -> anyhow::Result<u64> {
-    let to = last_entry(state, until, log.last(), &"the log beside the backups")?;
+    let to = replay_end_index(state, until, log.last(), &"the log beside the backups")?;
     apply(state, log.entries(to), until)
 }
 
 /// Returns the index of the last entry that a replay up to `until` may apply. `commit` is the log's
 /// last committed entry, and `log` names the log in errors.
-fn last_entry(
+fn replay_end_index(
     state: &ReplayedState,
-    until: Option<Until>,
+    until: Option<ReplayTarget>,
     commit: Index,
     log: &dyn Display,
 ) -> anyhow::Result<Index> {
     let begin = state.meta.index;
     match until {
-        Some(Until::Index(index)) => {
+        Some(ReplayTarget::Index(index)) => {
             ensure!(
                 index >= begin,
                 "the backup already holds everything up to entry {begin}: use an earlier one to go \
@@ -197,7 +202,7 @@ fn last_entry(
             );
             Ok(index)
         }
-        Some(Until::ClockMs(clock_ms)) => {
+        Some(ReplayTarget::ClockMs(clock_ms)) => {
             let held = state.keystore.stamp().unix_ms();
             ensure!(
                 clock_ms >= held,
@@ -214,17 +219,19 @@ fn last_entry(
 fn apply(
     state: &mut ReplayedState,
     entries: impl Iterator<Item = anyhow::Result<Entry<Payload>>>,
-    until: Option<Until>,
+    until: Option<ReplayTarget>,
 ) -> anyhow::Result<u64> {
     let begin = state.meta.index;
     let latest = match until {
-        Some(Until::ClockMs(clock_ms)) => clock_ms,
+        Some(ReplayTarget::ClockMs(clock_ms)) => clock_ms,
         _ => u64::MAX,
     };
     for entry in entries {
         let entry = entry?;
         match &entry.body {
-            Body::Command(payload) if command(entry.index, payload)?.stamp().unix_ms() > latest => {
+            Body::Command(payload)
+                if decode_command(entry.index, payload)?.stamp().unix_ms() > latest =>
+            {
                 break;
             }
             _ => state.apply(&entry)?,
@@ -234,7 +241,7 @@ fn apply(
     Ok(state.meta.index - begin)
 }
 
-fn info_of(identity: &Identity) -> std::sync::Arc<[u8]> {
+fn encode_member_info(identity: &Identity) -> std::sync::Arc<[u8]> {
     let Identity { folder, peer, client, .. } = *identity;
     let name = identity.name.clone();
     let incarnation = identity.incarnations.last();
@@ -245,14 +252,14 @@ fn info_of(identity: &Identity) -> std::sync::Arc<[u8]> {
 /// The directory of a server whose cluster has lost its majority, locked and with its files read.
 #[derive(Debug)]
 pub struct Survivor {
-    folder: Folder,
+    server_dir: ServerDir,
     identity: Identity,
     opener: LogOpener,
     /// `None` if the checkpoint is missing or damaged.
     state: Option<Replaying>,
     recovery: Box<Recovery<Payload>>,
     clock_ms: u64,
-    items: u64,
+    item_count: u64,
 }
 
 impl Survivor {
@@ -268,8 +275,8 @@ impl Survivor {
     /// Like [`Survivor::open`], but keeps about `newest_bytes` of the newest committed entries in
     /// memory.
     pub fn open_with(dir: &Path, newest_bytes: u64) -> anyhow::Result<Survivor> {
-        let folder = Folder::open(dir)?;
-        let identity = folder.identity().cloned().with_context(|| {
+        let server_dir = ServerDir::open(dir)?;
+        let identity = server_dir.identity().cloned().with_context(|| {
             format!("{} holds no server: give the directory of one that survived", dir.display())
         })?;
         ensure!(
@@ -280,8 +287,8 @@ impl Survivor {
 
         // Read the checkpoint and the log, and decide how to repair them, as a starting server
         // would.
-        let (state, mut checkpoint) = checkpoint(&dir.join("keystore-file"))?;
-        let items = state.as_ref().map_or(0, |state| state.keystore.len());
+        let (state, mut checkpoint) = read_checkpoint(&dir.join("keystore-file"))?;
+        let item_count = state.as_ref().map_or(0, |state| state.keystore.len());
         let mut state = state.map(|state| Replaying::new(state, newest_bytes));
         let log_file = dir.join("log-file");
         let (mut scan, opener) =
@@ -294,10 +301,10 @@ impl Survivor {
         // Treat the term and vote as certain. The server's votes only matter in the old cluster,
         // which it is leaving, and no other server could supply what it lost.
         scan.hard_state_certain = true;
-        if let FoundCheckpoint::Whole(meta) = &checkpoint {
+        if let FoundCheckpoint::Intact(meta) = &checkpoint {
             scan.hard_state.term = scan.hard_state.term.max(meta.term);
         }
-        let found = Found { id: NodeId(0), checkpoint, log: FoundLog::Read(scan) };
+        let found = DiskContents { id: NodeId(0), checkpoint, log: FoundLog::Read(scan) };
         let recovery = match recovery::decide(found) {
             Decision::Start(recovery) => recovery,
             Decision::Amnesia(why) | Decision::Refuse(why) => bail!("{why}"),
@@ -313,13 +320,13 @@ impl Survivor {
 
         // Find the time of the last command, among both the applied and the remaining entries.
         let clock = recovery.restored.entries.iter().rev().find_map(|entry| match &entry.body {
-            Body::Command(payload) => Command::stamp_of(&payload.0).ok(),
+            Body::Command(payload) => Command::decode_stamp(&payload.0).ok(),
             _ => None,
         });
         let applied = state.as_ref().map(|state| state.keystore().stamp());
         let newest = applied.into_iter().chain(clock).max_by_key(|stamp| stamp.clock_ms);
         let clock_ms = newest.map_or(0, Stamp::unix_ms);
-        Ok(Survivor { folder, identity, opener, state, recovery, clock_ms, items })
+        Ok(Survivor { server_dir, identity, opener, state, recovery, clock_ms, item_count })
     }
 
     /// Returns the server's identity.
@@ -328,8 +335,8 @@ impl Survivor {
     }
 
     /// Returns the position of the last entry in the server's log.
-    pub fn last(&self) -> Position {
-        let Restored { snapshot, entries, .. } = &self.recovery.restored;
+    pub fn last_position(&self) -> Position {
+        let RestoredState { snapshot, entries, .. } = &self.recovery.restored;
         let snapshot_position = Position { index: snapshot.index, term: snapshot.term };
         entries
             .last()
@@ -337,8 +344,8 @@ impl Survivor {
     }
 
     /// Returns the highest index that the server knows to be committed.
-    pub fn commit(&self) -> Index {
-        let Restored { snapshot, commit, .. } = &self.recovery.restored;
+    pub fn commit_index(&self) -> Index {
+        let RestoredState { snapshot, commit, .. } = &self.recovery.restored;
         snapshot.index.max(*commit)
     }
 
@@ -349,8 +356,8 @@ impl Survivor {
     }
 
     /// Returns the number of items in the server's checkpoint.
-    pub fn items(&self) -> u64 {
-        self.items
+    pub fn item_count(&self) -> u64 {
+        self.item_count
     }
 
     /// Describes the damage to the server's files, and the consequences.
@@ -362,7 +369,7 @@ impl Survivor {
             losses.pop();
         }
         if let Some(floor) = restored.floor {
-            let from = self.last().index + 1;
+            let from = self.last_position().index + 1;
             let to = floor.index;
             losses.push(format!("some or all of entries {from} to {to} are lost"));
         }
@@ -380,7 +387,7 @@ impl Survivor {
     pub fn has_caught_up(&self) -> bool {
         let is_admitted = self.identity.server.is_some_and(|id| id.0 < self.membership().next_id);
         // The membership may have been lost with the checkpoint.
-        self.last().index > 0 && (is_admitted || self.recovery.checkpoint_lost)
+        self.last_position().index > 0 && (is_admitted || self.recovery.checkpoint_lost)
     }
 
     /// Returns the state that a recovery would serve, without changing the files.
@@ -388,7 +395,7 @@ impl Survivor {
     /// # Errors
     /// Fails if an entry cannot be read.
     pub fn into_state(self) -> anyhow::Result<ReplayedState> {
-        let Position { index, term } = self.last();
+        let Position { index, term } = self.last_position();
         let mut keystore = replay_all(self.state, &self.recovery.restored.entries)?;
         keystore.settle();
         Ok(ReplayedState {
@@ -398,7 +405,7 @@ impl Survivor {
     }
 
     fn membership(&self) -> &Membership {
-        let Restored { memberships, snapshot, .. } = &self.recovery.restored;
+        let RestoredState { memberships, snapshot, .. } = &self.recovery.restored;
         memberships.last().map_or(&snapshot.membership, |(_, membership)| membership)
     }
 
@@ -411,22 +418,22 @@ impl Survivor {
         // The new membership has this server as its only voter, under its existing id.
         let server = self.identity.server.context("the server has no id")?;
         let id = NodeId(server.0);
-        let last = self.last();
-        let commit = self.commit();
-        let member = Member { suffrage: Suffrage::Voter, info: info_of(&self.identity) };
+        let last = self.last_position();
+        let commit = self.commit_index();
+        let member = Member { suffrage: Suffrage::Voter, info: encode_member_info(&self.identity) };
         let next_id = self.membership().next_id.max(id.0 + 1);
         let membership =
             Membership { members: [(id, member)].into(), next_id, ..Membership::default() };
         let others = self.members().into_iter().filter(|it| it.folder != self.identity.folder);
         let peers = others.map(|it| it.peer).collect();
-        let Survivor { mut folder, identity, opener, mut state, mut recovery, .. } = self;
+        let Survivor { mut server_dir, identity, opener, mut state, mut recovery, .. } = self;
         // Write the identity first. If a crash left only the new membership, the server could
         // continue alone under the old cluster id, alongside the other members.
-        folder.save(Identity { cluster: Some(cluster), ..identity })?;
-        let keystore_file = folder.dir().join("keystore-file");
+        server_dir.save(Identity { cluster: Some(cluster), ..identity })?;
+        let keystore_file = server_dir.dir().join("keystore-file");
         // Use a term above all others, so that the new entry also passes the floor (the position at
         // which the log ended before it lost entries).
-        let Restored { hard_state, floor, .. } = &recovery.restored;
+        let RestoredState { hard_state, floor, .. } = &recovery.restored;
         let term = hard_state.term.max(last.term).max(floor.map_or(0, |floor| floor.term)) + 1;
 
         // Replay the entire log in memory, to build the entry that records where the new cluster
@@ -454,7 +461,7 @@ impl Survivor {
         let entry = Entry { index: first.index + 1, term, body: Body::Membership(membership) };
         log.append(Some(HardState { term, vote: Some(id) }), &[first, entry], commit)?;
         log.sync()?;
-        Ok(storage::superseded::clear(folder.dir())?)
+        Ok(storage::superseded::clear(server_dir.dir())?)
     }
 }
 
@@ -470,14 +477,14 @@ fn replay_all(state: Option<Replaying>, entries: &[Entry<Payload>]) -> anyhow::R
 }
 
 /// Reads the checkpoint at `path`. The state is `None` if the checkpoint is missing or damaged.
-fn checkpoint(path: &Path) -> anyhow::Result<(Option<ReplayedState>, FoundCheckpoint)> {
+fn read_checkpoint(path: &Path) -> anyhow::Result<(Option<ReplayedState>, FoundCheckpoint)> {
     let damaged = |file, offset, what: &str| {
         let damage = Damage { file, offset, bytes: 0, what: what.to_owned() };
         Ok((None, FoundCheckpoint::Damaged(damage)))
     };
     match keystore_file::read(path) {
         Ok(Some((keystore, meta))) => {
-            let found = FoundCheckpoint::Whole(meta.clone());
+            let found = FoundCheckpoint::Intact(meta.clone());
             Ok((Some(ReplayedState { keystore, meta }), found))
         }
         Ok(None) => Ok((None, FoundCheckpoint::Missing(path.to_owned()))),

@@ -12,12 +12,12 @@ use base::telemetry::audit;
 use bytes::{BufMut, Bytes, BytesMut};
 use model::rdb::{Format, Outline};
 use model::settings::RDB_FORMAT;
-use state::keystore::Frozen;
+use state::keystore::FrozenKeystore;
 use storage::backup_file::BackupMeta;
 use storage::keystore_file::{CheckpointMeta, WriteError};
 use tokio::sync::{Semaphore, mpsc};
 use transport::backups::link::{
-    CHUNK_BYTES, DATA, MESSAGE, ToMember, ToOperator, WINDOW_BYTES, Wanted,
+    CHUNK_BYTES, DATA, FetchKind, MESSAGE, ToMember, ToOperator, WINDOW_BYTES,
 };
 use transport::{Lane, Link, Receive};
 
@@ -29,20 +29,20 @@ const SEND_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The interval of the keep-alive messages sent to the operator while an RDB file is being
 /// measured.
-const MEASURING_EVERY: Duration = Duration::from_secs(5);
+const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The maximum number of chunks queued between the encoding thread and the link.
-const CHUNKS_AHEAD: usize = 4;
+const MAX_QUEUED_CHUNKS: usize = 4;
 
 /// An operator's request for a backup.
 #[derive(Clone)]
 pub struct BackupRequest {
     link: Link,
-    wanted: Wanted,
+    wanted: FetchKind,
     /// The flow control credit, with one permit per byte that may still be sent.
-    room: Arc<Semaphore>,
+    credit: Arc<Semaphore>,
     /// Set after the first request. Each link gets one backup, unless it was refused.
-    began: Arc<AtomicBool>,
+    has_started: Arc<AtomicBool>,
 }
 
 /// Starts handling the link of the operator `who`, calling `on_request` when it requests a backup.
@@ -53,46 +53,52 @@ pub fn listen(
     on_request: impl Fn(BackupRequest) + Send + Sync + 'static,
     frame_handler: impl Fn(&[u8]) -> bool + Send + Sync + 'static,
 ) {
-    let room = Arc::new(Semaphore::new(0));
-    let began = Arc::new(AtomicBool::new(false));
+    let credit = Arc::new(Semaphore::new(0));
+    let has_started = Arc::new(AtomicBool::new(false));
     let receiver = OperatorReceiver {
-        asked: BackupRequest { link: link.clone(), wanted: Wanted::Backup, room, began },
+        request: BackupRequest {
+            link: link.clone(),
+            wanted: FetchKind::Backup,
+            credit,
+            has_started,
+        },
         who: who.to_owned(),
         on_request: Box::new(on_request),
-        other: Box::new(frame_handler),
+        frame_handler: Box::new(frame_handler),
     };
     link.start(Arc::new(receiver));
 }
 
 struct OperatorReceiver {
-    asked: BackupRequest,
+    request: BackupRequest,
     who: String,
     on_request: Box<dyn Fn(BackupRequest) + Send + Sync>,
-    other: Box<Other>,
+    frame_handler: Box<FrameHandler>,
 }
 
-type Other = dyn Fn(&[u8]) -> bool + Send + Sync;
+type FrameHandler = dyn Fn(&[u8]) -> bool + Send + Sync;
 
 impl OperatorReceiver {
     /// Handles a frame from the operator. Each backup message grants credit, and all but `More`
     /// also request a backup. An error closes the link.
-    fn take(&self, lane: Lane, frame: &[u8]) -> Result<(), String> {
+    fn handle_frame(&self, lane: Lane, frame: &[u8]) -> Result<(), String> {
         if lane != Lane::Control {
             return Err(format!("a frame on lane {lane:?}"));
         }
-        if (self.other)(frame) {
+        if (self.frame_handler)(frame) {
             return Ok(());
         }
         let message = serde_json::from_slice(frame).map_err(|error| error.to_string())?;
         let (bytes, wanted) = match message {
-            ToMember::Backup { room } => (room, Some(Wanted::Backup)),
-            ToMember::Rdb { room, format } => {
-                (room, Some(Wanted::Rdb(format.as_deref().map(str::parse::<Format>).transpose()?)))
-            }
-            ToMember::Functions { room } => (room, Some(Wanted::Functions)),
+            ToMember::Backup { room } => (room, Some(FetchKind::Backup)),
+            ToMember::Rdb { room, format } => (
+                room,
+                Some(FetchKind::Rdb(format.as_deref().map(str::parse::<Format>).transpose()?)),
+            ),
+            ToMember::Functions { room } => (room, Some(FetchKind::Functions)),
             ToMember::More { bytes } => (bytes, None),
         };
-        let room = &self.asked.room;
+        let room = &self.request.credit;
         if bytes > WINDOW_BYTES as u64
             || room.available_permits() + bytes as usize > 2 * WINDOW_BYTES
         {
@@ -100,10 +106,10 @@ impl OperatorReceiver {
         }
         room.add_permits(bytes as usize);
         if let Some(wanted) = wanted
-            && !self.asked.began.swap(true, Ordering::Relaxed)
+            && !self.request.has_started.swap(true, Ordering::Relaxed)
         {
-            audit::note(&self.who, self.asked.link.remote(), "backup");
-            (self.on_request)(BackupRequest { wanted, ..self.asked.clone() });
+            audit::record(&self.who, self.request.link.remote(), "backup");
+            (self.on_request)(BackupRequest { wanted, ..self.request.clone() });
         }
         Ok(())
     }
@@ -111,26 +117,26 @@ impl OperatorReceiver {
 
 impl Receive for OperatorReceiver {
     fn frame(&self, lane: Lane, frame: Bytes) {
-        if let Err(why) = self.take(lane, &frame) {
-            tracing::warn!(operator = %self.asked.link.remote(), why, "operator's frame refused");
-            self.asked.link.close(&format!("frame refused: {why}"));
+        if let Err(why) = self.handle_frame(lane, &frame) {
+            tracing::warn!(operator = %self.request.link.remote(), why, "operator's frame refused");
+            self.request.link.close(&format!("frame refused: {why}"));
         }
     }
 
     fn closed(&self, reason: String) {
-        tracing::debug!(operator = %self.asked.link.remote(), reason, "operator's link closed");
-        self.asked.room.close();
+        tracing::debug!(operator = %self.request.link.remote(), reason, "operator's link closed");
+        self.request.credit.close();
     }
 }
 
-fn items_of(frozen: &Frozen, wanted: Wanted) -> Items<'_> {
-    if wanted == Wanted::Functions { Items::Functions(frozen) } else { Items::Frozen(frozen) }
+fn items_of(frozen: &FrozenKeystore, wanted: FetchKind) -> Items<'_> {
+    if wanted == FetchKind::Functions { Items::Functions(frozen) } else { Items::Frozen(frozen) }
 }
 
 impl BackupRequest {
     /// Refuses the backup for the reason `why`. `again` tells the operator whether to retry.
     pub fn refuse(&self, why: &str, again: bool) {
-        self.began.store(false, Ordering::Relaxed);
+        self.has_started.store(false, Ordering::Relaxed);
         self.send_message(&ToOperator::Refused { why: why.to_owned(), again });
     }
 
@@ -147,13 +153,13 @@ impl BackupRequest {
 
     /// Sends a backup of `frozen`. A background thread encodes it at the rate at which the operator
     /// reads it, while the store keeps serving requests.
-    pub async fn send(self, frozen: Frozen, meta: CheckpointMeta, about: BackupMeta) {
+    pub async fn send(self, frozen: FrozenKeystore, meta: CheckpointMeta, about: BackupMeta) {
         let wanted = self.wanted;
 
         // An RDB file needs a first pass over the items before anything can be sent.
         let (frozen, outline) = match wanted {
-            Wanted::Backup => (frozen, None),
-            Wanted::Rdb(_) | Wanted::Functions => match self.measure(frozen).await {
+            FetchKind::Backup => (frozen, None),
+            FetchKind::Rdb(_) | FetchKind::Functions => match self.measure(frozen).await {
                 Ok((frozen, mut outline)) => {
                     about.cluster.inspect(|&cluster| {
                         Origin { cluster, index: about.index }.add_to(&mut outline);
@@ -165,11 +171,11 @@ impl BackupRequest {
         };
         self.send_message(&ToOperator::Begins {
             about: about.clone(),
-            rdb: outline.as_ref().map(rdb::about),
+            rdb: outline.as_ref().map(rdb::summarize),
         });
-        let (sender, mut chunks) = mpsc::channel::<Bytes>(CHUNKS_AHEAD);
+        let (sender, mut chunks) = mpsc::channel::<Bytes>(MAX_QUEUED_CHUNKS);
         let encoding = tokio::task::spawn_blocking(move || {
-            let mut out = Chunks { sender, buffer: BytesMut::with_capacity(CHUNK_BYTES) };
+            let mut out = ChunkWriter { sender, buffer: BytesMut::with_capacity(CHUNK_BYTES) };
             match outline {
                 Some(outline) => items_of(&frozen, wanted).write(&outline, &mut out)?,
                 None => storage::backup_file::write_to(out, &frozen, &meta, &about)?.flush()?,
@@ -200,16 +206,16 @@ impl BackupRequest {
     }
 
     /// Computes the outline of an RDB file on a blocking thread.
-    async fn measure(&self, frozen: Frozen) -> io::Result<(Frozen, Outline)> {
+    async fn measure(&self, frozen: FrozenKeystore) -> io::Result<(FrozenKeystore, Outline)> {
         let wanted = self.wanted;
-        let format = if let Wanted::Rdb(format) = wanted { format } else { None };
+        let format = if let FetchKind::Rdb(format) = wanted { format } else { None };
         let format = format.or_else(|| frozen.settings().get(RDB_FORMAT)).unwrap_or_default();
         let mut measuring = tokio::task::spawn_blocking(move || {
             let outline = items_of(&frozen, wanted).outline(format)?;
             Ok((frozen.without_history(), outline))
         });
         loop {
-            match tokio::time::timeout(MEASURING_EVERY, &mut measuring).await {
+            match tokio::time::timeout(KEEP_ALIVE_INTERVAL, &mut measuring).await {
                 Ok(measured) => return measured?,
                 Err(_) => self.send_message(&ToOperator::Measuring),
             }
@@ -217,7 +223,7 @@ impl BackupRequest {
     }
 
     async fn send_chunk(&self, chunk: &Bytes) -> Result<(), &'static str> {
-        let room = self.room.acquire_many(chunk.len() as u32);
+        let room = self.credit.acquire_many(chunk.len() as u32);
         match tokio::time::timeout(SEND_TIMEOUT, room).await {
             Ok(Ok(permit)) => permit.forget(),
             Ok(Err(_)) => return Err("the operator is gone"),
@@ -233,13 +239,13 @@ impl BackupRequest {
 }
 
 /// A writer that splits its data into chunks, and blocks while the channel is full.
-struct Chunks {
+struct ChunkWriter {
     sender: mpsc::Sender<Bytes>,
     buffer: BytesMut,
 }
 
-impl Chunks {
-    fn pass_on(&mut self) -> io::Result<()> {
+impl ChunkWriter {
+    fn send_buffer(&mut self) -> io::Result<()> {
         if self.buffer.is_empty() {
             return Ok(());
         }
@@ -248,10 +254,10 @@ impl Chunks {
     }
 }
 
-impl Write for Chunks {
+impl Write for ChunkWriter {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         if self.buffer.len() >= CHUNK_BYTES {
-            self.pass_on()?;
+            self.send_buffer()?;
             self.buffer.reserve(CHUNK_BYTES);
         }
         let taken = bytes.len().min(CHUNK_BYTES - self.buffer.len());
@@ -260,6 +266,6 @@ impl Write for Chunks {
     }
 
     fn flush(&mut self) -> io::Result<()> {
-        self.pass_on()
+        self.send_buffer()
     }
 }

@@ -13,10 +13,10 @@ use model::operation::{Operation, Store, StoreVerb};
 use raft::{Membership, NodeId};
 use state::command::Command;
 use state::keystore::{Keystore, KeystoreLimits};
-use storage::backup_file::{BackupMeta, about, read, write_to};
+use storage::backup_file::{BackupMeta, read, read_meta, write_to};
 use storage::files::File;
 use storage::keystore_file::{CheckpointMeta, KeystoreFileError};
-use transport::backups::{FetchError, Fetched, fetch, link};
+use transport::backups::{FetchError, FetchProgress, fetch, link};
 use transport::{ClusterKey, Endpoint};
 
 use super::*;
@@ -36,7 +36,7 @@ fn keystore(items: u64, value_bytes: usize) -> Keystore {
 }
 
 fn meta(keystore: &Keystore) -> CheckpointMeta {
-    let membership = Membership::of_voters([(NodeId(4), b"there".as_slice().into())]);
+    let membership = Membership::from_voters([(NodeId(4), b"there".as_slice().into())]);
     CheckpointMeta { index: keystore.applied(), term: 9, membership }
 }
 
@@ -65,7 +65,7 @@ fn backup_round_trips() {
         fs::write(&path, bytes(&keystore)).unwrap();
         let read = read(&path).unwrap();
         assert_eq!((read.about.index, read.about.term, read.about.items), (items, 9, items));
-        assert_eq!(read.about, about(&path).unwrap());
+        assert_eq!(read.about, read_meta(&path).unwrap());
         assert_eq!(read.meta, meta(&keystore));
         assert_eq!(contents(&read.keystore), contents(&keystore));
     }
@@ -130,13 +130,13 @@ impl Served {
     fn fetch(
         &self,
         out: &mut dyn Write,
-        mut progress: impl FnMut(&Fetched<BackupMeta>),
-    ) -> Result<Fetched<BackupMeta>, FetchError> {
+        mut progress: impl FnMut(&FetchProgress<BackupMeta>),
+    ) -> Result<FetchProgress<BackupMeta>, FetchError> {
         self.was_asked.store(false, Ordering::SeqCst);
         let give_up_at = Instant::now() + Duration::from_secs(60);
         loop {
             let late_at = Instant::now() + Duration::from_millis(500);
-            let result = fetch(self.peer, &self.key, link::Wanted::Backup, out, &mut progress);
+            let result = fetch(self.peer, &self.key, link::FetchKind::Backup, out, &mut progress);
             let has_no_link = matches!(result, Err(FetchError::Lost { .. }))
                 && !self.was_asked.load(Ordering::SeqCst);
             if !(has_no_link && (late_at..give_up_at).contains(&Instant::now())) {
@@ -227,7 +227,7 @@ fn without_the_key_there_is_no_backup() {
     let error = fetch::<BackupMeta>(
         server.peer,
         &ClusterKey::generate(),
-        link::Wanted::Backup,
+        link::FetchKind::Backup,
         &mut out,
         |_| (),
     )

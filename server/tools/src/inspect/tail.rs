@@ -11,8 +11,8 @@ use cluster::ids::ServerId;
 use raft::{Body, Index, NodeId};
 use state::command::{Action, Command, Payload};
 use storage::keystore_file;
-use storage::log_file::{LogError, look};
-use storage::replay::each;
+use storage::log_file::{LogError, open_read_only};
+use storage::replay::for_each_entry;
 
 /// Describes which of the last entries of a log are committed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -31,7 +31,7 @@ impl LogTail {
     /// # Errors
     /// The log is missing or damaged.
     pub fn of(keystore: &Path, log: &Path, own: Option<ServerId>) -> Result<LogTail, LogError> {
-        let (reader, recorded) = look(log)?;
+        let (reader, recorded) = open_read_only(log)?;
         let (first, last) = reader.range();
 
         // Everything in a checkpoint is committed. Ignore one that does not connect to the log.
@@ -47,7 +47,7 @@ impl LogTail {
         // not known to be committed.
         let mut membership = checkpoint.map(|meta| meta.membership);
         let mut has_uncommitted_writes = false;
-        each(&reader, from, last, |entry| {
+        for_each_entry(&reader, from, last, |entry| {
             match &entry.body {
                 Body::Membership(newer) => membership = Some(newer.clone()),
                 Body::Command(payload) if entry.index > committed => {

@@ -9,12 +9,12 @@
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
-use base::os::files::beside;
+use base::os::files::with_suffix;
 use raft::Index;
 use serde::Serialize;
-use storage::backup_file::{self, Opened};
+use storage::backup_file::{self, BackupReader};
 use storage::files::File;
-use storage::identity::{Folder, FolderError, Identity, Written};
+use storage::identity::{Identity, ServerDir, ServerDirError, VersionedIdentity};
 use storage::keystore_file::{self, KeystoreFileError};
 use storage::log_file::{self, LogArchive, LogEnd, LogError};
 use storage::recovery::Damage;
@@ -64,29 +64,29 @@ impl Finding {
 /// Checks a server's identity, log and checkpoint. `running` indicates that the server may be
 /// writing to them.
 pub fn server(dir: &Path, log_file: &Path, keystore_file: &Path, running: bool) -> Vec<Finding> {
-    let mut findings = identities(dir);
-    let identity = Folder::look(dir).ok().flatten();
+    let mut findings = check_identity_copies(dir);
+    let identity = ServerDir::read_identity(dir).ok().flatten();
     let known_end = identity.as_ref().and_then(|identity| identity.log);
     // Check the log before the checkpoint. If the server writes a checkpoint and compacts its log
     // in between, the newer checkpoint still connects to the log that was read. In the other order,
     // this would look like a gap.
-    let (mut found, range) = log(log_file, known_end, running);
+    let (mut found, range) = check_log(log_file, known_end, running);
     if identity.is_some_and(|identity| identity.is_from_format0()) {
         // Format 0 has no high-water files, which record the end of the log. A converted directory
         // only needs them once its identity records a position after the start of the log.
-        let is_due = known_end.is_some_and(LogEnd::is_behind_records);
-        found.retain(|finding| is_due || !is_missing_mark(finding));
+        let is_due = known_end.is_some_and(LogEnd::is_after_records);
+        found.retain(|finding| is_due || !is_missing_high_water_file(finding));
     }
     findings.extend(found);
-    findings.extend(checkpoint(keystore_file, range.as_ref()));
-    findings.extend(members(&beside(keystore_file, ".members")));
+    findings.extend(check_checkpoint(keystore_file, range.as_ref()));
+    findings.extend(check_members_file(&with_suffix(keystore_file, ".members")));
     findings
 }
 
 /// Checks the two copies of the identity file. Each copy has a write counter, and the intact copy
 /// with the higher count is the one in use.
-fn identities(dir: &Path) -> Vec<Finding> {
-    let [(first_file, first), (second_file, second)] = Folder::look_at_copies(dir);
+fn check_identity_copies(dir: &Path) -> Vec<Finding> {
+    let [(first_file, first), (second_file, second)] = ServerDir::read_identity_copies(dir);
     let intact = [&second, &first].into_iter().flatten().flatten();
     let newer = intact.max_by_key(|(writes, _)| writes).map(|(_, identity)| identity.clone());
 
@@ -95,23 +95,23 @@ fn identities(dir: &Path) -> Vec<Finding> {
     // and a running server passes through them.
     let second = match (&first, second) {
         (Ok(Some((ahead, _))), Ok(Some((behind, _)))) if behind < *ahead => {
-            unfinished(&second_file)
+            unfinished_write_finding(&second_file)
         }
-        (Ok(Some((1, _))), Ok(None)) => unfinished(&second_file),
-        (_, second) => identity(&second_file, second, newer.as_ref()),
+        (Ok(Some((1, _))), Ok(None)) => unfinished_write_finding(&second_file),
+        (_, second) => identity_finding(&second_file, second, newer.as_ref()),
     };
-    vec![identity(&first_file, first, newer.as_ref()), second]
+    vec![identity_finding(&first_file, first, newer.as_ref()), second]
 }
 
-fn unfinished(file: &Path) -> Finding {
+fn unfinished_write_finding(file: &Path) -> Finding {
     Finding::new(file, Health::Well, "its last write has not finished; the other copy is used")
 }
 
 /// Builds the finding for one copy of the identity file. `newer` is the identity in the newest
 /// intact copy, if there is one.
-fn identity(
+fn identity_finding(
     file: &Path,
-    found: Result<Option<Written>, FolderError>,
+    found: Result<Option<VersionedIdentity>, ServerDirError>,
     newer: Option<&Identity>,
 ) -> Finding {
     let error = match found {
@@ -138,9 +138,9 @@ fn identity(
         Err(error) => error,
     };
     let health = match &error {
-        FolderError::Damaged { .. } => Health::Damaged,
-        FolderError::NewerVersion { .. } => Health::Newer,
-        FolderError::Lock(_) | FolderError::Io { .. } => Health::Unreadable,
+        ServerDirError::Damaged { .. } => Health::Damaged,
+        ServerDirError::NewerVersion { .. } => Health::Newer,
+        ServerDirError::Lock(_) | ServerDirError::Io { .. } => Health::Unreadable,
     };
     let repair = match (health, newer) {
         (Health::Damaged, Some(_)) => {
@@ -152,20 +152,24 @@ fn identity(
 }
 
 /// The first and last index of a log.
-struct Range {
+struct LogRange {
     first: u64,
     last: u64,
 }
 
 /// Checks the log. If the server is `running`, a concurrent write can look like damage, so only
 /// problems that a second pass finds again are reported.
-fn log(path: &Path, known_end: Option<LogEnd>, running: bool) -> (Vec<Finding>, Option<Range>) {
+fn check_log(
+    path: &Path,
+    known_end: Option<LogEnd>,
+    running: bool,
+) -> (Vec<Finding>, Option<LogRange>) {
     if !path.exists() {
         return (vec![Finding::new(path, Health::Missing, "it is missing")], None);
     }
-    let (mut findings, range) = log_once(path, known_end);
+    let (mut findings, range) = check_log_once(path, known_end);
     if running && findings.iter().any(|finding| finding.health != Health::Well) {
-        let (again, range) = log_once(path, known_end);
+        let (again, range) = check_log_once(path, known_end);
         findings.retain(|finding| again.contains(finding));
         if findings.is_empty() {
             let what = "the server wrote to it during the check";
@@ -178,7 +182,7 @@ fn log(path: &Path, known_end: Option<LogEnd>, running: bool) -> (Vec<Finding>, 
 
 /// Makes one pass over the log. Returns the findings, and the range of indexes if any are readable.
 /// `known_end` is the end of the log as recorded in the identity file.
-fn log_once(path: &Path, known_end: Option<LogEnd>) -> (Vec<Finding>, Option<Range>) {
+fn check_log_once(path: &Path, known_end: Option<LogEnd>) -> (Vec<Finding>, Option<LogRange>) {
     let (scan, torn) = match log_file::verify(path, known_end) {
         Ok(found) => found,
         Err(error) => return (vec![log_finding(path, &error)], None),
@@ -215,9 +219,9 @@ fn log_once(path: &Path, known_end: Option<LogEnd>) -> (Vec<Finding>, Option<Ran
     // Run the remaining checks only on an undamaged log. If entries were lost, summarize which
     // ones are left instead.
     if findings.is_empty() {
-        findings.push(readable(path, first, last, commit, torn.is_some()));
-        findings.extend(archive(path));
-        findings.extend(log_file::stale_marks(path).iter().map(mark_finding));
+        findings.push(check_commands(path, first, last, commit, torn.is_some()));
+        findings.extend(check_archive(path));
+        findings.extend(log_file::high_water_damage(path).iter().map(stale_high_water_finding));
     } else if !gaps.is_empty() || hidden > 0 {
         let mut what = format!("entries {first} to {last} are present");
         for (from, to) in &gaps {
@@ -231,29 +235,30 @@ fn log_once(path: &Path, known_end: Option<LogEnd>) -> (Vec<Finding>, Option<Ran
         }
         findings.push(Finding::new(path, Health::Damaged, what));
     }
-    (findings, Some(Range { first, last }))
+    (findings, Some(LogRange { first, last }))
 }
 
 /// Checks that every command in the log can be decoded. Called after all checksums have been
 /// verified.
-fn readable(path: &Path, first: u64, last: u64, commit: u64, torn: bool) -> Finding {
+fn check_commands(path: &Path, first: u64, last: u64, commit: u64, torn: bool) -> Finding {
     if first > last {
         return Finding::new(path, Health::Well, format!("no entries after {last}"));
     }
     let mut commands = 0u64;
-    let read = log_file::look(path).map_err(OfflineError::from).and_then(|(reader, _)| {
-        // The server may have removed or added entries meanwhile.
-        let (begin, end) = reader.range();
-        let from = first.max(begin);
-        let to = last.min(end);
-        replay::each(&reader, from, to, |entry| -> Result<(), OfflineError> {
-            if let raft::Body::Command(payload) = &entry.body {
-                replay::command(entry.index, payload)?;
-                commands += 1;
-            }
-            Ok(())
-        })
-    });
+    let read =
+        log_file::open_read_only(path).map_err(OfflineError::from).and_then(|(reader, _)| {
+            // The server may have removed or added entries meanwhile.
+            let (begin, end) = reader.range();
+            let from = first.max(begin);
+            let to = last.min(end);
+            replay::for_each_entry(&reader, from, to, |entry| -> Result<(), OfflineError> {
+                if let raft::Body::Command(payload) = &entry.body {
+                    replay::decode_command(entry.index, payload)?;
+                    commands += 1;
+                }
+                Ok(())
+            })
+        });
     match read {
         Ok(()) => {
             let torn = if torn { ", followed by a write that never finished" } else { "" };
@@ -272,7 +277,7 @@ fn readable(path: &Path, first: u64, last: u64, commit: u64, torn: bool) -> Find
 }
 
 /// Checks the archive of old segments, if there is one.
-fn archive(log_file: &Path) -> Vec<Finding> {
+fn check_archive(log_file: &Path) -> Vec<Finding> {
     let path = log_file.join("archive");
     if !path.exists() {
         return Vec::new();
@@ -294,13 +299,13 @@ fn archive(log_file: &Path) -> Vec<Finding> {
 
 /// Builds the finding for a stale high-water file, one of the two files that record the end of the
 /// log.
-fn mark_finding(damage: &Damage) -> Finding {
+fn stale_high_water_finding(damage: &Damage) -> Finding {
     let finding = damage_finding(damage);
     let what = format!("{}; the next start rewrites it", finding.what);
     Finding { what, ..finding }
 }
 
-fn is_missing_mark(finding: &Finding) -> bool {
+fn is_missing_high_water_file(finding: &Finding) -> bool {
     finding.health == Health::Missing
         && finding.file.file_stem().is_some_and(|name| name == "high-water")
 }
@@ -338,7 +343,7 @@ fn log_finding(path: &Path, error: &LogError) -> Finding {
 }
 
 /// Checks a checkpoint, and that no entries are missing between it and the log's `range`.
-fn checkpoint(path: &Path, range: Option<&Range>) -> Vec<Finding> {
+fn check_checkpoint(path: &Path, range: Option<&LogRange>) -> Vec<Finding> {
     let file = match File::open(path).and_then(|file| Ok((file.len()?, file))) {
         Ok(file) => file,
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
@@ -350,7 +355,7 @@ fn checkpoint(path: &Path, range: Option<&Range>) -> Vec<Finding> {
     let read = keystore_file::read_in_parts(path, file.1, file.0, &mut |part| items += part.len());
     let meta = match read {
         Ok(meta) => meta,
-        Err(first) => return all_flaws(path, first),
+        Err(first) => return scan_checkpoint_damage(path, first),
     };
     let what = format!("{items} items as of entry {} of term {}", meta.index, meta.term);
     vec![match range {
@@ -368,7 +373,7 @@ fn checkpoint(path: &Path, range: Option<&Range>) -> Vec<Finding> {
 }
 
 /// Scans a checkpoint for all its damage, after reading it failed with the error `first`.
-fn all_flaws(path: &Path, first: KeystoreFileError) -> Vec<Finding> {
+fn scan_checkpoint_damage(path: &Path, first: KeystoreFileError) -> Vec<Finding> {
     let opened = File::open(path).and_then(|file| Ok((file.len()?, file)));
     let flaws = opened.map(|(size, file)| keystore_file::examine(path, file, size).flaws);
     let flaws = flaws.ok().filter(|flaws| !flaws.is_empty()).unwrap_or_else(|| vec![first]);
@@ -377,9 +382,9 @@ fn all_flaws(path: &Path, first: KeystoreFileError) -> Vec<Finding> {
 
 /// Checks the members file, if it exists. It is only a copy of the membership, for a server that
 /// loses its checkpoint.
-fn members(path: &Path) -> Vec<Finding> {
+fn check_members_file(path: &Path) -> Vec<Finding> {
     match path.exists() {
-        true => checkpoint(path, None),
+        true => check_checkpoint(path, None),
         false => Vec::new(),
     }
 }
@@ -403,21 +408,22 @@ fn keystore_finding(path: &Path, error: &KeystoreFileError) -> Finding {
 
 /// Checks a backup.
 pub fn backup_file(path: &Path) -> Vec<Finding> {
-    opened_backup(path, Opened::open(path))
+    check_opened_backup(path, BackupReader::open(path))
 }
 
 /// Checks an opened backup, or reports why it could not be opened. `path` is only used in messages.
-pub(crate) fn opened_backup<R: Read>(
+pub(crate) fn check_opened_backup<R: Read>(
     path: &Path,
-    opened: Result<Opened<R>, KeystoreFileError>,
+    opened: Result<BackupReader<R>, KeystoreFileError>,
 ) -> Vec<Finding> {
     let opened = match opened {
         Ok(opened) => opened,
         Err(error) => return vec![keystore_finding(path, &error)],
     };
-    let Opened { about, rest, head_bytes, size } = opened;
-    let checked = keystore_file::examine(path, rest, size - head_bytes);
-    let flaws = checked.flaws.into_iter().map(|flaw| backup_file::shifted(flaw, head_bytes));
+    let BackupReader { about, rest, header_bytes, size } = opened;
+    let checked = keystore_file::examine(path, rest, size - header_bytes);
+    let flaws =
+        checked.flaws.into_iter().map(|flaw| backup_file::to_backup_error(flaw, header_bytes));
     let mut findings: Vec<_> = flaws.map(|flaw| keystore_finding(path, &flaw)).collect();
     let described = checked.meta.is_some_and(|meta| {
         (meta.index, meta.term, checked.items) == (about.index, about.term, about.items)
@@ -461,7 +467,7 @@ mod tests {
             let operation = Operation::Store(Store { verb, key, flags: 0, exptime: 0, value });
             keystore.apply(index, &Command::write(index, None, operation));
         }
-        let membership = Membership::of_voters([(NodeId(1), b"there".as_slice().into())]);
+        let membership = Membership::from_voters([(NodeId(1), b"there".as_slice().into())]);
         let meta = CheckpointMeta { index: items, term: 3, membership };
         (keystore, meta)
     }
@@ -488,7 +494,7 @@ mod tests {
         use Health::{Damaged, Missing, Well};
         let dir = tempfile::tempdir().unwrap();
         let files = ["identity", "identity.copy"].map(|name| dir.path().join(name));
-        let mut folder = Folder::open(dir.path()).unwrap();
+        let mut folder = ServerDir::open(dir.path()).unwrap();
         let address = ([127, 0, 0, 1], 1).into();
         let [old, new] = ["old", "new"].map(|name| {
             folder.save(Identity::new(name, address, address, Vec::new())).unwrap();
@@ -509,7 +515,10 @@ mod tests {
                     .map_or_else(|| fs::remove_file(file), |it| fs::write(file, it))
                     .unwrap();
             }
-            assert_eq!(Vec::from_iter(identities(dir.path()).iter().map(|it| it.health)), expected);
+            assert_eq!(
+                Vec::from_iter(check_identity_copies(dir.path()).iter().map(|it| it.health)),
+                expected
+            );
         }
     }
 
@@ -526,7 +535,7 @@ mod tests {
         let size = fs::metadata(&checkpoint_file).unwrap().len();
         let head = fs::metadata(&backup).unwrap().len() - size;
 
-        let well = checkpoint(&checkpoint_file, None);
+        let well = check_checkpoint(&checkpoint_file, None);
         assert!(well[0].what.contains("2000 items as of entry 2000 of term 3"), "{well:?}");
         assert_eq!(backup_file(&backup)[0].health, Health::Well);
 
@@ -537,7 +546,7 @@ mod tests {
         });
         flip(&checkpoint_file, &places);
         flip(&backup, &places.map(|place| place + head as usize));
-        let bad = offsets(&checkpoint(&checkpoint_file, None));
+        let bad = offsets(&check_checkpoint(&checkpoint_file, None));
         assert_eq!(bad.len(), 3, "{bad:?}");
         // Each block holds a group of a few items, so it starts shortly before the flipped bit.
         for (offset, place) in bad.iter().zip(places) {
@@ -557,13 +566,13 @@ mod tests {
         for place in [12, 30, written.bytes as usize - 1] {
             fs::write(&path, &whole).unwrap();
             flip(&path, &[place]);
-            assert_eq!(offsets(&checkpoint(&path, None)).len(), 1, "{place}");
+            assert_eq!(offsets(&check_checkpoint(&path, None)).len(), 1, "{place}");
         }
         fs::write(&path, &whole[..whole.len() - 1]).unwrap();
-        assert_eq!(offsets(&checkpoint(&path, None)), [written.bytes - 1]);
+        assert_eq!(offsets(&check_checkpoint(&path, None)), [written.bytes - 1]);
         fs::remove_file(&path).unwrap();
-        assert_eq!(checkpoint(&path, None)[0].health, Health::Missing);
+        assert_eq!(check_checkpoint(&path, None)[0].health, Health::Missing);
         fs::write(&path, b"something else").unwrap();
-        assert_ne!(checkpoint(&path, None)[0].health, Health::Well);
+        assert_ne!(check_checkpoint(&path, None)[0].health, Health::Well);
     }
 }

@@ -37,7 +37,7 @@ pub(crate) struct StatusArgs {
 impl StatusArgs {
     /// Returns whether the command draws a live view on the terminal, which it must restore before
     /// it exits.
-    pub(crate) fn draws(&self) -> bool {
+    pub(crate) fn draws_live_view(&self) -> bool {
         let is_plain = std::env::var_os("TERM").is_none_or(|term| term == "dumb");
         let is_at_terminal = stdin().is_terminal() && stdout().is_terminal();
         self.watch && !self.json && !is_plain && is_at_terminal

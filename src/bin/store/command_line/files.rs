@@ -7,7 +7,7 @@ use config::values;
 use host::output::time;
 use model::rdb::Format;
 use tools::backup::repository::Location;
-use tools::backup::restore::Until;
+use tools::backup::restore::ReplayTarget;
 
 use super::{AddressArgs, ClusterArgs, DataDirArgs};
 
@@ -193,8 +193,8 @@ pub(crate) struct RestoreArgs {
     #[arg(long, requires = "log")]
     pub(crate) uncommitted: bool,
     /// With --from or --log: the last entry to apply, as an index, a time, or @seconds [default: all]
-    #[arg(long, requires = "entries", value_parser = time::until, value_name = "WHEN")]
-    pub(crate) until: Option<Until>,
+    #[arg(long, requires = "entries", value_parser = time::parse_until, value_name = "WHEN")]
+    pub(crate) until: Option<ReplayTarget>,
     /// If files are damaged or missing, or end before --until, restore the latest state that can
     /// still be reached instead of failing
     #[arg(long, requires = "entries")]

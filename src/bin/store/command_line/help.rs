@@ -27,11 +27,11 @@ const GROUPS: [(&str, &[&str]); 5] = [
     ("Read files", &["log", "keystore", "verify"]),
 ];
 
-const REDIS_SERVER: &str = "Run in place of Redis, with the same redis.conf, flags and files";
+const REDIS_SERVER_ABOUT: &str = "Run in place of Redis, with the same redis.conf, flags and files";
 
 /// The options of `store up` that the `store redis-server` page lists, with the help text to show
 /// there.
-const OPTIONS_OF_REDIS_SERVER: [(&str, &str); 5] = [
+const REDIS_SERVER_OPTIONS: [(&str, &str); 5] = [
     ("redis_conf", "A configuration file of Redis or Valkey, or - for standard input"),
     ("memory-only", "Write no files; all data is lost on stop. For caches, CI and secrets"),
     ("join", "All hosts of a new cluster, e.g. `a,b,c`, or any of a running one"),
@@ -39,7 +39,7 @@ const OPTIONS_OF_REDIS_SERVER: [(&str, &str); 5] = [
     ("sentinel-port", "Serve Redis Sentinel clients on this port, usually 26379"),
 ];
 
-const DIRECTIVES: &str = "\
+const DIRECTIVES_HELP: &str = "\
 Every redis.conf directive can also be given as a flag. The most common ones are:
       --port <PORT>             [default: 6379]
       --bind <IP>...            [default: all addresses; without a password, only loopback]
@@ -56,8 +56,8 @@ Examples:
 It also takes the options of `store up --help`. docs/reference/directives.md lists all directives.";
 
 /// Adds the grouped command list and the `redis-server` page to `program`.
-pub(crate) fn with_pages(program: Command) -> Command {
-    let page = redis_server(&program);
+pub(crate) fn with_help_pages(program: Command) -> Command {
+    let page = redis_server_page(&program);
     let program = program.subcommand(page);
     let heading = program.get_styles().get_header();
     let mut template = "{about-with-newline}\n{usage-heading} {usage}\n".to_owned();
@@ -76,15 +76,15 @@ pub(crate) fn with_pages(program: Command) -> Command {
 }
 
 /// Builds the help page of `store redis-server` from a few of the options of `store up`.
-fn redis_server(program: &Command) -> Command {
+fn redis_server_page(program: &Command) -> Command {
     let up_options = || program.find_subcommand("up").into_iter().flat_map(Command::get_arguments);
-    let shown = OPTIONS_OF_REDIS_SERVER.into_iter().filter_map(|(id, help)| {
+    let shown = REDIS_SERVER_OPTIONS.into_iter().filter_map(|(id, help)| {
         let option: &Arg = up_options().find(|it| it.get_id() == id)?;
         Some(
             option.clone().requires(clap::builder::Resettable::Reset).help(help).help_heading(None),
         )
     });
-    Command::new("redis-server").about(REDIS_SERVER).args(shown).after_help(DIRECTIVES)
+    Command::new("redis-server").about(REDIS_SERVER_ABOUT).args(shown).after_help(DIRECTIVES_HELP)
 }
 
 #[cfg(test)]
@@ -95,7 +95,7 @@ mod tests {
 
     #[test]
     fn each_command_is_in_one_group() {
-        let program = with_pages(super::super::Cli::command());
+        let program = with_help_pages(super::super::Cli::command());
         let mut visible = Vec::from_iter(
             program.get_subcommands().filter(|it| !it.is_hide_set()).map(Command::get_name),
         );
@@ -103,7 +103,7 @@ mod tests {
         visible.sort_unstable();
         grouped.sort_unstable();
         assert_eq!(grouped, visible);
-        assert_eq!(redis_server(&program).get_arguments().count(), OPTIONS_OF_REDIS_SERVER.len());
+        assert_eq!(redis_server_page(&program).get_arguments().count(), REDIS_SERVER_OPTIONS.len());
         program.debug_assert();
     }
 }

@@ -15,8 +15,8 @@ use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand, ValueEnum};
 use clap_complete::Shell;
 pub(crate) use cluster::*;
 use config::sources::{self, Parsed, Variables};
-use config::values::data_folder;
-use config::{HostConfig, Starter};
+use config::values::resolve_data_dir;
+use config::{HostConfig, StartCommand};
 pub(crate) use files::*;
 pub(crate) use host::operator::{ClusterArgs, DataDirArgs};
 use host::output::CommandResult;
@@ -135,7 +135,7 @@ pub(crate) struct Invocation {
     /// The configuration for the nodes. Empty unless the command starts nodes.
     pub(crate) config: HostConfig,
     /// Warnings about the configuration.
-    pub(crate) notes: Vec<String>,
+    pub(crate) warnings: Vec<String>,
 }
 
 /// Parses a command line. The inner error is clap's usage error or help text.
@@ -146,38 +146,38 @@ pub(crate) fn parse(
     argv: Vec<OsString>,
     variables: &Variables,
 ) -> CommandResult<Result<Invocation, clap::Error>> {
-    let definition = || help::with_pages(Cli::command());
+    let definition = || help::with_help_pages(Cli::command());
     let Parsed { starter, matches, host: config, notes } =
         sources::parse(definition(), argv, variables)?;
 
     // `redis-server` is parsed with the definition of `up`, so clap has produced the help of `up`.
     // Replace it with the page for `redis-server`.
     let matches = match matches {
-        Err(help) if starter == Some(Starter::RedisServer) && !help.use_stderr() => {
+        Err(help) if starter == Some(StartCommand::RedisServer) && !help.use_stderr() => {
             definition().try_get_matches_from(["store", "redis-server", "--help"])
         }
         other => other,
     };
     Ok(matches.and_then(|it| Cli::from_arg_matches(&it)).map(|Cli { command }| {
         let mut command = match (starter, command) {
-            (Some(Starter::RedisServer), Command::Up(args)) => Command::RedisServer(args),
+            (Some(StartCommand::RedisServer), Command::Up(args)) => Command::RedisServer(args),
             (_, command) => command,
         };
 
         // Without `--dir`, take the data directory from the environment.
         if let Some((args, (_, dir))) = command.data_dir().zip(variables.find("dir")) {
-            args.dir.get_or_insert_with(|| data_folder(dir.into()));
+            args.dir.get_or_insert_with(|| resolve_data_dir(dir.into()));
         }
-        Invocation { command, config, notes }
+        Invocation { command, config, warnings: notes }
     }))
 }
 
 impl Command {
     /// Returns whether the command changes nothing, not even the terminal's state, so that it can
     /// safely be killed at any time.
-    pub(crate) fn only_looks(&self) -> bool {
+    pub(crate) fn is_safe_to_kill(&self) -> bool {
         match self {
-            Command::Status(args) => !args.draws(),
+            Command::Status(args) => !args.draws_live_view(),
             Command::Log(_)
             | Command::Keystore(_)
             | Command::Verify(_)
@@ -197,7 +197,7 @@ pub(crate) enum Program {
 impl Program {
     pub(crate) fn command_line(self) -> clap::Command {
         match self {
-            Program::Store => help::with_pages(Cli::command()),
+            Program::Store => help::with_help_pages(Cli::command()),
             Program::Client => client::command_line(),
         }
     }

@@ -7,14 +7,14 @@ use std::time::Duration;
 
 use clap::{ArgGroup, Args, ValueHint};
 use config::options::{CIP, CPORT, SIP, SPORT};
-use config::{Config, NodeKind, Starter, values};
+use config::{Config, NodeKind, StartCommand, values};
 
 use super::DataDirArgs;
 
 /// Arguments of `store up`.
 #[derive(Args, Debug)]
 #[command(
-    args(Starter::Up.flags()),
+    args(StartCommand::Up.flags()),
     mut_arg("cport", |it| it.help("The load balancer's port for clients (TCP) [default: 5002]")),
     mut_arg("sport", |it| it.help("The load balancer's port for servers (UDP) [default: 5001]")),
     mut_arg("foreground", |it| it.help(
@@ -83,7 +83,7 @@ impl AddressArgs {
 /// Arguments of `store addlb`.
 #[derive(Args, Clone, Debug)]
 #[command(
-    args(Starter::Add(NodeKind::LoadBalancer).flags()),
+    args(StartCommand::Add(NodeKind::LoadBalancer).flags()),
     mut_arg("name", |it| it.help("Name of the load balancer and of its directory [default: lb-1]")),
     mut_arg("cport", |it| it.help("Port for clients (TCP) [default: 5002]")),
     mut_arg("sport", |it| it.help("Port for servers (UDP) [default: 5001]")),
@@ -112,7 +112,7 @@ pub(crate) struct AddLbArgs {}
 
 /// Arguments of `store addsrv`.
 #[derive(Args, Clone, Debug)]
-#[command(args(Starter::Add(NodeKind::Server).flags()))]
+#[command(args(StartCommand::Add(NodeKind::Server).flags()))]
 #[command(after_help = "Examples:\n  \
     store addsrv\n  \
     store addsrv --cport 7010 --sport 6010 --join 192.168.1.10\n  \
@@ -142,7 +142,7 @@ pub(crate) struct AddSrvArgs {
 /// Arguments of `store run`.
 #[derive(Args, Debug)]
 #[command(
-    args(Starter::Run.flags()),
+    args(StartCommand::Run.flags()),
     // The membership is fixed by the configuration, so dead servers are never removed.
     mut_arg("dead-after", |argument| argument.hide(true)),
     override_usage = "store run <PID> <CONFIG.JSON> <LOG-FILE> <KEYSTORE-FILE>\n       \
@@ -177,13 +177,13 @@ impl RunArgs {
     pub(crate) fn server_directory(&self) -> PathBuf {
         // clap requires at least two paths.
         let log_file = &self.paths[self.paths.len() - 2];
-        self.folder.clone().unwrap_or_else(|| base::os::files::beside(log_file, ".server"))
+        self.folder.clone().unwrap_or_else(|| base::os::files::with_suffix(log_file, ".server"))
     }
 }
 
 /// Arguments shared by `store start` and `store restart`.
 #[derive(Args, Debug)]
-#[command(args(Starter::Start.flags()))]
+#[command(args(StartCommand::Start.flags()))]
 pub(crate) struct StartOrRestartArgs {
     /// Maximum time to wait for a server to catch up
     #[arg(long, default_value = "60s", value_parser = client::values::duration, value_name = "TIME")]

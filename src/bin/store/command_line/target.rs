@@ -5,7 +5,7 @@
 
 use std::path::{Path, PathBuf};
 
-use base::os::files::folder_of;
+use base::os::files::parent_dir;
 use base::os::local_hosts::{self, LocalHost};
 use client::lbs::{self, LbNames};
 use config::options::{ANNOUNCE, DIR};
@@ -18,7 +18,7 @@ use super::{ClusterArgs, Command, ConfigAction, DataDirArgs, Invocation, UserAct
 
 impl Command {
     /// Returns the options that identify the cluster, if the command talks to a running one.
-    fn cluster(&mut self) -> Option<&mut ClusterArgs> {
+    fn cluster_args(&mut self) -> Option<&mut ClusterArgs> {
         match self {
             Command::Status(args) => Some(&mut args.cluster),
             Command::Doctor(args) => Some(&mut args.cluster),
@@ -45,12 +45,12 @@ impl Command {
             Command::Log(args) => Some(&mut args.data_dir),
             Command::Keystore(args) => Some(&mut args.data_dir),
             Command::Verify(args) => Some(&mut args.data_dir),
-            other => Some(&mut other.cluster()?.data_dir),
+            other => Some(&mut other.cluster_args()?.data_dir),
         }
     }
 
     /// Returns whether the command only reads, so that guessing the wrong cluster does no harm.
-    fn may_guess(&self) -> bool {
+    fn may_guess_cluster(&self) -> bool {
         match self {
             Command::Status(_) | Command::Doctor(_) => true,
             Command::Backup(args) => args.from.is_none(),
@@ -63,7 +63,7 @@ impl Command {
 
 impl Invocation {
     /// Returns the data directory that was given explicitly, if any.
-    pub(crate) fn dir(&mut self) -> Option<PathBuf> {
+    pub(crate) fn explicit_dir(&mut self) -> Option<PathBuf> {
         match &mut self.command {
             // `store recover` takes a server's directory, whose parent is the data directory.
             Command::Recover(args) => args
@@ -84,7 +84,7 @@ impl Invocation {
         if self.config.options.get(ANNOUNCE) || host::run::is_daemon() {
             return None;
         }
-        let data_dir = self.dir().unwrap_or_else(|| DEFAULT_DIR.into());
+        let data_dir = self.explicit_dir().unwrap_or_else(|| DEFAULT_DIR.into());
         match &self.command {
             Command::RedisServer(_)
             | Command::Up(_)
@@ -98,7 +98,7 @@ impl Invocation {
             }
             Command::Restore(_) => Some((data_dir, Intent::Restore)),
             Command::Backup(args) if args.file == Path::new("-") => None,
-            Command::Backup(args) => Some((folder_of(&args.file).to_owned(), Intent::WriteFile)),
+            Command::Backup(args) => Some((parent_dir(&args.file).to_owned(), Intent::WriteFile)),
             // `doctor` writes a file to measure the disk, but removes it again.
             Command::Doctor(_)
             | Command::Status(_)
@@ -123,7 +123,7 @@ impl Invocation {
 
     /// Returns the value of `--lb`, or an empty list for commands without that option.
     pub(crate) fn lbs(&mut self) -> LbNames {
-        self.command.cluster().map(|it| it.lbs.clone()).unwrap_or_default()
+        self.command.cluster_args().map(|it| it.lbs.clone()).unwrap_or_default()
     }
 
     /// Points a read-only command at the only host running on this machine, if neither the options
@@ -131,21 +131,21 @@ impl Invocation {
     ///
     /// # Errors
     /// Fails if several hosts are running on this machine.
-    pub(crate) fn find_host(&mut self) -> CommandResult {
+    pub(crate) fn default_to_local_host(&mut self) -> CommandResult {
         let has_lb_option =
-            self.command.cluster().is_some() && !lbs::typed_names(&self.lbs()).is_empty();
+            self.command.cluster_args().is_some() && !lbs::typed_names(&self.lbs()).is_empty();
         let is_default_dir_unreadable = std::fs::read_dir(DEFAULT_DIR)
             .is_err_and(|it| it.kind() == std::io::ErrorKind::PermissionDenied);
         if has_lb_option
             || is_default_dir_unreadable
-            || self.dir().is_some()
+            || self.explicit_dir().is_some()
             || has_nodes(Path::new(DEFAULT_DIR))
         {
             return Ok(());
         }
-        let may_guess = self.command.may_guess();
+        let may_guess = self.command.may_guess_cluster();
         let is_backup = matches!(self.command, Command::Backup(_));
-        let Some(args) = self.command.cluster().filter(|_| may_guess) else { return Ok(()) };
+        let Some(args) = self.command.cluster_args().filter(|_| may_guess) else { return Ok(()) };
         if let Some(LocalHost { client, dir }) =
             local_hosts::choose(lbs::DEFAULT, true).map_err(Failure::usage)?
         {
@@ -171,20 +171,20 @@ impl Invocation {
     /// If the default data directory has no nodes, all running hosts are described. Otherwise, a
     /// host is described only if it has taken over the address of a stopped load balancer in that
     /// directory, as happens after a restore.
-    pub(crate) fn hosts_elsewhere(&mut self) -> Option<String> {
+    pub(crate) fn other_hosts_hint(&mut self) -> Option<String> {
         let needs_nodes = matches!(
             self.command,
             Command::Start(_) | Command::Restart(_) | Command::Stop(_) | Command::Down(_)
-        ) || (self.command.cluster().is_some()
+        ) || (self.command.cluster_args().is_some()
             && lbs::typed_names(&self.lbs()).is_empty());
-        if !needs_nodes || self.dir().is_some() {
+        if !needs_nodes || self.explicit_dir().is_some() {
             return None;
         }
         let hosts = match has_nodes(Path::new(DEFAULT_DIR)) {
             true => successors_of_default_dir()?,
             false => local_hosts::running(),
         };
-        (!hosts.is_empty()).then(|| local_hosts::in_words(&hosts))
+        (!hosts.is_empty()).then(|| local_hosts::format_host_choice(&hosts))
     }
 
     /// Returns the long options, with their values, that a suggested follow-up command must repeat
@@ -194,7 +194,7 @@ impl Invocation {
         // If `STORE_DIR` is set, a command without `--dir` would use another directory.
         let has_variable = std::env::var_os("STORE_DIR").is_some_and(|dir| !dir.is_empty());
         let dir = self
-            .dir()
+            .explicit_dir()
             .filter(|dir| has_variable || absolute(dir) != absolute(Path::new(DEFAULT_DIR)));
         let dir = dir.map(|dir| ("dir", dir.to_string_lossy().into_owned()));
         dir.into_iter().chain(self.lbs().typed().map(|lbs| ("lb", lbs))).collect()
@@ -206,7 +206,7 @@ impl Invocation {
 /// unreadable or has no stopped load balancer.
 fn successors_of_default_dir() -> Option<Vec<LocalHost>> {
     let mut stopped = DataDir::at(Path::new(DEFAULT_DIR)).ok()?.load_balancers().ok()?;
-    stopped.retain(|(node, _)| node.running().is_none());
+    stopped.retain(|(node, _)| node.running_pid().is_none());
     let mut hosts = (!stopped.is_empty()).then(local_hosts::running)?;
     hosts.retain(|host| stopped.iter().any(|(_, lb)| lb.client == host.client));
     Some(hosts)

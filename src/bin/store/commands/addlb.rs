@@ -21,7 +21,7 @@ pub(crate) fn run(options: &Config) -> CommandResult {
         return load_balancer::run(options, &data_dir, &node);
     }
     let supervisor = Supervisor::lock(&data_dir)?;
-    lifecycle::expect_stopped(&node).map_err(|mut failure| {
+    lifecycle::ensure_stopped(&node).map_err(|mut failure| {
         failure.message += ", or add another with --name, --cport and --sport";
         failure
     })?;
@@ -29,15 +29,15 @@ pub(crate) fn run(options: &Config) -> CommandResult {
 
     // Find the cluster's existing load balancers, through which its servers will learn of this one.
     let mut other_lbs =
-        load_balancer::others(&options.join(), &node, &data_dir, plan.place.peer.0)?;
+        load_balancer::introducers(&options.join(), &node, &data_dir, plan.addresses.peer.0)?;
     if other_lbs.is_empty() && plan.is_new {
         other_lbs.extend(hosts::lbs_in_use(&data_dir)?.iter().flat_map(Remote::addresses));
     }
     say!("Distributed Key Value Store.");
     say!(
         "Adding Load Balancer at [clients {}, servers {}]",
-        sockets::shown(plan.place.client),
-        sockets::shown(plan.place.peer)
+        sockets::format_address(plan.addresses.client),
+        sockets::format_address(plan.addresses.peer)
     );
     let mut node_options = options.for_node(NodeKind::LoadBalancer, true);
     // This command introduces the load balancer to the cluster below, so the new process does not
@@ -50,12 +50,12 @@ pub(crate) fn run(options: &Config) -> CommandResult {
     if let Some(http) = http {
         say!("Its dashboard is at http://{http}");
     }
-    Reporter::Text.warn_of_access(&plan.options, client);
+    Reporter::Text.warn_about_access(&plan.options, client);
 
     // Servers register only with load balancers that they know, so introduce the new one to them.
     other_lbs.retain(|other| *other != server);
     match other_lbs.is_empty() {
-        true => advise(&data_dir, server, &plan)?,
+        true => print_next_steps(&data_dir, server, &plan)?,
         false => match orders::introduce(&data_dir, server, &other_lbs) {
             Ok(names) if !names.is_empty() => {
                 say!("It was introduced to the cluster's servers: {names}.");
@@ -65,7 +65,7 @@ pub(crate) fn run(options: &Config) -> CommandResult {
             Ok(_) => say!("Add a server with `store addsrv`, see the cluster with `store status`."),
             Err(failure) => {
                 complain!("store: no server was notified of the new load balancer: {failure}");
-                advise(&data_dir, server, &plan)?;
+                print_next_steps(&data_dir, server, &plan)?;
             }
         },
     }
@@ -74,12 +74,12 @@ pub(crate) fn run(options: &Config) -> CommandResult {
 
 /// Prints the next steps for the case that the load balancer at `lb` has not been introduced to any
 /// server.
-fn advise(data_dir: &DataDir, lb: SocketAddr, plan: &Plan) -> CommandResult {
+fn print_next_steps(data_dir: &DataDir, lb: SocketAddr, plan: &Plan) -> CommandResult {
     let knows_lb =
         |settings: &ServerSettings| settings.lbs.iter().any(|known| known.address() == lb);
     let unaware = data_dir.servers()?.into_iter();
     let mut unaware = unaware
-        .filter(|(node, settings)| !knows_lb(settings) && node.running().is_some())
+        .filter(|(node, settings)| !knows_lb(settings) && node.running_pid().is_some())
         .peekable();
     if unaware.peek().is_some() {
         say!(
@@ -87,8 +87,11 @@ fn advise(data_dir: &DataDir, lb: SocketAddr, plan: &Plan) -> CommandResult {
              time:"
         );
         for (Node { name, .. }, _) in unaware {
-            let stop = suggestions::line(&format!("store stop {name}"));
-            say!("  {stop} && {}", suggestions::line(&format!("store start {name}")));
+            let stop = suggestions::complete_command_line(&format!("store stop {name}"));
+            say!(
+                "  {stop} && {}",
+                suggestions::complete_command_line(&format!("store start {name}"))
+            );
         }
         return Ok(());
     }

@@ -31,42 +31,42 @@ pub(crate) fn run(args: &AddSrvArgs, options: &Config) -> CommandResult {
             () if options.get(ANNOUNCE) => CommandLock::inherit(&data_dir),
             // This process replaces one that was already serving, so it must not wait for another
             // command to release the lock.
-            () if reexec::has_served() => CommandLock::try_take(&data_dir)?,
-            () => Some(CommandLock::to_start(&data_dir)?),
+            () if reexec::has_served() => CommandLock::try_acquire(&data_dir)?,
+            () => Some(CommandLock::acquire_for_start(&data_dir)?),
         };
         return server::run(options, &data_dir, &choose_node(options, &data_dir)?, lock);
     }
     let supervisor = Supervisor::lock(&data_dir)?;
     let node = choose_node(options, &data_dir)?;
     let name = &node.name;
-    lifecycle::expect_stopped(&node)?;
+    lifecycle::ensure_stopped(&node)?;
     let plan = server::plan(options, &data_dir, &node)?;
 
     // A server that has never registered with a load balancer is new. Catch common mistakes before
     // starting it.
     if !plan.registered {
-        expect_route(&plan)?;
-        expect_key(&data_dir, &plan.lbs)?;
-        check_host(options, &data_dir, name, &plan)?;
+        ensure_compatible_address_family(&plan)?;
+        ensure_cluster_key(&data_dir, &plan.lbs)?;
+        check_host_conflicts(options, &data_dir, name, &plan)?;
     }
-    let stopped = if plan.registered { Vec::new() } else { stopped(&data_dir)? };
-    if options.has(NAME) && !args.json {
-        confirm_new(name, &stopped)?;
+    let stopped = if plan.registered { Vec::new() } else { stopped_servers(&data_dir)? };
+    if options.is_set(NAME) && !args.json {
+        confirm_new_server(name, &stopped)?;
     }
 
     // Start the background process, and wait until it serves.
     let reporter = if args.json { Reporter::Json } else { Reporter::Text };
-    let client = sockets::shown(plan.place.client);
-    let peer = sockets::shown(plan.place.peer);
-    reporter.tell("Distributed Key Value Store.");
-    reporter.tell(&format!("Adding Server @ clients {client}, servers {peer}"));
+    let client = sockets::format_address(plan.addresses.client);
+    let peer = sockets::format_address(plan.addresses.peer);
+    reporter.print_text("Distributed Key Value Store.");
+    reporter.print_text(&format!("Adding Server @ clients {client}, servers {peer}"));
     let process =
         supervisor.start(NodeKind::Server, name, &options.for_node(NodeKind::Server, true))?;
-    reporter.own_step(name, "started", json!({ "pid": process.pid() }));
-    reporter.tell(&format!("Starting Server with pid[{}]", process.pid()));
+    reporter.report_command_step(name, "started", json!({ "pid": process.pid() }));
+    reporter.print_text(&format!("Starting Server with pid[{}]", process.pid()));
     let startup = Startup::wait_serving(process, &data_dir, &plan, reporter)?;
     let Startup { client, peer, .. } = startup;
-    reporter.tell(&format!("{name} serves clients at {client} and servers at {peer}."));
+    reporter.print_text(&format!("{name} serves clients at {client} and servers at {peer}."));
     if let Some(meant) = stopped.first() {
         complain!(
             "store: {name} is a new server, but there are stopped ones: {}. If you meant one of \
@@ -77,7 +77,7 @@ pub(crate) fn run(args: &AddSrvArgs, options: &Config) -> CommandResult {
 
     // Release the command lock before the long wait for the server to become a voter.
     drop(supervisor);
-    reporter.warn_of_access(&plan.options, client);
+    reporter.warn_about_access(&plan.options, client);
     startup.follow(args.wait, true)
 }
 
@@ -99,8 +99,8 @@ fn choose_node(options: &Config, data_dir: &DataDir) -> CommandResult<Node> {
 fn taken_names(options: &Config, data_dir: &DataDir) -> CommandResult<Vec<String>> {
     let lbs = server::load_balancers(options, data_dir, None)?;
     let lbs = lbs.iter().flat_map(Remote::addresses).collect();
-    let Ok(status) = Cluster::registering(data_dir, lbs).status() else { return Ok(Vec::new()) };
-    let (ip, _) = ListenAddresses::choose(options, None, data_dir, Port::of_server("")).peer;
+    let Ok(status) = Cluster::from_lb_peers(data_dir, lbs).status() else { return Ok(Vec::new()) };
+    let (ip, _) = ListenAddresses::choose(options, None, data_dir, Port::server_defaults("")).peer;
     let others = status.servers.into_iter();
     let others = others.filter(|(_, server)| server.state.is_live() || server.peer.ip() != ip);
     // Servers that share a name are shown with their id, as in `srv-1#7`.
@@ -111,14 +111,19 @@ fn taken_names(options: &Config, data_dir: &DataDir) -> CommandResult<Vec<String
 /// Rejects a new server that has the name of a server on another host, since the command was
 /// probably meant for that host. If `--cip` or `--sip` is given, the server is taken to be a
 /// replacement, and only a warning is printed. Also warns about a second voter on this host.
-fn check_host(options: &Config, data_dir: &DataDir, name: &str, plan: &Plan) -> CommandResult {
-    let own_ip = plan.place.peer.0;
+fn check_host_conflicts(
+    options: &Config,
+    data_dir: &DataDir,
+    name: &str,
+    plan: &Plan,
+) -> CommandResult {
+    let own_ip = plan.addresses.peer.0;
     let lbs: Vec<_> = plan.lbs.iter().flat_map(Remote::addresses).collect();
     let Some(status) = hosts::status_at(data_dir, &lbs) else { return Ok(()) };
     if let Some(namesake) = status.servers.get(name).filter(|it| it.peer.ip() != own_ip) {
         let conflict =
             format!("the cluster has a server {name} on the host {}", namesake.peer.ip());
-        if [CIP, SIP].into_iter().all(|it| options.origin(it) != Some(Origin::Typed)) {
+        if [CIP, SIP].into_iter().all(|it| options.origin(it) != Some(Origin::CommandLine)) {
             return Err(Failure::refused(format!(
                 "{conflict}, so nothing was changed: `store start {name}` starts it there. For a new \
                  server here, choose another --name, or add --sip {own_ip}"
@@ -141,8 +146,8 @@ fn check_host(options: &Config, data_dir: &DataDir, name: &str, plan: &Plan) -> 
 /// Checks that a new server's address family lets it reach a load balancer. An IPv4 socket cannot
 /// send to IPv6 addresses, and an IPv6 socket can send to IPv4 addresses only if it is bound to
 /// `::`.
-fn expect_route(plan: &Plan) -> CommandResult {
-    let own_ip = plan.options.given(LISTEN).unwrap_or(plan.place.peer.0);
+fn ensure_compatible_address_family(plan: &Plan) -> CommandResult {
+    let own_ip = plan.options.given(LISTEN).unwrap_or(plan.addresses.peer.0);
     let lbs: Vec<_> = plan.lbs.iter().flat_map(Remote::addresses).collect();
     let is_same_family = |lb: &SocketAddr| lb.ip().to_canonical().is_ipv4() == own_ip.is_ipv4();
     if own_ip == Ipv6Addr::UNSPECIFIED || lbs.iter().any(is_same_family) {
@@ -158,7 +163,7 @@ fn expect_route(plan: &Plan) -> CommandResult {
 
 /// Checks that a new server has the cluster key if its load balancers are on other hosts. Without a
 /// key, the server would generate its own and then be unable to join them.
-fn expect_key(data_dir: &DataDir, lbs: &[Remote]) -> CommandResult {
+fn ensure_cluster_key(data_dir: &DataDir, lbs: &[Remote]) -> CommandResult {
     let is_local = |lb: SocketAddr| UdpSocket::bind((lb.ip(), 0)).is_ok();
     if data_dir.key_file().exists() || lbs.iter().flat_map(Remote::addresses).any(is_local) {
         return Ok(());
@@ -174,23 +179,23 @@ fn expect_key(data_dir: &DataDir, lbs: &[Remote]) -> CommandResult {
 
 /// Returns the names of the stopped servers. If there are any, the name of a new server may be a
 /// typo for one of them.
-fn stopped(data_dir: &DataDir) -> CommandResult<Vec<String>> {
+fn stopped_servers(data_dir: &DataDir) -> CommandResult<Vec<String>> {
     let servers = data_dir.servers()?.into_iter();
     let stopped = servers.filter(|(node, settings)| {
-        settings.registered && !settings.removed && node.running().is_none()
+        settings.registered && !settings.removed && node.running_pid().is_none()
     });
     Ok(stopped.map(|(node, _)| node.name).collect())
 }
 
 /// Asks the user, if there is a terminal, to confirm that they want a new server rather than one of
 /// the `stopped` ones.
-fn confirm_new(name: &str, stopped: &[String]) -> CommandResult {
+fn confirm_new_server(name: &str, stopped: &[String]) -> CommandResult {
     let Some(meant) = stopped.first().filter(|_| output::can_prompt()) else { return Ok(()) };
     let question = format!(
         "{name} would be a new server, but there are stopped ones: {}. Type `yes` to add {name}: ",
         stopped.join(", ")
     );
-    match output::is_answered_yes(&question)? {
+    match output::confirm(&question)? {
         true => Ok(()),
         false => Err(Failure::refused(format!(
             "nothing was changed: `store start {meant}` starts a stopped server"

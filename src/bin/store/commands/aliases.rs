@@ -20,10 +20,10 @@ use std::path::Path;
 use base::input::command_line::CommandLine;
 use host::data_dir::DataDir;
 
-use super::server_files::Files;
+use super::server_files::ServerFiles;
 
 /// The options that take a value and that this module needs to recognize.
-const WITH_VALUES: [&str; 11] = [
+const OPTIONS_WITH_VALUES: [&str; 11] = [
     "dead-after",
     "dir",
     "election-timeout",
@@ -38,52 +38,53 @@ const WITH_VALUES: [&str; 11] = [
 ];
 
 /// The longest duration that the current options accept: one year, in milliseconds.
-const LONGEST_MS: u64 = 366 * 24 * 3600 * 1000;
+const MAX_DURATION_MS: u64 = 366 * 24 * 3600 * 1000;
 
 /// Returns the command line with old forms replaced by current ones.
-pub(crate) fn reword(args: &[OsString]) -> Vec<OsString> {
-    let mut line = CommandLine::new(args, |name| WITH_VALUES.contains(&name));
+pub(crate) fn rewrite_legacy_args(args: &[OsString]) -> Vec<OsString> {
+    let mut line = CommandLine::new(args, |name| OPTIONS_WITH_VALUES.contains(&name));
     match line.command() {
         Some("addsrv") => {
             line.rename("lb", "join");
-            times(&mut line);
+            rewrite_durations(&mut line);
         }
         Some("run") => {
             line.rename("dir", "folder");
-            times(&mut line);
+            rewrite_durations(&mut line);
         }
         Some("backup") => {
             let dir = line.value("dir").map(Path::new);
             let names_server = line.value("server").is_some() || line.value("from").is_some();
-            if !names_server && dir.is_some_and(is_only_a_servers_folder) {
+            if !names_server && dir.is_some_and(is_only_server_dir) {
                 line.rename("dir", "from");
                 line.remove("name");
             } else if line.value("key").is_some() {
-                without_missing_folder(&mut line);
+                remove_missing_dir_option(&mut line);
             }
             line.rename("server", "from");
         }
-        Some("status") => without_missing_folder(&mut line),
+        Some("status") => remove_missing_dir_option(&mut line),
         _ => {}
     }
-    line.into_words()
+    line.into_args()
 }
 
 /// Rewrites the values of all options that take a duration or a range of durations.
-fn times(line: &mut CommandLine) {
+fn rewrite_durations(line: &mut CommandLine) {
     for option in ["heartbeat", "dead-after", "wait"] {
-        line.reword(option, time);
+        line.rewrite_values(option, rewrite_duration);
     }
-    line.reword("election-timeout", |range| {
+    line.rewrite_values("election-timeout", |range| {
         let (low, high) = range.split_once("..")?;
-        let [low, high] = [low, high].map(|end| time(end).unwrap_or_else(|| end.to_owned()));
+        let [low, high] =
+            [low, high].map(|end| rewrite_duration(end).unwrap_or_else(|| end.to_owned()));
         Some(format!("{low}..{high}"))
     });
 }
 
 /// Rewrites a duration that only b67f1a9 accepted: milliseconds without a unit, or more than a
 /// year. Returns `None` for any other text.
-fn time(text: &str) -> Option<String> {
+fn rewrite_duration(text: &str) -> Option<String> {
     let digits = text.trim_end_matches(char::is_alphabetic);
     let unit_ms = match &text[digits.len()..] {
         "ms" | "" => 1,
@@ -92,22 +93,22 @@ fn time(text: &str) -> Option<String> {
         _ => return None,
     };
     let ms = digits.parse::<u64>().ok()?.checked_mul(unit_ms)?;
-    client::values::duration(text).is_err().then(|| format!("{}ms", ms.min(LONGEST_MS)))
+    client::values::duration(text).is_err().then(|| format!("{}ms", ms.min(MAX_DURATION_MS)))
 }
 
 /// Returns whether `dir` is a server's directory and not also a data directory.
-fn is_only_a_servers_folder(dir: &Path) -> bool {
+fn is_only_server_dir(dir: &Path) -> bool {
     let has_nodes = || {
         let nodes =
             DataDir::at(dir).ok().and_then(|data_dir| data_dir.nodes().ok()).unwrap_or_default();
-        nodes.iter().any(|node| node.readable_settings().is_some())
+        nodes.iter().any(|node| node.settings_or_warn().is_some())
     };
-    matches!(Files::of(dir), Ok(Some(_))) && !has_nodes()
+    matches!(ServerFiles::in_dir(dir), Ok(Some(_))) && !has_nodes()
 }
 
 /// Removes a `--dir` that does not exist if `--lbip` or `--lbport` names the cluster, because
 /// b67f1a9 ignored `--dir` in that case.
-fn without_missing_folder(line: &mut CommandLine) {
+fn remove_missing_dir_option(line: &mut CommandLine) {
     let is_missing = |dir: &OsStr| matches!(Path::new(dir).try_exists(), Ok(false));
     let names_lb = line.value("lbip").or(line.value("lbport")).is_some();
     if names_lb && line.value("dir").is_some_and(is_missing) {
@@ -121,7 +122,7 @@ mod tests {
 
     fn reworded(line: &str) -> String {
         let words: Vec<_> = ["store"].into_iter().chain(line.split(' ')).map(Into::into).collect();
-        reword(&words)[1..].join(OsStr::new(" ")).into_string().unwrap()
+        rewrite_legacy_args(&words)[1..].join(OsStr::new(" ")).into_string().unwrap()
     }
 
     #[test]

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use base::input::Address;
-use base::os::files::{self, Disk, FileSystem as _, folder_of};
+use base::os::files::{self, Disk, FileSystem as _, parent_dir};
 use base::os::time::unix_ms;
 use host::data_dir::DataDir;
 use host::operator::Cluster;
@@ -15,14 +15,14 @@ use host::process::signals;
 use indicatif::{HumanBytes, ProgressBar, ProgressDrawTarget, ProgressStyle};
 use model::rdb::Format;
 use storage::backup_file::{self, BackupMeta};
-use storage::identity::Folder;
+use storage::identity::ServerDir;
 use storage::replay::ReplayedState;
 use tools::backup::rdb::{self, Items};
 use transport::ClusterKey;
-use transport::backups::link::{AboutRdb, Wanted};
-use transport::backups::{self, FetchError, Fetched, choose};
+use transport::backups::link::{FetchKind, RdbInfo};
+use transport::backups::{self, FetchError, FetchProgress, choose_servers};
 
-use super::server_files::Files;
+use super::server_files::ServerFiles;
 use crate::command_line::BackupArgs;
 
 /// The source of a backup.
@@ -30,13 +30,13 @@ enum Source {
     /// Running servers, in order of preference.
     Running { peers: Vec<SocketAddr>, key: PathBuf },
     /// The files of a stopped server, up to the log entry `last`.
-    Stopped { files: Files, last: u64 },
+    Stopped { files: ServerFiles, last: u64 },
     /// An existing backup file that is converted to an RDB file of the given format.
     Backup(PathBuf, Format),
 }
 
 /// The metadata of a written backup, with RDB details if it was written as an RDB file.
-type Written = (BackupMeta, Option<AboutRdb>);
+type BackupSummary = (BackupMeta, Option<RdbInfo>);
 
 /// Runs `store backup`.
 pub(crate) fn run(args: &BackupArgs) -> CommandResult {
@@ -46,14 +46,15 @@ pub(crate) fn run(args: &BackupArgs) -> CommandResult {
             "a backup is not text: redirect standard output to a file or a program",
         ));
     }
-    let file = super::server_files::local(&args.file, "servers write to one with --backup-to")?;
+    let file =
+        super::server_files::parse_local_path(&args.file, "servers write to one with --backup-to")?;
     if !to_stdout && !args.force && file.exists() {
         return Err(Failure::refused(format!(
             "{} already exists: choose another file, or overwrite it with --force",
             file.display()
         )));
     }
-    let source = source(args)?;
+    let source = choose_source(args)?;
     if args.uncommitted && !matches!(source, Source::Stopped { .. }) {
         return Err(Failure::usage(
             "--uncommitted is only for the directory of a stopped server: leave it out",
@@ -62,11 +63,11 @@ pub(crate) fn run(args: &BackupArgs) -> CommandResult {
     let began = Instant::now();
     let ((about, rdb), bytes) = match to_stdout {
         true => {
-            let mut out = Counted { out: io::stdout().lock(), bytes: 0 };
-            let about = write(&source, args.rdb, &mut out)?;
+            let mut out = CountingWriter { out: io::stdout().lock(), bytes: 0 };
+            let about = write_backup(&source, args.rdb, &mut out)?;
             (about, out.bytes)
         }
-        false => to_file(&source, args.rdb, &file)?,
+        false => write_to_file(&source, args.rdb, &file)?,
     };
     let place = if to_stdout { String::new() } else { format!(" in {}", file.display()) };
     // This goes to standard error, because standard output may be the backup itself.
@@ -75,7 +76,7 @@ pub(crate) fn run(args: &BackupArgs) -> CommandResult {
         rdb.as_ref().map_or(about.visible_items(), |rdb| rdb.keys),
         about.index,
         about.term,
-        time::shown(about.clock_ms),
+        time::format_unix_ms(about.clock_ms),
         about.server,
         HumanBytes(bytes),
         began.elapsed().as_secs_f64()
@@ -87,7 +88,7 @@ pub(crate) fn run(args: &BackupArgs) -> CommandResult {
 }
 
 /// Determines the source of the backup from `--from`, or else from the cluster's status.
-fn source(args: &BackupArgs) -> CommandResult<Source> {
+fn choose_source(args: &BackupArgs) -> CommandResult<Source> {
     let key = |dir: &Path| match &args.key {
         Some(key) => CommandResult::Ok(key.clone()),
         None => Ok(DataDir::at(dir)?.key_file()),
@@ -99,8 +100,8 @@ fn source(args: &BackupArgs) -> CommandResult<Source> {
         }
 
         // Otherwise it names a server's directory or, failing that, a server's address.
-        let dir = &super::server_files::named(Path::new(from), &args.cluster.data_dir);
-        let Some(files) = Files::of(dir)? else {
+        let dir = &super::server_files::resolve_node_name(Path::new(from), &args.cluster.data_dir);
+        let Some(files) = ServerFiles::in_dir(dir)? else {
             let address = Address::parse(from).ok().filter(|address| address.port.is_some());
             let peers = address.and_then(|address| address.resolve(0).ok()).ok_or_else(|| {
                 Failure::usage(format!(
@@ -114,10 +115,12 @@ fn source(args: &BackupArgs) -> CommandResult<Source> {
         };
 
         // Read a stopped server's files directly, but fetch from a running server over the network.
-        return match (files.node.running(), files.node.settings()?) {
-            (None, _) => Ok(Source::Stopped { last: files.last_entry(args.uncommitted), files }),
+        return match (files.node.running_pid(), files.node.settings()?) {
+            (None, _) => {
+                Ok(Source::Stopped { last: files.last_index_to_read(args.uncommitted), files })
+            }
             (Some(_), Some(settings)) => {
-                let key = key(folder_of(dir))?;
+                let key = key(parent_dir(dir))?;
                 Ok(Source::Running { peers: vec![settings.peer()], key })
             }
             (Some(pid), None) => Err(Failure::refused(format!(
@@ -132,13 +135,13 @@ fn source(args: &BackupArgs) -> CommandResult<Source> {
     let status = match cluster.status() {
         Ok(status) => status,
         // No load balancer replied, so ask the data directory's servers instead.
-        Err(why) => cluster.of_servers()?.ok_or_else(|| Failure::unreachable(why))?,
+        Err(why) => cluster.status_from_servers()?.ok_or_else(|| Failure::unreachable(why))?,
     };
     let who = match &status.lb {
         Some(lb) => format!("the load balancer at {} was", lb.client),
         None => "no load balancer answers, the servers were".to_owned(),
     };
-    let peers = choose(&status, args.name.as_deref())
+    let peers = choose_servers(&status, args.name.as_deref())
         .map_err(|why| Failure::refused(format!("{why}; {who} asked, see `store status`")))?;
     Ok(Source::Running { peers, key: key(cluster.data_dir().dir())? })
 }
@@ -158,11 +161,15 @@ impl From<io::Error> for WriteError {
 }
 
 /// Writes the backup to `path` atomically, and returns its metadata and its size in bytes.
-fn to_file(source: &Source, format: Option<Format>, path: &Path) -> CommandResult<(Written, u64)> {
-    signals::remove_at_end(files::unfinished(path))?;
+fn write_to_file(
+    source: &Source,
+    format: Option<Format>,
+    path: &Path,
+) -> CommandResult<(BackupSummary, u64)> {
+    signals::remove_on_signal(files::temp_path_for(path))?;
     let written = Disk::replace_with(path, |file| -> Result<_, WriteError> {
-        let mut out = Counted { out: BufWriter::with_capacity(1 << 20, file), bytes: 0 };
-        let metadata = write(source, format, &mut out).map_err(WriteError::Source)?;
+        let mut out = CountingWriter { out: BufWriter::with_capacity(1 << 20, file), bytes: 0 };
+        let metadata = write_backup(source, format, &mut out).map_err(WriteError::Source)?;
         Ok((metadata, out.bytes))
     });
     written.map_err(|write_error| match write_error {
@@ -174,23 +181,23 @@ fn to_file(source: &Source, format: Option<Format>, path: &Path) -> CommandResul
 }
 
 /// Writes the data of `source` to `out`: as an RDB file if `format` is given, or else as a backup.
-fn write<W: Write>(
+fn write_backup<W: Write>(
     source: &Source,
     format: Option<Format>,
-    out: &mut Counted<W>,
-) -> CommandResult<Written> {
-    let bar = bar();
+    out: &mut CountingWriter<W>,
+) -> CommandResult<BackupSummary> {
+    let bar = progress_bar();
     let metadata = match source {
-        Source::Stopped { files, last } => of_files(files, *last, format, out)?,
+        Source::Stopped { files, last } => write_from_server_files(files, *last, format, out)?,
         Source::Backup(path, format) => {
             let metadata =
-                backup_file::about(path).map_err(|it| Failure::refused(it.to_string()))?;
+                backup_file::read_meta(path).map_err(|it| Failure::refused(it.to_string()))?;
             let rdb = write_rdb(Items::Backup(path), &metadata, *format, out)?;
             (metadata, Some(rdb))
         }
         Source::Running { peers, key } => {
             let key = ClusterKey::load(key).map_err(|error| Failure::usage(error.to_string()))?;
-            let wanted = if format.is_some() { Wanted::Rdb(format) } else { Wanted::Backup };
+            let wanted = if format.is_some() { FetchKind::Rdb(format) } else { FetchKind::Backup };
             fetch(peers, &key, wanted, out, &bar)?
         }
     };
@@ -203,19 +210,21 @@ fn write<W: Write>(
 fn fetch<W: Write>(
     peers: &[SocketAddr],
     key: &ClusterKey,
-    wanted: Wanted,
-    out: &mut Counted<W>,
+    wanted: FetchKind,
+    out: &mut CountingWriter<W>,
     bar: &ProgressBar,
-) -> CommandResult<Written> {
+) -> CommandResult<BackupSummary> {
     let mut errors = Vec::new();
     for &peer in peers {
-        let result = backups::fetch(peer, key, wanted, out, |so_far: &Fetched<BackupMeta>| {
-            let expected = so_far.rdb.as_ref().map_or(so_far.about.expected_bytes(), |it| it.bytes);
-            bar.set_length(expected.max(so_far.bytes));
-            bar.set_position(so_far.bytes);
-        });
+        let result =
+            backups::fetch(peer, key, wanted, out, |so_far: &FetchProgress<BackupMeta>| {
+                let expected =
+                    so_far.rdb.as_ref().map_or(so_far.header.expected_bytes(), |it| it.bytes);
+                bar.set_length(expected.max(so_far.bytes));
+                bar.set_position(so_far.bytes);
+            });
         match result {
-            Ok(fetched) => return Ok((fetched.about, fetched.rdb)),
+            Ok(fetched) => return Ok((fetched.header, fetched.rdb)),
             // Try the next server, which is safe as long as nothing has been written.
             Err(error @ (FetchError::Lost { .. } | FetchError::Refused { .. }))
                 if out.bytes == 0 =>
@@ -233,16 +242,16 @@ fn fetch<W: Write>(
 }
 
 /// Makes a backup of a stopped server's files, up to the log entry `last`.
-fn of_files(
-    files: &Files,
+fn write_from_server_files(
+    files: &ServerFiles,
     last: u64,
     format: Option<Format>,
     out: &mut dyn Write,
-) -> CommandResult<Written> {
+) -> CommandResult<BackupSummary> {
     let refused = |error: String| Failure::refused(error);
-    let state = ReplayedState::of_files(&files.keystore, &files.log, last)
+    let state = ReplayedState::from_files(&files.keystore, &files.log, last)
         .map_err(|e| refused(e.to_string()))?;
-    let identity = Folder::look(&files.node.dir).map_err(|e| refused(e.to_string()))?;
+    let identity = ServerDir::read_identity(&files.node.dir).map_err(|e| refused(e.to_string()))?;
     let frozen = state.keystore.freeze();
     let mut about = BackupMeta::new(&frozen, &state.meta, unix_ms());
     about.server.clone_from(&files.node.name);
@@ -269,7 +278,7 @@ fn write_rdb(
     about: &BackupMeta,
     format: Format,
     out: &mut dyn Write,
-) -> CommandResult<AboutRdb> {
+) -> CommandResult<RdbInfo> {
     let mut outline = items.outline(format).map_err(|error| Failure::refused(error.to_string()))?;
     if let Some(cluster) = about.cluster {
         rdb::Origin { cluster, index: about.index }.add_to(&mut outline);
@@ -277,11 +286,11 @@ fn write_rdb(
     items
         .write(&outline, out)
         .map_err(|error| Failure::usage(format!("cannot write the RDB file: {error}")))?;
-    Ok(rdb::about(&outline))
+    Ok(rdb::summarize(&outline))
 }
 
 /// Creates a progress bar on standard error, which is drawn only on a terminal.
-fn bar() -> ProgressBar {
+fn progress_bar() -> ProgressBar {
     let style = ProgressStyle::with_template(
         "{bar:40} {binary_bytes} of about {binary_total_bytes}, {binary_bytes_per_sec}, {elapsed}",
     );
@@ -294,12 +303,12 @@ fn bar() -> ProgressBar {
 }
 
 /// A writer that counts the bytes written through it.
-struct Counted<W> {
+struct CountingWriter<W> {
     out: W,
     bytes: u64,
 }
 
-impl<W: Write> Write for Counted<W> {
+impl<W: Write> Write for CountingWriter<W> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         let written = self.out.write(bytes)?;
         self.bytes += written as u64;

@@ -14,7 +14,7 @@ use client::status::Peer;
 use cluster::control::Order;
 use cluster::status::Status;
 use config::{Config, Origin, options};
-use frontend::{AccessFiles, copy_of_users};
+use frontend::{AccessFiles, hashed_users_file};
 use host::operator::{Cluster, access, orders, query};
 use host::output::{CommandResult, Failure, complain, say, table};
 use model::commands::glob::MAX_PATTERN_BYTES;
@@ -36,15 +36,15 @@ const USERS: &str = "users";
 const PROPAGATION_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The interval between checks of whether the nodes have applied a change.
-const POLL: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Runs `store config`.
 pub(crate) fn run(args: &SettingsArgs) -> CommandResult {
-    let name = args.name.as_deref().map(known_name).transpose()?;
+    let name = args.name.as_deref().map(canonical_name).transpose()?;
     match (args.action, name, &args.value) {
-        (ConfigAction::Get, name, None) => get(args, name),
+        (ConfigAction::Get, name, None) => print_settings(args, name),
         (ConfigAction::Set, Some(name), Some(value)) => {
-            let value = read(&args.cluster, name, value)?;
+            let value = parse_value(&args.cluster, name, value)?;
             // A client may have given the user `default` ACL rules without a password. Remove that
             // entry when an auth file is set, or it would still admit clients without a login.
             let default = format!("{USER}{DEFAULT_USER}");
@@ -82,7 +82,7 @@ pub(crate) fn run(args: &SettingsArgs) -> CommandResult {
 }
 
 /// Returns the canonical name of a setting, ignoring case and treating underscores as dashes.
-fn known_name(typed: &str) -> CommandResult<&'static str> {
+fn canonical_name(typed: &str) -> CommandResult<&'static str> {
     let typed = typed.trim().to_lowercase().replace('_', "-");
     let names = || ALL.iter().map(|setting| setting.name).chain([USERS]);
     names().find(|name| *name == typed).ok_or_else(|| {
@@ -95,7 +95,7 @@ fn known_name(typed: &str) -> CommandResult<&'static str> {
 
 /// Parses the value of a setting, with the same syntax as its option if it has one, and returns the
 /// form that the cluster stores.
-fn read(cluster: &ClusterArgs, name: &str, value: &str) -> CommandResult<String> {
+fn parse_value(cluster: &ClusterArgs, name: &str, value: &str) -> CommandResult<String> {
     let wrong = |why: &str| Failure::usage(format!("{name} cannot be {value:?}: {why}"));
     match name {
         USERS => Err(wrong("`store user add NAME` adds one")),
@@ -105,10 +105,10 @@ fn read(cluster: &ClusterArgs, name: &str, value: &str) -> CommandResult<String>
             Ok(String::new())
         }
         AUTH_FILE => {
-            let id = status(&Cluster::find(cluster)?)?.cluster;
+            let id = fetch_status(&Cluster::find(cluster)?)?.cluster;
             let id = id.ok_or_else(|| Failure::unreachable("the cluster is not formed yet"))?;
-            access::warn_of(&[AccessFiles { users: Some(value.into()), tls: None }]);
-            match copy_of_users(Path::new(value), id).map_err(Failure::usage_of)? {
+            access::print_warnings(&[AccessFiles { users: Some(value.into()), tls: None }]);
+            match hashed_users_file(Path::new(value), id).map_err(Failure::usage_from_error)? {
                 copy if copy == TOO_MANY_USERS => Err(wrong("it has more than 1000 users")),
                 copy => Ok(copy),
             }
@@ -149,7 +149,7 @@ fn read(cluster: &ClusterArgs, name: &str, value: &str) -> CommandResult<String>
         name => {
             let mut typed = Config::default();
             options::find(name)
-                .map(|option| typed.parse(option, value, Origin::Typed))
+                .map(|option| typed.parse(option, value, Origin::CommandLine))
                 .transpose()?;
             typed.settings().remove(name).ok_or_else(|| wrong("it has no option"))
         }
@@ -157,14 +157,16 @@ fn read(cluster: &ClusterArgs, name: &str, value: &str) -> CommandResult<String>
 }
 
 /// Fetches the cluster's status from a load balancer, or else from the servers.
-fn status(cluster: &Cluster) -> CommandResult<Status> {
-    cluster.status().or_else(|why| cluster.of_servers()?.ok_or_else(|| Failure::unreachable(why)))
+fn fetch_status(cluster: &Cluster) -> CommandResult<Status> {
+    cluster
+        .status()
+        .or_else(|why| cluster.status_from_servers()?.ok_or_else(|| Failure::unreachable(why)))
 }
 
 /// Runs `store config get`: prints the setting `name`, or all settings.
-fn get(args: &SettingsArgs, name: Option<&str>) -> CommandResult {
+fn print_settings(args: &SettingsArgs, name: Option<&str>) -> CommandResult {
     let cluster = Cluster::find(&args.cluster)?;
-    let status = status(&cluster)?;
+    let status = fetch_status(&cluster)?;
     if status.settings.is_empty() {
         return Err(Failure::unreachable(
             "no server reports settings: none is running, or all run an older version; see \
@@ -173,7 +175,9 @@ fn get(args: &SettingsArgs, name: Option<&str>) -> CommandResult {
     }
     match (name, args.json) {
         (_, true) => say!("{}", as_json(&status, name)),
-        (Some(_), false) => shown(&status, name).for_each(|setting| say!("{}", setting.value)),
+        (Some(_), false) => {
+            matching_settings(&status, name).for_each(|setting| say!("{}", setting.value))
+        }
         (None, false) => {
             let row = |it: &Shown| vec![it.name.clone(), it.value.clone(), it.source.clone()];
             let rows: Vec<_> = status.settings.iter().map(row).collect();
@@ -191,9 +195,9 @@ fn get(args: &SettingsArgs, name: Option<&str>) -> CommandResult {
 /// Prints the options of this host's nodes that are not cluster settings, each with its origin.
 fn show_options(cluster: &Cluster) -> CommandResult {
     let mut nodes_by_value = BTreeMap::<_, Vec<String>>::new();
-    for node in cluster.data_dir().nodes()?.into_iter().filter(|_| cluster.is_of_folder()) {
+    for node in cluster.data_dir().nodes()?.into_iter().filter(|_| cluster.is_from_data_dir()) {
         let given =
-            node.readable_settings().and_then(|it| it.options()?.config().ok()).unwrap_or_default();
+            node.settings_or_warn().and_then(|it| it.options()?.config().ok()).unwrap_or_default();
         for (option, value) in given
             .iter()
             .filter(|(it, _)| !it.is_hidden && ALL.iter().all(|setting| setting.name != it.name))
@@ -214,15 +218,19 @@ fn show_options(cluster: &Cluster) -> CommandResult {
     Ok(())
 }
 
-fn shown<'a>(status: &'a Status, name: Option<&'a str>) -> impl Iterator<Item = &'a Shown> {
+fn matching_settings<'a>(
+    status: &'a Status,
+    name: Option<&'a str>,
+) -> impl Iterator<Item = &'a Shown> {
     status.settings.iter().filter(move |setting| name.is_none_or(|name| setting.name == name))
 }
 
 /// Returns a JSON object that maps each selected setting to its value, its source, and the
 /// conflicting option values by node.
 fn as_json(status: &Status, name: Option<&str>) -> serde_json::Value {
-    let conflicts: BTreeMap<_, _> = nodes(status).map(|(node, all, _)| (node, all)).collect();
-    let settings = shown(status, name).map(|Shown { name, value, source }| {
+    let conflicts: BTreeMap<_, _> =
+        node_conflicts(status).map(|(node, all, _)| (node, all)).collect();
+    let settings = matching_settings(status, name).map(|Shown { name, value, source }| {
         let conflicting_value = |(node, node_options): (&&str, &&[Conflict])| {
             Some((
                 node.to_string(),
@@ -238,7 +246,7 @@ fn as_json(status: &Status, name: Option<&str>) -> serde_json::Value {
 
 /// Iterates over the live nodes. Each item has the node's name, its options that conflict with the
 /// cluster's settings, and the reason why it serves no clients, if any.
-fn nodes(status: &Status) -> impl Iterator<Item = (&str, &[Conflict], &Option<String>)> {
+fn node_conflicts(status: &Status) -> impl Iterator<Item = (&str, &[Conflict], &Option<String>)> {
     let lb = status.lb.iter().map(|lb| (&*lb.name, &lb.conflicts[..], &lb.closed));
     let live = status.servers.iter().filter(|(_, server)| server.state.is_live());
     let said = live.filter_map(|(name, server)| Some((name, server.said.as_ref()?)));
@@ -249,7 +257,7 @@ fn nodes(status: &Status) -> impl Iterator<Item = (&str, &[Conflict], &Option<St
 /// because they cannot honor the settings.
 pub(crate) fn warn_of_conflicts(status: &Status) {
     let mut nodes_by_conflict = BTreeMap::<_, Vec<_>>::new();
-    for (name, conflicts, closed) in nodes(status) {
+    for (name, conflicts, closed) in node_conflicts(status) {
         if let Some(why) = closed {
             complain!("store: warning: {name} serves no clients: {why}");
         }
@@ -270,7 +278,7 @@ fn print_setting(status: &Status, name: &str, json: bool) -> CommandResult {
         say!("{}", as_json(status, Some(name)));
         return Ok(());
     }
-    for Shown { name, value, source } in shown(status, Some(name)) {
+    for Shown { name, value, source } in matching_settings(status, Some(name)) {
         say!("{name}: {value} ({source})");
     }
     warn_of_conflicts(status);
@@ -279,15 +287,15 @@ fn print_setting(status: &Status, name: &str, json: bool) -> CommandResult {
 
 /// Fetches the current settings from the leader.
 pub(super) fn settings(cluster: &ClusterArgs) -> CommandResult<ClusterSettings> {
-    let json = orders::order(cluster, &Order::ReadSettings)?;
+    let json = orders::send_order(cluster, &Order::ReadSettings)?;
     serde_json::from_str(&json)
         .map_err(|error| Failure::refused(format!("the settings cannot be read: {error}")))
 }
 
 /// Fails unless the cluster's format version is at least `min_format`. A leader with format 3 does
 /// not report its version, and would accept a change that it does not understand.
-fn expect_format(cluster: &ClusterArgs, min_format: u32) -> CommandResult {
-    let json = orders::order(cluster, &Order::ReadSettings)?;
+fn ensure_min_format(cluster: &ClusterArgs, min_format: u32) -> CommandResult {
+    let json = orders::send_order(cluster, &Order::ReadSettings)?;
     let json: serde_json::Value = serde_json::from_str(&json).unwrap_or_default();
     match json["format"].as_u64() >= Some(min_format.into()) {
         true => Ok(()),
@@ -306,12 +314,12 @@ pub(super) fn change(
     values: BTreeMap<String, Option<String>>,
 ) -> CommandResult<Status> {
     let unsets = values.values().any(Option::is_none);
-    let source = Source::Operator { who: audit::who(), order: rand::random() };
+    let source = Source::Operator { who: audit::current_user_and_host(), order: rand::random() };
     let change = Change { source, values };
     if change.least_version() > SINCE_VERSION {
-        expect_format(args, change.least_version())?;
+        ensure_min_format(args, change.least_version())?;
     }
-    orders::order(args, &Order::Configure { change })?;
+    orders::send_order(args, &Order::Configure { change })?;
     if unsets {
         // Servers report their options every second, and the cluster may then adopt them in place
         // of the unset values. Wait for one such round.
@@ -325,10 +333,10 @@ pub(super) fn change(
     let deadline = Instant::now() + PROPAGATION_TIMEOUT;
     loop {
         let lagging =
-            status(&cluster).map(|status| (lagging_nodes(&lbs, &status, version), status));
+            fetch_status(&cluster).map(|status| (lagging_nodes(&lbs, &status, version), status));
         match lagging {
             Ok((lagging, status)) if lagging.is_empty() => return Ok(status),
-            _ if Instant::now() < deadline => std::thread::sleep(POLL),
+            _ if Instant::now() < deadline => std::thread::sleep(POLL_INTERVAL),
             lagging => {
                 let why = lagging.map_or_else(
                     |failure| failure.message,
@@ -348,7 +356,7 @@ fn lagging_nodes(lbs: &[SocketAddr], status: &Status, version: u64) -> Vec<Strin
     let live = status.servers.iter().filter(|(_, it)| it.state.is_live() && it.vote.is_some());
     let servers =
         live.filter(|(_, it)| it.said.as_ref().is_some_and(|it| it.settings_version < version));
-    let lbs = query::all(lbs).unwrap_or_default();
+    let lbs = query::query_all(lbs).unwrap_or_default();
     let lbs = lbs.into_iter().flatten().filter_map(|peer| Peer::load_balancer(peer).ok()?.lb);
     let lbs = lbs.filter(|lb| lb.settings_version < version).map(|lb| lb.name);
     servers.map(|(name, _)| name.clone()).chain(lbs).collect()

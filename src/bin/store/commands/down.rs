@@ -7,14 +7,14 @@ use host::data_dir::DataDir;
 use host::data_dir::command_lock::CommandLock;
 use host::output::{CommandResult, Failure, complain, say};
 use host::process::lifeline::{self, Greeting};
-use host::supervisor::stop::{MOMENT, POLL, end_all, end_orphans};
+use host::supervisor::stop::{POLL_INTERVAL, SLOW_STOP_AFTER, stop_all, stop_orphans};
 
 use crate::command_line::DownArgs;
 
 /// Runs `store down`.
 pub(crate) fn run(args: &DownArgs) -> CommandResult {
     let data_dir = DataDir::at(args.data_dir.dir())?;
-    let had_orphans = end_orphans(&data_dir)?;
+    let had_orphans = stop_orphans(&data_dir)?;
     if data_dir.dir().metadata().is_err_and(|error| error.kind() == ErrorKind::NotFound) {
         if had_orphans {
             return Ok(());
@@ -26,7 +26,7 @@ pub(crate) fn run(args: &DownArgs) -> CommandResult {
     }
 
     // Tell a foreground supervisor to shut down first, because it would restart the stopped nodes.
-    let had_foreground = lifeline::tell(data_dir.dir(), &Greeting::Down);
+    let had_foreground = lifeline::send_request(data_dir.dir(), &Greeting::Down);
     let began = Instant::now();
     let mut lock = None;
     let mut stopped_any = had_foreground;
@@ -36,18 +36,20 @@ pub(crate) fn run(args: &DownArgs) -> CommandResult {
         // node afterwards.
         let is_last_pass = lock.is_some() || !data_dir.lock_file().exists();
         // A daemon that was still starting may have begun to listen since the first attempt.
-        stopped_any |=
-            is_last_pass && !had_foreground && lifeline::tell(data_dir.dir(), &Greeting::Down);
-        stopped_any |= end_all(&data_dir)?;
+        stopped_any |= is_last_pass
+            && !had_foreground
+            && lifeline::send_request(data_dir.dir(), &Greeting::Down);
+        stopped_any |= stop_all(&data_dir)?;
         if is_last_pass {
             break;
         }
-        lock = CommandLock::try_take(&data_dir)?;
+        lock = CommandLock::try_acquire(&data_dir)?;
         if lock.is_none() {
-            if began.elapsed() > MOMENT && !std::mem::replace(&mut has_reported_wait, true) {
-                complain!("store: {}", CommandLock::whose(&data_dir));
+            if began.elapsed() > SLOW_STOP_AFTER && !std::mem::replace(&mut has_reported_wait, true)
+            {
+                complain!("store: {}", CommandLock::waiting_message(&data_dir));
             }
-            std::thread::sleep(POLL);
+            std::thread::sleep(POLL_INTERVAL);
         }
     }
     match stopped_any {

@@ -41,21 +41,24 @@ pub(crate) fn run() -> CommandResult {
     // inside the host's own process, take it from that process's open files.
     let lbs = lines.values().filter(|args| args.get(1).is_some_and(|arg| arg == "addlb"));
     let dir = lbs.flatten().find_map(|arg| arg.as_bytes().strip_prefix(b"--dir="));
-    let dir = dir.map(|dir| OsStr::from_bytes(dir).into()).or_else(|| hosted_folder(host_process));
+    let dir =
+        dir.map(|dir| OsStr::from_bytes(dir).into()).or_else(|| data_dir_of_process(host_process));
     let dir = dir.unwrap_or_else(|| DEFAULT_DIR.into());
     // With --memory-only there is no data directory. Any reply suffices, because such a process
     // exits if it can no longer serve.
-    if !has_nodes(&dir) && local_hosts::running().first().is_some_and(|it| answers(it.client)) {
+    if !has_nodes(&dir)
+        && local_hosts::running().first().is_some_and(|it| replies_to_ping(it.client))
+    {
         return Ok(());
     }
     DataDir::at(&dir)
-        .and_then(|it| serves(&it))
+        .and_then(|it| check_lb_ready(&it))
         .map_err(|failure| Failure::refused(failure.message))
 }
 
 /// Finds the data directory of the nodes that run inside `process` from its open lock files.
 /// Returns `None` for another user's process, whose files cannot be listed.
-fn hosted_folder(process: &Path) -> Option<PathBuf> {
+fn data_dir_of_process(process: &Path) -> Option<PathBuf> {
     let open =
         fs::read_dir(process.join("fd")).ok()?.flatten().flat_map(|it| fs::read_link(it.path()));
     let locks =
@@ -85,7 +88,7 @@ fn may_run_program(process: &Path, program: Option<&Path>) -> bool {
 
 /// Returns whether the port replies to `PING`. An error reply counts, because the check has no key
 /// to log in with.
-fn answers(port: SocketAddr) -> bool {
+fn replies_to_ping(port: SocketAddr) -> bool {
     let ask = |mut stream: TcpStream| {
         stream.set_read_timeout(Some(TIMEOUT))?;
         stream.write_all(b"*1\r\n$4\r\nPING\r\n")?;
@@ -95,12 +98,12 @@ fn answers(port: SocketAddr) -> bool {
 }
 
 /// Checks that the data directory's first load balancer is ready for clients.
-fn serves(data_dir: &DataDir) -> CommandResult {
+fn check_lb_ready(data_dir: &DataDir) -> CommandResult {
     let lbs = data_dir.load_balancers()?;
     let (_, lb) = lbs.first().context("the load balancer does not serve yet")?;
-    let key = ClusterKey::load(&data_dir.key_file()).map_err(Failure::usage_of)?;
+    let key = ClusterKey::load(&data_dir.key_file()).map_err(Failure::usage_from_error)?;
     let access = Access::default().or(Access::by_key(&key));
-    let peer = query::wait_for(client::status::ask(lb.client, TIMEOUT, &access))?;
+    let peer = query::block_on(client::status::ask(lb.client, TIMEOUT, &access))?;
     let status = peer.and_then(client::status::Peer::load_balancer).map_err(Failure::refused)?;
-    readiness::balancer(&status).map_err(|not| Failure::refused(not.why))
+    readiness::check_balancer(&status).map_err(|not| Failure::refused(not.why))
 }

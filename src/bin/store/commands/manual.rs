@@ -31,7 +31,7 @@ pub(crate) fn pages(args: &ManArgs) -> CommandResult {
     };
     let written =
         write().with_context(|| format!("cannot write manual pages to {}", dir.display()));
-    written.map_err(Failure::usage_of)?;
+    written.map_err(Failure::usage_from_error)?;
     say!("The manual pages are in {0}: `man {0}/store.1`", dir.display());
     Ok(())
 }

@@ -8,6 +8,6 @@ use crate::command_line::RemoveLbArgs;
 
 /// Runs `store removelb`.
 pub(crate) fn run(args: &RemoveLbArgs) -> CommandResult {
-    say!("{}.", orders::order(&args.cluster, &Order::RemoveLb { name: args.name.clone() })?);
+    say!("{}.", orders::send_order(&args.cluster, &Order::RemoveLb { name: args.name.clone() })?);
     Ok(())
 }

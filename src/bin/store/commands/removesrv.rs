@@ -7,9 +7,9 @@ use cluster::control::{Order, OrderOutcome};
 use cluster::ids::FolderId;
 use host::data_dir::{DataDir, Node};
 use host::operator::Cluster;
-use host::operator::orders::{self, OrderChannel, RETRY_AFTER, ordered};
+use host::operator::orders::{self, OrderChannel, RETRY_INTERVAL, server_name_for_order};
 use host::output::{CommandResult, Failure, complain};
-use storage::identity::Folder;
+use storage::identity::ServerDir;
 use tokio::time::{Instant, sleep};
 
 use crate::command_line::RemoveArgs;
@@ -31,7 +31,7 @@ pub(crate) fn run(args: &RemoveArgs) -> CommandResult {
             |server: String, only_look| Order::Remove { server, force: args.force, only_look };
         // The first request only looks up the server's id. If the reply to a removal were lost, a
         // retry by name could remove a different server that has the same name.
-        let mut order = removal(ordered(&args.server), true);
+        let mut order = removal(server_name_for_order(&args.server), true);
         let mut removed: Option<(String, Option<FolderId>)> = None;
         loop {
             match channel.ask(&order).await? {
@@ -41,12 +41,14 @@ pub(crate) fn run(args: &RemoveArgs) -> CommandResult {
                 OrderOutcome::Removes { id, name, folder } => {
                     order = removal(format!("#{id}"), false);
                     if removed.is_some() {
-                        channel.wait(&format!("the removal of {name} is being committed")).await?;
+                        channel
+                            .wait_before_retry(&format!("the removal of {name} is being committed"))
+                            .await?;
                     }
                     removed = Some((name, Some(folder)));
                 }
                 OrderOutcome::Pending(why) | OrderOutcome::HandsOver(why) => {
-                    channel.wait(&why).await?;
+                    channel.wait_before_retry(&why).await?;
                 }
 
                 // The server is removed, but its process is still running.
@@ -87,7 +89,7 @@ pub(crate) fn run(args: &RemoveArgs) -> CommandResult {
 /// Returns the node in the data directory that has the given `FolderId`, if any.
 fn node_of(data_dir: &DataDir, folder: FolderId) -> Option<Node> {
     let is_it = |node: &Node| {
-        let identity = Folder::look(&node.dir).ok().flatten();
+        let identity = ServerDir::read_identity(&node.dir).ok().flatten();
         identity.is_some_and(|identity| identity.folder == folder)
     };
     data_dir.nodes().ok()?.into_iter().find(is_it)
@@ -107,13 +109,13 @@ async fn wait_for_exit(
     host: Option<IpAddr>,
 ) -> String {
     let deadline = Instant::now() + EXIT_TIMEOUT;
-    channel.until = deadline;
+    channel.deadline = deadline;
     let node = folder.and_then(|folder| node_of(data_dir, folder));
     loop {
-        let local_pid = node.as_ref().and_then(Node::running);
+        let local_pid = node.as_ref().and_then(Node::running_pid);
         // If there is no reply, rely on the local directory alone.
         let lb_sees_it = matches!(channel.ask(order).await, Ok(OrderOutcome::Stops(_)));
-        let is_last_attempt = Instant::now() + RETRY_AFTER >= deadline;
+        let is_last_attempt = Instant::now() + RETRY_INTERVAL >= deadline;
         // The process normally records its removal as it exits, but not if it hangs or had already
         // exited.
         if (local_pid.is_none() || is_last_attempt)
@@ -140,6 +142,6 @@ async fn wait_for_exit(
                      as it responds again."
             );
         }
-        sleep(RETRY_AFTER).await;
+        sleep(RETRY_INTERVAL).await;
     }
 }

@@ -8,6 +8,6 @@ use crate::command_line::ClusterArgs;
 
 /// Runs `store reset-time`.
 pub(crate) fn run(args: &ClusterArgs) -> CommandResult {
-    say!("{}.", orders::order(args, &Order::ResetTime)?);
+    say!("{}.", orders::send_order(args, &Order::ResetTime)?);
     Ok(())
 }

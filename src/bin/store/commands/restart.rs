@@ -17,13 +17,13 @@
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-use cluster::readiness::{self, LOOK_WITHIN, NO_ANSWER};
+use cluster::readiness::{self, CHECK_TIMEOUT, NO_REPLY};
 use cluster::status::{Status, Vote};
 use config::Config;
 use config::options::LOG_FORMAT;
 use config::values::LogFormat;
 use host::data_dir::{DataDir, Node, Settings};
-use host::node::preflight::Claimed;
+use host::node::preflight::ClaimedAddresses;
 use host::operator::{Cluster, access, query};
 use host::output::{CommandResult, Failure, complain, say};
 use host::process::handover::Keeper;
@@ -36,7 +36,7 @@ use super::start::{self, CheckedNode};
 use crate::command_line::RestartArgs;
 
 /// The interval between checks of the cluster.
-const POLL: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// How long the command waits before it reports what it is waiting for.
 const NOTICE_AFTER: Duration = Duration::from_secs(2);
@@ -44,7 +44,7 @@ const NOTICE_AFTER: Duration = Duration::from_secs(2);
 /// Runs `store restart`. `changed` holds the options that the nodes should change.
 pub(crate) fn run(args: &RestartArgs, changed: &Config) -> CommandResult {
     let data_dir = DataDir::at(&changed.dir())?;
-    let named = start::find(&data_dir, &args.names)?;
+    let named = start::find_nodes(&data_dir, &args.names)?;
     if data_dir.nodes()?.is_empty() {
         let dir = data_dir.dir().display();
         return Err(Failure::usage(format!(
@@ -54,10 +54,10 @@ pub(crate) fn run(args: &RestartArgs, changed: &Config) -> CommandResult {
     let supervisor = Supervisor::lock(&data_dir)?;
 
     // Validate all nodes before stopping any. Each keeps its current log format.
-    let nodes = if args.all { running(&data_dir)? } else { named };
+    let nodes = if args.all { running_nodes(&data_dir)? } else { named };
     let formats = nodes.iter().map(background_format).collect::<CommandResult<Vec<_>>>()?;
-    let mut remaining = CheckedNode::all(&data_dir, nodes, changed)?;
-    let mut claimed = Claimed::default();
+    let mut remaining = CheckedNode::check_all(&data_dir, nodes, changed)?;
+    let mut claimed = ClaimedAddresses::default();
     for (checked, format) in remaining.iter_mut().zip(formats) {
         checked.check_restart(&data_dir, &mut claimed)?;
         format.inspect(|it| checked.changed.set(LOG_FORMAT, *it));
@@ -65,16 +65,16 @@ pub(crate) fn run(args: &RestartArgs, changed: &Config) -> CommandResult {
     let restart = Restart { supervisor, args };
     let mut done = Vec::new();
     while !remaining.is_empty() {
-        let mut next = vec![remaining.remove(restart.next(&remaining))];
+        let mut next = vec![remaining.remove(restart.next_index(&remaining))];
 
         // If the process runs a different binary, restart all of its nodes together, so that it can
         // re-execute.
-        if let Some(pid) = next[0].node.running().filter(|pid| !program::is_run_by(*pid)) {
-            next.extend(remaining.extract_if(.., |it| it.node.running() == Some(pid)));
+        if let Some(pid) = next[0].node.running_pid().filter(|pid| !program::is_run_by(*pid)) {
+            next.extend(remaining.extract_if(.., |it| it.node.running_pid() == Some(pid)));
             // Stop the load balancer first, because it needs the server for its last requests.
             next.sort_by_key(|it| !it.is_lb());
         }
-        restart.together(&next).map_err(|failure| {
+        restart.restart_group(&next).map_err(|failure| {
             let names: Vec<_> = remaining.iter().map(|checked| &*checked.node.name).collect();
             let rest = match names.is_empty() {
                 true => String::new(),
@@ -90,9 +90,9 @@ pub(crate) fn run(args: &RestartArgs, changed: &Config) -> CommandResult {
 
 /// Returns the running nodes. Stopped nodes stay down, because they may have been stopped on
 /// purpose.
-fn running(data_dir: &DataDir) -> CommandResult<Vec<Node>> {
+fn running_nodes(data_dir: &DataDir) -> CommandResult<Vec<Node>> {
     let (running, down): (Vec<_>, Vec<_>) =
-        data_dir.nodes()?.into_iter().partition(|node| node.running().is_some());
+        data_dir.nodes()?.into_iter().partition(|node| node.running_pid().is_some());
     if running.is_empty() {
         let dir = data_dir.dir().display();
         return Err(Failure::refused(format!(
@@ -100,7 +100,7 @@ fn running(data_dir: &DataDir) -> CommandResult<Vec<Node>> {
         )));
     }
     for node in down {
-        let is_not_member = matches!(node.readable_settings(), Some(Settings::Server(server))
+        let is_not_member = matches!(node.settings_or_warn(), Some(Settings::Server(server))
             if server.removed || !server.registered);
         if !is_not_member {
             say!("{0} is not running, so it is skipped: `store start {0}` starts it.", node.name);
@@ -116,8 +116,8 @@ fn running(data_dir: &DataDir) -> CommandResult<Vec<Node>> {
 /// Fails if the node runs under an external supervisor, which would lose track of it or start a
 /// second instance.
 fn background_format(node: &Node) -> CommandResult<Option<LogFormat>> {
-    let Some(pid) = node.running() else { return Ok(None) };
-    if let Some(why) = node.elsewhere(pid) {
+    let Some(pid) = node.running_pid() else { return Ok(None) };
+    if let Some(why) = node.explain_foreign_holder(pid) {
         return Err(Failure::refused(why));
     }
     if lifeline::is_hosted(&node.dir, pid) {
@@ -159,19 +159,19 @@ impl Restart<'_> {
     /// Fetches the cluster's status from a load balancer, or else from the servers.
     fn status(&self) -> Result<Status, String> {
         let cluster =
-            Cluster::of_folder(self.supervisor.data_dir).map_err(|failure| failure.message)?;
-        cluster.status().or_else(|why| cluster.of_servers().ok().flatten().ok_or(why))
+            Cluster::from_data_dir(self.supervisor.data_dir).map_err(|failure| failure.message)?;
+        cluster.status().or_else(|why| cluster.status_from_servers().ok().flatten().ok_or(why))
     }
 
     /// Returns the index in `remaining` of the node to restart next. Stopped nodes come first,
     /// because starting them strengthens the majority.
-    fn next(&self, remaining: &[CheckedNode]) -> usize {
+    fn next_index(&self, remaining: &[CheckedNode]) -> usize {
         let status = self.status().ok();
         let leader = status.as_ref().and_then(Status::leader).map(|leader| leader.peer);
 
         // The lowest rank goes first: stopped load balancers, stopped servers, followers, the
         // leader, and finally running load balancers.
-        let rank = |checked: &CheckedNode| match checked.node.running() {
+        let rank = |checked: &CheckedNode| match checked.node.running_pid() {
             None => (false, !checked.is_lb(), false),
             Some(_) => (true, checked.is_lb(), Some(checked.settings.peer()) == leader),
         };
@@ -179,15 +179,16 @@ impl Restart<'_> {
     }
 
     /// Restarts one node, or both nodes of a shared process.
-    fn together(&self, nodes: &[CheckedNode]) -> CommandResult {
+    fn restart_group(&self, nodes: &[CheckedNode]) -> CommandResult {
         // If the cluster has no leader, a restarted node cannot become ready, so do not insist on
         // that below.
         let had_leader = self.status().is_ok_and(|status| status.leader.is_some());
-        for checked in
-            nodes.iter().filter(|it| it.node.running().is_some() && !it.is_lb() && !self.args.force)
+        for checked in nodes
+            .iter()
+            .filter(|it| it.node.running_pid().is_some() && !it.is_lb() && !self.args.force)
         {
             let name = &checked.node.name;
-            self.wait(|| self.can_spare(checked)).map_err(|why| {
+            self.poll_until(|| self.can_spare(checked)).map_err(|why| {
                 Failure::refused(format!(
                     "{name} is not restarted: {why}. Add --force to restart it anyway; \
                          clients then wait until it is back."
@@ -201,7 +202,7 @@ impl Restart<'_> {
         let keeper = Keeper::start(dir).inspect_err(|error| {
             complain!("store: warning: {name} refuses clients while it restarts: {error}");
         });
-        nodes.iter().try_for_each(|it| stop::end(Process::of(it.node.clone())))?;
+        nodes.iter().try_for_each(|it| stop::stop_processes(Process::of(it.node.clone())))?;
         let began = Instant::now();
         if nodes.len() > 1 {
             one_process::upgrade(self.supervisor.data_dir)?;
@@ -214,7 +215,7 @@ impl Restart<'_> {
 
     fn await_ready(&self, checked: &CheckedNode, began: Instant) -> CommandResult {
         let name = &checked.node.name;
-        self.wait(|| is_back(checked)).map_err(|why| {
+        self.poll_until(|| check_restarted(checked)).map_err(|why| {
             let log = checked.node.log_path();
             Failure::unreachable(format!("{name} is not ready: {why}; its log: {}", log.display()))
         })?;
@@ -226,9 +227,11 @@ impl Restart<'_> {
     fn can_spare(&self, checked: &CheckedNode) -> Result<(), Blocked> {
         let status = self.status().map_err(Blocked::Temporarily)?;
         let own_ip = checked.settings.client().ip();
-        majority_without(&status, checked.settings.peer(), |client| match client.ip() == own_ip {
-            true => ready(client),
-            false => self.ready_elsewhere(client, &status),
+        check_majority_without(&status, checked.settings.peer(), |client| {
+            match client.ip() == own_ip {
+                true => check_ready(client),
+                false => self.check_remote_ready(client, &status),
+            }
         })?;
         if status.leader().is_some_and(|leader| leader.peer == checked.settings.peer()) {
             say!("{} leads, and hands over first.", checked.node.name);
@@ -240,24 +243,24 @@ impl Restart<'_> {
     /// hosts need to open only their UDP ports to each other. If the server does not reply, this
     /// waits for a fresh cluster status, and checks that the server has reached the commit index
     /// that the leader had in `before`.
-    fn ready_elsewhere(&self, client: SocketAddr, before: &Status) -> Result<(), String> {
+    fn check_remote_ready(&self, client: SocketAddr, before: &Status) -> Result<(), String> {
         let asked = Instant::now();
-        let why = match ready(client) {
-            Err(why) if why.starts_with(NO_ANSWER) => why,
+        let why = match check_ready(client) {
+            Err(why) if why.starts_with(NO_REPLY) => why,
             answer => return answer,
         };
         let Some(leader) = before.leader().and_then(|it| it.said.as_ref()) else { return Err(why) };
-        std::thread::sleep(LOOK_WITHIN.saturating_sub(asked.elapsed()));
+        std::thread::sleep(CHECK_TIMEOUT.saturating_sub(asked.elapsed()));
         let is_ready = self.status()?.servers.values().any(|server| {
             (server.client, server.vote) == (client, Some(Vote::Voter))
-                && readiness::is_reported_ready(server, leader.commit_index, LOOK_WITHIN)
+                && readiness::is_reported_ready(server, leader.commit_index, CHECK_TIMEOUT)
         });
         if is_ready { Ok(()) } else { Err(why) }
     }
 
     /// Polls `check` until it succeeds, fails permanently or times out. The error is the last
     /// reason for being blocked.
-    fn wait(&self, check: impl Fn() -> Result<(), Blocked>) -> Result<(), String> {
+    fn poll_until(&self, check: impl Fn() -> Result<(), Blocked>) -> Result<(), String> {
         let began = Instant::now();
         let timeout = self.args.shared.wait;
         let mut has_reported_wait = false;
@@ -270,33 +273,33 @@ impl Restart<'_> {
             if began.elapsed() > NOTICE_AFTER && !std::mem::replace(&mut has_reported_wait, true) {
                 complain!("store: {why}; waiting up to {} s", timeout.as_secs());
             }
-            std::thread::sleep(POLL);
+            std::thread::sleep(POLL_INTERVAL);
         }
     }
 }
 
 /// Asks the server at the given client address whether it is ready.
-fn ready(client: SocketAddr) -> Result<(), String> {
+fn check_ready(client: SocketAddr) -> Result<(), String> {
     let access = access::access();
-    query::wait_for(client::status::ready(client, &access)).map_err(|failure| failure.message)?
+    query::block_on(client::status::ready(client, &access)).map_err(|failure| failure.message)?
 }
 
 /// Checks whether a restarted node is ready. Its address is read again, because the configuration
 /// file may have changed it.
-fn is_back(checked: &CheckedNode) -> Result<(), Blocked> {
-    if checked.node.running().is_none() {
+fn check_restarted(checked: &CheckedNode) -> Result<(), Blocked> {
+    if checked.node.running_pid().is_none() {
         return Err(Blocked::Permanently("it has exited".to_owned()));
     }
-    let client = checked.node.readable_settings().as_ref().unwrap_or(&checked.settings).client();
+    let client = checked.node.settings_or_warn().as_ref().unwrap_or(&checked.settings).client();
     if !checked.is_lb() {
-        return ready(client).map_err(Blocked::Temporarily);
+        return check_ready(client).map_err(Blocked::Temporarily);
     }
     let status = query::status(&[client]).map_err(Blocked::Temporarily)?;
-    readiness::balancer(&status).map_err(|not| Blocked::Temporarily(not.why))
+    readiness::check_balancer(&status).map_err(|not| Blocked::Temporarily(not.why))
 }
 
 /// Checks that the ready voters form a majority without the server at `peer`.
-fn majority_without(
+fn check_majority_without(
     status: &Status,
     peer: SocketAddr,
     ready: impl Fn(SocketAddr) -> Result<(), String>,
@@ -354,7 +357,7 @@ mod tests {
             true => Err("it is down".to_owned()),
             false => Ok(()),
         };
-        match majority_without(&status, at(1), ready) {
+        match check_majority_without(&status, at(1), ready) {
             Ok(()) => "now",
             Err(Blocked::Temporarily(_)) => "later",
             Err(Blocked::Permanently(_)) => "never",

@@ -7,7 +7,7 @@ use std::time::Duration;
 use config::options::LOG_FORMAT;
 use config::{Config, Definition, NodeKind, Origin, Record};
 use host::data_dir::{DataDir, Node, ServerSettings, Settings, owner};
-use host::node::preflight::{Claimed, Needs};
+use host::node::preflight::{ClaimedAddresses, StartRequirements};
 use host::node::server;
 use host::operator::hosts;
 use host::output::{CommandResult, Failure, say};
@@ -18,16 +18,16 @@ use crate::command_line::StartArgs;
 /// Runs `store start`. `changed` holds the options that the nodes should change.
 pub(crate) fn run(args: &StartArgs, changed: &Config) -> CommandResult {
     let data_dir = DataDir::at(&changed.dir())?;
-    let nodes = find(&data_dir, &args.names)?;
+    let nodes = find_nodes(&data_dir, &args.names)?;
     let supervisor = Supervisor::lock(&data_dir)?;
-    let mut checked = CheckedNode::all(&data_dir, nodes, changed)?;
+    let mut checked = CheckedNode::check_all(&data_dir, nodes, changed)?;
     // Start the load balancers first, because servers register with them.
     checked.sort_by_key(|checked| !checked.is_lb());
     let mut failures = Vec::new();
     for checked in &checked {
         let name = &checked.node.name;
-        match checked.node.running() {
-            Some(pid) if typed(changed).next().is_some() => {
+        match checked.node.running_pid() {
+            Some(pid) if command_line_options(changed).next().is_some() => {
                 failures.push(Failure::refused(format!(
                     "{name} is already running (pid {pid}) with its previous options: to \
                          change them, pass the same options to `store restart {name}`"
@@ -38,18 +38,19 @@ pub(crate) fn run(args: &StartArgs, changed: &Config) -> CommandResult {
             None => failures.extend(checked.start(&supervisor, args.shared.wait).err()),
         }
     }
-    let message = Failure::messages(&failures);
+    let message = Failure::join_messages(&failures);
     failures.into_iter().next().map_or(Ok(()), |first| Err(Failure { message, ..first }))
 }
 
 /// Iterates over the node options that were given on the command line.
-fn typed(options: &Config) -> impl Iterator<Item = &'static Definition> {
-    let typed = options.iter().filter(|(_, value)| value.origin == Origin::Typed).map(|(it, _)| it);
-    typed.filter(|it| it.is_of(NodeKind::Server) || it.is_of(NodeKind::LoadBalancer))
+fn command_line_options(options: &Config) -> impl Iterator<Item = &'static Definition> {
+    let typed =
+        options.iter().filter(|(_, value)| value.origin == Origin::CommandLine).map(|(it, _)| it);
+    typed.filter(|it| it.applies_to(NodeKind::Server) || it.applies_to(NodeKind::LoadBalancer))
 }
 
 /// Looks up the named nodes, dropping duplicates.
-pub(super) fn find(data_dir: &DataDir, names: &[String]) -> CommandResult<Vec<Node>> {
+pub(super) fn find_nodes(data_dir: &DataDir, names: &[String]) -> CommandResult<Vec<Node>> {
     let mut nodes = Vec::new();
     for name in names {
         let node = hosts::find_node(data_dir, name)?;
@@ -71,12 +72,13 @@ pub(super) struct CheckedNode {
 
 impl CheckedNode {
     /// Checks that all `nodes` can start with the `changed` options. Nothing is started or stopped.
-    pub(super) fn all(
+    pub(super) fn check_all(
         data_dir: &DataDir,
         nodes: Vec<Node>,
         changed: &Config,
     ) -> CommandResult<Vec<CheckedNode>> {
-        if let Some(option) = typed(changed).find(|it| it.is_exclusive).filter(|_| nodes.len() > 1)
+        if let Some(option) =
+            command_line_options(changed).find(|it| it.is_exclusive).filter(|_| nodes.len() > 1)
         {
             let option = option.name;
             return Err(Failure::usage(format!(
@@ -86,21 +88,24 @@ impl CheckedNode {
         let mut all = Vec::<CheckedNode>::new();
         let several = nodes.len() > 1;
         for node in nodes {
-            let settings = settings(&node)?;
+            let settings = startable_settings(&node)?;
             // As with `store up`, exclusive options such as ports go to the first load balancer.
             let is_lb = matches!(settings, Settings::LoadBalancer(_));
             let is_first = !several || (is_lb && !all.iter().any(CheckedNode::is_lb));
             let mut changed = changed.for_node(settings.kind(), is_first);
             changed.set(LOG_FORMAT, settings.options().map(Record::log_format).unwrap_or_default());
             let checked = CheckedNode { node, settings, changed };
-            checked.check(data_dir).map_err(|failure| checked.refusal(failure))?;
+            checked.check(data_dir).map_err(|failure| checked.with_start_context(failure))?;
             all.push(checked);
         }
-        if let Some(option) =
-            typed(changed).find(|option| !all.iter().any(|it| option.is_of(it.settings.kind())))
+        if let Some(option) = command_line_options(changed)
+            .find(|option| !all.iter().any(|it| option.applies_to(it.settings.kind())))
         {
-            let kind =
-                if option.is_of(NodeKind::LoadBalancer) { "load balancers" } else { "servers" };
+            let kind = if option.applies_to(NodeKind::LoadBalancer) {
+                "load balancers"
+            } else {
+                "servers"
+            };
             let option = option.name;
             return Err(Failure::usage(format!(
                 "--{option} is an option of {kind}: name only nodes of that kind"
@@ -116,7 +121,7 @@ impl CheckedNode {
     /// Checks the owner of the node's directory, the presence of the cluster key, and the user
     /// file, TLS files and Unix socket of the node's client port.
     fn check(&self, data_dir: &DataDir) -> CommandResult {
-        owner::expect_own(&self.node.dir)?;
+        owner::ensure_owned(&self.node.dir)?;
         if !data_dir.key_file().exists() {
             return Err(Failure::usage(format!(
                 "there is no cluster key at {}; STORE_KEY_FILE names another file",
@@ -128,17 +133,21 @@ impl CheckedNode {
 
     /// Runs the remaining checks that could make the start fail, so that a running node is not
     /// stopped in vain.
-    pub(super) fn check_restart(&self, data_dir: &DataDir, claimed: &mut Claimed) -> CommandResult {
+    pub(super) fn check_restart(
+        &self,
+        data_dir: &DataDir,
+        claimed: &mut ClaimedAddresses,
+    ) -> CommandResult {
         let checked =
             self.needs(data_dir)?.check_restart(data_dir, (&self.node, &self.settings), claimed);
-        checked.map_err(|failure| self.refusal(failure))
+        checked.map_err(|failure| self.with_start_context(failure))
     }
 
-    fn needs(&self, data_dir: &DataDir) -> CommandResult<Needs> {
-        Needs::of(self.settings.kind(), &self.changed, data_dir, &self.node)
+    fn needs(&self, data_dir: &DataDir) -> CommandResult<StartRequirements> {
+        StartRequirements::of(self.settings.kind(), &self.changed, data_dir, &self.node)
     }
 
-    fn refusal(&self, mut failure: Failure) -> Failure {
+    fn with_start_context(&self, mut failure: Failure) -> Failure {
         failure.message = format!(
             "{} could not start: {}\nNothing was changed.",
             self.node.name, failure.message
@@ -168,7 +177,7 @@ impl CheckedNode {
 
 /// Returns a node's settings, or fails if `store start` and `store restart` may not start that
 /// node.
-fn settings(node: &Node) -> CommandResult<Settings> {
+fn startable_settings(node: &Node) -> CommandResult<Settings> {
     let name = &node.name;
     let why = match node.settings()? {
         Some(Settings::Server(server)) if server.removed => format!(

@@ -15,17 +15,17 @@ pub(crate) fn run(args: &StopArgs) -> CommandResult {
     let mut found = find();
     if !matches!(found, Ok(Some(_))) && data_dir.lock_file().exists() {
         // Another command may be starting the node, so wait for it and look again.
-        let _lock = CommandLock::wait(&data_dir)?;
+        let _lock = CommandLock::acquire(&data_dir)?;
         found = find();
     }
     let found = found?;
 
     // Tell a foreground supervisor first, so that it does not restart the node.
-    lifeline::tell(data_dir.dir(), &Greeting::Stop(args.name.clone()));
+    lifeline::send_request(data_dir.dir(), &Greeting::Stop(args.name.clone()));
     if found.is_none() {
         say!("{} is not running.", args.name);
     }
-    stop::end(found)?;
+    stop::stop_processes(found)?;
 
     // A stopping node saves the acknowledgements of blocking pops that it could not deliver.
     if let pops @ 1.. = frontend::unsent_acks(&data_dir.find(&args.name)?.dir).len() {

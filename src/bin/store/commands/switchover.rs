@@ -3,14 +3,19 @@
 use std::time::Instant;
 
 use cluster::control::{Order, OrderOutcome};
-use host::operator::orders::{self, OrderChannel, RETRY_AFTER};
+use host::operator::orders::{self, OrderChannel, RETRY_INTERVAL};
 use host::output::{CommandResult, Failure, complain};
 
 use crate::command_line::SwitchoverArgs;
 
 /// Runs `store switchover`. The order is sent repeatedly to learn the leader's progress.
 pub(crate) fn run(args: &SwitchoverArgs) -> CommandResult {
-    let to = args.servers.iter().flat_map(|list| list.split(',')).map(orders::ordered).collect();
+    let to = args
+        .servers
+        .iter()
+        .flat_map(|list| list.split(','))
+        .map(orders::server_name_for_order)
+        .collect();
     let order = Order::Switchover { to, force: args.force };
     let began = Instant::now();
     let mut printed_states: Vec<String> = Vec::new();
@@ -20,7 +25,7 @@ pub(crate) fn run(args: &SwitchoverArgs) -> CommandResult {
         let mut may_resume = false;
         let result = orders::run(&args.cluster, async |mut channel: OrderChannel| {
             loop {
-                channel.renew();
+                channel.reset_deadline();
                 let outcome = channel.ask(&order).await?;
                 may_resume = false;
                 let state = match outcome {
@@ -42,7 +47,7 @@ pub(crate) fn run(args: &SwitchoverArgs) -> CommandResult {
                     printed_states.push(state);
                 }
                 may_resume = true;
-                tokio::time::sleep(RETRY_AFTER).await;
+                tokio::time::sleep(RETRY_INTERVAL).await;
             }
         });
         if !may_resume {

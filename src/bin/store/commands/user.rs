@@ -30,7 +30,7 @@ pub(crate) fn run(args: &UserArgs) -> CommandResult {
         settings.users().filter(|user| user.name == name.as_bytes()).collect();
     let (logins, outcome) = match args.action {
         UserAction::List => {
-            list(&settings, args.json);
+            print_users(&settings, args.json);
             return Ok(());
         }
         _ if settings.acl_users(settings.redis_conf()).any(|it| it.0 == name) => {
@@ -51,7 +51,7 @@ pub(crate) fn run(args: &UserArgs) -> CommandResult {
         UserAction::Remove => (Vec::new(), "is removed, and its connections are closed".to_owned()),
         // These actions keep the existing password. For a user from the auth file, that would copy
         // the password into the cluster, where it would keep working after its line is deleted.
-        _ if keeps_a_password(args) && !settings.overrides_user(name.as_bytes()) => {
+        _ if keeps_existing_password(args) && !settings.overrides_user(name.as_bytes()) => {
             return Err(Failure::refused(format!(
                 "{name} comes from --auth-file, so change it there: the user's line sets \
                      the permissions, and a second line adds a second password"
@@ -101,10 +101,10 @@ fn change_acl_user(args: &UserArgs, name: &str, settings: &ClusterSettings) -> C
         (UserAction::Remove, _) => {
             (DELETED_USER.to_owned(), "is removed, and its connections are closed")
         }
-        (UserAction::Passwd, Some(mut user)) if !keeps_a_password(args) && !is_of_file => {
+        (UserAction::Passwd, Some(mut user)) if !keeps_existing_password(args) && !is_of_file => {
             user.passwords.clear();
-            user.add_password(Password::Salted(password(args, name)?));
-            (format!("{ACL_USER}{}", user.stored()), "has a new password")
+            user.add_password(Password::Salted(read_password_hash(args, name)?));
+            (format!("{ACL_USER}{}", user.to_stored()), "has a new password")
         }
         _ => {
             return Err(Failure::refused(format!(
@@ -136,7 +136,7 @@ fn check_options(args: &UserArgs) -> CommandResult {
     Err(Failure::usage(why))
 }
 
-fn keeps_a_password(args: &UserArgs) -> bool {
+fn keeps_existing_password(args: &UserArgs) -> bool {
     args.action == UserAction::Set || args.keep_old || args.drop_old
 }
 
@@ -170,7 +170,7 @@ fn with_password(
     if args.drop_old {
         return Ok((vec![current], "has only its newest password".to_owned()));
     }
-    let new = StoredUser { password: password(args, name)?, ..current.clone() };
+    let new = StoredUser { password: read_password_hash(args, name)?, ..current.clone() };
     Ok(match args.keep_old {
         true => (vec![new, current], format!("has two passwords: {drop_hint}")),
         false => (vec![new], "has a new password".to_owned()),
@@ -183,18 +183,20 @@ fn new_user(args: &UserArgs, name: &str) -> CommandResult<StoredUser> {
         return Err(Failure::usage(why));
     }
     let prefix = args.prefix.clone().unwrap_or_default().into_bytes();
-    let password = password(args, name)?;
+    let password = read_password_hash(args, name)?;
     Ok(StoredUser { name: name.into(), prefix, writes: !args.read_only, password })
 }
 
 /// Reads the password for `name` from the file, the terminal or standard input, and hashes it.
-fn password(args: &UserArgs, name: &str) -> CommandResult<PasswordHash> {
+fn read_password_hash(args: &UserArgs, name: &str) -> CommandResult<PasswordHash> {
     let text = match &args.password_file {
-        Some(file) => text_file::read(file).map_err(Failure::usage_of)?,
+        Some(file) => text_file::read(file).map_err(Failure::usage_from_error)?,
         None if stdin().is_terminal() => {
             let typed = rpassword::prompt_password(format!("Password for {name}: "))
-                .map_err(Failure::usage_of)?;
-            if typed != rpassword::prompt_password("Once more: ").map_err(Failure::usage_of)? {
+                .map_err(Failure::usage_from_error)?;
+            if typed
+                != rpassword::prompt_password("Once more: ").map_err(Failure::usage_from_error)?
+            {
                 return Err(Failure::usage("the two passwords differ: nothing was changed"));
             }
             typed.into_bytes()
@@ -204,7 +206,7 @@ fn password(args: &UserArgs, name: &str) -> CommandResult<PasswordHash> {
             stdin()
                 .take(4 * MAX_LOGIN_BYTES as u64)
                 .read_to_end(&mut text)
-                .map_err(Failure::usage_of)?;
+                .map_err(Failure::usage_from_error)?;
             text
         }
     };
@@ -220,7 +222,7 @@ fn password(args: &UserArgs, name: &str) -> CommandResult<PasswordHash> {
     Ok(PasswordHash::new(password, &rand::random::<[u8; 16]>()))
 }
 
-fn list(settings: &ClusterSettings, json: bool) {
+fn print_users(settings: &ClusterSettings, json: bool) {
     let mut users: Vec<_> = settings.users().collect();
     users.sort_by(|one, other| one.name.cmp(&other.name));
 

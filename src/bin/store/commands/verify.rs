@@ -3,14 +3,14 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use config::values::data_folder;
-use host::data_dir::{DataDir, Node, Settings, is_folder};
+use config::values::resolve_data_dir;
+use host::data_dir::{DataDir, Node, Settings, is_dir};
 use host::output::{CommandResult, Failure, emit, say, table};
 use serde_json::json;
 use tools::backup::repository::{Location, Repository};
 use tools::inspect::verify::{self, Finding, Health};
 
-use super::server_files::Files;
+use super::server_files::ServerFiles;
 use crate::command_line::VerifyArgs;
 
 /// Advice about damaged files.
@@ -25,7 +25,7 @@ const UNREADABLE_ADVICE: &str =
 /// The findings about one server or backup.
 struct Report {
     path: String,
-    running: Option<u32>,
+    running_pid: Option<u32>,
     findings: Vec<Finding>,
 }
 
@@ -33,7 +33,7 @@ struct Report {
 pub(crate) fn run(args: &VerifyArgs) -> CommandResult {
     let mut reports = Vec::new();
     for path in &args.paths {
-        verify_path(&super::server_files::named(path, &args.data_dir), &mut reports)?;
+        verify_path(&super::server_files::resolve_node_name(path, &args.data_dir), &mut reports)?;
     }
     let findings = reports.iter().flat_map(|report| &report.findings);
     let bad = findings.filter(|finding| finding.health != Health::Well);
@@ -68,10 +68,10 @@ pub(crate) fn run(args: &VerifyArgs) -> CommandResult {
 /// Verifies whatever is at `path`: a bucket or a directory of scheduled backups, a backup file, a
 /// server's directory, or a data directory. Appends the results to `reports`.
 fn verify_path(path: &Path, reports: &mut Vec<Report>) -> CommandResult {
-    let path = &match super::server_files::place(path)? {
-        Location::Folder(path) => path,
+    let path = &match super::server_files::parse_location(path)? {
+        Location::Dir(path) => path,
         bucket @ Location::Bucket { .. } => {
-            let report = of_backups(&bucket)?;
+            let report = verify_repository(&bucket)?;
             reports
                 .push(report.ok_or_else(|| Failure::usage(format!("{bucket} holds no backup")))?);
             return Ok(());
@@ -80,31 +80,31 @@ fn verify_path(path: &Path, reports: &mut Vec<Report>) -> CommandResult {
     let shown = path.display().to_string();
     if path.is_file() {
         let findings = verify::backup_file(path);
-        reports.push(Report { path: shown, running: None, findings });
+        reports.push(Report { path: shown, running_pid: None, findings });
         return Ok(());
     }
-    if !is_folder(path)? {
+    if !is_dir(path)? {
         return Err(Failure::usage(format!(
             "{shown} does not exist: give a server's directory, a data directory or a \
                  backup"
         )));
     }
-    if let Some(files) = Files::of(path)? {
-        reports.push(of_server(&files));
+    if let Some(files) = ServerFiles::in_dir(path)? {
+        reports.push(verify_server(&files));
         return Ok(());
     }
 
     // The directory may be a data directory, a directory of scheduled backups, or both.
     let before = reports.len();
     for node in DataDir::at(path)?.nodes()? {
-        if let Some(files) = Files::of(&path.join(&node.name))? {
-            reports.push(of_server(&files));
+        if let Some(files) = ServerFiles::in_dir(&path.join(&node.name))? {
+            reports.push(verify_server(&files));
         }
     }
-    reports.extend(of_backups(&Location::Folder(path.to_owned()))?);
+    reports.extend(verify_repository(&Location::Dir(path.to_owned()))?);
     if reports.len() == before {
         // Nothing was found, but the directory may contain a data directory, as Redis's `dir` does.
-        let inner = data_folder(path.clone());
+        let inner = resolve_data_dir(path.clone());
         if inner != *path {
             return verify_path(&inner, reports);
         }
@@ -117,17 +117,18 @@ fn verify_path(path: &Path, reports: &mut Vec<Report>) -> CommandResult {
 }
 
 /// Verifies the scheduled backups at `location`. Returns `None` if there are none.
-fn of_backups(location: &Location) -> CommandResult<Option<Report>> {
-    let findings = Repository::open_patiently(location)?.verify()?;
-    let report = Report { path: location.to_string(), running: None, findings };
+fn verify_repository(location: &Location) -> CommandResult<Option<Report>> {
+    let findings = Repository::open_with_retries(location)?.verify()?;
+    let report = Report { path: location.to_string(), running_pid: None, findings };
     Ok((!report.findings.is_empty()).then_some(report))
 }
 
 /// Verifies a server's data files and its settings files.
-fn of_server(files: &Files) -> Report {
+fn verify_server(files: &ServerFiles) -> Report {
     let node = &files.node;
-    let running = node.running();
-    let mut findings = verify::server(&node.dir, &files.log, &files.keystore, running.is_some());
+    let running_pid = node.running_pid();
+    let mut findings =
+        verify::server(&node.dir, &files.log, &files.keystore, running_pid.is_some());
     for file in node.settings_files() {
         let (health, what) = match Node::read_settings(&file) {
             Ok(None) => continue,
@@ -139,16 +140,16 @@ fn of_server(files: &Files) -> Report {
         };
         findings.push(Finding { file, health, offset: None, entries: None, what });
     }
-    Report { path: node.dir.display().to_string(), running, findings }
+    Report { path: node.dir.display().to_string(), running_pid, findings }
 }
 
 impl Report {
     fn to_json(&self) -> serde_json::Value {
-        json!({ "path": self.path, "running_pid": self.running, "files": self.findings })
+        json!({ "path": self.path, "running_pid": self.running_pid, "files": self.findings })
     }
 
     fn to_text(&self) -> String {
-        let mut text = match self.running {
+        let mut text = match self.running_pid {
             None => format!("{}\n", self.path),
             Some(pid) => format!(
                 "{} is in use by process {pid}: data that it is writing right now is not \

@@ -6,9 +6,9 @@ use std::sync::mpsc::{Receiver, channel};
 use std::time::Duration;
 
 use bytes::{Buf, BufMut, Bytes};
-use frontend::connection::{Ending, Step, Written};
+use frontend::connection::{Ending, Step, WriteProgress};
 use frontend::handler::{Delivery, Handler};
-use frontend::{Batch, ClientAddress, Finished, PortConfig};
+use frontend::{Batch, ClientAddress, FinishedBatch, PortConfig};
 use model::request::Request;
 use model::settings::ClusterSettings;
 use protocol::Protocol;
@@ -37,7 +37,7 @@ const CHANGES: [(&str, &str); 4] = [
 struct Client {
     handler: Handler,
     /// The batch that the service has.
-    batch: Option<(Batch, Receiver<Finished>)>,
+    batch: Option<(Batch, Receiver<FinishedBatch>)>,
     /// The bytes of all replies so far, and the part of them that the socket has taken.
     replied_bytes: usize,
     written_bytes: usize,
@@ -111,7 +111,7 @@ impl Client {
             let bytes = if self.reads { out.len().min(100_000) } else { 0 };
             out.advance(bytes);
             self.written_bytes += bytes;
-            let how = if out.is_empty() { Written::All } else { Written::Blocked };
+            let how = if out.is_empty() { WriteProgress::All } else { WriteProgress::Blocked };
             self.handler.connection_mut().handle_written(now, how);
         }
         if let Some((mut batch, finished)) = self.batch.take_if(|_| rng.chance(500)) {

@@ -16,9 +16,9 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 use std::time::Duration;
 
 use bytes::{Buf, BufMut, BytesMut};
-use frontend::connection::{Ending, Step, Written};
+use frontend::connection::{Ending, Step, WriteProgress};
 use frontend::handler::{Delivery, Handler};
-use frontend::{ClientAddress, Finish, Finished, MAX_PAUSE, PortConfig};
+use frontend::{BatchOrigin, ClientAddress, FinishedBatch, MAX_PAUSE, PortConfig};
 use model::limits::MAX_BATCH_REQUESTS;
 use model::settings::{Change, ClusterSettings, PasswordHash, Source, StoredUser};
 use protocol::Protocol;
@@ -51,10 +51,10 @@ pub(crate) fn play(seed: u64) -> Result<Option<Ending>, Violation> {
     }
 }
 
-struct Origin(Sender<Finished>);
+struct Origin(Sender<FinishedBatch>);
 
-impl Finish for Origin {
-    fn finish(&self, finished: Finished) {
+impl BatchOrigin for Origin {
+    fn finish(&self, finished: FinishedBatch) {
         // The scene may have ended.
         let _ = self.0.send(finished);
     }
@@ -73,7 +73,7 @@ struct Scene {
     has_left: bool,
     service: Service,
     origin: Arc<Origin>,
-    finished: Receiver<Finished>,
+    finished: Receiver<FinishedBatch>,
     /// The socket's buffers, and the size of each.
     requests: BytesMut,
     replies: BytesMut,
@@ -186,11 +186,11 @@ impl Scene {
     }
 
     /// Does what the reply side of a socket does with a finished batch.
-    fn take_back(&mut self, mut finished: Finished) {
+    fn take_back(&mut self, mut finished: FinishedBatch) {
         let fits = finished.out.len() + self.replies.len() <= self.socket_bytes;
         let delivery = if self.protocol.count_refusals(&finished.out) > 0 {
             Delivery::HasRefusals
-        } else if fits && self.handler.may_write_at_once() {
+        } else if fits && self.handler.may_write_directly() {
             self.replies.put(&mut finished.out);
             Delivery::Written
         } else {
@@ -205,7 +205,7 @@ impl Scene {
 
     fn run_connection(&mut self) -> Result<Option<Ending>, Violation> {
         loop {
-            if self.handler.is_batch_out() && (self.has_left || !self.requests.is_empty()) {
+            if self.handler.is_batch_in_flight() && (self.has_left || !self.requests.is_empty()) {
                 self.handler.connection_mut().handle_readable();
             }
             match self.handler.poll(self.now) {
@@ -243,7 +243,7 @@ impl Scene {
         let is_writable = room > 0 || !self.handler.connection().is_blocked();
         let Some(out) = self.handler.output().filter(|_| is_writable) else { return false };
         self.replies.put(Buf::take(&mut *out, room));
-        let how = if out.is_empty() { Written::All } else { Written::Blocked };
+        let how = if out.is_empty() { WriteProgress::All } else { WriteProgress::Blocked };
         self.handler.connection_mut().handle_written(self.now, how);
         true
     }

@@ -97,7 +97,7 @@ fn change(settings: &mut ClusterSettings, rng: &mut Rng) -> (bool, [bool; 2]) {
     let (rules, allowed) = *rng.pick(&RIGHTS);
     let words = login.split(' ').chain(rules.split(' ')).map(str::as_bytes);
     let user = User::new(false).with_rules(words, false).expect("the rules are valid");
-    let value = format!("{ACL_USER}{}", user.stored());
+    let value = format!("{ACL_USER}{}", user.to_stored());
     settings.set_by_client(settings.version() + 1, b"user.default", value.as_bytes());
     (login == "on nopass", allowed)
 }

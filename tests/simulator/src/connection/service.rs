@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use frontend::Batch;
 use model::operation::Operation;
-use model::request::{Kind, Left, Request};
+use model::request::{DeferredCount, Request, RequestKind};
 use model::response::{Refusal, Response};
 
 use crate::oracle::Violation;
@@ -59,9 +59,9 @@ impl Service {
         rng: &mut Rng,
     ) -> Result<(), Violation> {
         let is_forbidden = |request: &&Request| match request.kind() {
-            Kind::Write => !self.may_write,
-            Kind::Read => !self.may_read,
-            Kind::Cluster | Kind::Local => false,
+            RequestKind::Write => !self.may_write,
+            RequestKind::Read => !self.may_read,
+            RequestKind::Cluster | RequestKind::Local => false,
         };
         if let Some(request) = batch.requests.iter().find(is_forbidden) {
             let rule = "a request runs only with the rights that its user has then";
@@ -84,8 +84,10 @@ impl Service {
             return Ok(());
         };
         if rng.chance(200) {
-            batch
-                .leave(Left { requests: rng.below(batch.requests.len() as u64) as usize, keys: 0 });
+            batch.defer(DeferredCount {
+                requests: rng.below(batch.requests.len() as u64) as usize,
+                keys: 0,
+            });
         }
         // Without a leader, all requests have the same fate.
         let refusals = [Refusal::NoLeader, Refusal::Busy, Refusal::OutcomeUnknown];
@@ -99,7 +101,7 @@ impl Service {
             };
             let refusal = rng.chance(failures).then(|| *rng.pick(refusals));
             self.has_refused |= refusal.is_some();
-            let is_executed = !refusal.is_some_and(Refusal::can_be_repeated);
+            let is_executed = !refusal.is_some_and(Refusal::is_retryable);
             if is_write && is_executed && !self.written.insert(key.clone()) {
                 let rule = "no reply makes a client repeat what was executed";
                 return Err(Violation::new(

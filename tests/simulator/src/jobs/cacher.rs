@@ -12,7 +12,7 @@
 
 use std::collections::BTreeMap;
 
-use frontend::tracking::SILENCE;
+use frontend::tracking::SILENCE_TIMEOUT;
 
 use super::client::{Role, Sending, words};
 use super::finish::Phase;
@@ -30,7 +30,7 @@ use crate::world::World;
 const COUNTERS: [Key; 2] = [21, 23];
 
 /// The last answer before a silence may be old itself, and a write holds invalidations back.
-const STALE_FOR: Micros = 2 * SILENCE.as_micros() as Micros + 2_000 * MS;
+const STALE_FOR: Micros = 2 * SILENCE_TIMEOUT.as_micros() as Micros + 2_000 * MS;
 
 /// When each value of each counter was acknowledged, and to whom.
 pub(super) type Increments = BTreeMap<(Key, i64), (When, usize)>;

@@ -5,9 +5,9 @@
 
 use bytes::Bytes;
 use frontend::MAX_PAUSE;
-use model::limits::{LONGEST_FAILOVER, REQUEST_DEADLINE};
+use model::limits::{MAX_FAILOVER_TIME, REQUEST_DEADLINE};
 use model::response::Refusal;
-use model::transaction::ReplyForm;
+use model::transaction::ReplyEncoding;
 
 use super::finish::Phase;
 use super::multiplexer::{MOST_AWAITED, Multiplexer};
@@ -66,7 +66,7 @@ pub(super) struct Client {
     pub(super) role: Role,
     /// The mean time between two of its turns.
     think: Micros,
-    form: ReplyForm,
+    form: ReplyEncoding,
     /// Where it is connected.
     pub(super) node: Option<Node>,
     /// Whether it has chosen its protocol and its database there.
@@ -89,8 +89,8 @@ impl Client {
     pub(super) fn new(mut rng: Rng, role: Role, think: Micros) -> Self {
         Client {
             form: match role {
-                Role::Cacher(_) => ReplyForm::Resp3,
-                _ => *rng.pick(&[ReplyForm::Resp2, ReplyForm::Resp3]),
+                Role::Cacher(_) => ReplyEncoding::Resp3,
+                _ => *rng.pick(&[ReplyEncoding::Resp2, ReplyEncoding::Resp3]),
             },
             think: if let Role::Worker(_) = role { think / rng.between(1, 4) } else { think },
             rng,
@@ -113,7 +113,7 @@ impl Client {
             }
             _ if self.awaited > 0 || self.is_done => return None,
             _ if !self.has_greeted => {
-                let hello = if self.form == ReplyForm::Resp3 { "HELLO 3" } else { "HELLO 2" };
+                let hello = if self.form == ReplyEncoding::Resp3 { "HELLO 3" } else { "HELLO 2" };
                 Sending::Commands(vec![words(hello), words(&format!("SELECT {DB}"))])
             }
             Role::Producer(producer) => producer.next(&mut self.rng, context)?,
@@ -308,7 +308,7 @@ impl World {
         let until = worker.wait.and_then(|wait| wait.until);
         let port = client.node.and_then(|node| self.jobs.ports.get(&node));
         // Its node measures that time by a clock that may drift.
-        let is_outage = self.now >= client.asked_at + micros(LONGEST_FAILOVER) * 9 / 10
+        let is_outage = self.now >= client.asked_at + micros(MAX_FAILOVER_TIME) * 9 / 10
             || port.is_some_and(|port| port.has_met_outage);
         is_outage && until.is_some_and(|at| self.now >= at)
     }
@@ -334,7 +334,7 @@ impl World {
             && worker.queues() != [Queue::Feed]
             && self.now
                 > until.max(self.jobs.led_at).max(port.paused_at)
-                    + micros(REQUEST_DEADLINE + LONGEST_FAILOVER)
+                    + micros(REQUEST_DEADLINE + MAX_FAILOVER_TIME)
         {
             self.fail(
                 "an overdue pop does not outlast an outage",

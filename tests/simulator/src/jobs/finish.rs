@@ -3,7 +3,7 @@
 //! The clients keep their connections and go through a sequence of [phases](Phase). Workers block
 //! without a timeout during these phases, because a timeout would hide a lost wake-up.
 
-use model::collections::types::{Hash, Type};
+use model::collections::types::{CollectionType, Hash};
 use model::commands::{UNACKED, UnackedPop};
 use model::operation::CHANNELS_DB;
 use model::version::COLLECTIONS;

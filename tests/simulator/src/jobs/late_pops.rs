@@ -31,7 +31,7 @@ impl World {
 
     pub(super) fn deliver_late_pop(&mut self) {
         if let Some((pop, leader)) = self.jobs.late_pop.take().zip(self.leader()) {
-            self.give(leader, Input::Client(Batch::unheard(vec![Request::Transaction(pop)])));
+            self.give(leader, Input::Client(Batch::detached(vec![Request::Transaction(pop)])));
         }
     }
 }

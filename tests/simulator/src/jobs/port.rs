@@ -11,15 +11,15 @@ use std::time::Duration;
 
 use bytes::{BufMut, BytesMut};
 use frontend::channels::{Channels, HubRequest};
-use frontend::connection::{Ending, Step, Written};
+use frontend::connection::{Ending, Step, WriteProgress};
 use frontend::handler::{Delivery, Handler};
-use frontend::{Acks, Batch, ClientAddress, Finish, Finished, LogPlace, PortConfig};
-use model::limits::{DEFAULT_MAX_VALUE_BYTES, LONGEST_FAILOVER};
+use frontend::{Acks, Batch, BatchOrigin, ClientAddress, FinishedBatch, LogPosition, PortConfig};
+use model::limits::{DEFAULT_MAX_VALUE_BYTES, MAX_FAILOVER_TIME};
 use model::request::Request;
-use model::request::poll::{ChangesPoll, KeysAnswer, Poll, QueueTicket};
+use model::request::poll::{ChangesPoll, KeysReply, Poll, QueueTicket};
 use model::request::settlements::Settlements;
-use model::request::waiter::Blocking;
-use model::transaction::{Builder, ReplyForm, Shape, Transaction};
+use model::request::waiter::BlockingCommand;
+use model::transaction::{Builder, ReplyEncoding, ReplyShape, Transaction};
 use protocol::Protocol;
 
 use super::DB;
@@ -45,9 +45,9 @@ impl Wake for Signal {
 
 /// The place to which one batch returns.
 struct Origin {
-    finished: Mutex<Option<Finished>>,
-    receipt: Mutex<Option<KeysAnswer>>,
-    place: Mutex<Option<LogPlace>>,
+    finished: Mutex<Option<FinishedBatch>>,
+    receipt: Mutex<Option<KeysReply>>,
+    place: Mutex<Option<LogPosition>>,
     signal: Arc<Signal>,
 }
 
@@ -61,24 +61,24 @@ impl Origin {
         })
     }
 
-    fn take(&self) -> Option<Finished> {
+    fn take(&self) -> Option<FinishedBatch> {
         self.finished.lock().unwrap_or_else(PoisonError::into_inner).take()
     }
 }
 
-impl Finish for Origin {
-    fn finish(&self, finished: Finished) {
+impl BatchOrigin for Origin {
+    fn finish(&self, finished: FinishedBatch) {
         *self.finished.lock().unwrap_or_else(PoisonError::into_inner) = Some(finished);
         self.signal.wake_by_ref();
     }
 
-    fn take_receipt(&self, receipt: &KeysAnswer) -> bool {
+    fn take_receipt(&self, receipt: &KeysReply) -> bool {
         *self.receipt.lock().unwrap_or_else(PoisonError::into_inner) = Some(receipt.clone());
         self.signal.wake_by_ref();
         true
     }
 
-    fn take_place(&self, place: LogPlace) {
+    fn take_position(&self, place: LogPosition) {
         *self.place.lock().unwrap_or_else(PoisonError::into_inner) = Some(place);
         self.signal.wake_by_ref();
     }
@@ -217,7 +217,7 @@ impl Port {
         self.sockets.iter().any(|it| it.client == Some(client) && it.input.is_empty())
     }
 
-    pub(super) fn send(&mut self, client: usize, sending: Sending, form: ReplyForm) {
+    pub(super) fn send(&mut self, client: usize, sending: Sending, form: ReplyEncoding) {
         let Some(socket) = self.wake(client) else { return };
         socket.ticket = None;
         match sending {
@@ -234,7 +234,7 @@ impl Port {
             Sending::Library(commands) => {
                 let mut builder = Builder::default();
                 commands.iter().for_each(|words| builder.then(words));
-                let body = builder.body(Shape::Branch, DB as u8);
+                let body = builder.body(ReplyShape::Branch, DB as u8);
                 let transaction = Transaction::new(body, form, DEFAULT_MAX_VALUE_BYTES);
                 socket.transaction = Some(transaction.expect("it keeps to the limits"));
             }
@@ -302,7 +302,7 @@ impl Port {
             if socket.signal.take() || is_free || is_due(socket.handler.connection().timeout()) {
                 // The waiter of a client that has hung up right behind its command goes on.
                 self.has_met_outage |=
-                    socket.left_at.is_some_and(|at| now >= at + LONGEST_FAILOVER * 3 / 4);
+                    socket.left_at.is_some_and(|at| now >= at + MAX_FAILOVER_TIME * 3 / 4);
                 socket.run(now, out)?;
                 has_work = true;
             }
@@ -324,7 +324,7 @@ impl Port {
         let hub = &self.config.channels;
         self.hub_requests.retain(|(request, origin)| {
             let Some(finished) = origin.take() else { return true };
-            hub.handle_answer(now, *request, finished);
+            hub.handle_reply(now, *request, finished);
             false
         });
         while let Some((request, call)) = hub.poll(now) {
@@ -335,7 +335,7 @@ impl Port {
         }
         let acks = &self.config.acks;
         if let Some(finished) = self.acks_request.as_ref().and_then(|origin| origin.take()) {
-            acks.handle_answer(now, finished);
+            acks.handle_reply(now, finished);
         }
         if let Some(call) = acks.poll(now) {
             let origin = Arc::clone(self.acks_request.insert(Origin::new(&self.hub_signal)));
@@ -343,7 +343,7 @@ impl Port {
         }
         let tracker = &self.config.tracker;
         if let Some(finished) = self.tracker_request.as_ref().and_then(|origin| origin.take()) {
-            tracker.handle_answer(now, finished);
+            tracker.handle_reply(now, finished);
         }
         if let Some(call) = tracker.poll(now) {
             let origin = Arc::clone(self.tracker_request.insert(Origin::new(&self.hub_signal)));
@@ -376,7 +376,7 @@ impl Socket {
         while !self.is_closed {
             self.hear_place();
             match self.handler.poll(now) {
-                Step::Call(_) if self.handler.is_batch_out() => {
+                Step::Call(_) if self.handler.is_batch_in_flight() => {
                     let origin = Origin::new(&self.signal);
                     self.follow_ups.push_back(Arc::clone(&origin));
                     out.push(Output::Call(self.handler.take_batch(now, origin).into()));
@@ -407,7 +407,7 @@ impl Socket {
 
     fn ask(&mut self) -> Result<Output, Violation> {
         let call = self.handler.take_call().expect("the step says so");
-        let wants_answer = call.wants_answer();
+        let wants_answer = call.wants_reply();
         let origin = Origin::new(&self.signal);
         let batch = call.into_batch(origin.clone());
         let pops = batch.requests.iter().any(Request::is_write);
@@ -436,7 +436,7 @@ impl Socket {
         text.put(replies);
         self.is_reset |= self.client.is_none();
         out.extend(self.client.map(|client| Output::Written(client, text)));
-        self.handler.connection_mut().handle_written(now, Written::All);
+        self.handler.connection_mut().handle_written(now, WriteProgress::All);
         true
     }
 
@@ -489,7 +489,7 @@ impl Socket {
             self.client.filter(|_| *purpose == Purpose::Pop && is_unknown).map(Output::Unknown),
         );
         match purpose {
-            Purpose::Poll | Purpose::Pop => self.handler.handle_answer(now, finished),
+            Purpose::Poll | Purpose::Pop => self.handler.handle_call_reply(now, finished),
             Purpose::Batch if Protocol::Resp.count_refusals(&finished.out) > 0 => {
                 self.handler.handle_finished(now, finished, Delivery::HasRefusals);
             }
@@ -512,7 +512,8 @@ impl Socket {
 /// Whether it is a pop that a requeue takes back.
 pub(super) fn can_be_undone(batch: &Batch) -> bool {
     batch.requests.first().and_then(Request::transaction).is_some_and(|it| {
-        it.delivery_tag != 0 && matches!(Blocking::of(it), Some(Ok(pop)) if pop.needs_ack())
+        it.delivery_tag != 0
+            && matches!(BlockingCommand::from_transaction(it), Some(Ok(pop)) if pop.needs_ack())
     })
 }
 

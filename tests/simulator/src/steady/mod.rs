@@ -135,7 +135,7 @@ impl World {
     pub(crate) fn expect_answer(&mut self, lb: usize, batch: u64) {
         // Some repeated requests must be refused: see `replica::requests`, "What is certain".
         // So must a first sending whose client has hung up before it arrives, and has repeated it.
-        if self.clients.ids(batch).again || self.clients.is_given_up(batch) {
+        if self.clients.ids(batch).is_retry || self.clients.is_given_up(batch) {
             return;
         }
         if let Some(since) = self.mind_steadiness_of(lb)

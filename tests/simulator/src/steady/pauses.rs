@@ -33,7 +33,7 @@ impl World {
     pub(crate) fn expect_pause(&mut self, batch: u64) {
         let mut drivers = self.hosts.iter().filter_map(|host| host.driver()).peekable();
         if drivers.peek().is_some()
-            && drivers.all(|it| it.keystore().present().version >= LONG_WORK)
+            && drivers.all(|it| it.keystore().now_stamp().version >= LONG_WORK)
         {
             self.steady.pauses.arrived.insert(batch, self.now);
         }

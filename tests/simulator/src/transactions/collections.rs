@@ -6,7 +6,7 @@
 
 use bytes::Bytes;
 use model::operation::{Db, ItemType};
-use model::transaction::Shape;
+use model::transaction::ReplyShape;
 
 use super::verbs::{Span, Verb};
 use super::{Command, Transaction, value_of};
@@ -116,7 +116,10 @@ impl Inventor<'_> {
                     let at = self.rng.below(commands.len() as u64 + 1) as usize;
                     commands.insert(at, Command::Flush(*self.rng.pick(&[0, self.all.other_db])));
                 }
-                Transaction::new(Shape::Exec, [Command::Echo(number)].into_iter().chain(commands))
+                Transaction::new(
+                    ReplyShape::Exec,
+                    [Command::Echo(number)].into_iter().chain(commands),
+                )
             }
         }
     }

@@ -62,7 +62,7 @@ impl World {
     /// rarely show in the data, as a repeated transaction mostly has the same parts.
     pub(crate) fn check_series(&mut self, host: usize) {
         let Some(driver) = self.hosts[host].driver() else { return };
-        let kept = driver.keystore().kept_parts();
+        let kept = driver.keystore().buffered_parts();
         let applied = driver.keystore().applied();
         if kept > 0
             && let Some(action) = action_at(driver, applied)

@@ -36,7 +36,7 @@ mod workload;
 
 use bytes::Bytes;
 use model::operation::Db;
-use model::transaction::{ReplyForm, Shape};
+use model::transaction::{ReplyEncoding, ReplyShape};
 
 use crate::history::{Key, OpId, db_of};
 
@@ -48,11 +48,11 @@ pub(crate) use workload::{Workload, is_audit};
 /// Conditions, then commands, else others.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Transaction {
-    pub(crate) shape: Shape,
+    pub(crate) shape: ReplyShape,
     pub(crate) conditions: Vec<(Key, Test)>,
     pub(crate) then: Vec<Command>,
     pub(crate) otherwise: Vec<Command>,
-    pub(crate) form: ReplyForm,
+    pub(crate) form: ReplyEncoding,
     /// Whether it is sent as a write even if it only reads.
     pub(crate) is_logged: bool,
 }
@@ -203,7 +203,7 @@ impl Command {
 
 impl Transaction {
     /// A transaction without conditions. It selects the databases that its commands need.
-    pub(crate) fn new(shape: Shape, commands: impl IntoIterator<Item = Command>) -> Self {
+    pub(crate) fn new(shape: ReplyShape, commands: impl IntoIterator<Item = Command>) -> Self {
         let mut then = Vec::new();
         let mut selected = None;
         for command in commands {
@@ -221,14 +221,14 @@ impl Transaction {
             conditions,
             then,
             otherwise,
-            form: ReplyForm::Packed,
+            form: ReplyEncoding::Packed,
             is_logged: false,
         }
     }
 
     /// One command alone.
     pub(crate) fn single(command: Command) -> Self {
-        Transaction::new(Shape::Single, [command])
+        Transaction::new(ReplyShape::Single, [command])
     }
 
     /// The commands of both branches.

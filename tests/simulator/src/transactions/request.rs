@@ -16,11 +16,13 @@ impl Transaction {
         let mut builder = Builder::default();
         for (key, test) in &self.conditions {
             let test = match *test {
-                Test::Exists => product::Test::Exists,
-                Test::Missing => product::Test::Missing,
-                Test::Token(token) => product::Test::Token(token),
-                Test::Value(ref value) => product::Test::Value(value),
-                Test::Unchanged { since, existed } => product::Test::Unchanged { since, existed },
+                Test::Exists => product::Predicate::Exists,
+                Test::Missing => product::Predicate::Missing,
+                Test::Token(token) => product::Predicate::Token(token),
+                Test::Value(ref value) => product::Predicate::Value(value),
+                Test::Unchanged { since, existed } => {
+                    product::Predicate::Unchanged { since, existed }
+                }
             };
             builder.when(Condition { db: db_of(*key) as u8, key: &key_name(*key), test });
         }
@@ -31,7 +33,7 @@ impl Transaction {
         let mut transaction = product::Transaction::new(body, self.form, MAX_VALUE_BYTES)
             .expect("the simulated clients keep to the limits");
         if self.is_logged {
-            transaction.log();
+            transaction.force_log_entry();
         }
         Request::Transaction(transaction)
     }

@@ -3,7 +3,7 @@
 use std::fmt;
 
 use bytes::Bytes;
-use model::transaction::{Reply, ReplyForm};
+use model::transaction::{Reply, ReplyEncoding};
 
 use super::{Command, Transaction, Verb};
 use crate::answers::{failed, take_line};
@@ -83,8 +83,8 @@ pub(crate) fn parse(transaction: &Transaction, text: &mut &[u8]) -> Option<Outco
         return take_line(text).and(Some(outcome));
     }
     let mut value = match transaction.form {
-        ReplyForm::Packed => Value::of(take_packed(text)?)?,
-        ReplyForm::Resp2 | ReplyForm::Resp3 => take_resp(transaction.form, text)?,
+        ReplyEncoding::Packed => Value::of(take_packed(text)?)?,
+        ReplyEncoding::Resp2 | ReplyEncoding::Resp3 => take_resp(transaction.form, text)?,
     };
     // The order of hashes and sets depends on their form.
     match (&transaction.then[..], &mut value) {
@@ -102,18 +102,20 @@ pub(crate) fn take_packed(text: &mut &[u8]) -> Option<Reply> {
 }
 
 /// Takes a reply or a message in RESP.
-pub(crate) fn take_resp(form: ReplyForm, text: &mut &[u8]) -> Option<Value> {
+pub(crate) fn take_resp(form: ReplyEncoding, text: &mut &[u8]) -> Option<Value> {
     let (kind, rest) = take_line(text)?.split_first()?;
     let mut array = |count: i64| (0..count).map(|_| take_resp(form, text)).collect::<Option<_>>();
     Some(match (kind, rest, form) {
         (b'+', b"OK" | b"QUEUED" | b"PONG", _) => Value::Ok,
         (b'-', ..) => Value::error(rest),
         (b':', ..) => Value::Integer(integer(rest)?),
-        (b'$' | b'*', b"-1", ReplyForm::Resp2) | (b'_', b"", ReplyForm::Resp3) => Value::Nil,
+        (b'$' | b'*', b"-1", ReplyEncoding::Resp2) | (b'_', b"", ReplyEncoding::Resp3) => {
+            Value::Nil
+        }
         (b'*', [b'0'..=b'9', ..], _) => Value::Array(array(integer(rest)?)?),
-        (b'~' | b'>', _, ReplyForm::Resp3) => Value::Array(array(integer(rest)?)?),
-        (b',', _, ReplyForm::Resp3) => Value::Bulk(Bytes::copy_from_slice(rest)),
-        (b'%', _, ReplyForm::Resp3) => Value::Array(array(2 * integer(rest)?)?),
+        (b'~' | b'>', _, ReplyEncoding::Resp3) => Value::Array(array(integer(rest)?)?),
+        (b',', _, ReplyEncoding::Resp3) => Value::Bulk(Bytes::copy_from_slice(rest)),
+        (b'%', _, ReplyEncoding::Resp3) => Value::Array(array(2 * integer(rest)?)?),
         (b'$', ..) => Value::Bulk(Bytes::copy_from_slice(take_block(text, integer(rest)?)?)),
         _ => return None,
     })

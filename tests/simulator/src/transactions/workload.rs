@@ -10,7 +10,7 @@
 
 use bytes::Bytes;
 use model::operation::Db;
-use model::transaction::{ReplyForm, Shape};
+use model::transaction::{ReplyEncoding, ReplyShape};
 
 use super::collections::Collections;
 use super::{Command, Script, Test, Transaction, Value, value_of};
@@ -44,7 +44,7 @@ const FEW_REPLY_BYTES: usize = 2_000;
 /// What a client has read for its next transaction.
 enum Intent {
     /// The tests for two accounts, and their balances.
-    Transfer(Shape, [(Key, Test, i64); 2]),
+    Transfer(ReplyShape, [(Key, Test, i64); 2]),
     /// The tests for the watched keys.
     Exec(Vec<(Key, Test)>),
 }
@@ -163,9 +163,9 @@ impl Workload {
         if !rng.chance(if intent.is_some() { 800 } else { self.mix.permille }) {
             return None;
         }
-        let form = *rng.pick(&[ReplyForm::Packed, ReplyForm::Resp2, ReplyForm::Resp3]);
-        let form = if is_named { ReplyForm::Packed } else { form };
-        let is_alone = form == ReplyForm::Packed;
+        let form = *rng.pick(&[ReplyEncoding::Packed, ReplyEncoding::Resp2, ReplyEncoding::Resp3]);
+        let form = if is_named { ReplyEncoding::Packed } else { form };
+        let is_alone = form == ReplyEncoding::Packed;
         if !is_alone && intent.is_none() && rng.chance(POLL_PERMILLE) {
             let keys = self.mix.shared.iter().copied().chain([FLEETING[0]]).collect();
             let poll = Transaction::single(Command::MultiGet(keys));
@@ -214,12 +214,12 @@ impl Workload {
                 {
                     let account = |at: usize, balance| (keys[at], tests[at].1.clone(), balance);
                     let accounts = [account(0, one), account(1, other)];
-                    *intent = Some(Intent::Transfer(Shape::Exec, accounts));
+                    *intent = Some(Intent::Transfer(ReplyShape::Exec, accounts));
                 }
             }
             ([Command::Item(from), Command::Item(to)], [one, other]) => {
                 let accounts = account(*from, one).zip(account(*to, other));
-                *intent = accounts.map(|both| Intent::Transfer(Shape::Branch, both.into()));
+                *intent = accounts.map(|both| Intent::Transfer(ReplyShape::Branch, both.into()));
             }
             _ => {}
         }
@@ -229,7 +229,7 @@ impl Workload {
     pub(crate) fn probe(&self, number: OpId) -> [Transaction; 2] {
         let set = Command::Set { key: 0, value: value_of(number), only_new: false, lasts_ms: None };
         let audit = Command::MultiGet(self.mix.accounts.clone());
-        [set, audit].map(|it| Transaction { form: ReplyForm::Resp3, ..Transaction::single(it) })
+        [set, audit].map(|it| Transaction { form: ReplyEncoding::Resp3, ..Transaction::single(it) })
     }
 }
 
@@ -259,7 +259,7 @@ impl Inventor<'_> {
         }
         let [from, to] = self.two_of(&self.mix.accounts);
         vec![match self.rng.below(100) {
-            0..10 => Transaction::new(Shape::Exec, [Command::Item(from), Command::Item(to)]),
+            0..10 => Transaction::new(ReplyShape::Exec, [Command::Item(from), Command::Item(to)]),
             10..22 => {
                 return [Command::Watch, Command::MultiGet]
                     .map(|it| single(it(vec![from, to])))
@@ -292,11 +292,11 @@ impl Inventor<'_> {
         let accounts = &self.mix.accounts;
         match self.rng.below(10) {
             0..3 => Transaction::single(Command::MultiGet(accounts.clone())),
-            3 => Transaction::new(Shape::Exec, accounts.iter().copied().map(Command::Get)),
+            3 => Transaction::new(ReplyShape::Exec, accounts.iter().copied().map(Command::Get)),
             4 => Transaction::single(Command::HashGetAll(self.hash())),
             5 => Transaction::single(Command::MultiGet(self.mix.shared.clone())),
             6 => Transaction::single(Command::Get(self.fleeting())),
-            7 => Transaction::new(Shape::Exec, [self.key(), self.key()].map(Command::Get)),
+            7 => Transaction::new(ReplyShape::Exec, [self.key(), self.key()].map(Command::Get)),
             _ => Transaction::single(Command::Get(self.key())),
         }
     }
@@ -314,7 +314,7 @@ impl Inventor<'_> {
             Command::Set { key: *key, value, only_new: false, lasts_ms: None }
         };
         let mut transfer = self.tagged(shape, accounts.iter().zip([-amount, amount]).map(set));
-        if shape == Shape::Branch {
+        if shape == ReplyShape::Branch {
             let audit = Command::MultiGet(self.mix.accounts.clone());
             transfer.otherwise = vec![Command::Echo(self.number), audit];
         }
@@ -328,8 +328,8 @@ impl Inventor<'_> {
         let set = Command::Set { key, value: value_of(self.number), only_new: false, lasts_ms };
         match self.rng.below(10) {
             0..6 => Transaction::single(set),
-            6..9 => self.tagged(Shape::Exec, [Command::Delete(key)]),
-            _ => self.tagged(Shape::Exec, [set, Command::Delete(key)]),
+            6..9 => self.tagged(ReplyShape::Exec, [Command::Delete(key)]),
+            _ => self.tagged(ReplyShape::Exec, [set, Command::Delete(key)]),
         }
     }
 
@@ -343,8 +343,12 @@ impl Inventor<'_> {
         let key = self.key();
         let then = [Command::Get(key), self.write()];
         let otherwise = [self.set(key)];
-        let otherwise = self.tagged(Shape::Branch, otherwise).then;
-        Transaction { conditions: vec![(key, test)], otherwise, ..self.tagged(Shape::Branch, then) }
+        let otherwise = self.tagged(ReplyShape::Branch, otherwise).then;
+        Transaction {
+            conditions: vec![(key, test)],
+            otherwise,
+            ..self.tagged(ReplyShape::Branch, then)
+        }
     }
 
     fn exec(&mut self) -> Transaction {
@@ -356,10 +360,14 @@ impl Inventor<'_> {
             }
             _ => None,
         };
-        self.tagged(Shape::Exec, read.into_iter().chain(commands))
+        self.tagged(ReplyShape::Exec, read.into_iter().chain(commands))
     }
 
-    fn tagged(&self, shape: Shape, commands: impl IntoIterator<Item = Command>) -> Transaction {
+    fn tagged(
+        &self,
+        shape: ReplyShape,
+        commands: impl IntoIterator<Item = Command>,
+    ) -> Transaction {
         Transaction::new(shape, [Command::Echo(self.number)].into_iter().chain(commands))
     }
 

@@ -23,7 +23,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use model::collections::LEAF_BYTES;
+use model::collections::MAX_LEAF_BYTES;
 use model::operation::{EventFormat, EventId, EventKind, ItemType, StoreVerb};
 use model::request::poll::EventsPoll;
 use model::transaction::Reply;
@@ -134,7 +134,7 @@ impl Watchers {
                 counts.events += polled.events().count() as u64;
                 let hashes = polled.events().filter(|event| event.item_type == ItemType::Hash);
                 counts.long_hashes +=
-                    hashes.filter(|it| it.value.len() > LEAF_BYTES).count() as u64;
+                    hashes.filter(|it| it.value.len() > MAX_LEAF_BYTES).count() as u64;
                 counts.from_edge += u64::from(is_at_edge && !poll.prefixes.is_empty());
                 counts.from_future += u64::from(poll.after.revision > step.call.applied);
                 counts.timed_expiries += step.calm_since.map_or(0, |_| expiries.count() as u64);

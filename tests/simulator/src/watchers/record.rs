@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 use model::operation::EventId;
-use model::request::poll::{EventsAnswer, EventsPoll, TooOld};
+use model::request::poll::{EventsPoll, EventsReply, TooOld};
 use model::request::watch::{ListItems, Page};
 use raft::Index;
 
@@ -36,7 +36,7 @@ pub(crate) struct Step {
 /// A request with its answer.
 #[derive(Clone, Debug)]
 pub(crate) enum Told {
-    Polled(EventsPoll, EventsAnswer),
+    Polled(EventsPoll, EventsReply),
     TooOld(EventsPoll, TooOld),
     Page(ListItems, Page),
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use model::operation::{EventFormat, EventId};
 use model::request::Request;
-use model::request::poll::{EventsAnswer, EventsPoll, TooOld};
+use model::request::poll::{EventsPoll, EventsReply, TooOld};
 use model::request::watch::{ListItems, Page};
 use model::transaction::Reply;
 use raft::Index;
@@ -41,10 +41,10 @@ impl Question {
 
     /// `None` if the reply is no answer to it.
     pub(super) fn with(self, reply: &Reply) -> Option<Told> {
-        Some(match (self, TooOld::of(reply)) {
+        Some(match (self, TooOld::from_reply(reply)) {
             (Question::Poll(poll), Some(too_old)) => Told::TooOld(poll, too_old),
-            (Question::Poll(poll), None) => Told::Polled(poll, EventsAnswer::of(reply)?),
-            (Question::List(list), _) => Told::Page(list, Page::of(reply)?),
+            (Question::Poll(poll), None) => Told::Polled(poll, EventsReply::from_reply(reply)?),
+            (Question::List(list), _) => Told::Page(list, Page::from_reply(reply)?),
         })
     }
 }

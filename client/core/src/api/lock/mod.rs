@@ -47,14 +47,14 @@ use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 use super::cluster::{Cluster, Outcome};
 use crate::connection::Value;
 use crate::error::Error;
-use queue::{Lookout, Queue, QueueSnapshot};
+use queue::{LockWatcher, Queue, QueueSnapshot};
 
 /// The pause between attempts to renew a lock.
 const RENEW_RETRY_DELAY: Duration = Duration::from_millis(20);
 
 /// The timeout for each final step of a client that stops waiting: its last check of the lock, and
 /// leaving the queue.
-const LEAVE_WITHIN: Duration = Duration::from_secs(1);
+const LEAVE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The number of seconds by which the item's expiry exceeds the lock's TTL. Items expire in whole
 /// seconds, and memcached may expire them up to a second early.
@@ -142,11 +142,11 @@ impl Lock {
         let item = Item { cluster: cluster.clone(), name: name.to_owned(), key, value, ttl };
         let mut contender = Contender {
             queue: Queue::new(cluster.clone(), name, id),
-            lookout: Lookout::new(cluster.clone(), item.key.clone(), item.value.clone()),
+            watcher: LockWatcher::new(cluster.clone(), item.key.clone(), item.value.clone()),
             item: Arc::new(item),
             holder: "a client that is ahead in the queue".to_owned(),
             added_at: None,
-            is_early: false,
+            is_out_of_turn: false,
         };
         let may_wait = wait != Some(Duration::ZERO);
         let timed_out = async {
@@ -156,15 +156,15 @@ impl Lock {
             }
         };
         let result = tokio::select! {
-            result = contender.win(may_wait) => result,
-            () = timed_out => match timeout(LEAVE_WITHIN, contender.check_lock_once_more()).await {
+            result = contender.acquire(may_wait) => result,
+            () = timed_out => match timeout(LEAVE_TIMEOUT, contender.check_lock_once_more()).await {
                 Ok(Ok(Some(lock))) => Ok(lock),
                 _ => Err(contender.locked_error()),
             },
             () = stop => Err(contender.locked_error()),
         };
         if result.is_err() {
-            let _ = timeout(LEAVE_WITHIN, contender.give_up()).await;
+            let _ = timeout(LEAVE_TIMEOUT, contender.give_up()).await;
         }
         result
     }
@@ -201,7 +201,7 @@ impl Lock {
         self.renewal.abort();
         // Wait until the renewal task has stopped, so that it cannot start another renewal.
         let _ = (&mut self.renewal).await;
-        self.item.put(-1).await
+        self.item.rewrite_if_owned(-1).await
     }
 }
 
@@ -214,7 +214,7 @@ impl Drop for Lock {
 impl Item {
     /// Rewrites the item with the expiry `exptime` if the item still belongs to this holder.
     /// Returns `false` if it no longer does. An `exptime` of -1 deletes the item.
-    async fn put(&self, exptime: i64) -> Result<bool, Error> {
+    async fn rewrite_if_owned(&self, exptime: i64) -> Result<bool, Error> {
         loop {
             let found = self.cluster.gets(&[&self.key]).await?;
             let Some(token) = self.token(found.first()) else { return Ok(false) };
@@ -239,13 +239,13 @@ impl Item {
 
     /// Renews the lock until a renewal fails. `since` is the time at which the last successful
     /// write of the item was requested.
-    async fn keep(&self, mut since: Instant, held_until: watch::Sender<Instant>) {
+    async fn renew_until_lost(&self, mut since: Instant, held_until: watch::Sender<Instant>) {
         loop {
             sleep_until(since + self.ttl / 3).await;
             let renewed = async {
                 loop {
                     let sent_at = Instant::now();
-                    match self.put(self.exptime()).await {
+                    match self.rewrite_if_owned(self.exptime()).await {
                         Ok(is_held) => return is_held.then_some(sent_at),
                         Err(_) => sleep(RENEW_RETRY_DELAY).await,
                     }
@@ -265,18 +265,18 @@ impl Item {
 struct Contender {
     item: Arc<Item>,
     queue: Queue,
-    lookout: Lookout,
+    watcher: LockWatcher,
     /// The description of the holder seen at the last check.
     holder: String,
     /// The time at which the `add` that may have created the item was sent.
     added_at: Option<Instant>,
     /// Whether the last check found that it was not yet this client's turn.
-    is_early: bool,
+    is_out_of_turn: bool,
 }
 
 impl Contender {
     /// Checks the lock repeatedly until this client holds it.
-    async fn win(&mut self, may_wait: bool) -> Result<Lock, Error> {
+    async fn acquire(&mut self, may_wait: bool) -> Result<Lock, Error> {
         // An outage is an error until one check has succeeded.
         let mut has_reached_store = false;
         loop {
@@ -288,13 +288,13 @@ impl Contender {
                     if has_reached_store => {}
                 Err(error) => return Err(error),
             }
-            self.lookout.wait(&mut self.queue).await;
+            self.watcher.wait(&mut self.queue).await;
         }
     }
 
     /// Checks the lock one last time when the wait has timed out.
     async fn check_lock_once_more(&mut self) -> Result<Option<Lock>, Error> {
-        self.lookout.stop().await;
+        self.watcher.stop().await;
         self.check_lock(false).await
     }
 
@@ -304,7 +304,7 @@ impl Contender {
 
         // Read the lock and its queue from one snapshot.
         let keys = [item.key.as_str(), self.queue.key()];
-        self.lookout.seen = None;
+        self.watcher.seen = None;
         let found = item.cluster.gets(&keys).await?;
         let find_item = |key: &str| found.iter().find(|found| found.key == key.as_bytes());
         let held = find_item(&item.key);
@@ -312,16 +312,16 @@ impl Contender {
 
         // The item may already belong to this client, if the reply to an earlier `add` was lost.
         if let Some(token) = item.token(held) {
-            return self.hold(token).await;
+            return self.start_holding(token).await;
         }
         if let Some(held) = held {
-            self.holder = holder_of(held);
+            self.holder = describe_holder(held);
         }
 
         // A client that will not wait any longer may take a free lock out of turn, because the
         // clients ahead of it may be dead.
-        self.is_early = !self.queue.is_my_turn(held.is_none(), queue);
-        if !self.is_early || (!may_wait && held.is_none()) {
+        self.is_out_of_turn = !self.queue.is_my_turn(held.is_none(), queue);
+        if !self.is_out_of_turn || (!may_wait && held.is_none()) {
             let sent_at = Instant::now();
             let key = item.key.as_bytes();
             let exptime = item.exptime();
@@ -337,7 +337,7 @@ impl Contender {
                 // The reply to `add` has no cas token, so read the item to get the fencing token.
                 let found = item.cluster.gets(&[&item.key]).await?;
                 if let Some(token) = item.token(found.first()) {
-                    return self.hold(token).await;
+                    return self.start_holding(token).await;
                 }
             }
         }
@@ -347,52 +347,52 @@ impl Contender {
 
         // Queue up, and give the watcher the state to which it applies later events.
         self.queue.join(queue).await?;
-        self.lookout.seen = Some(QueueSnapshot { held: held.cloned(), queue: queue.cloned() });
+        self.watcher.seen = Some(QueueSnapshot { held: held.cloned(), queue: queue.cloned() });
         Ok(None)
     }
 
     /// Turns an item that belongs to this client into a `Lock` and starts renewing it. Returns
     /// `None` if the item has just expired.
-    async fn hold(&mut self, token: u64) -> Result<Option<Lock>, Error> {
+    async fn start_holding(&mut self, token: u64) -> Result<Option<Lock>, Error> {
         let item = self.item.clone();
         let mut since = self.added_at.unwrap_or_else(Instant::now);
         if since.elapsed() > item.ttl / 3 {
             // The reply to the `add` arrived late, so renew the lock immediately.
             since = Instant::now();
-            if !item.put(item.exptime()).await? {
+            if !item.rewrite_if_owned(item.exptime()).await? {
                 return Ok(None);
             }
         }
         // Failing to leave the queue is harmless, because the other clients will skip this one.
-        let _ = self.queue.leave(!self.is_early).await;
+        let _ = self.queue.leave(!self.is_out_of_turn).await;
         let (sender, held_until) = watch::channel(since + item.ttl);
         let renewal = tokio::spawn({
             let item = item.clone();
-            async move { item.keep(since, sender).await }
+            async move { item.renew_until_lost(since, sender).await }
         });
         Ok(Some(Lock { item, token, held_until, renewal }))
     }
 
     /// Leaves the queue. Also deletes the lock if an earlier `add` may have created it.
     async fn give_up(&mut self) {
-        self.lookout.stop().await;
+        self.watcher.stop().await;
         let _ = self.queue.leave(false).await;
         if self.added_at.is_some() {
-            let _ = self.item.put(-1).await;
+            let _ = self.item.rewrite_if_owned(-1).await;
         }
     }
 
     /// Returns the error for a failed acquisition, naming the most recently seen holder.
     fn locked_error(&self) -> Error {
-        let watched = self.lookout.seen.as_ref().and_then(|seen| seen.held.as_ref());
-        let holder = watched.map_or_else(|| self.holder.clone(), holder_of);
+        let watched = self.watcher.seen.as_ref().and_then(|seen| seen.held.as_ref());
+        let holder = watched.map_or_else(|| self.holder.clone(), describe_holder);
         Error::Locked { name: self.item.name.clone(), holder }
     }
 }
 
 /// Describes the holder of a lock for an error message. The item may instead be ordinary user data
 /// with an arbitrary value.
-fn holder_of(held: &Value) -> String {
+fn describe_holder(held: &Value) -> String {
     let Some(holder) = lock_holder(&held.value) else {
         return format!("the item `{}`, which is not a lock", held.key.escape_ascii());
     };

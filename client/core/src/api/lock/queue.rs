@@ -24,15 +24,15 @@ use crate::error::Error;
 const CHECK_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The time added to the check interval for each position further back in the queue, up to a limit.
-const CHECK_DELAY_PER_PLACE: Duration = Duration::from_millis(10);
+const CHECK_DELAY_PER_POSITION: Duration = Duration::from_millis(10);
 const MAX_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The time that the first client has to take a free lock before others may skip it.
-const FIRST_MAY_TAKE: Duration = Duration::from_secs(1);
+const FIRST_WAITER_GRACE: Duration = Duration::from_secs(1);
 
 /// The additional time, per position in the queue, that a client waits before skipping those ahead
 /// of it. It spans several checks so that the clients keep their order.
-const NEXT_MAY_TAKE: Duration = Duration::from_millis(200);
+const GRACE_PER_POSITION: Duration = Duration::from_millis(200);
 
 /// The time after which an unused queue expires. Clients that are still waiting then rejoin.
 const TTL_S: i64 = 7 * 24 * 3600;
@@ -45,9 +45,9 @@ pub(super) struct Queue {
     /// The line that represents this client in the queue's item.
     line: String,
     /// Whether this client has tried to join the queue and has not left it since.
-    is_in: bool,
+    has_joined: bool,
     /// The number of clients ahead of this one at the last check.
-    place: usize,
+    position: usize,
     /// The time since which this client has seen the lock free.
     free_since: Option<Instant>,
 }
@@ -56,7 +56,7 @@ impl Queue {
     pub(super) fn new(cluster: Cluster, name: &str, id: u64) -> Self {
         let key = format!("{name}.queue");
         let line = format!("{id:016x}\n");
-        Queue { cluster, key, line, is_in: false, place: 0, free_since: None }
+        Queue { cluster, key, line, has_joined: false, position: 0, free_since: None }
     }
 
     pub(super) fn key(&self) -> &str {
@@ -68,7 +68,7 @@ impl Queue {
     pub(super) fn is_my_turn(&mut self, is_free: bool, queue: Option<&Value>) -> bool {
         let lines = queue.map(lines).unwrap_or_default();
         let place = lines.iter().position(|line| *line == self.line);
-        self.place = place.unwrap_or(0);
+        self.position = place.unwrap_or(0);
         if !is_free {
             self.free_since = None;
             return false;
@@ -78,27 +78,27 @@ impl Queue {
             // A client that is not queued may proceed only if nobody else is waiting.
             None => lines.is_empty(),
             Some(0) => true,
-            Some(place) => free_for >= FIRST_MAY_TAKE + NEXT_MAY_TAKE * place as u32,
+            Some(place) => free_for >= FIRST_WAITER_GRACE + GRACE_PER_POSITION * place as u32,
         }
     }
 
     /// Returns the time until the next check. Clients at the front check often so that they take a
     /// free lock quickly. The others check less often to keep the load low when many are waiting.
-    pub(super) fn next_look(&self) -> Duration {
-        (CHECK_INTERVAL + CHECK_DELAY_PER_PLACE * self.place as u32).min(MAX_CHECK_INTERVAL)
+    pub(super) fn check_interval(&self) -> Duration {
+        (CHECK_INTERVAL + CHECK_DELAY_PER_POSITION * self.position as u32).min(MAX_CHECK_INTERVAL)
     }
 
     /// Returns whether `queue` contains this client.
-    pub(super) fn is_among(&self, queue: Option<&Value>) -> bool {
+    pub(super) fn is_listed_in(&self, queue: Option<&Value>) -> bool {
         queue.is_some_and(|queue| lines(queue).contains(&self.line))
     }
 
     /// Joins the queue, unless `seen` shows that this client is already in it.
     pub(super) async fn join(&mut self, seen: Option<&Value>) -> Result<(), Error> {
-        if self.is_among(seen) {
+        if self.is_listed_in(seen) {
             return Ok(());
         }
-        self.is_in = true;
+        self.has_joined = true;
         let key = self.key.as_bytes();
         let line = self.line.as_bytes();
 
@@ -115,7 +115,7 @@ impl Queue {
     /// Leaves the queue. If `remove_ahead` is set because this client has taken the lock,
     /// the clients ahead of it are removed as well.
     pub(super) async fn leave(&mut self, remove_ahead: bool) -> Result<(), Error> {
-        if !self.is_in {
+        if !self.has_joined {
             return Ok(());
         }
         loop {
@@ -140,7 +140,7 @@ impl Queue {
                 break;
             }
         }
-        self.is_in = false;
+        self.has_joined = false;
         Ok(())
     }
 }
@@ -154,9 +154,9 @@ fn lines(queue: &Value) -> Vec<String> {
 ///
 /// If the server hangs, the polls of all waiting clients time out within this time of each other. A
 /// client further back may therefore notice a free lock up to a second before the first client
-/// does. It still does not skip the first client, because it must wait for `FIRST_MAY_TAKE`, which
+/// does. It still does not skip the first client, because it must wait for `FIRST_WAITER_GRACE`, which
 /// is also a second.
-const WAIT: Duration = Duration::from_secs(1);
+const LONG_POLL_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The state of the lock and its queue at one point in time.
 #[derive(Debug)]
@@ -177,18 +177,18 @@ pub(super) struct QueueSnapshot {
 /// watch may deliver events that are older than that check. They make the copy stale, but only
 /// until the later events arrive.
 #[derive(Debug)]
-pub(super) struct Lookout {
+pub(super) struct LockWatcher {
     cluster: Cluster,
     lock_key: String,
     /// The value that the lock's item has when this client holds the lock.
     own_value: Vec<u8>,
-    state: LookoutState,
+    state: WatcherState,
     /// The latest known state, or `None` if the last check failed.
     pub(super) seen: Option<QueueSnapshot>,
 }
 
 #[derive(Debug)]
-enum LookoutState {
+enum WatcherState {
     /// No watch has been started yet.
     Unused,
     /// A watch is running. `is_live` is true if it has been established and its last request got a
@@ -198,31 +198,35 @@ enum LookoutState {
     Without,
 }
 
-impl Lookout {
+impl LockWatcher {
     pub(super) fn new(cluster: Cluster, lock_key: String, own_value: Vec<u8>) -> Self {
-        Lookout { cluster, lock_key, own_value, state: LookoutState::Unused, seen: None }
+        LockWatcher { cluster, lock_key, own_value, state: WatcherState::Unused, seen: None }
     }
 
     /// Stops the watch, and yields so that the watch's task can return its connection to the pool.
     /// That connection has this client's write session, so the next write can reuse the session.
     pub(super) async fn stop(&mut self) {
-        self.state = LookoutState::Without;
+        self.state = WatcherState::Without;
         tokio::task::yield_now().await;
     }
 
     /// Waits until the next check is due.
     pub(super) async fn wait(&mut self, queue: &mut Queue) {
         // Start the watch on first use, provided that the pool can spare a connection for it.
-        if let LookoutState::Unused = self.state
-            && let Some(place) = self.cluster.place_to_wait()
+        if let WatcherState::Unused = self.state
+            && let Some(place) = self.cluster.try_reserve_long_poll()
         {
-            let watch = Watch::of_keys(self.cluster.clone(), &[&self.lock_key, queue.key()], WAIT);
-            self.state = LookoutState::Watching { watch, is_live: false, _place: place };
+            let watch = Watch::for_prefixes(
+                self.cluster.clone(),
+                &[&self.lock_key, queue.key()],
+                LONG_POLL_TIMEOUT,
+            );
+            self.state = WatcherState::Watching { watch, is_live: false, _place: place };
         }
-        let mut check_at = Instant::now() + queue.next_look();
+        let mut check_at = Instant::now() + queue.check_interval();
         loop {
-            let is_settled = self.is_settled(queue);
-            let LookoutState::Watching { watch, is_live, .. } = &mut self.state else {
+            let is_settled = self.is_queued_behind_holder(queue);
+            let WatcherState::Watching { watch, is_live, .. } = &mut self.state else {
                 return sleep_until(check_at).await;
             };
 
@@ -233,7 +237,7 @@ impl Lookout {
                 update = watch.next() => update,
             };
             if may_sleep {
-                check_at = Instant::now() + queue.next_look();
+                check_at = Instant::now() + queue.check_interval();
             }
             match update {
                 Some(Ok(Update::Stalled(_))) => *is_live = false,
@@ -250,16 +254,16 @@ impl Lookout {
                     }
                 }
                 Some(Ok(Update::Bookmark(_) | Update::Items(_))) => {}
-                Some(Err(_)) | None => self.state = LookoutState::Without,
+                Some(Err(_)) | None => self.state = WatcherState::Without,
             }
         }
     }
 
     /// Returns whether another client holds the lock and this client is in the queue.
-    fn is_settled(&self, queue: &Queue) -> bool {
+    fn is_queued_behind_holder(&self, queue: &Queue) -> bool {
         self.seen.as_ref().is_some_and(|seen| {
             let is_taken = seen.held.as_ref().is_some_and(|held| held.value != self.own_value);
-            is_taken && queue.is_among(seen.queue.as_ref())
+            is_taken && queue.is_listed_in(seen.queue.as_ref())
         })
     }
 

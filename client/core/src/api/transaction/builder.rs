@@ -1,13 +1,13 @@
 //! Builds a transaction, encodes its request and decodes its reply.
 
 use model::commands::Spec;
-use model::limits::{MAX_COMMANDS, MAX_STRING_BYTES, MAX_TRANSACTION_BYTES, MAX_WORDS};
-use model::transaction::{self, Builder, Reply, ReplyForm, Shape};
+use model::limits::{MAX_COMMANDS, MAX_STRING_BYTES, MAX_TRANSACTION_ARGS, MAX_TRANSACTION_BYTES};
+use model::transaction::{self, Builder, Reply, ReplyEncoding, ReplyShape};
 
 use super::error::TransactionError;
 use super::operation::{Condition, Op, flaw_of_key};
-use super::output::{Done, Form, Output};
-use crate::api::cluster::misfit;
+use super::output::{Done, Output, OutputKind};
+use crate::api::cluster::unexpected_reply;
 use crate::connection::protocol::encode_transaction;
 use crate::connection::{Answer, Expect};
 use crate::error::Error;
@@ -25,13 +25,13 @@ pub struct Transaction {
     body: Builder,
     /// The result type of each command in the `then` branch, or `None` if the command's reply is
     /// discarded.
-    then: Vec<Option<Form>>,
+    then: Vec<Option<OutputKind>>,
     /// Like `then`, but for the `otherwise` branch.
-    otherwise: Vec<Option<Form>>,
+    otherwise: Vec<Option<OutputKind>>,
     /// The number of arguments in all commands, plus one for each condition.
-    words: usize,
+    arg_count: usize,
     /// The first problem found that prevents the transaction from being sent.
-    flaw: Option<String>,
+    invalid_reason: Option<String>,
 }
 
 impl Transaction {
@@ -50,8 +50,8 @@ impl Transaction {
     pub fn when(mut self, conditions: impl IntoIterator<Item = Condition>) -> Self {
         for condition in conditions {
             let condition = condition.in_database(self.db);
-            self.flaw = self.flaw.or_else(|| flaw_of_key(condition.key));
-            self.words += 1;
+            self.invalid_reason = self.invalid_reason.or_else(|| flaw_of_key(condition.key));
+            self.arg_count += 1;
             self.body.when(condition);
         }
         self
@@ -59,23 +59,23 @@ impl Transaction {
 
     /// Adds operations that run if all conditions are met.
     pub fn then(self, operations: impl IntoIterator<Item = Op>) -> Self {
-        operations.into_iter().fold(self, |all, operation| all.with(true, &operation))
+        operations.into_iter().fold(self, |all, operation| all.push_operation(true, &operation))
     }
 
     /// Adds operations that run if any condition is not met.
     pub fn otherwise(self, operations: impl IntoIterator<Item = Op>) -> Self {
-        operations.into_iter().fold(self, |all, operation| all.with(false, &operation))
+        operations.into_iter().fold(self, |all, operation| all.push_operation(false, &operation))
     }
 
     /// Appends an operation to the `then` branch if `if_met` is set, or else to the `otherwise`
     /// branch.
-    fn with(mut self, if_met: bool, operation: &Op) -> Self {
-        self.flaw = self.flaw.or_else(|| operation.flaw());
+    fn push_operation(mut self, if_met: bool, operation: &Op) -> Self {
+        self.invalid_reason = self.invalid_reason.or_else(|| operation.invalid_reason());
 
         // An operation may consist of several commands, but only the first one yields its result.
         let mut form = Some(operation.form);
         for words in &operation.commands {
-            self.words += words.len();
+            self.arg_count += words.len();
             if if_met {
                 self.body.then(words);
                 self.then.push(form.take());
@@ -97,20 +97,23 @@ impl Transaction {
     pub(super) fn check_within(&self, max_bytes: usize) -> Result<(), TransactionError> {
         let sizes = [
             (self.then.len() + self.otherwise.len(), MAX_COMMANDS, "operations"),
-            (self.words, MAX_WORDS, "conditions and arguments"),
+            (self.arg_count, MAX_TRANSACTION_ARGS, "conditions and arguments"),
             (self.body.bytes(), max_bytes, "bytes"),
         ];
         let excess = sizes.into_iter().find(|(count, max, _)| count > max);
         let excess =
             excess.map(|(_, max, unit)| format!("it has more than {max} {unit}; split it"));
-        self.flaw.clone().or(excess).map_or(Ok(()), |why| Err(TransactionError::Invalid(why)))
+        self.invalid_reason
+            .clone()
+            .or(excess)
+            .map_or(Ok(()), |why| Err(TransactionError::Invalid(why)))
     }
 
     /// Encodes the request. Only a transaction that may write is sent with session ids.
-    pub(super) fn call(&self) -> Result<Call, TransactionError> {
+    pub(super) fn to_call(&self) -> Result<Call, TransactionError> {
         self.check()?;
-        let body = self.body.body(Shape::Branch, self.db);
-        let checked = transaction::Transaction::new(body, ReplyForm::Packed, MAX_STRING_BYTES)
+        let body = self.body.body(ReplyShape::Branch, self.db);
+        let checked = transaction::Transaction::new(body, ReplyEncoding::Packed, MAX_STRING_BYTES)
             .map_err(|why| TransactionError::Invalid(why.to_string()))?;
         // Treat an unknown command as a write, because a newer server may support it.
         let has_unknown = checked.parts().commands().any(|words| Spec::of(words).is_none());
@@ -121,21 +124,28 @@ impl Transaction {
         })
     }
 
-    /// Decodes the reply to the request built by [`call`](Self::call).
-    pub(super) fn done(&self, answer: Result<Answer, Error>) -> Result<Done, TransactionError> {
+    /// Decodes the reply to the request built by [`to_call`](Self::call).
+    pub(super) fn decode_reply(
+        &self,
+        answer: Result<Answer, Error>,
+    ) -> Result<Done, TransactionError> {
         if let Some(why) = answer.as_ref().err().and_then(|it| it.missing_database(self.db)) {
             return Err(TransactionError::Invalid(why));
         }
-        match answer.map_err(|error| TransactionError::of_request(error, self.body.bytes()))? {
-            Answer::Transaction(Reply::Error(text)) => Err(TransactionError::of_reply(&text)),
-            Answer::Transaction(reply) => self.results(reply).ok_or_else(TransactionError::misfit),
-            other => Err(misfit(&other).into()),
+        match answer
+            .map_err(|error| TransactionError::from_request_error(error, self.body.bytes()))?
+        {
+            Answer::Transaction(Reply::Error(text)) => Err(TransactionError::from_reply(&text)),
+            Answer::Transaction(reply) => {
+                self.decode_results(reply).ok_or_else(TransactionError::misfit)
+            }
+            other => Err(unexpected_reply(&other).into()),
         }
     }
 
     /// Decodes a reply of the form `[met, [reply, ...]]`, where `met` is 1 if the `then` branch
     /// ran. Returns `None` if the reply does not match this transaction.
-    fn results(&self, reply: Reply) -> Option<Done> {
+    fn decode_results(&self, reply: Reply) -> Option<Done> {
         let Reply::Array(parts) = reply else { return None };
         let [Reply::Integer(met), Reply::Array(replies)] = <[_; 2]>::try_from(parts).ok()? else {
             return None;
@@ -145,7 +155,7 @@ impl Transaction {
             return None;
         }
         let replies = forms.iter().zip(replies).filter_map(|(form, reply)| Some(((*form)?, reply)));
-        let results = replies.map(|(form, reply)| Output::of(form, reply));
+        let results = replies.map(|(form, reply)| Output::from_raw(form, reply));
         Some(Done { is_met: met == 1, results: results.collect::<Option<_>>()? })
     }
 }

@@ -2,7 +2,7 @@
 
 use model::response::Refusal;
 use model::transaction::{OUT_OF_MEMORY, Reply};
-use protocol::memcached::refusal_of;
+use protocol::memcached::parse_refusal;
 
 use crate::connection::protocol::UNKNOWN_COMMAND;
 use crate::error::Error;
@@ -46,7 +46,7 @@ pub enum TransactionError {
 
 impl TransactionError {
     /// Converts the error reply of a failed transaction.
-    pub(super) fn of_reply(text: &[u8]) -> Self {
+    pub(super) fn from_reply(text: &[u8]) -> Self {
         match OUT_OF_MEMORY {
             Reply::Error(full) if full == text => TransactionError::OutOfMemory,
             _ => TransactionError::Failed(printable(text)),
@@ -61,10 +61,10 @@ impl TransactionError {
 
     /// Converts the error of a request that produced no transaction reply. `bytes` is the size of
     /// the transaction.
-    pub(super) fn of_request(error: Error, bytes: usize) -> Self {
+    pub(super) fn from_request_error(error: Error, bytes: usize) -> Self {
         match &error {
             Error::ClientError(text) if text.starts_with(UNKNOWN_COMMAND) => Self::Unsupported,
-            Error::ServerError(text) => match refusal_of(text.as_bytes()) {
+            Error::ServerError(text) => match parse_refusal(text.as_bytes()) {
                 Some(Refusal::NotUpgraded) => Self::NotUpgraded,
                 Some(Refusal::OutOfMemory) => Self::OutOfMemory,
                 Some(Refusal::TooLarge) => Self::Invalid(format!(

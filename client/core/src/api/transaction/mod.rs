@@ -68,8 +68,8 @@ impl Cluster {
     /// See [`TransactionError`]. Nothing has changed unless the error reports that the outcome is
     /// unknown.
     pub async fn transact(&self, transaction: &Transaction) -> Result<Done, TransactionError> {
-        let call = transaction.call()?;
-        transaction.done(self.run(call).await)
+        let call = transaction.to_call()?;
+        transaction.decode_reply(self.run(call).await)
     }
 
     /// Runs one Redis command in database 0. The command runs as a transaction, so it takes effect

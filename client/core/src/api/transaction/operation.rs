@@ -4,9 +4,9 @@ use std::time::{Duration, SystemTime};
 
 use model::limits::MAX_LONG_KEY_BYTES;
 use model::operation::ItemType;
-use model::transaction::{self, Test};
+use model::transaction::{self, Predicate};
 
-use super::output::Form;
+use super::output::OutputKind;
 
 /// When an item expires. Times are rounded up to whole milliseconds.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
@@ -28,14 +28,14 @@ pub struct Op {
     /// The commands that implement the operation. The reply to the first command is the result.
     pub(super) commands: Vec<Vec<Vec<u8>>>,
     /// How to decode the reply to the first command.
-    pub(super) form: Form,
+    pub(super) form: OutputKind,
 }
 
 impl Op {
     /// Reads an item of any type with its token, flags and expiry, producing `Output::Item`. For
     /// most collections, only the type is read; see [`Content`](super::Content).
     pub fn get(key: impl AsRef<[u8]>) -> Self {
-        Op::of(Form::Item, &[b"item.get", key.as_ref()])
+        Op::from_args(OutputKind::Item, &[b"item.get", key.as_ref()])
     }
 
     /// Stores a string with no flags and no expiry, producing `Output::Stored`.
@@ -55,7 +55,7 @@ impl Op {
 
     /// Deletes an item, producing `Output::Existed`.
     pub fn delete(key: impl AsRef<[u8]>) -> Self {
-        Op::of(Form::Existed, &[b"del", key.as_ref()])
+        Op::from_args(OutputKind::Existed, &[b"del", key.as_ref()])
     }
 
     /// Adds `delta`, which may be negative, to a signed 64-bit integer, producing `Output::Number`.
@@ -63,19 +63,23 @@ impl Op {
     /// A missing item counts as 0. The operation fails if the value is not such an integer or if
     /// the sum overflows.
     pub fn incr(key: impl AsRef<[u8]>, delta: i64) -> Self {
-        Op::of(Form::Number, &[b"incrby", key.as_ref(), delta.to_string().as_bytes()])
+        Op::from_args(OutputKind::Number, &[b"incrby", key.as_ref(), delta.to_string().as_bytes()])
     }
 
     /// Changes an item's expiry, producing `Output::Existed`. The item keeps its token.
     pub fn touch(key: impl AsRef<[u8]>, expiry: Expiry) -> Self {
         let key = key.as_ref();
         match expiry {
-            Expiry::In(time) => Op::of(Form::Existed, &[b"pexpire", key, ms(time).as_bytes()]),
-            Expiry::At(at) => Op::of(Form::Existed, &[b"pexpireat", key, unix_ms(at).as_bytes()]),
+            Expiry::In(time) => {
+                Op::from_args(OutputKind::Existed, &[b"pexpire", key, ms(time).as_bytes()])
+            }
+            Expiry::At(at) => {
+                Op::from_args(OutputKind::Existed, &[b"pexpireat", key, unix_ms(at).as_bytes()])
+            }
             Expiry::Never => {
                 // `PERSIST` only reports whether the item had an expiry, so take the result from
                 // `EXISTS`.
-                let mut touch = Op::of(Form::Existed, &[b"exists", key]);
+                let mut touch = Op::from_args(OutputKind::Existed, &[b"exists", key]);
                 touch.commands.push(vec![b"persist".to_vec(), key.to_vec()]);
                 touch
             }
@@ -84,7 +88,7 @@ impl Op {
 
     /// Reads a field of a hash, producing `Output::Value`.
     pub fn hash_get(key: impl AsRef<[u8]>, field: impl AsRef<[u8]>) -> Self {
-        Op::of(Form::Value, &[b"hget", key.as_ref(), field.as_ref()])
+        Op::from_args(OutputKind::Value, &[b"hget", key.as_ref(), field.as_ref()])
     }
 
     /// Sets a field of a hash, creating the hash if necessary. Produces `Output::Existed`, which
@@ -94,26 +98,29 @@ impl Op {
         field: impl AsRef<[u8]>,
         value: impl AsRef<[u8]>,
     ) -> Self {
-        Op::of(Form::Added, &[b"hset", key.as_ref(), field.as_ref(), value.as_ref()])
+        Op::from_args(OutputKind::Added, &[b"hset", key.as_ref(), field.as_ref(), value.as_ref()])
     }
 
     /// Deletes a field of a hash, and the hash itself if that was its last field. Produces
     /// `Output::Existed`, which reports whether the field existed.
     pub fn hash_delete(key: impl AsRef<[u8]>, field: impl AsRef<[u8]>) -> Self {
-        Op::of(Form::Existed, &[b"hdel", key.as_ref(), field.as_ref()])
+        Op::from_args(OutputKind::Existed, &[b"hdel", key.as_ref(), field.as_ref()])
     }
 
     /// Like [`Op::incr`], but for a field of a hash. Produces `Output::Number`.
     pub fn hash_incr(key: impl AsRef<[u8]>, field: impl AsRef<[u8]>, delta: i64) -> Self {
         let delta = delta.to_string();
-        Op::of(Form::Number, &[b"hincrby", key.as_ref(), field.as_ref(), delta.as_bytes()])
+        Op::from_args(
+            OutputKind::Number,
+            &[b"hincrby", key.as_ref(), field.as_ref(), delta.as_bytes()],
+        )
     }
 
     /// Runs a Redis command such as `["APPEND", "log", "x"]`, producing `Output::Reply`. `SELECT`
     /// changes the database for the operations that follow it.
     pub fn command(words: impl IntoIterator<Item = impl AsRef<[u8]>>) -> Self {
         let words = words.into_iter().map(|word| word.as_ref().to_vec()).collect();
-        Op { commands: vec![words], form: Form::Reply }
+        Op { commands: vec![words], form: OutputKind::Reply }
     }
 
     /// Stores an item of any type. `value` must be in the keystore's internal encoding.
@@ -126,19 +133,22 @@ impl Op {
         };
         let name = item_type.name().as_bytes();
         let flags = flags.to_string();
-        Op::of(Form::Stored, &[b"item.put", key, name, value, flags.as_bytes(), expires.as_bytes()])
+        Op::from_args(
+            OutputKind::Stored,
+            &[b"item.put", key, name, value, flags.as_bytes(), expires.as_bytes()],
+        )
     }
 
-    fn of(form: Form, words: &[&[u8]]) -> Self {
+    fn from_args(form: OutputKind, words: &[&[u8]]) -> Self {
         Op { form, ..Op::command(words) }
     }
 
     /// Returns the reason why the operation cannot be sent, if any. The keys of a raw Redis command
     /// are left for the server to check.
-    pub(super) fn flaw(&self) -> Option<String> {
+    pub(super) fn invalid_reason(&self) -> Option<String> {
         match &self.commands[0][..] {
             [] => Some("a command has no name".to_owned()),
-            [_, key, ..] if self.form != Form::Reply => flaw_of_key(key),
+            [_, key, ..] if self.form != OutputKind::Reply => flaw_of_key(key),
             _ => None,
         }
     }
@@ -164,11 +174,11 @@ fn unix_ms(at: SystemTime) -> String {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Condition {
     key: Vec<u8>,
-    wanted: Wanted,
+    wanted: Expected,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
-enum Wanted {
+enum Expected {
     Exists,
     Missing,
     Token(u64),
@@ -178,31 +188,31 @@ enum Wanted {
 impl Condition {
     /// Requires that the key exists, with a value of any type.
     pub fn exists(key: impl AsRef<[u8]>) -> Self {
-        Condition { key: key.as_ref().to_vec(), wanted: Wanted::Exists }
+        Condition { key: key.as_ref().to_vec(), wanted: Expected::Exists }
     }
 
     /// Requires that the key does not exist.
     pub fn missing(key: impl AsRef<[u8]>) -> Self {
-        Condition { key: key.as_ref().to_vec(), wanted: Wanted::Missing }
+        Condition { key: key.as_ref().to_vec(), wanted: Expected::Missing }
     }
 
     /// Requires that the item has this cas token, which means that its value has not changed since
     /// a read returned the token.
     pub fn token(key: impl AsRef<[u8]>, token: u64) -> Self {
-        Condition { key: key.as_ref().to_vec(), wanted: Wanted::Token(token) }
+        Condition { key: key.as_ref().to_vec(), wanted: Expected::Token(token) }
     }
 
     /// Requires that the item is a string with this value.
     pub fn value(key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> Self {
-        Condition { key: key.as_ref().to_vec(), wanted: Wanted::Value(value.as_ref().to_vec()) }
+        Condition { key: key.as_ref().to_vec(), wanted: Expected::Value(value.as_ref().to_vec()) }
     }
 
     pub(super) fn in_database(&self, db: u8) -> transaction::Condition<'_> {
         let test = match &self.wanted {
-            Wanted::Exists => Test::Exists,
-            Wanted::Missing => Test::Missing,
-            Wanted::Token(token) => Test::Token(*token),
-            Wanted::Value(value) => Test::Value(value),
+            Expected::Exists => Predicate::Exists,
+            Expected::Missing => Predicate::Missing,
+            Expected::Token(token) => Predicate::Token(*token),
+            Expected::Value(value) => Predicate::Value(value),
         };
         transaction::Condition { db, key: &self.key, test }
     }

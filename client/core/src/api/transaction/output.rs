@@ -110,7 +110,7 @@ pub enum Reply {
 
 /// The kind of result that an operation produces.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Form {
+pub(super) enum OutputKind {
     Item,
     Stored,
     Existed,
@@ -144,17 +144,21 @@ impl Output {
     }
 
     /// Converts a raw reply. Returns `None` if the reply does not match `form`.
-    pub(super) fn of(form: Form, reply: Raw) -> Option<Self> {
+    pub(super) fn from_raw(form: OutputKind, reply: Raw) -> Option<Self> {
         Some(match (form, reply) {
-            (Form::Item, Raw::Nil) => Output::Item(None),
-            (Form::Item, Raw::Array(parts)) => Output::Item(Some(Found::of(&parts)?)),
-            (Form::Stored, Raw::Integer(token)) => Output::Stored { token: token.cast_unsigned() },
-            (Form::Existed, Raw::Integer(count)) => Output::Existed(count > 0),
-            (Form::Added, Raw::Integer(count)) => Output::Existed(count == 0),
-            (Form::Number, Raw::Integer(number)) => Output::Number(number),
-            (Form::Value, Raw::Nil) => Output::Value(None),
-            (Form::Value, Raw::Bulk(value)) => Output::Value(Some(value.into())),
-            (Form::Reply, reply) => Output::Reply(Reply::of(reply)),
+            (OutputKind::Item, Raw::Nil) => Output::Item(None),
+            (OutputKind::Item, Raw::Array(parts)) => {
+                Output::Item(Some(Found::from_item_reply(&parts)?))
+            }
+            (OutputKind::Stored, Raw::Integer(token)) => {
+                Output::Stored { token: token.cast_unsigned() }
+            }
+            (OutputKind::Existed, Raw::Integer(count)) => Output::Existed(count > 0),
+            (OutputKind::Added, Raw::Integer(count)) => Output::Existed(count == 0),
+            (OutputKind::Number, Raw::Integer(number)) => Output::Number(number),
+            (OutputKind::Value, Raw::Nil) => Output::Value(None),
+            (OutputKind::Value, Raw::Bulk(value)) => Output::Value(Some(value.into())),
+            (OutputKind::Reply, reply) => Output::Reply(Reply::from_raw(reply)),
             _ => return None,
         })
     }
@@ -180,7 +184,7 @@ impl Content {
     }
 
     /// Decodes the value in an event or in a reply to `item.get`.
-    pub(crate) fn of(item_type: ItemType, value: &[u8]) -> Self {
+    pub(crate) fn decode(item_type: ItemType, value: &[u8]) -> Self {
         match item_type {
             ItemType::String => Content::String(value.to_vec()),
             // A hash is never empty, so an empty value means that its fields were omitted.
@@ -209,7 +213,7 @@ impl Found {
     }
 
     /// Decodes a reply to `item.get`.
-    fn of(parts: &[Raw]) -> Option<Self> {
+    fn from_item_reply(parts: &[Raw]) -> Option<Self> {
         let [
             Raw::Status(name) | Raw::Bulk(name),
             value,
@@ -222,9 +226,9 @@ impl Found {
         };
         let item_type = ItemType::ALL.into_iter().find(|known| name == known.name())?;
         let content = match value {
-            Raw::Bulk(value) => Content::of(item_type, value),
+            Raw::Bulk(value) => Content::decode(item_type, value),
             // The reply has the number of elements instead of the value.
-            Raw::Integer(_) if item_type != ItemType::String => Content::of(item_type, b""),
+            Raw::Integer(_) if item_type != ItemType::String => Content::decode(item_type, b""),
             _ => return None,
         };
         let expires = match u64::try_from(*expires_ms) {
@@ -241,7 +245,7 @@ impl Found {
 }
 
 impl Reply {
-    fn of(reply: Raw) -> Self {
+    fn from_raw(reply: Raw) -> Self {
         let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
         match reply {
             Raw::Nil | Raw::NilArray | Raw::Boolean(false) => Reply::Nil,
@@ -251,10 +255,10 @@ impl Reply {
             Raw::Integer(number) => Reply::Integer(number),
             Raw::Bulk(bytes) | Raw::Double(bytes) | Raw::Text(bytes) => Reply::Bytes(bytes.into()),
             Raw::Array(parts) | Raw::Set(parts) => {
-                Reply::Array(parts.into_iter().map(Reply::of).collect())
+                Reply::Array(parts.into_iter().map(Reply::from_raw).collect())
             }
             Raw::Map(pairs) => {
-                let pair = |(name, value)| (Reply::of(name), Reply::of(value));
+                let pair = |(name, value)| (Reply::from_raw(name), Reply::from_raw(value));
                 Reply::Map(pairs.into_iter().map(pair).collect())
             }
         }

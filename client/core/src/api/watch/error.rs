@@ -3,7 +3,7 @@
 use model::request::poll::TooOld;
 use model::response::Refusal;
 use model::transaction::Reply;
-use protocol::memcached::refusal_of;
+use protocol::memcached::parse_refusal;
 
 use super::event::EventId;
 use crate::api::transaction::printable;
@@ -57,14 +57,14 @@ pub enum WatchError {
 
 impl WatchError {
     /// Converts the error of a request in database `db` that produced no reply.
-    pub(super) fn of_request(error: Error, db: u8) -> Self {
+    pub(super) fn from_request_error(error: Error, db: u8) -> Self {
         if let Some(why) = error.missing_database(db) {
             return Self::Refused(why);
         }
         match &error {
             Error::ClientError(text) if text.starts_with(UNKNOWN_COMMAND) => Self::Unsupported,
             Error::ServerError(text)
-                if refusal_of(text.as_bytes()) == Some(Refusal::NotUpgraded) =>
+                if parse_refusal(text.as_bytes()) == Some(Refusal::NotUpgraded) =>
             {
                 Self::NotUpgraded
             }
@@ -73,8 +73,8 @@ impl WatchError {
     }
 
     /// Converts an error reply or an otherwise unexpected reply.
-    pub(super) fn of_reply(reply: &Reply) -> Self {
-        match (reply, TooOld::of(reply)) {
+    pub(super) fn from_reply(reply: &Reply) -> Self {
+        match (reply, TooOld::from_reply(reply)) {
             (_, Some(TooOld { oldest })) => Self::TooOld { oldest: EventId(oldest) },
             (Reply::Error(text), _) if text.starts_with(b"ERR unknown command") => {
                 Self::Unsupported
@@ -83,12 +83,12 @@ impl WatchError {
                 Self::NoHistory
             }
             (Reply::Error(text), _) => Self::Refused(printable(text)),
-            _ => Self::misfit(),
+            _ => Self::unexpected_reply(),
         }
     }
 
     /// Returns the error for a reply that violates the protocol.
-    pub(super) fn misfit() -> Self {
+    pub(super) fn unexpected_reply() -> Self {
         Error::ServerError("the reply does not match the watch".into()).into()
     }
 

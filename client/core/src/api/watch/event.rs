@@ -119,7 +119,7 @@ impl Event {
         self.item.as_ref()?.value()
     }
 
-    pub(super) fn of(event: raw::Event<'_>) -> Self {
+    pub(super) fn from_raw(event: raw::Event<'_>) -> Self {
         let kind = match event.kind {
             raw::EventKind::Set => EventKind::Set,
             raw::EventKind::Deadline => EventKind::Deadline,
@@ -134,7 +134,7 @@ impl Event {
         let item = (kind == EventKind::Set).then(|| Found {
             content: match event.omits_value {
                 true => Content::LargeString,
-                false => Content::of(event.item_type, event.value),
+                false => Content::decode(event.item_type, event.value),
             },
             flags: event.flags,
             token: event.cas,

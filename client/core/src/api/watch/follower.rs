@@ -16,7 +16,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use model::limits::{LIST_DEADLINE, MAX_PREFIX_BYTES};
 use model::operation::EventFormat;
-use model::request::poll::{EventsAnswer, EventsPoll};
+use model::request::poll::{EventsPoll, EventsReply};
 use model::request::watch::{ListItems, Page};
 use model::transaction::{Reply, Transaction};
 use tokio::time::Instant;
@@ -26,7 +26,7 @@ use super::event::{Event, EventId};
 use super::options::Start;
 use super::snapshot::{Items, Snapshot, apply};
 use super::update::{Bookmark, Update};
-use crate::api::cluster::{Cluster, misfit};
+use crate::api::cluster::{Cluster, unexpected_reply};
 use crate::connection::protocol::encode_transaction;
 use crate::connection::{Answer, Expect};
 use crate::routing::session::Call;
@@ -39,12 +39,12 @@ pub(super) struct Follower {
     wait: Duration,
     cluster_id: Bytes,
     /// The position after which the next poll asks for events.
-    place: EventId,
+    position: EventId,
     /// Whether the last poll reached the end of the history. Only then does the next poll wait for
     /// new events.
     is_current: bool,
     /// The buffered events of a revision that has not yet been received completely.
-    begun: Vec<Event>,
+    partial_revision: Vec<Event>,
     /// The initial listing, present until its items have been delivered.
     listing: Option<Listing>,
 }
@@ -66,15 +66,15 @@ impl Follower {
         wait: Duration,
     ) -> Result<(Self, Bookmark), WatchError> {
         let asked = Instant::now();
-        let now = source.now().await?;
+        let now = source.fetch_latest().await?;
         let present = bookmark(&now, asked);
         let follower = Follower {
             source,
             wait,
             cluster_id: now.cluster,
-            place: if let Start::After(id) = start { id } else { present.id },
+            position: if let Start::After(id) = start { id } else { present.id },
             is_current: start == Start::Now,
-            begun: Vec::new(),
+            partial_revision: Vec::new(),
             listing: (start == Start::List).then(Listing::default),
         };
         Ok((follower, present))
@@ -86,11 +86,11 @@ impl Follower {
 
     /// Fetches the next updates. The result may be empty.
     pub(super) async fn step(&mut self) -> Result<Vec<Update>, WatchError> {
-        let Some(mut listing) = self.listing.take() else { return self.follow().await };
+        let Some(mut listing) = self.listing.take() else { return self.poll_updates().await };
         match self.list(&mut listing).await {
             Ok(current_at) => {
                 let items = Arc::new(listing.items);
-                let revision = self.place.revision();
+                let revision = self.position.revision();
                 Ok(vec![Update::Items(Snapshot { items, revision, current_at })])
             }
             Err(error) => {
@@ -102,22 +102,26 @@ impl Follower {
 
     /// Polls once and groups the events by revision. The events of an incomplete revision are held
     /// back until a later poll completes it.
-    async fn follow(&mut self) -> Result<Vec<Update>, WatchError> {
+    async fn poll_updates(&mut self) -> Result<Vec<Update>, WatchError> {
         let (polled, bookmark) = self.poll().await?;
         let mut updates = Vec::new();
         for event in self.source.events(&polled) {
-            if self.begun.last().is_some_and(|last| last.id.revision() != event.id.revision()) {
-                updates.push(Update::Events(std::mem::take(&mut self.begun)));
+            if self
+                .partial_revision
+                .last()
+                .is_some_and(|last| last.id.revision() != event.id.revision())
+            {
+                updates.push(Update::Events(std::mem::take(&mut self.partial_revision)));
             }
-            self.begun.push(event);
+            self.partial_revision.push(event);
         }
 
         // The last revision is complete only if the poll has reached its end.
-        if let Some(last) = self.begun.last() {
-            if self.place < EventId::end_of(last.id.revision()) {
+        if let Some(last) = self.partial_revision.last() {
+            if self.position < EventId::end_of(last.id.revision()) {
                 return Ok(updates);
             }
-            updates.push(Update::Events(std::mem::take(&mut self.begun)));
+            updates.push(Update::Events(std::mem::take(&mut self.partial_revision)));
         }
         updates.push(Update::Bookmark(bookmark));
         Ok(updates)
@@ -130,7 +134,7 @@ impl Follower {
             match listing.newest {
                 // Catch up to the latest page's revision, and never stop in the middle of a
                 // revision. These polls must not wait for new events.
-                Some((end, _)) if self.place < end || !self.place.is_end() => {
+                Some((end, _)) if self.position < end || !self.position.is_end() => {
                     self.is_current = false;
                     let (polled, _) = self.poll().await?;
                     self.source.events(&polled).for_each(|event| apply(event, &mut listing.items));
@@ -150,45 +154,45 @@ impl Follower {
         let end = EventId::end_of(page.revision);
 
         // Events must be replayed from the oldest revision that any listed item reflects.
-        self.place = if listing.newest.is_none() { end } else { self.place.min(end) };
+        self.position = if listing.newest.is_none() { end } else { self.position.min(end) };
         listing.newest = Some((end, asked));
         let last = page.items().last().filter(|_| page.has_more);
         listing.after = last.map(|item| Bytes::copy_from_slice(item.key));
-        page.items().for_each(|item| apply(Event::of(item), &mut listing.items));
+        page.items().for_each(|item| apply(Event::from_raw(item), &mut listing.items));
         Ok(())
     }
 
     /// Fetches the next events and advances the position past them.
-    async fn poll(&mut self) -> Result<(EventsAnswer, Bookmark), WatchError> {
+    async fn poll(&mut self) -> Result<(EventsReply, Bookmark), WatchError> {
         let wait = if std::mem::take(&mut self.is_current) { self.wait } else { Duration::ZERO };
         let mut asked = Instant::now();
-        let mut answer = self.source.poll(self.place, 0, wait).await;
+        let mut answer = self.source.poll(self.position, 0, wait).await;
         // The long poll has used up the request's deadline, which left no time to try other
         // servers. Poll once more, this time without waiting for events.
         if !wait.is_zero() && answer.as_ref().is_err_and(|error| error.as_outage().is_some()) {
             asked = Instant::now();
-            answer = self.source.poll(self.place, 0, Duration::ZERO).await;
+            answer = self.source.poll(self.position, 0, Duration::ZERO).await;
         }
         if let Err(WatchError::TooOld { .. }) = answer {
             // A different cluster, such as a restored one, may also report that the position is too
             // old. Check for that first, because the oldest position in its error would be
             // misleading.
-            self.check_cluster(&self.source.now().await?)?;
+            self.check_cluster(&self.source.fetch_latest().await?)?;
         }
         let polled = answer?;
         self.check_cluster(&polled)?;
         let bookmark = bookmark(&polled, asked);
-        (self.place, self.is_current) = (bookmark.id, polled.is_current);
+        (self.position, self.is_current) = (bookmark.id, polled.is_current);
         Ok((polled, bookmark))
     }
 
-    fn check_cluster(&self, polled: &EventsAnswer) -> Result<(), WatchError> {
+    fn check_cluster(&self, polled: &EventsReply) -> Result<(), WatchError> {
         if polled.cluster == self.cluster_id { Ok(()) } else { Err(WatchError::OtherCluster) }
     }
 }
 
 /// Builds the bookmark for the reply to a poll that was sent at `requested_at`.
-fn bookmark(polled: &EventsAnswer, requested_at: Instant) -> Bookmark {
+fn bookmark(polled: &EventsReply, requested_at: Instant) -> Bookmark {
     Bookmark {
         id: EventId(polled.through),
         current_at: polled.is_current.then_some(requested_at),
@@ -215,8 +219,9 @@ impl Source {
     }
 
     /// Fetches the latest revision and the cluster's id.
-    pub(super) async fn now(&self) -> Result<EventsAnswer, WatchError> {
-        self.ask(EventsPoll::default().transaction(), Duration::ZERO, EventsAnswer::of).await
+    pub(super) async fn fetch_latest(&self) -> Result<EventsReply, WatchError> {
+        self.request(EventsPoll::default().transaction(), Duration::ZERO, EventsReply::from_reply)
+            .await
     }
 
     /// Fetches up to `count` events after a position. A `count` of 0 requests as many as fit in a
@@ -226,7 +231,7 @@ impl Source {
         EventId(after): EventId,
         count: u32,
         wait: Duration,
-    ) -> Result<EventsAnswer, WatchError> {
+    ) -> Result<EventsReply, WatchError> {
         let poll = EventsPoll {
             db: self.db,
             prefixes: self.prefixes.clone(),
@@ -235,7 +240,7 @@ impl Source {
             wait,
             format: EventFormat::V5,
         };
-        let polled = self.ask(poll.transaction(), wait, EventsAnswer::of).await?;
+        let polled = self.request(poll.transaction(), wait, EventsReply::from_reply).await?;
 
         // Reject a reply unless its event ids increase strictly from `after` and do not pass the
         // position that the reply claims to have reached.
@@ -243,7 +248,7 @@ impl Source {
         let last = ids.try_fold(after, |before, id| (id > before).then_some(id));
         match last.is_some_and(|last| last <= polled.through) {
             true => Ok(polled),
-            false => Err(WatchError::misfit()),
+            false => Err(WatchError::unexpected_reply()),
         }
     }
 
@@ -255,38 +260,43 @@ impl Source {
     /// Fetches a page of this source's first prefix, taking the other options from `template`.
     pub(super) async fn list(&self, template: ListItems) -> Result<Page, WatchError> {
         let list = ListItems { db: self.db, prefix: self.prefixes[0].clone(), ..template };
-        let page = self.ask(list.transaction(), LIST_DEADLINE, Page::of).await?;
+        let page = self.request(list.transaction(), LIST_DEADLINE, Page::from_reply).await?;
 
         // Reject a page that announces more items without advancing, as the listing would never
         // end.
         let last = page.items().last().map(|item| item.key);
         match !page.has_more || last > list.after.as_deref() {
             true => Ok(page),
-            false => Err(WatchError::misfit()),
+            false => Err(WatchError::unexpected_reply()),
         }
     }
 
     /// Returns the events in a reply as they apply to the watched prefixes.
-    pub(super) fn events<'a>(&'a self, polled: &'a EventsAnswer) -> impl Iterator<Item = Event> {
+    pub(super) fn events<'a>(&'a self, polled: &'a EventsReply) -> impl Iterator<Item = Event> {
         polled.events().filter_map(|event| {
-            self.prefixes.iter().find_map(|prefix| event.for_prefix(self.db, prefix)).map(Event::of)
+            self.prefixes
+                .iter()
+                .find_map(|prefix| event.for_prefix(self.db, prefix))
+                .map(Event::from_raw)
         })
     }
 
     /// Sends a request whose reply may take `wait` longer than usual, and decodes the reply with
     /// `read`.
-    async fn ask<T>(
+    async fn request<T>(
         &self,
         transaction: Result<Transaction, Reply>,
         wait: Duration,
         read: fn(&Reply) -> Option<T>,
     ) -> Result<T, WatchError> {
-        let transaction = transaction.map_err(|reply| WatchError::of_reply(&reply))?;
+        let transaction = transaction.map_err(|reply| WatchError::from_reply(&reply))?;
         let call = Call::read(encode_transaction(transaction.body()), Expect::Transaction);
-        let answer = self.cluster.run(call.waiting(wait)).await;
-        match answer.map_err(|error| WatchError::of_request(error, self.db))? {
-            Answer::Transaction(reply) => read(&reply).ok_or_else(|| WatchError::of_reply(&reply)),
-            other => Err(misfit(&other).into()),
+        let answer = self.cluster.run(call.with_extra_wait(wait)).await;
+        match answer.map_err(|error| WatchError::from_request_error(error, self.db))? {
+            Answer::Transaction(reply) => {
+                read(&reply).ok_or_else(|| WatchError::from_reply(&reply))
+            }
+            other => Err(unexpected_reply(&other).into()),
         }
     }
 }

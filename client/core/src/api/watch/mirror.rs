@@ -18,7 +18,7 @@ use crate::api::cluster::Cluster;
 use crate::api::transaction::Found;
 
 /// The minimum time between listings, each of which makes a server scan all of its items.
-const LIST_EVERY: Duration = Duration::from_secs(1);
+const MIN_LIST_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A local copy of the items under a prefix, created by [`Cluster::mirror`].
 ///
@@ -63,7 +63,11 @@ impl Mirror {
         let (watch, snapshot) = list(&source).await?;
         let cluster_id = watch.cluster_id().to_owned();
         let state = Sender::new(MirrorState { snapshot, cluster_id, changes: 0, error: None });
-        let task = AbortOnDropHandle::new(tokio::spawn(keep(source.clone(), watch, state.clone())));
+        let task = AbortOnDropHandle::new(tokio::spawn(keep_updated(
+            source.clone(),
+            watch,
+            state.clone(),
+        )));
         let receiver = state.subscribe();
         Ok(Mirror {
             shared: Arc::new(Shared { source, state, _task: task }),
@@ -124,7 +128,7 @@ impl Mirror {
             };
             // If there are no events, the background task's poll returns only after several
             // seconds, so ask the cluster directly.
-            if self.is_quiet_after(position, &cluster_id).await? {
+            if self.has_no_events_after(position, &cluster_id).await? {
                 self.shared.state.send_modify(|state| state.note_current(Some(called_at)));
                 continue;
             }
@@ -143,7 +147,7 @@ impl Mirror {
 
     /// Returns whether the cluster is still `cluster_id` and has no event for the prefix after
     /// `place`.
-    async fn is_quiet_after(
+    async fn has_no_events_after(
         &self,
         mut place: EventId,
         cluster_id: &str,
@@ -170,7 +174,7 @@ impl MirrorState {
     }
 
     /// Applies one update from the watch to the copy.
-    fn take(&mut self, update: Update) {
+    fn apply_update(&mut self, update: Update) {
         self.error = None;
         match update {
             Update::Items(snapshot) => {
@@ -208,26 +212,26 @@ async fn list(source: &Source) -> Result<(Watch, Snapshot), WatchError> {
     match watch.next().await.transpose()? {
         Some(Update::Items(snapshot)) => Ok((watch, snapshot)),
         Some(Update::Stalled(error)) => Err(error.into()),
-        _ => Err(WatchError::misfit()),
+        _ => Err(WatchError::unexpected_reply()),
     }
 }
 
 /// Applies a watch's updates to `state`, and starts a new watch whenever the current one ends.
-async fn keep(source: Source, mut watch: Watch, state: Sender<MirrorState>) {
+async fn keep_updated(source: Source, mut watch: Watch, state: Sender<MirrorState>) {
     let mut listed_at = Instant::now();
     loop {
         while let Some(update) = watch.next().await {
             state.send_modify(|state| match update {
-                Ok(update) => state.take(update),
+                Ok(update) => state.apply_update(update),
                 Err(error) => state.error = Some(error),
             });
         }
-        sleep(LIST_EVERY.saturating_sub(listed_at.elapsed())).await;
+        sleep(MIN_LIST_INTERVAL.saturating_sub(listed_at.elapsed())).await;
         match list(&source).await {
             Ok((next, snapshot)) => {
                 state.send_modify(|state| {
                     state.cluster_id = next.cluster_id().to_owned();
-                    state.take(Update::Items(snapshot));
+                    state.apply_update(Update::Items(snapshot));
                 });
                 watch = next;
             }

@@ -28,16 +28,16 @@ use crate::routing::router::Options;
 
 /// The maximum time for which a server may wait for new events before it replies to a poll. A hung
 /// server is detected after this time plus [`Options::attempt_timeout`].
-const WAIT: Duration = Duration::from_secs(3);
+const LONG_POLL_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The delay before retrying after [`Update::Stalled`].
-const PAUSE: Duration = Duration::from_millis(100);
+const STALL_RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// The result of a step: the follower and the updates that the step produced.
-type Stepped = Result<(Follower, Vec<Update>), WatchError>;
+type StepResult = Result<(Follower, Vec<Update>), WatchError>;
 
 /// A step in progress. It owns the follower, so nothing is lost if the caller stops waiting.
-type Step = Pin<Box<dyn Future<Output = Stepped> + Send + Sync>>;
+type Step = Pin<Box<dyn Future<Output = StepResult> + Send + Sync>>;
 
 /// A stream of the changes under a prefix, created by [`Cluster::watch`]. The stream ends only
 /// after an error.
@@ -62,7 +62,7 @@ impl Watch {
     ) -> Result<Self, WatchError> {
         let own = cluster.another(Options { connections: 1, ..cluster.options().clone() });
         let source = Source::new(own, options.db, prefix)?;
-        let (follower, present) = Follower::begin(source, options.start, WAIT).await?;
+        let (follower, present) = Follower::begin(source, options.start, LONG_POLL_TIMEOUT).await?;
         let cluster_id = follower.cluster_id();
         if options.cluster_id.is_some_and(|wanted| wanted != cluster_id) {
             return Err(WatchError::OtherCluster);
@@ -75,9 +75,9 @@ impl Watch {
     ///
     /// The watch starts when it is first polled and begins by delivering a bookmark. An event that
     /// deletes several of the prefixes names only the first.
-    pub(crate) fn of_keys(cluster: Cluster, keys: &[&str], wait: Duration) -> Self {
+    pub(crate) fn for_prefixes(cluster: Cluster, keys: &[&str], wait: Duration) -> Self {
         let prefixes = keys.iter().map(|key| Bytes::copy_from_slice(key.as_bytes())).collect();
-        let step = in_task(async move {
+        let step = spawn_on_first_poll(async move {
             let source = Source { cluster, db: 0, prefixes };
             let (follower, present) = Follower::begin(source, Start::Now, wait).await?;
             Ok((follower, vec![Update::Bookmark(present)]))
@@ -112,7 +112,7 @@ impl Watch {
 ///
 /// A step may take the server discovery lock, which all of the client's requests share. Without its
 /// own task, the step would keep that lock whenever the caller stopped polling the watch.
-fn in_task(step: impl Future<Output = Stepped> + Send + Sync + 'static) -> Step {
+fn spawn_on_first_poll(step: impl Future<Output = StepResult> + Send + Sync + 'static) -> Step {
     Box::pin(async move {
         match AbortOnDropHandle::new(tokio::spawn(step)).await.map_err(JoinError::try_into_panic) {
             Ok(stepped) => stepped,
@@ -127,7 +127,7 @@ fn in_task(step: impl Future<Output = Stepped> + Send + Sync + 'static) -> Step 
 /// Returns the step that waits for `pause` and then fetches the next updates. A temporary outage is
 /// reported as [`Update::Stalled`] instead of ending the stream.
 fn next_step(mut follower: Follower, pause: Duration) -> Step {
-    in_task(async move {
+    spawn_on_first_poll(async move {
         if !pause.is_zero() {
             sleep(pause).await;
         }
@@ -151,7 +151,7 @@ impl Stream for Watch {
             match ready!(step.as_mut().poll(context)) {
                 Ok((follower, updates)) => {
                     let is_stalled = matches!(updates[..], [Update::Stalled(_)]);
-                    let pause = if is_stalled { PAUSE } else { Duration::ZERO };
+                    let pause = if is_stalled { STALL_RETRY_DELAY } else { Duration::ZERO };
                     (self.step, self.ready) = (Some(next_step(follower, pause)), updates.into());
                 }
                 Err(error) => {

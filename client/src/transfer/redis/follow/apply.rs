@@ -12,13 +12,13 @@ use std::io;
 use client_core::api::transaction::{Op, Transaction, TransactionError};
 use model::commands::held_ms;
 
-use super::backlog::{Unit, Waiting};
+use super::backlog::{BacklogContents, CommandGroup};
 use super::hold::taken_by_other;
 use super::shared::{Event, Shared};
 use crate::transfer::batch::Batch;
 use crate::transfer::record::select;
 use crate::transfer::redis::libraries::Libraries;
-use crate::transfer::redis::report::{CopyError, place, shown};
+use crate::transfer::redis::report::{CopyError, describe_key, escape_truncated};
 use crate::transfer::redis::snapshot::Loader;
 use crate::transfer::spool::spool_failed;
 
@@ -28,15 +28,15 @@ pub(super) async fn apply(
     progress: impl Fn(u64) + Clone + Send + 'static,
 ) -> Result<Infallible, CopyError> {
     shared.begin().await?;
-    shared.hold.during(take_backlog(shared, progress)).await
+    shared.hold.renew_during(apply_backlog(shared, progress)).await
 }
 
-async fn take_backlog(
+async fn apply_backlog(
     shared: &Shared,
     progress: impl Fn(u64) + Clone + Send + 'static,
 ) -> Result<Infallible, CopyError> {
     loop {
-        let Waiting { snapshot, units } = shared.backlog.take().await;
+        let BacklogContents { snapshot, units } = shared.backlog.take().await;
         if let Some((file, offset)) = snapshot {
             load(shared, file, progress.clone()).await?;
             shared.state.send_modify(|state| state.applied = Some(offset));
@@ -45,12 +45,12 @@ async fn take_backlog(
         let mut units = units.read().map_err(spool_failed)?;
         let mut batch = Batch::new();
         while let Some(bytes) = units.next_bytes().map_err(spool_failed)? {
-            let unit = Unit::decode(&bytes).ok_or(io::ErrorKind::InvalidData.into());
+            let unit = CommandGroup::decode(&bytes).ok_or(io::ErrorKind::InvalidData.into());
             if let Some(full) = batch.push(unit.map_err(spool_failed)?, bytes.len()) {
-                run(shared, &full).await?;
+                apply_units(shared, &full).await?;
             }
         }
-        run(shared, &batch.take()).await?;
+        apply_units(shared, &batch.take()).await?;
     }
 }
 
@@ -62,25 +62,25 @@ async fn load(
 ) -> Result<(), CopyError> {
     let has_earlier_copy = shared.state.send_if_modified(|state| state.applied.take().is_some());
     if has_earlier_copy {
-        shared.in_each("flushdb").await?;
+        shared.run_in_each_database("flushdb").await?;
         if shared.url.db.is_none() && !Libraries::of_cluster(&shared.cluster).await?.is_empty() {
             shared.cluster.command(["function", "flush"]).await?;
         }
     }
-    let loader = Loader { limit: shared.limit, only: shared.url.db, expiry_here: held_ms };
+    let loader = Loader { limit: shared.limit, only_db: shared.url.db, map_expiry: held_ms };
     let report = loader.load(file, &shared.cluster, false, |_| {}, progress).await?;
     let why = match report.evicted {
         _ if report.is_whole() => None,
         0 => Some("not all keys were copied"),
         _ => Some("the cluster is full, and has evicted keys: raise its memory limit (-m)"),
     };
-    shared.tell(Event::Copied(report));
+    shared.emit(Event::Copied(report));
     why.map_or(Ok(()), |why| Err(CopyError::Unfit(why.to_owned())))
 }
 
 /// Applies `units`. A refused transaction has no effect, so it is split in half and retried until
 /// the unit that causes the refusal is found.
-async fn run(shared: &Shared, units: &[Unit]) -> Result<(), CopyError> {
+async fn apply_units(shared: &Shared, units: &[CommandGroup]) -> Result<(), CopyError> {
     let mut parts = vec![units];
     while let Some(part @ [.., last]) = parts.pop() {
         match transact(shared, part).await {
@@ -95,7 +95,7 @@ async fn run(shared: &Shared, units: &[Unit]) -> Result<(), CopyError> {
     Ok(())
 }
 
-async fn transact(shared: &Shared, units: &[Unit]) -> Result<(), TransactionError> {
+async fn transact(shared: &Shared, units: &[CommandGroup]) -> Result<(), TransactionError> {
     let Some(transaction) = transaction_of(units) else { return Ok(()) };
     let _writing = shared.writing.lock().await;
     shared.cluster.transact(&transaction.then(shared.hold.renewal())).await.map(drop)
@@ -103,7 +103,7 @@ async fn transact(shared: &Shared, units: &[Unit]) -> Result<(), TransactionErro
 
 /// Combines the commands of `units` into one transaction, adding a `SELECT` wherever the database
 /// changes. Returns `None` if there are no commands.
-fn transaction_of(units: &[Unit]) -> Option<Transaction> {
+fn transaction_of(units: &[CommandGroup]) -> Option<Transaction> {
     let mut commands = units.iter().flat_map(|unit| &unit.commands).peekable();
     let mut selected = commands.peek()?.0;
     let mut transaction = Transaction::in_database(selected);
@@ -114,10 +114,10 @@ fn transaction_of(units: &[Unit]) -> Option<Transaction> {
     Some(transaction)
 }
 
-fn refusal(unit: &Unit, error: &TransactionError) -> CopyError {
+fn refusal(unit: &CommandGroup, error: &TransactionError) -> CopyError {
     let first = unit.commands.first().map(|(db, args)| {
         let key = args.get(1).map_or(&[][..], Vec::as_slice);
-        format!("{} {}", shown(&args[0]).to_uppercase(), place(*db, key))
+        format!("{} {}", escape_truncated(&args[0]).to_uppercase(), describe_key(*db, key))
     });
     let within = if unit.commands.len() > 1 { "a transaction that begins with " } else { "" };
     let first = first.unwrap_or_default();

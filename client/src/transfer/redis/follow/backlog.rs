@@ -13,17 +13,17 @@ use tokio::sync::Notify;
 
 use crate::transfer::spool::Spool;
 
-pub(super) use model::commands::replication::Words;
+pub(super) use model::commands::replication::OwnedArgs;
 
 /// A group of commands that take effect atomically, each with its database.
 #[derive(Default)]
-pub(super) struct Unit {
+pub(super) struct CommandGroup {
     /// The offset of the unit's end in Redis's replication stream.
     pub(super) offset: u64,
-    pub(super) commands: Vec<(u8, Words)>,
+    pub(super) commands: Vec<(u8, OwnedArgs)>,
 }
 
-impl Unit {
+impl CommandGroup {
     fn encode(&self) -> Vec<u8> {
         let mut out = Vec::new();
         put_number(self.offset, &mut out);
@@ -35,8 +35,8 @@ impl Unit {
         out
     }
 
-    pub(super) fn decode(mut bytes: &[u8]) -> Option<Unit> {
-        let mut unit = Unit { offset: take_number(&mut bytes)?, commands: Vec::new() };
+    pub(super) fn decode(mut bytes: &[u8]) -> Option<CommandGroup> {
+        let mut unit = CommandGroup { offset: take_number(&mut bytes)?, commands: Vec::new() };
         while let Some(db) = bytes.split_off_first() {
             let args = (0..take_number(&mut bytes)?).map(|_| take_bytes(&mut bytes).map(Vec::from));
             unit.commands.push((*db, args.collect::<Option<_>>()?));
@@ -46,7 +46,7 @@ impl Unit {
 }
 
 #[derive(Default, Debug)]
-pub(super) struct Waiting {
+pub(super) struct BacklogContents {
     /// A snapshot and its replication offset.
     pub(super) snapshot: Option<(File, u64)>,
     /// The units that follow the snapshot, if any.
@@ -55,25 +55,26 @@ pub(super) struct Waiting {
 
 #[derive(Default, Debug)]
 pub(super) struct Backlog {
-    waiting: Mutex<Waiting>,
+    waiting: Mutex<BacklogContents>,
     has_grown: Notify,
 }
 
 impl Backlog {
     /// Replaces the entire backlog with a snapshot.
-    pub(super) fn begin(&self, snapshot: File, offset: u64) {
-        *locked(&self.waiting) = Waiting { snapshot: Some((snapshot, offset)), units: None };
+    pub(super) fn reset_to_snapshot(&self, snapshot: File, offset: u64) {
+        *locked(&self.waiting) =
+            BacklogContents { snapshot: Some((snapshot, offset)), units: None };
         self.has_grown.notify_one();
     }
 
-    pub(super) fn push(&self, unit: &Unit) -> io::Result<()> {
+    pub(super) fn push(&self, unit: &CommandGroup) -> io::Result<()> {
         locked(&self.waiting).units.get_or_insert_with(Spool::new).push_bytes(&unit.encode())?;
         self.has_grown.notify_one();
         Ok(())
     }
 
     /// Waits until something has been added, then takes the entire backlog.
-    pub(super) async fn take(&self) -> Waiting {
+    pub(super) async fn take(&self) -> BacklogContents {
         self.has_grown.notified().await;
         std::mem::take(&mut locked(&self.waiting))
     }

@@ -20,12 +20,12 @@ use model::commands::{HELD_BY_OTHER, HOLD_LEASE, RELEASE_EXPIRIES};
 use model::operation::ItemType;
 use tokio::time::{Instant, sleep};
 
-use crate::transfer::listing::{Keys, last_database};
+use crate::transfer::listing::{KeyScan, last_database};
 use crate::transfer::redis::info::count_in;
 use crate::transfer::redis::report::CopyError;
-use crate::transfer::redis::target::if_offered;
+use crate::transfer::redis::target::if_supported;
 
-const RENEW_EVERY: Duration = Duration::from_secs(1);
+const RENEW_INTERVAL: Duration = Duration::from_secs(1);
 
 /// One process's claim to the mark on a range of databases.
 #[derive(Debug)]
@@ -45,16 +45,16 @@ impl Hold {
 
     /// Sets the mark. If another holder has it, this waits long enough to see whether that holder
     /// is still alive.
-    pub(super) async fn take(&self) -> Result<(), CopyError> {
-        self.take_by(Instant::now() + HOLD_LEASE + RENEW_EVERY).await
+    pub(super) async fn acquire(&self) -> Result<(), CopyError> {
+        self.acquire_by(Instant::now() + HOLD_LEASE + RENEW_INTERVAL).await
     }
 
-    async fn take_by(&self, deadline: Instant) -> Result<(), CopyError> {
+    async fn acquire_by(&self, deadline: Instant) -> Result<(), CopyError> {
         loop {
             let is_last = Instant::now() >= deadline;
             match self.send("take").await {
-                Err(CopyError::Unfit(_)) if !is_last => sleep(RENEW_EVERY / 4).await,
-                Err(CopyError::Store(error)) => return if_offered::<()>(Err(error)).map(drop),
+                Err(CopyError::Unfit(_)) if !is_last => sleep(RENEW_INTERVAL / 4).await,
+                Err(CopyError::Store(error)) => return if_supported::<()>(Err(error)).map(drop),
                 taken => return taken.map(|()| self.is_marked.store(true, Ordering::Relaxed)),
             }
         }
@@ -67,13 +67,13 @@ impl Hold {
     }
 
     /// Runs `work` while renewing the mark, and fails if the mark is lost.
-    pub(super) async fn during<T, E: Into<CopyError>>(
+    pub(super) async fn renew_during<T, E: Into<CopyError>>(
         &self,
         work: impl Future<Output = Result<T, E>>,
     ) -> Result<T, CopyError> {
         let renewing = async {
             loop {
-                sleep(RENEW_EVERY).await;
+                sleep(RENEW_INTERVAL).await;
                 // Ignore outages here, because `work` notices any that affect it.
                 if let Err(lost @ CopyError::Unfit(_)) = self.send("renew").await {
                     return lost;
@@ -121,13 +121,13 @@ pub async fn repair(cluster: &Cluster) -> Result<(), CopyError> {
     // Reject a user who is restricted to a prefix, because such a user would repair only some keys.
     // This transaction changes nothing, but the cluster refuses it for such a user.
     cluster.transact(&Transaction::new().otherwise([Op::command([RELEASE_EXPIRIES, ""])])).await?;
-    let deadline = Instant::now() + HOLD_LEASE + RENEW_EVERY;
+    let deadline = Instant::now() + HOLD_LEASE + RENEW_INTERVAL;
     let mut outcome = Ok(());
     let mut ranges = vec![0..=last_database(cluster).await?];
     while let Some(databases) = ranges.pop() {
         let hold = Hold::new(cluster, databases.clone());
-        match hold.take_by(deadline).await {
-            Ok(()) => hold.during(release(cluster, databases, true)).await?,
+        match hold.acquire_by(deadline).await {
+            Ok(()) => hold.renew_during(release(cluster, databases, true)).await?,
             // The running follower may hold only some of these databases, so try each half.
             Err(CopyError::Unfit(_)) if databases.len() > 1 => {
                 let (first, last) = databases.into_inner();
@@ -147,11 +147,11 @@ pub async fn repair(cluster: &Cluster) -> Result<(), CopyError> {
 // Releasing held expiry times, so that the cluster's items expire again.
 
 /// Releases the held expiry times. Databases in which no key has an expiry time are skipped, unless
-/// `of_fields` is set, in which case their hashes are checked for fields that expire.
+/// `includes_fields` is set, in which case their hashes are checked for fields that expire.
 pub(super) async fn release(
     cluster: &Cluster,
     databases: RangeInclusive<u8>,
-    of_fields: bool,
+    includes_fields: bool,
 ) -> Result<(), Error> {
     let Reply::Bytes(info) = cluster.command(["info", "keyspace"]).await? else {
         return Err(Error::ListingBroken { cause: "the reply to INFO is not text".into() });
@@ -160,9 +160,11 @@ pub(super) async fn release(
     for db in databases {
         match info.lines().find_map(|line| line.strip_prefix(&format!("db{db}:"))) {
             Some(counts) if count_in(counts, "expires") > 0 => {
-                sweep(cluster, db, None).await?;
+                release_database(cluster, db, None).await?;
             }
-            Some(_) if of_fields => sweep(cluster, db, Some(ItemType::Hash)).await?,
+            Some(_) if includes_fields => {
+                release_database(cluster, db, Some(ItemType::Hash)).await?
+            }
             _ => {}
         }
     }
@@ -170,8 +172,12 @@ pub(super) async fn release(
 }
 
 /// Releases the keys of one database, fetching each page while the previous one is being released.
-async fn sweep(cluster: &Cluster, db: u8, item_type: Option<ItemType>) -> Result<(), Error> {
-    let mut scan = Keys::new(cluster, db);
+async fn release_database(
+    cluster: &Cluster,
+    db: u8,
+    item_type: Option<ItemType>,
+) -> Result<(), Error> {
+    let mut scan = KeyScan::new(cluster, db);
     scan.item_type = item_type;
     let mut page = scan.next().await?;
     while let Some(keys) = page {

@@ -32,17 +32,17 @@ use super::link::{Link, Reply, SourceError, Url};
 use super::reader::Reader;
 use super::report::CopyError;
 use hold::release;
-use obstacles::{check_primary, obstacles};
+use obstacles::{check_primary, find_obstacles};
 use shared::{FollowerProgress, Shared};
 
 pub use hold::repair;
 pub use shared::Event;
 
 /// The cluster counts as caught up if it receives a Redis write within this time.
-const IN_STEP: Duration = Duration::from_secs(1);
+const MAX_CAUGHT_UP_LAG: Duration = Duration::from_secs(1);
 
 /// The minimum time without writes before a switch.
-const QUIET: Duration = Duration::from_millis(250);
+const QUIET_PERIOD: Duration = Duration::from_millis(250);
 
 /// How far the cluster lags behind the Redis server.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -69,7 +69,7 @@ pub struct Follower {
 }
 
 /// A point at which the cluster had applied all of the Redis server's writes.
-struct Level {
+struct SyncPoint {
     info: Info,
     offset: u64,
     /// See [`FollowerProgress::last_write`].
@@ -80,8 +80,8 @@ struct Level {
     deletions: u64,
 }
 
-impl Level {
-    fn has_writes_since(&self, earlier: &Level) -> bool {
+impl SyncPoint {
+    fn has_writes_since(&self, earlier: &SyncPoint) -> bool {
         self.last_write > earlier.offset || self.deletions != earlier.deletions
     }
 }
@@ -99,10 +99,10 @@ impl Follower {
     ) -> Result<(Self, mpsc::UnboundedReceiver<Event>), CopyError> {
         let mut link = Link::open(url, access.clone()).await?;
         let (shared, receiver) = Shared::new(url, access, &mut link, to).await?;
-        if let Some(obstacle) = obstacles(&shared, &mut link, 0).await?.into_iter().next() {
+        if let Some(obstacle) = find_obstacles(&shared, &mut link, 0).await?.into_iter().next() {
             return Err(obstacle);
         }
-        let info = Info::ask(&mut link, &[]).await?;
+        let info = Info::fetch(&mut link, &[]).await?;
         let keys = shared.databases().map(|db| keys_in(&info, db)).fold(0, u64::saturating_add);
         let shared = Arc::new(shared);
         Ok((
@@ -124,10 +124,10 @@ impl Follower {
         let mut link = Link::open(url, access.clone()).await?;
         let (shared, _) = Shared::new(url, access, &mut link, to).await?;
         // A snapshot contains all databases, even if only one is followed.
-        let all_bytes = Info::ask(&mut link, &[]).await?.number("used_memory_dataset");
+        let all_bytes = Info::fetch(&mut link, &[]).await?.number("used_memory_dataset");
         let bytes = all_bytes.filter(|_| url.db.is_some()).unwrap_or(forecast.bytes);
         let mut found = Vec::from_iter(
-            obstacles(&shared, &mut link, bytes).await?.iter().map(ToString::to_string),
+            find_obstacles(&shared, &mut link, bytes).await?.iter().map(ToString::to_string),
         );
         if link.parameter("lua-replicate-commands").await?.as_deref() == Some("no") {
             found.push(
@@ -180,13 +180,15 @@ impl Follower {
     /// # Errors
     /// Fails if following has failed.
     pub async fn lag(&mut self) -> Result<Option<Lag>, CopyError> {
-        let Ok(copied) = timeout(IN_STEP, self.until(|state| state.applied.is_some())).await else {
+        let Ok(copied) =
+            timeout(MAX_CAUGHT_UP_LAG, self.wait_until(|state| state.applied.is_some())).await
+        else {
             return Ok(Some(Lag::Snapshot));
         };
         copied?;
         let Ok(info) = self.info(b"replication").await else { return Ok(None) };
         let asked = Instant::now();
-        if let Ok(reached) = timeout(IN_STEP, self.reach(&info)).await {
+        if let Ok(reached) = timeout(MAX_CAUGHT_UP_LAG, self.catch_up_to(&info)).await {
             return reached.map(|_| Some(Lag::InStep(asked.elapsed())));
         }
         let offset = offset_in(&info)?;
@@ -207,8 +209,8 @@ impl Follower {
         time_limit: Option<Duration>,
     ) -> Result<Option<Comparison>, CopyError> {
         // Catch up first. The comparison is valid only if no client writes after this point.
-        let first = self.level().await?;
-        let sizes = self.shared.in_each("dbsize").await?;
+        let first = self.sync_point().await?;
+        let sizes = self.shared.run_in_each_database("dbsize").await?;
         let mut reader = Reader::new(self.shared.connect().await?, self.shared.url.db).await?;
         // Redis 6 replicates relative expiry times, which count from when they arrive.
         let is_relative = !first.info.is_at_least("redis", [7, 0]);
@@ -216,7 +218,7 @@ impl Follower {
         let comparer = Comparer {
             cluster: &self.shared.cluster,
             limit: self.shared.limit,
-            expiry_here: held_ms,
+            map_expiry: held_ms,
             slack_ms: first.info.skew_ms() + late_ms,
             time_limit,
         };
@@ -226,14 +228,14 @@ impl Follower {
             // Hold back the deletions of keys that expire in the meantime, so that the cluster's
             // items do not change during the comparison.
             let _writing = self.shared.writing.lock().await;
-            tokio::join!(comparer.run(&mut reader), sleep(QUIET)).0
+            tokio::join!(comparer.run(&mut reader), sleep(QUIET_PERIOD)).0
         };
-        let written = self.until(|state| state.last_write > first.offset);
+        let written = self.wait_until(|state| state.last_write > first.offset);
         let mut comparison = tokio::select! {
             compared = compared => compared?,
             written = written => return written.map(|_| None),
         };
-        let second = self.level().await?;
+        let second = self.sync_point().await?;
         if second.has_writes_since(&first) {
             return Ok(None);
         }
@@ -243,7 +245,8 @@ impl Follower {
             // Keys may have expired between the two readings, so accept any count in that range.
             let keys = keys_in(&second.info, db);
             if !(keys..=keys_in(&first.info, db)).contains(&items) {
-                comparison.note(format!("database {db} has {items} keys instead of {keys}"));
+                comparison
+                    .add_difference(format!("database {db} has {items} keys instead of {keys}"));
             }
         }
 
@@ -251,7 +254,7 @@ impl Follower {
         if comparison.differences == 0 {
             release(&self.shared.cluster, self.shared.databases(), reader.has_expiring_fields())
                 .await?;
-            if self.level().await?.has_writes_since(&first) {
+            if self.sync_point().await?.has_writes_since(&first) {
                 let why = "a client has written to the Redis after the comparison";
                 return Err(CopyError::Unfit(why.to_owned()));
             }
@@ -271,8 +274,8 @@ impl Follower {
         // Take the mark that records the held expiry times again (see `hold.rs`). A repair may have
         // removed the mark, and this follower may have loaded a snapshot with held times after
         // that.
-        hold.take().await?;
-        hold.during(release(cluster, self.shared.databases(), true)).await?;
+        hold.acquire().await?;
+        hold.renew_during(release(cluster, self.shared.databases(), true)).await?;
         self.shared.end(false).await
     }
 
@@ -284,37 +287,39 @@ impl Follower {
     }
 
     /// Waits until the cluster has applied all writes that Redis has now, and returns that point.
-    async fn level(&mut self) -> Result<Level, CopyError> {
+    async fn sync_point(&mut self) -> Result<SyncPoint, CopyError> {
         let info = loop {
-            self.until(|state| state.applied.is_some()).await?;
+            self.wait_until(|state| state.applied.is_some()).await?;
             match self.info(b"all").await {
                 // Retrying cannot loop forever, because a lasting outage also fails the replication
                 // link.
-                Err(SourceError::Connection(_)) => sleep(QUIET).await,
+                Err(SourceError::Connection(_)) => sleep(QUIET_PERIOD).await,
                 info => break info?,
             }
         };
-        let last_write = self.reach(&info).await?;
+        let last_write = self.catch_up_to(&info).await?;
         // These counts cover all databases, so they are ignored when following only one.
         let names = "del unlink hdel getdel hgetdel delex delifeq".split(' ');
         let calls = names.map(|name| info.count(&format!("cmdstat_{name}"), "calls"));
         let deletions = calls.filter(|_| self.shared.url.db.is_none()).fold(0, u64::wrapping_add);
-        Ok(Level { offset: offset_in(&info)?, info, last_write, deletions })
+        Ok(SyncPoint { offset: offset_in(&info)?, info, last_write, deletions })
     }
 
     /// Waits until the cluster has applied everything that Redis had when it reported `info`.
     /// Returns the offset of the last write.
-    async fn reach(&self, info: &Info) -> Result<u64, CopyError> {
+    async fn catch_up_to(&self, info: &Info) -> Result<u64, CopyError> {
         check_primary(info)?;
         let offset = offset_in(info)?;
         let history = info.field("master_replid");
-        self.until(|state| state.applied >= Some(offset) && state.history.as_deref() == history)
-            .await
+        self.wait_until(|state| {
+            state.applied >= Some(offset) && state.replication_id.as_deref() == history
+        })
+        .await
     }
 
     /// Waits until `is_reached` is true of the follower's progress, and returns the offset of the
     /// last write.
-    async fn until(
+    async fn wait_until(
         &self,
         is_reached: impl Fn(&FollowerProgress) -> bool,
     ) -> Result<u64, CopyError> {
@@ -329,7 +334,7 @@ impl Follower {
             Some(link) => link,
             None => self.shared.connect().await?,
         };
-        let info = Info::ask(&mut link, &[section]).await?;
+        let info = Info::fetch(&mut link, &[section]).await?;
         self.link = Some(link);
         Ok(info)
     }

@@ -2,29 +2,29 @@
 
 use model::commands::RELEASE_EXPIRIES;
 
-use super::receive::NEEDED_RIGHTS;
+use super::receive::PERMISSIONS_HINT;
 use super::shared::Shared;
 use crate::transfer::redis::info::Info;
 use crate::transfer::redis::libraries::Libraries;
 use crate::transfer::redis::link::{Link, Reply, SourceError};
 use crate::transfer::redis::report::CopyError;
-use crate::transfer::spool::check_room;
+use crate::transfer::spool::check_temp_space;
 
 /// Returns every problem that would make following fail. `bytes` is the maximum size of the
 /// snapshot.
-pub(super) async fn obstacles(
+pub(super) async fn find_obstacles(
     shared: &Shared,
     link: &mut Link,
     bytes: u64,
 ) -> Result<Vec<CopyError>, CopyError> {
     let mut found = Vec::new();
-    let refused = |why| CopyError::from(SourceError::Refused(format!("{why}; {NEEDED_RIGHTS}")));
+    let refused = |why| CopyError::from(SourceError::Refused(format!("{why}; {PERMISSIONS_HINT}")));
     // Reading this unusual key detects a user who is restricted to a key pattern. The key matches
     // no usual pattern, such as `a*`, `*:cache` or `*b*`, so Redis refuses the command for such a
     // user.
     let probe = "TYPE \x01\x02\x03";
     for line in ["INFO", "REPLCONF capa eof", "SCAN 0", probe] {
-        if let Reply::Error(text) = link.ask_line(line).await?
+        if let Reply::Error(text) = link.request_line(line).await?
             && !["MOVED", "CLUSTERDOWN"].iter().any(|code| text.starts_with(code))
         {
             found.push(refused(text));
@@ -32,7 +32,7 @@ pub(super) async fn obstacles(
     }
 
     // Redis must be a primary that permits replication and can produce a snapshot.
-    if let Ok(info) = Info::ask(link, &[]).await {
+    if let Ok(info) = Info::fetch(link, &[]).await {
         found.extend(match check_primary(&info) {
             Ok(()) => refusal_of_psync(shared, &info).await?.map(refused),
             Err(unfit) => Some(unfit),
@@ -47,14 +47,14 @@ pub(super) async fn obstacles(
     }
 
     // The snapshot is received into a temporary file on this machine.
-    found.extend(check_room(bytes).err().map(|error| CopyError::Unfit(error.to_string())));
+    found.extend(check_temp_space(bytes).err().map(|error| CopyError::Unfit(error.to_string())));
 
     // The followed databases must be empty in the cluster, and the cluster must be able to release
     // held expiry times (see `hold.rs`). This harmless command is refused by earlier releases and
     // for users without full permissions.
     let release =
         shared.cluster.command_in_database(shared.url.db.unwrap_or(0), [RELEASE_EXPIRIES, ""]);
-    let sizes = shared.in_each("dbsize").await;
+    let sizes = shared.run_in_each_database("dbsize").await;
     let why = match sizes.as_ref().map(|all| all.iter().find(|size| size.1 > 0)) {
         Ok(Some((db, items))) => Some(format!(
             "database {db} of the cluster has {items} items, and --follow needs it empty: remove \
@@ -80,11 +80,11 @@ async fn refusal_of_psync(shared: &Shared, info: &Info) -> Result<Option<String>
     // Redis 6, send the command inside `MULTI`. Redis then checks the permission and queues the
     // command without running it.
     if !info.is_at_least("redis", [7, 0])
-        && matches!(link.ask_line("MULTI").await?, Reply::Error(_))
+        && matches!(link.request_line("MULTI").await?, Reply::Error(_))
     {
         return Ok(None);
     }
-    let why = match link.ask_line("PSYNC ? probe").await {
+    let why = match link.request_line("PSYNC ? probe").await {
         Ok(Reply::Error(text)) if !text.contains("not an integer") => text,
         Ok(_) => return Ok(None),
         // A proxy closes the connection instead of replying.

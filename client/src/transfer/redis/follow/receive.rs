@@ -21,29 +21,29 @@ use tokio::io::{
 };
 use tokio::time::{Instant, sleep};
 
-use super::backlog::{Unit, Words};
+use super::backlog::{CommandGroup, OwnedArgs};
 use super::shared::{Event, Shared};
-use crate::transfer::redis::link::{SourceError, within};
+use crate::transfer::redis::link::{SourceError, with_timeout};
 use crate::transfer::redis::report::CopyError;
-use crate::transfer::spool::{cannot_write, nameless_file};
+use crate::transfer::spool::{create_unlinked_file, temp_file_error};
 
 /// The interval between acknowledgements. After a diskless snapshot, Redis waits for one before it
 /// sends any commands.
-const ACKNOWLEDGE_EVERY: Duration = Duration::from_millis(100);
+const ACK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The delay before reconnecting. It is short because Redis keeps only 1 MiB of missed writes by
 /// default.
-const RECONNECT_AFTER: Duration = Duration::from_millis(100);
+const RECONNECT_DELAY: Duration = Duration::from_millis(100);
 
 /// How long to keep reconnecting before following fails.
-const GIVE_UP_AFTER: Duration = Duration::from_secs(5 * 60);
+const RECONNECT_TIMEOUT: Duration = Duration::from_secs(5 * 60);
 
 /// The maximum number of snapshots to request, each of which costs Redis a fork.
 const MAX_SNAPSHOTS: u32 = 4;
 
 const BUFFER_BYTES: usize = 256 * 1024;
 
-pub(super) const NEEDED_RIGHTS: &str = "following it requires a user with the permissions +psync +replconf +info +@read \
+pub(super) const PERMISSIONS_HINT: &str = "following it requires a user with the permissions +psync +replconf +info +@read \
      +@connection ~*. Otherwise stop the writers, and leave out --follow";
 
 struct Replica<'a> {
@@ -58,7 +58,7 @@ struct Replica<'a> {
     /// The time at which the last unit arrived.
     unit_at: Instant,
     /// The time at which the link broke, or `None` if Redis has replied to `PSYNC` since.
-    lost: Option<Instant>,
+    link_lost_at: Option<Instant>,
 }
 
 /// Receives from Redis until an unrecoverable error occurs.
@@ -66,35 +66,42 @@ pub(super) async fn receive(shared: &Shared, renames: Renames) -> Result<Infalli
     let mut translator = Translator::new(shared.url.db);
     translator.last_db = shared.limit.last_db;
     let unit_at = Instant::now();
-    let mut replica =
-        Replica { shared, offset: None, translator, renames, snapshots: 0, unit_at, lost: None };
+    let mut replica = Replica {
+        shared,
+        offset: None,
+        translator,
+        renames,
+        snapshots: 0,
+        unit_at,
+        link_lost_at: None,
+    };
     loop {
-        let Err(error) = replica.use_one_link().await;
+        let Err(error) = replica.connect_and_replicate().await;
         let CopyError::Source(broken @ SourceError::Connection(_)) = &error else {
             return Err(error);
         };
-        if replica.lost.is_none() {
-            shared.tell(Event::LinkLost(broken.clone()));
+        if replica.link_lost_at.is_none() {
+            shared.emit(Event::LinkLost(broken.clone()));
         }
-        if replica.lost.get_or_insert_with(Instant::now).elapsed() > GIVE_UP_AFTER {
+        if replica.link_lost_at.get_or_insert_with(Instant::now).elapsed() > RECONNECT_TIMEOUT {
             return Err(error);
         }
-        sleep(RECONNECT_AFTER).await;
+        sleep(RECONNECT_DELAY).await;
     }
 }
 
 impl Replica<'_> {
     /// Connects to Redis, resumes or restarts replication, and receives until an error occurs.
-    async fn use_one_link(&mut self) -> Result<Infallible, CopyError> {
+    async fn connect_and_replicate(&mut self) -> Result<Infallible, CopyError> {
         let mut link = self.shared.connect().await?;
         // Only Valkey understands `version`, and it needs this option to send the expiry times of
         // hash fields.
         for line in ["REPLCONF capa eof capa psync2", "REPLCONF version 9.0.0"] {
-            link.ask_line(line).await?;
+            link.request_line(line).await?;
         }
 
         // Ask to resume after the last complete unit, or for a snapshot if there is none.
-        let history = self.shared.state.borrow().history.clone();
+        let history = self.shared.state.borrow().replication_id.clone();
         match history.zip(self.offset) {
             Some((id, at)) => {
                 link.push(&[b"PSYNC", id.as_bytes(), (at + 1).to_string().as_bytes()]);
@@ -103,14 +110,14 @@ impl Replica<'_> {
         }
         link.send().await?;
         let (input, output) = tokio::io::split(link.into_stream());
-        let mut wire = Wire::new(BufReader::with_capacity(BUFFER_BYTES, input));
+        let mut wire = ReplicationReader::new(BufReader::with_capacity(BUFFER_BYTES, input));
         wire.offset = self.synchronize(&mut wire).await?;
         self.offset = Some(wire.offset);
         let gap_ms = self.unit_at.elapsed().as_millis() as u64;
         let shared = self.shared;
         shared.state.send_modify(|state| state.longest_gap_ms = state.longest_gap_ms.max(gap_ms));
         tokio::select! {
-            Err(error) = self.take_units(&mut wire) => Err(error),
+            Err(error) = self.receive_units(&mut wire) => Err(error),
             Err(error) = acknowledge(shared, output) => Err(error.into()),
         }
     }
@@ -118,27 +125,30 @@ impl Replica<'_> {
     /// Processes the reply to `PSYNC`, and returns the offset after which the commands begin.
     async fn synchronize(
         &mut self,
-        wire: &mut Wire<impl AsyncBufRead + Unpin>,
+        wire: &mut ReplicationReader<impl AsyncBufRead + Unpin>,
     ) -> Result<u64, CopyError> {
         let reply = wire.text().await?;
-        self.lost = None;
+        self.link_lost_at = None;
         match (&Vec::from_iter(reply.split(' '))[..], self.offset) {
             (["+CONTINUE", new_id @ ..], Some(offset)) => {
                 if let [id] = new_id {
-                    self.shared.state.send_modify(|state| state.history = Some((*id).to_owned()));
+                    self.shared
+                        .state
+                        .send_modify(|state| state.replication_id = Some((*id).to_owned()));
                 }
-                self.shared.tell(Event::Resumed);
+                self.shared.emit(Event::Resumed);
                 Ok(offset)
             }
             (["+FULLRESYNC", id, offset], _) => {
-                let offset = offset.parse().ok().filter(|it| *it < 1 << 63).ok_or_else(garbage)?;
+                let offset =
+                    offset.parse().ok().filter(|it| *it < 1 << 63).ok_or_else(malformed_stream)?;
                 self.restart_from_snapshot(id, offset)?;
-                self.shared.backlog.begin(wire.snapshot().await?, offset);
+                self.shared.backlog.reset_to_snapshot(wire.snapshot().await?, offset);
                 Ok(offset)
             }
             _ => {
                 let why = format!("it refuses PSYNC: {}", reply.trim_start_matches('-'));
-                Err(SourceError::Refused(format!("{why}; {NEEDED_RIGHTS}")).into())
+                Err(SourceError::Refused(format!("{why}; {PERMISSIONS_HINT}")).into())
             }
         }
     }
@@ -146,7 +156,7 @@ impl Replica<'_> {
     fn restart_from_snapshot(&mut self, id: &str, offset: u64) -> Result<(), CopyError> {
         // A new replication id means that Redis was restarted or replaced and may have lost its
         // data. The cluster may then hold the only remaining copy, so do not overwrite it.
-        if self.shared.state.borrow().history.as_ref().is_some_and(|known| known != id) {
+        if self.shared.state.borrow().replication_id.as_ref().is_some_and(|known| known != id) {
             let why = "the Redis was restarted or replaced, and may have lost what the copy has";
             return Err(CopyError::Unfit(why.to_owned()));
         }
@@ -157,20 +167,20 @@ impl Replica<'_> {
                  repl-backlog-size, and its client-output-buffer-limit for replicas"
             )));
         } else if self.snapshots > 1 {
-            self.shared.tell(Event::Restarted);
+            self.shared.emit(Event::Restarted);
         }
         self.offset = None;
         self.shared.state.send_modify(|state| {
-            state.history = Some(id.to_owned());
+            state.replication_id = Some(id.to_owned());
             state.last_write = offset;
         });
         Ok(())
     }
 
     /// Reads commands, translates them for the cluster, and adds each complete unit to the backlog.
-    async fn take_units(
+    async fn receive_units(
         &mut self,
-        wire: &mut Wire<impl AsyncBufRead + Unpin>,
+        wire: &mut ReplicationReader<impl AsyncBufRead + Unpin>,
     ) -> Result<Infallible, CopyError> {
         let too_large = || {
             let max_mib = MAX_TRANSACTION_BYTES >> 20;
@@ -198,7 +208,7 @@ impl Replica<'_> {
             if !commands.iter().all(|(_, args)| may_be_expiry(args)) {
                 self.shared.state.send_modify(|state| state.last_write = wire.offset);
             }
-            let pushed = self.shared.backlog.push(&Unit { offset: wire.offset, commands });
+            let pushed = self.shared.backlog.push(&CommandGroup { offset: wire.offset, commands });
             pushed.map_err(|error| SourceError::Spool(error.to_string()))?;
             self.translator = translator;
             self.offset = Some(wire.offset);
@@ -220,7 +230,7 @@ async fn acknowledge(
         put_redis_command(&[b"REPLCONF", b"ACK", offset.as_bytes()], &mut request);
         output.write_all(&request).await?;
         output.flush().await?;
-        sleep(ACKNOWLEDGE_EVERY).await;
+        sleep(ACK_INTERVAL).await;
     }
 }
 
@@ -237,27 +247,27 @@ async fn acknowledge(
 /// The link is considered broken after this much silence, matching Redis's `repl-timeout`.
 const MAX_SILENCE: Duration = Duration::from_secs(60);
 
-const MARK_BYTES: usize = 40;
+const EOF_MARKER_BYTES: usize = 40;
 
-pub(super) struct Wire<R> {
+pub(super) struct ReplicationReader<R> {
     input: R,
     /// The replication offset, which advances with each byte of a line or command.
     pub(super) offset: u64,
 }
 
-pub(super) fn garbage() -> SourceError {
+pub(super) fn malformed_stream() -> SourceError {
     SourceError::Refused("its replication stream is malformed".to_owned())
 }
 
-impl<R: AsyncBufRead + Unpin> Wire<R> {
+impl<R: AsyncBufRead + Unpin> ReplicationReader<R> {
     pub(super) fn new(input: R) -> Self {
-        Wire { input, offset: 0 }
+        ReplicationReader { input, offset: 0 }
     }
 
     /// Reads the next non-empty line.
     pub(super) async fn text(&mut self) -> Result<String, SourceError> {
         loop {
-            if let line @ [_, ..] = within(MAX_SILENCE, self.line()).await?.trim_ascii() {
+            if let line @ [_, ..] = with_timeout(MAX_SILENCE, self.line()).await?.trim_ascii() {
                 return Ok(printable(line));
             }
         }
@@ -266,25 +276,25 @@ impl<R: AsyncBufRead + Unpin> Wire<R> {
     /// Receives a snapshot into a temporary file.
     pub(super) async fn snapshot(&mut self) -> Result<File, SourceError> {
         let head = self.text().await?;
-        let mark = head.strip_prefix("$EOF:").filter(|mark| mark.len() == MARK_BYTES);
+        let mark = head.strip_prefix("$EOF:").filter(|mark| mark.len() == EOF_MARKER_BYTES);
         let length = head.strip_prefix('$').and_then(|digits| digits.parse().ok());
-        let length: u64 = length.or(mark.map(|_| u64::MAX)).ok_or_else(garbage)?;
+        let length: u64 = length.or(mark.map(|_| u64::MAX)).ok_or_else(malformed_stream)?;
         let dir = std::env::temp_dir();
-        let failed = |error| SourceError::Spool(cannot_write(&dir, &error).to_string());
-        let mut file = nameless_file(&dir).map_err(failed)?;
+        let failed = |error| SourceError::Spool(temp_file_error(&dir, &error).to_string());
+        let mut file = create_unlinked_file(&dir).map_err(failed)?;
         let mut tail = Vec::new();
         let mut received = 0;
         // A diskless snapshot ends with a marker. It is enough to look for the marker at the end of
         // the received bytes, because Redis sends nothing after it until the replica acknowledges.
         while received < length && mark.is_none_or(|mark| tail != mark.as_bytes()) {
-            let buffer = within(MAX_SILENCE, self.input.fill_buf()).await?;
+            let buffer = with_timeout(MAX_SILENCE, self.input.fill_buf()).await?;
             let count = (length - received).min(buffer.len() as u64) as usize;
             if count == 0 {
                 return Err(io::Error::from(io::ErrorKind::UnexpectedEof).into());
             }
             file.write_all(&buffer[..count]).map_err(failed)?;
-            tail.extend_from_slice(&buffer[count.saturating_sub(MARK_BYTES)..count]);
-            tail.drain(..tail.len().saturating_sub(MARK_BYTES));
+            tail.extend_from_slice(&buffer[count.saturating_sub(EOF_MARKER_BYTES)..count]);
+            tail.drain(..tail.len().saturating_sub(EOF_MARKER_BYTES));
             self.input.consume(count);
             received += count as u64;
         }
@@ -294,14 +304,17 @@ impl<R: AsyncBufRead + Unpin> Wire<R> {
 
     /// Reads the next command, which is never empty. Returns `None` if the command would extend
     /// past `last_offset`.
-    pub(super) async fn command(&mut self, last_offset: u64) -> Result<Option<Words>, SourceError> {
-        within(MAX_SILENCE, async { Ok(self.words(last_offset).await) }).await?
+    pub(super) async fn command(
+        &mut self,
+        last_offset: u64,
+    ) -> Result<Option<OwnedArgs>, SourceError> {
+        with_timeout(MAX_SILENCE, async { Ok(self.read_args(last_offset).await) }).await?
     }
 
-    async fn words(&mut self, last_offset: u64) -> Result<Option<Words>, SourceError> {
+    async fn read_args(&mut self, last_offset: u64) -> Result<Option<OwnedArgs>, SourceError> {
         let mut args = Vec::new();
-        for _ in 0..self.count('*').await? {
-            let length = self.count('$').await? as usize;
+        for _ in 0..self.read_length('*').await? {
+            let length = self.read_length('$').await? as usize;
             self.offset += length as u64 + 2;
             if self.offset > last_offset {
                 return Ok(None);
@@ -309,19 +322,19 @@ impl<R: AsyncBufRead + Unpin> Wire<R> {
             let mut arg = vec![0; length + 2];
             self.input.read_exact(&mut arg).await?;
             if !arg.ends_with(b"\r\n") {
-                return Err(garbage());
+                return Err(malformed_stream());
             }
             arg.truncate(length);
             args.push(arg);
         }
-        if args.is_empty() { Err(garbage()) } else { Ok(Some(args)) }
+        if args.is_empty() { Err(malformed_stream()) } else { Ok(Some(args)) }
     }
 
     /// Reads a RESP length line that begins with `code`, such as `*3` or `$5`.
-    async fn count(&mut self, code: char) -> Result<u32, SourceError> {
+    async fn read_length(&mut self, code: char) -> Result<u32, SourceError> {
         let line = self.line().await?;
         let digits = str::from_utf8(&line).ok().and_then(|line| line.strip_prefix(code));
-        digits.and_then(|digits| digits.trim_end().parse().ok()).ok_or_else(garbage)
+        digits.and_then(|digits| digits.trim_end().parse().ok()).ok_or_else(malformed_stream)
     }
 
     async fn line(&mut self) -> io::Result<Vec<u8>> {

@@ -16,7 +16,7 @@ use crate::transfer::record::select;
 use crate::transfer::redis::journal::Journal;
 use crate::transfer::redis::link::{Link, SourceError, Url};
 use crate::transfer::redis::report::{CopyError, Report};
-use crate::transfer::redis::target::{Limit, databases};
+use crate::transfer::redis::target::{TargetLimits, databases};
 
 /// An event that a follower reports while it runs.
 #[derive(Clone, Debug)]
@@ -36,7 +36,7 @@ pub enum Event {
 #[derive(Clone, Default, Debug)]
 pub(super) struct FollowerProgress {
     /// The Redis replication id that the offsets belong to.
-    pub(super) history: Option<String>,
+    pub(super) replication_id: Option<String>,
     /// The offset up to which the cluster has applied everything, or `None` until the snapshot is
     /// loaded.
     pub(super) applied: Option<u64>,
@@ -54,7 +54,7 @@ pub(super) struct Shared {
     pub(super) url: Url,
     pub(super) access: Access,
     pub(super) cluster: Cluster,
-    pub(super) limit: Limit,
+    pub(super) limit: TargetLimits,
     /// This follower's claim to the expiry times, which are suspended while it follows.
     pub(super) hold: Hold,
     journal: Mutex<Journal>,
@@ -72,7 +72,7 @@ impl Shared {
         link: &mut Link,
         to: &Cluster,
     ) -> Result<(Shared, mpsc::UnboundedReceiver<Event>), CopyError> {
-        let mut limit = Limit::of(to).await?;
+        let mut limit = TargetLimits::of(to).await?;
         // Every transaction renews the hold on the expiry times (see `hold.rs`) and lists all
         // followed databases to do so. Keep that list short by leaving out the databases that Redis
         // does not have.
@@ -103,7 +103,7 @@ impl Shared {
     /// Records the start of the move in the cluster, before any item is written.
     pub(super) async fn begin(&self) -> Result<(), CopyError> {
         let _writing = self.writing.lock().await;
-        self.hold.take().await?;
+        self.hold.acquire().await?;
         let journal = Journal::begin(&self.cluster, &self.url.to_string(), self.url.db).await?;
         *self.journal.lock().await = journal;
         Ok(())
@@ -120,7 +120,7 @@ impl Shared {
         Link::open(&self.url, self.access.clone()).await
     }
 
-    pub(super) fn tell(&self, event: Event) {
+    pub(super) fn emit(&self, event: Event) {
         // The receiver may have been dropped, which is fine.
         let _ = self.events.send(event);
     }
@@ -132,7 +132,10 @@ impl Shared {
 
     /// Runs `command` in each followed database, and returns each database with the number in its
     /// reply.
-    pub(super) async fn in_each(&self, command: &str) -> Result<Vec<(u8, u64)>, TransactionError> {
+    pub(super) async fn run_in_each_database(
+        &self,
+        command: &str,
+    ) -> Result<Vec<(u8, u64)>, TransactionError> {
         let all = self.databases().flat_map(|db| [select(db), Op::command([command])]);
         let done =
             self.cluster.transact(&Transaction::new().then(all).then(self.hold.renewal())).await?;

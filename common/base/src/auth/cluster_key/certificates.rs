@@ -18,7 +18,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use model::limits::EXPIRES_SOON;
+use model::limits::CERT_EXPIRY_WARNING;
 use ring::digest::{SHA256, digest};
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
@@ -32,7 +32,7 @@ use crate::auth::pki::{self, PkiFile, Usage};
 use crate::input::text_file::FileError;
 
 /// The keywords that may start a line of a key file that names certificates.
-const WORDS: [&str; 4] = ["ca", "cert", "key", "crl"];
+const KEYWORDS: [&str; 4] = ["ca", "cert", "key", "crl"];
 
 /// This host's certificate, and the verifier for its peers' certificates.
 #[derive(Debug)]
@@ -58,7 +58,7 @@ impl Certificates {
     /// Returns whether the contents of a key file name certificates rather than shared keys.
     pub(super) fn are_named_in(text: &str) -> bool {
         let first = lines(text).next().and_then(|(_, line)| line.split_whitespace().next());
-        first.is_some_and(|word| WORDS.contains(&word))
+        first.is_some_and(|word| KEYWORDS.contains(&word))
     }
 
     /// Reads the files named in `text`. Relative paths are resolved against `dir`.
@@ -86,7 +86,7 @@ impl Certificates {
                 .with_crls(revoked.map_err(text)?)
                 .allow_unknown_revocation_status()
                 .build()
-                .map_err(|error| unusable_list(&error))?;
+                .map_err(|error| describe_crl_error(&error))?;
         let own = pki::identity(cert, key, Usage::Client).map_err(text)?;
         let secret = hash(key.private_key().map_err(text)?.secret_der());
         let contents: Vec<_> = files.values().flat_map(|file| hash(file.bytes())).collect();
@@ -113,7 +113,7 @@ impl Certificates {
 
     /// Returns whether this host's certificate will be rejected two weeks from now.
     pub(super) fn expire_soon(&self) -> bool {
-        let then = Duration::from_secs(UnixTime::now().as_secs()) + EXPIRES_SOON;
+        let then = Duration::from_secs(UnixTime::now().as_secs()) + CERT_EXPIRY_WARNING;
         self.check(&self.own.cert, UnixTime::since_unix_epoch(then)).is_err()
     }
 
@@ -134,7 +134,8 @@ fn read_named<'a>(text: &'a str, dir: &Path) -> Result<BTreeMap<&'a str, PkiFile
     let mut files = BTreeMap::new();
     for (number, line) in lines(text) {
         // Do not quote the line in the error, because it may be a shared key.
-        let named = line.split_once(char::is_whitespace).filter(|(word, _)| WORDS.contains(word));
+        let named =
+            line.split_once(char::is_whitespace).filter(|(word, _)| KEYWORDS.contains(word));
         let Some((word, path)) = named else {
             return Err(format!(
                 "line {number} must be `ca`, `cert`, `key` or `crl`, followed by a file name"
@@ -148,7 +149,7 @@ fn read_named<'a>(text: &'a str, dir: &Path) -> Result<BTreeMap<&'a str, PkiFile
     Ok(files)
 }
 
-fn unusable_list(error: &VerifierBuilderError) -> String {
+fn describe_crl_error(error: &VerifierBuilderError) -> String {
     format!(
         "a revocation list cannot be used ({error}): it must be of version 2, which `openssl ca \
          -gencrl` makes only if its configuration names a file as crlnumber"

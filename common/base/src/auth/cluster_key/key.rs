@@ -40,7 +40,7 @@ pub struct ClusterKey {
     /// The key that this process presents to its peers.
     own: [u8; KEY_BYTES],
     /// Additional keys that are accepted from peers.
-    also: Vec<[u8; KEY_BYTES]>,
+    also_accepted: Vec<[u8; KEY_BYTES]>,
     /// The certificates, if the key file names any. Peers are then authenticated by certificate
     /// only, and `own` is a secret private to this host.
     pub certificates: Option<Arc<Certificates>>,
@@ -61,7 +61,7 @@ impl ClusterKey {
     /// Creates a key from the given bytes, for example in a test.
     #[must_use]
     pub fn from_bytes(bytes: [u8; KEY_BYTES]) -> Self {
-        Self { own: bytes, also: Vec::new(), certificates: None }
+        Self { own: bytes, also_accepted: Vec::new(), certificates: None }
     }
 
     /// Reads a key file like [`read`](Self::read), and logs a warning if the file is
@@ -119,11 +119,11 @@ impl ClusterKey {
         // Read raw bytes, so that a binary file is reported as malformed rather than unreadable.
         let text = text_file::read_decoded(path).map_err(read)?;
         if let Some(text) = str::from_utf8(&text).ok().filter(|it| Certificates::are_named_in(it)) {
-            let read = Certificates::read(text, files::folder_of(path))
+            let read = Certificates::read(text, files::parent_dir(path))
                 .map_err(|why| KeyError::Certificates { path: path.to_owned(), why })?;
             return Ok(Self {
                 own: read.secret,
-                also: Vec::new(),
+                also_accepted: Vec::new(),
                 certificates: Some(read.into()),
             });
         }
@@ -174,7 +174,7 @@ impl ClusterKey {
     /// Iterates over the accepted keys, each as a separate `ClusterKey`. The first is the key that
     /// this process presents to its peers.
     pub fn each(&self) -> impl Iterator<Item = ClusterKey> {
-        std::iter::once(self.own).chain(self.also.iter().copied()).map(Self::from_bytes)
+        std::iter::once(self.own).chain(self.also_accepted.iter().copied()).map(Self::from_bytes)
     }
 
     /// Returns a short fingerprint for comparing the keys of two hosts. It reveals nothing about
@@ -223,15 +223,17 @@ fn hex(bytes: &[u8]) -> String {
 fn parse(text: &[u8]) -> Result<ClusterKey, &'static str> {
     let lines = text.split(|byte| *byte == b'\n').map(<[u8]>::trim_ascii);
     let lines = lines.filter(|line| !matches!(line.first(), None | Some(b'#')));
-    let keys: Result<Vec<_>, _> = lines.map(secret).collect();
+    let keys: Result<Vec<_>, _> = lines.map(parse_hex_key).collect();
     match &keys?[..] {
         [] => Err("it is empty"),
         [_, rest @ ..] if rest.len() >= MAX_KEYS => Err("it has too many lines"),
-        [own, rest @ ..] => Ok(ClusterKey { own: *own, also: rest.to_vec(), certificates: None }),
+        [own, rest @ ..] => {
+            Ok(ClusterKey { own: *own, also_accepted: rest.to_vec(), certificates: None })
+        }
     }
 }
 
-fn secret(digits: &[u8]) -> Result<[u8; KEY_BYTES], &'static str> {
+fn parse_hex_key(digits: &[u8]) -> Result<[u8; KEY_BYTES], &'static str> {
     if digits.len() != KEY_BYTES * 2 {
         return Err("a line has the wrong length");
     }

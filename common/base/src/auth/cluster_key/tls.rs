@@ -46,28 +46,31 @@ pub type Verifiers = (Arc<dyn ServerCertVerifier>, Arc<dyn ClientCertVerifier>);
 impl ClusterKey {
     /// Returns the TLS configuration for a command-line tool that connects to a client port. Both
     /// sides prove that they have the key without revealing it. The port expects the byte
-    /// `PROVES_KEY` before the handshake.
+    /// `CLUSTER_KEY_MAGIC` before the handshake.
     pub fn dialling_tls(&self) -> Arc<rustls::ClientConfig> {
-        Arc::new(over_tcp(self).0)
+        Arc::new(tcp_configs(self).0)
     }
 
     /// Returns the TLS configuration for the server side of a client port. It accepts only
     /// command-line tools that prove that they have the key.
     pub fn accepting_tls(&self) -> Arc<rustls::ServerConfig> {
-        Arc::new(over_tcp(self).1)
+        Arc::new(tcp_configs(self).1)
     }
 }
 
 /// Builds the client and server TLS configurations for TCP.
-fn over_tcp(key: &ClusterKey) -> (rustls::ClientConfig, rustls::ServerConfig) {
+fn tcp_configs(key: &ClusterKey) -> (rustls::ClientConfig, rustls::ServerConfig) {
     sides(key, ALPN_TCP, |pin| (Arc::new(pin.clone()), Arc::new(pin)))
 }
 
 /// The credentials that this side presents as a client and as a server.
-type Shown = (Arc<dyn ResolvesClientCert>, Arc<dyn ResolvesServerCert>);
+type Credentials = (Arc<dyn ResolvesClientCert>, Arc<dyn ResolvesServerCert>);
 
 /// Returns the credentials that this side presents, and the verifiers for its peer.
-fn proofs(key: &ClusterKey, verifiers: impl FnOnce(Pin) -> Verifiers) -> (Shown, Verifiers) {
+fn credentials_and_verifiers(
+    key: &ClusterKey,
+    verifiers: impl FnOnce(Pin) -> Verifiers,
+) -> (Credentials, Verifiers) {
     if let Some(certificates) = &key.certificates {
         let own = Arc::new(SingleCertAndKey::from(certificates.own.clone()));
         return ((own.clone(), own), (certificates.clone(), certificates.verifier.clone()));
@@ -90,7 +93,7 @@ pub fn sides(
     verifiers: impl FnOnce(Pin) -> Verifiers,
 ) -> (rustls::ClientConfig, rustls::ServerConfig) {
     let provider = Arc::new(crypto_provider());
-    let ((as_client, as_server), (servers, clients)) = proofs(key, verifiers);
+    let ((as_client, as_server), (servers, clients)) = credentials_and_verifiers(key, verifiers);
 
     let mut client = rustls::ClientConfig::builder_with_provider(provider.clone())
         .with_protocol_versions(&[&rustls::version::TLS13])

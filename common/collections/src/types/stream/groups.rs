@@ -9,13 +9,13 @@
 
 use std::ops::RangeInclusive;
 
-use super::id::{StreamId, numbers, ordered, put_ordered, take_ordered};
+use super::id::{StreamId, decode_numbers, encode_numbers, put_ordered, take_ordered};
 use super::log::Stream;
 use crate::entry::Entry;
 
 // The first byte of a group's own key, and of the keys of its consumers and pending entries.
 pub(super) const GROUPS: u8 = 1;
-pub(super) const OF_GROUP: u8 = 2;
+pub(super) const GROUP_DATA: u8 = 2;
 
 // The sections within a group: consumers by name, their names by number, the pending ids that each
 // consumer owns, and all pending entries by id.
@@ -58,14 +58,14 @@ pub struct Pending {
 
 impl Group {
     pub(super) fn decode(value: &[u8]) -> Group {
-        let [number, ms, sequence, read] = numbers(value);
+        let [number, ms, sequence, read] = decode_numbers(value);
         Group { number, last_id: StreamId { ms, sequence }, entries_read: read.checked_sub(1) }
     }
 
     /// Returns the common key prefix of the group's consumers and pending entries.
     fn prefix(&self) -> Vec<u8> {
         let mut prefix = Vec::with_capacity(32);
-        prefix.push(OF_GROUP);
+        prefix.push(GROUP_DATA);
         put_ordered(self.number, &mut prefix);
         prefix
     }
@@ -77,7 +77,7 @@ impl Group {
         key
     }
 
-    fn key_of(&self, section: u8, consumer: u64) -> Vec<u8> {
+    fn consumer_key(&self, section: u8, consumer: u64) -> Vec<u8> {
         let mut key = self.key(section, &[]);
         put_ordered(consumer, &mut key);
         key
@@ -86,13 +86,13 @@ impl Group {
     /// Returns the key prefix of the pending ids of `consumer`, or of the entire group if it is
     /// `None`.
     fn pending_prefix(&self, consumer: Option<&Consumer>) -> Vec<u8> {
-        consumer.map_or_else(|| self.key(PENDING, &[]), |it| self.key_of(OWNED, it.number))
+        consumer.map_or_else(|| self.key(PENDING, &[]), |it| self.consumer_key(OWNED, it.number))
     }
 }
 
 impl Consumer {
     pub(super) fn decode(value: &[u8]) -> Consumer {
-        let [number, seen_ms, active] = numbers(value);
+        let [number, seen_ms, active] = decode_numbers(value);
         Consumer { number, seen_ms, active_ms: active.checked_sub(1) }
     }
 
@@ -104,12 +104,12 @@ impl Consumer {
 
 impl Pending {
     pub(super) fn decode(id: StreamId, value: &[u8]) -> Pending {
-        let [owner, delivered_ms, deliveries] = numbers(value);
+        let [owner, delivered_ms, deliveries] = decode_numbers(value);
         Pending { id, owner, delivered_ms, deliveries }
     }
 
     fn encode(&self) -> Vec<u8> {
-        ordered(&[self.owner, self.delivered_ms, self.deliveries])
+        encode_numbers(&[self.owner, self.delivered_ms, self.deliveries])
     }
 }
 
@@ -118,7 +118,7 @@ fn group_key(name: &[u8]) -> Vec<u8> {
 }
 
 /// Encodes `None` as 0 and `Some(n)` as `n + 1`.
-fn plus_one(number: Option<u64>) -> u64 {
+fn encode_optional(number: Option<u64>) -> u64 {
     number.map_or(0, |number| number.saturating_add(1))
 }
 
@@ -126,12 +126,12 @@ fn plus_one(number: Option<u64>) -> u64 {
 impl Stream {
     /// Iterates over all groups, sorted by name.
     pub fn groups(&self) -> impl ExactSizeIterator<Item = (&[u8], Group)> {
-        self.named(vec![GROUPS]).map(|(name, value)| (name, Group::decode(value)))
+        self.entries_with_prefix(vec![GROUPS]).map(|(name, value)| (name, Group::decode(value)))
     }
 
     /// Returns the group with the given name.
     pub fn group(&self, name: &[u8]) -> Option<Group> {
-        self.all.get(&group_key(name)).map(Group::decode)
+        self.collection.get(&group_key(name)).map(Group::decode)
     }
 
     /// Adds a group. No group with this name may exist yet.
@@ -143,61 +143,70 @@ impl Stream {
     /// Stores `group` under `name`.
     pub fn store_group(&mut self, name: &[u8], group: &Group) {
         let Group { number, last_id, entries_read } = *group;
-        let value = ordered(&[number, last_id.ms, last_id.sequence, plus_one(entries_read)]);
+        let value =
+            encode_numbers(&[number, last_id.ms, last_id.sequence, encode_optional(entries_read)]);
         self.insert(&group_key(name), &value);
     }
 
     /// Removes a group with its consumers and pending entries. Returns whether the group existed.
     pub fn remove_group(&mut self, name: &[u8]) -> bool {
         let Some(group) = self.group(name) else { return false };
-        self.all.remove_range(self.all.section(&group.prefix()));
-        self.all.remove(&group_key(name))
+        self.collection.remove_range(self.collection.prefix_ranks(&group.prefix()));
+        self.collection.remove(&group_key(name))
     }
 
     /// Iterates over a group's consumers, sorted by name.
     pub fn consumers(&self, group: &Group) -> impl ExactSizeIterator<Item = (&[u8], Consumer)> {
-        self.named(group.key(CONSUMERS, &[])).map(|(name, value)| (name, Consumer::decode(value)))
+        self.entries_with_prefix(group.key(CONSUMERS, &[]))
+            .map(|(name, value)| (name, Consumer::decode(value)))
     }
 
     /// Returns the consumer with the given name.
     pub fn consumer(&self, group: &Group, name: &[u8]) -> Option<Consumer> {
-        self.all.get(&group.key(CONSUMERS, name)).map(Consumer::decode)
+        self.collection.get(&group.key(CONSUMERS, name)).map(Consumer::decode)
     }
 
     /// Returns the named consumer, creating it if necessary, with its seen time set to `seen_ms`.
     /// The caller must store the result.
-    pub fn see_consumer(&mut self, group: &Group, name: &[u8], seen_ms: u64) -> Consumer {
+    pub fn touch_consumer(&mut self, group: &Group, name: &[u8], seen_ms: u64) -> Consumer {
         if let Some(consumer) = self.consumer(group, name) {
             return Consumer { seen_ms, ..consumer };
         }
         let number = self.next_number();
-        self.insert(&group.key_of(NAMES, number), name);
+        self.insert(&group.consumer_key(NAMES, number), name);
         Consumer { number, seen_ms, active_ms: None }
     }
 
     /// Stores `consumer` under `name`.
     pub fn store_consumer(&mut self, group: &Group, name: &[u8], consumer: &Consumer) {
-        let value = ordered(&[consumer.number, consumer.seen_ms, plus_one(consumer.active_ms)]);
+        let value = encode_numbers(&[
+            consumer.number,
+            consumer.seen_ms,
+            encode_optional(consumer.active_ms),
+        ]);
         self.insert(&group.key(CONSUMERS, name), &value);
     }
 
     /// Removes a consumer. This takes up to one splice for each of its pending entries.
     pub fn remove_consumer(&mut self, group: &Group, name: &[u8]) {
         let Some(Consumer { number, .. }) = self.consumer(group, name) else { return };
-        let owned = group.key_of(OWNED, number);
+        let owned = group.consumer_key(OWNED, number);
         let pending = group.pending_prefix(None);
         let key = |(id, _): (&[u8], _)| [&pending, id].concat();
-        let keys = self.named(owned.clone()).map(key).collect();
-        self.all.remove_keys(keys);
-        self.all.remove_range(self.all.section(&owned));
-        self.all.remove(&group.key_of(NAMES, number));
-        self.all.remove(&group.key(CONSUMERS, name));
+        let keys = self.entries_with_prefix(owned.clone()).map(key).collect();
+        self.collection.remove_keys(keys);
+        self.collection.remove_range(self.collection.prefix_ranks(&owned));
+        self.collection.remove(&group.consumer_key(NAMES, number));
+        self.collection.remove(&group.key(CONSUMERS, name));
     }
 
     /// Iterates over the entries whose keys start with `prefix`, yielding the rest of each key and
     /// its value.
-    fn named(&self, prefix: Vec<u8>) -> impl ExactSizeIterator<Item = (&[u8], &[u8])> {
-        let entries = self.all.range(self.all.section(&prefix));
+    fn entries_with_prefix(
+        &self,
+        prefix: Vec<u8>,
+    ) -> impl ExactSizeIterator<Item = (&[u8], &[u8])> {
+        let entries = self.collection.range(self.collection.prefix_ranks(&prefix));
         entries.map(move |entry| (entry.key.get(prefix.len()..).unwrap_or_default(), entry.value))
     }
 }
@@ -216,10 +225,10 @@ impl Stream {
 
         // A consumer's section holds only ids. The delivery data is in the group's section.
         let group_prefix = consumer.map(|_| group.pending_prefix(None));
-        self.all.range(self.ranks(&prefix, ids)).map(move |entry| {
+        self.collection.range(self.ranks(&prefix, ids)).map(move |entry| {
             let id = StreamId::decode(entry.key.get(prefix.len()..).unwrap_or_default());
             let value = match &group_prefix {
-                Some(prefix) => self.all.get(&id.key(prefix)).unwrap_or_default(),
+                Some(prefix) => self.collection.get(&id.key(prefix)).unwrap_or_default(),
                 None => entry.value,
             };
             Pending::decode(id, value)
@@ -228,7 +237,7 @@ impl Stream {
 
     /// Returns the number of pending entries of `consumer`, or of the entire group if it is `None`.
     pub fn pending_count(&self, group: &Group, consumer: Option<&Consumer>) -> usize {
-        self.all.section(&group.pending_prefix(consumer)).len()
+        self.collection.prefix_ranks(&group.pending_prefix(consumer)).len()
     }
 
     /// Like [`Stream::consumers`], but also yields each consumer's number of pending entries. A
@@ -237,9 +246,9 @@ impl Stream {
         &self,
         group: &Group,
     ) -> impl ExactSizeIterator<Item = (&[u8], Consumer, usize)> {
-        const MOST_WALKED: usize = 32;
+        const MAX_SCANNED: usize = 32;
         let prefix = group.key(OWNED, &[]);
-        let mut owned = self.all.range(self.all.section(&prefix));
+        let mut owned = self.collection.range(self.collection.prefix_ranks(&prefix));
         let mut counts: Vec<(u64, usize)> = Vec::new();
 
         // The entries are sorted by owner. Count short runs by scanning them. For a long run,
@@ -248,12 +257,12 @@ impl Stream {
             let owner = take_ordered(&mut entry.key.get(prefix.len()..).unwrap_or_default());
             match counts.last_mut().filter(|(last, _)| *last == owner) {
                 None => counts.push((owner, 1)),
-                Some((_, count)) if *count < MOST_WALKED => *count += 1,
+                Some((_, count)) if *count < MAX_SCANNED => *count += 1,
                 Some((_, count)) => {
-                    let ranks = self.all.section(&group.key_of(OWNED, owner));
+                    let ranks = self.collection.prefix_ranks(&group.consumer_key(OWNED, owner));
                     *count = ranks.len();
-                    let end = ranks.start + MOST_WALKED + 1 + owned.len();
-                    owned = self.all.range(ranks.end..end);
+                    let end = ranks.start + MAX_SCANNED + 1 + owned.len();
+                    owned = self.collection.range(ranks.end..end);
                 }
             }
         }
@@ -265,13 +274,13 @@ impl Stream {
 
     /// Returns the pending entry with the given id.
     pub fn pending(&self, group: &Group, id: StreamId) -> Option<Pending> {
-        let value = self.all.get(&id.key(&group.pending_prefix(None)))?;
+        let value = self.collection.get(&id.key(&group.pending_prefix(None)))?;
         Some(Pending::decode(id, value))
     }
 
     /// Returns the name of the consumer that owns a pending entry.
     pub fn owner(&self, group: &Group, pending: &Pending) -> &[u8] {
-        self.all.get(&group.key_of(NAMES, pending.owner)).unwrap_or_default()
+        self.collection.get(&group.consumer_key(NAMES, pending.owner)).unwrap_or_default()
     }
 
     /// Stores a pending entry, taking it away from its previous owner if there is one.
@@ -280,9 +289,9 @@ impl Stream {
         let old_owner = self.pending(group, id).map(|old| old.owner);
         if old_owner != Some(owner) {
             if let Some(old_owner) = old_owner {
-                self.all.remove(&id.key(&group.key_of(OWNED, old_owner)));
+                self.collection.remove(&id.key(&group.consumer_key(OWNED, old_owner)));
             }
-            self.insert(&id.key(&group.key_of(OWNED, owner)), &[]);
+            self.insert(&id.key(&group.consumer_key(OWNED, owner)), &[]);
         }
         self.insert(&id.key(&group.pending_prefix(None)), &pending.encode());
     }
@@ -296,7 +305,7 @@ impl Stream {
         for (owner, value) in [(None, &delivery[..]), (Some(consumer), &[])] {
             let prefix = group.pending_prefix(owner);
             let keys: Vec<_> = ids.iter().map(|id| id.key(&prefix)).collect();
-            let at = self.all.rank(&keys[0]);
+            let at = self.collection.rank(&keys[0]);
             self.splice(at..at, keys.iter().map(|key| Entry::new(key, value)));
         }
     }
@@ -304,10 +313,10 @@ impl Stream {
     /// Removes a pending entry. Returns whether it was pending.
     pub fn acknowledge(&mut self, group: &Group, id: StreamId) -> bool {
         let key = id.key(&group.pending_prefix(None));
-        let Ok((rank, value)) = self.all.search(&key) else { return false };
+        let Ok((rank, value)) = self.collection.search(&key) else { return false };
         let owner = Pending::decode(id, value).owner;
-        self.all.remove_range(rank..rank + 1);
-        self.all.remove(&id.key(&group.key_of(OWNED, owner)));
+        self.collection.remove_range(rank..rank + 1);
+        self.collection.remove(&id.key(&group.consumer_key(OWNED, owner)));
         true
     }
 }

@@ -35,19 +35,19 @@ impl StreamId {
 
     /// Returns the next higher id, or `None` if there is none.
     pub fn next(self) -> Option<StreamId> {
-        self.number().checked_add(1).map(StreamId::of_number)
+        self.to_u128().checked_add(1).map(StreamId::from_u128)
     }
 
     /// Returns the next lower id, or `None` if there is none.
     pub fn previous(self) -> Option<StreamId> {
-        self.number().checked_sub(1).map(StreamId::of_number)
+        self.to_u128().checked_sub(1).map(StreamId::from_u128)
     }
 
-    fn number(self) -> u128 {
+    fn to_u128(self) -> u128 {
         u128::from(self.ms) << 64 | u128::from(self.sequence)
     }
 
-    fn of_number(number: u128) -> StreamId {
+    fn from_u128(number: u128) -> StreamId {
         StreamId { ms: (number >> 64) as u64, sequence: number as u64 }
     }
 
@@ -96,13 +96,13 @@ pub(super) fn take_ordered(input: &mut &[u8]) -> u64 {
 }
 
 /// Encodes a sequence of numbers.
-pub(super) fn ordered(numbers: &[u64]) -> Vec<u8> {
+pub(super) fn encode_numbers(numbers: &[u64]) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(9 * numbers.len());
     numbers.iter().for_each(|number| put_ordered(*number, &mut bytes));
     bytes
 }
 
 /// Decodes the first `N` numbers in `bytes`.
-pub(super) fn numbers<const N: usize>(mut bytes: &[u8]) -> [u64; N] {
+pub(super) fn decode_numbers<const N: usize>(mut bytes: &[u8]) -> [u64; N] {
     std::array::from_fn(|_| take_ordered(&mut bytes))
 }

@@ -6,11 +6,11 @@
 
 use std::ops::{Range, RangeInclusive};
 
-use super::id::{StreamId, numbers, ordered};
+use super::id::{StreamId, decode_numbers, encode_numbers};
 use crate::collection::Collection;
 use crate::entry::Entry;
 use crate::packing::{put_bytes, put_number, take_bytes, take_number};
-use crate::types::Type;
+use crate::types::CollectionType;
 
 // The keys of the common field names and of the header.
 pub(super) const NAMES: &[u8] = &[3];
@@ -19,7 +19,7 @@ pub(super) const HEADER: &[u8] = &[4];
 /// A Redis stream: entries with ascending ids, and their consumer groups.
 #[derive(Clone, Default, Debug)]
 pub struct Stream {
-    pub(super) all: Collection,
+    pub(super) collection: Collection,
     header: Header,
     /// The number of stream entries, not counting the header, the common names or the groups.
     len: usize,
@@ -34,32 +34,40 @@ struct Header {
     /// The number of entries that were added and have since been removed.
     removed: u64,
     /// The last number assigned to a group or a consumer.
-    numbers: u64,
+    last_number: u64,
 }
 
 impl Header {
     fn encode(&self) -> Vec<u8> {
-        let Header { last_id: last, max_deleted_id: deleted, removed, numbers } = *self;
-        ordered(&[last.ms, last.sequence, deleted.ms, deleted.sequence, removed, numbers])
+        let Header { last_id: last, max_deleted_id: deleted, removed, last_number } = *self;
+        encode_numbers(&[
+            last.ms,
+            last.sequence,
+            deleted.ms,
+            deleted.sequence,
+            removed,
+            last_number,
+        ])
     }
 
     fn decode(bytes: &[u8]) -> Header {
-        let [ms, sequence, deleted_ms, deleted_sequence, removed, numbers] = numbers(bytes);
+        let [ms, sequence, deleted_ms, deleted_sequence, removed, last_number] =
+            decode_numbers(bytes);
         let max_deleted_id = StreamId { ms: deleted_ms, sequence: deleted_sequence };
-        Header { last_id: StreamId { ms, sequence }, max_deleted_id, removed, numbers }
+        Header { last_id: StreamId { ms, sequence }, max_deleted_id, removed, last_number }
     }
 }
 
-impl Type for Stream {
+impl CollectionType for Stream {
     const CODE: u8 = 5;
 
-    fn of(all: Collection) -> Self {
-        let Ok((rank, header)) = all.search(HEADER) else { return Stream::default() };
-        Stream { header: Header::decode(header), len: all.len() - rank - 1, all }
+    fn of(collection: Collection) -> Self {
+        let Ok((rank, header)) = collection.search(HEADER) else { return Stream::default() };
+        Stream { header: Header::decode(header), len: collection.len() - rank - 1, collection }
     }
 
     fn into_collection(self) -> Collection {
-        self.all
+        self.collection
     }
 }
 
@@ -80,13 +88,13 @@ impl Stream {
     }
 
     /// Returns the id of the last entry, or `0-0` if the stream is empty.
-    pub fn top_id(&self) -> StreamId {
-        if self.is_empty() { StreamId::MIN } else { self.id_at(self.all.len() - 1) }
+    pub fn last_entry_id(&self) -> StreamId {
+        if self.is_empty() { StreamId::MIN } else { self.id_at(self.collection.len() - 1) }
     }
 
     /// Returns the stream's last id. The next entry's id must be greater.
     pub fn last_id(&self) -> StreamId {
-        self.header.last_id.max(self.top_id())
+        self.header.last_id.max(self.last_entry_id())
     }
 
     /// Returns the highest id that was [removed](Stream::remove). Trimming does not affect it.
@@ -105,7 +113,7 @@ impl Stream {
         ids: RangeInclusive<StreamId>,
     ) -> impl DoubleEndedIterator<Item = StreamEntry<'_>> + ExactSizeIterator {
         let common_names = self.common_names();
-        self.all.range(self.ranks(&[], ids)).map(move |entry| StreamEntry {
+        self.collection.range(self.ranks(&[], ids)).map(move |entry| StreamEntry {
             id: StreamId::decode(entry.key),
             common_names,
             encoded: entry.value,
@@ -114,19 +122,19 @@ impl Stream {
 
     /// Returns the entry with the given id.
     pub fn get(&self, id: StreamId) -> Option<StreamEntry<'_>> {
-        let encoded = self.all.get(&id.key(&[]))?;
+        let encoded = self.collection.get(&id.key(&[]))?;
         Some(StreamEntry { id, common_names: self.common_names(), encoded })
     }
 
     /// Counts the entries whose ids are less than `id`.
     pub fn count_below(&self, id: StreamId) -> usize {
-        self.all.rank(&id.key(&[])).saturating_sub(self.start())
+        self.collection.rank(&id.key(&[])).saturating_sub(self.start())
     }
 
     /// Appends an entry with at least one name-value pair. `id` must be greater than the stream's
     /// last id.
     pub fn add(&mut self, id: StreamId, fields: &[[impl AsRef<[u8]>; 2]]) {
-        if self.all.is_empty() {
+        if self.collection.is_empty() {
             self.store_header(0);
         }
 
@@ -138,7 +146,7 @@ impl Stream {
             }
         }
         let encoded = encode_fields(fields, self.common_names());
-        let end = self.all.len();
+        let end = self.collection.len();
         self.splice(end..end, [Entry::new(&id.key(&[]), &encoded)]);
         self.len += 1;
     }
@@ -146,7 +154,7 @@ impl Stream {
     /// Removes an entry and returns whether it existed. The entry remains pending in any group in
     /// which it was pending.
     pub fn remove(&mut self, id: StreamId) -> bool {
-        let Ok((rank, _)) = self.all.search(&id.key(&[])) else { return false };
+        let Ok((rank, _)) = self.collection.search(&id.key(&[])) else { return false };
         self.header.last_id = self.last_id();
         self.header.max_deleted_id = self.header.max_deleted_id.max(id);
         let position = rank - self.start();
@@ -161,7 +169,7 @@ impl Stream {
         }
         self.header.last_id = self.last_id();
         let start = self.start();
-        self.all.remove_range(start + positions.start..start + positions.end);
+        self.collection.remove_range(start + positions.start..start + positions.end);
         self.len -= positions.len();
         self.header.removed = self.header.removed.saturating_add(positions.len() as u64);
         self.store_header(0);
@@ -182,7 +190,7 @@ impl Stream {
 
     /// Sets the stream's history metadata. `last_id` and `entries_added` must cover the existing
     /// entries.
-    pub fn set_past(&mut self, last_id: StreamId, entries_added: u64, max_deleted_id: StreamId) {
+    pub fn set_history(&mut self, last_id: StreamId, entries_added: u64, max_deleted_id: StreamId) {
         let removed = entries_added.saturating_sub(self.len as u64);
         self.header = Header { last_id, max_deleted_id, removed, ..self.header };
         self.store_header(0);
@@ -191,21 +199,21 @@ impl Stream {
     /// Allocates a number for a new group or consumer. This writes the header, so the stream exists
     /// afterward.
     pub(super) fn next_number(&mut self) -> u64 {
-        self.header.numbers = self.header.numbers.wrapping_add(1);
+        self.header.last_number = self.header.last_number.wrapping_add(1);
         self.store_header(0);
-        self.header.numbers
+        self.header.last_number
     }
 
     /// Returns the ranks of the keys that consist of `prefix` followed by an id within `ids`.
     pub(super) fn ranks(&self, prefix: &[u8], ids: RangeInclusive<StreamId>) -> Range<usize> {
-        let start = self.all.rank(&ids.start().key(prefix));
-        let last = self.all.search(&ids.end().key(prefix));
+        let start = self.collection.rank(&ids.start().key(prefix));
+        let last = self.collection.search(&ids.end().key(prefix));
         start..last.map_or_else(|rank| rank, |(rank, _)| rank + 1).max(start)
     }
 
     pub(super) fn insert(&mut self, key: &[u8], value: &[u8]) {
-        self.all.insert(key, value);
-        self.all.unpack_if_long();
+        self.collection.insert(key, value);
+        self.collection.convert_to_tree_if_large();
     }
 
     pub(super) fn splice<'e>(
@@ -213,8 +221,8 @@ impl Stream {
         ranks: Range<usize>,
         new: impl IntoIterator<Item = Entry<'e>>,
     ) {
-        self.all.splice(ranks, new);
-        self.all.unpack_if_long();
+        self.collection.splice(ranks, new);
+        self.collection.convert_to_tree_if_large();
     }
 
     /// Replaces the old header and the first `trimmed` entries with the current header, in one
@@ -228,15 +236,15 @@ impl Stream {
 
     /// Returns the rank of the first stream entry in the underlying collection.
     fn start(&self) -> usize {
-        self.all.len() - self.len
+        self.collection.len() - self.len
     }
 
     fn id_at(&self, rank: usize) -> StreamId {
-        StreamId::decode(self.all.at(rank).unwrap_or_default().key)
+        StreamId::decode(self.collection.at(rank).unwrap_or_default().key)
     }
 
     fn common_names(&self) -> &[u8] {
-        self.all.get(NAMES).unwrap_or_default()
+        self.collection.get(NAMES).unwrap_or_default()
     }
 }
 

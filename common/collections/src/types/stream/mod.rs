@@ -25,7 +25,7 @@ mod log;
 mod tests;
 
 use crate::entry::Entry;
-use groups::{CONSUMERS, GROUPS, OF_GROUP, PENDING};
+use groups::{CONSUMERS, GROUP_DATA, GROUPS, PENDING};
 use id::take_ordered;
 use log::{HEADER, NAMES};
 
@@ -51,12 +51,12 @@ pub enum StreamPart<'a> {
 impl<'a> StreamPart<'a> {
     /// Decodes an entry of the underlying collection. Returns `None` for the header and for index
     /// entries. Pass an empty `common_names` if they are not known.
-    pub fn of(Entry { key, value }: Entry<'a>, common_names: &'a [u8]) -> Option<Self> {
+    pub fn decode(Entry { key, value }: Entry<'a>, common_names: &'a [u8]) -> Option<Self> {
         match key {
             HEADER => None,
             NAMES => Some(StreamPart::CommonNames(value)),
             [GROUPS, name @ ..] => Some(StreamPart::Group(name, Group::decode(value))),
-            [OF_GROUP, rest @ ..] => {
+            [GROUP_DATA, rest @ ..] => {
                 let mut rest = rest;
                 take_ordered(&mut rest);
                 match rest {

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::*;
-use crate::types::Type;
+use crate::types::CollectionType;
 
 const ALL: std::ops::RangeInclusive<StreamId> = StreamId::MIN..=StreamId::MAX;
 
@@ -77,7 +77,7 @@ fn change_groups(stream: &mut Stream, twin: &mut Twin, random: &mut Random) {
     };
     let pending = twin.groups.get_mut(&group_name).unwrap();
     let now_ms = random.below(1 << 30);
-    let consumer = stream.see_consumer(&group, &name, now_ms);
+    let consumer = stream.touch_consumer(&group, &name, now_ms);
     stream.store_consumer(&group, &name, &consumer);
     match random.below(40) {
         0 => {

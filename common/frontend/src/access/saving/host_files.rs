@@ -13,7 +13,7 @@ use std::{fs, io};
 use base::input::text_file;
 use base::os::files::{Disk, FileSystem as _};
 use cluster::control::{FileChange, Save};
-use model::commands::acl::{Password, User, defined_users, lines_for_nodes, parse_file};
+use model::commands::acl::{Password, User, defined_users, format_user_lines, parse_file};
 use model::settings::{CONFIG_FILE, ClusterSettings, REDIS_CONF, RedisConf, SAVED, directives};
 
 use super::conf_file::ConfFile;
@@ -73,7 +73,7 @@ pub(super) fn save(path: &Path, save: &Save, password: Option<&[u8]>) -> Result<
         Vec::from_iter(own.at_start().0.lines().filter(|it| !is_permission(it)).map(str::to_owned));
     lines.push(format!("{SAVED} {}", save.id));
     lines.extend(saved.iter().map(|(name, value)| format!("{name} {value}")));
-    lines.extend(lines_for_nodes(users, password));
+    lines.extend(format_user_lines(users, password));
     lines.extend(own.all("rename-command").map(|it| format!("rename-command {it}")));
     replace(path, lines.join("\n").as_bytes())
 }
@@ -98,7 +98,7 @@ fn rewrite(
         }
         if let Some(rules) = rules {
             let words = std::iter::once(name).chain(rules).map(String::as_bytes);
-            User::declare(words, own.gives_all_channels(), &mut users)?;
+            User::parse_user_line(words, own.gives_all_channels(), &mut users)?;
         }
     }
     replace(path, &file.into_bytes()).map(|()| users)

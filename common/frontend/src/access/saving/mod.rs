@@ -39,7 +39,7 @@ pub trait Servers: Send + Sync {
     ///
     /// # Errors
     /// Returns the reason if no reply was received.
-    fn ask(&self, peer: SocketAddr, save: &Save) -> Result<OrderOutcome, String>;
+    fn request_save(&self, peer: SocketAddr, save: &Save) -> Result<OrderOutcome, String>;
 }
 
 impl Access {
@@ -87,7 +87,7 @@ impl Access {
 
             let settings_version = self.settings().version();
             let save = Save { id, settings_version, change: change()? };
-            match self.ask_all(&save) {
+            match self.save_on_all_hosts(&save) {
                 OrderOutcome::Done(_) => break id,
                 OrderOutcome::Pending(_) if Instant::now() < until => {
                     std::thread::sleep(POLL_INTERVAL);
@@ -108,12 +108,12 @@ impl Access {
 
     /// Performs `save` on this host and then asks every member to perform it. An unreachable server
     /// is no failure if it shares this node's files.
-    fn ask_all(&self, save: &Save) -> OrderOutcome {
+    fn save_on_all_hosts(&self, save: &Save) -> OrderOutcome {
         let own = self.save(save);
         let (OrderOutcome::Done(_), Some(servers)) = (&own, self.servers.get()) else { return own };
         let mut failures = Vec::new();
         for (name, peer) in servers.members() {
-            match servers.ask(peer, save) {
+            match servers.request_save(peer, save) {
                 Ok(OrderOutcome::Done(_)) => {}
                 Ok(pending @ OrderOutcome::Pending(_)) => return pending,
                 Err(_) if self.shares_files_with(&name, peer) => {}
@@ -151,7 +151,7 @@ impl Access {
         let mut parameters = Vec::from_iter(
             rows.filter_map(|row| Some((row.name.to_owned(), Some(settings.by_client(row)?)))),
         );
-        let has_acl_file = self.directives.own("aclfile").is_some();
+        let has_acl_file = self.directives.host_value("aclfile").is_some();
         let mut users = Vec::new();
         for (name, stored) in settings.users_by_clients() {
             let mut user = stored.and_then(User::from_stored);

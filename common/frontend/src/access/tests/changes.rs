@@ -78,7 +78,8 @@ async fn the_rest_of_a_removed_users_pipeline_does_not_run() {
 #[test]
 fn each_password_is_hashed_once_also_if_other_users_change() {
     let access = Access::default();
-    let check = |password| access.in_force.rules().users.unwrap().password_check(b"app", password);
+    let check =
+        |password| access.shared_rules.rules().users.unwrap().password_check(b"app", password);
     set_users(&access, &[user("app", "pw", true)]);
     assert!(!check(b"stale").unwrap().run() && check(b"stale").is_none());
     assert!(check(b"pw").unwrap().run());
@@ -92,10 +93,10 @@ fn each_password_is_hashed_once_also_if_other_users_change() {
 fn copier_keeps_cheap_hashes_and_hashes_new_passwords_at_full_cost() {
     let old = [user("a", "1", true), user("b", "2", true)];
     let settings = set_users(&Access::default(), &old);
-    let mut copier = Copier::default();
+    let mut copier = UsersFileHasher::default();
     let mut copy = |text: &str, may_hash| {
         let users = Users::parse(Path::new("users"), text.as_bytes()).unwrap().0;
-        copier.copy(&users, (ClusterId(1), &settings), || may_hash)
+        copier.hashed_copy(&users, (ClusterId(1), &settings), || may_hash)
     };
     assert_eq!(copy("a:1\nb:2", false), Some(old.join("\n")));
     assert_eq!(copy("a:1\nb:3", false), None);
@@ -111,7 +112,7 @@ fn users_that_are_not_hashed_yet_close_an_open_cluster_and_replace_no_copy() {
     assert_eq!(set_users(&access, &[]).adoptable(&options), options);
     assert!(set_users(&access, &[user("a", "1", true)]).adoptable(&options).is_empty());
     set_users(&access, &[UNHASHED_USERS.to_owned()]);
-    assert!(access.closed().is_some());
+    assert!(access.closed_reason().is_some());
 }
 
 #[tokio::test(start_paused = true)]
@@ -124,11 +125,12 @@ async fn only_the_first_password_may_wait_for_its_hash_beyond_the_time_limit() {
         let mut tasks = UnauthenticatedTasks::default();
         let mut gate = Gate::default();
         tasks.add(|pending_auth| {
-            gate = Gate::new(&access.in_force, pending_auth);
+            gate = Gate::new(&access.shared_rules, pending_auth);
             tokio::spawn(std::future::pending::<()>()).abort_handle()
         });
-        let mut ends_within =
-            async |time| tokio::time::timeout(time, tasks.end_late(LIMIT)).await.is_ok();
+        let mut ends_within = async |time| {
+            tokio::time::timeout(time, tasks.abort_next_timed_out(LIMIT)).await.is_ok()
+        };
         let check = gate.password_check(Some(&login(first))).unwrap();
         assert!(!ends_within(LIMIT * 7 / 2).await);
         check.run();

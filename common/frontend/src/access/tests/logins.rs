@@ -120,8 +120,8 @@ fn a_user_logs_in_with_stray_blanks_or_without_them() {
         assert!(warning.contains("line 1: the name or the password begins or ends with a space"));
     }
     assert!(parse("alice: ").log_in(b"alice", b"").is_none());
-    assert!(!parse("a:pw \na:pw::r").log_in(b"a", b"pw").unwrap().writes());
-    assert!(!parse("a:pw: ").log_in(b"a", b"pw").unwrap().scope.has_all_rights());
+    assert!(!parse("a:pw \na:pw::r").log_in(b"a", b"pw").unwrap().may_write());
+    assert!(!parse("a:pw: ").log_in(b"a", b"pw").unwrap().scope.has_all_permissions());
 }
 
 #[test]
@@ -129,7 +129,7 @@ fn empty_lines_and_comments_may_have_blanks() {
     let text = "a:1\r \t\r  # old:2\rb:3::r \r";
     let (users, warnings) = Users::parse(Path::new("users"), text.as_bytes()).unwrap();
     assert!(warnings.is_empty());
-    assert!(users.log_in(b"a", b"1").is_some_and(|rights| rights.scope.has_all_rights()));
-    assert!(users.log_in(b"b", b"3").is_some_and(|rights| !rights.writes()));
+    assert!(users.log_in(b"a", b"1").is_some_and(|rights| rights.scope.has_all_permissions()));
+    assert!(users.log_in(b"b", b"3").is_some_and(|rights| !rights.may_write()));
     assert!(users.log_in(b"  # old", b"2").is_none());
 }

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use model::operation::{Delete, DeletePrefix, Flush, Operation};
-use model::request::{Form, Keys, Request};
+use model::request::{ItemFormat, Keys, Request};
 use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair};
 use rustls::pki_types::ServerName;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -32,18 +32,18 @@ fn users() -> Users {
     Users::parse(Path::new("users"), USERS.as_bytes()).unwrap().0
 }
 
-impl users::Rights {
+impl users::UserPermissions {
     fn allow(&self, request: &Request) -> bool {
-        request.clone().confine(&self.scope).is_ok()
+        request.clone().authorize(&self.scope).is_ok()
     }
 }
 
 fn get(key: &'static str) -> Request {
-    Request::Get { keys: Keys::One(key.into()), form: Form::Lines }
+    Request::Get { keys: Keys::One(key.into()), form: ItemFormat::Lines }
 }
 
 fn write(operation: Operation<Bytes>) -> Request {
-    Request::Write { operation, confirm: model::request::Confirm::Outcome }
+    Request::Write { operation, confirm: model::request::AckFormat::Outcome }
 }
 
 #[test]
@@ -79,7 +79,7 @@ fn users_are_confined_to_their_permissions() {
     assert_eq!(clear("shop/1"), [true, true, false]);
     assert_eq!(clear("shop/"), [true, true, false]);
     assert_eq!(clear("shop"), [true, false, false], "it would go beyond the prefix");
-    let two = Request::Get { keys: ["shop/1", "x"].iter().collect(), form: Form::Lines };
+    let two = Request::Get { keys: ["shop/1", "x"].iter().collect(), form: ItemFormat::Lines };
     assert!(!rights("shop", "pw1").allow(&two), "one key of many is enough");
 }
 
@@ -90,7 +90,7 @@ fn read_only_user_cannot_claim_a_stale_item() {
     let get = Request::MetaGet { key, flags, debug: false, claims: true, peeks: false };
     for (name, word, wins) in [("alice", "secret", true), ("reports", "pw2", false)] {
         let mut passed = get.clone();
-        passed.confine(&users().log_in(name.as_bytes(), word.as_bytes()).unwrap().scope).unwrap();
+        passed.authorize(&users().log_in(name.as_bytes(), word.as_bytes()).unwrap().scope).unwrap();
         assert!(matches!(passed, Request::MetaGet { claims, .. } if claims == wins), "{name}");
     }
 }
@@ -284,7 +284,7 @@ async fn reload_applies_changed_files_and_ignores_broken_ones() {
 /// Connects as a management command that has the cluster key `key`.
 async fn connect_by_key(running: &Running, key: &ClusterKey) -> io::Result<TlsStream<TcpStream>> {
     let mut socket = running.connect().await;
-    socket.write_all(&[PROVES_KEY]).await?;
+    socket.write_all(&[CLUSTER_KEY_MAGIC]).await?;
     let name = ServerName::try_from("store").unwrap();
     TlsConnector::from(key.dialling_tls()).connect(name, socket).await
 }

@@ -90,7 +90,11 @@ fn users_copy_depends_only_on_users_and_cluster_id() {
     let copy = |text: &str, cluster| {
         let users = Users::parse(Path::new("users"), text.as_bytes()).unwrap().0;
         let cluster = cluster::ids::ClusterId(cluster);
-        Copier::default().copy(&users, (cluster, &ClusterSettings::default()), || true)
+        UsersFileHasher::default().hashed_copy(
+            &users,
+            (cluster, &ClusterSettings::default()),
+            || true,
+        )
     };
     assert_eq!(copy("a:1\nb:2\n", 1), copy("# others\r\nb:2\r\na:1", 1));
     let first = copy("a:1", 1);

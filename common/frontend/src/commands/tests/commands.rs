@@ -174,7 +174,7 @@ fn exec_has_a_condition_for_the_first_watch_of_each_key() {
 #[test]
 fn exec_fails_after_a_watch_that_was_refused() {
     let mut connection = Connection::open();
-    connection.reply = Reply::fixed_error("TRYAGAIN no leader");
+    connection.reply = Reply::static_error("TRYAGAIN no leader");
     connection.expect(&[
         ("WATCH a", "Resp2 db0 [item.watch,a] => -TRYAGAIN no leader"),
         ("MULTI\r\nSET a 1\r\nEXEC", "+OK | +QUEUED | *-1"),
@@ -195,7 +195,7 @@ fn a_multi_changes_the_connection_only_if_it_has_run() {
     for (reply, db, name) in [
         (Reply::Array(vec![Reply::OK, Reply::OK]), 5, "$3 app"),
         (Reply::NilArray, 0, "$-1"),
-        (Reply::fixed_error("TRYAGAIN no leader"), 0, "$-1"),
+        (Reply::static_error("TRYAGAIN no leader"), 0, "$-1"),
     ] {
         let mut connection = Connection { reply, ..Connection::open() };
         connection.expect(&[
@@ -207,7 +207,7 @@ fn a_multi_changes_the_connection_only_if_it_has_run() {
     }
 }
 
-fn encoded(replies: &[Reply], form: model::transaction::ReplyForm) -> Replies {
+fn encoded(replies: &[Reply], form: model::transaction::ReplyEncoding) -> Replies {
     let mut out = Replies::default();
     replies.iter().for_each(|reply| protocol::resp::encode::put_reply(reply, form, &mut out));
     out
@@ -217,12 +217,12 @@ fn encoded(replies: &[Reply], form: model::transaction::ReplyForm) -> Replies {
 fn awaited_watch_consumes_only_the_last_reply() {
     let earlier = [numbers(&[1, 1]), Reply::bulk("v".repeat(100_000)), numbers(&[2, 0])];
     let with =
-        |last| encoded(&[&earlier[..], &[last]].concat(), model::transaction::ReplyForm::Resp3);
+        |last| encoded(&[&earlier[..], &[last]].concat(), model::transaction::ReplyEncoding::Resp3);
     let mut relayed = Replies::default();
     relayed.append(with(numbers(&[3, 1])).into_text().freeze());
     for mut replies in [with(numbers(&[3, 1])), relayed] {
-        let awaited = crate::commands::Awaited::new(true);
-        awaited.read(&mut replies);
+        let awaited = crate::commands::AwaitedReply::new(true);
+        awaited.process_reply(&mut replies);
         assert_eq!(awaited.array(), Some(&[3, 1][..]));
         assert!(replies.text.len() < 100, "the value is not copied");
         assert!(replies.into_text() == with(Reply::OK).into_text());

@@ -62,10 +62,10 @@ impl Connection {
 
     fn log_in(&mut self, login: &Login) -> Request {
         match login {
-            Login::End => self.decoder.answer(Notice::LoggedOut, false),
-            _ if !self.has_users => self.decoder.answer(Notice::NoLogins, false),
+            Login::End => self.decoder.notice_request(Notice::LoggedOut, false),
+            _ if !self.has_users => self.decoder.notice_request(Notice::NoLogins, false),
             Login::Password { name, password } if name == "shop" && password == "pw" => {
-                let request = self.decoder.answer(Notice::LoggedIn, false);
+                let request = self.decoder.notice_request(Notice::LoggedIn, false);
                 self.decoder.set_user(Scope {
                     prefix: "shop/".into(),
                     is_read_only: false,
@@ -74,7 +74,7 @@ impl Connection {
                 self.decoder.admit(DEFAULT_MAX_VALUE_BYTES);
                 request
             }
-            _ => self.decoder.answer(Notice::LoginFailed, false),
+            _ => self.decoder.notice_request(Notice::LoginFailed, false),
         }
     }
 
@@ -87,7 +87,7 @@ impl Connection {
         let Some(awaited) = self.decoder.awaited().cloned() else { return show(transaction) };
         assert_eq!(self.decoder.ends_batch(), Some(BatchEnd::AwaitsReply));
         Protocol::Resp.encode(request, Response::Replied(&self.reply), &mut out);
-        awaited.read(&mut out);
+        awaited.process_reply(&mut out);
         format!("{} => {}", show(transaction), text(out))
     }
 

@@ -1,6 +1,8 @@
 //! Tests of command parsing and its size limits.
 
-use model::limits::{MAX_ELEMENT_BYTES, MAX_PLAIN_TRANSACTION_BYTES, MAX_STRING_BYTES, MAX_WORDS};
+use model::limits::{
+    MAX_ELEMENT_BYTES, MAX_PLAIN_TRANSACTION_BYTES, MAX_STRING_BYTES, MAX_TRANSACTION_ARGS,
+};
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
 
@@ -147,8 +149,8 @@ fn value_limit_is_checked_against_declared_length() {
 #[test]
 fn argument_count_is_limited() {
     let start = |words| Connection::open().send(format!("*{words}\r\n$3\r\nDEL\r\n$1\r\nk\r\n"));
-    assert!(start(MAX_WORDS).is_empty());
-    assert!(start(MAX_WORDS + 1)[0].starts_with(TOO_LARGE));
+    assert!(start(MAX_TRANSACTION_ARGS).is_empty());
+    assert!(start(MAX_TRANSACTION_ARGS + 1)[0].starts_with(TOO_LARGE));
 }
 
 #[test]

@@ -74,7 +74,8 @@ fn take_footprints_handles_any_chunk_boundary() {
     let requests = requests("on", "GET a; KEYS *; GET b");
     let mut footprint = Footprint::default();
     footprint.add_read(b"a\r\n");
-    let replies = [Reply::error("ERR no"), numbers(&[1, 2]), footprint.around(Reply::bulk("v"))];
+    let replies =
+        [Reply::error("ERR no"), numbers(&[1, 2]), footprint.wrap_reply(Reply::bulk("v"))];
     let mut whole = Replies::default();
     for (request, reply) in requests.iter().zip(&replies) {
         Protocol::Resp.encode(request, Response::Replied(reply), &mut whole);

@@ -8,12 +8,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use base::os::sync::locked;
-use model::request::waiter::Blocking;
+use model::request::waiter::BlockingCommand;
 use model::response::Refusal;
 use model::transaction::Transaction;
 use protocol::Replies;
 
-use super::outage::HALF_CLOSE_WITHIN;
+use super::outage::HALF_CLOSE_WINDOW;
 use crate::commands::RedisDecoder;
 use crate::config::PortConfig;
 use crate::connection::{Ending, Step};
@@ -49,7 +49,7 @@ pub(super) enum WaiterOutcome {
     /// The command ended without a reply, because the client disconnected or the port is stopping.
     /// In the latter case, this holds the remainder of the command, which the next process may
     /// resume.
-    Interrupted(Option<Blocking>),
+    Interrupted(Option<BlockingCommand>),
     /// The command ended without a reply. Unless the connection is ending, it restarts under the
     /// new permissions.
     Cancelled,
@@ -57,7 +57,7 @@ pub(super) enum WaiterOutcome {
 
 /// Returns the transaction of the next batch if that batch is a single command that may block.
 #[inline]
-pub(super) fn blocking(core: &Core<RedisDecoder>) -> Option<&Transaction> {
+pub(super) fn blocking_transaction(core: &Core<RedisDecoder>) -> Option<&Transaction> {
     let [only] = &core.batcher.requests[..] else { return None };
     only.transaction().filter(|it| it.may_block())
 }
@@ -78,7 +78,7 @@ impl Blocked {
 
     /// Passes an input to the waiter through `update`, and informs the port if the waiter saw an
     /// outage begin or end.
-    pub(super) fn tell(&mut self, config: &PortConfig, update: impl FnOnce(&mut Waiter)) {
+    pub(super) fn update_waiter(&mut self, config: &PortConfig, update: impl FnOnce(&mut Waiter)) {
         let was_in_outage = self.waiter.is_in_outage();
         update(&mut self.waiter);
         if self.waiter.is_in_outage() != was_in_outage {
@@ -109,7 +109,7 @@ impl Blocked {
         // if one is already available. The client may be gone after all, so this requires that the
         // pop can be undone.
         let has_given_up = core.connection.has_input_ended
-            && core.connection.active_at > waiter.began() + HALF_CLOSE_WITHIN;
+            && core.connection.active_at > waiter.began() + HALF_CLOSE_WINDOW;
         let may_read_on = !has_given_up && !waiter.has_waited() && waiter.can_requeue();
         let has_left =
             (core.connection.has_input_ended && !may_read_on) || core.connection.ending.is_some();
@@ -129,9 +129,9 @@ impl Blocked {
             waiter.interrupt(Some(&Err(Refusal::Busy)));
         } else if core.batcher.gate.is_outdated() && !waiter.has_run() {
             // Apply the new access rules, and cancel the wait if they deny or alter the command.
-            let before = blocking(core).cloned();
+            let before = blocking_transaction(core).cloned();
             let step = review(core);
-            if blocking(core) != before.as_ref() {
+            if blocking_transaction(core) != before.as_ref() {
                 waiter.interrupt(None);
             }
             return WaiterOutcome::Pending(step);
@@ -163,7 +163,7 @@ impl Blocked {
                     }
                     Some(reply) => WaiterOutcome::Replied(reply, unacked),
                     None if has_left || stops => {
-                        WaiterOutcome::Interrupted(stops.then(|| waiter.rest(now)))
+                        WaiterOutcome::Interrupted(stops.then(|| waiter.remaining_command(now)))
                     }
                     None => WaiterOutcome::Cancelled,
                 }

@@ -27,19 +27,19 @@ use model::transaction::{Footprint, Tracked, Transaction};
 use protocol::resp::scan;
 use protocol::{Invalidation, Replies, TrackingOptions};
 
-use crate::batch::{Finish, Finished};
+use crate::batch::{BatchOrigin, FinishedBatch};
 use crate::commands::RedisDecoder;
-use crate::config::KEEP_BYTES;
+use crate::config::SMALL_BUFFER_BYTES;
 use crate::connection::Ending;
 use crate::handler::batcher::needs_data;
 use crate::handler::core::{Core, Delivery};
-use crate::polls::channels::{Dismissal, Mail};
+use crate::polls::channels::{DropReason, Mail};
 use crate::polls::tracking::Cache;
 
 /// How long invalidations may be held back for a pending reply. There are two such cases. A write
 /// may have caused the invalidations, so its reply should come first. A command such as `HELLO` may
 /// change the format in which they must be sent.
-const HOLD: Duration = Duration::from_secs(1);
+const MAX_HOLD_TIME: Duration = Duration::from_secs(1);
 
 /// The state of a handler whose client tracks keys.
 pub(super) struct Caching {
@@ -62,13 +62,13 @@ struct TrackedBatch {
 }
 
 /// Wraps the origin of a tracked batch, and extracts the footprints from its replies.
-struct Unwrapping {
-    origin: Arc<dyn Finish>,
+struct FootprintExtractor {
+    origin: Arc<dyn BatchOrigin>,
     footprints: Arc<OnceLock<Vec<Footprint>>>,
 }
 
-impl Finish for Unwrapping {
-    fn finish(&self, mut finished: Finished) {
+impl BatchOrigin for FootprintExtractor {
+    fn finish(&self, mut finished: FinishedBatch) {
         if finished.complete {
             let footprints = scan::take_footprints(&finished.requests, &mut finished.out);
             finished.complete = footprints.is_some();
@@ -90,9 +90,10 @@ impl Caching {
         &mut self,
         now: Duration,
         requests: &mut [Request],
-        origin: Arc<dyn Finish>,
-    ) -> Arc<dyn Finish> {
-        let holds = requests.iter().any(Request::is_write) || Shown::by(requests).is_none();
+        origin: Arc<dyn BatchOrigin>,
+    ) -> Arc<dyn BatchOrigin> {
+        let holds =
+            requests.iter().any(Request::is_write) || ReflectedState::of(requests).is_none();
         self.held_since = holds.then_some(now);
 
         // Footprints are requested only while the cache has an epoch.
@@ -115,7 +116,7 @@ impl Caching {
             None => return origin,
         };
         let sent = self.sent.insert(TrackedBatch { epoch, footprints: Arc::default() });
-        Arc::new(Unwrapping { origin, footprints: Arc::clone(&sent.footprints) })
+        Arc::new(FootprintExtractor { origin, footprints: Arc::clone(&sent.footprints) })
     }
 
     /// Records that a blocking command received an element. It has no footprint, so all of its keys
@@ -149,17 +150,17 @@ impl Caching {
 
 /// Which state of the cluster the replies to a batch reflect.
 #[derive(Clone, Copy)]
-pub(super) enum Shown {
+pub(super) enum ReflectedState {
     /// The state at the log indexes of their footprints. Holds the expected number of footprints.
     Footprints(usize),
     /// Any state up to the present.
     Present,
 }
 
-impl Shown {
+impl ReflectedState {
     /// Classifies `requests`, returning `None` if they concern only the connection. `PING` counts
     /// as a read, because clients send it to wait for invalidations.
-    pub(super) fn by(requests: &[Request]) -> Option<Shown> {
+    pub(super) fn of(requests: &[Request]) -> Option<ReflectedState> {
         let is_pong = |it: &[u8]| it.starts_with(b"+PONG") || it.starts_with(b"*2\r\n$4\r\npong");
         let shows =
             |it: &&Request| needs_data(it) || matches!(it, Request::Replied(it) if is_pong(it));
@@ -167,15 +168,15 @@ impl Shown {
         let tracked = transactions.filter(|it| it.tracked() != Tracked::Nothing).count();
         match requests.iter().filter(shows).count() {
             0 => None,
-            count if count == tracked => Some(Shown::Footprints(count)),
-            _ => Some(Shown::Present),
+            count if count == tracked => Some(ReflectedState::Footprints(count)),
+            _ => Some(ReflectedState::Present),
         }
     }
 }
 
 /// Returns whether another connection has ever redirected its invalidations to this one.
 #[inline]
-pub(super) fn is_target(core: &Core<RedisDecoder>) -> bool {
+pub(super) fn is_redirect_target(core: &Core<RedisDecoder>) -> bool {
     core.batcher.registration.as_ref().is_some_and(|it| it.client.redirected.is_used())
 }
 
@@ -234,7 +235,7 @@ impl Invalidator<'_> {
                 caching.cache.invalidate_everything();
             }
             if !caching.cache.configure(options, scope.unwrap_or_default()) {
-                self.core.connection.ending = Some(Ending::Dismissed(Dismissal::TooManyPrefixes));
+                self.core.connection.ending = Some(Ending::Dismissed(DropReason::TooManyPrefixes));
             }
         }
     }
@@ -263,7 +264,7 @@ impl Invalidator<'_> {
             return;
         }
         std::mem::take(&mut caching.popped).iter().for_each(|key| caching.cache.handle_write(key));
-        let returned = caching.sent.as_ref().filter(|_| !self.core.exchange.is_out);
+        let returned = caching.sent.as_ref().filter(|_| !self.core.exchange.is_in_flight);
         let has_replies = returned.is_some_and(|sent| sent.footprints.get().is_some());
         if let Some(sent) = caching.sent.take_if(|_| has_replies) {
             caching
@@ -275,10 +276,10 @@ impl Invalidator<'_> {
         }
 
         // Hold the invalidations back while a fence is closed, or briefly for a pending reply.
-        if !self.core.exchange.is_out {
+        if !self.core.exchange.is_in_flight {
             caching.held_since = self.is_popping.then(|| caching.held_since.unwrap_or(now));
         }
-        let held_until = caching.held_since.map(|since| since + HOLD);
+        let held_until = caching.held_since.map(|since| since + MAX_HOLD_TIME);
         if self.core.connection.is_fenced()
             || held_until.is_some_and(|until| !self.core.connection.is_due(now, until))
         {
@@ -286,7 +287,7 @@ impl Invalidator<'_> {
         }
 
         // Deliver the invalidations. Redirected ones need no space in this client's output.
-        let has_space = has_replies || self.takes_invalidations();
+        let has_space = has_replies || self.has_output_space();
         let Some(caching) = self.caching.as_ref().filter(|_| has_space || redirects) else {
             return;
         };
@@ -300,11 +301,11 @@ impl Invalidator<'_> {
     /// format.
     #[cold]
     pub(super) fn take_redirected(&mut self, now: Duration) {
-        let is_settled = !self.core.exchange.is_out
+        let is_settled = !self.core.exchange.is_in_flight
             && !self.core.connection.is_fenced()
             && self.has_settled_subscriptions;
         if let Some(node) = self.core.batcher.registration.as_ref().filter(|_| is_settled)
-            && self.takes_invalidations()
+            && self.has_output_space()
         {
             self.push_invalidations(now, node.client.redirected.take(), true);
         }
@@ -337,10 +338,15 @@ impl Invalidator<'_> {
     /// present requires a leader, so a batch with refusals waits only for the footprints that it
     /// has. A refusal reveals no data.
     #[cold]
-    pub(super) fn fence_replies(&mut self, now: Duration, shown: Shown, delivery: Delivery) {
+    pub(super) fn fence_replies(
+        &mut self,
+        now: Duration,
+        shown: ReflectedState,
+        delivery: Delivery,
+    ) {
         let footprints = self.caching.as_ref().map_or(&[][..], |it| it.footprints());
         let is_known = delivery == Delivery::HasRefusals
-            || matches!(shown, Shown::Footprints(count) if count == footprints.len());
+            || matches!(shown, ReflectedState::Footprints(count) if count == footprints.len());
         let index = footprints.iter().map(|it| it.index).max().unwrap_or(0);
         self.fence(now, is_known.then_some(index));
         self.core.connection.outbox.fences_before_reply = self.core.connection.outbox.fences();
@@ -352,7 +358,7 @@ impl Invalidator<'_> {
         // Nil replies (`_`, `*-1` and `$-1`) and errors (`-`) contain no element.
         if !matches!(reply.chunk(), [b'_' | b'-', ..] | [b'*' | b'$', b'-', ..]) {
             self.caching.iter_mut().for_each(|it| it.handle_unblocked(requests));
-            self.fence_replies(now, Shown::Present, Delivery::Pending);
+            self.fence_replies(now, ReflectedState::Present, Delivery::Pending);
         }
     }
 
@@ -368,7 +374,7 @@ impl Invalidator<'_> {
                 // The tracker may have stopped, so flush the entire cache instead of waiting.
                 self.put_invalidations(
                     vec![Invalidation::Everything],
-                    is_target(self.core),
+                    is_redirect_target(self.core),
                     &mut out,
                 );
             } else {
@@ -406,7 +412,7 @@ impl Invalidator<'_> {
             .batcher
             .registration
             .as_ref()
-            .filter(|_| is_target(self.core) && self.has_settled_subscriptions)
+            .filter(|_| is_redirect_target(self.core) && self.has_settled_subscriptions)
         {
             // Take them directly from the tracker, because the redirecting connections may not have
             // run yet.
@@ -418,8 +424,8 @@ impl Invalidator<'_> {
 
     /// Returns whether the output has space for invalidations. While the client is not reading,
     /// they stay in their queues, whose size is bounded.
-    fn takes_invalidations(&self) -> bool {
-        self.core.connection.outbox.bytes() <= KEEP_BYTES
+    fn has_output_space(&self) -> bool {
+        self.core.connection.outbox.bytes() <= SMALL_BUFFER_BYTES
     }
 
     /// Encodes invalidations into `out`. One that names a key that the client may not access is
@@ -431,8 +437,9 @@ impl Invalidator<'_> {
         out: &mut BytesMut,
     ) {
         let scope = self.scope();
-        let is_allowed =
-            |key: &Bytes| scope.as_ref().is_some_and(|scope| scope.has_key(key, KeyUse::default()));
+        let is_allowed = |key: &Bytes| {
+            scope.as_ref().is_some_and(|scope| scope.permits_key(key, KeyUse::default()))
+        };
         for mut invalidation in all {
             if matches!(&invalidation, Invalidation::Keys(keys) if !keys.iter().all(is_allowed)) {
                 invalidation = Invalidation::Everything;

@@ -2,7 +2,7 @@
 //!
 //! Such a client sends its next command while the previous one is waiting for a disk sync. With one
 //! batch at a time, the new command would wait for the rest of that sync and then for its own.
-//! Instead, the leader reports a batch's [place](LogPlace) in the log as soon as it has logged it,
+//! Instead, the leader reports a batch's [place](LogPosition) in the log as soon as it has logged it,
 //! and the handler sends a *follow-up*:
 //!
 //! ```text
@@ -27,9 +27,9 @@ use model::limits::{MAX_BATCH_BYTES, MAX_BATCH_REQUESTS};
 use model::request::Request;
 use protocol::Protocol;
 
-use crate::batch::{Batch, Finish, Finished, LogPlace};
+use crate::batch::{Batch, BatchOrigin, FinishedBatch, LogPosition};
 use crate::commands::RedisDecoder;
-use crate::config::KEEP_BYTES;
+use crate::config::SMALL_BUFFER_BYTES;
 use crate::connection::{Ending, Step};
 use crate::handler::core::Core;
 
@@ -47,7 +47,7 @@ struct SentFollowUp {
 #[derive(Default)]
 pub(super) struct FollowUps {
     /// The log position of the newest batch, while another batch may follow it.
-    pub(super) place: Option<LogPlace>,
+    pub(super) place: Option<LogPosition>,
     /// Set by a poll that wants to read from the socket for a follow-up.
     pub(super) reads: bool,
     /// The follow-ups in flight, oldest first.
@@ -77,11 +77,12 @@ impl FollowUps {
     pub(super) fn offer(&mut self, core: &mut Core<RedisDecoder>) -> Step {
         // Decode a follow-up, unless one is already waiting to be taken.
         if self.displaced_bytes.is_none() {
-            if core.batcher.has_requests() || !self.has_room(core) {
+            if core.batcher.has_requests() || !self.has_capacity(core) {
                 return Step::Wait;
             }
             if core.connection.inbox.is_exhausted {
-                let lacks_little = core.missing_bytes().is_some_and(|bytes| bytes <= KEEP_BYTES);
+                let lacks_little =
+                    core.missing_bytes().is_some_and(|bytes| bytes <= SMALL_BUFFER_BYTES);
                 self.reads = core.connection.is_readable && lacks_little;
                 return Step::Wait;
             }
@@ -112,7 +113,7 @@ impl FollowUps {
 
     /// Returns whether another follow-up fits. Together, the batches in flight stay smaller than
     /// one full batch, so a long pipeline gets no larger share of the leader's time.
-    fn has_room(&self, core: &Core<RedisDecoder>) -> bool {
+    fn has_capacity(&self, core: &Core<RedisDecoder>) -> bool {
         let requests = core.exchange.count + self.sent.iter().map(|it| it.requests).sum::<usize>();
         let bytes = core.batcher.bytes + self.sent.iter().map(|it| it.bytes).sum::<usize>();
         self.sent.len() < MAX_FOLLOW_UPS
@@ -135,7 +136,7 @@ impl FollowUps {
         &mut self,
         now: Duration,
         core: &mut Core<RedisDecoder>,
-        origin: Arc<dyn Finish>,
+        origin: Arc<dyn BatchOrigin>,
     ) -> Batch {
         let requests = std::mem::take(&mut core.batcher.requests);
         let displaced_bytes = self.displaced_bytes.take().expect("`offer` has decoded a follow-up");
@@ -143,7 +144,7 @@ impl FollowUps {
         self.sent.push_back(SentFollowUp { requests: requests.len(), bytes, began: now });
         core.exchange.has_follow_ups = true;
         let mut batch = Batch::new(requests, BytesMut::new(), bytes, origin)
-            .within(core.connection.config.answer_within);
+            .with_time_limit(core.connection.config.answer_within);
         batch.protocol = Protocol::Resp;
         batch.follows = self.place.take();
         batch
@@ -154,8 +155,8 @@ impl FollowUps {
     pub(super) fn handle_finished(
         &mut self,
         core: &mut Core<RedisDecoder>,
-        finished: Finished,
-    ) -> Option<Finished> {
+        finished: FinishedBatch,
+    ) -> Option<FinishedBatch> {
         if self.displaced_bytes.is_some() {
             self.stop(core);
         }
@@ -174,7 +175,7 @@ impl FollowUps {
             // so close the connection.
             core.connection.ending.get_or_insert(Ending::Lingering);
         }
-        core.exchange.is_out = false;
+        core.exchange.is_in_flight = false;
         None
     }
 
@@ -185,7 +186,7 @@ impl FollowUps {
             self.returned = 0;
             return;
         };
-        core.exchange.is_out = true;
+        core.exchange.is_in_flight = true;
         core.exchange.has_follow_ups = !self.sent.is_empty();
         if self.is_in_turn(core) {
             core.exchange.count = next.requests;

@@ -40,23 +40,23 @@ use std::time::Duration;
 use base::telemetry::commands::Tally;
 use bytes::{Bytes, BytesMut};
 use model::request::Request;
-use model::request::waiter::Blocking;
-use protocol::resp::Refused;
+use model::request::waiter::BlockingCommand;
+use protocol::resp::RefusedReplies;
 use protocol::resp::encode::put_command;
 use protocol::{Invalidation, Login, Protocol, Replies};
 
 use super::core::{Core, Delivery, Flow};
-use super::limits::has_final_pop;
+use super::limits::has_irreversible_pop;
 use super::logins::Logins;
-use super::resumed::{Resumed, SavedDecoder};
-use crate::batch::{Batch, Finish, Finished, LogPlace};
-use crate::commands::{Awaited, RedisDecoder};
-use crate::config::KEEP_BYTES;
+use super::resumed::{SavedConnection, SavedDecoder};
+use crate::batch::{Batch, BatchOrigin, FinishedBatch, LogPosition};
+use crate::commands::{AwaitedReply, RedisDecoder};
+use crate::config::SMALL_BUFFER_BYTES;
 use crate::connection::{Ending, Step};
-use crate::polls::channels::{Dismissal, Mail};
+use crate::polls::channels::{DropReason, Mail};
 use crate::polls::{Call, Unacked, Waiter, unblocked, watch};
-use blocked::{Blocked, WaiterOutcome, blocking};
-use caching::{Caching, Invalidator, Shown, is_target};
+use blocked::{Blocked, WaiterOutcome, blocking_transaction};
+use caching::{Caching, Invalidator, ReflectedState, is_redirect_target};
 use follow_ups::FollowUps;
 use monitored::Monitored;
 use outage::{Outage, Pause, max_pause};
@@ -76,13 +76,13 @@ enum Activity {
 
 /// Wraps the origin of a batch whose last reply the handler must inspect.
 #[derive(Clone)]
-struct Reading {
-    origin: Arc<dyn Finish>,
-    awaited: Awaited,
+struct ReplyInspector {
+    origin: Arc<dyn BatchOrigin>,
+    awaited: AwaitedReply,
 }
 
-impl Finish for Reading {
-    fn finish(&self, finished: Finished) {
+impl BatchOrigin for ReplyInspector {
+    fn finish(&self, finished: FinishedBatch) {
         if self.awaited.writes_file()
             && let Ok(runtime) = tokio::runtime::Handle::try_current()
         {
@@ -94,10 +94,10 @@ impl Finish for Reading {
     }
 }
 
-impl Reading {
-    fn read(&self, mut finished: Finished) {
+impl ReplyInspector {
+    fn read(&self, mut finished: FinishedBatch) {
         if finished.complete && finished.rest.requests.is_empty() {
-            self.awaited.read(&mut finished.out);
+            self.awaited.process_reply(&mut finished.out);
         }
         self.origin.finish(finished);
     }
@@ -116,7 +116,7 @@ pub struct RedisHandler {
     caching: Option<Box<Caching>>,
     /// Which cluster state the replies to the current batch reflect. Set only if the client
     /// receives invalidations.
-    shown: Option<Shown>,
+    reflected_state: Option<ReflectedState>,
     /// Whether the last blocking command completed without waiting, in which case the next probably
     /// will too.
     is_eager: bool,
@@ -138,7 +138,7 @@ impl RedisHandler {
             monitored: Monitored::default(),
             subscription: Subscription::default(),
             caching: None,
-            shown: None,
+            reflected_state: None,
             is_eager: false,
             wait_left: None,
             core,
@@ -146,7 +146,7 @@ impl RedisHandler {
     }
 
     /// Restores the state that the previous process saved for this connection.
-    pub(super) fn resume(&mut self, resumed: Resumed) {
+    pub(super) fn resume(&mut self, resumed: SavedConnection) {
         if let SavedDecoder::Resp(saved) = resumed.decoder {
             self.core.batcher.decoder.restore(saved);
         }
@@ -168,19 +168,19 @@ impl RedisHandler {
     #[inline]
     pub(super) fn poll(&mut self, now: Duration) -> Step {
         self.core.connection.begin_poll(now);
-        self.pause.reads_on = None;
+        self.pause.keeps_reading_since = None;
         self.follow_ups.reads = false;
         if self.pipeline.withheld_until.is_some() {
             self.release_withheld(now);
         }
-        if self.is_in(HandlerState::Tracking) {
+        if self.is_in_state(HandlerState::Tracking) {
             self.invalidator().take_invalidations(now);
         }
         if self.has_redirected() {
             self.invalidator().take_redirected(now);
         }
         loop {
-            let step = match self.core.exchange.is_out {
+            let step = match self.core.exchange.is_in_flight {
                 true => Some(self.await_batch(now)),
                 false => self.advance(now),
             };
@@ -213,8 +213,10 @@ impl RedisHandler {
 
         // A new pipeline starts if the client had received all replies before it sent this input.
         let was_empty = connection.inbox.is_starved() && connection.inbox.input.len() == bytes;
-        let was_idle =
-            was_empty && !connection.is_readable && !batcher.has_requests() && !exchange.is_out;
+        let was_idle = was_empty
+            && !connection.is_readable
+            && !batcher.has_requests()
+            && !exchange.is_in_flight;
         let had_replies = connection.outbox.is_empty() && self.pipeline.withheld_until.is_none();
         if was_idle && had_replies && !batcher.decoder.is_muted() {
             self.pipeline.end();
@@ -230,24 +232,24 @@ impl RedisHandler {
     }
 
     #[inline]
-    pub(super) fn take_batch(&mut self, now: Duration, mut origin: Arc<dyn Finish>) -> Batch {
+    pub(super) fn take_batch(&mut self, now: Duration, mut origin: Arc<dyn BatchOrigin>) -> Batch {
         if !self.core.batcher.gate.passes_all() {
-            origin = script_denials::logged(&self.core.batcher, origin);
+            origin = script_denials::with_denial_logging(&self.core.batcher, origin);
         }
 
         // If another batch is in flight, this one is a follow-up.
-        if self.core.exchange.is_out {
+        if self.core.exchange.is_in_flight {
             origin = self.monitored.send(&mut self.core, origin);
             let mut batch = self.follow_ups.take_batch(now, &mut self.core, origin);
             batch.wants_place = true;
-            self.pause.lend_patience(&self.core, now, &mut batch);
+            self.pause.extend_batch_timeout(&self.core, now, &mut batch);
             return batch;
         }
 
         // The origin is the callback that receives the finished batch. Wrap it once for each
         // feature that must see the replies before the client does.
         if let Some(awaited) = self.core.batcher.decoder.awaited() {
-            origin = Arc::new(Reading { origin, awaited: awaited.clone() });
+            origin = Arc::new(ReplyInspector { origin, awaited: awaited.clone() });
         }
         if let Some(caching) = &mut self.caching {
             origin = caching.send(now, &mut self.core.batcher.requests, origin);
@@ -257,15 +259,15 @@ impl RedisHandler {
         batch.protocol = Protocol::Resp;
         batch.wants_place = true;
         if self.gets_invalidations() {
-            self.shown = Shown::by(&batch.requests);
+            self.reflected_state = ReflectedState::of(&batch.requests);
         }
-        self.pause.lend_patience(&self.core, now, &mut batch);
+        self.pause.extend_batch_timeout(&self.core, now, &mut batch);
         batch
     }
 
     /// Records where the leader has logged the newest batch.
     #[inline]
-    pub(super) fn handle_place(&mut self, place: LogPlace) {
+    pub(super) fn handle_place(&mut self, place: LogPosition) {
         self.follow_ups.place = Some(place);
     }
 
@@ -274,18 +276,23 @@ impl RedisHandler {
     pub(super) fn handle_finished(
         &mut self,
         now: Duration,
-        finished: Finished,
+        finished: FinishedBatch,
         delivery: Delivery,
     ) {
         if self.follow_ups.is_empty() && self.core.batcher.requests.is_empty() {
             self.follow_ups.place = None;
             return self.handle_replies(now, finished, delivery);
         }
-        self.handle_one_of_several(now, finished, delivery);
+        self.handle_finished_with_follow_ups(now, finished, delivery);
     }
 
     #[inline(never)]
-    fn handle_one_of_several(&mut self, now: Duration, finished: Finished, delivery: Delivery) {
+    fn handle_finished_with_follow_ups(
+        &mut self,
+        now: Duration,
+        finished: FinishedBatch,
+        delivery: Delivery,
+    ) {
         if let Some(finished) = self.follow_ups.handle_finished(&mut self.core, finished) {
             self.handle_replies(now, finished, delivery);
         }
@@ -295,23 +302,23 @@ impl RedisHandler {
     /// Processes a finished batch. Requests that were refused because of an outage may be kept for
     /// a retry. The other replies go to the client.
     #[inline(always)]
-    fn handle_replies(&mut self, now: Duration, finished: Finished, delivery: Delivery) {
-        let Finished { mut requests, mut out, mut rest, complete, waits } = finished;
+    fn handle_replies(&mut self, now: Duration, finished: FinishedBatch, delivery: Delivery) {
+        let FinishedBatch { mut requests, mut out, mut rest, complete, waits } = finished;
         if (waits.has_lacked_leader || self.pause.has_begun()) && max_pause(&self.core).is_some() {
             self.pause.note_wait(now, self.core.exchange.began);
         }
-        if let Some(shown) = self.shown.take() {
+        if let Some(shown) = self.reflected_state.take() {
             self.invalidator().fence_replies(now, shown, delivery);
         }
-        self.core.exchange.is_out = false;
+        self.core.exchange.is_in_flight = false;
         let stays_open = complete && self.core.connection.ending.is_none();
 
         // Let the outage logic retry or convert refusals. It returns the replies if it does not.
         if delivery == Delivery::HasRefusals {
             let refusals = Protocol::Resp.count_refusals(&out);
-            out = self.core.batcher.decoder.word_limits(&requests, out);
+            out = self.core.batcher.decoder.rewrite_limit_errors(&requests, out);
             if stays_open {
-                let pops = has_final_pop(&requests);
+                let pops = has_irreversible_pop(&requests);
                 let Err(plain) = self.outage().pause_refused(now, (&mut requests, &mut rest), out)
                 else {
                     // The replies before the first refusal are now in the output, and may contain
@@ -323,7 +330,7 @@ impl RedisHandler {
                 };
                 out = plain;
             }
-            self.core.connection.config.counters.failed(refusals);
+            self.core.connection.config.counters.record_errors(refusals);
         }
         if !stays_open {
             self.core.connection.ending.get_or_insert(Ending::Orderly);
@@ -351,12 +358,12 @@ impl RedisHandler {
         // refusal is not due to an outage, and `may_read_ahead` excludes it.
         if refusals > 0 && max_pause(&self.core).is_some() && self.core.connection.may_read_ahead()
         {
-            match Refused::of(&requests, out) {
+            match RefusedReplies::of(&requests, out) {
                 Ok(refused) => return self.outage().give_up(now, refused),
                 Err(plain) => out = plain,
             }
         }
-        self.core.connection.config.counters.failed(refusals);
+        self.core.connection.config.counters.record_errors(refusals);
         let delivery = if refusals > 0 { Delivery::HasRefusals } else { Delivery::Pending };
         self.pipeline.deliver(now, &mut self.core, (&requests, out), delivery);
     }
@@ -366,15 +373,15 @@ impl RedisHandler {
         blocked.call.take()
     }
 
-    pub(super) fn tell_waiter(&mut self, update: impl FnOnce(&mut Waiter)) {
+    pub(super) fn update_waiter(&mut self, update: impl FnOnce(&mut Waiter)) {
         if let Activity::Blocked(blocked) = &mut self.activity {
-            blocked.tell(&self.core.connection.config, update);
+            blocked.update_waiter(&self.core.connection.config, update);
         }
     }
 
     /// Applies `CLIENT UNBLOCK` to a blocking command or a watch.
     pub(crate) fn handle_unblock(&mut self, now: Duration, as_error: bool) {
-        self.tell_waiter(|waiter| waiter.unblock(as_error));
+        self.update_waiter(|waiter| waiter.unblock(as_error));
         if let Some(watch) = self.core.watch().filter(|_| self.core.connection.is_parked) {
             self.handle_watched(now, watch::encode(watch, &Ok(unblocked(as_error))));
         }
@@ -403,7 +410,7 @@ impl RedisHandler {
 // State queries.
 impl RedisHandler {
     #[inline]
-    fn is_in(&self, state: HandlerState) -> bool {
+    fn is_in_state(&self, state: HandlerState) -> bool {
         let decoder = &self.core.batcher.decoder;
         match state {
             HandlerState::Commands => true,
@@ -419,7 +426,10 @@ impl RedisHandler {
 
     /// Returns the rules of every state that the handler is in.
     fn rules(&self) -> impl Iterator<Item = Rules> {
-        HandlerState::ALL.into_iter().filter(|state| self.is_in(*state)).map(HandlerState::rules)
+        HandlerState::ALL
+            .into_iter()
+            .filter(|state| self.is_in_state(*state))
+            .map(HandlerState::rules)
     }
 
     /// Returns whether a changed login requires closing the connection in `state`. Each state
@@ -442,7 +452,7 @@ impl RedisHandler {
     /// Returns whether the client has subscriptions or is waiting for its first.
     #[inline]
     pub(crate) fn is_subscribed(&self) -> bool {
-        self.is_in(HandlerState::Subscribed)
+        self.is_in_state(HandlerState::Subscribed)
     }
 
     /// Returns whether a blocking command is waiting for an element, a watch for an event, or a
@@ -465,8 +475,8 @@ impl RedisHandler {
     #[inline]
     pub(super) fn flow(&self) -> Flow {
         Flow {
-            reads_on: self.pause.reads_on.is_some(),
-            runs_on: self.pipeline.refuses_rest() || self.withholds_for_drain(),
+            keeps_reading: self.pause.keeps_reading_since.is_some(),
+            keeps_running: self.pipeline.refuses_rest() || self.withholds_for_drain(),
             follows_up: self.follow_ups.reads,
         }
     }
@@ -490,23 +500,23 @@ impl RedisHandler {
         self.core.batcher.decoder.is_muted()
             || self.gets_invalidations()
             || self.core.connection.ending.is_some()
-            || (self.core.exchange.is_out && !self.follow_ups.is_in_turn(&self.core))
+            || (self.core.exchange.is_in_flight && !self.follow_ups.is_in_turn(&self.core))
     }
 
     /// Returns whether follow-ups are allowed, which requires that the handler is running only
     /// ordinary batches and that nothing unusual is happening.
     fn may_follow_up(&mut self) -> bool {
         let Core { connection, batcher, .. } = &self.core;
-        let is_usual = |state| state == HandlerState::Commands || !self.is_in(state);
+        let is_usual = |state| state == HandlerState::Commands || !self.is_in_state(state);
         HandlerState::ALL.into_iter().all(is_usual)
             && !self.filters_replies()
-            && !self.gets_mail()
-            && self.pause.is_calm()
+            && !self.gets_unsolicited_output()
+            && self.pause.is_undisturbed()
             && self.pipeline.withheld_until.is_none()
             && batcher.decoder.awaited().is_none()
             && batcher.ending.is_none()
             && connection.outbox.is_empty()
-            && connection.has_room()
+            && connection.has_capacity()
             && !connection.is_stopping()
             && !connection.config.counters.client_pause.may_be_on()
             && connection.config.isolation.period().is_none()
@@ -517,7 +527,7 @@ impl RedisHandler {
     /// Returns whether the client receives output that it did not request: Pub/Sub messages,
     /// `MONITOR` lines or redirected invalidations. Such output is held while a batch is in flight.
     #[inline]
-    pub(super) fn gets_mail(&self) -> bool {
+    pub(super) fn gets_unsolicited_output(&self) -> bool {
         let decoder = &self.core.batcher.decoder;
         decoder.has_subscriptions() || decoder.is_monitor() || self.has_redirected()
     }
@@ -525,7 +535,7 @@ impl RedisHandler {
     /// Returns whether the client tracks keys or is the target of redirected invalidations.
     #[inline]
     fn gets_invalidations(&self) -> bool {
-        self.caching.is_some() || is_target(&self.core)
+        self.caching.is_some() || is_redirect_target(&self.core)
     }
 
     /// Returns whether invalidations from other connections are waiting for this one.
@@ -536,7 +546,7 @@ impl RedisHandler {
 
     /// Returns whether the decoded requests are being retried after a refusal.
     #[inline]
-    pub(crate) fn is_repeating(&self) -> bool {
+    pub(crate) fn is_retrying(&self) -> bool {
         self.pause.has_begun() && self.core.exchange.is_rest
     }
 
@@ -552,17 +562,17 @@ impl RedisHandler {
     /// Returns whether a subscription waiting in this socket would be read soon, so that publishers
     /// can afford to wait for it.
     pub(crate) fn reads_soon(&self) -> bool {
-        let is_blocked = self.is_in(HandlerState::Blocked)
+        let is_blocked = self.is_in_state(HandlerState::Blocked)
             || self.core.watch().is_some()
             || self.core.connection.outbox.is_blocked;
         if is_blocked
             || !self.core.connection.is_trusted
-            || self.core.undecoded_bytes() > KEEP_BYTES
+            || self.core.undecoded_bytes() > SMALL_BUFFER_BYTES
         {
             return false;
         }
         // A subscriber's batch in flight is usually its last `SUBSCRIBE`, which returns quickly.
-        let is_sent = self.core.exchange.is_out || self.core.batcher.has_requests();
+        let is_sent = self.core.exchange.is_in_flight || self.core.batcher.has_requests();
         let waits = self.core.behind_subscription != 0 || self.follows_unread();
         let is_subscribing = is_sent && !waits && self.core.batcher.decoder.has_subscriptions();
         self.core.wants_input(self.flow()) || is_subscribing
@@ -620,7 +630,7 @@ impl RedisHandler {
             self.take_mail(now);
             self.update_pending_subscriptions();
         }
-        if self.is_in(HandlerState::Blocked) {
+        if self.is_in_state(HandlerState::Blocked) {
             return self.advance_blocked(now);
         }
         if let Some(ending) = self.core.connection.ending {
@@ -661,7 +671,7 @@ impl RedisHandler {
         if self.subscription.is_changing() {
             return self.await_change(now);
         }
-        if !self.core.connection.may_run(self.flow().runs_on) {
+        if !self.core.connection.may_run(self.flow().keeps_running) {
             return Some(Step::Wait);
         }
 
@@ -701,15 +711,16 @@ impl RedisHandler {
                 && connection.config.access.settings().version() > 0
         };
         !is_confirmed
-            && (batcher.decoder.asks_node(&connection.inbox.input) || has_old_names())
+            && (batcher.decoder.is_paused_for_node_command(&connection.inbox.input)
+                || has_old_names())
             && !self.core.is_overdue(now)
     }
 
     /// Reports the effects of the decoded commands to the node and the tracker.
     #[inline]
     fn publish_decoder_changes(&mut self) {
-        self.core.batcher.decoder.show_changes();
-        if self.is_in(HandlerState::Tracking) {
+        self.core.batcher.decoder.report_state_changes();
+        if self.is_in_state(HandlerState::Tracking) {
             self.invalidator().update_tracking();
         }
     }
@@ -728,8 +739,8 @@ impl RedisHandler {
         if drains && self.core.batcher.decoder.is_in_transaction() {
             return Some(Step::Wait);
         }
-        if !drains && self.is_in(HandlerState::Monitoring) {
-            return self.pass_on_monitored(now);
+        if !drains && self.is_in_state(HandlerState::Monitoring) {
+            return self.forward_monitor_lines(now);
         }
         self.core.connection.await_input(now, self.subscription.is_subscribed())
     }
@@ -753,10 +764,10 @@ impl RedisHandler {
         // Do not overtake another client's subscription that has not taken effect yet.
         let core = &mut self.core;
         if core.behind_subscription != 0 {
-            let newest = self.subscription.before_own(core.behind_subscription);
+            let newest = self.subscription.newest_before_own(core.behind_subscription);
             let since = core.connection.read_at;
             if core.awaits_subscription(now, newest, |core| {
-                self.pause.has_waited_in_vain(core, now, since)
+                self.pause.should_stop_waiting(core, now, since)
             }) {
                 return Some(Step::Wait);
             }
@@ -782,7 +793,7 @@ impl RedisHandler {
                 None
             });
         }
-        if core.is_confirmed && blocking(core).is_some() && self.block(now) {
+        if core.is_confirmed && blocking_transaction(core).is_some() && self.block(now) {
             return None;
         }
         Some(Step::Call(self.core.batcher.bytes))
@@ -798,7 +809,7 @@ impl RedisHandler {
             && !self.core.is_confirmed
             && !self.core.batcher.gate.would_accept(name, password)
         {
-            let is_late = self.pause.has_waited_in_vain(&mut self.core, now, since);
+            let is_late = self.pause.should_stop_waiting(&mut self.core, now, since);
             return if is_late {
                 self.core.connection.end(Ending::Lingering)
             } else {
@@ -810,8 +821,8 @@ impl RedisHandler {
 
     /// Starts a command that may block. Returns false if it turns out to be an ordinary batch.
     fn block(&mut self, now: Duration) -> bool {
-        let Some(transaction) = blocking(&self.core) else { return false };
-        match Blocking::of(transaction) {
+        let Some(transaction) = blocking_transaction(&self.core) else { return false };
+        match BlockingCommand::from_transaction(transaction) {
             None => return false,
             Some(Err(error)) => self.handle_watched(now, watch::encode(transaction, &Ok(error))),
             Some(Ok(mut command)) => {
@@ -831,9 +842,9 @@ impl RedisHandler {
                     self.is_eager,
                     self.core.connection.config.answer_within,
                 )
-                .pausing(max_pause(&self.core))
+                .with_max_pause(max_pause(&self.core))
                 .in_outage(self.core.connection.config.isolation.is_outage())
-                .acked_by(&self.core.connection.config.acks)
+                .with_acks(&self.core.connection.config.acks)
                 .delayed(delay, self.pipeline.batches == 0);
                 self.activity = Activity::Blocked(Blocked::new(waiter));
             }
@@ -923,24 +934,24 @@ impl RedisHandler {
     fn update_pending_subscriptions(&mut self) {
         let connection = &self.core.connection;
         let is_stuck = connection.ending.is_some()
-            || self.is_in(HandlerState::Blocked)
+            || self.is_in_state(HandlerState::Blocked)
             || self.core.watch().is_some()
-            || (connection.is_blocked() && !connection.may_run(self.flow().runs_on));
+            || (connection.is_blocked() && !connection.may_run(self.flow().keeps_running));
         self.subscription.update_pending(&self.core, is_stuck);
     }
 
     /// Handles a subscriber that the Pub/Sub hub has dropped. A subscriber that fell behind is
     /// disconnected at once. Any other gets an error for each unanswered subscription command.
     #[cold]
-    fn dismiss(&mut self, now: Duration, why: Dismissal) {
+    fn dismiss(&mut self, now: Duration, why: DropReason) {
         let commands = self.subscription.leave();
         self.core.batcher.decoder.forget_subscriptions();
         match why {
-            Dismissal::NotUpgraded if commands > 0 => {}
-            Dismissal::NotUpgraded | Dismissal::PortFull | Dismissal::TooManyPrefixes => {
+            DropReason::NotUpgraded if commands > 0 => {}
+            DropReason::NotUpgraded | DropReason::PortFull | DropReason::TooManyPrefixes => {
                 self.core.connection.ending = Some(Ending::Dismissed(why));
             }
-            Dismissal::Behind | Dismissal::PortBehind | Dismissal::Flooded => {
+            DropReason::Behind | DropReason::PortBehind | DropReason::Flooded => {
                 self.core.connection.config.counters.cut_off_connections.add(1);
                 return self.abort(Ending::Dismissed(why));
             }
@@ -951,7 +962,7 @@ impl RedisHandler {
 
     /// Moves other clients' commands to the output of a monitor.
     #[cold]
-    fn pass_on_monitored(&mut self, now: Duration) -> Option<Step> {
+    fn forward_monitor_lines(&mut self, now: Duration) -> Option<Step> {
         // Until the cluster's users are known, any client may appear to have full permissions.
         if self.core.is_confirmed && self.core.connection.outbox.is_empty() {
             if self.is_revoked_in(HandlerState::Monitoring) {
@@ -1001,7 +1012,7 @@ impl RedisHandler {
 
     /// Prepares to move the connection to the next process. `waits` is the blocking command in
     /// progress, if any, which moves with it. Returns whether the connection can move.
-    fn try_to_move(&mut self, now: Duration, waits: Option<&Blocking>) -> bool {
+    fn try_to_move(&mut self, now: Duration, waits: Option<&BlockingCommand>) -> bool {
         let may_move = self.core.connection.has_successor()
             && self.rules().all(|rules| rules.restart == OnRestart::Move);
         let Some(saved) = may_move.then(|| self.core.batcher.decoder.save()).flatten() else {
@@ -1015,11 +1026,11 @@ impl RedisHandler {
         if let Some(words) = waits.and_then(|it| it.transaction.parts().commands().next()) {
             put_command(words, &mut input);
         }
-        let resumed = Resumed {
+        let resumed = SavedConnection {
             wait_left: waits.map(|it| it.timeout).or(self.wait_left),
             subscriptions,
-            is_target: is_target(&self.core),
-            ..Resumed::new(SavedDecoder::Resp(saved), &self.core.batcher.gate)
+            is_target: is_redirect_target(&self.core),
+            ..SavedConnection::new(SavedDecoder::Resp(saved), &self.core.batcher.gate)
         };
         self.core.moved = Some(Box::new((resumed, input)));
         true

@@ -9,32 +9,32 @@ use std::sync::{Arc, Weak};
 use model::request::Request;
 use protocol::resp::scan;
 
-use crate::batch::{Finish, Finished, LogPlace};
+use crate::batch::{BatchOrigin, FinishedBatch, LogPosition};
 use crate::commands::RedisDecoder;
 use crate::handler::core::Core;
 use crate::introspection::Registration;
 
 /// Wraps the origin of a batch with monitored scripts, and sends their calls to the monitors.
-struct Showing {
-    origin: Arc<dyn Finish>,
+struct ScriptCallExtractor {
+    origin: Arc<dyn BatchOrigin>,
     /// A weak reference, because a batch may outlive its connection.
     node: Weak<Registration>,
 }
 
-impl Finish for Showing {
-    fn finish(&self, mut finished: Finished) {
+impl BatchOrigin for ScriptCallExtractor {
+    fn finish(&self, mut finished: FinishedBatch) {
         if finished.complete {
             let calls = scan::take_script_calls(&finished.requests, &mut finished.out);
             finished.complete = calls.is_some();
             if let Some(node) = self.node.upgrade() {
-                calls.iter().flatten().for_each(|calls| node.show_calls(calls));
+                calls.iter().flatten().for_each(|calls| node.publish_script_calls(calls));
             }
         }
         self.origin.finish(finished);
     }
 
-    fn take_place(&self, place: LogPlace) {
-        self.origin.take_place(place);
+    fn take_position(&self, place: LogPosition) {
+        self.origin.take_position(place);
     }
 }
 
@@ -53,17 +53,21 @@ impl Monitored {
     pub(super) fn send(
         &mut self,
         core: &mut Core<RedisDecoder>,
-        origin: Arc<dyn Finish>,
-    ) -> Arc<dyn Finish> {
+        origin: Arc<dyn BatchOrigin>,
+    ) -> Arc<dyn BatchOrigin> {
         if self.has_asked || core.batcher.decoder.is_monitored() {
-            self.ask(core, origin)
+            self.request_script_calls(core, origin)
         } else {
             origin
         }
     }
 
     #[cold]
-    fn ask(&mut self, core: &mut Core<RedisDecoder>, origin: Arc<dyn Finish>) -> Arc<dyn Finish> {
+    fn request_script_calls(
+        &mut self,
+        core: &mut Core<RedisDecoder>,
+        origin: Arc<dyn BatchOrigin>,
+    ) -> Arc<dyn BatchOrigin> {
         let Some(node) = &core.batcher.registration else { return origin };
         let mut asks = false;
         for request in &mut core.batcher.requests {
@@ -75,6 +79,10 @@ impl Monitored {
             }
         }
         self.has_asked |= asks;
-        if asks { Arc::new(Showing { origin, node: Arc::downgrade(node) }) } else { origin }
+        if asks {
+            Arc::new(ScriptCallExtractor { origin, node: Arc::downgrade(node) })
+        } else {
+            origin
+        }
     }
 }

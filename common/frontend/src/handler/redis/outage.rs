@@ -22,38 +22,38 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use cluster::forward::Failure;
-use model::limits::{LONGEST_FAILOVER, SMALL_BYTES};
+use model::limits::{MAX_FAILOVER_TIME, MAX_SMALL_BATCH_BYTES};
 use model::request::Request;
 use model::response::Refusal;
-use model::transaction::Shape;
+use model::transaction::ReplyShape;
 use protocol::resp::encode::put_command;
-use protocol::resp::{Refused, scan};
+use protocol::resp::{RefusedReplies, scan};
 use protocol::{Protocol, Replies};
 
 use super::arrivals::Arrivals;
 use super::pipeline::Pipeline;
-use crate::batch::{Batch, Rest};
+use crate::batch::{Batch, DeferredRequests};
 use crate::commands::RedisDecoder;
 use crate::config::PortConfig;
 use crate::connection::{Ending, Inbox, Step, UNSPLIT_BYTES};
 use crate::handler::batcher::needs_data;
 use crate::handler::core::{Core, Delivery};
-use crate::isolation::Reach;
+use crate::isolation::Reachability;
 
 /// The minimum time between two attempts to send a refused batch.
-const REPEAT_AFTER: Duration = Duration::from_millis(100);
+const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Once a batch has been in flight this long, its connection resumes reading to detect a
 /// disconnect.
-const READS_ON_AFTER: Duration = Duration::from_millis(100);
+const RESUME_READING_AFTER: Duration = Duration::from_millis(100);
 
 /// A size and a delay. Once a connection has buffered this many bytes of waiting requests, this
-/// delay replaces `READS_ON_AFTER`. It is long enough for a short failover to finish first.
+/// delay replaces `RESUME_READING_AFTER`. It is long enough for a short failover to finish first.
 const LONG_BACKLOG: (usize, Duration) = (1024 * 1024, Duration::from_secs(1));
 
 /// A client that closes its side within this time of its request has only half-closed, and still
 /// waits for replies. A client that closes later has given up.
-pub(super) const HALF_CLOSE_WITHIN: Duration = Duration::from_millis(250);
+pub(super) const HALF_CLOSE_WINDOW: Duration = Duration::from_millis(250);
 
 /// Returns how long a client may be paused during an outage, or `None` if it gets refusals
 /// immediately.
@@ -71,13 +71,13 @@ pub(super) struct Pause {
     /// refused.
     since: Option<Duration>,
     /// The earliest time at which a refused batch may be sent again.
-    repeat_at: Duration,
+    retry_at: Duration,
     /// Whether the pipeline has received `LOADING` and may have more requests, which must be
     /// refused too.
     refuses_rest: bool,
     /// Set by a poll if the connection should keep reading, to detect a disconnect, while its
     /// requests wait. Holds the time at which the requests started waiting.
-    pub(super) reads_on: Option<Duration>,
+    pub(super) keeps_reading_since: Option<Duration>,
     /// When the next input arrived, if that was while the service had a batch.
     readable_at: Option<Duration>,
     last_bytes_at: Duration,
@@ -92,9 +92,9 @@ impl Pause {
         Pause {
             presence: Some(Arc::new(())),
             since: None,
-            repeat_at: Duration::ZERO,
+            retry_at: Duration::ZERO,
             refuses_rest: false,
-            reads_on: None,
+            keeps_reading_since: None,
             readable_at: None,
             last_bytes_at: Duration::ZERO,
             opened_in: config.isolation.period(),
@@ -108,11 +108,11 @@ impl Pause {
         let arrived = self.readable_at.take().unwrap_or(now);
         if bytes > 0 {
             self.last_bytes_at = now;
-            if self.reads_on.is_some() || self.arrivals.is_some() {
+            if self.keeps_reading_since.is_some() || self.arrivals.is_some() {
                 self.arrivals.get_or_insert_default().handle_input(now, bytes);
             }
-        } else if let Some(since) = self.reads_on
-            && arrived >= since.max(self.last_bytes_at) + HALF_CLOSE_WITHIN
+        } else if let Some(since) = self.keeps_reading_since
+            && arrived >= since.max(self.last_bytes_at) + HALF_CLOSE_WINDOW
         {
             self.abandon();
         }
@@ -122,7 +122,7 @@ impl Pause {
     #[cold]
     pub(super) fn note_wait(&mut self, now: Duration, sent_at: Duration) {
         let since = self.since.unwrap_or(sent_at);
-        if now >= since + LONGEST_FAILOVER {
+        if now >= since + MAX_FAILOVER_TIME {
             self.arrivals.get_or_insert_default().handle_outage(since..now);
         }
     }
@@ -151,7 +151,7 @@ impl Pause {
     /// Allows forwarders to keep retrying `batch` through an outage, for as long as its client
     /// waits.
     #[inline]
-    pub(super) fn lend_patience(
+    pub(super) fn extend_batch_timeout(
         &self,
         core: &Core<RedisDecoder>,
         now: Duration,
@@ -159,7 +159,7 @@ impl Pause {
     ) {
         if let (Some(limit), Some(presence)) = (max_pause(core), &self.presence) {
             let left = self.since.map_or(limit, |since| (since + limit).saturating_sub(now));
-            batch.set_patience(presence, left);
+            batch.set_outage_wait(presence, left);
         }
     }
 
@@ -169,7 +169,7 @@ impl Pause {
         if max_pause(core).is_none() {
             return Step::Wait;
         }
-        if core.connection.config.isolation.reach() == Reach::OthersMay {
+        if core.connection.config.isolation.reach() == Reachability::OthersMay {
             self.abandon();
         }
         if core.connection.is_readable {
@@ -177,21 +177,21 @@ impl Pause {
             let since = self.since.unwrap_or(core.exchange.began);
             let (long_backlog_bytes, longer) = LONG_BACKLOG;
             let after = if core.connection.inbox.backlog_bytes() < long_backlog_bytes {
-                READS_ON_AFTER
+                RESUME_READING_AFTER
             } else {
                 longer
             };
-            self.reads_on = core.connection.is_due(now, since + after).then_some(since);
+            self.keeps_reading_since = core.connection.is_due(now, since + after).then_some(since);
         }
         Step::Wait
     }
 
     /// Returns whether the client is still connected and has not encountered an outage or delay.
-    pub(super) fn is_calm(&self) -> bool {
+    pub(super) fn is_undisturbed(&self) -> bool {
         self.presence.is_some()
             && !self.has_begun()
             && !self.refuses_rest
-            && self.reads_on.is_none()
+            && self.keeps_reading_since.is_none()
             && self.arrivals.is_none()
     }
 
@@ -202,14 +202,14 @@ impl Pause {
             || self.presence.is_none()
             || self.refuses_rest
             || !core.is_confirmed
-            || core.batcher.bytes > SMALL_BYTES
+            || core.batcher.bytes > MAX_SMALL_BATCH_BYTES
             || core.connection.config.isolation.period().is_some()
     }
 
     /// Waits for the cluster on behalf of a request that has not been sent to the service. Returns
     /// true once the wait that began at `since` has timed out or the client has disconnected.
     #[cold]
-    pub(super) fn has_waited_in_vain(
+    pub(super) fn should_stop_waiting(
         &mut self,
         core: &mut Core<RedisDecoder>,
         now: Duration,
@@ -218,9 +218,9 @@ impl Pause {
         let Some(limit) = max_pause(core) else {
             return core.connection.is_due(now, since + core.connection.config.answer_within);
         };
-        self.reads_on = Some(since);
+        self.keeps_reading_since = Some(since);
         self.presence.is_none()
-            || core.connection.config.isolation.reach() == Reach::OthersMay
+            || core.connection.config.isolation.reach() == Reachability::OthersMay
             || core.connection.is_due(now, since + limit)
     }
 
@@ -231,7 +231,8 @@ impl Pause {
     pub(super) fn may_stay(&self, config: &PortConfig) -> bool {
         let isolation = &config.isolation;
         config.max_pause.is_none()
-            || (isolation.reach() != Reach::OthersMay && self.opened_in == isolation.period())
+            || (isolation.reach() != Reachability::OthersMay
+                && self.opened_in == isolation.period())
     }
 }
 
@@ -262,10 +263,10 @@ impl Outage<'_> {
         // If the port is cut off from the leader, answer `INFO` locally. Disconnect the client if
         // another port may be able to serve it.
         let reach = self.core.connection.config.isolation.reach();
-        if reach != Reach::Leader && self.answer_info(now) {
+        if reach != Reachability::Leader && self.answer_info(now) {
             return Some(None);
         }
-        if reach == Reach::OthersMay {
+        if reach == Reachability::OthersMay {
             return Some(self.core.connection.end(Ending::Lingering));
         }
         if self.pause.refuses_rest {
@@ -275,7 +276,7 @@ impl Outage<'_> {
         if self.core.is_confirmed && !self.pause.has_begun() {
             // A large batch may have to wait for its turn. Watch for a disconnect, but leave
             // further requests in the socket.
-            self.pause.reads_on =
+            self.pause.keeps_reading_since =
                 self.core.connection.inbox.is_empty().then_some(self.core.connection.read_at);
             return None;
         }
@@ -283,7 +284,7 @@ impl Outage<'_> {
         // The batch is waiting for a retry or for the cluster's settings. Give up on the settings
         // once the pause reaches its limit or the connection cannot keep reading.
         let since = *self.pause.since.get_or_insert(self.core.connection.read_at);
-        self.pause.reads_on = Some(since);
+        self.pause.keeps_reading_since = Some(since);
         if !self.core.is_confirmed {
             if self.core.connection.is_due(now, since + self.core.connection.config.answer_within)
                 && self.answer_info(now)
@@ -297,7 +298,7 @@ impl Outage<'_> {
                 return Some(None);
             }
         }
-        if !self.core.is_confirmed || !self.core.connection.is_due(now, self.pause.repeat_at) {
+        if !self.core.is_confirmed || !self.core.connection.is_due(now, self.pause.retry_at) {
             return Some(Some(Step::Wait));
         }
 
@@ -314,11 +315,11 @@ impl Outage<'_> {
     pub(super) fn pause_refused(
         &mut self,
         now: Duration,
-        (requests, rest): (&mut Vec<Request>, &mut Rest),
+        (requests, rest): (&mut Vec<Request>, &mut DeferredRequests),
         out: Replies,
     ) -> Result<(), Replies> {
         let Some(limit) = max_pause(self.core) else { return Err(out) };
-        let refused = Refused::of(requests, out)?;
+        let refused = RefusedReplies::of(requests, out)?;
         if self.answer_info(now) {
             return Ok(());
         }
@@ -326,7 +327,7 @@ impl Outage<'_> {
         // Find the first request to retry. If those before it were answered, the client has made
         // progress, so the pause starts over.
         let repeatable =
-            refused.repeatable_from().filter(|_| refused.reasons().all(Refusal::is_outage));
+            refused.retryable_from().filter(|_| refused.reasons().all(Refusal::is_outage));
         if repeatable > Some(0) {
             self.pause.end();
         }
@@ -350,12 +351,12 @@ impl Outage<'_> {
         requests.drain(..from);
         requests.append(&mut rest.requests);
         self.keep_rest(std::mem::take(requests));
-        self.pause.repeat_at = self.core.exchange.began + REPEAT_AFTER;
+        self.pause.retry_at = self.core.exchange.began + RETRY_INTERVAL;
         if from > 0 {
-            self.deliver_worded(now, refused.into_answered());
+            self.deliver_converted(now, refused.into_final_replies());
         }
         if moves {
-            self.undecode();
+            self.encode_back_into_input();
         }
         Ok(())
     }
@@ -363,40 +364,40 @@ impl Outage<'_> {
     /// Ends the pause for requests that will not be retried: delivers their errors, or closes the
     /// connection.
     #[cold]
-    pub(super) fn give_up(&mut self, now: Duration, refused: Refused) {
+    pub(super) fn give_up(&mut self, now: Duration, refused: RefusedReplies) {
         self.pause.end();
-        self.core.connection.config.counters.failed(refused.reasons().count() as u64);
+        self.core.connection.config.counters.record_errors(refused.reasons().count() as u64);
 
         // Two errors are safe to send: `MISCONF` for a disk problem, and `LOADING` if no part of
         // the pipeline can have taken effect, because clients retry after it.
         let is_first = self.pipeline.batches == 0 || self.pause.refuses_rest;
-        let is_disk_error = refused.reasons().all(|why| why.can_be_repeated() && !why.is_outage());
+        let is_disk_error = refused.reasons().all(|why| why.is_retryable() && !why.is_outage());
         let is_harmless =
             is_first && !refused.may_have_effect() && !self.core.batcher.decoder.is_muted();
         let keeps_client = self.pause.presence.is_some()
-            && self.core.connection.config.isolation.reach() != Reach::OthersMay;
+            && self.core.connection.config.isolation.reach() != Reachability::OthersMay;
 
         // If no error is safe, deliver the replies before the first refusal and close.
         if !(is_disk_error || (is_harmless && keeps_client))
-            || (refused.has_lone_exec() && !is_first)
+            || (refused.starts_with_refused_exec() && !is_first)
         {
             if let Some(why) = refused.reasons().next().filter(|_| keeps_client) {
                 let client = self.core.connection.client;
                 tracing::info!(%client, ?why, "closed a connection whose requests have no answer");
             }
-            self.deliver_worded(now, refused.into_answered());
+            self.deliver_converted(now, refused.into_final_replies());
             self.core.connection.ending.get_or_insert(Ending::Lingering);
             return;
         }
-        if refused.has_lone_exec() {
+        if refused.starts_with_refused_exec() {
             self.core.connection.ending.get_or_insert(Ending::Lingering);
         }
         // No client retries after `MISCONF`, so the rest of the pipeline may run.
         self.pause.refuses_rest |=
             !is_disk_error && (self.core.has_more() || self.pipeline.bytes > UNSPLIT_BYTES);
-        self.deliver_worded(
+        self.deliver_converted(
             now,
-            refused.into_worded(if is_disk_error { "MISCONF" } else { "LOADING" }),
+            refused.into_replies_with_code(if is_disk_error { "MISCONF" } else { "LOADING" }),
         );
     }
 
@@ -406,10 +407,10 @@ impl Outage<'_> {
         self.pause.end();
         self.core.batcher.requests.clear();
         self.core.exchange.is_rest = false;
-        self.deliver_worded(now, info);
+        self.deliver_converted(now, info);
         // Close the connection, because ioredis would otherwise stay at this port until loading
         // ends.
-        if self.core.connection.config.isolation.reach() == Reach::OthersMay {
+        if self.core.connection.config.isolation.reach() == Reachability::OthersMay {
             self.core.connection.ending.get_or_insert(Ending::Lingering);
         }
         true
@@ -417,13 +418,13 @@ impl Outage<'_> {
 
     /// Refuses the decoded requests without sending them.
     fn refuse_decoded(&mut self, now: Duration) {
-        let mut batch = Batch::unheard(std::mem::take(&mut self.core.batcher.requests));
+        let mut batch = Batch::detached(std::mem::take(&mut self.core.batcher.requests));
         batch.protocol = Protocol::Resp;
         batch.fail(0..batch.requests.len(), Failure::not_executed(Refusal::NoLeader));
         self.core.exchange.is_rest = false;
-        match Refused::of(&batch.requests, std::mem::take(&mut batch.out)) {
+        match RefusedReplies::of(&batch.requests, std::mem::take(&mut batch.out)) {
             Ok(refused) => self.give_up(now, refused),
-            Err(replies) => self.deliver_worded(now, replies),
+            Err(replies) => self.deliver_converted(now, replies),
         }
     }
 
@@ -436,8 +437,9 @@ impl Outage<'_> {
     /// Returns whether the next process could take over `requests`. They must be plain commands,
     /// with nothing decoded after them.
     fn may_move_with(&self, requests: &[Request]) -> bool {
-        let is_plain =
-            |it: &Request| it.transaction().is_some_and(|it| it.parts().shape == Shape::Single);
+        let is_plain = |it: &Request| {
+            it.transaction().is_some_and(|it| it.parts().shape == ReplyShape::Single)
+        };
         self.core.connection.has_successor()
             && self.is_plain
             && self.core.connection.inbox.is_empty()
@@ -449,7 +451,7 @@ impl Outage<'_> {
     }
 
     /// Encodes the decoded commands back into the input, which moves with the connection.
-    fn undecode(&mut self) {
+    fn encode_back_into_input(&mut self) {
         let mut input = BytesMut::new();
         for request in self.core.batcher.requests.drain(..) {
             let commands = request.transaction().into_iter().flat_map(|it| it.parts().commands());
@@ -461,7 +463,7 @@ impl Outage<'_> {
 
     /// Delivers replies whose refusals have already been converted to the errors that the client
     /// should see.
-    fn deliver_worded(&mut self, now: Duration, out: Replies) {
+    fn deliver_converted(&mut self, now: Duration, out: Replies) {
         self.core.connection.read_at = now;
         if !out.is_empty() {
             scan::record_errors(&out, &[], &self.core.connection.config.counters.error_stats);

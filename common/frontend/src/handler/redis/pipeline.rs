@@ -21,7 +21,7 @@ use protocol::resp::scan;
 use protocol::{Replies, resp};
 
 use crate::commands::RedisDecoder;
-use crate::connection::{Connection, UNSPLIT_BYTES, WITHHOLD};
+use crate::connection::{Connection, UNSPLIT_BYTES, WITHHOLD_PERIOD};
 use crate::handler::core::{Core, Delivery};
 
 /// Tracks what a client has sent since it last received all of its replies.
@@ -96,7 +96,7 @@ impl Pipeline {
         // After a long wait, refuse the rest of the pipeline too, unless this batch is all of it.
         let is_whole = !has_more && self.bytes <= UNSPLIT_BYTES;
         if is_late && !is_whole {
-            self.withheld_until.get_or_insert(now + WITHHOLD);
+            self.withheld_until.get_or_insert(now + WITHHOLD_PERIOD);
             self.refuses_rest = true;
         }
 
@@ -108,11 +108,11 @@ impl Pipeline {
 
         // A single large command may be the entire pipeline. Wait to see whether more follows.
         if is_harmless && !has_more && requests.len() == 1 {
-            self.withheld_until = Some(now + WITHHOLD);
+            self.withheld_until = Some(now + WITHHOLD_PERIOD);
             self.undecided = Some(replies);
             return None;
         }
-        Some(resp::without_try_again(replies))
+        Some(resp::replace_tryagain_with_err(replies))
     }
 
     /// Stops withholding replies once the time is up. Returns the held refusal as soon as its error
@@ -121,6 +121,6 @@ impl Pipeline {
         let is_over = self.withheld_until.take_if(|until| now >= *until).is_some();
         self.refuses_rest &= !is_over;
         let replies = self.undecided.take_if(|_| is_over || has_more)?;
-        Some(if has_more { resp::without_try_again(replies) } else { replies })
+        Some(if has_more { resp::replace_tryagain_with_err(replies) } else { replies })
     }
 }

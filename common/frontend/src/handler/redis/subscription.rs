@@ -12,15 +12,15 @@ use model::limits::{LARGE_MESSAGES_BYTES, MAX_ITEM_BYTES, MAX_UNREAD_MESSAGE_BYT
 use protocol::{Change, Topic};
 
 use crate::commands::RedisDecoder;
-use crate::config::{KEEP_BYTES, PortConfig};
+use crate::config::{PortConfig, SMALL_BUFFER_BYTES};
 use crate::handler::core::Core;
 use crate::introspection::Counters;
 use crate::polls::channels::pending::PendingSubscription;
-use crate::polls::channels::{Departure, Dismissal, Mail, Subscriber};
+use crate::polls::channels::{DropReason, Mail, SavedSubscriber, Subscriber};
 
 /// The retry interval for handing a subscriber over to the next process. The handover fails while
 /// the hub is partway through delivering a message, which never lasts long.
-const DEPART_AGAIN_AFTER: Duration = Duration::from_millis(1);
+const HANDOVER_RETRY_INTERVAL: Duration = Duration::from_millis(1);
 
 /// A client's membership in the hub. The client counts as a subscriber of its port until this is
 /// dropped.
@@ -85,7 +85,7 @@ impl Subscription {
     /// Returns the number of the newest pending subscription that this client may wait for:
     /// `newest`, or less if the client has pending subscriptions of its own. It may wait only for
     /// those that arrived before its own, or else two clients could wait for each other.
-    pub(super) fn before_own(&self, newest: u64) -> u64 {
+    pub(super) fn newest_before_own(&self, newest: u64) -> u64 {
         self.subscribing.values().map(|it| it.number - 1).fold(newest, u64::min)
     }
 
@@ -141,11 +141,11 @@ impl Subscription {
         &mut self,
         core: &mut Core<RedisDecoder>,
         now: Duration,
-    ) -> Option<Departure> {
+    ) -> Option<SavedSubscriber> {
         let subscribed = self.subscribed.as_ref()?;
         let is_settled = subscribed.is_admitted && subscribed.changing.is_none();
         let Some((mail, departure)) = is_settled.then(|| subscribed.subscriber.depart())? else {
-            core.connection.wake_at(now + DEPART_AGAIN_AFTER);
+            core.connection.wake_at(now + HANDOVER_RETRY_INTERVAL);
             return None;
         };
         self.subscribed = None;
@@ -159,7 +159,7 @@ impl Subscription {
     pub(super) fn resume(
         &mut self,
         core: &mut Core<RedisDecoder>,
-        departure: &Departure,
+        departure: &SavedSubscriber,
         subscriber: Subscriber,
     ) {
         core.batcher.decoder.restore_subscriptions(departure.topics());
@@ -204,7 +204,7 @@ impl Subscription {
         &mut self,
         core: &mut Core<RedisDecoder>,
         now: Duration,
-    ) -> Result<Option<Mail>, Dismissal> {
+    ) -> Result<Option<Mail>, DropReason> {
         let Some(subscribed) = &mut self.subscribed else { return Ok(None) };
         subscribed.is_admitted = true;
         let max_unread_bytes = max_unread_bytes(&core.connection.config);
@@ -227,7 +227,8 @@ impl Subscription {
         // Dismiss a subscriber whose unread output exceeds the limit. Large messages get a bounded
         // extra allowance, so that one of them does not disconnect a client that keeps up.
         let counters = &core.connection.config.counters;
-        let max_bytes = if counters.is_over_budget() { KEEP_BYTES } else { max_unread_bytes };
+        let max_bytes =
+            if counters.is_over_budget() { SMALL_BUFFER_BYTES } else { max_unread_bytes };
         let mut large_bytes = 0;
         if let Some(subscribed) = &mut self.subscribed {
             large_bytes = subscribed
@@ -238,7 +239,7 @@ impl Subscription {
             subscribed.large_bytes = large_bytes + large.sum::<usize>();
         }
         if core.connection.outbox.bytes() > max_bytes + large_bytes {
-            return Err(Dismissal::Behind);
+            return Err(DropReason::Behind);
         }
         Ok(Some(mail))
     }

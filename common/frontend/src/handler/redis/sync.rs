@@ -40,7 +40,7 @@ impl RdbTransfer {
             _ if !gate.allows("sync") => "-NOPERM SYNC needs a user with all permissions\r\n",
             Some(source) => {
                 let user = gate.user().map_or(&b"client"[..], |(name, _)| name);
-                audit::note(&String::from_utf8_lossy(user), core.connection.client, "sync");
+                audit::record(&String::from_utf8_lossy(user), core.connection.client, "sync");
                 core.connection.config.counters.rdb_files.add(1);
                 let pieces = source.reply(request);
                 return Some(RdbTransfer { pieces, has_begun: false });

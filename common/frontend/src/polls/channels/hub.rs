@@ -11,19 +11,19 @@ use std::time::Duration;
 use bytes::Bytes;
 use model::operation::{Audience, EventId, Messages};
 use model::request::channels::Registration;
-use model::request::poll::{Answer, MessagesPoll, Poll, PollKind};
+use model::request::poll::{MessagesPoll, Poll, PollKind, PollReply};
 use model::response::Refusal;
 use model::transaction::{Reply, Transaction};
 use model::version::NEWEST;
 
-use super::subscribers::{Departure, Dismissal, Mail, STEP_BYTES, Subscribers};
-use crate::batch::Finished;
+use super::subscribers::{DropReason, Mail, STEP_BYTES, SavedSubscriber, Subscribers};
+use crate::batch::FinishedBatch;
 use crate::polls::poller::{Call, Outcome, Poller};
 
 /// Registrations are numbered. During a restart, the old process may keep sending them after it has
 /// handed a subscriber over. This is an upper bound on how many it can send. The new process skips
 /// this many numbers, so that it never reuses one.
-const REGISTRATIONS_IN_A_DRAIN: u64 = 1 << 24;
+const MAX_REGISTRATIONS_PER_DRAIN: u64 = 1 << 24;
 
 /// The two kinds of request that a hub sends.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -121,13 +121,13 @@ impl Hub {
 
     /// Removes the subscriber `id` for handover to the next process, and returns its remaining
     /// output and saved state. Returns `None` if it cannot be handed over right now.
-    pub(super) fn depart(&mut self, id: usize) -> Option<(Mail, Departure)> {
+    pub(super) fn depart(&mut self, id: usize) -> Option<(Mail, SavedSubscriber)> {
         let cursor = self.cursor.as_ref()?;
         let delivered = cursor.delivered()?;
         let mail = self.subscribers.take_last(id)?;
         let client = &self.subscribers.clients[id];
         let after = delivered.max(client.after);
-        let mut departure = Departure {
+        let mut departure = SavedSubscriber {
             port: self.port.to_vec(),
             number: self.number,
             cluster: cursor.cluster.as_deref().map(<[u8]>::to_vec),
@@ -146,8 +146,8 @@ impl Hub {
     /// Adds a subscriber that the previous process saved, and returns its id. The hub takes over
     /// that process's port name, and moves its cursor back to the subscriber's position if
     /// necessary.
-    pub(super) fn adopt(&mut self, departure: &mut Departure) -> usize {
-        departure.number += REGISTRATIONS_IN_A_DRAIN;
+    pub(super) fn adopt(&mut self, departure: &mut SavedSubscriber) -> usize {
+        departure.number += MAX_REGISTRATIONS_PER_DRAIN;
         self.number = self.number.max(departure.number);
         self.port = Bytes::copy_from_slice(&departure.port);
         self.is_unlisted |= departure.is_unlisted;
@@ -179,27 +179,27 @@ impl Hub {
         registering.chain(self.cursor.iter().map(|it| &it.poller)).filter_map(Poller::due_at).min()
     }
 
-    pub(super) fn handle_polled(&mut self, now: Duration, finished: Finished) {
+    pub(super) fn handle_polled(&mut self, now: Duration, finished: FinishedBatch) {
         let Some(cursor) = self.cursor.as_mut().filter(|it| it.poller.is_sent()) else { return };
-        let Outcome::Answered(answer) = cursor.poller.handle_answer(now, finished) else { return };
+        let Outcome::Answered(answer) = cursor.poller.handle_reply(now, finished) else { return };
         match answer {
-            Answer::Messages(next) if cursor.cluster.iter().all(|it| *it == next.cluster) => {
+            PollReply::Messages(next) if cursor.cluster.iter().all(|it| *it == next.cluster) => {
                 cursor.after = Messages(&next.encoded).last().map_or(cursor.after, |it| it.id);
                 cursor.undelivered = next.encoded;
                 cursor.cluster = Some(next.cluster);
             }
             // No subscription has taken effect yet, so nobody has missed a message.
-            Answer::Missed if cursor.cluster.is_none() => {
+            PollReply::Missed if cursor.cluster.is_none() => {
                 self.cursor = None;
                 self.restart_registration();
             }
-            _ => self.fail(Dismissal::PortBehind),
+            _ => self.fail(DropReason::PortBehind),
         }
     }
 
-    pub(super) fn handle_registered(&mut self, now: Duration, finished: Finished) {
+    pub(super) fn handle_registered(&mut self, now: Duration, finished: FinishedBatch) {
         let Some(it) = self.registering.as_mut().filter(|it| it.poller.is_sent()) else { return };
-        match it.poller.handle_answer(now, finished) {
+        match it.poller.handle_reply(now, finished) {
             // The registration succeeded, and completes when its marker appears in the ring.
             Outcome::Replied(Reply::Integer(index)) => {
                 it.poller.stop();
@@ -209,7 +209,7 @@ impl Hub {
             Outcome::Replied(_) | Outcome::Refused(Refusal::NotUpgraded)
                 if self.cursor.is_none() =>
             {
-                self.fail(Dismissal::NotUpgraded);
+                self.fail(DropReason::NotUpgraded);
             }
             // The poller retries the registration.
             Outcome::Answered(_) | Outcome::Replied(_) | Outcome::Refused(_) => {}
@@ -286,7 +286,7 @@ impl Hub {
         self.subscribers.mark_all_dirty();
     }
 
-    fn fail(&mut self, why: Dismissal) {
+    fn fail(&mut self, why: DropReason) {
         self.subscribers.dismiss_all(why);
         self.stop();
     }

@@ -47,12 +47,12 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::poller::Call;
-use crate::batch::{Finished, Returning, Service};
+use crate::batch::{FinishedBatch, FinishedFuture, Service};
 use hub::Hub;
 
 pub use hub::HubRequest;
 pub use protocol::{Change, Topic};
-pub use subscribers::{Departure, Dismissal, Mail};
+pub use subscribers::{DropReason, Mail, SavedSubscriber};
 
 /// A handle to a port's Pub/Sub hub. Clones share the hub. Times are measured from an arbitrary
 /// fixed instant.
@@ -73,7 +73,7 @@ impl Channels {
     /// Adds a subscriber inherited from the previous process. All such subscribers must be added
     /// before the first poll and before any other client. `departure` remains valid for handover to
     /// yet another process.
-    pub fn adopt(&self, departure: &mut Departure) -> Subscriber {
+    pub fn adopt(&self, departure: &mut SavedSubscriber) -> Subscriber {
         Subscriber { id: self.hub().adopt(departure), channels: self.clone() }
     }
 
@@ -87,7 +87,7 @@ impl Channels {
 
     /// Handles the reply to the latest call for `request`. The caller must discard replies to
     /// earlier calls.
-    pub fn handle_answer(&self, now: Duration, request: HubRequest, finished: Finished) {
+    pub fn handle_reply(&self, now: Duration, request: HubRequest, finished: FinishedBatch) {
         match request {
             HubRequest::Registration => self.hub().handle_registered(now, finished),
             HubRequest::Poll => self.hub().handle_polled(now, finished),
@@ -137,7 +137,7 @@ impl Subscriber {
     ///
     /// # Errors
     /// Returns the reason if the hub has dismissed the subscriber.
-    pub fn take(&self) -> Result<Mail, Dismissal> {
+    pub fn take(&self) -> Result<Mail, DropReason> {
         self.channels.hub().subscribers.take(self.id)
     }
 
@@ -154,7 +154,7 @@ impl Subscriber {
     /// Takes the subscriber's remaining mail and releases its subscriptions for handover to the
     /// next process. Returns `None` if a change is pending, a message is partly delivered, or the
     /// subscriber was dismissed.
-    pub fn depart(&self) -> Option<(Mail, Departure)> {
+    pub fn depart(&self) -> Option<(Mail, SavedSubscriber)> {
         self.channels.hub().depart(self.id)
     }
 }
@@ -177,7 +177,7 @@ pub(crate) async fn run_hub(
     stop: CancellationToken,
 ) {
     let began = Instant::now();
-    let mut sent: Vec<(HubRequest, Returning)> = Vec::new();
+    let mut sent: Vec<(HubRequest, FinishedFuture)> = Vec::new();
     let mut timer = pin!(tokio::time::sleep_until(began));
     let mut stopped = pin!(stop.cancelled());
     let waker = poll_fn(|cx| Poll::Ready(cx.waker().clone())).await;
@@ -186,7 +186,7 @@ pub(crate) async fn run_hub(
         let now = began.elapsed();
         sent.retain_mut(|(request, back)| {
             let Poll::Ready(finished) = Pin::new(back).poll(cx) else { return true };
-            channels.handle_answer(now, *request, finished);
+            channels.handle_reply(now, *request, finished);
             false
         });
         while let Some((request, call)) = channels.poll(now) {

@@ -34,14 +34,14 @@ pub struct PendingSubscriptions {
     /// The number of the newest subscription. Every batch reads this, so it is kept outside the
     /// lock.
     newest: AtomicU64,
-    stems: OnceLock<Box<Stems>>,
+    prefix_filter: OnceLock<Box<PrefixFilter>>,
 }
 
 /// A Bloom filter of the first four bytes of every topic subscribed to so far.
 #[derive(Debug)]
-struct Stems([AtomicBool; 4096]);
+struct PrefixFilter([AtomicBool; 4096]);
 
-impl Stems {
+impl PrefixFilter {
     fn of(&self, name: &[u8]) -> &AtomicBool {
         let stem = name.iter().take(4).fold(0, |stem, byte| stem * 131 + usize::from(*byte));
         &self.0[stem % self.0.len()]
@@ -89,8 +89,8 @@ impl PendingSubscriptions {
     pub(crate) fn add(self: &Arc<Self>, topic: &Topic) -> PendingSubscription {
         let Topic { kind, name } = topic.clone();
         let is_pattern = kind == TopicKind::Pattern;
-        let empty = || Box::new(Stems(std::array::from_fn(|_| AtomicBool::new(false))));
-        self.stems.get_or_init(empty).of(&name).store(true, Ordering::Relaxed);
+        let empty = || Box::new(PrefixFilter(std::array::from_fn(|_| AtomicBool::new(false))));
+        self.prefix_filter.get_or_init(empty).of(&name).store(true, Ordering::Relaxed);
         let mut table = locked(&self.table);
         table.arrivals += 1;
         let number = table.arrivals;
@@ -111,7 +111,7 @@ impl PendingSubscriptions {
     /// have a `SUBSCRIBE` that is still unread in their sockets.
     #[inline]
     pub(crate) fn may_name_channel(&self, transaction: &Transaction) -> bool {
-        let Some(stems) = self.stems.get().filter(|_| !transaction.needs().entry) else {
+        let Some(stems) = self.prefix_filter.get().filter(|_| !transaction.needs().entry) else {
             return false;
         };
         let key = transaction.key_of_get().or_else(|| Some(transaction.keys().next()?.1));

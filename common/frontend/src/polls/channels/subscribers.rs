@@ -29,7 +29,7 @@ const MAX_COUNTS: usize = 256;
 
 /// The reason why a hub dropped a subscriber.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
-pub enum Dismissal {
+pub enum DropReason {
     /// The subscriber has too many unread messages.
     #[error("it has too many unread messages: read faster, or publish less")]
     Behind,
@@ -75,7 +75,7 @@ pub(super) struct Client {
     unread_bytes: usize,
     /// Replaces [`MAX_UNREAD_MESSAGE_BYTES`] as the limit for `unread_bytes`.
     pub(super) max_unread_bytes: Option<usize>,
-    pub(super) dismissal: Option<Dismissal>,
+    pub(super) dismissal: Option<DropReason>,
     pub(super) waker: Option<Waker>,
     /// The position up to which the previous process delivered this client's messages.
     pub(super) after: EventId,
@@ -87,7 +87,7 @@ impl Client {
     #[inline]
     pub(super) fn post(&mut self, piece: Bytes, share_bytes: usize) {
         if self.unread_bytes > self.max_unread_bytes.unwrap_or(MAX_UNREAD_MESSAGE_BYTES) {
-            self.dismiss(Dismissal::Behind);
+            self.dismiss(DropReason::Behind);
         }
         if self.dismissal.is_none() {
             if self.mail.pieces.is_empty() {
@@ -99,7 +99,7 @@ impl Client {
         }
     }
 
-    fn dismiss(&mut self, why: Dismissal) {
+    fn dismiss(&mut self, why: DropReason) {
         self.dismissal.get_or_insert(why);
         self.mail = Mail::default();
         self.wake();
@@ -165,7 +165,7 @@ impl Subscribers {
         }
     }
 
-    pub(super) fn take(&mut self, id: usize) -> Result<Mail, Dismissal> {
+    pub(super) fn take(&mut self, id: usize) -> Result<Mail, DropReason> {
         let client = &mut self.clients[id];
         client.dismissal.map_or(Ok(()), Err)?;
         client.unread_bytes = 0;
@@ -201,7 +201,7 @@ impl Subscribers {
         topics
     }
 
-    pub(super) fn adopt(&mut self, departure: &Departure) -> usize {
+    pub(super) fn adopt(&mut self, departure: &SavedSubscriber) -> usize {
         let id = self.join(departure.prefix(), Waker::noop().clone());
         for topic in departure.topics() {
             self.counts.add(&departure.prefix, &topic, 1);
@@ -229,17 +229,17 @@ impl Subscribers {
             }
         };
         for ids in routes.iter().filter(|_| is_unlisted).flat_map(BTreeMap::values) {
-            dismiss(ids, None, Dismissal::PortBehind);
+            dismiss(ids, None, DropReason::PortBehind);
         }
         for (kind, mut name) in it.topics() {
             let prefix = if kind == TopicKind::Pattern { take_bytes(&mut name) } else { None };
             if let Some(ids) = routes[kind as usize].get(name) {
-                dismiss(ids, prefix, Dismissal::Flooded);
+                dismiss(ids, prefix, DropReason::Flooded);
             }
         }
     }
 
-    pub(super) fn dismiss_all(&mut self, why: Dismissal) {
+    pub(super) fn dismiss_all(&mut self, why: DropReason) {
         let Subscribers { mut clients, free_ids, .. } = std::mem::take(self);
         for client in &mut clients {
             client.topics.clear();
@@ -299,7 +299,7 @@ impl Subscribers {
         let added = change.topics.iter().filter(|(_, is_wanted)| **is_wanted);
         let added_bytes: usize = added.map(|(topic, _)| topic.bytes()).sum();
         if self.counts.bytes + added_bytes > MAX_PORT_SUBSCRIBED_BYTES {
-            return client.dismiss(Dismissal::PortFull);
+            return client.dismiss(DropReason::PortFull);
         }
         for (topic, is_wanted) in &change.topics {
             let more = match is_wanted {
@@ -332,7 +332,7 @@ impl Subscribers {
 /// The saved state of a subscriber, which the next process reads as JSON.
 #[derive(Serialize, Deserialize, Debug)]
 #[serde(deny_unknown_fields)]
-pub struct Departure {
+pub struct SavedSubscriber {
     pub(super) port: Vec<u8>,
     /// The sequence number of the port's last registration.
     pub(super) number: u64,
@@ -347,7 +347,7 @@ pub struct Departure {
     pub(super) names: [Vec<Vec<u8>>; 3],
 }
 
-impl Departure {
+impl SavedSubscriber {
     /// Returns the subscriber's topics.
     pub fn topics(&self) -> impl Iterator<Item = Topic> {
         TopicKind::ALL.into_iter().zip(&self.names).flat_map(|(kind, names)| {

@@ -3,7 +3,7 @@
 use bytes::BytesMut;
 use model::limits::MAX_UNREAD_MESSAGE_BYTES;
 use model::operation::{Audience, EventId, Message, Omission, TopicKind};
-use model::request::poll::{Answer, MessagesAnswer, MessagesPoll, Poll};
+use model::request::poll::{MessagesPoll, MessagesReply, Poll, PollReply};
 use model::response::Refusal;
 use model::transaction::Reply;
 
@@ -40,11 +40,11 @@ impl World {
                 .transaction()
                 .cloned()
                 .unwrap_or_else(|| call.request.poll().unwrap().transaction().unwrap());
-            if let Some(words) = transaction.single("channels.register") {
+            if let Some(words) = transaction.single_command("channels.register") {
                 let words = Vec::from_iter(words.skip(2).map(String::from_utf8_lossy));
                 self.registration = Some((call, words.join(" ")));
             } else {
-                let Some(Ok(Poll::Messages(poll))) = Poll::of(&transaction) else {
+                let Some(Ok(Poll::Messages(poll))) = Poll::from_transaction(&transaction) else {
                     panic!("{transaction:?}")
                 };
                 self.poll = Some((call, poll));
@@ -67,7 +67,7 @@ impl World {
     fn answer_registration(&mut self, answer: Result<Reply, Refusal>) -> String {
         self.run();
         let (call, words) = self.registration.take().expect("a registration");
-        self.channels.handle_answer(self.now, HubRequest::Registration, finish(call, answer));
+        self.channels.handle_reply(self.now, HubRequest::Registration, finish(call, answer));
         words
     }
 
@@ -78,7 +78,7 @@ impl World {
     fn answer_poll(&mut self, answer: Result<Reply, Refusal>) -> u64 {
         self.run();
         let (call, poll) = self.poll.take().expect("a poll");
-        self.channels.handle_answer(self.now, HubRequest::Poll, finish(call, answer));
+        self.channels.handle_reply(self.now, HubRequest::Poll, finish(call, answer));
         self.run();
         poll.after.revision
     }
@@ -96,8 +96,8 @@ impl World {
             Message { id, audience, channel: channel.as_bytes(), payload: payload.as_bytes() }
                 .encode(&mut encoded);
         }
-        let polled = MessagesAnswer { encoded: encoded.into(), cluster: "one".into() };
-        assert_eq!(self.answer_poll(Ok(Answer::Messages(polled).into_reply())), before);
+        let polled = MessagesReply { encoded: encoded.into(), cluster: "one".into() };
+        assert_eq!(self.answer_poll(Ok(PollReply::Messages(polled).into_reply())), before);
     }
 }
 
@@ -184,7 +184,7 @@ fn subscriber_that_would_miss_a_message_is_dismissed() {
     let mut world = World::new();
     let early = world.subscribe("", &["a"]);
     world.answer_registration(Err(Refusal::NotUpgraded));
-    assert_eq!(early.take().unwrap_err(), Dismissal::NotUpgraded);
+    assert_eq!(early.take().unwrap_err(), DropReason::NotUpgraded);
 
     let [slow, quick] = [(); 2].map(|()| world.subscribe("", &["a"]));
     assert_eq!(world.register(), "2 all channels a 2");
@@ -194,11 +194,11 @@ fn subscriber_that_would_miss_a_message_is_dismissed() {
         quick.take().unwrap();
     }
     world.deliver(&[("a", "y")]);
-    assert_eq!(slow.take().unwrap_err(), Dismissal::Behind);
+    assert_eq!(slow.take().unwrap_err(), DropReason::Behind);
     assert_eq!(read(&quick), "a y");
 
-    world.answer_poll(Ok(Answer::Missed.into_reply()));
-    assert_eq!(quick.take().unwrap_err(), Dismissal::PortBehind);
+    world.answer_poll(Ok(PollReply::Missed.into_reply()));
+    assert_eq!(quick.take().unwrap_err(), DropReason::PortBehind);
 }
 
 #[test]
@@ -206,7 +206,7 @@ fn first_registration_restarts_if_ring_has_moved_on() {
     let mut world = World::new();
     let subscriber = world.subscribe("", &["a"]);
     world.register();
-    world.answer_poll(Ok(Answer::Missed.into_reply()));
+    world.answer_poll(Ok(PollReply::Missed.into_reply()));
     world.index += 9;
     assert_eq!(world.register(), "2 all channels a 1");
     world.deliver(&[("a", "x"), (PORT, "2"), ("a", "y")]);
@@ -220,7 +220,7 @@ fn omission_dismisses_only_affected_subscribers() {
     world.register();
     let payload = Omission::flooded(&[(TopicKind::Channel, b"a".into())]);
     world.deliver(&[(PORT, "1"), ("", ""), ("", str::from_utf8(&payload).unwrap()), ("b", "x")]);
-    assert_eq!(flooded.take().unwrap_err(), Dismissal::Flooded);
+    assert_eq!(flooded.take().unwrap_err(), DropReason::Flooded);
     assert_eq!(read(&other), "ack b x");
 
     world.deliver(&[(PORT, "")]);
@@ -228,7 +228,7 @@ fn omission_dismisses_only_affected_subscribers() {
     world.deliver(&[(PORT, "2"), ("", ""), ("b", "y")]);
     assert_eq!(read(&other), "b y");
     world.deliver(&[(PORT, ""), ("", "")]);
-    assert_eq!(other.take().unwrap_err(), Dismissal::PortBehind);
+    assert_eq!(other.take().unwrap_err(), DropReason::PortBehind);
 }
 
 #[test]

@@ -15,7 +15,7 @@ use std::ops::Bound::{Excluded, Included, Unbounded};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use model::request::poll::Changed;
+use model::request::poll::ChangedKey;
 use model::transaction::Footprint;
 use model::transaction::Scope;
 use protocol::{TrackingMode, TrackingOptions};
@@ -31,7 +31,7 @@ const SLOTS: usize = 64 * 1024;
 const MAX_ANNOUNCED: usize = 256 * 1024;
 
 /// If a deleted prefix covers this many tracked keys, everything is invalidated instead.
-const MANY_KEYS: usize = 16 * 1024;
+const FLUSH_THRESHOLD_KEYS: usize = 16 * 1024;
 
 #[derive(Default)]
 pub(super) struct Caches {
@@ -86,7 +86,7 @@ impl Caches {
         options: &Arc<TrackingOptions>,
         scope: Scope,
     ) -> bool {
-        let mailbox = self.mailboxes.of(id);
+        let mailbox = self.mailboxes.get_mut(id);
         mailbox.scope = scope;
         self.table.remove_prefixes(id, &mailbox.options);
         let has_room = self.table.add_prefixes(id, options);
@@ -95,14 +95,14 @@ impl Caches {
     }
 
     pub(super) fn leave(&mut self, id: u64) {
-        self.table.remove_prefixes(id, &self.mailboxes.of(id).options);
+        self.table.remove_prefixes(id, &self.mailboxes.get_mut(id).options);
         self.mailboxes.close(id);
     }
 
     /// Handles a change from the cursor. Returns the number of invalidations.
     pub(super) fn handle_change(
         &mut self,
-        Changed { index, key, is_prefix }: Changed<'_>,
+        ChangedKey { index, key, is_prefix }: ChangedKey<'_>,
     ) -> usize {
         if index <= self.flushed {
             return 0;
@@ -114,8 +114,8 @@ impl Caches {
 
         // All keys under the prefix `key` have changed.
         self.floor = self.floor.max(index);
-        let keys = self.table.keys_with(key, MANY_KEYS);
-        if key.is_empty() || keys.len() == MANY_KEYS {
+        let keys = self.table.keys_with_prefix(key, FLUSH_THRESHOLD_KEYS);
+        if key.is_empty() || keys.len() == FLUSH_THRESHOLD_KEYS {
             self.flushed = index;
             self.invalidate_everything();
             return keys.len();
@@ -144,14 +144,14 @@ impl Caches {
     /// changed, and starts tracking the keys that it read. With `NOLOOP`, the client gets no
     /// invalidations for its own changes.
     pub(super) fn handle_footprints(&mut self, id: u64, footprints: &[Footprint]) {
-        let options = Arc::clone(&self.mailboxes.of(id).options);
+        let options = Arc::clone(&self.mailboxes.get_mut(id).options);
         let spared = options.skips_own.then_some(id);
         let mut skipped = BTreeSet::new();
         for footprint in footprints {
             // The presumed index of the client's own write. See the module documentation.
             let own = footprint.index.saturating_add(1);
             if footprint.flushes {
-                self.handle_change(Changed::everything(own));
+                self.handle_change(ChangedKey::everything(own));
             }
             if footprint.is_partial {
                 self.mailboxes.post_everything(id);
@@ -168,7 +168,7 @@ impl Caches {
         // The cursor may already have posted the client's own changes, so remove them.
         if !skipped.is_empty() {
             self.mailboxes
-                .of(id)
+                .get_mut(id)
                 .keys
                 .retain(|(index, key)| !skipped.contains(&(*index, &key[..])));
         }
@@ -176,7 +176,7 @@ impl Caches {
 
     /// Invalidates `key` for the client `id`, which may have changed it without a footprint.
     pub(super) fn handle_write(&mut self, id: u64, key: &[u8]) {
-        let options = &self.mailboxes.of(id).options;
+        let options = &self.mailboxes.get_mut(id).options;
         if !options.skips_own
             && (options.prefix_of(key).is_some()
                 || !self.table.take_readers(key, |it| it.id == id).is_empty())
@@ -243,7 +243,7 @@ fn slot(key: &[u8]) -> usize {
 
 /// The memory limit for tracked reads. The next constant is the limit for tracked prefixes.
 const MAX_READ_BYTES: usize = 128 * 1024 * 1024;
-const MOST_PREFIX_BYTES: usize = 64 * 1024 * 1024;
+const MAX_TOTAL_PREFIX_BYTES: usize = 64 * 1024 * 1024;
 
 /// The memory overhead of a key, in addition to its length. The next constant is the overhead per
 /// reader.
@@ -251,7 +251,7 @@ const KEY_BYTES: usize = 128;
 const READER_BYTES: usize = 2 * size_of::<Reader>();
 
 /// The number of keys freed in one step.
-const FREED_AT_ONCE: usize = 8 * 1024;
+const KEYS_FREED_PER_STEP: usize = 8 * 1024;
 
 /// A client that has read a key.
 pub(super) struct Reader {
@@ -321,7 +321,7 @@ impl Table {
     }
 
     /// Returns up to `limit` tracked keys that start with `prefix`.
-    fn keys_with(&self, prefix: &[u8], limit: usize) -> Vec<Bytes> {
+    fn keys_with_prefix(&self, prefix: &[u8], limit: usize) -> Vec<Bytes> {
         let later = self.reads.range::<[u8], _>((Included(prefix), Unbounded)).map(|(key, _)| key);
         later.take_while(|key| key.starts_with(prefix)).take(limit).cloned().collect()
     }
@@ -338,12 +338,12 @@ impl Table {
     }
 
     pub(super) fn free_some(&mut self) {
-        self.garbage.pop_if(|keys| keys.nth(FREED_AT_ONCE).is_none());
+        self.garbage.pop_if(|keys| keys.nth(KEYS_FREED_PER_STEP).is_none());
     }
 
     /// Registers the prefixes of a client. Returns false if they would exceed the memory limit.
     fn add_prefixes(&mut self, id: u64, options: &TrackingOptions) -> bool {
-        if self.prefix_bytes + options.bytes() > MOST_PREFIX_BYTES {
+        if self.prefix_bytes + options.bytes() > MAX_TOTAL_PREFIX_BYTES {
             return false;
         }
         self.prefix_bytes += options.bytes();
@@ -374,7 +374,7 @@ impl Table {
         lengths.filter_map(move |(length, alike)| alike.get(&key[..*length])).flatten().copied()
     }
 
-    pub(super) fn show(&self, counters: &Counters) {
+    pub(super) fn update_counters(&self, counters: &Counters) {
         counters.tracked_keys.set(self.reads.len() as u64);
         counters.tracked_items.set(self.readers as u64);
         counters.tracked_prefixes.set(self.prefix_count as u64);

@@ -10,28 +10,28 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use model::operation::EventId;
-use model::request::poll::{Answer, Changed, ChangesAnswer, ChangesPoll, Poll, PollKind};
+use model::request::poll::{ChangedKey, ChangesPoll, ChangesReply, Poll, PollKind, PollReply};
 use model::response::Refusal;
 
 use super::caches::Caches;
-use crate::batch::Finished;
+use crate::batch::FinishedBatch;
 use crate::polls::poller::{Call, Outcome, Poller};
 
 /// The interval after which a port that has not heard from a leader invalidates all caches, because
 /// other clients may be writing meanwhile. This repeats while the silence lasts. A failover takes
 /// less time.
-pub const SILENCE: Duration = Duration::from_secs(5);
+pub const SILENCE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The interval between polls to a cluster that has not been upgraded yet.
-const ASK_AGAIN_AFTER: Duration = Duration::from_secs(1);
+const UPGRADE_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The maximum number of changes and invalidations processed in one step.
-const STEP: usize = 4096;
+const MAX_WORK_PER_STEP: usize = 4096;
 
 pub(super) struct Cursor {
     poller: Poller,
     /// The last reply, minus the changes that have already been processed.
-    last: Option<ChangesAnswer>,
+    last: Option<ChangesReply>,
     silent_since: Duration,
     /// Whether clients are still waiting for the cursor's first reply.
     pub(super) is_starting: bool,
@@ -49,7 +49,7 @@ impl Cursor {
     }
 
     pub(super) fn timeout(&self) -> Duration {
-        self.poller.due_at().unwrap_or(Duration::MAX).min(self.silent_since + SILENCE)
+        self.poller.due_at().unwrap_or(Duration::MAX).min(self.silent_since + SILENCE_TIMEOUT)
     }
 
     /// Returns the name of the log that the cursor follows.
@@ -65,7 +65,7 @@ impl Cursor {
         caches: &mut Caches,
         fences: &mut Fences,
     ) -> Option<Call> {
-        if now >= self.silent_since + SILENCE {
+        if now >= self.silent_since + SILENCE_TIMEOUT {
             fences.pass_all();
             self.silent_since = now;
             match self.is_starting {
@@ -81,13 +81,18 @@ impl Cursor {
         (!has_more && self.poller.is_due(now)).then(|| self.poller.send(Poll::Changes(poll)))
     }
 
-    pub(super) fn handle_answer(&mut self, now: Duration, finished: Finished, caches: &mut Caches) {
-        match self.poller.handle_answer(now, finished) {
-            Outcome::Answered(Answer::Changes(next)) => self.advance(now, next, caches),
+    pub(super) fn handle_reply(
+        &mut self,
+        now: Duration,
+        finished: FinishedBatch,
+        caches: &mut Caches,
+    ) {
+        match self.poller.handle_reply(now, finished) {
+            Outcome::Answered(PollReply::Changes(next)) => self.advance(now, next, caches),
             Outcome::Refused(why) if why != Refusal::NotUpgraded => return,
             // A server runs an earlier release.
             Outcome::Answered(_) | Outcome::Replied(_) | Outcome::Refused(_) => {
-                self.poller.repeat(now + ASK_AGAIN_AFTER);
+                self.poller.repeat(now + UPGRADE_POLL_INTERVAL);
                 if self.last.take().is_some() {
                     caches.leave_log();
                 }
@@ -98,7 +103,7 @@ impl Cursor {
 
     /// Accepts the reply `next`. If it does not continue the previous reply, invalidates all caches
     /// and starts over.
-    fn advance(&mut self, now: Duration, next: ChangesAnswer, caches: &mut Caches) {
+    fn advance(&mut self, now: Duration, next: ChangesReply, caches: &mut Caches) {
         match self.last.take() {
             Some(last) if last.log == next.log && last.through <= next.through => {}
             Some(_) => return caches.leave_log(),
@@ -125,8 +130,8 @@ impl Cursor {
 fn process_changes(encoded: &Bytes, through: EventId, caches: &mut Caches) -> Bytes {
     let mut rest = &encoded[..];
     let mut work = 0;
-    while work < STEP
-        && let Some(changed) = Changed::take(&mut rest)
+    while work < MAX_WORK_PER_STEP
+        && let Some(changed) = ChangedKey::decode(&mut rest)
     {
         work += 1 + caches.handle_change(changed);
     }
@@ -199,16 +204,21 @@ impl Fences {
     }
 
     /// Handles the reply to the latest probe. `log` is the log that the cursor follows.
-    pub(super) fn handle_answer(&mut self, finished: Finished, log: &[u8], caches: &mut Caches) {
+    pub(super) fn handle_reply(
+        &mut self,
+        finished: FinishedBatch,
+        log: &[u8],
+        caches: &mut Caches,
+    ) {
         if self.passed == self.sent {
             return;
         }
         match finished
             .result_of_transaction()
             .ok()
-            .and_then(|it| Answer::of(PollKind::Changes, &it))
+            .and_then(|it| PollReply::from_reply(PollKind::Changes, &it))
         {
-            Some(Answer::Changes(answer)) if answer.log == log => {
+            Some(PollReply::Changes(answer)) if answer.log == log => {
                 // A leader with format version 5 does not report the newest change, so there is
                 // nothing to wait for.
                 let awaited = answer.newest.map(|newest| (newest, answer.through.revision));

@@ -31,7 +31,7 @@ pub(super) struct Mailbox {
 impl Mailbox {
     /// Returns whether the client follows any keys under `prefix` that its user may read.
     pub(super) fn follows_any(&self, prefix: &[u8]) -> bool {
-        let overlaps = self.scope.narrow(prefix).is_some();
+        let overlaps = self.scope.narrow_prefix(prefix).is_some();
         overlaps && self.options.overlap(prefix).is_some()
     }
 }
@@ -67,7 +67,7 @@ impl Mailboxes {
         self.bytes -= self.all.remove(&id).map_or(0, |mailbox| mailbox.bytes);
     }
 
-    pub(super) fn of(&mut self, id: u64) -> &mut Mailbox {
+    pub(super) fn get_mut(&mut self, id: u64) -> &mut Mailbox {
         self.all.get_mut(&id).expect("a mailbox exists as long as its client")
     }
 
@@ -77,18 +77,18 @@ impl Mailboxes {
 
     /// Queues an invalidation of `key` for the clients `ids`, skipping any that have disconnected.
     pub(super) fn post(&mut self, ids: &[u64], index: u64, key: &[u8]) {
-        let bytes = key.len() + Invalidation::KEY_BYTES;
+        let bytes = key.len() + Invalidation::KEY_OVERHEAD_BYTES;
         let mut shared = None;
         for id in ids {
             let Some(mailbox) = self.all.get_mut(id) else { continue };
-            if mailbox.has_everything || !mailbox.scope.has_key(key, KeyUse::default()) {
+            if mailbox.has_everything || !mailbox.scope.permits_key(key, KeyUse::default()) {
                 continue;
             }
             // When the port is over its total limit, flush only the large queues. A client that
             // keeps up has a small queue, and should not lose its cache because other clients do
             // not read.
             let is_crowded = self.bytes > MAX_TOTAL_BYTES && mailbox.bytes > 1024;
-            if is_crowded || mailbox.bytes > Invalidation::MOST_UNREAD_BYTES {
+            if is_crowded || mailbox.bytes > Invalidation::MAX_QUEUED_BYTES {
                 self.post_everything(*id);
                 continue;
             }
@@ -105,7 +105,7 @@ impl Mailboxes {
 
     pub(super) fn post_everything(&mut self, id: u64) {
         self.take_keys(id);
-        let mailbox = self.of(id);
+        let mailbox = self.get_mut(id);
         mailbox.has_everything = true;
         mailbox.waker.wake_by_ref();
     }
@@ -129,7 +129,7 @@ impl Mailboxes {
         keep: impl Fn(u64, &[u8]) -> bool,
     ) -> Vec<Invalidation> {
         let left =
-            Vec::from_iter(self.of(id).keys.extract_if(.., |(index, key)| keep(*index, key)));
+            Vec::from_iter(self.get_mut(id).keys.extract_if(.., |(index, key)| keep(*index, key)));
         let taken = self.take(id);
         left.into_iter().for_each(|(index, key)| self.post(&[id], index, &key));
         taken
@@ -139,7 +139,7 @@ impl Mailboxes {
     /// and the keys of one prefix share a message.
     fn take(&mut self, id: u64) -> Vec<Invalidation> {
         let mut keys = self.take_keys(id);
-        let Mailbox { options, has_everything, .. } = self.of(id);
+        let Mailbox { options, has_everything, .. } = self.get_mut(id);
         if std::mem::take(has_everything) {
             return vec![Invalidation::Everything];
         }
@@ -150,8 +150,8 @@ impl Mailboxes {
     }
 
     fn take_keys(&mut self, id: u64) -> Vec<Bytes> {
-        let bytes = std::mem::take(&mut self.of(id).bytes);
+        let bytes = std::mem::take(&mut self.get_mut(id).bytes);
         self.bytes -= bytes;
-        std::mem::take(&mut self.of(id).keys).into_iter().map(|(_, key)| key).collect()
+        std::mem::take(&mut self.get_mut(id).keys).into_iter().map(|(_, key)| key).collect()
     }
 }

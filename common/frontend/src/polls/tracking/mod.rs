@@ -17,7 +17,7 @@
 //!   read.
 //! - The invalidations for a client's own changes are sent together with their replies.
 //! - Whatever the tracker cannot know or store, it invalidates, so no cache stays stale for much
-//!   longer than [`SILENCE`].
+//!   longer than [`SILENCE_TIMEOUT`].
 //! - Without tracking clients, the tracker sends nothing and holds no memory.
 //!
 //! | module | contents |
@@ -46,13 +46,13 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::poller::Call;
-use crate::batch::{Finished, Returning, Service};
+use crate::batch::{FinishedBatch, FinishedFuture, Service};
 use crate::introspection::Counters;
 use caches::Caches;
 use cursor::{Cursor, Fences};
 
 pub(crate) use cursor::Fence;
-pub use cursor::SILENCE;
+pub use cursor::SILENCE_TIMEOUT;
 
 /// A handle to a port's tracker. Clones share the tracker. Times are measured from an arbitrary
 /// fixed instant.
@@ -98,10 +98,10 @@ impl Tracker {
     }
 
     /// Handles the reply to the latest poll. The caller must discard replies to earlier polls.
-    pub fn handle_answer(&self, now: Duration, finished: Finished) {
+    pub fn handle_reply(&self, now: Duration, finished: FinishedBatch) {
         self.change(|TrackerState { caches, cursor, .. }| {
             if let Some(cursor) = cursor {
-                cursor.handle_answer(now, finished, caches);
+                cursor.handle_reply(now, finished, caches);
             }
         });
     }
@@ -114,9 +114,9 @@ impl Tracker {
     }
 
     /// Handles the reply to the latest probe. The caller must discard replies to earlier probes.
-    pub fn handle_probed(&self, finished: Finished) {
+    pub fn handle_probed(&self, finished: FinishedBatch) {
         self.change(|TrackerState { caches, cursor, fences, .. }| {
-            fences.handle_answer(finished, cursor.as_ref().map_or(&[], Cursor::log), caches);
+            fences.handle_reply(finished, cursor.as_ref().map_or(&[], Cursor::log), caches);
         });
     }
 
@@ -157,8 +157,8 @@ impl Tracker {
         stop: CancellationToken,
     ) {
         let began = Instant::now();
-        let mut sent: Option<Returning> = None;
-        let mut probe: Option<Returning> = None;
+        let mut sent: Option<FinishedFuture> = None;
+        let mut probe: Option<FinishedFuture> = None;
         let mut timer = pin!(tokio::time::sleep_until(began));
         let mut stopped = pin!(stop.cancelled());
         let waker = poll_fn(|cx| Poll::Ready(cx.waker().clone())).await;
@@ -167,7 +167,7 @@ impl Tracker {
             let now = began.elapsed();
             if let Some(Poll::Ready(finished)) = sent.as_mut().map(|back| Pin::new(back).poll(cx)) {
                 sent = None;
-                self.handle_answer(now, finished);
+                self.handle_reply(now, finished);
             }
             if let Some(call) = self.poll(now) {
                 sent = Some(call.submit(&*service, answer_within));
@@ -197,7 +197,7 @@ impl Tracker {
     fn change<T>(&self, change: impl FnOnce(&mut TrackerState) -> T) -> T {
         let mut state = locked(&self.0);
         let result = change(&mut state);
-        state.counters.iter().for_each(|counters| state.caches.table.show(counters));
+        state.counters.iter().for_each(|counters| state.caches.table.update_counters(counters));
         result
     }
 }

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use model::operation::EventId;
-use model::request::poll::{Answer, Changed, ChangesAnswer};
+use model::request::poll::{ChangedKey, ChangesReply, PollReply};
 use model::response::Refusal;
 use model::transaction::Reply;
 use protocol::TrackingMode;
@@ -48,7 +48,7 @@ impl World {
 
     fn answer(&mut self, answer: Result<Reply, Refusal>) {
         self.wait(Duration::from_secs(1));
-        self.tracker.handle_answer(self.now, finish(self.call.take().expect("a poll"), answer));
+        self.tracker.handle_reply(self.now, finish(self.call.take().expect("a poll"), answer));
         self.wait(Duration::ZERO);
     }
 
@@ -57,12 +57,12 @@ impl World {
         let mut encoded = Vec::new();
         for name in keys {
             let key = name.trim_end_matches('*').as_bytes();
-            Changed { index, key, is_prefix: name.ends_with('*') }.encode(&mut encoded);
+            ChangedKey { index, key, is_prefix: name.ends_with('*') }.encode(&mut encoded);
         }
         let through = EventId::end_of(index);
         let answer =
-            ChangesAnswer { encoded: encoded.into(), through, log: self.log.clone(), newest: None };
-        self.answer(Ok(Answer::Changes(answer).into_reply()));
+            ChangesReply { encoded: encoded.into(), through, log: self.log.clone(), newest: None };
+        self.answer(Ok(PollReply::Changes(answer).into_reply()));
     }
 }
 
@@ -181,7 +181,7 @@ fn a_failover_keeps_the_cache_and_a_long_silence_does_not() {
     world.change(12, &["a"]);
     assert_eq!(told(&cache), "a");
     for _ in 0..2 {
-        world.wait(SILENCE);
+        world.wait(SILENCE_TIMEOUT);
         assert_eq!(told(&cache), "*");
     }
 }

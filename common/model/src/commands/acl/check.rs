@@ -9,18 +9,18 @@ use smallvec::SmallVec;
 
 use super::names::{CHANGES, key_use, traits};
 use super::selector::{KeyUse, Selector};
-use crate::commands::arguments::is;
-use crate::commands::draft::{CHANGES_PREFIX, Reply, Scope, may_hear};
+use crate::commands::arguments::is_keyword;
+use crate::commands::draft::{CHANGES_PREFIX, Reply, Scope, may_receive};
 use crate::commands::errors::NO_PERMISSION;
 use crate::commands::labels;
-use crate::commands::spec::{Access, FULL_RIGHTS, READS_CHANGES, Spec, Verb, WRAPS};
+use crate::commands::spec::{Access, FULL_PERMISSIONS, READS_CHANGES, Spec, Verb, WRAPS};
 use crate::operation::TopicKind;
 
 /// The prefix of the error returned when a command called by a script is denied.
 pub const SCRIPT_FAILURE: &str = "ERR ACL failure in script: ";
 
 /// The maximum number of bytes of a key or channel name that a denial retains.
-const SHOWN_BYTES: usize = 1024;
+const MAX_DENIED_NAME_BYTES: usize = 1024;
 
 /// The permission that a user lacks to run a command.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -54,17 +54,17 @@ enum Object<'a> {
 }
 
 impl Object<'_> {
-    fn is_in(self, selector: &Selector) -> bool {
+    fn is_permitted_by(self, selector: &Selector) -> bool {
         match self {
-            Object::Key(key, wanted) => selector.has_key(key, wanted),
-            Object::Prefix(prefix, wanted) => selector.has_prefix(prefix, wanted),
-            Object::Channel(name) => selector.has_channel(name, false),
-            Object::Pattern(name) => selector.has_channel(name, true),
+            Object::Key(key, wanted) => selector.permits_key(key, wanted),
+            Object::Prefix(prefix, wanted) => selector.permits_prefix(prefix, wanted),
+            Object::Channel(name) => selector.permits_channel(name, false),
+            Object::Pattern(name) => selector.permits_channel(name, true),
         }
     }
 
     fn denial(self) -> Denial {
-        let shown = |name: &[u8]| name[..name.len().min(SHOWN_BYTES)].to_vec();
+        let shown = |name: &[u8]| name[..name.len().min(MAX_DENIED_NAME_BYTES)].to_vec();
         match self {
             Object::Key(key, _) | Object::Prefix(key, _) => Denial::Key(shown(key)),
             Object::Channel(name) | Object::Pattern(name) => Denial::Channel(shown(name)),
@@ -83,34 +83,35 @@ impl Scope {
         spec: &Spec,
         args: impl Iterator<Item = &'a [u8]>,
     ) -> Result<(), Denial> {
-        if self.has_all_rights() {
+        if self.has_all_permissions() {
             return Ok(());
         }
-        self.check_words(spec, &SmallVec::<[&[u8]; 8]>::from_iter(args))
+        self.check_args(spec, &SmallVec::<[&[u8]; 8]>::from_iter(args))
     }
 
-    fn check_words(&self, spec: &Spec, args: &[&[u8]]) -> Result<(), Denial> {
+    fn check_args(&self, spec: &Spec, args: &[&[u8]]) -> Result<(), Denial> {
         // A wrapper is checked as the command that it contains. Wrappers cannot be nested.
-        if spec.has(WRAPS) {
-            let inner = Spec::of(args[1..].iter().copied()).filter(|it| !it.has(WRAPS));
-            return self.check_words(inner.ok_or(Denial::Command(spec.name))?, &args[1..]);
+        if spec.has_flag(WRAPS) {
+            let inner = Spec::of(args[1..].iter().copied()).filter(|it| !it.has_flag(WRAPS));
+            return self.check_args(inner.ok_or(Denial::Command(spec.name))?, &args[1..]);
         }
         self.check_confinement(spec, args)?;
-        if self.selectors().is_empty() || spec.needs_no_login() {
+        if self.selectors().is_empty() || spec.is_allowed_before_auth() {
             return Ok(());
         }
         if spec.is_internal() {
             return self.check_internal(spec, args);
         }
-        if spec.has(READS_CHANGES) {
+        if spec.has_flag(READS_CHANGES) {
             let mut prefixes =
                 spec.keys_of(args.iter().copied()).filter_map(|key| history_prefix(spec, key));
             prefixes.try_for_each(|prefix| self.check_history(prefix))?;
         }
 
         // List the keys or channels that the command accesses, and check them with the selectors.
-        self.decide(spec.name, args.get(1).copied(), |uses, varies| {
-            let uses = if varies { labels::key_flags_with(spec, args).map(key_use) } else { uses };
+        self.check_selectors(spec.name, args.get(1).copied(), |uses, varies| {
+            let uses =
+                if varies { labels::key_flags_for_args(spec, args).map(key_use) } else { uses };
             let arguments = args.iter().skip(1).copied();
             match spec.verb {
                 Some(Verb::Subscribe(TopicKind::Pattern)) => {
@@ -136,7 +137,7 @@ impl Scope {
     fn check_history(&self, prefix: &[u8]) -> Result<(), Denial> {
         ["xread", "get", "hgetall", CHANGES]
             .into_iter()
-            .try_for_each(|name| self.decide_as(name, Keyspace::Prefix(prefix)))
+            .try_for_each(|name| self.check_selectors_as(name, Keyspace::Prefix(prefix)))
     }
 
     /// Enforces the user's key prefix and read-only flag. Subscriptions and reads of the change
@@ -152,8 +153,9 @@ impl Scope {
             // With a prefix such as `_`, the channel could be a keyspace notification channel for
             // another user's key.
             let payload = args.get(2).copied().unwrap_or(prefix);
-            let is_own =
-                |channel: &[u8]| channel.starts_with(prefix) && may_hear(prefix, channel, payload);
+            let is_own = |channel: &[u8]| {
+                channel.starts_with(prefix) && may_receive(prefix, channel, payload)
+            };
             args.get(1).copied().filter(|it| !is_own(it)).map(Object::Channel)
         } else {
             let is_own =
@@ -168,7 +170,7 @@ impl Scope {
     /// with a key prefix.
     fn check_kind(&self, spec: &Spec) -> Result<(), Denial> {
         let is_denied = self.is_read_only && spec.access == Access::Write
-            || !self.prefix.is_empty() && spec.has(FULL_RIGHTS);
+            || !self.prefix.is_empty() && spec.has_flag(FULL_PERMISSIONS);
         if is_denied { Err(Denial::Command(spec.name)) } else { Ok(()) }
     }
 
@@ -177,7 +179,7 @@ impl Scope {
     fn check_internal(&self, spec: &Spec, args: &[&[u8]]) -> Result<(), Denial> {
         let on_keys = |name: &'static str| {
             spec.keys_of(args.iter().copied())
-                .try_for_each(|key| self.decide_as(name, Keyspace::Key(key)))
+                .try_for_each(|key| self.check_selectors_as(name, Keyspace::Key(key)))
         };
         let watches = |prefix: &&[u8]| self.check_history(prefix);
         match spec.name {
@@ -185,14 +187,14 @@ impl Scope {
             "item.echo" | "waiters.poll" => Ok(()),
             "item.watch" => on_keys("watch"),
             "item.get" => on_keys("get").and_then(|()| on_keys("hgetall")),
-            "item.put" if args.get(2).is_some_and(|it| is(it, "string")) => on_keys("set"),
+            "item.put" if args.get(2).is_some_and(|it| is_keyword(it, "string")) => on_keys("set"),
             "item.put" => on_keys("hset").and_then(|()| on_keys("del")),
             "item.page" => on_keys("dump"),
             "changes.poll" => args.iter().skip(4).try_for_each(watches),
             "changes.list" => args.iter().skip(1).take(1).try_for_each(watches),
             // `Transaction::check_names` allows only the node itself to issue this command, so the
             // argument is the content of the node's ACL file.
-            "acl.load" => self.decide_as("acl|load", Keyspace::Unnamed),
+            "acl.load" => self.check_selectors_as("acl|load", Keyspace::Unnamed),
             _ if spec.access == Access::Write && !spec.keys.is_empty() => on_keys("restore"),
             name => Err(Denial::Command(name)),
         }
@@ -212,7 +214,7 @@ impl Scope {
             Keyspace::Key(key) | Keyspace::Prefix(key) if !key.starts_with(&self.prefix) => {
                 Err(Object::Key(key, KeyUse::default()).denial())
             }
-            _ => self.decide_as(name, keys),
+            _ => self.check_selectors_as(name, keys),
         }
     }
 
@@ -221,7 +223,7 @@ impl Scope {
     /// # Errors
     /// Fails if the command has been renamed or disabled.
     pub fn check_name(&self, spec: &Spec) -> Result<(), Denial> {
-        let name = spec.first_word().as_bytes();
+        let name = spec.base_name().as_bytes();
         if self.resolve(name) == Some(name) { Ok(()) } else { Err(Denial::Command(spec.name)) }
     }
 
@@ -237,8 +239,8 @@ impl Scope {
     ///
     /// # Errors
     /// Returns the permission that the user lacks.
-    pub fn decide_as(&self, name: &'static str, keys: Keyspace<'_>) -> Result<(), Denial> {
-        self.decide(name, None, |[broadest, _], varies| {
+    pub fn check_selectors_as(&self, name: &'static str, keys: Keyspace<'_>) -> Result<(), Denial> {
+        self.check_selectors(name, None, |[broadest, _], varies| {
             // `SET` without options does not return the old value, so it needs no read permission.
             let wanted = KeyUse { reads: broadest.reads && !varies, ..broadest };
             SmallVec::from_iter(match keys {
@@ -251,7 +253,7 @@ impl Scope {
 
     /// Succeeds if any selector permits the command and all of its objects. Otherwise, as in Redis,
     /// returns the denial of the selector that passed the most checks.
-    fn decide<'a>(
+    fn check_selectors<'a>(
         &self,
         name: &'static str,
         argument: Option<&[u8]>,
@@ -261,12 +263,14 @@ impl Scope {
             return Ok(());
         }
         let traits = traits(name).ok_or(Denial::Command(name))?;
-        let objects = objects(traits.keys, traits.varies);
+        let objects = objects(traits.keys, traits.has_variable_flags);
         let mut furthest = None;
-        for selector in
-            self.selectors().iter().filter(|it| it.has_command(name, traits.categories, argument))
+        for selector in self
+            .selectors()
+            .iter()
+            .filter(|it| it.permits_command(name, traits.categories, argument))
         {
-            match objects.iter().position(|object| !object.is_in(selector)) {
+            match objects.iter().position(|object| !object.is_permitted_by(selector)) {
                 None => return Ok(()),
                 index => furthest = furthest.max(index),
             }
@@ -281,28 +285,28 @@ impl Scope {
 
     /// Returns whether the user may run every command. Commands may still have been renamed.
     #[inline]
-    pub fn has_all_rights(&self) -> bool {
+    pub fn has_all_permissions(&self) -> bool {
         !self.is_confined() && self.selectors().is_empty()
     }
 
     /// Returns whether the user may access `key` as described by `wanted`, regardless of the
     /// command.
     #[inline]
-    pub fn has_key(&self, key: &[u8], wanted: KeyUse) -> bool {
-        key.starts_with(&self.prefix) && self.has(Object::Key(key, wanted))
+    pub fn permits_key(&self, key: &[u8], wanted: KeyUse) -> bool {
+        key.starts_with(&self.prefix) && self.permits(Object::Key(key, wanted))
     }
 
     /// Returns whether the user may stay subscribed to a channel or pattern.
-    pub fn has_topic(&self, kind: TopicKind, name: &[u8]) -> bool {
-        self.has(if kind == TopicKind::Pattern {
+    pub fn permits_topic(&self, kind: TopicKind, name: &[u8]) -> bool {
+        self.permits(if kind == TopicKind::Pattern {
             Object::Pattern(name)
         } else {
             Object::Channel(name)
         })
     }
 
-    fn has(&self, object: Object<'_>) -> bool {
-        self.selectors().is_empty() || self.selectors().iter().any(|it| object.is_in(it))
+    fn permits(&self, object: Object<'_>) -> bool {
+        self.selectors().is_empty() || self.selectors().iter().any(|it| object.is_permitted_by(it))
     }
 
     /// Returns the error reply that reports `denial` to a client.
@@ -329,7 +333,7 @@ impl Scope {
     fn reason(&self, denial: &Denial) -> Option<String> {
         let user = self.rules.as_ref().filter(|it| !it.selectors.is_empty())?.user();
         Some(match denial {
-            Denial::Command(_) => denial.in_words(user),
+            Denial::Command(_) => denial.message(user),
             Denial::Key(_) => "No permissions to access a key".to_owned(),
             Denial::Channel(_) => "No permissions to access a channel".to_owned(),
         })
@@ -347,7 +351,7 @@ impl Denial {
     }
 
     /// Returns the message that `ACL DRYRUN` reports for this denial.
-    pub fn in_words(&self, user: &str) -> String {
+    pub fn message(&self, user: &str) -> String {
         let (kind, object) = self.parts();
         let verb = if let Denial::Command(_) = self { "run" } else { "access" };
         format!(
@@ -358,7 +362,7 @@ impl Denial {
 
     /// Parses the denial from a script's error message. Returns `None` if the error is not an ACL
     /// failure.
-    pub fn of_script(error: &[u8]) -> Option<Denial> {
+    pub fn from_script_error(error: &[u8]) -> Option<Denial> {
         let text = str::from_utf8(error.strip_prefix(SCRIPT_FAILURE.as_bytes())?).ok()?;
         let (start, object) = text.rsplit_once('\'')?.0.split_once(" '")?;
         Some(match start.rsplit(' ').next()? {
@@ -372,5 +376,5 @@ impl Denial {
 /// Returns `PREFIX` if `key` has the form `changes:PREFIX` and the command can read the change
 /// history.
 fn history_prefix<'a>(spec: &Spec, key: &'a [u8]) -> Option<&'a [u8]> {
-    key.strip_prefix(CHANGES_PREFIX).filter(|_| spec.has(READS_CHANGES))
+    key.strip_prefix(CHANGES_PREFIX).filter(|_| spec.has_flag(READS_CHANGES))
 }

@@ -12,7 +12,7 @@ impl User {
     /// # Errors
     /// Fails if the line is invalid or the user is a duplicate. The message never quotes anything
     /// that could be a password.
-    pub fn declare<'a>(
+    pub fn parse_user_line<'a>(
         mut args: impl Iterator<Item = &'a [u8]>,
         all_channels: bool,
         others: &mut BTreeMap<String, User>,
@@ -43,7 +43,7 @@ pub fn parse_file(text: &[u8], all_channels: bool) -> Result<BTreeMap<String, Us
         let mut args = line.split(u8::is_ascii_whitespace).filter(|word| !word.is_empty());
         let result = match args.next() {
             None | Some([b'#', ..]) => Ok(()),
-            Some(b"user") => User::declare(args, all_channels, &mut users),
+            Some(b"user") => User::parse_user_line(args, all_channels, &mut users),
             Some(_) => Err("it should start with user keyword followed by the username".to_owned()),
         };
         result.map_err(|why| format!("line {number}: {why}"))?;
@@ -59,7 +59,7 @@ pub fn defined_users(settings: &ClusterSettings, conf: RedisConf<'_>) -> BTreeMa
 }
 
 /// Formats `users` as lines of a [`RedisConf`], taking the host's `requirepass` into account.
-pub fn lines_for_nodes(
+pub fn format_user_lines(
     mut users: BTreeMap<String, User>,
     requirepass: Option<Password>,
 ) -> Vec<String> {
@@ -70,5 +70,5 @@ pub fn lines_for_nodes(
     {
         default.add_password(password);
     }
-    users.iter().map(|(name, user)| format!("user {name} {}", user.stored())).collect()
+    users.iter().map(|(name, user)| format!("user {name} {}", user.to_stored())).collect()
 }

@@ -20,7 +20,7 @@ mod tests;
 pub(super) mod user;
 
 pub use check::{Denial, Keyspace, SCRIPT_FAILURE};
-pub use file::{defined_users, lines_for_nodes, parse_file};
+pub use file::{defined_users, format_user_lines, parse_file};
 pub use names::{categories, commands_in, is_command};
 pub use rules::{Renames, Rules};
 pub use selector::KeyUse;

@@ -5,14 +5,14 @@ use std::collections::HashMap;
 use std::sync::LazyLock;
 
 use super::selector::{KeyUse, SYNTAX};
-use crate::commands::arguments::is;
+use crate::commands::arguments::is_keyword;
 use crate::commands::category;
 use crate::commands::labels;
 use crate::commands::spec::Spec;
 
 /// Redis and Valkey commands that this store may not implement. They are accepted in rules because
 /// existing ACL files mention them, usually to deny them.
-const ELSEWHERE: &str = "\
+const UPSTREAM_COMMANDS: &str = "\
     arcount ardel ardelrange arget argetrange argrep arinfo arinsert arlastitems arlen armget \
     armset arnext arop arring arscan arseek arset asking client|capa client|import-source \
     clusterscan cluster|addslots cluster|addslotsrange cluster|bumpepoch \
@@ -40,7 +40,7 @@ pub(super) struct Traits {
     /// The broadest access that the command may need to its first key and to its remaining keys.
     pub(super) keys: [KeyUse; 2],
     /// Whether the command needs less access with some options.
-    pub(super) varies: bool,
+    pub(super) has_variable_flags: bool,
 }
 
 /// Returns the traits of a command, or `None` if it is not available to Redis clients.
@@ -51,9 +51,12 @@ pub(super) fn traits(name: &str) -> Option<Traits> {
             let shared = labels::categories(outer);
             for spec in outer.subcommands().chain([outer]) {
                 let flags = labels::key_flags(spec);
-                let varies = flags[0].contains("variable_flags");
+                let has_variable_flags = flags[0].contains("variable_flags");
                 let categories = shared | labels::categories(spec);
-                all.insert(spec.name, Traits { categories, keys: flags.map(key_use), varies });
+                all.insert(
+                    spec.name,
+                    Traits { categories, keys: flags.map(key_use), has_variable_flags },
+                );
             }
         }
         all.insert(CHANGES, Traits { categories: 0, ..all["get"] });
@@ -72,7 +75,7 @@ pub(super) fn key_use(flags: &str) -> KeyUse {
 pub fn is_command(name: &str) -> bool {
     let spec = Spec::of(name.split('|').map(str::as_bytes));
     spec.is_some_and(|it| it.name == name && !it.is_internal())
-        || ELSEWHERE.split(' ').any(|it| it == name)
+        || UPSTREAM_COMMANDS.split(' ').any(|it| it == name)
 }
 
 /// Validates the command or category name of a rule that starts with `+` or `-`. Other rules always
@@ -108,6 +111,8 @@ pub fn categories() -> impl Iterator<Item = &'static str> {
 /// Returns the names of the commands and subcommands in a category.
 pub fn commands_in(name: &[u8]) -> impl Iterator<Item = &'static str> {
     let all = Spec::all().flat_map(|spec| spec.subcommands().chain([spec]));
-    all.filter(|spec| category::names(labels::categories(spec)).any(|it| is(name, &it[1..])))
-        .map(|it| it.name)
+    all.filter(|spec| {
+        category::names(labels::categories(spec)).any(|it| is_keyword(name, &it[1..]))
+    })
+    .map(|it| it.name)
 }

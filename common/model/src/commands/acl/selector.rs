@@ -139,7 +139,12 @@ impl Selector {
 
     /// Returns whether the selector permits a command, given its name, categories and first
     /// argument.
-    pub(super) fn has_command(&self, name: &str, categories: u32, argument: Option<&[u8]>) -> bool {
+    pub(super) fn permits_command(
+        &self,
+        name: &str,
+        categories: u32,
+        argument: Option<&[u8]>,
+    ) -> bool {
         let is_named = |rule: &&CommandRule| {
             let wanted = rule.name.strip_prefix(name).and_then(|rest| rest.strip_prefix('|'));
             rule.category & categories != 0
@@ -151,13 +156,14 @@ impl Selector {
         self.commands.iter().rfind(is_named).map_or(self.all_commands, |rule| rule.allows)
     }
 
-    pub(super) fn has_key(&self, key: &[u8], wanted: KeyUse) -> bool {
+    pub(super) fn permits_key(&self, key: &[u8], wanted: KeyUse) -> bool {
         self.all_keys || self.patterns_for(wanted).any(|it| glob::matches(it, key))
     }
 
     /// Returns whether a single pattern permits every key that starts with `prefix`.
-    pub(super) fn has_prefix(&self, prefix: &[u8], wanted: KeyUse) -> bool {
-        self.all_keys || self.patterns_for(wanted).any(|it| glob::matches_all_with(it, prefix))
+    pub(super) fn permits_prefix(&self, prefix: &[u8], wanted: KeyUse) -> bool {
+        self.all_keys
+            || self.patterns_for(wanted).any(|it| glob::matches_all_with_prefix(it, prefix))
     }
 
     fn patterns_for(&self, wanted: KeyUse) -> impl Iterator<Item = &[u8]> {
@@ -166,7 +172,7 @@ impl Selector {
 
     /// Returns whether the selector permits a channel. A subscription pattern is permitted only if
     /// it is identical to one of the selector's patterns.
-    pub(super) fn has_channel(&self, name: &[u8], is_pattern: bool) -> bool {
+    pub(super) fn permits_channel(&self, name: &[u8], is_pattern: bool) -> bool {
         let is_match = |own: &[u8]| if is_pattern { own == name } else { glob::matches(own, name) };
         self.all_channels || self.channels.iter().map(String::as_bytes).any(is_match)
     }

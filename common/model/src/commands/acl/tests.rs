@@ -22,7 +22,7 @@ fn users_and_rules_round_trip() {
         "prefix=a%20%25%ff,read-only,allkeys,+@all,-config|set",
     ] {
         let user = user(rules);
-        assert_eq!(User::from_stored(&user.stored()).as_ref(), Some(&user), "{rules}");
+        assert_eq!(User::from_stored(&user.to_stored()).as_ref(), Some(&user), "{rules}");
         let renames = Renames::parse(["keys ", "config my config"].into_iter());
         let sent = user.scope(b"u", &renames).rules.unwrap();
         assert_eq!(Rules::decode(sent.encoded()).as_ref(), Some(&*sent), "{rules}");

@@ -16,7 +16,7 @@ const MAX_RULES_BYTES: usize = 256 * 1024;
 
 const TOO_LONG: &str = "The rules of a user have at most 256 KiB in this store";
 
-const NO_HASH: &str = "The password hash must be exactly 64 characters and contain only lowercase \
+const INVALID_HASH: &str = "The password hash must be exactly 64 characters and contain only lowercase \
     hexadecimal characters";
 
 /// The hash of a password.
@@ -39,7 +39,11 @@ impl Password {
         if text.len() == 64 && text.bytes().all(|it| matches!(it, b'0'..=b'9' | b'a'..=b'f')) {
             return Ok(Password::Sha256(text.to_owned()));
         }
-        text.parse().ok().filter(PasswordHash::is_affordable).map(Password::Salted).ok_or(NO_HASH)
+        text.parse()
+            .ok()
+            .filter(PasswordHash::is_affordable)
+            .map(Password::Salted)
+            .ok_or(INVALID_HASH)
     }
 
     /// Returns the hash as it appears in a rule.
@@ -50,7 +54,7 @@ impl Password {
         }
     }
 
-    fn is_of(&self, plain: &[u8]) -> bool {
+    fn matches(&self, plain: &[u8]) -> bool {
         match self {
             Password::Sha256(_) => *self == Password::of(plain),
             Password::Salted(hash) => hash.is_of(plain),
@@ -151,7 +155,7 @@ impl User {
         for rule in rules {
             self.apply(&rule, all_channels).map_err(|why| (rule, Some(why)))?;
         }
-        if self.stored().len() > MAX_RULES_BYTES { Err(too_long()) } else { Ok(self) }
+        if self.to_stored().len() > MAX_RULES_BYTES { Err(too_long()) } else { Ok(self) }
     }
 
     fn apply(&mut self, rule: &[u8], all_channels: bool) -> Result<(), &'static str> {
@@ -161,7 +165,7 @@ impl User {
                 self.add_password(Password::of(plain));
                 return Ok(());
             }
-            [b'<', plain @ ..] => return self.remove_password(|it| it.is_of(plain)),
+            [b'<', plain @ ..] => return self.remove_password(|it| it.matches(plain)),
             _ => str::from_utf8(rule).map_err(|_| "Rules are UTF-8 in this store")?,
         };
         let apply =
@@ -208,7 +212,7 @@ impl User {
     /// cannot read salted hashes.
     pub fn unsalt(&mut self, known: &[Vec<u8>]) {
         for password in &mut self.passwords {
-            if let Some(plain) = known.iter().find(|plain| password.is_of(plain)) {
+            if let Some(plain) = known.iter().find(|plain| password.matches(plain)) {
                 *password = Password::of(plain);
             }
         }
@@ -256,7 +260,7 @@ impl User {
 
     /// Serializes the user for the cluster settings. See [`ACL_USER`](crate::settings::ACL_USER)
     /// for the format.
-    pub fn stored(&self) -> String {
+    pub fn to_stored(&self) -> String {
         format!("{}\t{}", self.created, self.rules().join("\t"))
     }
 

@@ -48,13 +48,13 @@ impl Budget {
 
     /// Returns the full budget of a transaction in a cluster that writes format `version`. Commands
     /// may run for about as long as scripts may, which is `script_time`.
-    pub fn whole(version: u32, script_time: Duration) -> Budget {
+    pub fn full(version: u32, script_time: Duration) -> Budget {
         /// Formats that cannot split effects across entries require them to fit in one frame.
         const ONE_ENTRY_BYTES: usize = 15 * MIB;
         const WORK_PER_MS: usize = 4 * MIB;
         /// A lower bound, so that a short script time limit does not reject ordinary commands.
-        const LEAST_TIME: Duration = Duration::from_secs(5);
-        let ms = script_time.max(LEAST_TIME).as_millis() as usize;
+        const MIN_TIME_LIMIT: Duration = Duration::from_secs(5);
+        let ms = script_time.max(MIN_TIME_LIMIT).as_millis() as usize;
         Budget {
             work_bytes: ms.saturating_mul(WORK_PER_MS),
             draft_bytes: MAX_EFFECTS_BYTES,

@@ -6,17 +6,17 @@
 //! logged as *splices*, each of which replaces a range of its entries.
 
 use bytes::Bytes;
-use collections::types::{Chunks, FieldDeadlines, Hash, StringView, Type};
+use collections::types::{Chunks, CollectionType, FieldDeadlines, Hash, StringView};
 use collections::{Collection, Contents, Entries, Journaled, Splice, Splices};
 
 use super::effects::{Base, Edit, Effect, Put, Spliced};
 use super::flushes::Flushes;
-use super::hunks::{self, Hunk, Hunks, equal_ends};
+use super::hunks::{self, Hunk, Hunks, common_ends};
 use super::small_map::SmallMap;
 use crate::operation::{DATABASES, Db, ItemType};
 
 /// Values of at least this length are logged as a diff against the old value.
-const SPLICED_FROM: usize = 256;
+const MIN_DIFF_BYTES: usize = 256;
 
 /// The changes to a large collection or chunked string (a *tree*) are logged as splices, each of
 /// which replaces a range of entries. A new effect starts after this many bytes or after
@@ -54,7 +54,7 @@ impl Item {
     }
 
     /// Creates an item that holds a collection, with no flags and no expiry.
-    pub fn of_collection(item_type: ItemType, collection: Collection) -> Item {
+    pub fn from_collection(item_type: ItemType, collection: Collection) -> Item {
         match collection.into_contents() {
             Contents::Packed(packed) => Item::new(item_type, packed),
             Contents::Tree(tree) => Item { tree: Some(Box::new(tree)), ..Item::new(item_type, "") },
@@ -64,7 +64,7 @@ impl Item {
     /// Returns the contents of a string item.
     #[inline]
     pub fn string(&self) -> StringView<'_> {
-        StringView::of_item(&self.value, self.tree.as_deref().map(Journaled::tree))
+        StringView::from_item(&self.value, self.tree.as_deref().map(Journaled::tree))
     }
 
     /// Converts an item that is not a string into its collection.
@@ -86,14 +86,14 @@ impl Item {
     /// of its fields will have expired. If the fields expire first, the hash's own deadline would
     /// be lost without this record.
     #[inline]
-    pub(super) fn keeping_own_deadline(self, offset_ms: u64) -> Item {
+    pub(super) fn with_own_deadline_recorded(self, offset_ms: u64) -> Item {
         if self.field_deadlines().is_none() {
             return self;
         }
         let Item { item_type, flags, expires_ms, .. } = self;
         let mut hash = Hash::of(self.into_collection());
         hash.set_item_deadline(expires_ms.map_or(0, |last_ms| deadline_after(last_ms, offset_ms)));
-        Item { flags, expires_ms, ..Item::of_collection(item_type, hash.into_collection()) }
+        Item { flags, expires_ms, ..Item::from_collection(item_type, hash.into_collection()) }
     }
 
     /// Returns the memory that a transaction needs to hold this item as a change.
@@ -104,14 +104,14 @@ impl Item {
 
 /// An item that the transaction has changed.
 #[derive(Clone)]
-pub(super) struct Changed {
+pub(super) struct ChangedItem {
     pub(super) item: Item,
     /// See [`Put::token`]. 0 if only the item's deadline has changed.
     pub(super) token: u32,
 }
 
 /// A transaction's changes by database and key. `None` marks a removed item.
-pub(super) type Changes = SmallMap<(Db, Bytes), Option<Changed>>;
+pub(super) type Changes = SmallMap<(Db, Bytes), Option<ChangedItem>>;
 
 /// Encodes a transaction's changes as effects.
 pub(super) struct Encoder<'a, F> {
@@ -122,7 +122,7 @@ pub(super) struct Encoder<'a, F> {
     /// this size.
     pub(super) max_bytes: usize,
     /// Client strings longer than this are stored in chunks.
-    pub(super) most_flat_bytes: usize,
+    pub(super) max_flat_bytes: usize,
     /// Whether the cluster's format allows one effect to replace several separate ranges (*hunks*)
     /// of a value.
     pub(super) has_hunks: bool,
@@ -139,7 +139,7 @@ impl<F: Fn(Db, &[u8]) -> Option<Bytes>> Encoder<'_, F> {
             let tree =
                 changed.as_ref().filter(|it| it.token > 0).and_then(|it| it.item.tree.as_ref());
             if let Some((db, key)) =
-                tree.and_then(|it| origin(it)).filter(|it| self.is_held(it, target))
+                tree.and_then(|it| origin(it)).filter(|it| self.needs_hold(it, target))
             {
                 Effect { db: *db, key, edit: Edit::Hold }.encode(out);
             }
@@ -151,13 +151,13 @@ impl<F: Fn(Db, &[u8]) -> Option<Bytes>> Encoder<'_, F> {
             let edit = match changed {
                 _ if out.len() > self.max_bytes => return,
                 None => Edit::Remove,
-                Some(Changed { item, token: 0 }) => Edit::Deadline(self.deadline_of(item)),
-                Some(changed @ Changed { item: Item { tree: Some(tree), .. }, .. }) => {
+                Some(ChangedItem { item, token: 0 }) => Edit::Deadline(self.deadline_of(item)),
+                Some(changed @ ChangedItem { item: Item { tree: Some(tree), .. }, .. }) => {
                     self.encode_tree(target, changed, tree, &mut held, out);
                     continue;
                 }
-                Some(changed @ Changed { item, .. })
-                    if item.value.len() > self.most_flat_bytes
+                Some(changed @ ChangedItem { item, .. })
+                    if item.value.len() > self.max_flat_bytes
                         && item.item_type == ItemType::String
                         && *db < DATABASES =>
                 {
@@ -178,12 +178,12 @@ impl<F: Fn(Db, &[u8]) -> Option<Bytes>> Encoder<'_, F> {
     fn encode_put(
         &self,
         (db, key): &(Db, Bytes),
-        Changed { item, token }: &Changed,
+        ChangedItem { item, token }: &ChangedItem,
         out: &mut Vec<u8>,
     ) {
         let Item { item_type, flags, ref value, .. } = *item;
-        let old = (value.len() >= SPLICED_FROM).then(|| (self.old_value)(*db, key)).flatten();
-        let (front, back) = old.as_ref().map_or((0, 0), |old| equal_ends(old, value));
+        let old = (value.len() >= MIN_DIFF_BYTES).then(|| (self.old_value)(*db, key)).flatten();
+        let (front, back) = old.as_ref().map_or((0, 0), |old| common_ends(old, value));
         let mut first = Hunk { front, back, middle: &value[front..value.len() - back] };
         let mut further = Vec::new();
         // Strings are usually replaced entirely, so searching them for unchanged parts is not
@@ -206,7 +206,7 @@ impl<F: Fn(Db, &[u8]) -> Option<Bytes>> Encoder<'_, F> {
     /// Returns whether the tree stored at `origin` must be captured with an `Edit::Hold` before it
     /// is written to `target`. This is necessary if the tree moves to another key, or if the
     /// transaction flushes the tree's database.
-    fn is_held(&self, origin @ (db, _): &(Db, Bytes), target: &(Db, Bytes)) -> bool {
+    fn needs_hold(&self, origin @ (db, _): &(Db, Bytes), target: &(Db, Bytes)) -> bool {
         origin != target || self.flushes.contains(*db)
     }
 
@@ -216,14 +216,14 @@ impl<F: Fn(Db, &[u8]) -> Option<Bytes>> Encoder<'_, F> {
     fn encode_tree(
         &self,
         target @ (db, key): &(Db, Bytes),
-        Changed { item, token }: &Changed,
+        ChangedItem { item, token }: &ChangedItem,
         tree: &Journaled,
         held: &mut usize,
         out: &mut Vec<u8>,
     ) {
         let mut base = match origin(tree) {
             None => Base::Empty,
-            Some(origin) if !self.is_held(origin, target) => Base::Own,
+            Some(origin) if !self.needs_hold(origin, target) => Base::Own,
             Some(_) => Base::Held(std::mem::replace(held, *held + 1)),
         };
         let put = |base, is_last, splices: &[u8], out: &mut Vec<u8>| {
@@ -282,7 +282,7 @@ impl<F: Fn(Db, &[u8]) -> Option<Bytes>> Encoder<'_, F> {
     fn encode_in_chunks(
         &self,
         (db, key): &(Db, Bytes),
-        Changed { item, token }: &Changed,
+        ChangedItem { item, token }: &ChangedItem,
         out: &mut Vec<u8>,
     ) {
         let tree_bytes = Chunks::packed_bytes(item.value.len());

@@ -7,7 +7,7 @@ use std::sync::LazyLock;
 
 use super::effects::{Edit, Effect};
 use super::items::Draft;
-use super::source::{Facts, Measured};
+use super::source::{QueueMeasurement, ServerInfo};
 use crate::operation::{CHANNELS_DB, Db};
 use crate::settings::{CLUSTER_CLIENTS, ClusterSettings, Entry, NOTIFY_KEYSPACE_EVENTS};
 
@@ -30,7 +30,7 @@ impl<'a> Draft<'a> {
     }
 
     /// Returns facts about this server and its cluster.
-    pub fn facts(&self) -> Facts {
+    pub fn facts(&self) -> ServerInfo {
         self.source.facts()
     }
 
@@ -39,9 +39,9 @@ impl<'a> Draft<'a> {
         self.source.hashes_with_deadlines(db)
     }
 
-    /// See [`Source::longest`](super::Source::longest).
-    pub fn longest(&self) -> &'a [Measured] {
-        self.source.longest()
+    /// See [`Source::longest_queues`](super::Source::longest).
+    pub fn longest(&self) -> &'a [QueueMeasurement] {
+        self.source.longest_queues()
     }
 
     /// See [`Source::random_cursor`](super::Source::random_cursor).

@@ -10,14 +10,16 @@ use super::items::Draft;
 impl Draft<'_> {
     /// Returns when a consumer of the stream at `key` last requested entries.
     pub(crate) fn seen_ms(&self, key: &[u8], stored: &Consumer) -> u64 {
-        let noted =
-            self.source.sightings().and_then(|it| it.get(it.place((self.db(), key), stored)));
+        let noted = self
+            .source
+            .last_seen_times()
+            .and_then(|it| it.get(it.entry_key((self.db(), key), stored)));
         noted.unwrap_or(stored.seen_ms)
     }
 
     /// Records that a consumer has just requested entries. The consumer is written to the stream
     /// only if noting the time in memory is not sufficient.
-    pub(crate) fn keep_consumer(
+    pub(crate) fn record_consumer_seen(
         &self,
         (key, stream): (&[u8], &mut Stream),
         group: &Group,
@@ -25,9 +27,10 @@ impl Draft<'_> {
         consumer: &Consumer,
     ) {
         let stored = stream.consumer(group, name).filter(|it| it.active_ms == consumer.active_ms);
-        let is_noted = self.source.sightings().zip(stored).is_some_and(|(sightings, stored)| {
-            sightings.note(sightings.place((self.db(), key), &stored), consumer.seen_ms)
-        });
+        let is_noted =
+            self.source.last_seen_times().zip(stored).is_some_and(|(sightings, stored)| {
+                sightings.record(sightings.entry_key((self.db(), key), &stored), consumer.seen_ms)
+            });
         if !is_noted {
             stream.store_consumer(group, name, consumer);
         }

@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 
 use super::budget::BYTES_PER_ITEM;
-use super::changes::{Changed, Item};
+use super::changes::{ChangedItem, Item};
 use super::effects::{Edit, Effect};
 use super::flushes::OwnedFlushes;
 use super::items::{Draft, is_lock};
@@ -26,11 +26,11 @@ impl Draft<'_> {
     /// Fails for databases 16 and above if a server or the client's node runs a release that does
     /// not support them.
     #[inline]
-    pub fn reach(&self, db: u8) -> Result<Db, Reply> {
+    pub fn checked_db(&self, db: u8) -> Result<Db, Reply> {
         if db < FIRST_HIGH_DB || self.has_high_databases() {
             return Ok(db.into());
         }
-        Err(Reply::fixed_error(
+        Err(Reply::static_error(
             "STORELIMIT the databases from 16 on need the new release on all nodes, not executed: \
              finish the upgrade",
         ))
@@ -43,7 +43,7 @@ impl Draft<'_> {
     /// outdated if nothing has been written since an upgrade. A read is therefore also allowed if
     /// every server's release supports these databases.
     pub(crate) fn has_high_databases(&self) -> bool {
-        self.origin >= HIGH_DATABASES
+        self.client_node_format >= HIGH_DATABASES
             && (self.version() >= HIGH_DATABASES
                 || !(self.is_logged || self.facts().has_server_without_high_databases))
     }
@@ -65,7 +65,7 @@ impl Draft<'_> {
         self.flushes.insert(db);
         self.charge(self.unapplied_keys(db) * BYTES_PER_ITEM / 8);
         for ((_, key), changed) in self.changed.iter_mut().filter(|((of, _), _)| *of == db) {
-            changed.take_if(|Changed { item, .. }| {
+            changed.take_if(|ChangedItem { item, .. }| {
                 let deadline_ms = item.expires_ms.map_or(0, |_| 1);
                 !is_lock((db, key), item.item_type, item.string(), deadline_ms)
             });
@@ -74,7 +74,7 @@ impl Draft<'_> {
             // lock through its new deadline or through a swap, assign a token so that the entire
             // item is logged again.
             let origin = self.numbering.origin(db, key);
-            if let Some(Changed { token: token @ 0, .. }) = changed
+            if let Some(ChangedItem { token: token @ 0, .. }) = changed
                 && self.source.get(origin, key).is_some_and(|it| it.deadline_ms == 0 || origin != 0)
             {
                 self.tokens += 1;
@@ -127,12 +127,12 @@ impl Draft<'_> {
 const SMALL_ITEMS: u64 = 100;
 const SMALL_BYTES: u64 = 1024 * 1024;
 
-const LOCK_CHANGED: Reply = Reply::fixed_error(
+const LOCK_CHANGED: Reply = Reply::static_error(
     "STORELIMIT the transaction changes a lock of `client lock` before SWAPDB, not executed: send \
      the two separately",
 );
 
-const LOCK_IN_THE_WAY: Reply = Reply::fixed_error(
+const LOCK_KEY_CONFLICT: Reply = Reply::static_error(
     "STORELIMIT a lock of `client lock` stays in database 0, and the other database has the same \
      key, not executed: rename that key",
 );
@@ -161,7 +161,7 @@ impl Draft<'_> {
     /// Swaps two databases by exchanging their numbers, and updates the flushes and changes made so
     /// far to use the new numbers.
     fn renumber(&mut self, both: [Db; 2]) -> Result<(), Reply> {
-        let step = Swap::NONE.then(both);
+        let step = Swap::NONE.followed_by(both);
         let step = step.view();
         let new = || Box::new(Swapped { swap: OwnedSwap::default(), locks: self.source.locks() });
         let locks = self.numbering.0.get_or_insert_with(new).locks.len();
@@ -170,7 +170,7 @@ impl Draft<'_> {
             self.check_locks(step.origin(0))?;
         }
         let Some(swapped) = &mut self.numbering.0 else { unreachable!("initialized above") };
-        swapped.swap = swapped.swap.view().then(both);
+        swapped.swap = swapped.swap.view().followed_by(both);
         // The next scan rebuilds the index so that it includes the locks.
         self.scan_index = None;
         self.flushes = step.origins(self.flushes.view());
@@ -195,11 +195,12 @@ impl Draft<'_> {
                 return Err(LOCK_CHANGED);
             }
             if self.change_of(other, key).is_some() || self.in_source(other, key).is_some() {
-                return Err(LOCK_IN_THE_WAY);
+                return Err(LOCK_KEY_CONFLICT);
             }
         }
         let mut changed = self.changed.iter();
-        let has_new = changed.any(|((db, key), it)| it.iter().any(|it| stays(*db, key, &it.item)));
+        let has_new =
+            changed.any(|((db, key), it)| it.iter().any(|it| is_lock_item(*db, key, &it.item)));
         if has_new { Err(LOCK_CHANGED) } else { Ok(()) }
     }
 
@@ -241,12 +242,13 @@ impl Draft<'_> {
             (cursor, _) = self.scan(cursor, &mut |key, _| keys.push(Bytes::copy_from_slice(key)));
             self.spend(0)?;
             for key in keys {
-                let Some(item) = self.peek(&key).filter(|it| !stays(self.db(), &key, it)) else {
+                let Some(item) = self.peek(&key).filter(|it| !is_lock_item(self.db(), &key, it))
+                else {
                     continue;
                 };
                 let replaced = if to == 0 { self.within(to, |it| it.peek(&key)) } else { None };
-                if replaced.is_some_and(|it| stays(to, &key, &it)) {
-                    return Err(LOCK_IN_THE_WAY);
+                if replaced.is_some_and(|it| is_lock_item(to, &key, &it)) {
+                    return Err(LOCK_KEY_CONFLICT);
                 }
                 items.push((key, item));
             }
@@ -258,6 +260,6 @@ impl Draft<'_> {
 }
 
 /// Returns whether `item` is a lock, which stays in database 0 during a swap.
-fn stays(db: Db, key: &[u8], item: &Item) -> bool {
+fn is_lock_item(db: Db, key: &[u8], item: &Item) -> bool {
     is_lock((db, key), item.item_type, item.string(), item.expires_ms.is_some().into())
 }

@@ -216,12 +216,12 @@ impl<'a> Effects<'a> {
     /// Returns whether the effects flush or swap databases, and so change items that they do not
     /// name.
     #[inline]
-    pub fn change_databases(&self) -> bool {
+    pub fn flushes_or_swaps(&self) -> bool {
         !self.flushes.is_empty() || self.changes.first() == Some(&7)
     }
 
     /// Returns an iterator over the changes and their encoded lengths.
-    pub fn sized(&self) -> impl Iterator<Item = (Effect<'a>, usize)> + use<'a> {
+    pub fn iter_with_sizes(&self) -> impl Iterator<Item = (Effect<'a>, usize)> + use<'a> {
         let mut changes = self.changes;
         std::iter::from_fn(move || {
             let before = changes.len();
@@ -244,7 +244,7 @@ impl<'a> Effects<'a> {
 
     /// Appends the encoded effects to `out`.
     pub fn encode(&self, out: &mut impl BufMut) {
-        put_fields::<{ OTHER_FIELDS_BYTES + Flushes::MOST_BYTES }>(out, |out| {
+        put_fields::<{ OTHER_FIELDS_BYTES + Flushes::MAX_BYTES }>(out, |out| {
             out.put_u8(u8::from(self.guard.is_some()));
             self.guard.into_iter().for_each(|guard| out.put_u64_le(guard));
             self.flushes.encode(out);

@@ -19,7 +19,7 @@ impl<'a> Flushes<'a> {
     /// The empty set.
     pub const NONE: Self = Flushes(&[]);
 
-    pub(super) const MOST_BYTES: usize = ALL_DATABASES.div_ceil(BITS) as usize;
+    pub(super) const MAX_BYTES: usize = ALL_DATABASES.div_ceil(BITS) as usize;
 
     /// Returns whether the set contains no databases.
     #[inline]
@@ -65,7 +65,7 @@ impl<'a> Flushes<'a> {
             *input = rest;
             return Some(Flushes::NONE);
         }
-        let last = input.iter().take(Self::MOST_BYTES).position(|bits| bits & CONTINUES == 0)?;
+        let last = input.iter().take(Self::MAX_BYTES).position(|bits| bits & CONTINUES == 0)?;
         let flushes = Flushes(input.split_off(..=last)?);
         (flushes.slots().last()? < ALL_DATABASES).then_some(flushes)
     }

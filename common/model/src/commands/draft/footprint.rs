@@ -50,14 +50,14 @@ impl Footprint {
 
     /// Adds a key that was read.
     pub fn add_read(&mut self, key: &[u8]) {
-        if self.admits(key) {
+        if self.check_capacity(key) {
             put_bytes(key, &mut self.read);
         }
     }
 
     /// Adds a key that was changed.
     pub fn add_changed(&mut self, key: &[u8]) {
-        if self.admits(key) {
+        if self.check_capacity(key) {
             put_bytes(key, &mut self.changed);
         }
     }
@@ -72,13 +72,13 @@ impl Footprint {
     }
 
     /// Returns whether `key` may be added. Marks the footprint as partial if the key does not fit.
-    fn admits(&mut self, key: &[u8]) -> bool {
+    fn check_capacity(&mut self, key: &[u8]) -> bool {
         self.is_partial |= self.read.len() + self.changed.len() + key.len() > MAX_KEYS_BYTES;
         !self.is_partial
     }
 
     /// Wraps `reply` in the array `[footprint, reply]`.
-    pub fn around(&self, reply: Reply) -> Reply {
+    pub fn wrap_reply(&self, reply: Reply) -> Reply {
         let mut encoded = Vec::with_capacity(20 + self.read.len() + self.changed.len());
         put_number(self.index, &mut encoded);
         encoded.push(u8::from(self.flushes) | u8::from(self.is_partial) << 1);

@@ -16,7 +16,7 @@
 use collections::packing::{put_bytes, put_number, take_bytes, take_length};
 
 /// A difference shorter than this is not searched for unchanged parts.
-const SEARCHED_FROM: usize = 256;
+const MIN_SPLIT_BYTES: usize = 256;
 
 /// The maximum length of the sample of the new value that is searched for in the old value to find
 /// an unchanged part. The sample is longer than any value in a packed hash. Many fields may have
@@ -83,7 +83,7 @@ impl<'a> Iterator for Hunks<'a> {
 
 /// Applies `hunks` to `old`, and returns the new value.
 pub(super) fn apply<'a>(hunks: impl Iterator<Item = Hunk<'a>>, old: &[u8]) -> Vec<u8> {
-    let mut new = Vec::with_capacity(old.len() + SEARCHED_FROM);
+    let mut new = Vec::with_capacity(old.len() + MIN_SPLIT_BYTES);
     let mut rest = old;
     for Hunk { front, back, middle } in hunks {
         new.extend_from_slice(&rest[..front.saturating_sub(new.len()).min(rest.len())]);
@@ -97,7 +97,7 @@ pub(super) fn apply<'a>(hunks: impl Iterator<Item = Hunk<'a>>, old: &[u8]) -> Ve
 /// Splits `only`, a single hunk that covers the entire change to `old`, around the unchanged parts
 /// inside it. Returns `None` if the hunk is too short to be worth splitting.
 pub(super) fn split<'a>(only: Hunk<'a>, old: &[u8]) -> Option<Vec<Hunk<'a>>> {
-    (only.middle.len() >= SEARCHED_FROM).then(|| {
+    (only.middle.len() >= MIN_SPLIT_BYTES).then(|| {
         let mut hunks = Vec::new();
         split_into(only, &old[only.front..old.len() - only.back], MAX_SPLIT_DEPTH, &mut hunks);
         hunks
@@ -114,14 +114,14 @@ fn split_into<'a>(hunk: Hunk<'a>, replaced: &[u8], depth_left: u32, hunks: &mut 
     let length = ANCHOR_BYTES.min(middle.len() / 4);
     let find = |at: usize| Some((memchr::memmem::find(replaced, &middle[at..at + length])?, at));
     let mut anchors = [2, 1, 3].into_iter().map(|quarters| middle.len() / 4 * quarters);
-    let may_split = depth_left > 0 && middle.len() >= SEARCHED_FROM;
+    let may_split = depth_left > 0 && middle.len() >= MIN_SPLIT_BYTES;
     let Some((old_at, new_at)) = may_split.then(|| anchors.find_map(find)).flatten() else {
         return hunks.push(hunk);
     };
 
     // Extend the match in both directions, and split what remains on either side of it.
-    let before = equal_back(&replaced[..old_at], &middle[..new_at]);
-    let after = equal_front(&replaced[old_at..], &middle[new_at..]);
+    let before = common_suffix(&replaced[..old_at], &middle[..new_at]);
+    let after = common_prefix(&replaced[old_at..], &middle[new_at..]);
     let old_start = old_at - before;
     let new_end = new_at + after;
     let first =
@@ -132,31 +132,40 @@ fn split_into<'a>(hunk: Hunk<'a>, replaced: &[u8], depth_left: u32, hunks: &mut 
 }
 
 /// Values are compared in pieces of this many bytes, which is much faster than byte by byte.
-const PIECE: usize = 64;
+const COMPARE_BLOCK_BYTES: usize = 64;
 
 /// Returns the length of the common prefix of both values, and of the common suffix of the
 /// remainder. Both are rounded down to a multiple of 64 bytes.
-pub fn equal_ends(old: &[u8], new: &[u8]) -> (usize, usize) {
-    let front = equal_front_pieces(old, new);
-    (front, equal_back_pieces(&old[front..], &new[front..]))
+pub fn common_ends(old: &[u8], new: &[u8]) -> (usize, usize) {
+    let front = common_prefix_blocks(old, new);
+    (front, common_suffix_blocks(&old[front..], &new[front..]))
 }
 
-fn equal_front_pieces(old: &[u8], new: &[u8]) -> usize {
-    PIECE * old.chunks_exact(PIECE).zip(new.chunks_exact(PIECE)).take_while(|(a, b)| a == b).count()
+fn common_prefix_blocks(old: &[u8], new: &[u8]) -> usize {
+    COMPARE_BLOCK_BYTES
+        * old
+            .chunks_exact(COMPARE_BLOCK_BYTES)
+            .zip(new.chunks_exact(COMPARE_BLOCK_BYTES))
+            .take_while(|(a, b)| a == b)
+            .count()
 }
 
-fn equal_back_pieces(old: &[u8], new: &[u8]) -> usize {
-    PIECE
-        * old.rchunks_exact(PIECE).zip(new.rchunks_exact(PIECE)).take_while(|(a, b)| a == b).count()
+fn common_suffix_blocks(old: &[u8], new: &[u8]) -> usize {
+    COMPARE_BLOCK_BYTES
+        * old
+            .rchunks_exact(COMPARE_BLOCK_BYTES)
+            .zip(new.rchunks_exact(COMPARE_BLOCK_BYTES))
+            .take_while(|(a, b)| a == b)
+            .count()
 }
 
-fn equal_front(old: &[u8], new: &[u8]) -> usize {
-    let pieces = equal_front_pieces(old, new);
+fn common_prefix(old: &[u8], new: &[u8]) -> usize {
+    let pieces = common_prefix_blocks(old, new);
     pieces + old[pieces..].iter().zip(&new[pieces..]).take_while(|(a, b)| a == b).count()
 }
 
-fn equal_back(old: &[u8], new: &[u8]) -> usize {
-    let pieces = equal_back_pieces(old, new);
+fn common_suffix(old: &[u8], new: &[u8]) -> usize {
+    let pieces = common_suffix_blocks(old, new);
     pieces + old.iter().rev().zip(new.iter().rev()).skip(pieces).take_while(|(a, b)| a == b).count()
 }
 
@@ -180,7 +189,7 @@ mod tests {
                 let at = at % new.len();
                 new.splice(at..new.len().min(at + removed), inserted.iter().copied());
             }
-            let (front, back) = equal_ends(&old, &new);
+            let (front, back) = common_ends(&old, &new);
             let only = Hunk { front, back, middle: &new[front..new.len() - back] };
             let mut encoded = Vec::new();
             split(only, &old).unwrap_or(vec![only]).iter().for_each(|hunk| hunk.encode(&mut encoded));
@@ -189,7 +198,7 @@ mod tests {
             let one_by_one = hunks.fold(old, |value, hunk| apply([hunk].into_iter(), &value));
             prop_assert_eq!(&one_by_one, &new);
             prop_assert_eq!(hunks.last().unwrap().result_bytes(), new.len());
-            prop_assert!(is_repetitive || encoded.len() <= 8 + SEARCHED_FROM * edits.len());
+            prop_assert!(is_repetitive || encoded.len() <= 8 + MIN_SPLIT_BYTES * edits.len());
         }
     }
 }

@@ -28,7 +28,7 @@ pub struct RunningFunction {
 
 impl KillSwitch {
     /// Aborts the script with `error`, unless an error has already been set.
-    pub fn turn_on(&self, error: Reply) {
+    pub fn trigger(&self, error: Reply) {
         _ = self.0.error.set(error);
     }
 
@@ -39,7 +39,7 @@ impl KillSwitch {
     }
 
     /// Records what is about to run, so that `function` can report it.
-    pub fn show(&self, purpose: Purpose<'_>) {
+    pub fn set_running(&self, purpose: Purpose<'_>) {
         *self.0.function.lock().unwrap_or_else(PoisonError::into_inner) = match purpose {
             Purpose::Call { command, began_ms, .. } => {
                 Some(RunningFunction { command: command.into(), began_ms })
@@ -95,7 +95,7 @@ pub struct Aborted(pub Reply);
 
 /// A callback that runs one command for a script. It receives the command's name and arguments, and
 /// whether the script has selected RESP3.
-pub type Call<'a> = dyn FnMut(&[Bytes], bool) -> Result<Reply, Aborted> + 'a;
+pub type CommandCallback<'a> = dyn FnMut(&[Bytes], bool) -> Result<Reply, Aborted> + 'a;
 
 /// Runs scripts. All scripts in a transaction share a single time limit.
 pub trait Interpreter {
@@ -110,7 +110,8 @@ pub trait Interpreter {
     ///
     /// # Errors
     /// Fails if the script or `call` exceeds a limit. The script cannot catch this error.
-    fn run(&mut self, script: Script<'_>, call: &mut Call<'_>) -> Result<Reply, Aborted>;
+    fn run(&mut self, script: Script<'_>, call: &mut CommandCallback<'_>)
+    -> Result<Reply, Aborted>;
 
     /// Returns whether any script in the current transaction has exceeded a limit, including during
     /// compilation.

@@ -7,10 +7,10 @@
 
 use bytes::Bytes;
 use collections::types::{FieldDeadlines, Set, StringView};
-use collections::{Journaled, LEAF_BYTES};
+use collections::{Journaled, MAX_LEAF_BYTES};
 
 use super::budget::{BYTES_PER_ITEM, Budget};
-use super::changes::{Changed, Changes, Encoder, Item, deadline_after};
+use super::changes::{ChangedItem, Changes, Encoder, Item, deadline_after};
 use super::flushes::OwnedFlushes;
 use super::footprint::Footprint;
 use super::interpreter::Aborted;
@@ -20,8 +20,8 @@ use super::reply::{REPLY_TOO_LARGE, Reply};
 use super::scan_index::ScanIndex;
 use super::scope::Scope;
 use super::script_calls::ScriptCalls;
-use super::source::{HistorySummary, Learned, Source, Stored};
-use crate::limits::{MAX_ELEMENT_BYTES, MAX_STRING_BYTES, Sizes, max_key_bytes};
+use super::source::{HistorySummary, Observed, Source, StoredItem};
+use crate::limits::{MAX_ELEMENT_BYTES, MAX_STRING_BYTES, SizeLimits, max_key_bytes};
 use crate::operation::{Db, ItemType, ItemView, Stamp};
 use crate::settings::{Class, ClusterSettings, KeyspaceEvents};
 use crate::version::{COLLECTIONS, HUNKS, INTEGER_SETS, NEWEST};
@@ -33,7 +33,7 @@ const CHANGE_BYTES: usize = 192;
 /// same time.
 const BYTES_PER_PART: usize = 128;
 
-const TOO_MUCH_WORK: Reply = Reply::fixed_error(
+const TOO_MUCH_WORK: Reply = Reply::static_error(
     "STORELIMIT the transaction or script reads or writes too much, not executed: split it",
 );
 
@@ -76,16 +76,16 @@ pub struct Draft<'a> {
     /// Whether the transaction gets a log entry.
     pub(crate) is_logged: bool,
     /// The newest format that the client's node supports.
-    pub(crate) origin: u32,
+    pub(crate) client_node_format: u32,
     /// Whether the transaction has run a command that the memory limit may reject.
-    pub(crate) needs_room: bool,
+    pub(crate) needs_memory: bool,
     /// Whether the memory limit rejected an earlier run of the transaction.
-    pub(crate) is_full: bool,
+    pub(crate) was_out_of_memory: bool,
     /// Set if the client tracks the keys that it reads.
     pub(crate) footprint: Option<Box<Footprint>>,
     /// Set if the client's node has a `MONITOR` client.
     pub(crate) calls: Option<Box<ScriptCalls>>,
-    pub(crate) learned: Learned,
+    pub(crate) learned: Observed,
 }
 
 impl<'a> Draft<'a> {
@@ -120,12 +120,12 @@ impl<'a> Draft<'a> {
             peeks: false,
             is_in_script: false,
             is_logged: false,
-            origin: NEWEST,
-            needs_room: false,
-            is_full: false,
+            client_node_format: NEWEST,
+            needs_memory: false,
+            was_out_of_memory: false,
             footprint: None,
             calls: None,
-            learned: Learned::default(),
+            learned: Observed::default(),
         }
     }
 
@@ -172,8 +172,8 @@ impl<'a> Draft<'a> {
 
     /// Returns the size limits that apply to the client.
     #[inline]
-    pub fn sizes(&self) -> Sizes {
-        Sizes::of(self.max_value_bytes, self.now.version)
+    pub fn sizes(&self) -> SizeLimits {
+        SizeLimits::new(self.max_value_bytes, self.now.version)
     }
 
     /// Returns the resource limits of this run.
@@ -216,7 +216,7 @@ impl<'a> Draft<'a> {
 
     /// Returns the item at `key`.
     pub fn get(&mut self, key: &Bytes) -> Option<Item> {
-        self.with_token(key).map(|(item, _)| item)
+        self.get_with_token(key).map(|(item, _)| item)
     }
 
     /// Like [`Draft::get`], but also counts a keyspace hit or miss. Used by commands that return
@@ -239,7 +239,7 @@ impl<'a> Draft<'a> {
     }
 
     /// Returns the item at `key` and its CAS token.
-    pub fn with_token(&mut self, key: &Bytes) -> Option<(Item, u64)> {
+    pub fn get_with_token(&mut self, key: &Bytes) -> Option<(Item, u64)> {
         self.has_read = true;
         self.charge(BYTES_PER_ITEM);
         let Some(changed) = self.change_of(self.db, key) else {
@@ -252,7 +252,7 @@ impl<'a> Draft<'a> {
             let cas = stored.cas;
             return Some((self.item_of(key, stored), cas));
         };
-        let Changed { item, token } = changed?.clone();
+        let ChangedItem { item, token } = changed?.clone();
         let cas = match token {
             0 => self.in_source(self.db, key)?.cas,
             _ => self.source.cas_counter() + u64::from(token),
@@ -293,14 +293,14 @@ impl<'a> Draft<'a> {
     pub fn set_expiry(&mut self, key: &Bytes, expires_ms: Option<i64>) -> bool {
         let Some(item) = self.get(key) else { return false };
         if item.field_deadlines().is_some() {
-            self.charge(LEAF_BYTES);
+            self.charge(MAX_LEAF_BYTES);
             self.change_contents(key, Item { expires_ms, ..item });
             return true;
         }
         // Charge for the value, because every server stores the item again.
         self.charge(item.value.len());
         let token = self.change_of(self.db, key).flatten().map_or(0, |changed| changed.token);
-        self.change(key, Some(Changed { item: Item { expires_ms, ..item }, token }));
+        self.change(key, Some(ChangedItem { item: Item { expires_ms, ..item }, token }));
         true
     }
 
@@ -324,7 +324,7 @@ impl<'a> Draft<'a> {
     pub fn history(&mut self, prefix: &[u8]) -> HistorySummary {
         self.has_read = true;
         self.charge(self.source.history_bytes());
-        match self.within_limits() {
+        match self.check_limits() {
             Ok(()) => self.source.history(self.client_db(), prefix),
             Err(_) => HistorySummary::default(),
         }
@@ -332,7 +332,7 @@ impl<'a> Draft<'a> {
 
     /// Records a command called by a script, if the client's node has a `MONITOR` client.
     #[inline]
-    pub(crate) fn note_call(&mut self, args: &[Bytes]) {
+    pub(crate) fn record_script_call(&mut self, args: &[Bytes]) {
         if let Some(calls) = &mut self.calls
             && let Ok(db) = u8::try_from(self.db)
         {
@@ -360,7 +360,7 @@ impl<'a> Draft<'a> {
     /// Fails as [`Draft::step`] does.
     pub fn spend(&mut self, bytes: usize) -> Result<(), Reply> {
         self.charge(bytes);
-        self.within_limits().map_err(|Aborted(error)| error)
+        self.check_limits().map_err(|Aborted(error)| error)
     }
 
     /// Copies `bytes` into a bulk string for the reply, charging the budget before allocating.
@@ -386,7 +386,7 @@ impl<'a> Draft<'a> {
     ///
     /// # Errors
     /// Fails as [`Draft::step`] does.
-    pub fn expect_parts(&mut self, count: usize) -> Result<(), Reply> {
+    pub fn check_reply_elements(&mut self, count: usize) -> Result<(), Reply> {
         let bytes = count.saturating_mul(Reply::Nil.bytes());
         if bytes > self.budget.reply_bytes {
             self.reply_bytes = bytes;
@@ -404,7 +404,7 @@ impl<'a> Draft<'a> {
     ///
     /// # Errors
     /// Fails if the budget is exceeded.
-    pub fn within_limits(&self) -> Result<(), Aborted> {
+    pub fn check_limits(&self) -> Result<(), Aborted> {
         let is_within = self.work_bytes <= self.budget.work_bytes
             && self.changed_bytes <= self.budget.draft_bytes;
         match is_within {
@@ -424,7 +424,7 @@ impl<'a> Draft<'a> {
             flushes: self.flushes.view(),
             offset_ms: self.now.offset_ms,
             max_bytes: self.budget.effects_bytes,
-            most_flat_bytes: self.most_flat_bytes(),
+            max_flat_bytes: self.max_unchunked_bytes(),
             has_hunks: self.version() >= HUNKS,
             old_value,
         };
@@ -446,23 +446,23 @@ impl<'a> Draft<'a> {
 
     /// Returns the item from the source, even if this transaction has flushed it.
     #[inline]
-    pub(super) fn in_source(&self, db: Db, key: &[u8]) -> Option<Stored> {
+    pub(super) fn in_source(&self, db: Db, key: &[u8]) -> Option<StoredItem> {
         self.source.get(self.numbering.origin(db, key), key)
     }
 
     /// Returns the item from the source, unless this transaction has flushed it.
-    pub(super) fn stored(&self, db: Db, key: &[u8]) -> Option<Stored> {
+    pub(super) fn stored(&self, db: Db, key: &[u8]) -> Option<StoredItem> {
         self.in_source(db, key).filter(|stored| self.survives_flush(db, key, stored))
     }
 
-    fn survives_flush(&self, db: Db, key: &[u8], it: &Stored) -> bool {
+    fn survives_flush(&self, db: Db, key: &[u8], it: &StoredItem) -> bool {
         let place = || (self.numbering.origin(db, key), key);
         !self.is_flushed(db) || is_lock(place(), it.item_type, it.string(), it.deadline_ms)
     }
 
     /// Returns this transaction's change to an item: `None` if the item is unchanged, and
     /// `Some(None)` if it was removed.
-    pub(super) fn change_of(&self, db: Db, key: &Bytes) -> Option<Option<&Changed>> {
+    pub(super) fn change_of(&self, db: Db, key: &Bytes) -> Option<Option<&ChangedItem>> {
         if self.changed.is_empty() {
             return None;
         }
@@ -471,16 +471,16 @@ impl<'a> Draft<'a> {
 
     #[inline]
     pub(super) fn change_contents(&mut self, key: &Bytes, item: Item) {
-        let item = item.keeping_own_deadline(self.now.offset_ms);
+        let item = item.with_own_deadline_recorded(self.now.offset_ms);
         self.tokens += 1;
-        self.change(key, Some(Changed { item, token: self.tokens }));
+        self.change(key, Some(ChangedItem { item, token: self.tokens }));
     }
 
     /// Records a change to `key`. `None`, or an item that has already expired, removes the key.
-    fn change(&mut self, key: &Bytes, new: Option<Changed>) {
+    fn change(&mut self, key: &Bytes, new: Option<ChangedItem>) {
         let now_ms = self.now_ms();
         let new = new.filter(|new| new.item.expires_ms.is_none_or(|at| at >= now_ms));
-        let bytes = |it: &Option<Changed>| {
+        let bytes = |it: &Option<ChangedItem>| {
             CHANGE_BYTES + key.len() + it.as_ref().map_or(0, |it| it.item.changed_bytes())
         };
         self.changed_bytes += bytes(&new);
@@ -493,9 +493,9 @@ impl<'a> Draft<'a> {
     }
 
     #[inline]
-    fn item_of(&self, key: &Bytes, stored: Stored) -> Item {
+    fn item_of(&self, key: &Bytes, stored: StoredItem) -> Item {
         let own_ms = stored.field_deadlines().map_or(stored.deadline_ms, FieldDeadlines::item_ms);
-        let Stored { item_type, value, tree, flags, .. } = stored;
+        let StoredItem { item_type, value, tree, flags, .. } = stored;
         let tree = tree.map(|tree| Box::new(Journaled::new(*tree, Some((self.db, key.clone())))));
         Item { item_type, value, tree, flags, expires_ms: self.last_ms_before(own_ms) }
     }
@@ -521,7 +521,7 @@ pub(super) fn is_lock(
 /// As in Redis, this error fails only the command that would create the oversized string, not the
 /// entire transaction.
 const TOO_LONG_FOR_REDIS: Reply =
-    Reply::fixed_error("ERR string exceeds maximum allowed size (proto-max-bulk-len)");
+    Reply::static_error("ERR string exceeds maximum allowed size (proto-max-bulk-len)");
 
 impl Draft<'_> {
     /// Returns the configured maximum item size.
@@ -552,7 +552,7 @@ impl Draft<'_> {
             Err(if value_bytes > MAX_STRING_BYTES {
                 TOO_LONG_FOR_REDIS
             } else {
-                longer_than(self.max_string_bytes())
+                too_long_error(self.max_string_bytes())
             })
         } else {
             Ok(())
@@ -566,7 +566,7 @@ impl Draft<'_> {
     pub fn check_elements(&self, args: &[impl AsRef<[u8]>]) -> Result<(), Reply> {
         let limit = self.max_element_bytes();
         if args.iter().any(|it| it.as_ref().len() > limit) {
-            Err(longer_than(limit))
+            Err(too_long_error(limit))
         } else {
             Ok(())
         }
@@ -574,9 +574,9 @@ impl Draft<'_> {
 }
 
 /// Returns the error for a value longer than `limit`, which is one of the limits in
-/// [`Sizes`](crate::limits::Sizes).
+/// [`SizeLimits`](crate::limits::Sizes).
 #[cold]
-pub fn longer_than(limit: usize) -> Reply {
+pub fn too_long_error(limit: usize) -> Reply {
     Reply::error(match limit {
         MAX_STRING_BYTES => {
             "STORELIMIT string exceeds maximum allowed size (proto-max-bulk-len)".into()

@@ -35,13 +35,13 @@ impl Draft<'_> {
 /// Returns whether a user restricted to `prefix` may receive a message. The channel must start with
 /// the prefix, or the message must be a keyspace notification about a key that does.
 #[inline]
-pub fn may_hear(prefix: &[u8], channel: &[u8], payload: &[u8]) -> bool {
+pub fn may_receive(prefix: &[u8], channel: &[u8], payload: &[u8]) -> bool {
     prefix.is_empty() || subject(channel, payload).starts_with(prefix)
 }
 
 /// Returns whether a user restricted to `prefix` may receive at least some messages on `channel`.
 pub fn may_subscribe(prefix: &[u8], channel: &[u8]) -> bool {
-    may_hear(prefix, channel, prefix)
+    may_receive(prefix, channel, prefix)
 }
 
 /// Returns the name against which permission to receive a message is checked: the key for a
@@ -98,7 +98,7 @@ impl Draft<'_> {
     /// # Errors
     /// Fails as [`Draft::put`] does.
     #[inline]
-    pub fn put_as(&mut self, event: &str, key: &Bytes, item: Item) -> Result<(), Reply> {
+    pub fn put_and_notify(&mut self, event: &str, key: &Bytes, item: Item) -> Result<(), Reply> {
         let item_type = item.item_type;
         self.put(key, item).map(|()| self.notify(item_type.into(), event, key))
     }

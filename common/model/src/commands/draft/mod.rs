@@ -52,18 +52,20 @@ pub use changes::Item;
 pub use effects::{Base, Edit, Effect, Effects, Put, Spliced};
 pub use flushes::{Flushes, OwnedFlushes};
 pub use footprint::Footprint;
-pub use hunks::{Hunk, Hunks, equal_ends};
-pub use interpreter::{Aborted, Call, Interpreter, KillSwitch, Purpose, RunningFunction, Script};
-pub use items::{Draft, longer_than};
-pub use messages::{may_hear, may_subscribe, subject};
+pub use hunks::{Hunk, Hunks, common_ends};
+pub use interpreter::{
+    Aborted, CommandCallback, Interpreter, KillSwitch, Purpose, RunningFunction, Script,
+};
+pub use items::{Draft, too_long_error};
+pub use messages::{may_receive, may_subscribe, subject};
 pub use names::{CHANGES_PREFIX, check_stream_name};
 pub use numbering::{OwnedSwap, Swap};
-pub use open::Open;
-pub use reply::{Answer, OUT_OF_MEMORY, REPLY_TOO_LARGE, Reply, WRONG_TYPE};
+pub use open::OpenCollection;
+pub use reply::{CommandResult, OUT_OF_MEMORY, REPLY_TOO_LARGE, Reply, WRONG_TYPE};
 pub use scope::Scope;
 pub use script_calls::ScriptCalls;
-pub use sightings::Sightings;
+pub use sightings::LastSeenTimes;
 pub use source::{
-    Backlog, Baseline, DumpStatus, Facts, Features, HistorySummary, HotKey, HotKeys, Measured,
-    Saves, Size, Source, Stored, Upkeep,
+    Backlog, Baseline, DumpStatus, Features, HistorySummary, HotKey, HotKeys, MaintenanceStats,
+    QueueMeasurement, Saves, ServerInfo, Size, Source, StoredItem,
 };

@@ -10,7 +10,7 @@ pub const CHANGES_PREFIX: &[u8] = b"changes:";
 /// # Errors
 /// Fails if the key is reserved for change streams.
 pub fn check_stream_name(key: &[u8]) -> Result<(), Reply> {
-    const RESERVED: Reply = Reply::fixed_error(
+    const RESERVED: Reply = Reply::static_error(
         "STORELIMIT a stream named changes:PREFIX tells of the store's changes, and takes only XREAD and \
          XINFO STREAM without options: choose another name",
     );

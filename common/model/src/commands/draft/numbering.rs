@@ -30,7 +30,7 @@ impl<'a> Swap<'a> {
     }
 
     /// Returns this swap followed by a swap of the two given client databases.
-    pub fn then(self, [one, other]: [Db; 2]) -> OwnedSwap {
+    pub fn followed_by(self, [one, other]: [Db; 2]) -> OwnedSwap {
         let mut origins = self.0.to_vec();
         origins.extend((0..=u8::MAX).take(usize::from(one.max(other)) + 1).skip(origins.len()));
         origins.swap(one.into(), other.into());

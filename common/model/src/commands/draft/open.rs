@@ -10,7 +10,7 @@ use std::ops::{Deref, DerefMut};
 
 use bytes::Bytes;
 use collections::Collection;
-use collections::types::Type;
+use collections::types::CollectionType;
 
 use super::changes::Item;
 use super::items::Draft;
@@ -20,33 +20,33 @@ use crate::settings::Class;
 
 /// A working copy of a collection. Changes reach the draft only when the collection is saved.
 #[derive(Debug)]
-pub struct Open<T> {
+pub struct OpenCollection<T> {
     value: T,
     key: Bytes,
     /// The flags and expiry time of the existing item, or `None` if the key did not exist.
-    kept: Option<(u32, Option<i64>)>,
+    metadata: Option<(u32, Option<i64>)>,
 }
 
-impl<T: Type> Open<T> {
+impl<T: CollectionType> OpenCollection<T> {
     /// Checks the type of `item` and copies its collection, hiding the elements whose deadlines are
     /// at or before `passed_ms`.
-    fn of(key: &Bytes, item: Option<Item>, passed_ms: u64) -> Result<Self, Reply> {
+    fn from_item(key: &Bytes, item: Option<Item>, passed_ms: u64) -> Result<Self, Reply> {
         if item.as_ref().is_some_and(|item| item.item_type.code() != T::CODE) {
             return Err(WRONG_TYPE);
         }
-        let kept = item.as_ref().map(|item| (item.flags, item.expires_ms));
+        let metadata = item.as_ref().map(|item| (item.flags, item.expires_ms));
         let mut value = T::of(item.map_or_else(Collection::default, Item::into_collection));
         value.hide_expired(passed_ms);
-        Ok(Open { value, key: key.clone(), kept })
+        Ok(OpenCollection { value, key: key.clone(), metadata })
     }
 
     /// Returns whether the key existed when the collection was opened.
     pub fn exists(&self) -> bool {
-        self.kept.is_some()
+        self.metadata.is_some()
     }
 }
 
-impl<T> Deref for Open<T> {
+impl<T> Deref for OpenCollection<T> {
     type Target = T;
 
     fn deref(&self) -> &T {
@@ -54,7 +54,7 @@ impl<T> Deref for Open<T> {
     }
 }
 
-impl<T> DerefMut for Open<T> {
+impl<T> DerefMut for OpenCollection<T> {
     fn deref_mut(&mut self) -> &mut T {
         &mut self.value
     }
@@ -65,16 +65,19 @@ impl Draft<'_> {
     ///
     /// # Errors
     /// Fails if the item has a different type.
-    pub fn open<T: Type>(&mut self, key: &Bytes) -> Result<Open<T>, Reply> {
-        Open::of(key, self.get(key), self.passed_ms())
+    pub fn open<T: CollectionType>(&mut self, key: &Bytes) -> Result<OpenCollection<T>, Reply> {
+        OpenCollection::from_item(key, self.get(key), self.passed_ms())
     }
 
     /// Like [`Draft::open`], but also counts a keyspace hit or miss. Used by read-only commands.
     ///
     /// # Errors
     /// Fails if the item has a different type.
-    pub fn open_to_read<T: Type>(&mut self, key: &Bytes) -> Result<Open<T>, Reply> {
-        Open::of(key, self.read(key), self.passed_ms())
+    pub fn open_to_read<T: CollectionType>(
+        &mut self,
+        key: &Bytes,
+    ) -> Result<OpenCollection<T>, Reply> {
+        OpenCollection::from_item(key, self.read(key), self.passed_ms())
     }
 
     /// Stores a collection if it has changed, keeping its expiry time. A collection that has become
@@ -82,10 +85,10 @@ impl Draft<'_> {
     ///
     /// # Errors
     /// Fails as [`Draft::put`] does.
-    pub fn save<T: Type>(&mut self, open: Open<T>) -> Result<(), Reply> {
+    pub fn save<T: CollectionType>(&mut self, open: OpenCollection<T>) -> Result<(), Reply> {
         match open.value.into_collection() {
             unchanged if unchanged.work_bytes() == 0 => Ok(()),
-            changed => self.put_collection(&open.key, T::CODE, changed, open.kept),
+            changed => self.put_collection(&open.key, T::CODE, changed, open.metadata),
         }
     }
 
@@ -94,14 +97,18 @@ impl Draft<'_> {
     ///
     /// # Errors
     /// Fails as [`Draft::put`] does.
-    pub fn save_as<T: Type>(&mut self, event: &str, open: Open<T>) -> Result<(), Reply> {
+    pub fn save_and_notify<T: CollectionType>(
+        &mut self,
+        event: &str,
+        open: OpenCollection<T>,
+    ) -> Result<(), Reply> {
         let collection = open.value.into_collection();
         let is_empty = collection.is_empty();
-        if collection.work_bytes() == 0 || (is_empty && open.kept.is_none()) {
+        if collection.work_bytes() == 0 || (is_empty && open.metadata.is_none()) {
             return Ok(());
         }
-        self.put_collection(&open.key, T::CODE, collection, open.kept)?;
-        self.notify(type_of(T::CODE).into(), event, &open.key);
+        self.put_collection(&open.key, T::CODE, collection, open.metadata)?;
+        self.notify(item_type_of(T::CODE).into(), event, &open.key);
         if is_empty {
             self.notify(Class::Generic, "del", &open.key);
         }
@@ -113,14 +120,19 @@ impl Draft<'_> {
     ///
     /// # Errors
     /// Fails as [`Draft::put`] does.
-    pub fn replace<T: Type>(&mut self, event: &str, key: &Bytes, value: T) -> Result<(), Reply> {
+    pub fn replace<T: CollectionType>(
+        &mut self,
+        event: &str,
+        key: &Bytes,
+        value: T,
+    ) -> Result<(), Reply> {
         let collection = value.into_collection();
         if collection.is_empty() {
             self.delete(key);
             return Ok(());
         }
         self.put_collection(key, T::CODE, collection, None)?;
-        self.notify(type_of(T::CODE).into(), event, key);
+        self.notify(item_type_of(T::CODE).into(), event, key);
         Ok(())
     }
 
@@ -138,13 +150,13 @@ impl Draft<'_> {
             self.remove(key);
             return Ok(());
         }
-        let item_type = type_of(code);
+        let item_type = item_type_of(code);
         let (flags, expires_ms) = metadata.unwrap_or_default();
-        self.put(key, Item { flags, expires_ms, ..Item::of_collection(item_type, collection) })
+        self.put(key, Item { flags, expires_ms, ..Item::from_collection(item_type, collection) })
     }
 }
 
 #[inline]
-fn type_of(code: u8) -> ItemType {
+fn item_type_of(code: u8) -> ItemType {
     ItemType::of_code(code).expect("every collection type code maps to an ItemType")
 }

@@ -17,7 +17,7 @@ use crate::limits::MAX_REPLY_DEPTH;
 use collections::packing::{put_bytes, put_number, take_number};
 
 /// The result of a command: either its reply or its error reply.
-pub type Answer = Result<Reply, Reply>;
+pub type CommandResult = Result<Reply, Reply>;
 
 /// The reply to a command.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -51,21 +51,21 @@ pub enum Reply {
 
 /// The error for a transaction whose reply would be too large.
 pub const REPLY_TOO_LARGE: Reply =
-    Reply::fixed_error("STORELIMIT the reply is too large, not executed: ask for less at once");
+    Reply::static_error("STORELIMIT the reply is too large, not executed: ask for less at once");
 
 /// The error for a transaction whose effects would exceed the memory limit.
 pub const OUT_OF_MEMORY: Reply =
-    Reply::fixed_error("OOM command not allowed when used memory > 'maxmemory'.");
+    Reply::static_error("OOM command not allowed when used memory > 'maxmemory'.");
 
 /// The error for a command whose key holds an item of the wrong type.
 pub const WRONG_TYPE: Reply =
-    Reply::fixed_error("WRONGTYPE Operation against a key holding the wrong kind of value");
+    Reply::static_error("WRONGTYPE Operation against a key holding the wrong kind of value");
 
-/// See [`Reply::is_limit`].
+/// See [`Reply::is_limit_error`].
 const LIMIT_CODE: &[u8] = b"STORELIMIT ";
 
 /// The maximum number of bytes that a protocol adds to each element of a reply.
-const PART_BYTES: usize = 24;
+const ELEMENT_OVERHEAD_BYTES: usize = 24;
 
 impl Reply {
     /// The reply to most writes.
@@ -80,7 +80,7 @@ impl Reply {
     }
 
     /// Creates a [`Reply::Error`] from a static string.
-    pub const fn fixed_error(text: &'static str) -> Reply {
+    pub const fn static_error(text: &'static str) -> Reply {
         Reply::Error(Bytes::from_static(text.as_bytes()))
     }
 
@@ -103,7 +103,9 @@ impl Reply {
     }
 
     /// Creates a map from named fields.
-    pub(crate) fn named<N: AsRef<[u8]>>(fields: impl IntoIterator<Item = (N, Reply)>) -> Reply {
+    pub(crate) fn from_fields<N: AsRef<[u8]>>(
+        fields: impl IntoIterator<Item = (N, Reply)>,
+    ) -> Reply {
         Reply::Map(fields.into_iter().map(|(name, value)| (Reply::bulk(name), value)).collect())
     }
 
@@ -118,7 +120,7 @@ impl Reply {
     /// These errors use their own code, `STORELIMIT`, because phpredis does not raise an exception
     /// for `ERR`.
     #[inline]
-    pub fn is_limit(&self) -> bool {
+    pub fn is_limit_error(&self) -> bool {
         matches!(self, Reply::Error(text) if text.starts_with(LIMIT_CODE))
     }
 
@@ -132,7 +134,7 @@ impl Reply {
     /// Returns an upper bound on the reply's size in any encoding.
     #[inline]
     pub fn bytes(&self) -> usize {
-        PART_BYTES
+        ELEMENT_OVERHEAD_BYTES
             + match self {
                 Reply::Status(bytes)
                 | Reply::Error(bytes)
@@ -207,7 +209,7 @@ impl Reply {
     /// Like [`Reply::decode`], but shares values with the buffer instead of copying them, if the
     /// buffer supports that. Only values may span a boundary between the buffer's chunks.
     pub fn decode_shared(mut bytes: impl Buf) -> Option<Reply> {
-        take(&mut bytes, 0).filter(|_| !bytes.has_remaining())
+        decode_reply(&mut bytes, 0).filter(|_| !bytes.has_remaining())
     }
 }
 
@@ -217,7 +219,7 @@ fn total_bytes<'a>(parts: impl Iterator<Item = &'a Reply>) -> usize {
 }
 
 /// Decodes a varint, which must lie within the buffer's current chunk.
-fn number(input: &mut impl Buf) -> Option<u64> {
+fn decode_varint(input: &mut impl Buf) -> Option<u64> {
     let mut rest = input.chunk();
     let number = take_number(&mut rest)?;
     input.advance(input.chunk().len() - rest.len());
@@ -226,15 +228,16 @@ fn number(input: &mut impl Buf) -> Option<u64> {
 
 /// Decodes one reply that is nested in `depth` aggregates. Returns `None` if the input is malformed
 /// or nested too deeply.
-fn take<B: Buf>(input: &mut B, depth: usize) -> Option<Reply> {
+fn decode_reply<B: Buf>(input: &mut B, depth: usize) -> Option<Reply> {
     let bytes = |input: &mut B| {
-        let length = usize::try_from(number(input)?).ok()?;
+        let length = usize::try_from(decode_varint(input)?).ok()?;
         (length <= input.remaining()).then(|| input.copy_to_bytes(length))
     };
     // A transaction wraps the replies of its commands in up to three additional arrays.
-    let part = |input: &mut B| (depth < MAX_REPLY_DEPTH + 3).then(|| take(input, depth + 1))?;
+    let part =
+        |input: &mut B| (depth < MAX_REPLY_DEPTH + 3).then(|| decode_reply(input, depth + 1))?;
     let parts = |input: &mut B| -> Option<Vec<Reply>> {
-        (0..number(input)?).map(|_| part(input)).collect()
+        (0..decode_varint(input)?).map(|_| part(input)).collect()
     };
     Some(match input.try_get_u8().ok()? {
         0 => Reply::OK,
@@ -242,7 +245,7 @@ fn take<B: Buf>(input: &mut B, depth: usize) -> Option<Reply> {
         2 => Reply::NilArray,
         code @ (3 | 4) => Reply::Boolean(code == 4),
         5 => {
-            let number = number(input)?;
+            let number = decode_varint(input)?;
             Reply::Integer((number >> 1).cast_signed() ^ -(number & 1).cast_signed())
         }
         6 => Reply::Bulk(bytes(input)?),
@@ -253,7 +256,7 @@ fn take<B: Buf>(input: &mut B, depth: usize) -> Option<Reply> {
         11 => parts(input).map(Reply::Array)?,
         12 => parts(input).map(Reply::Set)?,
         13 => {
-            let pairs = (0..number(input)?).map(|_| Some((part(input)?, part(input)?)));
+            let pairs = (0..decode_varint(input)?).map(|_| Some((part(input)?, part(input)?)));
             Reply::Map(pairs.collect::<Option<_>>()?)
         }
         _ => return None,

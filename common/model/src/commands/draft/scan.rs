@@ -44,7 +44,7 @@ impl Draft<'_> {
 
         // Add the keys in the same cursor range that the scan of the source could not return.
         if let Some(index) = &self.scan_index {
-            for key in index.part(self.source.start_of(cursor), next) {
+            for key in index.keys_in_range(self.source.scan_start(cursor), next) {
                 examined += 1;
                 if !self.numbering.is_scanned(db, key) || self.in_source(db, key).is_none() {
                     visit_if_visible(key, current_type(key));

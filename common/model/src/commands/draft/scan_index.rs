@@ -27,7 +27,7 @@ impl ScanIndex {
 
     /// Returns the keys with cursors from `start` up to but excluding `next`. `next` is 0 for the
     /// last part.
-    pub(super) fn part(&self, start: u64, next: u64) -> impl Iterator<Item = &Bytes> {
+    pub(super) fn keys_in_range(&self, start: u64, next: u64) -> impl Iterator<Item = &Bytes> {
         let rest = self.0.range((start, Bytes::new())..);
         rest.take_while(move |(cursor, _)| next == 0 || *cursor < next).map(|(_, key)| key)
     }

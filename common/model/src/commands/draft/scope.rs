@@ -32,7 +32,7 @@ impl Scope {
 
     /// Returns the prefix of the keys that start with `prefix` and that the client may access, or
     /// `None` if there are no such keys.
-    pub fn narrow<'a>(&'a self, prefix: &'a [u8]) -> Option<&'a [u8]> {
+    pub fn narrow_prefix<'a>(&'a self, prefix: &'a [u8]) -> Option<&'a [u8]> {
         let own = &self.prefix[..];
         if own.starts_with(prefix) { Some(own) } else { prefix.starts_with(own).then_some(prefix) }
     }

@@ -20,7 +20,7 @@ const MAX_ARGUMENT_BYTES: usize = 1024;
 
 /// Recording stops once the calls reach this size, because they are part of the reply, which is
 /// stored in the log.
-const ENOUGH_BYTES: usize = 16 * 1024;
+const SOFT_LIMIT_BYTES: usize = 16 * 1024;
 
 /// The commands that a transaction's scripts have called, recorded for `MONITOR`.
 #[derive(Default, Debug)]
@@ -32,22 +32,22 @@ pub struct ScriptCalls {
 
 impl ScriptCalls {
     /// The marker at the start of the encoded calls.
-    pub const MARK: &[u8] = b"\xff\0calls of scripts\0\xff";
+    pub const MARKER: &[u8] = b"\xff\0calls of scripts\0\xff";
 
     /// An upper bound on the number of bytes that the calls add to a reply.
-    pub(crate) const MOST_BYTES: usize = ENOUGH_BYTES + 2 * MAX_ARGUMENT_BYTES;
+    pub(crate) const MAX_BYTES: usize = SOFT_LIMIT_BYTES + 2 * MAX_ARGUMENT_BYTES;
 
     /// Records one call. Arguments and calls that exceed the size limits are summarized by a note
     /// such as `... (3 more arguments)`.
     #[cold]
     pub(crate) fn add(&mut self, db: u8, args: &[Bytes]) {
-        if self.encoded.len() >= ENOUGH_BYTES {
+        if self.encoded.len() >= SOFT_LIMIT_BYTES {
             self.omitted.get_or_insert((0, db)).0 += 1;
             return;
         }
         let mut packed = Vec::new();
         for (at, arg) in args.iter().enumerate() {
-            if self.encoded.len() + packed.len() >= ENOUGH_BYTES {
+            if self.encoded.len() + packed.len() >= SOFT_LIMIT_BYTES {
                 put_bytes(
                     format!("... ({} more arguments)", args.len() - at).as_bytes(),
                     &mut packed,
@@ -71,19 +71,19 @@ impl ScriptCalls {
     }
 
     /// Wraps `reply` in the array `[calls, reply]`.
-    pub(crate) fn around(mut self, reply: Reply) -> Reply {
+    pub(crate) fn wrap_reply(mut self, reply: Reply) -> Reply {
         if let Some((count, db)) = self.omitted {
             let mut packed = Vec::new();
             put_bytes(format!("... ({count} more calls)").as_bytes(), &mut packed);
             self.push(db, &packed);
         }
-        Reply::Array(vec![Reply::Bulk([Self::MARK, &self.encoded].concat().into()), reply])
+        Reply::Array(vec![Reply::Bulk([Self::MARKER, &self.encoded].concat().into()), reply])
     }
 
     /// Decodes the first element of a `[calls, reply]` array into the database and arguments of
     /// each call.
     pub fn decode(bytes: &[u8]) -> impl Iterator<Item = (u8, Vec<&[u8]>)> {
-        let mut rest = bytes.strip_prefix(Self::MARK).unwrap_or_default();
+        let mut rest = bytes.strip_prefix(Self::MARKER).unwrap_or_default();
         std::iter::from_fn(move || {
             let db = take_u8(&mut rest)?;
             let mut packed = take_bytes(&mut rest)?;
@@ -101,8 +101,8 @@ mod tests {
         let mut calls = ScriptCalls::default();
         let words = vec![Bytes::from(vec![0; MAX_ARGUMENT_BYTES + 5]); 20];
         (0..4).for_each(|db| calls.add(db, &words));
-        let reply = calls.around(Reply::Nil);
-        assert!(reply.bytes() < ScriptCalls::MOST_BYTES);
+        let reply = calls.wrap_reply(Reply::Nil);
+        assert!(reply.bytes() < ScriptCalls::MAX_BYTES);
         let Reply::Array(parts) = reply else { panic!("no array") };
         let Reply::Bulk(encoded) = &parts[0] else { panic!("no calls") };
         let calls = Vec::from_iter(ScriptCalls::decode(encoded));

@@ -14,7 +14,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use collections::types::Consumer;
 
 /// The maximum amount by which a consumer's stored time may lag behind its actual last-seen time.
-const STORED_EVERY_MS: u64 = 60_000;
+const PERSIST_INTERVAL_MS: u64 = 60_000;
 
 /// The maximum number of consumers tracked in memory. The times of additional consumers are written
 /// to their streams immediately.
@@ -23,7 +23,7 @@ const MAX_CONSUMERS: usize = 64 * 1024;
 /// The last-seen times that this server has not yet written to their streams. Clones share the same
 /// data.
 #[derive(Clone, Default, Debug)]
-pub struct Sightings {
+pub struct LastSeenTimes {
     /// The last-seen times. Each key consists of the time that is stored in the stream and a hash
     /// of the consumer. Writing a new time to the stream changes the key, so the outdated entry
     /// here is no longer found.
@@ -31,9 +31,9 @@ pub struct Sightings {
     hasher: RandomState,
 }
 
-impl Sightings {
+impl LastSeenTimes {
     /// Returns the map key for the consumer `stored` of the stream at `key`.
-    pub(super) fn place(&self, key: (Db, &[u8]), stored: &Consumer) -> (u64, u64) {
+    pub(super) fn entry_key(&self, key: (Db, &[u8]), stored: &Consumer) -> (u64, u64) {
         (stored.seen_ms, self.hasher.hash_one((key, stored)))
     }
 
@@ -43,8 +43,8 @@ impl Sightings {
 
     /// Notes a consumer's last-seen time in memory. Returns `false` if the time must be written to
     /// the stream instead.
-    pub(super) fn note(&self, entry_key @ (stored_ms, _): (u64, u64), now_ms: u64) -> bool {
-        let is_recent = |ms| now_ms.checked_sub(ms).is_some_and(|age| age < STORED_EVERY_MS);
+    pub(super) fn record(&self, entry_key @ (stored_ms, _): (u64, u64), now_ms: u64) -> bool {
+        let is_recent = |ms| now_ms.checked_sub(ms).is_some_and(|age| age < PERSIST_INTERVAL_MS);
         let mut times = self.seen_ms.lock().unwrap_or_else(PoisonError::into_inner);
         if !is_recent(stored_ms) {
             times.remove(&entry_key);
@@ -70,11 +70,11 @@ mod tests {
 
     #[test]
     fn full_table_evicts_only_stale_consumers() {
-        let sightings = Sightings::default();
-        assert!((0..MAX_CONSUMERS as u64).all(|hash| sightings.note((0, hash), 1)));
-        assert!(sightings.note((0, 7), 2));
-        assert!(!sightings.note((1, 0), 2));
-        assert!(sightings.note((1, 0), STORED_EVERY_MS));
+        let sightings = LastSeenTimes::default();
+        assert!((0..MAX_CONSUMERS as u64).all(|hash| sightings.record((0, hash), 1)));
+        assert!(sightings.record((0, 7), 2));
+        assert!(!sightings.record((1, 0), 2));
+        assert!(sightings.record((1, 0), PERSIST_INTERVAL_MS));
         assert_eq!(sightings.seen_ms.lock().unwrap().len(), MAX_CONSUMERS);
     }
 }

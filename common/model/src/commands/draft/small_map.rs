@@ -4,21 +4,21 @@
 use std::collections::BTreeMap;
 
 /// Up to this many entries, a linear search is faster than constructing a key for a lookup.
-const FEW: usize = 8;
+const LINEAR_SEARCH_MAX_LEN: usize = 8;
 
 /// An ordered map that stores a single entry inline. At most one of the two fields is populated.
 pub(super) struct SmallMap<K, V> {
-    only: Option<(K, V)>,
+    single: Option<(K, V)>,
     many: Option<BTreeMap<K, V>>,
 }
 
 impl<K: Ord, V> SmallMap<K, V> {
     pub(super) fn new() -> Self {
-        SmallMap { only: None, many: None }
+        SmallMap { single: None, many: None }
     }
 
     pub(super) fn len(&self) -> usize {
-        self.many.as_ref().map_or(self.only.is_some().into(), BTreeMap::len)
+        self.many.as_ref().map_or(self.single.is_some().into(), BTreeMap::len)
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -29,9 +29,9 @@ impl<K: Ord, V> SmallMap<K, V> {
     /// the map is large.
     #[inline]
     pub(super) fn get(&self, is_key: impl Fn(&K) -> bool, key: impl Fn() -> K) -> Option<&V> {
-        match (&self.only, &self.many) {
+        match (&self.single, &self.many) {
             (Some((only, value)), _) => is_key(only).then_some(value),
-            (_, Some(many)) if many.len() > FEW => many.get(&key()),
+            (_, Some(many)) if many.len() > LINEAR_SEARCH_MAX_LEN => many.get(&key()),
             (_, few) => few.as_ref()?.iter().find_map(|(key, it)| is_key(key).then_some(it)),
         }
     }
@@ -39,28 +39,28 @@ impl<K: Ord, V> SmallMap<K, V> {
     /// Inserts a value, and returns the key's previous value.
     #[inline]
     pub(super) fn insert(&mut self, key: K, value: V) -> Option<V> {
-        if self.many.is_none() && self.only.as_ref().is_none_or(|(only, _)| *only == key) {
-            return self.only.replace((key, value)).map(|(_, old)| old);
+        if self.many.is_none() && self.single.as_ref().is_none_or(|(only, _)| *only == key) {
+            return self.single.replace((key, value)).map(|(_, old)| old);
         }
         let many = self.many.get_or_insert_default();
-        many.extend(self.only.take());
+        many.extend(self.single.take());
         many.insert(key, value)
     }
 
     #[inline]
     pub(super) fn iter(&self) -> impl Iterator<Item = (&K, &V)> {
-        let mut only = self.only.as_ref().map(|(key, value)| (key, value));
+        let mut only = self.single.as_ref().map(|(key, value)| (key, value));
         let mut many = self.many.as_ref().map(BTreeMap::iter);
         std::iter::from_fn(move || only.take().or_else(|| many.as_mut()?.next()))
     }
 
     /// Removes and returns all entries.
     pub(super) fn drain(&mut self) -> impl Iterator<Item = (K, V)> + use<K, V> {
-        self.only.take().into_iter().chain(self.many.take().into_iter().flatten())
+        self.single.take().into_iter().chain(self.many.take().into_iter().flatten())
     }
 
     pub(super) fn iter_mut(&mut self) -> impl Iterator<Item = (&K, &mut V)> {
-        let only = self.only.iter_mut().map(|(key, value)| (&*key, value));
+        let only = self.single.iter_mut().map(|(key, value)| (&*key, value));
         only.chain(self.many.iter_mut().flatten())
     }
 }
@@ -72,7 +72,7 @@ mod tests {
     #[test]
     fn get_finds_keys_at_any_size() {
         let mut map = SmallMap::new();
-        for len in 0..2 * FEW {
+        for len in 0..2 * LINEAR_SEARCH_MAX_LEN {
             for key in 0..=len {
                 assert_eq!(map.get(|it| *it == key, || key), (key < len).then_some(&key));
             }

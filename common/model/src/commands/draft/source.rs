@@ -2,7 +2,7 @@
 //! cluster.
 //!
 //! [`Source`] is the read-only interface to that state. The rest of this file defines the values
-//! that it returns, which mostly feed `INFO`: server statistics ([`Facts`]), the progress of
+//! that it returns, which mostly feed `INFO`: server statistics ([`ServerInfo`]), the progress of
 //! checkpoints and RDB saves ([`Saves`]), and the most frequently used keys ([`HotKeys`]).
 
 use std::cell::Cell;
@@ -18,14 +18,14 @@ use collections::Tree;
 use collections::types::{FieldDeadlines, StringView};
 
 use super::interpreter::KillSwitch;
-use super::sightings::Sightings;
+use super::sightings::LastSeenTimes;
 use crate::limits::MAX_PREFIX_BYTES;
 use crate::operation::{DATABASES, Db, EventId, FIRST_HIGH_DB, ItemType, Stamp};
 use crate::settings::{ClusterSettings, EvictionPolicy, KeyspaceEvents};
 
 /// An item as stored in the keystore.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Stored {
+pub struct StoredItem {
     /// The item's type, which determines how the value is interpreted.
     pub item_type: ItemType,
     /// The bytes of a string, or the packed entries of a collection. If `tree` is set, holds the
@@ -43,10 +43,10 @@ pub struct Stored {
     pub revision: u64,
 }
 
-impl Stored {
+impl StoredItem {
     /// Returns the contents of a string item.
     pub fn string(&self) -> StringView<'_> {
-        StringView::of_item(&self.value, self.tree.as_deref())
+        StringView::from_item(&self.value, self.tree.as_deref())
     }
 
     /// Returns the field deadlines if the item is a hash with expiring fields.
@@ -63,7 +63,7 @@ pub trait Source {
 
     /// Returns the time that decides expiry: a deadline up to this time has passed.
     ///
-    /// During a read, [`Source::now`] may be later than this. That later time is only this server's
+    /// During a read, [`Source::fetch_latest`] may be later than this. That later time is only this server's
     /// estimate, so it must not decide whether a client still sees an item.
     fn passed_ms(&self) -> u64 {
         self.now().clock_ms
@@ -79,10 +79,10 @@ pub trait Source {
     fn random(&self) -> u64;
 
     /// Returns the item at `key`.
-    fn get(&self, db: Db, key: &[u8]) -> Option<Stored>;
+    fn get(&self, db: Db, key: &[u8]) -> Option<StoredItem>;
 
     /// Like [`Source::get`], but also marks the item as used, which delays its eviction.
-    fn read(&self, db: Db, key: &[u8]) -> Option<Stored> {
+    fn read(&self, db: Db, key: &[u8]) -> Option<StoredItem> {
         self.get(db, key)
     }
 
@@ -116,7 +116,7 @@ pub trait Source {
 
     /// Returns the position at which [`Source::scan`] starts when given `cursor`. The result
     /// differs from `cursor` for 0 and for a cursor from another server.
-    fn start_of(&self, cursor: u64) -> u64;
+    fn scan_start(&self, cursor: u64) -> u64;
 
     /// Returns the position of `key` in a scan of any database, whether or not the key exists. A
     /// part of a scan covers the keys from its [start](Source::scan_start) up to the cursor of the
@@ -134,7 +134,7 @@ pub trait Source {
     }
 
     /// Returns this server's in-memory last-seen times of stream consumers.
-    fn sightings(&self) -> Option<&Sightings> {
+    fn last_seen_times(&self) -> Option<&LastSeenTimes> {
         None
     }
 
@@ -145,7 +145,7 @@ pub trait Source {
     }
 
     /// Returns the facts that `INFO` and similar commands report.
-    fn facts(&self) -> Facts;
+    fn facts(&self) -> ServerInfo;
 
     /// Returns the cluster settings in this state.
     fn settings(&self) -> Option<&ClusterSettings> {
@@ -160,7 +160,7 @@ pub trait Source {
 
     /// Returns this server's latest measurements of the longest queues, and of the queues whose
     /// keys an operator has made public.
-    fn longest(&self) -> &[Measured] {
+    fn longest_queues(&self) -> &[QueueMeasurement] {
         &[]
     }
 
@@ -178,14 +178,14 @@ pub trait Source {
 /// Records whether a transaction has observed its timestamp or its revision, which both depend on
 /// its position in the log.
 #[derive(Default)]
-pub(crate) struct Learned {
+pub(crate) struct Observed {
     pub(crate) time: bool,
     pub(crate) revision: Cell<bool>,
 }
 
 /// The latest measurement of a queue. See [`Source::longest_queues`].
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Measured {
+pub struct QueueMeasurement {
     /// The queue's type: a list, a stream or a sorted set.
     pub item_type: ItemType,
     /// The queue's database.
@@ -198,7 +198,7 @@ pub struct Measured {
     pub backlog: Backlog,
 }
 
-impl Measured {
+impl QueueMeasurement {
     /// The number of longest queues of each type that are reported, regardless of their keys.
     pub const RANKS: usize = 10;
 }
@@ -251,7 +251,7 @@ pub struct Size {
 /// Facts about the server that runs a transaction, and about its cluster.
 #[derive(Clone, Default, Debug)]
 #[allow(missing_docs, reason = "the names say it")]
-pub struct Facts {
+pub struct ServerInfo {
     pub server_name: String,
     pub cluster: String,
     pub pid: u32,
@@ -287,13 +287,13 @@ pub struct Facts {
     pub hot_keys: HotKeys,
     /// The kill switch of the script that is currently blocking writes, if any.
     pub running_script: Option<KillSwitch>,
-    pub upkeep: Upkeep,
+    pub maintenance: MaintenanceStats,
 }
 
 /// Statistics about a server's background work and its memory overhead.
 #[derive(Clone, Default, Debug)]
 #[allow(missing_docs, reason = "the names say it")]
-pub struct Upkeep {
+pub struct MaintenanceStats {
     pub ticks_per_second: u64,
     pub interpreter_bytes: u64,
     pub client_buffer_bytes: u64,
@@ -312,7 +312,7 @@ pub struct Upkeep {
     pub changes: u64,
     pub checkpoints: u64,
     pub checkpoint_bytes: u64,
-    pub checkpoint_took_ms: u64,
+    pub checkpoint_duration_ms: u64,
     /// How long the current checkpoint has been running, or `None` if there is none.
     pub checkpointing_ms: Option<u64>,
 }
@@ -345,14 +345,14 @@ impl Baseline {
 /// checkpoint and wait for it. Clones share the same state, because a command may run on another
 /// thread.
 #[derive(Clone, Default, Debug)]
-pub struct Saves(Arc<Numbers>);
+pub struct Saves(Arc<SavesState>);
 
 /// The state behind `Saves`. Checkpoints are numbered consecutively. Each field from `requested` to
 /// `written` holds the number of the newest checkpoint that its name applies to. For example,
 /// `begun` is the newest checkpoint that has started.
 #[derive(Default, Debug)]
-struct Numbers {
-    wanted: AtomicU64,
+struct SavesState {
+    requested: AtomicU64,
     /// The number of the last checkpoint that a client is or was waiting for.
     awaited: AtomicU64,
     /// The number of the last checkpoint that was requested for a save.
@@ -396,7 +396,7 @@ pub struct DumpStatus {
     /// The number of writes that this server has executed.
     pub writes: u64,
     /// Whether another server is the leader, and therefore receives the save requests.
-    pub follows: bool,
+    pub is_follower: bool,
     /// The value of `save`, if a client has set one.
     pub save: Option<String>,
     /// The value of `appendonly`, if a client has set one.
@@ -404,7 +404,7 @@ pub struct DumpStatus {
     /// The features that a Redis server must support to load the data.
     pub features: Features,
     /// Whether the Redis that this store replaced would be unable to load the data.
-    pub has_no_way_back: bool,
+    pub is_unloadable_by_old_redis: bool,
 }
 
 /// Features of the data that not every Redis can load.
@@ -432,7 +432,7 @@ impl Saves {
     /// Requests a checkpoint of the current or a later state, and returns its number.
     pub fn request(&self) -> u64 {
         let number = self.0.begun.load(Relaxed) + 1;
-        self.0.wanted.fetch_max(number, Relaxed);
+        self.0.requested.fetch_max(number, Relaxed);
         number
     }
 
@@ -468,7 +468,7 @@ impl Saves {
 
     /// Records that a client is waiting for checkpoint `number`, so that it is written at full
     /// speed.
-    pub fn note_awaited(&self, number: u64) {
+    pub fn mark_awaited(&self, number: u64) {
         self.0.awaited.fetch_max(number, Relaxed);
     }
 
@@ -501,7 +501,7 @@ impl Saves {
     }
 
     /// Returns whether the server keeps an RDB file whose status satisfies `predicate`.
-    pub fn is_dump(&self, predicate: fn(&DumpStatus) -> bool) -> bool {
+    pub fn dump_matches(&self, predicate: fn(&DumpStatus) -> bool) -> bool {
         self.dump().as_ref().is_some_and(predicate)
     }
 
@@ -512,7 +512,7 @@ impl Saves {
 
     /// Returns whether a requested checkpoint has yet to finish.
     pub fn is_pending(&self) -> bool {
-        self.outcome(self.0.wanted.load(Relaxed)).is_none()
+        self.outcome(self.0.requested.load(Relaxed)).is_none()
     }
 
     /// Returns whether checkpoint `number` or a later one was written to disk, or `None` if it has
@@ -633,7 +633,7 @@ impl HotKeys {
     }
 
     /// Multiplies all counts by `factor`.
-    pub(crate) fn fade(&mut self, factor: f64) {
+    pub(crate) fn decay(&mut self, factor: f64) {
         if let Some(slots) = &mut self.slots {
             Arc::make_mut(slots).iter_mut().for_each(|slot| slot.uses *= factor);
         }

@@ -12,7 +12,7 @@
 use std::ops::Range;
 
 use bytes::Bytes;
-use collections::LEAF_BYTES;
+use collections::MAX_LEAF_BYTES;
 use collections::types::Chunks;
 
 use super::changes::Item;
@@ -23,7 +23,7 @@ use crate::operation::ItemType;
 use crate::version::LARGE_VALUES;
 
 /// A string shorter than this is logged again in full when it moves to another key.
-const LEAST_HELD_BYTES: usize = 16 * 1024;
+const MIN_CHUNKED_MOVE_BYTES: usize = 16 * 1024;
 
 impl Draft<'_> {
     /// Returns the entire contents of a string. A chunked string is copied, and the copy is charged
@@ -32,14 +32,14 @@ impl Draft<'_> {
     /// # Errors
     /// Fails as [`Draft::step`] does.
     #[inline]
-    pub fn whole_string(&mut self, item: Item) -> Result<Bytes, Reply> {
+    pub fn full_string(&mut self, item: Item) -> Result<Bytes, Reply> {
         match item.tree {
             None => Ok(item.value),
             Some(_) => self.substring(&item, 0..item.string().len()),
         }
     }
 
-    /// Like [`Draft::whole_string`], but returns only `range`, which must lie within the string.
+    /// Like [`Draft::full_string`], but returns only `range`, which must lie within the string.
     ///
     /// # Errors
     /// Fails as [`Draft::step`] does.
@@ -73,13 +73,15 @@ impl Draft<'_> {
 
         // Rewrite an unchunked string in a single buffer if the result is short, or if the
         // cluster's format has no chunks. Otherwise change only the affected chunks.
-        if item.tree.is_none() && (length < Chunks::LEAST_BYTES || self.version() < LARGE_VALUES) {
+        if item.tree.is_none()
+            && (length < Chunks::MIN_STRING_BYTES || self.version() < LARGE_VALUES)
+        {
             let mut value = vec![0; length];
             value[..old_length].copy_from_slice(&item.value);
             parts().for_each(|(at, part)| value[at..][..part.len()].copy_from_slice(part));
             item.value = value.into();
         } else {
-            let written: usize = parts().map(|(_, part)| LEAF_BYTES + part.len()).sum();
+            let written: usize = parts().map(|(_, part)| MAX_LEAF_BYTES + part.len()).sum();
             self.spend(2 * (written + length - old_length))?;
             let mut chunks = self.take_chunks(key, &mut item)?;
             if length / 2 > old_length {
@@ -89,7 +91,7 @@ impl Draft<'_> {
             parts().for_each(|(at, part)| chunks.write(at, part));
             item.tree = Some(Box::new(chunks.0));
         }
-        self.put_as(event, key, item).map(|()| length)
+        self.put_and_notify(event, key, item).map(|()| length)
     }
 
     /// Converts `item`, the item at `key`, to a form that a log entry can move to another key
@@ -97,9 +99,9 @@ impl Draft<'_> {
     ///
     /// # Errors
     /// Fails as [`Draft::step`] does.
-    pub fn movable(&mut self, key: &Bytes, mut item: Item) -> Result<Item, Reply> {
+    pub fn make_movable(&mut self, key: &Bytes, mut item: Item) -> Result<Item, Reply> {
         if item.item_type == ItemType::String
-            && item.value.len() >= LEAST_HELD_BYTES
+            && item.value.len() >= MIN_CHUNKED_MOVE_BYTES
             && self.version() >= LARGE_VALUES
             && self.has_stored_value(key)
         {
@@ -110,7 +112,7 @@ impl Draft<'_> {
 
     /// Returns the length above which a newly set string is stored in chunks.
     #[inline]
-    pub(super) fn most_flat_bytes(&self) -> usize {
+    pub(super) fn max_unchunked_bytes(&self) -> usize {
         match self.version() {
             LARGE_VALUES.. => self.max_value_bytes().max(DEFAULT_MAX_VALUE_BYTES),
             _ => usize::MAX,

@@ -7,12 +7,12 @@ use bytes::Bytes;
 use collections::types::StringView;
 
 use super::overlay::Overlay;
-use super::strings::{string, value_of};
-use crate::commands::arguments::{integer, is, number};
+use super::strings::{expect_string, value_of};
+use crate::commands::arguments::{integer, is_keyword, number};
 use crate::commands::category;
-use crate::commands::draft::{Answer, Draft, Item, Reply};
+use crate::commands::draft::{CommandResult, Draft, Item, Reply};
 use crate::commands::errors::SYNTAX_ERROR;
-use crate::commands::spec::{DENY_OOM, FAST, Keys, ONE_KEY, Spec};
+use crate::commands::spec::{DENY_OOM, FAST, KeySpec, ONE_KEY, Spec};
 use crate::operation::ItemType;
 
 pub(crate) const COMMANDS: &[Spec] = &[
@@ -20,19 +20,19 @@ pub(crate) const COMMANDS: &[Spec] = &[
     Spec::read("getbit", 3, ONE_KEY, getbit).with(FAST).acl(category::BITMAP),
     Spec::read("bitcount", -2, ONE_KEY, bitcount).acl(category::BITMAP),
     Spec::read("bitpos", -3, ONE_KEY, bitpos).acl(category::BITMAP),
-    Spec::write("bitop", -4, &[Keys::Range { first: 2, last: -1, step: 1 }], bitop)
+    Spec::write("bitop", -4, &[KeySpec::Range { first: 2, last: -1, step: 1 }], bitop)
         .with(DENY_OOM)
         .acl(category::BITMAP),
     Spec::write("bitfield", -2, ONE_KEY, bitfield).with(DENY_OOM).acl(category::BITMAP),
     Spec::read("bitfield_ro", -2, ONE_KEY, bitfield_ro).with(FAST).acl(category::BITMAP),
 ];
 
-fn setbit(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
-    const NO_BIT: Reply = Reply::fixed_error("ERR bit is not an integer or out of range");
+fn setbit(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
+    const INVALID_BIT: Reply = Reply::static_error("ERR bit is not an integer or out of range");
     let key = &args[1];
-    let at = offset(&args[2], 1)?;
-    let bit = integer(&args[3]).filter(|bit| matches!(bit, 0 | 1)).ok_or(NO_BIT)? == 1;
-    let old = string(draft.get(key))?;
+    let at = parse_offset(&args[2], 1)?;
+    let bit = integer(&args[3]).filter(|bit| matches!(bit, 0 | 1)).ok_or(INVALID_BIT)? == 1;
+    let old = expect_string(draft.get(key))?;
     let old_byte = value_of(&old).at((at / 8) as usize);
     let mut byte = [old_byte.unwrap_or(0)];
     let was = bit_at(&byte, at % 8);
@@ -44,24 +44,29 @@ fn setbit(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
     Ok(Reply::count(was))
 }
 
-fn getbit(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
-    let at = offset(&args[2], 1)?;
-    let byte = byte_at(value_of(&string(draft.read(&args[1]))?), at);
+fn getbit(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
+    let at = parse_offset(&args[2], 1)?;
+    let byte = byte_at(value_of(&expect_string(draft.read(&args[1]))?), at);
     Ok(Reply::count(bit_at(&[byte], at % 8)))
 }
 
 /// Parses the optional `BYTE` or `BIT` argument of a range, and returns the unit's size in bits.
-fn unit(arg: Option<&Bytes>) -> Result<u64, Reply> {
+fn parse_unit(arg: Option<&Bytes>) -> Result<u64, Reply> {
     match arg {
-        Some(arg) if is(arg, "bit") => Ok(1),
-        Some(arg) if !is(arg, "byte") => Err(SYNTAX_ERROR),
+        Some(arg) if is_keyword(arg, "bit") => Ok(1),
+        Some(arg) if !is_keyword(arg, "byte") => Err(SYNTAX_ERROR),
         _ => Ok(8),
     }
 }
 
 /// Converts the inclusive range from `first` to `last`, in units of `unit` bits, to bit offsets.
 /// Negative indexes count from the end. Returns `None` if the range is empty.
-fn range(value: StringView<'_>, first: i64, last: i64, unit: u64) -> Option<RangeInclusive<u64>> {
+fn bit_range(
+    value: StringView<'_>,
+    first: i64,
+    last: i64,
+    unit: u64,
+) -> Option<RangeInclusive<u64>> {
     let units = 8 * value.len() as u64 / unit;
     let resolve = |at: i64| u64::try_from(at).unwrap_or(units.saturating_add_signed(at));
     let first = resolve(first);
@@ -74,15 +79,16 @@ fn bytes_of(bits: &RangeInclusive<u64>) -> Range<usize> {
     (bits.start() / 8) as usize..(bits.end() / 8) as usize + 1
 }
 
-fn bitcount(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+fn bitcount(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
     let (first, last) = match &args[2..] {
         [] => (0, -1),
         [first, last] | [first, last, _] => (number(first)?, number(last)?),
         _ => return Err(SYNTAX_ERROR),
     };
-    let unit = unit(args.get(4))?;
-    let item = string(draft.read(&args[1]))?;
-    let bits = range(value_of(&item), first, last, unit).filter(|_| first >= 0 || first <= last);
+    let unit = parse_unit(args.get(4))?;
+    let item = expect_string(draft.read(&args[1]))?;
+    let bits =
+        bit_range(value_of(&item), first, last, unit).filter(|_| first >= 0 || first <= last);
     let Some(bits) = bits else { return Ok(Reply::Integer(0)) };
     draft.spend(bytes_of(&bits).len())?;
     let value = value_of(&item);
@@ -95,34 +101,34 @@ fn bitcount(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
     Ok(Reply::count(total_ones - u64::from(bits_before.count_ones() + bits_after.count_ones())))
 }
 
-fn bitpos(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+fn bitpos(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
     let wanted = match number(&args[2])? {
         bit @ (0 | 1) => bit == 1,
-        _ => return Err(Reply::fixed_error("ERR The bit argument must be 1 or 0.")),
+        _ => return Err(Reply::static_error("ERR The bit argument must be 1 or 0.")),
     };
     if args.len() > 6 {
         return Err(SYNTAX_ERROR);
     }
     let first = args.get(3).map_or(Ok(0), |arg| number(arg))?;
-    let unit = unit(args.get(5))?;
+    let unit = parse_unit(args.get(5))?;
     let last = args.get(4).map(|arg| number(arg)).transpose()?;
-    let Some(item) = string(draft.read(&args[1]))? else {
+    let Some(item) = expect_string(draft.read(&args[1]))? else {
         return Ok(Reply::Integer(-i64::from(wanted)));
     };
     let value = item.string();
-    let Some(bits) = range(value, first, last.unwrap_or(-1), unit) else {
+    let Some(bits) = bit_range(value, first, last.unwrap_or(-1), unit) else {
         return Ok(Reply::Integer(-1));
     };
 
     // Without an explicit end, the string counts as padded with zeros, so a search for 0 finds the
     // first bit after it.
     let past_end = (!wanted && last.is_none()).then_some(bits.end() + 1);
-    Ok(find(draft, value, bits, wanted)?.or(past_end).map_or(Reply::Integer(-1), Reply::count))
+    Ok(find_bit(draft, value, bits, wanted)?.or(past_end).map_or(Reply::Integer(-1), Reply::count))
 }
 
 /// Returns the offset of the first bit in `bits` that equals `wanted`. Only the bytes scanned are
 /// charged to the budget.
-fn find(
+fn find_bit(
     draft: &mut Draft<'_>,
     value: StringView<'_>,
     bits: RangeInclusive<u64>,
@@ -148,26 +154,26 @@ fn find(
 /// Combines a slice of a source string into the corresponding slice of the result.
 type Combine = fn(&mut [u8], &[u8]);
 
-fn bitop(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+fn bitop(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
     const ONE_SOURCE: Reply =
-        Reply::fixed_error("ERR BITOP NOT must be called with a single source key.");
+        Reply::static_error("ERR BITOP NOT must be called with a single source key.");
     let target = &args[2];
     let keys = &args[3..];
     let (initial, combine): (u8, Combine) = match &args[1] {
-        name if is(name, "and") => (0xff, |output, input| {
+        name if is_keyword(name, "and") => (0xff, |output, input| {
             output.iter_mut().zip(input).for_each(|(output, input)| *output &= input);
         }),
-        name if is(name, "or") => (0, |output, input| {
+        name if is_keyword(name, "or") => (0, |output, input| {
             output.iter_mut().zip(input).for_each(|(output, input)| *output |= input)
         }),
-        name if is(name, "xor") => (0, xor),
-        name if is(name, "not") && keys.len() == 1 => (0xff, xor),
-        name if is(name, "not") => return Err(ONE_SOURCE),
+        name if is_keyword(name, "xor") => (0, xor),
+        name if is_keyword(name, "not") && keys.len() == 1 => (0xff, xor),
+        name if is_keyword(name, "not") => return Err(ONE_SOURCE),
         _ => return Err(SYNTAX_ERROR),
     };
     let mut sources = Vec::new();
     for key in keys {
-        sources.push(string(draft.read(key))?);
+        sources.push(expect_string(draft.read(key))?);
         draft.spend(0)?;
     }
     let length = sources.iter().map(|source| value_of(source).len()).max().unwrap_or(0);
@@ -186,11 +192,13 @@ fn bitop(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
         }
 
         // A shorter source counts as padded with zeros, which only affects `AND`.
-        if is(&args[1], "and") {
+        if is_keyword(&args[1], "and") {
             result[at..].fill(0);
         }
     }
-    draft.put_as("set", target, Item::new(ItemType::String, result)).map(|()| Reply::count(length))
+    draft
+        .put_and_notify("set", target, Item::new(ItemType::String, result))
+        .map(|()| Reply::count(length))
 }
 
 fn xor(output: &mut [u8], input: &[u8]) {
@@ -198,10 +206,10 @@ fn xor(output: &mut [u8], input: &[u8]) {
 }
 
 /// Parses a bit offset that is given in multiples of `step` bits.
-fn offset(arg: &[u8], step: u32) -> Result<u64, Reply> {
+fn parse_offset(arg: &[u8], step: u32) -> Result<u64, Reply> {
     // The offset must fit in 32 bits because Redis limits strings to 512 MiB.
     let at = integer(arg).and_then(|at| u32::try_from(at).ok()?.checked_mul(step));
-    at.map(u64::from).ok_or(Reply::fixed_error("ERR bit offset is not an integer or out of range"))
+    at.map(u64::from).ok_or(Reply::static_error("ERR bit offset is not an integer or out of range"))
 }
 
 fn bit_at(value: &[u8], at: u64) -> bool {
@@ -224,7 +232,7 @@ fn byte_at(value: StringView<'_>, at: u64) -> u8 {
 struct Field {
     is_signed: bool,
     width: u32,
-    at: u64,
+    bit_offset: u64,
 }
 
 /// How to handle a number that does not fit in its field.
@@ -252,7 +260,7 @@ impl Field {
     /// Parses a type such as `i8` and an offset such as `16`. An offset such as `#2` counts in
     /// multiples of the field's width.
     fn parse(kind: &[u8], place: &[u8]) -> Result<Field, Reply> {
-        const INVALID: Reply = Reply::fixed_error(
+        const INVALID: Reply = Reply::static_error(
             "ERR Invalid bitfield type. Use something like i16 u8. Note that u64 is not supported \
              but i64 is.",
         );
@@ -261,36 +269,38 @@ impl Field {
             Some((b'u', Some(width @ 1..=63))) => (false, width as u32),
             _ => return Err(INVALID),
         };
-        let at = place.strip_prefix(b"#").map_or(offset(place, 1), |nth| offset(nth, width))?;
-        Ok(Field { is_signed, width, at })
+        let bit_offset = place
+            .strip_prefix(b"#")
+            .map_or(parse_offset(place, 1), |nth| parse_offset(nth, width))?;
+        Ok(Field { is_signed, width, bit_offset })
     }
 
     fn last_bit(self) -> u64 {
-        self.at + u64::from(self.width) - 1
+        self.bit_offset + u64::from(self.width) - 1
     }
 
     fn read(self, value: &[u8]) -> i64 {
-        let bits = (self.at..=self.last_bit()).map(|at| i128::from(bit_at(value, at)));
+        let bits = (self.bit_offset..=self.last_bit()).map(|at| i128::from(bit_at(value, at)));
         self.wrap(bits.fold(0, |number, bit| number << 1 | bit))
     }
 
     fn write(self, value: &mut [u8], number: i64) {
-        for at in self.at..=self.last_bit() {
+        for at in self.bit_offset..=self.last_bit() {
             set_bit(value, at, number >> (self.last_bit() - at) & 1 == 1);
         }
     }
 
-    fn least(self) -> i128 {
+    fn min_value(self) -> i128 {
         if self.is_signed { -(1 << (self.width - 1)) } else { 0 }
     }
 
     fn wrap(self, number: i128) -> i64 {
-        ((number - self.least()).rem_euclid(1 << self.width) + self.least()) as i64
+        ((number - self.min_value()).rem_euclid(1 << self.width) + self.min_value()) as i64
     }
 
     /// Converts `number` to the field's range. Returns `None` if it overflows in `FAIL` mode.
     fn fit(self, number: i128, overflow: Overflow) -> Option<i64> {
-        let nearest = number.clamp(self.least(), self.least() + (1 << self.width) - 1);
+        let nearest = number.clamp(self.min_value(), self.min_value() + (1 << self.width) - 1);
         match overflow {
             Overflow::Wrap => Some(self.wrap(number)),
             Overflow::Fail if nearest != number => None,
@@ -302,8 +312,8 @@ impl Field {
     /// of overflow.
     fn apply(self, operation: Operation, string: &mut Overlay) -> Option<i64> {
         // Work on a copy of the bytes that the field touches. An unaligned 64-bit field spans nine.
-        let from = (self.at / 8) as usize;
-        let within = Field { at: self.at % 8, ..self };
+        let from = (self.bit_offset / 8) as usize;
+        let within = Field { bit_offset: self.bit_offset % 8, ..self };
         let bytes = &mut [0; 9][..=(within.last_bit() / 8) as usize];
         string.read(from, bytes);
         let number = within.apply_to(operation, bytes);
@@ -331,29 +341,35 @@ impl Field {
 }
 
 /// Parses the subcommands of `BITFIELD`. `OVERFLOW` applies to the operations that follow it.
-fn parse(draft: &mut Draft<'_>, mut args: &[Bytes]) -> Result<Vec<(Field, Operation)>, Reply> {
+fn parse_operations(
+    draft: &mut Draft<'_>,
+    mut args: &[Bytes],
+) -> Result<Vec<(Field, Operation)>, Reply> {
     let mut operations = Vec::new();
     let mut overflow = Overflow::Wrap;
     loop {
         draft.step()?;
         args = match args {
             [] => return Ok(operations),
-            [name, kind, place, rest @ ..] if is(name, "get") => {
+            [name, kind, place, rest @ ..] if is_keyword(name, "get") => {
                 operations.push((Field::parse(kind, place)?, Operation::Get));
                 rest
             }
-            [name, kind, place, argument, rest @ ..] if is(name, "set") || is(name, "incrby") => {
-                let operation = if is(name, "set") { Operation::Set } else { Operation::Add };
+            [name, kind, place, argument, rest @ ..]
+                if is_keyword(name, "set") || is_keyword(name, "incrby") =>
+            {
+                let operation =
+                    if is_keyword(name, "set") { Operation::Set } else { Operation::Add };
                 let field = Field::parse(kind, place)?;
                 operations.push((field, operation(number(argument)?, overflow)));
                 rest
             }
-            [name, mode, rest @ ..] if is(name, "overflow") => {
+            [name, mode, rest @ ..] if is_keyword(name, "overflow") => {
                 overflow = match mode {
-                    _ if is(mode, "wrap") => Overflow::Wrap,
-                    _ if is(mode, "sat") => Overflow::Saturate,
-                    _ if is(mode, "fail") => Overflow::Fail,
-                    _ => return Err(Reply::fixed_error("ERR Invalid OVERFLOW type specified")),
+                    _ if is_keyword(mode, "wrap") => Overflow::Wrap,
+                    _ if is_keyword(mode, "sat") => Overflow::Saturate,
+                    _ if is_keyword(mode, "fail") => Overflow::Fail,
+                    _ => return Err(Reply::static_error("ERR Invalid OVERFLOW type specified")),
                 };
                 rest
             }
@@ -362,23 +378,28 @@ fn parse(draft: &mut Draft<'_>, mut args: &[Bytes]) -> Result<Vec<(Field, Operat
     }
 }
 
-fn run(draft: &mut Draft<'_>, key: &Bytes, operations: &[(Field, Operation)]) -> Answer {
+fn run_operations(
+    draft: &mut Draft<'_>,
+    key: &Bytes,
+    operations: &[(Field, Operation)],
+) -> CommandResult {
     let writes = operations.iter().any(|(_, operation)| operation.writes());
-    let mut value = Overlay::of(string(if writes { draft.get(key) } else { draft.read(key) })?);
+    let mut value =
+        Overlay::new(expect_string(if writes { draft.get(key) } else { draft.read(key) })?);
     let numbers = operations.iter().map(|(field, operation)| field.apply(*operation, &mut value));
     let replies = numbers.map(|number| number.map_or(Reply::Nil, Reply::Integer)).collect();
-    value.save_as(draft, "setbit", key).map(|()| Reply::Array(replies))
+    value.save_and_notify(draft, "setbit", key).map(|()| Reply::Array(replies))
 }
 
-fn bitfield(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
-    let operations = parse(draft, &args[2..])?;
-    run(draft, &args[1], &operations)
+fn bitfield(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
+    let operations = parse_operations(draft, &args[2..])?;
+    run_operations(draft, &args[1], &operations)
 }
 
-fn bitfield_ro(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
-    let operations = parse(draft, &args[2..])?;
+fn bitfield_ro(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
+    let operations = parse_operations(draft, &args[2..])?;
     if operations.iter().any(|(_, operation)| operation.writes()) {
-        return Err(Reply::fixed_error("ERR BITFIELD_RO only supports the GET subcommand"));
+        return Err(Reply::static_error("ERR BITFIELD_RO only supports the GET subcommand"));
     }
-    run(draft, &args[1], &operations)
+    run_operations(draft, &args[1], &operations)
 }

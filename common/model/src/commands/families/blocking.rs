@@ -6,14 +6,14 @@ use bytes::Bytes;
 
 use super::{lists, sorted_sets, streams};
 use crate::commands::demand::Demand;
-use crate::commands::draft::{Answer, Draft};
+use crate::commands::draft::{CommandResult, Draft};
 use crate::commands::errors::NOT_IN_A_TRANSACTION;
 use crate::commands::spec::{INTERNAL, NO_KEY, STANDALONE, Spec};
 
 pub(crate) const COMMANDS: &[Spec] =
     &[Spec::read("waiters.poll", -4, NO_KEY, reject_in_transaction).with(STANDALONE | INTERNAL)];
 
-fn reject_in_transaction(_: &mut Draft<'_>, _: &[Bytes]) -> Answer {
+fn reject_in_transaction(_: &mut Draft<'_>, _: &[Bytes]) -> CommandResult {
     Err(NOT_IN_A_TRANSACTION)
 }
 
@@ -22,6 +22,7 @@ impl Spec {
     /// error.
     pub fn demand(&self, args: &[Bytes]) -> Option<Demand> {
         let families = [lists::demand, sorted_sets::demand, streams::demand];
-        self.takes(args.len()).then(|| families.iter().find_map(|of| of(self.name, args)))?
+        self.accepts_arg_count(args.len())
+            .then(|| families.iter().find_map(|of| of(self.name, args)))?
     }
 }

@@ -7,9 +7,11 @@
 use bytes::Bytes;
 use collections::Entries;
 
-use crate::commands::draft::{Answer, CHANGES_PREFIX, Draft, Reply};
+use crate::commands::draft::{CHANGES_PREFIX, CommandResult, Draft, Reply};
 use crate::commands::errors::NO_PERMISSION;
-use crate::commands::spec::{FORMAT_3, FULL_RIGHTS, INTERNAL, NO_KEY, STANDALONE, Spec, since};
+use crate::commands::spec::{
+    FORMAT_3, FULL_PERMISSIONS, INTERNAL, NO_KEY, STANDALONE, Spec, since,
+};
 use crate::operation::{Event, EventKind, Events, ItemType};
 
 pub(crate) const COMMANDS: &[Spec] = &[
@@ -18,15 +20,15 @@ pub(crate) const COMMANDS: &[Spec] = &[
     Spec::read("changes.list", -2, NO_KEY, reject_in_transaction)
         .with(STANDALONE | INTERNAL | FORMAT_3),
     Spec::read("changes.keys", -1, NO_KEY, reject_in_transaction)
-        .with(STANDALONE | INTERNAL | FULL_RIGHTS | since(5)),
+        .with(STANDALONE | INTERNAL | FULL_PERMISSIONS | since(5)),
 ];
 
-pub(super) const NOT_ALONE: Reply = Reply::fixed_error(
+pub(super) const XREAD_IN_TRANSACTION: Reply = Reply::static_error(
     "STORELIMIT XREAD cannot be a part of a transaction or script if it reads changes:PREFIX: send it by \
      itself",
 );
 
-pub(super) const MIXED_STREAMS: Reply = Reply::fixed_error(
+pub(super) const MIXED_STREAMS: Reply = Reply::static_error(
     "STORELIMIT XREAD cannot read changes:PREFIX together with stored streams: send one for each kind",
 );
 
@@ -61,14 +63,14 @@ pub fn entry_fields(event: &Event<'_>, mut visit: impl FnMut([&[u8]; 2], &[u8]))
 }
 
 /// Rejects a watch command that shares its transaction with other commands.
-fn reject_in_transaction(_: &mut Draft<'_>, _: &[Bytes]) -> Answer {
-    Err(NOT_ALONE)
+fn reject_in_transaction(_: &mut Draft<'_>, _: &[Bytes]) -> CommandResult {
+    Err(XREAD_IN_TRANSACTION)
 }
 
 /// Implements `XINFO STREAM` for a change stream. The ID bounds describe the entire history,
 /// whereas the entries are limited to `prefix`.
-pub(super) fn describe(draft: &mut Draft<'_>, prefix: &[u8]) -> Answer {
-    let prefix = draft.scope().narrow(prefix).ok_or(NO_PERMISSION)?;
+pub(super) fn stream_info(draft: &mut Draft<'_>, prefix: &[u8]) -> CommandResult {
+    let prefix = draft.scope().narrow_prefix(prefix).ok_or(NO_PERMISSION)?;
     let db = draft.client_db();
     let summary = draft.history(prefix);
     let id = |id: &dyn ToString| Reply::bulk(id.to_string());

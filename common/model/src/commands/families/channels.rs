@@ -11,13 +11,15 @@ use bytes::Bytes;
 use collections::packing::take_bytes;
 use collections::types::Hash;
 
-use crate::commands::arguments::{integer, is, number};
+use crate::commands::arguments::{integer, is_keyword, number};
 use crate::commands::category;
-use crate::commands::draft::{Answer, Draft, Item, Open, Reply, may_hear, may_subscribe};
-use crate::commands::errors::{NOT_IN_A_TRANSACTION, SYNTAX_ERROR, quoting};
+use crate::commands::draft::{
+    CommandResult, Draft, Item, OpenCollection, Reply, may_receive, may_subscribe,
+};
+use crate::commands::errors::{NOT_IN_A_TRANSACTION, SYNTAX_ERROR, error_quoting};
 use crate::commands::glob;
 use crate::commands::spec::{
-    ALL_KEYS, FAST, FULL_RIGHTS, INTERNAL, NO_KEY, ONE_KEY, PUBLISHES, STANDALONE, Spec, Verb,
+    ALL_KEYS, FAST, FULL_PERMISSIONS, INTERNAL, NO_KEY, ONE_KEY, PUBLISHES, STANDALONE, Spec, Verb,
 };
 use crate::limits::{MAX_CHANNEL_BYTES, MAX_LONG_KEY_BYTES};
 use crate::operation::TopicKind::{self, Channel, Pattern, Shard};
@@ -33,20 +35,20 @@ pub(crate) const COMMANDS: &[Spec] = &[
     Spec::connection("punsubscribe", -1, NO_KEY, Verb::Unsubscribe(Pattern)).acl(category::PUBSUB),
     Spec::connection("sunsubscribe", -1, ALL_KEYS, Verb::Unsubscribe(Shard)).acl(category::PUBSUB),
     Spec::family("pubsub", PUBSUB),
-    Spec::write("channels.register", -4, NO_KEY, register).with(INTERNAL | FULL_RIGHTS),
-    Spec::write("channels.drop", 3, NO_KEY, drop_port).with(INTERNAL | FULL_RIGHTS),
+    Spec::write("channels.register", -4, NO_KEY, register).with(INTERNAL | FULL_PERMISSIONS),
+    Spec::write("channels.drop", 3, NO_KEY, drop_port).with(INTERNAL | FULL_PERMISSIONS),
     Spec::read("channels.poll", 3, NO_KEY, |_, _| Err(NOT_IN_A_TRANSACTION))
-        .with(STANDALONE | INTERNAL | FULL_RIGHTS),
+        .with(STANDALONE | INTERNAL | FULL_PERMISSIONS),
 ];
 
 const PUBSUB: &[Spec] = &[
-    Spec::read("pubsub|channels", -2, NO_KEY, |draft, args| list(draft, args, Channel))
+    Spec::read("pubsub|channels", -2, NO_KEY, |draft, args| list_channels(draft, args, Channel))
         .acl(category::PUBSUB),
     Spec::read("pubsub|help", 2, NO_KEY, help),
     Spec::read("pubsub|numpat", 2, NO_KEY, numpat).acl(category::PUBSUB),
     Spec::read("pubsub|numsub", -2, NO_KEY, |draft, args| numsub(draft, args, Channel))
         .acl(category::PUBSUB),
-    Spec::read("pubsub|shardchannels", -2, NO_KEY, |draft, args| list(draft, args, Shard))
+    Spec::read("pubsub|shardchannels", -2, NO_KEY, |draft, args| list_channels(draft, args, Shard))
         .acl(category::PUBSUB),
     Spec::read("pubsub|shardnumsub", -2, NO_KEY, |draft, args| numsub(draft, args, Shard))
         .acl(category::PUBSUB),
@@ -65,15 +67,15 @@ pub fn check_channel(name: &[u8]) -> Result<(), Reply> {
     Ok(())
 }
 
-fn publish(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
-    let mut count = send(draft, args, Audience::Channel, Channel)?;
+fn publish(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
+    let mut count = publish_message(draft, args, Audience::Channel, Channel)?;
 
     // Add the pattern subscribers. Each field holds the key prefix of the subscribers' user,
     // followed by the pattern.
-    for table in tables(draft, Pattern)? {
+    for table in subscription_tables(draft, Pattern)? {
         for (mut pattern, subscribers) in table.fields() {
             let prefix = take_bytes(&mut pattern).unwrap_or_default();
-            if matches(draft, pattern, &args[1])? && may_hear(prefix, &args[1], &args[2]) {
+            if matches(draft, pattern, &args[1])? && may_receive(prefix, &args[1], &args[2]) {
                 count = count.saturating_add(integer(subscribers).unwrap_or(0));
             }
         }
@@ -81,13 +83,13 @@ fn publish(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
     Ok(Reply::Integer(count))
 }
 
-fn spublish(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
-    send(draft, args, Audience::Shard, Shard).map(Reply::Integer)
+fn spublish(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
+    publish_message(draft, args, Audience::Shard, Shard).map(Reply::Integer)
 }
 
 /// Publishes a message, and returns the number of the channel's subscribers, excluding pattern
 /// subscribers.
-fn send(
+fn publish_message(
     draft: &mut Draft<'_>,
     args: &[Bytes],
     audience: Audience,
@@ -98,13 +100,17 @@ fn send(
     // could not read a longer name.
     draft.check(args[1].get(MAX_CHANNEL_BYTES - MAX_LONG_KEY_BYTES..).unwrap_or_default(), 0)?;
     draft.check_elements(&args[2..])?;
-    let tables = tables(draft, kind)?;
+    let tables = subscription_tables(draft, kind)?;
     draft.publish_to(audience, &args[1], &args[2]);
-    subscribers(draft, &tables, &args[1])
+    count_subscribers(draft, &tables, &args[1])
 }
 
-fn subscribers(draft: &mut Draft<'_>, tables: &[Open<Hash>], channel: &[u8]) -> Result<i64, Reply> {
-    draft.spend(tables.iter().map(|table| table.lookup_bytes() + channel.len()).sum())?;
+fn count_subscribers(
+    draft: &mut Draft<'_>,
+    tables: &[OpenCollection<Hash>],
+    channel: &[u8],
+) -> Result<i64, Reply> {
+    draft.spend(tables.iter().map(|table| table.lookup_cost() + channel.len()).sum())?;
     Ok(tables.iter().filter_map(|table| integer(table.get(channel)?)).fold(0, i64::saturating_add))
 }
 
@@ -114,25 +120,25 @@ fn matches(draft: &mut Draft<'_>, pattern: &[u8], channel: &[u8]) -> Result<bool
     draft.spend(work_bytes).map(|()| is_match)
 }
 
-fn numsub(draft: &mut Draft<'_>, args: &[Bytes], kind: TopicKind) -> Answer {
-    let tables = tables(draft, kind)?;
+fn numsub(draft: &mut Draft<'_>, args: &[Bytes], kind: TopicKind) -> CommandResult {
+    let tables = subscription_tables(draft, kind)?;
     let mut parts = Vec::new();
     for channel in &args[2..] {
         let is_visible = may_subscribe(&draft.scope().prefix, channel);
-        let count = if is_visible { subscribers(draft, &tables, channel)? } else { 0 };
+        let count = if is_visible { count_subscribers(draft, &tables, channel)? } else { 0 };
         parts.extend([draft.bulk(channel)?, Reply::Integer(count)]);
     }
     Ok(Reply::Array(parts))
 }
 
-fn list(draft: &mut Draft<'_>, args: &[Bytes], kind: TopicKind) -> Answer {
+fn list_channels(draft: &mut Draft<'_>, args: &[Bytes], kind: TopicKind) -> CommandResult {
     if args.len() > 3 {
         let start = "ERR unknown subcommand or wrong number of arguments for '";
-        return Err(quoting(start, &args[1], "'. Try PUBSUB HELP."));
+        return Err(error_quoting(start, &args[1], "'. Try PUBSUB HELP."));
     }
     let pattern = args.get(2);
     pattern.map_or(Ok(()), |pattern| glob::check(pattern))?;
-    let tables = tables(draft, kind)?;
+    let tables = subscription_tables(draft, kind)?;
     let mut channels = BTreeSet::new();
     for (channel, _) in tables.iter().flat_map(|table| table.fields()) {
         draft.step()?;
@@ -145,11 +151,11 @@ fn list(draft: &mut Draft<'_>, args: &[Bytes], kind: TopicKind) -> Answer {
     channels.into_iter().map(|it| draft.bulk(it)).collect::<Result<_, _>>().map(Reply::Array)
 }
 
-fn numpat(draft: &mut Draft<'_>, _: &[Bytes]) -> Answer {
+fn numpat(draft: &mut Draft<'_>, _: &[Bytes]) -> CommandResult {
     if draft.scope().prefix.is_empty() {
         return count_topics(draft, Pattern).map(Reply::count);
     }
-    let tables = tables(draft, Pattern)?;
+    let tables = subscription_tables(draft, Pattern)?;
     let mut patterns = BTreeSet::new();
     for (mut pattern, _) in tables.iter().flat_map(|table| table.fields()) {
         draft.step()?;
@@ -167,10 +173,10 @@ fn numpat(draft: &mut Draft<'_>, _: &[Bytes]) -> Answer {
 /// are few registrations. With more, duplicates are not removed: a name counts once for each client
 /// port with subscribers, and a pattern also counts once for each user prefix.
 pub(super) fn count_topics(draft: &mut Draft<'_>, kind: TopicKind) -> Result<usize, Reply> {
-    const MOST_COMPARED: usize = 100;
-    let tables = tables(draft, kind)?;
+    const MAX_DEDUPLICATED: usize = 100;
+    let tables = subscription_tables(draft, kind)?;
     let registered = tables.iter().map(|table| table.len()).sum();
-    if registered > MOST_COMPARED {
+    if registered > MAX_DEDUPLICATED {
         return Ok(registered);
     }
     let mut names = BTreeSet::new();
@@ -184,7 +190,7 @@ pub(super) fn count_topics(draft: &mut Draft<'_>, kind: TopicKind) -> Result<usi
     Ok(names.len())
 }
 
-fn help(_: &mut Draft<'_>, _: &[Bytes]) -> Answer {
+fn help(_: &mut Draft<'_>, _: &[Bytes]) -> CommandResult {
     let lines = [
         "PUBSUB counts the subscribers of the whole cluster. Subcommands are:",
         "CHANNELS [<pattern>]",
@@ -223,11 +229,14 @@ const SILENT_PORT_MS: i64 = 3_600_000;
 const MAX_PORT_BYTES: usize = 64;
 
 /// Returns the subscription table of the given kind for each port that has one.
-fn tables(draft: &mut Draft<'_>, kind: TopicKind) -> Result<Vec<Open<Hash>>, Reply> {
+fn subscription_tables(
+    draft: &mut Draft<'_>,
+    kind: TopicKind,
+) -> Result<Vec<OpenCollection<Hash>>, Reply> {
     draft.within(CHANNELS_DB, |draft| {
         let ports = draft.open::<Hash>(&PORTS)?;
         let tables = ports.fields().map(|(port, _)| draft.open(&subscriptions_key(port, kind)));
-        tables.filter(|table| table.as_ref().map_or(true, Open::exists)).collect()
+        tables.filter(|table| table.as_ref().map_or(true, OpenCollection::exists)).collect()
     })
 }
 
@@ -239,7 +248,7 @@ fn tables(draft: &mut Draft<'_>, kind: TopicKind) -> Result<Vec<Open<Hash>>, Rep
 /// the registration takes effect. The reply is a log index that precedes this marker, or nil if
 /// `changes` is sent for an unknown port. A registration changes nothing unless its `NUMBER` is
 /// higher than that of the port's last one.
-fn register(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+fn register(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
     let port = &args[1];
     let sequence = number(&args[2])?;
     let (counts, rest) = args[4..].as_chunks::<3>();
@@ -251,9 +260,9 @@ fn register(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
 
         // Ignore a repeated or outdated registration. Otherwise `all` starts from empty tables, and
         // `changes` requires an earlier registration.
-        match ports.get(port).and_then(last_registration) {
+        match ports.get(port).and_then(parse_registration) {
             Some((last, index)) if last >= sequence => return Ok(Reply::Integer(index)),
-            _ if is(&args[3], "all") => _ = clear(draft, port),
+            _ if is_keyword(&args[3], "all") => _ = clear_subscriptions(draft, port),
             Some(_) => {}
             None => return Ok(Reply::Nil),
         }
@@ -285,14 +294,14 @@ fn register(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
 
 /// `channels.drop PORT VALUE`: removes a port, unless it has registered again since its entry in
 /// `ports` was `VALUE`.
-fn drop_port(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+fn drop_port(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
     let port = &args[1];
     draft.within(CHANNELS_DB, |draft| {
         let mut ports = draft.open::<Hash>(&PORTS)?;
         if ports.get(port) == Some(&args[2]) {
             ports.remove(port);
             draft.save(ports)?;
-            if clear(draft, port) {
+            if clear_subscriptions(draft, port) {
                 let expires_ms = Some(draft.now_ms() + SILENT_PORT_MS);
                 draft.put(
                     &SILENT_PORT,
@@ -306,13 +315,13 @@ fn drop_port(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
 }
 
 /// Parses a value of the `ports` hash into the registration's number and log index.
-fn last_registration(value: &[u8]) -> Option<(i64, i64)> {
+fn parse_registration(value: &[u8]) -> Option<(i64, i64)> {
     let mut numbers = value.split(|byte| *byte == b' ').map(integer);
     numbers.next()?.zip(numbers.next()?)
 }
 
 /// Removes a port's subscriptions, and returns whether it had any.
-fn clear(draft: &mut Draft<'_>, port: &[u8]) -> bool {
+fn clear_subscriptions(draft: &mut Draft<'_>, port: &[u8]) -> bool {
     TopicKind::ALL.map(|kind| draft.remove(&subscriptions_key(port, kind))).contains(&true)
 }
 

@@ -8,12 +8,12 @@ use bytes::Bytes;
 use super::info::reset_stats;
 use super::users;
 use crate::commands::acl::{Password, User};
-use crate::commands::arguments::is;
-use crate::commands::draft::{Answer, Draft, Reply};
-use crate::commands::errors::{SYNTAX_ERROR, not_upgraded, quoting};
+use crate::commands::arguments::is_keyword;
+use crate::commands::draft::{CommandResult, Draft, Reply};
+use crate::commands::errors::{SYNTAX_ERROR, error_quoting, not_upgraded};
 use crate::commands::glob;
 use crate::commands::spec::{
-    ADMIN, ANY_KEY, FORMAT_3, FULL_RIGHTS, NO_KEY, NO_SCRIPT, Spec, Verb, since,
+    ADMIN, ANY_KEY, FORMAT_3, FULL_PERMISSIONS, NO_KEY, NO_SCRIPT, Spec, Verb, since,
 };
 use crate::limits::MAX_SLOW_REQUESTS;
 use crate::operation::{DATABASES, FIRST_HIGH_DB};
@@ -29,19 +29,19 @@ pub(crate) const COMMANDS: &[Spec] = &[Spec::family("config", CONFIG).with(FORMA
 const CONFIG: &[Spec] = &[
     Spec::read("config|get", -3, NO_KEY, config_get)
         .with(NO_SCRIPT | FORMAT_3 | ADMIN)
-        .by(Verb::ConfigGet),
+        .handled_by(Verb::ConfigGet),
     Spec::write("config|set", -4, NO_KEY, config_set)
-        .with(NO_SCRIPT | FULL_RIGHTS | ADMIN)
-        .by(Verb::Configure),
+        .with(NO_SCRIPT | FULL_PERMISSIONS | ADMIN)
+        .handled_by(Verb::Configure),
     Spec::connection("config|help", 2, NO_KEY, Verb::Node),
     // The client's node writes the files. A node of an earlier release forwards the command to the
     // server instead.
     Spec::read("config|rewrite", 2, NO_KEY, |_, _| Ok(Reply::OK))
         .with(NO_SCRIPT | ADMIN)
-        .by(Verb::Node),
+        .handled_by(Verb::Node),
     Spec::read("config|resetstat", 2, NO_KEY, reset_stats)
-        .with(ANY_KEY | NO_SCRIPT | FULL_RIGHTS | since(5) | ADMIN)
-        .by(Verb::ResetStats),
+        .with(ANY_KEY | NO_SCRIPT | FULL_PERMISSIONS | since(5) | ADMIN)
+        .handled_by(Verb::ResetStats),
 ];
 
 /// Collecting the values takes about as long as copying this many bytes.
@@ -51,7 +51,7 @@ const WORK_BYTES: usize = 256 * 1024;
 const MAX_VALUE_BYTES: usize = 1000;
 
 /// Returns the names and values of the parameters that this server knows.
-fn known(draft: &Draft<'_>) -> Vec<(&'static str, String)> {
+fn known_parameters(draft: &Draft<'_>) -> Vec<(&'static str, String)> {
     // Prefer the settings to the facts, which reflect a change only after its entry is applied.
     let facts = draft.facts();
     let setting = |name| draft.setting(name).map(|entry| entry.value.clone());
@@ -83,9 +83,9 @@ fn known(draft: &Draft<'_>) -> Vec<(&'static str, String)> {
     values
 }
 
-fn config_get(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+fn config_get(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
     draft.charge(WORK_BYTES);
-    let mut unmatched = known(draft);
+    let mut unmatched = known_parameters(draft);
     let mut found = Vec::new();
     for arg in &args[2..] {
         glob::check(arg)?;
@@ -96,7 +96,8 @@ fn config_get(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
         };
         for (name, value) in unmatched.extract_if(.., is_wanted) {
             // If the argument is a plain name, echo it as the client spelled it.
-            let name = if is(arg, name) { Reply::Bulk(arg.clone()) } else { Reply::bulk(name) };
+            let name =
+                if is_keyword(arg, name) { Reply::Bulk(arg.clone()) } else { Reply::bulk(name) };
             found.push((name, Reply::Bulk(value.into())));
         }
         draft.charge(work_bytes);
@@ -105,29 +106,30 @@ fn config_get(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
     Ok(Reply::Map(found))
 }
 
-fn config_set(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+fn config_set(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
     const UNKNOWN: &str = "ERR Unknown option or number of arguments for CONFIG SET - '";
     draft.charge(WORK_BYTES);
     let (pairs, []) = args[2..].as_chunks() else { return Err(SYNTAX_ERROR) };
-    let known = known(draft);
+    let known = known_parameters(draft);
     let mut changes = Vec::new();
     let mut seen = Vec::new();
     let mut password = None;
 
     // Validate all parameters before writing any setting.
     for [arg, value] in pairs {
-        let directive = directives::parameter(arg).ok_or_else(|| quoting(UNKNOWN, arg, "'"))?;
+        let directive =
+            directives::parameter(arg).ok_or_else(|| error_quoting(UNKNOWN, arg, "'"))?;
         let name = directive.name;
         let old = known.iter().find(|it| it.0 == name).map(|it| &*it.1);
         if seen.contains(&name) {
-            return Err(failed(name, "duplicate parameter"));
+            return Err(config_set_error(name, "duplicate parameter"));
         } else if value.len() > MAX_VALUE_BYTES {
-            return Err(failed(name, "the value is too long"));
+            return Err(config_set_error(name, "the value is too long"));
         } else if name == "requirepass" {
             password = Some(value).filter(|it| *it != REDACTED);
         } else {
-            let change = change(draft, directive, old, &String::from_utf8_lossy(value));
-            changes.extend(change.map_err(|reason| failed(name, &reason))?);
+            let change = setting_change(draft, directive, old, &String::from_utf8_lossy(value));
+            changes.extend(change.map_err(|reason| config_set_error(name, &reason))?);
         }
         seen.push(name);
     }
@@ -138,19 +140,19 @@ fn config_set(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
     }
     // If the `default` user does not exist, an empty password has nothing to disable.
     if let Some(password) = password
-        && let Some(mut user) =
-            users::find(draft, DEFAULT_USER).or_else(|| (!password.is_empty()).then(User::open))
+        && let Some(mut user) = users::find_user(draft, DEFAULT_USER)
+            .or_else(|| (!password.is_empty()).then(User::open))
     {
         user.is_nopass = password.is_empty();
         user.passwords = Vec::from_iter((!user.is_nopass).then(|| Password::of(password)));
-        users::store(draft, vec![(DEFAULT_USER.to_owned(), Some(user))])?;
+        users::store_users(draft, vec![(DEFAULT_USER.to_owned(), Some(user))])?;
     }
     changes.iter().for_each(|(setting, value)| draft.configure(setting, value));
     Ok(Reply::OK)
 }
 
 /// Returns the error for a `CONFIG SET` that failed because of the parameter `name`.
-pub fn failed(name: &str, reason: &str) -> Reply {
+pub fn config_set_error(name: &str, reason: &str) -> Reply {
     Reply::error(format!(
         "ERR CONFIG SET failed (possibly related to argument '{name}') - {reason}"
     ))
@@ -158,7 +160,7 @@ pub fn failed(name: &str, reason: &str) -> Reply {
 
 /// Returns the setting and value that must be written to change a parameter from `old` to `new`, or
 /// `None` if nothing needs to be written.
-fn change(
+fn setting_change(
     draft: &Draft<'_>,
     directive: &Directive,
     old: Option<&str>,
@@ -183,8 +185,8 @@ fn change(
                 "can't set immutable config: change it in redis.conf, and restart".to_owned()
             );
         }
-        let asks_for_file =
-            name == "appendonly" && is(new.as_bytes(), "yes") || name == "save" && !new.is_empty();
+        let asks_for_file = name == "appendonly" && is_keyword(new.as_bytes(), "yes")
+            || name == "save" && !new.is_empty();
         if asks_for_file && draft.facts().saves.is_memory_only() {
             return Err("this store writes no file: start it without --memory-only".to_owned());
         }

@@ -5,7 +5,7 @@ use bytes::Bytes;
 
 use crate::commands::arguments::database;
 use crate::commands::category;
-use crate::commands::draft::{Answer, Draft, Reply};
+use crate::commands::draft::{CommandResult, Draft, Reply};
 use crate::commands::errors::wrong_arity;
 use crate::commands::spec::{
     ADMIN, ALL_KEYS, ANY_KEY, BLIND, FAST, FORMAT_3, NO_AUTH, NO_KEY, Spec, Verb,
@@ -26,15 +26,15 @@ pub(crate) const COMMANDS: &[Spec] = &[
     Spec::connection("auth", -2, NO_KEY, Verb::Auth).with(NO_AUTH | FAST).acl(category::CONNECTION),
     Spec::read("ping", -1, NO_KEY, ping)
         .with(BLIND | FAST | FORMAT_3)
-        .by(Verb::Ping)
+        .handled_by(Verb::Ping)
         .acl(category::CONNECTION),
     Spec::read("echo", 2, NO_KEY, echo)
         .with(BLIND | FAST | FORMAT_3)
-        .by(Verb::Echo)
+        .handled_by(Verb::Echo)
         .acl(category::CONNECTION),
     Spec::read("select", 2, NO_KEY, select)
         .with(ANY_KEY | FAST | FORMAT_3)
-        .by(Verb::Select)
+        .handled_by(Verb::Select)
         .acl(category::CONNECTION),
     Spec::connection("quit", -1, NO_KEY, Verb::Quit).with(NO_AUTH | FAST).acl(category::CONNECTION),
     Spec::connection("reset", 1, NO_KEY, Verb::Reset)
@@ -45,7 +45,7 @@ pub(crate) const COMMANDS: &[Spec] = &[
     Spec::family("client", CLIENT).with(FORMAT_3),
     Spec::family("command", COMMAND)
         .with(FORMAT_3)
-        .also_alone(Verb::Command)
+        .without_subcommand(Verb::Command)
         .acl(category::CONNECTION),
 ];
 
@@ -85,7 +85,7 @@ const COMMAND: &[Spec] = &[
     Spec::connection("command|list", -2, NO_KEY, Verb::Command).acl(category::CONNECTION),
 ];
 
-fn ping(_: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+fn ping(_: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
     match args {
         [_] => Ok(Reply::status("PONG")),
         [_, text] => Ok(Reply::Bulk(text.clone())),
@@ -93,11 +93,11 @@ fn ping(_: &mut Draft<'_>, args: &[Bytes]) -> Answer {
     }
 }
 
-fn echo(_: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+fn echo(_: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
     Ok(Reply::Bulk(args[1].clone()))
 }
 
-fn select(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
-    draft.select(draft.reach(database(&args[1])?)?);
+fn select(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
+    draft.select(draft.checked_db(database(&args[1])?)?);
     Ok(Reply::OK)
 }

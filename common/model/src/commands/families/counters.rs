@@ -2,10 +2,10 @@
 
 use bytes::Bytes;
 
-use super::strings::{changed, string};
+use super::strings::{expect_string, with_new_value};
 use crate::commands::arguments::{integer, number};
 use crate::commands::category;
-use crate::commands::draft::{Answer, Draft, Reply};
+use crate::commands::draft::{CommandResult, Draft, Reply};
 use crate::commands::errors::NOT_AN_INTEGER;
 use crate::commands::float::Float;
 use crate::commands::spec::{DENY_OOM, FAST, FORMAT_3, ONE_KEY, Spec};
@@ -24,50 +24,52 @@ pub(crate) const COMMANDS: &[Spec] = &[
         .acl(category::STRING),
 ];
 
-pub(super) const NOT_A_FLOAT: Reply = Reply::fixed_error("ERR value is not a valid float");
+pub(super) const NOT_A_FLOAT: Reply = Reply::static_error("ERR value is not a valid float");
 
 /// No valid float is this long, so the rest of a longer string need not be read.
 const TOO_LONG_FOR_A_FLOAT: usize = 8 * 1024;
 
-fn incr(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+fn incr(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
     add(draft, &args[1], 1)
 }
 
-fn decr(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+fn decr(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
     add(draft, &args[1], -1)
 }
 
-fn incrby(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+fn incrby(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
     add(draft, &args[1], number(&args[2])?)
 }
 
-fn decrby(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+fn decrby(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
     let step = number(&args[2])?.checked_neg();
-    add(draft, &args[1], step.ok_or(Reply::fixed_error("ERR decrement would overflow"))?)
+    add(draft, &args[1], step.ok_or(Reply::static_error("ERR decrement would overflow"))?)
 }
 
-fn add(draft: &mut Draft<'_>, key: &Bytes, step: i64) -> Answer {
-    let old = string(draft.get(key))?;
+fn add(draft: &mut Draft<'_>, key: &Bytes, step: i64) -> CommandResult {
+    let old = expect_string(draft.get(key))?;
     if old.as_ref().is_some_and(|old| old.tree.is_some()) {
         return Err(NOT_AN_INTEGER);
     }
     let sum = integer_sum(old.as_ref().map(|old| &old.value[..]), step, NOT_AN_INTEGER)?;
     let digits = Bytes::copy_from_slice(itoa::Buffer::new().format(sum).as_bytes());
-    draft.put_as("incrby", key, changed(old, digits)).map(|()| Reply::Integer(sum))
+    draft.put_and_notify("incrby", key, with_new_value(old, digits)).map(|()| Reply::Integer(sum))
 }
 
-fn incrbyfloat(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
-    let old = string(draft.get(&args[1]))?;
-    let step = float(draft, &args[2]).ok_or(NOT_A_FLOAT)?;
+fn incrbyfloat(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
+    let old = expect_string(draft.get(&args[1]))?;
+    let step = parse_float(draft, &args[2]).ok_or(NOT_A_FLOAT)?;
     let text = old.as_ref().map(|old| old.string().slice(0..TOO_LONG_FOR_A_FLOAT));
     let sum = float_sum(draft, text.as_deref(), step, NOT_A_FLOAT)?;
-    draft.put_as("incrbyfloat", &args[1], changed(old, sum.clone())).map(|()| Reply::Bulk(sum))
+    draft
+        .put_and_notify("incrbyfloat", &args[1], with_new_value(old, sum.clone()))
+        .map(|()| Reply::Bulk(sum))
 }
 
 /// Adds `step` to the integer in `old`. Fails with `invalid` if `old` is not an integer.
 pub(super) fn integer_sum(old: Option<&[u8]>, step: i64, invalid: Reply) -> Result<i64, Reply> {
     let old = old.map_or(Some(0), integer).ok_or(invalid)?;
-    old.checked_add(step).ok_or(Reply::fixed_error("ERR increment or decrement would overflow"))
+    old.checked_add(step).ok_or(Reply::static_error("ERR increment or decrement would overflow"))
 }
 
 /// Like [`integer_sum`], but for floats. Returns the sum as text.
@@ -77,15 +79,15 @@ pub(super) fn float_sum(
     step: Float,
     invalid: Reply,
 ) -> Result<Bytes, Reply> {
-    const INFINITE: Reply = Reply::fixed_error("ERR increment would produce NaN or Infinity");
-    let old = old.map_or(Some(Float::ZERO), |old| float(draft, old)).ok_or(invalid)?;
+    const INFINITE: Reply = Reply::static_error("ERR increment would produce NaN or Infinity");
+    let old = old.map_or(Some(Float::ZERO), |old| parse_float(draft, old)).ok_or(invalid)?;
     let mut work_bytes = 0;
     let text = old.plus(step).ok_or(INFINITE)?.to_text(&mut work_bytes);
     draft.charge(work_bytes);
     Ok(text.into())
 }
 
-pub(super) fn float(draft: &mut Draft<'_>, text: &[u8]) -> Option<Float> {
+pub(super) fn parse_float(draft: &mut Draft<'_>, text: &[u8]) -> Option<Float> {
     let mut work_bytes = 0;
     let float = Float::parse(text, &mut work_bytes);
     draft.charge(work_bytes);

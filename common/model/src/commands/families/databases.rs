@@ -5,22 +5,24 @@ use bytes::Bytes;
 use super::unacked;
 use crate::commands::arguments::{database, integer};
 use crate::commands::category;
-use crate::commands::draft::{Answer, Draft, Reply};
+use crate::commands::draft::{CommandResult, Draft, Reply};
 use crate::commands::errors::SAME_OBJECT;
-use crate::commands::spec::{ANY_KEY, FAST, FULL_RIGHTS, NO_KEY, ONE_KEY, READ_ONLY, Spec, since};
+use crate::commands::spec::{
+    ANY_KEY, FAST, FULL_PERMISSIONS, NO_KEY, ONE_KEY, READ_ONLY, Spec, since,
+};
 use crate::settings::Class;
 
 pub(crate) const COMMANDS: &[Spec] = &[
     Spec::write("move", 3, ONE_KEY, move_item).with(ANY_KEY | FAST).acl(category::KEYSPACE),
     Spec::write("swapdb", 3, NO_KEY, swapdb)
-        .with(ANY_KEY | FULL_RIGHTS | FAST | since(5))
+        .with(ANY_KEY | FULL_PERMISSIONS | FAST | since(5))
         .acl(category::KEYSPACE | category::DANGEROUS),
     Spec::read("randomkey", 1, NO_KEY, randomkey).with(READ_ONLY | ANY_KEY).acl(category::KEYSPACE),
 ];
 
-fn move_item(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+fn move_item(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
     let key = &args[1];
-    let db = draft.reach(database(&args[2])?)?;
+    let db = draft.checked_db(database(&args[2])?)?;
     if db == draft.db() {
         return Err(SAME_OBJECT);
     }
@@ -28,7 +30,7 @@ fn move_item(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
     if draft.within(db, |draft| draft.get(key).is_some()) {
         return Ok(Reply::Integer(0));
     }
-    let item = draft.movable(key, item)?;
+    let item = draft.make_movable(key, item)?;
     draft.within(db, |draft| draft.put(key, item))?;
     draft.remove(key);
     draft.notify(Class::Generic, "move_from", key);
@@ -36,13 +38,14 @@ fn move_item(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
     Ok(Reply::Integer(1))
 }
 
-fn swapdb(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+fn swapdb(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
     for (arg, which) in args[1..].iter().zip(["first", "second"]) {
         if integer(arg).is_none_or(|number| i32::try_from(number).is_err()) {
             return Err(Reply::error(format!("ERR invalid {which} DB index")));
         }
     }
-    let databases = [draft.reach(database(&args[1])?)?, draft.reach(database(&args[2])?)?];
+    let databases =
+        [draft.checked_db(database(&args[1])?)?, draft.checked_db(database(&args[2])?)?];
     if databases[0] != databases[1] {
         draft.swap(databases)?;
         unacked::swap(draft, databases)?;
@@ -52,7 +55,7 @@ fn swapdb(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
 
 /// Scans from a random position to the first part of the table that contains keys visible to the
 /// client, and picks one of those keys. Skipping empty parts is free.
-fn randomkey(draft: &mut Draft<'_>, _: &[Bytes]) -> Answer {
+fn randomkey(draft: &mut Draft<'_>, _: &[Bytes]) -> CommandResult {
     // All databases share one table, which may be huge even if this database is empty.
     if draft.size(draft.db()).items == 0 {
         return Ok(Reply::Nil);

@@ -2,10 +2,10 @@
 
 use bytes::Bytes;
 
-use crate::commands::arguments::{is, number};
+use crate::commands::arguments::{is_keyword, number};
 use crate::commands::category;
-use crate::commands::draft::{Answer, Draft, Reply};
-use crate::commands::errors::quoting;
+use crate::commands::draft::{CommandResult, Draft, Reply};
+use crate::commands::errors::error_quoting;
 use crate::commands::spec::{FAST, FORMAT_3, ONE_KEY, Spec};
 use crate::settings::Class;
 
@@ -34,18 +34,23 @@ pub(super) enum Unit {
 
 impl Unit {
     /// Returns the unit selected by an option of `SET` or `GETEX`.
-    pub(super) fn of_option(arg: &[u8]) -> Option<Unit> {
+    pub(super) fn from_option(arg: &[u8]) -> Option<Unit> {
         let options = [
             ("ex", Unit::Seconds),
             ("px", Unit::Milliseconds),
             ("exat", Unit::UnixSeconds),
             ("pxat", Unit::UnixMilliseconds),
         ];
-        options.into_iter().find(|(name, _)| is(arg, name)).map(|(_, unit)| unit)
+        options.into_iter().find(|(name, _)| is_keyword(arg, name)).map(|(_, unit)| unit)
     }
 
     /// Like [`Unit::unix_ms`], but parses the argument and rejects times that are not positive.
-    pub(super) fn positive(self, draft: &Draft<'_>, arg: &[u8], name: &str) -> Result<i64, Reply> {
+    pub(super) fn parse_positive_ms(
+        self,
+        draft: &Draft<'_>,
+        arg: &[u8],
+        name: &str,
+    ) -> Result<i64, Reply> {
         match number(arg)? {
             time @ 1.. => self.unix_ms(draft, time, name),
             _ => Err(invalid_time(name)),
@@ -91,25 +96,25 @@ pub(super) fn clear(draft: &mut Draft<'_>, key: &Bytes) {
     draft.notify(Class::Generic, "persist", key);
 }
 
-fn expire(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
-    change(draft, args, Unit::Seconds, "expire")
+fn expire(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
+    expire_command(draft, args, Unit::Seconds, "expire")
 }
 
-fn pexpire(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
-    change(draft, args, Unit::Milliseconds, "pexpire")
+fn pexpire(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
+    expire_command(draft, args, Unit::Milliseconds, "pexpire")
 }
 
-fn expireat(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
-    change(draft, args, Unit::UnixSeconds, "expireat")
+fn expireat(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
+    expire_command(draft, args, Unit::UnixSeconds, "expireat")
 }
 
-fn pexpireat(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
-    change(draft, args, Unit::UnixMilliseconds, "pexpireat")
+fn pexpireat(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
+    expire_command(draft, args, Unit::UnixMilliseconds, "pexpireat")
 }
 
 /// Implements `EXPIRE` and its variants. `name` is the command name for error messages.
-fn change(draft: &mut Draft<'_>, args: &[Bytes], unit: Unit, name: &str) -> Answer {
-    let [nx, xx, gt, lt] = conditions(&args[3..])?;
+fn expire_command(draft: &mut Draft<'_>, args: &[Bytes], unit: Unit, name: &str) -> CommandResult {
+    let [nx, xx, gt, lt] = parse_conditions(&args[3..])?;
     let new_ms = unit.unix_ms(draft, number(&args[2])?, name)?;
     let is_allowed = draft.get(&args[1]).is_some_and(|item| match item.expires_ms {
         // For `GT` and `LT`, an item without an expiry counts as having an infinite TTL.
@@ -123,11 +128,11 @@ fn change(draft: &mut Draft<'_>, args: &[Bytes], unit: Unit, name: &str) -> Answ
 }
 
 /// Returns whether each of the options `NX`, `XX`, `GT` and `LT` is present.
-fn conditions(options: &[Bytes]) -> Result<[bool; 4], Reply> {
+fn parse_conditions(options: &[Bytes]) -> Result<[bool; 4], Reply> {
     let mut given = [false; 4];
     for option in options {
-        let index = ["nx", "xx", "gt", "lt"].iter().position(|name| is(option, name));
-        given[index.ok_or_else(|| quoting("ERR Unsupported option ", option, ""))?] = true;
+        let index = ["nx", "xx", "gt", "lt"].iter().position(|name| is_keyword(option, name));
+        given[index.ok_or_else(|| error_quoting("ERR Unsupported option ", option, ""))?] = true;
     }
     let conflict = match given {
         [true, xx, gt, lt] if xx || gt || lt => "NX and XX, GT or LT",
@@ -137,7 +142,7 @@ fn conditions(options: &[Bytes]) -> Result<[bool; 4], Reply> {
     Err(Reply::error(format!("ERR {conflict} options at the same time are not compatible")))
 }
 
-fn persist(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+fn persist(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
     let expires = draft.get(&args[1]).is_some_and(|item| item.expires_ms.is_some());
     if expires {
         clear(draft, &args[1]);
@@ -145,19 +150,19 @@ fn persist(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
     Ok(Reply::count(expires))
 }
 
-fn ttl(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+fn ttl(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
     Ok(report_expiry(draft, &args[1], Unit::Seconds))
 }
 
-fn pttl(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+fn pttl(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
     Ok(report_expiry(draft, &args[1], Unit::Milliseconds))
 }
 
-fn expiretime(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+fn expiretime(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
     Ok(report_expiry(draft, &args[1], Unit::UnixSeconds))
 }
 
-fn pexpiretime(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+fn pexpiretime(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
     Ok(report_expiry(draft, &args[1], Unit::UnixMilliseconds))
 }
 

@@ -6,12 +6,12 @@ use bytes::Bytes;
 use collections::types::Hash;
 
 use super::expiry::{Unit, invalid_time};
-use super::field_expiry::{LATEST_MS, keep_pace};
-use super::hashes::{open, value, value_or_nil};
-use super::strings::Lifetime;
-use crate::commands::arguments::{is, number};
+use super::field_expiry::{MAX_EXPIRY_MS, prune_incrementally};
+use super::hashes::{field_value, open, value_or_nil};
+use super::strings::ExpiryOption;
+use crate::commands::arguments::{is_keyword, number};
 use crate::commands::category;
-use crate::commands::draft::{Answer, Draft, Reply};
+use crate::commands::draft::{CommandResult, Draft, Reply};
 use crate::commands::errors::SYNTAX_ERROR;
 use crate::commands::spec::{DENY_OOM, FAST, ONE_KEY, Spec, since};
 use crate::settings::Class;
@@ -22,22 +22,22 @@ pub(crate) const COMMANDS: &[Spec] = &[
     Spec::write("hgetdel", -5, ONE_KEY, hgetdel).with(FAST | since(5)).acl(category::HASH),
 ];
 
-const WRONG_COUNT: Reply = Reply::fixed_error(
+const WRONG_COUNT: Reply = Reply::static_error(
     "ERR numfields should be greater than 0 and match the provided number of fields",
 );
 
 #[derive(Default)]
 struct Options<'w> {
     /// `Some(true)` if the key must exist (`XX`), and `Some(false)` if it must not (`NX`).
-    has_key: Option<bool>,
+    key_must_exist: Option<bool>,
     /// `Some(true)` if every field must exist (`FXX`), and `Some(false)` if none may (`FNX`).
-    has_fields: Option<bool>,
-    lifetime: Option<Lifetime<'w>>,
+    fields_must_exist: Option<bool>,
+    lifetime: Option<ExpiryOption<'w>>,
 }
 
 /// What happens to the fields that a command names.
 #[derive(Clone, Copy, PartialEq)]
-enum Fate {
+enum FieldAction {
     Keep,
     Persist,
     Deadline(u64),
@@ -48,10 +48,11 @@ impl<'w> Options<'w> {
     /// Parses the arguments after the key. Also returns the fields, interleaved with their values
     /// if `is_hsetex` is true.
     fn parse(args: &'w [Bytes], is_hsetex: bool) -> Result<(Self, &'w [Bytes]), Reply> {
-        let at = args.windows(2).position(|pair| is(&pair[0], "fields")).ok_or(WRONG_COUNT)?;
+        let at =
+            args.windows(2).position(|pair| is_keyword(&pair[0], "fields")).ok_or(WRONG_COUNT)?;
         let mut options = Options::default();
         options.add(&args[..at], is_hsetex).ok_or(SYNTAX_ERROR)?;
-        let (fields, rest) = counted(&args[at + 1..], 1 + usize::from(is_hsetex))?;
+        let (fields, rest) = split_counted(&args[at + 1..], 1 + usize::from(is_hsetex))?;
         options.add(rest, is_hsetex).ok_or(WRONG_COUNT)?;
         Ok((options, fields))
     }
@@ -59,17 +60,18 @@ impl<'w> Options<'w> {
     /// Parses additional options. Returns `None` if an option is unknown or conflicts with another.
     fn add(&mut self, mut args: &'w [Bytes], is_hsetex: bool) -> Option<()> {
         while let Some(arg) = args.split_off_first() {
-            let is_valid = if let Some(unit) = Unit::of_option(arg) {
-                let old = self.lifetime.replace(Lifetime::Until(unit, args.split_off_first()?));
-                old.is_none_or(|old| matches!(old, Lifetime::Until(of, _) if of == unit))
-            } else if is(arg, if is_hsetex { "keepttl" } else { "persist" }) {
-                *self.lifetime.get_or_insert(Lifetime::Opposite) == Lifetime::Opposite
+            let is_valid = if let Some(unit) = Unit::from_option(arg) {
+                let old = self.lifetime.replace(ExpiryOption::Until(unit, args.split_off_first()?));
+                old.is_none_or(|old| matches!(old, ExpiryOption::Until(of, _) if of == unit))
+            } else if is_keyword(arg, if is_hsetex { "keepttl" } else { "persist" }) {
+                *self.lifetime.get_or_insert(ExpiryOption::KeepOrPersist)
+                    == ExpiryOption::KeepOrPersist
             } else {
                 let (condition, wanted) = match &arg.to_ascii_lowercase()[..] {
-                    b"nx" => (&mut self.has_key, false),
-                    b"xx" => (&mut self.has_key, true),
-                    b"fnx" => (&mut self.has_fields, false),
-                    b"fxx" => (&mut self.has_fields, true),
+                    b"nx" => (&mut self.key_must_exist, false),
+                    b"xx" => (&mut self.key_must_exist, true),
+                    b"fnx" => (&mut self.fields_must_exist, false),
+                    b"fxx" => (&mut self.fields_must_exist, true),
                     _ => return None,
                 };
                 is_hsetex && *condition.get_or_insert(wanted) == wanted
@@ -81,34 +83,36 @@ impl<'w> Options<'w> {
 
     /// Returns the action that the expiry option selects: `default` if there is no option, and
     /// `opposite` for `PERSIST` or `KEEPTTL`. A time that has already passed removes the fields.
-    fn fate(
+    fn field_action(
         &self,
         draft: &Draft<'_>,
         name: &str,
-        [default, opposite]: [Fate; 2],
-    ) -> Result<Fate, Reply> {
-        let Some(Lifetime::Until(unit, arg)) = self.lifetime else {
+        [default, opposite]: [FieldAction; 2],
+    ) -> Result<FieldAction, Reply> {
+        let Some(ExpiryOption::Until(unit, arg)) = self.lifetime else {
             return Ok(self.lifetime.map_or(default, |_| opposite));
         };
         let time = number(arg)?;
         match unit.unix_ms(draft, time, name)? {
-            last_ms if time < 0 || last_ms > LATEST_MS => Err(invalid_time(name)),
+            last_ms if time < 0 || last_ms > MAX_EXPIRY_MS => Err(invalid_time(name)),
             last_ms if last_ms > draft.now_ms() => {
-                Ok(Fate::Deadline(draft.deadline_after(last_ms)))
+                Ok(FieldAction::Deadline(draft.deadline_after(last_ms)))
             }
-            _ => Ok(Fate::Remove),
+            _ => Ok(FieldAction::Remove),
         }
     }
 }
 
-impl Fate {
+impl FieldAction {
     /// Applies this action to `field`, which must exist, and returns whether the field changed.
     fn apply(self, hash: &mut Hash, field: &[u8]) -> bool {
         match self {
-            Fate::Persist if hash.deadline_ms(field).is_some() => hash.set_deadline(field, None),
-            Fate::Keep | Fate::Persist => return false,
-            Fate::Deadline(deadline_ms) => hash.set_deadline(field, Some(deadline_ms)),
-            Fate::Remove => return hash.remove(field),
+            FieldAction::Persist if hash.deadline_ms(field).is_some() => {
+                hash.set_deadline(field, None)
+            }
+            FieldAction::Keep | FieldAction::Persist => return false,
+            FieldAction::Deadline(deadline_ms) => hash.set_deadline(field, Some(deadline_ms)),
+            FieldAction::Remove => return hash.remove(field),
         }
         true
     }
@@ -116,24 +120,24 @@ impl Fate {
 
 /// Parses a count, and splits the remaining arguments into that many groups of `width` and the
 /// rest.
-fn counted(args: &[Bytes], width: usize) -> Result<(&[Bytes], &[Bytes]), Reply> {
+fn split_counted(args: &[Bytes], width: usize) -> Result<(&[Bytes], &[Bytes]), Reply> {
     let count = usize::try_from(number(&args[0])?).ok().filter(|count| *count > 0);
     count.and_then(|count| args[1..].split_at_checked(count.checked_mul(width)?)).ok_or(WRONG_COUNT)
 }
 
 /// Reads the values of `fields` and then applies `action` to each. Also returns whether any field
 /// changed.
-fn read(
+fn read_and_apply(
     draft: &mut Draft<'_>,
     hash: &mut Hash,
     fields: &[Bytes],
-    action: Fate,
+    action: FieldAction,
 ) -> Result<(Reply, bool), Reply> {
-    draft.spend(hash.unpack_bytes())?;
+    draft.spend(hash.conversion_cost())?;
     let mut values = Vec::new();
     let mut has_changed = false;
     for field in fields {
-        draft.spend(hash.lookup_bytes() + 4 * field.len())?;
+        draft.spend(hash.lookup_cost() + 4 * field.len())?;
         let value = value_or_nil(draft, hash, field)?;
         has_changed |= value != Reply::Nil && action.apply(hash, field);
         values.push(value);
@@ -142,32 +146,33 @@ fn read(
 }
 
 /// `HGETDEL key FIELDS count field...`
-fn hgetdel(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
-    if !is(&args[2], "fields") {
+fn hgetdel(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
+    if !is_keyword(&args[2], "fields") {
         return Err(SYNTAX_ERROR);
     }
-    let (fields, []) = counted(&args[3..], 1)? else { return Err(WRONG_COUNT) };
+    let (fields, []) = split_counted(&args[3..], 1)? else { return Err(WRONG_COUNT) };
     let mut hash = draft.open_to_read::<Hash>(&args[1])?;
-    let (values, has_changed) = read(draft, &mut hash, fields, Fate::Remove)?;
+    let (values, has_changed) = read_and_apply(draft, &mut hash, fields, FieldAction::Remove)?;
     if has_changed {
-        draft.save_as("hdel", hash)?;
+        draft.save_and_notify("hdel", hash)?;
     }
     Ok(values)
 }
 
 /// `HGETEX key [EX | PX | EXAT | PXAT time | PERSIST] FIELDS count field...`
-fn hgetex(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+fn hgetex(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
     let key = &args[1];
     let (options, fields) = Options::parse(&args[2..], false)?;
     let mut hash = draft.open_to_read::<Hash>(key)?;
-    let action = options.fate(draft, "hgetex", [Fate::Keep, Fate::Persist])?;
-    let (values, has_changed) = read(draft, &mut hash, fields, action)?;
-    match if has_changed { action } else { Fate::Keep } {
-        Fate::Keep => {}
-        Fate::Persist => draft.save_as("hpersist", hash)?,
-        Fate::Remove => draft.save_as("hexpired", hash)?,
-        Fate::Deadline(_) => {
-            keep_pace(draft, (key, &mut hash), fields.len())?;
+    let action =
+        options.field_action(draft, "hgetex", [FieldAction::Keep, FieldAction::Persist])?;
+    let (values, has_changed) = read_and_apply(draft, &mut hash, fields, action)?;
+    match if has_changed { action } else { FieldAction::Keep } {
+        FieldAction::Keep => {}
+        FieldAction::Persist => draft.save_and_notify("hpersist", hash)?,
+        FieldAction::Remove => draft.save_and_notify("hexpired", hash)?,
+        FieldAction::Deadline(_) => {
+            prune_incrementally(draft, (key, &mut hash), fields.len())?;
             draft.save(hash)?;
             draft.notify(Class::Hash, "hexpire", key);
         }
@@ -176,20 +181,21 @@ fn hgetex(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
 }
 
 /// `HSETEX key [NX | XX] [FNX | FXX] [EX | PX | EXAT | PXAT time | KEEPTTL] FIELDS count field value...`
-fn hsetex(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+fn hsetex(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
     let key = &args[1];
     let (options, elements) = Options::parse(&args[2..], true)?;
     let (pairs, _) = elements.as_chunks::<2>();
     let mut hash = open(draft, key)?;
 
     // Change nothing if `NX` or `XX` is not satisfied.
-    if options.has_key == Some(!hash.exists()) {
+    if options.key_must_exist == Some(!hash.exists()) {
         return Ok(Reply::Integer(0));
     }
-    let action = options.fate(draft, "hsetex", [Fate::Persist, Fate::Keep])?;
-    if let Some(wanted) = options.has_fields {
+    let action =
+        options.field_action(draft, "hsetex", [FieldAction::Persist, FieldAction::Keep])?;
+    if let Some(wanted) = options.fields_must_exist {
         for [field, _] in pairs {
-            if value(draft, &hash, field)?.is_some() != wanted {
+            if field_value(draft, &hash, field)?.is_some() != wanted {
                 return Ok(Reply::Integer(0));
             }
         }
@@ -197,17 +203,17 @@ fn hsetex(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
     draft.check(key, 0)?;
     draft.check_elements(elements)?;
     for [field, value] in pairs {
-        draft.spend(2 * hash.lookup_bytes() + 4 * field.len())?;
+        draft.spend(2 * hash.lookup_cost() + 4 * field.len())?;
         hash.update(field, value);
         action.apply(&mut hash, field);
     }
-    keep_pace(draft, (key, &mut hash), pairs.len())?;
+    prune_incrementally(draft, (key, &mut hash), pairs.len())?;
     let is_empty = hash.is_empty();
     draft.save(hash)?;
     let events: &[&str] = match action {
-        Fate::Keep | Fate::Persist => &["hset"],
-        Fate::Deadline(_) => &["hset", "hexpire"],
-        Fate::Remove => &["hset", "hexpire", "hexpired"],
+        FieldAction::Keep | FieldAction::Persist => &["hset"],
+        FieldAction::Deadline(_) => &["hset", "hexpire"],
+        FieldAction::Remove => &["hset", "hexpire", "hexpired"],
     };
     events.iter().for_each(|event| draft.notify(Class::Hash, event, key));
     if is_empty {

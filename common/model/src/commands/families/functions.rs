@@ -8,27 +8,28 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use collections::packing::{put_bytes, put_number, take_bytes, take_number};
-use collections::types::{Hash, Type};
+use collections::types::{CollectionType, Hash};
 use rdb::{Payload, payload_of_libraries};
 
-use super::scripts::{Run, ScriptFlags, key_count, kill, run_with_flags, sha_of};
-use crate::commands::arguments::{integer, is, is_flush_mode};
+use super::scripts::{ScriptFlags, ScriptResult, key_count, kill, run_with_flags, sha_of};
+use crate::commands::arguments::{integer, is_flush_mode, is_keyword};
 use crate::commands::category;
 use crate::commands::draft::{
-    Aborted, Answer, BYTES_PER_ITEM, Draft, Interpreter, Open, Purpose, Reply, Script,
+    Aborted, BYTES_PER_ITEM, CommandResult, Draft, Interpreter, OpenCollection, Purpose, Reply,
+    Script,
 };
-use crate::commands::errors::quoting;
+use crate::commands::errors::error_quoting;
 use crate::commands::glob;
 use crate::commands::spec::{
-    ANY_KEY, Access, DENY_OOM, FULL_RIGHTS, Keys, NO_KEY, NO_SCRIPT, READ_ONLY, Spec, since,
+    ANY_KEY, Access, DENY_OOM, FULL_PERMISSIONS, KeySpec, NO_KEY, NO_SCRIPT, READ_ONLY, Spec, since,
 };
 use crate::limits::MAX_LIBRARIES_BYTES;
 use crate::operation::{CHANNELS_DB, ItemView};
 use crate::version::FUNCTIONS;
 
 pub(crate) const COMMANDS: &[Spec] = &[
-    Spec::script("fcall", -3, &[Keys::Counted(2)], fcall).with(FLAGS).acl(category::SCRIPTING),
-    Spec::script("fcall_ro", -3, &[Keys::Counted(2)], fcall_ro)
+    Spec::script("fcall", -3, &[KeySpec::Counted(2)], fcall).with(FLAGS).acl(category::SCRIPTING),
+    Spec::script("fcall_ro", -3, &[KeySpec::Counted(2)], fcall_ro)
         .with(FLAGS | READ_ONLY)
         .acl(category::SCRIPTING),
     Spec::family("function", FUNCTION).with(FLAGS),
@@ -45,17 +46,19 @@ const FUNCTION: &[Spec] = &[
         .acl(category::SCRIPTING | category::WRITE),
     Spec::read("function|list", -2, NO_KEY, list).with(FLAGS | ANY_KEY).acl(category::SCRIPTING),
     Spec::write("function|delete", 3, NO_KEY, delete)
-        .with(FLAGS | ANY_KEY | FULL_RIGHTS)
+        .with(FLAGS | ANY_KEY | FULL_PERMISSIONS)
         .acl(category::SCRIPTING | category::WRITE),
     Spec::write("function|flush", -2, NO_KEY, flush)
-        .with(FLAGS | ANY_KEY | FULL_RIGHTS)
+        .with(FLAGS | ANY_KEY | FULL_PERMISSIONS)
         .acl(category::SCRIPTING | category::WRITE),
     Spec::read("function|dump", 2, NO_KEY, dump).with(FLAGS | ANY_KEY).acl(category::SCRIPTING),
     Spec::script("function|restore", -3, NO_KEY, restore)
-        .with(FLAGS | DENY_OOM | FULL_RIGHTS)
+        .with(FLAGS | DENY_OOM | FULL_PERMISSIONS)
         .acl(category::SCRIPTING | category::WRITE),
     Spec::read("function|stats", 2, NO_KEY, stats).with(FLAGS).acl(category::SCRIPTING),
-    Spec::read("function|kill", 2, NO_KEY, kill).with(FLAGS | FULL_RIGHTS).acl(category::SCRIPTING),
+    Spec::read("function|kill", 2, NO_KEY, kill)
+        .with(FLAGS | FULL_PERMISSIONS)
+        .acl(category::SCRIPTING),
     Spec::read("function|help", 2, NO_KEY, help).with(since(FUNCTIONS)).acl(category::SCRIPTING),
 ];
 
@@ -63,11 +66,15 @@ const FLAGS: u64 = NO_SCRIPT | since(FUNCTIONS);
 
 const ENGINE: &str = "LUA";
 
-fn fcall(draft: &mut Draft<'_>, interpreter: &mut dyn Interpreter, args: &[Bytes]) -> Run {
+fn fcall(draft: &mut Draft<'_>, interpreter: &mut dyn Interpreter, args: &[Bytes]) -> ScriptResult {
     call(draft, interpreter, args, Access::Write).unwrap_or_else(Ok)
 }
 
-fn fcall_ro(draft: &mut Draft<'_>, interpreter: &mut dyn Interpreter, args: &[Bytes]) -> Run {
+fn fcall_ro(
+    draft: &mut Draft<'_>,
+    interpreter: &mut dyn Interpreter,
+    args: &[Bytes],
+) -> ScriptResult {
     call(draft, interpreter, args, Access::Read).unwrap_or_else(Ok)
 }
 
@@ -77,19 +84,19 @@ fn call(
     interpreter: &mut dyn Interpreter,
     args: &[Bytes],
     access: Access,
-) -> Result<Run, Reply> {
-    const NOT_FOUND: Reply = Reply::fixed_error("ERR Function not found");
+) -> Result<ScriptResult, Reply> {
+    const NOT_FOUND: Reply = Reply::static_error("ERR Function not found");
     let catalog = Catalog::open(draft)?;
     let function = catalog.function(&args[1]).ok_or(NOT_FOUND)?;
     let source = source_of(catalog.code(function.library).ok_or(NOT_FOUND)?);
-    let count = integer(&args[2]).ok_or(Reply::fixed_error("ERR Bad number of keys provided"))?;
+    let count = integer(&args[2]).ok_or(Reply::static_error("ERR Bad number of keys provided"))?;
     let (keys, arguments) = args[3..].split_at(key_count(count, args)?);
-    let purpose = Purpose::Call { rank: function.rank, command: args, began_ms: draft.now_ms() };
+    let purpose = Purpose::Call { rank: function.index, command: args, began_ms: draft.now_ms() };
     let script = Script { sha: function.sha, source, purpose, keys, arguments };
     Ok(run_with_flags(draft, interpreter, script, Some(function.flags), access))
 }
 
-fn load(draft: &mut Draft<'_>, interpreter: &mut dyn Interpreter, args: &[Bytes]) -> Run {
+fn load(draft: &mut Draft<'_>, interpreter: &mut dyn Interpreter, args: &[Bytes]) -> ScriptResult {
     load_library(draft, interpreter, args).or_else(Ok)
 }
 
@@ -98,22 +105,22 @@ fn load_library(
     draft: &mut Draft<'_>,
     interpreter: &mut dyn Interpreter,
     args: &[Bytes],
-) -> Answer {
+) -> CommandResult {
     let options = &args[2..args.len() - 1];
-    if let Some(unknown) = options.iter().find(|option| !is(option, "replace")) {
-        return Err(quoting("ERR Unknown option given: ", unknown, ""));
+    if let Some(unknown) = options.iter().find(|option| !is_keyword(option, "replace")) {
+        return Err(error_quoting("ERR Unknown option given: ", unknown, ""));
     }
     let library = Library::parse(&args[args.len() - 1])?;
     let mut catalog = Catalog::open(draft)?;
     match catalog.code(&library.name) {
         Some(_) if options.is_empty() => {
-            return Err(quoting("ERR Library '", &library.name, "' already exists"));
+            return Err(error_quoting("ERR Library '", &library.name, "' already exists"));
         }
         // Applications load their library on every start. This needs no permission if the code is
         // unchanged.
         Some(code) if code == library.code => {}
         _ => {
-            check_rights(draft)?;
+            check_permissions(draft)?;
             catalog.remove(draft, &library.name)?;
             library.add_to(&mut catalog, draft, interpreter)?;
             catalog.save(draft)?;
@@ -122,7 +129,11 @@ fn load_library(
     Ok(Reply::bulk(library.name))
 }
 
-fn restore(draft: &mut Draft<'_>, interpreter: &mut dyn Interpreter, args: &[Bytes]) -> Run {
+fn restore(
+    draft: &mut Draft<'_>,
+    interpreter: &mut dyn Interpreter,
+    args: &[Bytes],
+) -> ScriptResult {
     restore_libraries(draft, interpreter, args).or_else(Ok)
 }
 
@@ -131,15 +142,15 @@ fn restore_libraries(
     draft: &mut Draft<'_>,
     interpreter: &mut dyn Interpreter,
     args: &[Bytes],
-) -> Answer {
-    const WRONG_POLICY: Reply = Reply::fixed_error(
+) -> CommandResult {
+    const WRONG_POLICY: Reply = Reply::static_error(
         "ERR Wrong restore policy given, value should be either FLUSH, APPEND or REPLACE.",
     );
-    check_rights(draft)?;
-    check_length(args, 4)?;
-    let is_chosen = |policy: &&str| args.get(3).is_none_or(|arg| is(arg, policy));
+    check_permissions(draft)?;
+    check_max_args(args, 4)?;
+    let is_chosen = |policy: &&str| args.get(3).is_none_or(|arg| is_keyword(arg, policy));
     let policy = ["append", "replace", "flush"].into_iter().find(is_chosen).ok_or(WRONG_POLICY)?;
-    let codes = unpack(draft, &args[2])?;
+    let codes = decode_payload(draft, &args[2])?;
     let libraries: Vec<_> = codes.iter().map(|it| Library::parse(it)).collect::<Result<_, _>>()?;
     let mut catalog = Catalog::open(draft)?;
     // Remove all outdated libraries before adding any, because a function may have moved to another
@@ -153,7 +164,7 @@ fn restore_libraries(
         catalog.remove(draft, &name)?;
     }
     if let Some(library) = libraries.iter().find(|it| catalog.code(&it.name).is_some()) {
-        return Err(library.exists());
+        return Err(library.already_exists_error());
     }
     for library in libraries {
         library.add_to(&mut catalog, draft, interpreter)?;
@@ -162,55 +173,55 @@ fn restore_libraries(
 }
 
 /// Returns the code of each library in a `FUNCTION DUMP` payload.
-fn unpack(draft: &mut Draft<'_>, payload: &[u8]) -> Result<Vec<Vec<u8>>, Reply> {
+fn decode_payload(draft: &mut Draft<'_>, payload: &[u8]) -> Result<Vec<Vec<u8>>, Reply> {
     /// The maximum factor by which a compressed string can expand.
-    const MOST_EXPANSION: usize = 100;
-    const WRONG: Reply = Reply::fixed_error("ERR DUMP payload version or checksum are wrong");
-    draft.spend(payload.len().saturating_mul(MOST_EXPANSION))?;
+    const MAX_EXPANSION: usize = 100;
+    const WRONG: Reply = Reply::static_error("ERR DUMP payload version or checksum are wrong");
+    draft.spend(payload.len().saturating_mul(MAX_EXPANSION))?;
     match Payload::open(payload).ok_or(WRONG)?.libraries(MAX_LIBRARIES_BYTES) {
-        Ok(codes) => codes.ok_or_else(too_large),
+        Ok(codes) => codes.ok_or_else(too_large_error),
         Err(rdb::Error::Damaged(reason)) => Err(Reply::error(format!("ERR {reason}"))),
         Err(other) => Err(Reply::error(format!("ERR {other}"))),
     }
 }
 
-fn dump(draft: &mut Draft<'_>, _: &[Bytes]) -> Answer {
+fn dump(draft: &mut Draft<'_>, _: &[Bytes]) -> CommandResult {
     let catalog = Catalog::open(draft)?;
     draft.spend(4 * catalog.bytes())?;
     let names = catalog.names(draft)?;
     draft.bulk(&payload_of_libraries(names.iter().filter_map(|name| catalog.code(name))))
 }
 
-fn delete(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+fn delete(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
     let mut catalog = Catalog::open(draft)?;
     if !catalog.remove(draft, &args[2])? {
-        return Err(Reply::fixed_error("ERR Library not found"));
+        return Err(Reply::static_error("ERR Library not found"));
     }
     catalog.save(draft).map(|()| Reply::OK)
 }
 
-fn flush(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
-    check_length(args, 3)?;
+fn flush(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
+    check_max_args(args, 3)?;
     if !is_flush_mode(&args[2..]) {
-        return Err(Reply::fixed_error("ERR FUNCTION FLUSH only supports SYNC|ASYNC option"));
+        return Err(Reply::static_error("ERR FUNCTION FLUSH only supports SYNC|ASYNC option"));
     }
     Catalog::clear(draft);
     Ok(Reply::OK)
 }
 
 /// `FUNCTION LIST [LIBRARYNAME pattern] [WITHCODE]`
-fn list(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
-    const NO_NAME: Reply = Reply::fixed_error("ERR library name argument was not given");
+fn list(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
+    const NO_NAME: Reply = Reply::static_error("ERR library name argument was not given");
     let mut options = args[2..].iter();
     let mut with_code = false;
     let mut pattern = None;
     while let Some(option) = options.next() {
-        if is(option, "withcode") && !with_code {
+        if is_keyword(option, "withcode") && !with_code {
             with_code = true;
-        } else if is(option, "libraryname") && pattern.is_none() {
+        } else if is_keyword(option, "libraryname") && pattern.is_none() {
             pattern = Some(options.next().ok_or(NO_NAME)?.to_ascii_lowercase());
         } else {
-            return Err(quoting("ERR Unknown argument ", option, ""));
+            return Err(error_quoting("ERR Unknown argument ", option, ""));
         }
     }
     let pattern = pattern.as_deref().unwrap_or(b"*");
@@ -232,39 +243,39 @@ fn list(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
         if let Some(code) = catalog.code(&name).filter(|_| with_code) {
             fields.push(("library_code", draft.bulk(code)?));
         }
-        libraries.push(map(fields));
+        libraries.push(map_reply(fields));
     }
     Ok(Reply::Array(libraries))
 }
 
-fn describe(draft: &mut Draft<'_>, function: &Function<'_>) -> Answer {
+fn describe(draft: &mut Draft<'_>, function: &Function<'_>) -> CommandResult {
     draft.step()?;
-    Ok(map([
+    Ok(map_reply([
         ("name", draft.bulk(function.name)?),
         ("description", function.description.map_or(Ok(Reply::Nil), |text| draft.bulk(text))?),
         ("flags", Reply::Set(function.flags.names().map(Reply::status).collect())),
     ]))
 }
 
-fn stats(draft: &mut Draft<'_>, _: &[Bytes]) -> Answer {
+fn stats(draft: &mut Draft<'_>, _: &[Bytes]) -> CommandResult {
     let mut running = Reply::Nil;
     if let Some(call) = draft.facts().running_script.and_then(|script| script.function()) {
         // Hide the keys and arguments from users with a prefix, because they may belong to another
         // prefix.
         let shown = if draft.scope().prefix.is_empty() { call.command.len() } else { 2 };
         let command = call.command[..shown].iter().map(|arg| draft.bulk(arg));
-        running = map([
+        running = map_reply([
             ("name", Reply::Bulk(call.command[1].clone())),
             ("command", Reply::Array(command.collect::<Result<_, _>>()?)),
             ("duration_ms", Reply::Integer((draft.now_ms() - call.began_ms).max(0))),
         ]);
     }
     let [libraries, functions] = Catalog::open(draft)?.counts().map(Reply::count);
-    let counts = map([("libraries_count", libraries), ("functions_count", functions)]);
-    Ok(map([("running_script", running), ("engines", map([(ENGINE, counts)]))]))
+    let counts = map_reply([("libraries_count", libraries), ("functions_count", functions)]);
+    Ok(map_reply([("running_script", running), ("engines", map_reply([(ENGINE, counts)]))]))
 }
 
-fn help(_: &mut Draft<'_>, _: &[Bytes]) -> Answer {
+fn help(_: &mut Draft<'_>, _: &[Bytes]) -> CommandResult {
     let lines = [
         "FUNCTION <subcommand> [<arg> ...]. Subcommands are:",
         "LOAD [REPLACE] <code>",
@@ -280,19 +291,23 @@ fn help(_: &mut Draft<'_>, _: &[Bytes]) -> Answer {
     Ok(Reply::Array(lines.map(Reply::status).into()))
 }
 
-fn check_rights(draft: &Draft<'_>) -> Result<(), Reply> {
-    const SHARED: Reply = Reply::fixed_error(
+fn check_permissions(draft: &Draft<'_>) -> Result<(), Reply> {
+    const SHARED: Reply = Reply::static_error(
         "NOPERM all users share the functions: let a user who may write all keys load this library",
     );
     if draft.scope().is_confined() { Err(SHARED) } else { Ok(()) }
 }
 
-fn check_length(args: &[Bytes], max: usize) -> Result<(), Reply> {
+fn check_max_args(args: &[Bytes], max: usize) -> Result<(), Reply> {
     const WRONG: &str = "ERR unknown subcommand or wrong number of arguments for '";
-    if args.len() > max { Err(quoting(WRONG, &args[1], "'. Try FUNCTION HELP.")) } else { Ok(()) }
+    if args.len() > max {
+        Err(error_quoting(WRONG, &args[1], "'. Try FUNCTION HELP."))
+    } else {
+        Ok(())
+    }
 }
 
-fn map(fields: impl IntoIterator<Item = (&'static str, Reply)>) -> Reply {
+fn map_reply(fields: impl IntoIterator<Item = (&'static str, Reply)>) -> Reply {
     Reply::Map(fields.into_iter().map(|(name, value)| (Reply::bulk(name), value)).collect())
 }
 
@@ -315,16 +330,16 @@ pub fn libraries_in(item: &ItemView<'_>) -> Vec<Vec<u8>> {
         return Vec::new();
     }
     let libraries = Hash::of(item.collection());
-    libraries.fields().map(|(_, library)| split(library).1.to_vec()).collect()
+    libraries.fields().map(|(_, library)| split_library(library).1.to_vec()).collect()
 }
 
 /// Splits a stored library into the names of its functions and its code.
-fn split(mut library: &[u8]) -> (impl Iterator<Item = &[u8]>, &[u8]) {
+fn split_library(mut library: &[u8]) -> (impl Iterator<Item = &[u8]>, &[u8]) {
     let names = take_bytes(&mut library).unwrap_or_default();
     (names.split(|byte| *byte == b' '), library)
 }
 
-fn too_large() -> Reply {
+fn too_large_error() -> Reply {
     Reply::error(format!(
         "STORELIMIT the libraries would take more than {} MiB: remove some with FUNCTION DELETE",
         MAX_LIBRARIES_BYTES >> 20
@@ -337,7 +352,7 @@ struct Function<'a> {
     /// The SHA-1 of the library's code.
     sha: &'a str,
     /// The function's index among those that the library registers.
-    rank: usize,
+    index: usize,
     flags: ScriptFlags,
     description: Option<&'a [u8]>,
 }
@@ -348,7 +363,7 @@ impl<'a> Function<'a> {
         for text in [self.name, self.library, self.sha.as_bytes()] {
             put_bytes(text, &mut out);
         }
-        put_number(self.rank as u64, &mut out);
+        put_number(self.index as u64, &mut out);
         put_number(self.flags.0.into(), &mut out);
         if let Some(text) = self.description {
             put_bytes(text, &mut out);
@@ -361,7 +376,7 @@ impl<'a> Function<'a> {
             name: take_bytes(&mut input)?,
             library: take_bytes(&mut input)?,
             sha: str::from_utf8(take_bytes(&mut input)?).ok()?,
-            rank: take_number(&mut input)?.try_into().ok()?,
+            index: take_number(&mut input)?.try_into().ok()?,
             flags: ScriptFlags(take_number(&mut input)?.try_into().ok()?),
             description: take_bytes(&mut input),
         })
@@ -370,8 +385,8 @@ impl<'a> Function<'a> {
 
 /// A working copy of the library and function hashes. Changes take effect only when it is saved.
 pub(crate) struct Catalog {
-    libraries: Open<Hash>,
-    functions: Open<Hash>,
+    libraries: OpenCollection<Hash>,
+    functions: OpenCollection<Hash>,
 }
 
 impl Catalog {
@@ -416,7 +431,7 @@ impl Catalog {
     }
 
     fn code(&self, library: &[u8]) -> Option<&[u8]> {
-        Some(split(self.libraries.get(library)?).1)
+        Some(split_library(self.libraries.get(library)?).1)
     }
 
     /// Looks up a function by name, ignoring case.
@@ -425,14 +440,14 @@ impl Catalog {
     }
 
     fn functions_of(&self, library: &[u8]) -> impl Iterator<Item = Function<'_>> {
-        let names = self.libraries.get(library).into_iter().flat_map(|it| split(it).0);
+        let names = self.libraries.get(library).into_iter().flat_map(|it| split_library(it).0);
         names.filter_map(|name| self.function(name))
     }
 
     /// Removes a library and its functions, and returns whether the library existed.
     fn remove(&mut self, draft: &mut Draft<'_>, library: &[u8]) -> Result<bool, Reply> {
-        for name in self.libraries.get(library).into_iter().flat_map(|it| split(it).0) {
-            draft.spend(BYTES_PER_ITEM + self.functions.lookup_bytes())?;
+        for name in self.libraries.get(library).into_iter().flat_map(|it| split_library(it).0) {
+            draft.spend(BYTES_PER_ITEM + self.functions.lookup_cost())?;
             self.functions.remove(&name.to_ascii_lowercase());
         }
         Ok(self.libraries.remove(library))
@@ -448,22 +463,26 @@ impl Catalog {
         let mut stored = Vec::new();
         put_bytes(&Vec::from_iter(functions.iter().map(|it| it.name)).join(&b' '), &mut stored);
         stored.extend_from_slice(code);
-        self.check_room(&stored)?;
+        self.check_capacity(&stored)?;
         self.libraries.insert(library, &stored);
         for function in functions {
-            draft.spend(BYTES_PER_ITEM + self.functions.lookup_bytes())?;
+            draft.spend(BYTES_PER_ITEM + self.functions.lookup_cost())?;
             if self.function(function.name).is_some() {
-                return Err(quoting("ERR Function ", function.name, " already exists"));
+                return Err(error_quoting("ERR Function ", function.name, " already exists"));
             }
             let stored = function.encode();
-            self.check_room(&stored)?;
+            self.check_capacity(&stored)?;
             self.functions.insert(&function.name.to_ascii_lowercase(), &stored);
         }
         Ok(())
     }
 
-    fn check_room(&self, value: &[u8]) -> Result<(), Reply> {
-        if self.bytes() + value.len() > MAX_LIBRARIES_BYTES { Err(too_large()) } else { Ok(()) }
+    fn check_capacity(&self, value: &[u8]) -> Result<(), Reply> {
+        if self.bytes() + value.len() > MAX_LIBRARIES_BYTES {
+            Err(too_large_error())
+        } else {
+            Ok(())
+        }
     }
 }
 
@@ -472,7 +491,7 @@ impl Catalog {
 /// The maximum length of the first line, which has to be skipped on every call.
 const MAX_LINE_BYTES: usize = 512;
 
-const INVALID_LINE: Reply = Reply::fixed_error("ERR Invalid library metadata");
+const INVALID_LINE: Reply = Reply::static_error("ERR Invalid library metadata");
 
 /// Returns the code without its first line. The line break is kept so that errors report the
 /// correct line numbers.
@@ -489,12 +508,12 @@ struct Library<'a> {
 
 impl<'a> Library<'a> {
     fn parse(code: &'a [u8]) -> Result<Self, Reply> {
-        const TWO_NAMES: Reply = Reply::fixed_error(
+        const TWO_NAMES: Reply = Reply::static_error(
             "ERR Invalid metadata value, name argument was given multiple times",
         );
         let line = match source_of(code).len() {
             _ if !code.starts_with(b"#!") => {
-                return Err(Reply::fixed_error("ERR Missing library metadata"));
+                return Err(Reply::static_error("ERR Missing library metadata"));
             }
             0 => return Err(INVALID_LINE),
             rest => &code[2..code.len() - rest],
@@ -504,22 +523,22 @@ impl<'a> Library<'a> {
         let mut name = None;
         for arg in args.filter(|arg| !arg.is_empty()) {
             let arg = unquoted(arg).ok_or(INVALID_LINE)?;
-            match arg.split_at_checked("name=".len()).filter(|(key, _)| is(key, "name=")) {
+            match arg.split_at_checked("name=".len()).filter(|(key, _)| is_keyword(key, "name=")) {
                 Some(_) if name.is_some() => return Err(TWO_NAMES),
                 Some((_, value)) => name = Some(value.to_vec()),
-                None => return Err(quoting("ERR Invalid metadata value given: ", &arg, "")),
+                None => return Err(error_quoting("ERR Invalid metadata value given: ", &arg, "")),
             }
         }
-        let name = name.ok_or(Reply::fixed_error("ERR Library name was not given"))?;
+        let name = name.ok_or(Reply::static_error("ERR Library name was not given"))?;
         check_name("Library", &name)?;
-        if !is(engine, "lua") {
-            return Err(quoting("ERR Engine '", engine, "' not found"));
+        if !is_keyword(engine, "lua") {
+            return Err(error_quoting("ERR Engine '", engine, "' not found"));
         }
         Ok(Library { name, code })
     }
 
-    fn exists(&self) -> Reply {
-        quoting("ERR Library ", &self.name, " already exists")
+    fn already_exists_error(&self) -> Reply {
+        error_quoting("ERR Library ", &self.name, " already exists")
     }
 
     /// Runs the library to discover its functions, and adds them to `catalog`. If this fails, the
@@ -531,7 +550,7 @@ impl<'a> Library<'a> {
         interpreter: &mut dyn Interpreter,
     ) -> Result<(), Reply> {
         if catalog.code(&self.name).is_some() {
-            return Err(self.exists());
+            return Err(self.already_exists_error());
         }
         let sha = sha_of(draft, self.code);
         let sha = str::from_utf8(&sha).expect("a hexadecimal digest is valid UTF-8");
@@ -542,19 +561,19 @@ impl<'a> Library<'a> {
             // An abort can be returned as a plain error, because the transaction separately asks
             // the interpreter whether a limit was exceeded.
             Ok(error @ Reply::Error(_)) | Err(Aborted(error)) => return Err(error),
-            Ok(_) => return Err(Reply::fixed_error("ERR No functions registered")),
+            Ok(_) => return Err(Reply::static_error("ERR No functions registered")),
         };
         let mut functions = Vec::new();
         let mut names = BTreeSet::new();
-        for (rank, registration) in registered.iter().enumerate() {
-            let (name, description, flags) = parts_of(registration).ok_or(Reply::fixed_error(
-                "ERR Error registering functions: ERR unknown flag given",
-            ))?;
+        for (index, registration) in registered.iter().enumerate() {
+            let (name, description, flags) = parse_registration(registration).ok_or(
+                Reply::static_error("ERR Error registering functions: ERR unknown flag given"),
+            )?;
             check_name("Function", name)?;
             if !names.insert(name.to_ascii_lowercase()) {
-                return Err(Reply::fixed_error("ERR Function already exists in the library"));
+                return Err(Reply::static_error("ERR Function already exists in the library"));
             }
-            functions.push(Function { name, library: &self.name, sha, rank, flags, description });
+            functions.push(Function { name, library: &self.name, sha, index, flags, description });
         }
         catalog.insert(draft, (&self.name, self.code), &functions)
     }
@@ -565,7 +584,7 @@ type Registration<'a> = (&'a [u8], Option<&'a [u8]>, ScriptFlags);
 
 /// Parses one function's registration, as described in [`Purpose::Register`]. The interpreter has
 /// validated everything except the flags.
-fn parts_of(registration: &Reply) -> Option<Registration<'_>> {
+fn parse_registration(registration: &Reply) -> Option<Registration<'_>> {
     fn text(reply: &Reply) -> Option<&[u8]> {
         if let Reply::Bulk(text) = reply { Some(text) } else { None }
     }

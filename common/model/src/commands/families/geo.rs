@@ -7,15 +7,17 @@ use collections::types::SortedSet;
 
 use super::counters::NOT_A_FLOAT;
 use super::sorted_sets::{AddOptions, score_of, store};
-use crate::commands::arguments::{is, number};
+use crate::commands::arguments::{is_keyword, number};
 use crate::commands::category;
 use crate::commands::double;
-use crate::commands::draft::{Answer, BYTES_PER_ITEM, Draft, Reply};
-use crate::commands::errors::{SYNTAX_ERROR, quoting};
-use crate::commands::spec::{DENY_OOM, Keys, ONE_KEY, Spec, TWO_KEYS};
+use crate::commands::draft::{BYTES_PER_ITEM, CommandResult, Draft, Reply};
+use crate::commands::errors::{SYNTAX_ERROR, error_quoting};
+use crate::commands::spec::{DENY_OOM, KeySpec, ONE_KEY, Spec, TWO_KEYS};
 
-const RADIUS_KEYS: &[Keys] = &[Keys::at(1), Keys::After("store", 6), Keys::After("storedist", 6)];
-const MEMBER_KEYS: &[Keys] = &[Keys::at(1), Keys::After("store", 5), Keys::After("storedist", 5)];
+const RADIUS_KEYS: &[KeySpec] =
+    &[KeySpec::at(1), KeySpec::After("store", 6), KeySpec::After("storedist", 6)];
+const MEMBER_KEYS: &[KeySpec] =
+    &[KeySpec::at(1), KeySpec::After("store", 5), KeySpec::After("storedist", 5)];
 
 pub(crate) const COMMANDS: &[Spec] = &[
     Spec::write("geoadd", -5, ONE_KEY, geoadd).with(DENY_OOM).acl(category::GEO),
@@ -32,11 +34,11 @@ pub(crate) const COMMANDS: &[Spec] = &[
     Spec::read("georadiusbymember_ro", -5, ONE_KEY, georadiusbymember_ro).acl(category::GEO),
 ];
 
-fn geoadd(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+fn geoadd(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
     let mut rest = &args[2..];
-    let options = AddOptions::take(&mut rest, false);
+    let options = AddOptions::parse_prefix(&mut rest, false);
     let (places @ [_, ..], []) = rest.as_chunks() else { return Err(SYNTAX_ERROR) };
-    if options.only_new && options.only_old {
+    if options.only_new && options.only_existing {
         return Err(SYNTAX_ERROR);
     }
     let mut members = Vec::new();
@@ -47,22 +49,22 @@ fn geoadd(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
     options.add(draft, &args[1], &members)
 }
 
-fn geopos(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
-    describe(draft, args, coordinates_reply, &Reply::NilArray)
+fn geopos(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
+    describe_members(draft, args, coordinates_reply, &Reply::NilArray)
 }
 
-fn geohash(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
-    describe(draft, args, |draft, point| draft.bulk(&geohash_text(point)), &Reply::Nil)
+fn geohash(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
+    describe_members(draft, args, |draft, point| draft.bulk(&geohash_text(point)), &Reply::Nil)
 }
 
 /// Returns an array with the result of `format_point` for each requested member, or `missing` for
 /// members that do not exist.
-fn describe(
+fn describe_members(
     draft: &mut Draft<'_>,
     args: &[Bytes],
-    format_point: fn(&mut Draft<'_>, Point) -> Answer,
+    format_point: fn(&mut Draft<'_>, Point) -> CommandResult,
     missing: &Reply,
-) -> Answer {
+) -> CommandResult {
     let set = draft.open_to_read::<SortedSet>(&args[1])?;
     let parts = args[2..].iter().map(|member| match score_of(draft, &set, member)? {
         Some(score) => format_point(draft, point_of_score(score)),
@@ -71,7 +73,7 @@ fn describe(
     parts.collect::<Result<_, _>>().map(Reply::Array)
 }
 
-fn geodist(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+fn geodist(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
     let unit_meters = match &args[4..] {
         [] => 1.0,
         [unit] => unit_meters(unit)?,
@@ -85,15 +87,15 @@ fn geodist(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
 
 // Commands that search for members within a circle or a box.
 
-struct Found<'a> {
+struct Match<'a> {
     member: &'a [u8],
     score: f64,
     /// The distance from the center, in the query's unit.
     distance: f64,
 }
 
-impl Found<'_> {
-    fn reply(&self, draft: &mut Draft<'_>, query: &Query<'_>) -> Answer {
+impl Match<'_> {
+    fn reply(&self, draft: &mut Draft<'_>, query: &Query<'_>) -> CommandResult {
         let member = draft.bulk(self.member)?;
         if !query.has_details() {
             return Ok(member);
@@ -118,16 +120,16 @@ fn find<'s>(
     set: &'s SortedSet,
     area: &Area,
     limit: usize,
-) -> Result<Vec<Found<'s>>, Reply> {
+) -> Result<Vec<Match<'s>>, Reply> {
     let mut found = Vec::new();
-    for scores in covering(area).into_iter().map(Cell::scores) {
-        draft.spend(2 * set.lookup_bytes(b""))?;
+    for scores in covering_cells(area).into_iter().map(Cell::scores) {
+        draft.spend(2 * set.lookup_cost(b""))?;
         let [start, end] = [scores.start, scores.end].map(|it| set.count_below_score(it, false));
         for (member, score) in set.range(start..end) {
             // This charge also covers sorting the results.
             draft.spend(2 * BYTES_PER_ITEM)?;
             if let Some(meters) = area.meters_if_inside(point_of_score(score)) {
-                found.push(Found { member, score, distance: meters / area.unit_meters });
+                found.push(Match { member, score, distance: meters / area.unit_meters });
             }
             if found.len() == limit {
                 return Ok(found);
@@ -139,17 +141,17 @@ fn find<'s>(
 
 /// Implements all search commands. `may_store` is true for those that can write their result to a
 /// key.
-fn search(draft: &mut Draft<'_>, args: &[Bytes], form: Form, may_store: bool) -> Answer {
+fn search(draft: &mut Draft<'_>, args: &[Bytes], form: Form, may_store: bool) -> CommandResult {
     let key = &args[if form == Form::Search && may_store { 2 } else { 1 }];
     let set = draft.open_to_read::<SortedSet>(key)?;
     let query = Query::parse(draft, &set, args, form, may_store)?;
     let count = query.count.unwrap_or(usize::MAX);
-    let scan_limit = if query.takes_any { count } else { usize::MAX };
+    let scan_limit = if query.accepts_any { count } else { usize::MAX };
     let mut found =
         query.area().map_or(Ok(Vec::new()), |area| find(draft, &set, &area, scan_limit))?;
 
     // `COUNT` without `ANY` implies `ASC`.
-    let wants_nearest = query.count.is_some() && !query.takes_any;
+    let wants_nearest = query.count.is_some() && !query.accepts_any;
     match query.order.or(wants_nearest.then_some(Order::NearestFirst)) {
         Some(Order::NearestFirst) => found.sort_by(|a, b| a.distance.total_cmp(&b.distance)),
         Some(Order::FarthestFirst) => found.sort_by(|a, b| b.distance.total_cmp(&a.distance)),
@@ -159,32 +161,32 @@ fn search(draft: &mut Draft<'_>, args: &[Bytes], form: Form, may_store: bool) ->
     let Some(destination) = query.destination else {
         return found.map(|it| it.reply(draft, &query)).collect::<Result<_, _>>().map(Reply::Array);
     };
-    let score = |it: &Found<'_>| if query.stores_distances { it.distance } else { it.score };
+    let score = |it: &Match<'_>| if query.stores_distances { it.distance } else { it.score };
     let event = if form == Form::Search { "geosearchstore" } else { "georadiusstore" };
     store(draft, event, destination, found.map(|it| (it.member, score(it))))
 }
 
-fn geosearch(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+fn geosearch(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
     search(draft, args, Form::Search, false)
 }
 
-fn geosearchstore(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+fn geosearchstore(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
     search(draft, args, Form::Search, true)
 }
 
-fn georadius(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+fn georadius(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
     search(draft, args, Form::AroundPoint, true)
 }
 
-fn georadius_ro(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+fn georadius_ro(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
     search(draft, args, Form::AroundPoint, false)
 }
 
-fn georadiusbymember(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+fn georadiusbymember(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
     search(draft, args, Form::AroundMember, true)
 }
 
-fn georadiusbymember_ro(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+fn georadiusbymember_ro(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
     search(draft, args, Form::AroundMember, false)
 }
 
@@ -218,7 +220,7 @@ struct Query<'a> {
     count: Option<usize>,
     /// Whether any `count` members are acceptable (`ANY`), instead of the first `count` in sort
     /// order.
-    takes_any: bool,
+    accepts_any: bool,
     destination: Option<&'a Bytes>,
     stores_distances: bool,
 }
@@ -254,16 +256,17 @@ impl<'a> Query<'a> {
             draft.step()?;
             options = match (query.read_option(name, rest)?, form, rest) {
                 (Some(rest), ..) => rest,
-                (None, Form::Search, _) if may_store && is(name, "storedist") => {
+                (None, Form::Search, _) if may_store && is_keyword(name, "storedist") => {
                     query.stores_distances = true;
                     rest
                 }
                 (None, Form::Search, _) => query.read_area(draft, set, name, rest)?,
                 (None, _, [key, rest @ ..])
-                    if may_store && (is(name, "store") || is(name, "storedist")) =>
+                    if may_store
+                        && (is_keyword(name, "store") || is_keyword(name, "storedist")) =>
                 {
                     query.destination = Some(key);
-                    query.stores_distances = is(name, "storedist");
+                    query.stores_distances = is_keyword(name, "storedist");
                     rest
                 }
                 _ => return Err(SYNTAX_ERROR),
@@ -291,15 +294,15 @@ impl<'a> Query<'a> {
         args: &'a [Bytes],
     ) -> Result<Option<&'a [Bytes]>, Reply> {
         match args {
-            _ if is(name, "withdist") => self.has_distances = true,
-            _ if is(name, "withhash") => self.has_hashes = true,
-            _ if is(name, "withcoord") => self.has_coordinates = true,
-            _ if is(name, "any") => self.takes_any = true,
-            _ if is(name, "asc") => self.order = Some(Order::NearestFirst),
-            _ if is(name, "desc") => self.order = Some(Order::FarthestFirst),
-            [count, rest @ ..] if is(name, "count") => {
+            _ if is_keyword(name, "withdist") => self.has_distances = true,
+            _ if is_keyword(name, "withhash") => self.has_hashes = true,
+            _ if is_keyword(name, "withcoord") => self.has_coordinates = true,
+            _ if is_keyword(name, "any") => self.accepts_any = true,
+            _ if is_keyword(name, "asc") => self.order = Some(Order::NearestFirst),
+            _ if is_keyword(name, "desc") => self.order = Some(Order::FarthestFirst),
+            [count, rest @ ..] if is_keyword(name, "count") => {
                 let count = usize::try_from(number(count)?).ok().filter(|count| *count > 0);
-                self.count = Some(count.ok_or(Reply::fixed_error("ERR COUNT must be > 0"))?);
+                self.count = Some(count.ok_or(Reply::static_error("ERR COUNT must be > 0"))?);
                 return Ok(Some(rest));
             }
             _ => return Ok(None),
@@ -320,20 +323,20 @@ impl<'a> Query<'a> {
         let is_circle = matches!(self.shape, Some((Shape::Circle { .. }, _)));
         let is_box = matches!(self.shape, Some((Shape::Box { .. }, _)));
         match args {
-            [member, rest @ ..] if is(name, "frommember") && !is_around_point => {
+            [member, rest @ ..] if is_keyword(name, "frommember") && !is_around_point => {
                 self.center_on(draft, set, member).map(|()| rest)
             }
             [longitude, latitude, rest @ ..]
-                if is(name, "fromlonlat") && !self.is_around_member =>
+                if is_keyword(name, "fromlonlat") && !self.is_around_member =>
             {
                 self.center = Some(parse_point(longitude, latitude)?);
                 Ok(rest)
             }
-            [radius, unit, rest @ ..] if is(name, "byradius") && !is_box => {
+            [radius, unit, rest @ ..] if is_keyword(name, "byradius") && !is_box => {
                 self.shape = Some((parse_circle(radius)?, unit_meters(unit)?));
                 Ok(rest)
             }
-            [width, height, unit, rest @ ..] if is(name, "bybox") && !is_circle => {
+            [width, height, unit, rest @ ..] if is_keyword(name, "bybox") && !is_circle => {
                 self.shape = Some((parse_rectangle(width, height)?, unit_meters(unit)?));
                 Ok(rest)
             }
@@ -351,7 +354,7 @@ impl<'a> Query<'a> {
         self.center = score_of(draft, set, member)?.map(point_of_score);
         match self.center.is_some() || set.is_empty() {
             true => Ok(()),
-            false => Err(Reply::fixed_error("ERR could not decode requested zset member")),
+            false => Err(Reply::static_error("ERR could not decode requested zset member")),
         }
     }
 
@@ -363,15 +366,19 @@ impl<'a> Query<'a> {
                 "ERR {what} is not compatible with WITHDIST, WITHHASH and WITHCOORD options"
             ))
         } else if is_search && self.center.is_none() && !self.is_around_member {
-            quoting(
+            error_quoting(
                 "ERR exactly one of FROMMEMBER or FROMLONLAT can be specified for ",
                 command,
                 "",
             )
         } else if is_search && self.shape.is_none() {
-            quoting("ERR exactly one of BYRADIUS and BYBOX can be specified for ", command, "")
-        } else if self.takes_any && self.count.is_none() {
-            Reply::fixed_error("ERR the ANY argument requires COUNT argument")
+            error_quoting(
+                "ERR exactly one of BYRADIUS and BYBOX can be specified for ",
+                command,
+                "",
+            )
+        } else if self.accepts_any && self.count.is_none() {
+            Reply::static_error("ERR the ANY argument requires COUNT argument")
         } else {
             return Ok(());
         })
@@ -392,34 +399,34 @@ fn parse_point(longitude: &[u8], latitude: &[u8]) -> Result<Point, Reply> {
 
 fn unit_meters(arg: &[u8]) -> Result<f64, Reply> {
     const UNITS: [(&str, f64); 4] = [("m", 1.0), ("km", 1000.0), ("ft", 0.3048), ("mi", 1609.34)];
-    let unit = UNITS.into_iter().find(|(name, _)| is(arg, name)).map(|(_, meters)| meters);
-    unit.ok_or(Reply::fixed_error("ERR unsupported unit provided. please use M, KM, FT, MI"))
+    let unit = UNITS.into_iter().find(|(name, _)| is_keyword(arg, name)).map(|(_, meters)| meters);
+    unit.ok_or(Reply::static_error("ERR unsupported unit provided. please use M, KM, FT, MI"))
 }
 
 fn parse_circle(radius: &[u8]) -> Result<Shape, Reply> {
-    match double::parse(radius).ok_or(Reply::fixed_error("ERR need numeric radius"))? {
-        ..0.0 => Err(Reply::fixed_error("ERR radius cannot be negative")),
+    match double::parse(radius).ok_or(Reply::static_error("ERR need numeric radius"))? {
+        ..0.0 => Err(Reply::static_error("ERR radius cannot be negative")),
         radius => Ok(Shape::Circle { radius }),
     }
 }
 
 fn parse_rectangle(width: &[u8], height: &[u8]) -> Result<Shape, Reply> {
-    let width = double::parse(width).ok_or(Reply::fixed_error("ERR need numeric width"))?;
-    let height = double::parse(height).ok_or(Reply::fixed_error("ERR need numeric height"))?;
+    let width = double::parse(width).ok_or(Reply::static_error("ERR need numeric width"))?;
+    let height = double::parse(height).ok_or(Reply::static_error("ERR need numeric height"))?;
     match width.min(height) {
-        ..0.0 => Err(Reply::fixed_error("ERR height or width cannot be negative")),
+        ..0.0 => Err(Reply::static_error("ERR height or width cannot be negative")),
         _ => Ok(Shape::Box { width, height }),
     }
 }
 
 /// Formats a distance with four decimal places.
-fn distance_reply(draft: &mut Draft<'_>, distance: f64) -> Answer {
+fn distance_reply(draft: &mut Draft<'_>, distance: f64) -> CommandResult {
     let scaled = (distance * 10_000.0).round_ties_even() as u64;
     draft.bulk(format!("{}.{:04}", scaled / 10_000, scaled % 10_000).as_bytes())
 }
 
 /// Formats longitude and latitude with up to 17 decimal places.
-fn coordinates_reply(draft: &mut Draft<'_>, point: Point) -> Answer {
+fn coordinates_reply(draft: &mut Draft<'_>, point: Point) -> CommandResult {
     let mut part = |degrees: f64| {
         let text = format!("{degrees:.17}");
         draft.double(text.trim_end_matches('0').trim_end_matches('.').to_owned())
@@ -495,7 +502,7 @@ impl Area {
     }
 
     /// Returns the distance from the center to the area's farthest point.
-    fn reach_meters(&self) -> f64 {
+    fn max_distance_meters(&self) -> f64 {
         self.unit_meters
             * match self.shape {
                 Shape::Circle { radius } => radius,
@@ -574,7 +581,7 @@ impl Cell {
     }
 
     /// Returns the cell that is `east` columns and `north` rows away. The grid wraps around.
-    fn moved(self, east: i32, north: i32) -> Cell {
+    fn neighbor(self, east: i32, north: i32) -> Cell {
         let step = |at: u32, by| match by {
             0 => at,
             _ => at.wrapping_add_signed(by) % (1 << self.level),
@@ -615,16 +622,16 @@ fn geohash_text(point: Point) -> [u8; 11] {
 }
 
 /// Returns up to nine cells that cover `area`, in the order in which Redis searches them.
-fn covering(area: &Area) -> Vec<Cell> {
+fn covering_cells(area: &Area) -> Vec<Cell> {
     const STEPS: [(i32, i32); 9] =
         [(0, 0), (0, 1), (0, -1), (1, 0), (-1, 0), (1, 1), (-1, 1), (1, -1), (-1, -1)];
 
     // Start with the center's cell and its eight neighbors. If they do not cover the bounding box,
     // use the next larger cells.
     let [min, max] = area.corners();
-    let mut center = Cell::of(area.center, level(area), MAX_LATITUDE);
-    let [south_west, _] = center.moved(-1, -1).corners();
-    let [_, north_east] = center.moved(1, 1).corners();
+    let mut center = Cell::of(area.center, search_level(area), MAX_LATITUDE);
+    let [south_west, _] = center.neighbor(-1, -1).corners();
+    let [_, north_east] = center.neighbor(1, 1).corners();
     let falls_short = south_west.longitude > min.longitude
         || south_west.latitude > min.latitude
         || north_east.longitude < max.longitude
@@ -642,7 +649,7 @@ fn covering(area: &Area) -> Vec<Cell> {
             || north > 0 && high.latitude > max.latitude
     };
     let steps = STEPS.into_iter().filter(|step| center.level == 1 || !is_outside(*step));
-    let mut cells: Vec<_> = steps.map(|(east, north)| center.moved(east, north)).collect();
+    let mut cells: Vec<_> = steps.map(|(east, north)| center.neighbor(east, north)).collect();
     // At level 1, opposite neighbors are the same cell.
     cells.dedup();
     cells
@@ -650,8 +657,9 @@ fn covering(area: &Area) -> Vec<Cell> {
 
 /// Returns the level whose cells are slightly larger than the area's radius, allowing for cells
 /// getting narrower toward the poles.
-fn level(area: &Area) -> u32 {
-    let reaches = std::iter::successors(Some(area.reach_meters()), |meters| Some(meters * 2.0));
+fn search_level(area: &Area) -> u32 {
+    let reaches =
+        std::iter::successors(Some(area.max_distance_meters()), |meters| Some(meters * 2.0));
     let doublings = reaches.take(32).take_while(|meters| *meters < HALF_EQUATOR_METERS).count();
     let narrowings = [66.0, 80.0].iter().filter(|from| area.center.latitude.abs() > **from).count();
     (doublings.saturating_sub(1 + narrowings) as u32).clamp(1, FINEST_LEVEL)

@@ -1,15 +1,15 @@
 //! Hash commands.
 
 use bytes::Bytes;
-use collections::LEAF_BYTES;
+use collections::MAX_LEAF_BYTES;
 use collections::types::Hash;
 
-use super::counters::{NOT_A_FLOAT, float, float_sum, integer_sum};
+use super::counters::{NOT_A_FLOAT, float_sum, integer_sum, parse_float};
 use super::field_expiry;
-use super::scan::{self, Scanned};
+use super::scan::{self, ScanTarget};
 use crate::commands::arguments::number;
 use crate::commands::category;
-use crate::commands::draft::{Answer, Draft, Open, Reply};
+use crate::commands::draft::{CommandResult, Draft, OpenCollection, Reply};
 use crate::commands::errors::wrong_arity;
 use crate::commands::random::{self, Sample};
 use crate::commands::spec::{DENY_OOM, FAST, FORMAT_3, ONE_KEY, Spec};
@@ -40,34 +40,34 @@ pub(crate) const COMMANDS: &[Spec] = &[
 ];
 
 /// Opens the hash at `key` for modification.
-pub(super) fn open(draft: &mut Draft<'_>, key: &Bytes) -> Result<Open<Hash>, Reply> {
+pub(super) fn open(draft: &mut Draft<'_>, key: &Bytes) -> Result<OpenCollection<Hash>, Reply> {
     let mut hash = draft.open::<Hash>(key)?;
     if draft.version() < COLLECTIONS {
         hash.stay_packed();
     }
-    draft.spend(hash.unpack_bytes()).map(|()| hash)
+    draft.spend(hash.conversion_cost()).map(|()| hash)
 }
 
 /// Opens the hash at `key` for a command that may read every field. Expired fields are removed from
 /// this copy so that skipping them is charged as work.
-fn open_whole(draft: &mut Draft<'_>, key: &Bytes) -> Result<Open<Hash>, Reply> {
+fn open_for_iteration(draft: &mut Draft<'_>, key: &Bytes) -> Result<OpenCollection<Hash>, Reply> {
     let mut hash = draft.open_to_read::<Hash>(key)?;
     field_expiry::remove_expired(draft, &mut hash, usize::MAX).map(|()| hash)
 }
 
 /// Looks up a field, and charges the lookup to the transaction's work budget.
-pub(super) fn value<'h>(
+pub(super) fn field_value<'h>(
     draft: &mut Draft<'_>,
     hash: &'h Hash,
     field: &[u8],
 ) -> Result<Option<&'h [u8]>, Reply> {
-    draft.spend(hash.lookup_bytes()).map(|()| hash.get(field))
+    draft.spend(hash.lookup_cost()).map(|()| hash.get(field))
 }
 
 /// Sets a field, keeping its deadline, and saves the hash.
-fn set(
+fn set_field(
     draft: &mut Draft<'_>,
-    mut hash: Open<Hash>,
+    mut hash: OpenCollection<Hash>,
     field: &[u8],
     value: &[u8],
 ) -> Result<(), Reply> {
@@ -76,11 +76,11 @@ fn set(
     draft.save(hash)
 }
 
-fn hset(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+fn hset(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
     set_fields(draft, args, "hset").map(Reply::count)
 }
 
-fn hmset(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+fn hmset(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
     set_fields(draft, args, "hmset").map(|_| Reply::OK)
 }
 
@@ -91,7 +91,7 @@ fn set_fields(draft: &mut Draft<'_>, args: &[Bytes], name: &str) -> Result<usize
     draft.check_elements(&args[2..])?;
     let mut added = 0;
     for [field, value] in pairs {
-        draft.spend(hash.lookup_bytes())?;
+        draft.spend(hash.lookup_cost())?;
         added += usize::from(hash.insert(field, value));
     }
     draft.save(hash)?;
@@ -99,127 +99,127 @@ fn set_fields(draft: &mut Draft<'_>, args: &[Bytes], name: &str) -> Result<usize
     Ok(added)
 }
 
-fn hsetnx(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+fn hsetnx(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
     let hash = open(draft, &args[1])?;
-    if value(draft, &hash, &args[2])?.is_some() {
+    if field_value(draft, &hash, &args[2])?.is_some() {
         return Ok(Reply::Integer(0));
     }
-    set(draft, hash, &args[2], &args[3])?;
+    set_field(draft, hash, &args[2], &args[3])?;
     draft.notify(Class::Hash, "hset", &args[1]);
     Ok(Reply::Integer(1))
 }
 
-fn hdel(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+fn hdel(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
     let mut hash = open(draft, &args[1])?;
     let mut removed = 0;
     for field in &args[2..] {
-        draft.spend(hash.lookup_bytes())?;
+        draft.spend(hash.lookup_cost())?;
         removed += usize::from(hash.remove(field));
     }
     if removed > 0 {
-        draft.save_as("hdel", hash)?;
+        draft.save_and_notify("hdel", hash)?;
     }
     Ok(Reply::count(removed))
 }
 
-fn hincrby(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
-    const INVALID: Reply = Reply::fixed_error("ERR hash value is not an integer");
+fn hincrby(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
+    const INVALID: Reply = Reply::static_error("ERR hash value is not an integer");
     let step = number(&args[3])?;
     let hash = open(draft, &args[1])?;
-    let sum = integer_sum(value(draft, &hash, &args[2])?, step, INVALID)?;
-    set(draft, hash, &args[2], itoa::Buffer::new().format(sum).as_bytes())?;
+    let sum = integer_sum(field_value(draft, &hash, &args[2])?, step, INVALID)?;
+    set_field(draft, hash, &args[2], itoa::Buffer::new().format(sum).as_bytes())?;
     draft.notify(Class::Hash, "hincrby", &args[1]);
     Ok(Reply::Integer(sum))
 }
 
-fn hincrbyfloat(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
-    const INVALID: Reply = Reply::fixed_error("ERR hash value is not a float");
-    let step = float(draft, &args[3]).ok_or(NOT_A_FLOAT)?;
+fn hincrbyfloat(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
+    const INVALID: Reply = Reply::static_error("ERR hash value is not a float");
+    let step = parse_float(draft, &args[3]).ok_or(NOT_A_FLOAT)?;
     if !step.is_finite() {
-        return Err(Reply::fixed_error("ERR value is NaN or Infinity"));
+        return Err(Reply::static_error("ERR value is NaN or Infinity"));
     }
     let hash = open(draft, &args[1])?;
-    let old = value(draft, &hash, &args[2])?;
+    let old = field_value(draft, &hash, &args[2])?;
     let sum = float_sum(draft, old, step, INVALID)?;
-    set(draft, hash, &args[2], &sum)?;
+    set_field(draft, hash, &args[2], &sum)?;
     draft.notify(Class::Hash, "hincrbyfloat", &args[1]);
     Ok(Reply::Bulk(sum))
 }
 
-fn hget(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+fn hget(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
     let hash = draft.open_to_read::<Hash>(&args[1])?;
     value_or_nil(draft, &hash, &args[2])
 }
 
-fn hmget(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+fn hmget(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
     let hash = draft.open_to_read::<Hash>(&args[1])?;
     let values = args[2..].iter().map(|field| value_or_nil(draft, &hash, field));
     values.collect::<Result<_, _>>().map(Reply::Array)
 }
 
-pub(super) fn value_or_nil(draft: &mut Draft<'_>, hash: &Hash, field: &[u8]) -> Answer {
-    value(draft, hash, field)?.map_or(Ok(Reply::Nil), |value| draft.bulk(value))
+pub(super) fn value_or_nil(draft: &mut Draft<'_>, hash: &Hash, field: &[u8]) -> CommandResult {
+    field_value(draft, hash, field)?.map_or(Ok(Reply::Nil), |value| draft.bulk(value))
 }
 
-fn hexists(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+fn hexists(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
     let hash = draft.open::<Hash>(&args[1])?;
-    Ok(Reply::count(value(draft, &hash, &args[2])?.is_some()))
+    Ok(Reply::count(field_value(draft, &hash, &args[2])?.is_some()))
 }
 
-fn hstrlen(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+fn hstrlen(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
     let hash = draft.open::<Hash>(&args[1])?;
-    Ok(Reply::count(value(draft, &hash, &args[2])?.map_or(0, <[u8]>::len)))
+    Ok(Reply::count(field_value(draft, &hash, &args[2])?.map_or(0, <[u8]>::len)))
 }
 
-fn hlen(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+fn hlen(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
     let hash = draft.open::<Hash>(&args[1])?;
-    draft.spend(hash.lookup_bytes()).map(|()| Reply::count(hash.len()))
+    draft.spend(hash.lookup_cost()).map(|()| Reply::count(hash.len()))
 }
 
-fn hgetall(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
-    let hash = open_whole(draft, &args[1])?;
+fn hgetall(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
+    let hash = open_for_iteration(draft, &args[1])?;
     let pairs = hash.fields().map(|(field, value)| Ok((draft.bulk(field)?, draft.bulk(value)?)));
     pairs.collect::<Result<_, _>>().map(Reply::Map)
 }
 
-fn hkeys(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
-    let hash = open_whole(draft, &args[1])?;
+fn hkeys(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
+    let hash = open_for_iteration(draft, &args[1])?;
     hash.fields().map(|(field, _)| draft.bulk(field)).collect::<Result<_, _>>().map(Reply::Array)
 }
 
-fn hvals(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
-    let hash = open_whole(draft, &args[1])?;
+fn hvals(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
+    let hash = open_for_iteration(draft, &args[1])?;
     hash.fields().map(|(_, value)| draft.bulk(value)).collect::<Result<_, _>>().map(Reply::Array)
 }
 
-fn hscan(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
-    let cursor = scan::cursor(&args[2])?;
+fn hscan(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
+    let cursor = scan::parse_cursor(&args[2])?;
     let hash = draft.open_to_read::<Hash>(&args[1])?;
     if !hash.exists() {
-        return Ok(scan::page(0, Vec::new()));
+        return Ok(scan::page_reply(0, Vec::new()));
     }
-    let options = scan::Options::parse(&args[3..], Scanned::Fields)?;
-    if let expired @ 1.. = hash.expired() {
+    let options = scan::Options::parse(&args[3..], ScanTarget::Fields)?;
+    if let expired @ 1.. = hash.expired_count() {
         // Charge up front, because every field of the page is looked up even if all of them have
         // expired and none reaches the reply.
-        draft.spend(options.count.min(hash.len() + expired) * LEAF_BYTES)?;
+        draft.spend(options.count.min(hash.len() + expired) * MAX_LEAF_BYTES)?;
     }
     let (fields, next) = hash.page(cursor, options.count);
     let mut parts = Vec::new();
     for (field, value) in fields {
-        if options.wants(draft, field)? {
+        if options.matches(draft, field)? {
             parts.push(draft.bulk(field)?);
             if options.has_values {
                 parts.push(draft.bulk(value)?);
             }
         }
     }
-    Ok(scan::page(next, parts))
+    Ok(scan::page_reply(next, parts))
 }
 
-fn hrandfield(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+fn hrandfield(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
     let sample = Sample::parse(&args[2..], "withvalues")?;
-    let hash = open_whole(draft, &args[1])?;
+    let hash = open_for_iteration(draft, &args[1])?;
     let Some(Sample { count, has_values }) = sample else {
         let chosen = hash.at(random::rank(draft, hash.len()));
         return chosen.map_or(Ok(Reply::Nil), |(field, _)| draft.bulk(field));

@@ -14,7 +14,7 @@ use bytes::Bytes;
 use collections::types::{FieldDeadlines, Hash};
 
 use super::expiry;
-use crate::commands::draft::{Answer, Draft, Reply};
+use crate::commands::draft::{CommandResult, Draft, Reply};
 use crate::commands::spec::{ALL_KEYS, INTERNAL, Spec};
 use crate::operation::ItemType;
 
@@ -45,7 +45,7 @@ fn released_ms(unix_ms: i64) -> Option<i64> {
     HELD_MS.contains(&unix_ms.cast_unsigned()).then(|| unix_ms - HELD_MS.start.cast_signed())
 }
 
-fn release(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+fn release(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
     for key in &args[1..] {
         draft.spend(0)?;
         let Some(item) = draft.peek(key) else { continue };
@@ -64,7 +64,7 @@ fn release_fields(draft: &mut Draft<'_>, key: &Bytes) -> Result<(), Reply> {
     let original = draft.open::<Hash>(key)?;
     let mut hash = draft.open::<Hash>(key)?;
     for (name, _) in original.fields() {
-        draft.spend(original.lookup_bytes() + 4 * name.len())?;
+        draft.spend(original.lookup_cost() + 4 * name.len())?;
         let last_ms = original.deadline_ms(name).and_then(|at_ms| draft.last_ms_before(at_ms));
         match last_ms.and_then(released_ms) {
             Some(last_ms) if last_ms <= draft.now_ms() => _ = hash.remove(name),

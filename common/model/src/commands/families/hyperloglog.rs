@@ -12,9 +12,9 @@ use collections::types::StringView;
 use xxhash_rust::xxh3::{xxh3_128, xxh3_128_with_seed};
 
 use super::overlay::Overlay;
-use super::strings::{changed, string, value_of};
+use super::strings::{expect_string, value_of, with_new_value};
 use crate::commands::category;
-use crate::commands::draft::{Answer, BYTES_PER_ITEM, Draft, Item, Reply};
+use crate::commands::draft::{BYTES_PER_ITEM, CommandResult, Draft, Item, Reply};
 use crate::commands::spec::{ALL_KEYS, DENY_OOM, FAST, ONE_KEY, Spec, WRITES_IN_REDIS};
 
 pub(crate) const COMMANDS: &[Spec] = &[
@@ -35,41 +35,41 @@ const MANY_ELEMENTS: usize = 256;
 fn sketch_of(draft: &mut Draft<'_>, item: &Option<Item>) -> Result<Sketch, Reply> {
     let Some(item) = item else { return Ok(Sketch::default()) };
     draft.spend(item.string().len())?;
-    Sketch::of(item.string().whole().into_owned())
+    Sketch::of(item.string().full_slice().into_owned())
 }
 
-fn pfadd(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
-    let old = string(draft.get(&args[1]))?;
+fn pfadd(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
+    let old = expect_string(draft.get(&args[1]))?;
     if is_dense(value_of(&old)) && args.len() < MANY_ELEMENTS {
-        return add_to_dense(draft, args, Overlay::of(old));
+        return add_to_dense(draft, args, Overlay::new(old));
     }
     let mut sketch = sketch_of(draft, &old)?;
     let mut has_changed = old.is_none();
     for element in &args[2..] {
-        draft.spend(element.len() + sketch.raise_bytes())?;
-        let (register, rank) = observe(element);
+        draft.spend(element.len() + sketch.raise_cost_bytes())?;
+        let (register, rank) = register_and_rank(element);
         has_changed |= sketch.raise(register, rank)?;
     }
     if has_changed {
-        draft.put_as("pfadd", &args[1], changed(old, sketch.into_changed()))?;
+        draft.put_and_notify("pfadd", &args[1], with_new_value(old, sketch.into_stale_bytes()))?;
     }
     Ok(Reply::count(has_changed))
 }
 
 /// Implements `PFADD` for a dense sketch, without copying the sketch.
-fn add_to_dense(draft: &mut Draft<'_>, args: &[Bytes], mut dense: Overlay) -> Answer {
+fn add_to_dense(draft: &mut Draft<'_>, args: &[Bytes], mut dense: Overlay) -> CommandResult {
     let mut has_changed = false;
     for element in &args[2..] {
         draft.spend(element.len() + BYTES_PER_ITEM / 2)?;
-        let (register, rank) = observe(element);
+        let (register, rank) = register_and_rank(element);
         has_changed |= raise_dense(&mut dense, register, rank);
     }
-    dense.save_as(draft, "pfadd", &args[1]).map(|()| Reply::count(has_changed))
+    dense.save_and_notify(draft, "pfadd", &args[1]).map(|()| Reply::count(has_changed))
 }
 
 /// Returns the estimated number of distinct elements in the sketch stored in `string`.
 fn count(string: StringView<'_>) -> Result<i64, Reply> {
-    let sketch = Sketch::of(string.whole().into_owned())?;
+    let sketch = Sketch::of(string.full_slice().into_owned())?;
     if let Some(count) = sketch.cached_count() {
         return Ok(count);
     }
@@ -78,9 +78,9 @@ fn count(string: StringView<'_>) -> Result<i64, Reply> {
     Ok(i64::try_from(estimate(&registers)).unwrap_or(i64::MAX))
 }
 
-fn pfcount(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+fn pfcount(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
     if let [_, key] = args {
-        let item = string(draft.read(key))?;
+        let item = expect_string(draft.read(key))?;
         if item.is_none() {
             return Ok(Reply::Integer(0));
         }
@@ -92,7 +92,7 @@ fn pfcount(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
     // For several keys, estimate the size of their union. This result is not cached.
     let mut union = [0; REGISTERS];
     for key in &args[1..] {
-        let item = string(draft.read(key))?;
+        let item = expect_string(draft.read(key))?;
         let sketch = sketch_of(draft, &item)?;
         draft.spend(PASS_BYTES)?;
         sketch.merge_into(&mut union)?;
@@ -102,8 +102,8 @@ fn pfcount(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
 
 /// Implements `PFMERGE`. The target also counts as a source, and becomes dense if any source is
 /// dense.
-fn pfmerge(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
-    let old = string(draft.get(&args[1]))?;
+fn pfmerge(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
+    let old = expect_string(draft.get(&args[1]))?;
     let mut target = sketch_of(draft, &old)?;
     let mut original: Registers = [0; REGISTERS];
     draft.spend(2 * PASS_BYTES)?;
@@ -111,7 +111,7 @@ fn pfmerge(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
     let mut union = original;
     let mut is_dense = target.is_dense();
     for key in &args[2..] {
-        let item = string(draft.read(key))?;
+        let item = expect_string(draft.read(key))?;
         let source = sketch_of(draft, &item)?;
         draft.spend(PASS_BYTES)?;
         source.merge_into(&mut union)?;
@@ -121,36 +121,38 @@ fn pfmerge(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
         target.set_dense(&union);
     } else {
         for register in (0..REGISTERS).filter(|register| union[*register] > original[*register]) {
-            draft.spend(target.raise_bytes())?;
+            draft.spend(target.raise_cost_bytes())?;
             target.raise(register, union[register])?;
         }
     }
-    draft.put_as("pfadd", &args[1], changed(old, target.into_changed())).map(|()| Reply::OK)
+    draft
+        .put_and_notify("pfadd", &args[1], with_new_value(old, target.into_stale_bytes()))
+        .map(|()| Reply::OK)
 }
 
 const MAGIC: &[u8] = b"HYLL";
-const IS_SPARSE_AT: usize = 4;
+const ENCODING_OFFSET: usize = 4;
 const HEADER_BYTES: usize = 16;
 const DENSE_BYTES: usize = HEADER_BYTES + REGISTERS * 6 / 8;
 
 /// The bit in the header's last byte that marks the cached count as stale.
-const OUTDATED: u8 = 0x80;
+const STALE_COUNT_BIT: u8 = 0x80;
 
 /// The default of Redis's `hll-sparse-max-bytes`.
-const MOST_SPARSE_BYTES: usize = 3000;
-const HIGHEST_SPARSE_RANK: u8 = 32;
+const MAX_SPARSE_BYTES: usize = 3000;
+const MAX_SPARSE_RANK: u8 = 32;
 
 /// The longest run of empty registers that one byte can encode. `MAX_VALUE_RUN` is the limit for
 /// nonempty registers.
-const MOST_EMPTY: usize = 64;
-const MOST_RANKED: usize = 4;
+const MAX_SHORT_ZERO_RUN: usize = 64;
+const MAX_VALUE_RUN: usize = 4;
 
 /// The number of attempts to merge a run with its successor after a change.
-const JOINS: usize = 5;
+const MAX_MERGE_STEPS: usize = 5;
 
-const NO_SKETCH: Reply =
-    Reply::fixed_error("WRONGTYPE Key is not a valid HyperLogLog string value.");
-const CORRUPT: Reply = Reply::fixed_error("INVALIDOBJ Corrupted HLL object detected");
+const NOT_A_SKETCH: Reply =
+    Reply::static_error("WRONGTYPE Key is not a valid HyperLogLog string value.");
+const CORRUPT: Reply = Reply::static_error("INVALIDOBJ Corrupted HLL object detected");
 
 /// A run of `length` consecutive registers with the same rank.
 #[derive(Clone, Copy)]
@@ -163,7 +165,7 @@ impl Run {
     fn encode(self, out: &mut Vec<u8>) {
         let Some(extra) = self.length.checked_sub(1) else { return };
         match self.rank {
-            0 if self.length <= MOST_EMPTY => out.push(extra as u8),
+            0 if self.length <= MAX_SHORT_ZERO_RUN => out.push(extra as u8),
             0 => out.extend((0x4000 | extra as u16).to_be_bytes()),
             rank => out.push(0x80 | (rank - 1) << 2 | extra as u8),
         }
@@ -179,7 +181,7 @@ fn unpack([a, b, c, d, e, f]: [u8; 6]) -> [u8; 8] {
 }
 
 /// Returns the offset of the three-byte group that holds a dense register and three others.
-fn group_at(register: usize) -> usize {
+fn group_offset(register: usize) -> usize {
     HEADER_BYTES + register / 4 * 3
 }
 
@@ -198,7 +200,7 @@ fn raise_in_group(group: &mut [u8], register: usize, rank: u8) -> bool {
 /// Returns whether `string` is a dense sketch.
 fn is_dense(string: StringView<'_>) -> bool {
     string.len() == DENSE_BYTES
-        && string.slice(0..IS_SPARSE_AT + 1).split_last() == Some((&0, MAGIC))
+        && string.slice(0..ENCODING_OFFSET + 1).split_last() == Some((&0, MAGIC))
 }
 
 /// Like [`Sketch::raise`], but edits a dense sketch without copying it. A change marks the cached
@@ -206,12 +208,12 @@ fn is_dense(string: StringView<'_>) -> bool {
 fn raise_dense(sketch: &mut Overlay, register: usize, rank: u8) -> bool {
     let mut group = [0; 3];
     let mut last_of_count = [0];
-    sketch.read(group_at(register), &mut group);
+    sketch.read(group_offset(register), &mut group);
     let was_lower = raise_in_group(&mut group, register, rank);
     if was_lower {
-        sketch.write(group_at(register), &group);
+        sketch.write(group_offset(register), &group);
         sketch.read(HEADER_BYTES - 1, &mut last_of_count);
-        sketch.write(HEADER_BYTES - 1, &[last_of_count[0] | OUTDATED]);
+        sketch.write(HEADER_BYTES - 1, &[last_of_count[0] | STALE_COUNT_BIT]);
     }
     was_lower
 }
@@ -241,7 +243,7 @@ impl Default for Sketch {
     fn default() -> Self {
         let mut bytes = MAGIC.to_vec();
         bytes.resize(HEADER_BYTES, 0);
-        bytes[IS_SPARSE_AT] = 1;
+        bytes[ENCODING_OFFSET] = 1;
         Run { rank: 0, length: REGISTERS }.encode(&mut bytes);
         Sketch(bytes)
     }
@@ -249,17 +251,17 @@ impl Default for Sketch {
 
 impl Sketch {
     fn of(value: Vec<u8>) -> Result<Sketch, Reply> {
-        match (value.get(IS_SPARSE_AT), value.len()) {
+        match (value.get(ENCODING_OFFSET), value.len()) {
             (Some(0), DENSE_BYTES) | (Some(1), HEADER_BYTES..) if value.starts_with(MAGIC) => {
                 Ok(Sketch(value))
             }
-            _ => Err(NO_SKETCH),
+            _ => Err(NOT_A_SKETCH),
         }
     }
 
     /// Returns the sketch's bytes, with the cached count marked as stale.
-    fn into_changed(mut self) -> Vec<u8> {
-        self.0[HEADER_BYTES - 1] |= OUTDATED;
+    fn into_stale_bytes(mut self) -> Vec<u8> {
+        self.0[HEADER_BYTES - 1] |= STALE_COUNT_BIT;
         self.0
     }
 
@@ -269,12 +271,12 @@ impl Sketch {
     }
 
     fn is_dense(&self) -> bool {
-        self.0[IS_SPARSE_AT] == 0
+        self.0[ENCODING_OFFSET] == 0
     }
 
     /// Returns the cost of [`Sketch::raise`], as the number of bytes that could be copied in the
     /// same time.
-    fn raise_bytes(&self) -> usize {
+    fn raise_cost_bytes(&self) -> usize {
         if self.is_dense() { 32 } else { 8 * self.0.len() }
     }
 
@@ -286,7 +288,7 @@ impl Sketch {
             }
             self.make_dense()?;
         }
-        Ok(raise_in_group(&mut self.0[group_at(register)..][..3], register, rank))
+        Ok(raise_in_group(&mut self.0[group_offset(register)..][..3], register, rank))
     }
 
     /// Raises each register of `union` to at least its value in this sketch.
@@ -325,7 +327,7 @@ impl Sketch {
     /// Switches to the dense encoding and stores `registers`.
     fn set_dense(&mut self, registers: &Registers) {
         self.0.resize(DENSE_BYTES, 0);
-        self.0[IS_SPARSE_AT] = 0;
+        self.0[ENCODING_OFFSET] = 0;
         let (groups, _) = self.0[HEADER_BYTES..].as_chunks_mut();
         for (group, [a, b, c, d]) in groups.iter_mut().zip(registers.as_chunks().0) {
             *group = [a | b << 6, b >> 2 | c << 4, c >> 4 | d << 2];
@@ -349,7 +351,7 @@ impl Sketch {
     /// Like [`Sketch::raise`], but for a sparse sketch. Returns `None` if the update requires the
     /// dense encoding.
     fn raise_sparse(&mut self, register: usize, rank: u8) -> Result<Option<bool>, Reply> {
-        if rank > HIGHEST_SPARSE_RANK {
+        if rank > MAX_SPARSE_RANK {
             return Ok(None);
         }
 
@@ -374,7 +376,7 @@ impl Sketch {
         Run { rank, length: 1 }.encode(&mut runs);
         Run { length: old.length - offset_in_run - 1, ..old }.encode(&mut runs);
         let growth = runs.len().saturating_sub(end - at);
-        if growth > 0 && self.0.len() + growth > MOST_SPARSE_BYTES {
+        if growth > 0 && self.0.len() + growth > MAX_SPARSE_BYTES {
             return Ok(None);
         }
         self.0.splice(at..end, runs);
@@ -384,10 +386,10 @@ impl Sketch {
 
     /// Merges adjacent nonempty runs of equal rank, starting at byte offset `at`.
     fn join_runs(&mut self, mut at: usize) {
-        for _ in 0..JOINS {
+        for _ in 0..MAX_MERGE_STEPS {
             let Some((run, next)) = self.run_at(at) else { return };
             let fits = |(other, _): &(Run, usize)| {
-                run.rank > 0 && other.rank == run.rank && run.length + other.length <= MOST_RANKED
+                run.rank > 0 && other.rank == run.rank && run.length + other.length <= MAX_VALUE_RUN
             };
             match self.run_at(next).filter(fits) {
                 Some((other, _)) => {
@@ -417,7 +419,7 @@ const RANK_BITS: usize = (u64::BITS - REGISTER_BITS) as usize;
 type Registers = [u8; REGISTERS];
 
 /// Returns the register and rank for an element.
-fn observe(element: &[u8]) -> (usize, u8) {
+fn register_and_rank(element: &[u8]) -> (usize, u8) {
     let hash = murmur_64a(element, 0xadc8_3b19);
     let zeros = (hash >> REGISTER_BITS | 1 << RANK_BITS).trailing_zeros();
     (hash as usize % REGISTERS, zeros as u8 + 1)
@@ -551,7 +553,8 @@ mod tests {
         let mut bytes = [0; 400];
         for count in 0..400 {
             bytes[count as usize] = 1;
-            for string in [StringView::Flat(&bytes), StringView::Chunked(&Chunks::tree_of(&bytes))]
+            for string in
+                [StringView::Flat(&bytes), StringView::Chunked(&Chunks::build_tree(&bytes))]
             {
                 assert_eq!(cached_count(string, || Ok(count)), Ok(count));
                 assert_eq!(cached_count(string, || panic!("it is known")), Ok(count));

@@ -10,17 +10,17 @@ use bytes::Bytes;
 
 use super::channels::count_topics;
 use super::functions::Catalog;
-use super::memory::{ALLOCATOR, Breakdown, for_people, ratio};
-use crate::commands::arguments::is;
+use super::memory::{ALLOCATOR, MemoryBreakdown, format_bytes, format_ratio};
+use crate::commands::arguments::is_keyword;
 use crate::commands::category;
-use crate::commands::draft::{Answer, Draft, Facts, Reply};
+use crate::commands::draft::{CommandResult, Draft, Reply, ServerInfo};
 use crate::commands::errors::NO_PERMISSION;
 use crate::commands::spec::{ANY_KEY, FORMAT_3, NO_KEY, Spec, Verb};
 use crate::operation::{SCRIPTS_DB, TopicKind};
 
 pub(crate) const COMMANDS: &[Spec] = &[Spec::read("info", -1, NO_KEY, info)
     .with(ANY_KEY | FORMAT_3)
-    .by(Verb::Info)
+    .handled_by(Verb::Info)
     .acl(category::DANGEROUS)];
 
 /// The Redis version whose behavior the commands follow. Clients use it to decide which commands to
@@ -30,7 +30,7 @@ pub const REDIS_VERSION: &str = "7.4.0";
 /// Collecting and printing the fields takes about as long as copying this many bytes.
 const WORK_BYTES: usize = 32 * 1024;
 
-type Section = fn(&mut Draft<'_>, &Facts) -> String;
+type Section = fn(&mut Draft<'_>, &ServerInfo) -> String;
 
 const SECTIONS: [(&str, Section); 9] = [
     ("Server", server),
@@ -40,7 +40,9 @@ const SECTIONS: [(&str, Section); 9] = [
     ("Stats", stats),
     ("Replication", replication),
     ("Modules", |_, _| String::new()),
-    ("Cluster", |draft, _| lines(&[("cluster_enabled", &u8::from(draft.is_cluster_enabled()))])),
+    ("Cluster", |draft, _| {
+        format_fields(&[("cluster_enabled", &u8::from(draft.is_cluster_enabled()))])
+    }),
     ("Keyspace", keyspace),
 ];
 
@@ -48,7 +50,7 @@ const SECTIONS: [(&str, Section); 9] = [
 /// that the store does not have: forks, replication backlogs, modules, expiry by sampling, and a
 /// single event loop. The client's node overwrites `client_query_buffer_limit_disconnections`,
 /// unless it runs an earlier release.
-const UNUSED: [(&str, &str); 4] = [
+const ZERO_FIELDS: [(&str, &str); 4] = [
     (
         "Memory",
         "used_memory_startup used_memory_vm_functions allocator_muzzy allocator_rss_bytes \
@@ -78,22 +80,23 @@ const UNUSED: [(&str, &str); 4] = [
     ),
 ];
 
-fn info(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+fn info(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
     draft.charge(WORK_BYTES);
-    let is_named = |name| args[1..].iter().any(|arg| is(arg, name));
+    let is_named = |name| args[1..].iter().any(|arg| is_keyword(arg, name));
     let wants_all = args.len() == 1 || ["default", "all", "everything"].into_iter().any(is_named);
     let facts = draft.facts();
     let wanted = SECTIONS.iter().filter(|(name, _)| wants_all || is_named(name));
     let texts = wanted.map(|(name, section)| {
-        let unused = UNUSED.iter().filter(|row| row.0 == *name).flat_map(|row| row.1.split(' '));
+        let unused =
+            ZERO_FIELDS.iter().filter(|row| row.0 == *name).flat_map(|row| row.1.split(' '));
         let zeros: String = unused.flat_map(|field| [field, ":0\r\n"]).collect();
         format!("# {name}\r\n{}{zeros}", section(draft, &facts))
     });
     Ok(Reply::Text(texts.collect::<Vec<_>>().join("\r\n").into()))
 }
 
-fn server(draft: &mut Draft<'_>, facts: &Facts) -> String {
-    lines(&[
+fn server(draft: &mut Draft<'_>, facts: &ServerInfo) -> String {
+    format_fields(&[
         ("redis_version", &REDIS_VERSION),
         // The next four fields mimic a Redis that was built outside a git checkout, by a compiler
         // other than GCC.
@@ -115,31 +118,31 @@ fn server(draft: &mut Draft<'_>, facts: &Facts) -> String {
         ("server_time_usec", &draft.now_ms().saturating_mul(1000)),
         ("uptime_in_seconds", &facts.uptime_s),
         ("uptime_in_days", &(facts.uptime_s / (24 * 60 * 60))),
-        ("hz", &facts.upkeep.ticks_per_second),
-        ("configured_hz", &facts.upkeep.ticks_per_second),
+        ("hz", &facts.maintenance.ticks_per_second),
+        ("configured_hz", &facts.maintenance.ticks_per_second),
         ("lru_clock", &(draft.now_ms() / 1000 % (1 << 24))),
     ])
 }
 
-fn clients(_: &mut Draft<'_>, facts: &Facts) -> String {
-    lines(&[("connected_clients", &facts.connections), ("blocked_clients", &facts.waiters)])
+fn clients(_: &mut Draft<'_>, facts: &ServerInfo) -> String {
+    format_fields(&[("connected_clients", &facts.connections), ("blocked_clients", &facts.waiters)])
 }
 
-fn memory(draft: &mut Draft<'_>, facts: &Facts) -> String {
+fn memory(draft: &mut Draft<'_>, facts: &ServerInfo) -> String {
     let scripts = draft.size(SCRIPTS_DB);
     let [libraries, functions] = Catalog::open(draft).map_or([0; 2], |catalog| catalog.counts());
-    let breakdown = Breakdown::of(draft, facts);
-    let fragmentation = ratio(facts.resident_bytes, facts.memory_bytes);
-    let percent = |part: u64, whole| ratio(100 * part, whole) + "%";
+    let breakdown = MemoryBreakdown::of(draft, facts);
+    let fragmentation = format_ratio(facts.resident_bytes, facts.memory_bytes);
+    let percent = |part: u64, whole| format_ratio(100 * part, whole) + "%";
     let code_bytes = breakdown.script_bytes + breakdown.function_bytes;
-    let upkeep = &facts.upkeep;
-    lines(&[
+    let upkeep = &facts.maintenance;
+    format_fields(&[
         ("used_memory", &facts.memory_bytes),
-        ("used_memory_human", &for_people(facts.memory_bytes)),
+        ("used_memory_human", &format_bytes(facts.memory_bytes)),
         ("used_memory_rss", &facts.resident_bytes),
-        ("used_memory_rss_human", &for_people(facts.resident_bytes)),
+        ("used_memory_rss_human", &format_bytes(facts.resident_bytes)),
         ("used_memory_peak", &facts.peak_memory_bytes),
-        ("used_memory_peak_human", &for_people(facts.peak_memory_bytes)),
+        ("used_memory_peak_human", &format_bytes(facts.peak_memory_bytes)),
         ("used_memory_peak_perc", &percent(facts.memory_bytes, facts.peak_memory_bytes)),
         ("used_memory_overhead", &breakdown.overhead_bytes),
         ("used_memory_dataset", &breakdown.dataset_bytes),
@@ -148,21 +151,21 @@ fn memory(draft: &mut Draft<'_>, facts: &Facts) -> String {
         ("allocator_active", &facts.resident_bytes),
         ("allocator_resident", &facts.resident_bytes),
         ("total_system_memory", &facts.usable_bytes),
-        ("total_system_memory_human", &for_people(facts.usable_bytes)),
+        ("total_system_memory_human", &format_bytes(facts.usable_bytes)),
         ("used_memory_lua", &upkeep.interpreter_bytes),
-        ("used_memory_lua_human", &for_people(upkeep.interpreter_bytes)),
+        ("used_memory_lua_human", &format_bytes(upkeep.interpreter_bytes)),
         ("used_memory_vm_eval", &upkeep.interpreter_bytes),
         ("used_memory_vm_total", &upkeep.interpreter_bytes),
-        ("used_memory_vm_total_human", &for_people(upkeep.interpreter_bytes)),
+        ("used_memory_vm_total_human", &format_bytes(upkeep.interpreter_bytes)),
         ("used_memory_scripts_eval", &breakdown.script_bytes),
         ("used_memory_functions", &breakdown.function_bytes),
         ("used_memory_scripts", &code_bytes),
-        ("used_memory_scripts_human", &for_people(code_bytes)),
+        ("used_memory_scripts_human", &format_bytes(code_bytes)),
         ("number_of_cached_scripts", &scripts.items),
         ("number_of_functions", &functions),
         ("number_of_libraries", &libraries),
         ("maxmemory", &facts.memory_limit_bytes),
-        ("maxmemory_human", &for_people(facts.memory_limit_bytes)),
+        ("maxmemory_human", &format_bytes(facts.memory_limit_bytes)),
         ("maxmemory_policy", &facts.policy.redis_name()),
         ("allocator_frag_ratio", &fragmentation),
         ("allocator_frag_bytes", &breakdown.uncounted_bytes),
@@ -180,24 +183,25 @@ fn memory(draft: &mut Draft<'_>, facts: &Facts) -> String {
 
 /// Builds the Persistence section. The Raft log is reported as Redis's append-only file, and a
 /// checkpoint as a rewrite of that file.
-fn persistence(_: &mut Draft<'_>, facts: &Facts) -> String {
+fn persistence(_: &mut Draft<'_>, facts: &ServerInfo) -> String {
     let status = |is_failing| if is_failing { "err" } else { "ok" };
-    let Facts { saves, upkeep, .. } = facts;
+    let ServerInfo { saves, maintenance, .. } = facts;
     let seconds = |ms: Option<u64>| ms.map_or(-1, |ms| (ms / 1000).cast_signed());
-    let last_s = seconds((upkeep.checkpoints > 0).then_some(upkeep.checkpoint_took_ms));
+    let last_s =
+        seconds((maintenance.checkpoints > 0).then_some(maintenance.checkpoint_duration_ms));
     let is_scheduled = u8::from(saves.is_rewriting() && !facts.is_checkpointing);
-    lines(&[
+    format_fields(&[
         ("loading", &0),
         ("async_loading", &0),
-        ("rdb_changes_since_last_save", &upkeep.changes.saturating_sub(saves.saved_changes())),
+        ("rdb_changes_since_last_save", &maintenance.changes.saturating_sub(saves.saved_changes())),
         ("rdb_bgsave_in_progress", &u8::from(facts.saves.is_saving())),
         ("rdb_last_bgsave_time_sec", &last_s),
         (
             "rdb_current_bgsave_time_sec",
-            &seconds(upkeep.checkpointing_ms.filter(|_| saves.is_saving())),
+            &seconds(maintenance.checkpointing_ms.filter(|_| saves.is_saving())),
         ),
         ("rdb_saves", &saves.count()),
-        ("rdb_last_load_keys_loaded", &upkeep.loaded_items),
+        ("rdb_last_load_keys_loaded", &maintenance.loaded_items),
         ("rdb_last_save_time", &facts.saved_at_s),
         (
             "rdb_last_bgsave_status",
@@ -208,34 +212,34 @@ fn persistence(_: &mut Draft<'_>, facts: &Facts) -> String {
         ("aof_last_bgrewrite_status", &status(facts.is_checkpoint_failing)),
         ("aof_last_write_status", &status(facts.is_log_failing)),
         ("aof_current_size", &facts.log_bytes),
-        ("aof_base_size", &upkeep.checkpoint_bytes),
+        ("aof_base_size", &maintenance.checkpoint_bytes),
         ("aof_rewrite_scheduled", &is_scheduled),
         ("aof_pending_rewrite", &is_scheduled),
         ("aof_last_rewrite_time_sec", &last_s),
-        ("aof_current_rewrite_time_sec", &seconds(upkeep.checkpointing_ms)),
-        ("aof_rewrites", &upkeep.checkpoints),
+        ("aof_current_rewrite_time_sec", &seconds(maintenance.checkpointing_ms)),
+        ("aof_rewrites", &maintenance.checkpoints),
         ("aof_rewrites_consecutive_failures", &saves.failures()),
     ])
 }
 
-fn stats(draft: &mut Draft<'_>, facts: &Facts) -> String {
+fn stats(draft: &mut Draft<'_>, facts: &ServerInfo) -> String {
     // Counting fails only if the work budget is exceeded, which aborts the entire transaction
     // anyway.
     let [channels, patterns, shards] =
         TopicKind::ALL.map(|kind| count_topics(draft, kind).unwrap_or(0));
-    let gauges = lines(&[
-        ("current_eviction_exceeded_time", &facts.upkeep.over_limit_ms),
-        ("current_active_defrag_time", &facts.upkeep.defragmenting_ms.unwrap_or(0)),
+    let gauges = format_fields(&[
+        ("current_eviction_exceeded_time", &facts.maintenance.over_limit_ms),
+        ("current_active_defrag_time", &facts.maintenance.defragmenting_ms.unwrap_or(0)),
         ("pubsub_channels", &channels),
         ("pubsub_patterns", &patterns),
         ("pubsubshard_channels", &shards),
     ]);
     let totals = facts.baseline.since(facts.totals.clone());
-    String::from_iter(totals.iter().map(|(name, total)| lines(&[(name, total)]))) + &gauges
+    String::from_iter(totals.iter().map(|(name, total)| format_fields(&[(name, total)]))) + &gauges
 }
 
 /// The server's part of `CONFIG RESETSTAT`.
-pub(super) fn reset_stats(draft: &mut Draft<'_>, _: &[Bytes]) -> Answer {
+pub(super) fn reset_stats(draft: &mut Draft<'_>, _: &[Bytes]) -> CommandResult {
     if draft.scope().is_read_only {
         return Err(NO_PERMISSION);
     }
@@ -246,8 +250,8 @@ pub(super) fn reset_stats(draft: &mut Draft<'_>, _: &[Bytes]) -> Answer {
 
 /// Builds the Replication section. As with `ROLE`, the client's node fills in its own role and
 /// replicas.
-fn replication(draft: &mut Draft<'_>, facts: &Facts) -> String {
-    lines(&[
+fn replication(draft: &mut Draft<'_>, facts: &ServerInfo) -> String {
+    format_fields(&[
         ("role", &"master"),
         ("connected_slaves", &0),
         ("master_failover_state", &"no-failover"),
@@ -259,7 +263,7 @@ fn replication(draft: &mut Draft<'_>, facts: &Facts) -> String {
     ])
 }
 
-fn keyspace(draft: &mut Draft<'_>, facts: &Facts) -> String {
+fn keyspace(draft: &mut Draft<'_>, facts: &ServerInfo) -> String {
     let lines = draft.databases_in_use().filter_map(|db| {
         let size = Some(draft.size(db)).filter(|size| size.items > 0)?;
         let mean_ms = facts.mean_deadlines_ms.get(&db).and_then(|ms| draft.last_ms_before(*ms));
@@ -273,7 +277,7 @@ fn keyspace(draft: &mut Draft<'_>, facts: &Facts) -> String {
     lines.collect()
 }
 
-fn lines(fields: &[(&str, &dyn Display)]) -> String {
+fn format_fields(fields: &[(&str, &dyn Display)]) -> String {
     let mut text = String::new();
     for (name, value) in fields {
         _ = write!(text, "{name}:{value}\r\n");

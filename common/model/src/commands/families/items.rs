@@ -23,13 +23,13 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use collections::Entries;
-use collections::types::{FieldDeadlines, Hash, List, Set, SortedSet, Stream, Type};
+use collections::types::{CollectionType, FieldDeadlines, Hash, List, Set, SortedSet, Stream};
 
-use crate::commands::arguments::{count_from, is, number};
-use crate::commands::draft::{Answer, Backlog, Draft, Item, Reply};
-use crate::commands::errors::{NOT_AN_INTEGER, SYNTAX_ERROR, quoting};
+use crate::commands::arguments::{count_at_least, is_keyword, number};
+use crate::commands::draft::{Backlog, CommandResult, Draft, Item, Reply};
+use crate::commands::errors::{NOT_AN_INTEGER, SYNTAX_ERROR, error_quoting};
 use crate::commands::spec::{
-    ALL_KEYS, ANY_KEY, AT_LEADER, BLIND, DENY_OOM, FORMAT_3, FULL_RIGHTS, INTERNAL, NO_KEY,
+    ALL_KEYS, ANY_KEY, AT_LEADER, BLIND, DENY_OOM, FORMAT_3, FULL_PERMISSIONS, INTERNAL, NO_KEY,
     ONE_KEY, Spec, since,
 };
 use crate::limits::MAX_REPLY_DEPTH;
@@ -40,17 +40,17 @@ pub(crate) const COMMANDS: &[Spec] = &[
     Spec::read("item.get", -2, ONE_KEY, get).with(INTERNAL | FORMAT_3),
     Spec::write("item.put", 6, ONE_KEY, put).with(INTERNAL | DENY_OOM | FORMAT_3),
     Spec::read("item.watch", -2, ALL_KEYS, watch).with(INTERNAL | FORMAT_3),
-    Spec::read("item.longest", 1, NO_KEY, longest).with(FOR_DASHBOARD),
-    Spec::read("item.hottest", 1, NO_KEY, hottest).with(FOR_DASHBOARD | since(5)),
+    Spec::read("item.longest", 1, NO_KEY, longest).with(DASHBOARD_FLAGS),
+    Spec::read("item.hottest", 1, NO_KEY, hottest).with(DASHBOARD_FLAGS | since(5)),
     Spec::read("item.echo", 2, NO_KEY, echo).with(INTERNAL | BLIND | FORMAT_3),
 ];
 
 /// The flags of the dashboard's commands. They need full permissions because they reveal all users'
 /// keys, and run on the leader because each server has its own measurements.
-const FOR_DASHBOARD: u64 = INTERNAL | FULL_RIGHTS | AT_LEADER | ANY_KEY;
+const DASHBOARD_FLAGS: u64 = INTERNAL | FULL_PERMISSIONS | AT_LEADER | ANY_KEY;
 
 /// The maximum number of keys in the reply to `item.hottest`.
-const HOT_KEYS: usize = 20;
+const MAX_HOT_KEYS: usize = 20;
 
 /// The maximum length of the argument of `item.echo`. Each byte may decode to an entire [`Reply`].
 const MAX_ECHO_BYTES: usize = 256 * 1024;
@@ -58,13 +58,13 @@ const MAX_ECHO_BYTES: usize = 256 * 1024;
 /// The cost of packing one field, as the number of bytes that could be copied in the same time.
 const FIELD_BYTES: usize = 16;
 
-fn get(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+fn get(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
     let max_bytes = match &args[2..] {
         [] => usize::MAX,
-        [max] => count_from(0, max, "ERR the size of a value must not be negative")?,
+        [max] => count_at_least(0, max, "ERR the size of a value must not be negative")?,
         _ => return Err(SYNTAX_ERROR),
     };
-    let Some((item, cas)) = draft.with_token(&args[1]) else { return Ok(Reply::Nil) };
+    let Some((item, cas)) = draft.get_with_token(&args[1]) else { return Ok(Reply::Nil) };
     let Item { item_type, flags, expires_ms, .. } = item;
     Ok(Reply::Array(vec![
         Reply::bulk(item_type.name()),
@@ -77,10 +77,10 @@ fn get(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
 
 /// Returns the value part of the reply to `item.get`: the item's bytes, or its length in the cases
 /// that the module documentation lists.
-fn value_or_count(draft: &mut Draft<'_>, item: Item, max_bytes: usize) -> Answer {
+fn value_or_count(draft: &mut Draft<'_>, item: Item, max_bytes: usize) -> CommandResult {
     Ok(Reply::count(match (item.item_type, &item.tree) {
         (ItemType::String, _) if item.string().len() > max_bytes => item.string().len(),
-        (ItemType::String, _) => return draft.whole_string(item).map(Reply::Bulk),
+        (ItemType::String, _) => return draft.full_string(item).map(Reply::Bulk),
         (ItemType::Hash, None) => return Ok(Reply::Bulk(item.value)),
         (ItemType::Hash, Some(journaled)) => {
             let has_deadlines = FieldDeadlines::of(journaled.tree()).is_some();
@@ -99,13 +99,13 @@ fn value_or_count(draft: &mut Draft<'_>, item: Item, max_bytes: usize) -> Answer
     }))
 }
 
-fn put(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+fn put(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
     let key = &args[1];
     let type_name = &args[2];
     let value = args[3].clone();
     let mut types = [ItemType::String, ItemType::Hash].into_iter();
-    let item_type = types.find(|known| is(type_name, known.name()));
-    let item_type = item_type.ok_or_else(|| quoting("ERR unknown type '", type_name, "'"))?;
+    let item_type = types.find(|known| is_keyword(type_name, known.name()));
+    let item_type = item_type.ok_or_else(|| error_quoting("ERR unknown type '", type_name, "'"))?;
     let flags = number(&args[4])?.try_into().map_err(|_| NOT_AN_INTEGER)?;
     let expires_ms = match &args[5][..] {
         b"-1" => None,
@@ -117,9 +117,9 @@ fn put(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
         _ => Item::new(item_type, value),
     };
     let event = if item_type == ItemType::Hash { "hset" } else { "set" };
-    draft.put_as(event, key, Item { flags, expires_ms, ..item })?;
+    draft.put_and_notify(event, key, Item { flags, expires_ms, ..item })?;
     draft.notify_expiry(key, expires_ms);
-    Ok(Reply::Integer(draft.with_token(key).map_or(0, |(_, cas)| cas.cast_signed())))
+    Ok(Reply::Integer(draft.get_with_token(key).map_or(0, |(_, cas)| cas.cast_signed())))
 }
 
 /// Builds a hash from packed fields, in the same representation that `HSET` would produce.
@@ -130,10 +130,10 @@ fn hash_of(draft: &mut Draft<'_>, packed: &Bytes) -> Result<Item, Reply> {
         return Ok(item);
     };
     let mut hash = Hash::of(item.into_collection());
-    draft.spend(hash.unpack_bytes() + packed.len())?;
+    draft.spend(hash.conversion_cost() + packed.len())?;
     // Rewrite one field, because any change converts a large packed hash to a tree.
     hash.update(first.key, first.value);
-    Ok(Item::of_collection(ItemType::Hash, hash.into_collection()))
+    Ok(Item::from_collection(ItemType::Hash, hash.into_collection()))
 }
 
 /// Validates packed fields from a client. Packing the distinct fields again must reproduce the
@@ -149,18 +149,20 @@ fn check_hash(draft: &mut Draft<'_>, packed: &[u8]) -> Result<(), Reply> {
         }
     }
     if seen.is_empty() || repacked != packed {
-        return Err(Reply::fixed_error("ERR the hash is malformed, is empty or has a field twice"));
+        return Err(Reply::static_error(
+            "ERR the hash is malformed, is empty or has a field twice",
+        ));
     }
     Ok(())
 }
 
-fn watch(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+fn watch(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
     let mut parts = vec![Reply::count(draft.revision())];
     parts.extend(args[1..].iter().map(|key| Reply::count(draft.peek(key).is_some())));
     Ok(Reply::Array(parts))
 }
 
-fn longest(draft: &mut Draft<'_>, _: &[Bytes]) -> Answer {
+fn longest(draft: &mut Draft<'_>, _: &[Bytes]) -> CommandResult {
     let rows = draft.longest().iter().map(|queue| {
         let type_name = Reply::bulk(queue.item_type.name());
         let key = draft.bulk(&queue.key)?;
@@ -173,21 +175,21 @@ fn longest(draft: &mut Draft<'_>, _: &[Bytes]) -> Answer {
     rows.collect::<Result<_, _>>().map(Reply::Array)
 }
 
-fn hottest(draft: &mut Draft<'_>, _: &[Bytes]) -> Answer {
-    let rows = draft.facts().hot_keys.hottest(HOT_KEYS).into_iter().map(|it| {
+fn hottest(draft: &mut Draft<'_>, _: &[Bytes]) -> CommandResult {
+    let rows = draft.facts().hot_keys.hottest(MAX_HOT_KEYS).into_iter().map(|it| {
         Ok(Reply::Array(vec![Reply::count(it.db), draft.bulk(&it.key)?, Reply::count(it.uses)]))
     });
     rows.collect::<Result<_, _>>().map(Reply::Array)
 }
 
-fn echo(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+fn echo(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
     let packed = Some(&args[1]).filter(|packed| packed.len() <= MAX_ECHO_BYTES);
     draft.charge(packed.map_or(0, |packed| packed.len() * 2 * size_of::<Reply>()));
     let reply = packed.and_then(|packed| Reply::decode(packed));
     // Limit the depth so that the reply can still be decoded after the transaction wraps it in its
     // own arrays.
     let reply = reply.filter(|reply| depth(reply) <= MAX_REPLY_DEPTH);
-    reply.ok_or(Reply::fixed_error("ERR the reply to echo is malformed or too large"))
+    reply.ok_or(Reply::static_error("ERR the reply to echo is malformed or too large"))
 }
 
 /// Returns the nesting depth of a reply.

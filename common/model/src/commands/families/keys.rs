@@ -3,12 +3,12 @@
 use bytes::Bytes;
 
 use super::unacked;
-use crate::commands::arguments::{database, is, is_flush_mode};
+use crate::commands::arguments::{database, is_flush_mode, is_keyword};
 use crate::commands::category;
-use crate::commands::draft::{Answer, Draft, Item, Reply};
+use crate::commands::draft::{CommandResult, Draft, Item, Reply};
 use crate::commands::errors::{SAME_OBJECT, SYNTAX_ERROR};
 use crate::commands::spec::{
-    ALL_KEYS, ANY_KEY, DENY_OOM, FAST, FORMAT_3, FULL_RIGHTS, NO_KEY, ONE_KEY, Spec, TWO_KEYS,
+    ALL_KEYS, ANY_KEY, DENY_OOM, FAST, FORMAT_3, FULL_PERMISSIONS, NO_KEY, ONE_KEY, Spec, TWO_KEYS,
 };
 use crate::operation::{DATABASES, Db};
 use crate::settings::Class;
@@ -25,37 +25,37 @@ pub(crate) const COMMANDS: &[Spec] = &[
         .with(ANY_KEY | DENY_OOM | FORMAT_3)
         .acl(category::KEYSPACE),
     Spec::write("flushdb", -1, NO_KEY, flushdb)
-        .with(FULL_RIGHTS | FORMAT_3)
+        .with(FULL_PERMISSIONS | FORMAT_3)
         .acl(category::KEYSPACE | category::DANGEROUS),
     Spec::write("flushall", -1, NO_KEY, flushall)
-        .with(FULL_RIGHTS | FORMAT_3)
+        .with(FULL_PERMISSIONS | FORMAT_3)
         .acl(category::KEYSPACE | category::DANGEROUS),
 ];
 
-const NO_SUCH_KEY: Reply = Reply::fixed_error("ERR no such key");
+const NO_SUCH_KEY: Reply = Reply::static_error("ERR no such key");
 
-fn del(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+fn del(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
     Ok(Reply::count(args[1..].iter().filter(|key| draft.delete(key)).count()))
 }
 
-fn exists(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+fn exists(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
     Ok(Reply::count(args[1..].iter().filter(|key| draft.peek(key).is_some()).count()))
 }
 
 /// Like `EXISTS`, but marks the items as used, even after `CLIENT NO-TOUCH`.
-fn touch(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+fn touch(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
     let peeks = std::mem::take(&mut draft.peeks);
     let found = args[1..].iter().filter(|key| draft.get(key).is_some()).count();
     draft.peeks = peeks;
     Ok(Reply::count(found))
 }
 
-fn type_of(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+fn type_of(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
     Ok(Reply::status(draft.peek(&args[1]).map_or("none", |item| item.item_type.name())))
 }
 
 /// Stores an item, and publishes the `new` event even if it replaces another item.
-pub(super) fn put_anew(draft: &mut Draft<'_>, key: &Bytes, item: Item) -> Result<(), Reply> {
+pub(super) fn put_as_new(draft: &mut Draft<'_>, key: &Bytes, item: Item) -> Result<(), Reply> {
     let replaces = draft.notifies(Class::New) && draft.peek(key).is_some();
     draft.put(key, item)?;
     if replaces {
@@ -64,13 +64,13 @@ pub(super) fn put_anew(draft: &mut Draft<'_>, key: &Bytes, item: Item) -> Result
     Ok(())
 }
 
-fn rename(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+fn rename(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
     let from = &args[1];
     let to = &args[2];
     let item = draft.get(from).ok_or(NO_SUCH_KEY)?;
     if from != to {
-        let item = draft.movable(from, item)?;
-        put_anew(draft, to, item)?;
+        let item = draft.make_movable(from, item)?;
+        put_as_new(draft, to, item)?;
         draft.remove(from);
         draft.notify(Class::Generic, "rename_from", from);
         draft.notify(Class::Generic, "rename_to", to);
@@ -78,7 +78,7 @@ fn rename(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
     Ok(Reply::OK)
 }
 
-fn renamenx(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+fn renamenx(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
     draft.get(&args[1]).ok_or(NO_SUCH_KEY)?;
     if draft.get(&args[2]).is_some() {
         return Ok(Reply::Integer(0));
@@ -86,18 +86,18 @@ fn renamenx(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
     rename(draft, args).map(|_| Reply::Integer(1))
 }
 
-fn copy(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+fn copy(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
     let from = &args[1];
     let to = &args[2];
     let mut options = args[3..].iter();
     let mut db = draft.db();
     let mut replaces = false;
     while let Some(option) = options.next() {
-        if is(option, "replace") {
+        if is_keyword(option, "replace") {
             replaces = true;
         } else {
-            let arg = options.next().filter(|_| is(option, "db")).ok_or(SYNTAX_ERROR)?;
-            db = draft.reach(database(arg)?)?;
+            let arg = options.next().filter(|_| is_keyword(option, "db")).ok_or(SYNTAX_ERROR)?;
+            db = draft.checked_db(database(arg)?)?;
         }
     }
     if db == draft.db() && from == to {
@@ -107,28 +107,28 @@ fn copy(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
     if !replaces && draft.within(db, |draft| draft.get(to).is_some()) {
         return Ok(Reply::Integer(0));
     }
-    let item = draft.movable(from, item)?;
+    let item = draft.make_movable(from, item)?;
     draft.within(db, |draft| {
-        put_anew(draft, to, item)?;
+        put_as_new(draft, to, item)?;
         draft.notify(Class::Generic, "copy_to", to);
         Ok(Reply::Integer(1))
     })
 }
 
-fn flushdb(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+fn flushdb(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
     flush(draft, args, draft.db()..draft.db() + 1)
 }
 
 /// Flushes all client databases. Loaded scripts are kept.
-fn flushall(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+fn flushall(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
     flush(draft, args, 0..DATABASES)
 }
 
-fn flush(draft: &mut Draft<'_>, args: &[Bytes], databases: std::ops::Range<Db>) -> Answer {
+fn flush(draft: &mut Draft<'_>, args: &[Bytes], databases: std::ops::Range<Db>) -> CommandResult {
     if !is_flush_mode(&args[1..]) {
         return Err(SYNTAX_ERROR);
     }
-    unacked::forget(draft, &databases)?;
+    unacked::forget_databases(draft, &databases)?;
     match databases.len() {
         1 => draft.flush(databases.start),
         _ => draft.databases_in_use().for_each(|db| draft.flush(db)),

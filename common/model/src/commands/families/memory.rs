@@ -7,21 +7,21 @@ use bytes::Bytes;
 use collections::Totals;
 
 use super::functions::Catalog;
-use crate::commands::arguments::{is, number};
-use crate::commands::draft::{Answer, Draft, Facts, Reply};
+use crate::commands::arguments::{is_keyword, number};
+use crate::commands::draft::{CommandResult, Draft, Reply, ServerInfo};
 use crate::commands::errors::{NO_PERMISSION, SYNTAX_ERROR};
-use crate::commands::spec::{ANY_KEY, BLIND, FULL_RIGHTS, Keys, NO_KEY, Spec, since};
-use crate::limits::{ITEM_OVERHEAD_BYTES, LEAST_OVERHEAD_BYTES, item_bytes};
+use crate::commands::spec::{ANY_KEY, BLIND, FULL_PERMISSIONS, KeySpec, NO_KEY, Spec, since};
+use crate::limits::{ITEM_OVERHEAD_BYTES, MIN_ITEM_OVERHEAD_BYTES, item_bytes};
 use crate::operation::{ItemType, SCRIPTS_DB};
 
 pub(crate) const COMMANDS: &[Spec] = &[Spec::family("memory", MEMORY)];
 
 const MEMORY: &[Spec] = &[
-    Spec::read("memory|usage", -3, &[Keys::at(2)], usage),
+    Spec::read("memory|usage", -3, &[KeySpec::at(2)], usage),
     Spec::read("memory|stats", 2, NO_KEY, stats).with(ANY_KEY | since(6)),
     Spec::read("memory|doctor", 2, NO_KEY, doctor).with(ANY_KEY | since(6)),
     Spec::read("memory|malloc-stats", 2, NO_KEY, malloc_stats).with(ANY_KEY | since(6)),
-    Spec::read("memory|purge", 2, NO_KEY, purge).with(ANY_KEY | FULL_RIGHTS | since(6)),
+    Spec::read("memory|purge", 2, NO_KEY, purge).with(ANY_KEY | FULL_PERMISSIONS | since(6)),
     Spec::read("memory|help", 2, NO_KEY, help).with(BLIND | since(6)),
 ];
 
@@ -36,7 +36,7 @@ const PROCESS_BYTES: u64 = 128 << 20;
 
 /// A breakdown of the memory that counts toward the limit, and of what the process uses beyond
 /// that.
-pub(super) struct Breakdown {
+pub(super) struct MemoryBreakdown {
     keys: u64,
     pub(super) script_bytes: u64,
     pub(super) function_bytes: u64,
@@ -49,14 +49,14 @@ pub(super) struct Breakdown {
     pub(super) uncounted_bytes: i64,
 }
 
-impl Breakdown {
-    pub(super) fn of(draft: &mut Draft<'_>, facts: &Facts) -> Self {
+impl MemoryBreakdown {
+    pub(super) fn of(draft: &mut Draft<'_>, facts: &ServerInfo) -> Self {
         let sizes: Vec<_> = draft.databases_in_use().map(|db| draft.size(db)).collect();
         let keys: u64 = sizes.iter().map(|size| size.items).sum();
         let bytes: u64 = sizes.iter().map(|size| size.bytes).sum();
         let dataset_bytes =
-            bytes.saturating_sub(keys * LEAST_OVERHEAD_BYTES).min(facts.memory_bytes);
-        Breakdown {
+            bytes.saturating_sub(keys * MIN_ITEM_OVERHEAD_BYTES).min(facts.memory_bytes);
+        MemoryBreakdown {
             keys,
             script_bytes: draft.size(SCRIPTS_DB).bytes,
             function_bytes: Catalog::open(draft).map_or(0, |catalog| catalog.bytes() as u64),
@@ -68,12 +68,12 @@ impl Breakdown {
 }
 
 /// Formats a quotient with two decimal places. The result is 0 if the divisor is 0.
-pub(super) fn ratio(dividend: u64, divisor: u64) -> String {
+pub(super) fn format_ratio(dividend: u64, divisor: u64) -> String {
     format!("{:.2}", if divisor == 0 { 0.0 } else { dividend as f64 / divisor as f64 })
 }
 
 /// Formats a size as Redis does, such as `512B` or `1.25M`.
-pub(super) fn for_people(bytes: u64) -> String {
+pub(super) fn format_bytes(bytes: u64) -> String {
     match (bytes.max(1).ilog(1024) as usize).min(5) {
         0 => format!("{bytes}B"),
         power => {
@@ -85,11 +85,13 @@ pub(super) fn for_people(bytes: u64) -> String {
 
 /// Implements `MEMORY STATS`. The allocator provides no statistics, so all of the process's memory
 /// is attributed to it.
-fn stats(draft: &mut Draft<'_>, _: &[Bytes]) -> Answer {
+fn stats(draft: &mut Draft<'_>, _: &[Bytes]) -> CommandResult {
     draft.charge(WORK_BYTES);
     let facts = draft.facts();
-    let Facts { memory_bytes: used, resident_bytes: resident, peak_memory_bytes: peak, .. } = facts;
-    let breakdown = Breakdown::of(draft, &facts);
+    let ServerInfo {
+        memory_bytes: used, resident_bytes: resident, peak_memory_bytes: peak, ..
+    } = facts;
+    let breakdown = MemoryBreakdown::of(draft, &facts);
     let count = |name: &str, number: u64| (name.to_owned(), Reply::count(number));
     let double = |name: &str, text: String| (name.to_owned(), Reply::Double(text.into()));
     let uncounted = |name: &str| (name.to_owned(), Reply::Integer(breakdown.uncounted_bytes));
@@ -99,7 +101,7 @@ fn stats(draft: &mut Draft<'_>, _: &[Bytes]) -> Answer {
         count("startup.allocated", 0),
         count("replication.backlog", 0),
         count("clients.slaves", 0),
-        count("clients.normal", facts.upkeep.client_buffer_bytes),
+        count("clients.normal", facts.maintenance.client_buffer_bytes),
         count("cluster.links", 0),
         count("aof.buffer", 0),
         count("lua.caches", breakdown.script_bytes),
@@ -107,8 +109,8 @@ fn stats(draft: &mut Draft<'_>, _: &[Bytes]) -> Answer {
     ];
     for db in draft.databases_in_use() {
         if let items @ 1.. = draft.size(db).items {
-            let main = count("overhead.hashtable.main", items * LEAST_OVERHEAD_BYTES);
-            let tables = Reply::named([main, count("overhead.hashtable.expires", 0)]);
+            let main = count("overhead.hashtable.main", items * MIN_ITEM_OVERHEAD_BYTES);
+            let tables = Reply::from_fields([main, count("overhead.hashtable.expires", 0)]);
             fields.push((format!("db.{db}"), tables));
         }
     }
@@ -120,28 +122,28 @@ fn stats(draft: &mut Draft<'_>, _: &[Bytes]) -> Answer {
         count("keys.count", breakdown.keys),
         count("keys.bytes-per-key", used.checked_div(breakdown.keys).unwrap_or(0)),
         count("dataset.bytes", breakdown.dataset_bytes),
-        double("dataset.percentage", ratio(100 * breakdown.dataset_bytes, used)),
-        double("peak.percentage", ratio(100 * used, peak)),
+        double("dataset.percentage", format_ratio(100 * breakdown.dataset_bytes, used)),
+        double("peak.percentage", format_ratio(100 * used, peak)),
         count("allocator.allocated", used),
         count("allocator.active", resident),
         count("allocator.resident", resident),
         count("allocator.muzzy", 0),
-        double("allocator-fragmentation.ratio", ratio(resident, used)),
+        double("allocator-fragmentation.ratio", format_ratio(resident, used)),
         uncounted("allocator-fragmentation.bytes"),
-        double("allocator-rss.ratio", ratio(1, 1)),
+        double("allocator-rss.ratio", format_ratio(1, 1)),
         count("allocator-rss.bytes", 0),
-        double("rss-overhead.ratio", ratio(1, 1)),
+        double("rss-overhead.ratio", format_ratio(1, 1)),
         count("rss-overhead.bytes", 0),
-        double("fragmentation", ratio(resident, used)),
+        double("fragmentation", format_ratio(resident, used)),
         uncounted("fragmentation.bytes"),
     ]);
-    Ok(Reply::named(fields))
+    Ok(Reply::from_fields(fields))
 }
 
-fn doctor(draft: &mut Draft<'_>, _: &[Bytes]) -> Answer {
+fn doctor(draft: &mut Draft<'_>, _: &[Bytes]) -> CommandResult {
     draft.charge(WORK_BYTES);
     let facts = draft.facts();
-    let Facts { memory_bytes: used, resident_bytes: resident, .. } = facts;
+    let ServerInfo { memory_bytes: used, resident_bytes: resident, .. } = facts;
     let is_near = |bytes, limit: u64| limit > 0 && bytes > limit / 10 * 9;
     let checks = [
         (
@@ -159,11 +161,11 @@ fn doctor(draft: &mut Draft<'_>, _: &[Bytes]) -> Answer {
     ];
     let found: String = checks.iter().filter(|check| check.0).map(|check| check.1).collect();
     let advice = if found.is_empty() { "No trouble with memory was found.\n" } else { &found };
-    let [used, resident] = [used, resident].map(for_people);
+    let [used, resident] = [used, resident].map(format_bytes);
     Ok(Reply::Text(format!("The keys take {used}, and the process {resident}.\n{advice}").into()))
 }
 
-fn malloc_stats(draft: &mut Draft<'_>, _: &[Bytes]) -> Answer {
+fn malloc_stats(draft: &mut Draft<'_>, _: &[Bytes]) -> CommandResult {
     draft.charge(WORK_BYTES);
     let resident = draft.facts().resident_bytes;
     Ok(Reply::Text(format!("allocator: {ALLOCATOR}\nresident: {resident}\n").into()))
@@ -171,16 +173,16 @@ fn malloc_stats(draft: &mut Draft<'_>, _: &[Bytes]) -> Answer {
 
 /// Implements `MEMORY PURGE`. The allocator already returns free pages to the system, so this
 /// requests defragmentation, which frees the pages that deletions have left partly used.
-fn purge(draft: &mut Draft<'_>, _: &[Bytes]) -> Answer {
+fn purge(draft: &mut Draft<'_>, _: &[Bytes]) -> CommandResult {
     if draft.scope().is_read_only {
         return Err(NO_PERMISSION);
     }
     draft.charge(WORK_BYTES);
-    draft.facts().upkeep.wants_purge.store(true, Ordering::Relaxed);
+    draft.facts().maintenance.wants_purge.store(true, Ordering::Relaxed);
     Ok(Reply::OK)
 }
 
-fn help(_: &mut Draft<'_>, _: &[Bytes]) -> Answer {
+fn help(_: &mut Draft<'_>, _: &[Bytes]) -> CommandResult {
     let lines = [
         "MEMORY <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
         "DOCTOR",
@@ -201,9 +203,9 @@ fn help(_: &mut Draft<'_>, _: &[Bytes]) -> Answer {
 
 /// Implements `MEMORY USAGE`, which returns the bytes that the item counts toward the memory limit.
 /// That size is known without sampling.
-fn usage(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+fn usage(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
     for option in args[3..].chunks(2) {
-        if !matches!(option, [name, count] if is(name, "samples") && number(count)? >= 0) {
+        if !matches!(option, [name, count] if is_keyword(name, "samples") && number(count)? >= 0) {
             return Err(SYNTAX_ERROR);
         }
     }

@@ -20,10 +20,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use collections::types::Hash;
 
-use crate::commands::arguments::{is, number};
-use crate::commands::draft::{Answer, Draft, Reply};
+use crate::commands::arguments::{is_keyword, number};
+use crate::commands::draft::{CommandResult, Draft, Reply};
 use crate::commands::errors::SYNTAX_ERROR;
-use crate::commands::spec::{ANY_KEY, FULL_RIGHTS, INTERNAL, NO_KEY, Spec, since};
+use crate::commands::spec::{ANY_KEY, FULL_PERMISSIONS, INTERNAL, NO_KEY, Spec, since};
 use crate::operation::{CHANNELS_DB, FIRST_HIGH_DB};
 use crate::version::MOVES;
 
@@ -33,7 +33,7 @@ pub(crate) const COMMANDS: &[Spec] = &[
     Spec::read("move.notes", 1, NO_KEY, notes).with(FLAGS),
 ];
 
-const FLAGS: u64 = ANY_KEY | INTERNAL | FULL_RIGHTS | since(MOVES);
+const FLAGS: u64 = ANY_KEY | INTERNAL | FULL_PERMISSIONS | since(MOVES);
 
 /// The key of the hash of marks. Each mark consists of the holder's ID and the Unix time in
 /// milliseconds of its last renewal.
@@ -65,12 +65,12 @@ fn holder(holds: &Hash, db: u8, now_ms: i64) -> Option<(i64, bool)> {
     Some((i64::from_be_bytes(*id), since_renewal < HOLD_LEASE))
 }
 
-fn database(arg: &Bytes) -> Result<u8, Reply> {
+fn parse_database(arg: &Bytes) -> Result<u8, Reply> {
     u8::try_from(number(arg)?).or(Err(SYNTAX_ERROR))
 }
 
-fn hold(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
-    let verb = ["take", "renew", "end"].into_iter().find(|verb| is(&args[1], verb));
+fn hold(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
+    let verb = ["take", "renew", "end"].into_iter().find(|verb| is_keyword(&args[1], verb));
     let verb = verb.ok_or(SYNTAX_ERROR)?;
     let id = number(&args[2])?;
     let now_ms = draft.now_ms();
@@ -78,7 +78,7 @@ fn hold(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
         let mut holds = draft.open::<Hash>(&HOLDS)?;
         for arg in &args[3..] {
             draft.step()?;
-            let db = database(arg)?;
+            let db = parse_database(arg)?;
 
             // The caller must already hold the database, or be taking one that is free or
             // abandoned.
@@ -96,8 +96,8 @@ fn hold(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
     })
 }
 
-fn note(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
-    let db = database(&args[1])?;
+fn note(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
+    let db = parse_database(&args[1])?;
     if args[2].len() > MAX_NOTE_BYTES {
         return Err(SYNTAX_ERROR);
     }
@@ -108,7 +108,7 @@ fn note(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
     })
 }
 
-fn notes(draft: &mut Draft<'_>, _: &[Bytes]) -> Answer {
+fn notes(draft: &mut Draft<'_>, _: &[Bytes]) -> CommandResult {
     let notes = draft.within(CHANNELS_DB, |draft| draft.open::<Hash>(&NOTES))?;
     let mut parts = vec![Reply::Integer(draft.last_token().cast_signed())];
     let last = if draft.has_high_databases() { u8::MAX } else { FIRST_HIGH_DB - 1 };

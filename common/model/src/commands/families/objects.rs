@@ -6,8 +6,8 @@ use collections::types::Set;
 
 use crate::commands::arguments::integer;
 use crate::commands::category;
-use crate::commands::draft::{Answer, Draft, Item, Reply};
-use crate::commands::spec::{BLIND, Keys, NO_KEY, Spec};
+use crate::commands::draft::{CommandResult, Draft, Item, Reply};
+use crate::commands::spec::{BLIND, KeySpec, NO_KEY, Spec};
 use crate::operation::ItemType;
 
 pub(crate) const COMMANDS: &[Spec] = &[Spec::family("object", OBJECT)];
@@ -20,7 +20,7 @@ const OBJECT: &[Spec] = &[
     Spec::read("object|help", 2, NO_KEY, help).with(BLIND).acl(category::KEYSPACE),
 ];
 
-const KEY: &[Keys] = &[Keys::at(2)];
+const KEY: &[KeySpec] = &[KeySpec::at(2)];
 
 /// The maximum length of a string that Redis reports as `embstr`.
 const EMBEDDED_BYTES: usize = 44;
@@ -28,7 +28,7 @@ const EMBEDDED_BYTES: usize = 44;
 /// Collecting a server's facts takes about as long as copying this many bytes.
 const FACTS_WORK_BYTES: usize = 4 * 1024;
 
-fn encoding(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+fn encoding(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
     let Some(item) = draft.peek(&args[2]) else { return Ok(Reply::Nil) };
     if item.item_type == ItemType::Set {
         draft.spend(item.value.len())?;
@@ -38,8 +38,9 @@ fn encoding(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
 
 /// Returns the name of the Redis encoding that is closest to the item's representation.
 fn encoding_of(Item { item_type, value, tree, .. }: &Item) -> &'static str {
-    let has_only_integers =
-        || Set::has_integers(value) || Entries(value).all(|member| integer(member.key).is_some());
+    let has_only_integers = || {
+        Set::is_integer_form(value) || Entries(value).all(|member| integer(member.key).is_some())
+    };
     match item_type {
         ItemType::String if tree.is_some() => "raw",
         ItemType::String if integer(value).is_some() => "int",
@@ -54,23 +55,23 @@ fn encoding_of(Item { item_type, value, tree, .. }: &Item) -> &'static str {
     }
 }
 
-fn refcount(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+fn refcount(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
     Ok(draft.peek(&args[2]).map_or(Reply::Nil, |_| Reply::Integer(1)))
 }
 
-fn idletime(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+fn idletime(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
     Ok(draft.peek(&args[2]).map_or(Reply::Nil, |_| Reply::count(draft.idle_s(&args[2]))))
 }
 
 /// Returns the number of accesses in roughly the last minute. Redis returns a logarithmic counter
 /// instead, and only under an LFU eviction policy.
-fn freq(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+fn freq(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
     draft.charge(FACTS_WORK_BYTES);
     let uses = draft.facts().hot_keys.uses(draft.client_db(), &args[2]);
     Ok(draft.peek(&args[2]).map_or(Reply::Nil, |_| Reply::count(uses)))
 }
 
-fn help(_: &mut Draft<'_>, _: &[Bytes]) -> Answer {
+fn help(_: &mut Draft<'_>, _: &[Bytes]) -> CommandResult {
     let lines = [
         "OBJECT <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
         "ENCODING <key>",

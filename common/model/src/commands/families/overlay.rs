@@ -19,7 +19,7 @@ pub(super) struct Overlay {
 }
 
 impl Overlay {
-    pub(super) fn of(old: Option<Item>) -> Self {
+    pub(super) fn new(old: Option<Item>) -> Self {
         Overlay { old, written: BTreeMap::new() }
     }
 
@@ -38,7 +38,7 @@ impl Overlay {
 
     /// Stores the string if it has changed. As in Redis, an unchanged string does not trigger
     /// `WATCH`.
-    pub(super) fn save_as(
+    pub(super) fn save_and_notify(
         self,
         draft: &mut Draft<'_>,
         event: &str,

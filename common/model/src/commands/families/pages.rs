@@ -19,9 +19,9 @@
 use bytes::Bytes;
 use collections::types::Element;
 
-use crate::commands::arguments::count_from;
+use crate::commands::arguments::count_at_least;
 use crate::commands::double;
-use crate::commands::draft::{Answer, Draft, Reply, WRONG_TYPE};
+use crate::commands::draft::{CommandResult, Draft, Reply, WRONG_TYPE};
 use crate::commands::errors::SYNTAX_ERROR;
 use crate::commands::spec::{INTERNAL, ONE_KEY, Spec};
 use crate::operation::{ItemType, PageCursor, PageSink, read_page};
@@ -35,21 +35,22 @@ struct Page<'d, 'a> {
     draft: &'d mut Draft<'a>,
     elements: Vec<Reply>,
     /// The number of bytes left before the page is full.
-    room: usize,
+    remaining_bytes: usize,
 }
 
-fn page(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
-    let room = count_from(0, &args[2], "ERR the size of a page must not be negative")?;
+fn page(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
+    let remaining_bytes =
+        count_at_least(0, &args[2], "ERR the size of a page must not be negative")?;
     let from = match &args[3..] {
         [] => PageCursor::default(),
-        [cursor] => PageCursor::decode(cursor).ok_or(Reply::fixed_error("ERR invalid cursor"))?,
+        [cursor] => PageCursor::decode(cursor).ok_or(Reply::static_error("ERR invalid cursor"))?,
         _ => return Err(SYNTAX_ERROR),
     };
-    let Some((item, cas)) = draft.with_token(&args[1]) else { return Ok(Reply::Nil) };
+    let Some((item, cas)) = draft.get_with_token(&args[1]) else { return Ok(Reply::Nil) };
     let item_type = item.item_type;
     let flags = item.flags;
     let expires_ms = item.expires_ms;
-    let mut page = Page { draft, elements: Vec::new(), room };
+    let mut page = Page { draft, elements: Vec::new(), remaining_bytes };
     if item_type == ItemType::String {
         return Err(WRONG_TYPE);
     }
@@ -65,7 +66,7 @@ fn page(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
     ]))
 }
 
-fn known(number: Option<u64>) -> i64 {
+fn or_minus_one(number: Option<u64>) -> i64 {
     number.map_or(-1, u64::cast_signed)
 }
 
@@ -78,7 +79,7 @@ impl Page<'_, '_> {
     ) -> Result<(), Reply> {
         let mut parts = Vec::new();
         for value in values {
-            self.room = self.room.saturating_sub(PART_BYTES + value.len());
+            self.remaining_bytes = self.remaining_bytes.saturating_sub(PART_BYTES + value.len());
             parts.push(self.draft.bulk(value)?);
         }
         parts.extend(numbers.iter().copied().map(Reply::Integer));
@@ -104,12 +105,12 @@ impl PageSink for Page<'_, '_> {
                 [b"entry", id.to_string().as_bytes()].iter().chain(fields.as_flattened()).copied(),
                 &[],
             ),
-            Element::Group { name, last_id, entries_read } => {
-                self.put([b"group", name, last_id.to_string().as_bytes()], &[known(entries_read)])
-            }
-            Element::Consumer { group, name, seen_ms, active_ms } => {
-                self.put([b"consumer", group, name], &[seen_ms.cast_signed(), known(active_ms)])
-            }
+            Element::Group { name, last_id, entries_read } => self.put(
+                [b"group", name, last_id.to_string().as_bytes()],
+                &[or_minus_one(entries_read)],
+            ),
+            Element::Consumer { group, name, seen_ms, active_ms } => self
+                .put([b"consumer", group, name], &[seen_ms.cast_signed(), or_minus_one(active_ms)]),
             Element::Pending { group, consumer, id, delivered_ms, deliveries } => {
                 let numbers = [delivered_ms, deliveries].map(u64::cast_signed);
                 self.put([b"pending", group, id.to_string().as_bytes(), consumer], &numbers)
@@ -125,7 +126,7 @@ impl PageSink for Page<'_, '_> {
     }
 
     fn is_full(&self) -> bool {
-        self.room == 0
+        self.remaining_bytes == 0
     }
 
     fn spend(&mut self, bytes: usize) -> Result<(), Reply> {

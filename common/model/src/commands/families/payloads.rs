@@ -7,18 +7,18 @@ use std::io::BufRead;
 use bytes::Bytes;
 use collections::Collection;
 use collections::types::{
-    Consumer, End, Group, Hash, HashBuilder, List, Set, SortedSet, Stream, StreamId, Type,
+    CollectionType, Consumer, End, Group, Hash, HashBuilder, List, Set, SortedSet, Stream, StreamId,
 };
 use rdb::{Element, Error, Key, Payload, Snapshot, Value, ValueType, Visitor};
 
-use crate::commands::arguments::{is, number};
+use crate::commands::arguments::{is_keyword, number};
 use crate::commands::category;
-use crate::commands::draft::{Answer, BYTES_PER_ITEM, Draft, Item, Reply, longer_than};
+use crate::commands::draft::{BYTES_PER_ITEM, CommandResult, Draft, Item, Reply, too_long_error};
 use crate::commands::errors::SYNTAX_ERROR;
 use crate::commands::families::expiry::Unit;
-use crate::commands::families::field_expiry::LATEST_MS;
+use crate::commands::families::field_expiry::MAX_EXPIRY_MS;
 use crate::commands::families::held_expiry::held_ms;
-use crate::commands::families::keys::put_anew;
+use crate::commands::families::keys::put_as_new;
 use crate::commands::spec::{DENY_OOM, ONE_KEY, Spec};
 use crate::operation::{DATABASES, Db, ItemType};
 use crate::settings::Class;
@@ -35,7 +35,7 @@ pub(crate) const COMMANDS: &[Spec] = &[
 /// The approximate overhead that a payload adds to each name, value or ID.
 const FRAME_BYTES: usize = 16;
 
-fn dump(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+fn dump(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
     let Some(item) = draft.read(&args[1]) else { return Ok(Reply::Nil) };
     if item.item_type == ItemType::String {
         reserve(draft, item.string().len(), 1)?;
@@ -88,23 +88,23 @@ fn reserve(draft: &mut Draft<'_>, bytes: usize, elements: usize) -> Result<(), R
 
 // `RESTORE key ttl payload [REPLACE] [ABSTTL] [IDLETIME seconds | FREQ frequency]`
 
-fn restore(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
-    const WRONG: Reply = Reply::fixed_error("ERR DUMP payload version or checksum are wrong");
+fn restore(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
+    const WRONG: Reply = Reply::static_error("ERR DUMP payload version or checksum are wrong");
     let key = &args[1];
-    let (replaces, unit) = options(&args[4..])?;
+    let (replaces, unit) = parse_restore_options(&args[4..])?;
     if !replaces && draft.peek(key).is_some() {
-        return Err(Reply::fixed_error("BUSYKEY Target key name already exists."));
+        return Err(Reply::static_error("BUSYKEY Target key name already exists."));
     }
     let expires_ms = match number(&args[2])? {
-        ..0 => return Err(Reply::fixed_error("ERR Invalid TTL value, must be >= 0")),
+        ..0 => return Err(Reply::static_error("ERR Invalid TTL value, must be >= 0")),
         0 => None,
         time => Some(unit.unix_ms(draft, time, "restore")?),
     };
     draft.spend(args[3].len().saturating_mul(4))?;
-    let item = item_of(draft, Payload::open(&args[3]).ok_or(WRONG)?)?;
+    let item = item_from_payload(draft, Payload::open(&args[3]).ok_or(WRONG)?)?;
     match item.filter(|_| expires_ms.is_none_or(|at_ms| at_ms > draft.now_ms())) {
         Some(item) => {
-            put_anew(draft, key, Item { expires_ms, ..item })?;
+            put_as_new(draft, key, Item { expires_ms, ..item })?;
             draft.notify(Class::Generic, "restore", key);
         }
         None => _ = draft.delete(key),
@@ -114,8 +114,8 @@ fn restore(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
 
 /// Parses the options of `RESTORE`, and returns whether to replace an existing item and the unit of
 /// the TTL. `IDLETIME` and `FREQ` are validated but ignored, because item usage is not replicated.
-fn options(mut args: &[Bytes]) -> Result<(bool, Unit), Reply> {
-    const USES: [(&str, i64, &str); 2] = [
+fn parse_restore_options(mut args: &[Bytes]) -> Result<(bool, Unit), Reply> {
+    const USAGE_OPTIONS: [(&str, i64, &str); 2] = [
         ("idletime", i64::MAX, "ERR Invalid IDLETIME value, must be >= 0"),
         ("freq", 255, "ERR Invalid FREQ value, must be >= 0 and <= 255"),
     ];
@@ -123,17 +123,17 @@ fn options(mut args: &[Bytes]) -> Result<(bool, Unit), Reply> {
     let mut unit = Unit::Milliseconds;
     let mut usage_option = None;
     while let Some(option) = args.split_off_first() {
-        if is(option, "replace") {
+        if is_keyword(option, "replace") {
             replaces = true;
-        } else if is(option, "absttl") {
+        } else if is_keyword(option, "absttl") {
             unit = Unit::UnixMilliseconds;
         } else {
             // `IDLETIME` and `FREQ` are mutually exclusive, but either may be repeated.
-            let found = USES.into_iter().find(|(name, ..)| is(option, name));
+            let found = USAGE_OPTIONS.into_iter().find(|(name, ..)| is_keyword(option, name));
             let found = found.filter(|(name, ..)| usage_option.get_or_insert(*name) == name);
             let ((_, max, error), arg) = found.zip(args.split_off_first()).ok_or(SYNTAX_ERROR)?;
             if !(0..=max).contains(&number(arg)?) {
-                return Err(Reply::fixed_error(error));
+                return Err(Reply::static_error(error));
             }
         }
     }
@@ -146,25 +146,25 @@ fn options(mut args: &[Bytes]) -> Result<(bool, Unit), Reply> {
 // adds each element through the same methods that other commands use, so payload bytes are never
 // interpreted as one of the store's own data structures.
 
-const BAD_FORMAT: Reply = Reply::fixed_error("ERR Bad data format");
+const BAD_FORMAT: Reply = Reply::static_error("ERR Bad data format");
 
 /// The approximate overhead of an element in a collection, in addition to its strings.
-const PIECE_BYTES: usize = 16;
+const ELEMENT_OVERHEAD_BYTES: usize = 16;
 
 /// Builds an item without an expiry time from `payload`. Returns `None` for a hash whose fields
 /// have all expired.
-fn item_of(draft: &mut Draft<'_>, payload: Payload<'_>) -> Result<Option<Item>, Reply> {
-    let mut value = Restored::empty(&payload.value_type().map_err(|_| BAD_FORMAT)?)
+fn item_from_payload(draft: &mut Draft<'_>, payload: Payload<'_>) -> Result<Option<Item>, Reply> {
+    let mut value = ValueBuilder::empty(&payload.value_type().map_err(|_| BAD_FORMAT)?)
         .map_err(|reason| Reply::error(format!("ERR Bad data format: {reason}")))?;
     let limit = value.limit(draft);
 
     // First pass: validate and measure. `Ok(false)` means that an element exceeds `limit`.
-    let mut measure = Measure { draft, bytes: 0 };
+    let mut measure = SizeCheck { draft, bytes: 0 };
     let first_pass = payload.value(limit, &mut measure);
     let is_empty = measure.bytes == 0;
     draft.spend(0)?;
     match first_pass {
-        Ok(false) => return Err(longer_than(limit)),
+        Ok(false) => return Err(too_long_error(limit)),
         Ok(true) if !is_empty => {}
         Ok(true) | Err(_) => return Err(BAD_FORMAT),
     }
@@ -196,7 +196,7 @@ pub(crate) fn load_key(
     let db = Db::try_from(key.db).ok().filter(|db| *db < DATABASES);
     draft.select(db.ok_or_else(|| format!("this store has {DATABASES} databases"))?);
     let name = Bytes::copy_from_slice(key.name.as_ref().ok_or("its name is too long")?);
-    let mut value = Restored::empty(&key.value_type)?;
+    let mut value = ValueBuilder::empty(&key.value_type)?;
     let limit = value.limit(draft);
     let mut add = |mut element: Element<'_>| {
         if let Element::Field(_, _, Some(ms)) = &mut element {
@@ -216,15 +216,15 @@ pub(crate) fn load_key(
 
 /// The first pass over a payload. It charges for the work of both passes, and stops at the
 /// transaction's limits.
-struct Measure<'d, 'a> {
+struct SizeCheck<'d, 'a> {
     draft: &'d mut Draft<'a>,
     bytes: usize,
 }
 
-impl Visitor for Measure<'_, '_> {
+impl Visitor for SizeCheck<'_, '_> {
     fn element(&mut self, element: Element<'_>) -> Result<(), Error> {
-        let mut bytes = PIECE_BYTES;
-        element.for_each_text(|text| bytes += 2 + text.len());
+        let mut bytes = ELEMENT_OVERHEAD_BYTES;
+        element.for_each_string(|text| bytes += 2 + text.len());
         self.bytes += bytes;
 
         // If the value cannot fit in the transaction's effects, exhaust the budget to stop early.
@@ -241,31 +241,31 @@ impl Visitor for Measure<'_, '_> {
 }
 
 /// A value that is being built from the elements of an RDB payload.
-enum Restored {
+enum ValueBuilder {
     String(Bytes),
     List(List),
     Set(Set),
     SortedSet(SortedSet),
     Hash(Box<HashBuilder>),
-    Stream(Box<StreamSoFar>),
+    Stream(Box<PartialStream>),
 }
 
-impl Restored {
-    fn empty(value_type: &ValueType) -> Result<Restored, String> {
+impl ValueBuilder {
+    fn empty(value_type: &ValueType) -> Result<ValueBuilder, String> {
         Ok(match value_type {
-            ValueType::String => Restored::String(Bytes::new()),
-            ValueType::List => Restored::List(List::default()),
-            ValueType::Set => Restored::Set(Set::default()),
-            ValueType::SortedSet => Restored::SortedSet(SortedSet::default()),
-            ValueType::Hash => Restored::Hash(Box::default()),
-            ValueType::Stream => Restored::Stream(Box::default()),
+            ValueType::String => ValueBuilder::String(Bytes::new()),
+            ValueType::List => ValueBuilder::List(List::default()),
+            ValueType::Set => ValueBuilder::Set(Set::default()),
+            ValueType::SortedSet => ValueBuilder::SortedSet(SortedSet::default()),
+            ValueType::Hash => ValueBuilder::Hash(Box::default()),
+            ValueType::Stream => ValueBuilder::Stream(Box::default()),
             ValueType::Other(name) => return Err(format!("this store lacks the type {name}")),
         })
     }
 
     /// Returns the maximum size of one element of this value.
     fn limit(&self, draft: &Draft<'_>) -> usize {
-        if matches!(self, Restored::String(_)) {
+        if matches!(self, ValueBuilder::String(_)) {
             draft.max_string_bytes()
         } else {
             draft.max_element_bytes()
@@ -275,16 +275,18 @@ impl Restored {
     /// Adds an element. Returns `false` if it is a duplicate or does not fit the value's type.
     fn add(&mut self, draft: &Draft<'_>, element: Element<'_>) -> bool {
         match (self, element) {
-            (Restored::String(value), Element::Member(bytes)) => {
+            (ValueBuilder::String(value), Element::Member(bytes)) => {
                 *value = Bytes::copy_from_slice(bytes);
             }
-            (Restored::List(list), Element::Member(element)) => list.push(End::Right, &[element]),
-            (Restored::Set(set), Element::Member(member)) => return set.insert(member),
-            (Restored::SortedSet(set), Element::Scored(member, score)) => {
+            (ValueBuilder::List(list), Element::Member(element)) => {
+                list.push(End::Right, &[element])
+            }
+            (ValueBuilder::Set(set), Element::Member(member)) => return set.insert(member),
+            (ValueBuilder::SortedSet(set), Element::Scored(member, score)) => {
                 return set.insert(member, score).is_none();
             }
-            (Restored::Hash(hash), Element::Field(name, value, expires_ms)) => {
-                match expires_ms.map(|ms| ms.min(LATEST_MS.cast_unsigned()).cast_signed()) {
+            (ValueBuilder::Hash(hash), Element::Field(name, value, expires_ms)) => {
+                match expires_ms.map(|ms| ms.min(MAX_EXPIRY_MS.cast_unsigned()).cast_signed()) {
                     Some(last_ms) if last_ms <= draft.now_ms() => {}
                     _ if !hash.insert(name, value) => return false,
                     Some(last_ms) => {
@@ -293,7 +295,7 @@ impl Restored {
                     None => {}
                 }
             }
-            (Restored::Stream(stream), _) => {
+            (ValueBuilder::Stream(stream), _) => {
                 return stream.add(element, draft.now_ms().cast_unsigned());
             }
             _ => return false,
@@ -303,28 +305,28 @@ impl Restored {
 
     fn into_item(self) -> Option<Item> {
         let (item_type, collection) = match self {
-            Restored::String(value) => return Some(Item::new(ItemType::String, value)),
-            Restored::List(list) => (ItemType::List, list.into_collection()),
-            Restored::Set(set) => (ItemType::Set, set.into_collection()),
-            Restored::SortedSet(set) => (ItemType::SortedSet, set.into_collection()),
-            Restored::Hash(mut built) => {
+            ValueBuilder::String(value) => return Some(Item::new(ItemType::String, value)),
+            ValueBuilder::List(list) => (ItemType::List, list.into_collection()),
+            ValueBuilder::Set(set) => (ItemType::Set, set.into_collection()),
+            ValueBuilder::SortedSet(set) => (ItemType::SortedSet, set.into_collection()),
+            ValueBuilder::Hash(mut built) => {
                 (ItemType::Hash, std::mem::take(built.hash()).into_collection())
             }
-            Restored::Stream(partial) => (ItemType::Stream, partial.stream.into_collection()),
+            ValueBuilder::Stream(partial) => (ItemType::Stream, partial.stream.into_collection()),
         };
-        (!collection.is_empty()).then(|| Item::of_collection(item_type, collection))
+        (!collection.is_empty()).then(|| Item::from_collection(item_type, collection))
     }
 }
 
 /// A partly restored stream, with the most recently added group and consumer.
 #[derive(Default)]
-struct StreamSoFar {
+struct PartialStream {
     stream: Stream,
     group: Option<Group>,
     consumer: Option<Consumer>,
 }
 
-impl StreamSoFar {
+impl PartialStream {
     /// Like [`ValueBuilder::add`]. Timestamps in the future are clamped to `now_ms`.
     fn add(&mut self, element: Element<'_>, now_ms: u64) -> bool {
         let stream = &mut self.stream;
@@ -339,7 +341,7 @@ impl StreamSoFar {
             (Element::Consumer { name, seen_ms, active_ms, .. }, Some(group), _)
                 if stream.consumer(group, name).is_none() =>
             {
-                let mut consumer = stream.see_consumer(group, name, seen_ms.min(now_ms));
+                let mut consumer = stream.touch_consumer(group, name, seen_ms.min(now_ms));
                 consumer.active_ms = active_ms.map(|ms| ms.min(now_ms));
                 stream.store_consumer(group, name, &consumer);
                 self.consumer = Some(consumer);
@@ -353,7 +355,7 @@ impl StreamSoFar {
                 stream.store_pending(group, &pending);
             }
             (Element::Past { last_id, entries_added, max_deleted_id }, ..) => {
-                stream.set_past(last_id, entries_added, max_deleted_id);
+                stream.set_history(last_id, entries_added, max_deleted_id);
             }
             _ => return false,
         }

@@ -2,9 +2,9 @@
 
 use bytes::Bytes;
 
-use crate::commands::arguments::{is, number};
+use crate::commands::arguments::{is_keyword, number};
 use crate::commands::category;
-use crate::commands::draft::{Answer, Draft, REPLY_TOO_LARGE, Reply};
+use crate::commands::draft::{CommandResult, Draft, REPLY_TOO_LARGE, Reply};
 use crate::commands::errors::SYNTAX_ERROR;
 use crate::commands::glob;
 use crate::commands::spec::{ANY_KEY, AT_LEADER, FORMAT_3, NO_KEY, READ_ONLY, Spec};
@@ -23,15 +23,15 @@ pub(crate) const COMMANDS: &[Spec] = &[
 /// enough matching keys. That number is ten items per requested key, clamped between this constant
 /// and `MAX_EXAMINED`. With a lower number, a rare pattern would need many round trips. With a
 /// higher one, other requests would have to wait.
-const LEAST_EXAMINED: usize = 1000;
-const MOST_EXAMINED: usize = 20_000;
+const MIN_EXAMINED: usize = 1000;
+const MAX_EXAMINED: usize = 20_000;
 
 /// A `SCAN` also returns after this much work, so that an expensive pattern does not abort it.
 const MAX_SCAN_WORK_BYTES: usize = 16 * 1024 * 1024;
 
 /// What a command scans.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Scanned {
+pub(super) enum ScanTarget {
     Keys,
     Fields,
     Members,
@@ -50,23 +50,23 @@ pub(super) struct Options<'a> {
 impl<'a> Options<'a> {
     const DEFAULT: Self = Options { pattern: b"*", count: 10, type_name: None, has_values: true };
 
-    pub(super) fn parse(args: &'a [Bytes], target: Scanned) -> Result<Self, Reply> {
+    pub(super) fn parse(args: &'a [Bytes], target: ScanTarget) -> Result<Self, Reply> {
         let mut options = Options::DEFAULT;
         let mut args = args.iter();
         while let Some(name) = args.next() {
-            if (target == Scanned::Fields && is(name, "novalues"))
-                || (target == Scanned::ScoredMembers && is(name, "noscores"))
+            if (target == ScanTarget::Fields && is_keyword(name, "novalues"))
+                || (target == ScanTarget::ScoredMembers && is_keyword(name, "noscores"))
             {
                 options.has_values = false;
                 continue;
             }
             match args.next() {
-                Some(pattern) if is(name, "match") => options.pattern = pattern,
-                Some(count) if is(name, "count") => {
+                Some(pattern) if is_keyword(name, "match") => options.pattern = pattern,
+                Some(count) if is_keyword(name, "count") => {
                     let count = Some(number(count)?).filter(|it| *it > 0).ok_or(SYNTAX_ERROR)?;
                     options.count = count.try_into().unwrap_or(usize::MAX);
                 }
-                Some(arg) if is(name, "type") && target == Scanned::Keys => {
+                Some(arg) if is_keyword(name, "type") && target == ScanTarget::Keys => {
                     options.type_name = Some(arg);
                 }
                 _ => return Err(SYNTAX_ERROR),
@@ -76,7 +76,7 @@ impl<'a> Options<'a> {
     }
 
     /// Returns whether the pattern matches an element of a collection.
-    pub(super) fn wants(&self, draft: &mut Draft<'_>, element: &[u8]) -> Result<bool, Reply> {
+    pub(super) fn matches(&self, draft: &mut Draft<'_>, element: &[u8]) -> Result<bool, Reply> {
         // Elements can be much longer than keys, so even a single match may exceed the budget.
         let max_work_bytes = draft.budget().work_bytes;
         let mut work_bytes = 16;
@@ -87,13 +87,13 @@ impl<'a> Options<'a> {
 
 /// The keys found so far.
 #[derive(Default)]
-struct Found {
+struct FoundKeys {
     keys: Vec<Reply>,
     bytes: usize,
     examined: usize,
 }
 
-impl Found {
+impl FoundKeys {
     /// Adds the matching keys from one part of the database, and returns the cursor of the next
     /// part.
     fn add_part(
@@ -108,7 +108,7 @@ impl Found {
             // Skip matching once the budget is exceeded, because the transaction will be aborted
             // anyway.
             if work_bytes <= max_work_bytes
-                && options.type_name.is_none_or(|name| is(name, item_type.name()))
+                && options.type_name.is_none_or(|name| is_keyword(name, item_type.name()))
                 && glob::matches_counting(options.pattern, key, &mut work_bytes)
             {
                 let key = Reply::bulk(key);
@@ -122,28 +122,28 @@ impl Found {
     }
 }
 
-fn scan(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
-    let mut cursor = cursor(&args[1])?;
-    let options = Options::parse(&args[2..], Scanned::Keys)?;
-    let max_examined = options.count.saturating_mul(10).clamp(LEAST_EXAMINED, MOST_EXAMINED);
+fn scan(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
+    let mut cursor = parse_cursor(&args[1])?;
+    let options = Options::parse(&args[2..], ScanTarget::Keys)?;
+    let max_examined = options.count.saturating_mul(10).clamp(MIN_EXAMINED, MAX_EXAMINED);
     let max_work_bytes = draft.work_bytes() + MAX_SCAN_WORK_BYTES;
-    let mut found = Found::default();
+    let mut found = FoundKeys::default();
     loop {
         cursor = found.add_part(draft, cursor, &options)?;
         let has_enough = found.keys.len() >= options.count || found.bytes >= REPLY_PART_BYTES;
         let is_at_work_limit =
             found.examined >= max_examined || draft.work_bytes() >= max_work_bytes;
         if cursor == 0 || has_enough || is_at_work_limit {
-            return Ok(page(cursor, found.keys));
+            return Ok(page_reply(cursor, found.keys));
         }
     }
 }
 
-fn keys(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+fn keys(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
     glob::check(&args[1])?;
     let options = Options { pattern: &args[1], ..Options::DEFAULT };
     let mut cursor = 0;
-    let mut found = Found::default();
+    let mut found = FoundKeys::default();
     loop {
         cursor = found.add_part(draft, cursor, &options)?;
         if found.bytes > MAX_READ_REPLY_BYTES {
@@ -156,7 +156,7 @@ fn keys(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
 
 /// Parses a cursor as Redis does with C's `strtoul`: it may be empty, and a negative value wraps
 /// around.
-pub(super) fn cursor(arg: &[u8]) -> Result<u64, Reply> {
+pub(super) fn parse_cursor(arg: &[u8]) -> Result<u64, Reply> {
     let parse = |digits| str::from_utf8(digits).ok()?.parse::<u64>().ok();
     let cursor = match arg {
         [] => Some(0),
@@ -164,9 +164,9 @@ pub(super) fn cursor(arg: &[u8]) -> Result<u64, Reply> {
         [b'-', b'0'..=b'9', ..] => parse(&arg[1..]).map(u64::wrapping_neg),
         _ => parse(arg),
     };
-    cursor.ok_or(Reply::fixed_error("ERR invalid cursor"))
+    cursor.ok_or(Reply::static_error("ERR invalid cursor"))
 }
 
-pub(super) fn page(cursor: u64, parts: Vec<Reply>) -> Reply {
+pub(super) fn page_reply(cursor: u64, parts: Vec<Reply>) -> Reply {
     Reply::Array(vec![Reply::bulk(itoa::Buffer::new().format(cursor)), Reply::Array(parts)])
 }

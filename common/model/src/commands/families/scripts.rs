@@ -12,26 +12,26 @@ use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
 use crate::commands::arguments::{is_flush_mode, number};
 use crate::commands::category;
 use crate::commands::draft::{
-    Aborted, Answer, BYTES_PER_ITEM, Draft, Interpreter, Item, OUT_OF_MEMORY, Purpose, Reply,
-    Scope, Script,
+    Aborted, BYTES_PER_ITEM, CommandResult, Draft, Interpreter, Item, OUT_OF_MEMORY, Purpose,
+    Reply, Scope, Script,
 };
-use crate::commands::errors::{NO_PERMISSION, quoting};
+use crate::commands::errors::{NO_PERMISSION, error_quoting};
 use crate::commands::spec::{
-    ANY_KEY, Access, BLIND, FORMAT_3, FULL_RIGHTS, Keys, NO_KEY, NO_SCRIPT, PUBLISHES, READ_ONLY,
-    Rule, Spec, Verb, WRITES_IN_REDIS, since,
+    ANY_KEY, Access, BLIND, CommandFn, FORMAT_3, FULL_PERMISSIONS, KeySpec, NO_KEY, NO_SCRIPT,
+    PUBLISHES, READ_ONLY, Spec, Verb, WRITES_IN_REDIS, since,
 };
 use crate::limits::MAX_SCRIPTS_BYTES;
 use crate::operation::{CACHED_SCRIPT, ItemType, SCRIPTS_DB};
 
 pub(crate) const COMMANDS: &[Spec] = &[
-    Spec::script("eval", -3, &[Keys::Counted(2)], eval).with(FORMAT_3).acl(category::SCRIPTING),
-    Spec::script("evalsha", -3, &[Keys::Counted(2)], evalsha)
+    Spec::script("eval", -3, &[KeySpec::Counted(2)], eval).with(FORMAT_3).acl(category::SCRIPTING),
+    Spec::script("evalsha", -3, &[KeySpec::Counted(2)], evalsha)
         .with(FORMAT_3)
         .acl(category::SCRIPTING),
-    Spec::script("eval_ro", -3, &[Keys::Counted(2)], eval_ro)
+    Spec::script("eval_ro", -3, &[KeySpec::Counted(2)], eval_ro)
         .with(READ_ONLY | FORMAT_3)
         .acl(category::SCRIPTING),
-    Spec::script("evalsha_ro", -3, &[Keys::Counted(2)], evalsha_ro)
+    Spec::script("evalsha_ro", -3, &[KeySpec::Counted(2)], evalsha_ro)
         .with(READ_ONLY | FORMAT_3)
         .acl(category::SCRIPTING),
     Spec::family("script", SCRIPT).with(FORMAT_3),
@@ -43,73 +43,85 @@ const SCRIPT: &[Spec] = &[
         .with(NO_SCRIPT | ANY_KEY | FORMAT_3)
         .acl(category::SCRIPTING),
     Spec::write("script|flush", -2, NO_KEY, flush)
-        .with(NO_SCRIPT | BLIND | FULL_RIGHTS | FORMAT_3)
+        .with(NO_SCRIPT | BLIND | FULL_PERMISSIONS | FORMAT_3)
         .acl(category::SCRIPTING),
     Spec::connection("script|help", 2, NO_KEY, Verb::Node).acl(category::SCRIPTING),
     Spec::read("script|kill", 2, NO_KEY, kill)
-        .with(NO_SCRIPT | FULL_RIGHTS | since(5))
+        .with(NO_SCRIPT | FULL_PERMISSIONS | since(5))
         .acl(category::SCRIPTING),
     Spec::read("script|show", 3, NO_KEY, show)
-        .with(NO_SCRIPT | ANY_KEY | FULL_RIGHTS | since(5))
+        .with(NO_SCRIPT | ANY_KEY | FULL_PERMISSIONS | since(5))
         .acl(category::SCRIPTING),
 ];
 
 /// The pseudo-command that the sandbox calls with the arguments of `redis.acl_check_cmd`.
-const MAY_CALL: &[u8] = b"acl.check";
+const ACL_CHECK_COMMAND: &[u8] = b"acl.check";
 
 const SHA_DIGITS: usize = 40;
 
-const NOT_LOADED: Reply = Reply::fixed_error("NOSCRIPT No matching script. Please use EVAL.");
+const NOT_LOADED: Reply = Reply::static_error("NOSCRIPT No matching script. Please use EVAL.");
 
 const NOT_FOR_SCRIPTS: Reply =
-    Reply::fixed_error("ERR This Redis command is not allowed from script");
+    Reply::static_error("ERR This Redis command is not allowed from script");
 
 /// The result of a command that uses the interpreter.
-pub(super) type Run = Result<Reply, Aborted>;
+pub(super) type ScriptResult = Result<Reply, Aborted>;
 
 /// How a command identifies its script.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Named {
+enum ScriptRef {
     ByText,
     BySha,
 }
 
 /// Implements `SCRIPT KILL` and `FUNCTION KILL`. A script has no effect until it finishes, so it
 /// can be killed even after it has written.
-pub(super) fn kill(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+pub(super) fn kill(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
     if draft.scope().is_read_only {
         return Err(NO_PERMISSION);
     }
     let script = draft.facts().running_script;
-    let script = script.ok_or(Reply::fixed_error("NOTBUSY No scripts in execution right now."))?;
+    let script = script.ok_or(Reply::static_error("NOTBUSY No scripts in execution right now."))?;
     let family = args[0].to_ascii_uppercase();
-    script.turn_on(quoting("ERR Script killed by user with ", &family, " KILL..."));
+    script.trigger(error_quoting("ERR Script killed by user with ", &family, " KILL..."));
     Ok(Reply::OK)
 }
 
-fn eval(draft: &mut Draft<'_>, interpreter: &mut dyn Interpreter, args: &[Bytes]) -> Run {
-    run(draft, interpreter, args, Named::ByText, Access::Write)
+fn eval(draft: &mut Draft<'_>, interpreter: &mut dyn Interpreter, args: &[Bytes]) -> ScriptResult {
+    run(draft, interpreter, args, ScriptRef::ByText, Access::Write)
 }
 
-fn eval_ro(draft: &mut Draft<'_>, interpreter: &mut dyn Interpreter, args: &[Bytes]) -> Run {
-    run(draft, interpreter, args, Named::ByText, Access::Read)
+fn eval_ro(
+    draft: &mut Draft<'_>,
+    interpreter: &mut dyn Interpreter,
+    args: &[Bytes],
+) -> ScriptResult {
+    run(draft, interpreter, args, ScriptRef::ByText, Access::Read)
 }
 
-fn evalsha(draft: &mut Draft<'_>, interpreter: &mut dyn Interpreter, args: &[Bytes]) -> Run {
-    run(draft, interpreter, args, Named::BySha, Access::Write)
+fn evalsha(
+    draft: &mut Draft<'_>,
+    interpreter: &mut dyn Interpreter,
+    args: &[Bytes],
+) -> ScriptResult {
+    run(draft, interpreter, args, ScriptRef::BySha, Access::Write)
 }
 
-fn evalsha_ro(draft: &mut Draft<'_>, interpreter: &mut dyn Interpreter, args: &[Bytes]) -> Run {
-    run(draft, interpreter, args, Named::BySha, Access::Read)
+fn evalsha_ro(
+    draft: &mut Draft<'_>,
+    interpreter: &mut dyn Interpreter,
+    args: &[Bytes],
+) -> ScriptResult {
+    run(draft, interpreter, args, ScriptRef::BySha, Access::Read)
 }
 
 fn run(
     draft: &mut Draft<'_>,
     interpreter: &mut dyn Interpreter,
     args: &[Bytes],
-    named: Named,
+    named: ScriptRef,
     access: Access,
-) -> Run {
+) -> ScriptResult {
     let (loaded, key_count) = match prepare(draft, interpreter, args, named) {
         Ok(prepared) => prepared,
         Err(error) => return Ok(error),
@@ -127,11 +139,11 @@ pub(super) fn run_with_flags(
     script: Script<'_>,
     flags: Option<ScriptFlags>,
     access: Access,
-) -> Run {
+) -> ScriptResult {
     let declared_access = flags.map(ScriptFlags::access);
     if (access, declared_access) == (Access::Read, Some(Access::Write)) {
         let text = "ERR Can not execute a script with write flag using *_ro command.";
-        return Ok(Reply::fixed_error(text));
+        return Ok(Reply::static_error(text));
     }
     let may_write = access == Access::Write && declared_access != Some(Access::Read);
     let selected = draft.db();
@@ -140,8 +152,8 @@ pub(super) fn run_with_flags(
     // A script that declares flags without `allow-oom` is subject to the memory limit from the
     // start. For a script without flags, the first write decides (see `call`).
     let mut is_admitted = flags.is_some_and(ScriptFlags::allows_oom);
-    draft.needs_room |= flags.is_some() && !is_admitted;
-    if draft.is_full && draft.needs_room {
+    draft.needs_memory |= flags.is_some() && !is_admitted;
+    if draft.was_out_of_memory && draft.needs_memory {
         return Ok(OUT_OF_MEMORY);
     }
     draft.is_in_script = true;
@@ -151,16 +163,16 @@ pub(super) fn run_with_flags(
         // Charge for the interpreter copying the arguments and the reply.
         let copied = args.iter().map(|arg| arg.len() + size_of::<Bytes>()).sum::<usize>();
         draft.charge(BYTES_PER_ITEM + copied + reply.bytes());
-        draft.within_limits()?;
-        if reply.is_limit() { Err(Aborted(reply)) } else { Ok(reply) }
+        draft.check_limits()?;
+        if reply.is_limit_error() { Err(Aborted(reply)) } else { Ok(reply) }
     });
 
     // A script's `SELECT` and protocol version do not outlive the script.
     draft.select(selected);
     draft.is_resp3 = is_resp3;
     draft.is_in_script = false;
-    draft.needs_room |=
-        draft.is_full && matches!(&result, Ok(Reply::Error(text)) if text.starts_with(b"OOM "));
+    draft.needs_memory |= draft.was_out_of_memory
+        && matches!(&result, Ok(Reply::Error(text)) if text.starts_with(b"OOM "));
     result
 }
 
@@ -169,18 +181,18 @@ fn prepare(
     draft: &mut Draft<'_>,
     interpreter: &mut dyn Interpreter,
     args: &[Bytes],
-    named: Named,
-) -> Result<(Loaded, usize), Reply> {
-    if named == Named::BySha && args[1].len() != SHA_DIGITS {
+    named: ScriptRef,
+) -> Result<(ParsedScript, usize), Reply> {
+    if named == ScriptRef::BySha && args[1].len() != SHA_DIGITS {
         return Err(NOT_LOADED);
     }
     let key_count = key_count(number(&args[2])?, args)?;
-    if named == Named::BySha {
-        let (sha, script) = stored(draft, &args[1]).ok_or(NOT_LOADED)?;
-        return Ok((Loaded::new(sha, &script.value)?, key_count));
+    if named == ScriptRef::BySha {
+        let (sha, script) = find_script(draft, &args[1]).ok_or(NOT_LOADED)?;
+        return Ok((ParsedScript::new(sha, &script.value)?, key_count));
     }
-    let loaded = Loaded::new(sha_of(draft, &args[1]), &args[1])?;
-    if stored(draft, &loaded.sha).is_none() {
+    let loaded = ParsedScript::new(sha_of(draft, &args[1]), &args[1])?;
+    if find_script(draft, &loaded.sha).is_none() {
         interpreter.compile(loaded.sha(), &loaded.source)?;
         // This bound is reached only while eviction lags behind. The script runs even if it is not
         // stored.
@@ -193,7 +205,7 @@ fn prepare(
 
 /// Validates `count`, the `numkeys` argument, against the number of arguments that follow it.
 pub(super) fn key_count(count: i64, args: &[Bytes]) -> Result<usize, Reply> {
-    Err(Reply::fixed_error(match count {
+    Err(Reply::static_error(match count {
         ..0 => "ERR Number of keys can't be negative",
         _ if count <= args.len() as i64 - 3 => return Ok(count as usize),
         _ => "ERR Number of keys can't be greater than number of args",
@@ -203,24 +215,28 @@ pub(super) fn key_count(count: i64, args: &[Bytes]) -> Result<usize, Reply> {
 /// Runs one command on behalf of a script. The script's first write determines whether the memory
 /// limit may reject the script. After that write, `is_admitted` is set and later writes are not
 /// checked.
-fn call(draft: &mut Draft<'_>, args: &[Bytes], may_write: bool, is_admitted: &mut bool) -> Answer {
+fn call(
+    draft: &mut Draft<'_>,
+    args: &[Bytes],
+    may_write: bool,
+    is_admitted: &mut bool,
+) -> CommandResult {
     const UNKNOWN: &str = "ERR Unknown Redis command called from script: this store lacks '";
     let slices = || args.iter().map(|arg| &arg[..]);
     let name = slices().next().unwrap_or_default();
     let scope = draft.scope();
-    let Some(spec) = called(scope, args) else {
-        return if name == MAY_CALL {
-            may_call(scope, &args[1..])
+    let Some(spec) = resolve_command(scope, args) else {
+        return if name == ACL_CHECK_COMMAND {
+            acl_check_cmd(scope, &args[1..])
         } else {
-            Err(quoting(UNKNOWN, name, "'"))
+            Err(error_quoting(UNKNOWN, name, "'"))
         };
     };
 
     // If the command was called by a new name, restore its original name.
     let renamed: Vec<Bytes>;
-    let args = if scope.rules.is_some() && !name.eq_ignore_ascii_case(spec.first_word().as_bytes())
-    {
-        renamed = [&[spec.first_word().into()], &args[1..]].concat();
+    let args = if scope.rules.is_some() && !name.eq_ignore_ascii_case(spec.base_name().as_bytes()) {
+        renamed = [&[spec.base_name().into()], &args[1..]].concat();
         &renamed
     } else {
         args
@@ -229,35 +245,37 @@ fn call(draft: &mut Draft<'_>, args: &[Bytes], may_write: bool, is_admitted: &mu
     // Errors about the arity or about commands that scripts may not call take precedence over a
     // permission error.
     if let Err(denial) = scope.check(spec, slices())
-        && spec.takes(args.len())
-        && spec.is_for_scripts()
+        && spec.accepts_arg_count(args.len())
+        && spec.is_allowed_in_scripts()
     {
         return Err(scope.refusal_in_script(&denial));
     }
-    Err(Reply::fixed_error(match spec.rule {
-        _ if !spec.takes(args.len()) => {
+    Err(Reply::static_error(match spec.rule {
+        _ if !spec.accepts_arg_count(args.len()) => {
             "ERR Wrong number of args calling Redis command from script"
         }
         // Redis has many more `CLUSTER` subcommands than this store, and scripts could not call any
         // of them here, so report them as not allowed instead of unknown.
-        Rule::Family(_) if args.len() > 1 && spec.first_word() != "cluster" => {
-            return Err(quoting(UNKNOWN, &args[..2].join(&b' '), "'"));
+        CommandFn::Family(_) if args.len() > 1 && spec.base_name() != "cluster" => {
+            return Err(error_quoting(UNKNOWN, &args[..2].join(&b' '), "'"));
         }
-        Rule::Family(_) | Rule::Script(_) | Rule::Connection => return Err(NOT_FOR_SCRIPTS),
-        Rule::Plain(_) if !spec.is_for_scripts() => return Err(NOT_FOR_SCRIPTS),
-        Rule::Plain(_)
-            if (spec.access == Access::Write || spec.has(WRITES_IN_REDIS)) && !may_write =>
+        CommandFn::Family(_) | CommandFn::Script(_) | CommandFn::Connection => {
+            return Err(NOT_FOR_SCRIPTS);
+        }
+        CommandFn::Plain(_) if !spec.is_allowed_in_scripts() => return Err(NOT_FOR_SCRIPTS),
+        CommandFn::Plain(_)
+            if (spec.access == Access::Write || spec.has_flag(WRITES_IN_REDIS)) && !may_write =>
         {
             "ERR Write commands are not allowed from read-only scripts."
         }
-        Rule::Plain(_) if draft.is_full && spec.needs_room() && !*is_admitted => {
+        CommandFn::Plain(_) if draft.was_out_of_memory && spec.needs_memory() && !*is_admitted => {
             return Err(OUT_OF_MEMORY);
         }
-        Rule::Plain(rule) => {
-            draft.needs_room |= spec.needs_room() && !*is_admitted;
-            *is_admitted |= spec.access == Access::Write && !spec.has(PUBLISHES);
+        CommandFn::Plain(rule) => {
+            draft.needs_memory |= spec.needs_memory() && !*is_admitted;
+            *is_admitted |= spec.access == Access::Write && !spec.has_flag(PUBLISHES);
             let result = spec.run(rule, draft, args);
-            draft.note_call(args);
+            draft.record_script_call(args);
             return result;
         }
     }))
@@ -265,7 +283,7 @@ fn call(draft: &mut Draft<'_>, args: &[Bytes], may_write: bool, is_admitted: &mu
 
 /// Looks up the command that a script calls, resolving renames and excluding internal commands.
 #[inline]
-fn called(scope: &Scope, args: &[Bytes]) -> Option<&'static Spec> {
+fn resolve_command(scope: &Scope, args: &[Bytes]) -> Option<&'static Spec> {
     let (name, rest) = args.split_first()?;
     let args = [scope.resolve(name)?].into_iter().chain(rest.iter().map(|arg| &arg[..]));
     Spec::of(args).filter(|spec| !spec.is_internal())
@@ -273,26 +291,30 @@ fn called(scope: &Scope, args: &[Bytes]) -> Option<&'static Spec> {
 
 /// Implements `redis.acl_check_cmd`.
 #[cold]
-fn may_call(scope: &Scope, args: &[Bytes]) -> Answer {
-    let spec = called(scope, args)
-        .ok_or(Reply::fixed_error("ERR Invalid command passed to redis.acl_check_cmd()"))?;
+fn acl_check_cmd(scope: &Scope, args: &[Bytes]) -> CommandResult {
+    let spec = resolve_command(scope, args)
+        .ok_or(Reply::static_error("ERR Invalid command passed to redis.acl_check_cmd()"))?;
     Ok(Reply::count(scope.check(spec, args.iter().map(|arg| &arg[..])).is_ok()))
 }
 
-fn load(draft: &mut Draft<'_>, interpreter: &mut dyn Interpreter, args: &[Bytes]) -> Run {
+fn load(draft: &mut Draft<'_>, interpreter: &mut dyn Interpreter, args: &[Bytes]) -> ScriptResult {
     Ok(load_text(draft, interpreter, &args[2]).unwrap_or_else(|error| error))
 }
 
 /// Implements `SCRIPT LOAD`. A script that `EVAL` has only cached is stored again without
 /// [`CACHED_SCRIPT`], so that it is no longer evicted.
-fn load_text(draft: &mut Draft<'_>, interpreter: &mut dyn Interpreter, text: &Bytes) -> Answer {
-    let loaded = Loaded::new(sha_of(draft, text), text)?;
-    if stored(draft, &loaded.sha).is_none_or(|(_, script)| script.flags == CACHED_SCRIPT) {
+fn load_text(
+    draft: &mut Draft<'_>,
+    interpreter: &mut dyn Interpreter,
+    text: &Bytes,
+) -> CommandResult {
+    let loaded = ParsedScript::new(sha_of(draft, text), text)?;
+    if find_script(draft, &loaded.sha).is_none_or(|(_, script)| script.flags == CACHED_SCRIPT) {
         interpreter.compile(loaded.sha(), &loaded.source)?;
-        if !has_room(draft, text) {
+        if !has_capacity(draft, text) {
             return Err(Reply::error(format!(
                 "STORELIMIT the loaded scripts would take more than {} MiB: remove them with SCRIPT FLUSH",
-                room_bytes(draft) >> 20
+                script_capacity_bytes(draft) >> 20
             )));
         }
         store(draft, &loaded.sha, text, 0)?;
@@ -300,19 +322,19 @@ fn load_text(draft: &mut Draft<'_>, interpreter: &mut dyn Interpreter, text: &By
     Ok(Reply::Bulk(loaded.sha))
 }
 
-fn exists(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
-    let found = args[2..].iter().map(|sha| Reply::count(stored(draft, sha).is_some()));
+fn exists(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
+    let found = args[2..].iter().map(|sha| Reply::count(find_script(draft, sha).is_some()));
     Ok(Reply::Array(found.collect()))
 }
 
-fn show(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
-    let (_, script) = stored(draft, &args[2]).ok_or(NOT_LOADED)?;
+fn show(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
+    let (_, script) = find_script(draft, &args[2]).ok_or(NOT_LOADED)?;
     draft.bulk(&script.value)
 }
 
-fn flush(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+fn flush(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
     if !is_flush_mode(&args[2..]) {
-        return Err(Reply::fixed_error("ERR SCRIPT FLUSH only support SYNC|ASYNC option"));
+        return Err(Reply::static_error("ERR SCRIPT FLUSH only support SYNC|ASYNC option"));
     }
     draft.flush(SCRIPTS_DB);
     Ok(Reply::OK)
@@ -349,7 +371,7 @@ impl ScriptFlags {
 }
 
 /// A script whose shebang line, if any, has been parsed.
-struct Loaded {
+struct ParsedScript {
     /// The lowercase SHA-1 of the script's entire text.
     sha: Bytes,
     /// The text without the `#!` line. The line break is kept so that errors report the correct
@@ -359,29 +381,30 @@ struct Loaded {
     flags: Option<ScriptFlags>,
 }
 
-impl Loaded {
-    fn new(sha: Bytes, text: &Bytes) -> Result<Loaded, Reply> {
+impl ParsedScript {
+    fn new(sha: Bytes, text: &Bytes) -> Result<ParsedScript, Reply> {
         /// The maximum length of the `#!` line, which is parsed on every run.
         const MAX_LINE_BYTES: usize = 512;
         if !text.starts_with(b"#!") {
-            return Ok(Loaded { sha, source: text.clone(), flags: None });
+            return Ok(ParsedScript { sha, source: text.clone(), flags: None });
         }
         let end = text.iter().take(MAX_LINE_BYTES).position(|byte| *byte == b'\n');
-        let end = end.ok_or(Reply::fixed_error("ERR Invalid script shebang"))?;
+        let end = end.ok_or(Reply::static_error("ERR Invalid script shebang"))?;
         let mut parts = text[..end].split(u8::is_ascii_whitespace).filter(|part| !part.is_empty());
         if let Some(engine) = parts.next().filter(|engine| *engine != b"#!lua") {
-            return Err(quoting("ERR Unexpected engine in script shebang: ", engine, ""));
+            return Err(error_quoting("ERR Unexpected engine in script shebang: ", engine, ""));
         }
         let mut declared = ScriptFlags::default();
         for part in parts {
-            let unknown = || quoting("ERR Unknown lua shebang option: ", part, "");
+            let unknown = || error_quoting("ERR Unknown lua shebang option: ", part, "");
             let flags = part.strip_prefix(b"flags=").ok_or_else(unknown)?;
             for flag in flags.split(|byte| *byte == b',').filter(|_| !flags.is_empty()) {
-                let unexpected = || quoting("ERR Unexpected flag in script shebang: ", flag, "");
+                let unexpected =
+                    || error_quoting("ERR Unexpected flag in script shebang: ", flag, "");
                 declared = declared.with(flag).ok_or_else(unexpected)?;
             }
         }
-        Ok(Loaded { sha, source: text.slice(end..), flags: Some(declared) })
+        Ok(ParsedScript { sha, source: text.slice(end..), flags: Some(declared) })
     }
 
     fn sha(&self) -> &str {
@@ -398,7 +421,7 @@ pub(super) fn sha_of(draft: &mut Draft<'_>, text: &[u8]) -> Bytes {
 }
 
 /// Looks up a script by its SHA-1, ignoring case. Returns the lowercase SHA-1 and the stored item.
-fn stored(draft: &mut Draft<'_>, sha: &Bytes) -> Option<(Bytes, Item)> {
+fn find_script(draft: &mut Draft<'_>, sha: &Bytes) -> Option<(Bytes, Item)> {
     if sha.len() != SHA_DIGITS || !sha.is_ascii() {
         return None;
     }
@@ -420,7 +443,7 @@ fn store(draft: &mut Draft<'_>, sha: &Bytes, text: &Bytes, flags: u32) -> Result
 /// Returns the limit on the total size of all loaded scripts that applies when this client loads
 /// one. Restricted users get a lower limit so that they cannot use up the space of more privileged
 /// users.
-fn room_bytes(draft: &Draft<'_>) -> u64 {
+fn script_capacity_bytes(draft: &Draft<'_>) -> u64 {
     match draft.scope() {
         scope if scope.is_read_only => MAX_SCRIPTS_BYTES / 8,
         scope if !scope.prefix.is_empty() => MAX_SCRIPTS_BYTES / 4 * 3,
@@ -430,7 +453,7 @@ fn room_bytes(draft: &Draft<'_>) -> u64 {
 
 /// Returns whether there is space to load `text`. Scripts loaded earlier in the same transaction
 /// are not counted yet, but the transaction's own size limit bounds them.
-fn has_room(draft: &mut Draft<'_>, text: &[u8]) -> bool {
+fn has_capacity(draft: &mut Draft<'_>, text: &[u8]) -> bool {
     let loaded = draft.size(SCRIPTS_DB).bytes.saturating_sub(draft.facts().cached_script_bytes);
-    loaded + text.len() as u64 <= room_bytes(draft)
+    loaded + text.len() as u64 <= script_capacity_bytes(draft)
 }

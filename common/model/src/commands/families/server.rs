@@ -2,13 +2,13 @@
 
 use bytes::Bytes;
 
-use crate::commands::arguments::{check_timeout, integer, is, number};
+use crate::commands::arguments::{check_timeout, integer, is_keyword, number};
 use crate::commands::category;
-use crate::commands::draft::{Answer, Draft, Reply, Saves};
+use crate::commands::draft::{CommandResult, Draft, Reply, Saves};
 use crate::commands::errors::{MEMORY_ONLY, NO_PERMISSION, NOT_IN_A_TRANSACTION, SYNTAX_ERROR};
 use crate::commands::spec::{
-    ADMIN, ANY_KEY, AT_LEADER, FAST, FORMAT_3, FULL_RIGHTS, NO_KEY, NO_SCRIPT, READ_ONLY, Spec,
-    Verb, since,
+    ADMIN, ANY_KEY, AT_LEADER, FAST, FORMAT_3, FULL_PERMISSIONS, NO_KEY, NO_SCRIPT, READ_ONLY,
+    Spec, Verb, since,
 };
 
 pub(crate) const COMMANDS: &[Spec] = &[
@@ -18,7 +18,7 @@ pub(crate) const COMMANDS: &[Spec] = &[
         .acl(category::KEYSPACE),
     Spec::read("role", 1, NO_KEY, role)
         .with(NO_SCRIPT | FAST | FORMAT_3)
-        .by(Verb::Info)
+        .handled_by(Verb::Info)
         .acl(category::ADMIN | category::DANGEROUS),
     Spec::read("wait", 3, NO_KEY, wait)
         .with(FORMAT_3)
@@ -26,32 +26,32 @@ pub(crate) const COMMANDS: &[Spec] = &[
     Spec::read("waitaof", 4, NO_KEY, waitaof)
         .with(FORMAT_3)
         .acl(category::CONNECTION | category::BLOCKING),
-    Spec::read("save", 1, NO_KEY, save).with(SAVES | ADMIN),
-    Spec::read("bgsave", -1, NO_KEY, bgsave).with(SAVES | ADMIN),
-    Spec::read("bgrewriteaof", 1, NO_KEY, bgrewriteaof).with(SAVES | ADMIN),
+    Spec::read("save", 1, NO_KEY, save).with(SAVE_FLAGS | ADMIN),
+    Spec::read("bgsave", -1, NO_KEY, bgsave).with(SAVE_FLAGS | ADMIN),
+    Spec::read("bgrewriteaof", 1, NO_KEY, bgrewriteaof).with(SAVE_FLAGS | ADMIN),
     Spec::read("lastsave", 1, NO_KEY, lastsave)
         .with(AT_LEADER | ANY_KEY | FAST | since(5))
         .acl(category::ADMIN | category::DANGEROUS),
 ];
 
 /// The flags of commands that make the leader write a checkpoint.
-const SAVES: u64 = AT_LEADER | ANY_KEY | FULL_RIGHTS | NO_SCRIPT | since(5);
+const SAVE_FLAGS: u64 = AT_LEADER | ANY_KEY | FULL_PERMISSIONS | NO_SCRIPT | since(5);
 
 /// Returns seconds and microseconds from the clock that decides expiry, which has millisecond
 /// resolution.
-fn time(draft: &mut Draft<'_>, _: &[Bytes]) -> Answer {
+fn time(draft: &mut Draft<'_>, _: &[Bytes]) -> CommandResult {
     draft.learned.time = true;
     let parts = [draft.now_ms() / 1000, draft.now_ms() % 1000 * 1000];
     Ok(Reply::Array(parts.map(|part| Reply::bulk(itoa::Buffer::new().format(part))).into()))
 }
 
-fn dbsize(draft: &mut Draft<'_>, _: &[Bytes]) -> Answer {
+fn dbsize(draft: &mut Draft<'_>, _: &[Bytes]) -> CommandResult {
     Ok(Reply::count(draft.size(draft.db()).items))
 }
 
 /// Implements the server's part of `ROLE`. The client's node keeps the offset, and substitutes its
 /// own role and replicas.
-fn role(draft: &mut Draft<'_>, _: &[Bytes]) -> Answer {
+fn role(draft: &mut Draft<'_>, _: &[Bytes]) -> CommandResult {
     let offset = Reply::count(draft.revision());
     Ok(Reply::Array(vec![Reply::bulk("master"), offset, Reply::Array(Vec::new())]))
 }
@@ -60,22 +60,22 @@ fn role(draft: &mut Draft<'_>, _: &[Bytes]) -> Answer {
 /// read-only client. Every other `SAVE` is [handled](crate::transaction::Transaction::save_mode) by
 /// the server itself and never gets here, because a command implementation cannot wait for a
 /// checkpoint.
-fn save(draft: &mut Draft<'_>, _: &[Bytes]) -> Answer {
+fn save(draft: &mut Draft<'_>, _: &[Bytes]) -> CommandResult {
     Err(if draft.scope().is_read_only { NO_PERMISSION } else { NOT_IN_A_TRANSACTION })
 }
 
 /// Implements `BGSAVE` inside a transaction, whose effects have not been applied yet. As in Redis,
 /// this only schedules the save. The server itself
 /// [handles](crate::transaction::Transaction::save_mode) a `BGSAVE` that is alone in its batch.
-fn bgsave(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
-    if args.len() > 2 || args.get(1).is_some_and(|option| !is(option, "schedule")) {
+fn bgsave(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
+    if args.len() > 2 || args.get(1).is_some_and(|option| !is_keyword(option, "schedule")) {
         return Err(SYNTAX_ERROR);
     }
     permitted_saves(draft)?.schedule();
     Ok(Reply::status("Background saving scheduled"))
 }
 
-fn bgrewriteaof(draft: &mut Draft<'_>, _: &[Bytes]) -> Answer {
+fn bgrewriteaof(draft: &mut Draft<'_>, _: &[Bytes]) -> CommandResult {
     permitted_saves(draft)?.request_rewrite();
     Ok(Reply::status("Background append only file rewriting started"))
 }
@@ -92,36 +92,36 @@ fn permitted_saves(draft: &Draft<'_>) -> Result<Saves, Reply> {
     Ok(saves)
 }
 
-fn lastsave(draft: &mut Draft<'_>, _: &[Bytes]) -> Answer {
+fn lastsave(draft: &mut Draft<'_>, _: &[Bytes]) -> CommandResult {
     Ok(Reply::count(draft.facts().saved_at_s))
 }
 
-fn wait(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+fn wait(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
     number(&args[1])?;
     check_timeout(draft, &args[2])?;
-    Ok(further_copies(draft))
+    Ok(replica_count(draft))
 }
 
-fn waitaof(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+fn waitaof(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
     if !(0..=1).contains(&number(&args[1])?) {
-        return Err(Reply::fixed_error("ERR value is out of range, value must between 0 and 1"));
+        return Err(Reply::static_error("ERR value is out of range, value must between 0 and 1"));
     }
     if integer(&args[2]).is_none_or(|replicas| replicas < 0) {
-        return Err(Reply::fixed_error("ERR value is out of range, must be positive"));
+        return Err(Reply::static_error("ERR value is out of range, must be positive"));
     }
     check_timeout(draft, &args[3])?;
     let has_log = !draft.facts().saves.is_memory_only();
     if !has_log && number(&args[1])? == 1 {
-        return Err(Reply::fixed_error(
+        return Err(Reply::static_error(
             "ERR WAITAOF cannot be used when numlocal is set but appendonly is disabled.",
         ));
     }
-    Ok(Reply::Array(vec![Reply::Integer(has_log.into()), further_copies(draft)]))
+    Ok(Reply::Array(vec![Reply::Integer(has_log.into()), replica_count(draft)]))
 }
 
 /// Returns the number of replicas that `WAIT` and `WAITAOF` report. Every acknowledged write is
 /// already synced on a majority of the voters, so there is nothing to wait for. One of those copies
 /// counts as the master's.
-fn further_copies(draft: &Draft<'_>) -> Reply {
+fn replica_count(draft: &Draft<'_>) -> Reply {
     Reply::count(draft.facts().voters / 2)
 }

@@ -5,13 +5,15 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use collections::types::Set;
 
-use super::scan::{self, Scanned};
-use crate::commands::arguments::{count_from, is, key_count, pop_count, symmetric_number};
+use super::scan::{self, ScanTarget};
+use crate::commands::arguments::{
+    count_at_least, is_keyword, key_count, negatable_number, pop_count,
+};
 use crate::commands::category;
-use crate::commands::draft::{Answer, BYTES_PER_ITEM, Draft, Open, Reply};
+use crate::commands::draft::{BYTES_PER_ITEM, CommandResult, Draft, OpenCollection, Reply};
 use crate::commands::errors::SYNTAX_ERROR;
 use crate::commands::random;
-use crate::commands::spec::{ALL_KEYS, DENY_OOM, FAST, Keys, ONE_KEY, Spec, TWO_KEYS};
+use crate::commands::spec::{ALL_KEYS, DENY_OOM, FAST, KeySpec, ONE_KEY, Spec, TWO_KEYS};
 use crate::version::INTEGER_SETS;
 
 pub(crate) const COMMANDS: &[Spec] = &[
@@ -26,7 +28,7 @@ pub(crate) const COMMANDS: &[Spec] = &[
     Spec::read("smembers", 2, ONE_KEY, smembers).acl(category::SET),
     Spec::read("sscan", -3, ONE_KEY, sscan).acl(category::SET),
     Spec::read("sinter", -2, ALL_KEYS, sinter).acl(category::SET),
-    Spec::read("sintercard", -3, &[Keys::Counted(1)], sintercard).acl(category::SET),
+    Spec::read("sintercard", -3, &[KeySpec::Counted(1)], sintercard).acl(category::SET),
     Spec::read("sunion", -2, ALL_KEYS, sunion).acl(category::SET),
     Spec::read("sdiff", -2, ALL_KEYS, sdiff).acl(category::SET),
     Spec::write("sinterstore", -3, ALL_KEYS, sinterstore).with(DENY_OOM).acl(category::SET),
@@ -38,19 +40,19 @@ pub(crate) const COMMANDS: &[Spec] = &[
 type Members<'s> = Vec<&'s [u8]>;
 
 fn contains(draft: &mut Draft<'_>, set: &Set, member: &[u8]) -> Result<bool, Reply> {
-    draft.spend(set.lookup_bytes() + member.len()).map(|()| set.contains(member))
+    draft.spend(set.lookup_cost() + member.len()).map(|()| set.contains(member))
 }
 
-fn parts<'a>(
+fn member_replies<'a>(
     draft: &mut Draft<'_>,
     members: impl IntoIterator<Item = &'a [u8]>,
 ) -> Result<Vec<Reply>, Reply> {
     let members = members.into_iter();
-    draft.expect_parts(members.size_hint().0)?;
+    draft.check_reply_elements(members.size_hint().0)?;
     members.map(|member| draft.bulk(member)).collect()
 }
 
-fn sadd(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+fn sadd(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
     let mut set = draft.open::<Set>(&args[1])?;
     if set.is_empty() && draft.version() >= INTEGER_SETS {
         set.use_integers();
@@ -59,7 +61,7 @@ fn sadd(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
     change_each(draft, set, &args[2..], Set::insert, "sadd")
 }
 
-fn srem(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+fn srem(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
     let set = draft.open(&args[1])?;
     change_each(draft, set, &args[2..], Set::remove, "srem")
 }
@@ -68,20 +70,20 @@ fn srem(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
 /// changed.
 fn change_each(
     draft: &mut Draft<'_>,
-    mut set: Open<Set>,
+    mut set: OpenCollection<Set>,
     members: &[Bytes],
     change: fn(&mut Set, &[u8]) -> bool,
     event: &str,
-) -> Answer {
+) -> CommandResult {
     let mut changes = 0;
     for member in members {
-        draft.spend(set.lookup_bytes() + member.len())?;
+        draft.spend(set.lookup_cost() + member.len())?;
         changes += usize::from(change(&mut set, member));
     }
-    draft.save_as(event, set).map(|()| Reply::count(changes))
+    draft.save_and_notify(event, set).map(|()| Reply::count(changes))
 }
 
-fn smove(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+fn smove(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
     let mut source = draft.open::<Set>(&args[1])?;
     if !source.exists() {
         return Ok(Reply::Integer(0));
@@ -92,8 +94,8 @@ fn smove(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
         source.remove(&args[3]);
         destination.insert(&args[3]);
         draft.check(&args[2], 0)?;
-        draft.save_as("srem", source)?;
-        draft.save_as("sadd", destination)?;
+        draft.save_and_notify("srem", source)?;
+        draft.save_and_notify("sadd", destination)?;
     }
     Ok(Reply::count(is_member))
 }
@@ -110,77 +112,77 @@ fn optional_count<T>(
     }
 }
 
-fn spop(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+fn spop(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
     let count = optional_count(args, pop_count)?;
     let mut set = draft.open::<Set>(&args[1])?;
     let wanted = count.unwrap_or(1).try_into().unwrap_or(i64::MAX);
     let ranks = random::ranks(draft, set.len(), wanted)?;
     let runs = ranks.as_slice().chunk_by(|rank, next| rank + 1 == *next);
     let runs = runs.map(|run| run[0]..run[0] + run.len());
-    let mut popped = parts(draft, runs.clone().flat_map(|run| set.range(run)))?;
+    let mut popped = member_replies(draft, runs.clone().flat_map(|run| set.range(run)))?;
     // Remove from the back so that the remaining ranks stay valid.
     for run in runs.rev() {
-        draft.spend(set.lookup_bytes())?;
+        draft.spend(set.lookup_cost())?;
         set.remove_range(run);
     }
-    draft.save_as("spop", set)?;
+    draft.save_and_notify("spop", set)?;
     Ok(if count.is_some() { Reply::Set(popped) } else { popped.pop().unwrap_or(Reply::Nil) })
 }
 
-fn srandmember(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
-    let count = optional_count(args, symmetric_number)?;
+fn srandmember(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
+    let count = optional_count(args, negatable_number)?;
     let set = draft.open_to_read::<Set>(&args[1])?;
     let ranks = random::ranks(draft, set.len(), count.unwrap_or(1))?;
-    let mut chosen = parts(draft, ranks.filter_map(|rank| set.at(rank)))?;
+    let mut chosen = member_replies(draft, ranks.filter_map(|rank| set.at(rank)))?;
     Ok(if count.is_some() { Reply::Array(chosen) } else { chosen.pop().unwrap_or(Reply::Nil) })
 }
 
-fn sismember(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+fn sismember(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
     let set = draft.open_to_read::<Set>(&args[1])?;
     contains(draft, &set, &args[2]).map(Reply::count)
 }
 
-fn smismember(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+fn smismember(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
     let set = draft.open_to_read::<Set>(&args[1])?;
     let replies = args[2..].iter().map(|member| contains(draft, &set, member).map(Reply::count));
     replies.collect::<Result<_, _>>().map(Reply::Array)
 }
 
-fn scard(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+fn scard(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
     let set = draft.open_to_read::<Set>(&args[1])?;
-    draft.spend(set.lookup_bytes()).map(|()| Reply::count(set.len()))
+    draft.spend(set.lookup_cost()).map(|()| Reply::count(set.len()))
 }
 
-fn smembers(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+fn smembers(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
     let set = draft.open_to_read::<Set>(&args[1])?;
-    parts(draft, set.members()).map(Reply::Set)
+    member_replies(draft, set.members()).map(Reply::Set)
 }
 
-fn sscan(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
-    let cursor = scan::cursor(&args[2])?;
+fn sscan(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
+    let cursor = scan::parse_cursor(&args[2])?;
     let set = draft.open_to_read::<Set>(&args[1])?;
     if !set.exists() {
-        return Ok(scan::page(0, Vec::new()));
+        return Ok(scan::page_reply(0, Vec::new()));
     }
-    let options = scan::Options::parse(&args[3..], Scanned::Members)?;
+    let options = scan::Options::parse(&args[3..], ScanTarget::Members)?;
     let (members, next) = set.page(cursor, options.count);
     let mut parts = Vec::new();
     for member in members {
-        if options.wants(draft, member)? {
+        if options.matches(draft, member)? {
             parts.push(draft.bulk(member)?);
         }
     }
-    Ok(scan::page(next, parts))
+    Ok(scan::page_reply(next, parts))
 }
 
 /// Opens the operands of a set operation. A missing key counts as an empty set.
-fn open_all(draft: &mut Draft<'_>, keys: &[Bytes]) -> Result<Vec<Open<Set>>, Reply> {
+fn open_all(draft: &mut Draft<'_>, keys: &[Bytes]) -> Result<Vec<OpenCollection<Set>>, Reply> {
     // Opening a set may copy it, so skip repeated keys to avoid using the memory again.
     let mut seen = BTreeSet::new();
     let mut sets = Vec::new();
     for key in keys.iter().filter(|key| seen.insert(*key)) {
         let mut set = draft.open_to_read::<Set>(key)?;
-        draft.spend(set.lookup_bytes())?;
+        draft.spend(set.lookup_cost())?;
         // Earlier releases stored integers as text, which is slow to search.
         set.use_integers();
         sets.push(set);
@@ -192,7 +194,7 @@ fn open_all(draft: &mut Draft<'_>, keys: &[Bytes]) -> Result<Vec<Open<Set>>, Rep
 /// the size of the smallest set.
 fn visit_common<'s>(
     draft: &mut Draft<'_>,
-    sets: &'s [Open<Set>],
+    sets: &'s [OpenCollection<Set>],
     mut visit: impl FnMut(&'s [u8]) -> bool,
 ) -> Result<(), Reply> {
     let mut sets: Vec<_> = sets.iter().collect();
@@ -202,7 +204,7 @@ fn visit_common<'s>(
     'members: for member in smallest.members() {
         draft.spend(BYTES_PER_ITEM + member.len())?;
         for (other, is_member) in &mut others {
-            draft.spend(other.lookup_bytes() + member.len())?;
+            draft.spend(other.lookup_cost() + member.len())?;
             if !is_member(member) {
                 continue 'members;
             }
@@ -214,7 +216,10 @@ fn visit_common<'s>(
     Ok(())
 }
 
-fn intersection<'s>(draft: &mut Draft<'_>, sets: &'s [Open<Set>]) -> Result<Members<'s>, Reply> {
+fn intersection<'s>(
+    draft: &mut Draft<'_>,
+    sets: &'s [OpenCollection<Set>],
+) -> Result<Members<'s>, Reply> {
     let mut members = Vec::new();
     visit_common(draft, sets, |member| {
         members.push(member);
@@ -223,7 +228,7 @@ fn intersection<'s>(draft: &mut Draft<'_>, sets: &'s [Open<Set>]) -> Result<Memb
     Ok(members)
 }
 
-fn union<'s>(draft: &mut Draft<'_>, sets: &'s [Open<Set>]) -> Result<Members<'s>, Reply> {
+fn union<'s>(draft: &mut Draft<'_>, sets: &'s [OpenCollection<Set>]) -> Result<Members<'s>, Reply> {
     let mut members = Vec::new();
     let mut distinct = 0;
     for set in sets {
@@ -245,7 +250,7 @@ fn union<'s>(draft: &mut Draft<'_>, sets: &'s [Open<Set>]) -> Result<Members<'s>
 fn difference<'s>(
     draft: &mut Draft<'_>,
     first: &'s Set,
-    others: &[Open<Set>],
+    others: &[OpenCollection<Set>],
 ) -> Result<Members<'s>, Reply> {
     // Collect the members of the smaller sets, and probe the larger ones for each member.
     let (small, large): (Vec<_>, Vec<_>) = others.iter().partition(|set| set.len() < first.len());
@@ -259,7 +264,7 @@ fn difference<'s>(
     'members: for member in first.members() {
         draft.spend(BYTES_PER_ITEM + member.len())?;
         for (other, is_member) in &mut large {
-            draft.spend(other.lookup_bytes() + member.len())?;
+            draft.spend(other.lookup_cost() + member.len())?;
             if is_member(member) {
                 continue 'members;
             }
@@ -268,35 +273,37 @@ fn difference<'s>(
             members.push(member);
         }
     }
-    Set::arrange(&mut members);
+    Set::sort_like_packed(&mut members);
     Ok(members)
 }
 
-fn store(draft: &mut Draft<'_>, event: &str, key: &Bytes, members: Members<'_>) -> Answer {
+fn store(draft: &mut Draft<'_>, event: &str, key: &Bytes, members: Members<'_>) -> CommandResult {
     let len = members.len();
-    draft.replace(event, key, Set::of_distinct(members)).map(|()| Reply::count(len))
+    draft.replace(event, key, Set::from_distinct(members)).map(|()| Reply::count(len))
 }
 
-fn sinter(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+fn sinter(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
     let sets = open_all(draft, &args[1..])?;
     let members = intersection(draft, &sets)?;
-    parts(draft, members).map(Reply::Set)
+    member_replies(draft, members).map(Reply::Set)
 }
 
-fn sinterstore(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+fn sinterstore(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
     let sets = open_all(draft, &args[2..])?;
     let members = intersection(draft, &sets)?;
     store(draft, "sinterstore", &args[1], members)
 }
 
-fn sintercard(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+fn sintercard(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
     const TOO_FEW_KEYS: Reply =
-        Reply::fixed_error("ERR Number of keys can't be greater than number of args");
+        Reply::static_error("ERR Number of keys can't be greater than number of args");
     let (keys, options) = args[2..].split_at_checked(key_count(&args[1])?).ok_or(TOO_FEW_KEYS)?;
     let mut limit = 0;
     for option in options.chunks(2) {
         limit = match option {
-            [name, arg] if is(name, "limit") => count_from(0, arg, "ERR LIMIT can't be negative")?,
+            [name, arg] if is_keyword(name, "limit") => {
+                count_at_least(0, arg, "ERR LIMIT can't be negative")?
+            }
             _ => return Err(SYNTAX_ERROR),
         };
     }
@@ -309,26 +316,26 @@ fn sintercard(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
     Ok(Reply::count(count))
 }
 
-fn sunion(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+fn sunion(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
     let sets = open_all(draft, &args[1..])?;
     let members = union(draft, &sets)?;
-    parts(draft, members).map(Reply::Set)
+    member_replies(draft, members).map(Reply::Set)
 }
 
-fn sunionstore(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+fn sunionstore(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
     let sets = open_all(draft, &args[2..])?;
     let members = union(draft, &sets)?;
     store(draft, "sunionstore", &args[1], members)
 }
 
-fn sdiff(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+fn sdiff(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
     let first = draft.open_to_read::<Set>(&args[1])?;
     let others = open_all(draft, &args[2..])?;
     let members = difference(draft, &first, &others)?;
-    parts(draft, members).map(Reply::Set)
+    member_replies(draft, members).map(Reply::Set)
 }
 
-fn sdiffstore(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+fn sdiffstore(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
     let first = draft.open_to_read::<Set>(&args[2])?;
     let others = open_all(draft, &args[3..])?;
     let members = difference(draft, &first, &others)?;

@@ -11,19 +11,19 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use collections::Collection;
-use collections::types::{End, Hash, List, Set, SortedSet, Type};
+use collections::types::{CollectionType, End, Hash, List, Set, SortedSet};
 
 use crate::commands::acl::Keyspace;
-use crate::commands::arguments::{is, number};
+use crate::commands::arguments::{is_keyword, number};
 use crate::commands::category;
 use crate::commands::double;
-use crate::commands::draft::{Answer, Draft, Item, Reply, Scope, WRONG_TYPE};
+use crate::commands::draft::{CommandResult, Draft, Item, Reply, Scope, WRONG_TYPE};
 use crate::commands::errors::SYNTAX_ERROR;
-use crate::commands::spec::{ANY_KEY, DENY_OOM, Keys, ONE_KEY, Spec};
+use crate::commands::spec::{ANY_KEY, DENY_OOM, KeySpec, ONE_KEY, Spec};
 use crate::operation::ItemType;
 
 pub(crate) const COMMANDS: &[Spec] = &[
-    Spec::write("sort", -2, &[Keys::at(1), Keys::After("store", 2)], sort)
+    Spec::write("sort", -2, &[KeySpec::at(1), KeySpec::After("store", 2)], sort)
         .with(DENY_OOM | ANY_KEY)
         .acl(category::SET | category::SORTED_SET | category::LIST | category::DANGEROUS),
     Spec::read("sort_ro", -2, ONE_KEY, sort_ro)
@@ -55,7 +55,7 @@ impl<'a> Pattern<'a> {
             return Ok(if arg == b"#" { Pattern::Element } else { Pattern::Nothing });
         };
         let before = &arg[..star];
-        let reads_all = |name| scope.decide_as(name, Keyspace::Prefix(b"")).is_ok();
+        let reads_all = |name| scope.check_selectors_as(name, Keyspace::Prefix(b"")).is_ok();
         if !before.starts_with(&scope.prefix) || !["sort", "sort_ro"].into_iter().any(reads_all) {
             return Err(Reply::error(format!(
                 "ERR {option} option of SORT denied due to insufficient ACL permissions."
@@ -71,7 +71,7 @@ impl<'a> Pattern<'a> {
     /// type.
     fn value(self, draft: &mut Draft<'_>, element: &[u8]) -> Result<Option<Bytes>, Reply> {
         let (key, field) = match self {
-            Pattern::Element => return copy(draft, element).map(Some),
+            Pattern::Element => return copy_charged(draft, element).map(Some),
             Pattern::Nothing => return draft.step().map(|()| None),
             Pattern::Key { before, after, field } => ([before, element, after].concat(), field),
         };
@@ -80,20 +80,20 @@ impl<'a> Pattern<'a> {
         let Some(field) = field else {
             let string = draft.read(&key).filter(|item| item.item_type == ItemType::String);
             let value_of = |string: Item| match string.tree {
-                None => copy(draft, &string.value),
-                Some(_) => draft.whole_string(string),
+                None => copy_charged(draft, &string.value),
+                Some(_) => draft.full_string(string),
             };
             return string.map(value_of).transpose();
         };
         let Ok(hash) = draft.open_to_read::<Hash>(&key) else { return Ok(None) };
-        draft.spend(hash.lookup_bytes() + field.len())?;
-        hash.get(field).map(|value| copy(draft, value)).transpose()
+        draft.spend(hash.lookup_cost() + field.len())?;
+        hash.get(field).map(|value| copy_charged(draft, value)).transpose()
     }
 }
 
 /// Copies a value and charges it to the reply budget, even if it is only compared or stored,
 /// because many elements may map to the same long value.
-fn copy(draft: &mut Draft<'_>, bytes: &[u8]) -> Result<Bytes, Reply> {
+fn copy_charged(draft: &mut Draft<'_>, bytes: &[u8]) -> Result<Bytes, Reply> {
     draft.reply_bytes += Reply::Nil.bytes() + bytes.len();
     draft.spend(BYTES_PER_COMPARISON + bytes.len()).map(|()| Bytes::copy_from_slice(bytes))
 }
@@ -116,29 +116,29 @@ impl<'a> Options<'a> {
         let mut options = Options::default();
         while let [name, rest @ ..] = args {
             args = match rest {
-                _ if is(name, "asc") || is(name, "desc") => {
-                    options.is_descending = is(name, "desc");
+                _ if is_keyword(name, "asc") || is_keyword(name, "desc") => {
+                    options.is_descending = is_keyword(name, "desc");
                     rest
                 }
-                _ if is(name, "alpha") => {
+                _ if is_keyword(name, "alpha") => {
                     options.is_alpha = true;
                     rest
                 }
-                [offset, count, rest @ ..] if is(name, "limit") => {
+                [offset, count, rest @ ..] if is_keyword(name, "limit") => {
                     options.offset = number(offset)?.try_into().unwrap_or(0);
                     options.count = number(count)?.try_into().ok();
                     rest
                 }
-                [key, rest @ ..] if is(name, "store") && may_store => {
+                [key, rest @ ..] if is_keyword(name, "store") && may_store => {
                     options.store = Some(key);
                     rest
                 }
-                [arg, rest @ ..] if is(name, "by") => {
+                [arg, rest @ ..] if is_keyword(name, "by") => {
                     options.by = Some(Pattern::parse(arg, "BY", scope)?);
                     options.keeps_order |= !arg.contains(&b'*');
                     rest
                 }
-                [arg, rest @ ..] if is(name, "get") => {
+                [arg, rest @ ..] if is_keyword(name, "get") => {
                     options.gets.push(Pattern::parse(arg, "GET", scope)?);
                     rest
                 }
@@ -259,31 +259,31 @@ fn sort_by_numbers<'e>(
     options: &Options<'_>,
 ) -> Result<Vec<&'e [u8]>, Reply> {
     const INVALID: Reply =
-        Reply::fixed_error("ERR One or more scores can't be converted into double");
+        Reply::static_error("ERR One or more scores can't be converted into double");
     sort_by_weights(draft, elements, options, |value, element| {
         let text = if options.by.is_some() { value.as_deref() } else { Some(element) };
-        Ok((text.map_or(Some(0.0), score).ok_or(INVALID)?, element))
+        Ok((text.map_or(Some(0.0), parse_weight).ok_or(INVALID)?, element))
     })
 }
 
 /// Parses a numeric weight. Redis reads it as a C string, so it may be empty or have leading
 /// whitespace. Subnormal and out-of-range numbers are rejected.
-fn score(text: &[u8]) -> Option<f64> {
+fn parse_weight(text: &[u8]) -> Option<f64> {
     let text = text.split(|byte| *byte == 0).next().unwrap_or_default();
     let blanks = text.iter().take_while(|byte| matches!(byte, b' ' | b'\t'..=b'\r')).count();
     let score = if text.is_empty() { Some(0.0) } else { double::parse(&text[blanks..]) };
     score.filter(|score| !score.is_subnormal())
 }
 
-fn sort(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+fn sort(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
     run(draft, &args[1], Options::parse(&args[2..], true, draft.scope())?)
 }
 
-fn sort_ro(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+fn sort_ro(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
     run(draft, &args[1], Options::parse(&args[2..], false, draft.scope())?)
 }
 
-fn run(draft: &mut Draft<'_>, key: &Bytes, mut options: Options<'_>) -> Answer {
+fn run(draft: &mut Draft<'_>, key: &Bytes, mut options: Options<'_>) -> CommandResult {
     let sortable = Sortable::of(draft.read(key))?;
     // Like Redis, sort a set anyway if the result is stored or returned to a script, so that the
     // set's arbitrary order is not exposed.
@@ -292,7 +292,7 @@ fn run(draft: &mut Draft<'_>, key: &Bytes, mut options: Options<'_>) -> Answer {
         options = Options { by: None, keeps_order: false, is_alpha: true, ..options };
     }
     let elements = sortable.select(draft, &options)?;
-    draft.expect_parts(elements.len().saturating_mul(options.gets.len()))?;
+    draft.check_reply_elements(elements.len().saturating_mul(options.gets.len()))?;
     let mut values = Vec::new();
     for element in elements {
         for get in &options.gets {

@@ -6,12 +6,12 @@ use collections::types::StringView;
 use xxhash_rust::xxh3::Xxh3Default;
 
 use super::expiry::{self, Unit};
-use crate::commands::arguments::{integer, is, number};
+use crate::commands::arguments::{integer, is_keyword, number};
 use crate::commands::category;
-use crate::commands::draft::{Answer, Draft, Item, REPLY_TOO_LARGE, Reply, WRONG_TYPE};
+use crate::commands::draft::{CommandResult, Draft, Item, REPLY_TOO_LARGE, Reply, WRONG_TYPE};
 use crate::commands::errors::{SYNTAX_ERROR, wrong_arity};
 use crate::commands::spec::{
-    ALL_KEYS, BLIND, DENY_OOM, FAST, FORMAT_3, Keys, ONE_KEY, PAIRS, SET_OPTIONS, Spec, since,
+    ALL_KEYS, BLIND, DENY_OOM, FAST, FORMAT_3, KeySpec, ONE_KEY, PAIRS, SET_OPTIONS, Spec, since,
 };
 use crate::limits::MAX_READ_REPLY_BYTES;
 use crate::operation::ItemType;
@@ -34,7 +34,7 @@ pub(crate) const COMMANDS: &[Spec] = &[
     Spec::read("mget", -2, ALL_KEYS, mget).with(FAST | FORMAT_3).acl(category::STRING),
     Spec::write("mset", -3, PAIRS, mset).with(BLIND | DENY_OOM | FORMAT_3).acl(category::STRING),
     Spec::write("msetnx", -3, PAIRS, msetnx).with(DENY_OOM | FORMAT_3).acl(category::STRING),
-    Spec::write("msetex", -4, &[Keys::CountedPairs(1)], msetex)
+    Spec::write("msetex", -4, &[KeySpec::CountedPairs(1)], msetex)
         .with(DENY_OOM | since(5))
         .acl(category::STRING),
     Spec::write("append", 3, ONE_KEY, append)
@@ -49,11 +49,11 @@ pub(crate) const COMMANDS: &[Spec] = &[
     Spec::read("digest", 2, ONE_KEY, digest).with(FAST | since(5)).acl(category::STRING),
 ];
 
-fn get(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
-    string(draft.read(&args[1])).and_then(|item| value_or_nil(draft, item))
+fn get(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
+    expect_string(draft.read(&args[1])).and_then(|item| value_or_nil(draft, item))
 }
 
-fn mget(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+fn mget(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
     let mut values = Vec::with_capacity(args.len() - 1);
     let mut bytes = 0;
     for key in &args[1..] {
@@ -69,14 +69,14 @@ fn mget(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
     Ok(Reply::Array(values))
 }
 
-fn strlen(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
-    Ok(Reply::count(value_of(&string(draft.get(&args[1]))?).len()))
+fn strlen(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
+    Ok(Reply::count(value_of(&expect_string(draft.get(&args[1]))?).len()))
 }
 
-fn getrange(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+fn getrange(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
     let first = number(&args[2])?;
     let last = number(&args[3])?;
-    let item = string(draft.read(&args[1]))?;
+    let item = expect_string(draft.read(&args[1]))?;
     let length = value_of(&item).len() as i64;
     let resolve = |at: i64| if at < 0 { (length + at).max(0) } else { at };
     let from = resolve(first);
@@ -88,7 +88,7 @@ fn getrange(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
 
 /// The condition under which `SET` stores its value.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum When<'a> {
+enum SetCondition<'a> {
     Missing,
     Exists,
     Compared(Comparison, &'a Bytes),
@@ -96,17 +96,17 @@ enum When<'a> {
 
 /// An expiry option of `SET`, `GETEX` and similar commands.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Lifetime<'a> {
+pub(super) enum ExpiryOption<'a> {
     /// `KEEPTTL` of `SET`, or `PERSIST` of `GETEX`: the opposite of the command's default.
-    Opposite,
+    KeepOrPersist,
     Until(Unit, &'a Bytes),
 }
 
 #[derive(Default)]
 struct Options<'a> {
-    when: Option<When<'a>>,
+    condition: Option<SetCondition<'a>>,
     returns_old: bool,
-    lifetime: Option<Lifetime<'a>>,
+    lifetime: Option<ExpiryOption<'a>>,
 }
 
 impl<'a> Options<'a> {
@@ -116,22 +116,27 @@ impl<'a> Options<'a> {
         let mut options = Options::default();
         let mut args = args.iter();
         while let Some(arg) = args.next() {
-            let is_valid = if is(arg, "nx") || is(arg, "xx") {
-                let when = if is(arg, "nx") { When::Missing } else { When::Exists };
-                options.when.replace(when).is_none_or(|old| old == when)
-            } else if let Some(unit) = Unit::of_option(arg) {
-                let lifetime = Lifetime::Until(unit, args.next().ok_or(SYNTAX_ERROR)?);
+            let is_valid = if is_keyword(arg, "nx") || is_keyword(arg, "xx") {
+                let when = if is_keyword(arg, "nx") {
+                    SetCondition::Missing
+                } else {
+                    SetCondition::Exists
+                };
+                options.condition.replace(when).is_none_or(|old| old == when)
+            } else if let Some(unit) = Unit::from_option(arg) {
+                let lifetime = ExpiryOption::Until(unit, args.next().ok_or(SYNTAX_ERROR)?);
                 let old = options.lifetime.replace(lifetime);
-                old.is_none_or(|old| matches!(old, Lifetime::Until(of, _) if of == unit))
-            } else if let Some(comparison) = Comparison::of_option(arg) {
-                let when = When::Compared(comparison, args.next().ok_or(SYNTAX_ERROR)?);
-                options.when.replace(when).is_none()
-            } else if is(arg, "get") {
+                old.is_none_or(|old| matches!(old, ExpiryOption::Until(of, _) if of == unit))
+            } else if let Some(comparison) = Comparison::from_option(arg) {
+                let when = SetCondition::Compared(comparison, args.next().ok_or(SYNTAX_ERROR)?);
+                options.condition.replace(when).is_none()
+            } else if is_keyword(arg, "get") {
                 options.returns_old = true;
                 true
             } else {
-                let old = options.lifetime.replace(Lifetime::Opposite);
-                is(arg, opposite) && old.is_none_or(|old| old == Lifetime::Opposite)
+                let old = options.lifetime.replace(ExpiryOption::KeepOrPersist);
+                is_keyword(arg, opposite)
+                    && old.is_none_or(|old| old == ExpiryOption::KeepOrPersist)
             };
             if !is_valid {
                 return Err(SYNTAX_ERROR);
@@ -141,32 +146,34 @@ impl<'a> Options<'a> {
     }
 }
 
-fn set(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+fn set(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
     let key = &args[1];
     let value = &args[2];
-    let Options { when, returns_old, lifetime } = Options::parse(&args[3..], "keepttl")?;
+    let Options { condition, returns_old, lifetime } = Options::parse(&args[3..], "keepttl")?;
     let expires_ms = match lifetime {
-        Some(Lifetime::Until(unit, time)) => Some(unit.positive(draft, time, "set")?),
-        Some(Lifetime::Opposite) | None => None,
+        Some(ExpiryOption::Until(unit, time)) => Some(unit.parse_positive_ms(draft, time, "set")?),
+        Some(ExpiryOption::KeepOrPersist) | None => None,
     };
-    let keeps_expiry = lifetime == Some(Lifetime::Opposite);
+    let keeps_expiry = lifetime == Some(ExpiryOption::KeepOrPersist);
 
     // Read the old item only if an option needs it, so that a plain `SET` does not depend on the
     // stored data. Only `GET` and the comparisons require it to be a string.
-    let old = match when {
-        _ if returns_old => string(draft.read(key))?,
-        Some(When::Compared(..)) => string(draft.get(key))?,
+    let old = match condition {
+        _ if returns_old => expect_string(draft.read(key))?,
+        Some(SetCondition::Compared(..)) => expect_string(draft.get(key))?,
         None if !keeps_expiry => None,
-        Some(When::Missing | When::Exists) | None => draft.get(key),
+        Some(SetCondition::Missing | SetCondition::Exists) | None => draft.get(key),
     };
-    let should_store = match when {
+    let should_store = match condition {
         None => true,
-        Some(When::Missing) => old.is_none(),
-        Some(When::Exists) => old.is_some(),
-        Some(When::Compared(comparison, arg)) => comparison.holds(draft, old.as_ref(), arg)?,
+        Some(SetCondition::Missing) => old.is_none(),
+        Some(SetCondition::Exists) => old.is_some(),
+        Some(SetCondition::Compared(comparison, arg)) => {
+            comparison.holds(draft, old.as_ref(), arg)?
+        }
     };
     if should_store && keeps_expiry {
-        store_in_place_of(draft, key, value, old.as_ref())?;
+        store_keeping_expiry(draft, key, value, old.as_ref())?;
     } else if should_store {
         store(draft, key, value, expires_ms)?;
     }
@@ -177,80 +184,80 @@ fn set(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
     })
 }
 
-fn setex(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
-    let expires_ms = Unit::Seconds.positive(draft, &args[2], "setex")?;
+fn setex(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
+    let expires_ms = Unit::Seconds.parse_positive_ms(draft, &args[2], "setex")?;
     store(draft, &args[1], &args[3], Some(expires_ms)).map(|()| Reply::OK)
 }
 
-fn psetex(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
-    let expires_ms = Unit::Milliseconds.positive(draft, &args[2], "psetex")?;
+fn psetex(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
+    let expires_ms = Unit::Milliseconds.parse_positive_ms(draft, &args[2], "psetex")?;
     store(draft, &args[1], &args[3], Some(expires_ms)).map(|()| Reply::OK)
 }
 
-fn getset(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+fn getset(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
     let old = get(draft, args)?;
     store(draft, &args[1], &args[2], None).map(|()| old)
 }
 
-fn getdel(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+fn getdel(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
     let old = get(draft, args)?;
     draft.delete(&args[1]);
     Ok(old)
 }
 
-fn digest(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
-    let Some(item) = string(draft.read(&args[1]))? else { return Ok(Reply::Nil) };
+fn digest(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
+    let Some(item) = expect_string(draft.read(&args[1]))? else { return Ok(Reply::Nil) };
     digest_of(draft, &item).map(Reply::bulk)
 }
 
-fn delifeq(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
-    let old = string(draft.get(&args[1]))?;
+fn delifeq(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
+    let old = expect_string(draft.get(&args[1]))?;
     let holds = Comparison::SameValue.holds(draft, old.as_ref(), &args[2])?;
     Ok(Reply::count(holds && draft.delete(&args[1])))
 }
 
 /// `DELEX key [IFEQ value | IFNE value | IFDEQ digest | IFDNE digest]`
-fn delex(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
-    const NO_STRING: Reply =
-        Reply::fixed_error("ERR Key should be of string type if conditions are specified");
+fn delex(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
+    const NOT_A_STRING: Reply =
+        Reply::static_error("ERR Key should be of string type if conditions are specified");
     const UNKNOWN: Reply =
-        Reply::fixed_error("ERR Invalid condition. Use IFEQ, IFNE, IFDEQ, or IFDNE");
+        Reply::static_error("ERR Invalid condition. Use IFEQ, IFNE, IFDEQ, or IFDNE");
     let holds = match (&args[2..], draft.get(&args[1])) {
         ([], _) => true,
         ([_, _], None) => false,
-        ([_, _], Some(item)) if item.item_type != ItemType::String => return Err(NO_STRING),
+        ([_, _], Some(item)) if item.item_type != ItemType::String => return Err(NOT_A_STRING),
         ([option, arg], Some(item)) => {
-            Comparison::of_option(option).ok_or(UNKNOWN)?.holds(draft, Some(&item), arg)?
+            Comparison::from_option(option).ok_or(UNKNOWN)?.holds(draft, Some(&item), arg)?
         }
         _ => return Err(wrong_arity("delex")),
     };
     Ok(Reply::count(holds && draft.delete(&args[1])))
 }
 
-fn getex(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+fn getex(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
     let key = &args[1];
     let options = Options::parse(&args[2..], "persist")?;
-    let Options { when: None, returns_old: false, lifetime } = options else {
+    let Options { condition: None, returns_old: false, lifetime } = options else {
         return Err(SYNTAX_ERROR);
     };
-    let Some(item) = string(draft.read(key))? else { return Ok(Reply::Nil) };
+    let Some(item) = expect_string(draft.read(key))? else { return Ok(Reply::Nil) };
     match lifetime {
-        Some(Lifetime::Until(unit, time)) => {
-            let expires_ms = unit.positive(draft, time, "getex")?;
+        Some(ExpiryOption::Until(unit, time)) => {
+            let expires_ms = unit.parse_positive_ms(draft, time, "getex")?;
             expiry::set(draft, key, expires_ms);
         }
-        Some(Lifetime::Opposite) if item.expires_ms.is_some() => expiry::clear(draft, key),
-        Some(Lifetime::Opposite) | None => {}
+        Some(ExpiryOption::KeepOrPersist) if item.expires_ms.is_some() => expiry::clear(draft, key),
+        Some(ExpiryOption::KeepOrPersist) | None => {}
     }
-    draft.whole_string(item).map(Reply::Bulk)
+    draft.full_string(item).map(Reply::Bulk)
 }
 
-fn mset(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+fn mset(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
     let (pairs, []) = args[1..].as_chunks() else { return Err(wrong_arity("mset")) };
     store_all(draft, pairs).map(|()| Reply::OK)
 }
 
-fn msetnx(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+fn msetnx(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
     let (pairs, []) = args[1..].as_chunks() else { return Err(wrong_arity("msetnx")) };
     if pairs.iter().any(|[key, _]| draft.get(key).is_some()) {
         return Ok(Reply::Integer(0));
@@ -259,29 +266,33 @@ fn msetnx(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
 }
 
 /// `MSETEX count key value... [NX | XX] [EX | PX | EXAT | PXAT time | KEEPTTL]`
-fn msetex(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+fn msetex(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
     let count = integer(&args[1]).filter(|count| (1..=i32::MAX.into()).contains(count));
-    let count = count.ok_or(Reply::fixed_error("ERR invalid numkeys value or out of range"))?;
+    let count = count.ok_or(Reply::static_error("ERR invalid numkeys value or out of range"))?;
     let (pairs, options) = args[2..].split_at_checked(2 * count as usize).ok_or(SYNTAX_ERROR)?;
     let (pairs, _) = pairs.as_chunks::<2>();
-    let Options { when, returns_old, lifetime } = Options::parse(options, "keepttl")?;
-    if returns_old || matches!(when, Some(When::Compared(..))) {
+    let Options { condition, returns_old, lifetime } = Options::parse(options, "keepttl")?;
+    if returns_old || matches!(condition, Some(SetCondition::Compared(..))) {
         return Err(SYNTAX_ERROR);
     }
     let expires_ms = match lifetime {
-        Some(Lifetime::Until(unit, time)) => Some(unit.positive(draft, time, "msetex")?),
-        Some(Lifetime::Opposite) | None => None,
+        Some(ExpiryOption::Until(unit, time)) => {
+            Some(unit.parse_positive_ms(draft, time, "msetex")?)
+        }
+        Some(ExpiryOption::KeepOrPersist) | None => None,
     };
-    if let Some(when) = when
-        && pairs.iter().any(|[key, _]| draft.get(key).is_some() != (when == When::Exists))
+    if let Some(condition) = condition
+        && pairs
+            .iter()
+            .any(|[key, _]| draft.get(key).is_some() != (condition == SetCondition::Exists))
     {
         return Ok(Reply::Integer(0));
     }
     pairs.iter().try_for_each(|[key, value]| draft.check(key, value.len()))?;
     for [key, value] in pairs {
-        if lifetime == Some(Lifetime::Opposite) {
+        if lifetime == Some(ExpiryOption::KeepOrPersist) {
             let old = draft.get(key);
-            store_in_place_of(draft, key, value, old.as_ref())?;
+            store_keeping_expiry(draft, key, value, old.as_ref())?;
         } else {
             store(draft, key, value, expires_ms)?;
         }
@@ -289,22 +300,22 @@ fn msetex(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
     Ok(Reply::Integer(1))
 }
 
-fn append(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+fn append(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
     let key = &args[1];
     let suffix = &args[2][..];
-    let old = string(draft.get(key))?;
+    let old = expect_string(draft.get(key))?;
     let end = value_of(&old).len();
     draft.edit_string("append", key, old, &[(end, suffix)]).map(Reply::count)
 }
 
-fn setrange(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+fn setrange(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
     let key = &args[1];
     let offset = number(&args[2])?;
     let part = &args[3];
     if offset < 0 {
-        return Err(Reply::fixed_error("ERR offset is out of range"));
+        return Err(Reply::static_error("ERR offset is out of range"));
     }
-    let old = string(draft.get(key))?;
+    let old = expect_string(draft.get(key))?;
     if part.is_empty() {
         return Ok(Reply::count(value_of(&old).len()));
     }
@@ -314,7 +325,7 @@ fn setrange(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
 
 /// Passes a string or a missing item through. Any other type is a `WRONGTYPE` error.
 #[inline]
-pub(super) fn string(item: Option<Item>) -> Result<Option<Item>, Reply> {
+pub(super) fn expect_string(item: Option<Item>) -> Result<Option<Item>, Reply> {
     if item.as_ref().is_none_or(|it| it.item_type == ItemType::String) {
         Ok(item)
     } else {
@@ -328,14 +339,14 @@ pub(super) fn value_of(item: &Option<Item>) -> StringView<'_> {
 }
 
 /// Returns a string item with `value` that keeps the flags and expiry time of `old`, if any.
-pub(super) fn changed(old: Option<Item>, value: impl Into<Bytes>) -> Item {
+pub(super) fn with_new_value(old: Option<Item>, value: impl Into<Bytes>) -> Item {
     let (flags, expires_ms) = old.map_or((0, None), |old| (old.flags, old.expires_ms));
     Item { flags, expires_ms, ..Item::new(ItemType::String, value) }
 }
 
 #[inline]
-fn value_or_nil(draft: &mut Draft<'_>, item: Option<Item>) -> Answer {
-    item.map_or(Ok(Reply::Nil), |item| draft.whole_string(item).map(Reply::Bulk))
+fn value_or_nil(draft: &mut Draft<'_>, item: Option<Item>) -> CommandResult {
+    item.map_or(Ok(Reply::Nil), |item| draft.full_string(item).map(Reply::Bulk))
 }
 
 fn store(
@@ -345,18 +356,22 @@ fn store(
     expires_ms: Option<i64>,
 ) -> Result<(), Reply> {
     let item = Item { expires_ms, ..Item::new(ItemType::String, value.clone()) };
-    draft.put_as("set", key, item).map(|()| draft.notify_expiry(key, expires_ms))
+    draft.put_and_notify("set", key, item).map(|()| draft.notify_expiry(key, expires_ms))
 }
 
 /// Like [`store`], but keeps the expiry time of the old item.
-fn store_in_place_of(
+fn store_keeping_expiry(
     draft: &mut Draft<'_>,
     key: &Bytes,
     value: &Bytes,
     old: Option<&Item>,
 ) -> Result<(), Reply> {
     let expires_ms = old.and_then(|old| old.expires_ms);
-    draft.put_as("set", key, Item { expires_ms, ..Item::new(ItemType::String, value.clone()) })
+    draft.put_and_notify(
+        "set",
+        key,
+        Item { expires_ms, ..Item::new(ItemType::String, value.clone()) },
+    )
 }
 
 /// Stores either all of the values or none of them.
@@ -379,14 +394,17 @@ pub(super) enum Comparison {
 }
 
 impl Comparison {
-    pub(super) fn of_option(arg: &[u8]) -> Option<Comparison> {
+    pub(super) fn from_option(arg: &[u8]) -> Option<Comparison> {
         let options = [
             ("ifeq", Comparison::SameValue),
             ("ifne", Comparison::OtherValue),
             ("ifdeq", Comparison::SameDigest),
             ("ifdne", Comparison::OtherDigest),
         ];
-        options.into_iter().find(|(name, _)| is(arg, name)).map(|(_, comparison)| comparison)
+        options
+            .into_iter()
+            .find(|(name, _)| is_keyword(arg, name))
+            .map(|(_, comparison)| comparison)
     }
 
     /// Returns whether the comparison holds. A missing string differs from every argument.
@@ -401,8 +419,10 @@ impl Comparison {
         let is_same = match (item, self) {
             (None, _) => false,
             (Some(item), Self::SameValue | Self::OtherValue) => item.string().equals(arg),
-            (Some(item), _) if arg.len() == DIGEST_DIGITS => is(arg, &digest_of(draft, item)?),
-            _ => return Err(Reply::fixed_error("ERR must be exactly 16 hexadecimal characters")),
+            (Some(item), _) if arg.len() == DIGEST_DIGITS => {
+                is_keyword(arg, &digest_of(draft, item)?)
+            }
+            _ => return Err(Reply::static_error("ERR must be exactly 16 hexadecimal characters")),
         };
         Ok(is_same == matches!(self, Self::SameValue | Self::SameDigest))
     }

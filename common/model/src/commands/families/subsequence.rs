@@ -8,17 +8,17 @@
 
 use bytes::Bytes;
 
-use super::strings::{string, value_of};
-use crate::commands::arguments::{is, number};
+use super::strings::{expect_string, value_of};
+use crate::commands::arguments::{is_keyword, number};
 use crate::commands::category;
-use crate::commands::draft::{Answer, Draft, Reply};
+use crate::commands::draft::{CommandResult, Draft, Reply};
 use crate::commands::errors::SYNTAX_ERROR;
 use crate::commands::spec::{Spec, TWO_KEYS};
 
 pub(crate) const COMMANDS: &[Spec] = &[Spec::read("lcs", -3, TWO_KEYS, lcs).acl(category::STRING)];
 
 /// Redis's limit on the table size, including the row and column for the empty prefixes.
-const MOST_CELLS: usize = 128 * 1024 * 1024;
+const MAX_CELLS: usize = 128 * 1024 * 1024;
 
 /// Computing 64 cells, or a step back through the table, takes about as long as copying this many
 /// bytes.
@@ -29,7 +29,7 @@ struct Options {
     wants_length: bool,
     wants_matches: bool,
     with_lengths: bool,
-    least_length: i64,
+    min_match_length: i64,
 }
 
 impl Options {
@@ -38,18 +38,18 @@ impl Options {
         let mut args = args.iter();
         while let Some(arg) = args.next() {
             match arg {
-                _ if is(arg, "len") => options.wants_length = true,
-                _ if is(arg, "idx") => options.wants_matches = true,
-                _ if is(arg, "withmatchlen") => options.with_lengths = true,
-                _ if is(arg, "minmatchlen") => {
-                    options.least_length = number(args.next().ok_or(SYNTAX_ERROR)?)?;
+                _ if is_keyword(arg, "len") => options.wants_length = true,
+                _ if is_keyword(arg, "idx") => options.wants_matches = true,
+                _ if is_keyword(arg, "withmatchlen") => options.with_lengths = true,
+                _ if is_keyword(arg, "minmatchlen") => {
+                    options.min_match_length = number(args.next().ok_or(SYNTAX_ERROR)?)?;
                 }
                 _ => return Err(SYNTAX_ERROR),
             }
         }
         if options.wants_length && options.wants_matches {
             let text = "ERR If you want both the length and indexes, please just use IDX.";
-            return Err(Reply::fixed_error(text));
+            return Err(Reply::static_error(text));
         }
         Ok(options)
     }
@@ -69,24 +69,24 @@ impl Match {
     }
 }
 
-fn lcs(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
-    const NO_STRING: Reply =
-        Reply::fixed_error("ERR The specified keys must contain string values");
-    const TOO_LONG: Reply = Reply::fixed_error(
+fn lcs(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
+    const NOT_A_STRING: Reply =
+        Reply::static_error("ERR The specified keys must contain string values");
+    const TOO_LONG: Reply = Reply::static_error(
         "ERR Insufficient memory, transient memory for LCS exceeds proto-max-bulk-len",
     );
-    let first = string(draft.read(&args[1])).or(Err(NO_STRING))?;
-    let second = string(draft.read(&args[2])).or(Err(NO_STRING))?;
+    let first = expect_string(draft.read(&args[1])).or(Err(NOT_A_STRING))?;
+    let second = expect_string(draft.read(&args[2])).or(Err(NOT_A_STRING))?;
     let first = value_of(&first);
     let second = value_of(&second);
     let options = Options::parse(&args[3..])?;
-    if (first.len() + 1).saturating_mul(second.len() + 1) > MOST_CELLS {
+    if (first.len() + 1).saturating_mul(second.len() + 1) > MAX_CELLS {
         return Err(TOO_LONG);
     }
     let steps = first.len() * second.len().div_ceil(64) + first.len() + second.len();
     draft.spend(steps.saturating_mul(BYTES_PER_STEP))?;
-    let first = first.whole();
-    let matches = matches(&first, &second.whole());
+    let first = first.full_slice();
+    let matches = matches(&first, &second.full_slice());
     let length = Reply::count(matches.iter().map(|it| it.length).sum::<usize>());
     if options.wants_length {
         return Ok(length);
@@ -95,7 +95,7 @@ fn lcs(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
         let pieces = matches.iter().rev().flat_map(|it| &first[it.starts[0]..][..it.length]);
         return Ok(Reply::Bulk(pieces.copied().collect()));
     }
-    let wanted = matches.iter().filter(|it| it.length as i64 >= options.least_length);
+    let wanted = matches.iter().filter(|it| it.length as i64 >= options.min_match_length);
     let wanted = wanted.map(|it| draft.step().map(|()| it.reply(options.with_lengths)));
     let wanted = Reply::Array(wanted.collect::<Result<_, _>>()?);
     Ok(Reply::Map(vec![(Reply::bulk("matches"), wanted), (Reply::bulk("len"), length)]))
@@ -103,7 +103,7 @@ fn lcs(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
 
 /// Builds the table, with a row for each byte of `first` and a bit for each byte of `second`. A bit
 /// is set where the length increases.
-fn table(first: &[u8], second: &[u8]) -> Vec<u8> {
+fn build_table(first: &[u8], second: &[u8]) -> Vec<u8> {
     let row_bytes = second.len().div_ceil(8);
     let mut table = vec![0; first.len() * row_bytes];
     let mut carries = vec![false; first.len()];
@@ -134,7 +134,7 @@ fn table(first: &[u8], second: &[u8]) -> Vec<u8> {
 /// subsequences, this picks the same one as Redis, by skipping a byte of `second` whenever that
 /// does not shorten the result.
 fn matches(first: &[u8], second: &[u8]) -> Vec<Match> {
-    let table = table(first, second);
+    let table = build_table(first, second);
     let row_bytes = second.len().div_ceil(8);
     let mut matches: Vec<Match> = Vec::new();
 

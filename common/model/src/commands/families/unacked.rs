@@ -24,17 +24,17 @@ use collections::types::{End, Hash, List, SortedSet};
 
 use super::withdrawn;
 use crate::commands::acl::Keyspace;
-use crate::commands::arguments::{integer, is};
-use crate::commands::draft::{Answer, Draft, Open, Reply, WRONG_TYPE};
+use crate::commands::arguments::{integer, is_keyword};
+use crate::commands::draft::{CommandResult, Draft, OpenCollection, Reply, WRONG_TYPE};
 use crate::commands::errors::SYNTAX_ERROR;
-use crate::commands::spec::{ANY_KEY, FULL_RIGHTS, INTERNAL, NO_KEY, NO_SCRIPT, Spec, since};
+use crate::commands::spec::{ANY_KEY, FULL_PERMISSIONS, INTERNAL, NO_KEY, NO_SCRIPT, Spec, since};
 use crate::commands::{double, glob};
 use crate::operation::{CHANNELS_DB, Db, ItemType};
 use crate::version::DELIVERY_TAGS;
 
 pub(crate) const COMMANDS: &[Spec] = &[
     Spec::family("indoubt", INDOUBT).with(since(DELIVERY_TAGS)),
-    Spec::write("unacked.settle", 3, NO_KEY, settle).with(FLAGS | INTERNAL | FULL_RIGHTS),
+    Spec::write("unacked.settle", 3, NO_KEY, settle).with(FLAGS | INTERNAL | FULL_PERMISSIONS),
 ];
 
 const FLAGS: u64 = ANY_KEY | NO_SCRIPT | since(DELIVERY_TAGS);
@@ -48,7 +48,7 @@ const INDOUBT: &[Spec] = &[
 ];
 
 /// `unacked.settle ACKED REQUEUED`. Each argument is a sequence of big-endian 64-bit tags.
-fn settle(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+fn settle(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
     let tags = |arg: &Bytes| match arg.as_chunks() {
         (tags, []) => Ok(Vec::from_iter(tags.iter().copied().map(u64::from_be_bytes))),
         _ => Err(SYNTAX_ERROR),
@@ -60,14 +60,14 @@ fn settle(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
     // A requeue may overtake its pop. Remember such tags, so that the late pop takes nothing.
     let unknown_tags =
         requeued.iter().copied().filter(|tag| unacked.get(&tag.to_be_bytes()).is_none());
-    withdrawn::note(draft, &Vec::from_iter(unknown_tags))?;
+    withdrawn::record(draft, &Vec::from_iter(unknown_tags))?;
     drop(unacked);
     settle_pops(draft, &acked, &requeued).map(Reply::count)
 }
 
 /// Returns the tags of the pops in doubt whose keys match the optional pattern and are accessible
 /// to the client.
-fn matching(draft: &mut Draft<'_>, args: &[Bytes]) -> Result<Vec<u64>, Reply> {
+fn matching_tags(draft: &mut Draft<'_>, args: &[Bytes]) -> Result<Vec<u64>, Reply> {
     let pattern = match &args[2..] {
         [] => &b"*"[..],
         [pattern] => pattern,
@@ -78,30 +78,30 @@ fn matching(draft: &mut Draft<'_>, args: &[Bytes]) -> Result<Vec<u64>, Reply> {
     // Require the permissions of the equivalent commands, given first for lists and then for sorted
     // sets.
     let equivalent_commands: [&[&'static str]; 2] = match () {
-        () if is(&args[1], "return") => [&["lrange", "lpush"], &["zrange", "zadd"]],
-        () if is(&args[1], "drop") => [&["lpop"], &["zpopmin"]],
+        () if is_keyword(&args[1], "return") => [&["lrange", "lpush"], &["zrange", "zadd"]],
+        () if is_keyword(&args[1], "drop") => [&["lpop"], &["zpopmin"]],
         () => [&["lrange"], &["zrange"]],
     };
     let db = draft.db();
     let now_ms = draft.now_ms().cast_unsigned();
-    tags_of(draft, |pop, work_bytes| {
+    tags_where(draft, |pop, work_bytes| {
         pop.is_in_doubt(now_ms)
             && pop.key.starts_with(&scope.prefix)
             && equivalent_commands[usize::from(pop.origin == Origin::SortedSet)]
                 .iter()
-                .all(|name| scope.decide_as(name, Keyspace::Key(pop.key)).is_ok())
-            && (pop.db == db || scope.decide_as("select", Keyspace::Unnamed).is_ok())
+                .all(|name| scope.check_selectors_as(name, Keyspace::Key(pop.key)).is_ok())
+            && (pop.db == db || scope.check_selectors_as("select", Keyspace::Unnamed).is_ok())
             && glob::matches_counting(pattern, pop.key, work_bytes)
     })
 }
 
-fn count(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
-    matching(draft, args).map(|tags| Reply::count(tags.len()))
+fn count(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
+    matching_tags(draft, args).map(|tags| Reply::count(tags.len()))
 }
 
 /// Replies with the tag, database, key, age in milliseconds and elements of each pop, oldest first.
-fn list(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
-    let tags = matching(draft, args)?;
+fn list(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
+    let tags = matching_tags(draft, args)?;
     let unacked = open(draft)?;
     let find = |tag: u64| UnackedPop::decode(tag, unacked.get(&tag.to_be_bytes())?);
     let mut pops = Vec::from_iter(tags.into_iter().filter_map(find));
@@ -118,17 +118,17 @@ fn list(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
     pops.iter().map(row).collect::<Result<_, _>>().map(Reply::Array)
 }
 
-fn return_matching(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
-    let tags = matching(draft, args)?;
+fn return_matching(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
+    let tags = matching_tags(draft, args)?;
     settle_pops(draft, &[], &tags).map(Reply::count)
 }
 
-fn drop_matching(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
-    let tags = matching(draft, args)?;
+fn drop_matching(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
+    let tags = matching_tags(draft, args)?;
     settle_pops(draft, &tags, &[]).map(Reply::count)
 }
 
-fn help(_: &mut Draft<'_>, _: &[Bytes]) -> Answer {
+fn help(_: &mut Draft<'_>, _: &[Bytes]) -> CommandResult {
     let lines = [
         "INDOUBT settles the blocking pops whose node was lost. Patterns match keys. Subcommands are:",
         "COUNT [<pattern>]",
@@ -165,9 +165,9 @@ impl Origin {
     /// `None` for any other command. `BLMOVE` and `XREADGROUP` leave their elements in the store.
     pub fn of(args: &[Bytes]) -> Option<Origin> {
         let name = args.first()?;
-        if is(name, "blmpop") {
+        if is_keyword(name, "blmpop") {
             let keys = usize::try_from(integer(args.get(2)?)?).ok()?;
-            let is_left = is(args.get(keys.checked_add(3)?)?, "left");
+            let is_left = is_keyword(args.get(keys.checked_add(3)?)?, "left");
             return Some(if is_left { Origin::Left } else { Origin::Right });
         }
         let others = [
@@ -177,7 +177,7 @@ impl Origin {
             ("bzpopmax", Origin::SortedSet),
             ("bzmpop", Origin::SortedSet),
         ];
-        others.into_iter().find(|(other, _)| is(name, other)).map(|(_, origin)| origin)
+        others.into_iter().find(|(other, _)| is_keyword(name, other)).map(|(_, origin)| origin)
     }
 
     /// Returns the type of the collection that is popped from.
@@ -271,11 +271,11 @@ impl<'a> UnackedPop<'a> {
 // Updates to the hash of unacknowledged pops: recording pops, forgetting them, and returning their
 // elements.
 
-fn open(draft: &mut Draft<'_>) -> Result<Open<Hash>, Reply> {
+fn open(draft: &mut Draft<'_>) -> Result<OpenCollection<Hash>, Reply> {
     draft.within(CHANNELS_DB, |draft| draft.open(&UNACKED))
 }
 
-fn save(draft: &mut Draft<'_>, unacked: Open<Hash>) -> Result<(), Reply> {
+fn save(draft: &mut Draft<'_>, unacked: OpenCollection<Hash>) -> Result<(), Reply> {
     draft.within(CHANNELS_DB, |draft| draft.save(unacked))
 }
 
@@ -332,7 +332,7 @@ fn settle_pops(draft: &mut Draft<'_>, acked: &[u64], requeued: &[u64]) -> Result
     pops.dedup_by_key(|pop| pop.tag);
     for pop in pops {
         draft.spend(pop.bytes())?;
-        match draft.within(pop.db, |draft| put_back(draft, &pop)) {
+        match draft.within(pop.db, |draft| requeue(draft, &pop)) {
             Ok(()) => settled.push(pop.tag),
             Err(error) if error == WRONG_TYPE => {}
             Err(error) => return Err(error),
@@ -348,25 +348,25 @@ fn settle_pops(draft: &mut Draft<'_>, acked: &[u64], requeued: &[u64]) -> Result
 
 /// Returns a pop's elements to their key. A member that has been added again in the meantime keeps
 /// its new score. If the key has to be recreated, its expiry time is restored.
-fn put_back(draft: &mut Draft<'_>, pop: &UnackedPop<'_>) -> Result<(), Reply> {
+fn requeue(draft: &mut Draft<'_>, pop: &UnackedPop<'_>) -> Result<(), Reply> {
     let key = Bytes::copy_from_slice(pop.key);
     let mut parts = Vec::from_iter(pop.parts());
     let is_new = draft.peek(&key).is_none();
     if pop.origin == Origin::SortedSet {
         let mut set = draft.open::<SortedSet>(&key)?;
         for [member, score] in parts.as_chunks().0 {
-            draft.spend(set.lookup_bytes(member))?;
+            draft.spend(set.lookup_cost(member))?;
             if let (None, Some(score)) = (set.score(member), double::parse(score)) {
                 set.insert(member, score);
             }
         }
-        draft.save_as("zadd", set)?;
+        draft.save_and_notify("zadd", set)?;
     } else {
         let mut list = draft.open::<List>(&key)?;
         let is_left = pop.origin == Origin::Left;
         parts.reverse();
         list.push(if is_left { End::Left } else { End::Right }, &parts);
-        draft.save_as(if is_left { "lpush" } else { "rpush" }, list)?;
+        draft.save_and_notify(if is_left { "lpush" } else { "rpush" }, list)?;
     }
     if is_new && pop.expires_ms != 0 {
         draft.set_expiry(&key, Some(pop.expires_ms.cast_signed()));
@@ -375,7 +375,7 @@ fn put_back(draft: &mut Draft<'_>, pop: &UnackedPop<'_>) -> Result<(), Reply> {
 }
 
 /// Returns the tags of the pops that satisfy `is_wanted`.
-fn tags_of(
+fn tags_where(
     draft: &mut Draft<'_>,
     is_wanted: impl Fn(&UnackedPop<'_>, &mut usize) -> bool,
 ) -> Result<Vec<u64>, Reply> {
@@ -390,8 +390,8 @@ fn tags_of(
 }
 
 /// Forgets the pops of databases that are flushed.
-pub(crate) fn forget(draft: &mut Draft<'_>, databases: &Range<Db>) -> Result<(), Reply> {
-    let tags = tags_of(draft, |pop, _| databases.contains(&pop.db))?;
+pub(crate) fn forget_databases(draft: &mut Draft<'_>, databases: &Range<Db>) -> Result<(), Reply> {
+    let tags = tags_where(draft, |pop, _| databases.contains(&pop.db))?;
     settle_pops(draft, &tags, &[]).map(drop)
 }
 
@@ -400,7 +400,7 @@ pub(crate) fn swap(draft: &mut Draft<'_>, [one, other]: [Db; 2]) -> Result<(), R
     let original = open(draft)?;
     let mut unacked = open(draft)?;
     for pop in UnackedPop::all(&original) {
-        draft.spend(original.lookup_bytes() + pop.bytes())?;
+        draft.spend(original.lookup_cost() + pop.bytes())?;
         if [one, other].contains(&pop.db) {
             let db = if pop.db == one { other } else { one };
             unacked.insert(&pop.tag.to_be_bytes(), &UnackedPop { db, ..pop }.encode());

@@ -4,10 +4,10 @@
 use bytes::Bytes;
 
 use crate::commands::acl::{Password, User, parse_file};
-use crate::commands::draft::{Answer, Draft, Reply};
-use crate::commands::errors::{SYNTAX_ERROR, quoting};
+use crate::commands::draft::{CommandResult, Draft, Reply};
+use crate::commands::errors::{SYNTAX_ERROR, error_quoting};
 use crate::commands::spec::{
-    ADMIN, FULL_RIGHTS, INTERNAL, NO_KEY, NO_SCRIPT, Rule, Spec, Verb, WRAPS, since,
+    ADMIN, CommandFn, FULL_PERMISSIONS, INTERNAL, NO_KEY, NO_SCRIPT, Spec, Verb, WRAPS, since,
 };
 use crate::settings::{ACL_USER, DEFAULT_USER, DELETED_USER, USER};
 use crate::version::ACLS;
@@ -21,17 +21,21 @@ pub const CHANGE_SETTINGS: &str = "settings.change";
 /// The internal command `acl.load TEXT`, which replaces the users with those of an ACL file.
 pub const LOAD_USERS: &str = "acl.load";
 
-const CHANGES: u64 = NO_SCRIPT | FULL_RIGHTS | since(ACLS);
+const CHANGE_FLAGS: u64 = NO_SCRIPT | FULL_PERMISSIONS | since(ACLS);
 
 pub(crate) const COMMANDS: &[Spec] = &[
     Spec::family("acl", ACL).with(since(5)),
-    Spec::write(CHANGE_SETTINGS, -2, NO_KEY, change).with(CHANGES | INTERNAL | WRAPS),
-    Spec::write(LOAD_USERS, 2, NO_KEY, load).with(CHANGES | INTERNAL).by(Verb::Configure),
+    Spec::write(CHANGE_SETTINGS, -2, NO_KEY, change_settings).with(CHANGE_FLAGS | INTERNAL | WRAPS),
+    Spec::write(LOAD_USERS, 2, NO_KEY, load)
+        .with(CHANGE_FLAGS | INTERNAL)
+        .handled_by(Verb::Configure),
 ];
 
 const ACL: &[Spec] = &[
     Spec::connection("acl|cat", -2, NO_KEY, Verb::Node),
-    Spec::write("acl|deluser", -3, NO_KEY, deluser).with(CHANGES | ADMIN).by(Verb::Configure),
+    Spec::write("acl|deluser", -3, NO_KEY, deluser)
+        .with(CHANGE_FLAGS | ADMIN)
+        .handled_by(Verb::Configure),
     Spec::connection("acl|dryrun", -4, NO_KEY, Verb::Node).with(ADMIN),
     Spec::connection("acl|genpass", -2, NO_KEY, Verb::Node),
     Spec::connection("acl|getuser", 3, NO_KEY, Verb::Node).with(ADMIN),
@@ -40,7 +44,9 @@ const ACL: &[Spec] = &[
     Spec::connection("acl|load", 2, NO_KEY, Verb::Configure).with(ADMIN),
     Spec::connection("acl|log", -2, NO_KEY, Verb::Node).with(ADMIN),
     Spec::connection("acl|save", 2, NO_KEY, Verb::Node).with(ADMIN),
-    Spec::write("acl|setuser", -3, NO_KEY, setuser).with(CHANGES | ADMIN).by(Verb::Configure),
+    Spec::write("acl|setuser", -3, NO_KEY, setuser)
+        .with(CHANGE_FLAGS | ADMIN)
+        .handled_by(Verb::Configure),
     Spec::connection("acl|users", 2, NO_KEY, Verb::Node).with(ADMIN),
     Spec::connection("acl|whoami", 2, NO_KEY, Verb::Node),
 ];
@@ -61,17 +67,20 @@ const HASH_BYTES: usize = 400 << 20;
 const RULE_BYTES: usize = 256;
 
 /// Implements [`CHANGE_SETTINGS`].
-fn change(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+fn change_settings(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
     let args = &args[1..];
     let spec = Spec::of(args.iter().map(|arg| &arg[..]));
-    let spec = spec.filter(|it| it.verb == Some(Verb::Configure) && it.takes(args.len()));
-    let Some(spec @ Spec { rule: Rule::Plain(rule), .. }) = spec else { return Err(SYNTAX_ERROR) };
+    let spec =
+        spec.filter(|it| it.verb == Some(Verb::Configure) && it.accepts_arg_count(args.len()));
+    let Some(spec @ Spec { rule: CommandFn::Plain(rule), .. }) = spec else {
+        return Err(SYNTAX_ERROR);
+    };
     let reply = spec.run(*rule, draft, args)?;
     Ok(Reply::Array(vec![Reply::count(draft.settings().version()), reply]))
 }
 
 /// Looks up a user by name, regardless of where it is defined.
-pub(super) fn find(draft: &Draft<'_>, name: &str) -> Option<User> {
+pub(super) fn find_user(draft: &Draft<'_>, name: &str) -> Option<User> {
     let settings = draft.settings();
     if let Some((_, text)) = settings.acl_users(settings.redis_conf()).find(|it| it.0 == name) {
         let mut user = User::from_stored(text)?;
@@ -94,7 +103,10 @@ pub(super) fn find(draft: &Draft<'_>, name: &str) -> Option<User> {
 }
 
 /// Stores the given users, and deletes those that are `None`.
-pub(super) fn store(draft: &mut Draft<'_>, users: Vec<(String, Option<User>)>) -> Answer {
+pub(super) fn store_users(
+    draft: &mut Draft<'_>,
+    users: Vec<(String, Option<User>)>,
+) -> CommandResult {
     let settings = draft.settings();
     let in_files = settings.names_in_files();
     let keeps_login = settings.needs_login() && users.iter().all(|it| it.0 != DEFAULT_USER);
@@ -107,7 +119,7 @@ pub(super) fn store(draft: &mut Draft<'_>, users: Vec<(String, Option<User>)>) -
     let mut entries = Vec::new();
     for (name, user) in users {
         let value = match user {
-            Some(user) => format!("{ACL_USER}{}", user.stored()),
+            Some(user) => format!("{ACL_USER}{}", user.to_stored()),
             None if in_files.contains(&name) => DELETED_USER.to_owned(),
             None => String::new(),
         };
@@ -121,7 +133,7 @@ pub(super) fn store(draft: &mut Draft<'_>, users: Vec<(String, Option<User>)>) -
     if new_bytes > MAX_USERS_BYTES.max(old_bytes)
         && entries.iter().any(|it| it.1.starts_with(ACL_USER))
     {
-        return Err(Reply::fixed_error(
+        return Err(Reply::static_error(
             "STORELIMIT the users would take more than 4 MiB, not executed: delete some",
         ));
     }
@@ -135,12 +147,12 @@ pub(super) fn store(draft: &mut Draft<'_>, users: Vec<(String, Option<User>)>) -
     Ok(Reply::OK)
 }
 
-fn setuser(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+fn setuser(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
     let name =
         User::check_name(&args[2]).map_err(|reason| Reply::error(format!("ERR {reason}")))?;
     let rules = || args[3..].iter().map(|arg| &arg[..]);
     let all_channels = draft.settings().gives_all_channels();
-    let user = find(draft, name).unwrap_or_else(|| {
+    let user = find_user(draft, name).unwrap_or_else(|| {
         let mut new = User::new(all_channels);
         new.created = draft.revision();
         new
@@ -154,28 +166,30 @@ fn setuser(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
     draft.spend(hashes * HASH_BYTES + RULE_BYTES * rules().map(<[u8]>::len).sum::<usize>())?;
     let user = user.with_rules(rules(), all_channels).map_err(|(rule, reason)| match reason {
         Some(reason) => {
-            quoting("ERR Error in ACL SETUSER modifier '", &rule, &format!("': {reason}"))
+            error_quoting("ERR Error in ACL SETUSER modifier '", &rule, &format!("': {reason}"))
         }
-        None => quoting("ERR Unmatched parenthesis in acl selector starting at '", &rule, "'."),
+        None => {
+            error_quoting("ERR Unmatched parenthesis in acl selector starting at '", &rule, "'.")
+        }
     })?;
-    store(draft, vec![(name.to_owned(), Some(user))])
+    store_users(draft, vec![(name.to_owned(), Some(user))])
 }
 
-fn deluser(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+fn deluser(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
     if args[2..].iter().any(|name| name == DEFAULT_USER) {
-        return Err(Reply::fixed_error("ERR The 'default' user cannot be removed"));
+        return Err(Reply::static_error("ERR The 'default' user cannot be removed"));
     }
     let mut known = draft.settings().user_names();
     let names = args[2..].iter().filter(|name| known.remove(&name[..]));
     let users =
         Vec::from_iter(names.flat_map(|it| str::from_utf8(it)).map(|it| (it.to_owned(), None)));
     let count = Reply::count(users.len());
-    store(draft, users).map(|_| count)
+    store_users(draft, users).map(|_| count)
 }
 
 /// Implements `acl.load`. Users created by `store user` are kept. If the file omits `default`, that
 /// user is kept too, whereas Redis would open it to everyone.
-fn load(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+fn load(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
     draft.spend(RULE_BYTES * args[1].len())?;
     let settings = draft.settings();
     let mut new = parse_file(&args[1], settings.gives_all_channels()).map_err(|reason| {
@@ -189,7 +203,8 @@ fn load(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
         .filter(|it| it.is_nopass && has_other_logins && settings.needs_login())
     {
         default.is_nopass = false;
-        default.passwords = find(draft, DEFAULT_USER).map(|it| it.passwords).unwrap_or_default();
+        default.passwords =
+            find_user(draft, DEFAULT_USER).map(|it| it.passwords).unwrap_or_default();
     }
 
     // Users who remain keep their creation revision. Those missing from the file are deleted,
@@ -203,5 +218,5 @@ fn load(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
         }
     }
     users.extend(new.into_iter().map(|(name, user)| (name, Some(user))));
-    store(draft, users)
+    store_users(draft, users)
 }

@@ -23,7 +23,7 @@ const MAX_TAGS: usize = 64 * 1024;
 
 /// Records `tags` as withdrawn. Also forgets old tags, whose sessions have expired or advanced past
 /// their pops.
-pub(super) fn note(draft: &mut Draft<'_>, tags: &[u64]) -> Result<(), Reply> {
+pub(super) fn record(draft: &mut Draft<'_>, tags: &[u64]) -> Result<(), Reply> {
     draft.within(CHANNELS_DB, |draft| {
         let now_ms = draft.now_ms() as f64;
         let mut withdrawn = draft.open::<SortedSet>(&WITHDRAWN)?;

@@ -14,31 +14,31 @@
 //! gets a `TOOOLD` error.
 
 use super::{
-    Answer, Changed, ChangesAnswer, EventsAnswer, KeysAnswer, MessagesAnswer, PollKind,
+    ChangedKey, ChangesReply, EventsReply, KeysReply, MessagesReply, PollKind, PollReply,
     QueueTicket, TooOld,
 };
 use crate::operation::{EventId, Messages};
 use crate::request::watch;
 use crate::transaction::Reply::{self, Array, Boolean, Bulk, Integer};
 
-const MISSED: Reply = Reply::fixed_error("TOOOLD the messages after this place are gone");
+const MISSED: Reply = Reply::static_error("TOOOLD the messages after this place are gone");
 
-impl Answer {
+impl PollReply {
     /// Converts the answer to a reply.
     pub fn into_reply(self) -> Reply {
         match self {
-            Answer::Events(answer) => Array(vec![
+            PollReply::Events(answer) => Array(vec![
                 Bulk(answer.encoded),
-                id_reply(answer.through),
+                encode_id(answer.through),
                 Boolean(answer.is_current),
-                id_reply(answer.at_risk_before),
+                encode_id(answer.at_risk_before),
                 Bulk(answer.cluster),
             ]),
-            Answer::TooOld(TooOld { oldest }) => Reply::error(format!(
+            PollReply::TooOld(TooOld { oldest }) => Reply::error(format!(
                 "TOOOLD {oldest} is the oldest id that a watch can resume after: list the items \
                  again, or raise the setting history-size"
             )),
-            Answer::Keys(answer) => {
+            PollReply::Keys(answer) => {
                 let parts = [
                     Reply::count(answer.ticket.term),
                     Reply::count(answer.ticket.number),
@@ -48,13 +48,13 @@ impl Answer {
                 ];
                 Array(parts.into_iter().chain(answer.knows_pop.then_some(Boolean(true))).collect())
             }
-            Answer::Left => Reply::OK,
-            Answer::Messages(answer) => Array(vec![Bulk(answer.encoded), Bulk(answer.cluster)]),
-            Answer::Missed => MISSED,
-            Answer::Changes(changes) => {
+            PollReply::Left => Reply::OK,
+            PollReply::Messages(answer) => Array(vec![Bulk(answer.encoded), Bulk(answer.cluster)]),
+            PollReply::Missed => MISSED,
+            PollReply::Changes(changes) => {
                 let mut parts =
-                    vec![Bulk(changes.encoded), id_reply(changes.through), Bulk(changes.log)];
-                parts.extend(changes.newest.map(id_reply));
+                    vec![Bulk(changes.encoded), encode_id(changes.through), Bulk(changes.log)];
+                parts.extend(changes.newest.map(encode_id));
                 Array(parts)
             }
         }
@@ -62,31 +62,33 @@ impl Answer {
 
     /// Decodes the reply to a poll of the given kind. Returns `None` if the reply is malformed or
     /// an unrelated error.
-    pub fn of(kind: PollKind, reply: &Reply) -> Option<Answer> {
+    pub fn from_reply(kind: PollKind, reply: &Reply) -> Option<PollReply> {
         match (kind, reply) {
-            (PollKind::Events, Array(_)) => EventsAnswer::of(reply).map(Answer::Events),
-            (PollKind::Events, _) => TooOld::of(reply).map(Answer::TooOld),
-            (PollKind::Keys, Array(parts)) => keys_answer(parts).map(Answer::Keys),
-            (PollKind::Keys, _) => (*reply == Reply::OK).then_some(Answer::Left),
-            (PollKind::Messages, Array(parts)) => messages_answer(parts).map(Answer::Messages),
-            (PollKind::Messages, _) => (*reply == MISSED).then_some(Answer::Missed),
-            (PollKind::Changes, _) => changes_answer(reply).map(Answer::Changes),
+            (PollKind::Events, Array(_)) => EventsReply::from_reply(reply).map(PollReply::Events),
+            (PollKind::Events, _) => TooOld::from_reply(reply).map(PollReply::TooOld),
+            (PollKind::Keys, Array(parts)) => decode_keys_answer(parts).map(PollReply::Keys),
+            (PollKind::Keys, _) => (*reply == Reply::OK).then_some(PollReply::Left),
+            (PollKind::Messages, Array(parts)) => {
+                decode_messages_answer(parts).map(PollReply::Messages)
+            }
+            (PollKind::Messages, _) => (*reply == MISSED).then_some(PollReply::Missed),
+            (PollKind::Changes, _) => decode_changes_answer(reply).map(PollReply::Changes),
         }
     }
 }
 
-impl EventsAnswer {
+impl EventsReply {
     /// Decodes a reply. Returns `None` if it is malformed or an error, such as [`TooOld`].
-    pub fn of(reply: &Reply) -> Option<EventsAnswer> {
+    pub fn from_reply(reply: &Reply) -> Option<EventsReply> {
         let Array(parts) = reply else { return None };
         let [events, through, Boolean(is_current), at_risk, Bulk(cluster), ..] = &parts[..] else {
             return None;
         };
-        Some(EventsAnswer {
-            encoded: watch::events_of(events)?,
-            through: id_of(through)?,
+        Some(EventsReply {
+            encoded: watch::decode_events(events)?,
+            through: decode_id(through)?,
             is_current: *is_current,
-            at_risk_before: id_of(at_risk)?,
+            at_risk_before: decode_id(at_risk)?,
             cluster: cluster.clone(),
         })
     }
@@ -94,21 +96,21 @@ impl EventsAnswer {
 
 impl TooOld {
     /// Decodes a `TOOOLD` error. Returns `None` for any other reply.
-    pub fn of(reply: &Reply) -> Option<TooOld> {
+    pub fn from_reply(reply: &Reply) -> Option<TooOld> {
         let Reply::Error(text) = reply else { return None };
         let oldest = text.strip_prefix(b"TOOOLD ")?.split(|byte| *byte == b' ').next()?;
         Some(TooOld { oldest: EventId::parse(oldest)? })
     }
 }
 
-fn keys_answer(parts: &[Reply]) -> Option<KeysAnswer> {
+fn decode_keys_answer(parts: &[Reply]) -> Option<KeysReply> {
     let [Integer(term), Integer(number), Boolean(is_ready), Boolean(was_empty), Array(ids), ..] =
         parts
     else {
         return None;
     };
     let id = |id: &Reply| if let Bulk(id) = id { Some(id.clone()) } else { None };
-    Some(KeysAnswer {
+    Some(KeysReply {
         ticket: QueueTicket { term: term.cast_unsigned(), number: number.cast_unsigned() },
         is_ready: *is_ready,
         was_empty: *was_empty,
@@ -117,32 +119,32 @@ fn keys_answer(parts: &[Reply]) -> Option<KeysAnswer> {
     })
 }
 
-fn messages_answer(parts: &[Reply]) -> Option<MessagesAnswer> {
+fn decode_messages_answer(parts: &[Reply]) -> Option<MessagesReply> {
     let [Bulk(encoded), Bulk(cluster), ..] = parts else { return None };
-    let answer = MessagesAnswer { encoded: encoded.clone(), cluster: cluster.clone() };
+    let answer = MessagesReply { encoded: encoded.clone(), cluster: cluster.clone() };
     Messages(encoded).are_whole().then_some(answer)
 }
 
-fn changes_answer(reply: &Reply) -> Option<ChangesAnswer> {
+fn decode_changes_answer(reply: &Reply) -> Option<ChangesReply> {
     let Array(parts) = reply else { return None };
     let [Bulk(encoded), through, Bulk(log), ..] = &parts[..] else { return None };
     let mut rest = &encoded[..];
     while !rest.is_empty() {
-        Changed::take(&mut rest)?;
+        ChangedKey::decode(&mut rest)?;
     }
-    Some(ChangesAnswer {
+    Some(ChangesReply {
         encoded: encoded.clone(),
-        through: id_of(through)?,
+        through: decode_id(through)?,
         log: log.clone(),
-        newest: parts.get(3).and_then(id_of),
+        newest: parts.get(3).and_then(decode_id),
     })
 }
 
-fn id_reply(id: EventId) -> Reply {
+fn encode_id(id: EventId) -> Reply {
     Reply::bulk([&id.revision.to_le_bytes()[..], &id.number.to_le_bytes()].concat())
 }
 
-fn id_of(reply: &Reply) -> Option<EventId> {
+fn decode_id(reply: &Reply) -> Option<EventId> {
     let Bulk(bytes) = reply else { return None };
     let (revision, number) = bytes.split_first_chunk()?;
     let number = u32::from_le_bytes(number.try_into().ok()?);

@@ -29,7 +29,7 @@ impl Poll {
         match self {
             Poll::Events(EventsPoll { db, prefixes, after, count, wait, format }) => {
                 out.push(0);
-                put_place(*after, out);
+                put_position(*after, out);
                 let format = match format {
                     EventFormat::V3 => 3,
                     EventFormat::V4 => 4,
@@ -40,24 +40,24 @@ impl Poll {
                 put_number(wait.as_millis() as u64, out);
                 put_list(prefixes, out);
             }
-            Poll::Keys(KeysPoll { ticket, wait, stay, tag, db, words }) => {
+            Poll::Keys(KeysPoll { ticket, wait, hold, tag, db, args }) => {
                 out.extend([1, *db]);
                 let QueueTicket { term, number } = ticket.unwrap_or_default();
-                for field in [term, number, wait.as_millis() as u64, stay.as_millis() as u64, *tag]
+                for field in [term, number, wait.as_millis() as u64, hold.as_millis() as u64, *tag]
                 {
                     put_number(field, out);
                 }
-                put_list(words, out);
+                put_list(args, out);
             }
             Poll::Messages(MessagesPoll { port, after, origin }) => {
                 out.push(2);
-                put_place(*after, out);
+                put_position(*after, out);
                 put_number(u64::from(*origin), out);
                 put_bytes(port, out);
             }
             Poll::Changes(ChangesPoll { after }) => {
                 out.push(3);
-                after.iter().for_each(|after| put_place(*after, out));
+                after.iter().for_each(|after| put_position(*after, out));
             }
         }
     }
@@ -68,7 +68,7 @@ impl Poll {
         let input = &mut &encoded[..];
         let poll = match take_u8(input)? {
             0 => Poll::Events(EventsPoll {
-                after: take_place(input)?,
+                after: take_position(input)?,
                 db: take_u8(input)?,
                 format: match take_u8(input)? {
                     3 => EventFormat::V3,
@@ -77,7 +77,7 @@ impl Poll {
                     _ => return None,
                 },
                 count: take_number(input)?.try_into().ok()?,
-                wait: take_time(input)?,
+                wait: take_duration(input)?,
                 prefixes: take_list(encoded, input)?,
             }),
             1 => Poll::Keys(KeysPoll {
@@ -87,34 +87,34 @@ impl Poll {
                     number: take_number(input)?,
                 })
                 .filter(|ticket| ticket.number != 0),
-                wait: take_time(input)?,
-                stay: take_time(input)?,
+                wait: take_duration(input)?,
+                hold: take_duration(input)?,
                 tag: take_number(input)?,
-                words: take_list(encoded, input)?,
+                args: take_list(encoded, input)?,
             }),
             2 => Poll::Messages(MessagesPoll {
-                after: take_place(input)?,
+                after: take_position(input)?,
                 origin: take_number(input)?.try_into().ok()?,
                 port: encoded.slice_ref(take_bytes(input)?),
             }),
             3 if input.is_empty() => Poll::Changes(ChangesPoll { after: None }),
-            3 => Poll::Changes(ChangesPoll { after: Some(take_place(input)?) }),
+            3 => Poll::Changes(ChangesPoll { after: Some(take_position(input)?) }),
             _ => return None,
         };
         input.is_empty().then_some(poll)
     }
 }
 
-fn put_place(position: EventId, out: &mut Vec<u8>) {
+fn put_position(position: EventId, out: &mut Vec<u8>) {
     put_number(position.revision, out);
     put_number(u64::from(position.number), out);
 }
 
-fn take_place(input: &mut &[u8]) -> Option<EventId> {
+fn take_position(input: &mut &[u8]) -> Option<EventId> {
     Some(EventId { revision: take_number(input)?, number: take_number(input)?.try_into().ok()? })
 }
 
-fn take_time(input: &mut &[u8]) -> Option<Duration> {
+fn take_duration(input: &mut &[u8]) -> Option<Duration> {
     Some(Duration::from_millis(take_number(input)?).min(MAX_POLL_WAIT))
 }
 

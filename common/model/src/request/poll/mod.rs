@@ -13,7 +13,7 @@
 //! A [`Poll`] changes no data and carries the position from which to resume, so it can safely be
 //! lost, repeated or sent to another server. `codec.rs` defines its encoding between nodes,
 //! `released.rs` the encoding used by earlier releases, and `answers.rs` the encoding of its
-//! [`Answer`].
+//! [`PollReply`].
 
 mod answers;
 mod codec;
@@ -26,7 +26,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use collections::packing::{put_bytes, put_number, take_bytes, take_number, take_u8};
 
-use super::waiter::{Blocking, replace_ids};
+use super::waiter::{BlockingCommand, replace_ids};
 use crate::commands::{Demand, Spec};
 use crate::limits::{MAX_POLL_WAIT, MAX_WATCHED_BYTES, MAX_WATCHED_PREFIXES};
 use crate::operation::{Event, EventFormat, EventId, Events, FIRST_HIGH_DB};
@@ -34,7 +34,7 @@ use crate::transaction::Reply;
 use crate::version::{HIGH_DATABASES, TRANSACTIONS};
 
 /// How long the leader holds a client port's poll if there is nothing new.
-const PORT_WAIT: Duration = Duration::from_secs(1);
+const PORT_POLL_WAIT: Duration = Duration::from_secs(1);
 
 /// A long poll.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -56,7 +56,7 @@ impl Poll {
     }
 
     /// Returns the oldest format version whose servers can read this poll.
-    pub fn least_version(&self) -> u32 {
+    pub fn min_version(&self) -> u32 {
         match self {
             Poll::Events(EventsPoll { db: FIRST_HIGH_DB.., .. })
             | Poll::Keys(KeysPoll { db: FIRST_HIGH_DB.., .. }) => HIGH_DATABASES,
@@ -68,7 +68,7 @@ impl Poll {
     pub fn waiter_stage(&self) -> Option<WaiterStage> {
         let Poll::Keys(poll) = self else { return None };
         Some(match poll.ticket {
-            _ if poll.words.is_empty() => WaiterStage::Leaves,
+            _ if poll.args.is_empty() => WaiterStage::Leaves,
             None => WaiterStage::Joins,
             Some(_) => WaiterStage::Waits,
         })
@@ -78,7 +78,7 @@ impl Poll {
     pub fn bytes(&self) -> usize {
         let list = match self {
             Poll::Events(poll) => &poll.prefixes[..],
-            Poll::Keys(poll) => &poll.words[..],
+            Poll::Keys(poll) => &poll.args[..],
             Poll::Messages(poll) => std::slice::from_ref(&poll.port),
             Poll::Changes(_) => &[],
         };
@@ -90,28 +90,28 @@ impl Poll {
         match self {
             Poll::Events(poll) => poll.wait,
             Poll::Keys(poll) => poll.wait,
-            Poll::Messages(_) | Poll::Changes(_) => PORT_WAIT,
+            Poll::Messages(_) | Poll::Changes(_) => PORT_POLL_WAIT,
         }
     }
 }
 
 /// A server's answer to a [`Poll`].
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Answer {
+pub enum PollReply {
     /// The next events of a watch, which may be none.
-    Events(EventsAnswer),
+    Events(EventsReply),
     /// The history no longer contains all the events that the watch needs.
     TooOld(TooOld),
     /// Tells a waiter whether its turn has come.
-    Keys(KeysAnswer),
+    Keys(KeysReply),
     /// The waiter has left its queues.
     Left,
     /// The next Pub/Sub messages, which may be none.
-    Messages(MessagesAnswer),
+    Messages(MessagesReply),
     /// The message ring no longer contains all the messages that the port needs.
     Missed,
     /// The next changed keys, which may be none.
-    Changes(ChangesAnswer),
+    Changes(ChangesReply),
 }
 
 /// The kind of a [`Poll`], which determines how its answer is decoded.
@@ -172,8 +172,8 @@ impl EventsPoll {
 
 /// The answer to an [`EventsPoll`].
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
-pub struct EventsAnswer {
-    /// The encoded events. Use [`EventsAnswer::events`] to iterate over them.
+pub struct EventsReply {
+    /// The encoded events. Use [`EventsReply::events`] to iterate over them.
     pub encoded: Bytes,
     /// The position up to which the answer contains all matching events. The next poll starts here.
     ///
@@ -189,7 +189,7 @@ pub struct EventsAnswer {
     pub cluster: Bytes,
 }
 
-impl EventsAnswer {
+impl EventsReply {
     /// Returns the events in order. Use [`Event::for_prefix`] to get a watcher's view of each.
     pub fn events(&self) -> Events<'_> {
         Events(&self.encoded)
@@ -212,44 +212,44 @@ pub struct KeysPoll {
     pub wait: Duration,
     /// For a first poll, how long the leader may keep holding it after sending a
     /// [receipt](super::waiter).
-    pub stay: Duration,
+    pub hold: Duration,
     /// The delivery tag of the pop that will follow, or 0 if there is none.
     pub tag: u64,
     /// The database of the awaited keys.
     pub db: u8,
     /// The blocking command and its arguments. Empty if the waiter is leaving the queues.
-    pub words: Vec<Bytes>,
+    pub args: Vec<Bytes>,
 }
 
 impl KeysPoll {
     /// Creates a poll that waits up to `time` for the turn of `command`.
-    pub fn waiting(command: &Blocking, ticket: Option<QueueTicket>, time: Duration) -> Self {
+    pub fn waiting(command: &BlockingCommand, ticket: Option<QueueTicket>, time: Duration) -> Self {
         let time = Duration::from_millis(time.min(MAX_POLL_WAIT).as_micros().div_ceil(1000) as u64);
 
         // A first poll gets its receipt at once, and may then be held for `time`. A later poll
         // simply waits for that long.
         let wait = if ticket.is_some() { time } else { Duration::ZERO };
         let db = command.transaction.parts().db;
-        KeysPoll { ticket, wait, stay: time - wait, tag: 0, db, words: command.words.clone() }
+        KeysPoll { ticket, wait, hold: time - wait, tag: 0, db, args: command.args.clone() }
     }
 
     /// Creates a poll that gives up `ticket`.
-    pub fn leaving(command: &Blocking, ticket: QueueTicket) -> Self {
-        KeysPoll { words: Vec::new(), ..KeysPoll::waiting(command, Some(ticket), Duration::ZERO) }
+    pub fn leaving(command: &BlockingCommand, ticket: QueueTicket) -> Self {
+        KeysPoll { args: Vec::new(), ..KeysPoll::waiting(command, Some(ticket), Duration::ZERO) }
     }
 
     /// Converts a first poll into the poll to send if it has to be repeated after `receipt` has
     /// arrived. The new poll carries the ticket and the resolved IDs from the receipt. Returns
     /// `None` if this is not a first poll.
-    pub fn after_receipt(&self, receipt: &KeysAnswer) -> Option<Self> {
+    pub fn after_receipt(&self, receipt: &KeysReply) -> Option<Self> {
         self.ticket.is_none().then(|| {
-            let mut words = self.words.clone();
-            replace_ids(&mut words, &receipt.ids);
+            let mut args = self.args.clone();
+            replace_ids(&mut args, &receipt.ids);
             KeysPoll {
                 ticket: Some(receipt.ticket),
-                wait: self.stay,
-                stay: Duration::ZERO,
-                words,
+                wait: self.hold,
+                hold: Duration::ZERO,
+                args,
                 ..*self
             }
         })
@@ -257,7 +257,7 @@ impl KeysPoll {
 
     /// Returns what the command waits for, or `None` if the waiter is leaving.
     pub fn demand(&self) -> Option<Demand> {
-        Spec::of(self.words.iter().map(|word| &word[..]))?.demand(&self.words)
+        Spec::of(self.args.iter().map(|word| &word[..]))?.demand(&self.args)
     }
 }
 
@@ -286,7 +286,7 @@ pub struct QueueTicket {
 /// The answer to a [`KeysPoll`]. The same type serves as the *receipt*, which is the early reply
 /// that gives a first poll its ticket.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
-pub struct KeysAnswer {
+pub struct KeysReply {
     /// The ticket to use in the waiter's later polls.
     pub ticket: QueueTicket,
     /// Whether the waiter should run its command now.
@@ -316,7 +316,7 @@ pub struct MessagesPoll {
 
 /// The answer to a [`MessagesPoll`].
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct MessagesAnswer {
+pub struct MessagesReply {
     /// The next [`Messages`](crate::operation::Messages).
     pub encoded: Bytes,
     /// The cluster's ID. Positions in different clusters are not comparable.
@@ -340,8 +340,8 @@ pub struct ChangesPoll {
 
 /// The answer to a [`ChangesPoll`].
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct ChangesAnswer {
-    /// The next [`Changed`] keys.
+pub struct ChangesReply {
+    /// The next [`ChangedKey`] keys.
     pub encoded: Bytes,
     /// The position at which the next poll starts.
     pub through: EventId,
@@ -353,7 +353,7 @@ pub struct ChangesAnswer {
 
 /// A key that has changed, in any database.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Changed<'a> {
+pub struct ChangedKey<'a> {
     /// The index of the log entry that changed the key.
     pub index: u64,
     /// The changed key or prefix.
@@ -362,11 +362,11 @@ pub struct Changed<'a> {
     pub is_prefix: bool,
 }
 
-impl<'a> Changed<'a> {
+impl<'a> ChangedKey<'a> {
     /// Creates a change that covers all keys. It represents a flush, or changes up to entry `index`
     /// that are no longer known.
     pub fn everything(index: u64) -> Self {
-        Changed { index, key: b"", is_prefix: true }
+        ChangedKey { index, key: b"", is_prefix: true }
     }
 
     /// Appends the encoded change to `out`.
@@ -377,9 +377,9 @@ impl<'a> Changed<'a> {
     }
 
     /// Decodes a change from the front of `encoded`.
-    pub fn take(encoded: &mut &'a [u8]) -> Option<Self> {
+    pub fn decode(encoded: &mut &'a [u8]) -> Option<Self> {
         let index = take_number(encoded)?;
         let is_prefix = take_u8(encoded)? != 0;
-        Some(Changed { index, key: take_bytes(encoded)?, is_prefix })
+        Some(ChangedKey { index, key: take_bytes(encoded)?, is_prefix })
     }
 }

@@ -28,16 +28,16 @@ use crate::limits::{MAX_POLL_WAIT, MAX_WATCHED_PREFIXES};
 use crate::operation::{EventFormat, EventId};
 use crate::request::waiter::{self};
 use crate::transaction::Reply::{self};
-use crate::transaction::{ReplyForm, Transaction, Words};
+use crate::transaction::{Args, ReplyEncoding, Transaction};
 
-use crate::request::watch::{ListItems, MALFORMED, narrow, transaction};
+use crate::request::watch::{ListItems, MALFORMED, narrow_prefix, transaction};
 
 const EVENTS: &str = "changes.poll";
 const KEYS: &str = "waiters.poll";
 const MESSAGES: &str = "channels.poll";
 const CHANGES: &str = "changes.keys";
 
-const MALFORMED_WAITER: Reply = Reply::fixed_error("ERR the poll of a waiter is malformed");
+const MALFORMED_WAITER: Reply = Reply::static_error("ERR the poll of a waiter is malformed");
 
 /// The spelling of the command name that requests a listing without values.
 const WITHOUT_VALUES: &[u8] = b"CHANGES.list";
@@ -46,18 +46,21 @@ impl Poll {
     /// Decodes the poll that a transaction represents, restricted to the client's scope. Returns
     /// `None` for an ordinary transaction.
     #[inline]
-    pub fn of(transaction: &Transaction) -> Option<Result<Poll, Reply>> {
-        if !transaction.is_standalone() || transaction.form != ReplyForm::Packed {
+    pub fn from_transaction(transaction: &Transaction) -> Option<Result<Poll, Reply>> {
+        if !transaction.is_standalone() || transaction.form != ReplyEncoding::Packed {
             return None;
         }
-        if let Some(words) = transaction.single(EVENTS) {
+        if let Some(words) = transaction.single_command(EVENTS) {
             Some(EventsPoll::parse(transaction, words).map(Poll::Events))
-        } else if let Some(words) = transaction.single(KEYS) {
+        } else if let Some(words) = transaction.single_command(KEYS) {
             Some(KeysPoll::parse(transaction, words).map(Poll::Keys))
-        } else if let Some(words) = transaction.single(MESSAGES) {
+        } else if let Some(words) = transaction.single_command(MESSAGES) {
             Some(Ok(Poll::Messages(MessagesPoll::parse(transaction, words)?)))
         } else {
-            Some(Ok(Poll::Changes(ChangesPoll::parse(transaction, transaction.single(CHANGES)?)?)))
+            Some(Ok(Poll::Changes(ChangesPoll::parse(
+                transaction,
+                transaction.single_command(CHANGES)?,
+            )?)))
         }
     }
 
@@ -74,7 +77,7 @@ impl Poll {
                 // release's.
                 let command =
                     transaction(0, &[MESSAGES.as_bytes(), port, after.to_string().as_bytes()])?;
-                Transaction::of_origin(
+                Transaction::with_origin(
                     *origin,
                     command.body().clone(),
                     command.form,
@@ -110,15 +113,16 @@ impl EventsPoll {
         transaction(self.db, &words)
     }
 
-    fn parse(transaction: &Transaction, words: Words<'_>) -> Result<Self, Reply> {
+    fn parse(transaction: &Transaction, words: Args<'_>) -> Result<Self, Reply> {
         let format = format_of(words);
         let mut words = words.skip(1);
         let after = words.next().and_then(EventId::parse).ok_or(MALFORMED)?;
         let mut number = || u32::try_from(integer(words.next()?)?).ok();
         let (count, wait_ms) = number().zip(number()).ok_or(MALFORMED)?;
 
-        let prefixes =
-            words.take(MAX_WATCHED_PREFIXES + 1).map(|prefix| narrow(prefix, &transaction.scope));
+        let prefixes = words
+            .take(MAX_WATCHED_PREFIXES + 1)
+            .map(|prefix| narrow_prefix(prefix, &transaction.scope));
         let prefixes = prefixes.collect::<Result<Vec<Bytes>, _>>()?;
 
         let wait = Duration::from_millis(wait_ms.into()).min(MAX_POLL_WAIT);
@@ -132,17 +136,17 @@ impl KeysPoll {
         // A first poll has no ticket. It sends ticket number 0, and its hold time in place of the
         // term.
         let QueueTicket { term, number } =
-            self.ticket.unwrap_or(QueueTicket { term: self.stay.as_millis() as u64, number: 0 });
+            self.ticket.unwrap_or(QueueTicket { term: self.hold.as_millis() as u64, number: 0 });
         let numbers = [term, number, self.wait.as_millis() as u64].map(|number| number.to_string());
         let mut words = vec![KEYS.as_bytes()];
         words.extend(numbers.iter().map(String::as_bytes));
-        words.extend(self.words.iter().map(|word| &word[..]));
+        words.extend(self.args.iter().map(|word| &word[..]));
         let mut poll = transaction(self.db, &words)?;
         poll.delivery_tag = self.tag;
         Ok(poll)
     }
 
-    fn parse(transaction: &Transaction, mut words: Words<'_>) -> Result<Self, Reply> {
+    fn parse(transaction: &Transaction, mut words: Args<'_>) -> Result<Self, Reply> {
         words.next();
         let mut next = || u64::try_from(integer(words.next()?)?).ok();
         let [Some(term), Some(number), Some(wait_ms)] = [next(), next(), next()] else {
@@ -152,10 +156,10 @@ impl KeysPoll {
         Ok(KeysPoll {
             ticket: (number != 0).then_some(QueueTicket { term, number }),
             wait: time(wait_ms),
-            stay: time(if number == 0 { term } else { 0 }),
+            hold: time(if number == 0 { term } else { 0 }),
             tag: transaction.delivery_tag,
             db: transaction.parts().db,
-            words: match words.len() {
+            args: match words.len() {
                 0 => Vec::new(),
                 _ => waiter::parse(transaction, words).ok_or(MALFORMED_WAITER)??.0,
             },
@@ -165,7 +169,7 @@ impl KeysPoll {
 
 impl MessagesPoll {
     /// Returns `None` if the poll is invalid, in which case the command table supplies the error.
-    fn parse(transaction: &Transaction, mut words: Words<'_>) -> Option<Self> {
+    fn parse(transaction: &Transaction, mut words: Args<'_>) -> Option<Self> {
         let port = transaction.body().slice_ref(words.nth(1)?);
         let after = EventId::parse(words.next()?)?;
         // Check the scope here, because a port of an earlier release lets any user send this
@@ -180,7 +184,7 @@ impl MessagesPoll {
 
 impl ChangesPoll {
     /// Returns `None` if the poll is invalid, as [`MessagesPoll::parse`] does.
-    fn parse(transaction: &Transaction, mut words: Words<'_>) -> Option<Self> {
+    fn parse(transaction: &Transaction, mut words: Args<'_>) -> Option<Self> {
         let after = words.nth(1).map_or(Some(None), |word| EventId::parse(word).map(Some))?;
         transaction.scope.prefix.is_empty().then_some(ChangesPoll { after })
     }
@@ -189,8 +193,8 @@ impl ChangesPoll {
 impl ListItems {
     /// Decodes the listing that a transaction requests, restricted to the client's scope. Returns
     /// `None` for any other transaction.
-    pub fn of(transaction: &Transaction) -> Option<Result<ListItems, Reply>> {
-        let words = transaction.standalone("changes.list")?;
+    pub fn from_transaction(transaction: &Transaction) -> Option<Result<ListItems, Reply>> {
+        let words = transaction.standalone_command("changes.list")?;
         let skips_values = { words }.next() == Some(WITHOUT_VALUES);
         // Without values, pages are identical in formats 4 and 5.
         let format = if skips_values { EventFormat::V5 } else { format_of(words) };
@@ -198,7 +202,7 @@ impl ListItems {
         let prefix = words.next();
         let after = words.next().map(Bytes::copy_from_slice);
         let prefix = prefix.filter(|_| words.next().is_none()).ok_or(MALFORMED);
-        let prefix = prefix.and_then(|prefix| narrow(prefix, &transaction.scope));
+        let prefix = prefix.and_then(|prefix| narrow_prefix(prefix, &transaction.scope));
         Some(prefix.map(|prefix| ListItems {
             db: transaction.parts().db,
             prefix,
@@ -227,7 +231,7 @@ impl ListItems {
 }
 
 /// Returns the watcher's event format, as indicated by the capitalization of the command name.
-fn format_of(mut words: Words<'_>) -> EventFormat {
+fn format_of(mut words: Args<'_>) -> EventFormat {
     match words.next() {
         Some([b'c', ..]) => EventFormat::V3,
         Some([b'C', b'h', ..]) => EventFormat::V5,

@@ -2,9 +2,9 @@ use super::*;
 use crate::commands::NO_PERMISSION;
 use crate::limits::{MAX_POLL_WAIT, MAX_PREFIX_BYTES, MAX_WATCHED_PREFIXES};
 use crate::operation::EventKind;
-use crate::request::waiter::Blocking;
+use crate::request::waiter::BlockingCommand;
 use crate::request::watch::{ListItems, MALFORMED, Page, transaction};
-use crate::transaction::{Reply, ReplyForm, Transaction};
+use crate::transaction::{Reply, ReplyEncoding, Transaction};
 
 fn poll(prefixes: &[&'static str]) -> EventsPoll {
     EventsPoll {
@@ -18,7 +18,7 @@ fn poll(prefixes: &[&'static str]) -> EventsPoll {
 }
 
 fn parse(transaction: &Transaction) -> Option<Result<EventsPoll, Reply>> {
-    Some(Poll::of(transaction)?.map(|poll| match poll {
+    Some(Poll::from_transaction(transaction)?.map(|poll| match poll {
         Poll::Events(poll) => poll,
         other => panic!("{other:?}"),
     }))
@@ -30,9 +30,9 @@ fn polls_round_trip_in_binary_and_command_form() {
 
     use WaiterStage::{Joins, Leaves, Waits};
     let body = transaction(0, &[b"brpop", b"jobs", b"0"]).unwrap().body().clone();
-    let pop = Transaction::new(body, ReplyForm::Resp2, 100).unwrap();
-    assert_eq!(Poll::of(&pop), None);
-    let pop = Blocking::of(&pop).unwrap().unwrap();
+    let pop = Transaction::new(body, ReplyEncoding::Resp2, 100).unwrap();
+    assert_eq!(Poll::from_transaction(&pop), None);
+    let pop = BlockingCommand::from_transaction(&pop).unwrap().unwrap();
     let ticket = QueueTicket { term: 2, number: 7 };
     let waiting = |ticket| {
         Poll::Keys(KeysPoll {
@@ -64,48 +64,52 @@ fn polls_round_trip_in_binary_and_command_form() {
         let mut encoded = Vec::new();
         poll.encode(&mut encoded);
         assert_eq!(Poll::decode(&encoded.into()).as_ref(), Some(&poll));
-        assert_eq!(Poll::of(&sent), Some(Ok(poll)));
+        assert_eq!(Poll::from_transaction(&sent), Some(Ok(poll)));
     }
 }
 
 #[test]
 fn answers_match_released_reply_format() {
     use Reply::{Array, Boolean, Integer};
-    let check = |kind, answer: Answer, reply: Reply| {
-        assert_eq!(Answer::of(kind, &reply).as_ref(), Some(&answer));
+    let check = |kind, answer: PollReply, reply: Reply| {
+        assert_eq!(PollReply::from_reply(kind, &reply).as_ref(), Some(&answer));
         assert_eq!(answer.into_reply(), reply);
-        assert_eq!(Answer::of(kind, &NO_PERMISSION), None);
+        assert_eq!(PollReply::from_reply(kind, &NO_PERMISSION), None);
     };
     let bulk = |text: &'static str| Reply::Bulk(text.into());
     let through = EventId { revision: 9, number: 1 };
-    let events = EventsAnswer { through, cluster: "c".into(), ..EventsAnswer::default() };
+    let events = EventsReply { through, cluster: "c".into(), ..EventsReply::default() };
     let id = bulk("\x09\0\0\0\0\0\0\0\x01\0\0\0");
     let parts = vec![bulk(""), id, Boolean(false), Reply::bulk(vec![0; 12]), bulk("c")];
-    check(PollKind::Events, Answer::Events(events), Array(parts));
+    check(PollKind::Events, PollReply::Events(events), Array(parts));
     let text = "TOOOLD 9-1 is the oldest id that a watch can resume after: list the items again, or \
                 raise the setting history-size";
-    check(PollKind::Events, Answer::TooOld(TooOld { oldest: through }), Reply::fixed_error(text));
+    check(
+        PollKind::Events,
+        PollReply::TooOld(TooOld { oldest: through }),
+        Reply::static_error(text),
+    );
 
     let ticket = QueueTicket { term: 2, number: 7 };
     let keys =
-        KeysAnswer { ticket, is_ready: true, ids: vec!["5-0".into()], ..KeysAnswer::default() };
+        KeysReply { ticket, is_ready: true, ids: vec!["5-0".into()], ..KeysReply::default() };
     let parts = [Integer(2), Integer(7), Boolean(true), Boolean(false), Array(vec![bulk("5-0")])];
-    let known = Answer::Keys(KeysAnswer { knows_pop: true, ..keys.clone() });
+    let known = PollReply::Keys(KeysReply { knows_pop: true, ..keys.clone() });
     check(PollKind::Keys, known, Array([&parts[..], &[Boolean(true)]].concat()));
-    check(PollKind::Keys, Answer::Keys(keys), Array(parts.into()));
-    check(PollKind::Keys, Answer::Left, Reply::OK);
+    check(PollKind::Keys, PollReply::Keys(keys), Array(parts.into()));
+    check(PollKind::Keys, PollReply::Left, Reply::OK);
 
-    let messages = MessagesAnswer { encoded: Bytes::new(), cluster: "c".into() };
-    check(PollKind::Messages, Answer::Messages(messages), Array(vec![bulk(""), bulk("c")]));
+    let messages = MessagesReply { encoded: Bytes::new(), cluster: "c".into() };
+    check(PollKind::Messages, PollReply::Messages(messages), Array(vec![bulk(""), bulk("c")]));
     let text = "TOOOLD the messages after this place are gone";
-    check(PollKind::Messages, Answer::Missed, Reply::fixed_error(text));
+    check(PollKind::Messages, PollReply::Missed, Reply::static_error(text));
 }
 
 #[test]
 fn watch_requests_and_answers_round_trip() {
     for poll in [poll(&[]), poll(&["", "a/"])] {
         let transaction = poll.transaction().unwrap();
-        assert_eq!(ListItems::of(&transaction), None);
+        assert_eq!(ListItems::from_transaction(&transaction), None);
         assert_eq!(parse(&transaction), Some(Ok(poll)));
     }
     for after in [None, Some(Bytes::new()), Some("a/b".into())] {
@@ -116,21 +120,21 @@ fn watch_requests_and_answers_round_trip() {
             skips_values: true,
             ..ListItems::default()
         };
-        assert_eq!(ListItems::of(&list.transaction().unwrap()), Some(Ok(list)));
+        assert_eq!(ListItems::from_transaction(&list.transaction().unwrap()), Some(Ok(list)));
     }
     let mut encoded = Vec::new();
     Event::new(EventKind::Delete, 3, b"a/b").encode(&mut encoded);
     let encoded = Bytes::from(encoded);
     let through = EventId { revision: 9, number: 1 };
-    let polled = EventsAnswer { encoded, through, is_current: true, ..EventsAnswer::default() };
+    let polled = EventsReply { encoded, through, is_current: true, ..EventsReply::default() };
     assert_eq!(
-        EventsAnswer::of(&Answer::Events(polled.clone()).into_reply()).as_ref(),
+        EventsReply::from_reply(&PollReply::Events(polled.clone()).into_reply()).as_ref(),
         Some(&polled)
     );
     let page = Page { encoded: polled.encoded.clone(), revision: 9, has_more: true };
-    assert_eq!(Page::of(&page.clone().into_reply()), Some(page));
-    let cut = EventsAnswer { encoded: polled.encoded.slice(..42), ..polled };
-    assert_eq!(EventsAnswer::of(&Answer::Events(cut).into_reply()), None);
+    assert_eq!(Page::from_reply(&page.clone().into_reply()), Some(page));
+    let cut = EventsReply { encoded: polled.encoded.slice(..42), ..polled };
+    assert_eq!(EventsReply::from_reply(&PollReply::Events(cut).into_reply()), None);
 }
 
 #[test]

@@ -13,7 +13,7 @@ use super::syntax::Syntax::{
 };
 
 // The manual's descriptions for directives that take effect.
-const SAME: &str = "as in Redis";
+const AS_IN_REDIS: &str = "as in Redis";
 const FILES: &str = "affects how the store loads and saves [Redis's files](redis-files.md)";
 const ACLS: &str = "see [ACLs](acls.md#files)";
 const CLIENTS: &str = "see [limits for clients](client-memory.md)";
@@ -21,7 +21,7 @@ const TLS: &str = "as in Redis, with `tls-port`";
 
 /// The reason why durability directives have no effect.
 pub const DURABLE: &str = "a store with files syncs every write";
-const FORM: &str = "the store chooses the form of Redis's files";
+const FILE_FORMAT: &str = "the store chooses the form of Redis's files";
 const RAFT: &str = "servers replicate by Raft";
 const LOGGING: &str = "STORE_LOG and --log-slow choose what is logged";
 const BUFFERS: &str = "--client-buffers and --max-item-size limit clients";
@@ -33,7 +33,7 @@ pub static ALL: &[Directive] = &[
         .scope(Cluster)
         .lenient(),
     used("aclfile", Path, "", ACLS),
-    used("acllog-max-len", Between(0, i64::MAX), "128", SAME).scope(Port).lenient(),
+    used("acllog-max-len", Between(0, i64::MAX), "128", AS_IN_REDIS).scope(Port).lenient(),
     used("aof-load-truncated", YesNo, "yes", FILES).scope(Cluster).lenient(),
     used("appenddirname", FileName, "appendonlydir", FILES).lenient(),
     used("appendfilename", FileName, "appendonly.aof", FILES).lenient(),
@@ -81,7 +81,7 @@ pub static ALL: &[Directive] = &[
          directory created by `store up` or `store restore`",
     ),
     used("hide-user-data-from-log", YesNo, "no", "slow requests are not logged"),
-    used("include", Path, "", SAME).scope(File),
+    used("include", Path, "", AS_IN_REDIS).scope(File),
     used(
         "logfile",
         Path,
@@ -89,13 +89,15 @@ pub static ALL: &[Directive] = &[
         "the log also goes to standard error. A file that cannot be written causes a warning",
     )
     .lenient(),
-    used("maxclients", Between(1, u32::MAX as i64), "10000", SAME)
+    used("maxclients", Between(1, u32::MAX as i64), "10000", AS_IN_REDIS)
         .scope(Port)
         .option("max-connections"),
-    used("maxmemory", Bytes, "0", SAME).scope(Cluster).option("memory-limit"),
+    used("maxmemory", Bytes, "0", AS_IN_REDIS).scope(Cluster).option("memory-limit"),
     used("maxmemory-clients", BytesOrPercent, "0", CLIENTS).scope(Port).lenient(),
-    used("maxmemory-policy", Text, "noeviction", SAME).scope(Cluster),
-    used("notify-keyspace-events", Text, "", SAME).scope(Cluster).option("notify-keyspace-events"),
+    used("maxmemory-policy", Text, "noeviction", AS_IN_REDIS).scope(Cluster),
+    used("notify-keyspace-events", Text, "", AS_IN_REDIS)
+        .scope(Cluster)
+        .option("notify-keyspace-events"),
     used("pidfile", Path, "", "a file that cannot be written causes a warning").lenient(),
     used(
         "port",
@@ -117,14 +119,14 @@ pub static ALL: &[Directive] = &[
     used("rename-command", List, "", ACLS).scope(File),
     used("requirepass", Password, "", "the password of the user `default`").scope(Cluster),
     used("save", Numbers(2), "", FILES).scope(Cluster).lenient(),
-    used("slowlog-log-slower-than", Between(i64::MIN, i64::MAX), "10000", SAME)
+    used("slowlog-log-slower-than", Between(i64::MIN, i64::MAX), "10000", AS_IN_REDIS)
         .scope(Port)
         .lenient(),
     used("slowlog-max-len", Between(0, i64::MAX), "128", "up to 16,384 entries")
         .scope(Port)
         .lenient(),
     used("supervised", OneOf("no auto systemd upstart"), "no", "see `daemonize`").lenient(),
-    used("timeout", Seconds, "0", SAME).scope(Port).option("idle-timeout"),
+    used("timeout", Seconds, "0", AS_IN_REDIS).scope(Port).option("idle-timeout"),
     used("tls-auth-clients", Text, "yes", TLS),
     used("tls-ca-cert-file", Path, "", TLS),
     used("tls-cert-file", Path, "", TLS),
@@ -137,9 +139,9 @@ pub static ALL: &[Directive] = &[
          password, `port` must be set explicitly; with `--ip`, `--listen` or `--join`, give \
          `--plain-port`. The Sentinel port requires TLS, and reports the `tls-port`",
     ),
-    used("unixsocket", Path, "", SAME).option("unix-socket"),
-    used("unixsocketgroup", Text, "", SAME).option("unix-group"),
-    used("unixsocketperm", Text, "0", SAME).option("unix-mask"),
+    used("unixsocket", Path, "", AS_IN_REDIS).option("unix-socket"),
+    used("unixsocketgroup", Text, "", AS_IN_REDIS).option("unix-group"),
+    used("unixsocketperm", Text, "0", AS_IN_REDIS).option("unix-mask"),
     used("user", List, "", ACLS).scope(File),
     refused("bind-source-addr", "", &["", "0"], "set the nodes' source address with --ip"),
     refused(
@@ -185,7 +187,7 @@ pub static ALL: &[Directive] = &[
     ignored("aof-rewrite-cpulist", Text, "", DURABLE).alias("aof_rewrite_cpulist"),
     ignored("aof-rewrite-incremental-fsync", YesNo, "yes", DURABLE),
     ignored("aof-timestamp-enabled", YesNo, "no", DURABLE),
-    ignored("aof-use-rdb-preamble", YesNo, "yes", FORM),
+    ignored("aof-use-rdb-preamble", YesNo, "yes", FILE_FORMAT),
     ignored("appendfsync", OneOf("always everysec no"), "always", DURABLE),
     ignored("auto-aof-rewrite-min-size", Number, "67108864", DURABLE),
     ignored("auto-aof-rewrite-percentage", Number, "100", DURABLE),
@@ -193,7 +195,7 @@ pub static ALL: &[Directive] = &[
     ignored("rdb-del-sync-files", YesNo, "no", DURABLE),
     ignored("rdb-save-incremental-fsync", YesNo, "yes", DURABLE),
     ignored("rdb-version-check", Text, "strict", DURABLE),
-    ignored("rdbcompression", YesNo, "yes", FORM),
+    ignored("rdbcompression", YesNo, "yes", FILE_FORMAT),
     ignored(
         "shutdown-on-sigint",
         ListOf("default save nosave now force safe failover"),

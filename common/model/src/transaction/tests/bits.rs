@@ -15,7 +15,8 @@ fn setbit_rejects_large_offset_before_allocating() {
          bitfield a get i8 #2305843009213693952 -> ERR bit offset is not...
          bitfield a get u32 0 get i64 4294967295; getbit a 4294967295 -> [[1, 0], 0]",
     );
-    let done = store.run(&store.transaction(Shape::Single, &[&["setbit", "a", "4294967295", "1"]]));
+    let done =
+        store.run(&store.transaction(ReplyShape::Single, &[&["setbit", "a", "4294967295", "1"]]));
     assert!(done.reply.is_error() && done.work_bytes < 1024);
 }
 
@@ -23,7 +24,7 @@ fn setbit_rejects_large_offset_before_allocating() {
 fn setbit_logs_only_the_changed_region() {
     let mut store = Store::new();
     store.play("setbit a 7999999 1; pexpire a 500 -> [0, 1]");
-    let setbit = store.transaction(Shape::Single, &[&["setbit", "a", "4000000", "1"]]);
+    let setbit = store.transaction(ReplyShape::Single, &[&["setbit", "a", "4000000", "1"]]);
     assert!(store.run(&setbit).effects(None, &[]).changes.len() < 200);
     assert!(!store.run(&setbit).has_effects());
     store.play("bitcount a; bitpos a 1; bitpos a 1 4000001 -1 bit -> [2, 4000000, 7999999]");
@@ -70,7 +71,7 @@ fn pfadd_edits_dense_sketch_by_chunk_and_invalidates_cached_count() {
     store.reply(&[&b"set"[..], b"h", &[&b"HYLL\0\0\0\0\x07"[..], &[0; 12295]].concat()]);
     store.play("pfadd h; pfcount h -> [0, 7]");
     for element in ["a", "b"] {
-        let done = store.run(&store.transaction(Shape::Single, &[&["pfadd", "h", element]]));
+        let done = store.run(&store.transaction(ReplyShape::Single, &[&["pfadd", "h", element]]));
         assert!((1..400).contains(&done.effects(None, &[]).changes.len()));
     }
     store.play("pfadd h a b; pfcount h; strlen h -> [0, 2, 12304]");
@@ -81,7 +82,7 @@ fn pfcount_trusts_a_cached_count_and_writes_none() {
     let mut store = Store::new();
     store.reply(&[&b"set"[..], b"h", b"HYLL\x01\0\0\0\x07\0\0\0\0\0\0\0\x7f\xff"]);
     store.play("pfcount h; pfcount h h; pfadd h a; pfcount h -> [7, 0, 1, 1]");
-    assert!(!store.transaction(Shape::Single, &[&["pfcount", "h"]]).needs().entry);
+    assert!(!store.transaction(ReplyShape::Single, &[&["pfcount", "h"]]).needs().entry);
 }
 
 #[test]
@@ -97,7 +98,7 @@ fn commands_that_fail_on_corrupt_hyperloglog_have_no_effect() {
         for words in [&["pfadd", "h", "x", "y", "z"][..], &["pfcount", "h"], &["pfmerge", "h"]] {
             let mut store = Store::new();
             store.reply(&[&b"set"[..], b"h", &damaged]);
-            let done = store.run(&store.transaction(Shape::Single, &[words]));
+            let done = store.run(&store.transaction(ReplyShape::Single, &[words]));
             assert!(!(done.reply.is_error() && done.has_effects()));
             errors += usize::from(done.reply.is_error());
         }
@@ -147,7 +148,7 @@ fn lcs_agrees_with_the_textbook() {
 fn long_lcs_exceeds_turn_budget_and_huge_lcs_is_rejected() {
     let mut store = Store::new();
     store.play("setrange a 9999 x; setrange b 19999 x -> [10000, 20000]");
-    let long = store.transaction(Shape::Single, &[&["lcs", "a", "a"]]);
+    let long = store.transaction(ReplyShape::Single, &[&["lcs", "a", "a"]]);
     assert!(long.run(&store, &mut Lines, Budget::TURN).is_unfinished);
     store.play("lcs a b len -> ERR Insufficient memory, transient memory for LCS...");
 }

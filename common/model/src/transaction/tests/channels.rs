@@ -31,7 +31,7 @@ fn a_late_registration_or_drop_changes_nothing() {
 #[test]
 fn rolled_back_transaction_publishes_nothing() {
     let mut store = Store::new();
-    for (shape, has_effects) in [(Shape::Exec, true), (Shape::Branch, false)] {
+    for (shape, has_effects) in [(ReplyShape::Exec, true), (ReplyShape::Branch, false)] {
         let transaction =
             store.transaction(shape, &[&["publish", "a", "x"], &["incrby", "a", "x"]]);
         assert_eq!(store.run(&transaction).has_effects(), has_effects);
@@ -48,7 +48,7 @@ fn counting_many_patterns_takes_little_work() {
     for (words, count) in
         [(["info", "stats"], "pubsub_patterns:2000"), (["pubsub", "numpat"], "2000")]
     {
-        let done = store.run(&store.transaction(Shape::Single, &[&words]));
+        let done = store.run(&store.transaction(ReplyShape::Single, &[&words]));
         assert!(show(&done.reply).contains(count) && done.work_bytes < 100_000, "{done:?}");
     }
 }

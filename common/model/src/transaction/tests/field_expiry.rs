@@ -1,12 +1,12 @@
 //! Tests for hash fields that expire as time advances.
 
 use collections::Collection;
-use collections::types::{Hash, Type};
+use collections::types::{CollectionType, Hash};
 
 use super::*;
-use crate::transaction::{Condition, Test};
+use crate::transaction::{Condition, Predicate};
 
-fn stored<'s>(store: &'s Store, key: &str) -> &'s Stored {
+fn stored<'s>(store: &'s Store, key: &str) -> &'s StoredItem {
     &store.items[&(0, key.as_bytes().to_vec())]
 }
 
@@ -50,7 +50,8 @@ fn a_hash_expires_with_its_last_field_and_keeps_its_own_expiry() {
 fn watch_notices_a_field_that_has_expired() {
     let mut store = Store::new();
     store.play("hset h a 1 b 2; hpexpire h 10 fields 1 a -> [2, [1]]");
-    let watch = Condition { db: 0, key: b"h", test: Test::Unchanged { since: 77, existed: true } };
+    let watch =
+        Condition { db: 0, key: b"h", test: Predicate::Unchanged { since: 77, existed: true } };
     assert!(watch.holds(&store));
     store.now_ms += 11;
     assert!(!watch.holds(&store));
@@ -66,11 +67,11 @@ fn prune_removes_expired_fields_within_turn_budget() {
     );
     store.reply(&[begin("hpexpire h 10 fields 2000"), fields().collect()].concat());
     store.now_ms += 11;
-    let hlen = store.run(&store.transaction(Shape::Single, &[&["hlen", "h"]]));
+    let hlen = store.run(&store.transaction(ReplyShape::Single, &[&["hlen", "h"]]));
     assert!(hlen.reply == Reply::Integer(1) && hlen.work_bytes < 16 * 1024);
-    let hkeys = store.transaction(Shape::Single, &[&["hkeys", "h"]]);
+    let hkeys = store.transaction(ReplyShape::Single, &[&["hkeys", "h"]]);
     assert!(hkeys.run(&store, &mut Lines, Budget::TURN).is_unfinished);
-    let prune = store.transaction(Shape::Single, &[&["hash.prune", "h"]]);
+    let prune = store.transaction(ReplyShape::Single, &[&["hash.prune", "h"]]);
     let mut steps = 0;
     while stored(&store, "h").field_deadlines().is_some() {
         assert!(store.run(&prune).work_bytes <= Budget::TURN.work_bytes);
@@ -131,7 +132,7 @@ fn field_expiry_matches_reference_model() {
 fn packed_hash_omits_field_deadlines() {
     let mut store = Store::new();
     store.play("hset h field value; hexpire h 10 fields 1 field -> [1, [1]]");
-    let hash = Hash::of(Collection::of_item(b"", stored(&store, "h").tree.as_deref()));
+    let hash = Hash::of(Collection::from_item(b"", stored(&store, "h").tree.as_deref()));
     assert_eq!(hash.to_packed(), b"\x05field\x05value");
     assert!((11..=12).contains(&hash.packed_bytes()));
 }

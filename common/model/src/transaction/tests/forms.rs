@@ -9,7 +9,7 @@ use crate::transaction::OwnedFlushes;
 use crate::transaction::*;
 
 fn transaction(body: Bytes) -> Result<Transaction, TransactionError> {
-    Transaction::new(body, ReplyForm::Packed, DEFAULT_MAX_VALUE_BYTES)
+    Transaction::new(body, ReplyEncoding::Packed, DEFAULT_MAX_VALUE_BYTES)
 }
 
 fn bytes() -> impl Strategy<Value = Vec<u8>> {
@@ -68,18 +68,18 @@ proptest! {
 
     #[test]
     fn bodies_round_trip(key in bytes(), since: u64, words in prop::collection::vec(bytes(), 1..4)) {
-        let unchanged = Test::Unchanged { since, existed: since % 2 == 0 };
-        let tests = [Test::Exists, Test::Missing, Test::Token(since), Test::Value(&key), unchanged];
+        let unchanged = Predicate::Unchanged { since, existed: since % 2 == 0 };
+        let tests = [Predicate::Exists, Predicate::Missing, Predicate::Token(since), Predicate::Value(&key), unchanged];
         let conditions = tests.map(|test| Condition { db: 15, key: &key, test });
         let mut builder = Builder::default();
         conditions.into_iter().for_each(|condition| builder.when(condition));
         builder.then(&words);
         builder.otherwise(&["get", "k"]);
-        let read = transaction(builder.body(Shape::Branch, 3)).unwrap();
+        let read = transaction(builder.body(ReplyShape::Branch, 3)).unwrap();
         let Parts { shape, db, mut then, otherwise, .. } = read.parts();
         prop_assert!(read.parts().conditions().eq(conditions));
         prop_assert!(then.next().unwrap().eq(&words));
-        prop_assert_eq!((shape, db, then.count(), otherwise.count()), (Shape::Branch, 3, 0, 1));
+        prop_assert_eq!((shape, db, then.count(), otherwise.count()), (ReplyShape::Branch, 3, 0, 1));
     }
 
     #[test]
@@ -94,10 +94,13 @@ fn a_transaction_over_a_limit_is_refused() {
     let many = |commands, words: &[&[u8]]| {
         let mut builder = Builder::default();
         (0..commands).for_each(|_| builder.then(words));
-        transaction(builder.body(Shape::Exec, 0)).is_ok()
+        transaction(builder.body(ReplyShape::Exec, 0)).is_ok()
     };
     assert!(many(MAX_COMMANDS, &[b"ping"]) && !many(MAX_COMMANDS + 1, &[b"ping"]));
-    assert!(many(MAX_WORDS / 20, &[&b"del"[..]; 20]) && !many(MAX_WORDS / 20, &[&b"del"[..]; 21]));
+    assert!(
+        many(MAX_TRANSACTION_ARGS / 20, &[&b"del"[..]; 20])
+            && !many(MAX_TRANSACTION_ARGS / 20, &[&b"del"[..]; 21])
+    );
     let set: [&[u8]; 3] = [b"set", b"k", &vec![0; DEFAULT_MAX_VALUE_BYTES]];
     assert!(many(64, &set) && !many(65, &set));
 }

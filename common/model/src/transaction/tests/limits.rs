@@ -54,12 +54,12 @@ fn store_specific_limit_cancels_entire_transaction() {
         let eval = ["eval", &script, "0"];
         let words: Vec<_> = refused.split(' ').collect();
         for transaction in [
-            store.transaction(Shape::Single, &[&eval]),
-            store.transaction(Shape::Exec, &[&["incr", "n"], &words[..], &["incr", "m"]]),
-            store.transaction(Shape::Exec, &[&["incr", "n"], &eval[..]]),
+            store.transaction(ReplyShape::Single, &[&eval]),
+            store.transaction(ReplyShape::Exec, &[&["incr", "n"], &words[..], &["incr", "m"]]),
+            store.transaction(ReplyShape::Exec, &[&["incr", "n"], &eval[..]]),
         ] {
             let done = store.run(&transaction);
-            assert!(done.reply.is_limit() && !done.has_effects(), "{refused:.40}: {done:?}");
+            assert!(done.reply.is_limit_error() && !done.has_effects(), "{refused:.40}: {done:?}");
         }
     }
 }
@@ -167,7 +167,7 @@ fn a_scope_limits_keys_and_writes() {
         let found = [("my/", false), ("", true)].map(|(prefix, is_read_only)| {
             store.scope = Scope { prefix: prefix.into(), is_read_only, rules: None };
             store
-                .transaction(Shape::Single, &[&line.split(' ').collect::<Vec<_>>()])
+                .transaction(ReplyShape::Single, &[&line.split(' ').collect::<Vec<_>>()])
                 .check(&store.scope)
                 .is_ok()
         });

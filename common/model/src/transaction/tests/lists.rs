@@ -97,7 +97,7 @@ fn editing_long_list_needs_little_work_and_small_entry() {
         "ltrim l 20000 20009",
     ] {
         let words: Vec<_> = line.split(' ').collect();
-        let done = store.run(&store.transaction(Shape::Single, &[&words]));
+        let done = store.run(&store.transaction(ReplyShape::Single, &[&words]));
         assert!((1..200).contains(&done.effects(None, &[]).changes.len()), "{line}");
         assert!(done.work_bytes < 20_000, "{line}");
     }

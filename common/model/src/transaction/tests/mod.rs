@@ -25,13 +25,13 @@ use std::cell::Cell;
 use std::collections::BTreeMap;
 
 use collections::types::Chunks;
-use collections::{Remains, Tree};
+use collections::{DetachedNodes, Tree};
 
 use crate::limits::DEFAULT_MAX_VALUE_BYTES;
 use crate::operation::{Db, ItemType, Stamp};
 use crate::transaction::{
-    Aborted, Base, Budget, Builder, Call, Done, Edit, Facts, Interpreter, Reply, ReplyForm, Scope,
-    Script, Shape, Size, Source, Stored, Swap, Transaction,
+    Aborted, Base, Budget, Builder, CommandCallback, Edit, Interpreter, Reply, ReplyEncoding,
+    ReplyShape, RunOutput, Scope, Script, ServerInfo, Size, Source, StoredItem, Swap, Transaction,
 };
 
 const NOW_MS: u64 = 1_800_000_000_000;
@@ -47,12 +47,12 @@ const BUDGET: Budget = Budget {
 /// An in-memory keystore, together with the scope and limits of the client that uses it.
 #[derive(Clone)]
 struct Store {
-    items: BTreeMap<(Db, Vec<u8>), Stored>,
+    items: BTreeMap<(Db, Vec<u8>), StoredItem>,
     now_ms: u64,
     version: u32,
     random: Cell<u64>,
     cas_counter: u64,
-    facts: Facts,
+    facts: ServerInfo,
     /// The number of times that the items have been accessed.
     reads: Cell<usize>,
     scope: Scope,
@@ -67,22 +67,23 @@ impl Store {
             version: crate::version::NEWEST,
             random: Cell::new(1),
             cas_counter: 0,
-            facts: Facts::default(),
+            facts: ServerInfo::default(),
             reads: Cell::new(0),
             scope: Scope::default(),
             max_value_bytes: DEFAULT_MAX_VALUE_BYTES,
         }
     }
 
-    fn transaction<W: AsRef<[u8]>>(&self, shape: Shape, commands: &[&[W]]) -> Transaction {
+    fn transaction<W: AsRef<[u8]>>(&self, shape: ReplyShape, commands: &[&[W]]) -> Transaction {
         let mut builder = Builder::default();
         commands.iter().for_each(|words| builder.then(words));
         let body = builder.body(shape, 0);
-        let transaction = Transaction::new(body, ReplyForm::Packed, self.max_value_bytes).unwrap();
+        let transaction =
+            Transaction::new(body, ReplyEncoding::Packed, self.max_value_bytes).unwrap();
         Transaction { scope: self.scope.clone(), ..transaction }
     }
 
-    fn run(&mut self, transaction: &Transaction) -> Done {
+    fn run(&mut self, transaction: &Transaction) -> RunOutput {
         let done = transaction.run(self, &mut Lines, BUDGET);
         let effects = done.effects(None, &[]);
         let last_token = self.cas_counter;
@@ -103,16 +104,18 @@ impl Store {
                     self.items = items.map(|((db, key), item)| ((new(db), key), item)).collect();
                     continue;
                 }
-                Edit::Deadline(deadline_ms) => Stored { deadline_ms, ..old.unwrap() },
+                Edit::Deadline(deadline_ms) => StoredItem { deadline_ms, ..old.unwrap() },
                 Edit::Splice(spliced) => {
                     let mut tree = match spliced.base {
                         Base::Empty => Tree::default(),
                         Base::Own => tree_of(&old.unwrap()),
                         Base::Held(number) => held[number].clone(),
                     };
-                    spliced.splices.for_each(|splice| tree.apply(splice, &mut Remains::default()));
+                    spliced
+                        .splices
+                        .for_each(|splice| tree.apply(splice, &mut DetachedNodes::default()));
                     assert!(!spliced.is_last || tree.totals().bytes == spliced.tree_bytes);
-                    Stored {
+                    StoredItem {
                         item_type: spliced.item_type,
                         value: tree.totals().encode().to_vec().into(),
                         tree: Some(Box::new(tree)),
@@ -122,7 +125,7 @@ impl Store {
                         revision: 0,
                     }
                 }
-                Edit::Put(put) => Stored {
+                Edit::Put(put) => StoredItem {
                     tree: None,
                     item_type: put.item_type,
                     value: put.value(&old.map(|old| old.value).unwrap_or_default()).into(),
@@ -139,7 +142,7 @@ impl Store {
     }
 
     fn reply(&mut self, words: &[impl AsRef<[u8]>]) -> Reply {
-        self.run(&self.transaction(Shape::Single, &[words])).reply
+        self.run(&self.transaction(ReplyShape::Single, &[words])).reply
     }
 
     /// Runs one command, or several commands separated by `; ` as a `MULTI`, and returns the
@@ -147,7 +150,7 @@ impl Store {
     fn ask(&mut self, line: &str) -> String {
         let commands: Vec<Vec<_>> = line.split("; ").map(|it| it.split(' ').collect()).collect();
         let commands: Vec<_> = commands.iter().map(Vec::as_slice).collect();
-        let shape = if commands.len() == 1 { Shape::Single } else { Shape::Exec };
+        let shape = if commands.len() == 1 { ReplyShape::Single } else { ReplyShape::Exec };
         show(&self.run(&self.transaction(shape, &commands)).reply)
     }
 
@@ -165,21 +168,21 @@ impl Store {
         }
     }
 
-    fn live(&self, db: Db) -> impl Iterator<Item = (&[u8], &Stored)> {
+    fn live(&self, db: Db) -> impl Iterator<Item = (&[u8], &StoredItem)> {
         self.reads.update(|reads| reads + 1);
         let items = self.items.range((db, Vec::new())..(db + 1, Vec::new()));
         items.map(|((_, key), item)| (&key[..], item)).filter(|(_, item)| self.is_live(item))
     }
 
-    fn is_live(&self, item: &Stored) -> bool {
+    fn is_live(&self, item: &StoredItem) -> bool {
         item.deadline_ms == 0 || item.deadline_ms > self.now_ms
     }
 }
 
 /// Returns the tree that an item provides as the base for splices.
-fn tree_of(item: &Stored) -> Tree {
+fn tree_of(item: &StoredItem) -> Tree {
     assert!(item.tree.is_some() || item.item_type == ItemType::String);
-    item.tree.as_deref().cloned().unwrap_or_else(|| Chunks::tree_of(&item.value))
+    item.tree.as_deref().cloned().unwrap_or_else(|| Chunks::build_tree(&item.value))
 }
 
 impl Source for Store {
@@ -200,7 +203,7 @@ impl Source for Store {
         self.random.get() ^ self.random.get() >> 32
     }
 
-    fn get(&self, db: Db, key: &[u8]) -> Option<Stored> {
+    fn get(&self, db: Db, key: &[u8]) -> Option<StoredItem> {
         self.reads.update(|reads| reads + 1);
         self.items.get(&(db, key.to_vec())).filter(|item| self.is_live(item)).cloned()
     }
@@ -224,7 +227,7 @@ impl Source for Store {
         (if examined == 500 { cursor + 500 } else { 0 }, examined)
     }
 
-    fn start_of(&self, cursor: u64) -> u64 {
+    fn scan_start(&self, cursor: u64) -> u64 {
         cursor
     }
 
@@ -234,7 +237,7 @@ impl Source for Store {
         u64::MAX
     }
 
-    fn facts(&self) -> Facts {
+    fn facts(&self) -> ServerInfo {
         self.facts.clone()
     }
 }
@@ -245,10 +248,14 @@ struct Lines;
 
 impl Interpreter for Lines {
     fn compile(&mut self, _: &str, source: &[u8]) -> Result<(), Reply> {
-        if source == b"invalid" { Err(Reply::fixed_error("ERR does not compile")) } else { Ok(()) }
+        if source == b"invalid" { Err(Reply::static_error("ERR does not compile")) } else { Ok(()) }
     }
 
-    fn run(&mut self, script: Script<'_>, call: &mut Call<'_>) -> Result<Reply, Aborted> {
+    fn run(
+        &mut self,
+        script: Script<'_>,
+        call: &mut CommandCallback<'_>,
+    ) -> Result<Reply, Aborted> {
         let lines = str::from_utf8(script.source).unwrap().lines();
         let replies =
             lines.filter(|line| !line.is_empty() && !line.starts_with("--")).map(|line| {

@@ -19,7 +19,7 @@ fn with_trees() -> Store {
 fn logged(store: &mut Store, line: &str) -> (usize, usize) {
     let commands: Vec<Vec<_>> = line.split("; ").map(|it| it.split(' ').collect()).collect();
     let commands: Vec<_> = commands.iter().map(Vec::as_slice).collect();
-    let done = store.run(&store.transaction(Shape::Exec, &commands));
+    let done = store.run(&store.transaction(ReplyShape::Exec, &commands));
     let effects = done.effects(None, &[]);
     (effects.iter().filter(|it| it.edit == Edit::Hold).count(), effects.changes.len())
 }
@@ -86,7 +86,7 @@ fn a_swap_of_large_databases_logs_none_of_their_items() {
     store.reply(&["set", "c", &"x".repeat(1 << 20)]);
     let item = store.get(0, b"c").unwrap();
     store.items.extend((0..1280).map(|n| ((1, n.to_string().into_bytes()), item.clone())));
-    let done = store.run(&store.transaction(Shape::Single, &[&["swapdb", "0", "1"]]));
+    let done = store.run(&store.transaction(ReplyShape::Single, &[&["swapdb", "0", "1"]]));
     let swap = b"\x07\x11\0\x10\x01\0\x02\x03\x04\x05\x06\x07\x08\t\n\x0b\x0c\r\x0e\x0f";
     assert_eq!(done.effects(None, &[]).changes, swap);
     store.play("dbsize; select 1; hlen a -> [1280, OK, 700]");

@@ -143,18 +143,18 @@ fn every_command_behaves_as_its_spec_declares() {
     let mut rng = TestRng::from_seed(RngAlgorithm::XorShift, &[35; 16]);
     let mut never_succeeded = BTreeSet::new();
     for spec in Spec::with_internal().flat_map(|spec| spec.subcommands().chain([spec])) {
-        let is_of_connection = |spec: &Spec| spec.verb.is_some() && !spec.is_for_scripts();
+        let is_of_connection = |spec: &Spec| spec.verb.is_some() && !spec.is_allowed_in_scripts();
         if !is_of_connection(spec) && !spec.subcommands().any(is_of_connection) {
             never_succeeded.insert(spec.name);
         }
         for _ in 0..600 {
             let mut store = filled.clone();
             let words = varied_words(spec, long_key, &mut rng);
-            let mut transaction = store.transaction(Shape::Single, &[&words]);
+            let mut transaction = store.transaction(ReplyShape::Single, &[&words]);
             let needs = transaction.needs();
             // Force a log entry, because otherwise changes made by a supposedly read-only command
             // would go unnoticed.
-            transaction.log();
+            transaction.force_log_entry();
             store.reads.set(0);
             let done = store.run(&transaction);
             let effects = done.effects(None, &[]);
@@ -206,6 +206,6 @@ fn every_command_is_found_by_its_name() {
 fn plain_writes_are_blind() {
     for line in ["set a b", "set a b EX 5", "setex a 5 b", "mset a b c d"] {
         let words: Vec<_> = line.split(' ').collect();
-        assert!(!Store::new().transaction(Shape::Single, &[&words]).needs().state, "{line}");
+        assert!(!Store::new().transaction(ReplyShape::Single, &[&words]).needs().state, "{line}");
     }
 }

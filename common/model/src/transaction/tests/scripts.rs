@@ -96,7 +96,7 @@ fn scripts_can_call_only_permitted_commands() {
 fn select_in_script_does_not_affect_later_commands() {
     let mut store = Store::new();
     let commands: [&[&str]; 2] = [&["eval", "select 2\nset a 1", "0"], &["get", "a"]];
-    let reply = store.run(&store.transaction(Shape::Exec, &commands)).reply;
+    let reply = store.run(&store.transaction(ReplyShape::Exec, &commands)).reply;
     assert_eq!(show(&reply), "[[OK, OK], nil]");
     store.play("select 2; get a -> [OK, 1]");
 }

@@ -139,7 +139,7 @@ fn large_set_commands_need_little_work_and_small_effects() {
         "srandmember large 3",
     ] {
         let words: Vec<_> = line.split(' ').collect();
-        let done = store.run(&store.transaction(Shape::Single, &[&words]));
+        let done = store.run(&store.transaction(ReplyShape::Single, &[&words]));
         assert!(!done.reply.is_error() && done.work_bytes < 20_000, "{line}");
         assert!(done.effects(None, &[]).changes.len() < 200, "{line}");
     }

@@ -42,7 +42,7 @@ fn a_page_without_sorting_takes_little_work() {
     let elements: Vec<_> = (0..20_000).map(|number| number.to_string()).collect();
     store.ask(&format!("rpush l {}", elements.join(" ")));
     let words = ["sort_ro", "l", "by", "nosort", "desc", "limit", "10000", "2"];
-    let done = store.run(&store.transaction(Shape::Single, &[&words]));
+    let done = store.run(&store.transaction(ReplyShape::Single, &[&words]));
     assert_eq!(show(&done.reply), "[9999, 9998]");
     assert!(done.work_bytes < 2000);
 }

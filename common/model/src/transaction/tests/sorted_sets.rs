@@ -64,7 +64,7 @@ fn large_sorted_set_commands_need_little_work_and_small_effects() {
         "zremrangebyscore large -inf inf",
     ] {
         let words: Vec<_> = line.split(' ').collect();
-        let done = store.run(&store.transaction(Shape::Single, &[&words]));
+        let done = store.run(&store.transaction(ReplyShape::Single, &[&words]));
         assert!(!done.reply.is_error() && done.work_bytes < 60_000, "{line}");
         assert!(done.effects(None, &[]).changes.len() < 200, "{line}");
     }
@@ -82,7 +82,7 @@ fn expensive_sorted_set_commands_stop_at_turn_budget() {
         "georadius large 0 0 20000 km count 1",
     ] {
         let words: Vec<_> = line.split(' ').collect();
-        let transaction = store.transaction(Shape::Single, &[&words]);
+        let transaction = store.transaction(ReplyShape::Single, &[&words]);
         let done = transaction.run(&store, &mut Lines, Budget::TURN);
         assert!(done.reply.is_error(), "{line}");
         assert!(done.work_bytes < Budget::TURN.work_bytes + 10_000, "{line}");

@@ -12,7 +12,7 @@ fn filled(count: usize, value: &str) -> Store {
 }
 
 fn single(store: &Store, line: &str) -> Transaction {
-    store.transaction(Shape::Single, &[&line.split(' ').collect::<Vec<_>>()])
+    store.transaction(ReplyShape::Single, &[&line.split(' ').collect::<Vec<_>>()])
 }
 
 #[test]

@@ -5,7 +5,7 @@ use proptest::prelude::*;
 
 use super::*;
 use crate::limits::MAX_STRING_BYTES;
-use crate::transaction::{Condition, Test};
+use crate::transaction::{Condition, Predicate};
 use crate::version::COLLECTIONS;
 
 /// Command templates. `K` and `O` stand for the two keys, `AT` and `TO` for byte offsets, and `BIT`
@@ -58,7 +58,7 @@ fn command() -> impl Strategy<Value = String> {
 
 fn exec(store: &Store, line: &str) -> Transaction {
     let commands: Vec<Vec<_>> = line.split("; ").map(|it| it.split(' ').collect()).collect();
-    store.transaction(Shape::Exec, &Vec::from_iter(commands.iter().map(Vec::as_slice)))
+    store.transaction(ReplyShape::Exec, &Vec::from_iter(commands.iter().map(Vec::as_slice)))
 }
 
 fn with_large_values() -> Store {
@@ -121,9 +121,9 @@ fn setting_string_above_item_size_logs_small_changes() {
     let mut store = with_large_values();
     let value = "0123456".repeat(300_000);
     let done = store.run(&exec(&store, &format!("set s {value} ex 100")));
-    assert!(done.effects(None, &[]).sized().all(|(_, bytes)| bytes < 33_000));
+    assert!(done.effects(None, &[]).iter_with_sizes().all(|(_, bytes)| bytes < 33_000));
     assert!(store.ask("get s; ttl s") == format!("[{value}, 100]"));
-    let has = |value| Condition { db: 0, key: b"s", test: Test::Value(value) }.holds(&store);
+    let has = |value| Condition { db: 0, key: b"s", test: Predicate::Value(value) }.holds(&store);
     let other = value.replacen('6', "7", 1);
     assert!(has(value.as_bytes()) && !has(other.as_bytes()));
 }

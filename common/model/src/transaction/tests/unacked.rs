@@ -8,7 +8,8 @@ use crate::request::settlements::Settlements;
 impl Store {
     fn pop(&mut self, tag: u64, line: &str) -> String {
         let words: Vec<_> = line.split(' ').collect();
-        let pop = Transaction { delivery_tag: tag, ..self.transaction(Shape::Single, &[&words]) };
+        let pop =
+            Transaction { delivery_tag: tag, ..self.transaction(ReplyShape::Single, &[&words]) };
         show(&self.run(&pop).reply)
     }
 

@@ -4,18 +4,18 @@
 //! from the input. The upper-case constants are reply lines.
 
 use bytes::Buf as _;
-use model::request::{List, ListForm, Request};
+use model::request::{List, ListFormat, Request};
 
 use super::block::Line;
-use super::rest::Rest;
+use super::rest::LineParser;
 use crate::memcached::list;
 use crate::memcached::texts::{
     BAD_CLASS, BAD_FORMAT, BAD_LINE, BAD_SLAB, END, ERROR, MEMORY_FIXED, MEMORY_TOO_SMALL,
     NO_REASSIGNMENT, NO_WATCH, OK,
 };
-use crate::memcached::words::{Arguments, Words, signed, unsigned};
+use crate::memcached::words::{Arguments, Tokens, parse_signed, unsigned};
 
-impl Rest<'_> {
+impl LineParser<'_> {
     /// `verbosity <level> [noreply]`
     pub(super) fn verbosity(&mut self) -> Request {
         let arguments: Arguments<1> = self.arguments();
@@ -23,38 +23,41 @@ impl Rest<'_> {
             return self.refuse(ERROR, false);
         }
         let noreply = arguments.noreply;
-        let Some(level) = unsigned(&self.line()[arguments.word(0)]) else {
+        let Some(level) = unsigned(&self.line()[arguments.arg(0)]) else {
             return self.refuse(BAD_FORMAT, noreply);
         };
-        self.done(Request::Verbosity { level: Some(level.try_into().unwrap_or(u8::MAX)), noreply })
+        self.consume_line(Request::Verbosity {
+            level: Some(level.try_into().unwrap_or(u8::MAX)),
+            noreply,
+        })
     }
 
     /// `stats [what]`
     pub(super) fn stats(&mut self) -> Request {
         let arguments: Arguments<3> = self.arguments();
-        if &self.line()[arguments.word(0)] == b"cachedump" {
+        if &self.line()[arguments.arg(0)] == b"cachedump" {
             return self.cachedump(&arguments);
         }
-        let mut what = self.at..self.at;
-        let mut words = Words::new(self.line(), self.at);
+        let mut what = self.args_start..self.args_start;
+        let mut words = Tokens::new(self.line(), self.args_start);
         if let Some(first) = words.next() {
             what = first.start..words.last().unwrap_or(first).end;
         }
-        Request::Stats { what: self.keep(what) }
+        Request::Stats { what: self.take_range(what) }
     }
 
     /// `stats cachedump <class> <count>`. All items are in class 1.
     fn cachedump(&mut self, arguments: &Arguments<3>) -> Request {
-        let number = |index| unsigned(&self.line()[arguments.word(index)]);
+        let number = |index| unsigned(&self.line()[arguments.arg(index)]);
         let reply = match (arguments.count, number(1), number(2)) {
             (..3, ..) => BAD_LINE,
             (_, None, _) | (_, _, None) => BAD_FORMAT,
             (_, Some(64..), _) => BAD_SLAB,
             (_, Some(1), Some(count)) => {
                 let count = u32::try_from(count).ok().filter(|count| *count > 0);
-                let all = list::all(ListForm::Cachedump);
+                let all = list::all(ListFormat::Cachedump);
                 let list = List { count: count.unwrap_or(all.count), ..all };
-                return self.done(Request::List(list));
+                return self.consume_line(Request::List(list));
             }
             _ => END,
         };
@@ -65,34 +68,34 @@ impl Rest<'_> {
     pub(super) fn config(&mut self) -> Request {
         let arguments: Arguments<2> = self.arguments();
         let line = self.line();
-        let words = (&line[arguments.word(0)], &line[arguments.word(1)]);
+        let words = (&line[arguments.arg(0)], &line[arguments.arg(1)]);
         if arguments.count != 2 || words != (b"get", b"cluster") {
             return self.refuse(ERROR, false);
         }
-        self.done(Request::Discover { elasticache: true })
+        self.consume_line(Request::Discover { elasticache: true })
     }
 
     /// `get-servers`
     pub(super) fn get_servers(&mut self) -> Request {
-        if Words::new(self.line(), self.at).next().is_some() {
+        if Tokens::new(self.line(), self.args_start).next().is_some() {
             return self.refuse(ERROR, false);
         }
-        self.done(Request::Discover { elasticache: false })
+        self.consume_line(Request::Discover { elasticache: false })
     }
 
     /// Parses `lru_crawler metadump|mgdump all|hash`, or a command that tunes the crawler.
     pub(super) fn lru_crawler(&mut self) -> Request {
         let arguments: Arguments<2> = self.arguments();
         let line = self.line();
-        let form = match &line[arguments.word(0)] {
-            b"metadump" => Some(ListForm::Metadump),
-            b"mgdump" => Some(ListForm::Mgdump),
+        let form = match &line[arguments.arg(0)] {
+            b"metadump" => Some(ListFormat::Metadump),
+            b"mgdump" => Some(ListFormat::Mgdump),
             _ => None,
         };
-        let is_all = matches!(&line[arguments.word(1)], b"all" | b"hash");
+        let is_all = matches!(&line[arguments.arg(1)], b"all" | b"hash");
         match form {
             Some(form) if is_all && arguments.count == 2 => {
-                self.done(Request::List(list::all(form)))
+                self.consume_line(Request::List(list::all(form)))
             }
             _ => self.tuning(b"lru_crawler"),
         }
@@ -101,9 +104,9 @@ impl Rest<'_> {
     /// `shutdown [graceful]`
     pub(super) fn shutdown(&mut self) -> Line {
         let arguments: Arguments<1> = self.arguments();
-        let is_graceful = &self.line()[arguments.word(0)] == b"graceful";
+        let is_graceful = &self.line()[arguments.arg(0)] == b"graceful";
         self.input.advance(self.line_bytes);
-        Line::Shutdown { understood: arguments.count == usize::from(is_graceful) }
+        Line::Shutdown { is_valid: arguments.count == usize::from(is_graceful) }
     }
 
     /// Parses commands that tune memcached's memory and threads. They have no effect on this store,
@@ -111,7 +114,7 @@ impl Rest<'_> {
     pub(super) fn tuning(&mut self, command: &[u8]) -> Request {
         let arguments: Arguments<5> = self.arguments();
         let line = self.line();
-        let word = |index: usize| &line[arguments.word(index)];
+        let word = |index: usize| &line[arguments.arg(index)];
         let count = arguments.count - usize::from(arguments.noreply);
         let is_number = |index| unsigned(word(index)).is_some();
         let numbered = |index, reply| if is_number(index) { reply } else { BAD_FORMAT };
@@ -126,7 +129,7 @@ impl Rest<'_> {
             (b"lru_crawler", b"metadump" | b"mgdump", 2) => BAD_CLASS,
             (b"lru", b"tune", 5..) if (1..3).all(is_number) => OK,
             (b"lru", b"mode", 2..) if matches!(word(1), b"flat" | b"segmented") => OK,
-            (b"lru", b"temp_ttl", 2..) if signed(word(1)).is_some() => OK,
+            (b"lru", b"temp_ttl", 2..) if parse_signed(word(1)).is_some() => OK,
             (b"slabs", b"reassign", 3) => NO_REASSIGNMENT,
             (b"slabs", b"automove", 3..) if word(1) == b"ratio" => OK,
             (b"slabs", b"automove", 2..) => numbered(1, OK),
@@ -134,6 +137,6 @@ impl Rest<'_> {
             _ => ERROR,
         };
         let silent = arguments.noreply && reply != ERROR;
-        self.done(Request::answered(reply, silent))
+        self.consume_line(Request::answered(reply, silent))
     }
 }

@@ -8,27 +8,27 @@ use std::ops::{Range, RangeInclusive};
 
 use bytes::{Buf, Bytes, BytesMut};
 use model::operation::{Operation, Store, StoreVerb};
-use model::request::{Confirm, Request};
+use model::request::{AckFormat, Request};
 
 use super::meta_flags::MetaSet;
-use super::rest::keep;
+use super::rest::narrow;
 use super::transaction::TransactionLine;
 use crate::memcached::texts::{BAD_CHUNK, BAD_LOGIN_END};
 
 /// The range of valid value lengths.
-pub(super) const LENGTHS: RangeInclusive<i64> = 0..=i32::MAX as i64 - 2;
+pub(super) const VALID_LENGTHS: RangeInclusive<i64> = 0..=i32::MAX as i64 - 2;
 
 /// The parsed line of a storage command. Offsets are relative to the start of the line.
 #[derive(Debug)]
 pub(super) struct Header {
-    pub(super) command: Announced,
+    pub(super) command: BlockCommand,
     pub(super) line_bytes: usize,
     pub(super) value_bytes: usize,
 }
 
 /// The kind of command that a data block belongs to.
 #[derive(Debug)]
-pub(super) enum Announced {
+pub(super) enum BlockCommand {
     Store { verb: StoreVerb, key: Range<usize>, flags: u32, exptime: i64, noreply: bool },
     Meta(MetaSet),
     Transaction(TransactionLine),
@@ -49,29 +49,29 @@ impl Header {
             // As in memcached, exactly these bytes are skipped, and the rest is parsed as the next
             // command.
             input.advance(end);
-            let silent = matches!(self.command, Announced::Store { noreply: true, .. });
-            let is_login = matches!(self.command, Announced::Login);
+            let silent = matches!(self.command, BlockCommand::Store { noreply: true, .. });
+            let is_login = matches!(self.command, BlockCommand::Login);
             return Request::answered(if is_login { BAD_LOGIN_END } else { BAD_CHUNK }, silent);
         }
         let whole = input.split_to(end).freeze();
         match &self.command {
-            Announced::Store { verb, key, flags, exptime, noreply } => {
+            BlockCommand::Store { verb, key, flags, exptime, noreply } => {
                 let verb = *verb;
                 let flags = *flags;
                 let exptime = *exptime;
                 let key = whole.slice(key.clone());
-                let value = keep(whole, value);
+                let value = narrow(whole, value);
                 let operation = Operation::Store(Store { verb, key, flags, exptime, value });
-                Request::Write { operation, confirm: Confirm::unless(*noreply) }
+                Request::Write { operation, confirm: AckFormat::from_noreply(*noreply) }
             }
-            Announced::Meta(set) => set.take(whole, value),
-            Announced::Transaction(line) => line.take(keep(whole, value)),
-            Announced::Login => {
+            BlockCommand::Meta(set) => set.take(whole, value),
+            BlockCommand::Transaction(line) => line.take(narrow(whole, value)),
+            BlockCommand::Login => {
                 let verb = StoreVerb::Set;
                 let key = Bytes::new();
-                let value = keep(whole, value);
+                let value = narrow(whole, value);
                 let operation = Operation::Store(Store { verb, key, flags: 0, exptime: 0, value });
-                Request::Write { operation, confirm: Confirm::Outcome }
+                Request::Write { operation, confirm: AckFormat::Outcome }
             }
         }
     }
@@ -82,7 +82,7 @@ pub(super) enum Line {
     /// A complete request.
     Request(Request),
     /// See [`Parsed::Shutdown`](crate::Parsed::Shutdown).
-    Shutdown { understood: bool },
+    Shutdown { is_valid: bool },
     /// The line announces a data block. The line stays in the input until the block is complete.
     Block(Header),
     /// The line is refused, and its data block must be skipped.

@@ -5,14 +5,14 @@
 //! safe (see [`ids`]).
 
 use bytes::{Buf, Bytes, BytesMut};
-use model::limits::{MAX_LOGIN_BYTES, Sizes};
+use model::limits::{MAX_LOGIN_BYTES, SizeLimits};
 use model::operation::{
     Arithmetic, Delete, Delta, Fetch, Flush, OpenSession, Operation, StoreVerb, Touch, pack_key,
 };
-use model::request::{Confirm, Form, Keys, Request, WriteIds};
+use model::request::{AckFormat, ItemFormat, Keys, Request, WriteIds};
 
-use super::block::{Announced, Header, LENGTHS, Line};
-use super::rest::{Rest, too_large};
+use super::block::{BlockCommand, Header, Line, VALID_LENGTHS};
+use super::rest::{LineParser, too_large_request};
 use super::transaction::{self, TransactionLine};
 use crate::memcached::ids;
 use crate::memcached::refusals::TOO_LARGE;
@@ -20,7 +20,9 @@ use crate::memcached::texts::{
     BAD_DELTA, BAD_EXPTIME, BAD_FORMAT, BAD_WRITE_ID, DELETE_USAGE, END, ERROR, LOGIN_TOO_LONG,
     NO_OP, UNAUTHENTICATED,
 };
-use crate::memcached::words::{Arguments, Words, expiry, is_valid_key, signed, unsigned};
+use crate::memcached::words::{
+    Arguments, Tokens, is_valid_key, parse_expiry, parse_signed, unsigned,
+};
 
 /// A storage command before its cas token is parsed.
 #[derive(Clone, Copy)]
@@ -33,7 +35,7 @@ enum Storage {
 /// follows. If the command is a write with a token, its ids are stored in `ids`.
 pub(super) fn parse_line(
     line_bytes: usize,
-    (sizes, awaits_login): (&Sizes, bool),
+    (sizes, awaits_login): (&SizeLimits, bool),
     input: &mut BytesMut,
     ids: &mut Option<WriteIds>,
 ) -> Line {
@@ -42,11 +44,11 @@ pub(super) fn parse_line(
     let line = &input[..line_bytes - 1];
     let line = line.strip_suffix(b"\r").unwrap_or(line);
     let end = line.len();
-    let command = Words::new(line, 0).next().unwrap_or(0..0);
-    let mut rest = Rest { at: command.end, end, line_bytes, input, ids };
+    let command = Tokens::new(line, 0).next().unwrap_or(0..0);
+    let mut rest = LineParser { args_start: command.end, end, line_bytes, input, ids };
     let storage = match &rest.input[command] {
-        b"get" => return Line::Request(rest.get(Form::Lines)),
-        b"gets" => return Line::Request(rest.get(Form::LinesWithCas)),
+        b"get" => return Line::Request(rest.get(ItemFormat::Lines)),
+        b"gets" => return Line::Request(rest.get(ItemFormat::LinesWithCas)),
         b"set" if awaits_login => return rest.login(),
         b"set" => Storage::Plain(Set),
         b"cas" => Storage::Cas,
@@ -67,15 +69,15 @@ pub(super) fn parse_line(
         b"mx" => return Line::Request(rest.meta_delete_prefix()),
         b"ml" => return Line::Request(rest.meta_list()),
         b"me" => return Line::Request(rest.meta_debug()),
-        b"mn" => return Line::Request(rest.done(Request::answered(NO_OP, false))),
+        b"mn" => return Line::Request(rest.consume_line(Request::answered(NO_OP, false))),
         b"txn" => return rest.transaction(sizes, awaits_login),
         b"flush_all" => return Line::Request(rest.flush()),
         b"session" => return Line::Request(rest.session()),
         b"verbosity" => return Line::Request(rest.verbosity()),
         b"stats" => return Line::Request(rest.stats()),
         b"config" => return Line::Request(rest.config()),
-        b"version" => return Line::Request(rest.done(Request::Version)),
-        b"quit" => return Line::Request(rest.done(Request::Quit)),
+        b"version" => return Line::Request(rest.consume_line(Request::Version)),
+        b"quit" => return Line::Request(rest.consume_line(Request::Quit)),
         b"get-servers" => return Line::Request(rest.get_servers()),
         b"cache_memlimit" => return Line::Request(rest.tuning(b"cache_memlimit")),
         b"lru_crawler" => return Line::Request(rest.lru_crawler()),
@@ -91,11 +93,13 @@ pub(super) fn parse_line(
     rest.storage(storage, sizes.item)
 }
 
-impl Rest<'_> {
+impl LineParser<'_> {
     /// Returns whether the line looks like an HTTP request line, such as `POST / HTTP/1.1`.
     fn is_http(&self) -> bool {
         let line = self.line();
-        Words::new(line, self.at).last().is_some_and(|word| line[word].starts_with(b"HTTP/"))
+        Tokens::new(line, self.args_start)
+            .last()
+            .is_some_and(|word| line[word].starts_with(b"HTTP/"))
     }
 
     /// Closes the connection without a reply.
@@ -106,20 +110,24 @@ impl Rest<'_> {
 
     /// Stores the write ids if the command's `required` arguments are followed by a token as the
     /// last argument. Returns `false` if that argument starts with `@` but is malformed.
-    fn note_ids<const N: usize>(&mut self, arguments: &Arguments<N>, required: usize) -> bool {
+    fn parse_write_ids<const N: usize>(
+        &mut self,
+        arguments: &Arguments<N>,
+        required: usize,
+    ) -> bool {
         let word = &self.line()[arguments.last.clone()];
         if arguments.count <= required || word[0] != b'@' {
             return true;
         }
-        let ids = ids::token(word);
+        let ids = ids::parse_token(word);
         *self.ids = ids;
         ids.is_some()
     }
 
     /// `get <key>+`
-    fn get(&mut self, form: Form) -> Request {
+    fn get(&mut self, form: ItemFormat) -> Request {
         let line = self.line();
-        let mut words = Words::new(line, self.at);
+        let mut words = Tokens::new(line, self.args_start);
         let Some(first) = words.next() else { return self.refuse(ERROR, false) };
         let second = words.next();
         // One invalid key makes the whole line invalid.
@@ -129,17 +137,17 @@ impl Rest<'_> {
             return self.refuse(BAD_FORMAT, false);
         }
         let keys = match second {
-            None => Keys::One(self.keep(first)),
-            Some(_) => Keys::Many(self.pack(first.start, usize::MAX)),
+            None => Keys::One(self.take_range(first)),
+            Some(_) => Keys::Many(self.pack_keys(first.start, usize::MAX)),
         };
         Request::Get { keys, form }
     }
 
     /// Removes the line, and packs up to `count` keys, beginning with the one at `from`.
-    fn pack(&mut self, from: usize, count: usize) -> Bytes {
+    fn pack_keys(&mut self, from: usize, count: usize) -> Bytes {
         let line = self.line();
         let mut packed = BytesMut::with_capacity(line.len() - from + 1);
-        for key in Words::new(line, from).take(count) {
+        for key in Tokens::new(line, from).take(count) {
             pack_key(&line[key], &mut packed);
         }
         self.input.advance(self.line_bytes);
@@ -153,10 +161,10 @@ impl Rest<'_> {
         if !(1..=3).contains(&arguments.count) {
             return self.refuse(ERROR, false);
         }
-        let key = arguments.word(0);
-        let zero = &self.line()[arguments.word(1)] == b"0";
+        let key = arguments.arg(0);
+        let zero = &self.line()[arguments.arg(1)] == b"0";
         let noreply = arguments.noreply && arguments.count > 1;
-        if arguments.count == 2 && !self.note_ids(&arguments, 1) {
+        if arguments.count == 2 && !self.parse_write_ids(&arguments, 1) {
             return self.refuse(BAD_WRITE_ID, false);
         }
         let is_valid = match arguments.count {
@@ -170,8 +178,8 @@ impl Rest<'_> {
         if !is_valid_key(&self.line()[key.clone()]) {
             return self.refuse(BAD_FORMAT, noreply);
         }
-        let operation = Operation::Delete(Delete { key: self.keep(key) });
-        Request::Write { operation, confirm: Confirm::unless(noreply) }
+        let operation = Operation::Delete(Delete { key: self.take_range(key) });
+        Request::Write { operation, confirm: AckFormat::from_noreply(noreply) }
     }
 
     /// `incr|decr <key> <delta> [noreply|token]`
@@ -181,20 +189,20 @@ impl Rest<'_> {
             return self.refuse(ERROR, false);
         }
         let noreply = arguments.noreply;
-        let key = arguments.word(0);
+        let key = arguments.arg(0);
         if !is_valid_key(&self.line()[key.clone()]) {
             return self.refuse(BAD_FORMAT, noreply);
         }
-        let Some(delta) = unsigned(&self.line()[arguments.word(1)]) else {
+        let Some(delta) = unsigned(&self.line()[arguments.arg(1)]) else {
             return self.refuse(BAD_DELTA, noreply);
         };
-        if !self.note_ids(&arguments, 2) {
+        if !self.parse_write_ids(&arguments, 2) {
             return self.refuse(BAD_WRITE_ID, false);
         }
-        let arithmetic = Arithmetic { key: self.keep(key), delta: by(delta), initial: None };
+        let arithmetic = Arithmetic { key: self.take_range(key), delta: by(delta), initial: None };
         Request::Write {
             operation: Operation::Arithmetic(arithmetic),
-            confirm: Confirm::unless(noreply),
+            confirm: AckFormat::from_noreply(noreply),
         }
     }
 
@@ -205,39 +213,40 @@ impl Rest<'_> {
             return self.refuse(ERROR, false);
         }
         let noreply = arguments.noreply;
-        let key = arguments.word(0);
+        let key = arguments.arg(0);
         if !is_valid_key(&self.line()[key.clone()]) {
             return self.refuse(BAD_FORMAT, noreply);
         }
-        let Some(exptime) = expiry(&self.line()[arguments.word(1)]) else {
+        let Some(exptime) = parse_expiry(&self.line()[arguments.arg(1)]) else {
             return self.refuse(BAD_EXPTIME, noreply);
         };
-        if !self.note_ids(&arguments, 2) {
+        if !self.parse_write_ids(&arguments, 2) {
             return self.refuse(BAD_WRITE_ID, false);
         }
-        self.touched(Fetch::Outcome, exptime, key.start, noreply)
+        self.touch_request(Fetch::Outcome, exptime, key.start, noreply)
     }
 
     /// `gat|gats <exptime> <key>*`
     fn get_and_touch(&mut self, fetch: Fetch) -> Request {
         let line = self.line();
-        let mut words = Words::new(line, self.at);
+        let mut words = Tokens::new(line, self.args_start);
         let Some(exptime) = words.next() else { return self.refuse(ERROR, false) };
-        let Some(exptime) = expiry(&line[exptime]) else {
+        let Some(exptime) = parse_expiry(&line[exptime]) else {
             return self.refuse(BAD_EXPTIME, false);
         };
         let Some(keys) = words.next() else { return self.refuse(END, false) };
         if !is_valid_key(&line[keys.clone()]) || !words.all(|word| is_valid_key(&line[word])) {
             return self.refuse(BAD_FORMAT, false);
         }
-        self.touched(fetch, exptime, keys.start, false)
+        self.touch_request(fetch, exptime, keys.start, false)
     }
 
     /// Builds a touch for the key at `from` and, for `gat` and `gats`, all keys after it.
-    fn touched(&mut self, fetch: Fetch, exptime: i64, from: usize, noreply: bool) -> Request {
+    fn touch_request(&mut self, fetch: Fetch, exptime: i64, from: usize, noreply: bool) -> Request {
         let count = if fetch == Fetch::Outcome { 1 } else { usize::MAX };
-        let operation = Operation::Touch(Touch { fetch, exptime, keys: self.pack(from, count) });
-        Request::Write { operation, confirm: Confirm::unless(noreply) }
+        let operation =
+            Operation::Touch(Touch { fetch, exptime, keys: self.pack_keys(from, count) });
+        Request::Write { operation, confirm: AckFormat::from_noreply(noreply) }
     }
 
     /// `flush_all [exptime] [noreply]`
@@ -247,16 +256,19 @@ impl Rest<'_> {
         let exptime = match arguments.count {
             0 => Some(0),
             1 if noreply => Some(0),
-            1 | 2 => signed(&self.line()[arguments.word(0)]),
+            1 | 2 => parse_signed(&self.line()[arguments.arg(0)]),
             _ => return self.refuse(ERROR, false),
         };
-        if !self.note_ids(&arguments, 1) {
+        if !self.parse_write_ids(&arguments, 1) {
             return self.refuse(BAD_WRITE_ID, false);
         }
         match exptime {
             Some(exptime) => {
                 let operation = Operation::Flush(Flush { exptime });
-                self.done(Request::Write { operation, confirm: Confirm::unless(noreply) })
+                self.consume_line(Request::Write {
+                    operation,
+                    confirm: AckFormat::from_noreply(noreply),
+                })
             }
             None => self.refuse(BAD_EXPTIME, noreply),
         }
@@ -268,33 +280,33 @@ impl Rest<'_> {
         if arguments.count != 1 {
             return self.refuse(ERROR, false);
         }
-        match ids::session_id(&self.line()[arguments.word(0)]) {
+        match ids::parse_session_id(&self.line()[arguments.arg(0)]) {
             Some(session) => {
                 let operation = Operation::OpenSession(OpenSession { session });
-                self.done(Request::Write { operation, confirm: Confirm::Outcome })
+                self.consume_line(Request::Write { operation, confirm: AckFormat::Outcome })
             }
             None => self.refuse(BAD_FORMAT, false),
         }
     }
 
     /// `txn <bytes> [token]`
-    fn transaction(&mut self, sizes: &Sizes, awaits_login: bool) -> Line {
+    fn transaction(&mut self, sizes: &SizeLimits, awaits_login: bool) -> Line {
         let arguments: Arguments<1> = self.arguments();
-        let length = signed(&self.line()[arguments.word(0)]);
-        let Some(length) = length.filter(|length| LENGTHS.contains(length)) else {
+        let length = parse_signed(&self.line()[arguments.arg(0)]);
+        let Some(length) = length.filter(|length| VALID_LENGTHS.contains(length)) else {
             return Line::Request(self.refuse(BAD_FORMAT, false));
         };
         let value_bytes = length as usize;
-        let error = if !self.note_ids(&arguments, 1) {
+        let error = if !self.parse_write_ids(&arguments, 1) {
             BAD_WRITE_ID
         } else if arguments.count != 1 + usize::from(self.ids.is_some()) {
             BAD_FORMAT
-        } else if value_bytes > transaction::most_bytes(sizes, awaits_login) {
+        } else if value_bytes > transaction::max_body_bytes(sizes, awaits_login) {
             TOO_LARGE
         } else {
             let line =
                 TransactionLine { max_value_bytes: sizes.string, has_token: self.ids.is_some() };
-            let command = Announced::Transaction(line);
+            let command = BlockCommand::Transaction(line);
             return Line::Block(Header { command, line_bytes: self.line_bytes, value_bytes });
         };
         Line::Refused { request: self.refuse(error, false), block_bytes: length as u64 + 2 }
@@ -308,10 +320,11 @@ impl Rest<'_> {
         let line = self.line();
         let arguments: Arguments<5> = self.arguments();
         let required = if matches!(storage, Storage::Cas) { 5 } else { 4 };
-        let key = arguments.word(0);
+        let key = arguments.arg(0);
         let noreply = arguments.noreply;
-        let word = |index| &line[arguments.word(index)];
-        let Some(length) = signed(word(3)).filter(|length| LENGTHS.contains(length)) else {
+        let word = |index| &line[arguments.arg(index)];
+        let Some(length) = parse_signed(word(3)).filter(|length| VALID_LENGTHS.contains(length))
+        else {
             return Line::Request(self.refuse(BAD_FORMAT, false));
         };
         let value_bytes = length as usize;
@@ -323,22 +336,22 @@ impl Rest<'_> {
             };
             // Like memcached, truncate a larger number to its lower 32 bits.
             let flags = unsigned(word(1))? as u32;
-            is_valid_key(word(0)).then_some((verb, flags, expiry(word(2))?))
+            is_valid_key(word(0)).then_some((verb, flags, parse_expiry(word(2))?))
         };
         let Some((verb, flags, exptime)) = read() else {
             return Line::Refused { request: self.refuse(BAD_FORMAT, noreply), block_bytes };
         };
-        if !self.note_ids(&arguments, required) {
+        if !self.parse_write_ids(&arguments, required) {
             return Line::Refused { request: self.refuse(BAD_WRITE_ID, false), block_bytes };
         }
         if value_bytes <= max_value_bytes {
             let line_bytes = self.line_bytes;
             let verb = verb.within(max_value_bytes);
-            let command = Announced::Store { verb, key, flags, exptime, noreply };
+            let command = BlockCommand::Store { verb, key, flags, exptime, noreply };
             return Line::Block(Header { command, line_bytes, value_bytes });
         }
         let request = match verb {
-            StoreVerb::Set => too_large(self.keep(key), noreply),
+            StoreVerb::Set => too_large_request(self.take_range(key), noreply),
             _ => self.refuse(TOO_LARGE, noreply),
         };
         Line::Refused { request, block_bytes }
@@ -349,21 +362,21 @@ impl Rest<'_> {
 //
 // Source: `try_read_command_asciiauth` in memcached's `proto_text.c`.
 
-impl Rest<'_> {
+impl LineParser<'_> {
     /// Parses a `set` sent before login. Only the length is used, because clients send arbitrary
     /// values for the key, flags and expiry time. A reply is sent even with `noreply`.
     pub(super) fn login(&mut self) -> Line {
         let arguments: Arguments<4> = self.arguments();
-        let Some(length) = unsigned(&self.line()[arguments.word(3)]) else {
+        let Some(length) = unsigned(&self.line()[arguments.arg(3)]) else {
             return Line::Request(self.refuse(UNAUTHENTICATED, false));
         };
         if length <= MAX_LOGIN_BYTES as u64 {
             let line_bytes = self.line_bytes;
             let value_bytes = length as usize;
-            return Line::Block(Header { command: Announced::Login, line_bytes, value_bytes });
+            return Line::Block(Header { command: BlockCommand::Login, line_bytes, value_bytes });
         }
         let request = self.refuse(LOGIN_TOO_LONG, false);
-        match i64::try_from(length).is_ok_and(|length| LENGTHS.contains(&length)) {
+        match i64::try_from(length).is_ok_and(|length| VALID_LENGTHS.contains(&length)) {
             true => Line::Refused { request, block_bytes: length + 2 },
             false => Line::Request(request),
         }

@@ -7,7 +7,7 @@
 //! ```
 //!
 //! Each flag is a letter, optionally followed directly by a value. Flags that only ask for data are
-//! kept unparsed ([`Confirm::Meta`]). The order of the flags does not affect the operation, except
+//! kept unparsed ([`AckFormat::Meta`]). The order of the flags does not affect the operation, except
 //! that a missing item is created with the expiry of whichever of `T` and `N` comes last. The `P`
 //! flag, which memcached ignores, carries a write's [token](crate::memcached::write_token).
 
@@ -17,38 +17,38 @@ use bytes::Bytes;
 use model::operation::{
     Arithmetic, Delete, DeletePrefix, Delta, Initial, Operation, Plain, Refresh, StoreVerb, Terms,
 };
-use model::request::{Confirm, ListForm, Request};
+use model::request::{AckFormat, ListFormat, Request};
 
-use super::block::{Announced, Header, LENGTHS, Line};
+use super::block::{BlockCommand, Header, Line, VALID_LENGTHS};
 use super::meta_flags::{Flags, Key, MetaSet};
-use super::rest::{Rest, too_large};
-use crate::memcached::list::{cursor, list};
+use super::rest::{LineParser, too_large_request};
+use crate::memcached::list::{decode_cursor, list};
 use crate::memcached::meta::meta_get;
 use crate::memcached::refusals::TOO_LARGE;
 use crate::memcached::texts::{
     BAD_FLAG, BAD_FORMAT, BAD_META_MODE, BAD_TOKEN, BAD_WRITE_ID, DUPLICATE_FLAG, ERROR,
     INVALID_FLAG, LONG_OPAQUE, TOO_MANY_FLAGS,
 };
-use crate::memcached::words::{Words, is_valid_key, signed, unsigned};
+use crate::memcached::words::{Tokens, is_valid_key, parse_signed, unsigned};
 
 /// The maximum number of arguments after the command name. This corresponds to memcached's
 /// `MFLAG_MAX_OPT_LENGTH`, which also counts the command and the terminator.
-const MAX_WORDS: usize = 18;
+const MAX_ARGS: usize = 18;
 /// The argument that stands for the empty prefix in a listing.
 const ALL: &[u8] = b"*";
 
-impl Rest<'_> {
+impl LineParser<'_> {
     /// Returns the position of the key in the line, and the offset at which the remaining arguments
     /// start.
     fn meta_key(&self) -> Result<(Range<usize>, usize), &'static str> {
         let line = self.line();
-        let mut words = Words::new(line, self.at);
+        let mut words = Tokens::new(line, self.args_start);
         let key = words.next().ok_or(ERROR)?;
         let end = key.end;
         match () {
             () if !is_valid_key(&line[key.clone()]) => Err(BAD_FORMAT),
             // Skip the count for lines that are too short to have that many arguments.
-            () if line.len() - end >= 2 * MAX_WORDS && words.count() >= MAX_WORDS => {
+            () if line.len() - end >= 2 * MAX_ARGS && words.count() >= MAX_ARGS => {
                 Err(TOO_MANY_FLAGS)
             }
             () => Ok((key, end)),
@@ -73,7 +73,7 @@ impl Rest<'_> {
             Ok(read) => read,
             Err(text) => return self.refuse(text, false),
         };
-        let vivify = flags.made_exptime();
+        let vivify = flags.exptime_on_create();
         let Flags { exptime, recache, ids, .. } = flags;
 
         // Without `T`, `N` or `R`, an `mg` is a read. With any of them, it may modify the item.
@@ -84,13 +84,14 @@ impl Rest<'_> {
         let cas = flags.cas.filter(|_| vivify.is_some());
         let refresh = Refresh { key, exptime, vivify, recache, cas };
         let operation = Operation::Refresh(refresh);
-        Request::Write { operation, confirm: Confirm::Meta(raw_flags) }
+        Request::Write { operation, confirm: AckFormat::Meta(raw_flags) }
     }
 
     /// `me <key> [b]`
     pub(super) fn meta_debug(&mut self) -> Request {
-        let is_base64 =
-            |line: &[u8], end| Words::new(line, end).next().is_some_and(|word| &line[word] == b"b");
+        let is_base64 = |line: &[u8], end| {
+            Tokens::new(line, end).next().is_some_and(|word| &line[word] == b"b")
+        };
         let read = self.meta_key().and_then(|(at, end)| {
             let line = self.line();
             let flags = Flags { is_base64: is_base64(line, end), ..Flags::default() };
@@ -125,7 +126,7 @@ impl Rest<'_> {
         };
         *self.ids = flags.ids;
         let operation = Plain::Delete(Delete { key }).on(terms);
-        Request::Write { operation, confirm: Confirm::Meta(raw_flags) }
+        Request::Write { operation, confirm: AckFormat::Meta(raw_flags) }
     }
 
     /// Parses `mx <prefix> <flags>*`. memcached has no such command, so there is no need to
@@ -135,12 +136,12 @@ impl Rest<'_> {
             Ok(read) => read,
             Err(text) => return self.refuse(text, false),
         };
-        if Words::new(&raw_flags, 0).any(|word| !b"bkqOPL".contains(&raw_flags[word.start])) {
+        if Tokens::new(&raw_flags, 0).any(|word| !b"bkqOPL".contains(&raw_flags[word.start])) {
             return Request::answered(INVALID_FLAG, false);
         }
         *self.ids = flags.ids;
         let operation = Operation::DeletePrefix(DeletePrefix { prefix });
-        Request::Write { operation, confirm: Confirm::Meta(raw_flags) }
+        Request::Write { operation, confirm: AckFormat::Meta(raw_flags) }
     }
 
     /// Parses `ml <prefix> <flags>*`. Here `C` is the cursor and `N` is the page size.
@@ -151,7 +152,7 @@ impl Rest<'_> {
             let mut seen = 0_u128;
             let mut after = Bytes::new();
             let mut count = u32::MAX;
-            for word in Words::new(line, end) {
+            for word in Tokens::new(line, end) {
                 let [letter, value @ ..] = &line[word] else { continue };
                 if *letter >= 127 || seen & 1 << letter != 0 {
                     return Err(DUPLICATE_FLAG);
@@ -159,7 +160,7 @@ impl Rest<'_> {
                 seen |= 1 << letter;
                 match letter {
                     b'b' => flags.is_base64 = true,
-                    b'C' => after = cursor(value).ok_or(BAD_TOKEN)?,
+                    b'C' => after = decode_cursor(value).ok_or(BAD_TOKEN)?,
                     b'N' => {
                         let number = unsigned(value).filter(|count| *count > 0).ok_or(BAD_TOKEN)?;
                         count = u32::try_from(number).unwrap_or(u32::MAX);
@@ -177,7 +178,7 @@ impl Rest<'_> {
         match read {
             Ok((key, words, after, count)) => {
                 let whole = self.input.split_to(self.line_bytes).freeze();
-                let form = ListForm::Keys(whole.slice(words));
+                let form = ListFormat::Keys(whole.slice(words));
                 Request::List(list(key.take(whole), after, count, form))
             }
             Err(text) => self.refuse(text, false),
@@ -200,21 +201,22 @@ impl Rest<'_> {
         };
         let number = flags.initial;
         let compare = flags.compare.filter(|token| *token != 0);
-        let initial = flags.made_exptime().map(|exptime| Initial { number, exptime });
+        let initial = flags.exptime_on_create().map(|exptime| Initial { number, exptime });
         let cas = flags.cas;
         let exptime = flags.exptime;
         let terms = Terms { compare, cas, exptime, ..Terms::default() };
         *self.ids = flags.ids;
         let operation = Plain::Arithmetic(Arithmetic { key, delta, initial }).on(terms);
-        Request::Write { operation, confirm: Confirm::Meta(raw_flags) }
+        Request::Write { operation, confirm: AckFormat::Meta(raw_flags) }
     }
 
     /// `ms <key> <bytes> <flags>*`
     pub(super) fn meta_set(&mut self, max_value_bytes: usize) -> Line {
         let line = self.line();
         let length = |(at, end): (Range<usize>, usize)| {
-            let length = Words::new(line, end).next().ok_or(BAD_FORMAT)?;
-            let value_bytes = signed(&line[length.clone()]).filter(|bytes| LENGTHS.contains(bytes));
+            let length = Tokens::new(line, end).next().ok_or(BAD_FORMAT)?;
+            let value_bytes =
+                parse_signed(&line[length.clone()]).filter(|bytes| VALID_LENGTHS.contains(bytes));
             Ok((at, length.end, value_bytes.ok_or(BAD_FORMAT)? as usize))
         };
         let (at, end, value_bytes) = match self.meta_key().and_then(length) {
@@ -222,9 +224,11 @@ impl Rest<'_> {
             Err(text) => {
                 // Skip the data block even after an error, so that the value is not parsed as
                 // commands.
-                let length = Words::new(line, self.at).nth(1).and_then(|word| signed(&line[word]));
+                let length = Tokens::new(line, self.args_start)
+                    .nth(1)
+                    .and_then(|word| parse_signed(&line[word]));
                 let request = self.refuse(text, false);
-                return match length.filter(|bytes| LENGTHS.contains(bytes)) {
+                return match length.filter(|bytes| VALID_LENGTHS.contains(bytes)) {
                     Some(bytes) => Line::Refused { request, block_bytes: bytes as u64 + 2 },
                     None => Line::Request(request),
                 };
@@ -248,13 +252,13 @@ impl Rest<'_> {
         let line_bytes = self.line_bytes;
         if value_bytes <= max_value_bytes {
             set.verb = set.verb.within(max_value_bytes);
-            let command = Announced::Meta(set);
+            let command = BlockCommand::Meta(set);
             return Line::Block(Header { command, line_bytes, value_bytes });
         }
         let request = match set.verb {
             StoreVerb::Set => {
                 let whole = self.input.split_to(line_bytes).freeze();
-                too_large(set.key.take(whole), false)
+                too_large_request(set.key.take(whole), false)
             }
             // An oversized plain `set` deletes the old item, so that no outdated value remains. The
             // other modes are conditional and might not have replaced the item, so they leave it

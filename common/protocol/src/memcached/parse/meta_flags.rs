@@ -8,15 +8,15 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use model::operation::{Plain, Store, StoreVerb, Terms};
-use model::request::{Confirm, Request, WriteIds};
+use model::request::{AckFormat, Request, WriteIds};
 
-use super::rest::keep;
+use super::rest::narrow;
 use crate::memcached::ids;
 use crate::memcached::texts::{
     BAD_FORMAT, BAD_KEY, BAD_META_DELTA, BAD_META_INITIAL, BAD_MODE_LENGTH, BAD_SET_MODE,
     BAD_TOKEN, BAD_WRITE_ID, DUPLICATE_FLAG, INVALID_FLAG, LONG_OPAQUE,
 };
-use crate::memcached::words::{Words, expiry, unsigned};
+use crate::memcached::words::{Tokens, parse_expiry, unsigned};
 
 /// The maximum length of the opaque flag, including its letter.
 const MAX_OPAQUE_BYTES: usize = 32;
@@ -60,8 +60,8 @@ impl Flags {
         let mut flags = Flags::default();
         // One bit for each ASCII letter, to detect duplicate flags.
         let mut seen = 0_u128;
-        let mut errors = Errors::default();
-        for word in Words::new(line, at) {
+        let mut errors = LastError::default();
+        for word in Tokens::new(line, at) {
             let [letter, value @ ..] = &line[word] else { continue };
             if *letter >= 127 || seen & 1 << letter != 0 {
                 return Err(DUPLICATE_FLAG);
@@ -69,31 +69,32 @@ impl Flags {
             seen |= 1 << letter;
             match letter {
                 b'T' => {
-                    flags.exptime = errors.unless(expiry(value), BAD_TOKEN);
+                    flags.exptime = errors.record_if_none(parse_expiry(value), BAD_TOKEN);
                     flags.last_exptime = flags.exptime;
                 }
                 b'N' => {
-                    flags.vivify = errors.unless(expiry(value), BAD_TOKEN);
+                    flags.vivify = errors.record_if_none(parse_expiry(value), BAD_TOKEN);
                     flags.last_exptime = flags.vivify;
                 }
-                b'R' => flags.recache = errors.unless(expiry(value), BAD_TOKEN),
-                b'C' => flags.compare = errors.unless(unsigned(value), BAD_TOKEN),
-                b'E' => flags.cas = errors.unless(unsigned(value), BAD_TOKEN),
+                b'R' => flags.recache = errors.record_if_none(parse_expiry(value), BAD_TOKEN),
+                b'C' => flags.compare = errors.record_if_none(unsigned(value), BAD_TOKEN),
+                b'E' => flags.cas = errors.record_if_none(unsigned(value), BAD_TOKEN),
                 b'F' => match unsigned(value) {
                     // Like memcached, truncate a larger number to its lower 32 bits.
                     Some(number) => flags.client_flags = number as u32,
                     None => drop(errors.0.get_or_insert(BAD_FORMAT)),
                 },
                 b'J' => {
-                    flags.initial = errors.unless(unsigned(value), BAD_META_INITIAL).unwrap_or(0);
+                    flags.initial =
+                        errors.record_if_none(unsigned(value), BAD_META_INITIAL).unwrap_or(0);
                 }
-                b'D' => flags.delta = errors.unless(unsigned(value), BAD_META_DELTA),
+                b'D' => flags.delta = errors.record_if_none(unsigned(value), BAD_META_DELTA),
                 b'M' => {
                     let mode = value.first().copied().filter(|_| value.len() == 1);
-                    flags.mode = errors.unless(mode, BAD_MODE_LENGTH);
+                    flags.mode = errors.record_if_none(mode, BAD_MODE_LENGTH);
                 }
                 b'P' if value.first() == Some(&b'@') => {
-                    flags.ids = errors.unless(ids::token(value), BAD_WRITE_ID);
+                    flags.ids = errors.record_if_none(ids::parse_token(value), BAD_WRITE_ID);
                 }
                 b'O' if value.len() >= MAX_OPAQUE_BYTES => errors.0 = Some(LONG_OPAQUE),
                 b'b' => flags.is_base64 = true,
@@ -109,18 +110,18 @@ impl Flags {
 
     /// Returns the expiry time for the item that `mg` or `ma` creates on a miss, or `None` if no
     /// item is to be created.
-    pub(super) fn made_exptime(&self) -> Option<i64> {
+    pub(super) fn exptime_on_create(&self) -> Option<i64> {
         self.vivify.and(self.last_exptime)
     }
 }
 
 /// The most recent error found while parsing flags.
 #[derive(Default)]
-struct Errors(Option<&'static str>);
+struct LastError(Option<&'static str>);
 
-impl Errors {
+impl LastError {
     /// Returns `value`, and records the error `text` if it is `None`.
-    fn unless<T>(&mut self, value: Option<T>, text: &'static str) -> Option<T> {
+    fn record_if_none<T>(&mut self, value: Option<T>, text: &'static str) -> Option<T> {
         if value.is_none() {
             self.0 = Some(text);
         }
@@ -151,7 +152,7 @@ impl Key {
     /// Returns the key. `whole` must start with the command line.
     pub(super) fn take(&self, whole: Bytes) -> Bytes {
         match self {
-            Key::At(range) => keep(whole, range.clone()),
+            Key::At(range) => narrow(whole, range.clone()),
             Key::Decoded(key) => key.clone(),
         }
     }
@@ -161,7 +162,7 @@ impl Key {
 #[derive(Debug)]
 pub(super) struct MetaSet {
     pub(super) key: Key,
-    words: Range<usize>,
+    raw_flags: Range<usize>,
     pub(super) verb: StoreVerb,
     client_flags: u32,
     exptime: i64,
@@ -169,7 +170,11 @@ pub(super) struct MetaSet {
 }
 
 impl MetaSet {
-    pub(super) fn new(key: Key, words: Range<usize>, flags: &Flags) -> Result<Self, &'static str> {
+    pub(super) fn new(
+        key: Key,
+        raw_flags: Range<usize>,
+        flags: &Flags,
+    ) -> Result<Self, &'static str> {
         use StoreVerb::{Add, Cas, Replace, Set};
 
         let verb = match (flags.mode, flags.compare) {
@@ -192,14 +197,14 @@ impl MetaSet {
         };
         let client_flags = flags.client_flags;
         let exptime = flags.exptime.unwrap_or(0);
-        Ok(MetaSet { key, words, verb, client_flags, exptime, terms })
+        Ok(MetaSet { key, raw_flags, verb, client_flags, exptime, terms })
     }
 
     /// Builds the complete request. `whole` starts with the command line and contains the value at
     /// the range `value`.
     pub(super) fn take(&self, whole: Bytes, value: Range<usize>) -> Request {
         let MetaSet { verb, client_flags: flags, exptime, terms, .. } = *self;
-        let confirm = Confirm::Meta(whole.slice(self.words.clone()));
+        let confirm = AckFormat::Meta(whole.slice(self.raw_flags.clone()));
         let value = whole.slice(value);
         let store = Store { verb, key: self.key.take(whole), flags, exptime, value };
         Request::Write { operation: Plain::Store(store).on(terms), confirm }

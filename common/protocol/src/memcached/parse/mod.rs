@@ -18,27 +18,27 @@ mod tests;
 mod transaction;
 
 use bytes::{Buf, BytesMut};
-use model::limits::{MAX_GET_LINE_BYTES, MAX_LINE_BYTES, MAX_LOGIN_BYTES, Sizes};
+use model::limits::{MAX_GET_LINE_BYTES, MAX_LINE_BYTES, MAX_LOGIN_BYTES, SizeLimits};
 use model::request::{Request, WriteIds};
 use model::version::NEWEST;
 
 use self::block::{Header, Line};
 use self::line::parse_line;
-use super::binary::{Frames, REQUEST, RequestHead};
+use super::binary::{Frames, REQUEST_MAGIC, RequestHead};
 use super::texts::LINE_TOO_LONG;
-use crate::decoder::{Parsed, make_room};
+use crate::decoder::{Parsed, reserve_for_request};
 
 /// The first byte sent by a TLS client, which is the type of a handshake record.
 pub const TLS_HANDSHAKE: u8 = 22;
 
 /// The first byte sent by a command-line tool that authenticates with the cluster key. A TLS
 /// handshake follows.
-pub const PROVES_KEY: u8 = 1;
+pub const CLUSTER_KEY_MAGIC: u8 = 1;
 
 /// Converts a stream of bytes into requests. Each connection has its own parser.
 #[derive(Debug)]
 pub struct Parser {
-    sizes: Sizes,
+    sizes: SizeLimits,
     /// Whether the client still has to log in.
     awaits_login: bool,
     state: ParserState,
@@ -50,7 +50,7 @@ pub struct Parser {
     ids: Option<WriteIds>,
     /// Set after replying to a `get-servers` that had no line ending. If the line ending arrives
     /// later, it is not treated as another request.
-    answered_early: bool,
+    replied_early: bool,
 }
 
 #[derive(Debug)]
@@ -61,21 +61,21 @@ enum ParserState {
     /// incomplete.
     Block(Header),
     /// Skipping a data block, of which `left` bytes remain.
-    Swallow { left: u64 },
+    Skip { left: u64 },
 }
 
 impl Parser {
-    /// Creates a parser with the given value size limit. See [`Sizes::of`].
+    /// Creates a parser with the given value size limit. See [`SizeLimits::new`].
     pub fn new(max_value_bytes: usize) -> Self {
         Parser {
             // The protocol does not allow greater lengths.
-            sizes: Sizes::of(max_value_bytes.min(u32::MAX as usize), NEWEST),
+            sizes: SizeLimits::new(max_value_bytes.min(u32::MAX as usize), NEWEST),
             awaits_login: false,
             state: ParserState::Line { scanned: 0 },
             fresh: true,
             binary: None,
             ids: None,
-            answered_early: false,
+            replied_early: false,
         }
     }
 
@@ -93,15 +93,15 @@ impl Parser {
 
     /// Returns whether the next bytes may belong to a request that has already been answered.
     pub(super) fn is_skipping(&self) -> bool {
-        self.answered_early
-            || matches!(self.state, ParserState::Swallow { .. })
-            || self.binary.as_ref().is_some_and(|frames| frames.swallow > 0)
+        self.replied_early
+            || matches!(self.state, ParserState::Skip { .. })
+            || self.binary.as_ref().is_some_and(|frames| frames.skip_bytes > 0)
     }
 
     /// Marks the client as logged in and allows values of up to `max_value_bytes`.
-    pub fn logged_in(&mut self, max_value_bytes: usize) {
+    pub fn set_logged_in(&mut self, max_value_bytes: usize) {
         self.awaits_login = false;
-        self.sizes = Sizes::of(max_value_bytes.min(u32::MAX as usize), NEWEST);
+        self.sizes = SizeLimits::new(max_value_bytes.min(u32::MAX as usize), NEWEST);
     }
 
     /// Parses the next request and removes it from the front of `input`.
@@ -114,10 +114,10 @@ impl Parser {
         if self.fresh {
             match input.first() {
                 None => return Parsed::Incomplete,
-                Some(&REQUEST) => self.binary = Some(Frames::default()),
+                Some(&REQUEST_MAGIC) => self.binary = Some(Frames::default()),
                 // Do not parse a TLS handshake as text. A malicious web page could make a browser
                 // send a handshake with commands embedded in it.
-                Some(&(TLS_HANDSHAKE | PROVES_KEY)) => return Parsed::Broken,
+                Some(&(TLS_HANDSHAKE | CLUSTER_KEY_MAGIC)) => return Parsed::Broken,
                 Some(_) => {}
             }
             self.fresh = false;
@@ -127,7 +127,7 @@ impl Parser {
         }
         loop {
             match &mut self.state {
-                ParserState::Swallow { left } => {
+                ParserState::Skip { left } => {
                     let skipped = (*left).min(input.len() as u64);
                     input.advance(skipped as usize);
                     *left -= skipped;
@@ -138,7 +138,7 @@ impl Parser {
                 }
                 ParserState::Block(header) => {
                     if input.len() < header.request_bytes() {
-                        make_room(header.request_bytes(), input);
+                        reserve_for_request(header.request_bytes(), input);
                         return Parsed::Incomplete;
                     }
                     let request = header.take(input);
@@ -156,7 +156,7 @@ impl Parser {
                         return self.line_too_long(input);
                     }
                     // Drop the late line ending of a `get-servers` that already has its reply.
-                    if std::mem::take(&mut self.answered_early)
+                    if std::mem::take(&mut self.replied_early)
                         && input[..line_bytes].iter().all(|byte| b" \r\n".contains(byte))
                     {
                         input.advance(line_bytes);
@@ -166,9 +166,11 @@ impl Parser {
                     let limits = (&self.sizes, self.awaits_login);
                     match parse_line(line_bytes, limits, input, &mut self.ids) {
                         Line::Request(request) => return Parsed::Request(request),
-                        Line::Shutdown { understood } => return Parsed::Shutdown { understood },
+                        Line::Shutdown { is_valid: understood } => {
+                            return Parsed::Shutdown { is_valid: understood };
+                        }
                         Line::Refused { request, block_bytes } => {
-                            self.state = ParserState::Swallow { left: block_bytes };
+                            self.state = ParserState::Skip { left: block_bytes };
                             return Parsed::Request(request);
                         }
                         Line::Block(header) => self.state = ParserState::Block(header),
@@ -186,8 +188,8 @@ impl Parser {
 
     /// Returns the headers of the requests parsed since the last call, for framing their replies.
     /// Returns `None` unless the connection uses the binary protocol.
-    pub fn take_asked(&mut self) -> Option<Vec<RequestHead>> {
-        self.binary.as_mut().map(Frames::take_asked)
+    pub fn take_heads(&mut self) -> Option<Vec<RequestHead>> {
+        self.binary.as_mut().map(Frames::take_heads)
     }
 
     /// Returns the number of bytes still missing from the current data block. `input` already has
@@ -198,7 +200,7 @@ impl Parser {
         }
         match &self.state {
             ParserState::Block(header) => header.request_bytes().saturating_sub(input.len()),
-            ParserState::Line { .. } | ParserState::Swallow { .. } => 0,
+            ParserState::Line { .. } | ParserState::Skip { .. } => 0,
         }
     }
 
@@ -207,7 +209,7 @@ impl Parser {
     pub fn is_between_requests(&self) -> bool {
         match &self.binary {
             Some(frames) => frames.is_between_requests(),
-            None => !matches!(self.state, ParserState::Swallow { .. }),
+            None => !matches!(self.state, ParserState::Skip { .. }),
         }
     }
 
@@ -217,7 +219,7 @@ impl Parser {
         if &input[..] == b"get-servers" {
             input.advance(input.len());
             self.state = ParserState::Line { scanned: 0 };
-            self.answered_early = true;
+            self.replied_early = true;
             return Parsed::Request(Request::Discover { elasticache: false });
         }
         if self.is_too_long(input) {

@@ -5,9 +5,9 @@
 //! ```
 
 use bytes::Bytes;
-use model::limits::{MAX_LOGIN_BYTES, Sizes};
+use model::limits::{MAX_LOGIN_BYTES, SizeLimits};
 use model::request::Request;
-use model::transaction::{ReplyForm, Transaction, TransactionError};
+use model::transaction::{ReplyEncoding, Transaction, TransactionError};
 
 use crate::memcached::refusals::TOO_LARGE;
 use crate::memcached::texts::BAD_FORMAT;
@@ -20,20 +20,20 @@ pub(super) struct TransactionLine {
 }
 
 /// Returns the maximum size of a transaction's body.
-pub(super) fn most_bytes(sizes: &Sizes, awaits_login: bool) -> usize {
+pub(super) fn max_body_bytes(sizes: &SizeLimits, awaits_login: bool) -> usize {
     if awaits_login { MAX_LOGIN_BYTES } else { sizes.transaction }
 }
 
 impl TransactionLine {
     /// Builds the request from the transaction's `body`.
     pub(super) fn take(&self, body: Bytes) -> Request {
-        match Transaction::new(body, ReplyForm::Packed, self.max_value_bytes) {
+        match Transaction::new(body, ReplyEncoding::Packed, self.max_value_bytes) {
             Ok(mut transaction) => {
                 // A request with write ids uses up a sequence number of the client's session. The
                 // session must record that, so the transaction goes through the log even if it only
                 // reads.
                 if self.has_token {
-                    transaction.log();
+                    transaction.force_log_entry();
                 }
                 Request::Transaction(transaction)
             }

@@ -110,7 +110,8 @@ fn config(id: u64) -> Config {
 
 fn membership(scope: &Scope) -> Membership {
     let info: Arc<[u8]> = Arc::from(&b""[..]);
-    let mut first = Membership::of_voters((1..=scope.voters).map(|id| (NodeId(id), info.clone())));
+    let mut first =
+        Membership::from_voters((1..=scope.voters).map(|id| (NodeId(id), info.clone())));
     for _ in 0..scope.learners {
         let member = Member { suffrage: Suffrage::Learner, info: info.clone() };
         first.members.insert(NodeId(first.next_id), member);

@@ -160,7 +160,7 @@ impl Cluster {
     fn form(&mut self, words: Words<'_>) {
         let voters = number(words, 0);
         let info: Arc<[u8]> = Arc::from(&b""[..]);
-        let mut first = Membership::of_voters((1..=voters).map(|id| (NodeId(id), info.clone())));
+        let mut first = Membership::from_voters((1..=voters).map(|id| (NodeId(id), info.clone())));
         for word in &words[1..] {
             if let Some(learners) = word.strip_prefix('+') {
                 for _ in 0..learners.parse().expect("a number") {

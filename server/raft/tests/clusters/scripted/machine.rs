@@ -3,8 +3,8 @@
 use std::collections::VecDeque;
 
 use raft::{
-    Body, Entry, Fetch, Index, Membership, Node, Output, Payload, Persist, Restored, SnapshotTask,
-    Time,
+    Body, Entry, Fetch, Index, Membership, Node, Output, Payload, Persist, RestoredState,
+    SnapshotTask, Time,
 };
 
 use crate::disk::Disk;
@@ -89,7 +89,7 @@ impl Machine {
         self.side_file.clear();
     }
 
-    pub(crate) fn restore(&mut self) -> Restored<Cmd> {
+    pub(crate) fn restore(&mut self) -> RestoredState<Cmd> {
         self.starts += 1;
         self.state.clone_from(&self.disk.state);
         self.disk.restore()

@@ -46,7 +46,7 @@ impl Dice {
 }
 
 fn members(ids: &[u64]) -> Membership {
-    Membership::of_voters(ids.iter().map(|&id| (NodeId(id), Arc::from(&b""[..]))))
+    Membership::from_voters(ids.iter().map(|&id| (NodeId(id), Arc::from(&b""[..]))))
 }
 
 fn entry(index: u64, term: u64) -> Entry<Cmd> {

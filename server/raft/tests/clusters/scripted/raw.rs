@@ -67,7 +67,7 @@ fn parse_number(text: &str) -> u64 {
 fn members(text: &str) -> Membership {
     let inner = text.trim_start_matches('(').trim_end_matches(')');
     let ids = inner.split(',').filter(|id| !id.is_empty()).map(parse_number);
-    Membership::of_voters(ids.map(|id| (NodeId(id), Arc::from(&b""[..]))))
+    Membership::from_voters(ids.map(|id| (NodeId(id), Arc::from(&b""[..]))))
 }
 
 fn entry(word: &str) -> Entry<Cmd> {

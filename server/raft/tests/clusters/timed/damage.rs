@@ -1,7 +1,7 @@
 //! Tests replicas that have lost durable entries but know where their log ended. That position is
 //! called the *floor*.
 
-use raft::{Entry, Event, HardState, Message, Node, NodeId, Position, Restored, RoleKind};
+use raft::{Entry, Event, HardState, Message, Node, NodeId, Position, RestoredState, RoleKind};
 
 use super::support::{Cmd, Dice, Weather, World, alone, append, command, id, message, output};
 
@@ -10,7 +10,7 @@ fn below(floor: Position) -> Node<Cmd> {
     let entries = || vec![command(1, 1, 1), command(2, 1, 2)];
     let hard_state = HardState { term: 4, vote: None };
     let mut whole = alone(3, 1, hard_state, entries());
-    let restored = Restored {
+    let restored = RestoredState {
         hard_state,
         snapshot: whole.snapshot_meta(0).expect("the first membership"),
         spans: vec![(1, 1)],

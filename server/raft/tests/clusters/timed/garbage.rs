@@ -2,8 +2,8 @@
 
 use raft::invariants::check_node;
 use raft::{
-    Body, Config, Entry, Envelope, HardState, Member, Membership, Message, Node, Output, Restored,
-    SnapshotMeta, SnapshotTask, Suffrage,
+    Body, Config, Entry, Envelope, HardState, Member, Membership, Message, Node, Output,
+    RestoredState, SnapshotMeta, SnapshotTask, Suffrage,
 };
 
 use super::support::{Cmd, Dice, id, info};
@@ -135,8 +135,8 @@ fn drive(dice: &mut Dice, node: &mut Node<Cmd>, now: u64) {
 fn replica_survives_arbitrary_messages() {
     for seed in 0..400 {
         let mut dice = Dice::new(seed);
-        let voters = Membership::of_voters((1..=3).map(|n| (id(n), info(""))));
-        let restored = Restored {
+        let voters = Membership::from_voters((1..=3).map(|n| (id(n), info(""))));
+        let restored = RestoredState {
             hard_state: HardState::default(),
             snapshot: SnapshotMeta { index: 0, term: 0, membership: voters },
             spans: Vec::new(),

@@ -95,7 +95,7 @@ fn false_exit_report_at_one_follower_keeps_the_leader() {
         assert_eq!(world.node(node).leader(), None);
         world.run_for(2 * HEARTBEAT_US);
         assert_eq!(world.node(node).leader(), Some(id(1)));
-        assert_eq!(world.node(node).gone_leader(), None);
+        assert_eq!(world.node(node).exited_leader(), None);
     }
     world.run_for(2 * TIMEOUT_MAX_US);
     assert_eq!((world.leader(), world.node(1).term()), (Some(1), term));

@@ -7,12 +7,12 @@
 use std::time::Duration;
 
 use raft::{Index, NodeId, SnapshotMeta, Time};
-use state::keystore::Frozen;
+use state::keystore::FrozenKeystore;
 use storage::keystore_file::WriteError;
 
 use super::log::Log;
-use super::space::{DiskSpace, LEAST_BYTES, Space};
-use crate::control::{CheckpointStore, Found, elapsed};
+use super::space::{DiskSpace, MIN_LIMIT_BYTES, Space};
+use crate::control::{CheckpointStore, StartupFiles, elapsed};
 use crate::requests::{Driver, DumpState, Now};
 
 /// The delay before a failed checkpoint is retried.
@@ -35,7 +35,7 @@ const LIGHT_LOAD: (Duration, u64) = (Duration::from_secs(60), 8 * 1024 * 1024);
 /// checkpoint at a different log size. All logs grow at the same rate, so the servers would
 /// otherwise write their checkpoints simultaneously. With staggering, a checkpoint slows down only
 /// one server, and the others still form a majority.
-const STAGES: u64 = 3;
+const STAGGER_GROUPS: u64 = 3;
 
 /// The state of the checkpoint scheduler.
 #[derive(Debug)]
@@ -43,7 +43,7 @@ pub(crate) struct Checkpoints {
     /// The index of the last entry in the newest checkpoint.
     newest: Index,
     /// The state for the next checkpoint, held until the local log is durable up to its index.
-    frozen: Option<(Frozen, SnapshotMeta)>,
+    frozen: Option<(FrozenKeystore, SnapshotMeta)>,
     /// The state for a Redis snapshot to be written before the next checkpoint, if any.
     dump: Option<DumpState>,
     is_writing: bool,
@@ -72,8 +72,8 @@ pub(crate) struct Checkpoints {
 }
 
 impl Checkpoints {
-    pub(crate) fn new(id: NodeId, found: &Found, after_bytes: u64) -> Self {
-        let stage = if found.checkpoint == 0 { id.0.wrapping_sub(1) % STAGES } else { 0 };
+    pub(crate) fn new(id: NodeId, found: &StartupFiles, after_bytes: u64) -> Self {
+        let stage = if found.checkpoint == 0 { id.0.wrapping_sub(1) % STAGGER_GROUPS } else { 0 };
         Checkpoints {
             newest: found.checkpoint,
             frozen: None,
@@ -82,7 +82,7 @@ impl Checkpoints {
             renew: found.checkpoint_lost,
             no_tail: false,
             after_bytes,
-            delay_bytes: after_bytes / STAGES * stage,
+            delay_bytes: after_bytes / STAGGER_GROUPS * stage,
             data_bytes: found.data_bytes,
             began: None,
             failed: None,
@@ -110,7 +110,7 @@ impl Checkpoints {
     /// A leader applies entries once a majority has them, possibly before they reach its own disk.
     /// A checkpoint that is ahead of the log would leave a gap between the two. The frozen state is
     /// therefore held until the log reaches it, which also works if the log always lags slightly.
-    pub(crate) fn consider(
+    pub(crate) fn start_if_due(
         &mut self,
         now: Now,
         driver: &mut Driver,
@@ -149,13 +149,13 @@ impl Checkpoints {
     /// Omits the watch history and the ring of published messages from the checkpoint if the disk
     /// has no space for them. They are also omitted if the checkpoint is a requested rewrite of the
     /// files and they would make up most of it. In both cases, they remain in memory.
-    fn trim_to_fit(&self, state: Frozen, driver: &Driver) -> Frozen {
+    fn trim_to_fit(&self, state: FrozenKeystore, driver: &Driver) -> FrozenKeystore {
         let keystore = driver.keystore();
         let max_bytes = match () {
-            () if self.is_disk_full => LEAST_BYTES,
-            () if driver.saves().is_rewriting() => {
-                keystore.memory_bytes().clamp(LEAST_BYTES, self.space(driver).for_tail_or_history())
-            }
+            () if self.is_disk_full => MIN_LIMIT_BYTES,
+            () if driver.saves().is_rewriting() => keystore
+                .memory_bytes()
+                .clamp(MIN_LIMIT_BYTES, self.space(driver).for_tail_or_history()),
             () => self.space(driver).for_tail_or_history(),
         };
         if keystore.history().bytes() + keystore.ring().bytes() > max_bytes {
@@ -185,7 +185,7 @@ impl Checkpoints {
         let is_light = log.grown_bytes() > LIGHT_LOAD.1.max(4 * live_bytes)
             && self.began.is_some_and(|at| elapsed(now, at) > LIGHT_LOAD.0);
         let frees_space =
-            has_shrunk || is_light || (self.is_disk_full && log.grown_bytes() > LEAST_BYTES);
+            has_shrunk || is_light || (self.is_disk_full && log.grown_bytes() > MIN_LIMIT_BYTES);
 
         let due = match keystore.checkpoint_after() {
             // The size of an embedding program's state is unknown, so count entries instead.
@@ -220,7 +220,7 @@ impl Checkpoints {
     }
 
     /// Returns whether the last attempt to write a checkpoint failed.
-    pub(crate) fn have_failed(&self) -> bool {
+    pub(crate) fn last_attempt_failed(&self) -> bool {
         self.failed.is_some()
     }
 
@@ -243,7 +243,10 @@ impl Checkpoints {
     /// Returns the state for a final checkpoint at shutdown, if anything changed since the last
     /// one. Large data sets are skipped to keep shutdown fast, and the next start replays the log
     /// instead.
-    pub(crate) fn last(&self, driver: &Driver) -> Option<(Frozen, SnapshotMeta)> {
+    pub(crate) fn final_checkpoint(
+        &self,
+        driver: &Driver,
+    ) -> Option<(FrozenKeystore, SnapshotMeta)> {
         let keystore = driver.keystore();
         // Saved usage statistics identify items by hash, and only a checkpoint persists the hash
         // seed.
@@ -277,7 +280,7 @@ impl Checkpoints {
     }
 
     /// Records a failed attempt to write a checkpoint.
-    pub(super) fn not_written(&mut self, now: Now, error: &WriteError) {
+    pub(super) fn record_failure(&mut self, now: Now, error: &WriteError) {
         self.is_writing = false;
         // Log the first failure only.
         if self.failed.replace(now.mono_us).is_none() {
@@ -298,7 +301,7 @@ fn is_durable(driver: &Driver, meta: &SnapshotMeta) -> bool {
 
 /// Freezes the keystore and returns it with its index and membership, or returns `None` if the
 /// current state cannot be checkpointed.
-fn freeze(driver: &Driver) -> Option<(Frozen, SnapshotMeta)> {
+fn freeze(driver: &Driver) -> Option<(FrozenKeystore, SnapshotMeta)> {
     let index = driver.keystore().applied();
     if index == 0 || driver.keystore().is_half_applied() {
         return None;

@@ -13,7 +13,7 @@ use cluster::control::ToPeer;
 use raft::{NodeId, Time};
 
 use super::space::DiskSpace;
-use crate::control::network::tell_peer;
+use crate::control::network::send_to_peer;
 use crate::control::{Links, elapsed};
 use crate::requests::{Driver, Now};
 
@@ -22,10 +22,10 @@ const DISK_LIMITS: u32 = 7;
 
 /// If the data can still grow by at least this many bytes, the limit is not enforced. Enforcing it
 /// costs an extra lookup for each write.
-const NEAR_BYTES: u64 = 1 << 30;
+const ENFORCE_WITHIN_BYTES: u64 = 1 << 30;
 
 /// A follower's report expires after this time, unless the follower renews it.
-const REPORT_LASTS: Duration = Duration::from_secs(2);
+const REPORT_TTL: Duration = Duration::from_secs(2);
 
 /// The followers' limits in bytes, and when they were reported.
 #[derive(Default)]
@@ -46,24 +46,26 @@ impl DataLimits {
         links: &mut impl Links,
     ) {
         // Ignore this server's limit while the data is far below it.
-        let near = driver.keystore().memory_bytes() + NEAR_BYTES;
+        let near = driver.keystore().memory_bytes() + ENFORCE_WITHIN_BYTES;
         let own = disk.and_then(DiskSpace::data_limit).filter(|limit| *limit < near);
         driver.local.obstacles.own_disk_limit = own;
         if let Some((bytes, leader)) = own.zip(driver.local.other_leader())
-            && driver.local.versions.shares(leader, DISK_LIMITS)
+            && driver.local.versions.both_support(leader, DISK_LIMITS)
         {
-            tell_peer(leader, &ToPeer::DiskLimit { bytes }, links);
+            send_to_peer(leader, &ToPeer::DiskLimit { bytes }, links);
         }
 
         // Combine the limits of the connected voters. A voter without a recent report has no limit.
-        self.0.retain(|_, (_, at)| elapsed(now, *at) < REPORT_LASTS);
+        self.0.retain(|_, (_, at)| elapsed(now, *at) < REPORT_TTL);
         if own.is_none() && self.0.is_empty() {
             driver.local.obstacles.disk_limit = None;
             return;
         }
         let node = driver.node();
-        let others =
-            node.membership().voters().filter(|id| *id != node.id() && links.path(*id).is_some());
+        let others = node
+            .membership()
+            .voters()
+            .filter(|id| *id != node.id() && links.path_stats(*id).is_some());
         let limits = others.map(|id| self.0.get(&id).map(|(bytes, _)| *bytes)).chain([own]);
         driver.local.obstacles.disk_limit =
             majority_limit(limits.collect(), node.membership().voters().count());

@@ -23,9 +23,9 @@ use state::command::Payload;
 use storage::replay::entry_bytes;
 
 use crate::control::LogStore;
-use crate::control::network::tell_peer;
+use crate::control::network::send_to_peer;
 use crate::control::reporter::{Condition, Reporter};
-use crate::control::{Found, Links, LoadBalancers, elapsed};
+use crate::control::{Links, LoadBalancers, StartupFiles, elapsed};
 use crate::requests::{Driver, Now};
 
 /// If the average sync time exceeds this, a follower syncs on a thread instead of blocking its
@@ -33,7 +33,7 @@ use crate::requests::{Driver, Now};
 const SLOW_SYNC: Duration = Duration::from_millis(1);
 
 /// The inverse of the weight that the newest sync has in the moving average.
-const AVERAGE_OF: u32 = 8;
+const AVERAGE_WINDOW: u32 = 8;
 
 /// The minimum throughput of a healthy disk, in bytes per microsecond (10 MB/s).
 const BYTES_PER_US: u64 = 10;
@@ -72,14 +72,18 @@ pub(crate) struct Log {
     /// The index of the last entry that is in the log-file or being written to it.
     last: Index,
     /// The commit index recorded in the log-file.
-    noted_commit: Index,
+    recorded_commit: Index,
 }
 
 impl Log {
     /// Creates the state for a log that holds `entries`, of which those up to `found.checkpoint`
     /// are covered by a checkpoint. Checkpoints leave `tail_bytes` of the log in place.
-    pub(crate) fn new(entries: RangeInclusive<Index>, found: &Found, tail_bytes: u64) -> Self {
-        let (unsynced, is_placing, average, latency, noted_commit) = Default::default();
+    pub(crate) fn new(
+        entries: RangeInclusive<Index>,
+        found: &StartupFiles,
+        tail_bytes: u64,
+    ) -> Self {
+        let (unsynced, is_placing, average, latency, recorded_commit) = Default::default();
         let last = *entries.end();
         let grown_bytes = found.replayed_bytes;
         let tail = Tail::new(entries, found.log_bytes, tail_bytes);
@@ -93,7 +97,7 @@ impl Log {
             written_bytes: 0,
             tail,
             last,
-            noted_commit,
+            recorded_commit,
         }
     }
 
@@ -116,7 +120,7 @@ impl Log {
 
     /// Returns whether the next batch may be written now.
     #[inline]
-    pub(crate) fn takes_batch(&self) -> bool {
+    pub(crate) fn can_accept_batch(&self) -> bool {
         !self.is_placing
             && !self.awaits_checkpoint()
             && self.unsynced.back().is_none_or(|newest| newest.is_syncing)
@@ -131,11 +135,11 @@ impl Log {
     /// The index is capped at the last entry in the file, because a leader's commit index can be
     /// ahead of its own log-file and the file must not refer to entries that it lacks.
     pub(crate) fn begin(&mut self, now: Time, persist: &Persist<Payload>) -> Index {
-        assert!(self.takes_batch(), "one batch is written at a time");
+        assert!(self.can_accept_batch(), "one batch is written at a time");
         if !persist.entries.is_empty() {
             self.last = persist.mark.index;
         }
-        self.noted_commit = self.noted_commit.max(persist.commit.min(self.last));
+        self.recorded_commit = self.recorded_commit.max(persist.commit.min(self.last));
         let bytes = persist.entries.iter().map(entry_bytes).sum::<u64>();
         self.grown_bytes += bytes;
         self.written_bytes += bytes;
@@ -152,7 +156,7 @@ impl Log {
             is_syncing: false,
         });
         self.tail.written(self.last, bytes);
-        self.noted_commit
+        self.recorded_commit
     }
 
     /// Records that the batch with this mark is written and only its sync remains. Does nothing if
@@ -164,9 +168,10 @@ impl Log {
     }
 
     /// Records that the oldest batch has become durable.
-    pub(crate) fn done(&mut self, took: Duration) {
+    pub(crate) fn record_synced(&mut self, took: Duration) {
         let allowance = self.unsynced.pop_front().map_or(Duration::ZERO, |it| it.allowance);
-        let update_average = |average, newest| (average * (AVERAGE_OF - 1) + newest) / AVERAGE_OF;
+        let update_average =
+            |average, newest| (average * (AVERAGE_WINDOW - 1) + newest) / AVERAGE_WINDOW;
         self.average = update_average(self.average, took);
         self.latency = update_average(self.latency, took.saturating_sub(allowance));
     }
@@ -180,7 +185,7 @@ impl Log {
 
     /// Returns the time from which the oldest batch in flight counts as waiting for the disk. This
     /// is its start time plus the time that a healthy disk needs for a batch of its size.
-    pub(crate) fn syncs_since(&self) -> Option<Time> {
+    pub(crate) fn sync_wait_start(&self) -> Option<Time> {
         self.unsynced.front().map(|it| it.began + it.allowance.as_micros() as Time)
     }
 
@@ -190,7 +195,7 @@ impl Log {
         self.is_placing = true;
         self.last = end;
         self.tail.restart(end);
-        self.noted_commit = self.noted_commit.max(end);
+        self.recorded_commit = self.recorded_commit.max(end);
     }
 
     /// Records that the snapshot has replaced the log.
@@ -200,14 +205,14 @@ impl Log {
 
     /// Returns the commit index to record in the log-file, if it is newer than the recorded one and
     /// no other write is in progress.
-    pub(crate) fn unnoted(&self, commit: Index) -> Option<Index> {
+    pub(crate) fn commit_to_record(&self, commit: Index) -> Option<Index> {
         let commit = commit.min(self.last);
-        (!self.is_busy() && commit > self.noted_commit).then_some(commit)
+        (!self.is_busy() && commit > self.recorded_commit).then_some(commit)
     }
 
     /// Records that `commit` was written to the log-file.
-    pub(crate) fn noted(&mut self, commit: Index) {
-        self.noted_commit = commit;
+    pub(crate) fn set_recorded_commit(&mut self, commit: Index) {
+        self.recorded_commit = commit;
     }
 
     /// Returns the number of bytes written to the log since the last checkpoint began.
@@ -234,7 +239,7 @@ impl Log {
 
     /// Returns the first index of the tail kept for lagging servers, limiting the tail to about
     /// `max_bytes`. Returns 0 if the entire log should be kept.
-    pub(crate) fn first_of_tail(&self, max_bytes: u64) -> Index {
+    pub(crate) fn tail_start(&self, max_bytes: u64) -> Index {
         let Tail { marks, bytes, .. } = &self.tail;
         let cut = marks.iter().rfind(|(_, at)| bytes - at >= max_bytes);
         self.tail.first().max(cut.map_or(0, |(index, _)| index + 1))
@@ -254,7 +259,7 @@ struct Tail {
 }
 
 /// The number of marks in the tail.
-const PARTS: u64 = 64;
+const TAIL_MARKS: u64 = 64;
 
 impl Tail {
     /// Estimates the tail of a log whose `entries` occupy `bytes`, assuming that all entries have
@@ -263,8 +268,8 @@ impl Tail {
         let before = entries.start().saturating_sub(1);
         let count = entries.end().saturating_sub(before);
         let mut tail = Tail { length, bytes: 0, marks: VecDeque::from([(before, 0)]) };
-        for part in 1..=PARTS {
-            tail.written(before + count * part / PARTS, bytes / PARTS);
+        for part in 1..=TAIL_MARKS {
+            tail.written(before + count * part / TAIL_MARKS, bytes / TAIL_MARKS);
         }
         tail
     }
@@ -283,7 +288,7 @@ impl Tail {
         while self.marks.back().is_some_and(|&(index, _)| index > last) {
             self.marks.pop_back();
         }
-        let every = self.length / PARTS + 1;
+        let every = self.length / TAIL_MARKS + 1;
         if self.marks.back().is_none_or(|&(_, at)| self.bytes >= at + every) {
             self.marks.push_back((last, self.bytes));
         }
@@ -325,10 +330,10 @@ const HAND_OVER_EVERY: Duration = Duration::from_secs(1);
 
 /// How long a batch waits on a full disk before the reserve is released. This gives a leader time
 /// to transfer leadership first.
-const SPEND_AFTER: Duration = Duration::from_secs(1);
+const RELEASE_RESERVE_AFTER: Duration = Duration::from_secs(1);
 
 /// How long a follower's report remains valid unless it is renewed.
-const REPORT_LASTS: Duration = Duration::from_secs(1);
+const REPORT_TTL: Duration = Duration::from_secs(1);
 
 /// Tracks failures to write the log, on this server and on its followers.
 #[derive(Default, Debug)]
@@ -371,16 +376,16 @@ impl WriteErrors {
     }
 
     /// Releases the reserve if the disk stays full, and detects when space is available again.
-    pub(super) fn tend_reserve(
+    pub(super) fn maintain_reserve(
         &mut self,
         now: Now,
         driver: &mut Driver,
         reporter: &mut Reporter,
         devices: &mut (impl LogStore + LoadBalancers),
     ) {
-        let is_needed =
-            self.trouble == Some(Trouble::DiskFull) && elapsed(now, self.since) >= SPEND_AFTER;
-        if self.is_on_reserve == devices.tend_reserve(is_needed) {
+        let is_needed = self.trouble == Some(Trouble::DiskFull)
+            && elapsed(now, self.since) >= RELEASE_RESERVE_AFTER;
+        if self.is_on_reserve == devices.maintain_reserve(is_needed) {
             return;
         }
         self.is_on_reserve = !self.is_on_reserve;
@@ -391,11 +396,11 @@ impl WriteErrors {
             ),
             false => tracing::info!("the disk has room again"),
         }
-        reporter.note(now, Condition::Log(self.trouble()), driver, devices);
+        reporter.set_condition(now, Condition::Log(self.trouble()), driver, devices);
     }
 
     /// Records a temporary failure to write the log.
-    pub(crate) fn not_logged(
+    pub(crate) fn record_failure(
         &mut self,
         now: Now,
         trouble: Trouble,
@@ -411,12 +416,12 @@ impl WriteErrors {
                 "the log cannot be written: writes are refused and reads continue, while \
                      the server retries until it succeeds"
             );
-            reporter.note(now, Condition::Log(self.trouble()), driver, devices);
+            reporter.set_condition(now, Condition::Log(self.trouble()), driver, devices);
         }
     }
 
     /// Records a successful write to the log, which clears any earlier failure.
-    pub(crate) fn logged(
+    pub(crate) fn record_success(
         &mut self,
         now: Now,
         driver: &mut Driver,
@@ -427,7 +432,7 @@ impl WriteErrors {
             if !self.is_on_reserve {
                 tracing::info!("the log can be written again: writes resume");
             }
-            reporter.note(now, Condition::Log(self.trouble()), driver, devices);
+            reporter.set_condition(now, Condition::Log(self.trouble()), driver, devices);
         }
     }
 
@@ -448,8 +453,8 @@ impl WriteErrors {
     /// Expires old reports, updates which writes are refused, and reports this server's trouble to
     /// the leader. Called several times a second.
     pub(crate) fn tick(&mut self, now: Now, driver: &mut Driver, links: &mut impl Links) {
-        self.followers.retain(|_, (at, ..)| elapsed(now, *at) < REPORT_LASTS);
-        driver.local.obstacles.of_followers = self.trouble_of_majority(driver, false);
+        self.followers.retain(|_, (at, ..)| elapsed(now, *at) < REPORT_TTL);
+        driver.local.obstacles.followers_trouble = self.trouble_of_majority(driver, false);
         let takes_deletes =
             self.trouble.is_none() && self.trouble_of_majority(driver, true).is_none();
         driver.local.obstacles.set_reserve(takes_deletes);
@@ -461,11 +466,11 @@ impl WriteErrors {
         // Report to the leader while the trouble lasts, and once more when it has ended.
         if self.trouble().or(self.reported_trouble).is_some()
             && let Some(leader) = driver.local.other_leader()
-            && driver.local.versions.shares(leader, LOG_TROUBLE)
+            && driver.local.versions.both_support(leader, LOG_TROUBLE)
         {
             self.reported_trouble = self.trouble();
             let takes_deletes = self.is_on_reserve && self.trouble.is_none();
-            tell_peer(
+            send_to_peer(
                 leader,
                 &ToPeer::LogTrouble { trouble: self.reported_trouble, takes_deletes },
                 links,
@@ -500,7 +505,7 @@ impl WriteErrors {
         let others_have_space = self.is_on_reserve
             && self.followers.keys().all(|id| driver.roster().is_standby(*id))
             && status.peers.iter().any(|peer| !driver.roster().is_standby(peer.id))
-            && elapsed(now, self.followed_at) >= REPORT_LASTS;
+            && elapsed(now, self.followed_at) >= REPORT_TTL;
         if (status.commit > status.durable || others_have_space) && !tried_recently {
             self.handed_over = Some(now.mono_us);
             match driver.local.transfer(now, None, HandOver::Trouble(trouble)) {
@@ -517,54 +522,54 @@ mod tests {
 
     #[test]
     fn tail_tracks_appends_truncation_and_restart() {
-        let mut tail = Tail::new(10..=10, 0, 3 * PARTS);
+        let mut tail = Tail::new(10..=10, 0, 3 * TAIL_MARKS);
         assert_eq!(tail.first(), 0, "nothing is known of what was there before");
         for index in 11..=20 {
-            tail.written(index, PARTS);
+            tail.written(index, TAIL_MARKS);
         }
         assert_eq!(tail.first(), 18);
         assert_eq!(tail.marks.len(), 4, "what is older than the tail is forgotten");
         // The entries from 15 onward are replaced, which discards all earlier marks.
-        tail.written(15, PARTS);
+        tail.written(15, TAIL_MARKS);
         assert_eq!(tail.first(), 0);
-        tail.written(16, 3 * PARTS);
+        tail.written(16, 3 * TAIL_MARKS);
         assert_eq!(tail.first(), 16);
         tail.restart(99);
         assert_eq!(tail.first(), 0);
-        tail.written(100, 3 * PARTS);
+        tail.written(100, 3 * TAIL_MARKS);
         assert_eq!(tail.first(), 100);
     }
 
     #[test]
     fn tail_is_estimated_at_startup() {
-        let found = Found { log_bytes: 90_000, ..Found::default() };
-        let log = |tail_bytes| Log::new(101..=1000, &found, tail_bytes).first_of_tail(u64::MAX);
+        let found = StartupFiles { log_bytes: 90_000, ..StartupFiles::default() };
+        let log = |tail_bytes| Log::new(101..=1000, &found, tail_bytes).tail_start(u64::MAX);
         assert!((460..=501).contains(&log(50_000)), "{}", log(50_000));
         assert_eq!(log(100_000), 0, "all of it stays");
     }
 
     #[test]
     fn follower_writes_inline_unless_disk_is_slow() {
-        let mut log = Log::new(0..=0, &Found::default(), 1);
+        let mut log = Log::new(0..=0, &StartupFiles::default(), 1);
         assert!(log.prefers_thread(true) && !log.prefers_thread(false));
-        log.done(4 * SLOW_SYNC);
+        log.record_synced(4 * SLOW_SYNC);
         assert!(!log.prefers_thread(false), "once is no habit");
-        (0..8).for_each(|_| log.done(4 * SLOW_SYNC));
+        (0..8).for_each(|_| log.record_synced(4 * SLOW_SYNC));
         assert!(log.prefers_thread(false));
-        (0..32).for_each(|_| log.done(SLOW_SYNC / 10));
+        (0..32).for_each(|_| log.record_synced(SLOW_SYNC / 10));
         assert!(!log.prefers_thread(false));
     }
 
     #[test]
     fn large_batches_do_not_make_a_disk_look_slow() {
         let latency = |bytes: usize| {
-            let mut log = Log::new(0..=0, &Found::default(), 1);
+            let mut log = Log::new(0..=0, &StartupFiles::default(), 1);
             for index in 1..=30 {
                 let body = raft::Body::Command(Payload(vec![0; bytes].into()));
                 let mark = raft::DurableMark { index, ..raft::DurableMark::default() };
                 let entries = vec![raft::Entry { index, term: 1, body }];
                 log.begin(0, &Persist { hard_state: None, entries, commit: 0, mark });
-                log.done(Duration::from_millis(300));
+                log.record_synced(Duration::from_millis(300));
             }
             assert!(log.prefers_thread(false), "the loop must not wait for them all the same");
             log.latency().as_millis()
@@ -574,10 +579,10 @@ mod tests {
 
     #[test]
     fn recorded_commit_index_never_exceeds_last_entry() {
-        let mut log = Log::new(1..=5, &Found::default(), 1);
-        assert_eq!(log.unnoted(9), Some(5));
-        log.noted(5);
-        assert_eq!(log.unnoted(9), None);
+        let mut log = Log::new(1..=5, &StartupFiles::default(), 1);
+        assert_eq!(log.commit_to_record(9), Some(5));
+        log.set_recorded_commit(5);
+        assert_eq!(log.commit_to_record(9), None);
         let body = raft::Body::Noop;
         let mark = raft::DurableMark { index: 7, ..raft::DurableMark::default() };
         let entries = vec![raft::Entry { index: 7, term: 1, body }];

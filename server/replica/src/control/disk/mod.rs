@@ -12,13 +12,15 @@ pub(super) mod snapshots;
 pub(super) mod space;
 
 use raft::{Index, SnapshotMeta, Status};
-use state::keystore::Frozen;
+use state::keystore::FrozenKeystore;
 use storage::keystore_file::WriteError;
 
 use self::space::DiskSpace;
 use super::reporter::{Condition, Reporter};
 use super::shutdown::Shutdown;
-use super::{CheckpointStore, Found, Links, LoadBalancers, LogStore, NeedsRestart, SnapshotStore};
+use super::{
+    CheckpointStore, Links, LoadBalancers, LogStore, NeedsRestart, SnapshotStore, StartupFiles,
+};
 use crate::requests::{Driver, Now};
 use checkpoints::Checkpoints;
 use data_limit::DataLimits;
@@ -27,7 +29,7 @@ use snapshots::Snapshots;
 
 /// The maximum length of the log tail when no peer or backup needs it. A short tail is still kept
 /// so that an operator can inspect the latest writes.
-const LONE_TAIL_BYTES: u64 = 8 * 1024 * 1024;
+const SINGLE_MEMBER_TAIL_BYTES: u64 = 8 * 1024 * 1024;
 
 /// The event loop's view of the server's files.
 pub(super) struct Files {
@@ -39,13 +41,18 @@ pub(super) struct Files {
     /// The segment size limit that was last passed to the log-file.
     segment_bytes: u64,
     /// The index of the last checkpoint whose log tail was discarded because the disk was full.
-    without_tail: Index,
+    tail_dropped_at: Index,
 }
 
 impl Files {
     /// Creates the state for the files found at startup. A checkpoint is due after `after_bytes` of
     /// log growth, and leaves `tail_bytes` of the log in place.
-    pub(super) fn new(driver: &Driver, found: &Found, after_bytes: u64, tail_bytes: u64) -> Self {
+    pub(super) fn new(
+        driver: &Driver,
+        found: &StartupFiles,
+        after_bytes: u64,
+        tail_bytes: u64,
+    ) -> Self {
         let Status { id, first_index, last_index, .. } = driver.node().status();
         Files {
             log: Log::new(first_index..=last_index, found, tail_bytes),
@@ -53,8 +60,8 @@ impl Files {
             snapshots: Snapshots::default(),
             write_errors: WriteErrors::default(),
             data_limits: DataLimits::default(),
-            segment_bytes: space::usual_segment_bytes(),
-            without_tail: 0,
+            segment_bytes: space::default_segment_bytes(),
+            tail_dropped_at: 0,
         }
     }
 
@@ -63,16 +70,16 @@ impl Files {
         // Cap the index at the durable entries. Beyond them, the log-file may still hold different
         // entries than the committed ones.
         let status = driver.node().status();
-        if let Some(commit) = self.log.unnoted(status.commit.min(status.durable))
-            && devices.note_commit(commit)
+        if let Some(commit) = self.log.commit_to_record(status.commit.min(status.durable))
+            && devices.record_commit(commit)
         {
-            self.log.noted(commit);
+            self.log.set_recorded_commit(commit);
         }
     }
 
     /// Adapts the log to the available disk space. If the disk is full, frees as much of the log as
     /// possible.
-    pub(super) fn fit(
+    pub(super) fn adapt_to_disk_space(
         &mut self,
         now: Now,
         driver: &mut Driver,
@@ -86,28 +93,28 @@ impl Files {
         let space = self.checkpoints.space(driver);
         let is_little = disk.is_some_and(DiskSpace::is_little);
         if is_little || self.write_errors.is_on_reserve() {
-            self.write_errors.tend_reserve(now, driver, reporter, devices);
+            self.write_errors.maintain_reserve(now, driver, reporter, devices);
         }
-        let is_full =
-            is_little && (self.write_errors.is_disk_full() || self.checkpoints.have_failed());
+        let is_full = is_little
+            && (self.write_errors.is_disk_full() || self.checkpoints.last_attempt_failed());
         self.checkpoints.is_disk_full = is_full;
 
         // The log is removed in whole segments, so use the smallest segments while as much of it as
         // possible must be removable.
         let bytes = if is_full || driver.saves().is_rewriting() {
-            space::LEAST_BYTES
+            space::MIN_LIMIT_BYTES
         } else {
             space.for_segment()
         };
         if std::mem::replace(&mut self.segment_bytes, bytes) != bytes {
-            devices.limit_segments(bytes);
+            devices.limit_segment_size(bytes);
         }
 
         // On a full disk, give up the tail. This is done once per checkpoint.
         let newest = self.checkpoints.newest();
         if is_full
             && !driver.node().is_installing()
-            && std::mem::replace(&mut self.without_tail, newest) != newest
+            && std::mem::replace(&mut self.tail_dropped_at, newest) != newest
         {
             driver.node_mut().compact(newest + 1);
             devices.compact(driver.node().status().first_index);
@@ -125,7 +132,7 @@ impl Files {
         if driver.saves().is_memory_only() {
             return;
         }
-        self.checkpoints.consider(now, driver, &mut self.log, devices);
+        self.checkpoints.start_if_due(now, driver, &mut self.log, devices);
         let lags = self.checkpoints.lags_behind(&self.log, driver);
         let is_awaited = driver.saves().is_awaited() || driver.holds_dump_state();
         if lags || is_awaited || driver.node().is_installing() {
@@ -173,8 +180,8 @@ impl Files {
                         let is_lone = driver.node().membership().members.len() == 1
                             && !driver.needs_old_entries();
                         let max_bytes = self.checkpoints.space(driver).for_tail_or_history();
-                        self.log.first_of_tail(if is_lone {
-                            max_bytes.min(LONE_TAIL_BYTES)
+                        self.log.tail_start(if is_lone {
+                            max_bytes.min(SINGLE_MEMBER_TAIL_BYTES)
                         } else {
                             max_bytes
                         })
@@ -187,16 +194,16 @@ impl Files {
                 tracing::info!(index, log_from = first, "checkpoint written");
             }
             Err(error) => {
-                self.checkpoints.not_written(now, &error);
+                self.checkpoints.record_failure(now, &error);
                 if matches!(error, WriteError::Contents { .. }) {
                     shutdown.end(NeedsRestart::memory_failed(error).into());
                 }
             }
         }
         self.snapshots.checkpoint_ended(now, driver, &self.checkpoints);
-        let has_failed = self.checkpoints.have_failed();
-        reporter.note(now, Condition::Checkpoint { has_failed }, driver, devices);
-        self.snapshots.consider_leftover(now, driver, devices);
+        let has_failed = self.checkpoints.last_attempt_failed();
+        reporter.set_condition(now, Condition::Checkpoint { has_failed }, driver, devices);
+        self.snapshots.remove_if_abandoned(now, driver, devices);
     }
 
     /// Completes the installation of a snapshot that has replaced the keystore-file and the log.
@@ -208,14 +215,17 @@ impl Files {
         devices: &mut (impl SnapshotStore + LoadBalancers),
     ) {
         self.log.placed();
-        self.write_errors.logged(now, driver, reporter, devices);
+        self.write_errors.record_success(now, driver, reporter, devices);
         self.snapshots.placed(now, driver, &mut self.checkpoints, devices);
     }
 
     /// Returns the state for a final checkpoint at shutdown, unless the keystore-file is already
     /// being written or replaced.
-    pub(super) fn last_checkpoint(&self, driver: &Driver) -> Option<(Frozen, SnapshotMeta)> {
+    pub(super) fn last_checkpoint(
+        &self,
+        driver: &Driver,
+    ) -> Option<(FrozenKeystore, SnapshotMeta)> {
         let is_idle = !self.checkpoints.is_writing() && !driver.node().is_installing();
-        if is_idle { self.checkpoints.last(driver) } else { None }
+        if is_idle { self.checkpoints.final_checkpoint(driver) } else { None }
     }
 }

@@ -57,7 +57,7 @@ const STANDBY_CHECKPOINTS: u32 = 2;
 
 /// A received snapshot that is complete and durably stored next to the keystore-file.
 #[derive(Debug)]
-pub struct Arrived {
+pub struct ReceivedSnapshot {
     /// The snapshot's index, term and membership.
     pub meta: SnapshotMeta,
     /// The snapshot's length in bytes.
@@ -81,22 +81,22 @@ pub struct Chunk {
 
 /// The reason why a chunk of the checkpoint could not be read.
 #[derive(Debug)]
-pub enum Unread {
+pub enum ChunkReadError {
     /// The file is temporarily unreadable, for example because too many files are open.
-    ForNow(String),
+    Transient(String),
     /// The file is damaged or missing.
     Damaged(String),
 }
 
 /// The state of a snapshot transfer to one peer.
 #[derive(Default, Debug)]
-struct Sending {
+struct OutgoingSnapshot {
     /// The snapshot's last index, known once its first chunk has been read.
     index: Option<Index>,
     /// Whether a chunk is being read.
     is_reading: bool,
     /// When the Raft core last requested a chunk.
-    asked: Time,
+    requested_at: Time,
     /// The snapshot index and offset of the furthest chunk requested so far.
     furthest: Option<(Index, u64)>,
     /// When the furthest chunk was first requested.
@@ -105,10 +105,10 @@ struct Sending {
     checkpoints: u32,
 }
 
-impl Sending {
+impl OutgoingSnapshot {
     /// Records that the Raft core requested a chunk.
     fn record_request(&mut self, now: Now, index: Index, offset: u64) {
-        self.asked = now.mono_us;
+        self.requested_at = now.mono_us;
         if Some((index, offset)) > self.furthest {
             (self.furthest, self.advanced) = (Some((index, offset)), now.mono_us);
         }
@@ -116,7 +116,7 @@ impl Sending {
 
     /// Returns whether the checkpoint and the log after it should still be retained for the peer.
     fn is_active(&self, now: Now) -> bool {
-        elapsed(now, self.asked) < FORGET_AFTER && elapsed(now, self.advanced) < STUCK_AFTER
+        elapsed(now, self.requested_at) < FORGET_AFTER && elapsed(now, self.advanced) < STUCK_AFTER
     }
 }
 
@@ -132,20 +132,20 @@ fn is_silent(driver: &Driver, now: Now, peer: NodeId) -> bool {
 /// The state of this server's outgoing and incoming snapshot transfers.
 #[derive(Default, Debug)]
 pub(crate) struct Snapshots {
-    sending: BTreeMap<NodeId, Sending>,
+    sending: BTreeMap<NodeId, OutgoingSnapshot>,
     /// The time at which the last chunk arrived.
     received: Option<Time>,
     /// The channel to a thread that loads a complete snapshot once it receives the old state.
     reader: Option<Sender<Keystore>>,
     /// A complete snapshot that is waiting for earlier disk writes to finish.
-    arrived: Option<Arrived>,
+    arrived: Option<ReceivedSnapshot>,
     /// The snapshot that is replacing the keystore-file.
-    placing: Option<Arrived>,
+    placing: Option<ReceivedSnapshot>,
 }
 
 impl Snapshots {
     /// Carries out a snapshot task from the Raft core.
-    pub(crate) fn task(
+    pub(crate) fn handle_task(
         &mut self,
         now: Now,
         task: SnapshotTask,
@@ -196,7 +196,7 @@ impl Snapshots {
 
     /// Removes a partially received snapshot whose transfer was abandoned. A snapshot that is being
     /// installed is kept, because loading it can take a long time after the last chunk.
-    pub(crate) fn consider_leftover(
+    pub(crate) fn remove_if_abandoned(
         &self,
         now: Now,
         driver: &Driver,
@@ -204,7 +204,7 @@ impl Snapshots {
     ) {
         let is_abandoned = self.received.is_none_or(|at| elapsed(now, at) > FORGET_AFTER);
         if is_abandoned && !driver.node().is_installing() {
-            devices.remove_leftover();
+            devices.remove_partial();
         }
     }
 
@@ -218,7 +218,7 @@ impl Snapshots {
         driver: &mut Driver,
         shutdown: &mut Shutdown,
     ) {
-        if driver.local.awaits_state {
+        if driver.local.awaits_snapshot {
             let why = "a snapshot was received completely but cannot be read, and the previous \
                      state was already discarded to free memory for it";
             return shutdown.end(NeedsRestart::memory_failed(why).into());
@@ -258,7 +258,7 @@ impl Snapshots {
     }
 
     /// Accepts a complete snapshot. It is installed only if the Raft core is still waiting for it.
-    pub(crate) fn arrived(&mut self, now: Now, arrived: Arrived, driver: &mut Driver) {
+    pub(crate) fn arrived(&mut self, now: Now, arrived: ReceivedSnapshot, driver: &mut Driver) {
         if driver.node().is_installing() {
             self.arrived = Some(arrived);
         } else {
@@ -272,7 +272,7 @@ impl Snapshots {
         &mut self,
         now: Now,
         peer: NodeId,
-        chunk: Result<Chunk, Unread>,
+        chunk: Result<Chunk, ChunkReadError>,
         driver: &mut Driver,
         checkpoints: &mut Checkpoints,
     ) {
@@ -285,10 +285,10 @@ impl Snapshots {
         }
         let chunk = chunk.unwrap_or_else(|unread| {
             match unread {
-                Unread::ForNow(error) => {
+                ChunkReadError::Transient(error) => {
                     tracing::warn!(error, "the checkpoint cannot be sent now: it is tried again");
                 }
-                Unread::Damaged(error) => {
+                ChunkReadError::Damaged(error) => {
                     tracing::error!(
                         error,
                         "the checkpoint cannot be sent, so a new one will be written"
@@ -305,7 +305,7 @@ impl Snapshots {
     /// Starts installing a complete snapshot once all earlier disk writes have finished and no
     /// checkpoint is being written, since an older checkpoint would overwrite the snapshot.
     /// `has_batch` is whether a batch is waiting to be written to the log.
-    pub(crate) fn consider_install(
+    pub(crate) fn install_if_ready(
         &mut self,
         has_batch: bool,
         log: &mut Log,
@@ -328,13 +328,13 @@ impl Snapshots {
         checkpoints: &mut Checkpoints,
         devices: &mut impl SnapshotStore,
     ) {
-        let Some(Arrived { meta, next_offset, keystore }) = self.placing.take() else {
+        let Some(ReceivedSnapshot { meta, next_offset, keystore }) = self.placing.take() else {
             return;
         };
         tracing::info!(index = meta.index, keys = keystore.len(), "continuing with the snapshot");
         checkpoints.installed(meta.index, keystore.memory_bytes());
         let old = driver.handle_snapshot(now, next_offset, meta, keystore);
-        devices.let_go(old);
+        devices.drop_in_background(old);
     }
 }
 
@@ -349,7 +349,7 @@ mod tests {
     /// Returns the second at which a transfer is abandoned if the core requests one of `offsets`
     /// per second.
     fn abandoned_at(offsets: impl Iterator<Item = u64>) -> Option<u64> {
-        let mut sending = Sending::default();
+        let mut sending = OutgoingSnapshot::default();
         let mut is_over = |&(second, offset): &(u64, u64)| {
             sending.record_request(at(1000 + second), 7, offset);
             !sending.is_active(at(1000 + second))

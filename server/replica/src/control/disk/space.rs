@@ -18,9 +18,9 @@ use storage::log_file::LogOptions;
 pub const RESERVE_BYTES: u64 = 8 << 20;
 /// The smallest value that a size limit takes, however little space there is. It applies to the log
 /// between checkpoints, the log tail, the watch history and a log segment.
-pub(super) const LEAST_BYTES: u64 = 1 << 20;
+pub(super) const MIN_LIMIT_BYTES: u64 = 1 << 20;
 /// A disk with less free space than this may fill up before it is measured again.
-const LITTLE_BYTES: u64 = 4 << 30;
+const LOW_SPACE_BYTES: u64 = 4 << 30;
 
 /// A measurement of a server's disk.
 #[derive(Clone, Copy, Debug)]
@@ -36,7 +36,7 @@ pub struct DiskSpace {
 impl DiskSpace {
     /// Returns whether the disk has so little free space that it may fill up within seconds.
     pub fn is_little(self) -> bool {
-        self.free_bytes < LITTLE_BYTES
+        self.free_bytes < LOW_SPACE_BYTES
     }
 
     /// Returns the largest data size that leaves space for two checkpoints and a log half the size
@@ -82,22 +82,22 @@ impl Space {
     /// Returns the maximum log growth between two checkpoints. The lower bound ensures that
     /// checkpoints write at most eight times as much as the log, however little space there is.
     pub(super) fn between_checkpoints(self) -> u64 {
-        (self.spare_bytes / 3).max(self.data_bytes / 8).max(LEAST_BYTES)
+        (self.spare_bytes / 3).max(self.data_bytes / 8).max(MIN_LIMIT_BYTES)
     }
 
     /// Returns the maximum size of the log tail, and likewise of a checkpoint's watch history.
     pub(super) fn for_tail_or_history(self) -> u64 {
-        (self.spare_bytes / 10).max(LEAST_BYTES)
+        (self.spare_bytes / 10).max(MIN_LIMIT_BYTES)
     }
 
     /// Returns the size of a log segment. It is rounded down to a power of two so that it rarely
     /// changes.
     pub(super) fn for_segment(self) -> u64 {
-        1 << (self.spare_bytes / 32).clamp(LEAST_BYTES, usual_segment_bytes()).ilog2()
+        1 << (self.spare_bytes / 32).clamp(MIN_LIMIT_BYTES, default_segment_bytes()).ilog2()
     }
 }
 
-pub(super) fn usual_segment_bytes() -> u64 {
+pub(super) fn default_segment_bytes() -> u64 {
     LogOptions::default().segment_bytes as u64
 }
 

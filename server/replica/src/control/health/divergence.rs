@@ -10,7 +10,7 @@ use raft::{NodeId, Time};
 
 use crate::control::reporter::{Condition, Reporter};
 use crate::control::shutdown::Shutdown;
-use crate::control::{LoadBalancers, NeedsRestart, ServerFolder, elapsed};
+use crate::control::{DataDirMetadata, LoadBalancers, NeedsRestart, elapsed};
 use crate::requests::{Driver, IntegrityFailure, Now};
 
 /// The maximum time that a leader with divergent data waits for a successor before shutting down.
@@ -19,11 +19,11 @@ const HAND_OVER_WITHIN: Duration = Duration::from_millis(500);
 /// Tracks whether this server has been found to diverge from the others.
 #[derive(Default, Debug)]
 pub(crate) struct Divergence {
-    differ: Option<Differ>,
+    mismatch: Option<Mismatch>,
 }
 
 #[derive(Debug)]
-struct Differ {
+struct Mismatch {
     since: Time,
     why: String,
     /// Whether the requirement to refetch all data at the next start is recorded on disk.
@@ -34,13 +34,13 @@ impl Divergence {
     /// Handles the finding that a majority of the servers has identical data, and that this
     /// server's data differs from theirs. The server stops serving requests, and its next start
     /// fetches all data from the other servers.
-    pub(crate) fn data_differ(
+    pub(crate) fn handle_data_mismatch(
         &mut self,
         now: Now,
         failure: IntegrityFailure,
         driver: &mut Driver,
         reporter: &mut Reporter,
-        devices: &mut (impl ServerFolder + LoadBalancers),
+        devices: &mut (impl DataDirMetadata + LoadBalancers),
     ) {
         let IntegrityFailure { index, own, agreed } = failure;
         let why = format!(
@@ -55,14 +55,14 @@ impl Divergence {
             );
         }
         tracing::error!("{why}: this server serves no requests until it has fetched their data");
-        let is_recorded = devices.want_refetch(&why);
-        self.differ = Some(Differ { since: now.mono_us, why, is_recorded });
-        reporter.note(now, Condition::DataDiffer, driver, devices);
+        let is_recorded = devices.request_refetch(&why);
+        self.mismatch = Some(Mismatch { since: now.mono_us, why, is_recorded });
+        reporter.set_condition(now, Condition::DataDiffer, driver, devices);
     }
 
     /// Handles a conflict between the leader's log and entries that are committed locally. Either
     /// side may be right, so this server stops without discarding anything.
-    pub(crate) fn log_differs(
+    pub(crate) fn handle_log_conflict(
         &mut self,
         now: Now,
         leader: NodeId,
@@ -83,8 +83,8 @@ impl Divergence {
         tracing::error!("{why}");
         let since = now.mono_us;
         let is_recorded = false;
-        self.differ.get_or_insert(Differ { since, why: why.clone(), is_recorded });
-        reporter.note(now, Condition::DataDiffer, driver, devices);
+        self.mismatch.get_or_insert(Mismatch { since, why: why.clone(), is_recorded });
+        reporter.set_condition(now, Condition::DataDiffer, driver, devices);
         shutdown.refuse(why);
     }
 
@@ -92,20 +92,20 @@ impl Divergence {
     /// briefly for a successor. The shutdown also waits until the data directory durably records
     /// that the next start must refetch all data. Without that record, the server would restart
     /// with the wrong data.
-    pub(crate) fn end_if_data_differ(
+    pub(crate) fn shut_down_if_diverged(
         &mut self,
         now: Now,
         driver: &Driver,
         shutdown: &mut Shutdown,
-        devices: &mut impl ServerFolder,
+        devices: &mut impl DataDirMetadata,
     ) {
-        if let Some(differ) = &mut self.differ
+        if let Some(differ) = &mut self.mismatch
             && (!driver.node().is_leader() || elapsed(now, differ.since) > HAND_OVER_WITHIN)
-            && !shutdown.is_ending()
+            && !shutdown.is_exiting()
         {
-            differ.is_recorded = differ.is_recorded || devices.want_refetch(&differ.why);
+            differ.is_recorded = differ.is_recorded || devices.request_refetch(&differ.why);
             if differ.is_recorded {
-                shutdown.end(NeedsRestart::data_differ(&differ.why).into());
+                shutdown.end(NeedsRestart::data_mismatch(&differ.why).into());
             }
         }
     }

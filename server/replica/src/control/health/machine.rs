@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use raft::Time;
 
-use super::{NAMED_AFTER_US, SECOND_US};
-use crate::control::{LONGEST_SLEEP, ProcessorUse};
+use super::{REPORT_SLOW_AFTER_US, SECOND_US};
+use crate::control::{CpuUsage, MAX_SLEEP};
 
 // The process is measured by how long it stalls and how long it waits for a CPU.
 //
@@ -25,36 +25,36 @@ use crate::control::{LONGEST_SLEEP, ProcessorUse};
 // therefore fires more often for a while after it has been late.
 
 /// The maximum interval between timer firings.
-const TIMER_INTERVAL_US: Time = LONGEST_SLEEP.as_micros() as Time;
+const TIMER_INTERVAL_US: Time = MAX_SLEEP.as_micros() as Time;
 
 /// A timer that fires more than this late indicates that the process was paused.
 const LATE_US: Time = 30_000;
 /// A single pause counts as at most this long. That is below the threshold for transferring
 /// leadership, so one pause alone never causes a transfer.
-const LONGEST_PAUSE_US: Time = 300_000;
+const MAX_PAUSE_US: Time = 300_000;
 
 /// If the timer is this late on average, it fires every [`FAST_TIMER_INTERVAL_US`]. For comparison,
 /// system timers are normally one millisecond late.
-const MOSTLY_LATE_US: Time = 3_000;
-const OFTEN_US: Time = 10_000;
+const FAST_TIMER_THRESHOLD_US: Time = 3_000;
+const FAST_TIMER_INTERVAL_US: Time = 10_000;
 
 /// The window of the long-term averages in [`Process`].
-const LASTING_US: Time = 30 * SECOND_US;
+const LONG_WINDOW_US: Time = 30 * SECOND_US;
 
 /// Tracks the pauses of this process.
 #[derive(Default, Debug)]
 pub(super) struct Process {
     /// The last time at which the event loop ran or was known to be waiting for the disk.
-    pub(super) ran: Time,
+    pub(super) last_ran_at: Time,
     /// When the timer last fired, and the cumulative CPU usage at that time.
-    woke: (Time, ProcessorUse),
+    woke: (Time, CpuUsage),
     last_pause: Range<Time>,
     /// The total pause time in roughly the last second.
     pub(super) recent_us: u64,
     /// The part of `recent_us` that was spent waiting for a CPU.
     recent_queued_us: u64,
     /// The total pause time in roughly the last [`LONG_WINDOW_US`].
-    lasting_us: u64,
+    long_term_us: u64,
     /// The average wait for a CPU each time the process becomes runnable, over roughly the last
     /// second and over roughly the last [`LONG_WINDOW_US`].
     queued_ns: [u64; 2],
@@ -64,12 +64,12 @@ pub(super) struct Process {
 
 impl Process {
     pub(super) fn new(now: Time) -> Self {
-        Process { ran: now, woke: (now, ProcessorUse::default()), ..Process::default() }
+        Process { last_ran_at: now, woke: (now, CpuUsage::default()), ..Process::default() }
     }
 
     /// Records that the event loop woke for a timer that was due at `due`. `used` is the loop's
     /// cumulative CPU usage.
-    pub(super) fn woke(&mut self, now: Time, due: Time, used: ProcessorUse) {
+    pub(super) fn woke(&mut self, now: Time, due: Time, used: CpuUsage) {
         let (since, before) = std::mem::replace(&mut self.woke, (now, used));
         let passed = now.saturating_sub(since);
         let queued = used.queued.saturating_sub(before.queued);
@@ -77,9 +77,9 @@ impl Process {
         // Count only the time in which the loop was not running as a pause. The timer also fires
         // late when the loop is busy with requests. Transferring leadership would not help in that
         // case, because the next leader would be just as busy.
-        let idle = passed.saturating_sub(used.ran.saturating_sub(before.ran));
-        let late = now.saturating_sub(due.max(self.ran)).min(idle);
-        let pause = if late > LATE_US { late.min(LONGEST_PAUSE_US) } else { 0 };
+        let idle = passed.saturating_sub(used.run_us.saturating_sub(before.run_us));
+        let late = now.saturating_sub(due.max(self.last_ran_at)).min(idle);
+        let pause = if late > LATE_US { late.min(MAX_PAUSE_US) } else { 0 };
         if pause > 0 {
             self.last_pause = now - late..now;
         }
@@ -88,11 +88,11 @@ impl Process {
         self.recent_us = decayed(self.recent_us, passed, SECOND_US) + pause;
         self.recent_queued_us =
             decayed(self.recent_queued_us, passed, SECOND_US) + pause.min(queued);
-        self.lasting_us = decayed(self.lasting_us, passed, LASTING_US) + pause;
+        self.long_term_us = decayed(self.long_term_us, passed, LONG_WINDOW_US) + pause;
 
         // Update both averages of the wait for a CPU, weighted by the elapsed time.
         let each_ns = queued * 1000 / used.runs.saturating_sub(before.runs).max(1);
-        for (queued_ns, within) in self.queued_ns.iter_mut().zip([SECOND_US, LASTING_US]) {
+        for (queued_ns, within) in self.queued_ns.iter_mut().zip([SECOND_US, LONG_WINDOW_US]) {
             *queued_ns =
                 decayed(*queued_ns, passed, within) + each_ns * passed.min(within) / within;
         }
@@ -101,7 +101,7 @@ impl Process {
         let weight = passed.min(TIMER_INTERVAL_US);
         self.late_us = decayed(self.late_us, weight, 8 * TIMER_INTERVAL_US)
             + now.saturating_sub(due.max(since)) * weight / (8 * TIMER_INTERVAL_US);
-        self.ran = now;
+        self.last_ran_at = now;
     }
 
     /// Returns the length of the part of the last pause that came after `at`.
@@ -111,18 +111,22 @@ impl Process {
 
     /// Returns the length of the pause that an overdue timer will detect once it fires.
     pub(super) fn unnoticed_pause_us(&self, now: Time, due: Time) -> u64 {
-        let late = now.saturating_sub(due.max(self.ran));
+        let late = now.saturating_sub(due.max(self.last_ran_at));
         if late > LATE_US { late } else { 0 }
     }
 
     /// Returns the delay after which the timer must fire again.
-    pub(super) fn rings_after(&self) -> Time {
-        if self.late_us >= MOSTLY_LATE_US { OFTEN_US } else { TIMER_INTERVAL_US }
+    pub(super) fn timer_interval(&self) -> Time {
+        if self.late_us >= FAST_TIMER_THRESHOLD_US {
+            FAST_TIMER_INTERVAL_US
+        } else {
+            TIMER_INTERVAL_US
+        }
     }
 
     /// Returns the long-term average pause time per second.
     pub(super) fn stalled_us(&self) -> u64 {
-        self.lasting_us / (LASTING_US / SECOND_US)
+        self.long_term_us / (LONG_WINDOW_US / SECOND_US)
     }
 
     /// Returns the pause time in roughly the last second that was not spent waiting for a CPU.
@@ -182,16 +186,16 @@ impl Disk {
     pub(super) fn is_slow(&self, now: Time, process: &Process) -> bool {
         let was_slow = self.slow_since.is_some() && now.saturating_sub(self.slow_at) < RECENT_US;
         let paused_us = self.began.map_or(0, |began| process.paused_after_us(began));
-        was_slow || self.under_way_us(now) >= HANGING_US + paused_us
+        was_slow || self.in_flight_us(now) >= HANGING_US + paused_us
     }
 
     pub(super) fn is_slow_for_long(&self, now: Time) -> bool {
         let since = [self.slow_since, self.began].into_iter().flatten().min();
-        since.is_some_and(|since| now.saturating_sub(since) >= NAMED_AFTER_US)
+        since.is_some_and(|since| now.saturating_sub(since) >= REPORT_SLOW_AFTER_US)
     }
 
     /// Returns how long the write in progress has taken so far.
-    pub(super) fn under_way_us(&self, now: Time) -> u64 {
+    pub(super) fn in_flight_us(&self, now: Time) -> u64 {
         self.began.map_or(0, |began| now.saturating_sub(began))
     }
 }

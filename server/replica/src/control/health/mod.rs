@@ -32,15 +32,15 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use cluster::control::{HandOver, ToPeer, Trouble};
-use cluster::forward::{Pace, encode_pace};
+use cluster::forward::{ServerLatency, encode_pace};
 use model::limits::REPORT_INTERVAL;
 use raft::{NodeId, PeerState, Suffrage, Term, Time};
 use transport::Lane;
 
 use super::disk::log::Log;
-use super::network::tell_peer;
+use super::network::send_to_peer;
 use super::reporter::{Condition, Reporter};
-use super::{Links, LoadBalancers, ProcessorUse};
+use super::{CpuUsage, Links, LoadBalancers};
 use crate::requests::{Driver, Forwarder, Now};
 use machine::{Disk, Process, SLOW_SYNC};
 use network::{Network, Pings};
@@ -56,7 +56,7 @@ const HEALTHY_STALLS_US: Time = 20_000;
 
 /// A machine is overloaded if a server waits this long on average for a CPU. A context switch takes
 /// a few microseconds, whereas another process's time slice takes milliseconds.
-const CROWDED_US: Time = 200;
+const OVERLOADED_WAIT_US: Time = 200;
 
 /// The number of times a round trip waits for this process while it is busy: once for the packet
 /// and once for the reply.
@@ -78,7 +78,7 @@ const SETTLED_AFTER_US: Time = 20 * SECOND_US;
 const RETRY_AFTER_US: Time = 2 * SECOND_US;
 
 /// How long a server must be slow before its status reports it.
-const NAMED_AFTER_US: Time = 10 * SECOND_US;
+const REPORT_SLOW_AFTER_US: Time = 10 * SECOND_US;
 
 /// The age at which a peer's report is no longer valid.
 const MAX_AGE_US: Time = 4 * REPORT_INTERVAL.as_micros() as Time;
@@ -95,7 +95,7 @@ pub(super) struct Health {
     /// When the network became slow, if it is slow now.
     slow_network_since: Option<Time>,
     /// The latest report that each peer sent to this server as its leader, and when it arrived.
-    peers: BTreeMap<NodeId, (Time, Pace)>,
+    peers: BTreeMap<NodeId, (Time, ServerLatency)>,
     reported: Time,
     /// The current term.
     term: Term,
@@ -117,25 +117,25 @@ impl Health {
 
     /// Records that the event loop woke for a timer that was due at `due`. `used` is the loop's
     /// cumulative CPU usage.
-    pub(super) fn woke(&mut self, now: Time, due: Time, used: ProcessorUse) {
+    pub(super) fn woke(&mut self, now: Time, due: Time, used: CpuUsage) {
         self.process.woke(now, due, used);
     }
 
     /// Returns the delay after which the timer must fire again for this server to detect its own
     /// pauses.
-    pub(super) fn rings_after(&self) -> Time {
-        self.process.rings_after()
+    pub(super) fn timer_interval(&self) -> Time {
+        self.process.timer_interval()
     }
 
     /// Records that the event loop was blocked on the disk until `now`, which does not count as a
     /// pause.
-    pub(super) fn waited(&mut self, now: Time) {
-        self.process.ran = self.process.ran.max(now);
+    pub(super) fn record_disk_wait(&mut self, now: Time) {
+        self.process.last_ran_at = self.process.last_ran_at.max(now);
     }
 
     /// Sets the time from which the oldest write in flight is measured, or `None` if no write is in
     /// flight.
-    pub(super) fn syncs_since(&mut self, at: Option<Time>) {
+    pub(super) fn set_write_start(&mut self, at: Option<Time>) {
         self.disk.began = at;
     }
 
@@ -154,12 +154,12 @@ impl Health {
 
     /// Stops timing a write that the disk rejected. Write errors do not count as slowness, and are
     /// handled in `disk/log.rs`.
-    pub(super) fn not_synced(&mut self) {
+    pub(super) fn cancel_write_timing(&mut self) {
         self.disk.began = None;
     }
 
     /// Records a peer's performance report.
-    pub(super) fn reported(&mut self, now: Now, from: NodeId, pace: Pace) {
+    pub(super) fn reported(&mut self, now: Now, from: NodeId, pace: ServerLatency) {
         self.peers.insert(from, (now.mono_us, pace));
         self.network.reported(now.mono_us, from, pace.lossy_us);
     }
@@ -175,7 +175,7 @@ impl Health {
     }
 
     /// Returns the reason why this server is too slow to lead, if any.
-    fn too_slow(&self, now: Time) -> Option<Trouble> {
+    fn too_slow_reason(&self, now: Time) -> Option<Trouble> {
         match () {
             () if self.process.recent_us >= SLOW_PROCESS_US => Some(Trouble::SlowCpu),
             () if self.disk.is_slow(now, &self.process) => Some(Trouble::SlowDisk),
@@ -191,8 +191,8 @@ impl Health {
     /// Returns whether this server is too slow to lead, or was within the last
     /// `REPORT_SLOW_AFTER_US`.
     fn was_slow(&mut self, now: Time) -> bool {
-        if self.too_slow(now).is_some() {
-            self.avoided_until = now + NAMED_AFTER_US;
+        if self.too_slow_reason(now).is_some() {
+            self.avoided_until = now + REPORT_SLOW_AFTER_US;
         }
         now < self.avoided_until
     }
@@ -208,7 +208,7 @@ impl Health {
         match () {
             () if self.process.stalled_us() >= stalls => Some(Trouble::SlowCpu),
             () if self.disk.is_slow_for_long(now) => Some(Trouble::SlowDisk),
-            () if self.has_slow_network(now, NAMED_AFTER_US) => Some(Trouble::SlowNetwork),
+            () if self.has_slow_network(now, REPORT_SLOW_AFTER_US) => Some(Trouble::SlowNetwork),
             () => None,
         }
     }
@@ -224,7 +224,7 @@ impl Health {
             let is_recent = now.saturating_sub(*at) <= MAX_AGE_US;
             let sync = Duration::from_micros(pace.sync_us);
             let is_healthy = pace.stalled_us < HEALTHY_STALLS_US && sync < SLOW_SYNC / 2;
-            let has_cpu = !needs_cpu || pace.queued_us < CROWDED_US;
+            let has_cpu = !needs_cpu || pace.queued_us < OVERLOADED_WAIT_US;
             let has_network = match trouble == Trouble::SlowNetwork {
                 // Check the peer's own report too. If latency varies on all links, a few pings can
                 // be fast by chance.
@@ -237,7 +237,7 @@ impl Health {
 
     /// Returns whether `peer` recently reported that it would perform no worse as leader than this
     /// server.
-    pub(super) fn is_fit(&self, now: Now, peer: NodeId) -> bool {
+    pub(super) fn is_fit_to_lead(&self, now: Now, peer: NodeId) -> bool {
         self.is_healthy(now.mono_us, peer, Trouble::SlowDisk)
     }
 
@@ -246,7 +246,7 @@ impl Health {
     fn note_term(&mut self, now: Time, term: Term) {
         if term != self.term {
             self.term = term;
-            let may_at_once = now >= self.settled_at || self.too_slow(now).is_some();
+            let may_at_once = now >= self.settled_at || self.too_slow_reason(now).is_some();
             self.settled_at = now + SETTLED_AFTER_US;
             self.may_hand_over_at = if may_at_once { now } else { self.settled_at };
         }
@@ -254,7 +254,7 @@ impl Health {
 
     /// Returns the reason why this server should give up leadership now, if any.
     fn reason_to_hand_over(&self, now: Time) -> Option<Trouble> {
-        if now >= self.may_hand_over_at { self.too_slow(now) } else { None }
+        if now >= self.may_hand_over_at { self.too_slow_reason(now) } else { None }
     }
 
     /// Updates this server's health. A follower reports it to the leader. A slow leader transfers
@@ -278,7 +278,7 @@ impl Health {
                 Some(trouble) => tracing::warn!(trouble = trouble.name(), "this server is slow"),
                 None => tracing::info!("this server is not slow any more"),
             }
-            reporter.note(now, Condition::Slow(trouble), driver, devices);
+            reporter.set_condition(now, Condition::Slow(trouble), driver, devices);
         }
         driver.published_mut().was_slow = self.was_slow(at);
         self.note_term(at, driver.node().term());
@@ -289,7 +289,7 @@ impl Health {
         // A series is a large write that is split over several log entries. It slows down any
         // leader, and the next leader would have to start it over, so postpone the transfer.
         if driver.keystore().has_large_series() {
-            self.may_hand_over_at = self.may_hand_over_at.max(at + NAMED_AFTER_US);
+            self.may_hand_over_at = self.may_hand_over_at.max(at + REPORT_SLOW_AFTER_US);
         }
         if self.slow_network_since.is_some() {
             self.compare_networks(at, driver, devices);
@@ -299,8 +299,8 @@ impl Health {
             && driver.local.transfer(now, Some(better), HandOver::Trouble(trouble)).is_ok()
         {
             self.may_hand_over_at = at + RETRY_AFTER_US;
-            if driver.local.shares_colocation(better) {
-                tell_peer(better, &ToPeer::TooSlow { term: self.term }, devices);
+            if driver.local.supports_colocation(better) {
+                send_to_peer(better, &ToPeer::TooSlow { term: self.term }, devices);
             }
             let trouble = trouble.name();
             let to = better.0;
@@ -315,14 +315,15 @@ impl Health {
         if let Some(leader) = driver.node().leader().filter(|_| is_due) {
             self.reported = now;
             let average = log.latency().as_micros() as u64;
-            let pace = Pace {
+            let pace = ServerLatency {
                 stalled_us: self.process.stalled_us(),
                 queued_us: self.process.queued_us(),
-                sync_us: average.max(self.disk.under_way_us(now)),
+                sync_us: average.max(self.disk.in_flight_us(now)),
                 majority_us: self.majority_us,
                 lossy_us: self.network.own_lossy_us(leader),
             };
-            devices.say(Forwarder::Peer(leader), Lane::Request, |out| encode_pace(pace, out));
+            devices
+                .send_frame(Forwarder::Peer(leader), Lane::Request, |out| encode_pace(pace, out));
         }
     }
 
@@ -330,7 +331,7 @@ impl Health {
         let me = driver.node().id();
         let membership = driver.node().membership();
         for voter in membership.voters().filter(|voter| *voter != me) {
-            self.network.measure(now, voter, devices.path(voter));
+            self.network.measure(now, voter, devices.path_stats(voter));
         }
         let delay_us = self.network.majority_delay_us(now, me, membership.voters());
         self.note_majority(now, delay_us);

@@ -20,17 +20,17 @@ use transport::PathStats;
 
 use super::{Health, MAX_AGE_US, SECOND_US, SLOW_NETWORK_US};
 use crate::control::Links;
-use crate::control::network::tell_peer;
+use crate::control::network::send_to_peer;
 use crate::requests::{Driver, Now};
 
 /// A link is lossy if it lost this fraction of its packets within the last second, in at least
-/// `FEWEST_LOSSES` separate events. A fast transfer over a good link loses a smaller fraction, and
+/// `MIN_LOSS_EVENTS` separate events. A fast transfer over a good link loses a smaller fraction, and
 /// a full buffer loses many packets in a single event.
 const LOST_PERMILLE: u64 = 20;
-const FEWEST_LOSSES: usize = 3;
+const MIN_LOSS_EVENTS: usize = 3;
 
 /// Packets lost within this interval count as a single loss event.
-const ONE_LOSS_US: Time = 40_000;
+const LOSS_EVENT_WINDOW_US: Time = 40_000;
 
 /// The delay that a lossy link is treated as having. A lost packet delays all later packets on its
 /// lane.
@@ -63,7 +63,7 @@ impl Link {
         // A lower sent count means that this is a new link to the same peer.
         let is_same = path.sent >= before.0;
         self.losses.retain(|(at, _)| is_same && now < at + SECOND_US);
-        let is_another = self.losses.back().is_none_or(|(at, _)| now >= at + ONE_LOSS_US);
+        let is_another = self.losses.back().is_none_or(|(at, _)| now >= at + LOSS_EVENT_WINDOW_US);
         if is_same && path.lost > before.1 && is_another {
             self.losses.push_back((now, before));
         }
@@ -74,7 +74,7 @@ impl Link {
         let Some((_, before)) = self.losses.front() else { return 0 };
         let sent = self.packets.0 - before.0;
         let lost = self.packets.1.saturating_sub(before.1);
-        let is_lossy = self.losses.len() >= FEWEST_LOSSES && lost * 1000 >= sent * LOST_PERMILLE;
+        let is_lossy = self.losses.len() >= MIN_LOSS_EVENTS && lost * 1000 >= sent * LOST_PERMILLE;
         if is_lossy { LOSSY_US } else { 0 }
     }
 
@@ -152,7 +152,7 @@ impl Network {
 
 /// A peer's network counts as better only if the peer reaches a majority this many times faster
 /// than the leader reaches the peer. A smaller gain is not worth a leadership transfer.
-const SHORTER: u64 = 4;
+const MIN_SPEEDUP: u64 = 4;
 
 /// How often a leader with a slow network pings the other voters.
 const INTERVAL_US: Time = 100_000;
@@ -180,7 +180,7 @@ impl Pings {
     /// Compares this leader's round trip to `peer` (`own_us`) with the peer's round trip to a
     /// majority (`majority_us`). `own_us` excludes the link's best round-trip time.
     pub(super) fn compare(&mut self, now: Time, peer: NodeId, own_us: u64, majority_us: u64) {
-        if own_us >= (SHORTER * majority_us).max(SLOW_NETWORK_US) {
+        if own_us >= (MIN_SPEEDUP * majority_us).max(SLOW_NETWORK_US) {
             let known = self.better.get(&peer).filter(|(_, last)| now <= last + MAX_AGE_US);
             let since = known.map_or(now, |(since, _)| *since);
             self.better.insert(peer, (since, now));
@@ -214,14 +214,14 @@ impl Health {
         (self.pings.sent, self.pings.pongs) = (now, 0);
         let me = driver.node().id();
         for voter in driver.node().membership().voters().filter(|voter| *voter != me) {
-            tell_peer(voter, &ToPeer::Ping { sent_us: now, to_majority }, devices);
+            send_to_peer(voter, &ToPeer::Ping { sent_us: now, to_majority }, devices);
         }
     }
 
     /// Handles a ping. If `to_majority` is set, the leader wants to know how fast this server
     /// reaches a majority, so this server first pings the other voters. Otherwise it replies
     /// immediately.
-    pub(in crate::control) fn pinged(
+    pub(in crate::control) fn handle_ping(
         &mut self,
         now: Now,
         from: NodeId,
@@ -234,14 +234,14 @@ impl Health {
             self.pings.leader = Some((from, sent_us));
             self.ping(now.mono_us, false, driver, devices);
         } else {
-            tell_peer(from, &ToPeer::Pong { sent_us, majority_us: None }, devices);
+            send_to_peer(from, &ToPeer::Pong { sent_us, majority_us: None }, devices);
         }
     }
 
     /// Handles the reply to a ping. A reply with `majority_us` is a follower's measurement, which
     /// the leader compares with its own. Other replies count toward this server's own measurement,
     /// which it sends to the leader once a majority has replied.
-    pub(in crate::control) fn ponged(
+    pub(in crate::control) fn handle_pong(
         &mut self,
         now: Now,
         from: NodeId,
@@ -252,7 +252,8 @@ impl Health {
     ) {
         let took_us = now.mono_us.saturating_sub(sent_us);
         if let Some(majority_us) = majority_us {
-            let best = devices.path(from).map_or(0, |path| path.best_round_trip.as_micros() as u64);
+            let best =
+                devices.path_stats(from).map_or(0, |path| path.best_round_trip.as_micros() as u64);
             let late_us = took_us.saturating_sub(majority_us + best);
             let own_us = late_us + self.network.lossy_us(now.mono_us, from);
             self.pings.compare(now.mono_us, from, own_us, majority_us);
@@ -263,7 +264,11 @@ impl Health {
             if pings.pongs >= voters / 2
                 && let Some((leader, sent_us)) = pings.leader.take()
             {
-                tell_peer(leader, &ToPeer::Pong { sent_us, majority_us: Some(took_us) }, devices);
+                send_to_peer(
+                    leader,
+                    &ToPeer::Pong { sent_us, majority_us: Some(took_us) },
+                    devices,
+                );
             }
         }
     }

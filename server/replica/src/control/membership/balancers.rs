@@ -13,12 +13,12 @@ use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use cluster::control::{LbList, LbReport, LbState, ListedLb, OrderOutcome, ToPeer};
-use model::limits::LB_SILENT_AFTER;
+use model::limits::LB_SILENCE_TIMEOUT;
 use model::version::LB_LIST;
 use raft::Term;
 
 use super::lb_ports::LbPorts;
-use crate::control::network::tell_peer;
+use crate::control::network::send_to_peer;
 use crate::control::{Links, LoadBalancers};
 use crate::requests::{Driver, Now};
 
@@ -42,21 +42,22 @@ impl Balancers {
             self.ports.record(now.mono(), port);
         }
         let is_newer = self.keeper.list.merge(&report.list);
-        let mut has_changed = self.keeper.handle_report(now.mono(), leads(driver), &report.own);
-        if let Some((term, client)) = leads(driver).zip(report.gone) {
+        let mut has_changed =
+            self.keeper.handle_report(now.mono(), leader_term(driver), &report.own);
+        if let Some((term, client)) = leader_term(driver).zip(report.gone) {
             has_changed |= self.keeper.handle_gone(now.mono(), term, client);
         }
         if is_newer || has_changed {
             self.publish(driver, devices);
         } else if report.list.version < self.keeper.list.version {
             // The follower that relays for this load balancer may have missed a change.
-            self.tell_followers(driver, devices);
+            self.send_list_to_followers(driver, devices);
         }
         if let Some(leader) = driver.local.other_leader().filter(|_| report.needs_relay)
-            && driver.local.shares_lb_list(leader)
+            && driver.local.supports_lb_list(leader)
         {
             let report = Box::new(LbReport { needs_relay: false, ..report });
-            tell_peer(leader, &ToPeer::LbReport { report }, devices);
+            send_to_peer(leader, &ToPeer::LbReport { report }, devices);
         }
     }
 
@@ -81,7 +82,7 @@ impl Balancers {
     ) {
         driver.published_mut().lb_ports = self.ports.current(now.mono()).collect();
         self.keeper.standby_hosts = standby_hosts(driver);
-        let has_changed = self.keeper.handle_tick(now.mono(), leads(driver));
+        let has_changed = self.keeper.handle_tick(now.mono(), leader_term(driver));
         if has_changed || supports_lb_list(driver) != driver.published_mut().lb_list.is_some() {
             self.publish(driver, devices);
         }
@@ -94,7 +95,7 @@ impl Balancers {
         driver: &mut Driver,
         devices: &mut (impl Links + LoadBalancers),
     ) -> OrderOutcome {
-        let Some(term) = leads(driver) else {
+        let Some(term) = leader_term(driver) else {
             return OrderOutcome::Pending(format!("{} does not lead", driver.process().info.name));
         };
         if self.keeper.remove(term, name) {
@@ -116,15 +117,15 @@ impl Balancers {
     fn publish(&self, driver: &mut Driver, devices: &mut (impl Links + LoadBalancers)) {
         driver.published_mut().lb_list = supports_lb_list(driver).then(|| self.keeper.list.clone());
         devices.report(driver);
-        self.tell_followers(driver, devices);
+        self.send_list_to_followers(driver, devices);
     }
 
-    fn tell_followers(&self, driver: &Driver, devices: &mut impl Links) {
+    fn send_list_to_followers(&self, driver: &Driver, devices: &mut impl Links) {
         if driver.node().is_leader() && !self.keeper.list.balancers.is_empty() {
             let message = ToPeer::LbList { list: self.keeper.list.clone() };
             let members = driver.node().membership().members.keys();
-            for peer in members.filter(|peer| driver.local.shares_lb_list(**peer)) {
-                tell_peer(*peer, &message, devices);
+            for peer in members.filter(|peer| driver.local.supports_lb_list(**peer)) {
+                send_to_peer(*peer, &message, devices);
             }
         }
     }
@@ -135,7 +136,7 @@ fn standby_hosts(driver: &Driver) -> Vec<IpAddr> {
     if !driver.roster().has_standbys() {
         return Vec::new();
     }
-    let members = driver.roster().in_force();
+    let members = driver.roster().effective();
     let hosts = |standby: bool| {
         members.iter().filter(move |it| it.info.standby == standby).map(|it| it.info.client.ip())
     };
@@ -143,7 +144,7 @@ fn standby_hosts(driver: &Driver) -> Vec<IpAddr> {
 }
 
 /// Returns the current term if this server is the leader.
-fn leads(driver: &Driver) -> Option<Term> {
+fn leader_term(driver: &Driver) -> Option<Term> {
     driver.node().is_leader().then(|| driver.node().term())
 }
 
@@ -151,7 +152,7 @@ fn leads(driver: &Driver) -> Option<Term> {
 /// list.
 fn supports_lb_list(driver: &Driver) -> bool {
     driver.process().newest >= LB_LIST
-        && driver.local.other_leader().is_none_or(|leader| driver.local.shares_lb_list(leader))
+        && driver.local.other_leader().is_none_or(|leader| driver.local.supports_lb_list(leader))
 }
 
 // The rules by which a leader maintains the list of load balancers and chooses the master.
@@ -161,7 +162,7 @@ fn supports_lb_list(driver: &Driver) -> bool {
 // | reports, even while draining | keeps it: clients drop their requests if the master changes |
 // | has exited for a restart | keeps it for `RESTART_WITHIN` |
 // | has stopped, or is no longer a sentinel | chooses the first live sentinel |
-// | is silent for `LB_SILENT_AFTER` | marks it as silent, and chooses the first live sentinel |
+// | is silent for `LB_SILENCE_TIMEOUT` | marks it as silent, and chooses the first live sentinel |
 // | is on a standby's host | chooses a sentinel on another host as soon as one is live |
 // | has exited, according to another sentinel | waits only for `GONE_AFTER` |
 
@@ -257,8 +258,8 @@ impl ListKeeper {
         for lb in &mut balancers {
             let (limit, overdue_state) = match lb.state {
                 LbState::Restarting => (RESTART_WITHIN, LbState::Silent),
-                LbState::Draining | LbState::Stopped => (LB_SILENT_AFTER, LbState::Stopped),
-                LbState::Live | LbState::Silent => (LB_SILENT_AFTER, LbState::Silent),
+                LbState::Draining | LbState::Stopped => (LB_SILENCE_TIMEOUT, LbState::Stopped),
+                LbState::Live | LbState::Silent => (LB_SILENCE_TIMEOUT, LbState::Silent),
             };
             if now >= (self.last_heard(now, lb) + limit).max(since + GRACE) {
                 lb.state = overdue_state;

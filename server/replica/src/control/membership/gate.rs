@@ -15,16 +15,16 @@ use std::collections::BTreeMap;
 
 use cluster::control::{Incarnation, MemberInfo, MemberRecord, Party, Reached};
 use cluster::ids::{ClusterId, ServerId};
-use cluster::incarnations::{Stale, newest, stale};
+use cluster::incarnations::{Stale, detect_stale, newest};
 use raft::NodeId;
 
 /// The reason for refusing a link.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum TurnedAway {
+pub enum LinkRefusal {
     /// The caller may try again.
-    Now(String),
+    Temporary(String),
     /// The caller must stop.
-    ForGood(String),
+    Permanent(String),
 }
 
 /// Holds what this server knows about the other servers, in order to accept or refuse their links.
@@ -40,7 +40,7 @@ pub struct Gate {
     members: BTreeMap<NodeId, MemberInfo>,
     /// The members in the committed membership, each with its newest incarnation, if one is
     /// recorded. An incarnation identifies one start of a server on its data directory.
-    noted: BTreeMap<NodeId, Option<Incarnation>>,
+    committed: BTreeMap<NodeId, Option<Incarnation>>,
     /// For each server, the last process that had a link.
     processes: BTreeMap<NodeId, Process>,
 }
@@ -57,14 +57,14 @@ struct Process {
 impl Gate {
     /// Creates the gate for server `id`, with no known members.
     pub fn new(cluster: ClusterId, id: NodeId) -> Self {
-        let (members, noted, processes) = Default::default();
-        Gate { cluster, id, next_id: 0, members, noted, processes }
+        let (members, committed, processes) = Default::default();
+        Gate { cluster, id, next_id: 0, members, committed, processes }
     }
 
     /// Sets the committed membership. Must be called before [`Self::set_members`].
-    pub fn set_noted(&mut self, committed: &[MemberRecord]) {
+    pub fn set_committed(&mut self, committed: &[MemberRecord]) {
         let noted = |member: &MemberRecord| (NodeId(member.id.0), member.info.incarnation);
-        self.noted = committed.iter().map(noted).collect();
+        self.committed = committed.iter().map(noted).collect();
     }
 
     /// Sets the members to keep links with (`Roster::linked`). `next_id` is the lowest ID that the
@@ -74,14 +74,14 @@ impl Gate {
         &mut self,
         members: &[MemberRecord],
         next_id: u64,
-    ) -> Vec<(NodeId, TurnedAway)> {
+    ) -> Vec<(NodeId, LinkRefusal)> {
         self.next_id = next_id;
         self.members =
             members.iter().map(|member| (NodeId(member.id.0), member.info.clone())).collect();
         let members = &self.members;
         self.processes.retain(|id, _| members.contains_key(id) || id.0 >= next_id);
         let outdated = |(id, process): (&NodeId, &Process)| {
-            Some((*id, self.outdated(*id, &process.incarnations, false)?))
+            Some((*id, self.refusal_if_stale(*id, &process.incarnations, false)?))
         };
         self.processes.iter().filter_map(outdated).collect()
     }
@@ -104,8 +104,8 @@ impl Gate {
         caller: &Party,
         acknowledged: Option<Reached>,
         lives_at: Option<String>,
-    ) -> Result<NodeId, TurnedAway> {
-        let refuse_for_now = |why| Err(TurnedAway::Now(why));
+    ) -> Result<NodeId, LinkRefusal> {
+        let refuse_for_now = |why| Err(LinkRefusal::Temporary(why));
         let (server, folder, incarnations, disk) = match caller {
             Party::Member { cluster, .. } if *cluster != self.cluster => {
                 let own = self.cluster;
@@ -138,7 +138,7 @@ impl Gate {
             // The entry that assigns this ID is not committed, so a later leader may have replaced
             // it and given the ID to another directory. Accept the caller, because it may even be
             // the current leader.
-            Some(known) if known.folder != *folder && !self.noted.contains_key(&id) => {
+            Some(known) if known.folder != *folder && !self.committed.contains_key(&id) => {
                 return Ok(id);
             }
             Some(known) if known.folder != *folder => {
@@ -149,7 +149,7 @@ impl Gate {
             }
             // IDs are never reused, so an unknown low ID belongs to a removed member. An ID higher
             // than any known here is accepted, because it may be the leader's.
-            None if id.0 < self.next_id => return refuse_for_now(no_member(id)),
+            None if id.0 < self.next_id => return refuse_for_now(removed_message(id)),
             _ => {}
         }
 
@@ -160,7 +160,7 @@ impl Gate {
             last_one.is_some() && (last_one, last.disk) != (incarnations.last(), *disk)
         });
         let lacks_entries = is_new_process && disk.is_some_and(|disk| Some(disk) < acknowledged);
-        if let Some(turned_away) = self.outdated(id, incarnations, lacks_entries) {
+        if let Some(turned_away) = self.refusal_if_stale(id, incarnations, lacks_entries) {
             return Err(turned_away);
         }
         match lives_at.filter(|_| is_new_process) {
@@ -170,7 +170,7 @@ impl Gate {
     }
 
     /// Records the process that has opened a link as member `id`.
-    pub fn enters(&mut self, id: NodeId, caller: &Party) {
+    pub fn record_process(&mut self, id: NodeId, caller: &Party) {
         let process = match caller {
             Party::Member { incarnations, disk, .. } => {
                 Process { incarnations: newest(incarnations).to_vec(), disk: *disk }
@@ -183,29 +183,29 @@ impl Gate {
     /// Returns a refusal if the directory with these incarnations is a copy or an older state of
     /// the member's directory. `lacks_entries` is whether it lacks entries that the member has
     /// acknowledged.
-    fn outdated(
+    fn refusal_if_stale(
         &self,
         id: NodeId,
         incarnations: &[Incarnation],
         lacks_entries: bool,
-    ) -> Option<TurnedAway> {
+    ) -> Option<LinkRefusal> {
         let member = self.members.get(&id)?;
         let explain = |stale: Stale| stale.explain(&member.name, ServerId(id.0));
 
         // Evidence from the committed membership or from acknowledged entries is final. Evidence
         // from the uncommitted membership may be rolled back, so the caller may retry.
-        let noted = stale(self.noted.get(&id).copied().flatten(), incarnations);
+        let noted = detect_stale(self.committed.get(&id).copied().flatten(), incarnations);
         if let Some(stale) = noted.or(lacks_entries.then_some(Stale::Older)) {
-            return Some(TurnedAway::ForGood(explain(stale)));
+            return Some(LinkRefusal::Permanent(explain(stale)));
         }
-        let why = explain(stale(member.incarnation, incarnations)?);
+        let why = explain(detect_stale(member.incarnation, incarnations)?);
         let why = format!("according to a log entry that is not committed yet: {why}");
-        Some(TurnedAway::Now(why))
+        Some(LinkRefusal::Temporary(why))
     }
 }
 
 /// Returns the message that tells server `id` that it was removed.
-pub fn no_member(id: NodeId) -> String {
+pub fn removed_message(id: NodeId) -> String {
     format!("server {} is no member any more", id.0)
 }
 
@@ -256,11 +256,11 @@ mod tests {
         gate
     }
 
-    fn text(result: Result<NodeId, TurnedAway>) -> String {
+    fn text(result: Result<NodeId, LinkRefusal>) -> String {
         match result {
             Ok(id) => format!("is {id}"),
-            Err(TurnedAway::Now(why)) => format!("now: {why}"),
-            Err(TurnedAway::ForGood(why)) => format!("for good: {why}"),
+            Err(LinkRefusal::Temporary(why)) => format!("now: {why}"),
+            Err(LinkRefusal::Permanent(why)) => format!("for good: {why}"),
         }
     }
 
@@ -275,7 +275,7 @@ mod tests {
             *folder = FolderId(9);
         }
         assert_eq!(text(gate.check(&leader, None, None)), "is n2");
-        gate.set_noted(&members);
+        gate.set_committed(&members);
         assert!(text(gate.check(&leader, None, None)).contains("belongs to the directory"));
     }
 
@@ -283,7 +283,7 @@ mod tests {
     fn gate_accepts_only_members_and_unknown_newer_ids() {
         let members = [record(1, None), record(2, None)];
         let mut gate = gate(&members);
-        gate.set_noted(&members);
+        gate.set_committed(&members);
         let check = |caller: &Party| text(gate.check(caller, None, None));
         assert_eq!(check(&process(2, &[], EMPTY)), "is n2");
         assert_eq!(check(&process(5, &[], EMPTY)), "is n5", "it may be the leader");
@@ -308,7 +308,7 @@ mod tests {
                 sentinel: None,
             },
         ] {
-            assert!(matches!(gate.check(&stranger, None, None), Err(TurnedAway::Now(_))));
+            assert!(matches!(gate.check(&stranger, None, None), Err(LinkRefusal::Temporary(_))));
         }
     }
 
@@ -317,26 +317,26 @@ mod tests {
         let mut gate = gate(&[record(2, Some((4, 1)))]);
         let caller = process(2, &[(4, 1), (5, 1)], EMPTY);
         assert_eq!(gate.check(&caller, None, None), Ok(NodeId(2)));
-        gate.enters(NodeId(2), &caller);
+        gate.record_process(NodeId(2), &caller);
         assert_eq!(gate.incarnation_of(NodeId(2)), Some(Incarnation { count: 5, nonce: 1 }));
 
         let another = [record(2, Some((5, 2)))];
         let closed = gate.set_members(&another, 5);
-        let [(NodeId(2), TurnedAway::Now(why))] = &closed[..] else { panic!("{closed:?}") };
+        let [(NodeId(2), LinkRefusal::Temporary(why))] = &closed[..] else { panic!("{closed:?}") };
         assert!(
             why.contains("not committed yet") && why.contains("a copy of the directory"),
             "{why}"
         );
-        assert!(matches!(gate.check(&caller, None, None), Err(TurnedAway::Now(_))));
+        assert!(matches!(gate.check(&caller, None, None), Err(LinkRefusal::Temporary(_))));
 
-        gate.set_noted(&another);
+        gate.set_committed(&another);
         let closed = gate.set_members(&another, 5);
-        assert!(matches!(closed[..], [(NodeId(2), TurnedAway::ForGood(_))]), "{closed:?}");
-        assert!(matches!(gate.check(&caller, None, None), Err(TurnedAway::ForGood(_))));
+        assert!(matches!(closed[..], [(NodeId(2), LinkRefusal::Permanent(_))]), "{closed:?}");
+        assert!(matches!(gate.check(&caller, None, None), Err(LinkRefusal::Permanent(_))));
         // A successor of the recorded incarnation is accepted and keeps its link.
         let next = process(2, &[(4, 1), (5, 2), (6, 2)], EMPTY);
         assert_eq!(gate.check(&next, None, None), Ok(NodeId(2)));
-        gate.enters(NodeId(2), &next);
+        gate.record_process(NodeId(2), &next);
         assert_eq!(gate.set_members(&another, 5), []);
     }
 
@@ -347,7 +347,7 @@ mod tests {
         let acknowledged = Some(Reached { term: 7, log_term: 7, index: 90 });
         let first = process(2, &[(5, 1)], Some((6, 40)));
         assert_eq!(gate.check(&first, acknowledged, None), Ok(NodeId(2)), "no other was heard");
-        gate.enters(NodeId(2), &first);
+        gate.record_process(NodeId(2), &first);
         assert_eq!(gate.check(&first, acknowledged, None), Ok(NodeId(2)), "it has grown since");
         let starts = |disk| gate.check(&process(2, &[(5, 1), (6, 1)], disk), acknowledged, None);
         for disk in [(7, 89), (6, 95)] {
@@ -375,7 +375,7 @@ mod tests {
         let mut gate = gate(&[record(2, None)]);
         let first = process(2, &[(5, 1)], EMPTY);
         let second = process(2, &[(5, 1), (6, 2)], EMPTY);
-        gate.enters(NodeId(2), &first);
+        gate.record_process(NodeId(2), &first);
         let elsewhere = || Some(address(3).to_string());
         assert_eq!(
             text(gate.check(&second, None, elsewhere())),

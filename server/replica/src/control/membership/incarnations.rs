@@ -27,7 +27,7 @@ use std::collections::BTreeMap;
 
 use cluster::control::{Incarnation, MemberInfo, MemberRecord, Reached};
 use cluster::ids::ServerId;
-use cluster::incarnations::{is_newer, stale};
+use cluster::incarnations::{detect_stale, is_newer};
 use raft::{Index, NodeId, PeerStatus, Position, Status, Term};
 
 use super::Members;
@@ -35,23 +35,23 @@ use crate::requests::{Driver, Node, Now};
 
 /// The incarnations that peers claim.
 #[derive(Default, Debug)]
-pub(super) struct HeardIncarnations {
+pub(super) struct ClaimedIncarnations {
     peers: BTreeMap<NodeId, Incarnation>,
     /// The term and membership index at which all claimed incarnations were last found to be
     /// recorded.
-    noted_in: Option<(Term, Index)>,
+    all_recorded_at: Option<(Term, Index)>,
     /// The furthest log positions that peers have acknowledged to this server as leader.
     acknowledged: BTreeMap<NodeId, Reached>,
 }
 
 impl Members {
     /// Records the incarnation that a peer claims on a new link.
-    pub fn heard_incarnation(&mut self, peer: NodeId, incarnation: Option<Incarnation>) {
-        let HeardIncarnations { peers, noted_in, .. } = &mut self.incarnations;
+    pub fn record_claimed_incarnation(&mut self, peer: NodeId, incarnation: Option<Incarnation>) {
+        let ClaimedIncarnations { peers, all_recorded_at, .. } = &mut self.incarnations;
         if let Some(incarnation) = incarnation
             && peers.insert(peer, incarnation) != Some(incarnation)
         {
-            *noted_in = None;
+            *all_recorded_at = None;
         }
     }
 
@@ -85,14 +85,14 @@ fn acknowledged(
         // is 0, which causes no refusal.
         let before = known.get(&peer.id).filter(|known| known.term == term);
         let least = before.map_or(0, |known| known.log_term);
-        (peer.id, Reached { term, log_term: node.least_term_at(index).max(least), index })
+        (peer.id, Reached { term, log_term: node.min_term_at(index).max(least), index })
     };
     heard.map(reached).collect()
 }
 
-impl HeardIncarnations {
+impl ClaimedIncarnations {
     /// Returns the incarnation that `peer` claims.
-    pub(super) fn heard(&self, peer: NodeId) -> Option<Incarnation> {
+    pub(super) fn claimed_by(&self, peer: NodeId) -> Option<Incarnation> {
         self.peers.get(&peer).copied()
     }
 
@@ -108,16 +108,16 @@ impl HeardIncarnations {
     /// Proposes recording one incarnation that is newer than the one in the membership, and returns
     /// whether it proposed one. Call it repeatedly until all are recorded. `status` is the status
     /// of the driver's Raft node.
-    pub(super) fn note_newer(&mut self, driver: &mut Driver, status: &Status, now: Now) -> bool {
+    pub(super) fn propose_newer(&mut self, driver: &mut Driver, status: &Status, now: Now) -> bool {
         let position = (status.term, status.membership_index);
-        if self.noted_in == Some(position) {
+        if self.all_recorded_at == Some(position) {
             return false;
         }
         self.peers.retain(|id, _| status.membership.members.contains_key(id));
         self.peers
             .extend(driver.process().info.incarnation.map(|incarnation| (status.id, incarnation)));
         let mut refused = false;
-        for MemberRecord { id, info, .. } in driver.roster().in_force() {
+        for MemberRecord { id, info, .. } in driver.roster().effective() {
             let peer = NodeId(id.0);
             let heard = self.peers.get(&peer).copied();
             let Some(incarnation) =
@@ -139,7 +139,7 @@ impl HeardIncarnations {
             refused = true;
         }
         if !refused {
-            self.noted_in = Some(position);
+            self.all_recorded_at = Some(position);
         }
         false
     }
@@ -147,7 +147,7 @@ impl HeardIncarnations {
 
 /// Returns the log position that this server's disk has reached at startup. If the disk is known to
 /// have lost entries, returns the position before the loss.
-pub fn reached(driver: &Driver) -> Reached {
+pub fn startup_position(driver: &Driver) -> Reached {
     let node = driver.node();
     let last = node.status().last_index;
     let last = Position { index: last, term: node.term_at(last).unwrap_or(0) };
@@ -159,11 +159,11 @@ pub fn reached(driver: &Driver) -> Reached {
 /// stale if its own log shows that another copy of the directory has since run under this server's
 /// ID. `incarnations` are the incarnations of this server's directory. Only committed entries
 /// count, because others may be rolled back.
-pub fn stale_here(driver: &Driver, incarnations: &[Incarnation]) -> Option<String> {
+pub fn stale_dir_reason(driver: &Driver, incarnations: &[Incarnation]) -> Option<String> {
     let id = ServerId(driver.node().id().0);
     let own = &driver.process().info;
     let members = driver.roster().committed();
     let member = members.iter().find(|member| member.id == id)?;
     let noted = Some(&member.info).filter(|noted| noted.folder == own.folder)?;
-    Some(stale(noted.incarnation, incarnations)?.explain(&noted.name, id))
+    Some(detect_stale(noted.incarnation, incarnations)?.explain(&noted.name, id))
 }

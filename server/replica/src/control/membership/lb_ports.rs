@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use cluster::control::LbPort;
-use model::limits::LB_SILENT_AFTER;
+use model::limits::LB_SILENCE_TIMEOUT;
 
 /// The latest counters of each load balancer process, and the time at which they arrived.
 #[derive(Default, Debug)]
@@ -24,7 +24,7 @@ impl LbPorts {
 
     /// Forgets the load balancers that no longer report, and returns the counters of the others.
     pub(super) fn current(&mut self, now: Duration) -> impl Iterator<Item = LbPort> {
-        self.0.retain(|_, (_, heard_at)| now < *heard_at + LB_SILENT_AFTER);
+        self.0.retain(|_, (_, heard_at)| now < *heard_at + LB_SILENCE_TIMEOUT);
         self.0.values().map(|(port, _)| *port)
     }
 }
@@ -42,6 +42,6 @@ mod tests {
         ports.record(second, port(1, 250));
         ports.record(second, port(2, 100));
         assert_eq!(Vec::from_iter(ports.current(second)), [port(1, 500), port(2, 100)]);
-        assert_eq!(Vec::from_iter(ports.current(LB_SILENT_AFTER)), [port(2, 100)]);
+        assert_eq!(Vec::from_iter(ports.current(LB_SILENCE_TIMEOUT)), [port(2, 100)]);
     }
 }

@@ -27,25 +27,25 @@ use cluster::control::{
     Incarnation, MemberInfo, MemberRecord, Order, OrderOutcome, ToLb, ToServer,
 };
 use cluster::ids::{ClusterId, ServerId};
-use cluster::incarnations::stale;
+use cluster::incarnations::detect_stale;
 use raft::{Change, NodeId, PeerStatus, Status, Suffrage, Time};
 
 use crate::requests::{Driver, Now};
-use incarnations::HeardIncarnations;
+use incarnations::ClaimedIncarnations;
 use replacement::Replacements;
 
-pub use crate::requests::{info_bytes, info_of};
-pub use incarnations::{reached, stale_here};
+pub use crate::requests::{decode_raft_info, encode_raft_info};
+pub use incarnations::{stale_dir_reason, startup_position};
 
 /// A server counts as present if the leader heard from it within this time.
-const HEARD_LATELY: Duration = Duration::from_millis(1000);
+const LIVENESS_WINDOW: Duration = Duration::from_millis(1000);
 
 /// A silent voter is removed only if a majority of the remaining voters was alive within this time.
 /// The time allows for several heartbeats and a slow round trip.
 ///
 /// If half of `dead_after` is shorter, it is used instead. Otherwise, a voter that died at the same
 /// moment as the silent one could still count as alive.
-const ALIVE_JUST_NOW: Duration = Duration::from_millis(500);
+const REMOVAL_LIVENESS_WINDOW: Duration = Duration::from_millis(500);
 
 /// The minimum time for which a silent learner is kept. It may have just been admitted and not know
 /// that yet.
@@ -77,7 +77,7 @@ pub struct Members {
     /// shared address does not mean that one member replaces another, because an address may pass
     /// between two members while both are down.
     are_fixed: bool,
-    incarnations: HeardIncarnations,
+    incarnations: ClaimedIncarnations,
 }
 
 impl Members {
@@ -88,7 +88,7 @@ impl Members {
             dead_after,
             kept_voters: TOLERANT_VOTERS,
             are_fixed: false,
-            incarnations: HeardIncarnations::default(),
+            incarnations: ClaimedIncarnations::default(),
         }
     }
 
@@ -124,8 +124,15 @@ impl Members {
         status
             .peers
             .retain(|peer| !driver.roster().is_standby(peer.id) || replaced.contains(&peer.id));
-        let gone = gone(now, voters, &status.peers, &replaced, self.dead_after, self.kept_voters);
-        if let Some((id, name)) = gone.map(|id| (id, name_of(driver, id)))
+        let gone = next_to_remove(
+            now,
+            voters,
+            &status.peers,
+            &replaced,
+            self.dead_after,
+            self.kept_voters,
+        );
+        if let Some((id, name)) = gone.map(|id| (id, member_name(driver, id)))
             && driver.node_mut().change(now.mono_us, Change::Remove(id)).is_ok()
         {
             let server = id.0;
@@ -146,22 +153,21 @@ impl Members {
         }
 
         // Record a member's restart, if one is not in the membership yet.
-        if self.incarnations.note_newer(driver, &status, now) {
+        if self.incarnations.propose_newer(driver, &status, now) {
             return;
         }
 
         // Promote a live learner. A learner that replaces a voter waits for that voter's removal,
         // unless there are too few voters to remove one.
-        let learners = status
-            .peers
-            .iter()
-            .filter(|peer| peer.suffrage == Suffrage::Learner && is_there(now, peer, HEARD_LATELY));
+        let learners = status.peers.iter().filter(|peer| {
+            peer.suffrage == Suffrage::Learner && was_alive_within(now, peer, LIVENESS_WINDOW)
+        });
         for id in learners.map(|peer| peer.id) {
             if voters > MIN_VOTERS && waiting.contains(&id) {
                 continue;
             }
             if driver.node_mut().change(now.mono_us, Change::Promote(id)).is_ok() {
-                let name = name_of(driver, id);
+                let name = member_name(driver, id);
                 return tracing::info!(
                     server = id.0,
                     name,
@@ -180,7 +186,7 @@ impl Members {
         now: Now,
     ) -> (Vec<NodeId>, Vec<NodeId>) {
         let is_settled = |peer: &PeerStatus| {
-            peer.suffrage == Suffrage::Voter && is_heard(now, peer, HEARD_LATELY)
+            peer.suffrage == Suffrage::Voter && was_heard_within(now, peer, LIVENESS_WINDOW)
         };
         if self.are_fixed || status.peers.iter().all(is_settled) {
             return Default::default();
@@ -188,7 +194,7 @@ impl Members {
         // A matching name is weaker evidence than a matching address, so ignore names if the
         // operator has disabled removals.
         let by_name = !self.dead_after.is_zero();
-        let members = driver.roster().in_force();
+        let members = driver.roster().effective();
         let replacements = Replacements { now, node: driver.node(), status, members, by_name };
         (replacements.due(), replacements.waiting())
     }
@@ -208,10 +214,10 @@ impl Members {
         let members = driver.roster().committed();
         if let Some(known) = members.iter().find(|member| member.info.folder == info.folder) {
             // The load balancer may not know the newest incarnation yet.
-            if let Some(stale) = stale(known.info.incarnation, incarnations) {
+            if let Some(stale) = detect_stale(known.info.incarnation, incarnations) {
                 return Some(Err(stale.explain(&known.info.name, known.id)));
             }
-            note_addresses(driver, now, info, incarnations);
+            propose_addresses_if_moved(driver, now, info, incarnations);
             return Some(Ok(known.id));
         }
         // A dismissed server is readmitted only after it has been restarted.
@@ -223,7 +229,7 @@ impl Members {
         // this leader, and the ID may be given to another server. The Raft core may already know
         // that the change is committed while the roster does not. It would then accept a second
         // change for the same directory, so check the latest membership here.
-        if driver.roster().in_force().iter().any(|member| member.info.folder == info.folder) {
+        if driver.roster().effective().iter().any(|member| member.info.folder == info.folder) {
             return None;
         }
         if info.standby
@@ -231,7 +237,7 @@ impl Members {
         {
             return Some(Err(why));
         }
-        let change = Change::AddLearner { info: info_bytes(info) };
+        let change = Change::AddLearner { info: encode_raft_info(info) };
         driver.node_mut().change(now.mono_us, change).err().map(|error| Err(error.to_string()))
     }
 }
@@ -242,12 +248,17 @@ impl Members {
 ///
 /// The member's recorded incarnation stays unchanged. It is only ever updated from a link to the
 /// server itself, never from a load balancer's request.
-fn note_addresses(driver: &mut Driver, now: Now, info: &MemberInfo, incarnations: &[Incarnation]) {
-    let members = driver.roster().in_force();
+fn propose_addresses_if_moved(
+    driver: &mut Driver,
+    now: Now,
+    info: &MemberInfo,
+    incarnations: &[Incarnation],
+) {
+    let members = driver.roster().effective();
     let has_same_dir = |member: &&MemberRecord| member.info.folder == info.folder;
     let Some(member) = members.iter().find(has_same_dir) else { return };
     let noted = member.info.incarnation;
-    if !member.info.is_found_like(info) && stale(noted, incarnations).is_none() {
+    if !member.info.is_found_like(info) && detect_stale(noted, incarnations).is_none() {
         update_addresses(driver, now, member, info);
     }
 }
@@ -268,13 +279,13 @@ fn update_addresses(driver: &mut Driver, now: Now, member: &MemberRecord, info: 
 /// Proposes the new addresses of one member that has moved, if this server leads a fixed cluster.
 /// `others` holds the addresses that the other members' names resolve to. Call it repeatedly until
 /// the membership has all of them.
-pub fn note_moved(driver: &mut Driver, now: Now, others: &[MemberRecord]) {
+pub fn propose_resolved_addresses(driver: &mut Driver, now: Now, others: &[MemberRecord]) {
     if !driver.node().is_leader() {
         return;
     }
     let own = driver.process().info.clone();
     let infos = || others.iter().map(|member| &member.info).chain([&own]);
-    let members = driver.roster().in_force();
+    let members = driver.roster().effective();
     let moved = members.iter().find_map(|member| {
         let info = infos().find(|info| info.folder == member.info.folder)?;
         (!member.info.is_found_like(info)).then_some((member, info))
@@ -296,7 +307,7 @@ pub fn note_moved(driver: &mut Driver, now: Now, others: &[MemberRecord]) {
 ///   a delayed reply could make a dead voter seem alive.
 /// - A learner is removed only while this leader hears from a majority of the voters. A leader that
 ///   was suspended initially hears from nobody, so a learner's silence means nothing.
-fn gone(
+fn next_to_remove(
     now: Now,
     voters: usize,
     peers: &[PeerStatus],
@@ -308,9 +319,11 @@ fn gone(
         Duration::ZERO => NEVER,
         dead_after => dead_after,
     };
-    let lately = HEARD_LATELY.min(dead_after);
+    let lately = LIVENESS_WINDOW.min(dead_after);
     let is_voter = |peer: &&PeerStatus| peer.suffrage == Suffrage::Voter;
-    let is_alive = |peer: &&PeerStatus| is_there(now, peer, ALIVE_JUST_NOW.min(dead_after / 2));
+    let is_alive = |peer: &&PeerStatus| {
+        was_alive_within(now, peer, REMOVAL_LIVENESS_WINDOW.min(dead_after / 2))
+    };
     // Add one for the leader itself.
     let live_count = 1 + peers.iter().filter(is_voter).filter(is_alive).count();
 
@@ -323,8 +336,9 @@ fn gone(
             false if peer.matched == 0 => dead_after.max(LEARNER_NEVER_HEARD_FOR),
             false => dead_after.max(LEARNER_GONE_AFTER),
         };
-        let silent =
-            |peer: &&PeerStatus| is_voter(peer) == voter && !is_heard(now, peer, timeout(peer));
+        let silent = |peer: &&PeerStatus| {
+            is_voter(peer) == voter && !was_heard_within(now, peer, timeout(peer))
+        };
         peers.iter().filter(silent).min_by_key(|peer| peer.last_contact).map(|peer| peer.id)
     };
     let voter =
@@ -363,25 +377,25 @@ pub fn stops_after_refusal(
     by.is_none_or(|by| by == own || (has_no_other && !own.supersedes(by)))
 }
 
-fn name_of(driver: &Driver, id: NodeId) -> String {
-    driver.roster().info_of(id).map_or_else(String::new, |info| info.name)
+fn member_name(driver: &Driver, id: NodeId) -> String {
+    driver.roster().member_info(id).map_or_else(String::new, |info| info.name)
 }
 
 /// Returns the number of voters that this leader knows to be alive, including itself.
 pub(crate) fn live_voters(driver: &Driver, now: Now) -> usize {
     let status = driver.node().status();
     let voters = status.peers.iter().filter(|peer| status.membership.is_voter(peer.id));
-    1 + voters.filter(|peer| is_there(now, peer, HEARD_LATELY)).count()
+    1 + voters.filter(|peer| was_alive_within(now, peer, LIVENESS_WINDOW)).count()
 }
 
 /// Returns whether a message from the peer arrived within the last `within`. Unlike
 /// `was_alive_within`, this is no proof of liveness, because the message may have been delayed.
-fn is_heard(now: Now, peer: &PeerStatus, within: Duration) -> bool {
+fn was_heard_within(now: Now, peer: &PeerStatus, within: Duration) -> bool {
     now.mono_us.saturating_sub(peer.last_contact) <= within.as_micros() as Time
 }
 
 /// Returns whether the peer has proved that it was alive within the last `within`.
-fn is_there(now: Now, peer: &PeerStatus, within: Duration) -> bool {
+fn was_alive_within(now: Now, peer: &PeerStatus, within: Duration) -> bool {
     peer.alive_at.is_some_and(|at| now.mono_us.saturating_sub(at) <= within.as_micros() as Time)
 }
 
@@ -405,7 +419,7 @@ impl Members {
 }
 
 /// Returns the reply for an operator whose order could not be forwarded to the leader.
-pub fn not_handed_on(driver: &Driver, order: &ToServer) -> Option<ToLb> {
+pub fn forward_failure_reply(driver: &Driver, order: &ToServer) -> Option<ToLb> {
     let ToServer::Operate { number, wanted, .. } = order else { return None };
     let what = match wanted {
         Order::Remove { .. } | Order::RemoveLb { .. } => "removal",

@@ -8,7 +8,10 @@ use cluster::control::{HandOver, Incarnation, MemberInfo, MemberRecord, Order, O
 use cluster::ids::FolderId;
 use raft::{Change, NodeId, PeerStatus, Suffrage};
 
-use super::{HEARD_LATELY, MIN_VOTERS, Members, info_bytes, is_heard, is_there, name_of};
+use super::{
+    LIVENESS_WINDOW, MIN_VOTERS, Members, encode_raft_info, member_name, was_alive_within,
+    was_heard_within,
+};
 use crate::requests::{Driver, Now};
 
 impl Members {
@@ -54,7 +57,7 @@ impl Members {
         force: bool,
         incarnations: &[(FolderId, Incarnation)],
     ) -> OrderOutcome {
-        let record = match meant(driver, now, server) {
+        let record = match resolve_member(driver, now, server) {
             Ok(record) => record,
             // `#ID` refers to exactly one member, so report that it no longer exists.
             Err(outcome) if server.starts_with('#') => return outcome,
@@ -76,13 +79,13 @@ impl Members {
         let status = driver.node().status();
         let voters = status.membership.voters().filter(|voter| *voter != id).count();
         if status.membership.is_voter(id) && !force {
-            match few_voters(now, id, voters, &status.peers) {
-                Some(FewVoters::For(why)) => {
+            match check_voter_removal(now, id, voters, &status.peers) {
+                Some(RemovalObjection::TooFewVoters(why)) => {
                     return OrderOutcome::Refused(format!(
                         "without {name}, {why}; --force removes it anyway"
                     ));
                 }
-                Some(FewVoters::Perhaps) => {
+                Some(RemovalObjection::LivenessUnknown) => {
                     let leader = &driver.process().info.name;
                     let why = format!(
                         "{leader} has just become the leader, and has not heard from a \
@@ -93,7 +96,7 @@ impl Members {
                 None => {}
             }
         }
-        let info = info_bytes(&self.with_newest_incarnation(&record, incarnations));
+        let info = encode_raft_info(&self.with_newest_incarnation(&record, incarnations));
         match driver.node_mut().change(now.mono_us, Change::Dismiss { id, info }) {
             Ok(_) => {
                 tracing::info!(server = id.0, name, force, "removed at an operator's request");
@@ -120,7 +123,7 @@ impl Members {
             .filter(|(folder, _)| *folder == info.folder)
             .map(|(_, incarnation)| *incarnation);
         let known =
-            info.incarnation.into_iter().chain(self.incarnations.heard(NodeId(record.id.0)));
+            info.incarnation.into_iter().chain(self.incarnations.claimed_by(NodeId(record.id.0)));
         info.incarnation = heard.chain(known).max_by_key(|incarnation| incarnation.count);
         info
     }
@@ -128,15 +131,19 @@ impl Members {
 
 /// Returns the member that a removal would affect, without changing anything.
 fn preview_removal(driver: &Driver, now: Now, server: &str) -> OrderOutcome {
-    match meant(driver, now, server) {
+    match resolve_member(driver, now, server) {
         Ok(record) => removal_outcome(record),
         Err(outcome) => or_removed(driver, server, outcome),
     }
 }
 
 /// Resolves a name or ID to a single member. On failure, returns the reply for the operator.
-pub(super) fn meant(driver: &Driver, now: Now, server: &str) -> Result<MemberRecord, OrderOutcome> {
-    let found = find(&driver.roster().in_force(), server);
+pub(super) fn resolve_member(
+    driver: &Driver,
+    now: Now,
+    server: &str,
+) -> Result<MemberRecord, OrderOutcome> {
+    let found = find(&driver.roster().effective(), server);
     // An uncommitted removal may be rolled back, so the name may still refer to the removed member.
     let leaves = |old: &MemberRecord| found.iter().all(|member| member.id != old.id);
     if find(&driver.roster().committed(), server).iter().any(leaves) {
@@ -167,17 +174,17 @@ fn removal_outcome(record: MemberRecord) -> OrderOutcome {
 /// longest log.
 fn hand_over(driver: &mut Driver, now: Now, to: Option<&str>) -> OrderOutcome {
     let status = driver.node().status();
-    let is_responsive = |peer: &&PeerStatus| is_heard(now, peer, HEARD_LATELY);
+    let is_responsive = |peer: &&PeerStatus| was_heard_within(now, peer, LIVENESS_WINDOW);
     let (to, name) = match to {
         Some(server) => {
-            let mut found = find(&driver.roster().in_force(), server);
+            let mut found = find(&driver.roster().effective(), server);
             if found.len() > 1 {
                 // If the name is ambiguous, assume that the operator means a live server.
                 found.retain(|member| is_live(driver, now, member));
             }
             match &found[..] {
                 [record] => (NodeId(record.id.0), record.info.name.clone()),
-                _ => match &find(&driver.roster().in_force(), server)[..] {
+                _ => match &find(&driver.roster().effective(), server)[..] {
                     [] => return unknown(driver, server),
                     several => return ambiguous(driver, now, server, several),
                 },
@@ -186,7 +193,7 @@ fn hand_over(driver: &mut Driver, now: Now, to: Option<&str>) -> OrderOutcome {
         None => {
             let voters = status.peers.iter().filter(|peer| peer.suffrage == Suffrage::Voter);
             match voters.filter(is_responsive).max_by_key(|peer| peer.matched) {
-                Some(peer) => (peer.id, name_of(driver, peer.id)),
+                Some(peer) => (peer.id, member_name(driver, peer.id)),
                 None => {
                     return OrderOutcome::Refused(
                         "no other voter has responded recently".to_owned(),
@@ -217,7 +224,7 @@ fn hand_over(driver: &mut Driver, now: Now, to: Option<&str>) -> OrderOutcome {
     match driver.local.transfer(now, Some(to), HandOver::Operator) {
         Ok(()) => OrderOutcome::HandsOver(name),
         Err(raft::TransferError::InProgress { to }) => {
-            OrderOutcome::Pending(format!("leadership goes to {}", name_of(driver, to)))
+            OrderOutcome::Pending(format!("leadership goes to {}", member_name(driver, to)))
         }
         Err(error) => OrderOutcome::Refused(error.to_string()),
     }
@@ -239,7 +246,7 @@ pub(super) fn is_live(driver: &Driver, now: Now, member: &MemberRecord) -> bool 
     let id = NodeId(member.id.0);
     let peers = driver.node().status().peers;
     id == driver.node().id()
-        || peers.iter().any(|peer| peer.id == id && is_there(now, peer, HEARD_LATELY))
+        || peers.iter().any(|peer| peer.id == id && was_alive_within(now, peer, LIVENESS_WINDOW))
 }
 
 /// Returns the refusal for a name that several members share, such as a lost server and its
@@ -258,7 +265,7 @@ fn ambiguous(driver: &Driver, now: Now, server: &str, several: &[MemberRecord]) 
 }
 
 fn unknown(driver: &Driver, server: &str) -> OrderOutcome {
-    let members = driver.roster().in_force();
+    let members = driver.roster().effective();
     let names: Vec<_> = members.iter().map(|member| &*member.info.name).collect();
     OrderOutcome::Unknown(format!(
         "no member is called {server} or has that id; the members are {}",
@@ -268,15 +275,15 @@ fn unknown(driver: &Driver, server: &str) -> OrderOutcome {
 
 /// Returns the objection to removing the voter `leaving`, if any. `voters` is the number of voters
 /// that would remain, and `peers` are the leader's peers.
-pub(super) fn few_voters(
+pub(super) fn check_voter_removal(
     now: Now,
     leaving: NodeId,
     voters: usize,
     peers: &[PeerStatus],
-) -> Option<FewVoters> {
+) -> Option<RemovalObjection> {
     if voters < MIN_VOTERS {
         let why = format!("only {voters} server would vote: the next loss would stop the cluster");
-        return Some(FewVoters::For(why));
+        return Some(RemovalObjection::TooFewVoters(why));
     }
     let is_remaining_voter =
         |peer: &&PeerStatus| peer.suffrage == Suffrage::Voter && peer.id != leaving;
@@ -285,17 +292,17 @@ pub(super) fn few_voters(
         1 + peers
             .iter()
             .filter(is_remaining_voter)
-            .filter(|peer| check(now, peer, HEARD_LATELY))
+            .filter(|peer| check(now, peer, LIVENESS_WINDOW))
             .count()
     };
-    let alive = count(is_there);
-    let heard = count(is_heard);
+    let alive = count(was_alive_within);
+    let heard = count(was_heard_within);
     if alive > voters / 2 {
         None
     } else if heard > voters / 2 {
-        Some(FewVoters::Perhaps)
+        Some(RemovalObjection::LivenessUnknown)
     } else {
-        Some(FewVoters::For(format!(
+        Some(RemovalObjection::TooFewVoters(format!(
             "{alive} of the {voters} remaining voters would be live, which is not a majority"
         )))
     }
@@ -303,9 +310,9 @@ pub(super) fn few_voters(
 
 /// The reason why a voter should not be removed.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(super) enum FewVoters {
+pub(super) enum RemovalObjection {
     /// Too few voters, or too few live ones, would remain. Holds the explanation for the operator.
-    For(String),
+    TooFewVoters(String),
     /// The leader was elected so recently that it has not heard from the other voters yet.
-    Perhaps,
+    LivenessUnknown,
 }

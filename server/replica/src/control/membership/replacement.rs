@@ -17,12 +17,12 @@
 use cluster::control::MemberRecord;
 use raft::{NodeId, PeerStatus, Status};
 
-use super::{HEARD_LATELY, TOLERANT_VOTERS, is_heard, is_there};
+use super::{LIVENESS_WINDOW, TOLERANT_VOTERS, was_alive_within, was_heard_within};
 use crate::requests::{Node, Now};
 
 /// Returns whether `new` is a later member with the same address as `old` or, if `by_name` is set,
 /// the same name. A Kubernetes pod keeps its name but not its address.
-pub(crate) fn succeeds(new: &MemberRecord, old: &MemberRecord, by_name: bool) -> bool {
+pub(crate) fn is_successor(new: &MemberRecord, old: &MemberRecord, by_name: bool) -> bool {
     let has_its_name = by_name && new.info.name == old.info.name;
     new.id > old.id && (new.info.peer == old.info.peer || has_its_name)
 }
@@ -42,9 +42,10 @@ impl Replacements<'_> {
     pub(super) fn due(&self) -> Vec<NodeId> {
         let has_spare_voter = self.status.membership.voters().count() > TOLERANT_VOTERS;
         let is_due = |old: &&MemberRecord| {
-            let mut successors = self.members.iter().filter(|new| succeeds(new, old, self.by_name));
+            let mut successors =
+                self.members.iter().filter(|new| is_successor(new, old, self.by_name));
             match old.voter && !has_spare_voter {
-                true => successors.any(|new| self.can_take_vote(new)),
+                true => successors.any(|new| self.is_promotable(new)),
                 false => successors.any(|new| !self.is_silent(new)),
             }
         };
@@ -57,29 +58,30 @@ impl Replacements<'_> {
     pub(super) fn waiting(&self) -> Vec<NodeId> {
         let waits = |new: &&MemberRecord| {
             let mut voters = self.members.iter().filter(|old| old.voter);
-            voters.any(|old| succeeds(new, old, self.by_name) && !self.follows(old))
+            voters.any(|old| is_successor(new, old, self.by_name) && !self.follows(old))
         };
         let learners = self.members.iter().filter(|new| !new.voter);
         learners.filter(waits).map(|new| NodeId(new.id.0)).collect()
     }
 
-    fn can_take_vote(&self, member: &MemberRecord) -> bool {
+    fn is_promotable(&self, member: &MemberRecord) -> bool {
         !member.voter
             && !member.info.standby
             && self.follows(member)
-            && self.node.is_close(NodeId(member.id.0))
+            && self.node.is_caught_up(NodeId(member.id.0))
     }
 
     /// Returns whether the member is responsive and has the latest membership in its log. This
     /// proves that it was running after every other member had joined.
     fn follows(&self, member: &MemberRecord) -> bool {
         self.peer(member).is_none_or(|peer| {
-            is_there(self.now, peer, HEARD_LATELY) && peer.matched >= self.status.membership_index
+            was_alive_within(self.now, peer, LIVENESS_WINDOW)
+                && peer.matched >= self.status.membership_index
         })
     }
 
     fn is_silent(&self, member: &MemberRecord) -> bool {
-        self.peer(member).is_some_and(|peer| !is_heard(self.now, peer, HEARD_LATELY))
+        self.peer(member).is_some_and(|peer| !was_heard_within(self.now, peer, LIVENESS_WINDOW))
     }
 
     /// Returns the member's replication status, or `None` for the leader itself.

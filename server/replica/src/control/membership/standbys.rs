@@ -41,7 +41,7 @@ pub(super) fn require_format(driver: &mut Driver, now: Now) -> Result<(), String
 
 /// The last time at which the log was observed to end at a given index.
 #[derive(Clone, Copy, Debug)]
-struct Mark {
+struct LogEndMark {
     at: Time,
     last: Index,
     /// The bytes that this process had written to the log by then.
@@ -52,14 +52,14 @@ struct Mark {
 #[derive(Default, Debug)]
 pub(crate) struct LagMeter {
     /// Sorted by time and by index.
-    marks: Vec<Mark>,
+    marks: Vec<LogEndMark>,
 }
 
 impl LagMeter {
     /// Records the current end of the log and publishes the standbys' lags. Call it several times a
     /// second.
     pub(crate) fn tick(&mut self, now: Now, driver: &mut Driver, written_bytes: u64) {
-        self.note(Mark { at: now.mono_us, last: driver.node().last_index(), written_bytes });
+        self.note(LogEndMark { at: now.mono_us, last: driver.node().last_index(), written_bytes });
         let mut lags = Vec::new();
         if driver.roster().has_standbys() {
             let peers = driver.node().status().peers.into_iter();
@@ -84,7 +84,7 @@ impl LagMeter {
 
     /// Appends a mark, replacing those at the same or a later index. If there are too many marks,
     /// thins them out so that older marks are further apart.
-    fn note(&mut self, mark: Mark) {
+    fn note(&mut self, mark: LogEndMark) {
         self.marks.truncate(self.marks.partition_point(|known| known.last < mark.last));
         if self.marks.len() >= MAX_MARKS {
             self.marks
@@ -111,8 +111,8 @@ impl LagMeter {
 mod tests {
     use super::*;
 
-    fn mark(ms: u64, last: Index) -> Mark {
-        Mark { at: ms * 1000, last, written_bytes: last * 100 }
+    fn mark(ms: u64, last: Index) -> LogEndMark {
+        LogEndMark { at: ms * 1000, last, written_bytes: last * 100 }
     }
 
     #[test]

@@ -16,7 +16,7 @@ use model::settings::{Change, SWITCHOVER, Source, VOTERS};
 use raft::{NodeId, PeerState, Time};
 
 use super::MIN_VOTERS;
-use super::operator::{is_live, meant};
+use super::operator::{is_live, resolve_member};
 use super::standbys::LagMeter;
 use crate::control::settings::SettingsHandler;
 use crate::requests::{Driver, Now};
@@ -78,7 +78,7 @@ impl Switchover<'_> {
             return Err(OrderOutcome::Pending(format!("{leader} does not lead")));
         }
         let chosen = self.find(now, to.iter().map(String::as_str))?;
-        let members = self.settings.driver.roster().in_force();
+        let members = self.settings.driver.roster().effective();
         if chosen.is_empty() {
             return Err(OrderOutcome::Refused(ask_for_names(&members)));
         }
@@ -130,7 +130,7 @@ impl Switchover<'_> {
         now: Now,
         names: impl Iterator<Item = &'n str>,
     ) -> Result<Vec<MemberRecord>, OrderOutcome> {
-        let named = names.map(|name| meant(self.settings.driver, now, name));
+        let named = names.map(|name| resolve_member(self.settings.driver, now, name));
         let mut named: Vec<_> = named.collect::<Result<_, _>>()?;
         named.sort_by_key(|member| member.id);
         named.dedup();
@@ -140,8 +140,9 @@ impl Switchover<'_> {
     /// Returns a description of what the next step is waiting for, if anything.
     fn obstacle(&self, now: Now, chosen: &[MemberRecord]) -> Option<String> {
         let driver = &*self.settings.driver;
-        let is_committing = driver.roster().in_force() != driver.roster().committed();
-        let unfit = chosen.iter().find_map(|member| unfit(now, member, driver, self.lags));
+        let is_committing = driver.roster().effective() != driver.roster().committed();
+        let unfit =
+            chosen.iter().find_map(|member| not_ready_reason(now, member, driver, self.lags));
         unfit.or_else(|| is_committing.then(|| COMMITTING.to_owned()))
     }
 
@@ -154,18 +155,18 @@ impl Switchover<'_> {
 
         // First promote the chosen members, and then move leadership to one of them.
         if let Some(member) = chosen.iter().find(|member| !member.voter) {
-            return assign(now, member, false, driver);
+            return assign_role(now, member, false, driver);
         }
         if chosen.iter().all(|member| member.id.0 != driver.node().id().0) {
             return self.hand_over(now, chosen);
         }
 
         // Turn all other members into standbys.
-        let members = driver.roster().in_force();
+        let members = driver.roster().effective();
         let to_demote = members.iter().filter(|it| !it.info.standby && !chosen.contains(it));
         // Demote the silent members first, so that the live voters stay a majority.
         if let Some(member) = to_demote.min_by_key(|member| is_live(driver, now, member)) {
-            return assign(now, member, true, driver);
+            return assign_role(now, member, true, driver);
         }
 
         // Finally, remove the record and store the new number of voters.
@@ -213,7 +214,12 @@ fn ask_for_names(members: &[MemberRecord]) -> String {
 }
 
 /// Returns the reason why the cluster cannot rely on this member yet, if any.
-fn unfit(now: Now, member: &MemberRecord, driver: &Driver, lags: &LagMeter) -> Option<String> {
+fn not_ready_reason(
+    now: Now,
+    member: &MemberRecord,
+    driver: &Driver,
+    lags: &LagMeter,
+) -> Option<String> {
     let name = &member.info.name;
     if !is_live(driver, now, member) {
         return Some(format!("waiting for {name}, which does not answer the leader"));
@@ -225,7 +231,7 @@ fn unfit(now: Now, member: &MemberRecord, driver: &Driver, lags: &LagMeter) -> O
 }
 
 /// Proposes making `member` a standby or a voter. Returns a progress message for the operator.
-fn assign(now: Now, member: &MemberRecord, standby: bool, driver: &mut Driver) -> String {
+fn assign_role(now: Now, member: &MemberRecord, standby: bool, driver: &mut Driver) -> String {
     let change = driver.roster().assignment_of(member, standby);
     if driver.node_mut().change(now.mono_us, change).is_err() {
         return COMMITTING.to_owned();

@@ -7,11 +7,11 @@ use cluster::control::{MemberRecord, ToServer};
 use cluster::ids::ServerId;
 use raft::Index;
 
-use super::{Assignment, stale_here};
+use super::{Assignment, stale_dir_reason};
 use crate::control::network::leader_watch::leader_to_watch;
 use crate::control::reporter::Reporter;
 use crate::control::shutdown::Shutdown;
-use crate::control::{Ending, LoadBalancers, Peers, ServerFolder};
+use crate::control::{DataDirMetadata, ExitReason, LoadBalancers, Peers};
 use crate::requests::{Driver, Now};
 
 /// Tracks whether a membership change is still waiting to be committed.
@@ -25,14 +25,14 @@ impl Tracker {
     /// Reacts to a change of membership, role or leader. A membership change is reported to the
     /// load balancers twice: when it takes effect, and again when it commits. The second report is
     /// needed because load balancers act only on a committed membership.
-    pub(crate) fn follow(
+    pub(crate) fn handle_changes(
         &mut self,
         now: Now,
         has_changed: bool,
         driver: &mut Driver,
         reporter: &mut Reporter,
         shutdown: &mut Shutdown,
-        devices: &mut (impl Peers + ServerFolder + LoadBalancers),
+        devices: &mut (impl Peers + DataDirMetadata + LoadBalancers),
     ) {
         if has_changed {
             let status = driver.node().status();
@@ -50,7 +50,7 @@ impl Tracker {
 
         // Stop if the committed membership shows that this directory is a stale copy.
         let incarnations = devices.incarnations();
-        if let Some(why) = stale_here(driver, &incarnations) {
+        if let Some(why) = stale_dir_reason(driver, &incarnations) {
             shutdown.refuse(format!("the log says: {why}"));
         }
         let folder = driver.process().info.folder;
@@ -73,7 +73,7 @@ impl Assignment {
 
 /// Adopts the resolved addresses of the other members of a fixed cluster, which may be newer than
 /// those in the log.
-pub(crate) fn looked_up(
+pub(crate) fn adopt_resolved_addresses(
     now: Now,
     members: &[MemberRecord],
     driver: &mut Driver,
@@ -81,8 +81,8 @@ pub(crate) fn looked_up(
 ) {
     let mut at: Vec<_> = members.iter().map(|member| (member.id, member.info.peer)).collect();
     at.push((ServerId(driver.node().id().0), driver.process().info.peer));
-    devices.set_whereabouts(&at);
-    super::note_moved(driver, now, members);
+    devices.set_member_addresses(&at);
+    super::propose_resolved_addresses(driver, now, members);
 }
 
 /// Handles a load balancer's assignment of a cluster and an ID, for a server that is already a
@@ -106,7 +106,7 @@ pub(crate) fn handle_assignment(
         return;
     }
     if rejoins && !is_fixed {
-        shutdown.end(Ending::Rejoins(id));
+        shutdown.end(ExitReason::Rejoins(id));
     } else if !is_own_cluster || id != own_id {
         tracing::warn!(%lb, %cluster, %id, "adoption refused: this server has a cluster");
     } else {

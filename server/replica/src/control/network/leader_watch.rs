@@ -20,7 +20,7 @@ use crate::control::{Leader, Links};
 use crate::requests::{Driver, Forwarder, Now};
 
 /// The timeout of a dial. A dial that times out proves nothing about the leader.
-pub const DIAL_WITHIN: Duration = Duration::from_secs(1);
+pub const DIAL_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A connection that lasted this long counts as a working watch. A shorter connection has one of
 /// three causes. The leader refused it, a network device cut it, or the leader's process is exiting
@@ -32,19 +32,19 @@ pub const STEADY_AFTER: Duration = Duration::from_millis(500);
 pub const QUICK_DIALS: u32 = 7;
 
 /// The initial delay before redialing when no watch could be established. It doubles each time.
-pub const FIRST_PAUSE: Duration = Duration::from_millis(500);
-const LONGEST_PAUSE: Duration = Duration::from_secs(15);
+pub const MIN_BACKOFF: Duration = Duration::from_millis(500);
+const MAX_BACKOFF: Duration = Duration::from_secs(15);
 
 /// The outcome of a dial.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Dialled {
+pub enum DialOutcome {
     /// The connection was established, and closed after this time.
     Closed(Duration),
     /// Nothing listens at the address.
     Refused,
     /// The connection was reset: the listener closed while the connection was in its backlog.
     Reset,
-    /// Another error occurred, or there was no response within [`DIAL_WITHIN`].
+    /// Another error occurred, or there was no response within [`DIAL_TIMEOUT`].
     Failed,
 }
 
@@ -54,7 +54,7 @@ pub struct Watch {
     /// Whether the address was reached, and nothing has failed since.
     has_reached: bool,
     /// The number of consecutive short connections.
-    short_ones: u32,
+    short_connections: u32,
     /// The most recent long backoff delay.
     pause: Duration,
 }
@@ -62,24 +62,26 @@ pub struct Watch {
 impl Watch {
     /// Records the outcome of a dial and returns the delay before the next one, or `None` if the
     /// leader's process is gone.
-    pub fn after(&mut self, dialled: Dialled) -> Option<Duration> {
-        let may_hurry = self.short_ones < QUICK_DIALS;
+    pub fn next_delay(&mut self, dialled: DialOutcome) -> Option<Duration> {
+        let may_hurry = self.short_connections < QUICK_DIALS;
         match dialled {
             // A refusal proves an exit only if the address was reachable before.
-            Dialled::Refused if self.has_reached => return None,
-            Dialled::Closed(lasted) if lasted >= STEADY_AFTER => {
+            DialOutcome::Refused if self.has_reached => return None,
+            DialOutcome::Closed(lasted) if lasted >= STEADY_AFTER => {
                 *self = Watch { has_reached: true, ..Watch::default() };
                 return Some(Duration::ZERO);
             }
-            Dialled::Closed(_) | Dialled::Reset if may_hurry => {
-                self.has_reached |= dialled != Dialled::Reset;
-                self.short_ones += 1;
-                return Some(Duration::from_millis(1 << (self.short_ones - 1)));
+            DialOutcome::Closed(_) | DialOutcome::Reset if may_hurry => {
+                self.has_reached |= dialled != DialOutcome::Reset;
+                self.short_connections += 1;
+                return Some(Duration::from_millis(1 << (self.short_connections - 1)));
             }
-            Dialled::Closed(_) => self.has_reached = true,
-            Dialled::Refused | Dialled::Reset | Dialled::Failed => self.has_reached = false,
+            DialOutcome::Closed(_) => self.has_reached = true,
+            DialOutcome::Refused | DialOutcome::Reset | DialOutcome::Failed => {
+                self.has_reached = false
+            }
         }
-        self.pause = (2 * self.pause).clamp(FIRST_PAUSE, LONGEST_PAUSE);
+        self.pause = (2 * self.pause).clamp(MIN_BACKOFF, MAX_BACKOFF);
         Some(self.pause)
     }
 }
@@ -88,7 +90,7 @@ impl Watch {
 /// a wildcard.
 pub(crate) fn leader_to_watch(driver: &Driver) -> Option<Leader> {
     let id = driver.local.other_leader()?;
-    let client = driver.roster().info_of(id)?.client;
+    let client = driver.roster().member_info(id)?.client;
     let is_specific = !client.ip().is_unspecified();
     is_specific.then_some(Leader { id, term: driver.node().term(), client })
 }

@@ -12,17 +12,17 @@ use cluster::forward::{self, Confirmation, ForwardFrame, PROGRESS_FRAME, SYNCING
 use cluster::ids::ServerId;
 use cluster::json::Json;
 use frontend::Batch;
-use model::limits::{MAX_LARGE_BYTES, MAX_PLAIN_TRANSACTION_BYTES};
+use model::limits::{MAX_LARGE_IN_FLIGHT_BYTES, MAX_PLAIN_TRANSACTION_BYTES};
 use model::settings::ClusterSettings;
 use model::version::LONG_WORK;
 use raft::NodeId;
 use transport::Lane;
 
-use super::{tell_peer, wire};
+use super::{send_to_peer, wire};
 use crate::control::membership::tracker::handle_assignment;
 use crate::control::membership::{Assignment, stops_after_refusal};
-use crate::control::progress::Progress;
-use crate::control::{Devices, Ending, Links, Replica};
+use crate::control::progress::StartupStep;
+use crate::control::{Devices, ExitReason, Links, Replica};
 use crate::requests::{DigestReport, Driver, Forward, ForwardId, Forwarder, Now};
 
 /// Sends a batch to the leader, or returns it to the driver if it cannot be sent.
@@ -33,9 +33,9 @@ pub(crate) fn send_forward(
     links: &mut impl Links,
 ) {
     let Forward { to, number, .. } = forward;
-    let is_sent = match forward.requests.len() > MAX_LARGE_BYTES {
-        true => links.say_long(Forwarder::Peer(to), forward.into_frame()),
-        false => links.say(Forwarder::Peer(to), Lane::Request, |out| forward.encode(out)),
+    let is_sent = match forward.requests.len() > MAX_LARGE_IN_FLIGHT_BYTES {
+        true => links.send_large_frame(Forwarder::Peer(to), forward.into_frame()),
+        false => links.send_frame(Forwarder::Peer(to), Lane::Request, |out| forward.encode(out)),
     };
     if !is_sent {
         driver.handle_forward_failed(now, to, number);
@@ -47,12 +47,12 @@ pub(crate) fn send_forward(
 /// linearizable. If the reply is lost, the load balancer asks again.
 pub(crate) fn send_confirmation(question: ForwardId, driver: &Driver, links: &mut impl Links) {
     let confirmation = Confirmation { number: question.number, by: ServerId(driver.node().id().0) };
-    links.say_unreliably(question.from, |out| forward::encode_confirmation(confirmation, out));
+    links.send_unreliably(question.from, |out| forward::encode_confirmation(confirmation, out));
 }
 
 impl Replica {
     /// Handles a frame from a member. Returns the reason if the frame is invalid.
-    pub(crate) fn frame<D: Devices>(
+    pub(crate) fn handle_peer_frame<D: Devices>(
         &mut self,
         now: Now,
         from: NodeId,
@@ -66,7 +66,7 @@ impl Replica {
                 if (envelope.from, envelope.to) != (from, self.driver.node().id()) {
                     return Err(format!("a message from {} to {}", envelope.from, envelope.to));
                 }
-                self.joining.hear(envelope.to, &envelope.message);
+                self.joining.observe_message(envelope.to, &envelope.message);
                 self.driver.handle_message(now, envelope);
             }
             Lane::Request | Lane::Large => {
@@ -82,7 +82,7 @@ impl Replica {
                     ForwardFrame::Progress => self.driver.handle_progress(now, from),
                     ForwardFrame::Syncing => self.driver.handle_syncing(now, from),
                     request => {
-                        let is_older = !self.driver.local.shares_long_work(from);
+                        let is_older = !self.driver.local.supports_long_work(from);
                         self.execute(now, Forwarder::Peer(from), is_older, request, devices)?;
                     }
                 }
@@ -94,7 +94,7 @@ impl Replica {
 
     /// Handles a frame from a load balancer's request lane. Returns the reason if the frame is
     /// invalid.
-    pub(crate) fn routed<D: Devices>(
+    pub(crate) fn handle_lb_frame<D: Devices>(
         &mut self,
         now: Now,
         link: u64,
@@ -109,7 +109,7 @@ impl Replica {
         match forward::decode_forward(frame).map_err(|error| error.to_string())? {
             ForwardFrame::Question { number, mandate } => {
                 let id = ForwardId { from: Forwarder::LoadBalancer(link), number };
-                self.driver.handle_question(now, id, mandate);
+                self.driver.handle_mandate_check(now, id, mandate);
                 Ok(())
             }
             ForwardFrame::Confirmation(_)
@@ -146,7 +146,7 @@ impl Replica {
         let (requests, encoded) =
             forward::decode_batch(requests).map_err(|error| error.to_string())?;
         let id = ForwardId { from, number };
-        if let Some(way_back) = devices.way_back(id) {
+        if let Some(way_back) = devices.reply_handle(id) {
             let mut batch = Batch::new(requests, BytesMut::new(), bytes, way_back);
             batch.encoded = encoded;
             batch.needs_one_frame = needs_one_frame;
@@ -169,21 +169,21 @@ impl Replica {
         match message {
             ToServer::Registered { lb: name, waiting_for, .. } => {
                 tracing::info!(%lb, name, "registered");
-                devices.tell(Progress::Registered { lb, waiting_for });
+                devices.report_progress(StartupStep::Registered { lb, waiting_for });
             }
             ToServer::Refused { why, cluster, dismissed } => {
                 let refused = format!("load balancer {lb} refused this server: {why}");
                 let own = self.driver.process().cluster;
                 self.shutdown.end_if_superseded(cluster.unwrap_or(own), &self.driver);
                 if dismissed && cluster == Some(own) {
-                    self.shutdown.end(Ending::Removed(refused));
+                    self.shutdown.end(ExitReason::Removed(refused));
                 } else if stops_after_refusal(&self.driver, own, cluster, self.config.lbs) {
                     self.shutdown.refuse(refused);
                 } else if cluster.is_some_and(|it| !it.supersedes(own) && !own.supersedes(it)) {
                     tracing::warn!(%lb, why, "ignoring a load balancer of another cluster");
                 }
             }
-            ToServer::Whereabouts { members } => devices.set_whereabouts(&members),
+            ToServer::Whereabouts { members } => devices.set_member_addresses(&members),
             ToServer::Adopt { cluster, id, voters, campaign, formats } => {
                 let assignment = Assignment { cluster, id, voters, campaign, formats };
                 let is_fixed = self.config.is_fixed;
@@ -197,18 +197,18 @@ impl Replica {
                 );
             }
             order @ (ToServer::Operate { .. } | ToServer::Admit { .. }) => {
-                self.order(now, lb, order, devices);
+                self.execute_or_forward_order(now, lb, order, devices);
             }
             ToServer::AskSettings => {
-                let settings = Box::new(ClusterSettings::clone(self.in_force.settings()));
-                devices.tell_lb(lb, ToLb::Settings { settings });
+                let settings = Box::new(ClusterSettings::clone(self.effective_settings.settings()));
+                devices.send_to_lb(lb, ToLb::Settings { settings });
             }
             ToServer::LbReport { report } => {
                 self.balancers.handle_report(now, *report, &mut self.driver, devices);
             }
             ToServer::Meet { servers } => {
                 for address in servers {
-                    devices.seek_rival(address);
+                    devices.probe_rival(address);
                 }
             }
             // Load balancers do not send these messages to a replica.
@@ -237,17 +237,17 @@ impl Replica {
         match message {
             // Execute or refuse the order here. If it were forwarded again, it might never arrive.
             ToPeer::Order { lb, order } => {
-                if let Some(answer) = self.carry_out(now, &order, devices) {
-                    tell_peer(from, &ToPeer::Answer { lb, answer: Box::new(answer) }, devices);
+                if let Some(answer) = self.execute_order(now, &order, devices) {
+                    send_to_peer(from, &ToPeer::Answer { lb, answer: Box::new(answer) }, devices);
                 }
             }
             ToPeer::Options { confirmed, differing } => {
-                self.settings().told_options(now, from, (confirmed, differing), devices);
+                self.settings().handle_options_report(now, from, (confirmed, differing), devices);
             }
             ToPeer::Settings { settings } => {
-                self.settings().take_settings(now, Arc::from(settings), true, devices);
+                self.settings().adopt_settings(now, Arc::from(settings), true, devices);
             }
-            ToPeer::Backups(backups) => self.backups.told_of_backups(now, from, backups),
+            ToPeer::Backups(backups) => self.backups.record_report(now, from, backups),
             ToPeer::BackUp => self.backups.begin_backup(&mut self.driver, &self.shutdown, devices),
             ToPeer::LogTrouble { trouble, takes_deletes } => {
                 self.files.write_errors.reported(now, from, trouble, takes_deletes);
@@ -263,20 +263,20 @@ impl Replica {
             ToPeer::StoppedRival(rival) => self.rivals().note_stopped(rival),
             ToPeer::TooSlow { term } => self.colocation.note_slow_leader(term),
             ToPeer::Ping { sent_us, to_majority } => {
-                self.health.pinged(now, from, sent_us, to_majority, &self.driver, devices);
+                self.health.handle_ping(now, from, sent_us, to_majority, &self.driver, devices);
             }
             ToPeer::Pong { sent_us, majority_us } => {
-                self.health.ponged(now, from, sent_us, majority_us, &self.driver, devices);
+                self.health.handle_pong(now, from, sent_us, majority_us, &self.driver, devices);
             }
             ToPeer::AskTime { .. } | ToPeer::Time { .. } => {
                 let (clock, context) = self.driver.local.clock();
-                if let Some(answer) = clock.message(now, context, from, &message) {
-                    tell_peer(from, &answer, devices);
+                if let Some(answer) = clock.handle_message(now, context, from, &message) {
+                    send_to_peer(from, &answer, devices);
                 }
             }
             ToPeer::Answer { lb, answer } => {
                 if matches!(*answer, ToLb::Operated { .. } | ToLb::Admitted { .. }) {
-                    devices.tell_lb(lb, *answer);
+                    devices.send_to_lb(lb, *answer);
                 }
             }
         }
@@ -315,7 +315,7 @@ impl Forwarders {
     }
 
     /// Sends a progress frame to all forwarders if there was progress since the last call.
-    pub(crate) fn tell(&mut self, driver: &Driver, links: &mut impl Links) {
+    pub(crate) fn report_progress(&mut self, driver: &Driver, links: &mut impl Links) {
         let progress = driver.local.progress;
         let has_progressed =
             std::mem::replace(&mut self.reported_progress_at, progress.at) != progress.at;
@@ -325,8 +325,8 @@ impl Forwarders {
             return;
         }
         let frame = if has_progressed { PROGRESS_FRAME } else { SYNCING_FRAME };
-        let mut send = |to| links.say(to, Lane::Request, |out| out.extend_from_slice(frame));
-        for peer in driver.local.followers_to_tell() {
+        let mut send = |to| links.send_frame(to, Lane::Request, |out| out.extend_from_slice(frame));
+        for peer in driver.local.progress_recipients() {
             send(Forwarder::Peer(peer));
         }
         self.lbs.retain(|link| send(Forwarder::LoadBalancer(*link)));

@@ -21,9 +21,11 @@ use super::Links;
 use crate::requests::Forwarder;
 
 /// Sends a control message to a server. Returns whether it was queued for sending.
-pub(super) fn tell_peer(peer: NodeId, message: &ToPeer, devices: &mut impl Links) -> bool {
+pub(super) fn send_to_peer(peer: NodeId, message: &ToPeer, devices: &mut impl Links) -> bool {
     let json = message.to_json();
-    devices.say(Forwarder::Peer(peer), Lane::Control, |out| out.extend_from_slice(json.as_bytes()))
+    devices.send_frame(Forwarder::Peer(peer), Lane::Control, |out| {
+        out.extend_from_slice(json.as_bytes())
+    })
 }
 
 // The rule for which server dials which. It performs no I/O, so both the transport and the
@@ -37,11 +39,11 @@ pub(super) fn tell_peer(peer: NodeId, message: &ToPeer, devices: &mut impl Links
 /// How long a member without a link waits before dialing a lower ID. This is longer than the other
 /// side needs to notice the lost link, dial, and get a response. If both dial, the second link
 /// replaces the first at both ends.
-pub const UNDIALLED_FOR: Duration = Duration::from_millis(500);
+pub const FALLBACK_DIAL_DELAY: Duration = Duration::from_millis(500);
 
 /// Returns how long `me` waits before dialing `peer` while there is no link, or `None` if it never
 /// dials. `members` is the membership known to `me`.
-pub fn dials_after(
+pub fn dial_delay(
     me: NodeId,
     peer: NodeId,
     members: &BTreeMap<NodeId, SocketAddr>,
@@ -53,7 +55,7 @@ pub fn dials_after(
     if peer == me || is_gone {
         return None;
     }
-    Some(if me < peer { Duration::ZERO } else { UNDIALLED_FOR })
+    Some(if me < peer { Duration::ZERO } else { FALLBACK_DIAL_DELAY })
 }
 
 #[cfg(test)]
@@ -68,18 +70,18 @@ mod tests {
     #[test]
     fn lower_id_dials_immediately_and_higher_id_after_delay() {
         let members = members(&[(1, 1), (2, 2)]);
-        assert_eq!(dials_after(NodeId(1), NodeId(2), &members), Some(Duration::ZERO));
-        assert_eq!(dials_after(NodeId(2), NodeId(1), &members), Some(UNDIALLED_FOR));
+        assert_eq!(dial_delay(NodeId(1), NodeId(2), &members), Some(Duration::ZERO));
+        assert_eq!(dial_delay(NodeId(2), NodeId(1), &members), Some(FALLBACK_DIAL_DELAY));
     }
 
     #[test]
     fn server_never_dials_itself_unknown_or_replaced_members() {
         let members = members(&[(1, 1), (3, 3), (5, 1)]);
-        assert_eq!(dials_after(NodeId(3), NodeId(3), &members), None);
-        assert_eq!(dials_after(NodeId(3), NodeId(4), &members), None);
+        assert_eq!(dial_delay(NodeId(3), NodeId(3), &members), None);
+        assert_eq!(dial_delay(NodeId(3), NodeId(4), &members), None);
         for me in [3, 5] {
-            assert_eq!(dials_after(NodeId(me), NodeId(1), &members), None, "{me} at what 5 is now");
+            assert_eq!(dial_delay(NodeId(me), NodeId(1), &members), None, "{me} at what 5 is now");
         }
-        assert_eq!(dials_after(NodeId(3), NodeId(5), &members), Some(Duration::ZERO));
+        assert_eq!(dial_delay(NodeId(3), NodeId(5), &members), Some(Duration::ZERO));
     }
 }

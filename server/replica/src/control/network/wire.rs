@@ -9,7 +9,7 @@
 //! Integers are little-endian. The indexes of entries are derived from `prev_index`.
 
 use bytes::{Buf, BufMut, Bytes};
-use model::limits::SHARED_FROM_BYTES;
+use model::limits::MIN_SHARED_VALUE_BYTES;
 use model::operation::put_fields;
 use protocol::Replies;
 use raft::{Body, Entry, Envelope, Membership, Message, NodeId, SnapshotMeta, Suffrage};
@@ -104,9 +104,9 @@ pub fn encode(envelope: &Envelope<Payload>, out: &mut impl BufMut) {
 
 /// Returns the same bytes as [`encode`], but shares the entries' payloads instead of copying them.
 /// Returns `None` unless the message is an append of mostly large entries.
-pub fn share(envelope: &Envelope<Payload>) -> Option<Replies> {
+pub fn encode_shared(envelope: &Envelope<Payload>) -> Option<Replies> {
     let Message::Append { entries, .. } = &envelope.message else { return None };
-    if size_hint(&envelope.message) < entries.len().max(1) * SHARED_FROM_BYTES {
+    if size_hint(&envelope.message) < entries.len().max(1) * MIN_SHARED_VALUE_BYTES {
         return None;
     }
     let mut out = Replies::default();
@@ -411,7 +411,7 @@ mod tests {
     };
     use state::command::Payload;
 
-    use super::{decode, encode, may_be_datagram, share, size_hint};
+    use super::{decode, encode, encode_shared, may_be_datagram, size_hint};
 
     fn membership() -> impl Strategy<Value = Membership> {
         let info = || vec(any::<u8>(), 0..20);
@@ -557,7 +557,7 @@ mod tests {
         };
         let mut copied = Vec::new();
         encode(&append(100_000), &mut copied);
-        assert_eq!(share(&append(100_000)).unwrap().into_text(), copied);
-        assert!(share(&append(100)).is_none());
+        assert_eq!(encode_shared(&append(100_000)).unwrap().into_text(), copied);
+        assert!(encode_shared(&append(100)).is_none());
     }
 }

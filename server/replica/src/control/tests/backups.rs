@@ -4,7 +4,7 @@ use super::*;
 
 #[test]
 fn backup_is_written_when_due_and_retried_on_failure() {
-    let mut alone = Alone::leading(Found::default());
+    let mut alone = Alone::leading(StartupFiles::default());
     alone.replica.driver_mut().published_mut().backups = Some(control::Backups::every(60));
     let mut backups_after = |result, seconds| {
         if let Some(result) = result {
@@ -33,7 +33,7 @@ fn backup_is_written_when_due_and_retried_on_failure() {
 
 #[test]
 fn backup_dated_in_past_does_not_trigger_another_immediately() {
-    let mut alone = Alone::leading(Found::default());
+    let mut alone = Alone::leading(StartupFiles::default());
     alone.replica.driver_mut().published_mut().backups = Some(control::Backups::every(60));
     alone.pass(SECOND);
     alone.pass(3 * SECOND);
@@ -49,7 +49,7 @@ fn backup_dated_in_past_does_not_trigger_another_immediately() {
 
 #[test]
 fn stuck_backup_writer_is_eventually_bypassed() {
-    let mut alone = Alone::leading(Found::default());
+    let mut alone = Alone::leading(StartupFiles::default());
     let daily = control::Backups::every(24 * 3600);
     alone.replica.driver_mut().published_mut().backups = Some(daily.clone());
     let kept = WrittenBackup { taken_ms: alone.now.wall_ms, bytes: 7 };
@@ -57,7 +57,7 @@ fn stuck_backup_writer_is_eventually_bypassed() {
     alone.pass(SECOND);
     let order = |alone: &mut Alone| {
         let busy = control::Backups { is_busy: true, ..daily.clone() };
-        alone.replica.backups.told_of_backups(alone.now, NodeId(2), busy);
+        alone.replica.backups.record_report(alone.now, NodeId(2), busy);
         alone.pass(4 * SECOND);
         alone.replica.handle_order(alone.now, &control::Order::BackUp, &mut alone.notes).unwrap()
     };
@@ -70,7 +70,7 @@ fn stuck_backup_writer_is_eventually_bypassed() {
 
 #[test]
 fn backup_dated_in_future_does_not_delay_next_backup() {
-    let mut alone = Alone::leading(Found::default());
+    let mut alone = Alone::leading(StartupFiles::default());
     alone.replica.driver_mut().published_mut().backups = Some(control::Backups::every(60));
     let taken_ms = alone.now.wall_ms + 24 * 3600 * 1000;
     let kept = WrittenBackup { taken_ms, bytes: 7 };

@@ -12,20 +12,20 @@ use cluster::control::{
     self, Incarnation, MemberInfo, OrderOutcome, ToLb, ToServer, Trouble, WrittenBackup,
 };
 use cluster::ids::{ClusterId, FolderId, ServerId};
-use frontend::{Batch, Finish, Finished};
+use frontend::{Batch, BatchOrigin, FinishedBatch};
 use model::version::OLDEST;
 use protocol::Parsed;
 use protocol::memcached::Parser;
-use raft::{Config, Envelope, Fetch, Membership, Message, Restored};
+use raft::{Config, Envelope, Fetch, Membership, Message, RestoredState};
 use state::keystore::{Keystore, KeystoreLimits};
 use storage::keystore_file::WriteError;
 use transport::PathStats;
 
 use super::disk::log::Log;
-use super::membership::info_bytes;
+use super::membership::encode_raft_info;
 use super::network::wire;
 use super::*;
-use crate::control::progress::{Arriving, Progress};
+use crate::control::progress::{SnapshotProgress, StartupStep};
 use crate::requests::{DumpState, ForwardId, Node, ProcessInfo};
 
 const CLUSTER: ClusterId = ClusterId(7);
@@ -42,17 +42,17 @@ struct Notes {
     compacted: Vec<Index>,
     backups: usize,
     is_closed: bool,
-    steps: Vec<Progress>,
+    steps: Vec<StartupStep>,
 }
 
 impl Links for Notes {
     fn send(&mut self, _: &Envelope<Payload>) {}
 
-    fn say(&mut self, _: Forwarder, _: Lane, _: impl FnOnce(&mut BytesMut)) -> bool {
+    fn send_frame(&mut self, _: Forwarder, _: Lane, _: impl FnOnce(&mut BytesMut)) -> bool {
         false
     }
 
-    fn way_back(&mut self, _: ForwardId) -> Option<Arc<dyn Finish>> {
+    fn reply_handle(&mut self, _: ForwardId) -> Option<Arc<dyn BatchOrigin>> {
         None
     }
 
@@ -60,7 +60,7 @@ impl Links for Notes {
         false
     }
 
-    fn path(&self, _: NodeId) -> Option<PathStats> {
+    fn path_stats(&self, _: NodeId) -> Option<PathStats> {
         None
     }
 }
@@ -72,13 +72,13 @@ impl Peers for Notes {
 
     fn prune_links(&mut self, _: &Driver) {}
 
-    fn set_whereabouts(&mut self, _: &[(ServerId, SocketAddr)]) {}
+    fn set_member_addresses(&mut self, _: &[(ServerId, SocketAddr)]) {}
 
     fn watch(&mut self, _: Option<Leader>) {}
 }
 
 impl LoadBalancers for Notes {
-    fn tell_lb(&mut self, _: SocketAddr, _: ToLb) {}
+    fn send_to_lb(&mut self, _: SocketAddr, _: ToLb) {}
 
     fn report(&mut self, _: &Driver) {}
 }
@@ -90,11 +90,11 @@ impl ClientPort for Notes {
 }
 
 impl Monitor for Notes {
-    fn processor(&self) -> ProcessorUse {
-        ProcessorUse::default()
+    fn cpu_usage(&self) -> CpuUsage {
+        CpuUsage::default()
     }
 
-    fn tell(&mut self, step: Progress) {
+    fn report_progress(&mut self, step: StartupStep) {
         self.steps.push(step);
     }
 }
@@ -104,7 +104,7 @@ impl LogStore for Notes {
         self.written.push(persist.mark);
     }
 
-    fn note_commit(&mut self, _: Index) -> bool {
+    fn record_commit(&mut self, _: Index) -> bool {
         true
     }
 
@@ -116,7 +116,7 @@ impl LogStore for Notes {
 }
 
 impl CheckpointStore for Notes {
-    fn write_checkpoint(&mut self, _: Frozen, meta: SnapshotMeta, _: Option<DumpState>) {
+    fn write_checkpoint(&mut self, _: FrozenKeystore, meta: SnapshotMeta, _: Option<DumpState>) {
         self.checkpoints.push(meta.index);
     }
 
@@ -132,7 +132,7 @@ impl SnapshotStore for Notes {
 
     fn write_chunk(&mut self, _: SnapshotMeta, _: u64, _: Vec<u8>, _: bool) {}
 
-    fn arriving(&self) -> Option<Arriving> {
+    fn snapshot_progress(&self) -> Option<SnapshotProgress> {
         None
     }
 
@@ -140,11 +140,11 @@ impl SnapshotStore for Notes {
         self.placed.push(meta.index);
     }
 
-    fn remove_leftover(&mut self) {
+    fn remove_partial(&mut self) {
         self.leftovers += 1;
     }
 
-    fn let_go(&mut self, _: Keystore) {}
+    fn drop_in_background(&mut self, _: Keystore) {}
 }
 
 impl crate::control::Threads for Notes {
@@ -159,14 +159,14 @@ impl BackupStore for Notes {
     }
 }
 
-impl ServerFolder for Notes {
+impl DataDirMetadata for Notes {
     fn incarnations(&self) -> Vec<Incarnation> {
         Vec::new()
     }
 
     fn confirm_incarnation(&mut self, _: Incarnation) {}
 
-    fn want_refetch(&mut self, _: &str) -> bool {
+    fn request_refetch(&mut self, _: &str) -> bool {
         true
     }
 }
@@ -178,15 +178,15 @@ struct Alone {
 }
 
 impl Alone {
-    fn start(found: Found) -> Alone {
+    fn start(found: StartupFiles) -> Alone {
         Alone::start_as(NodeId(1), found)
     }
 
-    fn start_as(id: NodeId, found: Found) -> Alone {
+    fn start_as(id: NodeId, found: StartupFiles) -> Alone {
         Alone::speaking(OLDEST, id, found)
     }
 
-    fn speaking(newest: u32, id: NodeId, found: Found) -> Alone {
+    fn speaking(newest: u32, id: NodeId, found: StartupFiles) -> Alone {
         let info = MemberInfo {
             folder: FolderId(1),
             name: "srv-1".to_owned(),
@@ -196,12 +196,12 @@ impl Alone {
             standby: false,
         };
         let now = Now { mono_us: SECOND, wall_ms: 1_700_000_000_000 };
-        let membership = Membership::of_voters([(id, info_bytes(&info))]);
+        let membership = Membership::from_voters([(id, encode_raft_info(&info))]);
         let snapshot = SnapshotMeta { index: 0, term: 0, membership };
         let (hard_state, spans, memberships) = Default::default();
         let (entries, commit, floor) = Default::default();
         let restored =
-            Restored { hard_state, snapshot, spans, memberships, entries, commit, floor };
+            RestoredState { hard_state, snapshot, spans, memberships, entries, commit, floor };
         let node = Node::new(now.mono_us, Config::new(id, 1), restored);
         let facts = ProcessInfo {
             info,
@@ -224,7 +224,7 @@ impl Alone {
     }
 
     /// Returns a replica that is the leader and has applied its first entry.
-    fn leading(found: Found) -> Alone {
+    fn leading(found: StartupFiles) -> Alone {
         Alone::start(found).elected()
     }
 
@@ -263,7 +263,7 @@ impl Alone {
     }
 
     /// Advances the clock by `time` and runs a turn, with disk writes completing immediately.
-    fn pass(&mut self, time: Time) -> Option<Ending> {
+    fn pass(&mut self, time: Time) -> Option<ExitReason> {
         self.now.mono_us += time;
         let took = Duration::ZERO;
         self.replica.handle_timeout(self.now, &mut self.notes);
@@ -272,12 +272,12 @@ impl Alone {
             turn = match turn {
                 Turn::Ended(ending) => return Some(ending),
                 Turn::Sync(persist, _) => {
-                    let wrote = Wrote::Synced { mark: persist.mark, took };
-                    self.replica.handle_wrote(self.now, wrote, &mut self.notes);
+                    let wrote = WriteOutcome::Synced { mark: persist.mark, took };
+                    self.replica.handle_write_outcome(self.now, wrote, &mut self.notes);
                     self.replica.poll_turn(self.now, &mut self.notes)
                 }
                 Turn::Send => self.replica.poll_turn(self.now, &mut self.notes),
-                Turn::Rest => {
+                Turn::Idle => {
                     let mark = self.notes.written.pop()?;
                     self.input(Input::Synced { mark, took });
                     self.replica.handle_timeout(self.now, &mut self.notes);
@@ -290,18 +290,19 @@ impl Alone {
 
 fn whole_snapshot(meta: SnapshotMeta) -> Input {
     let keystore = Keystore::new(KeystoreLimits::default());
-    Input::Arrived(Box::new(Arrived { meta, next_offset: 100, keystore }))
+    Input::SnapshotReceived(Box::new(ReceivedSnapshot { meta, next_offset: 100, keystore }))
 }
 
-fn lost_checkpoint() -> Found {
-    Found { checkpoint_lost: true, ..Found::default() }
+fn lost_checkpoint() -> StartupFiles {
+    StartupFiles { checkpoint_lost: true, ..StartupFiles::default() }
 }
 
 #[test]
 fn switchover_record_is_kept_unless_inherited_from_another_cluster() {
     use model::settings::{Change, SWITCHOVER, Source};
 
-    let mut alone = Alone::speaking(model::version::NEWEST, NodeId(1), Found::default()).elected();
+    let mut alone =
+        Alone::speaking(model::version::NEWEST, NodeId(1), StartupFiles::default()).elected();
     for (cluster, reported) in [(CLUSTER, Some("srv-1 far")), (ClusterId(CLUSTER.0 + 1), None)] {
         let change =
             Change::of(Source::Membership, SWITCHOVER, Some(format!("srv-1 far in {cluster}")));
@@ -315,7 +316,7 @@ fn switchover_record_is_kept_unless_inherited_from_another_cluster() {
 
 #[test]
 fn a_new_leader_is_in_sync_only_once_it_has_committed_an_entry() {
-    let mut alone = Alone::start(Found::default());
+    let mut alone = Alone::start(StartupFiles::default());
     let Alone { replica, notes, now } = &mut alone;
     // Make the server's vote durable, but not its first entry.
     for _ in 0..20 {
@@ -323,7 +324,7 @@ fn a_new_leader_is_in_sync_only_once_it_has_committed_an_entry() {
         replica.handle_timeout(*now, notes);
         while let Turn::Sync(persist, _) = replica.poll_turn(*now, notes) {
             notes.written.push(persist.mark);
-            replica.handle_wrote(*now, Wrote::Waits, notes);
+            replica.handle_write_outcome(*now, WriteOutcome::Pending, notes);
         }
         if !replica.driver().node().is_leader()
             && let Some(mark) = notes.written.pop()
@@ -332,7 +333,7 @@ fn a_new_leader_is_in_sync_only_once_it_has_committed_an_entry() {
         }
     }
     let is_in_sync =
-        |notes: &Notes| notes.steps.iter().any(|it| matches!(it, Progress::Voter { .. }));
+        |notes: &Notes| notes.steps.iter().any(|it| matches!(it, StartupStep::Voter { .. }));
     assert!(replica.driver().node().is_leader() && !is_in_sync(notes));
     alone.pass(0);
     alone.pass(SECOND);
@@ -355,16 +356,16 @@ fn slowly_loading_snapshot_is_not_removed_as_leftover() {
 
 #[test]
 fn old_state_is_released_before_loading_snapshot() {
-    let mut alone = Alone::leading(Found::default());
+    let mut alone = Alone::leading(StartupFiles::default());
     let arrived = alone.receive_snapshot(50);
     let (sender, old) = mpsc::channel();
     alone.input(Input::ReleaseState(sender));
     assert_eq!(old.recv().unwrap().applied(), 1);
-    assert!(alone.pass(SECOND).is_none() && alone.replica.driver().local.awaits_state);
+    assert!(alone.pass(SECOND).is_none() && alone.replica.driver().local.awaits_snapshot);
     alone.input(arrived);
     alone.pass(SECOND);
-    alone.input(Input::Placed);
-    assert!(alone.pass(SECOND).is_none() && !alone.replica.driver().local.awaits_state);
+    alone.input(Input::SnapshotPlaced);
+    assert!(alone.pass(SECOND).is_none() && !alone.replica.driver().local.awaits_snapshot);
     assert!(alone.replica.driver().keystore().applied() > 50, "and it goes on");
 }
 
@@ -379,7 +380,7 @@ fn the_old_state_stays_until_its_checkpoint_is_written() {
     let (sender, old) = mpsc::channel();
     alone.input(Input::ReleaseState(sender));
     alone.pass(SECOND);
-    assert!(alone.notes.hurries && !alone.replica.driver().local.awaits_state);
+    assert!(alone.notes.hurries && !alone.replica.driver().local.awaits_snapshot);
     alone.input(Input::Checkpointed(Ok(1)));
     assert_eq!(old.recv().unwrap().applied(), 1);
 }
@@ -387,16 +388,16 @@ fn the_old_state_stays_until_its_checkpoint_is_written() {
 /// No entries may be applied to the empty state that remains after the old state was released.
 #[test]
 fn server_restarts_if_snapshot_fails_after_state_release() {
-    let mut alone = Alone::leading(Found::default());
+    let mut alone = Alone::leading(StartupFiles::default());
     alone.receive_snapshot(50);
     alone.input(Input::ReleaseState(mpsc::channel().0));
     alone.input(Input::ChunkWritten { index: 50, next_offset: 0 });
-    assert!(matches!(alone.pass(SECOND), Some(Ending::Restart(_))));
+    assert!(matches!(alone.pass(SECOND), Some(ExitReason::Restart(_))));
 }
 
 #[test]
 fn unexpected_snapshot_is_not_installed() {
-    let mut alone = Alone::leading(Found::default());
+    let mut alone = Alone::leading(StartupFiles::default());
     let (sender, old) = mpsc::channel();
     alone.input(Input::ReleaseState(sender));
     assert!(old.recv().is_err(), "the state stays");
@@ -425,12 +426,12 @@ fn a_checkpoint_hurries_if_the_log_grows_or_a_snapshot_waits_for_it() {
     alone.pass(SECOND);
     assert_eq!(alone.notes.checkpoints, [1]);
     assert!(!alone.notes.hurries);
-    let grown = Found { replayed_bytes: 1 << 19, ..Found::default() };
+    let grown = StartupFiles { replayed_bytes: 1 << 19, ..StartupFiles::default() };
     alone.replica.files.log = Log::new(1..=1, &grown, 1);
     alone.pass(SECOND);
     assert!(std::mem::take(&mut alone.notes.hurries), "half of what makes the next one due");
 
-    alone.replica.files.log = Log::new(1..=1, &Found::default(), 1);
+    alone.replica.files.log = Log::new(1..=1, &StartupFiles::default(), 1);
     alone.pass(SECOND);
     assert!(!alone.notes.hurries);
     let arrived = alone.receive_snapshot(50);
@@ -442,7 +443,7 @@ fn a_checkpoint_hurries_if_the_log_grows_or_a_snapshot_waits_for_it() {
 #[test]
 fn checkpoints_are_staggered_by_node_id() {
     let begins = |id, sixths: u64| {
-        let grown = Found { replayed_bytes: (sixths << 20) / 6, ..Found::default() };
+        let grown = StartupFiles { replayed_bytes: (sixths << 20) / 6, ..StartupFiles::default() };
         let mut alone = Alone::start_as(NodeId(id), grown).elected();
         alone.pass(SECOND);
         !alone.notes.checkpoints.is_empty()
@@ -469,26 +470,26 @@ fn a_checkpoint_that_fails_is_tried_again_after_a_while() {
 
 #[test]
 fn idle_sole_leader_stops_immediately_with_final_checkpoint() {
-    let mut alone = Alone::leading(Found::default());
+    let mut alone = Alone::leading(StartupFiles::default());
     alone.pass(SECOND);
-    assert!(matches!(alone.notes.steps[0], Progress::Member { .. }));
+    assert!(matches!(alone.notes.steps[0], StartupStep::Member { .. }));
     alone.input(Input::Stop);
     assert!(alone.notes.is_closed, "nobody else could lead");
-    assert!(matches!(alone.pass(0), Some(Ending::Stopped)));
+    assert!(matches!(alone.pass(0), Some(ExitReason::Stopped)));
     let (_, meta) = alone.replica.close(&mut alone.notes).expect("the first entry is new");
     assert_eq!(meta.index, 1);
 }
 
 struct Nobody;
 
-impl Finish for Nobody {
-    fn finish(&self, _: Finished) {}
+impl BatchOrigin for Nobody {
+    fn finish(&self, _: FinishedBatch) {}
 }
 
 #[test]
 fn stop_skips_final_checkpoint_for_large_data() {
     const BYTES: usize = 1 << 20;
-    let mut alone = Alone::leading(Found::default());
+    let mut alone = Alone::leading(StartupFiles::default());
     for number in 0..20 {
         let value = "x".repeat(if number < 19 { BYTES } else { 1 });
         let set = format!("set {number} 0 0 {}\r\n{value}\r\n", value.len());
@@ -504,7 +505,7 @@ fn stop_skips_final_checkpoint_for_large_data() {
     assert_eq!(alone.replica.driver().keystore().len(), 20);
     assert!(!alone.replica.files.checkpoints.is_writing());
     alone.input(Input::Stop);
-    assert!(matches!(alone.pass(0), Some(Ending::Stopped)));
+    assert!(matches!(alone.pass(0), Some(ExitReason::Stopped)));
     assert!(
         alone.replica.close(&mut alone.notes).is_none(),
         "the next start reads it from the log"
@@ -521,24 +522,24 @@ fn stopping_server_does_not_rejoin() {
         formats: Vec::new(),
     };
     let lb = SocketAddr::from(([127, 0, 0, 1], 5001));
-    let mut alone = Alone::start(Found::default());
+    let mut alone = Alone::start(StartupFiles::default());
     alone.input(Input::FromLb { lb, message: place() });
-    assert!(matches!(alone.pass(0), Some(Ending::Rejoins(ServerId(5)))));
-    let mut alone = Alone::start(Found::default());
+    assert!(matches!(alone.pass(0), Some(ExitReason::Rejoins(ServerId(5)))));
+    let mut alone = Alone::start(StartupFiles::default());
     alone.input(Input::FromLb { lb, message: place() });
     alone.input(Input::Stop);
     alone.input(Input::FromLb { lb, message: place() });
-    assert!(matches!(alone.pass(0), Some(Ending::Stopped)));
-    let mut alone = Alone::start(Found::default());
+    assert!(matches!(alone.pass(0), Some(ExitReason::Stopped)));
+    let mut alone = Alone::start(StartupFiles::default());
     alone.input(Input::LogFailed("input/output error".to_owned()));
     alone.input(Input::FromLb { lb, message: place() });
-    assert!(matches!(alone.pass(0), Some(Ending::Restart(_))), "its disk counts more");
+    assert!(matches!(alone.pass(0), Some(ExitReason::Restart(_))), "its disk counts more");
 }
 
 #[test]
 fn the_settings_are_reported_as_pending_until_a_leader_confirms_them() {
     let is_pending = |alone: &Alone| alone.replica.driver().published().settings.is_pending;
-    let alone = Alone::start(Found::default());
+    let alone = Alone::start(StartupFiles::default());
     assert!(is_pending(&alone));
     let mut alone = alone.elected();
     for _ in 0..20 {

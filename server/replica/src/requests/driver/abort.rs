@@ -9,7 +9,7 @@
 //! It removes the element that it returns, so its reply must not be lost.
 
 use cluster::control::HandOver;
-use cluster::forward::Ended;
+use cluster::forward::AttemptOutcome;
 use model::response::Refusal;
 use raft::{NodeId, SnapshotMeta};
 use state::keystore::Keystore;
@@ -20,8 +20,8 @@ use crate::requests::job::{Job, Jobs, take_matching};
 use crate::requests::local::Now;
 
 impl Driver {
-    fn abort(&mut self, now: Now, jobs: Jobs, how: Ended) {
-        self.forwarding.all_ended(now, &self.local, jobs, how);
+    fn abort(&mut self, now: Now, jobs: Jobs, how: AttemptOutcome) {
+        self.forwarding.attempts_ended(now, &self.local, jobs, how);
     }
 
     /// Aborts the batches that have waited too long, or whose outcome this server can no longer
@@ -33,7 +33,7 @@ impl Driver {
         let progress = local.progress;
 
         // A batch is late once its deadline has passed. A late batch is overdue, and must end,
-        // unless its outcome is worth waiting for. Past `Batch::lapses_at`, a batch is overdue as
+        // unless its outcome is worth waiting for. Past `Batch::leader_wait_deadline`, a batch is overdue as
         // soon as it is late or no leader is known. If a batch that was sent to the leader is late
         // but not overdue, that attempt is treated as lost.
         let is_late = |job: &Job| progress.deadline_of(job) <= now.mono();
@@ -42,27 +42,32 @@ impl Driver {
         let is_overdue =
             |job: &Job| has_lapsed(job) || (is_late(job) && !job.awaits_outcome(now.mono()));
         let late_pops = forwarding.take_sent(|_, job| is_late(job) && !is_overdue(job));
-        forwarding.all_ended(now, local, late_pops, Ended::Lost);
+        forwarding.attempts_ended(now, local, late_pops, AttemptOutcome::Lost);
 
         // End the overdue batches. Those that wait as unlogged writes were not executed.
         let mut overdue = writes.proposals.take_if(|_, job| is_overdue(job));
         overdue.extend(forwarding.take_sent(|_, job| is_overdue(job)));
         take_matching(deferred, is_overdue, &mut overdue);
         overdue.extend(reads.take_if(is_overdue));
-        forwarding.all_ended(now, local, overdue, Ended::Overdue);
-        forwarding.all_ended(now, local, writes.unlogged.take_if(is_overdue), Ended::NotExecuted);
+        forwarding.attempts_ended(now, local, overdue, AttemptOutcome::Overdue);
+        forwarding.attempts_ended(
+            now,
+            local,
+            writes.unlogged.take_if(is_overdue),
+            AttemptOutcome::NotExecuted,
+        );
 
         let mut long = writes.long.take_if(local, is_overdue);
         reads.long.take_if(is_overdue, &mut long);
         long.into_iter().for_each(|job| forwarding.refuse_busy(now, local, job));
         forwarding.expire_parked(now, local);
         for job in forwarding.parked.take_if(|job| has_lapsed(job)) {
-            job.give_up(Refusal::NoLeader);
+            job.abandon(Refusal::NoLeader);
         }
 
         // Forward the reads for which this follower is too far behind.
         if local.other_leader().is_some() {
-            for job in reads.take_behind(now.mono(), local.keystore.applied()) {
+            for job in reads.take_lagging(now.mono(), local.keystore.applied()) {
                 forwarding.forward(now, local, job);
             }
         }
@@ -70,9 +75,9 @@ impl Driver {
         // A former leader that is cut off from the other servers does not wait for the deadlines.
         if local.obstacles.cut_off.is_certain(now, &local.node) {
             let parked = forwarding.parked.take_all();
-            forwarding.give_up(now, local, parked, Refusal::NoLeader);
+            forwarding.abandon(now, local, parked, Refusal::NoLeader);
             let proposed = writes.proposals.take_if(|_, job| !job.awaits_outcome(now.mono()));
-            forwarding.all_ended(now, local, proposed, Ended::Unanswered);
+            forwarding.attempts_ended(now, local, proposed, AttemptOutcome::Unanswered);
         }
     }
 
@@ -80,7 +85,7 @@ impl Driver {
     pub fn handle_link_lost(&mut self, now: Now, peer: NodeId) {
         self.forwarding.session.link_lost(peer);
         let sent = self.forwarding.take_sent(|to, _| to == peer);
-        self.abort(now, sent, Ended::Unanswered);
+        self.abort(now, sent, AttemptOutcome::Unanswered);
     }
 
     /// Redirects batches to a newly known leader. Batches that were forwarded to any other server
@@ -90,14 +95,14 @@ impl Driver {
     /// undecided for a long time. If their writes have IDs, they are sent to the new leader too.
     /// The IDs ensure that each write takes effect only once.
     pub(super) fn follow_leader(&mut self, now: Now, leader: NodeId) {
-        self.forwarding.session.ask_only(leader);
+        self.forwarding.session.cancel_open_unless_sent_to(leader);
         let mut jobs = self.forwarding.take_sent(|to, _| to != leader);
         if leader != self.local.node.id() {
             let commit = self.local.node.commit();
-            let has_ids = |job: &Job| job.forwarded.is_some() || job.attempt.is_named();
+            let has_ids = |job: &Job| job.forwarded.is_some() || job.attempt.has_ids();
             jobs.extend(self.writes.proposals.take_if(|last, job| last > commit && has_ids(job)));
         }
-        self.abort(now, jobs, Ended::Unanswered);
+        self.abort(now, jobs, AttemptOutcome::Unanswered);
     }
 
     /// Stops accepting requests. A leader that has not transferred leadership yet does so now.
@@ -108,9 +113,9 @@ impl Driver {
             // their timeout.
             let _ = self.local.transfer(now, None, HandOver::Stop);
         }
-        self.polls.give_back(now, &self.local, &mut self.forwarding);
+        self.polls.return_to_senders(now, &self.local, &mut self.forwarding);
         for job in self.forwarding.parked.take_all() {
-            job.give_up(Refusal::ShuttingDown);
+            job.abandon(Refusal::ShuttingDown);
         }
     }
 
@@ -120,11 +125,11 @@ impl Driver {
         let is_forwarded = |job: &Job| job.forwarded.is_some();
         let mut undecided = self.forwarding.take_sent(|_, job| is_forwarded(job));
         undecided.extend(self.writes.proposals.take_if(|_, job| is_forwarded(job)));
-        self.abort(now, undecided, Ended::Unanswered);
+        self.abort(now, undecided, AttemptOutcome::Unanswered);
         let waiting = self.take_unexecuted(is_forwarded);
         self.abandon_unfinished(now);
-        self.abort(now, waiting, Ended::NotExecuted);
-        self.polls.give_back(now, &self.local, &mut self.forwarding);
+        self.abort(now, waiting, AttemptOutcome::NotExecuted);
+        self.polls.return_to_senders(now, &self.local, &mut self.forwarding);
         std::mem::take(&mut self.forwarding.refused)
     }
 
@@ -143,12 +148,12 @@ impl Driver {
             false => self.take_unexecuted(is_direct),
         };
         waiting.extend(self.forwarding.parked.take_if(|job| is_direct(job)));
-        self.abort(now, waiting, Ended::NotExecuted);
+        self.abort(now, waiting, AttemptOutcome::NotExecuted);
         let mut undecided = self.forwarding.take_sent(|_, job| is_direct(job));
         undecided.extend(self.writes.proposals.take_if(|_, job| is_direct(job)));
         undecided
             .extend(self.unfinished.as_mut().and_then(|(_, job)| job.take_if(|it| it.is_direct)));
-        self.abort(now, undecided, Ended::Unanswered);
+        self.abort(now, undecided, AttemptOutcome::Unanswered);
     }
 
     /// Removes and returns the matching batches whose next request has no log entry. Batches that
@@ -170,15 +175,15 @@ impl Driver {
     ///
     /// Returns `None` if no snapshot is being installed, or the state was already released.
     pub fn release_state(&mut self, now: Now) -> Option<Keystore> {
-        if self.local.awaits_state || !self.local.node.is_installing() {
+        if self.local.awaits_snapshot || !self.local.node.is_installing() {
             return None;
         }
         // A listing in progress would keep the old state alive.
         let listings = self.reads.lists.take_all();
-        self.abort(now, listings, Ended::NotExecuted);
+        self.abort(now, listings, AttemptOutcome::NotExecuted);
         self.abandon_unfinished(now);
         let polls = self.polls.take_readers();
-        self.abort(now, polls, Ended::NotExecuted);
+        self.abort(now, polls, AttemptOutcome::NotExecuted);
         self.local.release()
     }
 
@@ -200,7 +205,7 @@ impl Driver {
             // unknown here. Only a retry can reveal it, by looking up the write IDs in the
             // snapshot's sessions.
             let proposed = self.writes.proposals.take_up_to(meta.index);
-            self.abort(now, proposed, Ended::Unanswered);
+            self.abort(now, proposed, AttemptOutcome::Unanswered);
             self.abandon_unfinished(now);
             self.local.install(meta.index, &mut state);
         }
@@ -211,7 +216,7 @@ impl Driver {
     /// Aborts the batch that waits for a partially applied entry, leaving its outcome unknown.
     fn abandon_unfinished(&mut self, now: Now) {
         if let Some((_, Some(job))) = self.unfinished.take() {
-            self.forwarding.ended(now, &self.local, job, Ended::Unanswered);
+            self.forwarding.attempt_ended(now, &self.local, job, AttemptOutcome::Unanswered);
         }
     }
 }

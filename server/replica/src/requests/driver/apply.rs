@@ -5,7 +5,7 @@
 //! spans several entries. A batch is *exposed* if an earlier attempt may have executed it.
 
 use base::telemetry::counts::Counted;
-use cluster::forward::{Ended, Rejection};
+use cluster::forward::{AttemptOutcome, Rejection};
 use frontend::Batch;
 use model::operation::Operation;
 use model::response::{Refusal, Response};
@@ -22,15 +22,15 @@ use crate::requests::writes::unlogged::Results;
 
 /// With this many entries to apply or batches to answer, it pays to flush outgoing messages first.
 /// The flush takes less time than that work, and the peers can work in the meantime.
-const MANY: usize = 8;
+const FLUSH_THRESHOLD: usize = 8;
 
 /// The maximum number of entries applied in one turn, however small they are.
 const MAX_ENTRIES_PER_TURN: usize = 16 * 1024;
 
 /// The reason why applying entries stops early.
-enum Stop {
+enum StopReason {
     /// This turn has spent its budget.
-    NoTime,
+    BudgetSpent,
     /// The previous entry swapped databases, so the precomputed key hashes are outdated.
     Swapped,
     Unreadable(String),
@@ -40,7 +40,7 @@ impl Driver {
     /// Returns whether [`Driver::apply`] has so much to do that outgoing messages should be flushed
     /// first.
     pub fn has_much_to_apply(&self) -> bool {
-        self.local.committed.len() + self.reads.next_confirmed() >= MANY
+        self.local.committed.len() + self.reads.next_confirmed() >= FLUSH_THRESHOLD
     }
 
     /// Applies committed entries and sends the answers that are now due.
@@ -57,14 +57,14 @@ impl Driver {
     fn apply_committed(&mut self, now: Now) {
         let mut entries = self.local.committed.take(max_entries_to_apply(&self.local));
         assert!(
-            entries.is_empty() || !self.local.awaits_state,
+            entries.is_empty() || !self.local.awaits_snapshot,
             "the Raft core must not return committed entries while a snapshot is being installed"
         );
         let mut parts = entries.chunks(PREFETCH_KEYS);
-        if let Err(Stop::Unreadable(why)) =
+        if let Err(StopReason::Unreadable(why)) =
             parts.try_for_each(|entries| self.apply_entries(now, entries))
         {
-            self.local.committed.end(why);
+            self.local.committed.halt(why);
         }
 
         // Return the entries that were not applied to the queue.
@@ -80,7 +80,7 @@ impl Driver {
     ///
     /// # Errors
     /// Returns the reason why an entry, and therefore all later ones, cannot be applied now.
-    fn apply_entries(&mut self, now: Now, entries: &[Entry<Payload>]) -> Result<(), Stop> {
+    fn apply_entries(&mut self, now: Now, entries: &[Entry<Payload>]) -> Result<(), StopReason> {
         let commands: Vec<_> = entries.iter().map(prefetch::decode).collect();
         let hashes = prefetch::of_writes(&self.local.keystore, &commands);
         for ((entry, command), hash) in entries.iter().zip(&commands).zip(hashes) {
@@ -88,7 +88,7 @@ impl Driver {
             if let Some(Ok(command)) = command
                 && !self.local.keystore.prepare(entry.index, command)
             {
-                return Err(Stop::NoTime);
+                return Err(StopReason::BudgetSpent);
             }
             // Reroute the batches whose entries were overwritten in the log.
             while let Some(lost) = self.writes.proposals.take_lost(entry) {
@@ -102,9 +102,9 @@ impl Driver {
                 // An undecodable command must come from a newer release.
                 Some(Err(error)) => {
                     if let Some(job) = job {
-                        job.give_up(Refusal::OutcomeUnknown);
+                        job.abandon(Refusal::OutcomeUnknown);
                     }
-                    return Err(Stop::Unreadable(format!(
+                    return Err(StopReason::Unreadable(format!(
                         "entry {} of the log cannot be applied: {error}. Start this server with the \
                          newest program of its cluster. Its files are unharmed",
                         entry.index
@@ -122,7 +122,7 @@ impl Driver {
         entry: &Entry<Payload>,
         (command, hash): (&Command<'_>, u64),
         mut job: Option<Box<Job>>,
-    ) -> Result<(), Stop> {
+    ) -> Result<(), StopReason> {
         // Reads that precede this write in the batch see the state before it, at the entry's
         // timestamp.
         self.local.keystore.begin(entry.index, command);
@@ -138,15 +138,15 @@ impl Driver {
             self.answer_before(job, command);
         }
         let before = self.local.keystore.cas_counter();
-        let applied = self.local.keystore.apply_begun(command, hash);
+        let applied = self.local.keystore.finish_apply(command, hash);
         // The CAS token of the item that this entry stored, if any.
         let cas = Some(self.local.keystore.cas_counter()).filter(|cas| *cas != before);
         if applied == Applied::Unfinished {
             self.unfinished = Some((entry.clone(), job));
-            return Err(Stop::NoTime);
+            return Err(StopReason::BudgetSpent);
         }
         self.answer_applied(now, entry.index, command, (applied, cas), job);
-        if command.swaps() { Err(Stop::Swapped) } else { Ok(()) }
+        if command.swaps_databases() { Err(StopReason::Swapped) } else { Ok(()) }
     }
 
     /// Answers the requests that precede this command's write in the batch.
@@ -157,7 +157,8 @@ impl Driver {
         if job.cursor == 0 && !job.has_transactions {
             prefetch::of_next_reads(&self.local.keystore, job);
         }
-        let is_past = job.attempt.is_exposed() && !self.local.keystore.is_new(command);
+        let is_past =
+            job.attempt.may_have_executed() && !self.local.keystore.is_first_application(command);
         self.answer_reads(job, is_past);
         if is_past && job.has_transactions {
             self.local.telemetry.repeated += 1;
@@ -214,7 +215,7 @@ impl Driver {
     #[cold]
     fn apply_part(&mut self, now: Now) {
         self.local.note_progress(now);
-        let applied = self.local.keystore.apply_more();
+        let applied = self.local.keystore.apply_next_part();
         if applied != Applied::Unfinished
             && let Some((entry, job)) = self.unfinished.take()
             && let Some(Ok(command)) = decode(&entry)
@@ -239,7 +240,7 @@ impl Driver {
         polls.waiters.signal_keys(&command.action);
         writes.admission.activity.note_applied(now, node, keystore);
         if let Some(verdict) = integrity.applied(node, keystore, &command.action) {
-            local.propose_own(now, verdict);
+            local.propose_internal(now, verdict);
         }
         // Only the leader counts evictions, so that each is counted once.
         if let Applied::Evicted(evicted) = applied
@@ -272,12 +273,12 @@ impl Driver {
         }
         if applied == Applied::NoSession && job.batch.needs_outcome() {
             writes.proposals.abandon(index);
-            return forwarding.ended(now, local, job, Ended::SessionUnknown);
+            return forwarding.attempt_ended(now, local, job, AttemptOutcome::SessionUnknown);
         }
         answer_entry(local, &mut job, command, applied, cas);
         // If an earlier attempt may have executed the next write, the reads before it must wait
         // until that is known.
-        if !job.attempt.is_exposed() || !job.has_writes() {
+        if !job.attempt.may_have_executed() || !job.has_writes() {
             self.answer_reads(&mut job, false);
         }
         let Some(job) = self.writes.proposals.applied(index, job) else { return };
@@ -302,7 +303,7 @@ impl Driver {
         if !self.deferred.is_empty() {
             for job in std::mem::take(&mut self.deferred) {
                 // The state that the read index referred to may have been released for a snapshot.
-                match job.has_writes() || self.local.awaits_state {
+                match job.has_writes() || self.local.awaits_snapshot {
                     true => self.route(now, job),
                     false => self.answer_confirmed(now, Jobs::from([job])),
                 }
@@ -311,7 +312,7 @@ impl Driver {
         while let Some(jobs) = self.reads.take_confirmed(self.local.keystore.applied()) {
             self.answer_confirmed(now, jobs);
         }
-        if self.local.keystore.is_preparing() && !self.local.awaits_state {
+        if self.local.keystore.is_preparing() && !self.local.awaits_snapshot {
             let jobs = self.reads.take_overtaking(&self.local);
             self.answer_confirmed(now, jobs);
         }
@@ -321,8 +322,8 @@ impl Driver {
         if self.polls.watches.len() > 0 {
             self.polls.watches.serve(now, &self.local);
             if self.polls.watches.needs_read(now, &self.local.node) {
-                self.handle_client(now, Batch::unheard(Vec::new()));
-                self.reads.ask(now, &mut self.local.node);
+                self.handle_client(now, Batch::detached(Vec::new()));
+                self.reads.request_read_index(now, &mut self.local.node);
             }
         }
         self.propose_own_transactions(now);
@@ -346,7 +347,7 @@ fn max_entries_to_apply(local: &LocalState) -> usize {
         return MAX_ENTRIES_PER_TURN;
     }
     let waiting = local.node.last_index() - local.keystore.applied();
-    (waiting as usize).div_ceil(2).clamp(2 * MANY, MAX_ENTRIES_PER_TURN)
+    (waiting as usize).div_ceil(2).clamp(2 * FLUSH_THRESHOLD, MAX_ENTRIES_PER_TURN)
 }
 
 // Replies to writes that needed no log entry. See `writes/unlogged.rs`.
@@ -358,7 +359,7 @@ impl Driver {
             if let Some(results) = results {
                 self.answer_with(&mut job, results);
             }
-            if job.left().is_empty() { job.finish() } else { self.route(now, job) }
+            if job.remaining().is_empty() { job.finish() } else { self.route(now, job) }
         }
     }
 
@@ -374,7 +375,7 @@ impl Driver {
                     self.local.telemetry.counts.add_get(done.keys_read, done.hits);
                     self.local.telemetry.counts.add(Counted::CmdSet, job.is_at_write().into());
                     job.batch.responder(job.cursor).send(Response::Replied(&done.reply));
-                    job.pass();
+                    job.advance();
                 }
             }
             Results::Long => {

@@ -6,7 +6,7 @@ use std::time::Duration;
 /// A pass is not worthwhile unless the waste exceeds this amount plus half of the items' memory.
 const TOLERATED_BYTES: u64 = 32 << 20;
 /// The minimum time between passes, within which the process's memory is measured again.
-const SETTLES_WITHIN: Duration = Duration::from_secs(8);
+const MIN_PASS_INTERVAL: Duration = Duration::from_secs(8);
 
 /// Remembers the result of the last pass, so that waste which it could not remove does not trigger
 /// another.
@@ -33,7 +33,7 @@ impl Defragmenter {
             && now >= self.waits_until
             && waste_bytes > TOLERATED_BYTES + item_bytes / 2;
         if is_due {
-            *self = Defragmenter { item_bytes, waste_bytes, waits_until: now + SETTLES_WITHIN };
+            *self = Defragmenter { item_bytes, waste_bytes, waits_until: now + MIN_PASS_INTERVAL };
         }
         is_due
     }

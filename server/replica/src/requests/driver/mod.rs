@@ -97,14 +97,14 @@ impl Driver {
     /// protocol versions up to `newest`.
     pub fn handle_link_up(&mut self, peer: NodeId, newest: u32) {
         self.forwarding.unpark = true;
-        self.local.meet(peer, newest);
+        self.local.handle_link_up(peer, newest);
     }
 
     /// Handles a progress signal from a peer, which means that the leader is doing long-running
     /// work or that a large frame is arriving.
     pub fn handle_progress(&mut self, now: Now, from: NodeId) {
         if self.local.node.is_leader() || self.local.node.leader() == Some(from) {
-            self.forwarding.session.progressed(now.mono(), from);
+            self.forwarding.session.on_progress(now.mono(), from);
             self.local.note_progress(now);
         }
     }
@@ -112,7 +112,7 @@ impl Driver {
     /// Handles the leader's signal that it is waiting for slow disks.
     pub(crate) fn handle_syncing(&mut self, now: Now, from: NodeId) {
         if self.local.node.leader() == Some(from) {
-            self.forwarding.session.progressed(now.mono(), from);
+            self.forwarding.session.on_progress(now.mono(), from);
             self.local.progress.syncing_at = Some(now.mono());
         }
     }
@@ -246,9 +246,9 @@ impl Driver {
     }
 
     /// Limits scripts by their steps instead of their time, so that runs are repeatable.
-    pub fn ignore_the_clock(&mut self) {
-        self.executor.scripts.ignore_the_clock();
-        self.writes.long.ignores_the_clock = true;
+    pub fn limit_scripts_by_steps(&mut self) {
+        self.executor.scripts.use_step_clock();
+        self.writes.long.counts_steps = true;
     }
 
     /// Returns the total size of the batches that are waiting for a leader.

@@ -8,9 +8,9 @@
 use std::time::Duration;
 
 use cluster::forward::{ForwardReply, Mandate, Rejection, WriteIds};
-use frontend::{Batch, LogPlace, Wait};
+use frontend::{Batch, LogPosition, Wait};
 use model::request::poll::{Poll, WaiterStage};
-use model::request::{Kind, Request};
+use model::request::{Request, RequestKind};
 use model::response::Refusal;
 use model::transaction::Transaction;
 use raft::NodeId;
@@ -23,9 +23,9 @@ use crate::requests::polls::is_first_watch;
 use crate::requests::polls::waiters::waiter_stage;
 use crate::requests::reads::answer::{answer_each, claim_stale};
 use crate::requests::reads::expiry::check_expiry;
-use crate::requests::transactions::task::Ran;
-use crate::requests::writes::expiry::SWEPT_SLOTS;
-use crate::requests::writes::transactions::{LAST_MOMENT, Proposer};
+use crate::requests::transactions::task::TaskResult;
+use crate::requests::writes::expiry::MAX_SWEEP_SLOTS;
+use crate::requests::writes::transactions::{DEADLINE_MARGIN, Proposer};
 
 impl Driver {
     /// Handles a batch from one of this server's own clients, which may have assigned IDs to its
@@ -38,7 +38,7 @@ impl Driver {
         let ids = batch.ids;
         self.local.telemetry.hot_keys.count(&batch.requests);
         let mut job = Job::new(batch, ids, deadline, None);
-        job.lapses_at = job.batch.lapses_at(now.mono());
+        job.lapses_at = job.batch.leader_wait_deadline(now.mono());
         self.route(now, job);
     }
 
@@ -70,15 +70,15 @@ impl Driver {
 
     /// Handles a load balancer's question whether `mandate` still holds, that is, whether its term
     /// and voters are still current on this server.
-    pub fn handle_question(&mut self, now: Now, from: ForwardId, mandate: Mandate) {
-        self.reads.take_question(now, &mut self.local.node, from, mandate);
+    pub fn handle_mandate_check(&mut self, now: Now, from: ForwardId, mandate: Mandate) {
+        self.reads.handle_mandate_query(now, &mut self.local.node, from, mandate);
     }
 
     /// Returns the deadline for answering a batch. A batch that has already waited a long time
     /// behind others still gets a short grace period, unless no leader is known.
     fn deadline(&self, now: Now, batch: &Batch) -> Duration {
         let remaining = match self.local.node.leader() {
-            Some(_) => batch.time_left().max(batch.late_chance()),
+            Some(_) => batch.time_left().max(batch.min_time_limit()),
             None => batch.time_left(),
         };
         now.mono() + remaining
@@ -101,12 +101,12 @@ impl Driver {
     }
 
     /// Handles the result that a long transaction's thread has produced.
-    pub fn handle_ran(&mut self, now: Now, mut ran: Ran) {
-        self.executor.scripts.learn_from(&mut ran.scripts);
+    pub fn handle_task_result(&mut self, now: Now, mut ran: TaskResult) {
+        self.executor.scripts.take_bytecodes_from(&mut ran.scripts);
         self.local.telemetry.counts.add_get(ran.keys_read, ran.hits);
         self.executor.running = self.executor.running.saturating_sub(1);
         if !self.reads.long.awaits(&ran) {
-            return self.writes.handle_ran(now, &mut self.local, ran);
+            return self.writes.handle_task_result(now, &mut self.local, ran);
         }
         let step = self.reads.long.finish(ran.reply, &mut self.deferred);
         self.dispatch(now, step);
@@ -117,19 +117,19 @@ impl Driver {
         if let Some(place) = job.follows()
             && !self.may_follow(place, &job)
         {
-            return job.batch.give_back();
+            return job.batch.defer_all();
         }
-        let Some(need) = job.need() else {
+        let Some(need) = job.required_kind() else {
             self.answer_reads(&mut job, false);
             return job.finish();
         };
-        let step = match self.local.obstacles.to_all() {
+        let step = match self.local.obstacles.refusal_for_all() {
             // The forwarder may know a better server.
             Some(_) if job.forwarded.is_some() => Step::Retry(job),
-            Some(why) => return job.give_up(why),
-            None if job.batch.is_abandoned() => return job.give_up(Refusal::NoLeader),
+            Some(why) => return job.abandon(why),
+            None if job.batch.is_abandoned() => return job.abandon(Refusal::NoLeader),
             None if job.mandate.is_some() => self.route_mandated(now, need, job),
-            None if need == Kind::Read => self.route_read(now, job),
+            None if need == RequestKind::Read => self.route_read(now, job),
             None if self.local.node.is_leader() => self.propose(now, job),
             None => Step::Forward(job),
         };
@@ -144,12 +144,12 @@ impl Driver {
     /// lost. If the guard (the leader's prediction of the state that an entry will be applied to)
     /// has changed, they may be skipped as outdated.
     #[inline(never)]
-    fn may_follow(&mut self, place: LogPlace, job: &Job) -> bool {
+    fn may_follow(&mut self, place: LogPosition, job: &Job) -> bool {
         let Driver { local, executor, .. } = self;
         let has_term = local.node.is_leader() && local.node.term() == place.term;
         has_term
             && job.has_writes()
-            && local.obstacles.to_all().or(local.obstacles.to_commits()).is_none()
+            && local.obstacles.refusal_for_all().or(local.obstacles.refusal_for_commits()).is_none()
             && !local.blocks_writes()
             && executor.look_ahead(local)
             && place.guard.is_none_or(|guard| guard == executor.lookahead.guard())
@@ -170,18 +170,18 @@ impl Driver {
 
     /// Defers a batch to a later turn, or refuses it as busy if its deadline is near.
     fn throttle(&mut self, now: Now, job: Box<Job>) {
-        let last_moment = LAST_MOMENT.min(job.batch.time_limit() / 4);
+        let last_moment = DEADLINE_MARGIN.min(job.batch.time_limit() / 4);
         match now.mono() + last_moment < self.local.progress.deadline_of(&job) {
             true => self.deferred.push_back(job),
             false => self.forwarding.refuse_busy(now, &self.local, job),
         }
     }
 
-    fn route_mandated(&mut self, now: Now, need: Kind, mut job: Box<Job>) -> Step {
+    fn route_mandated(&mut self, now: Now, need: RequestKind, mut job: Box<Job>) -> Step {
         // Only pure reads may run under a mandate, because the load balancer discards the replies
         // if the mandate turns out not to hold. The reply to a write must never be discarded. Even
         // a read counts as a write if it claims a stale item.
-        if need != Kind::Read {
+        if need != RequestKind::Read {
             return Step::Retry(job);
         }
         job.split_by_reply_size(&self.local.keystore);
@@ -207,7 +207,9 @@ impl Driver {
             Some(_) if !local.node.is_leader() => return Step::Forward(job),
             // Only a waiter's first poll needs a read index.
             Some(WaiterStage::Joins) => {}
-            Some(_) => return polls.take(now, local, job).map_or_else(|step| step, Step::Retry),
+            Some(_) => {
+                return polls.park_if_poll(now, local, job).map_or_else(|step| step, Step::Retry);
+            }
             None if local.other_leader().is_some()
                 && (!local.can_read() || needs_leader(&job) || is_first_watch(local, &job))
                 && !job.is_about_this_server() =>
@@ -240,7 +242,7 @@ impl Driver {
         // must be recoverable after a leader change.
         if !job.batch.needs_outcome() {
             job.forget_own_ids();
-        } else if !forwarding.name_own_pop(now, local, &mut job) {
+        } else if !forwarding.assign_ids_to_own_pop(now, local, &mut job) {
             return Step::Retry(job);
         }
         Proposer { local, executor, writes, waiters: &mut polls.waiters }.propose(now, stamp, job)
@@ -273,8 +275,8 @@ impl Driver {
         if is_first_watch(local, &job) {
             polls.record_watch(now, local);
         }
-        let job = polls.take(now, local, job)?;
-        let Some(mut job) = reads.lists.take(job) else { return Ok(()) };
+        let job = polls.park_if_poll(now, local, job)?;
+        let Some(mut job) = reads.lists.queue_if_listing(job) else { return Ok(()) };
         if job.has_transactions {
             if let Some(mode) = job.only_transaction().and_then(Transaction::save_mode) {
                 return Err(reads.saves.answer(now, local, mode, job));
@@ -303,7 +305,7 @@ impl Driver {
     /// whether that write already took effect in an earlier attempt.
     #[inline]
     pub(super) fn answer_reads(&mut self, job: &mut Job, is_past: bool) {
-        let Some(next) = job.left().first() else { return };
+        let Some(next) = job.remaining().first() else { return };
         let needs_entry = next.transaction().is_some_and(|it| it.needs().entry);
         if is_past || !needs_entry || job.refusal().is_some() {
             self.answer_reads_and_stats(job, is_past);
@@ -318,10 +320,10 @@ impl Driver {
         {
             // Sweep a little first. Otherwise the statistics would still count the items that a
             // prefix delete (`mx`) has just removed, even if there are only a few.
-            self.local.keystore.sweep(SWEPT_SLOTS);
+            self.local.keystore.sweep(MAX_SWEEP_SLOTS);
             let backlog = self.backlog();
             answer_stats(&mut self.local, backlog, what, &mut to);
-            job.pass();
+            job.advance();
         }
     }
 }

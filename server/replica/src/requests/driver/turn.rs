@@ -6,7 +6,7 @@
 use std::sync::atomic::Ordering::Relaxed;
 
 use cluster::control::{HandOver, ToPeer, Trouble};
-use cluster::forward::Ended;
+use cluster::forward::AttemptOutcome;
 use raft::{Envelope, Event, Fetch, NodeId, Output, Persist, SnapshotTask, Time};
 use state::command::{Action, Payload};
 
@@ -18,7 +18,7 @@ use crate::requests::local::{LocalState, Node, Now};
 use crate::requests::transactions::task::Task;
 
 /// The maximum amount by which a single tick advances the age of Pub/Sub messages.
-const LONGEST_TICK_US: Time = 1_000_000;
+const MAX_TICK_US: Time = 1_000_000;
 
 impl Driver {
     /// Returns the deadline for the next turn, which begins with [`Driver::handle_timeout`] and
@@ -29,16 +29,20 @@ impl Driver {
             return 0;
         }
         let core = polls.waiters.held_until().unwrap_or_else(|| local.node.next_deadline());
-        let next = core.min(polls.next(local, &self.forwarding));
-        let timers = [self.executor.pacing.next(), self.pruning.next(), expiry.next_report()];
+        let next = core.min(polls.next_deadline(local, &self.forwarding));
+        let timers = [
+            self.executor.pacing.next_deadline(),
+            self.pruning.next_deadline(),
+            expiry.next_report(),
+        ];
         let next = timers.into_iter().flatten().fold(next, Time::min);
-        if local.awaits_state {
+        if local.awaits_snapshot {
             return next;
         }
         let background = [
             expiry.next_sweep(&local.keystore),
-            self.reads.lists.next(),
-            writes.admission.evictions.next().filter(|_| !local.blocks_writes()),
+            self.reads.lists.next_deadline(),
+            writes.admission.evictions.next_deadline().filter(|_| !local.blocks_writes()),
             writes.long.is_due(&local.node).then_some(0),
         ];
         background.into_iter().flatten().fold(next, Time::min)
@@ -57,7 +61,7 @@ impl Driver {
     pub fn work_in_background(&mut self, now: Now) {
         self.advance_long_transactions(now);
         let local = &mut self.local;
-        if local.awaits_state || local.keystore.is_half_applied() {
+        if local.awaits_snapshot || local.keystore.is_half_applied() {
             return;
         }
         self.expiry.sweep(now, &mut local.keystore);
@@ -67,8 +71,8 @@ impl Driver {
             local.telemetry.count_reclaimed(reclaimed);
         }
         self.reads.lists.tick(now, &mut local.keystore);
-        if let Some(verdict) = local.integrity.note(&local.node, &mut local.keystore) {
-            local.propose_own(now, verdict);
+        if let Some(verdict) = local.integrity.poll_digest(&local.node, &mut local.keystore) {
+            local.propose_internal(now, verdict);
         }
     }
 
@@ -77,7 +81,7 @@ impl Driver {
     pub fn handle_tick(&mut self, now: Now) {
         self.handle_timeout(now);
         self.expire(now);
-        if let Some(batch) = self.in_doubt.long.take() {
+        if let Some(batch) = self.in_doubt.long_settlement.take() {
             self.handle_client(now, batch);
         }
 
@@ -85,21 +89,21 @@ impl Driver {
         let local = &mut self.local;
         let (clock, context) = local.clock();
         let time_ms = clock.tick(now, context);
-        local.keystore.see_time(time_ms);
+        local.keystore.set_estimated_time(time_ms);
         local.follow_clocks(now);
         if self.expiry.tick(now, &local.node, &local.keystore) {
-            local.propose_own(now, Action::Clock);
+            local.propose_internal(now, Action::Clock);
         }
         if let Some(check) = local.integrity.tick(now, &local.node) {
-            local.propose_own(now, check);
+            local.propose_internal(now, check);
         }
-        local.keystore.look_for_thawed();
+        local.keystore.check_for_mergeable_groups();
         let elapsed_us =
             now.mono_us.saturating_sub(std::mem::replace(&mut self.ticked_at, now.mono_us));
         // Do not age messages while there is no leader or this machine is stalled, because client
         // ports cannot fetch them then.
         if local.node.leader().is_some() {
-            local.keystore.age_messages(elapsed_us.min(LONGEST_TICK_US) / 1000);
+            local.keystore.age_messages(elapsed_us.min(MAX_TICK_US) / 1000);
         }
         self.work_in_background(now);
         let LocalState { node, keystore, telemetry, process, .. } = &mut self.local;
@@ -137,12 +141,12 @@ impl Driver {
                 .or(dump.appendonly);
             dump.features = keystore.features();
             dump.writes = telemetry.counts.writes();
-            dump.follows = node.leader().is_some_and(|leader| leader != node.id());
+            dump.is_follower = node.leader().is_some_and(|leader| leader != node.id());
         }
         telemetry.hot_keys.tick(now.mono().as_secs());
         telemetry.recent.tick(now.mono_us, node.commit(), keystore);
         let waits = node.is_leader() && node.last_index() > node.commit();
-        telemetry.recent.waits_after(waits.then(|| node.commit()));
+        telemetry.recent.track_commit_stall(waits.then(|| node.commit()));
     }
 
     /// Advances the long write in progress, if any. Once it no longer blocks other writes, resumes
@@ -205,7 +209,7 @@ impl Driver {
             self.polls.waiters.serve(now, &self.local, &mut self.executor, &mut self.forwarding);
         }
         self.writes.evict(now, &mut self.local);
-        self.reads.ask(now, &mut self.local.node);
+        self.reads.request_read_index(now, &mut self.local.node);
 
         // While the disk cannot accept another batch, the Raft core holds that batch back. It also
         // holds back any output that must not be acted on before the batch is written.
@@ -215,9 +219,9 @@ impl Driver {
             self.local.node.take_output(now.mono_us, &mut self.output);
             watch(&self.local.node, &self.output);
         }
-        if self.local.clock.wants_to_ask(now, &self.local.node) {
+        if self.local.clock.is_query_due(now, &self.local.node) {
             let (clock, context) = self.local.clock();
-            clock.ask(now, context, &mut actions.tell);
+            clock.query_peers(now, context, &mut actions.peer_messages);
         }
 
         // Distribute the output: I/O goes to the control loop, and committed entries and read
@@ -233,10 +237,10 @@ impl Driver {
             self.reads.confirmed(ready.request, ready.index);
         }
         actions.confirm.append(&mut self.reads.mandates.confirmed);
-        self.note_events(now, actions);
+        self.handle_raft_events(now, actions);
         for request in std::mem::take(&mut self.output.reads_failed) {
             let jobs = self.reads.failed(request);
-            self.forwarding.all_ended(now, &self.local, jobs, Ended::NotExecuted);
+            self.forwarding.attempts_ended(now, &self.local, jobs, AttemptOutcome::NotExecuted);
         }
         self.forwarding.flush(&mut actions.forward, &mut actions.refuse);
         if let Some(failure) = self.local.integrity.flush(&mut actions.digests) {
@@ -246,9 +250,9 @@ impl Driver {
     }
 
     /// Processes the Raft events of this turn.
-    fn note_events(&mut self, now: Now, actions: &mut Actions) {
+    fn handle_raft_events(&mut self, now: Now, actions: &mut Actions) {
         let local = &mut self.local;
-        actions.changed |= std::mem::take(&mut local.telemetry.succession.is_news);
+        actions.changed |= std::mem::take(&mut local.telemetry.succession.has_unreported_transfer);
         let mut new_leader = None;
         for event in self.output.events.drain(..) {
             match event {
@@ -259,7 +263,7 @@ impl Driver {
                     self.forwarding.unpark |= leader.is_some();
                     new_leader = leader.or(new_leader);
                     local.keystore.forget_victims();
-                    local.obstacles.cut_off.note_role(now, &local.node, (role, term, leader));
+                    local.obstacles.cut_off.record_role(now, &local.node, (role, term, leader));
                 }
                 Event::Membership { index, membership } => {
                     tracing::info!(
@@ -299,7 +303,7 @@ impl Driver {
     pub fn wants_poll(&self, actions: &Actions) -> bool {
         let core_has_output = match actions.persist.is_some() || actions.log_is_busy {
             _ if self.polls.waiters.held_until().is_some() => false,
-            true => self.local.node.has_output_beside_batch(),
+            true => self.local.node.has_output_except_batch(),
             false => self.local.node.has_output(),
         };
         let others_have_output =
@@ -331,7 +335,7 @@ pub struct Actions {
     /// is, the leader's term and the voters.
     pub confirm: Vec<ForwardId>,
     /// Clock queries to send to peers.
-    pub tell: Vec<(NodeId, ToPeer)>,
+    pub peer_messages: Vec<(NodeId, ToPeer)>,
     /// Entries to read from the log-file and pass to the core.
     pub fetch: Vec<Fetch>,
     /// Long transactions, each to be run on a thread. Pass each result to `handle_task_result`.

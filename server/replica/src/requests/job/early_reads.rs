@@ -17,15 +17,15 @@ use std::ops::{Range, RangeInclusive};
 
 use model::limits::MAX_KEY_BYTES;
 use model::operation::{Stamp, pack_key};
-use model::request::{Left, Request};
-use model::transaction::{Done, Reply, Transaction};
+use model::request::{DeferredCount, Request};
+use model::transaction::{Reply, RunOutput, Transaction};
 use model::version::READ_REFERENCES;
 
 use super::Job;
 
 /// The maximum size of the read replies that a batch logs at once. Writing more would take longer
 /// than the extra round trip that the batch otherwise needs.
-pub(crate) const MOST_LOGGED_BYTES: usize = 64 * 1024;
+pub(crate) const MAX_LOGGED_BYTES: usize = 64 * 1024;
 
 /// The string lengths for which a `GET` entry refers to the item instead of copying it. The session
 /// retains the item for a retry.
@@ -37,7 +37,7 @@ const REFERRED_BYTES: RangeInclusive<usize> = 512..=1024 * 1024;
 #[inline]
 pub(crate) fn referred_key<'a>(
     read: &'a Transaction,
-    done: &Done,
+    done: &RunOutput,
     stamp: Stamp,
 ) -> Option<&'a [u8]> {
     let is_long =
@@ -56,12 +56,12 @@ impl LoggedReads {
     /// Returns whether this transaction's result may be logged. If not, the transaction is a read,
     /// and no later request may be proposed until its reply is sent.
     #[inline]
-    pub(crate) fn admit(&mut self, transaction: &Transaction, done: &Done) -> bool {
+    pub(crate) fn admit(&mut self, transaction: &Transaction, done: &RunOutput) -> bool {
         if transaction.needs().entry {
             return true;
         }
         self.bytes += done.reply.bytes();
-        !done.is_unfinished && self.bytes <= MOST_LOGGED_BYTES
+        !done.is_unfinished && self.bytes <= MAX_LOGGED_BYTES
     }
 }
 
@@ -70,7 +70,7 @@ impl Job {
     pub(crate) fn log_reads(&mut self, positions: Range<usize>) {
         for request in &mut self.batch.requests[positions] {
             if let Request::Transaction(transaction) = request {
-                transaction.log();
+                transaction.force_log_entry();
             }
         }
     }
@@ -85,7 +85,7 @@ impl Job {
     pub(crate) fn plan_entries(&mut self) -> usize {
         let writes = self.entries().take_while(|(_, request)| request.transaction().is_some());
         let end = writes.last().map_or(self.cursor, |(last, _)| last + 1);
-        if self.attempt.is_exposed() {
+        if self.attempt.may_have_executed() {
             self.log_reads(self.cursor..end);
         }
         end
@@ -93,15 +93,16 @@ impl Job {
 
     /// Leaves the next write, and all requests after it, for a later batch.
     pub(crate) fn split_before_writes(&mut self) {
-        self.split_before_write_behind(self.cursor);
+        self.split_before_write_from(self.cursor);
     }
 
     /// Splits the batch at the first write that is not refused, at position `from` or later. That
     /// write and all requests after it are left for a later batch.
-    pub(crate) fn split_before_write_behind(&mut self, from: usize) {
+    pub(crate) fn split_before_write_from(&mut self, from: usize) {
         let first = self.entries().map(|(position, _)| position).find(|position| *position >= from);
         if let Some(first) = first {
-            self.batch.leave(Left { requests: self.batch.requests.len() - first, keys: 0 });
+            self.batch
+                .defer(DeferredCount { requests: self.batch.requests.len() - first, keys: 0 });
         }
     }
 

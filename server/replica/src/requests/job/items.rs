@@ -4,39 +4,43 @@
 use frontend::Responder;
 use model::limits::MAX_ITEM_BYTES;
 use model::operation::{Fetch, Operation, Outcome};
-use model::request::{Confirm, Keys, Request};
-use model::response::{Found, Hit, Items, Lookups, Prefetcher, Refusal, Response};
+use model::request::{AckFormat, Keys, Request};
+use model::response::{Hit, ItemSource, ItemWithUsage, Lookups, Prefetcher, Refusal, Response};
 use protocol::memcached::asks_for_value;
 
 /// The maximum size of an item's reply, excluding its key and value.
 const OVERHEAD_BYTES: usize = 64;
 
 /// Returns the approximate size of an item in a reply.
-pub(crate) fn bytes_of(found: &Found<'_>) -> usize {
+pub(crate) fn reply_size(found: &ItemWithUsage<'_>) -> usize {
     OVERHEAD_BYTES + found.item.key.len() + found.item.string().len()
 }
 
 /// Returns whether memcached clients may read the item's value. Copying a longer value would stall
 /// the event loop.
 #[inline]
-fn is_readable(found: &Found<'_>) -> bool {
+fn is_readable(found: &ItemWithUsage<'_>) -> bool {
     found.item.tree.is_none() || found.item.string().len() <= MAX_ITEM_BYTES
 }
 
 /// Returns whether the item fits into the reply to a meta command with these flags.
-fn fits(found: &Found<'_>, flags: &[u8], limit: usize, to: &Responder<'_>) -> bool {
+fn fits(found: &ItemWithUsage<'_>, flags: &[u8], limit: usize, to: &Responder<'_>) -> bool {
     match is_readable(found) {
-        true => to.has_room(found.item.string().len(), limit),
+        true => to.has_capacity(found.item.string().len(), limit),
         false => !asks_for_value(flags),
     }
 }
 
 /// Answers a read of items by key. The batch's replies may grow to `limit` bytes. A reply that
 /// would exceed it is replaced entirely by a refusal.
-pub(crate) fn answer_read(items: &impl Items, limit: usize, to: &mut Responder<'_>) -> Lookups {
+pub(crate) fn answer_read(
+    items: &impl ItemSource,
+    limit: usize,
+    to: &mut Responder<'_>,
+) -> Lookups {
     let request = to.request;
     if let Request::MetaGet { key, peeks, .. } = request {
-        return answer_one(items, key, !peeks, limit, to);
+        return answer_meta_read(items, key, !peeks, limit, to);
     }
     if let Request::Get { keys: Keys::One(key), .. } = request {
         return answer_keys(items, std::iter::once(&key[..]), limit, to);
@@ -50,7 +54,7 @@ pub(crate) fn answer_read(items: &impl Items, limit: usize, to: &mut Responder<'
 pub(crate) fn answer_write(
     outcome: Outcome,
     cas: Option<u64>,
-    items: &impl Items,
+    items: &impl ItemSource,
     limit: usize,
     to: &mut Responder<'_>,
 ) -> Lookups {
@@ -66,9 +70,9 @@ pub(crate) fn answer_write(
         return lookups;
     }
     let key = operation.key().unwrap_or_default();
-    let found = lookups.note(items.look(key, matches!(operation, Operation::Refresh(_))));
+    let found = lookups.record(items.lookup(key, matches!(operation, Operation::Refresh(_))));
     let returned = found.filter(|_| outcome.returns_item());
-    if let Confirm::Meta(flags) = confirm
+    if let AckFormat::Meta(flags) = confirm
         && returned.is_some_and(|found| !fits(&found, flags, limit, to))
     {
         to.send(Response::Refused(Refusal::ReplyTooLarge));
@@ -81,8 +85,8 @@ pub(crate) fn answer_write(
 }
 
 /// Answers a meta read of one item. `uses` is whether the read counts as a use of the item.
-fn answer_one(
-    items: &impl Items,
+fn answer_meta_read(
+    items: &impl ItemSource,
     key: &[u8],
     uses: bool,
     limit: usize,
@@ -90,7 +94,7 @@ fn answer_one(
 ) -> Lookups {
     let mut lookups = Lookups::default();
     let Request::MetaGet { flags, debug, .. } = to.request else { return lookups };
-    match &lookups.note(items.look(key, uses)) {
+    match &lookups.record(items.lookup(key, uses)) {
         Some(found) if *debug || fits(found, flags, limit, to) => {
             to.send(Response::Item(Hit { found, share: &|| items.share(key) }));
         }
@@ -103,7 +107,7 @@ fn answer_one(
 /// Replies with the item or a miss for each key. If any item does not fit, the entire reply is
 /// replaced by a refusal, but the remaining keys are still looked up.
 fn answer_keys<'k>(
-    items: &impl Items,
+    items: &impl ItemSource,
     keys: impl Iterator<Item = &'k [u8]>,
     limit: usize,
     to: &mut Responder<'_>,
@@ -112,9 +116,9 @@ fn answer_keys<'k>(
     let mut lookups = Lookups::default();
     let mut is_complete = true;
     for key in keys {
-        match &lookups.note(items.look(key, true)) {
+        match &lookups.record(items.lookup(key, true)) {
             _ if !is_complete => {}
-            Some(found) if is_readable(found) && to.has_room(bytes_of(found), limit) => {
+            Some(found) if is_readable(found) && to.has_capacity(reply_size(found), limit) => {
                 to.send(Response::Item(Hit { found, share: &|| items.share(key) }));
             }
             Some(_) => is_complete = false,
@@ -124,7 +128,7 @@ fn answer_keys<'k>(
     if is_complete {
         to.send(Response::End);
     } else {
-        to.take_back(before);
+        to.truncate_to(before);
         to.send(Response::Refused(Refusal::ReplyTooLarge));
     }
     lookups

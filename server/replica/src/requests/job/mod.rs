@@ -17,20 +17,22 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use bytes::Bytes;
-use cluster::forward::{Attempt, Failure, Mandate, Pending, WriteIds};
+use cluster::forward::{Attempt, Failure, Mandate, PendingBatch, WriteIds};
 use cluster::status::CURRENT;
-use frontend::{Batch, LogPlace, Waits};
-use model::limits::{MAX_FORWARDED_REPLY_BYTES, MAX_KEYS, MAX_READ_REPLY_BYTES, REPLY_PART_BYTES};
+use frontend::{Batch, LogPosition, WaitTimes};
+use model::limits::{
+    MAX_FORWARDED_REPLY_BYTES, MAX_KEYS_PER_STEP, MAX_READ_REPLY_BYTES, REPLY_PART_BYTES,
+};
 use model::operation::{Fetch, Operation};
 use model::request::poll::Poll;
-use model::request::{Keys, Kind, Left, Request};
-use model::response::{Found, Items, Missing, Prefetcher, Refusal, Response};
+use model::request::{DeferredCount, Keys, Request, RequestKind};
+use model::response::{ItemSource, ItemWithUsage, MissReason, Prefetcher, Refusal, Response};
 use model::transaction::{Reply, Transaction};
 use protocol::Replies;
 use raft::NodeId;
 use state::command::RequestId;
 
-use items::bytes_of;
+use items::reply_size;
 
 /// A queue of batches.
 pub(super) type Jobs = VecDeque<Box<Job>>;
@@ -46,7 +48,7 @@ pub(crate) struct Job {
     pub(super) deadline: Duration,
     /// The time until which the client keeps waiting during an outage.
     paused_until: Duration,
-    /// See [`Batch::lapses_at`].
+    /// See [`Batch::leader_wait_deadline`].
     pub(super) lapses_at: Duration,
     /// The forwarder and its number for the batch, if the batch was forwarded to this server.
     pub(super) forwarded: Option<ForwardId>,
@@ -59,7 +61,7 @@ pub(crate) struct Job {
     /// The IDs of the requests from the cursor onward, and whether they were sent before.
     pub(super) attempt: Attempt,
     /// What the batch has waited for, for the slow request log.
-    pub(super) waits: Waits,
+    pub(super) waits: WaitTimes,
     /// The cluster time at which this leader first tried to answer the batch's reads.
     pub(super) read_at_ms: Option<u64>,
     /// The number of the checkpoint that the batch's `SAVE` is waiting for.
@@ -77,7 +79,7 @@ pub(crate) struct Job {
     pub(super) encoded_reply: Option<Box<Replies>>,
     /// Whether the batch was forwarded and consists only of single-key gets. Such a batch is split
     /// while it is being answered, which avoids looking up each key twice.
-    is_cut_late: bool,
+    splits_while_replying: bool,
     /// The positions of the writes that this server refuses, with the reasons.
     refused: BTreeMap<usize, Refusal>,
     /// Number of writes that were not applied because their session is unknown. `applied` counts
@@ -86,7 +88,7 @@ pub(crate) struct Job {
     applied: usize,
 }
 
-impl Pending for Job {
+impl PendingBatch for Job {
     fn deadline(&self) -> Duration {
         self.deadline
     }
@@ -104,12 +106,12 @@ impl Job {
         deadline: Duration,
         forwarded: Option<ForwardId>,
     ) -> Box<Self> {
-        let waits = Waits::of(&ids);
-        let attempt = Attempt::named(ids);
+        let waits = WaitTimes::of(&ids);
+        let attempt = Attempt::with_ids(ids);
         let refused = BTreeMap::new();
         let gets_one = |it: &Request| matches!(it, Request::Get { keys: Keys::One(_), .. });
         Box::new(Job {
-            is_cut_late: forwarded.is_some() && batch.requests.iter().all(gets_one),
+            splits_while_replying: forwarded.is_some() && batch.requests.iter().all(gets_one),
             has_transactions: batch.requests.iter().any(|request| request.transaction().is_some()),
             paused_until: batch.overtime().map_or(Duration::ZERO, |more| deadline + more),
             is_direct: std::mem::take(&mut batch.is_direct),
@@ -134,8 +136,8 @@ impl Job {
     }
 
     /// Returns the ID of the request at `position`.
-    pub(super) fn id_of(&self, position: usize) -> Option<RequestId> {
-        let ids = self.attempt.id_of(position - self.cursor)?;
+    pub(super) fn request_id_at(&self, position: usize) -> Option<RequestId> {
+        let ids = self.attempt.ids_at(position - self.cursor)?;
         let WriteIds { session, first_sequence: sequence, done_below, .. } = ids;
         Some(RequestId { session, sequence, done_below })
     }
@@ -144,21 +146,21 @@ impl Job {
     /// sent before the previous batch was answered. Returns `None` once the first request is
     /// answered, because that proves that the previous batch took effect.
     #[inline]
-    pub(super) fn follows(&self) -> Option<LogPlace> {
+    pub(super) fn follows(&self) -> Option<LogPosition> {
         self.batch.follows.filter(|_| self.cursor == 0)
     }
 
     /// Returns whether the batch comes from a client of this server that assigned its own write
     /// IDs.
-    pub(super) fn is_named_by_client(&self) -> bool {
-        self.forwarded.is_none() && self.attempt.is_named() && !self.attempt.is_named_here()
+    pub(super) fn has_client_ids(&self) -> bool {
+        self.forwarded.is_none() && self.attempt.has_ids() && !self.attempt.has_local_ids()
     }
 
     /// Drops the IDs that this server assigned in order to forward the batch. They are no longer
     /// needed once this server is the leader itself, and the batch is then treated as new. The IDs
     /// are kept if another server may already have executed the batch.
     pub(super) fn forget_own_ids(&mut self) {
-        if self.attempt.is_named_here() && !self.attempt.is_exposed() {
+        if self.attempt.has_local_ids() && !self.attempt.may_have_executed() {
             self.attempt = Attempt::default();
         }
     }
@@ -190,24 +192,24 @@ impl Job {
     }
 
     /// Returns the unanswered requests.
-    pub(super) fn left(&self) -> &[Request] {
+    pub(super) fn remaining(&self) -> &[Request] {
         &self.batch.requests[self.cursor..]
     }
 
     /// Returns `Write` if an unrefused write remains, otherwise `Read` if a read remains, and
     /// otherwise `None`.
-    pub(super) fn need(&self) -> Option<Kind> {
+    pub(super) fn required_kind(&self) -> Option<RequestKind> {
         if self.entries().next().is_some() {
-            return Some(Kind::Write);
+            return Some(RequestKind::Write);
         }
         if self.is_about_this_server() {
-            return Some(Kind::Read);
+            return Some(RequestKind::Read);
         }
         let is_read = |request: &Request| match request.kind() {
-            Kind::Read => true,
-            Kind::Write | Kind::Cluster | Kind::Local => false,
+            RequestKind::Read => true,
+            RequestKind::Write | RequestKind::Cluster | RequestKind::Local => false,
         };
-        self.left().iter().any(is_read).then_some(Kind::Read)
+        self.remaining().iter().any(is_read).then_some(RequestKind::Read)
     }
 
     /// Returns the remaining requests that need a log entry and are not refused, with their
@@ -229,7 +231,7 @@ impl Job {
 
     /// Returns the unanswered transactions.
     pub(super) fn transactions(&self) -> impl Iterator<Item = &Transaction> {
-        let left = if self.has_transactions { self.left() } else { &[] };
+        let left = if self.has_transactions { self.remaining() } else { &[] };
         left.iter().filter_map(Request::transaction)
     }
 
@@ -264,7 +266,7 @@ impl Job {
 
     /// Returns whether any remaining request is a write that must be executed.
     pub(super) fn has_writes(&self) -> bool {
-        self.need() == Some(Kind::Write)
+        self.required_kind() == Some(RequestKind::Write)
     }
 
     /// Splits off the requests whose replies would not fit into one frame, leaving them for the
@@ -274,19 +276,21 @@ impl Job {
     /// stay in the batch. Otherwise it could run twice. The earlier attempt may have fit into one
     /// frame because the values were smaller then. Reads whose values no longer fit are answered
     /// with errors.
-    pub(super) fn split_by_reply_size(&mut self, items: &impl Items) {
+    pub(super) fn split_by_reply_size(&mut self, items: &impl ItemSource) {
         // The replies to transactions are measured as they are produced.
-        let is_measured_later = self.has_transactions || self.is_cut_late;
-        if self.forwarded.is_some() && !self.batch.has_rest() && !is_measured_later {
-            let may_be_done = |left: &Left| {
+        let is_measured_later = self.has_transactions || self.splits_while_replying;
+        if self.forwarded.is_some() && !self.batch.has_deferred() && !is_measured_later {
+            let may_be_done = |left: &DeferredCount| {
                 let at = self.batch.requests.len() - left.requests;
-                self.attempt.is_exposed() && self.batch.requests[at..].iter().any(Request::is_write)
+                self.attempt.may_have_executed()
+                    && self.batch.requests[at..].iter().any(Request::is_write)
             };
-            let cut = |part| split_point(self.left(), items, (part, MAX_FORWARDED_REPLY_BYTES));
+            let cut =
+                |part| split_point(self.remaining(), items, (part, MAX_FORWARDED_REPLY_BYTES));
             // The second split point lies later in the batch, possibly after the last write.
             let mut cuts = [REPLY_PART_BYTES, MAX_FORWARDED_REPLY_BYTES].into_iter().map_while(cut);
             if let Some(left) = cuts.find(|left| !may_be_done(left)) {
-                self.batch.leave(left);
+                self.batch.defer(left);
             }
         }
     }
@@ -296,7 +300,8 @@ impl Job {
     /// Returns whether the batch was split.
     #[inline]
     pub(super) fn split_if_full(&mut self) -> bool {
-        let has_enough = self.is_cut_late && self.has_many_replies() && !self.batch.has_rest();
+        let has_enough =
+            self.splits_while_replying && self.should_flush_replies() && !self.batch.has_deferred();
         if has_enough {
             self.split_at_cursor();
         }
@@ -306,11 +311,11 @@ impl Job {
     /// Splits off reads that would take too long to answer at once. Call this only when nothing can
     /// prevent the reply, because a batch must stay intact while it may still go to another server.
     pub(super) fn split_by_key_count(&mut self) {
-        if !self.is_cut_late
-            && !self.batch.has_rest()
-            && let Some(left) = split_point(self.left(), &NoItems, (usize::MAX, usize::MAX))
+        if !self.splits_while_replying
+            && !self.batch.has_deferred()
+            && let Some(left) = split_point(self.remaining(), &NoItems, (usize::MAX, usize::MAX))
         {
-            self.batch.leave(left);
+            self.batch.defer(left);
         }
     }
 
@@ -325,14 +330,14 @@ impl Job {
     }
 
     /// Returns the maximum size of the next transaction's reply.
-    pub(super) fn reply_room(&self) -> usize {
+    pub(super) fn reply_capacity(&self) -> usize {
         self.reply_limit()
             .min(MAX_READ_REPLY_BYTES + REPLY_PART_BYTES)
             .saturating_sub(self.batch.out.len())
     }
 
     /// Returns whether the replies so far should be sent before more are added.
-    pub(super) fn has_many_replies(&self) -> bool {
+    pub(super) fn should_flush_replies(&self) -> bool {
         let out = &self.batch.out;
         let counts_shared = self.forwarded.is_some() || self.has_transactions;
         (if counts_shared { out.len() } else { out.own_bytes() }) > REPLY_PART_BYTES
@@ -341,19 +346,19 @@ impl Job {
     /// Returns whether some requests are answered and the rest can be returned to the forwarder as
     /// new requests. That is impossible if an earlier attempt may have executed them.
     pub(super) fn is_done_in_part(&self) -> bool {
-        self.cursor > 0 && !self.attempt.is_exposed() && !self.batch.is_halved()
+        self.cursor > 0 && !self.attempt.may_have_executed() && !self.batch.is_split()
     }
 
     /// Returns whether the router in this process can take over the unexecuted requests.
     pub(super) fn can_go_to_router(&self) -> bool {
-        self.is_direct && !self.attempt.is_exposed() && !self.batch.is_halved()
+        self.is_direct && !self.attempt.may_have_executed() && !self.batch.is_split()
     }
 
     /// Returns whether a batch of transactions can end at the cursor and leave the rest for later.
     pub(super) fn can_end_here(&self) -> bool {
         self.cursor > 0
-            && !self.batch.is_halved()
-            && !(self.attempt.is_exposed() && self.has_writes())
+            && !self.batch.is_split()
+            && !(self.attempt.may_have_executed() && self.has_writes())
     }
 
     /// Sends the replies so far. The remaining requests were not executed, and their sender sends
@@ -365,7 +370,7 @@ impl Job {
 
     /// Sends the replies to the client, or to the forwarder.
     pub(super) fn finish(self: Box<Self>) {
-        self.batch.finish_after(self.waits);
+        self.batch.finish_with_waits(self.waits);
     }
 
     /// Returns whether the transaction at the cursor counts as a write.
@@ -389,7 +394,7 @@ impl Job {
 
     /// Leaves the remaining requests for their sender to send again.
     pub(super) fn split_at_cursor(&mut self) {
-        self.batch.leave(Left { requests: self.left().len(), keys: 0 });
+        self.batch.defer(DeferredCount { requests: self.remaining().len(), keys: 0 });
     }
 
     /// Answers the batch's only request and finishes the batch.
@@ -406,27 +411,27 @@ impl Job {
     }
 
     /// Returns whether the batch keeps waiting for a leader past its deadline.
-    pub(super) fn persists(&self, now: Duration) -> bool {
-        self.attempt.is_exposed() && self.awaits_outcome(now)
+    pub(super) fn waits_past_deadline(&self, now: Duration) -> bool {
+        self.attempt.may_have_executed() && self.awaits_outcome(now)
     }
 
     /// Refuses the request at the cursor and moves on to the next one.
     pub(super) fn answer_refused(&mut self, why: Refusal) {
         self.batch.responder(self.cursor).send(Response::Refused(why));
-        self.pass();
+        self.advance();
     }
 
     /// Moves on to the next request, after the one at the cursor was answered.
-    pub(super) fn pass(&mut self) {
+    pub(super) fn advance(&mut self) {
         self.cursor += 1;
-        self.attempt.pass(1);
+        self.attempt.advance(1);
     }
 
     /// Answers the write at the cursor, which was not applied because its session is unknown.
     pub(super) fn answer_without_session(&mut self) {
         self.no_session += 1;
-        self.answer_refused(match self.attempt.is_exposed() {
-            _ if !self.is_named_by_client() => Refusal::OutcomeUnknown,
+        self.answer_refused(match self.attempt.may_have_executed() {
+            _ if !self.has_client_ids() => Refusal::OutcomeUnknown,
             true => Refusal::SessionOver,
             false => Refusal::SessionUnknown,
         });
@@ -439,11 +444,11 @@ impl Job {
 
     /// Ends the batch without executing the remaining requests. If they were sent before, their
     /// outcome is unknown.
-    pub(super) fn give_up(self: Box<Self>, why: Refusal) {
+    pub(super) fn abandon(self: Box<Self>, why: Refusal) {
         if matches!(why, Refusal::ShuttingDown | Refusal::DataDiffer) && self.can_go_to_router() {
             return self.finish_in_part();
         }
-        let failure = self.attempt.give_up(why);
+        let failure = self.attempt.abandon(why);
         self.fail(failure);
     }
 
@@ -476,7 +481,7 @@ impl Job {
         } else {
             self.batch.out.join(reply);
         }
-        self.pass();
+        self.advance();
     }
 }
 
@@ -523,16 +528,16 @@ pub(super) fn take_matching(jobs: &mut Jobs, matches: impl Fn(&Job) -> bool, tak
 }
 
 /// Returns the approximate size of the item under `key` in a reply.
-fn answer_bytes(items: &impl Items, key: &[u8]) -> usize {
-    items.look(key, false).map_or(0, |found| bytes_of(&found))
+fn reply_size_of_key(items: &impl ItemSource, key: &[u8]) -> usize {
+    items.lookup(key, false).map_or(0, |found| reply_size(&found))
 }
 
 /// An empty item source, with which [`split_point`] only counts keys.
 pub(crate) struct NoItems;
 
-impl Items for NoItems {
-    fn look(&self, _: &[u8], _: bool) -> Result<Found<'_>, Missing> {
-        Err(Missing::Absent)
+impl ItemSource for NoItems {
+    fn lookup(&self, _: &[u8], _: bool) -> Result<ItemWithUsage<'_>, MissReason> {
+        Err(MissReason::Absent)
     }
 
     fn share(&self, _: &[u8]) -> Bytes {
@@ -540,16 +545,16 @@ impl Items for NoItems {
     }
 }
 
-/// Finds where to split a batch so that its reply has at most about `target` bytes and [`MAX_KEYS`]
+/// Finds where to split a batch so that its reply has at most about `target` bytes and [`MAX_KEYS_PER_STEP`]
 /// keys. Returns the part that is left for later, or `None` if everything fits.
 ///
 /// The first request is kept even if its reply exceeds `target`. If it is a multi-key `get`, it is
 /// split between two keys once its reply exceeds `limit`.
 fn split_point(
     requests: &[Request],
-    items: &impl Items,
+    items: &impl ItemSource,
     (target, limit): (usize, usize),
-) -> Option<Left> {
+) -> Option<DeferredCount> {
     if let [Request::Get { keys: Keys::One(_), .. }] = requests {
         return None;
     }
@@ -557,7 +562,7 @@ fn split_point(
     let mut prefetcher = Prefetcher::new(requests.iter().flat_map(Request::keys_to_read));
     let mut size = |key| {
         prefetcher.step(items);
-        answer_bytes(items, key)
+        reply_size_of_key(items, key)
     };
     let mut bytes = 0;
     let mut key_count = 0;
@@ -568,11 +573,14 @@ fn split_point(
                 for (answered, key) in keys.iter().enumerate() {
                     bytes += size(key);
                     key_count += 1;
-                    if position > 0 && (bytes > target || key_count > MAX_KEYS) {
-                        return Some(Left { requests: left, keys: 0 });
+                    if position > 0 && (bytes > target || key_count > MAX_KEYS_PER_STEP) {
+                        return Some(DeferredCount { requests: left, keys: 0 });
                     }
-                    if answered > 0 && (bytes > limit || key_count > MAX_KEYS) {
-                        return Some(Left { requests: left, keys: keys.iter().count() - answered });
+                    if answered > 0 && (bytes > limit || key_count > MAX_KEYS_PER_STEP) {
+                        return Some(DeferredCount {
+                            requests: left,
+                            keys: keys.iter().count() - answered,
+                        });
                     }
                 }
             }
@@ -580,7 +588,7 @@ fn split_point(
             Request::Write { operation: Operation::Touch(touch), .. }
                 if touch.fetch != Fetch::Outcome =>
             {
-                bytes += touch.keys().map(|key| answer_bytes(items, key)).sum::<usize>();
+                bytes += touch.keys().map(|key| reply_size_of_key(items, key)).sum::<usize>();
             }
             Request::Write { .. }
             | Request::Transaction(_)
@@ -595,7 +603,7 @@ fn split_point(
             | Request::Answered { .. } => {}
         }
         if position > 0 && bytes > target {
-            return Some(Left { requests: left, keys: 0 });
+            return Some(DeferredCount { requests: left, keys: 0 });
         }
     }
     None
@@ -605,7 +613,7 @@ fn split_point(
 mod tests {
     use std::cell::RefCell;
 
-    use model::request::Form;
+    use model::request::ItemFormat;
 
     use model::response::PREFETCH_KEYS;
 
@@ -618,12 +626,12 @@ mod tests {
         looked: RefCell<Vec<Vec<u8>>>,
     }
 
-    impl Items for Watched {
-        fn look(&self, key: &[u8], _: bool) -> Result<Found<'_>, Missing> {
+    impl ItemSource for Watched {
+        fn lookup(&self, key: &[u8], _: bool) -> Result<ItemWithUsage<'_>, MissReason> {
             let is_expected = |keys: &Vec<Vec<u8>>| keys.iter().any(|expected| expected == key);
             assert!(self.announced.borrow().last().is_some_and(is_expected), "{key:?}");
             self.looked.borrow_mut().push(key.to_vec());
-            Err(Missing::Absent)
+            Err(MissReason::Absent)
         }
 
         fn share(&self, _: &[u8]) -> Bytes {
@@ -639,7 +647,7 @@ mod tests {
     fn pipelined_keys_are_prefetched_together() {
         let get = |number: usize| Request::Get {
             keys: Keys::One(number.to_string().into()),
-            form: Form::Lines,
+            form: ItemFormat::Lines,
         };
         let requests: Vec<_> = (0..PREFETCH_KEYS + 8).map(get).collect();
         let items = Watched::default();

@@ -5,7 +5,7 @@
 //! 100,000 items.
 
 use model::request::Request;
-use model::response::Items as _;
+use model::response::ItemSource as _;
 use raft::{Body, Entry};
 use state::command::{Command, CommandError, Payload};
 use state::keystore::{Keystore, PREFETCH_KEYS};
@@ -13,10 +13,10 @@ use state::keystore::{Keystore, PREFETCH_KEYS};
 use super::{Job, Jobs};
 
 /// The result of decoding an entry's command, or `None` if the entry has no command.
-pub(crate) type Decoded<'a> = Option<Result<Command<'a>, CommandError>>;
+pub(crate) type DecodedCommand<'a> = Option<Result<Command<'a>, CommandError>>;
 
 /// Decodes the command of an entry.
-pub(crate) fn decode(entry: &Entry<Payload>) -> Decoded<'_> {
+pub(crate) fn decode(entry: &Entry<Payload>) -> DecodedCommand<'_> {
     match &entry.body {
         Body::Command(payload) => Some(Command::decode(&payload.0)),
         Body::Noop | Body::Membership(_) => None,
@@ -25,11 +25,14 @@ pub(crate) fn decode(entry: &Entry<Payload>) -> Decoded<'_> {
 
 /// Prefetches the items that at most [`PREFETCH_KEYS`] commands write. Returns the hashes of their
 /// keys.
-pub(crate) fn of_writes(keystore: &Keystore, commands: &[Decoded<'_>]) -> [u64; PREFETCH_KEYS] {
+pub(crate) fn of_writes(
+    keystore: &Keystore,
+    commands: &[DecodedCommand<'_>],
+) -> [u64; PREFETCH_KEYS] {
     let mut hashes = [0; PREFETCH_KEYS];
     for (hash, command) in hashes.iter_mut().zip(commands) {
         if let Some(Ok(command)) = command {
-            *hash = keystore.hash_of(command);
+            *hash = keystore.first_key_hash(command);
         }
     }
     keystore.prefetch_hashes(&hashes[..commands.len()]);
@@ -43,7 +46,7 @@ pub(crate) fn of_writes(keystore: &Keystore, commands: &[Decoded<'_>]) -> [u64; 
 pub(crate) fn of_bundle(keystore: &Keystore, bundle: &[Command<'_>]) -> [u64; PREFETCH_KEYS] {
     let mut hashes = [0; PREFETCH_KEYS];
     for (hash, bundled) in hashes.iter_mut().zip(bundle) {
-        *hash = keystore.hash_of(bundled);
+        *hash = keystore.first_key_hash(bundled);
     }
     keystore.prefetch_hashes(&hashes[..bundle.len().min(PREFETCH_KEYS)]);
     keystore.prefetch_trees(bundle.iter().zip(hashes));

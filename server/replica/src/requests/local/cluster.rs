@@ -23,12 +23,12 @@ use crate::requests::local::{Node, Now};
 const MAX_CACHED_RECORDS: usize = 256;
 
 /// Maps an encoded record to its decoded form and the number of times the member has moved.
-type Decoded = HashMap<Arc<[u8]>, (MemberInfo, u64), foldhash::fast::RandomState>;
+type DecodedRecords = HashMap<Arc<[u8]>, (MemberInfo, u64), foldhash::fast::RandomState>;
 
 thread_local! {
     /// A cache of decoded records. A leader reads the same few records several times a second, and
     /// without the cache a simulated cluster would spend a sixth of its time decoding them.
-    static DECODED: RefCell<Decoded> = RefCell::default();
+    static DECODED: RefCell<DecodedRecords> = RefCell::default();
 }
 
 /// A view of the members known to the Raft core, with their records decoded.
@@ -49,14 +49,14 @@ impl Roster<'_> {
     }
 
     /// Returns a member's name and addresses, if its record can be decoded.
-    pub fn info_of(self, id: NodeId) -> Option<MemberInfo> {
+    pub fn member_info(self, id: NodeId) -> Option<MemberInfo> {
         let member = self.node.membership().members.get(&id)?;
-        info_of(&member.info)
+        decode_raft_info(&member.info)
     }
 
     /// Returns all members of the effective membership whose records can be decoded. That
     /// membership may not be committed yet.
-    pub fn in_force(self) -> Vec<MemberRecord> {
+    pub fn effective(self) -> Vec<MemberRecord> {
         records(self.node.membership())
     }
 
@@ -64,7 +64,7 @@ impl Roster<'_> {
     /// whose removal is not committed yet. Another leader may undo the removal, and that leader may
     /// be the removed member itself.
     pub fn linked(self) -> Vec<MemberRecord> {
-        let mut members = self.in_force();
+        let mut members = self.effective();
         let mut leaving = self.committed();
         leaving.retain(|member| members.iter().all(|other| other.id != member.id));
         members.append(&mut leaving);
@@ -84,7 +84,8 @@ impl Roster<'_> {
 
     /// Returns whether a member is a standby in the effective membership.
     pub fn is_standby(self, id: NodeId) -> bool {
-        !self.node.membership().is_voter(id) && self.info_of(id).is_some_and(|info| info.standby)
+        !self.node.membership().is_voter(id)
+            && self.member_info(id).is_some_and(|info| info.standby)
     }
 
     /// Returns whether the effective membership contains a standby.
@@ -110,10 +111,11 @@ impl Roster<'_> {
     /// Encodes a member's next record, counting a changed client address as a move.
     fn next_record(self, id: NodeId, info: &MemberInfo) -> Arc<[u8]> {
         let moves = self.node.membership().members.get(&id).map_or(0, |member| {
-            let has_moved = info_of(&member.info).is_none_or(|old| old.client != info.client);
+            let has_moved =
+                decode_raft_info(&member.info).is_none_or(|old| old.client != info.client);
             moves_of(&member.info) + u64::from(has_moved)
         });
-        if moves == 0 { info_bytes(info) } else { moved_bytes(info, moves) }
+        if moves == 0 { encode_raft_info(info) } else { moved_bytes(info, moves) }
     }
 }
 
@@ -130,11 +132,11 @@ pub(crate) fn dismissed(membership: &raft::Membership) -> Vec<MemberRecord> {
 }
 
 fn record(id: NodeId, voter: bool, info: &Arc<[u8]>) -> Option<MemberRecord> {
-    Some(MemberRecord { id: ServerId(id.0), voter, info: info_of(info)? })
+    Some(MemberRecord { id: ServerId(id.0), voter, info: decode_raft_info(info)? })
 }
 
 /// Encodes the `info` of a Raft member.
-pub fn info_bytes(info: &MemberInfo) -> Arc<[u8]> {
+pub fn encode_raft_info(info: &MemberInfo) -> Arc<[u8]> {
     serde_json::to_vec(info).unwrap_or_default().into()
 }
 
@@ -147,7 +149,7 @@ struct Moved<T> {
     moves: u64,
 }
 
-/// Like [`info_bytes`], but for a member that has moved `moves` times.
+/// Like [`encode_raft_info`], but for a member that has moved `moves` times.
 fn moved_bytes(info: &MemberInfo, moves: u64) -> Arc<[u8]> {
     serde_json::to_vec(&Moved { info, moves }).unwrap_or_default().into()
 }
@@ -157,8 +159,8 @@ pub(crate) fn moves_of(bytes: &Arc<[u8]>) -> u64 {
     decode(bytes).map_or(0, |(_, moves)| moves)
 }
 
-/// Decodes the result of [`info_bytes`].
-pub fn info_of(bytes: &Arc<[u8]>) -> Option<MemberInfo> {
+/// Decodes the result of [`encode_raft_info`].
+pub fn decode_raft_info(bytes: &Arc<[u8]>) -> Option<MemberInfo> {
     decode(bytes).map(|(info, _)| info)
 }
 
@@ -230,7 +232,7 @@ pub(crate) struct Succession {
     handed_over: Option<(Term, HandOver)>,
     /// Whether `handed_over` has just changed. Load balancers should learn of it before another
     /// server leads.
-    pub(crate) is_news: bool,
+    pub(crate) has_unreported_transfer: bool,
 }
 
 impl Succession {
@@ -244,7 +246,8 @@ impl Succession {
             // exited. If this server was the leader itself, clear the cause. It explains the
             // election that this server won earlier, not its next one.
             (RoleKind::Follower, None) => {
-                self.cause = gone(node).or(self.cause).filter(|_| self.followed.is_some());
+                self.cause =
+                    leader_exit_cause(node).or(self.cause).filter(|_| self.followed.is_some());
             }
         }
     }
@@ -252,11 +255,11 @@ impl Succession {
     /// Returns why this server is campaigning now, or `None` if the cause is unknown or forgotten.
     fn cause_now(&self, now: Now, node: &Node) -> Option<Cause> {
         let followed = self.followed?;
-        if node.takes_over() {
+        if node.is_transfer_candidate() {
             return Some(Cause::HandOver(ServerId(followed.0)));
         }
         let silence = |at| Cause::Silence(now.mono_us.saturating_sub(at) / 1000);
-        gone(node).or_else(|| node.heard_at().map(silence))
+        leader_exit_cause(node).or_else(|| node.last_leader_contact().map(silence))
     }
 
     /// Returns why this server was elected, if it is the leader.
@@ -268,14 +271,14 @@ impl Succession {
         self.handed_over
     }
 
-    pub(crate) fn hand_over(&mut self, term: Term, why: HandOver) {
+    pub(crate) fn record_hand_over(&mut self, term: Term, why: HandOver) {
         self.handed_over = Some((term, why));
-        self.is_news = true;
+        self.has_unreported_transfer = true;
     }
 }
 
-fn gone(node: &Node) -> Option<Cause> {
-    node.gone_leader().map(|(leader, _)| Cause::Gone(ServerId(leader.0)))
+fn leader_exit_cause(node: &Node) -> Option<Cause> {
+    node.exited_leader().map(|(leader, _)| Cause::Gone(ServerId(leader.0)))
 }
 
 /// The newest protocol versions supported by this server and by the other members.
@@ -301,18 +304,18 @@ impl Versions {
     }
 
     /// Returns whether both this server and `peer` are known to support `version`.
-    pub(crate) fn shares(&self, peer: NodeId, version: u32) -> bool {
-        self.others.contains_key(&peer) && self.may_share(peer, version)
+    pub(crate) fn both_support(&self, peer: NodeId, version: u32) -> bool {
+        self.others.contains_key(&peer) && self.may_both_support(peer, version)
     }
 
     /// Returns the newest version that both this server and `peer` support, if known.
-    pub(crate) fn shared_with(&self, peer: NodeId) -> Option<u32> {
+    pub(crate) fn common_version(&self, peer: NodeId) -> Option<u32> {
         self.others.get(&peer).map(|newest| self.own.min(*newest))
     }
 
     /// Returns whether both this server and `peer` may support `version`. A peer whose version is
     /// unknown is assumed to.
-    pub(crate) fn may_share(&self, peer: NodeId, version: u32) -> bool {
+    pub(crate) fn may_both_support(&self, peer: NodeId, version: u32) -> bool {
         self.own >= version && self.others.get(&peer).is_none_or(|newest| *newest >= version)
     }
 
@@ -323,7 +326,7 @@ impl Versions {
     /// is never lower than the version of the `newest` entry in the log, because all members are
     /// known to support that version.
     #[inline]
-    pub(crate) fn to_write(&self, node: &Node, newest: Stamp) -> u32 {
+    pub(crate) fn write_version(&self, node: &Node, newest: Stamp) -> u32 {
         if newest.version >= self.own {
             return newest.version;
         }

@@ -26,7 +26,7 @@ pub(crate) struct Obstacles {
     pub(crate) trouble: Option<Trouble>,
     /// The followers' trouble that prevents a majority from writing the log, even if this leader
     /// can write its own.
-    pub(crate) of_followers: Option<Trouble>,
+    pub(crate) followers_trouble: Option<Trouble>,
     /// The bytes of the disk reserve that deletes have used. Set only while disks are full, but a
     /// majority still has its reserve.
     reserve_used: Option<usize>,
@@ -42,7 +42,7 @@ pub(crate) struct Obstacles {
 impl Obstacles {
     /// Records whether a majority can still log deletes.
     pub(crate) fn set_reserve(&mut self, takes_deletes: bool) {
-        let is_in_use = takes_deletes && self.to_commits().is_some();
+        let is_in_use = takes_deletes && self.refusal_for_commits().is_some();
         self.reserve_used = is_in_use.then(|| self.reserve_used.unwrap_or(0));
     }
 
@@ -80,13 +80,13 @@ impl Obstacles {
             })
         });
         if is_admitted {
-            *used += job.batch.bytes + ENTRY_BYTES * job.left().len();
+            *used += job.batch.bytes + ENTRY_BYTES * job.remaining().len();
         }
         is_admitted
     }
 
     /// Returns the refusal for all reads and writes, if this server executes none.
-    pub(crate) fn to_all(&self) -> Option<Refusal> {
+    pub(crate) fn refusal_for_all(&self) -> Option<Refusal> {
         match self.trouble {
             Some(Trouble::DataDiffer) => Some(Refusal::DataDiffer),
             _ => self.stopping.then_some(Refusal::ShuttingDown),
@@ -95,15 +95,15 @@ impl Obstacles {
 
     /// Returns the refusal for writes while this server's log cannot be written. A write proposed
     /// now might wait in the log until its deadline.
-    pub(crate) fn to_writes(&self) -> Option<Refusal> {
+    pub(crate) fn refusal_for_writes(&self) -> Option<Refusal> {
         refusal_for(self.trouble?)
     }
 
     /// Returns the refusal for client writes while this leader's log, or the logs of too many
     /// followers, cannot be written.
     #[inline]
-    pub(crate) fn to_commits(&self) -> Option<Refusal> {
-        self.to_writes().or_else(|| refusal_for(self.of_followers?))
+    pub(crate) fn refusal_for_commits(&self) -> Option<Refusal> {
+        self.refusal_for_writes().or_else(|| refusal_for(self.followers_trouble?))
     }
 }
 
@@ -162,7 +162,7 @@ pub(crate) struct CutOff {
 
 impl CutOff {
     /// Records a change of this server's role, term or leader.
-    pub(crate) fn note_role(
+    pub(crate) fn record_role(
         &mut self,
         now: Now,
         node: &Node,
@@ -238,7 +238,7 @@ impl Progress {
         if let Some((_, since)) = self.uncommitted
             && (since + SLOW_AFTER..since + MAX_PAUSE).contains(&now.mono())
             && node.is_leader()
-            && obstacles.to_commits().is_none()
+            && obstacles.refusal_for_commits().is_none()
         {
             let alive_at = majority_alive_at(now, node).filter(|at| *at > since);
             self.syncing_at = self.syncing_at.max(alive_at);
@@ -274,13 +274,16 @@ mod tests {
     #[test]
     fn divergence_overrides_shutdown_and_full_disk_refuses_only_writes() {
         let mut obstacles = Obstacles::default();
-        assert_eq!((obstacles.to_all(), obstacles.to_writes()), (None, None));
+        assert_eq!((obstacles.refusal_for_all(), obstacles.refusal_for_writes()), (None, None));
         obstacles.trouble = Some(Trouble::DiskFull);
-        assert_eq!((obstacles.to_all(), obstacles.to_writes()), (None, Some(Refusal::DiskFull)));
+        assert_eq!(
+            (obstacles.refusal_for_all(), obstacles.refusal_for_writes()),
+            (None, Some(Refusal::DiskFull))
+        );
         obstacles.stopping = true;
-        assert_eq!(obstacles.to_all(), Some(Refusal::ShuttingDown));
+        assert_eq!(obstacles.refusal_for_all(), Some(Refusal::ShuttingDown));
         // `DataDiffer` wins: after `ShuttingDown`, a client would expect a restart and come back.
         obstacles.trouble = Some(Trouble::DataDiffer);
-        assert_eq!(obstacles.to_all(), Some(Refusal::DataDiffer));
+        assert_eq!(obstacles.refusal_for_all(), Some(Refusal::DataDiffer));
     }
 }

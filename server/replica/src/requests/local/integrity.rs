@@ -31,7 +31,7 @@ const ALGORITHM: u8 = 3;
 const KEPT_CHECKS: usize = 8;
 
 /// The minimum interval between two checks, however many commands are applied.
-const LEAST_INTERVAL_US: Time = 1_000_000;
+const MIN_INTERVAL_US: Time = 1_000_000;
 
 /// The intervals between integrity checks.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -74,7 +74,7 @@ pub struct IntegrityFailure {
 pub(crate) struct Integrity {
     pub(crate) options: IntegrityOptions,
     /// This replica's digests, oldest first.
-    noted: VecDeque<DigestReport>,
+    own_digests: VecDeque<DigestReport>,
     /// Number of applied commands that no settlement covers yet.
     commands: u64,
     /// The index of the newest check, and how many of `commands` it covers.
@@ -105,7 +105,7 @@ impl Integrity {
 
     /// Forgets the digests, because the keystore was replaced.
     pub(crate) fn restart(&mut self) {
-        self.noted.clear();
+        self.own_digests.clear();
         self.failure = None;
     }
 
@@ -136,7 +136,7 @@ impl Integrity {
         let alone = node.membership().voters().nth(1).is_none();
         if !due
             || commands == 0
-            || since < LEAST_INTERVAL_US.min(options.interval_us)
+            || since < MIN_INTERVAL_US.min(options.interval_us)
             || alone
             || !node.is_leader()
         {
@@ -176,7 +176,7 @@ impl Integrity {
             Action::Check { algorithm: ALGORITHM } => {
                 self.newest = (keystore.applied(), self.commands);
                 keystore.begin_digest();
-                return self.note(node, keystore);
+                return self.poll_digest(node, keystore);
             }
             Action::Check { .. }
             | Action::Clock
@@ -190,7 +190,7 @@ impl Integrity {
                 }
                 let settlement = DigestReport { index, digest };
                 self.settlement = Some(settlement);
-                self.judge(settlement);
+                self.compare_with_own(settlement);
             }
             Action::Write(_)
             | Action::Format0(_)
@@ -207,15 +207,19 @@ impl Integrity {
     /// Reports the digest of the last check once the keystore has computed it. That happens
     /// immediately, unless items under a deleted prefix must be swept first. Returns a settlement
     /// to propose, if one is ready.
-    pub(crate) fn note(&mut self, node: &Node, keystore: &mut Keystore) -> Option<Action<'static>> {
+    pub(crate) fn poll_digest(
+        &mut self,
+        node: &Node,
+        keystore: &mut Keystore,
+    ) -> Option<Action<'static>> {
         let (index, digest) = keystore.take_digest()?;
         let report = DigestReport { index, digest };
-        if self.noted.len() == KEPT_CHECKS {
-            self.noted.pop_front();
+        if self.own_digests.len() == KEPT_CHECKS {
+            self.own_digests.pop_front();
         }
-        self.noted.push_back(report);
+        self.own_digests.push_back(report);
         if let Some(settlement) = self.settlement.filter(|settlement| settlement.index == index) {
-            self.judge(settlement);
+            self.compare_with_own(settlement);
         }
         match node.leader()? {
             leader if leader == node.id() => self.reported(node, leader, report),
@@ -252,8 +256,8 @@ impl Integrity {
     }
 
     /// Compares a settlement with this replica's own digest, if that is available yet.
-    fn judge(&mut self, DigestReport { index, digest: agreed }: DigestReport) {
-        let noted = self.noted.iter().find(|noted| noted.index == index);
+    fn compare_with_own(&mut self, DigestReport { index, digest: agreed }: DigestReport) {
+        let noted = self.own_digests.iter().find(|noted| noted.index == index);
         let Some(DigestReport { digest: own, .. }) = noted.copied() else { return };
         if own == agreed {
             self.agreed_index = index;

@@ -26,14 +26,19 @@ impl LocalState {
         // member is known to be too old.
         let needed = change.least_version();
         if stamp.version < needed {
-            if self.node.membership().members.keys().all(|id| self.versions.may_share(*id, needed))
+            if self
+                .node
+                .membership()
+                .members
+                .keys()
+                .all(|id| self.versions.may_both_support(*id, needed))
             {
                 return pending("has not met all servers since their upgrade");
             }
             let why = "a server has an older program: start all servers with the new one first";
             return Err(OrderOutcome::Refused(why.to_owned()));
         }
-        if self.obstacles.to_writes().is_some() {
+        if self.obstacles.refusal_for_writes().is_some() {
             return pending("cannot write its log");
         }
 

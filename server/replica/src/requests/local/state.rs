@@ -29,7 +29,7 @@ pub struct LocalState {
     pub(crate) committed: Committed,
     pub(in crate::requests) keystore: Keystore,
     /// Whether the keystore is empty because its state was released to make space for a snapshot.
-    pub awaits_state: bool,
+    pub awaits_snapshot: bool,
     pub(in crate::requests) write_lock: Option<WriteLock>,
     /// The kill switch of the script that holds the write lock.
     pub(in crate::requests) running_script: Option<KillSwitch>,
@@ -61,7 +61,7 @@ impl LocalState {
             committed: Committed::default(),
             telemetry: Telemetry::new(&keystore),
             keystore,
-            awaits_state: false,
+            awaits_snapshot: false,
             write_lock: None,
             running_script: None,
             integrity: Integrity::default(),
@@ -83,7 +83,7 @@ impl LocalState {
     /// cannot become durable, so no read can be confirmed in it. A snapshot may take minutes to
     /// arrive.
     pub(crate) fn can_read(&self) -> bool {
-        self.obstacles.to_writes().is_none() && !self.node.awaits_snapshot()
+        self.obstacles.refusal_for_writes().is_none() && !self.node.awaits_snapshot()
     }
 
     /// Returns whether other writes, evictions and clock updates must wait.
@@ -106,7 +106,7 @@ impl LocalState {
     /// Returns the stamp of the newest entry in this server's log, whether or not it is applied.
     #[inline]
     pub(crate) fn newest_stamp(&self) -> Stamp {
-        let newest = self.node.newest_command().and_then(|it| Command::stamp_of(&it.0).ok());
+        let newest = self.node.newest_command().and_then(|it| Command::decode_stamp(&it.0).ok());
         newest.unwrap_or_else(|| self.keystore.stamp())
     }
 
@@ -126,24 +126,24 @@ impl LocalState {
         let (clock, context) = self.clock();
         let Context { node, versions, newest, .. } = context;
         let clock_ms = clock.time_ms(now, context)?;
-        Some(Stamp { clock_ms, version: versions.to_write(node, newest), ..newest })
+        Some(Stamp { clock_ms, version: versions.write_version(node, newest), ..newest })
     }
 
     /// Returns the stamp for an internal transaction, if this server is the leader and can write
     /// now.
     pub(crate) fn stamp_for_own_transaction(&mut self, now: Now) -> Option<Stamp> {
-        let obstacle = self.obstacles.to_writes().or(self.obstacles.to_all());
+        let obstacle = self.obstacles.refusal_for_writes().or(self.obstacles.refusal_for_all());
         if obstacle.is_some() || self.blocks_writes() { None } else { self.stamp(now) }
     }
 
     /// Proposes an internal command, and returns whether the Raft core accepted it. A refused
     /// command needs no retry, because a later command of the same kind has the same effect.
-    pub(crate) fn propose_own(&mut self, now: Now, action: Action<'_>) -> bool {
+    pub(crate) fn propose_internal(&mut self, now: Now, action: Action<'_>) -> bool {
         let stamp = self.stamp(now).unwrap_or_else(|| self.newest_stamp());
         self.propose_stamped(now, stamp, action)
     }
 
-    /// Like [`LocalState::propose_own`], but uses `stamp`, or the stamp of the [`WriteLock`] if one
+    /// Like [`LocalState::propose_internal`], but uses `stamp`, or the stamp of the [`WriteLock`] if one
     /// is held.
     pub(crate) fn propose_stamped(&mut self, now: Now, stamp: Stamp, action: Action<'_>) -> bool {
         let changes_no_item = matches!(
@@ -173,7 +173,7 @@ impl LocalState {
 
     /// Returns the newest version that all members support. See `cluster.rs`.
     pub fn version(&self) -> u32 {
-        self.versions.to_write(&self.node, self.newest_stamp())
+        self.versions.write_version(&self.node, self.newest_stamp())
     }
 
     /// Returns the members, with their names and addresses.
@@ -184,7 +184,7 @@ impl LocalState {
     /// Handles a peer's digest from an integrity check.
     pub(crate) fn handle_digest(&mut self, now: Now, from: NodeId, report: DigestReport) {
         if let Some(verdict) = self.integrity.reported(&self.node, from, report) {
-            self.propose_own(now, verdict);
+            self.propose_internal(now, verdict);
         }
     }
 
@@ -199,32 +199,32 @@ impl LocalState {
         why: HandOver,
     ) -> Result<(), TransferError> {
         self.node.transfer(now.mono_us, to)?;
-        self.telemetry.succession.hand_over(self.node.term(), why);
+        self.telemetry.succession.record_hand_over(self.node.term(), why);
         Ok(())
     }
 
     /// Returns the members that this server notifies of progress. There are none unless it is the
     /// leader.
-    pub(crate) fn followers_to_tell(&self) -> impl Iterator<Item = NodeId> {
+    pub(crate) fn progress_recipients(&self) -> impl Iterator<Item = NodeId> {
         let members = self.node.membership().members.keys().copied();
-        members.filter(|peer| self.node.is_leader() && self.shares_long_work(*peer))
+        members.filter(|peer| self.node.is_leader() && self.supports_long_work(*peer))
     }
 
     /// Returns whether both this server and `peer` support progress signals and long frames.
-    pub(crate) fn shares_long_work(&self, peer: NodeId) -> bool {
-        self.versions.shares(peer, LONG_WORK)
+    pub(crate) fn supports_long_work(&self, peer: NodeId) -> bool {
+        self.versions.both_support(peer, LONG_WORK)
     }
 
     /// Returns whether both this server and `peer` support moving leadership to the Sentinel
     /// master's host.
-    pub(crate) fn shares_colocation(&self, peer: NodeId) -> bool {
-        self.versions.shares(peer, model::version::COLOCATION)
+    pub(crate) fn supports_colocation(&self, peer: NodeId) -> bool {
+        self.versions.both_support(peer, model::version::COLOCATION)
     }
 
     /// Returns whether both this server and `peer` are known to maintain the list of load
     /// balancers.
-    pub(crate) fn shares_lb_list(&self, peer: NodeId) -> bool {
-        self.versions.shares(peer, model::version::LB_LIST)
+    pub(crate) fn supports_lb_list(&self, peer: NodeId) -> bool {
+        self.versions.both_support(peer, model::version::LB_LIST)
     }
 
     /// Applies new keystore limits and the lease read setting.
@@ -234,14 +234,14 @@ impl LocalState {
     }
 
     /// Records a new link to a peer that supports versions up to `newest`.
-    pub(crate) fn meet(&mut self, peer: NodeId, newest: u32) {
+    pub(crate) fn handle_link_up(&mut self, peer: NodeId, newest: u32) {
         self.versions.set(peer, newest);
-        self.clock.meet(peer);
+        self.clock.peer_connected(peer);
     }
 
     /// Returns whether a member is known to run a release without cluster settings.
     pub(crate) fn lacks_settings(&self, peer: NodeId) -> bool {
-        !self.versions.may_share(peer, SINCE_VERSION)
+        !self.versions.may_both_support(peer, SINCE_VERSION)
     }
 
     /// Sets the intervals of integrity checks.
@@ -254,12 +254,12 @@ impl LocalState {
     pub(crate) fn install(&mut self, index: Index, state: &mut Keystore) {
         self.committed.skip(index);
         state.set_limits(self.keystore.limits());
-        if let Err(why) = state.succeed(&mut self.keystore) {
+        if let Err(why) = state.take_over_from(&mut self.keystore) {
             let why = format!("the state machine refuses the leader's snapshot at {index}: {why}");
-            self.committed.end(why);
+            self.committed.halt(why);
         }
         std::mem::swap(&mut self.keystore, state);
-        self.awaits_state = false;
+        self.awaits_snapshot = false;
         self.integrity.restart();
     }
 
@@ -267,9 +267,9 @@ impl LocalState {
     pub(crate) fn release(&mut self) -> Option<Keystore> {
         let mut empty = Keystore::new(self.keystore.limits());
         // An embedding program keeps its own state until it receives the snapshot's.
-        empty.succeed(&mut self.keystore).ok()?;
+        empty.take_over_from(&mut self.keystore).ok()?;
         self.committed.skip(Index::MAX);
-        self.awaits_state = true;
+        self.awaits_snapshot = true;
         Some(std::mem::replace(&mut self.keystore, empty))
     }
 }
@@ -325,7 +325,7 @@ impl Committed {
     }
 
     /// Stops applying entries, for the given reason.
-    pub(crate) fn end(&mut self, why: String) {
+    pub(crate) fn halt(&mut self, why: String) {
         self.unreadable = Some(why);
     }
 
@@ -355,7 +355,7 @@ mod tests {
             assert_eq!(taken.drain(..).map(|entry| entry.index).collect::<Vec<_>>(), [index]);
             committed.reuse(taken);
         }
-        committed.end("of a newer version".to_owned());
+        committed.halt("of a newer version".to_owned());
         add(&mut committed, 6..=7);
         assert!(committed.take(9).is_empty() && committed.unreadable().is_some());
     }

@@ -10,7 +10,7 @@ use cluster::status::{CURRENT, json_statistics};
 use frontend::Responder;
 use frontend::statistics::STATISTICS;
 use frontend::stats::{Stats, resets};
-use model::collections::types::{Hash, Type};
+use model::collections::types::{CollectionType, Hash};
 use model::commands::{HOLDS, abandoned_holds};
 use model::operation::CHANNELS_DB;
 use model::response::{Response, Statistics};
@@ -65,7 +65,7 @@ pub(crate) fn make_report(local: &LocalState, backlog: Backlog, uptime_secs: u64
         sync_us: counters.sync_us(),
         resident_bytes: counters.resident_bytes(),
         disk_bytes: counters.disk_bytes(),
-        disk: counters.written_to_disk(),
+        disk: counters.disk_write_stats(),
         pid: process.pid,
         version: env!("CARGO_PKG_VERSION").to_owned(),
         may_found: false,
@@ -74,13 +74,13 @@ pub(crate) fn make_report(local: &LocalState, backlog: Backlog, uptime_secs: u64
         trouble: local.trouble(),
         was_slow: published.was_slow,
         backups: published.backups.clone(),
-        gone_leader: local.node.gone_leader().map(|(id, term)| (ServerId(id.0), term)),
+        gone_leader: local.node.exited_leader().map(|(id, term)| (ServerId(id.0), term)),
         elected: succession.elected(&local.node),
         handed_over: succession.handed_over(),
         dismissed: local.node.committed_membership().map_or_else(Vec::new, dismissed),
         incarnations: Vec::new(),
         vitals: counters.vitals(),
-        longest: Queue::public(local.keystore.longest(), local.keystore.settings()),
+        longest: Queue::public(local.keystore.longest_queues(), local.keystore.settings()),
         driver: DriverCounts {
             refused_messages: status.rejected,
             integrity_failures: local.integrity.failures,
@@ -98,8 +98,8 @@ pub(crate) fn make_report(local: &LocalState, backlog: Backlog, uptime_secs: u64
             data_disagree: local.integrity.is_disputed(),
             pops_in_doubt: local.telemetry.pops_in_doubt,
             memory_only: local.telemetry.saves.is_memory_only(),
-            foreign_redis_files: local.telemetry.saves.is_dump(|it| it.has_foreign_files),
-            no_way_back: local.telemetry.saves.is_dump(|it| it.has_no_way_back),
+            foreign_redis_files: local.telemetry.saves.dump_matches(|it| it.has_foreign_files),
+            no_way_back: local.telemetry.saves.dump_matches(|it| it.is_unloadable_by_old_redis),
             unfinished_moves: local.keystore.get_in(CHANNELS_DB, &HOLDS).map_or(0, |holds| {
                 abandoned_holds(
                     &Hash::of(holds.collection()),
@@ -109,7 +109,7 @@ pub(crate) fn make_report(local: &LocalState, backlog: Backlog, uptime_secs: u64
             watches: watch_counts(local, backlog),
         },
         settings: published.settings.clone(),
-        closed: counters.closed_because(),
+        closed: counters.closed_reason(),
         newest_format: process.newest,
         unlinked: published.unlinked.clone(),
         sentinels: Vec::new(),
@@ -142,7 +142,7 @@ pub(crate) fn answer_stats(
     }
     let process = &local.process;
     let Telemetry { counts, counts_at_reset, evicted_idle_s, .. } = &local.telemetry;
-    let time_ms = local.keystore.present().unix_ms();
+    let time_ms = local.keystore.now_stamp().unix_ms();
     let uptime_s = local.clock.wall_ms().saturating_sub(process.started_ms) / 1000;
     if what == b"raft" {
         let mut values = Statistics::default();
@@ -193,7 +193,7 @@ fn put_raft_stats(local: &LocalState, backlog: Backlog, out: &mut Statistics) {
     put("trouble", &local.trouble().map_or("-", Trouble::name));
     put("integrity_agreed_index", &local.integrity.agreed_index);
     let report = make_report(local, backlog, 0);
-    for (name, value) in STATISTICS.iter().filter_map(|it| it.stats.zip(it.of_server(&report))) {
+    for (name, value) in STATISTICS.iter().filter_map(|it| it.stats.zip(it.server_value(&report))) {
         put(name, &value);
     }
 }
@@ -233,12 +233,12 @@ fn list_version(membership: &Membership) -> u64 {
 pub(crate) fn answer_discovery(local: &LocalState, elasticache: bool, to: &mut Responder<'_>) {
     if elasticache {
         let version = local.node.committed_membership().map_or(0, list_version);
-        let voters = ServerList::of(version, &local.roster().committed());
+        let voters = ServerList::from_members(version, &local.roster().committed());
         return to.send(voters.response());
     }
     let mut servers: Vec<SocketAddr> = Vec::new();
     if let Some(leader) = local.node.leader() {
-        let mut members = local.roster().in_force();
+        let mut members = local.roster().effective();
         members.sort_by_key(|member| (member.id.0 != leader.0, member.info.standby));
         servers.extend(members.iter().map(|member| member.info.client));
     }

@@ -70,7 +70,7 @@ pub(crate) struct Telemetry {
     pub(crate) published: Published,
     pub(crate) roles: RoleLog,
     pub(crate) succession: Succession,
-    pub(crate) recent: Recent,
+    pub(crate) recent: RecentHistory,
     pub(crate) saves: Saves,
     /// The highest memory usage of the items at any tick.
     pub(crate) peak_memory_bytes: u64,
@@ -132,7 +132,7 @@ impl Telemetry {
         if evicted.items > 0 {
             self.counts.add(Counted::Evictions, evicted.items);
             self.counts.add(Counted::EvictedUnfetched, evicted.unread);
-            self.counts.add(Counted::EvictedNonzero, evicted.mortal);
+            self.counts.add(Counted::EvictedNonzero, evicted.with_ttl);
             self.evicted_idle_s = evicted.idle_s;
         }
     }
@@ -148,35 +148,35 @@ impl Telemetry {
 // the reports themselves must describe the recent past.
 
 /// How often the commit index is sampled. A healthy follower applies an entry in much less time.
-const NOTE_EVERY_US: Time = 5_000_000;
+const SAMPLE_EVERY_US: Time = 5_000_000;
 
 /// Recent commit progress and out-of-memory refusals, for the server's reports.
 #[derive(Default)]
-pub(crate) struct Recent {
+pub(crate) struct RecentHistory {
     /// The time of the last tick.
     now_us: Time,
     /// The commit index at the last sample, and the time of that sample.
-    noted: (Index, Time),
+    last_sample: (Index, Time),
     earlier_commit: Index,
     /// Set while this leader has uncommitted entries. Holds the commit index, and the time since
     /// which it has not advanced.
     stalled: Option<(Index, Time)>,
-    refusal: Option<Rejection>,
+    refusal: Option<MemoryRefusal>,
 }
 
 /// The last write that was refused for lack of memory.
 #[derive(Clone, Copy)]
-struct Rejection {
+struct MemoryRefusal {
     at_us: Time,
     items_bytes: u64,
     limit_bytes: Option<u64>,
 }
 
-impl Recent {
+impl RecentHistory {
     pub(crate) fn tick(&mut self, now_us: Time, commit: Index, keystore: &Keystore) {
         self.now_us = now_us;
-        if now_us >= self.noted.1 + NOTE_EVERY_US {
-            self.earlier_commit = std::mem::replace(&mut self.noted, (commit, now_us)).0;
+        if now_us >= self.last_sample.1 + SAMPLE_EVERY_US {
+            self.earlier_commit = std::mem::replace(&mut self.last_sample, (commit, now_us)).0;
         }
 
         // Forget the refusal once memory has been freed or the limit has changed.
@@ -188,7 +188,7 @@ impl Recent {
 
     /// Tracks commit stalls. `commit` is the commit index if this server is the leader and has
     /// entries beyond it, and `None` otherwise.
-    pub(crate) fn waits_after(&mut self, commit: Option<Index>) {
+    pub(crate) fn track_commit_stall(&mut self, commit: Option<Index>) {
         if self.stalled.map(|(then, _)| then) != commit {
             self.stalled = commit.map(|commit| (commit, self.now_us));
         }
@@ -203,7 +203,7 @@ impl Recent {
     pub(crate) fn refused(&mut self, at_us: Time, keystore: &Keystore) {
         let items_bytes = keystore.memory_bytes();
         let limit_bytes = keystore.limits().memory_bytes;
-        self.refusal = Some(Rejection { at_us, items_bytes, limit_bytes });
+        self.refusal = Some(MemoryRefusal { at_us, items_bytes, limit_bytes });
     }
 
     /// Returns the commit index from at least five seconds ago.
@@ -225,7 +225,7 @@ mod tests {
 
     #[test]
     fn the_earlier_commit_index_is_five_to_ten_seconds_old() {
-        let mut recent = Recent::default();
+        let mut recent = RecentHistory::default();
         let keystore = Keystore::new(Default::default());
         for second in 1..=60 {
             recent.tick(second * 1_000_000, second, &keystore);
@@ -236,12 +236,12 @@ mod tests {
 
     #[test]
     fn neither_an_idle_nor_a_busy_leader_is_stalled() {
-        let mut recent = Recent::default();
+        let mut recent = RecentHistory::default();
         for (commit, secs) in
             [(None, 0), (None, 0), (Some(1), 0), (Some(2), 0), (Some(2), 9), (None, 0)]
         {
             recent.now_us += 9_000_000;
-            recent.waits_after(commit);
+            recent.track_commit_stall(commit);
             assert_eq!(recent.commit_stalled_secs(), secs);
         }
     }
@@ -250,7 +250,7 @@ mod tests {
     fn a_refusal_is_forgotten_once_the_limit_changes() {
         let limits =
             |bytes| KeystoreLimits { memory_bytes: Some(bytes), ..KeystoreLimits::default() };
-        let mut recent = Recent::default();
+        let mut recent = RecentHistory::default();
         let mut keystore = Keystore::new(limits(10));
         recent.refused(1_000_000, &keystore);
         recent.tick(4_000_000, 0, &keystore);

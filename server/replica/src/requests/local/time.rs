@@ -46,7 +46,7 @@ pub(crate) const VOTE_OFFSET: &str = "vote-offset";
 const POLLED_FROM: u32 = 2;
 
 /// The interval between clock queries to a peer.
-const ASK_EVERY_US: Time = 200_000;
+const QUERY_INTERVAL_US: Time = 200_000;
 
 /// How long a new leader waits for the remaining voters, if a majority has responded but its clocks
 /// disagree.
@@ -79,12 +79,12 @@ pub(crate) struct Clock {
     /// A reading of the steady clock, and the monotonic time at which it was taken.
     anchor: (u64, Time),
     /// The latest cluster time that this server has received, or has determined as leader.
-    told_ms: u64,
+    latest_ms: u64,
     /// The newest term in which this server sent or received a clock query. `received_at` is when
     /// it last received the time in that term.
     term: Term,
     received_at: Option<Time>,
-    leading: Leading,
+    leading: LeaderClock,
     /// The wall clock and the cluster time at the last comparison, both in Unix milliseconds.
     compared: (u64, u64),
     /// Whether the wall clock was far from the cluster time at the last comparison.
@@ -93,9 +93,9 @@ pub(crate) struct Clock {
 
 /// The clock state that a leader keeps for its term.
 #[derive(Default)]
-struct Leading {
+struct LeaderClock {
     poll: Poll,
-    asks_at: Time,
+    next_query_at: Time,
     /// Newly connected peers, which are queried without waiting for `next_query_at`.
     new_peers: BTreeSet<NodeId>,
     /// When a majority first responded.
@@ -117,13 +117,13 @@ pub(crate) struct Context<'a> {
 impl Context<'_> {
     fn voters(&self) -> Voters {
         let is_asked =
-            |id: &NodeId| *id != self.node.id() && self.versions.may_share(*id, POLLED_FROM);
+            |id: &NodeId| *id != self.node.id() && self.versions.may_both_support(*id, POLLED_FROM);
         let (asked, own): (Vec<_>, Vec<_>) = self.node.membership().voters().partition(is_asked);
         Voters { asked, own: own.len() }
     }
 
     /// Converts a wall-clock time to the scale of the replicated clock.
-    fn shifted(&self, wall_ms: u64) -> u64 {
+    fn with_vote_offset(&self, wall_ms: u64) -> u64 {
         wall_ms.saturating_add(self.vote_offset_ms())
     }
 
@@ -161,9 +161,9 @@ impl Clock {
             return None;
         }
         if self.term != context.node.term() || self.leading.poll.is_outdated(now.mono_us) {
-            self.count(now, context);
+            self.recount(now, context);
         }
-        let wall_ms = context.shifted(now.wall_ms);
+        let wall_ms = context.with_vote_offset(now.wall_ms);
         let steady_ms = self.steady_ms(now, context);
         let supported = self.leading.poll.supported(now.mono_us, vote(wall_ms, steady_ms));
         let (low_ms, high_ms) = supported.filter(|_| self.leading.is_decided)?;
@@ -173,17 +173,17 @@ impl Clock {
             true => wall_ms,
             false => steady_ms.clamp(low_ms, high_ms),
         };
-        self.told_ms = time_ms.max(self.told_ms).max(context.newest.clock_ms);
-        if self.told_ms != steady_ms {
-            self.anchor = (self.told_ms, now.mono_us);
+        self.latest_ms = time_ms.max(self.latest_ms).max(context.newest.clock_ms);
+        if self.latest_ms != steady_ms {
+            self.anchor = (self.latest_ms, now.mono_us);
         }
-        Some(self.told_ms)
+        Some(self.latest_ms)
     }
 
     /// Returns this server's best estimate of the cluster time.
     pub(crate) fn estimate_ms(&mut self, now: Now, context: Context<'_>) -> u64 {
         self.time_ms(now, context).unwrap_or_else(|| {
-            let wall_ms = context.shifted(now.wall_ms);
+            let wall_ms = context.with_vote_offset(now.wall_ms);
             let steady_ms = self.steady_ms(now, context);
             let is_off = self.received_at.is_some() && wall_ms.abs_diff(steady_ms) > MARGIN_MS;
             if is_off { steady_ms } else { vote(wall_ms, steady_ms) }
@@ -192,30 +192,30 @@ impl Clock {
 
     /// On a follower, returns a time that the leader's cluster time has not reached yet, or `None`
     /// if no such bound is known.
-    pub(crate) fn bound_ms(&mut self, now: Now, context: Context<'_>) -> Option<u64> {
+    pub(crate) fn upper_bound_ms(&mut self, now: Now, context: Context<'_>) -> Option<u64> {
         let is_recent = |at: &Time| now.mono_us < at + RECEIVED_RECENTLY_US;
         self.received_at.filter(is_recent).filter(|_| self.term == context.node.term())?;
-        let estimate_ms = context.shifted(now.wall_ms).max(self.steady_ms(now, context));
-        Some(estimate_ms.max(self.told_ms).saturating_add(MARGIN_MS))
+        let estimate_ms = context.with_vote_offset(now.wall_ms).max(self.steady_ms(now, context));
+        Some(estimate_ms.max(self.latest_ms).saturating_add(MARGIN_MS))
     }
 
     /// On a leader, returns the latest cluster time that a majority has received. No later leader
     /// will use an earlier time, even if no log entry records this one. The servers keep it only in
     /// memory, so a server forgets it when it restarts.
     pub(crate) fn promised_ms(&self) -> u64 {
-        self.leading.poll.promised_ms(self.told_ms)
+        self.leading.poll.promised_ms(self.latest_ms)
     }
 
     /// On a leader, drops expired clock readings and checks whether the remaining ones are enough
     /// to determine the cluster time.
-    fn count(&mut self, now: Now, context: Context<'_>) {
+    fn recount(&mut self, now: Now, context: Context<'_>) {
         if self.term != context.node.term() {
             (self.term, self.received_at, self.leading) =
-                (context.node.term(), None, Leading::default());
+                (context.node.term(), None, LeaderClock::default());
         }
-        let own_ms = vote(context.shifted(now.wall_ms), self.steady_ms(now, context));
-        let Leading { poll, majority_at, is_decided, .. } = &mut self.leading;
-        poll.count(now.mono_us, context.voters());
+        let own_ms = vote(context.with_vote_offset(now.wall_ms), self.steady_ms(now, context));
+        let LeaderClock { poll, majority_at, is_decided, .. } = &mut self.leading;
+        poll.recount(now.mono_us, context.voters());
         if !*is_decided && poll.supported(now.mono_us, own_ms).is_some() {
             let has_waited = now.mono_us >= *majority_at.get_or_insert(now.mono_us) + UNDECIDED_US;
             *is_decided = has_waited || poll.is_decided(now.mono_us, own_ms);
@@ -223,27 +223,32 @@ impl Clock {
     }
 
     /// Schedules an immediate query to `peer`, which has just connected.
-    pub(crate) fn meet(&mut self, peer: NodeId) {
+    pub(crate) fn peer_connected(&mut self, peer: NodeId) {
         self.leading.new_peers.insert(peer);
     }
 
     /// Returns whether [`Clock::query_peers`] has work to do.
     #[inline]
-    pub(crate) fn wants_to_ask(&self, now: Now, node: &Node) -> bool {
-        let Leading { asks_at, new_peers, .. } = &self.leading;
+    pub(crate) fn is_query_due(&self, now: Now, node: &Node) -> bool {
+        let LeaderClock { next_query_at, new_peers, .. } = &self.leading;
         node.is_leader()
-            && (self.term != node.term() || now.mono_us >= *asks_at || !new_peers.is_empty())
+            && (self.term != node.term() || now.mono_us >= *next_query_at || !new_peers.is_empty())
     }
 
     /// On a leader, sends the time to the peers and asks for their clocks.
-    pub(crate) fn ask(&mut self, now: Now, context: Context<'_>, out: &mut Vec<(NodeId, ToPeer)>) {
-        self.count(now, context);
+    pub(crate) fn query_peers(
+        &mut self,
+        now: Now,
+        context: Context<'_>,
+        out: &mut Vec<(NodeId, ToPeer)>,
+    ) {
+        self.recount(now, context);
         let time_ms = self.time_ms(now, context);
-        let Leading { asks_at, new_peers, .. } = &mut self.leading;
-        let is_due = now.mono_us >= *asks_at;
+        let LeaderClock { next_query_at, new_peers, .. } = &mut self.leading;
+        let is_due = now.mono_us >= *next_query_at;
         let members = context.node.membership().members.keys();
         for peer in members.filter(|peer| is_due || new_peers.contains(peer)) {
-            if context.versions.shares(*peer, POLLED_FROM) {
+            if context.versions.both_support(*peer, POLLED_FROM) {
                 out.push((
                     *peer,
                     ToPeer::AskTime { term: self.term, sent_us: now.mono_us, time_ms },
@@ -252,12 +257,12 @@ impl Clock {
         }
         new_peers.clear();
         if is_due {
-            *asks_at = now.mono_us + ASK_EVERY_US;
+            *next_query_at = now.mono_us + QUERY_INTERVAL_US;
         }
     }
 
     /// Handles a clock query or its reply. Returns the reply to a query.
-    pub(crate) fn message(
+    pub(crate) fn handle_message(
         &mut self,
         now: Now,
         context: Context<'_>,
@@ -271,26 +276,28 @@ impl Clock {
                 if term >= self.term.max(context.node.term()) =>
             {
                 if term > self.term {
-                    (self.term, self.received_at, self.leading) = (term, None, Leading::default());
+                    (self.term, self.received_at, self.leading) =
+                        (term, None, LeaderClock::default());
                 }
                 if let Some(time_ms) = time_ms {
                     (self.anchor, self.received_at) = ((time_ms, now.mono_us), Some(now.mono_us));
-                    self.told_ms = self.told_ms.max(time_ms);
+                    self.latest_ms = self.latest_ms.max(time_ms);
                 }
                 let steady_ms = self.steady_ms(now, context);
-                let told_ms = self.told_ms;
+                let told_ms = self.latest_ms;
                 Some(ToPeer::Time { term, sent_us, wall_ms: now.wall_ms, steady_ms, told_ms })
             }
             ToPeer::Time { term, sent_us, wall_ms, steady_ms, told_ms }
                 if context.node.is_leader() && term == self.term && sent_us <= now.mono_us =>
             {
-                self.told_ms = self.told_ms.max(told_ms);
-                let vote_ms = vote(context.shifted(wall_ms), steady_ms);
+                self.latest_ms = self.latest_ms.max(told_ms);
+                let vote_ms = vote(context.with_vote_offset(wall_ms), steady_ms);
                 let asked_at = sent_us;
                 let answered_at = now.mono_us;
-                let reading = Reading { asked_at, answered_at, vote_ms, wall_ms, told_ms };
-                self.leading.poll.note(from, reading);
-                self.count(now, context);
+                let reading =
+                    ClockReading { asked_at, answered_at, vote_ms, wall_ms, latest_ms: told_ms };
+                self.leading.poll.record(from, reading);
+                self.recount(now, context);
                 None
             }
             _ => None,
@@ -300,7 +307,7 @@ impl Clock {
     /// Performs the periodic work, and returns the best estimate of the cluster time.
     pub(crate) fn tick(&mut self, now: Now, context: Context<'_>) -> u64 {
         if context.node.is_leader() {
-            self.count(now, context);
+            self.recount(now, context);
         }
         let estimate_ms = self.estimate_ms(now, context);
         if self.became_far_off(estimate_ms.saturating_sub(context.vote_offset_ms()), now.wall_ms) {
@@ -348,7 +355,7 @@ impl Clock {
         let time_ms = self.time_ms(now, context)?;
         let within_ms = RESET_WITHIN_MS.cast_signed();
         let wall_ms = self.leading.poll.agreed_wall_ms(now.mono_us, now.wall_ms, within_ms)?;
-        let is_ahead = time_ms > context.shifted(wall_ms).saturating_add(RESET_WITHIN_MS);
+        let is_ahead = time_ms > context.with_vote_offset(wall_ms).saturating_add(RESET_WITHIN_MS);
         let offset_ms = if is_ahead { time_ms - wall_ms } else { context.vote_offset_ms() };
         (offset_ms.abs_diff(context.newest.offset_ms) > RESET_WITHIN_MS).then_some(offset_ms)
     }
@@ -378,7 +385,7 @@ impl Clock {
                     .to_owned(),
             ));
         };
-        let is_ahead = time_ms > context.shifted(wall_ms).saturating_add(RESET_WITHIN_MS);
+        let is_ahead = time_ms > context.with_vote_offset(wall_ms).saturating_add(RESET_WITHIN_MS);
         Ok(is_ahead.then(|| time_ms - wall_ms))
     }
 }
@@ -405,7 +412,7 @@ const AGREE_MS: i64 = 100;
 
 /// A peer's reply to a clock query.
 #[derive(Clone, Copy, Debug)]
-struct Reading {
+struct ClockReading {
     asked_at: Time,
     answered_at: Time,
     /// The peer's vote for the cluster time.
@@ -413,21 +420,21 @@ struct Reading {
     /// The peer's wall clock.
     wall_ms: u64,
     /// The latest time that the peer has received from a leader.
-    told_ms: u64,
+    latest_ms: u64,
 }
 
-impl Reading {
+impl ClockReading {
     /// Returns the bounds of a clock that showed `shown_ms`, as offsets from the leader's monotonic
     /// clock.
     fn bounds(&self, shown_ms: u64) -> (i64, i64) {
-        let low = distance(shown_ms, self.answered_at).saturating_sub(ROUNDING_MS);
-        (low, distance(shown_ms, self.asked_at).saturating_add(ROUNDING_MS))
+        let low = offset_from_mono(shown_ms, self.answered_at).saturating_sub(ROUNDING_MS);
+        (low, offset_from_mono(shown_ms, self.asked_at).saturating_add(ROUNDING_MS))
     }
 }
 
 /// Returns the offset of `time_ms` from the monotonic clock, in milliseconds. Unlike the times,
 /// such offsets can be compared even if they were measured at different moments.
-fn distance(time_ms: u64, mono_us: Time) -> i64 {
+fn offset_from_mono(time_ms: u64, mono_us: Time) -> i64 {
     i64::try_from(time_ms).unwrap_or(i64::MAX) - (mono_us / 1000).cast_signed()
 }
 
@@ -449,10 +456,10 @@ struct Voters {
 /// The readings of one term.
 #[derive(Default, Debug)]
 struct Poll {
-    readings: BTreeMap<NodeId, Reading>,
+    readings: BTreeMap<NodeId, ClockReading>,
     voters: Voters,
     /// The fresh readings of voters.
-    counted: Vec<Reading>,
+    counted: Vec<ClockReading>,
     /// The lower and upper bounds of the counted readings, each sorted in descending order.
     lows: Vec<i64>,
     highs: Vec<i64>,
@@ -460,7 +467,7 @@ struct Poll {
 
 impl Poll {
     /// Records a reading. [`Poll::recount`] must be called afterward.
-    fn note(&mut self, peer: NodeId, reading: Reading) {
+    fn record(&mut self, peer: NodeId, reading: ClockReading) {
         let newest = self.readings.entry(peer).or_insert(reading);
         if reading.asked_at >= newest.asked_at {
             *newest = reading;
@@ -468,7 +475,7 @@ impl Poll {
     }
 
     /// Drops expired readings and recomputes the bounds from those of the voters.
-    fn count(&mut self, now: Time, voters: Voters) {
+    fn recount(&mut self, now: Time, voters: Voters) {
         self.readings.retain(|_, reading| now < reading.asked_at + MAX_AGE_US);
         let readings = voters.asked.iter().filter_map(|id| self.readings.get(id));
         self.counted = readings.copied().collect();
@@ -489,7 +496,7 @@ impl Poll {
 
     /// Returns the `rank`th highest value, counting from 1, among `others` and one copy of `own`
     /// for each voter that shares the leader's clock. `others` must be in descending order.
-    fn ranked<T: Ord + Copy>(&self, rank: usize, own: T, others: &[T]) -> Option<T> {
+    fn nth_highest<T: Ord + Copy>(&self, rank: usize, own: T, others: &[T]) -> Option<T> {
         let at_least = others.get(rank - 1).map_or(own, |other| own.max(*other));
         match (rank - 1).checked_sub(self.voters.own) {
             None => Some(at_least),
@@ -502,9 +509,9 @@ impl Poll {
     #[inline]
     fn supported(&self, now: Time, own_ms: u64) -> Option<(u64, u64)> {
         let rank = self.majority();
-        let own = distance(own_ms, now);
-        let low = self.ranked(rank, own, &self.lows)?;
-        Some((time_at(low, now), time_at(self.ranked(rank, own, &self.highs)?, now)))
+        let own = offset_from_mono(own_ms, now);
+        let low = self.nth_highest(rank, own, &self.lows)?;
+        Some((time_at(low, now), time_at(self.nth_highest(rank, own, &self.highs)?, now)))
     }
 
     /// Returns whether the leader can use the supported time without waiting for the voters that
@@ -512,25 +519,25 @@ impl Poll {
     /// much later.
     fn is_decided(&self, now: Time, own_ms: u64) -> bool {
         let rank = self.majority();
-        let own = distance(own_ms, now);
+        let own = offset_from_mono(own_ms, now);
         let silent = self.voters.asked.len() - self.counted.len();
-        let Some(high) = self.ranked(rank, own, &self.highs) else { return false };
-        self.ranked(rank - silent, own, &self.lows).is_some_and(|low| low - AGREE_MS <= high)
+        let Some(high) = self.nth_highest(rank, own, &self.highs) else { return false };
+        self.nth_highest(rank - silent, own, &self.lows).is_some_and(|low| low - AGREE_MS <= high)
     }
 
     /// Returns the latest time that a majority has received. `own_ms` is the leader's own latest
     /// time.
     fn promised_ms(&self, own_ms: u64) -> u64 {
-        let mut told: Vec<u64> = self.counted.iter().map(|reading| reading.told_ms).collect();
+        let mut told: Vec<u64> = self.counted.iter().map(|reading| reading.latest_ms).collect();
         told.sort_unstable_by(|a, b| b.cmp(a));
-        self.ranked(self.majority(), own_ms, &told).unwrap_or(0)
+        self.nth_highest(self.majority(), own_ms, &told).unwrap_or(0)
     }
 
     /// If the wall clocks of a majority agree within `within_ms`, returns the median of those
     /// clocks.
     fn agreed_wall_ms(&self, now: Time, own_ms: u64, within_ms: i64) -> Option<u64> {
         let others = self.counted.iter().map(|reading| reading.bounds(reading.wall_ms));
-        let own = std::iter::repeat_n(distance(own_ms, now), self.voters.own);
+        let own = std::iter::repeat_n(offset_from_mono(own_ms, now), self.voters.own);
         let mut walls: Vec<i64> = others.map(|(low, high)| low.midpoint(high)).chain(own).collect();
         walls.sort_unstable();
         let agree = |walls: &&[i64]| walls[walls.len() - 1] - within_ms <= walls[0];
@@ -566,10 +573,13 @@ mod tests {
         let asked: Vec<NodeId> = (0..peers.len() as u64).map(NodeId).collect();
         for (id, seconds) in asked.iter().zip(peers) {
             let Some(seconds) = seconds else { continue };
-            let [vote_ms, wall_ms, told_ms] = [NOON_MS + seconds * 1000; 3];
-            poll.note(*id, Reading { asked_at: NOW, answered_at: NOW, vote_ms, wall_ms, told_ms });
+            let [vote_ms, wall_ms, latest_ms] = [NOON_MS + seconds * 1000; 3];
+            poll.record(
+                *id,
+                ClockReading { asked_at: NOW, answered_at: NOW, vote_ms, wall_ms, latest_ms },
+            );
         }
-        poll.count(NOW, Voters { asked, own });
+        poll.recount(NOW, Voters { asked, own });
         poll
     }
 
@@ -609,7 +619,7 @@ mod tests {
     fn old_readings_do_not_count() {
         let mut poll = poll(1, &[Some(0), Some(0)]);
         assert!(!poll.is_outdated(NOW + MAX_AGE_US - 1) && poll.is_outdated(NOW + MAX_AGE_US));
-        poll.count(NOW + MAX_AGE_US, poll.voters.clone());
+        poll.recount(NOW + MAX_AGE_US, poll.voters.clone());
         assert_eq!(poll.supported(NOW + MAX_AGE_US, NOON_MS), None);
     }
 

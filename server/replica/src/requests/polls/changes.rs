@@ -7,7 +7,7 @@
 //! position.
 
 use model::operation::EventId;
-use model::request::poll::{Answer, Changed, ChangesAnswer, ChangesPoll};
+use model::request::poll::{ChangedKey, ChangesPoll, ChangesReply, PollReply};
 use model::response::Refusal;
 use model::version::TRACKING;
 use raft::Time;
@@ -21,7 +21,7 @@ use crate::requests::local::{LocalState, Now};
 const MAX_POLLS: usize = 4096;
 
 /// The approximate size limit for one reply, and for all replies of one turn.
-const ANSWER_BYTES: usize = 256 * 1024;
+const MAX_REPLY_BYTES: usize = 256 * 1024;
 
 /// The log is considered stuck if an expiry still has no entry after this long.
 const STUCK_AFTER_MS: u64 = 2000;
@@ -38,7 +38,7 @@ pub(crate) struct Changes {
 impl Changes {
     /// Returns when the next poll is due, or `Time::MAX` if none is parked.
     #[inline]
-    pub(crate) fn next(&self) -> Time {
+    pub(crate) fn next_deadline(&self) -> Time {
         self.table.next_deadline().map_or(Time::MAX, |(at, _)| if self.is_behind { 0 } else { at })
     }
 
@@ -64,7 +64,7 @@ impl Changes {
         // A deposed leader answers all polls, so that the next ones find the new leader.
         let due_by = if local.node.is_leader() { now.mono_us } else { Time::MAX };
         let has_news =
-            |after| in_history(&local.keystore, after) < local.keystore.history().newest();
+            |after| to_history_id(&local.keystore, after) < local.keystore.history().newest();
         let ready =
             self.table.select(|it| it.poll.after.is_none_or(has_news) || it.deadline <= due_by);
         let mut bytes = 0;
@@ -74,20 +74,20 @@ impl Changes {
             match answer(local, poll) {
                 Ok(changes) => {
                     bytes += changes.encoded.len();
-                    job.finish_with(&Answer::Changes(changes).into_reply());
+                    job.finish_with(&PollReply::Changes(changes).into_reply());
                 }
-                Err(refusal) => job.give_up(refusal),
+                Err(refusal) => job.abandon(refusal),
             }
-            if bytes >= ANSWER_BYTES {
+            if bytes >= MAX_REPLY_BYTES {
                 break;
             }
         }
-        self.is_behind = bytes >= ANSWER_BYTES;
+        self.is_behind = bytes >= MAX_REPLY_BYTES;
     }
 }
 
 /// Builds the reply to `poll`. A poll without a position gets only the position to start from.
-fn answer(local: &LocalState, poll: ChangesPoll) -> Result<ChangesAnswer, Refusal> {
+fn answer(local: &LocalState, poll: ChangesPoll) -> Result<ChangesReply, Refusal> {
     // After its first reply, a client port sends transactions with key tracking to any server.
     // Refuse the poll until all servers support tracking.
     if local.version() < TRACKING {
@@ -108,7 +108,7 @@ fn answer(local: &LocalState, poll: ChangesPoll) -> Result<ChangesAnswer, Refusa
     }
     let newest = keystore.history().newest();
     let index = newest.revision.saturating_sub(keystore.history().revision_of(0));
-    Ok(ChangesAnswer {
+    Ok(ChangesReply {
         newest: Some(EventId { revision: index, ..newest }),
         encoded: encoded.into(),
         through: last.unwrap_or(EventId::end_of(keystore.applied())),
@@ -120,18 +120,18 @@ fn answer(local: &LocalState, poll: ChangesPoll) -> Result<ChangesAnswer, Refusa
 /// follow.
 fn read(keystore: &Keystore, after: EventId, out: &mut Vec<u8>) -> Option<EventId> {
     let history = keystore.history();
-    let after = in_history(keystore, after);
+    let after = to_history_id(keystore, after);
 
     // If some events are no longer available, report that any key may have changed.
     let has_gap = history.gaps_after(after).next().is_some();
     let Some(events) = history.events_after(after).ok().filter(|_| !has_gap) else {
-        Changed::everything(keystore.applied()).encode(out);
+        ChangedKey::everything(keystore.applied()).encode(out);
         return None;
     };
     for event in events {
         let index = event.id.revision.wrapping_sub(history.revision_of(0));
-        Changed { index, key: event.key, is_prefix: event.kind.is_of_prefix() }.encode(out);
-        if out.len() >= ANSWER_BYTES {
+        ChangedKey { index, key: event.key, is_prefix: event.kind.is_of_prefix() }.encode(out);
+        if out.len() >= MAX_REPLY_BYTES {
             return Some(EventId { revision: index, ..event.id });
         }
     }
@@ -139,6 +139,6 @@ fn read(keystore: &Keystore, after: EventId, out: &mut Vec<u8>) -> Option<EventI
 }
 
 /// Converts a poll's position, which holds a log index, to the history's, which holds a revision.
-fn in_history(keystore: &Keystore, position: EventId) -> EventId {
+fn to_history_id(keystore: &Keystore, position: EventId) -> EventId {
     EventId { revision: keystore.history().revision_of(position.revision), ..position }
 }

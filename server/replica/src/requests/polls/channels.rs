@@ -10,12 +10,12 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use model::collections::types::{Hash, Type};
+use model::collections::types::{CollectionType, Hash};
 use model::commands::PORTS;
 use model::limits::REPLY_PART_BYTES;
 use model::operation::{CHANNELS_DB, EventId, Messages};
-use model::request::channels::{LEASE, dropping};
-use model::request::poll::{Answer, MessagesAnswer, MessagesPoll, Poll};
+use model::request::channels::{LEASE, drop_port_transaction};
+use model::request::poll::{MessagesPoll, MessagesReply, Poll, PollReply};
 use model::version::OMISSIONS;
 use raft::{Term, Time};
 
@@ -32,7 +32,7 @@ const CHECKS_PER_LEASE: Time = 10;
 const MAX_POLLS: usize = 4096;
 
 /// The approximate size limit for one reply, and for all replies of one turn.
-const ANSWER_BYTES: usize = 4 * REPLY_PART_BYTES;
+const MAX_REPLY_BYTES: usize = 4 * REPLY_PART_BYTES;
 
 #[derive(Default)]
 pub(crate) struct Channels {
@@ -56,7 +56,7 @@ impl Channels {
     /// Returns when the next poll is due. Lease checks need no timer, because heartbeats cause
     /// enough turns.
     #[inline]
-    pub(crate) fn next(&self) -> Time {
+    pub(crate) fn next_deadline(&self) -> Time {
         self.table.next_deadline().map_or(Time::MAX, |(at, _)| if self.is_behind { 0 } else { at })
     }
 
@@ -103,16 +103,16 @@ impl Channels {
             // A port of an earlier release would not notice that messages were omitted.
             let is_older = matches!(job.poll(), Some(Poll::Messages(it)) if it.origin < OMISSIONS);
             let misses = |it: &[u8]| is_older && Messages(it).any(|it| it.omission().is_some());
-            let encoded = ring.read(after, ANSWER_BYTES).filter(|it| is_known && !misses(it));
+            let encoded = ring.read(after, MAX_REPLY_BYTES).filter(|it| is_known && !misses(it));
             bytes += encoded.as_ref().map_or(0, Bytes::len);
             let cluster = local.process.cluster.to_string().into();
-            let messages = encoded.map(|encoded| MessagesAnswer { encoded, cluster });
-            job.finish_with(&messages.map_or(Answer::Missed, Answer::Messages).into_reply());
-            if bytes >= ANSWER_BYTES {
+            let messages = encoded.map(|encoded| MessagesReply { encoded, cluster });
+            job.finish_with(&messages.map_or(PollReply::Missed, PollReply::Messages).into_reply());
+            if bytes >= MAX_REPLY_BYTES {
                 break;
             }
         }
-        self.is_behind = bytes >= ANSWER_BYTES;
+        self.is_behind = bytes >= MAX_REPLY_BYTES;
     }
 
     /// On the leader, counts a missed check for each registered port, and proposes to drop the
@@ -129,7 +129,9 @@ impl Channels {
             let mut missed_checks = same.map_or(0, |it| it.missed_checks + 1);
             if missed_checks >= CHECKS_PER_LEASE
                 && let Some(stamp) = local.stamp_for_own_transaction(now)
-                && executor.propose_own(now, local, stamp, &dropping(port, value)).is_some()
+                && executor
+                    .propose_internal(now, local, stamp, &drop_port_transaction(port, value))
+                    .is_some()
             {
                 missed_checks = 0;
             }

@@ -19,7 +19,7 @@ mod table;
 pub(super) mod waiters;
 mod watches;
 
-use cluster::forward::Ended;
+use cluster::forward::AttemptOutcome;
 use model::request::poll::Poll;
 use model::request::watch::ListItems;
 use model::settings::{Change, Source, WATCHED};
@@ -48,7 +48,7 @@ pub(super) struct Polls {
 pub(super) fn is_first_watch(local: &LocalState, job: &Job) -> bool {
     local.keystore.history().awaits_watch()
         && (matches!(job.poll(), Some(Poll::Events(_) | Poll::Changes(_)))
-            || job.only_transaction().and_then(ListItems::of).is_some())
+            || job.only_transaction().and_then(ListItems::from_transaction).is_some())
 }
 
 impl Polls {
@@ -66,7 +66,7 @@ impl Polls {
     /// Takes over the batch if it is a poll, and otherwise returns it unchanged. If the poll needs
     /// a read index, that index must already be applied.
     #[inline]
-    pub(super) fn take(
+    pub(super) fn park_if_poll(
         &mut self,
         now: Now,
         local: &LocalState,
@@ -89,9 +89,13 @@ impl Polls {
 
     /// Returns when the polls next need attention if no new entries arrive.
     #[inline]
-    pub(super) fn next(&self, local: &LocalState, forwarding: &Forwarding) -> Time {
-        let waiters = self.waiters.next(local, forwarding);
-        self.watches.next().min(self.channels.next()).min(self.changes.next()).min(waiters)
+    pub(super) fn next_deadline(&self, local: &LocalState, forwarding: &Forwarding) -> Time {
+        let waiters = self.waiters.next_deadline(local, forwarding);
+        self.watches
+            .next_deadline()
+            .min(self.channels.next_deadline())
+            .min(self.changes.next_deadline())
+            .min(waiters)
     }
 
     /// Removes and returns the polls that read the keystore's history or its message ring.
@@ -103,8 +107,13 @@ impl Polls {
     }
 
     /// Gives all polls back to their senders.
-    pub(super) fn give_back(&mut self, now: Now, local: &LocalState, forwarding: &mut Forwarding) {
-        forwarding.all_ended(now, local, self.take_readers(), Ended::NotExecuted);
-        self.waiters.give_back(now, local, forwarding);
+    pub(super) fn return_to_senders(
+        &mut self,
+        now: Now,
+        local: &LocalState,
+        forwarding: &mut Forwarding,
+    ) {
+        forwarding.attempts_ended(now, local, self.take_readers(), AttemptOutcome::NotExecuted);
+        self.waiters.return_to_senders(now, local, forwarding);
     }
 }

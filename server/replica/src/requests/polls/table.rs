@@ -59,7 +59,7 @@ impl<Id: Ord + Copy, P> Table<Id, P> {
         if self.len() < max_polls && self.bytes <= MAX_POLLS_BYTES {
             return Some(job);
         }
-        job.give_up(Refusal::Busy);
+        job.abandon(Refusal::Busy);
         None
     }
 

@@ -15,11 +15,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use cluster::forward::Ended;
+use cluster::forward::AttemptOutcome;
 use model::commands::{Demand, Want};
 use model::limits::{MAX_ITEM_BYTES, MAX_POLLS, MAX_POLLS_BYTES};
 use model::operation::{Db, FIRST_HIGH_DB};
-use model::request::poll::{Answer, KeysAnswer, KeysPoll, QueueTicket, WaiterStage};
+use model::request::poll::{KeysPoll, KeysReply, PollReply, QueueTicket, WaiterStage};
 use model::response::Refusal;
 use model::transaction::{Budget, Draft, Scope};
 use model::version::{COLLECTIONS, HIGH_DATABASES, RECEIPTS};
@@ -60,7 +60,7 @@ impl Waiters {
     pub(crate) fn signal_keys(&mut self, action: &Action<'_>) {
         match action {
             _ if !self.queues.table.has_parked() => {}
-            Action::Effects(effects) if !effects.change_databases() => {
+            Action::Effects(effects) if !effects.flushes_or_swaps() => {
                 for effect in effects.iter() {
                     self.queues.signal_key_as_ready(effect.db, effect.key);
                 }
@@ -92,57 +92,57 @@ impl Waiters {
         poll: &KeysPoll,
         deadline: Time,
     ) {
-        let KeysPoll { ticket, db, stay, tag, .. } = *poll;
+        let KeysPoll { ticket, db, hold, tag, .. } = *poll;
         let db = Db::from(db);
         ticket.into_iter().for_each(|ticket| self.queues.remove(ticket));
 
         // A poll without a demand only announces that the waiter has left.
         let Some(mut demand) = poll.demand() else {
-            return job.finish_with(&Answer::Left.into_reply());
+            return job.finish_with(&PollReply::Left.into_reply());
         };
-        let mut answer = match ticket {
-            Some(ticket) => KeysAnswer { ticket, ..KeysAnswer::default() },
+        let mut reply = match ticket {
+            Some(ticket) => KeysReply { ticket, ..KeysReply::default() },
             None => self.first_answer(local, db, &mut demand),
         };
         // A server of an earlier release may be relaying the poll, and would pass on neither
         // receipts nor tags.
         let has_receipts = local.version() >= RECEIPTS;
-        answer.knows_pop = has_receipts && tag != 0;
-        let stays_until =
-            (has_receipts && !stay.is_zero()).then(|| now.mono_us + stay.as_micros() as Time);
+        reply.knows_pop = has_receipts && tag != 0;
+        let parked_until =
+            (has_receipts && !hold.is_zero()).then(|| now.mono_us + hold.as_micros() as Time);
 
         // Reply immediately if the command can run now, or if the keys of a new waiter are empty
         // and its poll cannot stay parked after a receipt.
-        if answer.is_ready || (answer.was_empty && stays_until.is_none()) {
-            return job.finish_with(&Answer::Keys(answer).into_reply());
+        if reply.is_ready || (reply.was_empty && parked_until.is_none()) {
+            return job.finish_with(&PollReply::Keys(reply).into_reply());
         }
-        let wanted = Wanted::new(db, demand.wants);
-        if self.queues.has_room(&job, &wanted) {
-            let terms = Terms { count: demand.count, tag, stays_until, answer };
+        let wanted = GroupKey::new(db, demand.wants);
+        if self.queues.has_capacity(&job, &wanted) {
+            let terms = WaitParams { count: demand.count, tag, parked_until, reply };
             return self.queues.block_for_keys(job, wanted, terms, (now.mono_us, deadline));
         }
         // The queues have no space for this poll, so it cannot be parked. Still check its keys
         // once, so that the waiter can pop the elements that are already there.
         let is_ready = read(local, None, db, |draft| {
-            wanted.wants.iter().any(|(key, want)| want.supply(draft, key) > 0)
+            wanted.wants.iter().any(|(key, want)| want.available_count(draft, key) > 0)
         });
-        match is_ready || answer.was_empty {
-            true => job.finish_with(&Answer::Keys(KeysAnswer { is_ready, ..answer }).into_reply()),
-            false => job.give_up(Refusal::Busy),
+        match is_ready || reply.was_empty {
+            true => job.finish_with(&PollReply::Keys(KeysReply { is_ready, ..reply }).into_reply()),
+            false => job.abandon(Refusal::Busy),
         }
     }
 
     /// Issues a ticket, and reads the keys of a new waiter.
-    fn first_answer(&mut self, local: &LocalState, db: Db, demand: &mut Demand) -> KeysAnswer {
+    fn first_answer(&mut self, local: &LocalState, db: Db, demand: &mut Demand) -> KeysReply {
         self.issued += 1;
         let ticket = QueueTicket { term: local.node.term(), number: self.issued };
         let needed = if db < Db::from(FIRST_HIGH_DB) { COLLECTIONS } else { HIGH_DATABASES };
         let is_refused = local.version() < needed;
-        read(local, None, db, |draft| KeysAnswer {
+        read(local, None, db, |draft| KeysReply {
             ticket,
             ids: demand.resolve_ids(draft),
             is_ready: is_refused || demand.must_run(draft),
-            was_empty: demand.wants.iter().all(|(key, want)| want.supply(draft, key) == 0),
+            was_empty: demand.wants.iter().all(|(key, want)| want.available_count(draft, key) == 0),
             knows_pop: false,
         })
     }
@@ -162,13 +162,13 @@ impl Waiters {
         forwarding: &mut Forwarding,
     ) {
         if !local.node.is_leader() {
-            return self.give_back(now, local, forwarding);
+            return self.return_to_senders(now, local, forwarding);
         }
         if self.may_wake(local, forwarding) {
             let looks_ahead = executor.look_ahead(local);
             self.queues.serve_ready_keys(now.mono_us, |db, key, want| {
-                let lookahead = (looks_ahead && want.takes()).then_some(&executor.lookahead);
-                read(local, lookahead, db, |draft| want.supply(draft, key))
+                let lookahead = (looks_ahead && want.consumes()).then_some(&executor.lookahead);
+                read(local, lookahead, db, |draft| want.available_count(draft, key))
             });
         }
         self.queues.expire(now.mono_us);
@@ -178,21 +178,28 @@ impl Waiters {
     /// their pops. Otherwise each woken waiter's claim would expire before its pop, and a single
     /// element would wake one waiter after another.
     fn may_wake(&self, local: &LocalState, forwarding: &Forwarding) -> bool {
-        self.queues.has_ready_keys() && !local.blocks_writes() && !forwarding.opens_session(local)
+        self.queues.has_ready_keys()
+            && !local.blocks_writes()
+            && !forwarding.is_opening_session(local)
     }
 
     /// Returns when [`Waiters::serve`] next has work to do.
     #[inline]
-    pub(crate) fn next(&self, local: &LocalState, forwarding: &Forwarding) -> Time {
+    pub(crate) fn next_deadline(&self, local: &LocalState, forwarding: &Forwarding) -> Time {
         let Some((at, _)) = self.queues.next_deadline() else { return Time::MAX };
         if self.may_wake(local, forwarding) { 0 } else { at }
     }
 
     /// Ends all polls of waiters as not executed, also those that this server has forwarded.
-    pub(crate) fn give_back(&mut self, now: Now, local: &LocalState, forwarding: &mut Forwarding) {
+    pub(crate) fn return_to_senders(
+        &mut self,
+        now: Now,
+        local: &LocalState,
+        forwarding: &mut Forwarding,
+    ) {
         let mut jobs = std::mem::take(&mut self.queues).table.into_jobs();
         jobs.append(&mut forwarding.take_sent(|_, job| waiter_stage(job).is_some()));
-        forwarding.all_ended(now, local, jobs, Ended::NotExecuted);
+        forwarding.attempts_ended(now, local, jobs, AttemptOutcome::NotExecuted);
     }
 }
 
@@ -209,7 +216,7 @@ fn read<T>(
     db: Db,
     read: impl FnOnce(&mut Draft<'_>) -> T,
 ) -> T {
-    let view = view_of(local, lookahead, local.keystore.present());
+    let view = view_of(local, lookahead, local.keystore.now_stamp());
     let scope = Scope::default();
     let mut draft = Draft::new(&view, &scope, MAX_ITEM_BYTES, Budget::TURN);
     draft.select(db);
@@ -239,7 +246,7 @@ fn read<T>(
 const CLAIM_US: Time = 200_000;
 
 /// The maximum number of keys examined and polls answered in one call.
-const STEPS: usize = 256;
+const MAX_STEPS_PER_CALL: usize = 256;
 
 /// The rate limit of roll calls. A roll call is charged this much time for each poll, and for each
 /// key of a poll. The charges are paid off as time passes. A new roll call may start while at most
@@ -260,11 +267,11 @@ const SMALL_POLLS_BYTES: usize = MAX_POLLS_BYTES / 4;
 /// What a parked poll waits for.
 struct Waiter {
     group: GroupId,
-    terms: Terms,
+    params: WaitParams,
 }
 
 /// The parameters of a waiter's poll, apart from its keys.
-struct Terms {
+struct WaitParams {
     /// The maximum number of elements that the waiter pops.
     count: usize,
     /// The delivery tag of the waiter's pop.
@@ -272,18 +279,18 @@ struct Terms {
     /// Set for a waiter's first poll. If the waiter is not woken by the poll's deadline, the leader
     /// sends a *receipt*, an interim reply with the waiter's ticket. The poll then stays parked
     /// until this time.
-    stays_until: Option<Time>,
+    parked_until: Option<Time>,
     /// The reply to send if the waiter is not woken.
-    answer: KeysAnswer,
+    reply: KeysReply,
 }
 
-fn bytes_of(job: &Job) -> usize {
+fn poll_bytes(job: &Job) -> usize {
     job.poll().map_or(0, |poll| poll.bytes())
 }
 
 /// Replies to a waiter's poll. `is_ready` tells the waiter whether to run its command now.
 fn answer(Parked { job, poll, .. }: Parked<Waiter>, is_ready: bool) {
-    job.finish_with(&Answer::Keys(KeysAnswer { is_ready, ..poll.terms.answer }).into_reply());
+    job.finish_with(&PollReply::Keys(KeysReply { is_ready, ..poll.params.reply }).into_reply());
 }
 
 /// Elements that are reserved for a woken waiter.
@@ -305,7 +312,7 @@ struct Queue {
     /// The number of elements that woken waiters have claimed.
     claimed: usize,
     /// The earliest time for the queue's next roll call.
-    trusted_until: Time,
+    next_roll_call_at: Time,
 }
 
 /// All queues. A ticket has a poll or a claim, never both.
@@ -357,9 +364,9 @@ impl Queues {
     }
 
     /// Returns whether there is capacity to park another poll.
-    fn has_room(&self, job: &Job, wanted: &Wanted) -> bool {
+    fn has_capacity(&self, job: &Job, wanted: &GroupKey) -> bool {
         let held = self.table.bytes() + self.groups.bytes();
-        let is_small = || bytes_of(job) + self.groups.bytes_for(wanted) <= SMALL_POLL_BYTES;
+        let is_small = || poll_bytes(job) + self.groups.bytes_for(wanted) <= SMALL_POLL_BYTES;
         self.table.len() + self.claims.len() < MAX_POLLS
             && (held <= MAX_POLLS_BYTES
                 || (held <= MAX_POLLS_BYTES + SMALL_POLLS_BYTES && is_small()))
@@ -369,11 +376,11 @@ impl Queues {
     fn block_for_keys(
         &mut self,
         job: Box<Job>,
-        wanted: Wanted,
-        terms: Terms,
+        wanted: GroupKey,
+        params: WaitParams,
         (now, deadline): (Time, Time),
     ) {
-        let ticket = terms.answer.ticket;
+        let ticket = params.reply.ticket;
         self.remove(ticket);
         let id = self.groups.id_for(wanted);
         let group = self.groups.get(id);
@@ -384,11 +391,11 @@ impl Queues {
         let group = self.groups.get(id);
         if now >= group.examine_from {
             group.examine_from = now + EXAMINE_EVERY_US;
-            let Wanted { db, wants } = &*group.wanted;
+            let GroupKey { db, wants } = &*group.wanted;
             self.ready_keys.extend(wants.iter().map(|(key, _)| (*db, key.clone())));
         }
-        let bytes = bytes_of(&job);
-        let poll = Waiter { group: id, terms };
+        let bytes = poll_bytes(&job);
+        let poll = Waiter { group: id, params };
         self.table.park(ticket, Parked { job, poll, deadline, bytes });
     }
 
@@ -420,7 +427,7 @@ impl Queues {
     /// queue.
     fn serve_ready_keys(&mut self, now: Time, supply: impl Fn(Db, &Bytes, &Want) -> usize) {
         let mut steps = 0;
-        while steps < STEPS
+        while steps < MAX_STEPS_PER_CALL
             && let Some((db, key)) = self.ready_keys.pop_first()
         {
             steps += 1;
@@ -435,7 +442,7 @@ impl Queues {
                 {
                     elements -= claimed;
                     steps += 1;
-                    if steps >= STEPS {
+                    if steps >= MAX_STEPS_PER_CALL {
                         return self.signal_key_as_ready(db, &key);
                     }
                 }
@@ -461,8 +468,8 @@ impl Queues {
             self.update_rank(id);
         };
         let waiter = self.unblock(ticket)?;
-        let Terms { count, tag, .. } = waiter.poll.terms;
-        let count = if want.takes() { count.min(elements) } else { 0 };
+        let WaitParams { count, tag, .. } = waiter.poll.params;
+        let count = if want.consumes() { count.min(elements) } else { 0 };
         if count > 0 {
             self.edit(db, key, want, |queue| queue.claimed += count);
             let until = now + CLAIM_US;
@@ -485,14 +492,14 @@ impl Queues {
 
     /// Handles the polls and claims whose deadline has passed.
     fn expire(&mut self, now: Time) {
-        for _ in 0..STEPS {
+        for _ in 0..MAX_STEPS_PER_CALL {
             let Some((_, ticket)) = self.next_deadline().filter(|(at, _)| *at <= now) else {
                 return;
             };
 
             // A poll is answered or gets its receipt, and a claim that was already late ends.
             let Some(claim) = self.claims.get_mut(&ticket).filter(|claim| !claim.is_late) else {
-                if !self.let_stay(now, ticket) {
+                if !self.send_receipt(now, ticket) {
                     self.remove(ticket);
                 }
                 continue;
@@ -506,16 +513,16 @@ impl Queues {
             let db = claim.db;
             let key = claim.key.clone();
             let want = claim.want.clone();
-            self.call_roll(now, (db, &key, &want));
+            self.start_roll_call(now, (db, &key, &want));
         }
     }
 
     /// Sends the receipt for a first poll that has not been woken at once. Returns whether the poll
     /// stays parked.
-    fn let_stay(&mut self, now: Time, ticket: QueueTicket) -> bool {
+    fn send_receipt(&mut self, now: Time, ticket: QueueTicket) -> bool {
         let Some(mut parked) = self.table.remove(ticket) else { return false };
-        let Parked { job, poll: Waiter { terms, .. }, deadline, .. } = &mut parked;
-        let until = terms.stays_until.take().filter(|_| job.batch.pass_receipt(&terms.answer));
+        let Parked { job, poll: Waiter { params, .. }, deadline, .. } = &mut parked;
+        let until = params.parked_until.take().filter(|_| job.batch.pass_receipt(&params.reply));
         if let Some(until) = until {
             *deadline = until;
             job.deadline = Duration::from_micros(now) + job.batch.time_left();
@@ -525,11 +532,13 @@ impl Queues {
     }
 
     /// Starts a roll call: makes all polls of a queue due now, unless the rate limits forbid it.
-    fn call_roll(&mut self, now: Time, (db, key, want): (Db, &Bytes, &Want)) {
+    fn start_roll_call(&mut self, now: Time, (db, key, want): (Db, &Bytes, &Want)) {
         let queue = self.by_key.get_mut(&db).and_then(|it| it.get_mut(key)?.get_mut(want));
         let may_call = self.roll_calls_until <= now + ROLL_CALL_AHEAD_US;
-        let Some(queue) = queue.filter(|it| may_call && it.trusted_until <= now) else { return };
-        queue.trusted_until = now + CLAIM_US;
+        let Some(queue) = queue.filter(|it| may_call && it.next_roll_call_at <= now) else {
+            return;
+        };
+        queue.next_roll_call_at = now + CLAIM_US;
         self.roll_calls_until = self.roll_calls_until.max(now);
         for (_, id) in &queue.waiting {
             let Group { wanted, waiting, .. } = self.groups.get(*id);
@@ -599,33 +608,33 @@ impl Queues {
 // front of a queue that has an element.
 
 /// The approximate memory of a group's place in one queue.
-const PLACE_BYTES: usize = 128;
+const QUEUE_ENTRY_BYTES: usize = 128;
 
 /// What the waiters of a group wait for.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
-struct Wanted {
+struct GroupKey {
     db: Db,
     /// The keys and wants, sorted because many workers shuffle their keys. The pop still tries the
     /// keys in the client's order.
     wants: Vec<(Bytes, Want)>,
 }
 
-impl Wanted {
+impl GroupKey {
     fn new(db: Db, mut wants: Vec<(Bytes, Want)>) -> Self {
         wants.sort_unstable();
         wants.dedup();
-        Wanted { db, wants }
+        GroupKey { db, wants }
     }
 
     fn bytes(&self) -> usize {
-        self.wants.iter().map(|(key, _)| key.len() + PLACE_BYTES).sum()
+        self.wants.iter().map(|(key, _)| key.len() + QUEUE_ENTRY_BYTES).sum()
     }
 }
 
 type GroupId = u64;
 
 struct Group {
-    wanted: Arc<Wanted>,
+    wanted: Arc<GroupKey>,
     waiting: BTreeSet<QueueTicket>,
     /// The group's place in all its queues. `None` until it is queued.
     rank: Option<QueueTicket>,
@@ -635,7 +644,7 @@ struct Group {
 
 #[derive(Default)]
 struct Groups {
-    ids: BTreeMap<Arc<Wanted>, GroupId>,
+    ids: BTreeMap<Arc<GroupKey>, GroupId>,
     all: BTreeMap<GroupId, Group>,
     last_id: GroupId,
     bytes: usize,
@@ -648,12 +657,12 @@ impl Groups {
     }
 
     /// Returns the memory that a waiter for these keys would add, which is 0 if its group exists.
-    fn bytes_for(&self, wanted: &Wanted) -> usize {
+    fn bytes_for(&self, wanted: &GroupKey) -> usize {
         if self.ids.contains_key(wanted) { 0 } else { wanted.bytes() }
     }
 
     /// Finds or creates the group for `wanted`.
-    fn id_for(&mut self, wanted: Wanted) -> GroupId {
+    fn id_for(&mut self, wanted: GroupKey) -> GroupId {
         if let Some(id) = self.ids.get(&wanted) {
             return *id;
         }

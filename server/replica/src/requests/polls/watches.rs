@@ -23,7 +23,7 @@ use std::ops::Bound::{Included, Unbounded};
 use bytes::Bytes;
 use model::limits::MAX_POLLS;
 use model::operation::{Event, EventId};
-use model::request::poll::{Answer, EventsAnswer, EventsPoll};
+use model::request::poll::{EventsPoll, EventsReply, PollReply};
 use model::transaction::Reply;
 use raft::{NodeId, Time};
 use state::keystore::{Excerpt, Keystore, common_prefix};
@@ -34,19 +34,19 @@ use crate::requests::local::{LocalState, Node, Now};
 
 /// The work budget of one turn, expressed as the bytes that could be copied in that time. It
 /// amounts to a fraction of a millisecond, so that watchers delay no write for longer.
-const TURN_BYTES: usize = 512 * 1024;
+const TURN_BUDGET_BYTES: usize = 512 * 1024;
 
 /// The costs of sending a reply and of examining an event, expressed as bytes copied.
-const ANSWER_BYTES: usize = 4 * 1024;
-const EXAMINED_BYTES: usize = 32;
+const REPLY_COST_BYTES: usize = 4 * 1024;
+const EVENT_COST_BYTES: usize = 32;
 
 /// The maximum number of new events that one turn matches against the waiting polls.
-const SEEN_PER_TURN: usize = 32 * 1024;
+const MAX_EVENTS_PER_TURN: usize = 32 * 1024;
 
 /// The maximum number of polls without events that one turn answers.
 const DUE_PER_TURN: usize = 32;
 
-const NO_HISTORY: Reply = Reply::fixed_error(
+const NO_HISTORY: Reply = Reply::static_error(
     "ERR this cluster keeps no history for watches: raise the setting history-size",
 );
 
@@ -77,7 +77,7 @@ impl Watches {
 
     /// Returns when [`Watches::serve`] next has work to do.
     #[inline]
-    pub(crate) fn next(&self) -> Time {
+    pub(crate) fn next_deadline(&self) -> Time {
         match self.waiting.table.next_deadline() {
             _ if self.waiting.table.has_ready() => 0,
             Some(_) if self.is_behind => 0,
@@ -115,7 +115,7 @@ impl Watches {
         }
         let cluster = LazyCell::new(|| local.process.cluster.to_string().into());
         let mut work = 0;
-        while work < TURN_BYTES
+        while work < TURN_BUDGET_BYTES
             && let Some(watch) = self.waiting.table.pop_ready()
         {
             work += self.answer_or_park(now, watch, keystore, &cluster);
@@ -162,7 +162,7 @@ impl Watches {
     fn match_new_events(&mut self, keystore: &Keystore) -> bool {
         let history = keystore.history();
         for gap in history.gaps_after(std::mem::replace(&mut self.gaps_seen, history.newest())) {
-            for watch in self.waiting.take_if(|poll| gap.concerns(poll)) {
+            for watch in self.waiting.take_if(|poll| gap.may_match(poll)) {
                 self.wake(watch);
             }
         }
@@ -172,10 +172,10 @@ impl Watches {
             self.wake_all();
             return false;
         };
-        for _ in 0..SEEN_PER_TURN {
+        for _ in 0..MAX_EVENTS_PER_TURN {
             let next = if self.waiting.table.has_parked() { events.next() } else { None };
             let Some(event) = next else { return false };
-            while let Some(watch) = self.waiting.take_concerned(event) {
+            while let Some(watch) = self.waiting.take_matching_event(event) {
                 self.wake(watch);
             }
             self.seen = event.id;
@@ -196,24 +196,24 @@ impl Watches {
         let from = if request.prefixes.is_empty() { keystore.history_end() } else { *cursor };
         let (reply, work) = match keystore.excerpt(request, from) {
             _ if keystore.history().limit_bytes() == 0 => (NO_HISTORY, 0),
-            Err(too_old) => (Answer::TooOld(too_old).into_reply(), 0),
+            Err(too_old) => (PollReply::TooOld(too_old).into_reply(), 0),
             Ok(Excerpt { encoded, through, is_last: is_current, examined }) => {
                 let at_risk_before = keystore.history().at_risk_before();
-                let work = examined * EXAMINED_BYTES + 2 * encoded.len();
+                let work = examined * EVENT_COST_BYTES + 2 * encoded.len();
                 let is_safe = request.after >= at_risk_before;
                 if encoded.is_empty() && is_current && is_safe && now.mono_us < watch.deadline {
                     *cursor = through;
                     self.waiting.insert(watch);
-                    return work + ANSWER_BYTES / 4;
+                    return work + REPLY_COST_BYTES / 4;
                 }
                 let encoded = encoded.into();
                 let cluster = cluster.clone();
-                let events = EventsAnswer { encoded, through, is_current, at_risk_before, cluster };
-                (Answer::Events(events).into_reply(), work)
+                let events = EventsReply { encoded, through, is_current, at_risk_before, cluster };
+                (PollReply::Events(events).into_reply(), work)
             }
         };
         watch.job.finish_with(&reply);
-        work + ANSWER_BYTES
+        work + REPLY_COST_BYTES
     }
 }
 
@@ -279,7 +279,7 @@ impl Waiting {
 
     /// Removes and returns one poll with a prefix that matches the event.
     #[inline]
-    fn take_concerned(&mut self, event: Event<'_>) -> Option<Parked<Watch>> {
+    fn take_matching_event(&mut self, event: Event<'_>) -> Option<Parked<Watch>> {
         let prefixes = self.by_prefix.get(&event.db)?;
 
         // An event about a whole prefix also matches the watches of longer prefixes within it.

@@ -6,12 +6,12 @@ use std::collections::BTreeSet;
 
 use model::operation::{Marks, Operation};
 use model::request::Request;
-use model::response::{Hit, Items as _, Refusal, Response};
-use model::transaction::{REPLY_TOO_LARGE, ReplyForm};
+use model::response::{Hit, ItemSource as _, Refusal, Response};
+use model::transaction::{REPLY_TOO_LARGE, ReplyEncoding};
 use state::keystore::PREFETCH_KEYS;
 
-use super::recalled::Recalled;
-use crate::requests::job::items::{answer_read, bytes_of};
+use super::recalled::RetainedReads;
+use crate::requests::job::items::{answer_read, reply_size};
 use crate::requests::job::{Job, prefetch};
 use crate::requests::local::LocalState;
 use crate::requests::local::status::answer_discovery;
@@ -55,11 +55,11 @@ pub(crate) fn answer_each(
     local: &mut LocalState,
     executor: &mut Executor,
     job: &mut Job,
-    past: Option<&Recalled>,
+    past: Option<&RetainedReads>,
 ) -> bool {
     let is_past = past.is_some();
     while job.cursor < job.batch.requests.len() && !job.split_if_full() {
-        if past.is_some_and(|past| past.answer_recalled(job)) {
+        if past.is_some_and(|past| past.answer_from_retained(job)) {
             continue;
         }
         let request = &job.batch.requests[job.cursor];
@@ -75,7 +75,7 @@ pub(crate) fn answer_each(
                 break;
             }
             if answer_transaction(local, executor, job) {
-                job.pass();
+                job.advance();
             }
             continue;
         }
@@ -107,7 +107,7 @@ pub(crate) fn answer_each(
             | Request::Replied(_)
             | Request::Answered { .. } => to.send(Response::Done),
         }
-        job.pass();
+        job.advance();
     }
     false
 }
@@ -116,17 +116,17 @@ pub(crate) fn answer_each(
 /// time, leaves all remaining requests for later instead. Returns whether it answered. It does not
 /// answer a [long](Job::is_at_long_read) transaction.
 fn answer_transaction(local: &mut LocalState, executor: &mut Executor, job: &mut Job) -> bool {
-    let is_over_budget = job.has_many_replies() || executor.pacing.is_spent(false);
+    let is_over_budget = job.should_flush_replies() || executor.pacing.is_spent(false);
     if is_over_budget && job.can_end_here() {
         job.split_at_cursor();
         return false;
     }
-    let space = job.reply_room();
+    let space = job.reply_capacity();
     if answer_get(local, job, space.min(executor.thresholds.turn.reply_bytes)).is_some() {
         return true;
     }
     if let Request::Transaction(transaction) = &job.batch.requests[job.cursor] {
-        let done = executor.run(local, transaction, local.keystore.present(), false);
+        let done = executor.run(local, transaction, local.keystore.now_stamp(), false);
 
         // The transaction exceeded one turn's budget. Leave it for a later batch if this one can be
         // split here, and otherwise mark it to run on a thread.
@@ -150,9 +150,11 @@ fn answer_transaction(local: &mut LocalState, executor: &mut Executor, job: &mut
 #[inline]
 fn answer_get(local: &mut LocalState, job: &mut Job, space: usize) -> Option<()> {
     let mut to = job.batch.responder(job.cursor);
-    let get = to.request.transaction().filter(|it| it.form != ReplyForm::Packed && !it.peeks)?;
+    let get =
+        to.request.transaction().filter(|it| it.form != ReplyEncoding::Packed && !it.peeks)?;
     let key = get.key_of_get()?;
-    let found = &local.keystore.look(key, true).ok().filter(|found| bytes_of(found) <= space)?;
+    let found =
+        &local.keystore.lookup(key, true).ok().filter(|found| reply_size(found) <= space)?;
     to.send(Response::Item(Hit { found, share: &|| local.keystore.share(key) }));
     local.telemetry.counts.add_get(1, 1);
     Some(())

@@ -19,7 +19,7 @@ use model::commands::Spec;
 use model::commands::draft::CHANGES_PREFIX;
 use model::operation::{Db, Target, packed_keys};
 use model::request::Request;
-use model::transaction::{Transaction, Words};
+use model::transaction::{Args, Transaction};
 use raft::{Body, Index};
 use state::command::{Action, Command};
 use state::keystore::Keystore;
@@ -45,7 +45,7 @@ pub(crate) fn check_expiry(
         // A batch that has already waited keeps the time of its first attempt. Otherwise, items
         // that expire in the meantime could make it wait again and again.
         true => job.read_at_ms.or_else(|| clock.time_ms(now, context)),
-        false => clock.bound_ms(now, context),
+        false => clock.upper_bound_ms(now, context),
     };
     if !reads_expiring(&local.keystore, &job, 0, time_ms.unwrap_or(u64::MAX)) {
         return Ok(job);
@@ -58,10 +58,10 @@ pub(crate) fn check_expiry(
     let Some(time_ms) = time_ms else { return Err(Step::AwaitTime(job)) };
     job.read_at_ms = Some(time_ms);
     if !local.blocks_writes() && is_stuck(now, local) {
-        return without_the_log(local, job, time_ms);
+        return decide_while_log_stuck(local, job, time_ms);
     }
     if local.newest_stamp().clock_ms < time_ms {
-        local.propose_own(now, Action::Clock);
+        local.propose_internal(now, Action::Clock);
     }
     Err(Step::AwaitTime(job))
 }
@@ -70,10 +70,10 @@ pub(crate) fn check_expiry(
 /// than `until_ms`.
 fn reads_expiring(keystore: &Keystore, job: &Job, after_ms: u64, until_ms: u64) -> bool {
     let ends = |(db, key)| {
-        keystore.end_of(db, key).is_some_and(|at| at > after_ms && at <= until_ms)
-            || keystore.next_field_end(db, key, after_ms).is_some_and(|at| at <= until_ms)
+        keystore.expires_at_ms(db, key).is_some_and(|at| at > after_ms && at <= until_ms)
+            || keystore.next_field_deadline_ms(db, key, after_ms).is_some_and(|at| at <= until_ms)
     };
-    let lists = || matches!(job.left(), [Request::List(_)]);
+    let lists = || matches!(job.remaining(), [Request::List(_)]);
     keystore.may_expire_by(until_ms)
         && after_ms < until_ms
         && (lists() || reads_any_key(job) || named_keys(job).any(ends))
@@ -101,17 +101,24 @@ fn unapplied(local: &LocalState) -> impl Iterator<Item = Command<'_>> {
 fn is_stuck(now: Now, local: &mut LocalState) -> bool {
     let time_ms = local.stamp(now).map_or(0, |stamp| stamp.clock_ms);
     let is_old = |oldest: Command<'_>| oldest.clock_ms + STUCK_AFTER_MS < time_ms;
-    local.obstacles.to_writes().is_some() || unapplied(local).next().is_some_and(is_old)
+    local.obstacles.refusal_for_writes().is_some() || unapplied(local).next().is_some_and(is_old)
 }
 
 /// Decides a read while the log is stuck. Returns the batch if it can be answered using the latest
 /// time that a majority has received.
-fn without_the_log(local: &mut LocalState, job: Box<Job>, time_ms: u64) -> Result<Box<Job>, Step> {
+fn decide_while_log_stuck(
+    local: &mut LocalState,
+    job: Box<Job>,
+    time_ms: u64,
+) -> Result<Box<Job>, Step> {
     let promised_ms = local.clock.promised_ms();
 
     // Whether the batch reads this key, and its item or one of its fields has expired by then.
     let matters = |db: Db, key: &[u8]| {
-        let ends = [local.keystore.end_of(db, key), local.keystore.next_field_end(db, key, 0)];
+        let ends = [
+            local.keystore.expires_at_ms(db, key),
+            local.keystore.next_field_deadline_ms(db, key, 0),
+        ];
         ends.into_iter().flatten().any(|at| at <= promised_ms)
             && (reads_any_key(&job) || named_keys(&job).any(|read| read == (db, key)))
     };
@@ -127,7 +134,7 @@ fn without_the_log(local: &mut LocalState, job: Box<Job>, time_ms: u64) -> Resul
             Target::Prefix(_) | Target::Session(_) => false,
         },
         Action::Effects(effects) => {
-            effects.change_databases()
+            effects.flushes_or_swaps()
                 || effects.iter().any(|effect| matters(effect.db, effect.key))
         }
         Action::Part(_) => true,
@@ -167,7 +174,7 @@ impl Unapplied {
     pub(super) fn of(local: &LocalState) -> Self {
         let through = local.keystore.applied();
         let mut unapplied = Unapplied { through, clock_ms: 0, keys: BTreeSet::new() };
-        let offset_ms = local.keystore.present().offset_ms;
+        let offset_ms = local.keystore.now_stamp().offset_ms;
         let mut bytes = 0;
         while let Some(entry) = local.committed.get(unapplied.through + 1)
             && let Body::Command(payload) = &entry.body
@@ -190,7 +197,7 @@ impl Unapplied {
             | Action::Resign { .. }
             | Action::Check { .. }
             | Action::Verdict { .. } => {}
-            Action::Effects(effects) if !effects.change_databases() => {
+            Action::Effects(effects) if !effects.flushes_or_swaps() => {
                 self.keys.extend(effects.iter().map(|effect| (effect.db, effect.key.into())));
             }
             Action::Write(operation) => match operation.target() {
@@ -207,15 +214,15 @@ impl Unapplied {
     }
 
     /// Returns whether the batch gets the same replies before and after each of these entries.
-    pub(super) fn spares(&self, keystore: &Keystore, job: &Job) -> bool {
+    pub(super) fn does_not_affect(&self, keystore: &Keystore, job: &Job) -> bool {
         let is_about_keys = |request: &Request| {
             matches!(request, Request::Get { .. } | Request::MetaGet { .. } | Request::Replied(_))
                 || request.transaction().is_some_and(reads_only_items)
         };
         // An empty batch asks for a read index on behalf of watches.
-        !job.left().is_empty()
+        !job.remaining().is_empty()
             && !reads_any_key(job)
-            && job.left().iter().all(is_about_keys)
+            && job.remaining().iter().all(is_about_keys)
             && !named_keys(job).any(|(db, key)| self.keys.contains(&(db, key.into())))
             && !reads_expiring(keystore, job, 0, self.clock_ms)
     }
@@ -224,7 +231,7 @@ impl Unapplied {
 /// Returns whether a transaction's replies depend only on the items that it names. Commands without
 /// keys report on the whole store, and internal commands may report its revision.
 fn reads_only_items(transaction: &Transaction) -> bool {
-    let has_keys = |words: Words<'_>| {
+    let has_keys = |words: Args<'_>| {
         Spec::of(words).is_some_and(|spec| {
             !spec.keys.is_empty() && !spec.is_internal() && !spec.is_standalone(words)
         })

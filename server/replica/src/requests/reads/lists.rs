@@ -13,13 +13,13 @@ use model::request::{List, Request};
 use model::response::{Refusal, Response};
 use model::transaction::Reply;
 use raft::Time;
-use state::keystore::{ItemListing, Keystore, Listing, Page, Share, common_prefix, index_key};
+use state::keystore::{ItemListing, Keystore, Listing, Page, WorkShare, common_prefix, index_key};
 
 use crate::requests::job::{Job, Jobs};
 use crate::requests::local::Now;
 
 /// The size of one slice of work on a page or on the index. It takes a fraction of a millisecond.
-const SLOTS: usize = 4 * 1024;
+const SLOTS_PER_SLICE: usize = 4 * 1024;
 
 /// The interval between slices.
 const INTERVAL_US: Time = 1000;
@@ -46,7 +46,7 @@ pub(crate) struct Lists {
     /// The end of the current period, while there is an index.
     period_ends_at: Option<Time>,
     /// The common prefix of the listings in this period.
-    needed: Option<Vec<u8>>,
+    needed_prefix: Option<Vec<u8>>,
 }
 
 /// A batch that waits for a listing.
@@ -82,9 +82,9 @@ impl Scan {
     /// Performs one slice of the scan. Returns whether the batch is answered.
     fn advance(&mut self, batch: &mut Batch, keystore: &mut Keystore, slots: usize) -> bool {
         match self {
-            Scan::Page(listing) => listing.go_on(keystore, slots, &mut PageOf(batch)),
+            Scan::Page(listing) => listing.advance(keystore, slots, &mut PageWriter(batch)),
             Scan::Items(listing) => {
-                let Some(page) = listing.go_on(keystore, slots) else { return false };
+                let Some(page) = listing.advance(keystore, slots) else { return false };
                 batch.responder(0).send(Response::Replied(&page.into_reply()));
                 true
             }
@@ -94,7 +94,7 @@ impl Scan {
 
 #[inline]
 fn items_of(job: &Job) -> Option<Result<ListItems, Reply>> {
-    ListItems::of(job.only_transaction()?)
+    ListItems::from_transaction(job.only_transaction()?)
 }
 
 fn list_of(job: &Job) -> Option<&List> {
@@ -103,12 +103,12 @@ fn list_of(job: &Job) -> Option<&List> {
 }
 
 /// Writes a page of keys into the replies of a listing batch.
-struct PageOf<'a>(&'a mut Batch);
+struct PageWriter<'a>(&'a mut Batch);
 
-impl Page for PageOf<'_> {
+impl Page for PageWriter<'_> {
     fn bytes_for(&self, key: &[u8]) -> usize {
         let [Request::List(list)] = &self.0.requests[..] else { return 0 };
-        self.0.protocol.listed_bytes(list, key)
+        self.0.protocol.max_list_entry_bytes(list, key)
     }
 
     fn send(&mut self, response: Response<'_>) {
@@ -122,7 +122,7 @@ impl Page for PageOf<'_> {
 
 impl Lists {
     /// Queues a confirmed batch if it is a listing, and otherwise returns it.
-    pub(crate) fn take(&mut self, job: Box<Job>) -> Option<Box<Job>> {
+    pub(crate) fn queue_if_listing(&mut self, job: Box<Job>) -> Option<Box<Job>> {
         let (prefix, items) = match (list_of(&job), items_of(&job)) {
             (None, None) => return Some(job),
             (Some(list), _) => (index_key(0, &list.prefix), None),
@@ -151,7 +151,7 @@ impl Lists {
     }
 
     /// Returns when the next slice of work is due, if there is any.
-    pub(crate) fn next(&self) -> Option<Time> {
+    pub(crate) fn next_deadline(&self) -> Option<Time> {
         match self.is_idle() && !self.is_indexing {
             true => self.period_ends_at,
             false => Some(self.advanced_at + INTERVAL_US),
@@ -160,11 +160,11 @@ impl Lists {
 
     /// Performs a slice of work if one is due, and answers the listings that complete.
     pub(crate) fn tick(&mut self, now: Now, keystore: &mut Keystore) {
-        if self.next().is_none_or(|at| at > now.mono_us) {
+        if self.next_deadline().is_none_or(|at| at > now.mono_us) {
             return;
         }
         self.advanced_at = now.mono_us;
-        self.end_late(now);
+        self.refuse_overdue(now);
         // A snapshot or a database swap has discarded the index, so restart the scan.
         let is_lost =
             |scan: &Scan| matches!(scan, Scan::Items(_)) && keystore.index_prefix().is_none();
@@ -174,7 +174,7 @@ impl Lists {
         if self.in_progress.is_none() {
             self.choose_index(now, keystore);
         }
-        self.is_indexing = keystore.work_on_index(SLOTS);
+        self.is_indexing = keystore.work_on_index(SLOTS_PER_SLICE);
         self.send_empty_pages(now, keystore);
         // The index cannot be changed while a page is in progress, so `choose_index` was skipped
         // above. After that page, stop for this slice, so that the index is chosen again before the
@@ -182,8 +182,8 @@ impl Lists {
         let is_last = self.in_progress.is_some();
 
         // Scan until this slice has used its slots from the turn's budget for background work.
-        let end = keystore.slots_left(Share::Background).saturating_sub(SLOTS);
-        while let slots @ 1.. = keystore.slots_left(Share::Background).saturating_sub(end)
+        let end = keystore.slots_left(WorkShare::Background).saturating_sub(SLOTS_PER_SLICE);
+        while let slots @ 1.. = keystore.slots_left(WorkShare::Background).saturating_sub(end)
             && let Some((mut waiting, mut scan)) =
                 self.in_progress.take().or_else(|| self.begin(keystore))
         {
@@ -207,12 +207,12 @@ impl Lists {
 
     /// Refuses overdue listings, which would only pile up. A forwarder no longer waits for them,
     /// and a watcher asks again.
-    fn end_late(&mut self, now: Now) {
+    fn refuse_overdue(&mut self, now: Now) {
         let is_late = |Waiting { job, items, .. }: &Waiting| {
             job.deadline <= now.mono() && (job.forwarded.is_some() || items.is_some())
         };
         while let Some(at) = self.waiting.iter().position(is_late) {
-            self.waiting.remove(at).into_iter().for_each(|late| late.job.give_up(Refusal::Busy));
+            self.waiting.remove(at).into_iter().for_each(|late| late.job.abandon(Refusal::Busy));
         }
     }
 
@@ -220,13 +220,13 @@ impl Lists {
     /// needed.
     fn choose_index(&mut self, now: Now, keystore: &mut Keystore) {
         for Waiting { prefix, .. } in &self.waiting {
-            let needed = self.needed.get_or_insert_with(|| prefix.clone());
+            let needed = self.needed_prefix.get_or_insert_with(|| prefix.clone());
             needed.truncate(common_prefix(prefix, needed).len());
         }
 
         // At the end of a period, keep the index only if its prefix is the one that was needed.
         if self.period_ends_at.take_if(|at| *at <= now.mono_us).is_some()
-            && self.needed.take().as_deref() != keystore.index_prefix()
+            && self.needed_prefix.take().as_deref() != keystore.index_prefix()
         {
             keystore.discard_index();
         }
@@ -266,7 +266,7 @@ mod tests {
 
     use bytes::BytesMut;
     use cluster::forward::WriteIds;
-    use frontend::{Batch, Finish, Finished};
+    use frontend::{Batch, BatchOrigin, FinishedBatch};
     use state::keystore::KeystoreLimits;
 
     use super::*;
@@ -275,8 +275,8 @@ mod tests {
 
     struct Nobody;
 
-    impl Finish for Nobody {
-        fn finish(&self, _: Finished) {}
+    impl BatchOrigin for Nobody {
+        fn finish(&self, _: FinishedBatch) {}
     }
 
     #[test]
@@ -286,7 +286,7 @@ mod tests {
         for forwarded in [Some(lb), None] {
             let batch = Batch::new(requests("ml a/\r\n"), BytesMut::new(), 7, Arc::new(Nobody));
             let job = Job::new(batch, WriteIds::default(), Duration::from_secs(1), forwarded);
-            assert!(lists.take(job).is_none());
+            assert!(lists.queue_if_listing(job).is_none());
         }
         let now = Now { mono_us: 2_000_000, wall_ms: 0 };
         lists.tick(now, &mut Keystore::new(KeystoreLimits::default()));

@@ -22,10 +22,10 @@ use super::job::{ForwardId, Job, Jobs, Step, take_matching};
 use super::local::cluster::records;
 use super::local::{LocalState, Node, Now};
 use super::transactions::Executor;
-use super::transactions::task::Ran;
+use super::transactions::task::TaskResult;
 use expiry::Unapplied;
 use lists::Lists;
-use recalled::Recalled;
+use recalled::RetainedReads;
 use saves::PendingSaves;
 
 /// A follower that is still behind the read index after this time forwards the reads to the leader.
@@ -49,7 +49,7 @@ pub(super) struct Reads {
     /// Listings, which are answered over several turns.
     pub(super) lists: Lists,
     pub(super) long: LongReads,
-    pub(super) recalled: Recalled,
+    pub(super) recalled: RetainedReads,
     pub(super) saves: PendingSaves,
     /// When the keystore's time for reads was last updated.
     timed_at: Time,
@@ -72,7 +72,7 @@ struct Group {
     index: Option<Index>,
     /// Whether `take_overtaking` has already checked which of the group's reads can be answered
     /// before their read index is applied.
-    is_sifted: bool,
+    checked_for_overtaking: bool,
     jobs: Jobs,
 }
 
@@ -93,11 +93,19 @@ impl Reads {
         // Join the last of them if it has the same read index.
         let place = self.groups.iter().take_while(|group| group.index.is_some()).count();
         match self.groups.range_mut(..place).next_back() {
-            Some(last) if last.index == index && !last.is_sifted => last.jobs.push_back(job),
+            Some(last) if last.index == index && !last.checked_for_overtaking => {
+                last.jobs.push_back(job)
+            }
             _ => {
                 let asked_at = now.mono();
                 let jobs = Jobs::from([job]);
-                let group = Group { request: NO_REQUEST, asked_at, index, is_sifted: false, jobs };
+                let group = Group {
+                    request: NO_REQUEST,
+                    asked_at,
+                    index,
+                    checked_for_overtaking: false,
+                    jobs,
+                };
                 self.groups.insert(place, group);
             }
         }
@@ -106,7 +114,7 @@ impl Reads {
 
     /// Handles a load balancer's question whether `mandate` holds. A leader checks with a majority
     /// before confirming.
-    pub(super) fn take_question(
+    pub(super) fn handle_mandate_query(
         &mut self,
         now: Now,
         node: &mut Node,
@@ -114,7 +122,7 @@ impl Reads {
         mandate: Mandate,
     ) {
         if !node.is_leader() {
-            if self.mandates.follows(node, mandate) {
+            if self.mandates.follower_can_confirm(node, mandate) {
                 self.mandates.confirmed.push(id);
             }
         } else if node.term() == mandate.term {
@@ -125,7 +133,7 @@ impl Reads {
     }
 
     /// Asks the core for a read index for all reads of this turn.
-    pub(super) fn ask(&mut self, now: Now, node: &mut Node) {
+    pub(super) fn request_read_index(&mut self, now: Now, node: &mut Node) {
         if !self.arrived.is_empty() {
             self.last_request += 1;
             let request = self.last_request;
@@ -134,7 +142,7 @@ impl Reads {
                 request,
                 asked_at: now.mono(),
                 index: None,
-                is_sifted: false,
+                checked_for_overtaking: false,
                 jobs,
             });
             node.read(now.mono_us, request);
@@ -191,14 +199,14 @@ impl Reads {
     pub(super) fn take_overtaking(&mut self, local: &LocalState) -> Jobs {
         let mut taken = Jobs::new();
         let mut unapplied = None;
-        for group in self.groups.iter_mut().filter(|group| !group.is_sifted) {
+        for group in self.groups.iter_mut().filter(|group| !group.checked_for_overtaking) {
             let Some(index) = group.index else { continue };
             let unapplied = unapplied.get_or_insert_with(|| Unapplied::of(local));
             if index <= unapplied.through {
-                group.is_sifted = true;
+                group.checked_for_overtaking = true;
                 take_matching(
                     &mut group.jobs,
-                    |job| unapplied.spares(&local.keystore, job),
+                    |job| unapplied.does_not_affect(&local.keystore, job),
                     &mut taken,
                 );
             }
@@ -218,12 +226,12 @@ impl Reads {
     /// Removes and returns the reads that have waited too long for this server to catch up, if
     /// another server can answer them. A batch that was split to fit into this server's reply is
     /// kept.
-    pub(super) fn take_behind(&mut self, now: Duration, applied: Index) -> Jobs {
+    pub(super) fn take_lagging(&mut self, now: Duration, applied: Index) -> Jobs {
         let is_behind = |group: &Group| {
             group.index.is_some_and(|index| index > applied)
                 && group.asked_at + CATCH_UP_WITHIN <= now
         };
-        self.take_from(is_behind, |job| !job.is_about_this_server() && !job.batch.has_rest())
+        self.take_from(is_behind, |job| !job.is_about_this_server() && !job.batch.has_deferred())
     }
 
     pub(super) fn take_if(&mut self, matches: impl Fn(&Job) -> bool) -> Jobs {
@@ -260,7 +268,7 @@ impl Reads {
         if std::mem::replace(&mut self.timed_at, now.mono_us) != now.mono_us {
             let (clock, context) = local.clock();
             let time_ms = clock.estimate_ms(now, context);
-            local.keystore.see_time(time_ms);
+            local.keystore.set_estimated_time(time_ms);
         }
     }
 }
@@ -288,23 +296,23 @@ impl Mandates {
     }
 
     /// Returns whether this follower can confirm `mandate`.
-    fn follows(&mut self, node: &Node, mandate: Mandate) -> bool {
+    fn follower_can_confirm(&mut self, node: &Node, mandate: Mandate) -> bool {
         node.leader().is_some() && self.holds(node, mandate)
     }
 
     /// Returns whether `mandate` names this server's term and voters, and this server is a voter.
     fn holds(&mut self, node: &Node, mandate: Mandate) -> bool {
-        node.term() == mandate.term && self.voters(node) == Some(mandate.voters)
+        node.term() == mandate.term && self.voters_digest(node) == Some(mandate.voters)
     }
 
     /// Returns the digest of the voters, if this server is one of them.
-    fn voters(&mut self, node: &Node) -> Option<u64> {
+    fn voters_digest(&mut self, node: &Node) -> Option<u64> {
         let membership = node.membership();
         self.known.take_if(|(known, _)| !std::ptr::eq(&**known, membership));
         let (_, digest) = self.known.get_or_insert_with(|| {
             let records = records(membership);
             let is_complete = records.len() == membership.members.len();
-            (node.shared_membership(), is_complete.then(|| Mandate::digest_of(&records)))
+            (node.shared_membership(), is_complete.then(|| Mandate::voter_digest(&records)))
         });
         digest.filter(|_| membership.is_voter(node.id()))
     }
@@ -325,7 +333,7 @@ impl LongReads {
     }
 
     /// Returns whether `ran` is the result of the running read.
-    pub(crate) fn awaits(&self, ran: &Ran) -> bool {
+    pub(crate) fn awaits(&self, ran: &TaskResult) -> bool {
         self.running.as_ref().is_some_and(|(number, _)| *number == ran.number)
     }
 
@@ -335,7 +343,7 @@ impl LongReads {
         if self.is_running() {
             return self.waiting.push_back(job);
         }
-        let task = executor.task(local, &job, job.cursor, local.keystore.present());
+        let task = executor.task(local, &job, job.cursor, local.keystore.now_stamp());
         self.running = Some((task.number, Some(job)));
         executor.spawn(task);
     }
@@ -346,7 +354,7 @@ impl LongReads {
         deferred.append(&mut self.waiting);
         let Some((_, Some(mut job))) = self.running.take() else { return Step::Done };
         job.answer_encoded(reply);
-        if !job.left().is_empty() {
+        if !job.remaining().is_empty() {
             return Step::Route(job);
         }
         job.finish();

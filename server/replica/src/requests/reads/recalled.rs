@@ -16,7 +16,7 @@ use model::collections::Tree;
 use model::limits::SESSION_TTL;
 use model::operation::{ItemView, packed_keys};
 use model::request::Request;
-use model::response::{Found, Items, Missing};
+use model::response::{ItemSource, ItemWithUsage, MissReason};
 use state::command::{Command, RequestId};
 
 use crate::requests::job::Job;
@@ -28,7 +28,7 @@ const MAX_RETAINED_BYTES: usize = 64 * 1024 * 1024;
 
 /// The items retained for the unacknowledged writes of all sessions.
 #[derive(Default)]
-pub(crate) struct Recalled {
+pub(crate) struct RetainedReads {
     sessions: BTreeMap<u64, Session>,
     bytes: usize,
 }
@@ -37,43 +37,49 @@ pub(crate) struct Recalled {
 struct Session {
     used_at: Duration,
     /// The retained items, keyed by the write's sequence number.
-    writes: BTreeMap<u64, RecalledItems>,
+    writes: BTreeMap<u64, RetainedItems>,
 }
 
 /// A retained lookup result: the item's metadata, its value, and its chunks.
-type Kept = Result<(Found<'static>, Bytes, Option<Box<Tree>>), Missing>;
+type RetainedLookup = Result<(ItemWithUsage<'static>, Bytes, Option<Box<Tree>>), MissReason>;
 
 /// The items that the reads before one write saw.
-struct RecalledItems {
+struct RetainedItems {
     packed_keys: Box<[u8]>,
-    items: Vec<Kept>,
+    items: Vec<RetainedLookup>,
     bytes: usize,
 }
 
-impl RecalledItems {
-    fn of(keys: &[u8], source: &impl Items) -> Self {
-        let mut bytes = size_of::<RecalledItems>() + keys.len();
+impl RetainedItems {
+    fn of(keys: &[u8], source: &impl ItemSource) -> Self {
+        let mut bytes = size_of::<RetainedItems>() + keys.len();
         let mut items = Vec::with_capacity(packed_keys(keys).count());
         for key in packed_keys(keys) {
-            bytes += size_of::<Kept>();
-            items.push(source.look(key, false).map(|Found { item, was_read, idle_s, ttl_s }| {
-                bytes += item.string().len();
-                let found = Found { item: item.without_bytes(), was_read, idle_s, ttl_s };
-                (found, source.share(key), item.tree.cloned().map(Box::new))
-            }));
+            bytes += size_of::<RetainedLookup>();
+            items.push(source.lookup(key, false).map(
+                |ItemWithUsage { item, was_read, idle_s, ttl_s }| {
+                    bytes += item.string().len();
+                    let found =
+                        ItemWithUsage { item: item.without_bytes(), was_read, idle_s, ttl_s };
+                    (found, source.share(key), item.tree.cloned().map(Box::new))
+                },
+            ));
         }
-        RecalledItems { packed_keys: keys.into(), items, bytes }
+        RetainedItems { packed_keys: keys.into(), items, bytes }
     }
 }
 
 /// The items retained for one write, indexed by key.
-struct Past<'a>(BTreeMap<&'a [u8], &'a Kept>);
+struct PastItems<'a>(BTreeMap<&'a [u8], &'a RetainedLookup>);
 
-impl Items for Past<'_> {
-    fn look(&self, key: &[u8], _: bool) -> Result<Found<'_>, Missing> {
-        let (key, kept) = self.0.get_key_value(key).ok_or(Missing::Absent)?;
+impl ItemSource for PastItems<'_> {
+    fn lookup(&self, key: &[u8], _: bool) -> Result<ItemWithUsage<'_>, MissReason> {
+        let (key, kept) = self.0.get_key_value(key).ok_or(MissReason::Absent)?;
         let (found, value, tree) = kept.as_ref().map_err(|missing| *missing)?;
-        Ok(Found { item: ItemView { key, value, tree: tree.as_deref(), ..found.item }, ..*found })
+        Ok(ItemWithUsage {
+            item: ItemView { key, value, tree: tree.as_deref(), ..found.item },
+            ..*found
+        })
     }
 
     fn share(&self, key: &[u8]) -> Bytes {
@@ -84,9 +90,9 @@ impl Items for Past<'_> {
     }
 }
 
-impl Recalled {
+impl RetainedReads {
     /// Retains `seen`, the items that were read before the write `id`.
-    fn keep(&mut self, now: Duration, id: RequestId, seen: RecalledItems) {
+    fn keep(&mut self, now: Duration, id: RequestId, seen: RetainedItems) {
         let session = self.sessions.entry(id.session).or_default();
         session.used_at = now;
 
@@ -111,9 +117,9 @@ impl Recalled {
     }
 
     /// Returns the items that were read before the write `id`, if they are still retained.
-    fn before(&self, id: RequestId) -> Option<Past<'_>> {
+    fn before(&self, id: RequestId) -> Option<PastItems<'_>> {
         let seen = self.sessions.get(&id.session)?.writes.get(&id.sequence)?;
-        Some(Past(packed_keys(&seen.packed_keys).zip(&seen.items).collect()))
+        Some(PastItems(packed_keys(&seen.packed_keys).zip(&seen.items).collect()))
     }
 
     /// Frees the items of sessions that have expired.
@@ -125,23 +131,23 @@ impl Recalled {
 
     /// Retains the items that were read before this write, which is about to be applied.
     pub(crate) fn keep_early_reads(&mut self, now: Now, local: &LocalState, command: &Command<'_>) {
-        if let Some(id) = command.id.filter(|_| local.keystore.is_new(command)) {
-            self.keep(now.mono(), id, RecalledItems::of(command.reads, &local.keystore));
+        if let Some(id) = command.id.filter(|_| local.keystore.is_first_application(command)) {
+            self.keep(now.mono(), id, RetainedItems::of(command.reads, &local.keystore));
         }
     }
 
     /// Answers the read at the cursor, and those directly after it, from retained items. Used when
     /// the next write took effect in an earlier attempt. Returns whether any read was answered.
     #[cold]
-    pub(super) fn answer_recalled(&self, job: &mut Job) -> bool {
-        let write = job.entries().next().and_then(|(position, _)| job.id_of(position));
+    pub(super) fn answer_from_retained(&self, job: &mut Job) -> bool {
+        let write = job.entries().next().and_then(|(position, _)| job.request_id_at(position));
         let Some(past) = write.and_then(|id| self.before(id)) else { return false };
         let first = job.cursor;
-        while let [read @ (Request::Get { .. } | Request::MetaGet { .. }), ..] = job.left()
+        while let [read @ (Request::Get { .. } | Request::MetaGet { .. }), ..] = job.remaining()
             && read.keys_to_read().all(|key| past.0.contains_key(key))
         {
             answer_read(&past, job.reply_limit(), &mut job.batch.responder(job.cursor));
-            job.pass();
+            job.advance();
         }
         job.cursor > first
     }
@@ -153,11 +159,11 @@ mod tests {
 
     #[test]
     fn items_are_dropped_when_acknowledged_expired_or_over_limit() {
-        let mut recalled = Recalled::default();
+        let mut recalled = RetainedReads::default();
         let id = |session, sequence, done_below| RequestId { session, sequence, done_below };
         let ids = [id(1, 1, 1), id(2, 1, 1), id(2, 2, 1), id(2, 3, 2), id(2, 4, 2)];
         for (second, id) in (0..).zip(ids) {
-            let seen = RecalledItems {
+            let seen = RetainedItems {
                 packed_keys: [].into(),
                 items: Vec::new(),
                 bytes: MAX_RETAINED_BYTES / 3,

@@ -8,12 +8,12 @@
 use model::commands::MEMORY_ONLY;
 use model::transaction::{Reply, SaveMode};
 use raft::Index;
-use state::keystore::Frozen;
+use state::keystore::FrozenKeystore;
 
 use crate::requests::job::{Job, Step};
 use crate::requests::local::{LocalState, Now};
 
-const NOT_WRITTEN: Reply = Reply::fixed_error(
+const NOT_WRITTEN: Reply = Reply::static_error(
     "ERR the checkpoint could not be written: the leader's log says why. No data are lost",
 );
 
@@ -21,7 +21,7 @@ const NOT_WRITTEN: Reply = Reply::fixed_error(
 #[derive(Debug)]
 pub struct DumpState {
     /// The frozen keystore.
-    pub frozen: Frozen,
+    pub frozen: FrozenKeystore,
     /// The number of writes that this server had executed when the state was frozen. Save points
     /// (Redis's `save` rules) count further writes from this number.
     pub writes: u64,
@@ -75,7 +75,7 @@ impl PendingSaves {
             job.finish_with(&Reply::status("Background saving started"));
             return Step::Done;
         }
-        saves.note_awaited(number);
+        saves.mark_awaited(number);
         match saves.outcome_of_save(number) {
             Some(is_written) => {
                 job.finish_with(&match saves.dump_error() {
@@ -86,7 +86,7 @@ impl PendingSaves {
                 Step::Done
             }
             // A server that stops does not complete its checkpoint.
-            None if local.obstacles.to_all().is_some() => Step::Route(job),
+            None if local.obstacles.refusal_for_all().is_some() => Step::Route(job),
             None => {
                 local.note_progress(now);
                 Step::AwaitTime(job)
@@ -100,7 +100,7 @@ impl PendingSaves {
     pub(crate) fn request_scheduled(&mut self, local: &LocalState) {
         let saves = &local.telemetry.saves;
         let count = saves.scheduled();
-        if count == 0 || local.awaits_state {
+        if count == 0 || local.awaits_snapshot {
             return;
         }
         let last = local.node.last_index();

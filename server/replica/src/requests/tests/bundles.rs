@@ -41,7 +41,7 @@ fn retry_with_different_bundling_takes_effect_once() {
     let mut cluster = Cluster::led(3);
     cluster.play(1, "session a\r\n").expect("OK\r\n");
     let mut send = |first_sequence, text| {
-        let ids = WriteIds { session: 0xa, first_sequence, done_below: 1, again: true };
+        let ids = WriteIds { session: 0xa, first_sequence, done_below: 1, is_retry: true };
         let answer = cluster.hand_over(1, batch(text), |batch| batch.ids = ids);
         cluster.run();
         answer

@@ -53,7 +53,7 @@ fn write_of_client_waiting_through_outage_is_kept_until_decided() {
         cluster.isolate(2);
         let presence = Arc::new(());
         let answer = cluster.hand_over(asked, requests("incr n 1\r\n"), |batch| {
-            batch.set_patience(&presence, frontend::MAX_PAUSE);
+            batch.set_outage_wait(&presence, frontend::MAX_PAUSE);
         });
         cluster.advance_ms(10_000);
         answer.expect_none();

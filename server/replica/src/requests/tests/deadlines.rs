@@ -12,7 +12,7 @@ const MISS: &str = "END\r\n";
 /// deadline, usually before a read arrives.
 fn without_history() -> Cluster {
     let mut cluster = Cluster::led(3);
-    (1..=3).for_each(|id| cluster.driver(id).keystore_mut().limit_history(0));
+    (1..=3).for_each(|id| cluster.driver(id).keystore_mut().set_default_history_limit(0));
     cluster
 }
 

@@ -21,7 +21,7 @@ fn item_expires_on_all_servers_without_writes() {
         assert_eq!(cluster.driver(server).local.keystore.len(), 0, "server {server}");
         cluster.play(server, "get k\r\n").expect("END\r\n");
     }
-    assert_eq!(cluster.driver(1).local.keystore.unswept(), 0, "its memory is given back");
+    assert_eq!(cluster.driver(1).local.keystore.unswept_items(), 0, "its memory is given back");
 }
 
 #[test]
@@ -125,9 +125,9 @@ fn sweep_rate_scales_with_write_rate() {
         if writes > 0 {
             cluster.play(1, &set("other", "1").repeat(writes));
         }
-        let before = cluster.driver(1).local.keystore.unswept();
+        let before = cluster.driver(1).local.keystore.unswept_items();
         cluster.advance_ms(10);
-        before - cluster.driver(1).local.keystore.unswept()
+        before - cluster.driver(1).local.keystore.unswept_items()
     };
     let at_rest = freed_after(0);
     let busy = freed_after(100);
@@ -136,5 +136,5 @@ fn sweep_rate_scales_with_write_rate() {
     assert!(busy > 2 * at_rest && busy > 100, "{busy} after 100 writes, {at_rest} after none");
     assert!(very_busy < 1_200, "a step is always short: {very_busy}");
     cluster.advance_ms(5_000);
-    assert_eq!(cluster.driver(1).local.keystore.unswept(), 0);
+    assert_eq!(cluster.driver(1).local.keystore.unswept_items(), 0);
 }

@@ -2,7 +2,7 @@
 //! unexecuted.
 
 use cluster::forward::open_session;
-use frontend::{Batch, LogPlace};
+use frontend::{Batch, LogPosition};
 use state::keystore::sessions::Limits;
 
 use super::transactions::batch;
@@ -11,12 +11,12 @@ use crate::requests::{ForwardId, Forwarder};
 
 impl Cluster {
     /// Returns the log place of the last batch that server 1 logged with a guard.
-    fn log_place(&mut self) -> LogPlace {
+    fn log_place(&mut self) -> LogPosition {
         let driver = self.driver(1);
-        LogPlace { term: driver.node().term(), guard: Some(driver.executor.lookahead.guard()) }
+        LogPosition { term: driver.node().term(), guard: Some(driver.executor.lookahead.guard()) }
     }
 
-    fn follow_up(&mut self, place: LogPlace, text: &str) -> Answer {
+    fn follow_up(&mut self, place: LogPosition, text: &str) -> Answer {
         self.hand_over(1, batch(text), |batch| batch.follows = Some(place))
     }
 }
@@ -48,14 +48,14 @@ fn follow_up_write_is_pipelined_and_follow_up_read_is_returned() {
 fn follow_ups_of_outdated_batch_are_returned() {
     let mut cluster = Cluster::led(3);
     for id in 1..=3 {
-        let limits = Limits { sessions: 1, spared_us: 0, ..Default::default() };
+        let limits = Limits { sessions: 1, eviction_grace_us: 0, ..Default::default() };
         cluster.driver(id).local.keystore.limit_sessions(limits);
     }
     cluster.play(1, &["session a\r\n", &set("n", "0")].concat()).expect("OK\r\nSTORED\r\n");
     // The leader does not predict that the forwarder's session will evict the client's session.
     let now = cluster.now();
     let from = ForwardId { from: Forwarder::LoadBalancer(1), number: 1 };
-    let open = Batch::unheard(vec![open_session(0xb)]);
+    let open = Batch::detached(vec![open_session(0xb)]);
     cluster.driver(1).handle_forwarded(now, from, WriteIds::default(), open);
     cluster.ask(1, "incr n 100 @a.1.1\r\n");
     let first = cluster.submit(1, "incr n");

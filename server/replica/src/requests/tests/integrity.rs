@@ -33,7 +33,7 @@ fn agreed_index(cluster: &mut Cluster, id: u64) -> u64 {
 /// Flips a bit of the item under `key` in one server's memory, and then overwrites the item. From
 /// then on, that server's digest differs from the others'.
 fn rot(cluster: &mut Cluster, id: u64, key: &str) {
-    assert!(cluster.driver(id).keystore_mut().rot(key.as_bytes()));
+    assert!(cluster.driver(id).keystore_mut().corrupt_item(key.as_bytes()));
     cluster.play(1, &set(key, "again")).expect("STORED\r\n");
 }
 
@@ -135,7 +135,7 @@ fn a_server_that_is_away_does_not_keep_the_others_from_a_verdict() {
 fn disagreement_without_majority_is_counted_and_fails_no_server() {
     let mut cluster = agreed(3);
     rot(&mut cluster, 1, "a");
-    assert!(cluster.driver(2).keystore_mut().rot(b"b"));
+    assert!(cluster.driver(2).keystore_mut().corrupt_item(b"b"));
     cluster.play(1, &set("b", "again")).expect("STORED\r\n");
     cluster.advance_ms(INTERVAL_MS);
     for id in 1..=3 {

@@ -1,7 +1,7 @@
 //! Tests for requests with large replies.
 
-use frontend::Finished;
-use model::limits::{DEFAULT_MAX_VALUE_BYTES, MAX_FORWARDED_REPLY_BYTES, MAX_KEYS};
+use frontend::FinishedBatch;
+use model::limits::{DEFAULT_MAX_VALUE_BYTES, MAX_FORWARDED_REPLY_BYTES, MAX_KEYS_PER_STEP};
 
 use super::*;
 
@@ -15,7 +15,7 @@ fn send_until_answered(cluster: &mut Cluster, id: u64, text: &str) -> (String, V
     let mut parts = Vec::new();
     while !left.is_empty() {
         let answer = cluster.play_requests(id, left);
-        let Finished { out, rest, complete, .. } = answer.0.lock().unwrap().remove(0);
+        let FinishedBatch { out, rest, complete, .. } = answer.0.lock().unwrap().remove(0);
         assert!(complete);
         parts.push(out.len());
         replies.unsplit(out.into_text());
@@ -43,7 +43,7 @@ fn large_values_are_not_copied_and_stay_as_they_were() {
 fn a_get_of_many_keys_is_answered_in_parts() {
     let mut cluster = Cluster::led(3);
     cluster.play(1, &set("k", "v")).expect("STORED\r\n");
-    let keys = 3 * MAX_KEYS + 5;
+    let keys = 3 * MAX_KEYS_PER_STEP + 5;
     let gets = ["get", &" k".repeat(keys), "\r\nget k\r\n"].concat();
     for id in [1, 3] {
         let (replies, parts) = send_until_answered(&mut cluster, id, &gets);

@@ -98,7 +98,7 @@ fn a_repeated_write_behind_a_stuck_series_waits_as_long_as_its_client() {
     long.expect_none();
     let client = std::sync::Arc::new(());
     let answer = cluster.hand_over(3, transactions::batch("incr n"), |batch| {
-        batch.set_patience(&client, frontend::MAX_PAUSE);
+        batch.set_outage_wait(&client, frontend::MAX_PAUSE);
     });
     cluster.run();
     cluster.break_link(3, 1);

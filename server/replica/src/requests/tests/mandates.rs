@@ -12,7 +12,10 @@ const FROM: ForwardId = ForwardId { from: Forwarder::LoadBalancer(5), number: 1 
 
 fn mandate_at(cluster: &mut Cluster, id: u64) -> Mandate {
     let driver = cluster.driver(id);
-    Mandate { term: driver.node().term(), voters: Mandate::digest_of(&driver.roster().in_force()) }
+    Mandate {
+        term: driver.node().term(),
+        voters: Mandate::voter_digest(&driver.roster().effective()),
+    }
 }
 
 fn read(cluster: &mut Cluster, id: u64, mandate: Mandate, text: &str) -> Answer {
@@ -31,7 +34,7 @@ fn refuses(cluster: &mut Cluster, id: u64, mandate: Mandate) -> bool {
 
 fn confirms(cluster: &mut Cluster, id: u64, mandate: Mandate) -> bool {
     let now = cluster.now();
-    cluster.driver(id).handle_question(now, FROM, mandate);
+    cluster.driver(id).handle_mandate_check(now, FROM, mandate);
     cluster.run();
     cluster.take_confirmations(id) == 1
 }

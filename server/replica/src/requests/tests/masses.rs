@@ -39,14 +39,14 @@ impl Cluster {
 fn a_mass_expiry_ends_no_watch_of_another_prefix() {
     let mut cluster = Cluster::led(3);
     for id in 1..=3 {
-        cluster.driver(id).keystore_mut().limit_history(16 * 1024);
+        cluster.driver(id).keystore_mut().set_default_history_limit(16 * 1024);
         cluster.driver(id).keystore_mut().limit_work(1000);
     }
     cluster.fill("cache/", 2000, (1, "1"));
     let place = cluster.place();
     let [other, lost] = ["config/", "cache/01999"].map(|prefix| cluster.poll(2, &[prefix], place));
     cluster.advance_ms(2000);
-    assert!(TooOld::of(&lost.reply()).is_some());
+    assert!(TooOld::from_reply(&lost.reply()).is_some());
     cluster.play(1, &set("config/a", "1"));
     cluster.wait_for(&other);
     assert!(other.polled().through > place);
@@ -67,7 +67,7 @@ fn writes_go_on_while_a_lowered_limit_is_reached() {
     cluster.pass_ms(500);
     let bytes = cluster.driver(1).local.keystore.memory_bytes();
     assert!((limit / 10 * 9..=limit).contains(&bytes), "{bytes} of {limit}");
-    assert_eq!(cluster.driver(1).writes.admission.evictions.next(), None);
+    assert_eq!(cluster.driver(1).writes.admission.evictions.next_deadline(), None);
 }
 
 #[test]
@@ -92,10 +92,12 @@ fn watch_listing_cost_scales_with_listed_items() {
         let answers: Vec<_> = (0..200).map(|_| cluster.list("config/")).collect();
         let ticks: usize = answers.iter().map(|answer| cluster.wait_for(answer)).sum();
         assert!(ticks < 25, "200 watchers share one pass over the items: {ticks}");
-        assert!(answers.iter().all(|it| Page::of(&it.reply()).unwrap().items().count() == 1));
+        assert!(
+            answers.iter().all(|it| Page::from_reply(&it.reply()).unwrap().items().count() == 1)
+        );
         let all = cluster.list("other/");
         let ticks = cluster.wait_for(&all);
-        assert_eq!(Page::of(&all.reply()).unwrap().items().count(), keys);
+        assert_eq!(Page::from_reply(&all.reply()).unwrap().items().count(), keys);
         ticks
     });
     assert!(ticks[1] <= 12 * (ticks[0] + 1), "{ticks:?}");

@@ -45,7 +45,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use bytes::BytesMut;
 use cluster::forward::WriteIds;
-use frontend::{Finish, Finished};
+use frontend::{BatchOrigin, FinishedBatch};
 use model::limits::{DEFAULT_MAX_VALUE_BYTES, REQUEST_DEADLINE};
 use model::request::Request;
 use protocol::Parsed;
@@ -64,10 +64,10 @@ const PAST_THE_DEADLINE_MS: u64 = BEFORE_THE_DEADLINE_MS + 20;
 
 /// Collects the result that a client receives for a batch.
 #[derive(Clone, Default)]
-struct Answer(Arc<Mutex<Vec<Finished>>>);
+struct Answer(Arc<Mutex<Vec<FinishedBatch>>>);
 
-impl Finish for Answer {
-    fn finish(&self, finished: Finished) {
+impl BatchOrigin for Answer {
+    fn finish(&self, finished: FinishedBatch) {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).push(finished);
     }
 }

@@ -177,7 +177,7 @@ fn memcacheds_writes_have_the_events_of_redis() {
 #[test]
 fn many_items_expire_once_whatever_the_history_and_the_budget_of_a_server() {
     let mut cluster = notifying("x");
-    cluster.driver(1).keystore_mut().limit_history(0);
+    cluster.driver(1).keystore_mut().set_default_history_limit(0);
     (1..=2).for_each(|id| cluster.driver(id).keystore_mut().limit_work(1000));
     cluster.fill("k", 2000, (1, "1"));
     cluster.advance_ms(3000);

@@ -29,7 +29,7 @@ fn a_proposed_batch_is_taken_for_its_own_entries_and_lost_to_others() {
     let term = node.term();
     let mut proposals = Proposals::default();
     for text in ["get k\r\ndelete a\r\ndelete b\r\n", "delete c\r\n", "delete d\r\n"] {
-        let cost = Cost { growth: 10, opens: 1 };
+        let cost = Cost { growth: 10, opened_sessions: 1 };
         assert!(proposals.propose(now, node, 0.into(), job(text), &Admitted::all(cost)).is_none());
     }
     let take = |proposals: &mut Proposals, index: u64, term: u64| {
@@ -43,7 +43,11 @@ fn a_proposed_batch_is_taken_for_its_own_entries_and_lost_to_others() {
     assert!(proposals.applied(first, batch).is_none(), "it has another entry");
     let (_, batch) = take(&mut proposals, first + 1, term);
     assert!(proposals.applied(first + 1, batch.expect("the same")).is_some());
-    assert_eq!((proposals.cost().growth, proposals.cost().opens), (20, 2), "until it is decided");
+    assert_eq!(
+        (proposals.cost().growth, proposals.cost().opened_sessions),
+        (20, 2),
+        "until it is decided"
+    );
 
     // The batch is aborted, but its entry still commits.
     assert_eq!(proposals.take_if(|last, _| last == first + 2).len(), 1);
@@ -54,7 +58,7 @@ fn a_proposed_batch_is_taken_for_its_own_entries_and_lost_to_others() {
     assert_eq!((proposals.len(), proposals.cost().growth), (0, 0));
 
     for (text, growth) in [("delete e\r\n", 1), ("delete f\r\n", 2)] {
-        let cost = Cost { growth, opens: 0 };
+        let cost = Cost { growth, opened_sessions: 0 };
         assert!(proposals.propose(now, node, 0.into(), job(text), &Admitted::all(cost)).is_none());
     }
     assert_eq!(proposals.take_up_to(first + 4).len(), 1);
@@ -67,11 +71,11 @@ fn reads_of_a_turn_share_an_index_and_are_answered_in_order() {
     let now = cluster.now();
     let node = &mut cluster.driver(1).local.node;
     let mut reads = Reads::default();
-    reads.ask(now, node);
+    reads.request_read_index(now, node);
     assert_eq!(reads.len(), 0, "nobody asks");
     for count in [2, 1, 1] {
         (0..count).for_each(|_| reads.push(job("get k\r\n")));
-        reads.ask(now, node);
+        reads.request_read_index(now, node);
     }
     reads.confirmed(2, 5);
     assert!(reads.take_confirmed(9).is_none(), "the first group comes first");

@@ -25,8 +25,8 @@ fn a_repeated_pipeline_may_take_longer_than_a_deadline() {
     cluster.hold(Kind::Reply);
     let slow = "bitpos k 1; bitpos k 1; incr n";
     let answer = cluster.hand_over(3, transactions::batch(&[slow; COUNT].join(", ")), |batch| {
-        let whole = std::mem::replace(batch, frontend::Batch::unheard(Vec::new()));
-        *batch = whole.within(std::time::Duration::from_millis(100));
+        let whole = std::mem::replace(batch, frontend::Batch::detached(Vec::new()));
+        *batch = whole.with_time_limit(std::time::Duration::from_millis(100));
     });
     cluster.run();
     fail_over(&mut cluster);
@@ -88,7 +88,7 @@ fn an_older_peer_gets_no_progress_and_nothing_too_large() {
     let mut cluster = counting();
     cluster.driver(1).handle_link_up(NodeId(3), 3);
     cluster.driver(3).handle_link_up(NodeId(1), 3);
-    assert!(cluster.driver(1).local.followers_to_tell().eq([NodeId(2)]));
+    assert!(cluster.driver(1).local.progress_recipients().eq([NodeId(2)]));
     let many = cluster.command(3, &vec!["del k"; 10_001].join("; "));
     assert!(many.text().unwrap().contains("finish the upgrade"));
     cluster.command(1, "setrange k 999999 x").is(":1000000");

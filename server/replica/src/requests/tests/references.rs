@@ -58,8 +58,8 @@ fn a_repeat_gets_the_deleted_string_also_after_a_checkpoint() {
     let value = "v".repeat(600);
     cluster.command(1, &format!("set k {value}")).is("+OK");
     cluster.play(1, "session a\r\n").expect("OK\r\n");
-    for again in [false, true] {
-        let ids = WriteIds { session: 0xa, first_sequence: 1, done_below: 1, again };
+    for is_retry in [false, true] {
+        let ids = WriteIds { session: 0xa, first_sequence: 1, done_below: 1, is_retry };
         let answer = cluster.hand_over(1, batch("getdel k"), |batch| batch.ids = ids);
         cluster.advance_ms(200);
         answer.is(&format!("$600 {value}"));

@@ -12,8 +12,8 @@ use crate::requests::{ForwardId, Forwarder, Rejection};
 
 const SESSION: u64 = 77;
 
-fn named(first_sequence: u64, again: bool) -> WriteIds {
-    WriteIds { session: SESSION, first_sequence, done_below: 1, again }
+fn named(first_sequence: u64, is_retry: bool) -> WriteIds {
+    WriteIds { session: SESSION, first_sequence, done_below: 1, is_retry }
 }
 
 /// Sends `text` to server `id` as a load balancer would.

@@ -154,7 +154,7 @@ fn only_the_watchers_of_the_two_databases_must_list_again() {
     let answer = cluster.poll(2, &["k"], answer.polled().through);
     cluster.command(1, "swapdb 0 2").is("+OK");
     cluster.pass_ms(1);
-    let TooOld { oldest } = TooOld::of(&answer.reply()).unwrap();
+    let TooOld { oldest } = TooOld::from_reply(&answer.reply()).unwrap();
     cluster.advance_ms(700);
     cluster.poll(3, &["k"], oldest).tells(&["expire k2"]);
 }

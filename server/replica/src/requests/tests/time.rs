@@ -114,7 +114,7 @@ fn a_reset_needs_clocks_that_agree_and_changes_nothing_without_need() {
 fn format_2_is_written_once_all_support_it_and_never_reverts() {
     let mut cluster = Cluster::led(3);
     let mut written_after = |newest| {
-        cluster.driver(1).local.meet(raft::NodeId(3), newest);
+        cluster.driver(1).local.handle_link_up(raft::NodeId(3), newest);
         cluster.play(1, &set("k", "1")).expect("STORED\r\n");
         cluster.driver(1).local.keystore.stamp().version
     };

@@ -1,7 +1,7 @@
 //! Tests that transactions see earlier proposals, keep their order, and take effect once with their
 //! complete reply.
 
-use model::transaction::{Builder, ReplyForm, Shape, Transaction};
+use model::transaction::{Builder, ReplyEncoding, ReplyShape, Transaction};
 use raft::NodeId;
 use state::keystore::{KeystoreLimits, sessions};
 
@@ -13,8 +13,9 @@ pub(super) fn batch(text: &str) -> Vec<Request> {
     let transaction = |text: &str| {
         let mut builder = Builder::default();
         text.split("; ").for_each(|it| builder.then(&it.split(' ').collect::<Vec<_>>()));
-        let body = builder.body(if text.contains(';') { Shape::Exec } else { Shape::Single }, 0);
-        Transaction::new(body, ReplyForm::Resp2, DEFAULT_MAX_VALUE_BYTES).unwrap()
+        let body =
+            builder.body(if text.contains(';') { ReplyShape::Exec } else { ReplyShape::Single }, 0);
+        Transaction::new(body, ReplyEncoding::Resp2, DEFAULT_MAX_VALUE_BYTES).unwrap()
     };
     text.split(", ").map(transaction).map(Request::Transaction).collect()
 }
@@ -99,7 +100,7 @@ fn a_failover_repeats_all_replies_also_those_of_reads() {
 fn outdated_transactions_run_again_in_their_order() {
     let mut cluster = Cluster::led(3);
     for id in 1..=3 {
-        let limits = sessions::Limits { sessions: 1, spared_us: 0, ..Default::default() };
+        let limits = sessions::Limits { sessions: 1, eviction_grace_us: 0, ..Default::default() };
         cluster.driver(id).local.keystore.limit_sessions(limits);
     }
     cluster.play(1, &["session a\r\n", &set("n", "0")].concat()).expect("OK\r\nSTORED\r\n");
@@ -112,7 +113,7 @@ fn outdated_transactions_run_again_in_their_order() {
         now,
         from,
         WriteIds::default(),
-        frontend::Batch::unheard(open),
+        frontend::Batch::detached(open),
     );
     let skipped = cluster.ask(1, "incr n 100 @a.1.1\r\n");
     let answer = cluster.submit(1, "incr n, set n 50, incr n");

@@ -126,12 +126,12 @@ fn late_reply_does_not_hide_effect_of_next_attempt() {
 #[test]
 fn unlogged_write_reruns_if_observed_write_is_skipped() {
     let mut cluster = Cluster::led(1);
-    let limits = Limits { sessions: 1, spared_us: 0, ..Limits::default() };
+    let limits = Limits { sessions: 1, eviction_grace_us: 0, ..Limits::default() };
     cluster.driver(1).keystore_mut().limit_sessions(limits);
     cluster.play(1, "session a\r\n").expect("OK\r\n");
     let from = ForwardId { from: Forwarder::LoadBalancer(1), number: 1 };
     let now = cluster.now();
-    let open = Batch::unheard(vec![open_session(0xb)]);
+    let open = Batch::detached(vec![open_session(0xb)]);
     cluster.driver(1).handle_forwarded(now, from, WriteIds::default(), open);
     cluster.ask(1, "set lock 0 0 1 @a.1.1\r\n1\r\n");
     cluster.command(1, "set lock 2 nx").is("+OK");
@@ -140,7 +140,7 @@ fn unlogged_write_reruns_if_observed_write_is_skipped() {
 #[test]
 fn expiry_is_logged_before_a_reply_reveals_it() {
     let mut cluster = Cluster::led(1);
-    cluster.driver(1).keystore_mut().limit_history(0);
+    cluster.driver(1).keystore_mut().set_default_history_limit(0);
     cluster.slow_disk(1);
     cluster.command(1, "set k v px 5");
     cluster.pass_ms(10);

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use cluster::control::Trouble;
 use frontend::{Acks, Waiter, WaiterStep};
-use model::request::poll::KeysAnswer;
-use model::request::waiter::Blocking;
+use model::request::poll::KeysReply;
+use model::request::waiter::BlockingCommand;
 use state::keystore::sessions::SESSION_TTL_MS;
 
 use super::transactions::batch;
@@ -14,16 +14,16 @@ use super::*;
 /// Collects the receipt and the reply for one call.
 #[derive(Default)]
 struct Origin {
-    receipt: Mutex<Option<KeysAnswer>>,
+    receipt: Mutex<Option<KeysReply>>,
     answer: Answer,
 }
 
-impl Finish for Origin {
-    fn finish(&self, finished: Finished) {
+impl BatchOrigin for Origin {
+    fn finish(&self, finished: FinishedBatch) {
         self.answer.finish(finished);
     }
 
-    fn take_receipt(&self, receipt: &KeysAnswer) -> bool {
+    fn take_receipt(&self, receipt: &KeysReply) -> bool {
         *self.receipt.lock().unwrap() = Some(receipt.clone());
         true
     }
@@ -48,11 +48,13 @@ struct World {
 
 impl Cluster {
     fn waiter(&self, server: u64, line: &str) -> Client {
-        let command = Blocking::of(batch(line)[0].transaction().unwrap()).unwrap().unwrap();
+        let command = BlockingCommand::from_transaction(batch(line)[0].transaction().unwrap())
+            .unwrap()
+            .unwrap();
         let waiter = Waiter::new(self.now_at(server).mono(), command, false, REQUEST_DEADLINE);
         Client {
             server,
-            waiter: waiter.acked_by(&Acks::default()),
+            waiter: waiter.with_acks(&Acks::default()),
             origin: Arc::default(),
             reply: None,
         }
@@ -87,13 +89,13 @@ impl World {
                 client.waiter.handle_receipt(&receipt);
             }
             if let Some(finished) = client.origin.answer.0.lock().unwrap().pop() {
-                client.waiter.handle_answer(now.mono(), finished);
+                client.waiter.handle_reply(now.mono(), finished);
             }
             match client.waiter.poll(now.mono()) {
                 WaiterStep::Wait(_) => {}
                 WaiterStep::Call(call) => {
                     let origin = Arc::<Origin>::default();
-                    if call.wants_answer() {
+                    if call.wants_reply() {
                         client.origin = origin.clone();
                     }
                     let batch = call.into_batch(origin);

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use model::operation::EventId;
-use model::request::poll::{EventsAnswer, EventsPoll, TooOld};
+use model::request::poll::{EventsPoll, EventsReply, TooOld};
 use model::transaction::Reply;
-use protocol::memcached::result_of_transaction;
+use protocol::memcached::parse_transaction_reply;
 
 use super::expiry::lives;
 use super::*;
@@ -33,12 +33,12 @@ impl Answer {
     #[track_caller]
     pub(super) fn reply(&self) -> Reply {
         let out = self.0.lock().unwrap().first().expect("it is answered").out.clone();
-        result_of_transaction(out).unwrap()
+        parse_transaction_reply(out).unwrap()
     }
 
     #[track_caller]
-    pub(super) fn polled(&self) -> EventsAnswer {
-        EventsAnswer::of(&self.reply()).unwrap()
+    pub(super) fn polled(&self) -> EventsReply {
+        EventsReply::from_reply(&self.reply()).unwrap()
     }
 
     #[track_caller]
@@ -112,7 +112,7 @@ fn expiry_produces_timely_event_without_reads() {
 #[test]
 fn quiet_watch_gets_new_cursor_before_old_one_expires() {
     let mut cluster = Cluster::led(3);
-    (1..=3).for_each(|id| cluster.driver(id).keystore_mut().limit_history(4096));
+    (1..=3).for_each(|id| cluster.driver(id).keystore_mut().set_default_history_limit(4096));
     let first = cluster.place();
     let mut place = first;
     let mut answer = cluster.poll(1, &["quiet/"], first);
@@ -126,7 +126,10 @@ fn quiet_watch_gets_new_cursor_before_old_one_expires() {
         }
     }
     let oldest = cluster.driver(1).local.keystore.history().oldest();
-    assert_eq!(TooOld::of(&cluster.poll(1, &["quiet/"], first).reply()), Some(TooOld { oldest }));
+    assert_eq!(
+        TooOld::from_reply(&cluster.poll(1, &["quiet/"], first).reply()),
+        Some(TooOld { oldest })
+    );
     cluster.poll(1, &["other"], oldest).polled();
 }
 
@@ -175,7 +178,7 @@ fn first_watch_grows_history_to_full_size_on_all_servers() {
 #[test]
 fn poll_fails_if_history_is_disabled() {
     let mut cluster = Cluster::led(1);
-    cluster.driver(1).keystore_mut().limit_history(0);
+    cluster.driver(1).keystore_mut().set_default_history_limit(0);
     let Reply::Error(text) = cluster.poll(1, &[""], EventId::default()).reply() else { panic!() };
     assert!(text.ends_with(b"raise the setting history-size"));
 }
@@ -183,7 +186,7 @@ fn poll_fails_if_history_is_disabled() {
 #[test]
 fn many_quiet_watches_get_bookmarks_in_time() {
     let mut cluster = Cluster::led(1);
-    cluster.driver(1).keystore_mut().limit_history(16 * 1024);
+    cluster.driver(1).keystore_mut().set_default_history_limit(16 * 1024);
     let first = cluster.place();
     let mut crowd: Vec<_> = (0..500).map(|_| cluster.poll(1, &["quiet/"], first)).collect();
     let mut bookmarks = 0;

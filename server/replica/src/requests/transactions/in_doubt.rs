@@ -13,7 +13,7 @@
 use std::collections::VecDeque;
 
 use frontend::Batch;
-use model::collections::types::{Hash, Type};
+use model::collections::types::{CollectionType, Hash};
 use model::commands::{IN_DOUBT_AFTER, UNACKED, UnackedPop};
 use model::limits::{MAX_IN_DOUBT_BYTES, MAX_IN_DOUBT_POPS};
 use model::operation::CHANNELS_DB;
@@ -41,7 +41,7 @@ pub(crate) struct InDoubt {
     applied: VecDeque<Index>,
     /// Settlements whose elements are too large for one turn. They are routed like a client's
     /// write.
-    pub(crate) long: Option<Batch>,
+    pub(crate) long_settlement: Option<Batch>,
 }
 
 impl InDoubt {
@@ -73,9 +73,10 @@ impl InDoubt {
         let overdue = UnackedPop::all(&unacked).filter(|pop| pop.revision < before);
         let (settlements, bytes) = settle_overdue(overdue.collect(), &local.keystore);
         if bytes > 2 * MAX_BYTES_PER_CHECK {
-            self.long = Some(Batch::unheard(vec![Request::Transaction(settlements.transaction())]));
+            self.long_settlement =
+                Some(Batch::detached(vec![Request::Transaction(settlements.transaction())]));
         } else if settlements.is_empty()
-            || executor.propose_own(now, local, stamp, &settlements.transaction()).is_none()
+            || executor.propose_internal(now, local, stamp, &settlements.transaction()).is_none()
         {
             return;
         }

@@ -20,11 +20,11 @@ use std::time::Duration;
 use base::telemetry::counts::Counted;
 use cluster::control::Trouble;
 use frontend::statistics::STATISTICS;
-use model::commands::draft::Upkeep;
+use model::commands::draft::MaintenanceStats;
 use model::limits::{DEFAULT_SCRIPT_TIME, MAX_SCRIPT_TIME, REPORT_INTERVAL};
 use model::operation::Stamp;
 use model::settings::SCRIPT_TIME;
-use model::transaction::{Budget, Done, Facts, Reply, Transaction};
+use model::transaction::{Budget, Reply, RunOutput, ServerInfo, Transaction};
 use model::version::{HIGH_DATABASES, TRANSACTIONS};
 use raft::{Index, Term};
 use script::Scripts;
@@ -42,7 +42,7 @@ const MAX_LOOKAHEAD_BYTES: u64 = 64 * 1024 * 1024;
 
 /// The counter for task numbers. It is global because a server may restart within its process and
 /// then receive the result of a task from its earlier run.
-static TASKS: AtomicU64 = AtomicU64::new(0);
+static NEXT_TASK_NUMBER: AtomicU64 = AtomicU64::new(0);
 
 /// The sizes above which a transaction is long, and its effects are split into a series of entries.
 #[derive(Clone, Copy, Debug)]
@@ -86,37 +86,37 @@ impl Executor {
         transaction: &Transaction,
         now: Stamp,
         looks_ahead: bool,
-    ) -> Done {
+    ) -> RunOutput {
         let Executor { lookahead, scripts, pacing, thresholds, .. } = self;
         let keystore = &local.keystore;
         let facts = &|| facts(local);
         let view = View { keystore, lookahead: looks_ahead.then_some(lookahead), now, facts };
         let done = transaction.run(&view, scripts, thresholds.turn);
-        let script_time = transaction.needs().interpreter.then(|| scripts.take_time());
+        let script_time = transaction.needs().interpreter.then(|| scripts.take_cpu_time());
         // Cap the charge. A run stops before it does work that would far exceed its budget, so
         // `work_bytes` may include work that was never done.
         pacing.charge(done.work_bytes.min(2 * Budget::TURN.work_bytes), script_time);
         done
     }
 
-    /// Like [`Executor::run`], for [`Transaction::run_in_full_store`].
+    /// Like [`Executor::run`], for [`Transaction::run_after_oom`].
     #[cold]
     pub(super) fn run_in_full_store(
         &mut self,
         local: &LocalState,
         transaction: &Transaction,
         now: Stamp,
-    ) -> Done {
+    ) -> RunOutput {
         let view = View { facts: &|| facts(local), ..view_of(local, Some(&self.lookahead), now) };
-        let done = transaction.run_in_full_store(&view, &mut self.scripts, self.thresholds.turn);
+        let done = transaction.run_after_oom(&view, &mut self.scripts, self.thresholds.turn);
         let work_bytes = done.work_bytes.min(2 * Budget::TURN.work_bytes);
-        self.pacing.charge(work_bytes, Some(self.scripts.take_time()));
+        self.pacing.charge(work_bytes, Some(self.scripts.take_cpu_time()));
         done
     }
 
     /// Runs and proposes an internal transaction, which must limit its own work. Returns its reply
     /// if its effects were proposed.
-    pub(super) fn propose_own(
+    pub(super) fn propose_internal(
         &mut self,
         now: Now,
         local: &mut LocalState,
@@ -132,7 +132,7 @@ impl Executor {
         // Use the full budget instead of one turn's budget. A single hash field with a huge name
         // would exceed the smaller budget, and could then never be removed.
         let done =
-            transaction.run(&view, scripts, Budget::whole(stamp.version, DEFAULT_SCRIPT_TIME));
+            transaction.run(&view, scripts, Budget::full(stamp.version, DEFAULT_SCRIPT_TIME));
         local
             .propose_stamped(now, stamp, Action::Effects(done.effects(guard, HOUSEKEEPING_REPLY)))
             .then_some(done.reply)
@@ -162,7 +162,7 @@ impl Executor {
             // meaning of all keys.
             let ends_series =
                 |action: &Action<'_>| matches!(action, Action::Part(it) if it.is_last);
-            if command.as_ref().is_some_and(|it| ends_series(&it.action) || it.swaps()) {
+            if command.as_ref().is_some_and(|it| ends_series(&it.action) || it.swaps_databases()) {
                 break;
             }
             lookahead.push(keystore, command.as_ref());
@@ -200,21 +200,21 @@ impl Executor {
         let transaction = job.batch.requests[position]
             .transaction()
             .expect("only a transaction can become a task");
-        let whole = Budget::whole(stamp.version, script_time(local));
+        let whole = Budget::full(stamp.version, script_time(local));
         Task {
-            number: TASKS.fetch_add(1, Ordering::Relaxed),
-            is_exposed: job.attempt.is_exposed(),
-            is_full: job.refused_script == Some(position),
+            number: NEXT_TASK_NUMBER.fetch_add(1, Ordering::Relaxed),
+            may_have_executed: job.attempt.may_have_executed(),
+            was_out_of_memory: job.refused_script == Some(position),
             position,
             transaction: transaction.clone(),
             protocol: job.batch.protocol,
             keystore: local.keystore.fork(),
             lookahead: None,
             stamp,
-            id: job.id_of(position),
+            id: job.request_id_at(position),
             facts: facts(local),
             scripts: Scripts::default(),
-            budget: Budget { reply_bytes: whole.reply_bytes.min(job.reply_room()), ..whole },
+            budget: Budget { reply_bytes: whole.reply_bytes.min(job.reply_capacity()), ..whole },
             part_bytes: self.thresholds.part_bytes,
         }
     }
@@ -233,7 +233,7 @@ pub(super) fn view_of<'a>(
     lookahead: Option<&'a Lookahead>,
     now: Stamp,
 ) -> View<'a> {
-    View { keystore: &local.keystore, lookahead, now, facts: &Facts::default }
+    View { keystore: &local.keystore, lookahead, now, facts: &ServerInfo::default }
 }
 
 /// Returns the time limit for scripts.
@@ -243,11 +243,11 @@ pub(super) fn script_time(local: &LocalState) -> Duration {
 }
 
 /// Collects the facts about this server that commands such as `INFO` report.
-fn facts(local: &LocalState) -> Facts {
+fn facts(local: &LocalState) -> ServerInfo {
     let LocalState { node, keystore, telemetry, obstacles, clock, process, .. } = local;
     let totals =
-        STATISTICS.iter().filter_map(|it| Some((it.info?.1, it.of_requests(&telemetry.counts)?)));
-    let [moved, unmoved] = keystore.defragmented();
+        STATISTICS.iter().filter_map(|it| Some((it.info?.1, it.request_value(&telemetry.counts)?)));
+    let [moved, unmoved] = keystore.defragment_counts();
     let own_totals = [
         ("expired_subkeys", telemetry.pruned_fields),
         ("expired_keys", keystore.expired()),
@@ -261,7 +261,7 @@ fn facts(local: &LocalState) -> Facts {
         ("total_active_defrag_time", telemetry.defragmenting.total_ms),
     ];
     let mut members = node.membership().members.keys();
-    Facts {
+    ServerInfo {
         server_name: process.info.name.clone(),
         cluster: process.cluster.to_string(),
         pid: process.pid,
@@ -281,8 +281,8 @@ fn facts(local: &LocalState) -> Facts {
         baseline: telemetry.baseline.clone(),
         mean_deadlines_ms: keystore.mean_deadlines_ms().collect(),
         has_server_without_high_databases: members
-            .any(|id| !local.versions.may_share(*id, HIGH_DATABASES)),
-        is_log_failing: obstacles.to_commits().is_some(),
+            .any(|id| !local.versions.may_both_support(*id, HIGH_DATABASES)),
+        is_log_failing: obstacles.refusal_for_commits().is_some(),
         is_checkpoint_failing: obstacles.trouble == Some(Trouble::NoCheckpoint),
         is_checkpointing: process.counters.is_checkpointing(),
         log_bytes: process.counters.log_bytes(),
@@ -293,19 +293,19 @@ fn facts(local: &LocalState) -> Facts {
         },
         hot_keys: telemetry.hot_keys.keys.clone(),
         running_script: local.running_script.clone(),
-        upkeep: upkeep(local),
+        maintenance: upkeep(local),
     }
 }
 
 /// Collects the statistics of background work, such as sweeps, defragmentation and checkpoints.
-fn upkeep(LocalState { keystore, telemetry, process, .. }: &LocalState) -> Upkeep {
-    let written = process.counters.written_to_disk();
-    Upkeep {
+fn upkeep(LocalState { keystore, telemetry, process, .. }: &LocalState) -> MaintenanceStats {
+    let written = process.counters.disk_write_stats();
+    MaintenanceStats {
         // A busy server ticks more often.
         ticks_per_second: 1000 / REPORT_INTERVAL.as_millis() as u64,
         interpreter_bytes: script::interpreter_bytes(),
         client_buffer_bytes: process.counters.buffer_bytes(),
-        dead_items: keystore.unswept(),
+        dead_items: keystore.unswept_items(),
         reclaimed_items: telemetry.counts.of(Counted::Reclaimed),
         defragmenting_ms: telemetry.defragmenting.current_ms,
         wants_purge: telemetry.wants_purge.clone(),
@@ -314,7 +314,7 @@ fn upkeep(LocalState { keystore, telemetry, process, .. }: &LocalState) -> Upkee
         changes: telemetry.changes,
         checkpoints: written.checkpoints,
         checkpoint_bytes: written.checkpoint_bytes,
-        checkpoint_took_ms: written.checkpoint_took_ms,
+        checkpoint_duration_ms: written.checkpoint_took_ms,
         checkpointing_ms: telemetry.checkpointing.current_ms,
     }
 }

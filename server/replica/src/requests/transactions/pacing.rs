@@ -35,7 +35,7 @@ pub(crate) struct Pacing {
     /// scripts.
     paid_at: [Time; 2],
     /// For each debt, when the waiting transactions may continue.
-    next: [Option<Time>; 2],
+    next_deadline: [Option<Time>; 2],
 }
 
 impl Pacing {
@@ -43,7 +43,7 @@ impl Pacing {
     pub(crate) fn allows(&mut self, now: Time, has_script: bool) -> bool {
         self.now = now;
         let at = self.due_at(has_script);
-        let next = &mut self.next[usize::from(has_script)];
+        let next = &mut self.next_deadline[usize::from(has_script)];
         if at > now {
             *next = Some(at);
         }
@@ -69,12 +69,12 @@ impl Pacing {
     }
 
     /// Returns the earliest time at which waiting transactions may continue.
-    pub(crate) fn next(&self) -> Option<Time> {
-        self.next.into_iter().flatten().min()
+    pub(crate) fn next_deadline(&self) -> Option<Time> {
+        self.next_deadline.into_iter().flatten().min()
     }
 
     /// Clears the wake-up times, because all waiting transactions are about to be retried.
     pub(crate) fn wake(&mut self, now: Time) {
-        (self.now, self.next) = (now, [None; 2]);
+        (self.now, self.next_deadline) = (now, [None; 2]);
     }
 }

@@ -7,7 +7,7 @@
 use model::commands::REMOVE_EXPIRED_FIELDS;
 use model::limits::MAX_ITEM_BYTES;
 use model::operation::Stamp;
-use model::transaction::{Builder, Reply, ReplyForm, Shape, Transaction};
+use model::transaction::{Builder, Reply, ReplyEncoding, ReplyShape, Transaction};
 use raft::{Index, Term, Time};
 
 use super::Executor;
@@ -29,7 +29,7 @@ pub(crate) struct Pruning {
 }
 
 impl Pruning {
-    pub(crate) fn next(&self) -> Option<Time> {
+    pub(crate) fn next_deadline(&self) -> Option<Time> {
         self.due_at
     }
 
@@ -71,13 +71,16 @@ impl Pruning {
             builder.then(&["select", &db.to_string()]);
             builder.then(&[REMOVE_EXPIRED_FIELDS.as_bytes(), key]);
         }
-        let transaction =
-            Transaction::new(builder.body(Shape::Exec, 0), ReplyForm::Packed, MAX_ITEM_BYTES)
-                .expect("a pruning transaction is small and well-formed");
+        let transaction = Transaction::new(
+            builder.body(ReplyShape::Exec, 0),
+            ReplyEncoding::Packed,
+            MAX_ITEM_BYTES,
+        )
+        .expect("a pruning transaction is small and well-formed");
         // Propose the entry even if it has no effects. If an entire hash has expired, there are no
         // fields to remove, but the entry still advances the replicated clock past the hash's
         // deadline.
-        let Some(reply) = executor.propose_own(now, local, stamp, &transaction) else {
+        let Some(reply) = executor.propose_internal(now, local, stamp, &transaction) else {
             return Some(DELAY_MS);
         };
         if let Reply::Array(replies) = reply {

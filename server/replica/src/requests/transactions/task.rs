@@ -7,16 +7,18 @@ use std::collections::VecDeque;
 use model::operation::Stamp;
 use model::request::Request;
 use model::response::Response;
-use model::transaction::{Budget, Done, Edit, Effects, Facts, Reply, Spliced, Transaction};
+use model::transaction::{
+    Budget, Edit, Effects, Reply, RunOutput, ServerInfo, Spliced, Transaction,
+};
 use model::version::LONG_WORK;
 use protocol::{Protocol, Replies};
 use script::Scripts;
 use state::command::{Action, Command, Part, Payload, Piece, RequestId};
 use state::keystore::{Keystore, Lookahead, View};
 
-use crate::requests::job::early_reads::MOST_LOGGED_BYTES;
+use crate::requests::job::early_reads::MAX_LOGGED_BYTES;
 
-pub(crate) const NO_THREAD: Reply = Reply::fixed_error(
+pub(crate) const NO_THREAD: Reply = Reply::static_error(
     "STORELIMIT no thread is free for a long transaction, not executed: see the server's log",
 );
 
@@ -31,12 +33,12 @@ pub struct Task {
     pub(crate) stamp: Stamp,
     pub(crate) id: Option<RequestId>,
     /// Whether an earlier attempt may have executed the transaction.
-    pub(super) is_exposed: bool,
+    pub(super) may_have_executed: bool,
     /// Whether the memory limit refused an earlier run.
-    pub(super) is_full: bool,
+    pub(super) was_out_of_memory: bool,
     /// The transaction's position in its batch.
     pub(crate) position: usize,
-    pub(super) facts: Facts,
+    pub(super) facts: ServerInfo,
     pub(crate) scripts: Scripts,
     pub(super) budget: Budget,
     pub(super) part_bytes: usize,
@@ -44,7 +46,7 @@ pub struct Task {
 
 /// The result of a [`Task`].
 #[derive(Default)]
-pub struct Ran {
+pub struct TaskResult {
     pub(crate) number: u64,
     pub(crate) scripts: Scripts,
     /// The reply, encoded in the client's protocol.
@@ -56,34 +58,41 @@ pub struct Ran {
     pub(crate) entries: VecDeque<Payload>,
     /// See [`is_large_read`].
     pub(crate) is_reply_unlogged: bool,
-    /// See [`Done::leaves_no_trace`].
-    pub(crate) leaves_no_trace: bool,
+    /// See [`RunOutput::needs_no_entry`].
+    pub(crate) needs_no_entry: bool,
     /// The number of bytes by which the entries grow the keystore.
     pub(crate) growth: i64,
-    /// See [`Done::needs_room`].
-    pub(crate) needs_room: bool,
+    /// See [`RunOutput::needs_memory`].
+    pub(crate) needs_space: bool,
     /// The number of items that the entries store.
     pub(crate) stored: usize,
 }
 
 impl Task {
     /// Runs the transaction, which may take seconds. Pass the result to
-    /// [`Driver::handle_ran`](crate::requests::Driver::handle_ran).
-    pub fn run(mut self) -> Box<Ran> {
+    /// [`Driver::handle_task_result`](crate::requests::Driver::handle_task_result).
+    pub fn run(mut self) -> Box<TaskResult> {
         let facts = &|| self.facts.clone();
         let lookahead = self.lookahead.as_ref();
         let view = View { keystore: &self.keystore, lookahead, now: self.stamp, facts };
-        let run = if self.is_full { Transaction::run_in_full_store } else { Transaction::run };
+        let run =
+            if self.was_out_of_memory { Transaction::run_after_oom } else { Transaction::run };
         let done = run(&self.transaction, &view, &mut self.scripts, self.budget);
-        self.scripts.take_time();
-        let Done { keys_read, hits, needs_room, .. } = done;
-        let mut ran = Ran { number: self.number, keys_read, hits, needs_room, ..Ran::default() };
-        ran.leaves_no_trace = done.leaves_no_trace();
+        self.scripts.take_cpu_time();
+        let RunOutput { keys_read, hits, needs_memory: needs_room, .. } = done;
+        let mut ran = TaskResult {
+            number: self.number,
+            keys_read,
+            hits,
+            needs_space: needs_room,
+            ..TaskResult::default()
+        };
+        ran.needs_no_entry = done.needs_no_entry();
 
         // A write has a lookahead, and needs log entries. If it changed nothing and its reply is
         // too large to log, a single entry without the reply is enough.
         if let Some(lookahead) = lookahead
-            && !self.is_exposed
+            && !self.may_have_executed
             && is_large_read(&done)
         {
             let effects = done.effects(Some(lookahead.guard()), Reply::ENCODED_OK);
@@ -100,12 +109,12 @@ impl Task {
         }
         let request = Request::Transaction(self.transaction);
         self.protocol.encode(&request, Response::Replied(&done.reply), &mut ran.reply);
-        Box::new(Ran { scripts: self.scripts, ..ran })
+        Box::new(TaskResult { scripts: self.scripts, ..ran })
     }
 
     /// Returns the result to report if no thread is available for this task.
-    pub fn not_run(&self) -> Box<Ran> {
-        let mut ran = Ran { number: self.number, ..Ran::default() };
+    pub fn no_thread_result(&self) -> Box<TaskResult> {
+        let mut ran = TaskResult { number: self.number, ..TaskResult::default() };
         let request = Request::Transaction(self.transaction.clone());
         self.protocol.encode(&request, Response::Replied(&NO_THREAD), &mut ran.reply);
         Box::new(ran)
@@ -114,7 +123,7 @@ impl Task {
     /// Encodes the effects as log entries. Large effects are split into a *series* of entries if
     /// the cluster's format supports that. Only the last entry of a series carries the write's ID.
     fn entries(&self, view: &View<'_>, effects: Effects<'_>) -> VecDeque<Payload> {
-        let parts = view.cut(&effects, self.part_bytes);
+        let parts = view.split_effects(&effects, self.part_bytes);
         if parts.len() == 1 || self.stamp.version < LONG_WORK {
             return [payload(&Command::new(self.stamp, self.id, Action::Effects(effects)))].into();
         }
@@ -138,8 +147,8 @@ impl Task {
 /// entry then only proves that the state it saw was current. The entry has no ID, so a retry runs
 /// the transaction again.
 #[inline]
-pub(crate) fn is_large_read(done: &Done) -> bool {
-    !done.has_effects() && done.reply.bytes() > MOST_LOGGED_BYTES
+pub(crate) fn is_large_read(done: &RunOutput) -> bool {
+    !done.has_effects() && done.reply.bytes() > MAX_LOGGED_BYTES
 }
 
 /// Returns the number of items that `effects` store.
@@ -167,7 +176,7 @@ impl std::fmt::Debug for Task {
     }
 }
 
-impl std::fmt::Debug for Ran {
+impl std::fmt::Debug for TaskResult {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Ran").field("number", &self.number).finish_non_exhaustive()
     }

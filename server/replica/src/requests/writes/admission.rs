@@ -27,10 +27,10 @@ use model::response::{Prefetcher, Refusal};
 use model::version::LONG_WORK;
 use raft::{Index, Term, Time};
 use state::command::Action;
-use state::keystore::sessions::{Known, Sessions};
-use state::keystore::{Keystore, KeystoreLimits, Share, Victims, item_bytes};
+use state::keystore::sessions::{Sessions, WriteStatus};
+use state::keystore::{Keystore, KeystoreLimits, Victims, WorkShare, item_bytes};
 
-use super::expiry::SWEPT_SLOTS;
+use super::expiry::MAX_SWEEP_SLOTS;
 use super::proposals::{Admitted, Cost};
 use crate::requests::job::Job;
 use crate::requests::job::prefetch::decode;
@@ -61,19 +61,20 @@ impl Admission {
             let is_spared = |last: u64| idle_through.is_none_or(|idle| last > idle);
             let clock_ms =
                 keystore.session_clock_ms(Stamp { clock_ms: now.wall_ms, ..keystore.stamp() });
-            cost.opens = refuse_sessions(clock_ms, keystore.sessions(), is_spared, in_flight, job);
+            cost.opened_sessions =
+                refuse_sessions(clock_ms, keystore.sessions(), is_spared, in_flight, job);
         }
         let mut admitted = Admitted::all(cost);
         // A write that may have been executed before can no longer be refused.
-        if keystore.limits().memory_bytes.is_some() && !job.attempt.is_exposed() {
-            let refused = self.beyond_memory(keystore, in_flight.growth, job, &mut admitted);
+        if keystore.limits().memory_bytes.is_some() && !job.attempt.may_have_executed() {
+            let refused = self.check_memory_limit(keystore, in_flight.growth, job, &mut admitted);
             if !refused.is_empty() {
                 telemetry.count_out_of_memory(now, refused.len() as u64, keystore);
             }
             let first = refused.first().copied();
             job.refuse(refused, Refusal::OutOfMemory);
-            if let Some(first) = first.filter(|_| job.attempt.is_named()) {
-                job.split_before_write_behind(first);
+            if let Some(first) = first.filter(|_| job.attempt.has_ids()) {
+                job.split_before_write_from(first);
             }
         }
         admitted
@@ -88,13 +89,13 @@ impl Admission {
         growth: i64,
         in_flight: i64,
     ) -> bool {
-        let need = Need { key: b"", item_bytes: growth.unsigned_abs(), growth };
-        growth <= 0 || self.make_room(keystore, need, in_flight)
+        let need = MemoryNeed { key: b"", item_bytes: growth.unsigned_abs(), growth };
+        growth <= 0 || self.make_space(keystore, need, in_flight)
     }
 
     /// Returns the positions of the stores for which there is no memory, and adds the others to
     /// `admitted`.
-    fn beyond_memory(
+    fn check_memory_limit(
         &mut self,
         keystore: &mut Keystore,
         in_flight: u64,
@@ -106,7 +107,7 @@ impl Admission {
         let mut previous = None;
         let mut prefetcher = Prefetcher::new(job.writes().filter_map(|(_, write)| write.key()));
         for (position, write) in job.writes() {
-            let follows_refusal = !refused.is_empty() && job.attempt.is_named();
+            let follows_refusal = !refused.is_empty() && job.attempt.has_ids();
             // The writes after a refused one are postponed to a later batch. Stop here, so that
             // they do not cause evictions now.
             if follows_refusal
@@ -120,13 +121,13 @@ impl Admission {
                 continue;
             };
             prefetcher.step(keystore);
-            let (old, new) = memory_around(keystore, key, write);
+            let (old, new) = memory_before_and_after(keystore, key, write);
             may_free |= new < old;
             let Some(item_bytes) = new else { continue };
             let growth = item_bytes.saturating_sub(old.unwrap_or(0));
-            let need = Need { key, item_bytes, growth: growth.cast_signed() };
+            let need = MemoryNeed { key, item_bytes, growth: growth.cast_signed() };
             let in_flight = (in_flight + admitted.cost.growth).cast_signed();
-            if growth == 0 || self.make_room(keystore, need, in_flight) {
+            if growth == 0 || self.make_space(keystore, need, in_flight) {
                 admitted.cost.growth += growth;
             } else if may_free {
                 // An earlier write of the batch may free space, so postpone the rest of the batch.
@@ -141,21 +142,26 @@ impl Admission {
 
     /// Returns whether there is space for a write in addition to the `in_flight` bytes of unapplied
     /// writes, possibly on credit. Deleted items are swept first, while the turn's budget lasts.
-    fn make_room(&mut self, keystore: &mut Keystore, need: Need<'_>, in_flight: i64) -> bool {
+    fn make_space(
+        &mut self,
+        keystore: &mut Keystore,
+        need: MemoryNeed<'_>,
+        in_flight: i64,
+    ) -> bool {
         let KeystoreLimits { memory_bytes: Some(limit), policy } = keystore.limits() else {
             return true;
         };
         loop {
             match keystore.excess_after(need.growth + in_flight) {
                 0 => return true,
-                _ if !keystore.is_settled() && keystore.slots_left(Share::Background) > 0 => {
-                    keystore.sweep(SWEPT_SLOTS);
+                _ if !keystore.is_settled() && keystore.slots_left(WorkShare::Background) > 0 => {
+                    keystore.sweep(MAX_SWEEP_SLOTS);
                 }
                 // Evict nothing for an item that is larger than the entire memory limit.
                 _ if policy.evicts() && need.item_bytes <= limit => {
-                    return self.evictions.make_room(keystore, need.key, need.growth, in_flight);
+                    return self.evictions.make_space(keystore, need.key, need.growth, in_flight);
                 }
-                missing => return !keystore.is_settled() && missing <= limit / CREDIT,
+                missing => return !keystore.is_settled() && missing <= limit / OVERSHOOT_DIVISOR,
             }
         }
     }
@@ -165,7 +171,7 @@ impl Admission {
 /// The latter is `None` if the write cannot make a value longer. As in Redis, merely setting an
 /// expiry time needs no space.
 #[inline]
-pub(super) fn memory_around(
+pub(super) fn memory_before_and_after(
     keystore: &Keystore,
     key: &[u8],
     write: &Operation<Bytes>,
@@ -189,20 +195,20 @@ fn refuse_sessions(
 ) -> usize {
     // A server or load balancer that forwards requests uses one session for the writes of many
     // clients, so its session is never refused.
-    let is_forwarder = job.forwarded.is_some() && !job.attempt.is_named();
-    let is_exempt = is_forwarder || job.attempt.is_exposed();
+    let is_forwarder = job.forwarded.is_some() && !job.attempt.has_ids();
+    let is_exempt = is_forwarder || job.attempt.may_have_executed();
     // Computed at most once, and only when no slot is free.
     let mut capacity = None;
     let mut has_capacity_for = |count: usize| {
-        let count_slots = || sessions.room(clock_ms, &is_spared);
-        count <= sessions.free() || count <= *capacity.get_or_insert_with(count_slots)
+        let count_slots = || sessions.available_slots(clock_ms, &is_spared);
+        count <= sessions.free_slots() || count <= *capacity.get_or_insert_with(count_slots)
     };
     let mut opens = 0;
     let mut refused = Vec::new();
     for (position, write) in job.writes() {
         match opened_by(write) {
             Some(session) if !sessions.is_open(session, clock_ms) => {
-                if is_exempt || has_capacity_for(in_flight.opens + opens + 1) {
+                if is_exempt || has_capacity_for(in_flight.opened_sessions + opens + 1) {
                     opens += 1;
                 } else {
                     refused.push(position);
@@ -217,11 +223,11 @@ fn refuse_sessions(
 
 /// While the keystore is not [settled](Keystore::is_settled), stores may exceed the memory limit by
 /// one part in this many.
-const CREDIT: u64 = 64;
+const OVERSHOOT_DIVISOR: u64 = 64;
 
 /// The memory that a write needs.
 #[derive(Clone, Copy)]
-struct Need<'a> {
+struct MemoryNeed<'a> {
     /// The write's key, which is never evicted to make space for it.
     key: &'a [u8],
     /// The memory of the item that the write stores.
@@ -261,13 +267,13 @@ pub(crate) struct Evictions {
     /// its limit.
     balance: i64,
     /// The time of the next step, while the keystore exceeds its limit.
-    next: Option<Time>,
+    next_deadline: Option<Time>,
 }
 
 impl Evictions {
     /// Returns whether a write to `key` may add `growth` bytes, in addition to the `in_flight`
     /// bytes of unapplied writes.
-    fn make_room(
+    fn make_space(
         &mut self,
         keystore: &mut Keystore,
         key: &[u8],
@@ -283,7 +289,7 @@ impl Evictions {
 
             // Admit the write if earlier victims cover it, or on credit if this turn has no budget
             // left for choosing more.
-            let has_time = keystore.slots_left(Share::Choosing) > 0;
+            let has_time = keystore.slots_left(WorkShare::Choosing) > 0;
             if self.balance >= growth || (!has_time && keystore.may_find_victims()) {
                 self.balance -= growth;
                 return true;
@@ -307,10 +313,10 @@ impl Evictions {
 
     /// Chooses further victims if that is due. Returns whether it has found some.
     fn choose_if_due(&mut self, now: Now, keystore: &mut Keystore) -> bool {
-        if self.next.is_some_and(|at| at > now.mono_us) {
+        if self.next_deadline.is_some_and(|at| at > now.mono_us) {
             return false;
         }
-        self.next = Some(now.mono_us + INTERVAL_US);
+        self.next_deadline = Some(now.mono_us + INTERVAL_US);
         // Normally wait for the sweep, which may show that a deleted prefix has freed enough space.
         (keystore.is_settled() || self.is_behind())
             && keystore.chosen_victims() < MAX_CHOSEN_VICTIMS
@@ -325,15 +331,16 @@ impl Evictions {
 
     /// Returns when the next eviction step is due.
     #[inline]
-    pub(crate) fn next(&self) -> Option<Time> {
-        self.next
+    pub(crate) fn next_deadline(&self) -> Option<Time> {
+        self.next_deadline
     }
 
     /// Continues evicting, and proposes the victims that were chosen since the last call.
     #[inline]
     pub(crate) fn evict(&mut self, now: Now, local: &mut LocalState, in_flight: Cost) {
         let keystore = &local.keystore;
-        let has_begun = !self.victims.is_empty() || self.balance != 0 || self.next.is_some();
+        let has_begun =
+            !self.victims.is_empty() || self.balance != 0 || self.next_deadline.is_some();
         if has_begun || keystore.excess_after(0) > 0 || keystore.has_too_many_scripts() {
             self.evict_more(now, local, in_flight);
         }
@@ -341,12 +348,12 @@ impl Evictions {
 
     fn evict_more(&mut self, now: Now, local: &mut LocalState, in_flight: Cost) {
         if local.blocks_writes() {
-            self.next = None;
+            self.next_deadline = None;
             return;
         }
-        let may_evict = local.node.is_leader() && local.obstacles.to_writes().is_none();
+        let may_evict = local.node.is_leader() && local.obstacles.refusal_for_writes().is_none();
         if may_evict && local.keystore.has_too_many_scripts() && local.version() >= LONG_WORK {
-            self.victims.push(local.keystore.choose_scripts());
+            self.victims.push(local.keystore.choose_scripts_to_evict());
         }
         let keystore = &mut local.keystore;
 
@@ -358,10 +365,10 @@ impl Evictions {
                 local.note_progress(now);
             }
         } else {
-            (self.balance, self.next) = (0, None);
+            (self.balance, self.next_deadline) = (0, None);
         }
         for Victims { up_to, keys, .. } in std::mem::take(&mut self.victims) {
-            if !local.propose_own(now, Action::Evict { up_to, keys: &keys }) {
+            if !local.propose_internal(now, Action::Evict { up_to, keys: &keys }) {
                 local.keystore.forget_victims();
             }
         }
@@ -397,8 +404,9 @@ pub(crate) fn refuse_overtaken(local: &LocalState, stamp: Stamp, job: &mut Job) 
         unapplied.extend(id.filter(|id| id.session == session).map(|id| id.sequence));
     }
     let is_new = |position: usize| {
-        job.id_of(position).is_some_and(|id| {
-            !unapplied.contains(&id.sequence) && matches!(keystore.look_up(id, stamp), Known::New)
+        job.request_id_at(position).is_some_and(|id| {
+            !unapplied.contains(&id.sequence)
+                && matches!(keystore.look_up_write(id, stamp), WriteStatus::New)
         })
     };
     let last_logged = job.entries().map(|(at, _)| at).filter(|at| !is_new(*at)).last();
@@ -444,7 +452,7 @@ impl SessionActivity {
     pub(crate) fn note_applied(&mut self, now: Now, node: &Node, keystore: &Keystore) {
         if node.is_leader() {
             self.note_leading(now, node, keystore);
-            self.note(now.mono_us, keystore.applied(), spared_us(keystore));
+            self.note(now.mono_us, keystore.applied(), session_protection_us(keystore));
         }
     }
 
@@ -457,7 +465,7 @@ impl SessionActivity {
         keystore: &Keystore,
     ) -> Option<Index> {
         self.note_leading(now, node, keystore);
-        self.applied_before(now.mono_us, spared_us(keystore))
+        self.applied_before(now.mono_us, session_protection_us(keystore))
     }
 
     fn begin(&mut self, term: Term, now: Time, applied: Index) {
@@ -485,8 +493,8 @@ impl SessionActivity {
 }
 
 /// Returns how long after its last use a session is protected from eviction.
-fn spared_us(keystore: &Keystore) -> Time {
-    keystore.sessions().limits().spared_us
+fn session_protection_us(keystore: &Keystore) -> Time {
+    keystore.sessions().limits().eviction_grace_us
 }
 
 #[cfg(test)]

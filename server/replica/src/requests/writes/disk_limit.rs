@@ -4,12 +4,12 @@
 use model::response::Refusal;
 use model::transaction::Reply;
 
-use super::admission::memory_around;
+use super::admission::memory_before_and_after;
 use crate::requests::job::Job;
 use crate::requests::local::LocalState;
 
 /// The reply to a refused transaction. Its text matches [`Refusal::DiskFull`].
-pub(super) const DISK_FULL: Reply = Reply::fixed_error("MISCONF disk full, not executed");
+pub(super) const DISK_FULL: Reply = Reply::static_error("MISCONF disk full, not executed");
 
 /// Returns whether the items may grow by `growth` bytes, in addition to the `in_flight` bytes that
 /// unapplied writes will add.
@@ -24,12 +24,14 @@ pub(super) fn allows(local: &LocalState, growth: i64, in_flight: i64) -> bool {
 #[cold]
 pub(super) fn admit(local: &LocalState, in_flight: u64, job: &mut Job) -> u64 {
     let growths = job.writes().filter_map(|(_, write)| {
-        let (old, new) = memory_around(&local.keystore, write.key()?, write);
+        let (old, new) = memory_before_and_after(&local.keystore, write.key()?, write);
         Some(new?.saturating_sub(old.unwrap_or(0)))
     });
     let growth: u64 = growths.sum();
     // A write that may have been executed before can no longer be refused.
-    if job.attempt.is_exposed() || allows(local, growth.cast_signed(), in_flight.cast_signed()) {
+    if job.attempt.may_have_executed()
+        || allows(local, growth.cast_signed(), in_flight.cast_signed())
+    {
         return growth;
     }
     job.refuse_writes(Refusal::DiskFull);

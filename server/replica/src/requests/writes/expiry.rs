@@ -26,16 +26,16 @@ use crate::requests::local::{LocalState, Node, Now};
 const REPORT_EVERY_US: Time = 25_000;
 
 /// The delay after which the leader proposes another clock entry, in case the last one was lost.
-const AGAIN_AFTER_US: Time = EXPIRY_STEP_MS * 1000;
+const RETRY_AFTER_US: Time = EXPIRY_STEP_MS * 1000;
 
 /// The maximum number of slots that one sweep step examines. That takes a fraction of a
 /// millisecond.
-pub(crate) const SWEPT_SLOTS: usize = 2 * 1024;
+pub(crate) const MAX_SWEEP_SLOTS: usize = 2 * 1024;
 
 /// The number of slots per step when nothing waits for the sweep and there are no writes. All
 /// replicas sweep at the same time, so clients would notice a faster sweep. At this rate, a million
 /// items are freed in eight seconds.
-const LEISURELY_SLOTS: usize = SWEPT_SLOTS / 4;
+const IDLE_SWEEP_SLOTS: usize = MAX_SWEEP_SLOTS / 4;
 
 /// The additional slots examined for each entry since the last step, so that the sweep keeps up
 /// with writes.
@@ -51,7 +51,7 @@ pub(crate) struct Expiry {
     /// When the leader will propose the next entry for expiry events.
     reports_at: Option<Time>,
     /// The earliest time at which the leader may propose that entry.
-    rests_until: Time,
+    earliest_report_at: Time,
     swept_at: Time,
     /// The applied index at the last sweep step.
     swept_after: Index,
@@ -64,7 +64,7 @@ impl Expiry {
     /// Returns whether to move the clock now, because an item expires.
     pub(crate) fn tick(&mut self, now: Now, node: &Node, keystore: &Keystore) -> bool {
         let is_due = keystore.next_deadline_ms().is_some_and(|at| at <= keystore.now_ms());
-        let is_recent = |at: Time| now.mono_us < at + AGAIN_AFTER_US;
+        let is_recent = |at: Time| now.mono_us < at + RETRY_AFTER_US;
         let should_advance = is_due && node.is_leader() && !self.proposed_at.is_some_and(is_recent);
         if should_advance {
             self.proposed_at = Some(now.mono_us);
@@ -86,13 +86,13 @@ impl Expiry {
             let entries = entries.max(self.last_token.saturating_sub(last_token));
             (self.swept_at, self.swept_after) = (now.mono_us, keystore.applied());
             keystore
-                .sweep(slots(keystore.is_sweep_awaited() || keystore.is_defragmenting(), entries));
+                .sweep(slots(keystore.is_sweep_urgent() || keystore.is_defragmenting(), entries));
         }
     }
 
     /// Returns when the next sweep step is due, if there is anything to sweep.
     pub(crate) fn next_sweep(&self, keystore: &Keystore) -> Option<Time> {
-        keystore.is_to_be_swept().then_some(self.swept_at + SWEEP_INTERVAL_US)
+        keystore.needs_sweep().then_some(self.swept_at + SWEEP_INTERVAL_US)
     }
 
     /// On a leader, advances the clock if a deadline has passed that no entry in the log has
@@ -102,19 +102,19 @@ impl Expiry {
         self.reports_at = None;
         if let Some(due_ms) = local.keystore.next_expiry_ms()
             && local.node.is_leader()
-            && local.obstacles.to_writes().is_none()
+            && local.obstacles.refusal_for_writes().is_none()
             && local.newest_stamp().clock_ms < due_ms
             && let Some(stamp) = local.stamp(now)
         {
             let left_us = due_ms.saturating_sub(stamp.clock_ms).saturating_mul(1000);
-            let at = now.mono_us.saturating_add(left_us).max(self.rests_until);
+            let at = now.mono_us.saturating_add(left_us).max(self.earliest_report_at);
             if at > now.mono_us {
                 self.reports_at = Some(at);
                 return;
             }
-            self.rests_until = now.mono_us + REPORT_EVERY_US;
+            self.earliest_report_at = now.mono_us + REPORT_EVERY_US;
             if !local.propose_stamped(now, stamp, Action::Clock) {
-                self.reports_at = Some(self.rests_until);
+                self.reports_at = Some(self.earliest_report_at);
             }
         }
     }
@@ -123,5 +123,9 @@ impl Expiry {
 /// Returns the number of slots for a sweep step, given the number of entries since the last step.
 fn slots(is_awaited: bool, entries: u64) -> usize {
     let more = (entries as usize).saturating_mul(SLOTS_PER_ENTRY);
-    if is_awaited { SWEPT_SLOTS } else { LEISURELY_SLOTS.saturating_add(more).min(SWEPT_SLOTS) }
+    if is_awaited {
+        MAX_SWEEP_SLOTS
+    } else {
+        IDLE_SWEEP_SLOTS.saturating_add(more).min(MAX_SWEEP_SLOTS)
+    }
 }

@@ -28,16 +28,16 @@ use state::keystore::Keystore;
 
 use super::disk_limit::{self, DISK_FULL};
 use super::proposals::{Cost, Proposals, Span};
-use super::unlogged::{ObservedState, Results, Unlogged, may_go_unlogged};
+use super::unlogged::{ObservedState, Results, Unlogged, may_skip_log};
 use crate::requests::job::{Job, Jobs, Step, take_matching};
 use crate::requests::local::state::WriteLock;
 use crate::requests::local::{LocalState, Node, Now};
-use crate::requests::transactions::task::{NO_THREAD, Ran, Task, payload};
+use crate::requests::transactions::task::{NO_THREAD, Task, TaskResult, payload};
 use crate::requests::transactions::{Executor, script_time};
 
 /// The maximum number of uncommitted entries while a long write proposes its parts. It is small
 /// because a single turn may have to write all of them to disk.
-const WINDOW: Index = 8;
+const MAX_UNCOMMITTED: Index = 8;
 
 /// A script is abandoned after this many times its time limit, plus [`GRACE`]. The limit counts CPU
 /// time, of which a busy machine gives the script only a share.
@@ -92,8 +92,8 @@ impl Write {
 }
 
 /// Returns whether few enough entries are uncommitted that another part may be proposed.
-fn has_room(node: &Node) -> bool {
-    node.last_index() < node.commit() + WINDOW
+fn is_window_open(node: &Node) -> bool {
+    node.last_index() < node.commit() + MAX_UNCOMMITTED
 }
 
 /// The single long write in progress, and the writes that wait for it.
@@ -105,7 +105,7 @@ pub(crate) struct LongWrites {
     /// The interpreter for the next write, with the scripts that it has compiled.
     scripts: Option<Scripts>,
     /// Whether scripts are limited by their steps instead of their time, for repeatable runs.
-    pub(crate) ignores_the_clock: bool,
+    pub(crate) counts_steps: bool,
 }
 
 impl LongWrites {
@@ -119,7 +119,7 @@ impl LongWrites {
     pub(crate) fn is_due(&self, node: &Node) -> bool {
         let Some(write) = &self.write else { return !self.blocked.is_empty() };
         matches!(write.stage, Stage::Refused | Stage::Proposing { was_refused: false, .. })
-            && has_room(node)
+            && is_window_open(node)
     }
 
     /// Makes `write` the current long write, and takes the write lock for it.
@@ -162,7 +162,7 @@ impl LongWrites {
         job: Box<Job>,
     ) {
         let Task { number, stamp, id, position, .. } = task;
-        let limits = Limits::whole(script_time(local));
+        let limits = Limits::full(script_time(local));
         let lookahead = std::mem::take(&mut executor.lookahead);
         let has_script = task.transaction.needs().interpreter;
         let time_limit = limits.time * STALLED_FACTOR + GRACE;
@@ -178,8 +178,8 @@ impl LongWrites {
             task.lookahead = Some(lookahead);
             task.scripts = kept.unwrap_or_else(|| Scripts::new(limits));
             write.script = has_script.then(|| task.scripts.kill_switch());
-            if self.ignores_the_clock {
-                task.scripts.ignore_the_clock();
+            if self.counts_steps {
+                task.scripts.use_step_clock();
             }
             executor.spawn(task);
         }
@@ -188,11 +188,11 @@ impl LongWrites {
 
     /// Handles the result of a task. `admit` frees memory for the keystore's growth and returns
     /// whether it fits. `in_flight` is the number of bytes that earlier, unapplied writes will add.
-    pub(crate) fn handle_ran(
+    pub(crate) fn handle_task_result(
         &mut self,
         now: Now,
         local: &mut LocalState,
-        ran: Ran,
+        ran: TaskResult,
         in_flight: i64,
         unlogged: &mut Unlogged,
         admit: impl FnOnce(&mut Keystore, i64) -> bool,
@@ -208,16 +208,16 @@ impl LongWrites {
             write.abort(&NO_THREAD);
         } else if let Some(error) = write.script.as_ref().and_then(KillSwitch::error).cloned() {
             write.abort(&error);
-        } else if ran.leaves_no_trace && may_go_unlogged(local, &write.job, write.stamp) {
+        } else if ran.needs_no_entry && may_skip_log(local, &write.job, write.stamp) {
             // The transaction changed nothing, so it needs no entry. Its reply waits until the
             // state that it saw is confirmed.
             self.unlock(local);
             write.job.encoded_reply = Some(Box::new(ran.reply));
             let seen = ObservedState::at_end(&local.node, write.stamp, Some(write.guard));
             return unlogged.wait(now, &mut local.node, write.job, Results::Long, seen);
-        } else if ran.needs_room && !disk_limit::allows(local, ran.growth, in_flight) {
+        } else if ran.needs_space && !disk_limit::allows(local, ran.growth, in_flight) {
             write.abort(&DISK_FULL);
-        } else if admit(&mut local.keystore, ran.growth) || !ran.needs_room {
+        } else if admit(&mut local.keystore, ran.growth) || !ran.needs_space {
             // The write is admitted. For a series or an unlogged reply, keep the reply that the
             // task has encoded.
             if ran.entries.len() > 1 || ran.is_reply_unlogged {
@@ -256,14 +256,14 @@ impl LongWrites {
                 tracing::warn!(
                     "a script has stalled: it has no effect, and its thread is abandoned"
                 );
-                write.abort(&Limits::whole(script_time(local)).too_slow());
+                write.abort(&Limits::full(script_time(local)).timeout_reply());
             }
             Stage::Refused => {
                 write.job.refused_script = Some(write.position);
                 return Step::Route(write.job);
             }
             Stage::Proposing { entries, growth, was_refused } => {
-                while has_room(&local.node)
+                while is_window_open(&local.node)
                     && let Some(entry) = entries.front()
                 {
                     let proposed = local.node.propose(now.mono_us, entry.clone());

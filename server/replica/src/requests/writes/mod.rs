@@ -17,13 +17,13 @@ use model::request::Request;
 use model::response::{Refusal, Response};
 use model::transaction::Effects;
 use state::command::{Action, BundleBuilder, Command};
-use state::keystore::{Applied, AsWritten};
+use state::keystore::{Applied, PostWriteView};
 
 use super::job::items::answer_write;
 use super::job::{Job, Step};
 use super::local::{LocalState, Now};
 use super::reads::answer::claim_stale;
-use super::transactions::task::{Ran, stored_by};
+use super::transactions::task::{TaskResult, stored_by};
 use admission::Admission;
 use long::LongWrites;
 use proposals::Proposals;
@@ -65,10 +65,10 @@ impl Writes {
         // While entries cannot commit, refuse the writes, except for deletes that may use the disk
         // reserve. If an earlier attempt may have executed the writes, a refusal could be wrong, so
         // have the batch retried instead.
-        if let Some(refusal) = local.obstacles.to_commits()
+        if let Some(refusal) = local.obstacles.refusal_for_commits()
             && !local.obstacles.admits_to_reserve(&job)
         {
-            if job.attempt.is_exposed() {
+            if job.attempt.may_have_executed() {
                 return Err(Step::Retry(job));
             }
             job.refuse_writes(refusal);
@@ -87,7 +87,7 @@ impl Writes {
         mut job: Box<Job>,
     ) -> Step {
         // In a resent batch, a store that was refused must not run after a later, logged write.
-        if job.attempt.is_exposed() && local.keystore.limits().memory_bytes.is_some() {
+        if job.attempt.may_have_executed() && local.keystore.limits().memory_bytes.is_some() {
             match admission::refuse_overtaken(local, stamp, &mut job) {
                 Some(true) => return Step::Route(job),
                 Some(false) => {}
@@ -118,11 +118,16 @@ impl Writes {
     }
 
     /// Handles the result of a long write, unless that write was abandoned.
-    pub(super) fn handle_ran(&mut self, now: Now, local: &mut LocalState, ran: Ran) {
+    pub(super) fn handle_task_result(&mut self, now: Now, local: &mut LocalState, ran: TaskResult) {
         let in_flight = self.proposals.cost().growth.cast_signed();
-        self.long.handle_ran(now, local, ran, in_flight, &mut self.unlogged, |keystore, growth| {
-            self.admission.admit_effects(keystore, growth, in_flight)
-        });
+        self.long.handle_task_result(
+            now,
+            local,
+            ran,
+            in_flight,
+            &mut self.unlogged,
+            |keystore, growth| self.admission.admit_effects(keystore, growth, in_flight),
+        );
     }
 
     #[inline]
@@ -147,7 +152,7 @@ pub(crate) fn answer_entry(
             _ => answer_operation(local, job, outcome, cas),
         },
         Applied::NoSession => return job.answer_without_session(),
-        Applied::Noted
+        Applied::Internal
         | Applied::Evicted(_)
         | Applied::Forgotten
         | Applied::Outdated
@@ -163,10 +168,10 @@ fn answer_operation(local: &mut LocalState, job: &mut Job, outcome: Outcome, cas
         && let Request::Write { operation, confirm } = to.request
     {
         local.telemetry.counts.add_write(operation, confirm, outcome);
-        let lookups = answer_write(outcome, cas, &AsWritten(&local.keystore), limit, &mut to);
+        let lookups = answer_write(outcome, cas, &PostWriteView(&local.keystore), limit, &mut to);
         local.telemetry.counts.add_missing(&lookups);
     }
-    job.pass();
+    job.advance();
 }
 
 fn answer_effects(local: &mut LocalState, job: &mut Job, command: &Command<'_>, outcome: Outcome) {
@@ -185,10 +190,10 @@ fn answer_effects(local: &mut LocalState, job: &mut Job, command: &Command<'_>, 
         return job.answer_encoded(*reply);
     }
     let reply = local.keystore.reply_to(command, effects, outcome);
-    let space = job.reply_room();
+    let space = job.reply_capacity();
     job.batch.responder(job.cursor).send(match &reply {
         Some(reply) if reply.is_error() || reply.bytes() <= space => Response::Replied(reply),
         Some(_) | None => Response::Refused(Refusal::OutcomeUnknown),
     });
-    job.pass();
+    job.advance();
 }

@@ -12,7 +12,7 @@ use frontend::Wait;
 use model::operation::Stamp;
 use model::version::LONG_WORK;
 use raft::{Entry, Index, Term};
-use state::command::{Command, Payload, STAMP_BYTES};
+use state::command::{Command, MAX_STAMP_BYTES, Payload};
 
 use crate::requests::job::{Job, Jobs};
 use crate::requests::local::{Node, Now};
@@ -22,7 +22,7 @@ const ENCODE_CHUNK_BYTES: usize = 64 * 1024;
 
 /// The number of recent syncs to remember. Most entries are applied right after the sync that
 /// covers them.
-const SYNCS: usize = 16;
+const MAX_RECENT_SYNCS: usize = 16;
 
 /// An upper bound on the memory and sessions that a batch's writes consume.
 #[derive(Clone, Copy, Default, Debug)]
@@ -30,7 +30,7 @@ pub(crate) struct Cost {
     /// Growth of the keystore in bytes.
     pub(crate) growth: u64,
     /// The number of sessions opened.
-    pub(crate) opens: usize,
+    pub(crate) opened_sessions: usize,
 }
 
 /// The writes of a batch that are proposed now.
@@ -53,7 +53,7 @@ impl Admitted {
 pub(crate) struct Proposals {
     waiting: VecDeque<Proposed>,
     /// A lower bound on the terms of the waiting batches.
-    least_term: Term,
+    min_term: Term,
     /// The sum of the costs of all waiting batches.
     cost: Cost,
     /// The index and time of the most recent syncs of the log-file.
@@ -92,7 +92,8 @@ impl Proposals {
         let mut reads = Vec::new();
         let mut next = job.after_last_write();
         for (position, operation) in job.writes().take_while(|(at, _)| *at < admitted.end) {
-            let mut command = Command::write(stamp, job.id_of(position), operation.borrowed());
+            let mut command =
+                Command::write(stamp, job.request_id_at(position), operation.borrowed());
 
             // Log the keys of the reads before this write, so that every server retains their
             // items for a retry (`reads/recalled.rs`).
@@ -127,7 +128,7 @@ impl Proposals {
         let at = before.map_or(0, |before| before + 1);
         self.waiting.insert(at, Proposed { span, cost, job: Some(job) });
         self.cost.growth += cost.growth;
-        self.cost.opens += cost.opens;
+        self.cost.opened_sessions += cost.opened_sessions;
     }
 
     /// Builds an entry's payload. `encode` must append a stamp and an operation of
@@ -137,7 +138,7 @@ impl Proposals {
         operation_bytes: usize,
         encode: impl FnOnce(&mut BytesMut),
     ) -> Payload {
-        let bytes = STAMP_BYTES + operation_bytes;
+        let bytes = MAX_STAMP_BYTES + operation_bytes;
         if self.buffer.capacity() < bytes {
             self.buffer = BytesMut::with_capacity(ENCODE_CHUNK_BYTES.max(bytes));
         }
@@ -147,7 +148,7 @@ impl Proposals {
 
     /// Records that this server's log is durable up to `index`.
     pub(crate) fn synced(&mut self, now: Now, index: Index) {
-        if self.synced.len() == SYNCS {
+        if self.synced.len() == MAX_RECENT_SYNCS {
             self.synced.pop_front();
         }
         self.synced.push_back((index, now.mono()));
@@ -158,14 +159,14 @@ impl Proposals {
     /// Its remaining entries can never be committed, so their writes were not executed.
     pub(crate) fn take_lost(&mut self, entry: &Entry<Payload>) -> Option<Box<Job>> {
         // First find the batches of earlier terms, wherever they are in the queue.
-        while self.least_term < entry.term {
+        while self.min_term < entry.term {
             match self.waiting.iter().position(|it| it.span.term < entry.term) {
                 Some(at) => {
                     if let Some(job) = self.remove(at)?.job {
                         return Some(job);
                     }
                 }
-                None => self.least_term = entry.term,
+                None => self.min_term = entry.term,
             }
         }
 
@@ -245,7 +246,7 @@ impl Proposals {
     fn remove(&mut self, at: usize) -> Option<Proposed> {
         let removed = self.waiting.remove(at)?;
         self.cost.growth -= removed.cost.growth;
-        self.cost.opens -= removed.cost.opens;
+        self.cost.opened_sessions -= removed.cost.opened_sessions;
         Some(removed)
     }
 

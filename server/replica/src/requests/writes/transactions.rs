@@ -16,21 +16,23 @@
 use std::time::Duration;
 
 use bytes::BytesMut;
-use frontend::LogPlace;
+use frontend::LogPosition;
 use model::limits::REPLY_PART_BYTES;
 use model::operation::Stamp;
 use model::response::{Prefetcher, Refusal};
 use model::settings::Class;
-use model::transaction::{Done, Needs, OUT_OF_MEMORY, REPLY_TOO_LARGE, Reply, Transaction};
+use model::transaction::{
+    OUT_OF_MEMORY, REPLY_TOO_LARGE, Reply, Requirements, RunOutput, Transaction,
+};
 use model::version::{BUNDLES, TRANSACTIONS};
 use state::command::{Action, Command, Payload, RequestId};
-use state::keystore::sessions::Known;
+use state::keystore::sessions::WriteStatus;
 
 use super::Writes;
 use super::disk_limit::{self, DISK_FULL};
 use super::proposals::{Cost, Span};
-use super::unlogged::{ObservedState, Results, may_go_unlogged};
-use crate::requests::job::early_reads::{LoggedReads, MOST_LOGGED_BYTES, referred_key};
+use super::unlogged::{ObservedState, Results, may_skip_log};
+use crate::requests::job::early_reads::{LoggedReads, MAX_LOGGED_BYTES, referred_key};
 use crate::requests::job::{Job, Step};
 use crate::requests::local::{LocalState, Node, Now};
 use crate::requests::polls::waiters::Waiters;
@@ -39,10 +41,10 @@ use crate::requests::transactions::{Executor, view_of};
 
 /// A batch that is still waiting this close to its deadline is refused as not executed. Otherwise
 /// its outcome would be reported as unknown.
-pub(crate) const LAST_MOMENT: Duration = Duration::from_millis(300);
+pub(crate) const DEADLINE_MARGIN: Duration = Duration::from_millis(300);
 
 /// Effects larger than this get their own entry, which avoids copying them.
-const BUNDLED_BYTES: usize = 4 * 1024;
+const MAX_BUNDLED_EFFECTS_BYTES: usize = 4 * 1024;
 
 /// A bundle is closed at this size, or after this much work. It is applied in one turn, and
 /// watchers receive its events in one reply.
@@ -69,7 +71,7 @@ struct Proposed {
     /// all later entries of the batch must be too.
     is_guarded: bool,
     /// The results so far and their positions, as long as none has needed an entry.
-    unlogged: Vec<(usize, Done)>,
+    unlogged: Vec<(usize, RunOutput)>,
     bundle: Option<OpenBundle>,
     /// The batch position after the last transaction that may be proposed together with these.
     planned_end: usize,
@@ -79,8 +81,14 @@ struct Proposed {
 impl Proposed {
     /// Proposes the entry for the transactions up to the position `last`.
     #[inline(always)]
-    fn add(&mut self, now: Now, node: &mut Node, entry: Payload, last: usize) -> Result<(), Stop> {
-        let (index, term) = node.propose(now.mono_us, entry).or(Err(Stop::Refused))?;
+    fn add(
+        &mut self,
+        now: Now,
+        node: &mut Node,
+        entry: Payload,
+        last: usize,
+    ) -> Result<(), StopReason> {
+        let (index, term) = node.propose(now.mono_us, entry).or(Err(StopReason::Refused))?;
         self.span.get_or_insert(Span { first: index, last: index, term }).last = index;
         self.end = last + 1;
         Ok(())
@@ -88,9 +96,9 @@ impl Proposed {
 }
 
 /// The reason why the next transaction of a batch is not proposed now.
-enum Stop {
+enum StopReason {
     /// All transactions are proposed, or the next one must wait for a later turn.
-    Enough,
+    EndOfRun,
     /// The core refused the proposal, because too much is uncommitted or leadership is being
     /// transferred.
     Refused,
@@ -100,7 +108,7 @@ enum Stop {
     Long(usize),
     /// A transaction used its own revision (its log index), and assumed that the transactions
     /// before it need no entries. They turned out to need entries, so the revision was wrong.
-    Misplaced,
+    WrongRevision,
 }
 
 /// The components needed to turn transactions into log entries.
@@ -140,19 +148,19 @@ impl Proposer<'_> {
         let stop = self.propose_each(now, stamp, &job, &mut proposed);
         let stop = self.close_bundle(now, stamp, &mut proposed).err().unwrap_or(stop);
         job.log_reads(job.cursor..proposed.end);
-        if self.executor.pacing.next().is_some() {
+        if self.executor.pacing.next_deadline().is_some() {
             self.local.note_progress(now);
         }
         if let Some(span) = proposed.span {
             // Allow a follow-up batch only if the replies are small. Large replies must be sent
             // before their connection produces more.
             if proposed.end == job.batch.requests.len()
-                && proposed.reply_bytes <= MOST_LOGGED_BYTES
-                && !job.batch.has_rest()
-                && !job.attempt.is_named()
+                && proposed.reply_bytes <= MAX_LOGGED_BYTES
+                && !job.batch.has_deferred()
+                && !job.attempt.has_ids()
             {
                 let guard = is_guarded.then(|| self.executor.lookahead.guard());
-                job.batch.report_place(LogPlace { term: span.term, guard });
+                job.batch.report_place(LogPosition { term: span.term, guard });
             }
             self.writes.proposals.wait(now, span, job, proposed.cost);
             return Step::Done;
@@ -169,34 +177,40 @@ impl Proposer<'_> {
 
         // Nothing was proposed and no result was kept, so `stop` decides the next step.
         match stop {
-            Stop::Misplaced => {
+            StopReason::WrongRevision => {
                 job.needs_entries = true;
                 Step::Route(job)
             }
-            Stop::Refused => Step::Retry(job),
-            Stop::LargeRead => {
+            StopReason::Refused => Step::Retry(job),
+            StopReason::LargeRead => {
                 job.split_before_writes();
                 Step::Route(job)
             }
-            Stop::Long(position) if self.executor.look_ahead(self.local) => {
+            StopReason::Long(position) if self.executor.look_ahead(self.local) => {
                 let task = self.executor.task(self.local, &job, position, stamp);
                 self.writes.long.begin(now, self.local, self.executor, task, job);
                 Step::Done
             }
-            Stop::Long(_) | Stop::Enough => Step::Throttle(job),
+            StopReason::Long(_) | StopReason::EndOfRun => Step::Throttle(job),
         }
     }
 
     /// Runs and proposes as many of the batch's transactions as currently possible.
     #[inline]
-    fn propose_each(&mut self, now: Now, stamp: Stamp, job: &Job, proposed: &mut Proposed) -> Stop {
+    fn propose_each(
+        &mut self,
+        now: Now,
+        stamp: Stamp,
+        job: &Job,
+        proposed: &mut Proposed,
+    ) -> StopReason {
         let Proposed { is_guarded, planned_end: end, .. } = *proposed;
         let mut reads = LoggedReads::default();
         let mut net_growth = 0;
         let mut prefetcher =
             Prefetcher::new(job.transactions().filter_map(Transaction::likely_key));
         for (position, transaction) in job.to_propose(end) {
-            let Needs { interpreter, .. } = transaction.needs();
+            let Requirements { interpreter, .. } = transaction.needs();
             let may_run = proposed.reply_bytes <= REPLY_PART_BYTES
                 && self.executor.pacing.allows(now.mono_us, interpreter)
                 && self.look_ahead(proposed);
@@ -212,36 +226,40 @@ impl Proposer<'_> {
             let mut done = self.executor.run(self.local, transaction, stamp, is_guarded);
             let refers_to_key = is_guarded && referred_key(transaction, &done, stamp).is_some();
             if !refers_to_key && !reads.admit(transaction, &done) {
-                return Stop::LargeRead;
+                return StopReason::LargeRead;
             }
 
             // A transaction that changes nothing may skip the log, unless an earlier one is logged.
-            let may_omit = |local: &LocalState, done: &Done| {
-                done.leaves_no_trace()
+            let may_omit = |local: &LocalState, done: &RunOutput| {
+                done.needs_no_entry()
                     && proposed.span.is_none()
                     && proposed.bundle.is_none()
-                    && (!proposed.unlogged.is_empty() || may_go_unlogged(local, job, stamp))
+                    && (!proposed.unlogged.is_empty() || may_skip_log(local, job, stamp))
             };
 
             // Move a long transaction to a thread. That is unnecessary for a retry of a write that
             // has taken effect, because its new entry is skipped.
-            let is_large = !refers_to_key && is_large_read(&done) && !job.attempt.is_exposed();
+            let is_large =
+                !refers_to_key && is_large_read(&done) && !job.attempt.may_have_executed();
             let is_long = done.is_unfinished || (is_large && !may_omit(self.local, &done));
-            if is_long && !self.is_repeat(stamp, job.id_of(position)) {
-                return Stop::Long(position);
+            if is_long && !self.is_repeat(stamp, job.request_id_at(position)) {
+                return StopReason::Long(position);
             }
-            if proposed.reply_bytes + done.reply.bytes() > job.reply_room() {
+            if proposed.reply_bytes + done.reply.bytes() > job.reply_capacity() {
                 done.abort(REPLY_TOO_LARGE);
             }
 
             // Enforce the memory and disk limits. If the memory limit refuses a script, run it
             // again with its writes refused, so that it can catch the error.
             let mut growth = self.admit(now, stamp, &mut done, net_growth);
-            if growth.is_none() && interpreter && !self.is_repeat(stamp, job.id_of(position)) {
+            if growth.is_none()
+                && interpreter
+                && !self.is_repeat(stamp, job.request_id_at(position))
+            {
                 done = self.executor.run_in_full_store(self.local, transaction, stamp);
-                let fits = proposed.reply_bytes + done.reply.bytes() <= job.reply_room();
+                let fits = proposed.reply_bytes + done.reply.bytes() <= job.reply_capacity();
                 if done.is_unfinished || is_large_read(&done) || !fits {
-                    return Stop::Long(position);
+                    return StopReason::Long(position);
                 }
                 growth = self.admit(now, stamp, &mut done, net_growth);
             }
@@ -271,7 +289,7 @@ impl Proposer<'_> {
             // is not guaranteed for other batches.
             net_growth += growth;
         }
-        Stop::Enough
+        StopReason::EndOfRun
     }
 
     /// Logs the transactions without effects that ran before `next`, which needs an entry.
@@ -281,17 +299,17 @@ impl Proposer<'_> {
         now: Now,
         stamp: Stamp,
         job: &Job,
-        next: &Done,
+        next: &RunOutput,
         proposed: &mut Proposed,
-    ) -> Result<(), Stop> {
+    ) -> Result<(), StopReason> {
         let earlier = std::mem::take(&mut proposed.unlogged);
-        if next.knows_revision || earlier[1..].iter().any(|(_, done)| done.knows_revision) {
-            return Err(Stop::Misplaced);
+        if next.observed_revision || earlier[1..].iter().any(|(_, done)| done.observed_revision) {
+            return Err(StopReason::WrongRevision);
         }
         for (at, done) in &earlier {
             self.log(now, stamp, (job, *at), done, proposed)?;
             if !self.look_ahead(proposed) {
-                return Err(Stop::Enough);
+                return Err(StopReason::EndOfRun);
             }
         }
         Ok(())
@@ -304,20 +322,20 @@ impl Proposer<'_> {
         now: Now,
         stamp: Stamp,
         (job, position): (&Job, usize),
-        done: &Done,
+        done: &RunOutput,
         proposed: &mut Proposed,
-    ) -> Result<(), Stop> {
+    ) -> Result<(), StopReason> {
         self.local.telemetry.counts.add_get(done.keys_read, done.hits);
-        let id = job.id_of(position);
+        let id = job.request_id_at(position);
         let effects = done.effects(None, &[]);
 
         // Do not bundle a transaction that would be the only one in its bundle, that depends on its
         // log index, or that is large.
         let needs_own_entry = (proposed.bundle.is_none() && position + 1 == proposed.planned_end)
             || stamp.version < BUNDLES
-            || effects.change_databases()
-            || done.knows_revision
-            || effects.changes.len() + done.reply.bytes() > BUNDLED_BYTES;
+            || effects.flushes_or_swaps()
+            || done.observed_revision
+            || effects.changes.len() + done.reply.bytes() > MAX_BUNDLED_EFFECTS_BYTES;
         if needs_own_entry {
             self.close_bundle(now, stamp, proposed)?;
         }
@@ -376,7 +394,7 @@ impl Proposer<'_> {
         now: Now,
         stamp: Stamp,
         proposed: &mut Proposed,
-    ) -> Result<(), Stop> {
+    ) -> Result<(), StopReason> {
         let Some(open) = proposed.bundle.take() else { return Ok(()) };
         let Writes { bundle, proposals, .. } = &mut *self.writes;
         let command = Command::new(stamp, open.id, bundle.action());
@@ -402,15 +420,14 @@ impl Proposer<'_> {
     #[inline]
     fn notifications_need_state(&self) -> bool {
         self.local.keystore.keyspace_events().has(Class::New)
-            || self.local.node.least_term_at(self.local.keystore.applied())
-                != self.local.node.term()
+            || self.local.node.min_term_at(self.local.keystore.applied()) != self.local.node.term()
     }
 
     /// Returns whether this write has already taken effect. If so, its new entry will be skipped,
     /// whatever it contains.
     fn is_repeat(&self, stamp: Stamp, id: Option<RequestId>) -> bool {
-        let known = id.map(|id| self.local.keystore.look_up(id, stamp));
-        matches!(known, Some(Known::Applied(_)))
+        let known = id.map(|id| self.local.keystore.look_up_write(id, stamp));
+        matches!(known, Some(WriteStatus::Applied(_)))
     }
 
     /// Handles transactions while some member may be unable to decode their entries. If this leader
@@ -418,8 +435,9 @@ impl Proposer<'_> {
     fn await_upgrade(&self, now: Now, mut job: Box<Job>) -> Step {
         let mut members = self.local.node.membership().members.keys();
         let may_be_upgraded =
-            members.all(|member| self.local.versions.may_share(*member, TRANSACTIONS));
-        if job.attempt.is_exposed() || (may_be_upgraded && now.mono() + LAST_MOMENT < job.deadline)
+            members.all(|member| self.local.versions.may_both_support(*member, TRANSACTIONS));
+        if job.attempt.may_have_executed()
+            || (may_be_upgraded && now.mono() + DEADLINE_MARGIN < job.deadline)
         {
             return Step::Throttle(job);
         }
@@ -437,19 +455,19 @@ impl Proposer<'_> {
     /// Makes space for the effects, or discards them all. Returns how much they grow the keystore,
     /// or `None` if the memory limit refuses them. `earlier` is the growth caused by the preceding
     /// entries of the batch.
-    fn admit(&mut self, now: Now, stamp: Stamp, done: &mut Done, earlier: i64) -> Option<i64> {
+    fn admit(&mut self, now: Now, stamp: Stamp, done: &mut RunOutput, earlier: i64) -> Option<i64> {
         if !self.has_limit() {
             return Some(0);
         }
         let view = view_of(self.local, Some(&self.executor.lookahead), stamp);
         let growth = view.growth_by(&done.effects(None, &[]));
         let in_flight = self.writes.proposals.cost().growth.cast_signed() + earlier;
-        if done.needs_room && !disk_limit::allows(self.local, growth, in_flight) {
+        if done.needs_memory && !disk_limit::allows(self.local, growth, in_flight) {
             done.abort(DISK_FULL);
             return Some(0);
         }
         let LocalState { keystore, telemetry, .. } = self.local;
-        if self.writes.admission.admit_effects(keystore, growth, in_flight) || !done.needs_room {
+        if self.writes.admission.admit_effects(keystore, growth, in_flight) || !done.needs_memory {
             return Some(growth);
         }
         telemetry.count_out_of_memory(now, 1, keystore);

@@ -40,7 +40,7 @@ use std::collections::VecDeque;
 use frontend::Wait;
 use model::limits::SESSION_REFRESHED_AFTER;
 use model::operation::Stamp;
-use model::transaction::{Done, ReplyForm, Transaction};
+use model::transaction::{ReplyEncoding, RunOutput, Transaction};
 use model::version::UNLOGGED_WRITES;
 use raft::{Index, Term};
 use state::keystore::Keystore;
@@ -53,27 +53,27 @@ const FIRST_REQUEST: u64 = 1 << 63;
 
 /// Returns whether the batch's next transactions may skip the log, provided that they change
 /// nothing.
-pub(super) fn may_go_unlogged(local: &LocalState, job: &Job, stamp: Stamp) -> bool {
+pub(super) fn may_skip_log(local: &LocalState, job: &Job, stamp: Stamp) -> bool {
     let LocalState { node, keystore, .. } = local;
     let is_of_redis_client =
-        |it: &Transaction| it.form != ReplyForm::Packed && it.origin() >= UNLOGGED_WRITES;
+        |it: &Transaction| it.form != ReplyEncoding::Packed && it.origin() >= UNLOGGED_WRITES;
     let has_fresh_session = || {
         let clock_ms = keystore.session_clock_ms(stamp);
         let age_ms = keystore.sessions().age_ms(job.attempt.ids().session, clock_ms);
         age_ms.is_some_and(|ms| u128::from(ms) < SESSION_REFRESHED_AFTER.as_millis())
     };
-    !job.attempt.is_exposed()
+    !job.attempt.may_have_executed()
         && !job.needs_entries
         && !node.uses_leases()
         && job.transactions().all(is_of_redis_client)
-        && (!job.attempt.is_named() || has_fresh_session())
-        && keystore.stays_until(stamp.clock_ms)
+        && (!job.attempt.has_ids() || has_fresh_session())
+        && keystore.nothing_expires_by(stamp.clock_ms)
 }
 
 /// The results of a batch's unlogged transactions.
 pub(crate) enum Results {
     /// The result of each transaction, with its position in the batch.
-    Short(Vec<(usize, Done)>),
+    Short(Vec<(usize, RunOutput)>),
     /// The result of a long transaction, which is in the batch's `encoded_reply`.
     Long,
 }
@@ -99,10 +99,10 @@ impl ObservedState {
     }
 
     /// Returns whether the keystore is now in the state that the transactions saw.
-    fn is(&self, keystore: &Keystore) -> bool {
+    fn matches(&self, keystore: &Keystore) -> bool {
         keystore.applied() == self.through
             && self.guard.is_none_or(|guard| guard == keystore.position().skips)
-            && keystore.stays_until(self.clock_ms)
+            && keystore.nothing_expires_by(self.clock_ms)
     }
 }
 
@@ -121,7 +121,7 @@ pub(crate) struct Unlogged {
     /// The batches that have seen entries which are not applied yet.
     unchecked: VecDeque<Waiting>,
     /// The number of read index requests made so far.
-    asked: u64,
+    request_count: u64,
     /// The last read index request that Raft has confirmed. It confirms the earlier requests of its
     /// term, too.
     confirmed: u64,
@@ -137,8 +137,8 @@ impl Unlogged {
         results: Results,
         seen: ObservedState,
     ) {
-        self.asked += 1;
-        let request = FIRST_REQUEST + self.asked;
+        self.request_count += 1;
+        let request = FIRST_REQUEST + self.request_count;
         node.read(now.mono_us, request);
         job.waits.begin(Wait::Majority, now.mono());
         self.unchecked.push_back(Waiting { job, results, seen, request });
@@ -158,7 +158,7 @@ impl Unlogged {
         while self.unchecked.front().is_some_and(|it| it.seen.through <= keystore.applied())
             && let Some(mut waiting) = self.unchecked.pop_front()
         {
-            waiting.job.needs_entries = !waiting.seen.is(keystore);
+            waiting.job.needs_entries = !waiting.seen.matches(keystore);
             self.checked.push_back(waiting);
         }
     }

@@ -178,9 +178,9 @@ fn entries_found_committed_after_damage_are_checkpointed() {
     let active = dir.join(active(&files_in(&dir)));
     let end = || bits::used(&fs::read(&active).unwrap());
     let first = end();
-    log.note_commit(last).unwrap();
+    log.record_commit(last).unwrap();
     let second = end();
-    log.note_commit(last + 1).unwrap();
+    log.record_commit(last + 1).unwrap();
     log.sync().unwrap();
     log.append(None, &[noop(last + 3)], last + 2).unwrap();
     log.sync().unwrap();
@@ -246,7 +246,7 @@ fn the_last_server_of_a_cluster_keeps_its_whole_log() {
             fs::write(active, bytes).unwrap();
         }
         let survivor = Survivor::open_with(dir, 0).unwrap();
-        let known = survivor.last().index;
+        let known = survivor.last_position().index;
         assert!(known == last || damaged && known + 3 > last, "{known} of {last}");
         survivor.recover(cluster::ids::ClusterId(1), cluster::ids::ClusterId(2)).unwrap();
         let recovered = Known::of(start(dir, OPTIONS)).unwrap();

@@ -27,7 +27,7 @@ use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 use state::command::{Command, Payload};
 use state::keystore::Keystore;
-use storage::identity::{Folder, Identity};
+use storage::identity::{Identity, ServerDir};
 use storage::keystore_file::{self, CheckpointMeta};
 use storage::log_file::{LogError, LogFile, LogOptions};
 
@@ -103,9 +103,9 @@ pub(super) fn write(stopped: bool) -> Truth {
     let dir = scratch.path();
     let address = |port| std::net::SocketAddr::from(([127, 0, 0, 1], port));
     let identity = Identity::new("srv-1", address(6001), address(7001), vec![address(5001)]);
-    let mut folder = Folder::open(dir).unwrap();
+    let mut folder = ServerDir::open(dir).unwrap();
     folder.save(identity).unwrap();
-    folder.adopt(ClusterId(7), ServerId(3), None).unwrap();
+    folder.record_membership(ClusterId(7), ServerId(3), None).unwrap();
     let identity = folder.identity().unwrap().clone();
 
     let (mut log, _) = LogFile::open(&dir.join("log-file"), OPTIONS, 0).unwrap();
@@ -360,7 +360,7 @@ fn identity_survives_any_bit_flip_in_one_copy() {
             let mut bytes = truth.files[*name].clone();
             bytes[bit / 8] ^= 1 << (bit % 8);
             fs::write(dir.path().join(name), bytes).unwrap();
-            let folder = Folder::open(dir.path()).unwrap();
+            let folder = ServerDir::open(dir.path()).unwrap();
             assert_eq!(folder.identity(), Some(&truth.identity), "bit {bit} of {name:?}");
         }
     }

@@ -11,7 +11,7 @@ use model::operation::{Operation, Store, StoreVerb};
 use raft::{Body, Entry, HardState, Index, NodeId};
 use state::command::{Command, Payload};
 use storage::files::faults::{Errno, Faults, Kind, Op};
-use storage::identity::Folder;
+use storage::identity::ServerDir;
 use storage::keystore_file;
 use storage::log_file::{LogArchive, LogOptions};
 use storage::replay::ReplayedState;
@@ -62,7 +62,7 @@ fn member(dir: &Path) -> Started {
 }
 
 fn state(dir: &Path) -> ReplayedState {
-    ReplayedState::of_files(&dir.join("keystore-file"), &dir.join("log-file"), 0).unwrap()
+    ReplayedState::from_files(&dir.join("keystore-file"), &dir.join("log-file"), 0).unwrap()
 }
 
 fn history(dir: &Path) -> Vec<Entry<Payload>> {
@@ -88,7 +88,7 @@ fn next_entry() -> Entry<Payload> {
 /// Performs all steps of the conversion as a server would, stopping at the first error. `written`
 /// is called once the new entry is durable.
 fn convert(dir: &Path, written: impl FnOnce()) -> Option<()> {
-    let mut folder = Folder::open(dir).ok()?;
+    let mut folder = ServerDir::open(dir).ok()?;
     folder.save(folder.identity()?.clone()).ok()?;
     drop(folder);
     let Outcome::Member(started) = start(dir, OPTIONS) else { return None };
@@ -155,7 +155,11 @@ fn a_crash_at_any_step_of_the_conversion_loses_nothing() {
     }
     assert!(seen.len() > 30, "only {} states", seen.len());
     assert!(is_well(dir.path()));
-    assert_eq!(Folder::look(dir.path()).unwrap().unwrap().format, 3, "old programs refuse it");
+    assert_eq!(
+        ServerDir::read_identity(dir.path()).unwrap().unwrap().format,
+        3,
+        "old programs refuse it"
+    );
 }
 
 #[test]

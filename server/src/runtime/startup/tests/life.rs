@@ -10,7 +10,7 @@ use cluster::ids::{ClusterId, ServerId};
 use model::operation::{Operation, Store, StoreVerb};
 use raft::{Body, Entry, HardState, Index, NodeId, Position, Term};
 use state::command::{Command, Payload};
-use storage::identity::{Folder, Identity};
+use storage::identity::{Identity, ServerDir};
 use storage::keystore_file::{self, CheckpointMeta};
 use storage::log_file::{LogFile, high_water};
 use tempfile::TempDir;
@@ -51,7 +51,7 @@ fn position(entries: &[Entry<Payload>]) -> Position {
 struct Life {
     home: TempDir,
     /// Present while the process runs.
-    running: Option<(Folder, LogFile)>,
+    running: Option<(ServerDir, LogFile)>,
     hard_state: HardState,
     entries: Vec<Entry<Payload>>,
     noted: Position,
@@ -86,7 +86,7 @@ pub(super) fn moments() -> Vec<Moment> {
     life.append(2);
     life.note("the snapshot was installed");
     let told = high_water(&life.dir().join("log-file")).unwrap();
-    life.folder().adopt(ClusterId(7), ServerId(4), told).unwrap();
+    life.folder().record_membership(ClusterId(7), ServerId(4), told).unwrap();
     life.vote(9);
     life.note("it came back under another id");
     life.log().finish().unwrap();
@@ -103,14 +103,14 @@ impl Life {
         let address = |port| std::net::SocketAddr::from(([127, 0, 0, 1], port));
         let mut identity = Identity::new("srv-1", address(6001), address(7001), vec![address(1)]);
         identity.incarnations.begin(1);
-        let mut folder = Folder::open(dir).unwrap();
+        let mut folder = ServerDir::open(dir).unwrap();
         folder.save(identity).unwrap();
         let (log, _) = LogFile::open(&dir.join("log-file"), OPTIONS, 0).unwrap();
         log.settle();
         write_checkpoint(dir, &[]);
         keystore_file::write_members(&dir.join("keystore-file"), &membership()).unwrap();
         let told = high_water(&dir.join("log-file")).unwrap();
-        folder.adopt(ClusterId(7), ServerId(3), told).unwrap();
+        folder.record_membership(ClusterId(7), ServerId(3), told).unwrap();
         Life {
             home,
             running: Some((folder, log)),
@@ -125,7 +125,7 @@ impl Life {
         self.home.path()
     }
 
-    fn folder(&mut self) -> &mut Folder {
+    fn folder(&mut self) -> &mut ServerDir {
         &mut self.running.as_mut().unwrap().0
     }
 

@@ -6,11 +6,11 @@ use std::time::Duration;
 use raft::{Body, Entry, HardState, Index, Position, SnapshotMeta, Term};
 use state::command::{Command, Payload};
 use state::keystore::{Keystore, KeystoreLimits};
-use storage::identity::{Folder, FolderError, Identity};
+use storage::identity::{Identity, ServerDir, ServerDirError};
 use storage::log_file::{LogFile, LogOptions};
 
 use crate::config::ServerConfig;
-use crate::runtime::startup::{self, Read};
+use crate::runtime::startup::{self, ReadOutcome};
 
 /// The result of a start.
 #[derive(Debug)]
@@ -38,7 +38,7 @@ pub(super) struct Started {
     pub(super) entries: Vec<Entry<Payload>>,
     pub(super) commit: Index,
     pub(super) floor: Option<Position>,
-    folder: Folder,
+    folder: ServerDir,
 }
 
 impl Started {
@@ -52,7 +52,7 @@ impl Started {
     }
 
     /// Returns the directory and the log, with which a process would continue.
-    pub(super) fn run(self) -> (Folder, LogFile) {
+    pub(super) fn run(self) -> (ServerDir, LogFile) {
         (self.folder, self.log)
     }
 }
@@ -68,11 +68,13 @@ pub(super) fn start_with(dir: &Path, options: LogOptions, newest_bytes: u64) -> 
 }
 
 fn open(dir: &Path, options: (LogOptions, u64)) -> Result<Outcome, String> {
-    let folder = match Folder::open(dir) {
-        Err(error @ FolderError::Damaged { .. }) => return Ok(Outcome::Amnesia(error.to_string())),
+    let folder = match ServerDir::open(dir) {
+        Err(error @ ServerDirError::Damaged { .. }) => {
+            return Ok(Outcome::Amnesia(error.to_string()));
+        }
         opened => opened.map_err(|error| error.to_string())?,
     };
-    let older = startup::older_than_its_log(&folder, &dir.join("log-file"));
+    let older = startup::check_identity_outdated(&folder, &dir.join("log-file"));
     if let Some(why) = older.map_err(|error| error.to_string())? {
         return Ok(Outcome::Amnesia(why));
     }
@@ -83,8 +85,8 @@ fn open(dir: &Path, options: (LogOptions, u64)) -> Result<Outcome, String> {
     let id = identity.server.ok_or("no server id")?;
     let read = startup::read(&config(dir), id, identity.log, options, &|_| {});
     let start = match read.map_err(|error| format!("{error:#}"))? {
-        Read::Start(start) => *start,
-        Read::Amnesia(why) => return Ok(Outcome::Amnesia(why)),
+        ReadOutcome::Start(start) => *start,
+        ReadOutcome::Amnesia(why) => return Ok(Outcome::Amnesia(why)),
     };
     let SnapshotMeta { index, term, .. } = start.restored.snapshot;
     Ok(Outcome::Member(Box::new(Started {

@@ -12,7 +12,7 @@ use rand::{RngExt, SeedableRng};
 use state::command::{Command, Payload};
 use state::keystore::Keystore;
 use storage::files::faults::{Faults, Op};
-use storage::identity::{Folder, Identity};
+use storage::identity::{Identity, ServerDir};
 use storage::keystore_file::{self, CheckpointMeta};
 use storage::log_file::{LogFile, LogOptions};
 
@@ -85,7 +85,7 @@ struct Workload<'a> {
 
 /// Returns the fixed membership used by all tests.
 pub(super) fn membership() -> Membership {
-    Membership::of_voters([1, 2, 3].map(|id| (NodeId(id), b"here".as_slice().into())))
+    Membership::from_voters([1, 2, 3].map(|id| (NodeId(id), b"here".as_slice().into())))
 }
 
 pub(super) fn key(number: u32) -> String {
@@ -221,7 +221,7 @@ impl Workload<'_> {
             Identity { cluster: Some(ClusterId(7)), server: Some(ServerId(3)), ..new.clone() };
         self.promise.identities.push(Some(new.clone()));
         self.note("first identity");
-        let mut folder = Folder::open(self.dir).unwrap();
+        let mut folder = ServerDir::open(self.dir).unwrap();
         folder.save(new.clone()).unwrap();
         self.promise.identities = vec![Some(new), Some(adopted.clone())];
         self.promise.checkpoints.push((0, 0));
@@ -231,7 +231,7 @@ impl Workload<'_> {
         let (log, _) = LogFile::open(&self.dir.join("log-file"), OPTIONS, 0).unwrap();
         log.settle();
         self.log = Some(log);
-        folder.adopt(ClusterId(7), ServerId(3), None).unwrap();
+        folder.record_membership(ClusterId(7), ServerId(3), None).unwrap();
         self.promise.identities = vec![Some(adopted)];
         self.note("adopted");
     }
@@ -330,7 +330,7 @@ impl Workload<'_> {
         let first = self.promise.checkpoints[0].0.saturating_sub(2) + 1;
         let commit = self.commit;
         self.note("compact");
-        self.log().note_commit(commit).unwrap();
+        self.log().record_commit(commit).unwrap();
         self.log().compact(first).unwrap();
         self.sync();
     }

@@ -21,10 +21,10 @@ use crate::keystore::sessions::Sessions;
 pub(crate) struct Digest {
     pub(crate) position: Position,
     /// The sum of the digests of the sessions, the settings and the swaps.
-    tables: u64,
+    metadata_digest: u64,
     tombstones: Arc<Tombstones>,
     /// The count of swept shards at which the digest is complete.
-    until: usize,
+    complete_at_swept: usize,
 }
 
 impl Digest {
@@ -37,34 +37,39 @@ impl Digest {
     ) -> Self {
         let settings = encode_settings(settings).map_or(0, |json| xxh3_64(&json));
         let swaps = keyspace.table.databases.encode().map_or(0, |bytes| xxh3_64(&bytes));
-        let tables =
+        let metadata_digest =
             sessions.digest(keyspace.position.version).wrapping_add(settings).wrapping_add(swaps);
         let tombstones = Arc::clone(&keyspace.tombstones);
-        let until = if tombstones.is_empty() { swept } else { swept + SHARDS };
-        Digest { position: keyspace.position.clone(), tables, tombstones, until }
+        let complete_at_swept = if tombstones.is_empty() { swept } else { swept + SHARDS };
+        Digest {
+            position: keyspace.position.clone(),
+            metadata_digest,
+            tombstones,
+            complete_at_swept,
+        }
     }
 
     /// Subtracts an item that is being removed or replaced, if a prefix delete had already hidden
     /// it when the digest was started.
-    pub(crate) fn leaves(&mut self, item: ItemRef<'_>, sum: Sum) {
-        if self.position.alive.holds(item) && self.tombstones.hide(item) {
+    pub(crate) fn on_item_removed(&mut self, item: ItemRef<'_>, sum: Sum) {
+        if self.position.alive.is_counted(item) && self.tombstones.covers(item) {
             self.position.sum.subtract(sum);
         }
     }
 
     /// Returns whether the digest is still incomplete after `swept` shards have been swept.
-    pub(crate) fn waits(&self, swept: usize) -> bool {
-        swept < self.until
+    pub(crate) fn is_pending(&self, swept: usize) -> bool {
+        swept < self.complete_at_swept
     }
 
-    pub(crate) fn number(&self) -> u64 {
+    pub(crate) fn value(&self) -> u64 {
         let Position {
             applied, cas_counter, ref alive, offset_ms, flush_at_ms, skips, sum, ..
         } = self.position;
         let Sum { items, contents, .. } = sum;
         let numbers = [applied, cas_counter, alive.clock_ms, flush_at_ms, items, contents];
         // With no offset, skips or settings, the result equals the digest of format 1.
-        hash::digest(numbers, self.tables.wrapping_add(offset_ms).wrapping_add(skips))
+        hash::digest(numbers, self.metadata_digest.wrapping_add(offset_ms).wrapping_add(skips))
     }
 }
 

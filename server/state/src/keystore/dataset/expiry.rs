@@ -22,7 +22,7 @@
 use std::sync::Arc;
 
 use model::operation::{Db, EXPIRY_STEP_MS, EventKind, ItemView, NewValue, SCRIPTS_DB, Stamp};
-use model::response::Missing;
+use model::response::MissReason;
 
 use super::Dataset;
 use super::rules::WriteTarget;
@@ -34,13 +34,13 @@ const SLOTS_PER_LOCK: usize = 8;
 
 /// The number of items that one call to `advance_frontier` adds to the sums of their expiry steps.
 /// Each item costs `SLOTS_PER_FRONTIER_ITEM`.
-const SUMMED_AT_A_TIME: usize = if cfg!(test) { 2 } else { 32 };
-const SLOTS_PER_SUMMED: usize = 4;
+const FRONTIER_BATCH_ITEMS: usize = if cfg!(test) { 2 } else { 32 };
+const SLOTS_PER_FRONTIER_ITEM: usize = 4;
 
 impl Dataset {
     /// Advances the clock and the format version to those of an entry.
     #[inline]
-    pub(crate) fn take_stamp(&mut self, stamp: Stamp) {
+    pub(crate) fn apply_stamp(&mut self, stamp: Stamp) {
         if stamp.version > self.keyspace.position.version {
             self.raise_version(stamp.version);
         }
@@ -67,10 +67,11 @@ impl Dataset {
         let keyspace = &mut self.keyspace;
         let mut cost = 1;
         let mut dues = self.indexes.deadlines.starting_at(frontier);
-        for due in dues.by_ref().take(SUMMED_AT_A_TIME) {
+        for due in dues.by_ref().take(FRONTIER_BATCH_ITEMS) {
             let item = due.item_in(&keyspace.table);
-            cost += SLOTS_PER_SUMMED + item.map_or(0, ItemRef::encoded_bytes) / BYTES_PER_SLOT;
-            if let Some(item) = item.filter(|item| keyspace.position.alive.holds(*item)) {
+            cost +=
+                SLOTS_PER_FRONTIER_ITEM + item.map_or(0, ItemRef::encoded_bytes) / BYTES_PER_SLOT;
+            if let Some(item) = item.filter(|item| keyspace.position.alive.is_counted(*item)) {
                 keyspace.sums.add_to_step(item.database(), due, Sum::of(item));
             }
         }
@@ -96,7 +97,7 @@ impl Dataset {
             let source =
                 ExpirySource { keyspace: &self.keyspace, deadlines, budget: &mut self.budget };
             self.feeds.record_expiries(source, &mut self.sweeper.garbage, clock_ms);
-            deadlines.pass(clock_ms);
+            deadlines.advance_to(clock_ms);
         }
         // Discard any prepared expiry events. They can be left over if the sweep has removed all
         // items that were due.
@@ -107,7 +108,7 @@ impl Dataset {
         // Subtract each ended step from the totals. Its items stay in the table until the sweep.
         while let Some(sum) = self.keyspace.sums.expire(clock_ms) {
             self.keyspace.position.sum.subtract(sum);
-            self.sweeper.dead = self.sweeper.dead.saturating_add(sum.items);
+            self.sweeper.dead_items = self.sweeper.dead_items.saturating_add(sum.items);
             self.sweeper.expired += sum.items;
         }
         // A delayed flush must run after the loop above. The flush stores the locks again, and
@@ -120,7 +121,7 @@ impl Dataset {
 
     /// Flushes all items of a database, except for locks.
     pub(crate) fn flush(&mut self, db: Db) {
-        self.feeds.history.removed(EventKind::Flush, db, b"");
+        self.feeds.history.record_removal(EventKind::Flush, db, b"");
         let database = self.keyspace.table.databases.id(db);
         self.keyspace.table.skip_in_scans(database);
         let mut locks = Vec::new();
@@ -138,16 +139,16 @@ impl Dataset {
         let sum = self.keyspace.sums.clear(database);
         self.keyspace.position.sum.subtract(sum);
         let gone = sum.items.saturating_sub(locks.len() as u64);
-        self.sweeper.dead = self.sweeper.dead.saturating_add(gone);
+        self.sweeper.dead_items = self.sweeper.dead_items.saturating_add(gone);
         locks.into_iter().for_each(|(due, sum)| self.add_to_sums(database, due, sum));
     }
 
     /// Deletes all items of database 0 whose keys begin with `prefix`, except for locks.
     pub(crate) fn delete_prefix(&mut self, prefix: &[u8]) {
-        self.feeds.history.removed(EventKind::DeletePrefix, 0, prefix);
+        self.feeds.history.record_removal(EventKind::DeletePrefix, 0, prefix);
         self.keep_locks(prefix);
         let index = self.keyspace.position.applied;
-        let swept = self.sweeper.swept;
+        let swept = self.sweeper.swept_shards;
         let database = self.keyspace.table.databases.id(0);
         Arc::make_mut(&mut self.keyspace.tombstones).add(database, prefix, index, swept);
         // Sweep one shard for each prefix delete, so that the sweep keeps up with the new
@@ -185,7 +186,7 @@ impl Dataset {
     }
 
     /// Moves the deadlines of all items and hash fields, and any delayed flush, `by_ms` later.
-    pub(crate) fn postpone(&mut self, by_ms: u64) {
+    pub(crate) fn postpone_deadlines(&mut self, by_ms: u64) {
         // Round up, because deadlines in format 1 are whole steps.
         let by_ms = by_ms.next_multiple_of(EXPIRY_STEP_MS);
         let groups = self.keyspace.table.occupied_groups().flat_map(|(_, group)| group.items());
@@ -200,7 +201,7 @@ impl Dataset {
             if let Some(old_ms @ 1..) =
                 self.keyspace.find_item(hash, &key).map(ItemRef::deadline_ms)
             {
-                self.mark(at, old_ms.saturating_add(by_ms), None);
+                self.set_deadline_and_marks(at, old_ms.saturating_add(by_ms), None);
             }
         }
         if let Some(at_ms) = self.keyspace.position.delayed_flush_ms() {
@@ -220,25 +221,30 @@ impl Dataset {
     /// Frees the expired, flushed and prefix-deleted items in the next shard of the table. Returns
     /// the cost in slots.
     pub(crate) fn sweep_shard(&mut self) -> usize {
-        let swept =
-            self.keyspace.table.sweep(self.sweeper.swept, |item| !self.keyspace.keeps(item));
-        let mut cost = swept.looked.max(1);
-        for &hash in &swept.gone {
+        let swept = self
+            .keyspace
+            .table
+            .begin_sweep_step(self.sweeper.swept_shards, |item| !self.keyspace.is_retained(item));
+        let mut cost = swept.examined.max(1);
+        for &hash in &swept.dead_hashes {
             let keyspace = &self.keyspace;
-            let is_dead_item =
-                |item: ItemRef<'_>| !keyspace.keeps(item) && keyspace.table.hash_of(item) == hash;
+            let is_dead_item = |item: ItemRef<'_>| {
+                !keyspace.is_retained(item) && keyspace.table.hash_of(item) == hash
+            };
             let Some((place, item)) = keyspace.table.find(hash, is_dead_item) else { continue };
             cost += 1 + item.encoded_bytes() / BYTES_PER_SLOT;
-            let reason = keyspace.position.alive.why_gone(item);
-            let is_unread = reason != Missing::Absent && !item.usage.get().was_read();
+            let reason = keyspace.position.alive.miss_reason(item);
+            let is_unread = reason != MissReason::Absent && !item.usage.get().was_read();
             self.sweeper.reclaimed.unread += u64::from(is_unread);
-            self.indexes.miss_reasons.note(hash, reason);
+            self.indexes.miss_reasons.record(hash, reason);
             self.remove_at(place);
         }
-        self.keyspace.table.swept(&swept);
-        self.sweeper.swept += swept.shards;
-        if self.sweeper.swept.is_multiple_of(SHARDS) && !self.keyspace.tombstones.is_empty() {
-            Arc::make_mut(&mut self.keyspace.tombstones).forget(self.sweeper.swept, SHARDS);
+        self.keyspace.table.finish_sweep_step(&swept);
+        self.sweeper.swept_shards += swept.shards;
+        if self.sweeper.swept_shards.is_multiple_of(SHARDS) && !self.keyspace.tombstones.is_empty()
+        {
+            Arc::make_mut(&mut self.keyspace.tombstones)
+                .prune_swept(self.sweeper.swept_shards, SHARDS);
         }
         cost
     }

@@ -18,10 +18,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
 use model::operation::{EXPIRY_STEP_MS, Stamp};
-use model::response::{Found, Items, Missing, PREFETCH_KEYS};
+use model::response::{ItemSource, ItemWithUsage, MissReason, PREFETCH_KEYS};
 use model::settings::ClusterSettings;
 
-use crate::command::change_of;
+use crate::command::decode_settings_change;
 use crate::keystore::feeds::Feeds;
 use crate::keystore::indexes::Indexes;
 use crate::keystore::items::{Budget, Garbage, ItemRef, Keyspace, Scratch};
@@ -73,7 +73,7 @@ impl Dataset {
     /// Applies the current entry's change of settings, which was validated when the entry was
     /// decoded.
     pub(crate) fn configure(&mut self, change: &[u8]) {
-        if let Ok(change) = change_of(change) {
+        if let Ok(change) = decode_settings_change(change) {
             Arc::make_mut(&mut self.settings).apply(self.keyspace.position.applied, change);
             self.apply_settings();
         }
@@ -95,27 +95,27 @@ impl Dataset {
     /// if it is visible, or if the predicate `also` returns `true` for it. Otherwise returns the
     /// reason for the miss.
     #[inline]
-    pub(crate) fn seen(
+    pub(crate) fn lookup_plain(
         &self,
         key: &[u8],
         also: impl Fn(ItemRef<'_>) -> bool,
-    ) -> Result<ItemRef<'_>, Missing> {
+    ) -> Result<ItemRef<'_>, MissReason> {
         let hash = self.keyspace.table.hash(key);
         let Some(item) = self.keyspace.table.get(hash, key).filter(|item| item.is_plain()) else {
-            return Err(self.indexes.miss_reasons.why(hash));
+            return Err(self.indexes.miss_reasons.reason_for(hash));
         };
-        let is_visible = self.keyspace.shows(item) || also(item);
-        if is_visible { Ok(item) } else { Err(self.keyspace.position.alive.why_gone(item)) }
+        let is_visible = self.keyspace.is_visible(item) || also(item);
+        if is_visible { Ok(item) } else { Err(self.keyspace.position.alive.miss_reason(item)) }
     }
 }
 
-impl Items for Dataset {
-    fn look(&self, key: &[u8], reads: bool) -> Result<Found<'_>, Missing> {
-        Ok(found(self.seen(key, |_| false)?, self.keyspace.present(), reads))
+impl ItemSource for Dataset {
+    fn lookup(&self, key: &[u8], reads: bool) -> Result<ItemWithUsage<'_>, MissReason> {
+        Ok(to_found(self.lookup_plain(key, |_| false)?, self.keyspace.now_stamp(), reads))
     }
 
     fn share(&self, key: &[u8]) -> Bytes {
-        self.seen(key, |_| false).map_or(Bytes::new(), ItemRef::share_value)
+        self.lookup_plain(key, |_| false).map_or(Bytes::new(), ItemRef::share_value)
     }
 
     fn prefetch<'k>(&self, keys: impl Iterator<Item = &'k [u8]>) {
@@ -129,7 +129,7 @@ impl Items for Dataset {
 /// Builds the reply data for `item` at the time `present`, with its deadline in Unix time. `reads`
 /// says whether the lookup counts as a read of the item.
 #[inline]
-pub(crate) fn found(item: ItemRef<'_>, present: Stamp, reads: bool) -> Found<'_> {
+pub(crate) fn to_found(item: ItemRef<'_>, present: Stamp, reads: bool) -> ItemWithUsage<'_> {
     let (was_read, idle_s) = item.usage.use_at(present.clock_ms, reads);
     let mut item = item.view();
     let mut ttl_s = None;
@@ -141,7 +141,7 @@ pub(crate) fn found(item: ItemRef<'_>, present: Stamp, reads: bool) -> Found<'_>
         ttl_s = Some(left_ms.saturating_sub(added_ms).div_ceil(1000));
         item.deadline_ms = present.deadline_in_unix_ms(item.deadline_ms);
     }
-    Found { item, was_read, idle_s, ttl_s }
+    ItemWithUsage { item, was_read, idle_s, ttl_s }
 }
 
 /// Counts of expired and flushed items that have been freed or overwritten by a new item with the
@@ -158,11 +158,11 @@ pub struct Reclaimed {
 #[derive(Default)]
 pub(crate) struct Sweeper {
     /// The number of expired and flushed items that are still in the table.
-    pub(crate) dead: u64,
+    pub(crate) dead_items: u64,
     /// The number of items that have reached their deadline.
     pub(crate) expired: u64,
     /// The number of shards swept so far, across all rounds.
-    pub(crate) swept: usize,
+    pub(crate) swept_shards: usize,
     /// The sweep defragments items until `swept_shards` reaches this value.
     pub(crate) defragments_until: usize,
     /// The number of items that defragmentation has moved, and the number that it could not move.
@@ -174,7 +174,7 @@ pub(crate) struct Sweeper {
     /// longer shared.
     pub(crate) is_merging: bool,
     /// The total bytes of items that were still shared when the table dropped them.
-    pub(crate) kept: Arc<AtomicU64>,
+    pub(crate) retained_bytes: Arc<AtomicU64>,
     /// A requested digest, which may have to wait for the sweep.
     pub(crate) digest: Option<Digest>,
 }
@@ -182,8 +182,8 @@ pub(crate) struct Sweeper {
 impl Sweeper {
     /// Accounts for the memory of an item that the table drops while something else shares it.
     #[inline]
-    pub(crate) fn keep(&mut self, item: ItemRef<'_>) {
+    pub(crate) fn count_retained(&mut self, item: ItemRef<'_>) {
         let bytes = item.encoded_bytes() + item.detached_value().map_or(0, <[u8]>::len);
-        self.kept.fetch_add(bytes as u64, Ordering::Relaxed);
+        self.retained_bytes.fetch_add(bytes as u64, Ordering::Relaxed);
     }
 }

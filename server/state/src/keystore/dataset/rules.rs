@@ -6,7 +6,7 @@
 
 use bytes::Bytes;
 use collections::types::Chunks;
-use collections::{Journaled, LEAF_BYTES, Remains, Splices, Tree};
+use collections::{DetachedNodes, Journaled, MAX_LEAF_BYTES, Splices, Tree};
 use model::limits::MAX_ITEM_BYTES;
 use model::operation::{
     Audience, Change, EventKind, ItemType, ItemView, Marks, NewValue, Operation, Outcome, Stamp,
@@ -65,7 +65,7 @@ pub(crate) trait WriteTarget {
 
     /// Removes the items of database 0 whose keys start with `prefix`, or all of them if it is
     /// `None`.
-    fn wipe(&mut self, prefix: Option<&[u8]>);
+    fn remove_all(&mut self, prefix: Option<&[u8]>);
 
     /// Schedules a flush of database 0 for the time `at_ms`.
     fn flush_at(&mut self, at_ms: u64);
@@ -87,35 +87,40 @@ pub(crate) trait WriteTarget {
     fn take_tree(&mut self, at: HashedKey<'_>, splices: Splices<'_>) -> Option<Tree>;
 
     /// Changes a setting of the cluster.
-    fn set_by_client(&mut self, name: &[u8], value: &[u8]);
+    fn set_setting(&mut self, name: &[u8], value: &[u8]);
 
     /// Disposes of the nodes that `splices` have removed from a tree.
-    fn dispose(&mut self, remains: Remains, splices: Splices<'_>);
+    fn dispose(&mut self, remains: DetachedNodes, splices: Splices<'_>);
 
     /// Accounts for the work of copying a string of `bytes` bytes into a tree.
-    fn note_copy(&mut self, bytes: usize);
+    fn record_copy(&mut self, bytes: usize);
 
     /// Executes a memcached operation. `hash` is the hash of its key, if it has exactly one.
     #[inline(always)]
-    fn operate(&mut self, operation: &Operation<&[u8]>, stamp: Stamp, hash: u64) -> Outcome {
+    fn apply_operation(
+        &mut self,
+        operation: &Operation<&[u8]>,
+        stamp: Stamp,
+        hash: u64,
+    ) -> Outcome {
         match operation.target() {
             Target::Item(key) => {
-                return self.change(operation, stamp, HashedKey { db: 0, key, hash });
+                return self.apply_to_item(operation, stamp, HashedKey { db: 0, key, hash });
             }
             Target::Items(keys) => {
                 let mut prefetcher = Prefetcher::new(packed_keys(keys));
                 let outcomes = packed_keys(keys).map(|key| {
                     prefetcher.step(self.dataset());
                     let hash = self.dataset().keyspace.table.hash(key);
-                    self.change(operation, stamp, HashedKey { db: 0, key, hash })
+                    self.apply_to_item(operation, stamp, HashedKey { db: 0, key, hash })
                 });
                 let found = outcomes.filter(|outcome| *outcome != Outcome::NotFound).last();
                 return found.unwrap_or(Outcome::NotFound);
             }
-            Target::Prefix(prefix) => self.wipe(Some(prefix)),
+            Target::Prefix(prefix) => self.remove_all(Some(prefix)),
             Target::All(flush) => match flush.later(stamp) {
                 Some(at_ms) => self.flush_at(at_ms),
-                None => self.wipe(None),
+                None => self.remove_all(None),
             },
             Target::Session(_) => {}
         }
@@ -125,7 +130,12 @@ pub(crate) trait WriteTarget {
     /// Applies `operation` to one item. The item is read first and written only if it changes,
     /// because a write may have to copy a frozen part of the table.
     #[inline]
-    fn change(&mut self, operation: &Operation<&[u8]>, stamp: Stamp, at: HashedKey<'_>) -> Outcome {
+    fn apply_to_item(
+        &mut self,
+        operation: &Operation<&[u8]>,
+        stamp: Stamp,
+        at: HashedKey<'_>,
+    ) -> Outcome {
         // A `set` skips the lookup.
         let old = if operation.is_unconditional() { None } else { self.item(at) };
         let (change, outcome) =
@@ -142,7 +152,9 @@ pub(crate) trait WriteTarget {
                 return if is_store { Outcome::NotStored } else { Outcome::NotFound };
             }
             Change::Remove => self.delete(at),
-            Change::Mark { deadline_ms, marks } => self.mark(at, deadline_ms, Some(marks)),
+            Change::Mark { deadline_ms, marks } => {
+                self.set_deadline_and_marks(at, deadline_ms, Some(marks))
+            }
             Change::Put { flags, deadline_ms, marks, cas, value } => {
                 *self.last_token() += 1;
                 let cas = cas.unwrap_or(*self.last_token());
@@ -170,10 +182,10 @@ pub(crate) trait WriteTarget {
         // client has chosen may not be unique, so store the value contiguously instead of in
         // chunks.
         if has_chosen_token && length <= MAX_ITEM_BYTES {
-            let value = [&old.string().whole(), more].concat();
+            let value = [&old.string().full_slice(), more].concat();
             return self.store(event, at.hash, head, NewValue::Whole(&value));
         }
-        if more.is_empty() || length + more.len() < Chunks::LEAST_BYTES {
+        if more.is_empty() || length + more.len() < Chunks::MIN_STRING_BYTES {
             return self.store(event, at.hash, head, NewValue::Appended(more));
         }
 
@@ -183,16 +195,21 @@ pub(crate) trait WriteTarget {
         chunks.write(length, more);
         let encoded = chunks.0.encoded_splices().into_owned();
         drop(chunks);
-        let mut tree = self.own_tree(at, Splices(&encoded));
+        let mut tree = self.take_or_build_tree(at, Splices(&encoded));
         self.edit_tree(&mut tree, Splices(&encoded), None);
         self.store_tree(event, at.hash, head, &tree);
     }
 
     /// Sets the deadline and optionally the marks of an item, if the item exists.
-    fn mark(&mut self, at: HashedKey<'_>, deadline_ms: u64, marks: Option<Marks>) {
+    fn set_deadline_and_marks(
+        &mut self,
+        at: HashedKey<'_>,
+        deadline_ms: u64,
+        marks: Option<Marks>,
+    ) {
         let Some(item) = self.item(at) else { return };
         let old = item.view_in(at.db);
-        let is_long = old.value.len() >= detached::DETACHED_FROM_BYTES
+        let is_long = old.value.len() >= detached::MIN_DETACHED_BYTES
             && old.item_type == ItemType::String
             && item.tree().is_none();
         let old = old.without_bytes();
@@ -203,7 +220,7 @@ pub(crate) trait WriteTarget {
         let may_detach = self.dataset().keyspace.position.version >= LARGE_VALUES;
         if is_long && may_detach {
             let tree = detached::detach(self.item(at).map_or(b"", |old| old.view().value));
-            self.note_copy(tree.totals().bytes);
+            self.record_copy(tree.totals().bytes);
             return self.store_tree(event, at.hash, head, &tree);
         }
         self.store(event, at.hash, head, NewValue::Appended(b""));
@@ -215,7 +232,7 @@ pub(crate) trait WriteTarget {
         let at = HashedKey { db, key, hash };
         match edit {
             Edit::Remove => self.delete(at),
-            Edit::Deadline(deadline_ms) => self.mark(at, deadline_ms, None),
+            Edit::Deadline(deadline_ms) => self.set_deadline_and_marks(at, deadline_ms, None),
             Edit::Put(put @ Put { deadline_ms, item_type, flags, token, .. }) => {
                 let cas = self.take_token(context, token);
                 let head =
@@ -232,7 +249,7 @@ pub(crate) trait WriteTarget {
             Edit::Hold => context.held.push(self.shared_tree(at)),
             Edit::Splice(spliced) => self.splice(at, &spliced, context),
             Edit::Swap(swap) => self.swap(swap),
-            Edit::Configure(value) => self.set_by_client(key, value),
+            Edit::Configure(value) => self.set_setting(key, value),
             Edit::Publish(audience, payload) => self.publish(audience, key, payload),
         }
     }
@@ -247,7 +264,7 @@ pub(crate) trait WriteTarget {
         let head = ItemView { db, key, item_type, flags, cas, deadline_ms, ..ItemView::default() };
         let mut tree = match base {
             Base::Empty => Tree::default(),
-            Base::Own if item_type == ItemType::String => self.own_tree(at, splices),
+            Base::Own if item_type == ItemType::String => self.take_or_build_tree(at, splices),
             Base::Own if is_last && self.defer(head, splices) => return,
             Base::Own => self.take_tree(at, splices).unwrap_or_default(),
             Base::Held(number) => {
@@ -261,7 +278,7 @@ pub(crate) trait WriteTarget {
     /// Applies splices to a tree. See [`Tree::apply_from`].
     #[inline]
     fn edit_tree(&mut self, tree: &mut Tree, splices: Splices<'_>, owner: Option<&Bytes>) {
-        let mut remains = Remains::default();
+        let mut remains = DetachedNodes::default();
         splices.for_each(|splice| tree.apply_from(owner, splice, &mut remains));
         self.dispose(remains, splices);
     }
@@ -280,13 +297,13 @@ pub(crate) trait WriteTarget {
         if old.tree.is_some() || old.item_type != ItemType::String {
             return old.tree.cloned().unwrap_or_default();
         }
-        let tree = Chunks::tree_of(old.value);
-        self.note_copy(tree.totals().bytes);
+        let tree = Chunks::build_tree(old.value);
+        self.record_copy(tree.totals().bytes);
         tree
     }
 
     /// Like [`WriteTarget::take_tree`], but also converts a contiguous string to a tree.
-    fn own_tree(&mut self, at: HashedKey<'_>, splices: Splices<'_>) -> Tree {
+    fn take_or_build_tree(&mut self, at: HashedKey<'_>, splices: Splices<'_>) -> Tree {
         match self.last_stored(at).and_then(|old| old.view().tree) {
             Some(_) => self.take_tree(at, splices).unwrap_or_default(),
             None => self.shared_tree(at),
@@ -306,5 +323,5 @@ pub(crate) trait WriteTarget {
 /// Estimates the work of applying `splices`, in bytes. Each splice copies a leaf and hashes what it
 /// inserts.
 pub(crate) fn splice_work_bytes(splices: Splices<'_>) -> usize {
-    splices.map(|splice| LEAF_BYTES + 2 * splice.inserted.len()).sum()
+    splices.map(|splice| MAX_LEAF_BYTES + 2 * splice.inserted.len()).sum()
 }

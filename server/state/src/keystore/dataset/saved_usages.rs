@@ -17,7 +17,7 @@ use crate::keystore::items::{Keyspace, Usage};
 const RECORD_BYTES: usize = 12;
 
 /// The number of usages restored per step. Each costs `SLOTS_PER_RESTORED`.
-const RESTORED_AT_A_TIME: usize = 256;
+const RESTORE_BATCH_ITEMS: usize = 256;
 const SLOTS_PER_RESTORED: usize = 1;
 
 /// Writes the usage of all live items that have one.
@@ -26,7 +26,7 @@ pub(crate) fn save(keyspace: &Keyspace, out: &mut impl Write) -> io::Result<()> 
     out.write_all([table.hasher().seed(), position.applied].map(u64::to_le_bytes).as_flattened())?;
     for item in table.occupied_groups().flat_map(|(_, group)| group.items()) {
         if let Usage(usage @ 1..) = item.usage.get()
-            && keyspace.keeps(item)
+            && keyspace.is_retained(item)
         {
             out.write_all(&table.hash_of(item).to_le_bytes())?;
             out.write_all(&usage.to_le_bytes())?;
@@ -63,7 +63,7 @@ impl SavedUsages {
     /// Restores the next few usages, skipping items that were stored after the usages were saved.
     /// Returns the cost in slots.
     pub(crate) fn restore_some(&mut self, keyspace: &Keyspace) -> usize {
-        for _ in 0..RESTORED_AT_A_TIME.min(self.records.len() / RECORD_BYTES) {
+        for _ in 0..RESTORE_BATCH_ITEMS.min(self.records.len() / RECORD_BYTES) {
             let hash = self.records.get_u64_le();
             let usage = Usage(self.records.get_u32_le());
             if let Some(item) = keyspace.table.get_by_hash(hash)
@@ -81,6 +81,6 @@ impl SavedUsages {
         if self.records.is_empty() {
             self.records = Bytes::new();
         }
-        RESTORED_AT_A_TIME * SLOTS_PER_RESTORED
+        RESTORE_BATCH_ITEMS * SLOTS_PER_RESTORED
     }
 }

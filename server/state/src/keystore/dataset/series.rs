@@ -37,11 +37,11 @@ const HEADROOM_BYTES: usize = 16;
 pub(crate) struct Series {
     /// The encoded parts that have not been applied yet.
     pub(crate) parts: VecDeque<Bytes>,
-    applying: Option<Applying>,
+    applying: Option<SeriesProgress>,
 }
 
 /// The state of a complete series whose parts are being applied.
-pub(crate) struct Applying {
+pub(crate) struct SeriesProgress {
     pub(crate) id: Option<RequestId>,
     context: EditContext,
     pub(crate) reply: Vec<u8>,
@@ -50,7 +50,7 @@ pub(crate) struct Applying {
     collected: Vec<u8>,
 }
 
-impl Applying {
+impl SeriesProgress {
     fn apply(&mut self, effects: &Effects<'_>, data: &mut Dataset) {
         for effect in effects.iter() {
             let hash = data.keyspace.table.hash_in(effect.db, effect.key);
@@ -61,11 +61,11 @@ impl Applying {
     /// Appends a fragment, and applies the change once it is complete.
     fn collect(&mut self, fragment: Fragment<'_>, data: &mut Dataset) {
         if self.collected.is_empty() {
-            self.collected.reserve_exact(HEADROOM_BYTES + fragment.left);
+            self.collected.reserve_exact(HEADROOM_BYTES + fragment.remaining_bytes);
             self.collected.resize(HEADROOM_BYTES, 0);
         }
         self.collected.extend_from_slice(fragment.bytes);
-        if fragment.left > fragment.bytes.len() {
+        if fragment.remaining_bytes > fragment.bytes.len() {
             return;
         }
 
@@ -96,7 +96,7 @@ fn effects_in(collected: &[u8]) -> Effects<'_> {
 impl Series {
     /// Discards an unfinished series, unless `command` continues it.
     #[inline]
-    pub(crate) fn interrupt(&mut self, command: &Command<'_>) {
+    pub(crate) fn discard_unless_continued(&mut self, command: &Command<'_>) {
         let count = self.parts.len();
         if count > 0 && !matches!(command.action, Action::Part(it) if it.number as usize == count) {
             self.parts.clear();
@@ -105,7 +105,8 @@ impl Series {
 
     /// Starts applying the series. Called once its last part has arrived.
     pub(crate) fn commit(&mut self, id: Option<RequestId>, context: EditContext) {
-        self.applying = Some(Applying { id, context, reply: Vec::new(), collected: Vec::new() });
+        self.applying =
+            Some(SeriesProgress { id, context, reply: Vec::new(), collected: Vec::new() });
     }
 
     #[inline]
@@ -114,7 +115,7 @@ impl Series {
     }
 
     /// Applies the next part. After the last part, returns the request id and the complete reply.
-    pub(crate) fn apply_next(&mut self, data: &mut Dataset) -> Option<Applying> {
+    pub(crate) fn apply_next(&mut self, data: &mut Dataset) -> Option<SeriesProgress> {
         let applying = self.applying.as_mut().expect("a series should be in progress");
         let encoded = self.parts.pop_front().expect("a series in progress should have a part left");
         if let Some(fragment) = Fragment::decode(&encoded) {

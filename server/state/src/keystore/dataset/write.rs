@@ -8,12 +8,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use collections::{Remains, Splices, Tree};
+use collections::{DetachedNodes, Splices, Tree};
 use model::operation::{
     Audience, EventKind, ItemView, NewValue, Operation, Outcome, Stamp, Target, packed_keys,
     step_of,
 };
-use model::response::Missing;
+use model::response::MissReason;
 use model::transaction::{Edit, Effect, Swap};
 
 use super::Dataset;
@@ -21,8 +21,8 @@ use super::rules::{EditContext, WriteTarget, splice_work_bytes};
 use crate::keystore::feeds::notifications::{event_of, notify_change};
 use crate::keystore::indexes::Replaced;
 use crate::keystore::items::{
-    BYTES_PER_SLOT, DatabaseId, Due, HashedKey, Head, Item, ItemRef, NewItem, Place, Sum, Usage,
-    whole,
+    BYTES_PER_SLOT, DatabaseId, Due, HashedKey, Item, ItemFields, ItemLocation, ItemRef, NewItem,
+    Sum, Usage, supplied_bytes,
 };
 
 /// The amount that one change takes from the work budget of the current turn of the server's loop.
@@ -48,7 +48,7 @@ impl WriteTarget for Dataset {
         self.remove(EventKind::Delete, at.hash, at.key);
     }
 
-    fn wipe(&mut self, prefix: Option<&[u8]>) {
+    fn remove_all(&mut self, prefix: Option<&[u8]>) {
         match prefix {
             Some(prefix) => self.delete_prefix(prefix),
             None => self.flush(0),
@@ -74,11 +74,11 @@ impl WriteTarget for Dataset {
 
     fn take_tree(&mut self, at: HashedKey<'_>, splices: Splices<'_>) -> Option<Tree> {
         let table = &mut self.keyspace.table;
-        let place = table.place_of(at.hash, at.key)?;
+        let place = table.locate(at.hash, at.key)?;
 
         // Move the tree out only if neither the history nor a snapshot needs the old version.
-        if self.feeds.history.needs(table.at(place)) {
-            self.feeds.history.versions.expect(splices);
+        if self.feeds.history.needs_version(table.at(place)) {
+            self.feeds.history.versions.set_pending_splices(splices);
         } else if let Some(item) = table.boxed_mut(place) {
             return item.take_tree();
         }
@@ -86,19 +86,19 @@ impl WriteTarget for Dataset {
     }
 
     #[cold]
-    fn set_by_client(&mut self, name: &[u8], value: &[u8]) {
+    fn set_setting(&mut self, name: &[u8], value: &[u8]) {
         let index = self.keyspace.position.applied;
         Arc::make_mut(&mut self.settings).set_by_client(index, name, value);
         self.apply_settings();
     }
 
-    fn dispose(&mut self, remains: Remains, splices: Splices<'_>) {
+    fn dispose(&mut self, remains: DetachedNodes, splices: Splices<'_>) {
         self.budget.extend(splice_work_bytes(splices) / BYTES_PER_SLOT);
-        self.sweeper.kept.fetch_add(remains.kept_bytes as u64, Ordering::Relaxed);
-        self.sweeper.garbage.add_remains(remains);
+        self.sweeper.retained_bytes.fetch_add(remains.retained_bytes as u64, Ordering::Relaxed);
+        self.sweeper.garbage.add_removed_nodes(remains);
     }
 
-    fn note_copy(&mut self, bytes: usize) {
+    fn record_copy(&mut self, bytes: usize) {
         self.budget.extend(2 * bytes / BYTES_PER_SLOT);
     }
 
@@ -111,8 +111,8 @@ impl WriteTarget for Dataset {
     ) {
         let ItemView { db, key, deadline_ms, .. } = item;
         let database = self.keyspace.table.databases.id(db);
-        let head = Head { item, database, index: self.keyspace.position.applied };
-        let place = self.keyspace.table.place_of(hash, key);
+        let head = ItemFields { item, database, index: self.keyspace.position.applied };
+        let place = self.keyspace.table.locate(hash, key);
         let old = place.map(|place| self.before_replacing(place, deadline_ms)).unwrap_or_default();
         let stamp = self.keyspace.position.stamp();
         let usage = old.usage.after_use(self.keyspace.now_ms(), false);
@@ -124,37 +124,45 @@ impl WriteTarget for Dataset {
         let is_whole = matches!(value, NewValue::Whole(_) | NewValue::Number(_));
         let overwritten = place.filter(|place| {
             let overwrite = |item: &mut Item| {
-                item.overwrite(&head.with(whole(value, &mut itoa::Buffer::new())), usage)
+                item.overwrite(
+                    &head.with_value(supplied_bytes(value, &mut itoa::Buffer::new())),
+                    usage,
+                )
             };
-            is_whole && !old.is_needed && table.boxed_mut(*place).is_some_and(overwrite)
+            is_whole && !old.must_keep_version && table.boxed_mut(*place).is_some_and(overwrite)
         });
 
         // Otherwise build a new item. In both cases, `item` is the result of the write.
         let previous = place.map(|place| table.at(place));
-        let new = overwritten.is_none().then(|| scratch.following(previous, (&head, usage), value));
+        let new = overwritten
+            .is_none()
+            .then(|| scratch.build_replacement(previous, (&head, usage), value));
         let item =
             new.as_ref().map(NewItem::borrowed).or(previous).expect("new or overwritten item");
 
         // If an old item is about to be replaced, save its version for the history if needed, and
         // count its memory if a snapshot keeps it alive.
         if let Some((place, previous)) = place.zip(previous).filter(|_| new.is_some()) {
-            if old.is_needed {
+            if old.must_keep_version {
                 let next = Some(item).filter(|_| event.is_some());
                 budget.extend(
                     feeds.history.keep_version(previous, next, head.item.cas) / BYTES_PER_SLOT,
                 );
             }
             if table.is_shared(place) {
-                sweeper.keep(previous);
+                sweeper.count_retained(previous);
             }
         }
 
         // Update the indexes and the history, then the table, and finally the sums.
         indexes.stored(hash, item, &head.item, old.indexed);
         if let Some(kind) = event {
-            let new =
-                if let NewValue::Whole(it) = value { head.with(it).item } else { item.view_in(db) };
-            feeds.history.stored((kind, new), stamp, old.was_shown);
+            let new = if let NewValue::Whole(it) = value {
+                head.with_value(it).item
+            } else {
+                item.view_in(db)
+            };
+            feeds.history.record_store((kind, new), stamp, old.was_visible);
         }
         let sum = Sum::of(item);
         if let Some(new) = new {
@@ -182,22 +190,22 @@ struct Previous {
     usage: Usage,
     /// Whether clients could see the old item. This matters only if the new item has already
     /// expired.
-    was_shown: bool,
+    was_visible: bool,
     /// Whether the history must keep the old item's version.
-    is_needed: bool,
+    must_keep_version: bool,
 }
 
 impl Dataset {
     /// Gathers information about the item at `place` before it is replaced by an item with the
     /// deadline `deadline_ms`.
     #[inline(always)]
-    fn before_replacing(&mut self, place: Place, deadline_ms: u64) -> Previous {
+    fn before_replacing(&mut self, place: ItemLocation, deadline_ms: u64) -> Previous {
         let item = self.keyspace.table.at(place);
         let alive = &self.keyspace.position.alive;
         let sum = Sum::of(item);
-        let was_alive = alive.holds(item);
+        let was_alive = alive.is_counted(item);
         if let Some(digest) = &mut self.sweeper.digest {
-            digest.leaves(item, sum);
+            digest.on_item_removed(item, sum);
         }
         Previous {
             indexed: Replaced {
@@ -206,8 +214,8 @@ impl Dataset {
             },
             sum: was_alive.then_some(sum),
             usage: if was_alive { item.usage.get() } else { Usage::UNKNOWN },
-            was_shown: deadline_ms != 0 && self.keyspace.shows(item),
-            is_needed: self.feeds.history.needs(item),
+            was_visible: deadline_ms != 0 && self.keyspace.is_visible(item),
+            must_keep_version: self.feeds.history.needs_version(item),
         }
     }
 
@@ -223,14 +231,14 @@ impl Dataset {
         if matches!(effect.edit, Edit::Remove) {
             // Record the removal with this entry's index, as if the item had been stored now. The
             // same transaction may have created the item, and `WATCH` must notice that.
-            self.indexes.removals.note(hash, self.keyspace.position.applied);
+            self.indexes.removals.record(hash, self.keyspace.position.applied);
         }
     }
 
     /// Executes a memcached operation, and emits the keyspace notifications of the equivalent Redis
     /// command.
     #[inline(never)]
-    pub(crate) fn operate_and_notify(
+    pub(crate) fn apply_operation_and_notify(
         &mut self,
         operation: &Operation<&[u8]>,
         stamp: Stamp,
@@ -248,7 +256,7 @@ impl Dataset {
         let before: BTreeMap<_, _> =
             keys.into_iter().map(|key| (key, deadline_of(self, key))).collect();
         let last_token = *self.last_token();
-        let outcome = self.operate(operation, stamp, hash);
+        let outcome = self.apply_operation(operation, stamp, hash);
         let stored_as = (*self.last_token() != last_token).then(|| event_of(operation));
         for (key, old_ms) in before {
             notify_change([old_ms, deadline_of(self, key)], stored_as, |class, event| {
@@ -260,29 +268,29 @@ impl Dataset {
 
     /// Removes an item. If clients could see it, records `event` in the history.
     pub(crate) fn remove(&mut self, event: EventKind, hash: u64, key: &[u8]) {
-        self.indexes.miss_reasons.note(hash, Missing::Absent);
+        self.indexes.miss_reasons.record(hash, MissReason::Absent);
         if let Some((place, item)) = self.keyspace.table.find(hash, |item| item.key() == key) {
-            if self.keyspace.shows(item) {
-                self.feeds.history.removed(event, self.keyspace.table.db_of(item), key);
+            if self.keyspace.is_visible(item) {
+                self.feeds.history.record_removal(event, self.keyspace.table.db_of(item), key);
             }
             self.remove_at(place);
         }
     }
 
     /// Removes an item from the table, the sums and the indexes.
-    pub(crate) fn remove_at(&mut self, place: Place) {
+    pub(crate) fn remove_at(&mut self, place: ItemLocation) {
         let item = self.keyspace.table.at(place);
         self.indexes.removed(place.hash, item);
         if self.keyspace.table.is_shared(place) {
-            self.sweeper.keep(item);
+            self.sweeper.count_retained(item);
         }
-        if self.feeds.history.needs(item) {
+        if self.feeds.history.needs_version(item) {
             self.budget.extend(self.feeds.history.keep_version(item, None, 0) / BYTES_PER_SLOT);
         }
         if let Some(digest) = &mut self.sweeper.digest {
-            digest.leaves(item, Sum::of(item));
+            digest.on_item_removed(item, Sum::of(item));
         }
-        let sum = self.keyspace.position.alive.holds(item).then(|| Sum::of(item));
+        let sum = self.keyspace.position.alive.is_counted(item).then(|| Sum::of(item));
         self.subtract_from_sums(
             item.database(),
             Due { ms: item.deadline_ms(), hash: place.hash },
@@ -295,7 +303,7 @@ impl Dataset {
     #[inline(always)]
     pub(crate) fn add_to_sums(&mut self, db: DatabaseId, due: Due, sum: Sum) {
         if (1..=self.keyspace.clock_ms()).contains(&step_of(due.ms)) {
-            self.sweeper.dead += 1;
+            self.sweeper.dead_items += 1;
             return;
         }
         #[cfg(any(test, feature = "simulation"))]
@@ -312,7 +320,7 @@ impl Dataset {
     #[inline(always)]
     fn subtract_from_sums(&mut self, db: DatabaseId, due: Due, sum: Option<Sum>) {
         let Some(sum) = sum else {
-            self.sweeper.dead = self.sweeper.dead.saturating_sub(1);
+            self.sweeper.dead_items = self.sweeper.dead_items.saturating_sub(1);
             self.sweeper.reclaimed.items += 1;
             return;
         };
@@ -339,7 +347,7 @@ impl Dataset {
         }
         // Record a gap in the event history of each swapped database. A watch fails when it reaches
         // the gap, so no watcher sees the temporary removal of the locks above.
-        swap.changed().for_each(|db| self.feeds.history.leave_out_database(db as u8));
+        swap.changed().for_each(|db| self.feeds.history.add_database_gap(db as u8));
 
         // Discard the key index if it covers a swapped database. The first byte of its prefix is
         // the database number.

@@ -44,7 +44,7 @@ pub(crate) struct Prepared {
 
 /// The sort key for expiry events: the index of the entry that stored the item, its database and
 /// its key.
-type Expired = (u64, Db, Box<[u8]>);
+type ExpiryKey = (u64, Db, Box<[u8]>);
 
 /// The expiries of an entry that have not been recorded yet.
 pub(super) struct Expiries {
@@ -56,7 +56,7 @@ pub(super) struct Expiries {
     /// The first deadline whose item has not been looked up yet.
     next: Due,
     /// The items found so far with the deadline `found_ms`, waiting to be recorded in order.
-    found: BinaryHeap<Reverse<Expired>>,
+    found: BinaryHeap<Reverse<ExpiryKey>>,
     found_ms: u64,
 }
 
@@ -90,13 +90,13 @@ impl Expiries {
         for _ in 0..steps {
             if let Some(due) = left.next_if(|due| self.found.is_empty() || due.ms == self.found_ms)
             {
-                let item = due.item_in(&keyspace.table).filter(|item| keyspace.keeps(*item));
+                let item = due.item_in(&keyspace.table).filter(|item| keyspace.is_retained(*item));
                 self.found.extend(
                     item.map(|it| Reverse((it.index(), keyspace.table.db_of(it), it.key().into()))),
                 );
                 self.found_ms = due.ms;
             } else if let Some(Reverse((_, db, key))) = self.found.pop() {
-                history.removed(EventKind::Expire, db, &key);
+                history.record_removal(EventKind::Expire, db, &key);
                 if self.events.is_on()
                     && let Some(item) = keyspace.table.get_in(db, &key)
                 {

@@ -9,7 +9,7 @@ mod ring;
 use model::operation::{Audience, Db, EventId, Stamp};
 use model::settings::{Class, KeyspaceEvents};
 
-use crate::keystore::items::{Garbage, Keyspace, Share};
+use crate::keystore::items::{Garbage, Keyspace, WorkShare};
 use expiries::{Expiries, ExpirySource, Prepared, SLOTS_PER_STEP};
 
 pub use history::{Excerpt, Gap, History};
@@ -66,7 +66,7 @@ impl Feeds {
     #[cold]
     pub(crate) fn prepare_expiries(&mut self, source: ExpirySource<'_>, index: u64, stamp: Stamp) {
         let ExpirySource { keyspace, deadlines, .. } = source;
-        let steps = source.budget.left(Share::Applying).div_ceil(SLOTS_PER_STEP);
+        let steps = source.budget.remaining(WorkShare::Applying).div_ceil(SLOTS_PER_STEP);
         let prepared = self.take_prepared(index, stamp.clock_ms);
         let are_few = || {
             let due = deadlines.after(keyspace.clock_ms());
@@ -112,7 +112,7 @@ impl Feeds {
             if expiries.events.is_on() {
                 self.ring = ring;
             }
-            self.history.replace_by(history, garbage);
+            self.history.replace_with(history, garbage);
             expiries.record(source, &mut self.history, &mut self.ring, usize::MAX);
         } else if self.records_expiries(&source, clock_ms) {
             let stamp = Stamp { clock_ms, ..position.stamp() };
@@ -120,7 +120,7 @@ impl Feeds {
                 Expiries::new(position, self.keyspace_events, position.applied, stamp);
             expiries.record(source, &mut self.history, &mut self.ring, usize::MAX);
         } else {
-            self.history.lose();
+            self.history.record_lost_event();
         }
         self.history.end_burst();
     }

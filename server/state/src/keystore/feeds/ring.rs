@@ -17,8 +17,8 @@ use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
 use collections::packing::take_bytes;
-use collections::types::{Hash, Type};
-use model::commands::draft::may_hear;
+use collections::types::{CollectionType, Hash};
+use model::commands::draft::may_receive;
 use model::commands::{PORTS, SILENT_PORT, glob, subscriptions_key};
 use model::limits::{
     LARGE_MESSAGES_BYTES, MAX_ENTRY_MESSAGE_BYTES, MAX_ITEM_BYTES, MESSAGE_RING_BYTES,
@@ -32,14 +32,14 @@ use crate::keystore::items::Keyspace;
 const CHUNK_BYTES: usize = 8 * 1024;
 
 /// How long the ring keeps its extra capacity after the last large message.
-const LARGE_ROOM_MS: u64 = 60_000;
+const EXTRA_CAPACITY_MS: u64 = 60_000;
 
 /// The number of bytes that the ring keeps regardless of their age.
-const IDLE_BYTES: usize = 1024 * 1024;
+const MIN_RETAINED_BYTES: usize = 1024 * 1024;
 
 /// How long a polling port has to fetch a message. Redis disconnects a subscriber that lags for the
 /// same time.
-const FETCHED_WITHIN_MS: u64 = 60_000;
+const FETCH_TIMEOUT_MS: u64 = 60_000;
 
 /// A completed, immutable run of encoded messages.
 #[derive(Clone, Debug)]
@@ -65,7 +65,7 @@ pub struct Ring {
     /// The offset in `tail` of the last message, if that is an omission that names no topic.
     omission_at: Option<usize>,
     /// The extra capacity granted because of large messages.
-    large_bytes: usize,
+    extra_capacity_bytes: usize,
     /// The time of the first [tick](Ring::tick) after the last large message.
     large_at_ms: Option<u64>,
 }
@@ -148,7 +148,7 @@ impl Ring {
         payload: &[u8],
     ) {
         let message = Message { id: self.next_id(index), audience, channel, payload };
-        if self.admits(keyspace, message) {
+        if self.admit_or_omit(keyspace, message) {
             self.push(message);
         }
     }
@@ -164,7 +164,7 @@ impl Ring {
     ) {
         let id = self.next_id(keyspace.position.applied);
         let message = Message { id, audience, channel, payload: &buffer[at..] };
-        if self.admits(keyspace, message) {
+        if self.admit_or_omit(keyspace, message) {
             let mut head = Vec::new();
             message.encode_head(&mut head);
             buffer[at - head.len()..at].copy_from_slice(&head);
@@ -176,17 +176,18 @@ impl Ring {
 
     /// Releases the extra capacity for large messages once all ports have had time to fetch them.
     pub(crate) fn tick(&mut self, now_ms: u64) {
-        if self.large_bytes > 0 && now_ms > *self.large_at_ms.get_or_insert(now_ms) + LARGE_ROOM_MS
+        if self.extra_capacity_bytes > 0
+            && now_ms > *self.large_at_ms.get_or_insert(now_ms) + EXTRA_CAPACITY_MS
         {
-            self.large_bytes = 0;
+            self.extra_capacity_bytes = 0;
             self.trim();
         }
     }
 
     /// Returns whether `message` should be kept. If not, adds an omission marker in its place.
-    fn admits(&mut self, keyspace: &Keyspace, message: Message<'_>) -> bool {
+    fn admit_or_omit(&mut self, keyspace: &Keyspace, message: Message<'_>) -> bool {
         let omission = Message { audience: Audience::Port, channel: b"", payload: b"", ..message };
-        match self.burst.judge(keyspace, &message) {
+        match self.burst.decide(keyspace, &message) {
             BurstDecision::Keep => return true,
             BurstDecision::Replace(payload) => self.push(Message { payload: &payload, ..omission }),
             // Merge consecutive omissions into one that has the last id.
@@ -226,7 +227,8 @@ impl Ring {
     /// Adds a chunk that ends with the newest message.
     fn push_chunk(&mut self, chunk: Bytes) {
         if chunk.len() > MAX_ITEM_BYTES {
-            self.large_bytes = (self.large_bytes + chunk.len()).min(LARGE_MESSAGES_BYTES);
+            self.extra_capacity_bytes =
+                (self.extra_capacity_bytes + chunk.len()).min(LARGE_MESSAGES_BYTES);
             self.large_at_ms = None;
         }
         self.chunk_bytes += chunk.len();
@@ -235,7 +237,7 @@ impl Ring {
     }
 
     fn trim(&mut self) {
-        self.drop_oldest(MESSAGE_RING_BYTES + self.large_bytes, u64::MAX);
+        self.drop_oldest(MESSAGE_RING_BYTES + self.extra_capacity_bytes, u64::MAX);
     }
 
     /// Drops the oldest chunks completed no later than `ended_ms`, until at most `max_bytes`
@@ -257,15 +259,15 @@ impl Ring {
         let is_registered = |key: &[u8]| keyspace.get(CHANNELS_DB, key).is_some();
 
         // `SILENT_PORT` exists if a port has stopped polling, and `PORTS` if any is registered.
-        if self.chunk_bytes > IDLE_BYTES
+        if self.chunk_bytes > MIN_RETAINED_BYTES
             && keyspace.position.version >= UNWATCHED_FEEDS
             && !is_registered(&SILENT_PORT)
         {
-            let kept_ms = if is_registered(&PORTS) { FETCHED_WITHIN_MS } else { 0 };
+            let kept_ms = if is_registered(&PORTS) { FETCH_TIMEOUT_MS } else { 0 };
             self.age_ms
                 .checked_sub(kept_ms)
                 .into_iter()
-                .for_each(|at| self.drop_oldest(IDLE_BYTES, at));
+                .for_each(|at| self.drop_oldest(MIN_RETAINED_BYTES, at));
         }
     }
 }
@@ -284,16 +286,16 @@ impl Ring {
 
 /// The number of bytes per second up to which messages are kept without consulting the subscription
 /// registry.
-const CALM_BYTES: usize = 4 * 1024 * 1024;
+const UNFILTERED_BYTES_PER_SECOND: usize = 4 * 1024 * 1024;
 
-const TOPIC_BYTES: usize = 64 * 1024;
+const MAX_BURST_BYTES_PER_TOPIC: usize = 64 * 1024;
 
 /// The approximate encoding overhead of a message.
-const HEAD_BYTES: usize = 12;
+const MESSAGE_OVERHEAD_BYTES: usize = 12;
 
 /// The limit on the work of matching a message against patterns, expressed as bytes copied. A
 /// message that would exceed it is simply kept.
-const MATCHING_BYTES: usize = 256 * 1024;
+const MAX_MATCH_WORK_BYTES: usize = 256 * 1024;
 
 /// A subscribed channel or pattern, identified by its kind and its field in the registry.
 type Topic = (TopicKind, Vec<u8>);
@@ -325,7 +327,7 @@ pub(super) struct Burst {
 impl Burst {
     /// Counts `message` toward the limits per second and per entry, and decides whether the ring
     /// keeps it.
-    pub(super) fn judge(&mut self, keyspace: &Keyspace, message: &Message<'_>) -> BurstDecision {
+    pub(super) fn decide(&mut self, keyspace: &Keyspace, message: &Message<'_>) -> BurstDecision {
         if self.index != message.id.revision {
             self.index = message.id.revision;
             self.entry_bytes = 0;
@@ -337,14 +339,17 @@ impl Burst {
         }
         // Count at most `MAX_ITEM_BYTES` of the payload. The ring gets extra capacity for a larger
         // message, so that message does not push out others.
-        let bytes = HEAD_BYTES + message.channel.len() + message.payload.len().min(MAX_ITEM_BYTES);
+        let bytes = MESSAGE_OVERHEAD_BYTES
+            + message.channel.len()
+            + message.payload.len().min(MAX_ITEM_BYTES);
         self.second_bytes += bytes;
-        let is_within_limits =
-            self.second_bytes <= CALM_BYTES && self.entry_bytes + bytes <= MAX_ENTRY_MESSAGE_BYTES;
+        let is_within_limits = self.second_bytes <= UNFILTERED_BYTES_PER_SECOND
+            && self.entry_bytes + bytes <= MAX_ENTRY_MESSAGE_BYTES;
         let may_omit = message.audience != Audience::Port && keyspace.position.version >= OMISSIONS;
         let topics =
             (!is_within_limits && may_omit).then(|| topics_of(keyspace, message)).flatten();
-        let decision = topics.map_or(BurstDecision::Keep, |topics| self.judge_for(topics, bytes));
+        let decision =
+            topics.map_or(BurstDecision::Keep, |topics| self.decide_over_limit(topics, bytes));
         if let BurstDecision::Keep = decision {
             self.entry_bytes += bytes;
         }
@@ -354,7 +359,7 @@ impl Burst {
     /// Decides on a message of `bytes` bytes that exceeds one of the limits, given the subscribed
     /// topics that match it.
     #[cold]
-    fn judge_for(&mut self, mut topics: Vec<Topic>, bytes: usize) -> BurstDecision {
+    fn decide_over_limit(&mut self, mut topics: Vec<Topic>, bytes: usize) -> BurstDecision {
         topics.retain(|topic| self.topics.get(topic) != Some(&None));
         if topics.is_empty() {
             return BurstDecision::Omit;
@@ -369,7 +374,7 @@ impl Burst {
         for topic in &topics {
             let topic_bytes = self.topics.entry(topic.clone()).or_default().get_or_insert(0);
             *topic_bytes += bytes;
-            is_wanted |= *topic_bytes <= TOPIC_BYTES;
+            is_wanted |= *topic_bytes <= MAX_BURST_BYTES_PER_TOPIC;
         }
         if is_wanted {
             return BurstDecision::Keep;
@@ -401,11 +406,11 @@ fn topics_of(keyspace: &Keyspace, message: &Message<'_>) -> Option<Vec<Topic>> {
             let mut pattern = field;
             let prefix = take_bytes(&mut pattern).unwrap_or_default();
             work_bytes += 64;
-            if work_bytes + pattern.len() * channel.len() > MATCHING_BYTES {
+            if work_bytes + pattern.len() * channel.len() > MAX_MATCH_WORK_BYTES {
                 return None;
             }
             if glob::matches_channel(pattern, channel, &mut work_bytes)
-                && may_hear(prefix, channel, payload)
+                && may_receive(prefix, channel, payload)
             {
                 topics.push((TopicKind::Pattern, field.to_vec()));
             }
@@ -450,7 +455,7 @@ mod tests {
         (1..=5).for_each(|index| publish(&mut ring, index, &payload));
         ring.tick(1);
         assert_eq!(ids_after(&ring, EventId::default()).unwrap().len(), 5, "large ones make room");
-        ring.tick(2 + LARGE_ROOM_MS);
+        ring.tick(2 + EXTRA_CAPACITY_MS);
         assert_eq!(ids_after(&ring, EventId::end_of(1)), None);
         assert_eq!(ids_after(&ring, EventId { revision: 2, number: 0 }).unwrap().len(), 3);
     }

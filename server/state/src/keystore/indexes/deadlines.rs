@@ -14,7 +14,7 @@ use crate::keystore::items::Due;
 const LEAF_LEN: usize = if cfg!(test) { 8 } else { 128 };
 
 /// A leaf grows by this many deadlines at a time.
-const GROWTH: usize = if cfg!(test) { 2 } else { LEAF_LEN / 8 };
+const LEAF_GROWTH: usize = if cfg!(test) { 2 } else { LEAF_LEN / 8 };
 
 /// A [`Due`] without the upper 32 bits of its time. Packed values sort like the original ones as
 /// long as those bits are equal (see `era_of`).
@@ -92,7 +92,7 @@ impl Deadlines {
     }
 
     /// Notes that the clock has reached `clock_ms`, and finds the next deadline.
-    pub(crate) fn pass(&mut self, clock_ms: u64) {
+    pub(crate) fn advance_to(&mut self, clock_ms: u64) {
         let next_ms = self.after(clock_ms).next().map_or(u64::MAX, |due| due.ms);
         (self.passed_ms, self.next_ms) = (clock_ms, next_ms);
     }
@@ -129,7 +129,7 @@ impl Deadlines {
             return;
         };
         if leaf.len() == leaf.capacity() {
-            leaf.reserve_exact(GROWTH - leaf.len() % GROWTH);
+            leaf.reserve_exact(LEAF_GROWTH - leaf.len() % LEAF_GROWTH);
         }
         leaf.insert(leaf.partition_point(|it| *it < pack(due)), pack(due));
         if leaf.len() >= LEAF_LEN {
@@ -144,20 +144,20 @@ impl Deadlines {
         let Some((bound, leaf)) = self.leaf_of(due) else { return };
         let Ok(at) = leaf.binary_search(&pack(due)) else { return };
         leaf.remove(at);
-        if leaf.capacity() - leaf.len() > GROWTH + GROWTH / 2 {
+        if leaf.capacity() - leaf.len() > LEAF_GROWTH + LEAF_GROWTH / 2 {
             *leaf = leaf.as_slice().to_vec();
         }
         if leaf.len() <= LEAF_LEN / 4 {
-            self.join_earlier(bound);
+            self.merge_into_previous(bound);
         }
         if due.ms == self.next_ms {
-            self.pass(self.passed_ms);
+            self.advance_to(self.passed_ms);
         }
     }
 
     /// Merges a short leaf into the one before it, if that has space. An empty leaf is always
     /// removed.
-    fn join_earlier(&mut self, bound: Due) {
+    fn merge_into_previous(&mut self, bound: Due) {
         let mut leaves = self.leaves.range_mut(era_of(bound)..=bound).rev().map(|(_, leaf)| leaf);
         let Some(leaf) = leaves.next() else { return };
         if let Some(earlier) = leaves.next().filter(|it| it.len() + leaf.len() <= LEAF_LEN / 4 * 3)

@@ -79,7 +79,7 @@ impl ExpiringFields {
 
     /// Returns the databases and keys of the hashes with a field that expires by `until_ms`,
     /// earliest first. Examines up to `max_hashes` hashes, and drops the dead ones from the index.
-    pub(crate) fn due(
+    pub(crate) fn keys_due_by(
         &mut self,
         keyspace: &Keyspace,
         until_ms: u64,

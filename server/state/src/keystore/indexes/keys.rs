@@ -61,7 +61,7 @@ enum IndexState {
     Building { next_shard: usize },
     /// The index accepts new keys until it holds `max_keys`. Without a limit, short-lived keys
     /// would make it grow forever.
-    Complete { most_keys: usize },
+    Complete { max_keys: usize },
     /// The index lacks new keys, so it only serves the page that is in progress.
     Outdated,
 }
@@ -115,9 +115,9 @@ impl KeyIndex {
             found.map(|item| 1 + self.add(keyspace.table.db_of(item), item.key())).sum::<usize>();
         // Let the index grow by at least as many keys as the keystore has before it must be
         // rebuilt. The cost of a rebuild is then amortized to a few slots per added key.
-        let most_keys = self.keys + MIN_GROWTH.max(keyspace.len() as usize);
+        let max_keys = self.keys + MIN_GROWTH.max(keyspace.len() as usize);
         self.state = match next_shard + passed {
-            SHARDS => IndexState::Complete { most_keys },
+            SHARDS => IndexState::Complete { max_keys },
             next_shard => IndexState::Building { next_shard },
         };
         Some(cost.max(1))
@@ -143,7 +143,7 @@ impl KeyIndex {
         {
             return 0;
         }
-        if matches!(self.state, IndexState::Complete { most_keys } if self.keys >= most_keys) {
+        if matches!(self.state, IndexState::Complete { max_keys } if self.keys >= max_keys) {
             self.state = IndexState::Outdated;
             return 0;
         }
@@ -161,9 +161,9 @@ impl KeyIndex {
         self.keys -= full.keys - sorted.len();
         // A leaf that consisted mostly of duplicates is not split.
         let (lower, upper) = sorted.split_at(sorted.len().min(LEAF_KEYS / 2));
-        *leaf = Leaf::of_sorted(lower);
+        *leaf = Leaf::from_sorted(lower);
         if let Some(bound) = upper.first() {
-            self.leaves.insert((*bound).into(), Leaf::of_sorted(upper));
+            self.leaves.insert((*bound).into(), Leaf::from_sorted(upper));
         }
         SLOTS_PER_ADDED + LEAF_KEYS * SLOTS_PER_SORTED
     }
@@ -188,7 +188,7 @@ impl KeyIndex {
             let bound = bound.to_vec();
             self.leaves.remove(&bound[..]);
         } else if !leaf.is_sorted || keys.len() < leaf.keys {
-            *leaf = Leaf::of_sorted(&keys);
+            *leaf = Leaf::from_sorted(&keys);
         }
         (cost, next)
     }
@@ -230,7 +230,7 @@ struct Leaf {
 }
 
 impl Leaf {
-    fn of_sorted(keys: &[&[u8]]) -> Self {
+    fn from_sorted(keys: &[&[u8]]) -> Self {
         let bytes = Vec::with_capacity(keys.iter().map(|key| 3 + key.len()).sum());
         let mut leaf = Leaf { bytes, ..Leaf::default() };
         keys.iter().for_each(|key| leaf.push(key));

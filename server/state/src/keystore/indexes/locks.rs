@@ -33,7 +33,7 @@ impl Locks {
     /// Updates the index for an item that was stored in the table.
     #[inline(always)]
     pub(crate) fn stored(&mut self, item: ItemRef<'_>) {
-        if has_key_of_lock(item) && item.view().is_lock() {
+        if has_lock_suffix(item) && item.view().is_lock() {
             self.set(item, true);
         }
     }
@@ -41,7 +41,7 @@ impl Locks {
     /// Updates the index for an item that was removed from the table.
     #[inline]
     pub(crate) fn removed(&mut self, item: ItemRef<'_>) {
-        if !self.0.is_empty() && has_key_of_lock(item) {
+        if !self.0.is_empty() && has_lock_suffix(item) {
             self.set(item, false);
         }
     }
@@ -78,6 +78,6 @@ impl Locks {
 }
 
 #[inline(always)]
-fn has_key_of_lock(item: ItemRef<'_>) -> bool {
+fn has_lock_suffix(item: ItemRef<'_>) -> bool {
     item.key().ends_with(LOCK_SUFFIX.as_bytes())
 }

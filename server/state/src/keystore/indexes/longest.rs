@@ -15,11 +15,11 @@
 use std::cmp::Reverse;
 
 use bytes::Bytes;
-use collections::types::{List, SortedSet, Stream, Type};
+use collections::types::{CollectionType, List, SortedSet, Stream};
 use collections::{Collection, Entries};
 use model::commands::glob;
 use model::operation::{Db, ItemType};
-use model::transaction::{Backlog, Measured};
+use model::transaction::{Backlog, QueueMeasurement};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::keystore::items::{ItemRef, Keyspace, SHARDS};
@@ -43,7 +43,7 @@ const MEASURE_EVERY_MS: u64 = 500;
 const WORK_PER_STEP: usize = 512;
 
 #[derive(Default)]
-pub(crate) struct Longest {
+pub(crate) struct LongestQueues {
     /// The value of the `public-queues` setting.
     pattern: String,
     /// The buckets of all tables. Empty until the first queue is stored.
@@ -55,35 +55,35 @@ pub(crate) struct Longest {
     /// The number of buckets that the current round has yet to measure. `found` holds its results
     /// so far.
     buckets_to_measure: usize,
-    found: Vec<Measured>,
+    found: Vec<QueueMeasurement>,
     round_began_ms: u64,
     /// The result of the last round.
-    pub(crate) measured: Vec<Measured>,
+    pub(crate) measured: Vec<QueueMeasurement>,
 }
 
 struct Candidate {
     hash: u64,
     weight: Weight,
-    marks: Vec<Mark>,
+    marks: Vec<ProgressMark>,
 }
 
 /// The ordering of candidates. A stream whose consumer groups lag outweighs a longer stream.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Weight {
-    behind: u64,
+    backlog: u64,
     /// The queue's length. For a stream that has not been measured yet, this is an overestimate,
     /// because it also counts the entries that store the stream's consumer groups.
     length: usize,
 }
 
 impl Weight {
-    fn of(queue: &Measured) -> Weight {
-        let behind = if queue.item_type == ItemType::Stream { queue.backlog.waiting } else { 0 };
-        Weight { behind, length: queue.length }
+    fn of(queue: &QueueMeasurement) -> Weight {
+        let backlog = if queue.item_type == ItemType::Stream { queue.backlog.waiting } else { 0 };
+        Weight { backlog, length: queue.length }
     }
 }
 
-impl Longest {
+impl LongestQueues {
     /// Offers a stored item as a candidate, if it is a queue.
     #[inline(always)]
     pub(crate) fn stored(&mut self, item_type: ItemType, hash: u64, item: ItemRef<'_>) {
@@ -94,7 +94,7 @@ impl Longest {
 
     #[inline(never)]
     fn stored_queue(&mut self, hash: u64, item: ItemRef<'_>) {
-        let Some(place) = self.place(hash, item) else { return };
+        let Some(place) = self.bucket_index(hash, item) else { return };
         let per_element = if item.item_type() == ItemType::SortedSet { 2 } else { 1 };
         let tree_length = item.tree().map(|tree| tree.len() / per_element);
         // Check for an existing candidate first, to avoid counting the packed entries of a busy
@@ -106,13 +106,13 @@ impl Longest {
         let length = tree_length.unwrap_or_else(|| Entries(item.view().value).count());
         self.offer(
             place,
-            Candidate { hash, weight: Weight { behind: 0, length }, marks: Vec::new() },
+            Candidate { hash, weight: Weight { backlog: 0, length }, marks: Vec::new() },
         );
     }
 
     /// Merges in the candidates from a disjoint set of items. `survey` must not have been called on
     /// either side.
-    pub(crate) fn merge(&mut self, other: Longest) {
+    pub(crate) fn merge(&mut self, other: LongestQueues) {
         self.shards_to_walk = self.shards_to_walk.max(other.shards_to_walk);
         for (place, bucket) in other.buckets.into_iter().enumerate() {
             bucket.into_iter().for_each(|it| self.offer(place, it));
@@ -124,7 +124,7 @@ impl Longest {
     }
 
     /// Returns the index of a queue's bucket. The buckets of public queues are in the upper half.
-    fn place(&self, hash: u64, item: ItemRef<'_>) -> Option<usize> {
+    fn bucket_index(&self, hash: u64, item: ItemRef<'_>) -> Option<usize> {
         let type_index = TYPES.iter().position(|it| *it == item.item_type())?;
         let table = usize::from(self.is_public(item.key())) * TYPES.len() + type_index;
         // Use hash bits that also depend on the database.
@@ -188,7 +188,7 @@ impl Longest {
         let all: Vec<_> = self.buckets.iter_mut().flat_map(std::mem::take).collect();
         for candidate in all {
             let item = keyspace.table.get_by_hash(candidate.hash);
-            if let Some(place) = item.and_then(|item| self.place(candidate.hash, item)) {
+            if let Some(place) = item.and_then(|item| self.bucket_index(candidate.hash, item)) {
                 self.offer(place, candidate);
             }
         }
@@ -204,13 +204,13 @@ impl Longest {
             work += 1;
             for item in items {
                 work += 1;
-                if !TYPES.contains(&item.item_type()) || !keyspace.shows(item) {
+                if !TYPES.contains(&item.item_type()) || !keyspace.is_visible(item) {
                     continue;
                 }
                 let hash = keyspace.table.hash_of(item);
                 if item.item_type() != ItemType::Stream {
                     self.stored_queue(hash, item);
-                } else if let Some(place) = self.place(hash, item) {
+                } else if let Some(place) = self.bucket_index(hash, item) {
                     let queue = measure(keyspace.table.db_of(item), item, &mut Vec::new(), 0);
                     work += queue.backlog.groups as usize;
                     let weight = Weight::of(&queue);
@@ -227,13 +227,13 @@ impl Longest {
         let mut work = 0;
         self.buckets[place].retain_mut(|candidate| {
             let item = keyspace.table.get_by_hash(candidate.hash);
-            let item = item.filter(|it| it.item_type() == item_type && keyspace.shows(*it));
+            let item = item.filter(|it| it.item_type() == item_type && keyspace.is_visible(*it));
             let Some(item) = item else { return false };
             let queue = measure(
                 keyspace.table.db_of(item),
                 item,
                 &mut candidate.marks,
-                keyspace.present().unix_ms(),
+                keyspace.now_stamp().unix_ms(),
             );
             candidate.weight = Weight::of(&queue);
             work += 1 + queue.backlog.groups as usize;
@@ -254,8 +254,10 @@ impl Longest {
             let mut heaviest = Vec::from_iter(0..queues.len());
             heaviest.sort_by_key(|rank| Reverse(Weight::of(queues[*rank])));
             let public = heaviest.iter().filter(|rank| self.is_public(&queues[**rank].key));
-            let mut ranks = Vec::from_iter(0..queues.len().min(Measured::RANKS));
-            ranks.extend(heaviest.iter().take(Measured::RANKS).chain(public.take(REPORTED_PUBLIC)));
+            let mut ranks = Vec::from_iter(0..queues.len().min(QueueMeasurement::RANKS));
+            ranks.extend(
+                heaviest.iter().take(QueueMeasurement::RANKS).chain(public.take(REPORTED_PUBLIC)),
+            );
             ranks.sort_unstable();
             ranks.dedup();
             self.measured.extend(ranks.into_iter().map(|rank| queues[rank].clone()));
@@ -287,7 +289,7 @@ const TIME_SCALES: [f64; 5] = [1e-3, 1.0, 1e3, 4096.0, 1e6];
 /// Records how far the consumers of a list, sorted set or consumer group had progressed while work
 /// was waiting. If the next measurement finds the same position, the consumers have stalled.
 #[derive(Clone, Copy, Default)]
-struct Mark {
+struct ProgressMark {
     /// The fingerprint of the group's name.
     group: u64,
     /// A count that only consumers can decrease.
@@ -300,42 +302,49 @@ struct Mark {
 
 /// Measures a queue. `marks` holds the marks of the previous measurement, and is replaced with the
 /// new ones.
-fn measure(db: Db, item: ItemRef<'_>, marks: &mut Vec<Mark>, now_ms: u64) -> Measured {
+fn measure(
+    db: Db,
+    item: ItemRef<'_>,
+    marks: &mut Vec<ProgressMark>,
+    now_ms: u64,
+) -> QueueMeasurement {
     let old = std::mem::take(marks);
 
     // Records a new mark, and returns for how many seconds the consumers have been at its position.
-    let mut undrained_secs = |new: Mark| {
-        let is_stalled = |old: &&Mark| {
+    let mut undrained_secs = |new: ProgressMark| {
+        let is_stalled = |old: &&ProgressMark| {
             let keeps_an_end = old.ends[0] == new.ends[0] || old.ends[1] == new.ends[1];
             old.group == new.group && old.count <= new.count && keeps_an_end
         };
         let since_ms = old.iter().find(is_stalled).map_or(now_ms, |old| old.since_ms.min(now_ms));
-        marks.push(Mark { since_ms, ..new });
+        marks.push(ProgressMark { since_ms, ..new });
         (now_ms - since_ms) / 1000
     };
-    let entries = Collection::of_item(item.view().value, item.tree());
+    let entries = Collection::from_item(item.view().value, item.tree());
     let (length, backlog) = match item.item_type() {
-        ItemType::Stream => of_stream(&Stream::of(entries), &mut undrained_secs),
-        ItemType::SortedSet => of_sorted_set(&SortedSet::of(entries), now_ms, &mut undrained_secs),
-        _ => of_list(&List::of(entries), &mut undrained_secs),
+        ItemType::Stream => measure_stream(&Stream::of(entries), &mut undrained_secs),
+        ItemType::SortedSet => {
+            measure_sorted_set(&SortedSet::of(entries), now_ms, &mut undrained_secs)
+        }
+        _ => measure_list(&List::of(entries), &mut undrained_secs),
     };
     let key = Bytes::copy_from_slice(item.key());
     // The cast is safe because the internal databases have no queues.
-    Measured { item_type: item.item_type(), db: db as u8, key, length, backlog }
+    QueueMeasurement { item_type: item.item_type(), db: db as u8, key, length, backlog }
 }
 
-fn of_list(list: &List, undrained_secs: impl FnOnce(Mark) -> u64) -> (usize, Backlog) {
+fn measure_list(list: &List, undrained_secs: impl FnOnce(ProgressMark) -> u64) -> (usize, Backlog) {
     let count = list.len();
     let end = |rank| fingerprint(list.at(rank).unwrap_or_default());
     let ends = [end(0), end(count.saturating_sub(1))];
-    let undrained_secs = undrained_secs(Mark { count, ends, ..Mark::default() });
+    let undrained_secs = undrained_secs(ProgressMark { count, ends, ..ProgressMark::default() });
     (count, Backlog { waiting: count as u64, undrained_secs, ..Backlog::default() })
 }
 
-fn of_sorted_set(
+fn measure_sorted_set(
     set: &SortedSet,
     now_ms: u64,
-    undrained_secs: impl FnOnce(Mark) -> u64,
+    undrained_secs: impl FnOnce(ProgressMark) -> u64,
 ) -> (usize, Backlog) {
     let count = set.len();
     let (first, score) = set.at(0).unwrap_or_default();
@@ -345,20 +354,27 @@ fn of_sorted_set(
     let mut times = TIME_SCALES.iter().map(|scale| now_ms as f64 * scale);
     let now = times.find(|now| (now / 2.0..now * 2.0).contains(&score));
     let waiting = now.map_or(count, |now| set.count_below_score(now, true)) as u64;
-    let mark = Mark { count, ends: [fingerprint(first) ^ score.to_bits(); 2], ..Mark::default() };
+    let mark = ProgressMark {
+        count,
+        ends: [fingerprint(first) ^ score.to_bits(); 2],
+        ..ProgressMark::default()
+    };
     let undrained_secs = if waiting == 0 { 0 } else { undrained_secs(mark) };
     (count, Backlog { waiting, undrained_secs, ..Backlog::default() })
 }
 
 /// Measures a stream by its slowest group, which is the one that has been stalled longest or, on a
 /// tie, lags the most.
-fn of_stream(stream: &Stream, mut undrained_secs: impl FnMut(Mark) -> u64) -> (usize, Backlog) {
+fn measure_stream(
+    stream: &Stream,
+    mut undrained_secs: impl FnMut(ProgressMark) -> u64,
+) -> (usize, Backlog) {
     let groups = stream.groups().len() as u64;
     let per_group = stream.groups().take(MAX_GROUPS).map(|(name, group)| {
         let lag = group.last_id.next().map_or(0, |next| stream.len() - stream.count_below(next));
         let count = stream.pending_count(&group, None);
         let place = group.last_id.ms ^ group.last_id.sequence.reverse_bits();
-        let mark = Mark { group: fingerprint(name), count, ends: [place; 2], since_ms: 0 };
+        let mark = ProgressMark { group: fingerprint(name), count, ends: [place; 2], since_ms: 0 };
         let waiting = (lag + count) as u64;
         (if waiting == 0 { 0 } else { undrained_secs(mark) }, waiting, count as u64, name)
     });

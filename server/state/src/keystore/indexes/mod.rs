@@ -9,7 +9,7 @@ mod miss_reasons;
 pub(super) mod removals;
 mod script_cache;
 
-use model::commands::draft::Sightings;
+use model::commands::draft::LastSeenTimes;
 use model::operation::{ItemView, SCRIPTS_DB};
 
 use crate::keystore::items::{DatabaseId, ItemRef};
@@ -17,7 +17,7 @@ use deadlines::Deadlines;
 use expiring_fields::ExpiringFields;
 use keys::KeyIndex;
 use locks::Locks;
-use longest::Longest;
+use longest::LongestQueues;
 use miss_reasons::MissReasons;
 use removals::Removals;
 use script_cache::ScriptCache;
@@ -31,11 +31,11 @@ pub(crate) struct Indexes {
     pub(crate) deadlines: Deadlines,
     pub(crate) expiring_fields: ExpiringFields,
     pub(crate) locks: Locks,
-    pub(crate) longest: Longest,
+    pub(crate) longest: LongestQueues,
     pub(crate) script_cache: ScriptCache,
     pub(crate) miss_reasons: MissReasons,
     pub(crate) removals: Removals,
-    pub(crate) sightings: Sightings,
+    pub(crate) sightings: LastSeenTimes,
     /// Whether any item was ever stored as stale.
     pub(crate) may_be_stale: bool,
 }
@@ -74,11 +74,11 @@ impl Indexes {
     /// Updates the indexes for an item that was removed from the table.
     #[inline]
     pub(crate) fn removed(&mut self, hash: u64, item: ItemRef<'_>) {
-        self.removals.note(hash, item.index());
+        self.removals.record(hash, item.index());
         self.locks.removed(item);
         self.deadlines.change(hash, item.deadline_ms(), 0);
         self.expiring_fields.removed(hash, item);
-        if item.database() == DatabaseId::first_of(SCRIPTS_DB) {
+        if item.database() == DatabaseId::initial_for(SCRIPTS_DB) {
             self.script_cache.removed(item);
         }
     }

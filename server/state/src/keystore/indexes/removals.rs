@@ -42,7 +42,7 @@ struct Bucket {
     /// The index of the last entry that stored each key in `keys`.
     indexes: Vec<u64>,
     /// The highest log index among the keys that did not fit in this bucket.
-    others: u64,
+    max_dropped_index: u64,
 }
 
 impl Bucket {
@@ -52,14 +52,14 @@ impl Bucket {
     }
 
     /// Records that `key` was stored at `index`. A full bucket drops the key with the lowest index.
-    fn note(&mut self, key: u32, index: u64, max_keys: usize) {
+    fn record(&mut self, key: u32, index: u64, max_keys: usize) {
         if let Some(at) = self.find(key) {
             self.indexes[at] = self.indexes[at].max(index);
         } else if self.keys.len() < max_keys {
             self.keys.push(key);
             self.indexes.push(index);
         } else if let Some((at, &oldest)) = self.indexes.iter().enumerate().min_by_key(|it| *it.1) {
-            self.others = self.others.max(oldest.min(index));
+            self.max_dropped_index = self.max_dropped_index.max(oldest.min(index));
             if index > oldest {
                 (self.keys[at], self.indexes[at]) = (key, index);
             }
@@ -80,28 +80,31 @@ impl Removals {
     }
 
     /// Limits the further growth of the buckets according to the server's memory limit.
-    pub(crate) fn fit(&mut self, limit_bytes: Option<u64>) {
+    pub(crate) fn scale_to_memory_limit(&mut self, limit_bytes: Option<u64>) {
         let keys = limit_bytes.unwrap_or(u64::MAX) / LIMIT_BYTES_PER_KEY;
         self.keys_per_bucket = 1 << keys.clamp(4, KEYS_PER_BUCKET as u64).ilog2();
     }
 
     /// Records the removal of an item that was stored by the entry at `index`.
-    pub(crate) fn note(&mut self, hash: u64, index: u64) {
+    pub(crate) fn record(&mut self, hash: u64, index: u64) {
         let (part, at) = locate(hash);
         self.parts.resize(PARTS, None);
         let bucket = &mut Arc::make_mut(self.parts[part].get_or_insert_default())[at];
-        if index > bucket.others.max(self.unknown_until) {
-            bucket.note(hash as u32, index, self.keys_per_bucket);
+        if index > bucket.max_dropped_index.max(self.unknown_until) {
+            bucket.record(hash as u32, index, self.keys_per_bucket);
         }
     }
 
     /// Returns whether an item with this hash may have been stored after the entry at `index` and
     /// then removed.
-    pub(crate) fn may_have_had(&self, hash: u64, index: u64) -> bool {
+    pub(crate) fn may_have_stored_after(&self, hash: u64, index: u64) -> bool {
         let (part, at) = locate(hash);
         let bucket = self.parts.get(part).and_then(Option::as_ref).map(|part| &part[at]);
         let stored = bucket.map_or(0, |bucket| {
-            bucket.find(hash as u32).map_or(0, |at| bucket.indexes[at]).max(bucket.others)
+            bucket
+                .find(hash as u32)
+                .map_or(0, |at| bucket.indexes[at])
+                .max(bucket.max_dropped_index)
         });
         stored.max(self.unknown_until) > index
     }
@@ -118,7 +121,7 @@ fn locate(hash: u64) -> (usize, usize) {
 mod tests {
     use super::*;
     use crate::keystore::KeyHasher;
-    use crate::keystore::items::{DatabaseId, in_db};
+    use crate::keystore::items::{DatabaseId, hash_in_db};
 
     fn hash(key: u64) -> u64 {
         KeyHasher::with_seed(1).hash(&key.to_le_bytes())
@@ -128,16 +131,16 @@ mod tests {
     fn churn_of_other_keys_causes_no_false_conflicts() {
         let mut removals = Removals::default();
         for key in 0..250_000 {
-            removals.note(hash(key), 1000 + key);
+            removals.record(hash(key), 1000 + key);
             // Neither a single busy key nor old items may displace the recent keys.
-            removals.note(hash(0), 1000 + key);
-            removals.note(hash(1 << 40 | key), 1 + key % 999);
+            removals.record(hash(0), 1000 + key);
+            removals.record(hash(1 << 40 | key), 1 + key % 999);
         }
-        assert!((0..250_000).all(|key| removals.may_have_had(hash(key), 999 + key)));
-        assert!((250_000..350_000).all(|key| !removals.may_have_had(hash(key), 999)));
+        assert!((0..250_000).all(|key| removals.may_have_stored_after(hash(key), 999 + key)));
+        assert!((250_000..350_000).all(|key| !removals.may_have_stored_after(hash(key), 999)));
         assert!(
             (1..model::operation::ALL_DATABASES)
-                .all(|db| !removals.may_have_had(in_db(hash(7), DatabaseId(db)), 999))
+                .all(|db| !removals.may_have_stored_after(hash_in_db(hash(7), DatabaseId(db)), 999))
         );
     }
 
@@ -145,7 +148,7 @@ mod tests {
     fn a_full_bucket_misses_no_key() {
         let mut removals = Removals::default();
         let index = |key| 1 + hash(key) % 1000;
-        (0..500).for_each(|key| removals.note(key, index(key)));
-        assert!((0..500).all(|key| removals.may_have_had(key, index(key) - 1)));
+        (0..500).for_each(|key| removals.record(key, index(key)));
+        assert!((0..500).all(|key| removals.may_have_stored_after(key, index(key) - 1)));
     }
 }

@@ -2,7 +2,7 @@
 //! eviction, freeing memory and listings.
 //!
 //! Work is measured in *slots*, where one slot is the time needed to examine one slot of the table.
-//! All such work is done in small steps, and a step starts only while its [`Share`] of the budget
+//! All such work is done in small steps, and a step starts only while its [`WorkShare`] of the budget
 //! lasts:
 //!
 //! - Choosing items to evict stops once a quarter of the budget is spent.
@@ -11,7 +11,7 @@
 //!
 //! **Invariant.** No step starts once the budget is spent. [`Work::overdraft`] counts violations.
 
-use collections::{LEAF_BYTES, Remains};
+use collections::{DetachedNodes, MAX_LEAF_BYTES};
 
 use super::item::Item;
 
@@ -22,7 +22,7 @@ pub(crate) const BYTES_PER_SLOT: usize = 1024;
 /// quarters. For example, a `Background` step may start only while less than three quarters of the
 /// budget are spent.
 #[derive(Clone, Copy, Debug)]
-pub enum Share {
+pub enum WorkShare {
     /// Choosing the items to evict.
     Choosing = 1,
     /// Freeing memory and serving listings.
@@ -55,13 +55,13 @@ impl Default for Budget {
 impl Budget {
     /// Returns the number of slots that this kind of work may still use in the current turn.
     #[inline]
-    pub(crate) fn left(&self, share: Share) -> usize {
+    pub(crate) fn remaining(&self, share: WorkShare) -> usize {
         (self.slots / 4 * share as usize).saturating_sub(self.work.spent)
     }
 
     /// Charges a new step to the budget.
     pub(crate) fn spend(&mut self, slots: usize) {
-        if self.left(Share::Applying) == 0 {
+        if self.remaining(WorkShare::Applying) == 0 {
             self.work.overdraft += slots;
         }
         self.extend(slots);
@@ -76,14 +76,14 @@ impl Budget {
 // Deferred freeing of large structures, which the sweep releases a part at a time.
 
 /// The maximum number of leaves in a tree that is freed immediately instead of by the sweep.
-const FEW_LEAVES: usize = 4;
+const MAX_LEAVES_FREED_INLINE: usize = 4;
 
 /// The approximate number of nodes of a removed tree that are freed immediately. The sweep frees
 /// the rest.
-const FEW_NODES: usize = 128;
+const NODES_FREED_INLINE: usize = 128;
 
 /// The maximum number of parts in a structure that is freed immediately instead of by the sweep.
-const FEW_PARTS: usize = 256;
+const MAX_PARTS_FREED_INLINE: usize = 256;
 
 /// The structures that the sweep has yet to free. Each step of an iterator frees one part and
 /// yields its cost in slots.
@@ -97,19 +97,19 @@ impl Garbage {
         parts: impl ExactSizeIterator + Send + Sync + 'static,
         slots_per_part: usize,
     ) {
-        if parts.len() > FEW_PARTS {
+        if parts.len() > MAX_PARTS_FREED_INLINE {
             self.0.push(Box::new(parts.map(move |_| slots_per_part)));
         }
     }
 
     /// Takes over the nodes removed from a tree, leaving most of a large removal to the sweep.
-    pub(crate) fn add_remains(&mut self, mut remains: Remains) {
+    pub(crate) fn add_removed_nodes(&mut self, mut remains: DetachedNodes) {
         // A replaced version of a tree shares all but one path of nodes with the new version. Free
         // such a path immediately, because writes would produce these paths faster than the sweep
         // frees them.
-        remains.nth(FEW_NODES);
-        if remains.bytes() > FEW_LEAVES * LEAF_BYTES {
-            self.0.push(Box::new(remains.map(|bytes| 1 + bytes / (8 * LEAF_BYTES))));
+        remains.nth(NODES_FREED_INLINE);
+        if remains.bytes() > MAX_LEAVES_FREED_INLINE * MAX_LEAF_BYTES {
+            self.0.push(Box::new(remains.map(|bytes| 1 + bytes / (8 * MAX_LEAF_BYTES))));
         }
     }
 
@@ -117,7 +117,7 @@ impl Garbage {
     #[inline]
     pub(crate) fn add_item(&mut self, item: Option<Item>) {
         if let Some(tree) = item.and_then(|mut item| item.take_tree()) {
-            self.add_remains(tree.into_remains());
+            self.add_removed_nodes(tree.into_detached_nodes());
         }
     }
 

@@ -25,13 +25,13 @@ pub(crate) struct DatabaseId(pub(crate) u16);
 impl DatabaseId {
     /// Returns the id that the number `db` maps to before any swap.
     #[inline(always)]
-    pub(crate) const fn first_of(db: Db) -> Self {
+    pub(crate) const fn initial_for(db: Db) -> Self {
         DatabaseId(slot_of(db))
     }
 
     /// Returns the number that this database has before any swap.
     #[inline(always)]
-    pub(crate) fn first_number(self) -> Db {
+    pub(crate) fn initial_number(self) -> Db {
         db_in_slot(self.0)
     }
 
@@ -43,7 +43,7 @@ impl DatabaseId {
     /// Returns whether this database holds scripts or subscriptions. Such a database is never
     /// swapped.
     pub(crate) fn is_internal(self) -> bool {
-        self.first_number() >= DATABASES
+        self.initial_number() >= DATABASES
     }
 }
 
@@ -92,15 +92,15 @@ struct Numbered {
 impl Databases {
     #[inline(always)]
     pub(crate) fn id(&self, db: Db) -> DatabaseId {
-        self.0.get(usize::from(db)).map_or(DatabaseId::first_of(db), |it| it.id)
+        self.0.get(usize::from(db)).map_or(DatabaseId::initial_for(db), |it| it.id)
     }
 
     /// Returns the current number of the database `id`. The mapping is a permutation, so applying
     /// it repeatedly eventually reaches the number that maps to `id`.
     pub(crate) fn number(&self, id: DatabaseId) -> Db {
-        let mut db = id.first_number();
+        let mut db = id.initial_number();
         while self.id(db) != id {
-            db = self.id(db).first_number();
+            db = self.id(db).initial_number();
         }
         db
     }
@@ -133,7 +133,7 @@ impl Databases {
         (!self.0.is_empty()).then(|| {
             let mut out = Vec::new();
             for Numbered { id, swapped_at } in &self.0 {
-                out.put_u8(id.first_number() as u8);
+                out.put_u8(id.initial_number() as u8);
                 out.put_u64_le(*swapped_at);
             }
             out
@@ -145,7 +145,7 @@ impl Databases {
         let (rows, []) = bytes.as_chunks::<9>() else { return None };
         Swap::decode(&Vec::from_iter(rows.iter().map(|row| row[0])))?;
         let numbered = rows.iter().map(|&[db, index @ ..]| Numbered {
-            id: DatabaseId::first_of(db.into()),
+            id: DatabaseId::initial_for(db.into()),
             swapped_at: u64::from_le_bytes(index),
         });
         Some(Databases(numbered.collect()))
@@ -160,7 +160,7 @@ mod tests {
     fn decode_requires_each_id_exactly_once() {
         let mut databases = Databases::default();
         assert_eq!(databases.encode(), None);
-        databases.swap(Swap::NONE.then([0, 2]).view(), 258);
+        databases.swap(Swap::NONE.followed_by([0, 2]).view(), 258);
         let mut bytes = databases.encode().unwrap();
         assert_eq!(bytes[..19], *b"\x02\x02\x01\0\0\0\0\0\0\x01\0\0\0\0\0\0\0\0\0");
         assert_eq!(Databases::decode(&bytes), Some(databases));

@@ -9,13 +9,13 @@ use collections::types::Chunks;
 use collections::{Entry, Totals, Tree};
 
 /// The minimum length of a value that is detached. Shorter values stay in their item.
-pub(crate) const DETACHED_FROM_BYTES: usize = 16 * 1024;
+pub(crate) const MIN_DETACHED_BYTES: usize = 16 * 1024;
 
 /// Builds the single-entry tree that holds `value`.
 pub(crate) fn detach(value: &[u8]) -> Tree {
     let mut packed = Vec::new();
     Entry::new(b"", value).pack(&mut packed);
-    Tree::of(&packed)
+    Tree::from_packed(&packed)
 }
 
 /// Returns the value in a string's tree, or `None` if the string is chunked.
@@ -39,7 +39,7 @@ mod tests {
 
     #[test]
     fn detached_bytes_derives_the_length_from_totals() {
-        for length in [DETACHED_FROM_BYTES, (1 << 21) - 1, 1 << 21, model::limits::MAX_ITEM_BYTES] {
+        for length in [MIN_DETACHED_BYTES, (1 << 21) - 1, 1 << 21, model::limits::MAX_ITEM_BYTES] {
             assert_eq!(detached_bytes(detach(&vec![0; length]).totals()), length);
         }
     }

@@ -109,7 +109,7 @@ impl Group {
 
     /// Returns the slot that probably holds the key with this hash, without comparing keys.
     #[inline]
-    pub(super) fn guess(&self, hash: u64) -> Option<Handle> {
+    pub(super) fn probable_handle(&self, hash: u64) -> Option<Handle> {
         self.0.shards[shard_of(hash)].find(hash, |_| true).copied()
     }
 
@@ -120,7 +120,7 @@ impl Group {
 
     /// Prefetches the headers of the base and of the shard for `hash` into the CPU cache.
     #[inline]
-    pub(super) fn touch_heads(&self, hash: u64) -> usize {
+    pub(super) fn touch_headers(&self, hash: u64) -> usize {
         self.shard_len(shard_of(hash)) ^ self.0.base.len()
     }
 
@@ -152,13 +152,13 @@ impl Group {
 
     #[inline]
     pub(super) fn boxed_mut(&mut self, handle: Handle) -> Option<&mut Item> {
-        handle.is_boxed().then(|| self.open().slabs_mut(handle)?.boxed_mut(handle))?
+        handle.is_boxed().then(|| self.parts_mut().slabs_mut(handle)?.boxed_mut(handle))?
     }
 
     /// Inserts an item. The key must not exist yet.
     #[inline]
     pub(crate) fn insert(&mut self, hash: u64, new: NewItem<'_>, hasher: KeyHasher) {
-        let parts = self.open();
+        let parts = self.parts_mut();
         let handle = parts.add(new);
         let Parts { shards, base, fresh, .. } = parts;
         let rehash = |it: &Handle| hash_at(*it, base, fresh, hasher);
@@ -174,7 +174,7 @@ impl Group {
         hasher: KeyHasher,
         garbage: &mut Garbage,
     ) {
-        let parts = self.open();
+        let parts = self.parts_mut();
         let in_place = match parts.slabs_mut(old) {
             Some(slabs) => slabs.replace(old, new),
             None => Err(new),
@@ -183,7 +183,7 @@ impl Group {
             Ok(boxed) => garbage.add_item(boxed),
             Err(new) => {
                 let handle = parts.add(new);
-                parts.rename(hash, old, handle);
+                parts.repoint(hash, old, handle);
                 parts.release(old, hasher, garbage);
             }
         }
@@ -195,7 +195,7 @@ impl Group {
         hasher: KeyHasher,
         garbage: &mut Garbage,
     ) {
-        let parts = self.open();
+        let parts = self.parts_mut();
         let Parts { shards, base, fresh, .. } = parts;
         let shard = Arc::make_mut(&mut shards[shard_of(hash)]);
         shard.find_entry(hash, |it| *it == old).expect("item should be in its shard").remove();
@@ -239,7 +239,7 @@ impl Group {
         for handle in handles.iter().filter(|handle| !handle.is_fresh()) {
             let is_unmovable = base.boxed_mut(*handle).is_some_and(|item| {
                 work += 1 + item.borrowed().encoded_bytes() / BYTES_PER_SLOT;
-                item.moved().map(|moved| *item = moved).is_none()
+                item.reallocated().map(|moved| *item = moved).is_none()
             });
             moves[usize::from(is_unmovable)] += 1;
         }
@@ -251,15 +251,15 @@ impl Group {
 
     /// Returns the group's parts for writing, copying them first if a frozen keystore shares them.
     #[inline(always)]
-    fn open(&mut self) -> &mut Parts {
+    fn parts_mut(&mut self) -> &mut Parts {
         if !self.0.is_unique() {
-            self.copy();
+            self.unshare();
         }
         Arc::make_mut(&mut self.0)
     }
 
     #[cold]
-    fn copy(&mut self) {
+    fn unshare(&mut self) {
         let parts = Arc::make_mut(&mut self.0);
         // If many slots are unmerged, copy the base too, so that it is no longer shared. Slots can
         // only be merged into an unshared base, and if snapshots follow each other without a pause,
@@ -298,18 +298,19 @@ impl Parts {
     /// Points the shard's entry for `old` to the slot `new`. Returns `false` if there is no such
     /// entry.
     #[inline]
-    fn rename(&mut self, hash: u64, old: Handle, new: Handle) -> bool {
+    fn repoint(&mut self, hash: u64, old: Handle, new: Handle) -> bool {
         let shard = Arc::make_mut(&mut self.shards[shard_of(hash)]);
         shard.find_mut(hash, |it| *it == old).map(|it| *it = new).is_some()
     }
 
     /// Frees a slot that no shard points to any more, or marks it as dead if its slabs are shared.
     fn release(&mut self, slot: Handle, hasher: KeyHasher, garbage: &mut Garbage) {
-        let Some(last) = self.slabs_mut(slot).and_then(|slabs| slabs.last_beside(slot)) else {
+        let Some(last) = self.slabs_mut(slot).and_then(|slabs| slabs.last_in_same_slab(slot))
+        else {
             return self.dead.push(slot);
         };
         let mut freed = slot;
-        if last != slot && !self.rename(hash_at(last, &self.base, &self.fresh, hasher), last, slot)
+        if last != slot && !self.repoint(hash_at(last, &self.base, &self.fresh, hasher), last, slot)
         {
             // A slot is freed by moving the slab's last item into it, but the last slot is dead
             // too. Free the last slot now and leave `slot` for later.
@@ -328,7 +329,7 @@ impl Parts {
                 let hash = hash_at(slot, &self.base, &self.fresh, hasher);
                 self.shards[shard_of(hash)].find(hash, |it| *it == slot).is_some()
             };
-            if self.base.last_beside(slot).is_some() && !is_referenced() {
+            if self.base.last_in_same_slab(slot).is_some() && !is_referenced() {
                 self.release(slot, hasher, garbage);
             }
             if self.dead.is_empty() {
@@ -342,7 +343,7 @@ impl Parts {
         let item = self.fresh.get(last);
         let hash = hasher.hash(item.key());
         let moved = Arc::make_mut(&mut self.base).push(NewItem::of(item));
-        self.rename(hash, last, moved);
+        self.repoint(hash, last, moved);
         self.fresh.swap_remove(last);
         true
     }

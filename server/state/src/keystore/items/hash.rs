@@ -36,7 +36,7 @@ impl KeyHasher {
 /// [`header`](super::header), hashed again with its deadline as the seed. The contents hash is the
 /// wrapping sum of these values, so it does not depend on the order of the items.
 #[inline]
-pub(crate) fn contents_of(deadline: u32, item: &[u8]) -> u64 {
+pub(crate) fn item_hash(deadline: u32, item: &[u8]) -> u64 {
     // Hash twice, because seeding the hash of a long input costs more than hashing its bytes,
     // whereas seeding an eight-byte hash is free.
     xxh3::xxh3_64_with_seed(&xxh3::xxh3_64(item).to_le_bytes(), deadline.into())

@@ -44,12 +44,12 @@ pub(super) const TREE: u8 = 0x80;
 /// The bit of `type` that holds the ninth bit of the database id.
 const NINTH_ID_BIT: u8 = 0x40;
 /// The bit of `type` that holds the 17th bit of the key length.
-const TOP_LENGTH_BIT: u8 = 0x20;
-pub(super) const TYPE_BITS: u8 = TOP_LENGTH_BIT - 1;
+const KEY_LENGTH_HIGH_BIT: u8 = 0x20;
+pub(super) const TYPE_BITS: u8 = KEY_LENGTH_HIGH_BIT - 1;
 
 /// Reads the database id from the `db` and `type` bytes of a header's extension.
 #[inline(always)]
-pub(super) fn id_of(db: u8, code: u8) -> DatabaseId {
+pub(super) fn decode_database_id(db: u8, code: u8) -> DatabaseId {
     DatabaseId(u16::from_le_bytes([db, u8::from(code & NINTH_ID_BIT != 0)]))
 }
 
@@ -104,21 +104,21 @@ impl Layout {
 }
 
 /// The fields of a new item, with the first part of its value.
-pub(crate) struct Head<'a> {
+pub(crate) struct ItemFields<'a> {
     pub(crate) item: ItemView<'a>,
     pub(crate) database: DatabaseId,
     /// The index of the log entry that stores the item.
     pub(crate) index: u64,
 }
 
-impl<'a> Head<'a> {
+impl<'a> ItemFields<'a> {
     /// Returns a copy with `value` as the first part of the value.
     #[inline(always)]
-    pub(crate) fn with<'b>(&self, value: &'b [u8]) -> Head<'b>
+    pub(crate) fn with_value<'b>(&self, value: &'b [u8]) -> ItemFields<'b>
     where
         'a: 'b,
     {
-        Head { item: ItemView { value, ..self.item }, ..*self }
+        ItemFields { item: ItemView { value, ..self.item }, ..*self }
     }
 }
 
@@ -130,14 +130,14 @@ pub(super) struct Header {
 }
 
 impl Header {
-    pub(super) fn of(Head { item, database, index, .. }: &Head<'_>) -> Self {
+    pub(super) fn of(ItemFields { item, database, index, .. }: &ItemFields<'_>) -> Self {
         let bytes = [0; Layout::MAX_HEADER_BYTES];
         let length = Layout::INDEX_AT;
         let mut header = Header { deadline: 0, bytes, length };
-        let index_bytes = header.number(*index);
-        let cas_bytes = header.number(item.cas);
+        let index_bytes = header.put_number(*index);
+        let cas_bytes = header.put_number(item.cas);
         let mut layout = (index_bytes - 1) | (cas_bytes - 1) << 3;
-        let marks = bits(item.marks);
+        let marks = encode_marks(item.marks);
         if item.flags != 0 || marks != 0 {
             layout |= Layout::FLAGS;
             header.put(&item.flags.to_le_bytes());
@@ -145,7 +145,7 @@ impl Header {
         }
 
         // Store the deadline as a step alone, as a step with `early_ms`, or in full.
-        match steps(item.deadline_ms) {
+        match deadline_to_steps(item.deadline_ms) {
             Some((deadline, 0)) => header.deadline = deadline,
             Some((deadline, early_ms)) => {
                 header.deadline = deadline;
@@ -166,7 +166,7 @@ impl Header {
         } else {
             let [db, ninth] = database.0.to_le_bytes();
             let tree = if item.tree.is_some() { TREE } else { 0 };
-            let top = (item.key.len() >> 16) as u8 * TOP_LENGTH_BIT;
+            let top = (item.key.len() >> 16) as u8 * KEY_LENGTH_HIGH_BIT;
             header.put(&[db, item.item_type.code() | tree | top | (ninth * NINTH_ID_BIT)]);
             header.put(&(item.key.len() as u16).to_le_bytes());
         }
@@ -179,7 +179,7 @@ impl Header {
     }
 
     /// Appends `number` in as few bytes as possible, but at least one. Returns the number of bytes.
-    fn number(&mut self, number: u64) -> u8 {
+    fn put_number(&mut self, number: u64) -> u8 {
         let needed = (u64::BITS - (number | 1).leading_zeros()).div_ceil(8) as u8;
         // Copying all eight bytes is faster than a variable-length copy. The next field overwrites
         // the excess.
@@ -196,7 +196,7 @@ impl Header {
 /// Rounds a deadline up to a step, counted from the start of 2020. Returns the step and the number
 /// of milliseconds by which the deadline precedes it, or `None` if steps cannot express the
 /// deadline. Step 0 means no expiry.
-fn steps(deadline_ms: u64) -> Option<(u32, u16)> {
+fn deadline_to_steps(deadline_ms: u64) -> Option<(u32, u16)> {
     if deadline_ms == 0 {
         return Some((0, 0));
     }
@@ -206,13 +206,17 @@ fn steps(deadline_ms: u64) -> Option<(u32, u16)> {
     Some((steps, (u64::from(steps) * EXPIRY_STEP_MS - since_ms) as u16))
 }
 
-fn bits(marks: Marks) -> u8 {
+fn encode_marks(marks: Marks) -> u8 {
     (if marks.stale { STALE } else { 0 }) | (if marks.claimed { CLAIMED } else { 0 })
 }
 
 /// Reads the key length from a header's extension.
 #[inline]
 pub(super) fn long_key_bytes(extension: &[u8]) -> usize {
-    u32::from_le_bytes([extension[2], extension[3], (extension[1] & TOP_LENGTH_BIT != 0).into(), 0])
-        as usize
+    u32::from_le_bytes([
+        extension[2],
+        extension[3],
+        (extension[1] & KEY_LENGTH_HIGH_BIT != 0).into(),
+        0,
+    ]) as usize
 }

@@ -7,7 +7,7 @@ use collections::Tree;
 use model::operation::{ItemView, NewValue};
 use triomphe::{Arc, ThinArc};
 
-use super::header::{Head, Header};
+use super::header::{Header, ItemFields};
 use super::item_ref::ItemRef;
 use super::usage::{Usage, UsageCell};
 
@@ -17,7 +17,7 @@ const SCRATCH_BYTES: usize = 64 * 1024;
 
 /// Returns the bytes that a write supplies: either the entire value, or the part to append or
 /// prepend.
-pub(crate) fn whole<'a>(value: NewValue<'a>, digits: &'a mut itoa::Buffer) -> &'a [u8] {
+pub(crate) fn supplied_bytes<'a>(value: NewValue<'a>, digits: &'a mut itoa::Buffer) -> &'a [u8] {
     match value {
         NewValue::Whole(bytes) | NewValue::Appended(bytes) | NewValue::Prepended(bytes) => bytes,
         NewValue::Number(number) => digits.format(number).as_bytes(),
@@ -25,13 +25,13 @@ pub(crate) fn whole<'a>(value: NewValue<'a>, digits: &'a mut itoa::Buffer) -> &'
 }
 
 /// The fields that precede the item's bytes in its allocation.
-struct Local {
+struct ItemPrefix {
     usage: UsageCell,
     deadline: u32,
     tree: Option<Box<Tree>>,
 }
 
-impl Local {
+impl ItemPrefix {
     #[inline(never)]
     fn set_tree(&mut self, tree: &Tree) {
         self.tree = Some(Box::new(tree.clone()));
@@ -40,11 +40,11 @@ impl Local {
 
 /// An item in a reference-counted allocation. A clone shares the allocation.
 #[derive(Clone)]
-pub(crate) struct Item(ThinArc<Local, u8>);
+pub(crate) struct Item(ThinArc<ItemPrefix, u8>);
 
 impl Item {
     /// Creates an item with the fields and the value of `head`. `scratch` is a reusable buffer.
-    pub(crate) fn build(scratch: &mut Scratch, head: &Head<'_>) -> Self {
+    pub(crate) fn build(scratch: &mut Scratch, head: &ItemFields<'_>) -> Self {
         scratch.write(head, b"", Usage::UNKNOWN).into_item()
     }
 
@@ -53,19 +53,19 @@ impl Item {
     #[inline]
     pub(crate) fn copy_of(item: ItemRef<'_>, tree: Option<&Tree>) -> Self {
         let tree = tree.map(|tree| Box::new(tree.clone()));
-        let local = Local { usage: item.usage.clone(), deadline: item.deadline, tree };
+        let local = ItemPrefix { usage: item.usage.clone(), deadline: item.deadline, tree };
         Item(ThinArc::from_header_and_slice(local, item.bytes))
     }
 
     #[inline(always)]
     pub(crate) fn borrowed(&self) -> ItemRef<'_> {
-        let Local { usage, deadline, .. } = &self.0.header.header;
+        let ItemPrefix { usage, deadline, .. } = &self.0.header.header;
         ItemRef { deadline: *deadline, bytes: &self.0.slice, usage, owner: Some(self) }
     }
 
     /// Copies the item into a new allocation for defragmentation. Returns `None` if that would free
     /// nothing, because the item is shared or is large enough to have pages of its own.
-    pub(super) fn moved(&self) -> Option<Self> {
+    pub(super) fn reallocated(&self) -> Option<Self> {
         let is_movable = !self.is_shared() && self.0.slice.len() <= SCRATCH_BYTES;
         is_movable.then(|| Item::copy_of(self.borrowed(), self.tree()))
     }
@@ -86,7 +86,7 @@ impl Item {
     /// without changing anything if the size would change, or if the item is shared or holds a
     /// tree.
     #[inline]
-    pub(crate) fn overwrite(&mut self, new: &Head<'_>, usage: Usage) -> bool {
+    pub(crate) fn overwrite(&mut self, new: &ItemFields<'_>, usage: Usage) -> bool {
         let header = Header::of(new);
         let item = &new.item;
         if self.0.slice.len() != header.length + item.key.len() + item.value.len()
@@ -129,7 +129,7 @@ impl<'a> NewItem<'a> {
     /// Wraps an existing item, copying it into its own allocation if it needs one and has none.
     #[inline]
     pub(crate) fn of(item: ItemRef<'a>) -> Self {
-        match item.owner.is_none() && super::slabs::fits(item) {
+        match item.owner.is_none() && super::slabs::fits_in_slab(item) {
             true => NewItem::Small(item),
             false => NewItem::Boxed(item.to_item()),
         }
@@ -163,29 +163,38 @@ impl Scratch {
     /// Creates the item that replaces `old`. A write that leaves the value unchanged also keeps the
     /// tree.
     #[inline]
-    pub(crate) fn following(
+    pub(crate) fn build_replacement(
         &mut self,
         old: Option<ItemRef<'_>>,
-        (head, usage): (&Head<'_>, Usage),
+        (head, usage): (&ItemFields<'_>, Usage),
         value: NewValue<'_>,
     ) -> NewItem<'_> {
         match (value, old) {
             (NewValue::Appended([]), Some(old)) => {
                 let item = ItemView { value: old.inline_value(), tree: old.tree(), ..head.item };
-                self.write(&Head { item, ..*head }, b"", usage)
+                self.write(&ItemFields { item, ..*head }, b"", usage)
             }
             (NewValue::Appended(more), Some(old)) => {
-                self.write(&head.with(&old.view().string().whole()), more, usage)
+                self.write(&head.with_value(&old.view().string().full_slice()), more, usage)
             }
             (NewValue::Prepended(more), Some(old)) => {
-                self.write(&head.with(more), &old.view().string().whole(), usage)
+                self.write(&head.with_value(more), &old.view().string().full_slice(), usage)
             }
-            _ => self.write(&head.with(whole(value, &mut itoa::Buffer::new())), b"", usage),
+            _ => self.write(
+                &head.with_value(supplied_bytes(value, &mut itoa::Buffer::new())),
+                b"",
+                usage,
+            ),
         }
     }
 
     /// Creates an item whose value is that of `head`, followed by `more`.
-    pub(crate) fn write(&mut self, head: &Head<'_>, more: &[u8], usage: Usage) -> NewItem<'_> {
+    pub(crate) fn write(
+        &mut self,
+        head: &ItemFields<'_>,
+        more: &[u8],
+        usage: Usage,
+    ) -> NewItem<'_> {
         let header = Header::of(head);
         let item = &head.item;
         let length = header.length + item.key.len() + item.value.len() + more.len();

@@ -11,8 +11,10 @@ use model::operation::{
 
 use super::databases::DatabaseId;
 use super::detached::{detached_bytes, detached_value};
-use super::hash::contents_of;
-use super::header::{CLAIMED, Layout, ORIGIN_S, STALE, TREE, TYPE_BITS, id_of, long_key_bytes};
+use super::hash::item_hash;
+use super::header::{
+    CLAIMED, Layout, ORIGIN_S, STALE, TREE, TYPE_BITS, decode_database_id, long_key_bytes,
+};
 use super::item::Item;
 use super::usage::UsageCell;
 
@@ -40,7 +42,7 @@ impl<'a> ItemRef<'a> {
         let is_valid = match (key, bytes.get(layout.extension_at()..)?) {
             (0, [db, code, low, high, rest @ ..]) => {
                 let key = long_key_bytes(&[*db, *code, *low, *high]);
-                let is_known = id_of(*db, *code).0 < ALL_DATABASES
+                let is_known = decode_database_id(*db, *code).0 < ALL_DATABASES
                     && ItemType::of_code(code & TYPE_BITS).is_some();
                 let has_totals = rest.len() == key + Totals::BYTES;
                 is_known
@@ -94,7 +96,7 @@ impl<'a> ItemRef<'a> {
     #[inline(always)]
     pub(crate) fn memory_bytes(self) -> u64 {
         match self.totals() {
-            None => item_bytes(self.bytes.len() - self.key_place().0, self.step_ms() != 0),
+            None => item_bytes(self.bytes.len() - self.key_offset_and_len().0, self.step_ms() != 0),
             Some(totals) => self.memory_bytes_with(totals),
         }
     }
@@ -112,13 +114,13 @@ impl<'a> ItemRef<'a> {
     /// Returns the memory of the item's allocation, excluding its tree.
     #[inline(always)]
     pub(crate) fn head_bytes(self) -> u64 {
-        ITEM_OVERHEAD_BYTES + (self.bytes.len() - self.key_place().0) as u64
+        ITEM_OVERHEAD_BYTES + (self.bytes.len() - self.key_offset_and_len().0) as u64
     }
 
     /// Returns the item's contribution to the keystore's contents hash.
     #[inline]
-    pub fn contents(self) -> u64 {
-        contents_of(self.deadline, self.bytes)
+    pub fn content_hash(self) -> u64 {
+        item_hash(self.deadline, self.bytes)
     }
 
     #[inline(always)]
@@ -128,7 +130,7 @@ impl<'a> ItemRef<'a> {
 
     /// Returns the offset and length of the key.
     #[inline(always)]
-    fn key_place(self) -> (usize, usize) {
+    fn key_offset_and_len(self) -> (usize, usize) {
         let at = self.layout().extension_at();
         match self.bytes[1] {
             0 => (at + Layout::EXTENSION_BYTES, long_key_bytes(&self.bytes[at..])),
@@ -138,7 +140,7 @@ impl<'a> ItemRef<'a> {
 
     #[inline(always)]
     pub(crate) fn key(self) -> &'a [u8] {
-        let (at, length) = self.key_place();
+        let (at, length) = self.key_offset_and_len();
         &self.bytes[at..][..length]
     }
 
@@ -162,7 +164,7 @@ impl<'a> ItemRef<'a> {
             return DatabaseId(0);
         }
         let at = self.layout().extension_at();
-        id_of(self.bytes[at], self.bytes[at + 1])
+        decode_database_id(self.bytes[at], self.bytes[at + 1])
     }
 
     #[inline]
@@ -177,7 +179,7 @@ impl<'a> ItemRef<'a> {
     /// Returns the index of the log entry that stored the item.
     #[inline(always)]
     pub(crate) fn index(self) -> u64 {
-        number(self.bytes, Layout::INDEX_AT, self.layout().index_bytes())
+        read_number(self.bytes, Layout::INDEX_AT, self.layout().index_bytes())
     }
 
     /// Returns the item's deadline on the replicated clock, or 0 if it never expires.
@@ -188,8 +190,8 @@ impl<'a> ItemRef<'a> {
         match (bits & Layout::DEADLINE, steps) {
             (0, 0) => 0,
             (0, _) => step_ms(),
-            (_, 0) => number(self.bytes, layout.deadline_at(), 8),
-            _ => step_ms() - number(self.bytes, layout.deadline_at(), 2),
+            (_, 0) => read_number(self.bytes, layout.deadline_at(), 8),
+            _ => step_ms() - read_number(self.bytes, layout.deadline_at(), 2),
         }
     }
 
@@ -206,7 +208,7 @@ impl<'a> ItemRef<'a> {
     /// Returns the bytes that follow the item's key.
     #[inline]
     pub(super) fn inline_value(self) -> &'a [u8] {
-        let (at, length) = self.key_place();
+        let (at, length) = self.key_offset_and_len();
         &self.bytes[at + length..]
     }
 
@@ -247,13 +249,13 @@ impl<'a> ItemRef<'a> {
     pub(crate) fn view(self) -> ItemView<'a> {
         let bytes = self.bytes;
         let layout = self.layout();
-        let (key_at, key_bytes) = self.key_place();
+        let (key_at, key_bytes) = self.key_offset_and_len();
         let (key, value) = bytes[key_at..].split_at(key_bytes);
         let (flags, marks) = match layout.0 & Layout::FLAGS {
             0 => (0, 0),
             _ => {
                 let at = layout.flags_at();
-                (u32::from_le_bytes(fixed(&bytes[at..at + 4])), bytes[at + 4])
+                (u32::from_le_bytes(to_array(&bytes[at..at + 4])), bytes[at + 4])
             }
         };
         let (value, tree) = self.detached_value().map_or((value, self.tree()), |it| (it, None));
@@ -262,7 +264,7 @@ impl<'a> ItemRef<'a> {
             key,
             item_type: self.item_type(),
             flags,
-            cas: number(bytes, layout.cas_at(), layout.cas_bytes()),
+            cas: read_number(bytes, layout.cas_at(), layout.cas_bytes()),
             deadline_ms: self.deadline_ms(),
             marks: Marks { stale: marks & STALE != 0, claimed: marks & CLAIMED != 0 },
             value,
@@ -273,11 +275,11 @@ impl<'a> ItemRef<'a> {
 
 /// Reads a little-endian number of `length` bytes, at most 8, at the offset `at`.
 #[inline]
-fn number(bytes: &[u8], at: usize, length: usize) -> u64 {
+fn read_number(bytes: &[u8], at: usize, length: usize) -> u64 {
     // Reading eight bytes is faster than a variable-length read, and most items are long enough for
     // it.
     if let Some(eight) = bytes.get(at..at + 8) {
-        return u64::from_le_bytes(fixed(eight)) & (u64::MAX >> (64 - 8 * length));
+        return u64::from_le_bytes(to_array(eight)) & (u64::MAX >> (64 - 8 * length));
     }
     let mut eight = [0; 8];
     eight[..length].copy_from_slice(&bytes[at..at + length]);
@@ -285,7 +287,7 @@ fn number(bytes: &[u8], at: usize, length: usize) -> u64 {
 }
 
 #[inline]
-fn fixed<const N: usize>(bytes: &[u8]) -> [u8; N] {
+fn to_array<const N: usize>(bytes: &[u8]) -> [u8; N] {
     let mut out = [0; N];
     out.copy_from_slice(bytes);
     out

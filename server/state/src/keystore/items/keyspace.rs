@@ -21,37 +21,37 @@ pub(crate) struct Keyspace {
     pub(crate) tombstones: Arc<Tombstones>,
     pub(crate) sums: Sums,
     /// This server's latest estimate of the cluster's time.
-    pub(crate) seen_ms: u64,
+    pub(crate) estimated_time_ms: u64,
 }
 
 impl Keyspace {
     pub(crate) fn new(table: Table, position: Position, sums: Sums) -> Self {
-        Keyspace { table, position, tombstones: Arc::default(), sums, seen_ms: 0 }
+        Keyspace { table, position, tombstones: Arc::default(), sums, estimated_time_ms: 0 }
     }
 
     /// Returns whether `item` must stay in the table. An expired item does until its half-second
     /// expiry step ends, although clients can no longer see it.
     #[inline]
-    pub(crate) fn keeps(&self, item: ItemRef<'_>) -> bool {
-        self.position.alive.keeps(item, &self.tombstones)
+    pub(crate) fn is_retained(&self, item: ItemRef<'_>) -> bool {
+        self.position.alive.is_retained(item, &self.tombstones)
     }
 
     /// Returns whether clients can see `item`.
     #[inline]
-    pub(crate) fn shows(&self, item: ItemRef<'_>) -> bool {
-        self.position.alive.shows(item, &self.tombstones)
+    pub(crate) fn is_visible(&self, item: ItemRef<'_>) -> bool {
+        self.position.alive.is_visible(item, &self.tombstones)
     }
 
     /// Returns whether `item` is alive according to the replicated clock, even if it is already
     /// hidden from reads.
     pub(crate) fn is_alive(&self, item: ItemRef<'_>) -> bool {
-        self.keeps(item) && !(1..=self.clock_ms()).contains(&item.deadline_ms())
+        self.is_retained(item) && !(1..=self.clock_ms()).contains(&item.deadline_ms())
     }
 
     /// Returns the item under `key` if clients can see it.
     #[inline]
     pub(crate) fn find_item(&self, hash: u64, key: &[u8]) -> Option<ItemRef<'_>> {
-        self.table.get(hash, key).filter(|item| self.shows(*item))
+        self.table.get(hash, key).filter(|item| self.is_visible(*item))
     }
 
     #[inline]
@@ -80,21 +80,21 @@ impl Keyspace {
     /// clock. It does not affect which items are alive.
     #[inline]
     pub(crate) fn now_ms(&self) -> u64 {
-        self.clock_ms().max(self.seen_ms)
+        self.clock_ms().max(self.estimated_time_ms)
     }
 
     #[inline]
-    pub(crate) fn present(&self) -> Stamp {
+    pub(crate) fn now_stamp(&self) -> Stamp {
         Stamp { clock_ms: self.now_ms(), ..self.position.stamp() }
     }
 
     /// Returns when the item under `key` will expire or be removed by a delayed flush, whichever
     /// comes first. Returns `None` if neither will happen or the item is already gone.
-    pub(crate) fn end_of(&self, db: Db, key: &[u8]) -> Option<u64> {
+    pub(crate) fn expires_at_ms(&self, db: Db, key: &[u8]) -> Option<u64> {
         let item = self.table.get_in(db, key)?;
         let survives_flush = db != 0 || (self.position.keeps_locks() && item.view().is_lock());
         let ends = [item.deadline_ms(), if survives_flush { 0 } else { self.position.flush_at_ms }];
         let end_ms = ends.into_iter().filter(|end_ms| *end_ms != 0).min();
-        end_ms.filter(|end_ms| *end_ms > self.clock_ms() && self.keeps(item))
+        end_ms.filter(|end_ms| *end_ms > self.clock_ms() && self.is_retained(item))
     }
 }

@@ -19,20 +19,22 @@ mod table;
 mod usage;
 
 pub(super) use budget::{BYTES_PER_SLOT, Budget, Garbage};
-pub use budget::{Share, Work};
+pub use budget::{Work, WorkShare};
 pub use databases::Databases;
 pub(super) use databases::{DatabaseId, PerDatabase};
 pub(super) use due::Due;
 pub(super) use group::{Group, SHARDS_PER_GROUP, shard_of};
 pub use hash::KeyHasher;
-pub(super) use header::Head;
-pub(super) use item::{Item, NewItem, Scratch, whole};
+pub(super) use header::ItemFields;
+pub(super) use item::{Item, NewItem, Scratch, supplied_bytes};
 pub(super) use item_ref::ItemRef;
 pub(super) use keyspace::Keyspace;
-pub use position::{Alive, Position};
-pub(super) use position::{Hidden, Tombstones};
+pub(super) use position::{HiddenItems, Tombstones};
+pub use position::{ItemLiveness, Position};
 pub use sums::Sum;
 pub(super) use sums::Sums;
 pub use table::GROUPS;
-pub(super) use table::{HashedKey, Place, SHARDS, Table, group_of, in_db, position_of};
+pub(super) use table::{
+    HashedKey, ItemLocation, SHARDS, Table, group_of, hash_in_db, table_shard_of,
+};
 pub(super) use usage::{Usage, UsageCell};

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::ops::Bound::{Included, Unbounded};
 
 use model::operation::Stamp;
-use model::response::Missing;
+use model::response::MissReason;
 use model::version::{OLDEST, RIVALS};
 
 use super::databases::{DatabaseId, PerDatabase};
@@ -23,7 +23,7 @@ pub struct Position {
     /// The last cas token issued.
     pub cas_counter: u64,
     /// The replicated clock and the last flush of each database.
-    pub alive: Alive,
+    pub alive: ItemLiveness,
     /// The replicated clock minus Unix time.
     pub offset_ms: u64,
     /// The highest format version of any entry applied so far.
@@ -40,7 +40,7 @@ pub struct Position {
 }
 
 /// The first format in which locks survive flushes and prefix deletes.
-const LOCKS_STAY_SINCE: u32 = 2;
+const LOCKS_SURVIVE_SINCE: u32 = 2;
 
 impl Default for Position {
     fn default() -> Self {
@@ -83,7 +83,7 @@ impl Position {
 
     /// Returns whether locks survive flushes and prefix deletes in the current format version.
     pub(crate) fn keeps_locks(&self) -> bool {
-        self.version >= LOCKS_STAY_SINCE
+        self.version >= LOCKS_SURVIVE_SINCE
     }
 
     /// Hides the items that expire or are flushed by `until_ms` from reads. `first` is the id of
@@ -91,13 +91,13 @@ impl Position {
     pub(crate) fn hide_until(&mut self, until_ms: u64, first: DatabaseId) {
         let flushed = (1..=until_ms).contains(&self.flush_at_ms).then_some(first);
         let keeps_locks = self.keeps_locks();
-        self.alive.hidden = Hidden { until_ms, flushed, keeps_locks };
+        self.alive.hidden = HiddenItems { until_ms, flushed, keeps_locks };
     }
 }
 
 /// The state that decides whether an item is alive.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
-pub struct Alive {
+pub struct ItemLiveness {
     /// The replicated clock, which is the highest time of any entry so far.
     pub clock_ms: u64,
     /// The index of each database's last flush, by database id. Items stored before that index are
@@ -105,12 +105,12 @@ pub struct Alive {
     pub flushed: PerDatabase<u64>,
     /// The items that are additionally hidden from reads. This is not replicated, and is reset by
     /// the next entry.
-    pub hidden: Hidden,
+    pub hidden: HiddenItems,
 }
 
 /// Describes items that reads must not see although no entry has removed them yet.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
-pub struct Hidden {
+pub struct HiddenItems {
     /// Items that expire up to this time are hidden.
     until_ms: u64,
     /// The database whose delayed flush is due by `until_ms`, if any.
@@ -118,11 +118,11 @@ pub struct Hidden {
     keeps_locks: bool,
 }
 
-impl Alive {
+impl ItemLiveness {
     /// Returns whether the item is counted in the sums, the running totals of the live items. It is
     /// counted until it is flushed or the half-second step in which it expires has ended.
     #[inline(always)]
-    pub(crate) fn holds(&self, item: ItemRef<'_>) -> bool {
+    pub(crate) fn is_counted(&self, item: ItemRef<'_>) -> bool {
         let step_ms = item.step_ms();
         !self.is_flushed(item) && (step_ms == 0 || step_ms > self.clock_ms)
     }
@@ -134,19 +134,19 @@ impl Alive {
 
     /// Returns whether the item must stay in the table and belongs in a checkpoint.
     #[inline]
-    pub(crate) fn keeps(&self, item: ItemRef<'_>, tombstones: &Tombstones) -> bool {
-        self.holds(item) && !tombstones.hide(item)
+    pub(crate) fn is_retained(&self, item: ItemRef<'_>, tombstones: &Tombstones) -> bool {
+        self.is_counted(item) && !tombstones.covers(item)
     }
 
     /// Returns whether clients can see the item.
     #[inline]
-    pub(crate) fn shows(&self, item: ItemRef<'_>, tombstones: &Tombstones) -> bool {
-        self.keeps(item, tombstones) && !self.has_expired(item)
+    pub(crate) fn is_visible(&self, item: ItemRef<'_>, tombstones: &Tombstones) -> bool {
+        self.is_retained(item, tombstones) && !self.has_expired(item)
     }
 
     #[inline]
     fn has_expired(&self, item: ItemRef<'_>) -> bool {
-        let Hidden { flushed, keeps_locks, .. } = self.hidden;
+        let HiddenItems { flushed, keeps_locks, .. } = self.hidden;
         (flushed.is_some_and(|id| id == item.database()) && !(keeps_locks && item.view().is_lock()))
             || (1..=self.passed_ms()).contains(&item.deadline_ms())
     }
@@ -158,14 +158,14 @@ impl Alive {
     }
 
     /// Returns the reason why clients cannot see an item that is still in the table.
-    pub(crate) fn why_gone(&self, item: ItemRef<'_>) -> Missing {
+    pub(crate) fn miss_reason(&self, item: ItemRef<'_>) -> MissReason {
         if self.is_flushed(item) {
-            Missing::Flushed
+            MissReason::Flushed
         } else if self.has_expired(item) {
-            Missing::Expired
+            MissReason::Expired
         } else {
             // The item was removed by a prefix delete.
-            Missing::Absent
+            MissReason::Absent
         }
     }
 }
@@ -214,7 +214,7 @@ impl Tombstones {
     }
 
     /// Removes the tombstones for which the sweep has since covered all `shards` shards.
-    pub(crate) fn forget(&mut self, swept: usize, shards: usize) {
+    pub(crate) fn prune_swept(&mut self, swept: usize, shards: usize) {
         self.0.retain(|_, prefixes| {
             prefixes.retain(|_, tombstone| swept < tombstone.swept + shards);
             !prefixes.is_empty()
@@ -228,7 +228,7 @@ impl Tombstones {
 
     /// Returns whether a tombstone marks `item` as deleted.
     #[inline]
-    pub(crate) fn hide(&self, item: ItemRef<'_>) -> bool {
+    pub(crate) fn covers(&self, item: ItemRef<'_>) -> bool {
         !self.0.is_empty() && self.search(item.database(), item.key(), item.index())
     }
 

@@ -80,7 +80,7 @@ impl Handle {
 
 /// Returns whether an item without a tree is small enough for a slab.
 #[inline]
-pub(super) fn fits(item: ItemRef<'_>) -> bool {
+pub(super) fn fits_in_slab(item: ItemRef<'_>) -> bool {
     needed_bytes(item) <= MAX_SLOT_BYTES
 }
 
@@ -100,7 +100,7 @@ const fn class_of(bytes: usize) -> (usize, usize) {
 
 /// Returns the block size that the allocator uses for a request of `bytes`. mimalloc has four block
 /// sizes per power of two.
-fn allocated(bytes: usize) -> usize {
+fn allocator_block_bytes(bytes: usize) -> usize {
     bytes.next_multiple_of((bytes.next_power_of_two() / 8).max(16))
 }
 
@@ -110,7 +110,7 @@ fn allocated(bytes: usize) -> usize {
 fn grow<T>(vec: &mut Vec<T>, more: usize) {
     if vec.capacity() - vec.len() < more {
         vec.reserve_exact(
-            allocated((vec.len() + more) * size_of::<T>()) / size_of::<T>() - vec.len(),
+            allocator_block_bytes((vec.len() + more) * size_of::<T>()) / size_of::<T>() - vec.len(),
         );
     }
 }
@@ -119,7 +119,7 @@ fn grow<T>(vec: &mut Vec<T>, more: usize) {
 #[inline]
 fn shrink<T>(vec: &mut Vec<T>, more: usize) {
     let wanted = if vec.is_empty() { 0 } else { vec.len() + vec.len() / 16 + more };
-    if vec.capacity() > allocated(wanted * size_of::<T>()) / size_of::<T>() {
+    if vec.capacity() > allocator_block_bytes(wanted * size_of::<T>()) / size_of::<T>() {
         // Copy into a new vector, because the allocator would keep a half-full block if it were
         // asked to shrink.
         let mut smaller = Vec::new();
@@ -182,7 +182,7 @@ impl Slabs {
 
     /// Returns the last slot of the slab that contains `handle`, or `None` if the slot `handle`
     /// does not exist.
-    pub(super) fn last_beside(&self, handle: Handle) -> Option<Handle> {
+    pub(super) fn last_in_same_slab(&self, handle: Handle) -> Option<Handle> {
         let len = match handle.is_boxed() {
             true => self.boxed.len(),
             false => self.small.get(handle.slab())?.usages.len(),
@@ -193,7 +193,7 @@ impl Slabs {
     /// Returns the last slot of any non-empty slab, or `None` if all are empty.
     pub(super) fn any_last(&self) -> Option<Handle> {
         let mut slabs = [BOXED].into_iter().chain(0..self.small.len());
-        slabs.find_map(|slab| self.last_beside(Handle::new(slab, 0)))
+        slabs.find_map(|slab| self.last_in_same_slab(Handle::new(slab, 0)))
     }
 
     #[inline]
@@ -390,7 +390,7 @@ mod tests {
             assert!(slot_bytes - bytes < (bytes / 16).clamp(4, 128), "{bytes}");
             assert!([0, slot_bytes].contains(&std::mem::replace(&mut sizes[class], slot_bytes)));
             let page_bytes = slot_bytes * Slab::new(slot_bytes).slots_per_page as usize;
-            assert!(allocated(page_bytes) - page_bytes <= page_bytes / 14, "{bytes}");
+            assert!(allocator_block_bytes(page_bytes) - page_bytes <= page_bytes / 14, "{bytes}");
         }
     }
 }

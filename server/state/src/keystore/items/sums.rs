@@ -40,7 +40,7 @@ pub struct Sum {
 impl Sum {
     #[inline(always)]
     pub(crate) fn of(item: ItemRef<'_>) -> Self {
-        Sum { items: 1, memory_bytes: item.memory_bytes(), contents: item.contents() }
+        Sum { items: 1, memory_bytes: item.memory_bytes(), contents: item.content_hash() }
     }
 
     #[inline]
@@ -65,7 +65,7 @@ impl Sum {
 pub(crate) struct Sums {
     databases: PerDatabase<DatabaseSums>,
     steps: BTreeMap<(u64, DatabaseId), Sum>,
-    pub(crate) most_steps: usize,
+    pub(crate) max_steps: usize,
     /// Items that are due at or after this point are not counted in `steps`. `None` if `steps`
     /// counts all expiring items.
     frontier: Option<Due>,
@@ -97,7 +97,7 @@ impl DatabaseSums {
 impl Default for Sums {
     fn default() -> Self {
         let (databases, steps, frontier, first_ms) = Default::default();
-        Sums { databases, steps, most_steps: MAX_STEPS, frontier, first_ms }
+        Sums { databases, steps, max_steps: MAX_STEPS, frontier, first_ms }
     }
 }
 
@@ -127,7 +127,7 @@ impl Sums {
             step.subtract(sum);
             if step.items == 0 {
                 self.steps.remove(&(step_ms, db));
-                self.find_first();
+                self.update_first_ms();
             }
         }
     }
@@ -155,21 +155,21 @@ impl Sums {
     /// Returns the frontier if it may advance because fewer than half of the allowed steps are in
     /// use.
     #[inline]
-    pub(crate) fn frontier_with_room(&self) -> Option<Due> {
-        self.frontier.filter(|_| self.steps.len() < self.most_steps.div_ceil(2))
+    pub(crate) fn advanceable_frontier(&self) -> Option<Due> {
+        self.frontier.filter(|_| self.steps.len() < self.max_steps.div_ceil(2))
     }
 
     /// Sets the frontier once all items before it have been [added](Sums::add_to_step). `None`
     /// means that all expiring items have been added.
     pub(crate) fn advance_frontier(&mut self, frontier: Option<Due>) {
         self.frontier = frontier;
-        self.find_first();
+        self.update_first_ms();
     }
 
     /// Drops the last steps if there are too many.
     #[inline]
     fn trim(&mut self) {
-        while self.steps.len() > self.most_steps
+        while self.steps.len() > self.max_steps
             && let Some((&(step_ms, _), _)) = self.steps.last_key_value()
         {
             self.retreat_to(step_ms);
@@ -205,10 +205,10 @@ impl Sums {
             self.retreat_to(step_of(frontier.ms));
         }
         self.trim();
-        self.find_first();
+        self.update_first_ms();
     }
 
-    fn find_first(&mut self) {
+    fn update_first_ms(&mut self) {
         let first_ms = self.steps.first_key_value().map(|((step_ms, _), _)| *step_ms);
         self.first_ms = first_ms.or(self.frontier.map(|frontier| step_of(frontier.ms)));
     }
@@ -220,7 +220,7 @@ impl Sums {
         self.first_ms.filter(|step_ms| *step_ms <= clock_ms)?;
         let ((step_ms, db), sum) = self.steps.pop_first()?;
         self.databases.entry(db).subtract(step_ms, sum);
-        self.find_first();
+        self.update_first_ms();
         Some(sum)
     }
 
@@ -229,7 +229,7 @@ impl Sums {
         let DatabaseSums { all, expiring, .. } = std::mem::take(self.databases.entry(db));
         if expiring > 0 {
             self.steps.retain(|(_, of), _| *of != db);
-            self.find_first();
+            self.update_first_ms();
         }
         all
     }

@@ -42,7 +42,7 @@ pub(crate) struct HashedKey<'a> {
 
 /// The location of an item, which is valid until the table changes.
 #[derive(Clone, Copy)]
-pub(crate) struct Place {
+pub(crate) struct ItemLocation {
     pub(crate) hash: u64,
     handle: Handle,
 }
@@ -104,12 +104,12 @@ impl Table {
     /// Returns the hash of `key` in database `db`, which is valid until the next swap of databases.
     #[inline]
     pub(crate) fn hash_in(&self, db: Db, key: &[u8]) -> u64 {
-        in_db(self.hasher.hash(key), self.databases.id(db))
+        hash_in_db(self.hasher.hash(key), self.databases.id(db))
     }
 
     #[inline]
     pub(crate) fn hash_of(&self, item: ItemRef<'_>) -> u64 {
-        in_db(self.hasher.hash(item.key()), item.database())
+        hash_in_db(self.hasher.hash(item.key()), item.database())
     }
 
     #[inline]
@@ -133,33 +133,33 @@ impl Table {
         &self,
         hash: u64,
         matches: impl Fn(ItemRef<'_>) -> bool,
-    ) -> Option<(Place, ItemRef<'_>)> {
+    ) -> Option<(ItemLocation, ItemRef<'_>)> {
         let (handle, item) = self.groups[group_of(hash)].find(hash, matches)?;
-        Some((Place { hash, handle }, item))
+        Some((ItemLocation { hash, handle }, item))
     }
 
     #[inline]
-    pub(crate) fn place_of(&self, hash: u64, key: &[u8]) -> Option<Place> {
+    pub(crate) fn locate(&self, hash: u64, key: &[u8]) -> Option<ItemLocation> {
         self.find(hash, |item| item.key() == key).map(|(place, _)| place)
     }
 
     #[inline]
-    pub(crate) fn at(&self, place: Place) -> ItemRef<'_> {
+    pub(crate) fn at(&self, place: ItemLocation) -> ItemRef<'_> {
         self.groups[group_of(place.hash)].at(place.handle)
     }
 
     /// Returns whether a frozen keystore or a reply would keep the item's memory alive after its
     /// removal.
     #[inline]
-    pub(crate) fn is_shared(&self, place: Place) -> bool {
+    pub(crate) fn is_shared(&self, place: ItemLocation) -> bool {
         self.groups[group_of(place.hash)].is_shared(place.handle)
     }
 
     /// Returns the item's own allocation, if it has one and no frozen keystore shares its slot.
     #[inline]
-    pub(crate) fn boxed_mut(&mut self, place: Place) -> Option<&mut Item> {
+    pub(crate) fn boxed_mut(&mut self, place: ItemLocation) -> Option<&mut Item> {
         // The caller may overwrite a flushed item with a live one, which scans must find.
-        self.occupy(self.at(place).database(), position_of(place.hash));
+        self.occupy(self.at(place).database(), table_shard_of(place.hash));
         self.groups[group_of(place.hash)].boxed_mut(place.handle)
     }
 
@@ -168,11 +168,11 @@ impl Table {
     #[inline]
     pub(crate) fn put(
         &mut self,
-        (hash, old): (u64, Option<Place>),
+        (hash, old): (u64, Option<ItemLocation>),
         new: NewItem<'_>,
         garbage: &mut Garbage,
     ) {
-        self.occupy(new.borrowed().database(), position_of(hash));
+        self.occupy(new.borrowed().database(), table_shard_of(hash));
         let group = &mut self.groups[group_of(hash)];
         match old {
             Some(old) => group.replace((hash, old.handle), new, self.hasher, garbage),
@@ -188,12 +188,16 @@ impl Table {
         self.scanned.entry(database).insert(shard);
     }
 
-    pub(crate) fn remove(&mut self, place @ Place { hash, handle }: Place, garbage: &mut Garbage) {
+    pub(crate) fn remove(
+        &mut self,
+        place @ ItemLocation { hash, handle }: ItemLocation,
+        garbage: &mut Garbage,
+    ) {
         let database = self.at(place).database();
         let group = &mut self.groups[group_of(hash)];
         group.remove((hash, handle), self.hasher, garbage);
         if group.shard_len(shard_of(hash)) == 0 {
-            self.scanned.entry(database).remove(position_of(hash));
+            self.scanned.entry(database).remove(table_shard_of(hash));
         }
         self.after_write(group_of(hash), garbage);
     }
@@ -234,7 +238,7 @@ impl Table {
     /// Returns whether [`Table::next_items_of`] would yield an item with this key, live or not.
     pub(crate) fn is_scanned(&self, db: Db, key: &[u8]) -> bool {
         let hash = self.hash_in(db, key);
-        self.scanned.get(self.databases.id(db)).is_some_and(|it| it.contains(position_of(hash)))
+        self.scanned.get(self.databases.id(db)).is_some_and(|it| it.contains(table_shard_of(hash)))
             && self.get(hash, key).is_some()
     }
 
@@ -256,7 +260,7 @@ impl Table {
         database: DatabaseId,
         at: usize,
     ) -> (usize, impl Iterator<Item = ItemRef<'_>>) {
-        let mask = position_of(in_db(0, database));
+        let mask = table_shard_of(hash_in_db(0, database));
         let found = self.scanned.get(database).and_then(|it| it.first_masked(at..SHARDS, mask));
         let passed = found.map_or(SHARDS, |found| found + 1) - at;
         (passed, self.items_in(found.map(|found| found ^ mask)))
@@ -270,22 +274,26 @@ impl Table {
     /// Starts a step of the sweep by finding the items that satisfy `is_gone` in the next occupied
     /// shard at or after `at`. Stops at the end of the table. The caller must remove those items
     /// and then call [`Table::finish_sweep_step`].
-    pub(crate) fn sweep(&self, at: usize, is_gone: impl Fn(ItemRef<'_>) -> bool) -> Swept {
+    pub(crate) fn begin_sweep_step(
+        &self,
+        at: usize,
+        is_gone: impl Fn(ItemRef<'_>) -> bool,
+    ) -> SweepStep {
         let at = at % SHARDS;
         let (shards, items) = self.next_items(at);
-        let mut looked = 0;
-        let gone = items.inspect(|_| looked += 1).filter(|item| is_gone(*item));
-        let gone = gone.map(|item| self.hash_of(item)).collect();
-        Swept { last: at + shards - 1, shards, looked, gone }
+        let mut examined = 0;
+        let dead_hashes = items.inspect(|_| examined += 1).filter(|item| is_gone(*item));
+        let dead_hashes = dead_hashes.map(|item| self.hash_of(item)).collect();
+        SweepStep { last: at + shards - 1, shards, examined, dead_hashes }
     }
 
     /// Finishes a step of the sweep by recording which databases still have items in the swept
     /// shard.
-    pub(crate) fn swept(&mut self, Swept { last, gone, .. }: &Swept) {
+    pub(crate) fn finish_sweep_step(&mut self, SweepStep { last, dead_hashes, .. }: &SweepStep) {
         let number = last / SHARDS_PER_GROUP;
         let shard = last % SHARDS_PER_GROUP;
         let group = &mut self.groups[number];
-        if !gone.is_empty() {
+        if !dead_hashes.is_empty() {
             self.scanned.values_mut().for_each(|shards| shards.remove(*last));
             group.shard(shard).for_each(|item| self.scanned.entry(item.database()).insert(*last));
         }
@@ -323,15 +331,15 @@ impl Table {
 }
 
 /// The result of a step of a sweep.
-pub(crate) struct Swept {
+pub(crate) struct SweepStep {
     /// The last shard passed.
     last: usize,
     /// The number of shards passed.
     pub(crate) shards: usize,
     /// The number of items examined.
-    pub(crate) looked: usize,
+    pub(crate) examined: usize,
     /// The hashes of the items to remove.
-    pub(crate) gone: Vec<u64>,
+    pub(crate) dead_hashes: Vec<u64>,
 }
 
 #[inline]
@@ -342,13 +350,13 @@ pub(crate) fn group_of(hash: u64) -> usize {
 /// Turns a key's hash into its hash in `database`. Only the bits that select the group differ
 /// between databases.
 #[inline]
-pub(crate) fn in_db(hash: u64, database: DatabaseId) -> u64 {
+pub(crate) fn hash_in_db(hash: u64, database: DatabaseId) -> u64 {
     hash ^ u64::from(database.0) << GROUP_SHIFT
 }
 
 /// Returns the table-wide number of the shard for `hash`.
 #[inline]
-pub(crate) fn position_of(hash: u64) -> usize {
+pub(crate) fn table_shard_of(hash: u64) -> usize {
     group_of(hash) * SHARDS_PER_GROUP + shard_of(hash)
 }
 
@@ -369,10 +377,10 @@ impl Table {
             return;
         }
         let group = |hash: u64| &self.groups[group_of(hash)];
-        black_box(hashes.iter().fold(0, |all, hash| all ^ group(*hash).touch_heads(*hash)));
+        black_box(hashes.iter().fold(0, |all, hash| all ^ group(*hash).touch_headers(*hash)));
         let mut handles = [None; PREFETCH_KEYS];
         for (handle, hash) in handles.iter_mut().zip(hashes) {
-            *handle = group(*hash).guess(*hash);
+            *handle = group(*hash).probable_handle(*hash);
         }
         let places = handles.iter().zip(hashes).filter_map(|(it, hash)| Some((*hash, (*it)?)));
         black_box(
@@ -391,7 +399,8 @@ impl Table {
     ) -> Option<(&Tree, Splices<'a>)> {
         let Action::Effects(effects) = &command.action else { return None };
         let group = &self.groups[group_of(hash)];
-        let item = group.at(effects.begins_with_splice().then(|| group.guess(hash))??);
+        let item =
+            group.at(effects.begins_with_splice().then(|| group.probable_handle(hash))??);
         let tree = item.tree().filter(|tree| tree.totals().bytes >= COLD_TREE_BYTES)?;
         // Lists and streams change at their ends, which stay in the cache.
         if matches!(item.item_type(), ItemType::List | ItemType::Stream) {

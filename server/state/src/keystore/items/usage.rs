@@ -14,12 +14,12 @@ use std::sync::atomic::{AtomicU32, Ordering};
 const USES_SHIFT: u32 = 1;
 const MAX_USES: u32 = 31;
 const SECOND_SHIFT: u32 = 6;
-const SECONDS: u32 = 1 << (u32::BITS - SECOND_SHIFT);
+const WRAP_PERIOD_S: u32 = 1 << (u32::BITS - SECOND_SHIFT);
 
 /// The longest idle time that is believed. Timestamps wrap around after two years, so a last use
 /// that lies slightly in the future looks almost two years old. An apparent idle time within the
 /// last month of that range is taken to mean that the clock was set back, and counts as 0.
-const MAX_IDLE_S: u32 = SECONDS - 30 * 24 * 3600;
+const MAX_IDLE_S: u32 = WRAP_PERIOD_S - 30 * 24 * 3600;
 
 const HALF_LIFE_S: u32 = 256;
 
@@ -47,7 +47,7 @@ impl Usage {
     /// Returns the number of seconds since the last use, or `None` if the usage is unknown.
     #[inline]
     pub(crate) fn idle_s(self, now_ms: u64) -> Option<u32> {
-        let idle_s = second_of(now_ms).wrapping_sub(self.0 >> SECOND_SHIFT) % SECONDS;
+        let idle_s = second_of(now_ms).wrapping_sub(self.0 >> SECOND_SHIFT) % WRAP_PERIOD_S;
         (self != Usage::UNKNOWN).then_some(if idle_s > MAX_IDLE_S { 0 } else { idle_s })
     }
 
@@ -68,7 +68,7 @@ impl Usage {
 
 #[inline]
 fn second_of(now_ms: u64) -> u32 {
-    (now_ms / 1000) as u32 % SECONDS
+    (now_ms / 1000) as u32 % WRAP_PERIOD_S
 }
 
 /// The usage of one item, which reads on any thread may update. If two uses race, one of them may
@@ -117,7 +117,7 @@ mod tests {
 
     #[test]
     fn use_count_decays_and_the_timestamp_wraps() {
-        let wraps_ms = 27 * u64::from(SECONDS) * 1000;
+        let wraps_ms = 27 * u64::from(WRAP_PERIOD_S) * 1000;
         let used = (0..99).fold(Usage::UNKNOWN, |it, _| it.after_use(wraps_ms - 2000, true));
         assert_eq!((used.uses(wraps_ms - 1000), used.was_read()), (MAX_USES, true));
         let later = [0, 255, 256, 1024, 1_000_000].map(|seconds| wraps_ms + seconds * 1000);

@@ -31,8 +31,8 @@ use crate::keystore::dataset::format0::{ITEM_INDEX, is_number};
 use crate::keystore::dataset::rules::{EditContext, WriteTarget};
 use crate::keystore::dataset::{Dataset, Evicted};
 use crate::keystore::feeds::expiries::ExpirySource;
-use crate::keystore::items::{Hidden, Share, hash};
-use crate::keystore::sessions::{Body, Known, ReferringReply, uncounted_ms};
+use crate::keystore::items::{HiddenItems, WorkShare, hash};
+use crate::keystore::sessions::{Body, ReferringReply, WriteStatus, uncounted_ms};
 
 /// The result of [`Keystore::apply`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -40,7 +40,7 @@ pub enum Applied {
     /// The command was applied, now or earlier, with this outcome.
     Done(Outcome),
     /// The command was internal to the cluster. No client is waiting for it.
-    Noted,
+    Internal,
     /// The command evicted these items. No client is waiting for it.
     Evicted(Evicted),
     /// The command was not applied, because its session is unknown or has expired. A session with
@@ -57,7 +57,7 @@ pub enum Applied {
 }
 
 /// Extends the hash of skipped entries, `skips`, with the entry at `index`.
-pub(crate) fn skips_with(skips: u64, index: u64, command: &Command<'_>) -> u64 {
+pub(crate) fn extend_skips_hash(skips: u64, index: u64, command: &Command<'_>) -> u64 {
     // Checkpoints of formats before `TRANSACTIONS` do not store the hash. Entries of those formats
     // must leave it unchanged, or a server that loaded such a checkpoint would compute a different
     // one.
@@ -84,9 +84,9 @@ impl Keystore {
     /// applied again, and returns the original outcome.
     pub fn apply(&mut self, index: u64, command: &Command<'_>) -> Applied {
         self.begin(index, command);
-        let mut applied = self.apply_begun(command, self.hash_of(command));
+        let mut applied = self.finish_apply(command, self.first_key_hash(command));
         while applied == Applied::Unfinished {
-            applied = self.apply_more();
+            applied = self.apply_next_part();
         }
         applied
     }
@@ -98,7 +98,7 @@ impl Keystore {
     pub fn prepare(&mut self, index: u64, command: &Command<'_>) -> bool {
         // Do the two kinds of work that advancing the clock would otherwise do all at once:
         // completing the sums of the expiry steps that end, and recording the expiry events.
-        while self.data.budget.left(Share::Applying) > 0
+        while self.data.budget.remaining(WorkShare::Applying) > 0
             && let Some(frontier) = self.data.keyspace.sums.frontier_before(command.clock_ms)
         {
             let cost = self.data.advance_frontier(frontier);
@@ -109,7 +109,7 @@ impl Keystore {
             let source = ExpirySource { keyspace, deadlines: &indexes.deadlines, budget };
             feeds.prepare_expiries(source, index, command.stamp());
         }
-        self.data.budget.left(Share::Applying) > 0
+        self.data.budget.remaining(WorkShare::Applying) > 0
     }
 
     /// Performs the first half of [`Keystore::apply`], which advances the index and the clock to
@@ -123,8 +123,8 @@ impl Keystore {
             self.data.budget.spend(1);
         }
         self.sessions.discount_pause(uncounted_ms(self.clock_ms(), command.stamp()));
-        self.data.take_stamp(command.stamp());
-        self.series.interrupt(command);
+        self.data.apply_stamp(command.stamp());
+        self.series.discard_unless_continued(command);
         self.is_begun = true;
     }
 
@@ -134,13 +134,17 @@ impl Keystore {
         assert!(index > self.applied(), "entries are applied once, in order");
         self.data.keyspace.position.applied = index;
         self.data.feeds.history.begin(index);
-        self.data.keyspace.position.alive.hidden = Hidden::default();
+        self.data.keyspace.position.alive.hidden = HiddenItems::default();
     }
 
     /// Performs the second half of [`Keystore::apply`]. `hash` must be the command's
-    /// [`Keystore::hash_of`].
-    pub fn apply_begun(&mut self, command: &Command<'_>, hash: u64) -> Applied {
-        debug_assert_eq!(hash, self.hash_of(command), "stale key hash after a database swap");
+    /// [`Keystore::first_key_hash`].
+    pub fn finish_apply(&mut self, command: &Command<'_>, hash: u64) -> Applied {
+        debug_assert_eq!(
+            hash,
+            self.first_key_hash(command),
+            "stale key hash after a database swap"
+        );
         self.is_begun = false;
         let index = self.data.keyspace.position.applied;
         let clock_ms = self.clock_ms();
@@ -148,18 +152,18 @@ impl Keystore {
             Action::Write(operation) | Action::Format0(operation) => operation,
             Action::Effects(effects) => return self.apply_effects(command, effects, hash),
             Action::Bundle(_) => return self.apply_bundle(command),
-            Action::Part(part) => return self.take_part(command, part),
+            Action::Part(part) => return self.buffer_part(command, part),
             Action::Evict { up_to, keys } => {
                 return Applied::Evicted(self.eviction.evict(&mut self.data, *up_to, keys));
             }
             Action::Configure { change } => {
                 self.data.configure(change);
-                return Applied::Noted;
+                return Applied::Internal;
             }
             Action::Check { .. }
             | Action::Clock
             | Action::Resign { .. }
-            | Action::Verdict { .. } => return Applied::Noted,
+            | Action::Verdict { .. } => return Applied::Internal,
         };
 
         // Execute a client's operation unless it must be skipped, and record its outcome in the
@@ -185,41 +189,43 @@ impl Keystore {
     #[inline]
     pub fn apply_bundled(&mut self, bundled: &Command<'_>, hash: u64) -> Applied {
         self.last_skipped = 0;
-        self.apply_begun(bundled, hash)
+        self.finish_apply(bundled, hash)
     }
 
     /// Applies all transactions of a bundle and returns the result of the last one.
     #[inline(never)]
     fn apply_bundle(&mut self, command: &Command<'_>) -> Applied {
-        command.unbundle().fold(Applied::Noted, |_, it| self.apply_bundled(&it, self.hash_of(&it)))
+        command
+            .unbundle()
+            .fold(Applied::Internal, |_, it| self.apply_bundled(&it, self.first_key_hash(&it)))
     }
 
     /// Returns the result for a write that must be skipped because it is a duplicate or has no
     /// session, or `None` if it must be executed.
     #[inline]
     fn skip(&mut self, command: &Command<'_>) -> Option<Applied> {
-        let skipped = match self.sessions.look(command.id?, command.clock_ms, self.clock_ms()) {
-            Known::New => return None,
-            Known::Applied(outcome) => Applied::Done(outcome),
-            Known::NoSession => Applied::NoSession,
-            Known::Forgotten => Applied::Forgotten,
+        let skipped = match self.sessions.lookup(command.id?, command.clock_ms, self.clock_ms()) {
+            WriteStatus::New => return None,
+            WriteStatus::Applied(outcome) => Applied::Done(outcome),
+            WriteStatus::NoSession => Applied::NoSession,
+            WriteStatus::Forgotten => Applied::Forgotten,
         };
         let position = &mut self.data.keyspace.position;
-        position.skips = skips_with(position.skips, position.applied, command);
+        position.skips = extend_skips_hash(position.skips, position.applied, command);
         self.last_skipped = self.applied();
         Some(skipped)
     }
 
     /// Returns whether applying the command now would apply it for the first time.
-    pub fn is_new(&self, command: &Command<'_>) -> bool {
-        command.id.is_none_or(|id| self.look_up(id, command.stamp()) == Known::New)
+    pub fn is_first_application(&self, command: &Command<'_>) -> bool {
+        command.id.is_none_or(|id| self.look_up_write(id, command.stamp()) == WriteStatus::New)
     }
 
     /// Looks up the write `id` in the session table as if the write were in the next entry. `stamp`
     /// holds that entry's time and format version.
     #[inline]
-    pub fn look_up(&self, id: RequestId, stamp: Stamp) -> Known {
-        self.sessions.look(id, stamp.clock_ms, self.session_clock_ms(stamp))
+    pub fn look_up_write(&self, id: RequestId, stamp: Stamp) -> WriteStatus {
+        self.sessions.lookup(id, stamp.clock_ms, self.session_clock_ms(stamp))
     }
 
     /// Returns the time to use for checking whether a session has expired, if the next entry has
@@ -242,8 +248,8 @@ impl Keystore {
             return Applied::NoSession;
         }
         let outcome = match self.data.feeds.keyspace_events.is_on() {
-            true => self.data.operate_and_notify(operation, stamp, hash),
-            false => self.data.operate(operation, stamp, hash),
+            true => self.data.apply_operation_and_notify(operation, stamp, hash),
+            false => self.data.apply_operation(operation, stamp, hash),
         };
         let is_unchanged = matches!(
             outcome,
@@ -281,7 +287,7 @@ impl Keystore {
     }
 
     /// Applies the effects of the current entry. `hash` must be the command's
-    /// [`Keystore::hash_of`].
+    /// [`Keystore::first_key_hash`].
     fn apply_effects(
         &mut self,
         command: &Command<'_>,
@@ -291,7 +297,7 @@ impl Keystore {
         if let Some(not_applied) = self.begin_effects(command, effects) {
             return not_applied;
         }
-        let has_reference = ReferringReply::is(effects.reply);
+        let has_reference = ReferringReply::has_reference(effects.reply);
         if has_reference {
             self.resolve_reference(effects, hash);
         }
@@ -327,7 +333,7 @@ impl Keystore {
         let bytes = item.map_or(0, |item| item.view().string().len());
         self.last_referring =
             item.and_then(|item| ReferringReply::decode(effects.reply, item)).map(Arc::new);
-        self.data.note_copy(bytes);
+        self.data.record_copy(bytes);
     }
 
     /// Like [`Keystore::end_effects`], but for a reply whose reference has been resolved.
@@ -377,13 +383,13 @@ impl Keystore {
     /// Adds the current entry's part to the series, and starts applying the series if this is its
     /// last part.
     #[cold]
-    fn take_part(&mut self, command: &Command<'_>, part: &Part<'_>) -> Applied {
+    fn buffer_part(&mut self, command: &Command<'_>, part: &Part<'_>) -> Applied {
         if part.number as usize != self.series.parts.len() {
             return Applied::Outdated;
         }
         self.series.parts.push_back(Bytes::copy_from_slice(part.encoded()));
         if !part.is_last {
-            return Applied::Noted;
+            return Applied::Internal;
         }
         if let Some(not_applied) = self.begin_effects(command, &part.effects()) {
             self.series.parts.clear();
@@ -395,14 +401,14 @@ impl Keystore {
     }
 
     /// Applies the next part of an [unfinished](Applied::Unfinished) entry.
-    pub fn apply_more(&mut self) -> Applied {
+    pub fn apply_next_part(&mut self) -> Applied {
         let finished = self.series.apply_next(&mut self.data);
         finished.map_or(Applied::Unfinished, |it| self.end_effects(it.id, it.reply))
     }
 
     /// Returns the number of parts that are waiting for the rest of their series.
     #[cfg(feature = "simulation")]
-    pub fn kept_parts(&self) -> usize {
+    pub fn buffered_parts(&self) -> usize {
         if self.is_half_applied() { 0 } else { self.series.parts.len() }
     }
 
@@ -434,8 +440,8 @@ impl Keystore {
     ) -> Option<Reply> {
         match command.id.filter(|_| self.has_skipped()) {
             _ if outcome == OK => Some(Reply::OK),
-            None if ReferringReply::is(effects.reply) => {
-                Reply::decode_shared(self.last_referring.as_ref()?.whole())
+            None if ReferringReply::has_reference(effects.reply) => {
+                Reply::decode_shared(self.last_referring.as_ref()?.to_buf())
             }
             None => Reply::decode(effects.reply),
             Some(id) => Reply::decode_shared(self.sessions.reply_to(id)?),

@@ -13,13 +13,13 @@ use model::operation::Db;
 use super::Keystore;
 use crate::keystore::dataset::saved_usages::{self, SavedUsages};
 use crate::keystore::dataset::{KeystoreLimits, Reclaimed, Sweeper, Victims};
-use crate::keystore::items::{Budget, SHARDS, Share, Work};
+use crate::keystore::items::{Budget, SHARDS, Work, WorkShare};
 
 /// Moving an item takes about as long as examining this many slots.
 const SLOTS_PER_MOVE: usize = 2;
 
 /// The maximum number of slots merged per step in a group that was written while frozen.
-const MERGED_AT_A_TIME: usize = 64;
+const MAX_MERGED_PER_STEP: usize = 64;
 
 impl Keystore {
     /// Returns this server's limits.
@@ -30,7 +30,7 @@ impl Keystore {
     /// Sets the limits of this server.
     pub fn set_limits(&mut self, limits: KeystoreLimits) {
         self.eviction.limits = limits;
-        self.data.indexes.removals.fit(limits.memory_bytes);
+        self.data.indexes.removals.scale_to_memory_limit(limits.memory_bytes);
     }
 
     /// Returns whether eviction depends on the usage of items, which a restart would lose.
@@ -71,13 +71,13 @@ impl Keystore {
     /// Checks whether the table has groups to merge. Writes to a group are kept separately while a
     /// frozen snapshot shares it. Once the group is no longer shared, the sweep merges those writes
     /// into it and frees the overwritten items. Call this several times a second.
-    pub fn look_for_thawed(&mut self) {
+    pub fn check_for_mergeable_groups(&mut self) {
         self.data.sweeper.is_merging = self.data.keyspace.table.mergeable().is_some();
     }
 
     /// Sets the size limit of the history that applies if the cluster has no such setting.
-    pub fn limit_history(&mut self, bytes: u64) {
-        self.data.feeds.history.own_limit_bytes = bytes;
+    pub fn set_default_history_limit(&mut self, bytes: u64) {
+        self.data.feeds.history.local_limit_bytes = bytes;
         self.data.apply_settings();
     }
 
@@ -95,8 +95,8 @@ impl Keystore {
 
     /// Returns the number of slots that the current turn has left for a kind of work.
     #[inline]
-    pub fn slots_left(&self, share: Share) -> usize {
-        self.data.budget.left(share)
+    pub fn slots_left(&self, share: WorkShare) -> usize {
+        self.data.budget.remaining(share)
     }
 
     /// Resets the budget and returns the work done since the last call.
@@ -113,8 +113,8 @@ impl Keystore {
     }
 
     /// Notes this server's estimate of the cluster's time.
-    pub fn see_time(&mut self, time_ms: u64) {
-        self.data.keyspace.seen_ms = time_ms;
+    pub fn set_estimated_time(&mut self, time_ms: u64) {
+        self.data.keyspace.estimated_time_ms = time_ms;
         self.data.feeds.ring.tick(time_ms);
     }
 
@@ -132,14 +132,14 @@ impl Keystore {
 
     /// Postpones the deadlines of all items and fields, and any scheduled flush, by `by_ms`. Use it
     /// only where no other replica exists.
-    pub fn postpone(&mut self, by_ms: u64) {
-        self.data.postpone(by_ms);
+    pub fn postpone_deadlines(&mut self, by_ms: u64) {
+        self.data.postpone_deadlines(by_ms);
     }
 
     /// Returns the databases and keys of the hashes with fields that expire by `until_ms`, earliest
     /// first. Examines up to `max_hashes` hashes, and drops the dead ones from the index.
     pub fn hashes_to_prune(&mut self, until_ms: u64, max_hashes: usize) -> Vec<(Db, Bytes)> {
-        self.data.indexes.expiring_fields.due(&self.data.keyspace, until_ms, max_hashes)
+        self.data.indexes.expiring_fields.keys_due_by(&self.data.keyspace, until_ms, max_hashes)
     }
 
     /// Returns the number of bytes by which the items would exceed the memory limit after growing
@@ -187,7 +187,7 @@ impl Keystore {
     }
 
     /// Chooses the least recently used scripts for eviction, until the rest fit into the cache.
-    pub fn choose_scripts(&mut self) -> Victims {
+    pub fn choose_scripts_to_evict(&mut self) -> Victims {
         let mut keys = Vec::new();
         let bytes = self.data.indexes.script_cache.choose_victims(&mut keys);
         Victims { up_to: self.applied(), keys, bytes }
@@ -199,22 +199,22 @@ impl Keystore {
         // Measure the work by the remaining budget instead of adding up the costs that the steps
         // return. A step that keeps an old version of a hash for the event history charges the
         // budget directly.
-        let end = self.data.budget.left(Share::Background).saturating_sub(slots);
+        let end = self.data.budget.remaining(WorkShare::Background).saturating_sub(slots);
         // Do not sweep while a transaction that spans several entries is half applied. A later part
         // may still need the tree of an item that an earlier part has flushed.
-        while self.data.budget.left(Share::Background) > end
-            && self.is_to_be_swept()
+        while self.data.budget.remaining(WorkShare::Background) > end
+            && self.needs_sweep()
             && !self.is_half_applied()
         {
             self.data.budget.spend(1);
-            let cost = self.tidy().unwrap_or_else(|| self.sweep_and_move());
+            let cost = self.housekeeping_step().unwrap_or_else(|| self.sweep_and_defragment());
             self.data.budget.extend(cost.saturating_sub(1));
         }
     }
 
     /// Performs one step of the work that does not need a pass over the table. Returns the step's
     /// cost, or `None` if there is no such work.
-    fn tidy(&mut self) -> Option<usize> {
+    fn housekeeping_step(&mut self) -> Option<usize> {
         let data = &mut self.data;
         if let Some(cost) = data.sweeper.garbage.free() {
             return Some(cost);
@@ -222,11 +222,11 @@ impl Keystore {
         if self.eviction.saved_usages.is_due(&data.keyspace) {
             return Some(self.eviction.saved_usages.restore_some(&data.keyspace));
         }
-        if let Some(frontier) = data.keyspace.sums.frontier_with_room() {
+        if let Some(frontier) = data.keyspace.sums.advanceable_frontier() {
             return Some(data.advance_frontier(frontier));
         }
         data.sweeper.is_merging.then(|| {
-            let merged = data.keyspace.table.merge(MERGED_AT_A_TIME, &mut data.sweeper.garbage);
+            let merged = data.keyspace.table.merge(MAX_MERGED_PER_STEP, &mut data.sweeper.garbage);
             data.sweeper.is_merging = merged.is_some();
             SLOTS_PER_MOVE * merged.unwrap_or(0)
         })
@@ -234,11 +234,11 @@ impl Keystore {
 
     /// Sweeps the next shard, and also defragments the shards passed if a round of defragmentation
     /// is in progress. Returns the cost in slots.
-    fn sweep_and_move(&mut self) -> usize {
+    fn sweep_and_defragment(&mut self) -> usize {
         let is_defragmenting = self.is_defragmenting();
-        let first = self.data.sweeper.swept;
+        let first = self.data.sweeper.swept_shards;
         let cost = self.data.sweep_shard();
-        let passed = (first..self.data.sweeper.swept).take_while(|_| is_defragmenting);
+        let passed = (first..self.data.sweeper.swept_shards).take_while(|_| is_defragmenting);
         let defragment = |shard| {
             self.data.keyspace.table.defragment(shard % SHARDS, &mut self.data.sweeper.moves)
         };
@@ -249,23 +249,23 @@ impl Keystore {
     /// allocations into one page after another, so pages that deletes have left mostly empty can be
     /// freed.
     pub fn defragment(&mut self) {
-        self.data.sweeper.defragments_until = self.data.sweeper.swept + SHARDS;
+        self.data.sweeper.defragments_until = self.data.sweeper.swept_shards + SHARDS;
     }
 
     /// Returns whether a round of defragmentation is in progress.
     pub fn is_defragmenting(&self) -> bool {
-        self.data.sweeper.swept < self.data.sweeper.defragments_until
+        self.data.sweeper.swept_shards < self.data.sweeper.defragments_until
     }
 
     /// Returns the number of items that defragmentation has moved, and the number that it could not
     /// move.
-    pub fn defragmented(&self) -> [u64; 2] {
+    pub fn defragment_counts(&self) -> [u64; 2] {
         self.data.sweeper.moves
     }
 
     /// Returns the number of expired and flushed items that are waiting for the sweep.
-    pub fn unswept(&self) -> u64 {
-        self.data.sweeper.dead
+    pub fn unswept_items(&self) -> u64 {
+        self.data.sweeper.dead_items
     }
 
     /// Sweeps until the keystore is [settled](Keystore::is_settled). It ignores the budget, so use
@@ -278,21 +278,21 @@ impl Keystore {
 
     /// Returns whether the sweep has work to do, such as removed items that may still be in the
     /// table.
-    pub fn is_to_be_swept(&self) -> bool {
-        self.data.sweeper.dead > 0
+    pub fn needs_sweep(&self) -> bool {
+        self.data.sweeper.dead_items > 0
             || !self.data.sweeper.garbage.is_empty()
-            || self.is_sweep_awaited()
+            || self.is_sweep_urgent()
             || self.is_defragmenting()
             || self.data.sweeper.is_merging
-            || self.data.keyspace.sums.frontier_with_room().is_some()
+            || self.data.keyspace.sums.advanceable_frontier().is_some()
             || self.eviction.saved_usages.is_due(&self.data.keyspace)
     }
 
     /// Returns whether the sums or a digest are waiting for the sweep. If not, the sweep is not
     /// urgent.
-    pub fn is_sweep_awaited(&self) -> bool {
-        let Sweeper { digest, swept, .. } = &self.data.sweeper;
-        !self.is_settled() || digest.as_ref().is_some_and(|digest| digest.waits(*swept))
+    pub fn is_sweep_urgent(&self) -> bool {
+        let Sweeper { digest, swept_shards, .. } = &self.data.sweeper;
+        !self.is_settled() || digest.as_ref().is_some_and(|digest| digest.is_pending(*swept_shards))
     }
 
     /// Returns whether the keystore's totals (item count, memory and content hash) cover exactly
@@ -349,7 +349,7 @@ impl Keystore {
     /// Frees discarded indexes and builds the current one, for about as long as examining `slots`
     /// slots of the table takes. Returns whether more work remains.
     pub fn work_on_index(&mut self, slots: usize) -> bool {
-        let mut left = slots.min(self.data.budget.left(Share::Background));
+        let mut left = slots.min(self.data.budget.remaining(WorkShare::Background));
         let keys = &mut self.data.indexes.keys;
         while left > 0 {
             let Some(cost) = keys.free().or_else(|| keys.build(&self.data.keyspace)) else {

@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
 
-use super::checkpoint::{Frozen, Program, Restorer, Sections};
+use super::checkpoint::{FrozenKeystore, Program, Restorer, Sections};
 use super::dataset::digest::Digest;
 use super::dataset::eviction::Eviction;
 use super::dataset::series::Series;
@@ -21,7 +21,7 @@ use super::program::ProgramState;
 use super::sessions::{ReferringReply, Sessions};
 
 pub use apply::Applied;
-pub use queries::AsWritten;
+pub use queries::PostWriteView;
 
 /// The replicated state machine.
 pub struct Keystore {
@@ -38,7 +38,7 @@ pub struct Keystore {
     /// Whether only the [first half](Keystore::begin) of the last entry has been applied.
     pub(super) is_begun: bool,
     /// The number of random numbers that commands have drawn.
-    pub(super) draws: AtomicU64,
+    pub(super) random_draws: AtomicU64,
 }
 
 /// The number of random draws reserved for each fork. No transaction draws more than this.
@@ -47,7 +47,7 @@ const DRAWS_PER_FORK: u64 = 1 << 32;
 impl Keystore {
     /// Adopts the settings of the cluster that this one replaces. Call this before the keystore is
     /// written as the new cluster's first checkpoint.
-    pub fn inherit(&mut self, settings: Arc<model::settings::ClusterSettings>) {
+    pub fn inherit_settings(&mut self, settings: Arc<model::settings::ClusterSettings>) {
         self.data.settings = settings;
     }
 
@@ -74,21 +74,21 @@ impl Keystore {
         data.feeds.history.note_version(data.keyspace.position.version);
         data.apply_settings();
         data.feeds.history.restore_swaps(&databases);
-        let mut keystore = Keystore::with(data, KeystoreLimits::default());
+        let mut keystore = Keystore::from_dataset(data, KeystoreLimits::default());
         keystore.series.parts = parts.into();
         Keystore { sessions, program: ProgramState::Saved(program), ..keystore }
     }
 
     fn empty(hasher: KeyHasher, limits: KeystoreLimits) -> Self {
         let keyspace = Keyspace::new(Table::new(hasher), Position::default(), Sums::default());
-        Keystore::with(Dataset::new(keyspace, Indexes::default()), limits)
+        Keystore::from_dataset(Dataset::new(keyspace, Indexes::default()), limits)
     }
 
-    fn with(mut data: Dataset, limits: KeystoreLimits) -> Self {
-        data.indexes.removals.fit(limits.memory_bytes);
+    fn from_dataset(mut data: Dataset, limits: KeystoreLimits) -> Self {
+        data.indexes.removals.scale_to_memory_limit(limits.memory_bytes);
         let mut eviction = Eviction::default();
         eviction.limits = limits;
-        let (sessions, series, program, last_skipped, last_referring, is_begun, draws) =
+        let (sessions, series, program, last_skipped, last_referring, is_begun, random_draws) =
             Default::default();
         Keystore {
             data,
@@ -99,7 +99,7 @@ impl Keystore {
             last_skipped,
             last_referring,
             is_begun,
-            draws,
+            random_draws,
         }
     }
 
@@ -107,13 +107,13 @@ impl Keystore {
     /// [`Keystore::freeze`], this takes the same short time for any number of items.
     pub fn fork(&self) -> Keystore {
         assert!(!self.is_half_applied(), "cannot fork while a transaction is half applied");
-        let draws = self.draws.fetch_add(DRAWS_PER_FORK, Ordering::Relaxed).into();
-        Keystore { draws, ..Keystore::with(self.data.fork(), self.limits()) }
+        let random_draws = self.random_draws.fetch_add(DRAWS_PER_FORK, Ordering::Relaxed).into();
+        Keystore { random_draws, ..Keystore::from_dataset(self.data.fork(), self.limits()) }
     }
 
     /// Takes a snapshot that later writes do not affect. This costs one reference per group of the
     /// table, not per item.
-    pub fn freeze(&self) -> Frozen {
+    pub fn freeze(&self) -> FrozenKeystore {
         assert!(!self.is_half_applied(), "cannot freeze while a transaction is half applied");
         let sections = Sections {
             sessions: self.sessions.clone(),
@@ -124,7 +124,7 @@ impl Keystore {
             parts: self.series.parts.iter().cloned().collect(),
             program: self.program.save(),
         };
-        Frozen::new(&self.data, sections)
+        FrozenKeystore::new(&self.data, sections)
     }
 
     /// Replaces the sessions, for tests.
@@ -143,13 +143,13 @@ impl Keystore {
     ///
     /// # Errors
     /// Returns the program's reason for rejecting the saved state.
-    pub fn run(&mut self, mut program: Box<dyn Program>) -> Result<(), String> {
+    pub fn attach_program(&mut self, mut program: Box<dyn Program>) -> Result<(), String> {
         if self.applied() > 0 {
             program.restore(&self.program.save())?;
         }
-        self.program = ProgramState::Runs(program);
+        self.program = ProgramState::Running(program);
         // An embedding program has no watchers, so it needs no history.
-        self.limit_history(0);
+        self.set_default_history_limit(0);
         Ok(())
     }
 
@@ -159,12 +159,12 @@ impl Keystore {
     ///
     /// # Errors
     /// Fails like [`Keystore::attach_program`].
-    pub fn succeed(&mut self, old: &mut Keystore) -> Result<(), String> {
+    pub fn take_over_from(&mut self, old: &mut Keystore) -> Result<(), String> {
         self.data.feeds.history.starts_small = old.history().starts_small;
-        self.limit_history(old.history().own_limit_bytes);
+        self.set_default_history_limit(old.history().local_limit_bytes);
         self.data.budget = old.data.budget;
         match std::mem::take(&mut old.program) {
-            ProgramState::Runs(program) => self.run(program),
+            ProgramState::Running(program) => self.attach_program(program),
             ProgramState::Saved(_) => Ok(()),
         }
     }
@@ -172,13 +172,13 @@ impl Keystore {
     /// Returns the number of entries after which the embedding program wants a checkpoint, or
     /// `None` if there is no program.
     pub fn checkpoint_after(&self) -> Option<u64> {
-        let ProgramState::Runs(program) = &self.program else { return None };
+        let ProgramState::Running(program) = &self.program else { return None };
         Some(program.checkpoint_after())
     }
 
     /// Returns the current digest. The keystore must be [settled](Keystore::is_settled).
     pub fn digest(&self) -> u64 {
-        self.current_digest().number()
+        self.current_digest().value()
     }
 
     /// Starts computing the current digest, which [`Keystore::take_digest`] returns once it is
@@ -191,13 +191,18 @@ impl Keystore {
 
     /// Returns the index and value of the requested digest, once it is complete.
     pub fn take_digest(&mut self) -> Option<(u64, u64)> {
-        let swept = self.data.sweeper.swept;
-        let digest = self.data.sweeper.digest.take_if(|digest| !digest.waits(swept))?;
-        Some((digest.position.applied, digest.number()))
+        let swept = self.data.sweeper.swept_shards;
+        let digest = self.data.sweeper.digest.take_if(|digest| !digest.is_pending(swept))?;
+        Some((digest.position.applied, digest.value()))
     }
 
     fn current_digest(&self) -> Digest {
-        Digest::new(&self.data.keyspace, &self.sessions, self.settings(), self.data.sweeper.swept)
+        Digest::new(
+            &self.data.keyspace,
+            &self.sessions,
+            self.settings(),
+            self.data.sweeper.swept_shards,
+        )
     }
 
     /// Lowers the limits of the session table, for tests. All replicas must use the same limits.
@@ -209,7 +214,7 @@ impl Keystore {
     /// Simulates memory corruption by flipping a bit in the item under `key`. Returns `false` if
     /// there is no such item.
     #[cfg(any(test, feature = "simulation"))]
-    pub fn rot(&mut self, key: &[u8]) -> bool {
+    pub fn corrupt_item(&mut self, key: &[u8]) -> bool {
         let hash = self.hash(key);
         let Dataset { keyspace: Keyspace { table, .. }, indexes, sweeper, .. } = &mut self.data;
         let Some((place, old)) = table.find(hash, |item| item.key() == key) else { return false };
@@ -218,7 +223,7 @@ impl Keystore {
         let item =
             model::operation::ItemView { deadline_ms: old.deadline_ms() ^ 1 << 62, ..old.view() };
         indexes.deadlines.change(hash, old.deadline_ms(), item.deadline_ms);
-        let head = super::items::Head { item, database: old.database(), index: old.index() };
+        let head = super::items::ItemFields { item, database: old.database(), index: old.index() };
         let mut scratch = super::items::Scratch::default();
         let rotten = scratch.write(&head, b"", old.usage.get());
         table.put((hash, Some(place)), rotten, &mut sweeper.garbage);
@@ -228,7 +233,7 @@ impl Keystore {
     /// Lowers the number of expiry steps that have sums, for tests.
     #[cfg(any(test, feature = "simulation"))]
     pub fn limit_steps(&mut self, steps: usize) {
-        self.data.keyspace.sums.most_steps = steps;
+        self.data.keyspace.sums.max_steps = steps;
     }
 }
 

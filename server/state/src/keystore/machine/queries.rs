@@ -10,13 +10,13 @@ use model::commands::draft::Features;
 use model::operation::{CHANNELS_DB, DATABASES};
 use model::operation::{Db, EXPIRY_STEP_MS, Event, EventFormat, EventId, ItemView, Stamp};
 use model::request::poll::{EventsPoll, TooOld};
-use model::response::{Found, Items, Missing};
+use model::response::{ItemSource, ItemWithUsage, MissReason};
 use model::settings::{ClusterSettings, KeyspaceEvents};
-use model::transaction::{Measured, Size};
+use model::transaction::{QueueMeasurement, Size};
 
 use super::Keystore;
 use crate::command::{Action, Command};
-use crate::keystore::dataset::found;
+use crate::keystore::dataset::to_found;
 use crate::keystore::feeds::{Excerpt, History, Ring};
 use crate::keystore::items::{ItemRef, Position};
 use crate::keystore::sessions::Sessions;
@@ -61,7 +61,7 @@ impl Keystore {
     /// Returns the total size of the items that were replaced or removed while a frozen keystore or
     /// a reply shared them.
     pub fn replaced_bytes(&self) -> u64 {
-        self.data.sweeper.kept.load(Ordering::Relaxed)
+        self.data.sweeper.retained_bytes.load(Ordering::Relaxed)
     }
 
     /// Returns the index, the clock and the counters that a checkpoint records.
@@ -133,8 +133,8 @@ impl Keystore {
 
     /// Returns [`Keystore::now_ms`] as a stamp, which includes its offset from Unix time.
     #[inline]
-    pub fn present(&self) -> Stamp {
-        self.data.keyspace.present()
+    pub fn now_stamp(&self) -> Stamp {
+        self.data.keyspace.now_stamp()
     }
 
     /// Returns the buffer of recent Pub/Sub messages.
@@ -202,7 +202,7 @@ impl Keystore {
     }
 
     /// Returns whether nothing would expire or be flushed if the clock advanced to `clock_ms`.
-    pub fn stays_until(&self, clock_ms: u64) -> bool {
+    pub fn nothing_expires_by(&self, clock_ms: u64) -> bool {
         let ends = [
             self.data.indexes.deadlines.next_ms(),
             self.data.keyspace.position.delayed_flush_ms(),
@@ -213,8 +213,8 @@ impl Keystore {
 
     /// Returns when the item under `key` will expire or be flushed, if it is alive according to the
     /// replicated clock.
-    pub fn end_of(&self, db: Db, key: &[u8]) -> Option<u64> {
-        self.data.keyspace.end_of(db, key)
+    pub fn expires_at_ms(&self, db: Db, key: &[u8]) -> Option<u64> {
+        self.data.keyspace.expires_at_ms(db, key)
     }
 
     /// Returns the earliest deadline of any field that has not been removed yet. The deadline may
@@ -226,7 +226,7 @@ impl Keystore {
 
     /// Returns the earliest field deadline of the hash under `key` that is later than both the
     /// replicated clock and `after_ms`.
-    pub fn next_field_end(&self, db: Db, key: &[u8], after_ms: u64) -> Option<u64> {
+    pub fn next_field_deadline_ms(&self, db: Db, key: &[u8], after_ms: u64) -> Option<u64> {
         self.first_field_deadline_ms()?;
         let item = self.data.keyspace.table.get_in(db, key)?;
         let deadlines = item.field_deadlines().filter(|_| self.data.keyspace.is_alive(item))?;
@@ -243,7 +243,7 @@ impl Keystore {
 
     /// Returns the longest queues, and the queues that match the `public-queues` setting. Lists
     /// come first, then streams, then sorted sets, each in order of descending length.
-    pub fn longest(&self) -> &[Measured] {
+    pub fn longest_queues(&self) -> &[QueueMeasurement] {
         &self.data.indexes.longest.measured
     }
 
@@ -256,7 +256,7 @@ impl Keystore {
     /// Returns the hash of the first key that `command` changes, or an arbitrary number if there is
     /// none. The hash is valid until a [swap](Command::swaps_databases) is applied.
     #[inline]
-    pub fn hash_of(&self, command: &Command<'_>) -> u64 {
+    pub fn first_key_hash(&self, command: &Command<'_>) -> u64 {
         if let Action::Write(operation) | Action::Format0(operation) = &command.action {
             operation.key().map_or(0, |key| self.hash(key))
         } else if let Action::Effects(effects) = &command.action {
@@ -283,10 +283,10 @@ impl Keystore {
     }
 }
 
-impl Items for Keystore {
+impl ItemSource for Keystore {
     #[inline]
-    fn look(&self, key: &[u8], reads: bool) -> Result<Found<'_>, Missing> {
-        self.data.look(key, reads)
+    fn lookup(&self, key: &[u8], reads: bool) -> Result<ItemWithUsage<'_>, MissReason> {
+        self.data.lookup(key, reads)
     }
 
     fn share(&self, key: &[u8]) -> Bytes {
@@ -301,20 +301,20 @@ impl Items for Keystore {
 /// A view of the keystore for building the reply to the last write. It includes the items that this
 /// write stored even if they expired immediately, so that `gat -1 key` returns the item, as in
 /// memcached.
-pub struct AsWritten<'a>(pub &'a Keystore);
+pub struct PostWriteView<'a>(pub &'a Keystore);
 
-impl AsWritten<'_> {
-    fn seen(&self, key: &[u8]) -> Result<ItemRef<'_>, Missing> {
-        self.0.data.seen(key, |item| item.index() == self.0.applied())
+impl PostWriteView<'_> {
+    fn lookup_plain(&self, key: &[u8]) -> Result<ItemRef<'_>, MissReason> {
+        self.0.data.lookup_plain(key, |item| item.index() == self.0.applied())
     }
 }
 
-impl Items for AsWritten<'_> {
-    fn look(&self, key: &[u8], reads: bool) -> Result<Found<'_>, Missing> {
-        self.seen(key).map(|item| found(item, self.0.present(), reads))
+impl ItemSource for PostWriteView<'_> {
+    fn lookup(&self, key: &[u8], reads: bool) -> Result<ItemWithUsage<'_>, MissReason> {
+        self.lookup_plain(key).map(|item| to_found(item, self.0.now_stamp(), reads))
     }
 
     fn share(&self, key: &[u8]) -> Bytes {
-        self.seen(key).map_or(Bytes::new(), ItemRef::share_value)
+        self.lookup_plain(key).map_or(Bytes::new(), ItemRef::share_value)
     }
 }

@@ -16,11 +16,11 @@ use model::request::List;
 use model::request::watch::{ListItems, Page as ItemsPage};
 use model::response::Response;
 
-use crate::keystore::checkpoint::Frozen;
-use crate::keystore::dataset::{Dataset, found};
+use crate::keystore::checkpoint::FrozenKeystore;
+use crate::keystore::dataset::{Dataset, to_found};
 use crate::keystore::feeds::history::event_value;
 use crate::keystore::indexes::index_key;
-use crate::keystore::items::{ItemRef, SHARDS, in_db};
+use crate::keystore::items::{ItemRef, SHARDS, hash_in_db};
 use crate::keystore::machine::Keystore;
 
 /// Freezing the keystore for a page takes about as long as examining this many slots.
@@ -41,17 +41,17 @@ pub trait Page {
 /// The state of a listing that is producing one page.
 pub struct Listing {
     query: Query,
-    way: Way,
+    strategy: Strategy,
 }
 
 /// A listing request and the snapshot from which it is answered.
 struct Query {
     list: List,
-    frozen: Frozen,
-    present: Stamp,
+    frozen: FrozenKeystore,
+    now: Stamp,
 }
 
-enum Way {
+enum Strategy {
     Scan(Scan),
     Walk(Walk),
 }
@@ -60,30 +60,30 @@ impl Listing {
     /// Starts a page with the current contents of `keystore`. Until the page is complete, do not
     /// call [`Keystore::index_keys`] or [`Keystore::discard_index`], and do not start another page.
     pub fn new(keystore: &Keystore, list: List) -> Self {
-        let way = match keystore.is_indexed(&index_key(0, &list.prefix)) {
-            true => Way::Walk(Walk::new(&list)),
-            false => Way::Scan(Scan::default()),
+        let strategy = match keystore.is_indexed(&index_key(0, &list.prefix)) {
+            true => Strategy::Walk(Walk::new(&list)),
+            false => Strategy::Scan(Scan::default()),
         };
-        let query = Query { list, frozen: keystore.freeze(), present: keystore.present() };
-        Listing { query, way }
+        let query = Query { list, frozen: keystore.freeze(), now: keystore.now_stamp() };
+        Listing { query, strategy }
     }
 
     /// Continues for about as long as examining `slots` slots of the table takes. Returns whether
     /// the page is complete.
-    pub fn go_on(&mut self, keystore: &mut Keystore, slots: usize, out: &mut impl Page) -> bool {
-        let starts_again = match self.way {
+    pub fn advance(&mut self, keystore: &mut Keystore, slots: usize, out: &mut impl Page) -> bool {
+        let starts_again = match self.strategy {
             // Switch to the faster walk once the index has been built.
-            Way::Scan(_) => keystore.is_indexed(&index_key(0, &self.query.list.prefix)),
+            Strategy::Scan(_) => keystore.is_indexed(&index_key(0, &self.query.list.prefix)),
             // Restart if a snapshot or a swap has discarded the index.
-            Way::Walk(_) => keystore.index_prefix().is_none(),
+            Strategy::Walk(_) => keystore.index_prefix().is_none(),
         };
         if starts_again {
             out.clear();
             *self = Listing::new(keystore, self.query.list.clone());
         }
-        let (is_complete, cost) = match &mut self.way {
-            Way::Scan(scan) => scan.go_on(&self.query, slots, out),
-            Way::Walk(walk) => walk.go_on(&self.query, &mut keystore.data, slots, out),
+        let (is_complete, cost) = match &mut self.strategy {
+            Strategy::Scan(scan) => scan.advance(&self.query, slots, out),
+            Strategy::Walk(walk) => walk.advance(&self.query, &mut keystore.data, slots, out),
         };
         keystore.data.budget.spend(cost + if is_complete { SLOTS_PER_PAGE } else { 0 });
         is_complete
@@ -92,8 +92,8 @@ impl Listing {
 
 impl Query {
     fn send(&self, item: ItemRef<'_>, out: &mut impl Page) {
-        let found = &found(item, self.present, false);
-        out.send(Response::Listed { found, now_ms: self.present.unix_ms() });
+        let found = &to_found(item, self.now, false);
+        out.send(Response::Listed { found, now_ms: self.now.unix_ms() });
     }
 }
 
@@ -125,7 +125,7 @@ impl Walk {
     }
 
     /// Like [`Listing::advance`](Listing::advance), but also returns the cost in slots.
-    fn go_on(
+    fn advance(
         &mut self,
         query: &Query,
         data: &mut Dataset,
@@ -184,7 +184,7 @@ impl Cursor {
     fn advance(
         &mut self,
         data: &mut Dataset,
-        frozen: &Frozen,
+        frozen: &FrozenKeystore,
         slots: usize,
         mut visit: impl FnMut(&[u8], Option<ItemRef<'_>>, &mut usize) -> bool,
     ) -> (usize, Option<bool>) {
@@ -234,14 +234,15 @@ struct Scan {
 
 impl Scan {
     /// Like [`Listing::advance`](Listing::advance), but also returns the cost in slots.
-    fn go_on(&mut self, query: &Query, slots: usize, out: &mut impl Page) -> (bool, usize) {
+    fn advance(&mut self, query: &Query, slots: usize, out: &mut impl Page) -> (bool, usize) {
         let mut cost = 0;
         while cost < slots {
             if self.examined_shards < SHARDS {
                 cost += self.examine_shard(query, out);
             } else if let Some(listed) = self.page.pop_first() {
                 let Query { frozen, .. } = query;
-                let hash = in_db(frozen.hasher().hash(&listed), frozen.sections.databases.id(0));
+                let hash =
+                    hash_in_db(frozen.hasher().hash(&listed), frozen.sections.databases.id(0));
                 frozen.get(hash, &listed).into_iter().for_each(|item| query.send(item, out));
                 self.last = Some(listed);
                 cost += SLOTS_PER_KEPT;
@@ -303,10 +304,10 @@ const BYTES_PER_SLOT: usize = 256;
 /// keys, and a frozen keystore supplies their items.
 pub struct ItemListing {
     list: ListItems,
-    frozen: Frozen,
+    frozen: FrozenKeystore,
     revision: u64,
     /// See [`event_value`].
-    most_value_bytes: usize,
+    max_value_bytes: usize,
     cursor: Cursor,
     encoded: Vec<u8>,
 }
@@ -320,13 +321,13 @@ impl ItemListing {
         let cursor = Cursor::new(list.db, &list.prefix, list.after.as_deref());
         let frozen = keystore.freeze().without_hiding();
         let revision = keystore.history_end().revision;
-        let most_value_bytes = keystore.data.feeds.history.most_value_bytes;
-        ItemListing { list, frozen, revision, most_value_bytes, cursor, encoded: Vec::new() }
+        let max_value_bytes = keystore.data.feeds.history.max_value_bytes;
+        ItemListing { list, frozen, revision, max_value_bytes, cursor, encoded: Vec::new() }
     }
 
     /// Continues for about as long as examining `slots` slots of the table takes. Returns the page
     /// once it is complete.
-    pub fn go_on(&mut self, keystore: &mut Keystore, slots: usize) -> Option<ItemsPage> {
+    pub fn advance(&mut self, keystore: &mut Keystore, slots: usize) -> Option<ItemsPage> {
         let data = &mut keystore.data;
         let (cost, has_more) = self.cursor.advance(data, &self.frozen, slots, |key, item, cost| {
             *cost += SLOTS_PER_KEY;
@@ -334,7 +335,7 @@ impl ItemListing {
             let ItemView { item_type, flags, cas, deadline_ms, tree, .. } = item.view();
             let db = self.list.db;
             let value =
-                (!self.list.skips_values).then(|| event_value(item.view(), self.most_value_bytes));
+                (!self.list.skips_values).then(|| event_value(item.view(), self.max_value_bytes));
             let has_chunks = item_type == ItemType::String && tree.is_some();
             let omits_value = has_chunks && value.as_ref().is_some_and(|value| value.is_empty());
             let value = value.as_deref().unwrap_or_default();

@@ -29,23 +29,23 @@
 use std::ops::Range;
 use std::sync::OnceLock;
 
-use collections::{Remains, Splices, Tree};
+use collections::{DetachedNodes, Splices, Tree};
 use hashbrown::HashTable;
 use model::limits::ITEM_OVERHEAD_BYTES;
 use model::operation::{Db, EventKind, ItemView, NewValue, Stamp, any_packed_keys};
 use model::settings::{ClusterSettings, KeyspaceEvents};
 use model::transaction::Swap;
 
-use crate::command::{Action, Command, RequestId, change_of};
+use crate::command::{Action, Command, RequestId, decode_settings_change};
 use crate::keystore::dataset::Dataset;
 use crate::keystore::dataset::rules::{EditContext, WriteTarget, splice_work_bytes};
 use crate::keystore::items::{
-    DatabaseId, HashedKey, Head, Item, ItemRef, KeyHasher, PerDatabase, Scratch, Table, Usage,
-    position_of,
+    DatabaseId, HashedKey, Item, ItemFields, ItemRef, KeyHasher, PerDatabase, Scratch, Table,
+    Usage, table_shard_of,
 };
 use crate::keystore::machine::Keystore;
-use crate::keystore::machine::apply::skips_with;
-use crate::keystore::sessions::Known;
+use crate::keystore::machine::apply::extend_skips_hash;
+use crate::keystore::sessions::WriteStatus;
 
 /// Controls how often the lookahead drops the changes that the keystore has already applied. It
 /// does so once its size exceeds twice the size that remained last time, plus this many bytes.
@@ -66,8 +66,8 @@ pub struct Lookahead {
     skips: u64,
     /// The last change of each key, per database. Databases are identified by number (via
     /// `DatabaseId::initial_for`), regardless of their current id.
-    changed: PerDatabase<Unapplied<Changed>>,
-    wipes: Vec<Wipe>,
+    changed: PerDatabase<Unapplied<LastChange>>,
+    bulk_deletes: Vec<BulkDelete>,
     /// The cluster settings and the keyspace notifications that they enable, if an entry changes
     /// the settings.
     pub(crate) settings: Option<(ClusterSettings, KeyspaceEvents)>,
@@ -87,7 +87,7 @@ pub struct Lookahead {
 }
 
 /// A flush or a prefix delete.
-struct Wipe {
+struct BulkDelete {
     index: u64,
     db: Db,
     prefix: Box<[u8]>,
@@ -153,12 +153,12 @@ impl Lookahead {
             max_bytes.min(2 * self.pruned_bytes + MIN_GROWTH_BYTES)
         };
         if self.bytes > limit {
-            self.wipes.retain(|wipe| wipe.index > applied);
+            self.bulk_deletes.retain(|wipe| wipe.index > applied);
             self.ids.prune(applied);
-            self.bytes = (self.wipes.len() + self.ids.len()) as u64 * ITEM_OVERHEAD_BYTES;
+            self.bytes = (self.bulk_deletes.len() + self.ids.len()) as u64 * ITEM_OVERHEAD_BYTES;
             for changed in self.changed.values_mut() {
                 changed.prune(applied);
-                self.bytes += changed.values().map(Changed::bytes).sum::<u64>();
+                self.bytes += changed.values().map(LastChange::bytes).sum::<u64>();
             }
             self.pruned_bytes = self.bytes;
         }
@@ -170,7 +170,7 @@ impl Lookahead {
         self.through += 1;
         let Some(command) = command else { return };
         if self.is_flush_due(command.clock_ms) {
-            self.wipe(0, b"");
+            self.record_bulk_delete(0, b"");
         }
         self.clock_ms = self.clock_ms.max(command.clock_ms);
         self.push_bundled(keystore, command);
@@ -183,30 +183,30 @@ impl Lookahead {
             Action::Write(_) | Action::Format0(_) | Action::Effects(_)
                 if self.is_skipped(keystore, command) =>
             {
-                self.skips = skips_with(self.skips, self.through, command);
+                self.skips = extend_skips_hash(self.skips, self.through, command);
             }
             Action::Write(operation) | Action::Format0(operation) => {
-                self.remember(keystore, command);
+                self.record_write_id(keystore, command);
                 let stamp = Stamp { clock_ms: self.clock_ms, ..command.stamp() };
-                Ahead { lookahead: self, keystore }.operate(operation, stamp, 0);
+                LookaheadWriter { lookahead: self, keystore }.apply_operation(operation, stamp, 0);
             }
             Action::Effects(effects) if effects.guard.is_none_or(|guard| guard == self.skips) => {
-                self.remember(keystore, command);
-                effects.flushed().for_each(|db| self.wipe(db, b""));
+                self.record_write_id(keystore, command);
+                effects.flushed().for_each(|db| self.record_bulk_delete(db, b""));
                 let mut context = EditContext::after(self.cas_counter);
-                let mut ahead = Ahead { lookahead: self, keystore };
+                let mut ahead = LookaheadWriter { lookahead: self, keystore };
                 effects.iter().for_each(|effect| ahead.edit(effect, 0, &mut context));
             }
             Action::Evict { up_to, keys } => {
                 for (db, key) in any_packed_keys(keys) {
                     let is_old = |item| keystore.data.keyspace.table.changed_at(db, item) <= *up_to;
                     if self.current(keystore, db, key).is_some_and(is_old) {
-                        self.set(keystore, db, Changed::Removed(key.into()));
+                        self.set(keystore, db, LastChange::Removed(key.into()));
                     }
                 }
             }
             Action::Configure { change } => {
-                if let Ok(change) = change_of(change) {
+                if let Ok(change) = decode_settings_change(change) {
                     self.configure(keystore, |settings, index| settings.apply(index, change));
                 }
             }
@@ -220,17 +220,17 @@ impl Lookahead {
     }
 
     #[inline]
-    pub(crate) fn changes_in(&self, db: Db) -> Option<&Unapplied<Changed>> {
-        self.changed.get(DatabaseId::first_of(db))
+    pub(crate) fn changes_in(&self, db: Db) -> Option<&Unapplied<LastChange>> {
+        self.changed.get(DatabaseId::initial_for(db))
     }
 
     #[inline]
-    pub(crate) fn change_of(&self, db: Db, key: &[u8]) -> Option<&Row<Changed>> {
+    pub(crate) fn last_change(&self, db: Db, key: &[u8]) -> Option<&Row<LastChange>> {
         self.changes_in(db)?.get(key)
     }
 
     pub(crate) fn changed_databases(&self) -> impl Iterator<Item = Db> {
-        self.changed.iter().filter(|(_, it)| it.len() > 0).map(|(id, _)| id.first_number())
+        self.changed.iter().filter(|(_, it)| it.len() > 0).map(|(id, _)| id.initial_number())
     }
 
     /// Returns the item that an entry with the time `clock_ms` would find.
@@ -241,29 +241,29 @@ impl Lookahead {
         clock_ms: u64,
     ) -> Option<ItemRef<'a>> {
         let keyspace = &keystore.data.keyspace;
-        let item = match self.change_of(db, key) {
+        let item = match self.last_change(db, key) {
             Some(changed) => changed.value.item(&keyspace.table)?,
-            None => keyspace.table.get_in(db, key).filter(|item| keyspace.keeps(*item))?,
+            None => keyspace.table.get_in(db, key).filter(|item| keyspace.is_retained(*item))?,
         };
 
         // The item may still be removed by its deadline, by a delayed flush that becomes due, or by
         // a later flush or prefix delete. Locks survive all but their deadline.
-        let wipes = |wipe: &Wipe| {
+        let wipes = |wipe: &BulkDelete| {
             let is_covered =
                 item.index() < wipe.index && wipe.db == db && key.starts_with(&wipe.prefix);
             is_covered && !item.view_in(db).is_lock()
         };
         let is_gone = (1..=clock_ms.max(self.clock_ms)).contains(&item.deadline_ms())
             || (db == 0 && self.is_flush_due(clock_ms) && !item.view().is_lock())
-            || self.wipes.iter().any(wipes);
+            || self.bulk_deletes.iter().any(wipes);
         (!is_gone).then_some(item)
     }
 
     /// Returns whether the keystore's current items in `db` will have been flushed by `clock_ms`.
-    pub(crate) fn flushes(&self, keystore: &Keystore, db: Db, clock_ms: u64) -> bool {
+    pub(crate) fn is_flushed_by(&self, keystore: &Keystore, db: Db, clock_ms: u64) -> bool {
         let flushes =
-            |it: &Wipe| it.index > keystore.applied() && it.db == db && it.prefix.is_empty();
-        (db == 0 && self.is_flush_due(clock_ms)) || self.wipes.iter().any(flushes)
+            |it: &BulkDelete| it.index > keystore.applied() && it.db == db && it.prefix.is_empty();
+        (db == 0 && self.is_flush_due(clock_ms)) || self.bulk_deletes.iter().any(flushes)
     }
 
     fn current<'a>(&'a self, keystore: &'a Keystore, db: Db, key: &[u8]) -> Option<ItemRef<'a>> {
@@ -272,9 +272,9 @@ impl Lookahead {
 
     /// Builds the head for an item stored by the lookahead's last entry.
     #[inline(always)]
-    fn head<'a>(&self, keystore: &Keystore, item: ItemView<'a>) -> Head<'a> {
+    fn head<'a>(&self, keystore: &Keystore, item: ItemView<'a>) -> ItemFields<'a> {
         let database = keystore.data.keyspace.table.databases.id(item.db);
-        Head { item, database, index: self.through }
+        ItemFields { item, database, index: self.through }
     }
 
     fn is_flush_due(&self, clock_ms: u64) -> bool {
@@ -285,7 +285,7 @@ impl Lookahead {
     fn is_skipped(&self, keystore: &Keystore, command: &Command<'_>) -> bool {
         command.id.is_some_and(|id| {
             self.ids.get(WriteId::from(id).key()).is_some()
-                || keystore.look_up(id, command.stamp()) != Known::New
+                || keystore.look_up_write(id, command.stamp()) != WriteStatus::New
         })
     }
 
@@ -297,36 +297,36 @@ impl Lookahead {
         *events = settings.keyspace_events();
     }
 
-    fn remember(&mut self, keystore: &Keystore, command: &Command<'_>) {
+    fn record_write_id(&mut self, keystore: &Keystore, command: &Command<'_>) {
         if let Some(id) = command.id {
             self.ids.insert(keystore.data.keyspace.table.hasher(), self.through, id.into());
             self.bytes += ITEM_OVERHEAD_BYTES;
         }
     }
 
-    fn wipe(&mut self, db: Db, prefix: &[u8]) {
-        self.wipes.push(Wipe { index: self.through, db, prefix: prefix.into() });
+    fn record_bulk_delete(&mut self, db: Db, prefix: &[u8]) {
+        self.bulk_deletes.push(BulkDelete { index: self.through, db, prefix: prefix.into() });
         self.bytes += ITEM_OVERHEAD_BYTES;
         if db == 0 && prefix.is_empty() {
             self.flush_at_ms = 0;
         }
     }
 
-    fn set(&mut self, keystore: &Keystore, db: Db, new: Changed) {
+    fn set(&mut self, keystore: &Keystore, db: Db, new: LastChange) {
         self.bytes += new.bytes();
         let hasher = keystore.data.keyspace.table.hasher();
-        let old = self.changed.entry(DatabaseId::first_of(db)).insert(hasher, self.through, new);
+        let old = self.changed.entry(DatabaseId::initial_for(db)).insert(hasher, self.through, new);
         self.bytes -= old.map_or(0, |old| old.bytes());
     }
 }
 
 /// The lookahead as the target of an entry's writes. It finds items by key, and needs no hashes.
-struct Ahead<'a> {
+struct LookaheadWriter<'a> {
     lookahead: &'a mut Lookahead,
     keystore: &'a Keystore,
 }
 
-impl WriteTarget for Ahead<'_> {
+impl WriteTarget for LookaheadWriter<'_> {
     fn dataset(&self) -> &Dataset {
         &self.keystore.data
     }
@@ -340,7 +340,7 @@ impl WriteTarget for Ahead<'_> {
     }
 
     fn last_stored(&self, HashedKey { db, key, .. }: HashedKey<'_>) -> Option<ItemRef<'_>> {
-        let changed = self.lookahead.change_of(db, key);
+        let changed = self.lookahead.last_change(db, key);
         let table = &self.dataset().keyspace.table;
         changed.map_or_else(|| table.get_in(db, key), |it| it.value.item(table))
     }
@@ -354,16 +354,16 @@ impl WriteTarget for Ahead<'_> {
         let head = self.lookahead.head(self.keystore, item);
         let usage = Usage::UNKNOWN.after_use(self.lookahead.clock_ms, false);
         let old = old.as_ref().map(Item::borrowed);
-        let new = self.lookahead.scratch.following(old, (&head, usage), value).into_item();
-        self.lookahead.set(self.keystore, db, Changed::Stored(new));
+        let new = self.lookahead.scratch.build_replacement(old, (&head, usage), value).into_item();
+        self.lookahead.set(self.keystore, db, LastChange::Stored(new));
     }
 
     fn delete(&mut self, at: HashedKey<'_>) {
-        self.lookahead.set(self.keystore, at.db, Changed::Removed(at.key.into()));
+        self.lookahead.set(self.keystore, at.db, LastChange::Removed(at.key.into()));
     }
 
-    fn wipe(&mut self, prefix: Option<&[u8]>) {
-        self.lookahead.wipe(0, prefix.unwrap_or_default());
+    fn remove_all(&mut self, prefix: Option<&[u8]>) {
+        self.lookahead.record_bulk_delete(0, prefix.unwrap_or_default());
     }
 
     fn flush_at(&mut self, at_ms: u64) {
@@ -376,40 +376,40 @@ impl WriteTarget for Ahead<'_> {
 
     fn defer(&mut self, item: ItemView<'_>, splices: Splices<'_>) -> bool {
         let ItemView { db, key, .. } = item;
-        let Ahead { lookahead, keystore } = self;
-        let earlier = lookahead.change_of(db, key);
+        let LookaheadWriter { lookahead, keystore } = self;
+        let earlier = lookahead.last_change(db, key);
         let is_busy = earlier.is_some_and(|earlier| earlier.index > keystore.applied());
-        if is_busy || splices.0.len() > Deferred::MOST_BYTES {
+        if is_busy || splices.0.len() > Deferred::MAX_BYTES {
             return false;
         }
         let Some(base) = keystore.data.keyspace.table.get_in(db, key) else { return false };
         let head = lookahead.head(keystore, item);
         let deferred = Deferred::new(&mut lookahead.scratch, &head, base.view().cas, splices);
-        lookahead.set(keystore, db, Changed::Deferred(Box::new(deferred)));
+        lookahead.set(keystore, db, LastChange::Deferred(Box::new(deferred)));
         true
     }
 
     fn take_tree(&mut self, at: HashedKey<'_>, _: Splices<'_>) -> Option<Tree> {
-        match self.lookahead.changed.entry(DatabaseId::first_of(at.db)).get_mut(at.key) {
-            Some(Changed::Stored(item)) => item.take_tree(),
-            Some(Changed::Deferred(deferred)) => {
+        match self.lookahead.changed.entry(DatabaseId::initial_for(at.db)).get_mut(at.key) {
+            Some(LastChange::Stored(item)) => item.take_tree(),
+            Some(LastChange::Deferred(deferred)) => {
                 self.lookahead.copied_bytes += deferred.result_bytes;
                 deferred.take_tree(&self.keystore.data.keyspace.table)
             }
-            Some(Changed::Removed(_)) => None,
+            Some(LastChange::Removed(_)) => None,
             None => self.item(at)?.tree().cloned(),
         }
     }
 
-    fn set_by_client(&mut self, name: &[u8], value: &[u8]) {
+    fn set_setting(&mut self, name: &[u8], value: &[u8]) {
         self.lookahead.configure(self.keystore, |it, index| it.set_by_client(index, name, value));
     }
 
-    fn dispose(&mut self, remains: Remains, splices: Splices<'_>) {
-        self.lookahead.copied_bytes += (remains.kept_bytes + splices.0.len()) as u64;
+    fn dispose(&mut self, remains: DetachedNodes, splices: Splices<'_>) {
+        self.lookahead.copied_bytes += (remains.retained_bytes + splices.0.len()) as u64;
     }
 
-    fn note_copy(&mut self, bytes: usize) {
+    fn record_copy(&mut self, bytes: usize) {
         self.lookahead.copied_bytes += bytes as u64;
     }
 }
@@ -420,7 +420,7 @@ impl WriteTarget for Ahead<'_> {
 // Clients choose both keys and session ids, so both are hashed with the keystore's secret seed.
 
 /// A table never shrinks below the capacity for this many rows.
-const KEPT_ROWS: usize = 1024;
+const MIN_ROW_CAPACITY: usize = 1024;
 
 /// A hash table of the rows written by unapplied entries.
 pub(crate) struct Unapplied<T> {
@@ -443,7 +443,7 @@ pub(crate) trait Keyed {
 }
 
 /// The last change of a key.
-pub(crate) enum Changed {
+pub(crate) enum LastChange {
     Stored(Item),
     Deferred(Box<Deferred>),
     Removed(Box<[u8]>),
@@ -483,11 +483,11 @@ impl<T: Keyed> Unapplied<T> {
         let hashes = self.scan_order.get_or_init(|| {
             let mut hashes = Vec::from_iter(self.rows.iter().map(|row| row.hash));
             sorted = hashes.len();
-            hashes.sort_unstable_by_key(|hash| (position_of(*hash), *hash));
+            hashes.sort_unstable_by_key(|hash| (table_shard_of(*hash), *hash));
             hashes.dedup();
             hashes.into()
         });
-        let first_from = |position| hashes.partition_point(|hash| position_of(*hash) < position);
+        let first_from = |position| hashes.partition_point(|hash| table_shard_of(*hash) < position);
         let rows = hashes[first_from(range.start)..first_from(range.end)]
             .iter()
             .flat_map(|hash| self.rows.iter_hash(*hash).filter(move |row| row.hash == *hash));
@@ -518,39 +518,39 @@ impl<T: Keyed> Unapplied<T> {
         if !self.rows.is_empty() {
             self.scan_order.take();
             self.rows.retain(|row| row.index > applied);
-            self.rows.shrink_to(KEPT_ROWS + 4 * self.rows.len(), |row| row.hash);
+            self.rows.shrink_to(MIN_ROW_CAPACITY + 4 * self.rows.len(), |row| row.hash);
         }
     }
 }
 
-impl Changed {
+impl LastChange {
     /// Returns the item after this change, or `None` if it was removed. `table` is the keystore's
     /// table.
     #[inline]
     pub(super) fn item<'a>(&'a self, table: &'a Table) -> Option<ItemRef<'a>> {
         match self {
-            Changed::Stored(item) => Some(item.borrowed()),
-            Changed::Deferred(deferred) => deferred.item(table),
-            Changed::Removed(_) => None,
+            LastChange::Stored(item) => Some(item.borrowed()),
+            LastChange::Deferred(deferred) => deferred.item(table),
+            LastChange::Removed(_) => None,
         }
     }
 
     pub(super) fn bytes(&self) -> u64 {
         match self {
-            Changed::Stored(item) => item.borrowed().head_bytes(),
-            Changed::Deferred(deferred) => deferred.bytes(),
-            Changed::Removed(_) => ITEM_OVERHEAD_BYTES,
+            LastChange::Stored(item) => item.borrowed().head_bytes(),
+            LastChange::Deferred(deferred) => deferred.bytes(),
+            LastChange::Removed(_) => ITEM_OVERHEAD_BYTES,
         }
     }
 }
 
-impl Keyed for Changed {
+impl Keyed for LastChange {
     #[inline]
     fn key(&self) -> &[u8] {
         match self {
-            Changed::Stored(item) => item.borrowed().key(),
-            Changed::Deferred(deferred) => deferred.key(),
-            Changed::Removed(key) => key,
+            LastChange::Stored(item) => item.borrowed().key(),
+            LastChange::Deferred(deferred) => deferred.key(),
+            LastChange::Removed(key) => key,
         }
     }
 }
@@ -593,16 +593,16 @@ pub(crate) struct Deferred {
 impl Deferred {
     /// The maximum size of splices that are deferred. Storing larger ones costs as much as applying
     /// them.
-    pub(super) const MOST_BYTES: usize = 8 * 1024;
+    pub(super) const MAX_BYTES: usize = 8 * 1024;
 
     pub(super) fn new(
         scratch: &mut Scratch,
-        head: &Head<'_>,
+        head: &ItemFields<'_>,
         base_token: u64,
         splices: Splices<'_>,
     ) -> Self {
         Deferred {
-            change: Item::build(scratch, &head.with(splices.0)),
+            change: Item::build(scratch, &head.with_value(splices.0)),
             base_token,
             result_bytes: splice_work_bytes(splices) as u64,
             result: OnceLock::new(),
@@ -642,9 +642,10 @@ impl Deferred {
     fn applied_to(&self, base: ItemRef<'_>) -> Item {
         let change = self.change.borrowed().view();
         let mut tree = base.tree().cloned().unwrap_or_default();
-        Splices(change.value).for_each(|splice| tree.apply(splice, &mut Remains::default()));
+        Splices(change.value).for_each(|splice| tree.apply(splice, &mut DetachedNodes::default()));
         let item = ItemView { value: &tree.totals().encode(), tree: Some(&tree), ..change };
-        let head = Head { item, database: base.database(), index: self.change.borrowed().index() };
+        let head =
+            ItemFields { item, database: base.database(), index: self.change.borrowed().index() };
         Item::build(&mut Scratch::default(), &head)
     }
 }

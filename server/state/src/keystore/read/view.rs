@@ -10,20 +10,20 @@ use std::sync::atomic::Ordering;
 use bytes::Bytes;
 use collections::Totals;
 use collections::types::Chunks;
-use model::commands::draft::Sightings;
+use model::commands::draft::LastSeenTimes;
 use model::limits::{ITEM_OVERHEAD_BYTES, item_bytes};
 use model::operation::{DATABASES, Db, FIRST_HIGH_DB, ItemType, ItemView, SCRIPTS_DB, Stamp};
 use model::settings::{ClusterSettings, KeyspaceEvents};
 use model::transaction::{
-    BYTES_PER_ITEM, Done, Edit, Effect, Effects, Facts, HistorySummary, Measured, Reply, Size,
-    Source, Spliced, Stored, Swap,
+    BYTES_PER_ITEM, Edit, Effect, Effects, HistorySummary, QueueMeasurement, Reply, RunOutput,
+    ServerInfo, Size, Source, Spliced, StoredItem, Swap,
 };
 use model::version::LARGE_VALUES;
 
 use super::lookahead::{Keyed, Lookahead, Unapplied};
 use crate::command::{Fragment, Piece};
 use crate::keystore::dataset::rules::splice_work_bytes;
-use crate::keystore::items::{ItemRef, Keyspace, SHARDS, hash, position_of};
+use crate::keystore::items::{ItemRef, Keyspace, SHARDS, hash, table_shard_of};
 use crate::keystore::machine::Keystore;
 use crate::keystore::sessions::ReferringReply;
 
@@ -49,7 +49,7 @@ pub struct View<'a> {
     /// no effect on which items are visible.
     pub now: Stamp,
     /// A callback that collects facts about the server if a command needs them.
-    pub facts: &'a dyn Fn() -> Facts,
+    pub facts: &'a dyn Fn() -> ServerInfo,
 }
 
 impl View<'_> {
@@ -57,9 +57,9 @@ impl View<'_> {
     /// item instead of repeating its value. The entry must therefore have a guard, which ensures
     /// that it is applied only if the item is as this view predicted.
     #[inline(never)]
-    pub fn encode_reply(&self, done: &Done, out: &mut Vec<u8>) {
+    pub fn encode_reply(&self, done: &RunOutput, out: &mut Vec<u8>) {
         let effects = done.effects(None, &[]);
-        let may_refer = done.reply.bytes() > ReferringReply::LEAST_BYTES
+        let may_refer = done.reply.bytes() > ReferringReply::MIN_STRING_BYTES
             && effects.flushes.is_empty()
             && self.now.version >= LARGE_VALUES;
         if may_refer
@@ -120,7 +120,7 @@ impl View<'_> {
     }
 
     /// Splits `effects` into pieces of about `part_bytes` bytes, each of which is quick to apply.
-    pub fn cut<'a>(&self, effects: &Effects<'a>, part_bytes: usize) -> Vec<Piece<'a>> {
+    pub fn split_effects<'a>(&self, effects: &Effects<'a>, part_bytes: usize) -> Vec<Piece<'a>> {
         let mut parts = Vec::new();
         let mut last = *effects;
         let swap = effects.swap().unwrap_or(Swap::NONE);
@@ -129,7 +129,7 @@ impl View<'_> {
 
         // `last` holds everything that is not in a part yet. The part being built consists of the
         // first `bytes` bytes of its changes. A very large change gets fragments of its own.
-        for (effect, length) in effects.sized() {
+        for (effect, length) in effects.iter_with_sizes() {
             let is_large =
                 length > MAX_PARTS_PER_CHANGE * part_bytes && self.now.version >= LARGE_VALUES;
             let is_full = bytes >= part_bytes || work_bytes >= WORK_PER_BYTE * part_bytes;
@@ -141,7 +141,7 @@ impl View<'_> {
             }
             if is_large {
                 parts.extend(
-                    Fragment::all(&last.changes[..length], part_bytes).map(Piece::Fragment),
+                    Fragment::split(&last.changes[..length], part_bytes).map(Piece::Fragment),
                 );
                 last.changes = &last.changes[length..];
             } else {
@@ -193,7 +193,7 @@ impl View<'_> {
     }
 
     /// Iterates over the keys in `db` that the lookahead has changed.
-    fn changed(&self, db: Db) -> impl Iterator<Item = &[u8]> {
+    fn changed_keys(&self, db: Db) -> impl Iterator<Item = &[u8]> {
         let changes = self.lookahead.and_then(|it| it.changes_in(db));
         changes.into_iter().flat_map(Unapplied::values).map(Keyed::key)
     }
@@ -210,22 +210,22 @@ impl View<'_> {
     }
 
     #[inline(always)]
-    fn stored(&self, db: Db, item: ItemRef<'_>) -> Stored {
+    fn to_stored(&self, db: Db, item: ItemRef<'_>) -> StoredItem {
         let ItemView { item_type, flags, deadline_ms, cas, tree, .. } = item.view();
         let tree = tree.map(|tree| Box::new(tree.clone()));
         let value = item.share_value();
         let revision = self.keyspace().table.changed_at(db, item);
-        Stored { item_type, value, tree, flags, deadline_ms, cas, revision }
+        StoredItem { item_type, value, tree, flags, deadline_ms, cas, revision }
     }
 
     /// Like [`Source::was_stored_after`], but only for the database that currently has the number
     /// `db`.
-    fn may_have_had(&self, db: Db, key: &[u8], revision: u64) -> bool {
-        let changed = self.lookahead.and_then(|it| it.change_of(db, key));
+    fn may_have_stored_after(&self, db: Db, key: &[u8], revision: u64) -> bool {
+        let changed = self.lookahead.and_then(|it| it.last_change(db, key));
         let hash = self.keyspace().table.hash_in(db, key);
         changed.is_some_and(|changed| changed.index > revision)
             || self.keyspace().table.get(hash, key).is_some_and(|item| item.index() > revision)
-            || self.keystore.data.indexes.removals.may_have_had(hash, revision)
+            || self.keystore.data.indexes.removals.may_have_stored_after(hash, revision)
     }
 }
 
@@ -250,55 +250,58 @@ impl Source for View<'_> {
     }
 
     fn random(&self) -> u64 {
-        let numbers = [self.keystore.draws.fetch_add(1, Ordering::Relaxed), self.now.clock_ms];
+        let numbers =
+            [self.keystore.random_draws.fetch_add(1, Ordering::Relaxed), self.now.clock_ms];
         let seed = self.keyspace().table.hasher().seed();
         hash::chained(numbers.map(u64::to_le_bytes).as_flattened(), seed)
     }
 
-    fn get(&self, db: Db, key: &[u8]) -> Option<Stored> {
-        self.item(db, key).map(|item| self.stored(db, item))
+    fn get(&self, db: Db, key: &[u8]) -> Option<StoredItem> {
+        self.item(db, key).map(|item| self.to_stored(db, item))
     }
 
-    fn read(&self, db: Db, key: &[u8]) -> Option<Stored> {
+    fn read(&self, db: Db, key: &[u8]) -> Option<StoredItem> {
         let item = self.item(db, key)?;
         item.usage.use_at(self.now.clock_ms, true);
         if db == SCRIPTS_DB {
             self.keystore.data.indexes.script_cache.touch(key, self.revision() + 1);
         }
-        Some(self.stored(db, item))
+        Some(self.to_stored(db, item))
     }
 
     fn was_stored_after(&self, db: Db, key: &[u8], revision: u64) -> bool {
         let databases = &self.keyspace().table.databases;
         if databases.swapped_at(db) <= revision {
-            return self.may_have_had(db, key, revision);
+            return self.may_have_stored_after(db, key, revision);
         }
         // The database was swapped since `revision`. Any of the swapped databases may have had the
         // number `db` in the meantime, so check all of them.
         let mut swapped = databases.swapped_after(revision).map(Db::from);
-        swapped.any(|db| self.item(db, key).is_some() || self.may_have_had(db, key, revision))
+        swapped
+            .any(|db| self.item(db, key).is_some() || self.may_have_stored_after(db, key, revision))
     }
 
     fn locks(&self) -> BTreeSet<Bytes> {
         let first = self.keyspace().table.databases.id(0);
-        let keys = self.keystore.data.indexes.locks.with_prefix(first, b"").chain(self.changed(0));
+        let keys =
+            self.keystore.data.indexes.locks.with_prefix(first, b"").chain(self.changed_keys(0));
         let is_lock = |key: &&[u8]| self.item(0, key).is_some_and(|item| item.view().is_lock());
         keys.filter(is_lock).map(Bytes::copy_from_slice).collect()
     }
 
     fn size(&self, db: Db) -> Size {
         let Self { keystore, lookahead, now, .. } = *self;
-        let is_flushed = lookahead.is_some_and(|it| it.flushes(keystore, db, now.clock_ms));
+        let is_flushed = lookahead.is_some_and(|it| it.is_flushed_by(keystore, db, now.clock_ms));
         let mut size = if is_flushed { Size::default() } else { keystore.size(db) };
 
         // Correct the applied size for each key that the lookahead has changed, and for each lock
         // that survives a pending flush: add the predicted item, and subtract the one counted.
         let mut surviving_locks =
             if is_flushed && db == 0 { self.locks() } else { BTreeSet::new() };
-        surviving_locks.retain(|key| lookahead.is_some_and(|it| it.change_of(0, key).is_none()));
-        for key in self.changed(db).chain(surviving_locks.iter().map(|key| &key[..])) {
+        surviving_locks.retain(|key| lookahead.is_some_and(|it| it.last_change(0, key).is_none()));
+        for key in self.changed_keys(db).chain(surviving_locks.iter().map(|key| &key[..])) {
             let counts = |item: &ItemRef<'_>| {
-                !is_flushed && keystore.data.keyspace.position.alive.holds(*item)
+                !is_flushed && keystore.data.keyspace.position.alive.is_counted(*item)
             };
             for (item, sign) in
                 [(self.item(db, key), 1), (self.in_table(db, key).filter(counts), -1)]
@@ -327,7 +330,7 @@ impl Source for View<'_> {
 
     fn scan(&self, db: Db, cursor: u64, visit: &mut dyn FnMut(&[u8], ItemType)) -> (u64, usize) {
         let first = self.first_cursor();
-        let at = (self.start_of(cursor) - first) as usize;
+        let at = (self.scan_start(cursor) - first) as usize;
         let table = &self.keyspace().table;
         let database = table.databases.id(db);
         let (passed, items) = table.next_items_of(database, at);
@@ -336,7 +339,7 @@ impl Source for View<'_> {
         for item in items.inspect(|_| examined += 1).filter(|item| item.database() == database) {
             let item = match self.lookahead {
                 Some(_) => self.item(db, item.key()),
-                None => Some(item).filter(|item| self.keyspace().shows(*item)),
+                None => Some(item).filter(|item| self.keyspace().is_visible(*item)),
             };
             item.into_iter().for_each(|item| visit(item.key(), item.item_type()));
         }
@@ -353,13 +356,13 @@ impl Source for View<'_> {
         (if is_last { 0 } else { first + (at + passed) as u64 }, examined)
     }
 
-    fn start_of(&self, cursor: u64) -> u64 {
+    fn scan_start(&self, cursor: u64) -> u64 {
         let first = self.first_cursor();
         if (first..first + SHARDS as u64).contains(&cursor) { cursor } else { first }
     }
 
     fn cursor_of(&self, key: &[u8]) -> u64 {
-        self.first_cursor() + position_of(self.keyspace().table.hasher().hash(key)) as u64
+        self.first_cursor() + table_shard_of(self.keyspace().table.hasher().hash(key)) as u64
     }
 
     fn random_cursor(&self) -> u64 {
@@ -370,7 +373,7 @@ impl Source for View<'_> {
         self.item(db, key).map_or(0, |item| item.usage.use_at(self.now.clock_ms, false).1)
     }
 
-    fn sightings(&self) -> Option<&Sightings> {
+    fn last_seen_times(&self) -> Option<&LastSeenTimes> {
         Some(&self.keystore.data.indexes.sightings)
     }
 
@@ -379,7 +382,7 @@ impl Source for View<'_> {
         data.indexes.expiring_fields.count(data.keyspace.table.databases.id(db))
     }
 
-    fn facts(&self) -> Facts {
+    fn facts(&self) -> ServerInfo {
         (self.facts)()
     }
 
@@ -393,8 +396,8 @@ impl Source for View<'_> {
         changed.map_or(self.keystore.data.feeds.keyspace_events, |(_, events)| *events)
     }
 
-    fn longest(&self) -> &[Measured] {
-        self.keystore.longest()
+    fn longest_queues(&self) -> &[QueueMeasurement] {
+        self.keystore.longest_queues()
     }
 
     fn history_bytes(&self) -> usize {

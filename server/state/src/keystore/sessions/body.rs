@@ -11,13 +11,13 @@ use model::transaction::Reply;
 use crate::keystore::items::{Item, ItemRef};
 
 /// The maximum length of a reply that is stored without an allocation. Most replies are numbers.
-const SHORT_BYTES: usize = 22;
+const MAX_INLINE_BYTES: usize = 22;
 
 /// An encoded transaction reply. The variants differ only in how the bytes are stored.
 #[derive(Clone, Debug)]
 pub(crate) enum Body {
-    /// A reply of at most [`SHORT_BYTES`] bytes, stored inline.
-    Short { length: u8, bytes: [u8; SHORT_BYTES] },
+    /// A reply of at most [`MAX_INLINE_BYTES`] bytes, stored inline.
+    Short { length: u8, bytes: [u8; MAX_INLINE_BYTES] },
     /// A longer reply, which frozen keystores share.
     Long(Arc<[u8]>),
     /// The reply of a transaction that spans several log entries. It may be too long to copy in one
@@ -44,7 +44,7 @@ impl Body {
             Body::Short { bytes, .. } => out.put_slice(&bytes[..self.len()]),
             Body::Long(bytes) => out.put_slice(bytes),
             Body::Collected(bytes) => out.put_slice(bytes),
-            Body::Referring(reply) => out.put(reply.whole()),
+            Body::Referring(reply) => out.put(reply.to_buf()),
         }
     }
 
@@ -53,7 +53,7 @@ impl Body {
             Body::Short { bytes, .. } => Bytes::copy_from_slice(&bytes[..self.len()]),
             Body::Long(bytes) => Bytes::from_owner(Arc::clone(bytes)),
             Body::Collected(bytes) => Bytes::clone(bytes),
-            Body::Referring(reply) => reply.whole().copy_to_bytes(reply.len()),
+            Body::Referring(reply) => reply.to_buf().copy_to_bytes(reply.len()),
         }
     }
 }
@@ -61,7 +61,7 @@ impl Body {
 impl From<&[u8]> for Body {
     #[inline]
     fn from(reply: &[u8]) -> Self {
-        let mut bytes = [0; SHORT_BYTES];
+        let mut bytes = [0; MAX_INLINE_BYTES];
         let Some(used) = bytes.get_mut(..reply.len()) else { return Body::Long(reply.into()) };
         used.copy_from_slice(reply);
         Body::Short { length: reply.len() as u8, bytes }
@@ -115,7 +115,7 @@ pub(crate) struct ReferringReply {
 impl ReferringReply {
     /// The minimum length of a string that is replaced by a reference. A shorter string is logged
     /// in full.
-    pub(crate) const LEAST_BYTES: usize = 512;
+    pub(crate) const MIN_STRING_BYTES: usize = 512;
 
     /// Appends the encoded `reply`, replacing the string of `item` with a reference if the reply
     /// contains it. If the item's database is given as `db`, the reference also names the item's
@@ -127,7 +127,7 @@ impl ReferringReply {
         // Omit the first value that equals the item's string, and remember where it belongs.
         let mut offset = None;
         reply.encode_with(out, &mut |value, out| match offset.is_none()
-            && value.len() >= Self::LEAST_BYTES
+            && value.len() >= Self::MIN_STRING_BYTES
             && string.equals(value)
         {
             true => offset = Some((out.len() - start) as u32),
@@ -144,7 +144,7 @@ impl ReferringReply {
 
     /// Returns whether a logged reply contains a reference.
     #[inline]
-    pub(crate) fn is(logged: &[u8]) -> bool {
+    pub(crate) fn has_reference(logged: &[u8]) -> bool {
         logged.first().is_some_and(|code| *code >= CODE_WITH_KEY)
     }
 
@@ -174,10 +174,10 @@ impl ReferringReply {
 
     /// Returns the encoded reply, including the string. A contiguous string is shared instead of
     /// copied.
-    pub(crate) fn whole(&self) -> impl Buf + use<> {
+    pub(crate) fn to_buf(&self) -> impl Buf + use<> {
         let view = self.item.borrowed().view();
         let string = match view.tree {
-            Some(_) => view.string().whole().into_owned().into(),
+            Some(_) => view.string().full_slice().into_owned().into(),
             None => self.item.borrowed().share_value(),
         };
         self.before.clone().chain(string).chain(self.after.clone())
@@ -196,7 +196,7 @@ mod tests {
 
     #[test]
     fn body_round_trips_short_and_long_replies() {
-        for length in 0..2 * SHORT_BYTES as u8 {
+        for length in 0..2 * MAX_INLINE_BYTES as u8 {
             let reply: Vec<u8> = (1..=length).collect();
             assert_eq!(Body::from(&reply[..]).to_bytes(), reply);
         }

@@ -78,7 +78,7 @@ const FORMAT_4_REPLY_BYTES: usize = 64 * 1024 * 1024;
 
 /// From [`LARGE_VALUES`] on, the digest omits the replies if their total size exceeds this, because
 /// it must be computed within one turn.
-const DIGESTED_BYTES: usize = 8 * 1024 * 1024;
+const MAX_DIGESTED_REPLY_BYTES: usize = 8 * 1024 * 1024;
 
 /// The memory overhead of each stored transaction reply.
 const REPLY_OVERHEAD_BYTES: usize = 48;
@@ -89,7 +89,7 @@ const USE_STEP_MS: u64 = 1000;
 
 /// How long a session is protected after its last use, in microseconds. During this time, a new
 /// client session cannot evict it. No sender asks for the outcome of a write for longer than this.
-pub const SPARED_US: u64 = 10_000_000;
+pub const EVICTION_GRACE_US: u64 = 10_000_000;
 
 /// The limits of the session table, which must be equal on all replicas.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -102,20 +102,25 @@ pub struct Limits {
     pub reply_bytes: usize,
     /// How long a session is protected from eviction by a new client session after its last use, in
     /// microseconds.
-    pub spared_us: u64,
+    pub eviction_grace_us: u64,
 }
 
 impl Default for Limits {
     fn default() -> Self {
         let replies = MAX_ALL_REPLIES;
         let reply_bytes = MAX_REPLY_BYTES;
-        Limits { sessions: MAX_SESSIONS, replies, reply_bytes, spared_us: SPARED_US }
+        Limits {
+            sessions: MAX_SESSIONS,
+            replies,
+            reply_bytes,
+            eviction_grace_us: EVICTION_GRACE_US,
+        }
     }
 }
 
 /// What the table knows about a write.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Known {
+pub enum WriteStatus {
     /// The write has not been applied yet. Apply it and [record](Sessions::record) its outcome.
     New,
     /// The write was applied before, with this outcome.
@@ -176,7 +181,7 @@ impl Sessions {
             self.replies = self.table.values().map(|slot| slot.session.replies.len()).sum();
             self.body_bytes = self.table.values().map(|slot| slot.session.body_bytes).sum();
             if self.table.len() >= self.limits.sessions {
-                self.remove_oldest_but(session);
+                self.remove_oldest_except(session);
             }
             self.table.insert(session, Slot::default());
         }
@@ -188,7 +193,7 @@ impl Sessions {
     pub(super) fn touch(&mut self, session: u64, clock_ms: u64, index: u64) {
         let Some(slot) = self.table.get_mut(&session) else { return };
         slot.used_index = index;
-        if slot.session.is_used_later(clock_ms) {
+        if slot.session.should_update_used_ms(clock_ms) {
             Arc::make_mut(&mut slot.session).used_ms = clock_ms;
         }
     }
@@ -215,31 +220,31 @@ impl Sessions {
     }
 
     /// Returns how many sessions can be opened without dropping an existing one.
-    pub fn free(&self) -> usize {
+    pub fn free_slots(&self) -> usize {
         self.limits.sessions.saturating_sub(self.table.len())
     }
 
     /// Returns how many sessions can be opened at `clock_ms` without dropping a protected one.
     /// `is_spared` decides whether a session is protected, given the index of its last use. This
     /// examines all sessions.
-    pub fn room(&self, clock_ms: u64, is_spared: impl Fn(u64) -> bool) -> usize {
+    pub fn available_slots(&self, clock_ms: u64, is_spared: impl Fn(u64) -> bool) -> usize {
         let is_evictable =
             |slot: &&Slot| is_stale(slot.session.used_ms, clock_ms) || !is_spared(slot.used_index);
-        self.free() + self.table.values().filter(is_evictable).count()
+        self.free_slots() + self.table.values().filter(is_evictable).count()
     }
 
     /// Looks up the write `id`.
-    pub fn look(&self, id: RequestId, stamp_ms: u64, clock_ms: u64) -> Known {
+    pub fn lookup(&self, id: RequestId, stamp_ms: u64, clock_ms: u64) -> WriteStatus {
         if is_stale(stamp_ms, clock_ms) {
-            return Known::NoSession;
+            return WriteStatus::NoSession;
         }
-        let Some(session) = self.find(id.session, clock_ms) else { return Known::NoSession };
+        let Some(session) = self.find(id.session, clock_ms) else { return WriteStatus::NoSession };
         if id.sequence < session.done_below {
-            return Known::Forgotten;
+            return WriteStatus::Forgotten;
         }
         match session.replies.get(position_of(id.sequence, &session.replies)) {
-            Some((sequence, outcome)) if *sequence == id.sequence => Known::Applied(*outcome),
-            Some(_) | None => Known::New,
+            Some((sequence, outcome)) if *sequence == id.sequence => WriteStatus::Applied(*outcome),
+            Some(_) | None => WriteStatus::New,
         }
     }
 
@@ -267,7 +272,7 @@ impl Sessions {
         let Some(slot) = self.table.get_mut(&id.session) else { return };
         slot.used_index = index;
         let session = Arc::make_mut(&mut slot.session);
-        if session.is_used_later(clock_ms) {
+        if session.should_update_used_ms(clock_ms) {
             session.used_ms = clock_ms;
         }
         let before = session.replies.len();
@@ -286,7 +291,7 @@ impl Sessions {
         self.replies = self.replies - before + session.replies.len();
         self.body_bytes = self.body_bytes - bytes_before + session.body_bytes;
         while self.replies > self.limits.replies && self.table.len() > 1 {
-            self.remove_oldest_but(id.session);
+            self.remove_oldest_except(id.session);
         }
     }
 
@@ -316,7 +321,7 @@ impl Sessions {
     }
 
     /// Removes the least recently used session other than `spared`.
-    fn remove_oldest_but(&mut self, spared: u64) {
+    fn remove_oldest_except(&mut self, spared: u64) {
         let others = self.table.iter().filter(|(id, _)| **id != spared);
         if let Some((&oldest, _)) = others.min_by_key(|(id, slot)| (slot.used_index, **id))
             && let Some(gone) = self.table.remove(&oldest)
@@ -371,7 +376,7 @@ impl Sessions {
     /// The hash starts at 0. Each session replaces it with the XXH3-64 of that session's bytes in
     /// [`Sessions::encode`], seeded with the previous value.
     pub(super) fn digest(&self, version: u32) -> u64 {
-        let with_bodies = version < LARGE_VALUES || self.body_bytes <= DIGESTED_BYTES;
+        let with_bodies = version < LARGE_VALUES || self.body_bytes <= MAX_DIGESTED_REPLY_BYTES;
         let mut bytes = Vec::new();
         self.table.iter().fold(0, |before, (id, slot)| {
             bytes.clear();
@@ -420,7 +425,7 @@ impl Slot {
 
 impl Session {
     /// Returns whether `clock_ms` is late enough to update the coarse time of last use.
-    fn is_used_later(&self, clock_ms: u64) -> bool {
+    fn should_update_used_ms(&self, clock_ms: u64) -> bool {
         clock_ms >= self.used_ms.saturating_add(USE_STEP_MS)
     }
 

@@ -15,29 +15,32 @@ fn open() -> Sessions {
 #[test]
 fn recorded_write_returns_its_outcome_on_retry() {
     let mut sessions = open();
-    assert_eq!(sessions.look(id(1, 1), NOW, NOW), Known::New);
+    assert_eq!(sessions.lookup(id(1, 1), NOW, NOW), WriteStatus::New);
     sessions.record(id(1, 1), Outcome::Number(42), NOW, 2);
-    assert_eq!(sessions.look(id(1, 1), NOW, NOW), Known::Applied(Outcome::Number(42)));
-    assert_eq!(sessions.look(id(2, 1), NOW, NOW), Known::New);
+    assert_eq!(sessions.lookup(id(1, 1), NOW, NOW), WriteStatus::Applied(Outcome::Number(42)));
+    assert_eq!(sessions.lookup(id(2, 1), NOW, NOW), WriteStatus::New);
 }
 
 #[test]
 fn write_in_an_unknown_session_is_rejected() {
     let other = RequestId { session: 8, ..id(1, 1) };
-    assert_eq!(open().look(other, NOW, NOW), Known::NoSession);
+    assert_eq!(open().lookup(other, NOW, NOW), WriteStatus::NoSession);
 }
 
 #[test]
 fn session_expires_unless_it_is_used() {
     let mut sessions = open();
     let later = NOW + SESSION_TTL_MS;
-    assert_eq!(sessions.look(id(1, 1), later, later), Known::New);
+    assert_eq!(sessions.lookup(id(1, 1), later, later), WriteStatus::New);
     sessions.record(id(1, 1), Outcome::Stored, later, 2);
     let even_later = later + SESSION_TTL_MS;
-    assert_eq!(sessions.look(id(1, 1), even_later, even_later), Known::Applied(Outcome::Stored));
+    assert_eq!(
+        sessions.lookup(id(1, 1), even_later, even_later),
+        WriteStatus::Applied(Outcome::Stored)
+    );
     let dead = even_later + 1;
-    assert_eq!(sessions.look(id(1, 1), dead, dead), Known::NoSession);
-    assert_eq!(sessions.look(id(2, 1), dead, dead), Known::NoSession);
+    assert_eq!(sessions.lookup(id(1, 1), dead, dead), WriteStatus::NoSession);
+    assert_eq!(sessions.lookup(id(2, 1), dead, dead), WriteStatus::NoSession);
 }
 
 #[test]
@@ -46,7 +49,7 @@ fn stale_entry_cannot_reopen_an_expired_session() {
     let dead = NOW + SESSION_TTL_MS + 1;
     assert!(!sessions.open(7, NOW, dead, 1), "the delayed duplicate of the entry that opened it");
     assert!(sessions.open(7, dead, dead, 1), "an entry of today");
-    assert_eq!(sessions.look(id(1, 1), NOW, dead), Known::NoSession, "a write of long ago");
+    assert_eq!(sessions.lookup(id(1, 1), NOW, dead), WriteStatus::NoSession, "a write of long ago");
 }
 
 #[test]
@@ -54,7 +57,7 @@ fn opening_again_keeps_the_replies() {
     let mut sessions = open();
     sessions.record(id(1, 1), Outcome::Stored, NOW, 2);
     assert!(sessions.open(7, NOW, NOW, 1));
-    assert_eq!(sessions.look(id(1, 1), NOW, NOW), Known::Applied(Outcome::Stored));
+    assert_eq!(sessions.lookup(id(1, 1), NOW, NOW), WriteStatus::Applied(Outcome::Stored));
 }
 
 #[test]
@@ -65,25 +68,25 @@ fn acknowledged_outcomes_are_dropped_but_not_reapplied() {
     }
     sessions.record(id(6, 4), Outcome::Stored, NOW, 2);
     assert_eq!(sessions.replies(), 3);
-    assert_eq!(sessions.look(id(3, 4), NOW, NOW), Known::Forgotten);
-    assert_eq!(sessions.look(id(4, 4), NOW, NOW), Known::Applied(Outcome::Stored));
+    assert_eq!(sessions.lookup(id(3, 4), NOW, NOW), WriteStatus::Forgotten);
+    assert_eq!(sessions.lookup(id(4, 4), NOW, NOW), WriteStatus::Applied(Outcome::Stored));
     // The sender claims to already have the outcome of the very write that it is sending.
     sessions.record(id(7, 100), Outcome::Deleted, NOW, 2);
-    assert_eq!(sessions.look(id(7, 100), NOW, NOW), Known::Applied(Outcome::Deleted));
+    assert_eq!(sessions.lookup(id(7, 100), NOW, NOW), WriteStatus::Applied(Outcome::Deleted));
 }
 
 #[test]
 fn sequence_numbers_may_arrive_out_of_order() {
     let mut sessions = open();
     for sequence in [5, 2, 9, 3] {
-        assert_eq!(sessions.look(id(sequence, 1), NOW, NOW), Known::New);
+        assert_eq!(sessions.lookup(id(sequence, 1), NOW, NOW), WriteStatus::New);
         sessions.record(id(sequence, 1), Outcome::Number(sequence), NOW, 2);
     }
     for sequence in [2, 3, 5, 9] {
-        let known = Known::Applied(Outcome::Number(sequence));
-        assert_eq!(sessions.look(id(sequence, 1), NOW, NOW), known);
+        let known = WriteStatus::Applied(Outcome::Number(sequence));
+        assert_eq!(sessions.lookup(id(sequence, 1), NOW, NOW), known);
     }
-    assert_eq!(sessions.look(id(4, 1), NOW, NOW), Known::New);
+    assert_eq!(sessions.lookup(id(4, 1), NOW, NOW), WriteStatus::New);
 }
 
 #[test]
@@ -94,16 +97,16 @@ fn the_table_is_bounded() {
     }
     assert_eq!(sessions.len(), MAX_SESSIONS);
     let at = |session| RequestId { session, ..id(1, 1) };
-    assert_eq!(sessions.look(at(1), NOW, NOW), Known::NoSession, "the oldest made room");
-    assert_eq!(sessions.look(at(2), NOW, NOW), Known::New);
+    assert_eq!(sessions.lookup(at(1), NOW, NOW), WriteStatus::NoSession, "the oldest made room");
+    assert_eq!(sessions.lookup(at(2), NOW, NOW), WriteStatus::New);
 
     let mut sessions = open();
     for sequence in 1..=MAX_REPLIES as u64 + 10 {
         sessions.record(id(sequence, 1), Outcome::Stored, NOW, 1 + sequence);
     }
     assert_eq!(sessions.replies(), MAX_REPLIES);
-    assert_eq!(sessions.look(id(10, 1), NOW, NOW), Known::Forgotten);
-    assert_eq!(sessions.look(id(11, 1), NOW, NOW), Known::Applied(Outcome::Stored));
+    assert_eq!(sessions.lookup(id(10, 1), NOW, NOW), WriteStatus::Forgotten);
+    assert_eq!(sessions.lookup(id(11, 1), NOW, NOW), WriteStatus::Applied(Outcome::Stored));
 }
 
 /// Creates a table with the given limits on sessions and outcomes.
@@ -154,11 +157,11 @@ fn room_counts_free_and_unprotected_sessions() {
     }
     let behind = |index: u64| move |last: u64| last > index;
     for (index, count) in [(9, 1), (10, 2), (29, 3), (30, 4)] {
-        assert_eq!(sessions.room(NOW, behind(index)), count, "behind {index}");
+        assert_eq!(sessions.available_slots(NOW, behind(index)), count, "behind {index}");
     }
     let late = NOW + SESSION_TTL_MS + 1;
-    assert_eq!(sessions.room(late, behind(9)), 4, "those that have expired");
-    assert_eq!(sessions.free(), 1);
+    assert_eq!(sessions.available_slots(late, behind(9)), 4, "those that have expired");
+    assert_eq!(sessions.free_slots(), 1);
 }
 
 #[test]
@@ -178,7 +181,7 @@ fn replies_of_all_sessions_are_bounded_together() {
     }
     assert_eq!(sessions.len(), full, "the oldest made room");
     let oldest = RequestId { session: full as u64 + 1, sequence: 1, done_below: 1 };
-    assert_eq!(sessions.look(oldest, NOW, NOW), Known::NoSession);
+    assert_eq!(sessions.lookup(oldest, NOW, NOW), WriteStatus::NoSession);
 }
 
 #[test]
@@ -196,7 +199,7 @@ fn clone_does_not_see_later_writes() {
     sessions.record(id(1, 1), Outcome::Stored, NOW, 2);
     let frozen = sessions.clone();
     sessions.record(id(2, 1), Outcome::Stored, NOW, 2);
-    assert_eq!(frozen.look(id(2, 1), NOW, NOW), Known::New);
+    assert_eq!(frozen.lookup(id(2, 1), NOW, NOW), WriteStatus::New);
     assert_eq!(frozen.replies(), 1);
 }
 

@@ -70,7 +70,7 @@ fn prepared_expiries_match_direct_ones_and_stay_invisible_until_applied() {
 #[test]
 fn a_burst_beyond_the_history_ends_only_the_watches_of_its_keys() {
     let mut keystore = Keystore::new(KeystoreLimits::default());
-    keystore.limit_history(16 * 1024);
+    keystore.set_default_history_limit(16 * 1024);
     keystore.apply(1, &set_config(NOW));
     store_many(&mut keystore, 5000);
     assert_eq!(watched(&keystore, "config/", EventId::default()), Ok(1));
@@ -109,9 +109,9 @@ fn a_shrunk_history_is_freed_in_steps() {
         keystore.apply(index, &Command::write(NOW, None, Operation::Store(store)));
     }
     keystore.limit_work(400);
-    keystore.limit_history(0);
+    keystore.set_default_history_limit(0);
     let mut turns = 0;
-    while keystore.is_to_be_swept() {
+    while keystore.needs_sweep() {
         keystore.sweep(usize::MAX);
         assert!(keystore.end_turn().spent <= 400);
         turns += 1;

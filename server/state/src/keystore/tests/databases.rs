@@ -3,10 +3,11 @@
 use model::limits::MAX_LONG_KEY_BYTES;
 use model::operation::{CHANNELS_DB, Db, DeletePrefix, Flush, ItemType, Store, StoreVerb};
 use model::request::poll::EventsPoll;
-use model::response::Items;
+use model::response::ItemSource;
 use model::settings::EvictionPolicy;
 use model::transaction::{
-    Condition, Edit, Effect, Effects, Facts, Flushes, OwnedFlushes, Put, Reply, Source, Swap, Test,
+    Condition, Edit, Effect, Effects, Flushes, OwnedFlushes, Predicate, Put, Reply, ServerInfo,
+    Source, Swap,
 };
 
 use super::restart::there_and_back;
@@ -57,7 +58,7 @@ fn value<'a>(keystore: &'a Keystore, db: Db, key: &[u8]) -> Option<&'a [u8]> {
 }
 
 fn view(keystore: &Keystore) -> View<'_> {
-    View { keystore, lookahead: None, now: NOW, facts: &Facts::default }
+    View { keystore, lookahead: None, now: NOW, facts: &ServerInfo::default }
 }
 
 #[test]
@@ -94,7 +95,7 @@ fn memcached_treats_a_hash_as_absent() {
     let mut keystore = keystore();
     let hash = Put { item_type: ItemType::Hash, ..put(b"\x01a\x01b") };
     change(&mut keystore, &[], &[(0, b"h", Edit::Put(hash))]);
-    assert!(keystore.get(b"h").is_none() && keystore.look(b"h", true).is_err());
+    assert!(keystore.get(b"h").is_none() && keystore.lookup(b"h", true).is_err());
     let mut store = |verb| {
         let store = Store { verb, key: &b"h"[..], flags: 0, exptime: 0, value: b"x" };
         act(&mut keystore, None, Action::Write(Operation::Store(store)))
@@ -142,7 +143,7 @@ fn was_stored_after_detects_a_removed_key_among_many_others() {
 }
 
 fn swap(keystore: &mut Keystore, both: [Db; 2]) {
-    change(keystore, &[], &[(CHANNELS_DB, b"", Edit::Swap(Swap::NONE.then(both).view()))]);
+    change(keystore, &[], &[(CHANNELS_DB, b"", Edit::Swap(Swap::NONE.followed_by(both).view()))]);
 }
 
 #[test]
@@ -155,7 +156,8 @@ fn a_swap_changes_the_watched_keys_that_either_database_has() {
         swap(&mut keystore, [0, 1]);
         let watched = [(0, b"0", true), (0, b"1", false), (0, b"2", false), (2, b"2", true)];
         let holds = watched.map(|(db, key, existed)| {
-            Condition { db, key, test: Test::Unchanged { since, existed } }.holds(&view(&keystore))
+            Condition { db, key, test: Predicate::Unchanged { since, existed } }
+                .holds(&view(&keystore))
         });
         assert_eq!(holds, [false, false, true, true]);
     }

@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use model::transaction::{Reply, Source, Stored};
+use model::transaction::{Reply, Source, StoredItem};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
@@ -36,7 +36,7 @@ fn unread_deferred_change_is_computed_once_and_in_place() {
 /// A proposed entry, with the item that the leader predicted for the state before it.
 struct Proposed {
     entry: Vec<u8>,
-    foreseen: Option<(&'static [u8], Option<Stored>)>,
+    foreseen: Option<(&'static [u8], Option<StoredItem>)>,
 }
 
 fn proposed(id: Option<RequestId>, action: Action<'_>) -> Proposed {

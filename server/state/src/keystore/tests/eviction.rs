@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use model::operation::packed_keys;
-use model::response::Items;
+use model::response::ItemSource;
 use model::settings::EvictionPolicy;
 use model::transaction::Reply;
 
@@ -14,7 +14,7 @@ use super::*;
 fn full(items: u64) -> Keystore {
     let mut keystore = Keystore::new(KeystoreLimits::default());
     for number in 0..items {
-        keystore.see_time(1_700_000_000_000 + number * 1000);
+        keystore.set_estimated_time(1_700_000_000_000 + number * 1000);
         let key = number.to_string();
         let value = b"value";
         let store = Store {
@@ -45,9 +45,9 @@ fn items_in_use_survive_the_eviction_of_most_others() {
     let mut keystore = full(20_000);
     let hot = |number: u64| number.is_multiple_of(10);
     for _ in 0..30 {
-        keystore.see_time(keystore.now_ms() + 1000);
+        keystore.set_estimated_time(keystore.now_ms() + 1000);
         for number in (0..20_000).filter(|number| hot(*number)) {
-            assert!(keystore.look(number.to_string().as_bytes(), true).is_ok(), "{number}");
+            assert!(keystore.lookup(number.to_string().as_bytes(), true).is_ok(), "{number}");
         }
         let before = keystore.memory_bytes();
         let victims = keystore.choose_victims(10_000, b"new").unwrap();
@@ -98,7 +98,7 @@ fn store_value(keystore: &mut Keystore, key: &str, exptime: i64, value: &[u8]) {
 fn cache(policy: EvictionPolicy) -> Keystore {
     let mut keystore =
         Keystore::seeded(KeystoreLimits { memory_bytes: Some(1_600_000), policy }, 1);
-    keystore.see_time(1_700_000_000_000);
+    keystore.set_estimated_time(1_700_000_000_000);
     for number in 0..300 {
         store(&mut keystore, &format!("lasting{number}"), 0);
         store(&mut keystore, &format!("hot{number}"), 100_000);
@@ -108,13 +108,14 @@ fn cache(policy: EvictionPolicy) -> Keystore {
 }
 
 fn read_hot(keystore: &Keystore) {
-    (0..300)
-        .for_each(|number| assert!(keystore.look(format!("hot{number}").as_bytes(), true).is_ok()));
+    (0..300).for_each(|number| {
+        assert!(keystore.lookup(format!("hot{number}").as_bytes(), true).is_ok())
+    });
 }
 
 fn flood(keystore: &mut Keystore, numbers: Range<u64>) {
     for number in numbers {
-        keystore.see_time(keystore.now_ms() + 1);
+        keystore.set_estimated_time(keystore.now_ms() + 1);
         store(keystore, &format!("flood{number}"), 1000);
     }
 }
@@ -147,7 +148,7 @@ fn each_policy_retains_the_expected_keys() {
 fn restored_usages_protect_hot_keys_after_a_restart() {
     let mut before = cache(EvictionPolicy::Lru);
     flood(&mut before, 0..9000);
-    before.see_time(before.now_ms() + 5000);
+    before.set_estimated_time(before.now_ms() + 5000);
     read_hot(&before);
     let mut saved = Vec::new();
     before.save_usages(&mut saved).unwrap();
@@ -155,7 +156,7 @@ fn restored_usages_protect_hot_keys_after_a_restart() {
     for restores in [true, false] {
         let mut after = there_and_back(&before.freeze());
         after.set_limits(before.limits());
-        after.see_time(before.now_ms() + 5000);
+        after.set_estimated_time(before.now_ms() + 5000);
         assert!(!restores || after.restore_usages(saved.clone().into()));
         flood(&mut after, 9000..13_000);
         let hot = left(&after, "hot");
@@ -183,15 +184,15 @@ fn empty_cache(policy: EvictionPolicy, items: u64) -> Keystore {
     let memory_bytes = Some(items * item_bytes(104, true));
     let limits = KeystoreLimits { memory_bytes, policy };
     let mut keystore = Keystore::seeded(limits, 1);
-    keystore.see_time(1_800_000_000_000);
+    keystore.set_estimated_time(1_800_000_000_000);
     keystore
 }
 
 /// Advances the clock by a millisecond, reads a key and stores it on a miss. Returns whether the
 /// read was a hit.
 fn request(keystore: &mut Keystore, key: u64, exptime: i64) -> bool {
-    keystore.see_time(keystore.now_ms() + 1);
-    let is_hit = keystore.look(key.to_string().as_bytes(), true).is_ok();
+    keystore.set_estimated_time(keystore.now_ms() + 1);
+    let is_hit = keystore.lookup(key.to_string().as_bytes(), true).is_ok();
     if !is_hit {
         store(keystore, &key.to_string(), exptime);
     }
@@ -243,7 +244,7 @@ fn large_values_do_not_push_out_keys_in_use() {
     let hot = 1000..1020;
     cycle(&mut keystore, &hot, 1, 0);
     for number in 0..300 {
-        keystore.see_time(keystore.now_ms() + 1000);
+        keystore.set_estimated_time(keystore.now_ms() + 1000);
         assert_eq!(cycle(&mut keystore, &hot, 1, 0), 100, "after {number} large values");
         store_value(&mut keystore, &format!("large{number}"), 0, &vec![0; 100_000]);
     }

@@ -1,6 +1,6 @@
 //! Tests of postponed and exact deadlines, and of the miss reasons for removed items.
 
-use model::response::{Items, Missing};
+use model::response::{ItemSource, MissReason};
 
 use super::prefixes::{delete_prefix, flush};
 use super::*;
@@ -20,7 +20,7 @@ fn postponed_items_expire_at_their_new_deadline() {
         keystore.apply(index, &Command::write(1_800_000_000_000, None, store));
     }
     let cas = keystore.get(key("short")).unwrap().cas;
-    keystore.postpone(3_600_000);
+    keystore.postpone_deadlines(3_600_000);
     let restored = there_and_back(&keystore.freeze());
     assert_eq!(restored.digest(), keystore.digest());
     let short = keystore.get(key("short")).unwrap();
@@ -48,9 +48,9 @@ fn a_miss_has_the_same_reason_before_and_after_the_sweep() {
     }
     for key in [&b"expired"[..], b"replaced"] {
         let at = HashedKey { db: 0, key, hash: keystore.hash(key) };
-        keystore.data.mark(at, 1000, None);
+        keystore.data.set_deadline_and_marks(at, 1000, None);
     }
-    assert!(keystore.look(b"expired", true).is_ok());
+    assert!(keystore.lookup(b"expired", true).is_ok());
     keystore.advance_clock(1000);
     set(&mut keystore, b"replaced", b"new");
     delete(&mut keystore, b"deleted");
@@ -59,16 +59,16 @@ fn a_miss_has_the_same_reason_before_and_after_the_sweep() {
         for (key, why) in [
             ("kept", None),
             ("replaced", None),
-            ("never", Some(Missing::Absent)),
-            ("deleted", Some(Missing::Absent)),
-            ("prefix/1", Some(Missing::Absent)),
-            ("expired", Some(Missing::Expired)),
-            ("flushed", Some(Missing::Flushed)),
+            ("never", Some(MissReason::Absent)),
+            ("deleted", Some(MissReason::Absent)),
+            ("prefix/1", Some(MissReason::Absent)),
+            ("expired", Some(MissReason::Expired)),
+            ("flushed", Some(MissReason::Flushed)),
         ] {
-            assert_eq!(keystore.look(key.as_bytes(), true).err(), why, "{key}");
+            assert_eq!(keystore.lookup(key.as_bytes(), true).err(), why, "{key}");
         }
         keystore.sweep(usize::MAX);
-        assert!(!keystore.is_to_be_swept());
+        assert!(!keystore.needs_sweep());
     }
     assert_eq!(keystore.take_reclaimed(), Reclaimed { items: 3, unread: 1 });
     assert_eq!(keystore.take_reclaimed(), Reclaimed::default());
@@ -76,7 +76,7 @@ fn a_miss_has_the_same_reason_before_and_after_the_sweep() {
     // A key that was stored again and then deleted no longer counts as expired.
     set(&mut keystore, b"expired", b"again");
     delete(&mut keystore, b"expired");
-    assert_eq!(keystore.look(b"expired", true).err(), Some(Missing::Absent));
+    assert_eq!(keystore.lookup(b"expired", true).err(), Some(MissReason::Absent));
 }
 
 const NOON_MS: u64 = 1_800_000_000_000;

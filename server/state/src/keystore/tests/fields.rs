@@ -1,6 +1,8 @@
 //! Tests that the deadlines of hash fields survive checkpoints and restores.
 
-use model::transaction::{Budget, Builder, Facts, Reply, ReplyForm, Shape, Transaction};
+use model::transaction::{
+    Budget, Builder, Reply, ReplyEncoding, ReplyShape, ServerInfo, Transaction,
+};
 
 use super::restart::there_and_back;
 use super::trees::NoScripts;
@@ -13,10 +15,11 @@ const HOUR_MS: u64 = 3_600_000;
 pub(super) fn run(keystore: &mut Keystore, line: &str) -> Reply {
     let mut builder = Builder::default();
     line.split("; ").for_each(|it| builder.then(&it.split(' ').collect::<Vec<_>>()));
-    let transaction = Transaction::new(builder.body(Shape::Exec, 0), ReplyForm::Packed, 100);
+    let transaction =
+        Transaction::new(builder.body(ReplyShape::Exec, 0), ReplyEncoding::Packed, 100);
     let clock_ms = keystore.clock_ms().max(NOW_MS);
     let now = Stamp { clock_ms, offset_ms: 0, version: model::version::NEWEST };
-    let view = View { keystore, lookahead: None, now, facts: &Facts::default };
+    let view = View { keystore, lookahead: None, now, facts: &ServerInfo::default };
     let done = transaction.unwrap().run(&view, &mut NoScripts, Budget::TURN);
     let effects = Action::Effects(done.effects(None, Reply::ENCODED_OK));
     keystore.apply(keystore.applied() + 1, &Command::new(now, None, effects));
@@ -47,13 +50,13 @@ fn a_restore_postpones_fields_like_items() {
     let mut keystore = Keystore::new(KeystoreLimits::default());
     run(&mut keystore, "hset some x 1 y 2; hpexpire some 50 fields 1 x");
     run(&mut keystore, "hset all x 1; hpexpire all 60 fields 1 x; pexpire all 70");
-    keystore.postpone(HOUR_MS);
+    keystore.postpone_deadlines(HOUR_MS);
     let mut keystore = there_and_back(&keystore.freeze());
     keystore.advance_clock(NOW_MS + HOUR_MS);
     let left = |ms| Reply::Array(vec![Reply::Integer(ms)]);
     assert_eq!(run(&mut keystore, "hpttl some fields 1 x"), left(50));
     assert_eq!(run(&mut keystore, "hpexpire some 9 fields 1 y; hpttl some fields 1 y"), left(9));
     assert_eq!(run(&mut keystore, "pttl all"), Reply::Integer(70));
-    assert_eq!(keystore.end_of(0, b"all"), Some(NOW_MS + HOUR_MS + 61));
+    assert_eq!(keystore.expires_at_ms(0, b"all"), Some(NOW_MS + HOUR_MS + 61));
     assert_eq!(keystore.hashes_to_prune(NOW_MS + HOUR_MS + 10, 9), [(0, "some".into())]);
 }

@@ -135,7 +135,7 @@ fn page(keystore: &mut Keystore, list: ListItems) -> model::request::watch::Page
     keystore.index_keys(&index_key(list.db, &list.prefix));
     keystore.work_on_index(usize::MAX);
     let mut listing = ItemListing::new(keystore, list);
-    std::iter::repeat_with(|| listing.go_on(keystore, 5)).flatten().next().unwrap()
+    std::iter::repeat_with(|| listing.advance(keystore, 5)).flatten().next().unwrap()
 }
 
 fn listed(keystore: &mut Keystore) -> Items {
@@ -197,7 +197,7 @@ proptest! {
     fn small_history_is_complete_after_its_oldest_position(steps in steps(), limit in 0..2000u64) {
         let mut whole = keystore(1);
         let mut small = keystore(1);
-        small.limit_history(limit);
+        small.set_default_history_limit(limit);
         for (step, _) in &steps {
             play(&mut whole, step);
             play(&mut small, step);

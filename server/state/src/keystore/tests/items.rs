@@ -42,7 +42,7 @@ fn all_item_fields_round_trip() {
                 value: b"va",
                 ..ItemView::default()
             };
-            let head = Head { item, database: DatabaseId(0), index };
+            let head = ItemFields { item, database: DatabaseId(0), index };
             let whole = ItemView { value: b"value", ..item };
 
             let mut owned = scratch.write(&head, b"lue", Usage::UNKNOWN).into_item();
@@ -56,7 +56,7 @@ fn all_item_fields_round_trip() {
             assert_eq!(encoded.len(), built.encoded_bytes());
             let decoded = ItemRef::decode(&encoded, &usage).unwrap();
             assert_eq!((decoded.view(), decoded.index()), (whole, index));
-            assert_eq!(decoded.contents(), built.contents());
+            assert_eq!(decoded.content_hash(), built.content_hash());
             for length in 0..encoded.len() - whole.value.len() {
                 assert!(
                     ItemRef::decode(&encoded[..length], &usage).is_none(),
@@ -67,17 +67,20 @@ fn all_item_fields_round_trip() {
             // Overwriting the previous item in place must either succeed completely or change
             // nothing.
             if let Some((mut old, contents)) = other.take() {
-                let is_written = old.overwrite(&head.with(b"value"), Usage::UNKNOWN);
+                let is_written = old.overwrite(&head.with_value(b"value"), Usage::UNKNOWN);
                 let old = old.borrowed();
-                assert_eq!(old.contents(), if is_written { built.contents() } else { contents });
+                assert_eq!(
+                    old.content_hash(),
+                    if is_written { built.content_hash() } else { contents }
+                );
                 assert!(!is_written || (old.view(), old.index()) == (whole, index));
             }
             let clone = owned.clone();
-            assert!(!owned.overwrite(&head.with(b"other"), Usage::UNKNOWN), "it is shared");
+            assert!(!owned.overwrite(&head.with_value(b"other"), Usage::UNKNOWN), "it is shared");
             drop(clone);
-            assert!(owned.overwrite(&head.with(b"other"), Usage::UNKNOWN));
-            let contents = owned.borrowed().contents();
-            assert_ne!(contents, decoded.contents());
+            assert!(owned.overwrite(&head.with_value(b"other"), Usage::UNKNOWN));
+            let contents = owned.borrowed().content_hash();
+            assert_ne!(contents, decoded.content_hash());
             other = Some((owned, contents));
         }
     }
@@ -94,7 +97,7 @@ fn a_small_item_has_a_short_header() {
         value: &[b'v'; 100],
         ..ItemView::default()
     };
-    let head = Head { item, database: DatabaseId(0), index: (1 << 40) - 1 };
+    let head = ItemFields { item, database: DatabaseId(0), index: (1 << 40) - 1 };
     assert_eq!(
         Item::build(&mut Scratch::default(), &head).borrowed().encoded_bytes(),
         4 + 12 + 116

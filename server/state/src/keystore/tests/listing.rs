@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use model::operation::{Delete, Operation, Store, StoreVerb};
-use model::request::{List, ListForm};
+use model::request::{List, ListFormat};
 use model::response::Response;
 use proptest::prelude::*;
 
@@ -25,7 +25,7 @@ fn pages(
     loop {
         let mut listing = Listing::new(keystore, list(prefix, after, count));
         let mut page = Keys::default();
-        while !listing.go_on(keystore, 1000, &mut page) {
+        while !listing.advance(keystore, 1000, &mut page) {
             between(keystore);
         }
         pages.push(page.lines);
@@ -37,7 +37,7 @@ fn pages(
 }
 
 fn list(prefix: &'static [u8], after: Bytes, count: u32) -> List {
-    List { prefix: prefix.into(), after, count, may_end_early: true, form: ListForm::Mgdump }
+    List { prefix: prefix.into(), after, count, may_end_early: true, form: ListFormat::Mgdump }
 }
 
 /// A page with a line for each key.

@@ -161,7 +161,7 @@ proptest! {
                 let found = found.map(|it| (it.value.escape_ascii().to_string(), it.cas, it.deadline_ms));
                 prop_assert_eq!(found.as_ref(), plain.items.get(key), "{} after step {}", key, number);
             }
-            prop_assert_eq!(lazy.freeze().settled().position().sum, busy.position().sum);
+            prop_assert_eq!(lazy.freeze().with_exact_sums().position().sum, busy.position().sum);
         }
         let others = plain.items.iter().filter(|(key, item)| !is_lock(key, item));
         prop_assert_eq!(victims(&mut lazy), others.map(|(key, _)| *key).collect::<Vec<_>>());
@@ -171,7 +171,7 @@ proptest! {
         let end = Stamp { version: 2, ..(clock_ms + 100_000).into() };
         play(&mut lazy, end, &Step::Flush(0));
         lazy.sweep(usize::MAX);
-        prop_assert_eq!((lazy.len(), lazy.unswept(), lazy.data.indexes.locks.len()), (0, 0, 0));
+        prop_assert_eq!((lazy.len(), lazy.unswept_items(), lazy.data.indexes.locks.len()), (0, 0, 0));
     }
 }
 
@@ -184,7 +184,8 @@ fn hide_until_spares_locks_from_a_due_flush() {
             play(&mut keystore, stamp, &Step::Store(StoreVerb::Add, key, 60, HOLDER));
         }
         play(&mut keystore, stamp, &Step::Flush(1));
-        let ends_with_flush = keystore.end_of(0, b"b.lock") == keystore.end_of(0, b"a/plain");
+        let ends_with_flush =
+            keystore.expires_at_ms(0, b"b.lock") == keystore.expires_at_ms(0, b"a/plain");
         assert_eq!(ends_with_flush, version == 1);
         let mut seen_at = |later_ms| {
             keystore.hide_until(START_MS + later_ms);

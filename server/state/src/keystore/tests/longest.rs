@@ -7,9 +7,13 @@ use super::*;
 /// Advances the clock by a second, runs one survey step, and returns the reported keys with their
 /// lengths.
 fn surveyed(keystore: &mut Keystore) -> Vec<String> {
-    keystore.see_time(keystore.now_ms() + 1000);
+    keystore.set_estimated_time(keystore.now_ms() + 1000);
     keystore.survey_longest();
-    keystore.longest().iter().map(|it| format!("{} {}", it.key.escape_ascii(), it.length)).collect()
+    keystore
+        .longest_queues()
+        .iter()
+        .map(|it| format!("{} {}", it.key.escape_ascii(), it.length))
+        .collect()
 }
 
 #[test]
@@ -52,11 +56,13 @@ fn longer_queues_displace_no_public_one() {
     }
     for (pattern, count) in [("", 0), ("q*", 100), ("q7", 1)] {
         for _ in 0..5 {
-            keystore.see_time(keystore.now_ms() + 1000);
+            keystore.set_estimated_time(keystore.now_ms() + 1000);
             keystore.data.indexes.longest.survey(&keystore.data.keyspace, pattern);
         }
-        assert_eq!(keystore.longest().len(), 10 + count);
-        assert!(keystore.longest()[10..].iter().all(|it| it.key[0] == b'q' && it.length == 3));
+        assert_eq!(keystore.longest_queues().len(), 10 + count);
+        assert!(
+            keystore.longest_queues()[10..].iter().all(|it| it.key[0] == b'q' && it.length == 3)
+        );
     }
 }
 
@@ -98,7 +104,7 @@ fn a_queue_is_undrained_while_something_waits_and_nothing_is_taken() {
     ] {
         run(&mut keystore, line);
         surveyed(&mut keystore);
-        let backlog = &keystore.longest()[0].backlog;
+        let backlog = &keystore.longest_queues()[0].backlog;
         assert_eq!((backlog.waiting, backlog.undrained_secs), (waiting, secs), "{line}");
     }
 }

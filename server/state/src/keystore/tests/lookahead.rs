@@ -8,7 +8,7 @@ use model::operation::{
     StoreVerb, Touch, lock_value, pack_any_key,
 };
 use model::transaction::{
-    Edit, Effect, Effects, Facts, OwnedFlushes, Put, Reply, Source, Stored, Swap,
+    Edit, Effect, Effects, OwnedFlushes, Put, Reply, ServerInfo, Source, StoredItem, Swap,
 };
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
@@ -143,7 +143,7 @@ impl World {
         if self.lookahead.guard() == self.eager.position().skips {
             self.compare();
         }
-        self.eager.apply_begun(&command, self.eager.hash_of(&command));
+        self.eager.finish_apply(&command, self.eager.first_key_hash(&command));
         self.unapplied.push_back(entry);
         while self.below(40) < self.unapplied.len() as u64 {
             let entry = self.unapplied.pop_front().unwrap();
@@ -158,7 +158,7 @@ impl World {
 
     /// Swaps the two databases. The lookahead resumes once the swap has been applied.
     fn swap(&mut self) {
-        let swap = Swap::NONE.then([0, 1]);
+        let swap = Swap::NONE.followed_by([0, 1]);
         let mut changes = Vec::new();
         let edit = Edit::Swap(swap.view());
         Effect { db: CHANNELS_DB, key: b"", edit }.encode(&mut changes);
@@ -174,7 +174,7 @@ impl World {
 
     fn compare(&self) {
         let now = self.now;
-        let facts = &Facts::default;
+        let facts = &ServerInfo::default;
         let real = View { keystore: &self.eager, lookahead: None, now, facts };
         let ahead = View { keystore: &self.lagging, lookahead: Some(&self.lookahead), now, facts };
         assert_eq!(ahead.cas_counter(), real.cas_counter());
@@ -183,8 +183,10 @@ impl World {
                 // A flush stores locks again, which changes their revision but is invisible to
                 // clients.
                 let is_lock = key.ends_with(b".lock");
-                let seen =
-                    |it: Stored| Stored { revision: if is_lock { 0 } else { it.revision }, ..it };
+                let seen = |it: StoredItem| StoredItem {
+                    revision: if is_lock { 0 } else { it.revision },
+                    ..it
+                };
                 assert_eq!(ahead.get(db, key).map(seen), real.get(db, key).map(seen));
             }
             assert_eq!(keys_of(&ahead, db), keys_of(&real, db));
@@ -198,7 +200,7 @@ fn keys_of(view: &View<'_>, db: Db) -> BTreeSet<Vec<u8>> {
     let mut keys = BTreeSet::new();
     let mut cursor = None;
     while cursor != Some(0) {
-        let start = view.start_of(cursor.unwrap_or(0));
+        let start = view.scan_start(cursor.unwrap_or(0));
         let mut part = Vec::new();
         let (next, _) = view.scan(db, start, &mut |key, _| part.push(key.to_vec()));
         let end = if next == 0 { u64::MAX } else { next };

@@ -1,7 +1,7 @@
 //! Tests of the stale and claimed marks, and of usage tracking.
 
 use model::operation::{Delete, Flush, Plain, Refresh, Store, StoreVerb, Terms};
-use model::response::Items;
+use model::response::ItemSource;
 
 use super::{Operation, Outcome, set, there_and_back};
 use crate::command::Command;
@@ -46,16 +46,16 @@ fn first_refresh_claims_a_stale_item() {
 fn look_reports_idle_time_and_earlier_reads() {
     let mut keystore = Keystore::new(KeystoreLimits::default());
     let begin = 1_800_000_000_000;
-    keystore.see_time(begin);
+    keystore.set_estimated_time(begin);
     set(&mut keystore, b"k", b"v");
     let mut look = |after_s: u64, reads| {
-        keystore.see_time(begin + after_s * 1000);
-        let found = keystore.look(b"k", reads).unwrap();
+        keystore.set_estimated_time(begin + after_s * 1000);
+        let found = keystore.lookup(b"k", reads).unwrap();
         (found.was_read, found.idle_s, found.ttl_s)
     };
     assert_eq!(look(3, false), (false, 3, None));
     assert_eq!(look(4, true), (false, 4, None));
     assert_eq!(look(9, true), (true, 5, None));
     set(&mut keystore, b"k", b"w");
-    assert!(!keystore.look(b"k", true).unwrap().was_read, "another value");
+    assert!(!keystore.lookup(b"k", true).unwrap().was_read, "another value");
 }

@@ -33,7 +33,7 @@ use super::items::Item;
 use super::sessions::Sessions;
 use super::*;
 use crate::command::{Action, Command, RequestId};
-use crate::keystore::items::{DatabaseId, Head, Scratch};
+use crate::keystore::items::{DatabaseId, ItemFields, Scratch};
 use restart::there_and_back;
 
 type Twin = BTreeMap<Vec<u8>, (u32, u64, u64, Vec<u8>)>;
@@ -157,8 +157,8 @@ impl Model {
             let marks = Marks::default();
             let item =
                 ItemView { key, flags, cas, deadline_ms, marks, value, ..ItemView::default() };
-            let head = Head { item, database: DatabaseId(0), index: self.stored_at[key] };
-            Item::build(&mut Scratch::default(), &head).borrowed().contents()
+            let head = ItemFields { item, database: DatabaseId(0), index: self.stored_at[key] };
+            Item::build(&mut Scratch::default(), &head).borrowed().content_hash()
         };
         self.items.iter().map(hash).fold(0, u64::wrapping_add)
     }
@@ -185,7 +185,7 @@ fn number(value: &[u8]) -> Option<u64> {
     Some(0_u64.wrapping_sub(number)).filter(|number| *number < 1 << 63)
 }
 
-fn contents(frozen: &Frozen) -> Twin {
+fn contents(frozen: &FrozenKeystore) -> Twin {
     let items = frozen.items();
     items.map(|i| (i.key.to_vec(), (i.flags, i.cas, i.deadline_ms, i.value.to_vec()))).collect()
 }
@@ -258,7 +258,7 @@ proptest! {
     fn keystore_matches_a_plain_map(steps in steps()) {
         let mut keystore = Keystore::new(KeystoreLimits::default());
         let mut model = Model::default();
-        let mut frozen: Vec<(Frozen, Twin)> = Vec::new();
+        let mut frozen: Vec<(FrozenKeystore, Twin)> = Vec::new();
         let mut clock_ms = 1_800_000_000_000;
         for (step, index) in steps.iter().zip(1..) {
             let (key, fetch);
@@ -282,7 +282,7 @@ proptest! {
                 Step::Sweep => {
                     keystore.sweep(usize::MAX);
                     keystore.advance(index);
-                    prop_assert_eq!(keystore.unswept(), 0);
+                    prop_assert_eq!(keystore.unswept_items(), 0);
                     continue;
                 }
                 Step::Touch(numbers, time) => {
@@ -319,7 +319,7 @@ proptest! {
             model.pass(clock_ms);
             prop_assert_eq!(keystore.applied(), index);
             prop_assert_eq!(keystore.cas_counter(), model.cas);
-            let sum = keystore.freeze().settled().position().sum;
+            let sum = keystore.freeze().with_exact_sums().position().sum;
             let expected = (model.items.len() as u64, model.memory_bytes(), model.contents());
             prop_assert_eq!((sum.items, sum.memory_bytes, sum.contents), expected);
             for number in 0..12 {
@@ -340,7 +340,7 @@ proptest! {
         prop_assert_eq!(&contents(&restored.freeze()), &model.items);
         for (frozen, then) in &frozen {
             prop_assert_eq!(&contents(frozen), then);
-            prop_assert_eq!(frozen.clone().settled().len(), then.len() as u64);
+            prop_assert_eq!(frozen.clone().with_exact_sums().len(), then.len() as u64);
             prop_assert_eq!(&contents(&there_and_back(frozen).freeze()), then);
         }
     }
@@ -384,7 +384,7 @@ fn defragmenting_moves_items_but_changes_none() {
     let items = contents(&keystore.freeze());
     for frozen in [Some(keystore.freeze()), None] {
         keystore.defragment();
-        while keystore.is_to_be_swept() {
+        while keystore.needs_sweep() {
             keystore.sweep(1000);
         }
         assert_eq!(place(&keystore) == before, frozen.is_some());
@@ -434,7 +434,7 @@ fn digest_is_independent_of_seeds_and_restarts() {
     assert_ne!(replicas[0].digest(), before, "the index belongs to it");
     replicas[1].advance(501);
     let [sound, rotten] = &mut replicas;
-    assert!(rotten.rot(&7u32.to_le_bytes()) && !rotten.rot(b"nobody"));
+    assert!(rotten.corrupt_item(&7u32.to_le_bytes()) && !rotten.corrupt_item(b"nobody"));
     assert_eq!(sound.digest(), rotten.digest(), "nobody has looked at what lies there");
     for keystore in [&mut *sound, &mut *rotten] {
         set(keystore, &7u32.to_le_bytes(), b"new");
@@ -485,7 +485,7 @@ fn memory_kept_by_a_frozen_keystore_is_counted_and_released_per_group() {
         set(&mut keystore, &number.to_le_bytes(), b"0123456789");
     }
     let frozen = keystore.freeze();
-    let kept = frozen.kept();
+    let kept = frozen.retained_bytes();
     assert_eq!(kept.bytes(), 0);
     set(&mut keystore, &7u32.to_le_bytes(), b"9876543210");
     let item_bytes = 8 + 4 + 10;

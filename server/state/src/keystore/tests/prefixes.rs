@@ -34,7 +34,7 @@ fn tombstones_are_bounded_however_fast_they_come() {
     assert!((30_000..=65_536).contains(&most), "{most}");
     assert!(keystore.len() < 170_000, "{} are still there", keystore.len());
     keystore.sweep(usize::MAX);
-    assert_eq!((keystore.len(), keystore.is_to_be_swept()), (100_000, false));
+    assert_eq!((keystore.len(), keystore.needs_sweep()), (100_000, false));
 }
 
 #[test]

@@ -3,8 +3,8 @@
 use super::*;
 
 /// Returns the keystore that a server would have after restarting from `frozen`.
-pub(super) fn there_and_back(frozen: &Frozen) -> Keystore {
-    let frozen = frozen.clone().settled();
+pub(super) fn there_and_back(frozen: &FrozenKeystore) -> Keystore {
+    let frozen = frozen.clone().with_exact_sums();
     let hasher = frozen.hasher();
     let mut position = frozen.position().clone();
     (position.alive.hidden, position.alive.flushed) = Default::default();

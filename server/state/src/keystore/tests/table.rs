@@ -7,7 +7,7 @@ use model::operation::ItemView;
 use proptest::prelude::*;
 
 use crate::keystore::items::{
-    DatabaseId, Garbage, Head, KeyHasher, Scratch, Table, Usage, group_of,
+    DatabaseId, Garbage, ItemFields, KeyHasher, Scratch, Table, Usage, group_of,
 };
 
 const HASHER: KeyHasher = KeyHasher::with_seed(5);
@@ -48,11 +48,11 @@ fn step() -> impl Strategy<Value = Step> {
 
 fn put(table: &mut Table, key: &[u8], value: &[u8]) {
     let item = ItemView { key, value, ..ItemView::default() };
-    let head = Head { item, database: DatabaseId(0), index: 1 };
+    let head = ItemFields { item, database: DatabaseId(0), index: 1 };
     let hash = table.hash(key);
     let mut scratch = Scratch::default();
     let new = scratch.write(&head, b"", Usage(value[0].into()));
-    table.put((hash, table.place_of(hash, key)), new, &mut Garbage::default());
+    table.put((hash, table.locate(hash, key)), new, &mut Garbage::default());
 }
 
 fn is_like(table: &Table, twin: &Twin) -> bool {
@@ -87,7 +87,7 @@ proptest! {
                     twin.insert(KEYS[key].to_vec(), value);
                 }
                 Step::Remove(key) => {
-                    let place = table.place_of(table.hash(&KEYS[key]), &KEYS[key]);
+                    let place = table.locate(table.hash(&KEYS[key]), &KEYS[key]);
                     place.into_iter().for_each(|place| table.remove(place, &mut garbage));
                     twin.remove(&KEYS[key][..]);
                 }
@@ -116,7 +116,7 @@ fn a_flushed_item_that_is_overwritten_in_its_place_is_scanned_again() {
     put(&mut table, key, &[1; 5000]);
     table.skip_in_scans(DatabaseId(0));
     assert!(!table.is_scanned(0, key));
-    assert!(table.boxed_mut(table.place_of(table.hash(key), key).unwrap()).is_some());
+    assert!(table.boxed_mut(table.locate(table.hash(key), key).unwrap()).is_some());
     assert!(table.is_scanned(0, key));
 }
 

@@ -8,8 +8,8 @@ use model::limits::MAX_STRING_BYTES;
 use model::operation::{Event, EventFormat, EventKind, Events, ItemType};
 use model::request::poll::EventsPoll;
 use model::transaction::{
-    Aborted, Budget, Builder, Call, Done, Facts, Interpreter, Reply, ReplyForm, Script, Shape,
-    Source, Transaction,
+    Aborted, Budget, Builder, CommandCallback, Interpreter, Reply, ReplyEncoding, ReplyShape,
+    RunOutput, Script, ServerInfo, Source, Transaction,
 };
 
 use super::restart::there_and_back;
@@ -25,28 +25,28 @@ impl Interpreter for NoScripts {
         unreachable!("no test has a script")
     }
 
-    fn run(&mut self, _: Script<'_>, _: &mut Call<'_>) -> Result<Reply, Aborted> {
+    fn run(&mut self, _: Script<'_>, _: &mut CommandCallback<'_>) -> Result<Reply, Aborted> {
         unreachable!("no test has a script")
     }
 }
 
 pub(super) fn view<'a>(keystore: &'a Keystore, lookahead: Option<&'a Lookahead>) -> View<'a> {
-    View { keystore, lookahead, now: NOW, facts: &Facts::default }
+    View { keystore, lookahead, now: NOW, facts: &ServerInfo::default }
 }
 
 /// Runs commands separated by `; ` as one `MULTI` transaction.
-pub(super) fn run(view: &View<'_>, line: &str) -> Done {
+pub(super) fn run(view: &View<'_>, line: &str) -> RunOutput {
     let mut builder = Builder::default();
     line.split("; ").for_each(|it| builder.then(&Vec::from_iter(it.split(' '))));
     let transaction =
-        Transaction::new(builder.body(Shape::Exec, 0), ReplyForm::Resp2, MAX_STRING_BYTES);
-    let budget = Budget::whole(NOW.version, std::time::Duration::ZERO);
+        Transaction::new(builder.body(ReplyShape::Exec, 0), ReplyEncoding::Resp2, MAX_STRING_BYTES);
+    let budget = Budget::full(NOW.version, std::time::Duration::ZERO);
     let done = transaction.unwrap().run(view, &mut NoScripts, budget);
     assert!(!done.is_unfinished, "{:?}", done.reply);
     done
 }
 
-pub(super) fn command(done: &Done) -> Command<'_> {
+pub(super) fn command(done: &RunOutput) -> Command<'_> {
     Command::new(NOW, None, Action::Effects(done.effects(None, Reply::ENCODED_OK)))
 }
 
@@ -170,7 +170,7 @@ fn hash_events_carry_the_fields_as_of_their_revision() {
 fn changes_of_a_long_hash_cost_the_history_little() {
     for (fields, bytes) in [(500, 100), (450, 60)] {
         let mut keystore = keystore();
-        keystore.limit_history(1 << 20);
+        keystore.set_default_history_limit(1 << 20);
         apply(&mut keystore, "set other 1");
         apply(&mut keystore, &repeated("hset h", fields, |n| format!("f{n} {n:0>bytes$}")));
         (0..1000).for_each(|_| _ = apply(&mut keystore, "hincrby h count 1"));
@@ -185,7 +185,7 @@ fn small_changes_of_a_long_hash_leave_nothing_for_the_sweep() {
     let mut keystore = keystore();
     apply(&mut keystore, &repeated("hset h", 700, |n| format!("f{n} {n:0>100}")));
     (0..100).for_each(|_| _ = apply(&mut keystore, "hincrby h count 1"));
-    assert!(!keystore.is_to_be_swept());
+    assert!(!keystore.needs_sweep());
 }
 
 #[test]
@@ -208,7 +208,7 @@ fn a_long_hash_moves_without_a_copy_and_watchers_get_each_version() {
 #[test]
 fn lost_version_fails_only_the_watches_that_need_it() {
     let mut keystore = keystore();
-    keystore.limit_history(64 << 10);
+    keystore.set_default_history_limit(64 << 10);
     apply(&mut keystore, "set other 1");
     for _ in 0..9 {
         apply(&mut keystore, &format!("del h; hset h f {}", "v".repeat(20_000)));
@@ -253,7 +253,7 @@ fn a_large_collection_is_changed_moved_and_freed_in_small_steps() {
         assert!(keystore.memory_bytes() < 10_000, "{line}");
         keystore.limit_work(100);
         let turns = std::iter::from_fn(|| {
-            keystore.is_to_be_swept().then(|| (keystore.sweep(usize::MAX), keystore.end_turn()).1)
+            keystore.needs_sweep().then(|| (keystore.sweep(usize::MAX), keystore.end_turn()).1)
         });
         assert!(turns.inspect(|work| assert!(work.spent <= 100)).count() > 20, "{line}");
     }
@@ -267,7 +267,7 @@ fn the_sweep_counts_the_versions_that_it_keeps() {
     }
     apply(&mut keystore, "flushdb");
     keystore.limit_work(100);
-    while keystore.is_to_be_swept() {
+    while keystore.needs_sweep() {
         keystore.sweep(usize::MAX);
         assert_eq!(keystore.end_turn().overdraft, 0);
     }

@@ -38,7 +38,7 @@ fn keystore(items: u64, value_bytes: usize) -> Keystore {
 }
 
 fn meta(keystore: &Keystore) -> CheckpointMeta {
-    let membership = Membership::of_voters([(NodeId(4), b"there".as_slice().into())]);
+    let membership = Membership::from_voters([(NodeId(4), b"there".as_slice().into())]);
     CheckpointMeta { index: keystore.applied(), term: 9, membership }
 }
 
@@ -63,7 +63,7 @@ fn history_round_trips_except_in_backups_and_old_formats() {
     for (version, is_backup, has_history) in [(3, false, true), (3, true, false), (2, false, false)]
     {
         let mut keystore = keystore(2000, 100);
-        keystore.limit_history(100_000);
+        keystore.set_default_history_limit(100_000);
         let stamp = Stamp { version, ..keystore.stamp() };
         keystore.apply(keystore.applied() + 1, &Command::new(stamp, None, Action::Clock));
         let frozen = keystore.freeze();
@@ -134,15 +134,19 @@ fn growth_estimates_the_progress_of_a_partial_file() {
     let path = dir.path().join("keystore-file");
     let keystore = keystore(3000, 300);
     let written = write(&path, &keystore.freeze(), &meta(&keystore)).unwrap();
-    let mut growth = Growth::default();
-    assert_eq!(growth.look(&path, 10), 0);
+    let mut growth = TransferEstimator::default();
+    assert_eq!(growth.estimate_permille(&path, 10), 0);
     for part in 1..=10 {
-        let permille = growth.look(&path, written.bytes * part / 10);
+        let permille = growth.estimate_permille(&path, written.bytes * part / 10);
         assert!(permille.abs_diff(part as u16 * 100) < 50, "{permille} at {part} tenths");
     }
     let other = dir.path().join("other");
     fs::write(&other, [0xff; 1000]).unwrap();
-    assert_eq!(Growth::default().look(&other, 1000), 0, "what is no such file has no size");
+    assert_eq!(
+        TransferEstimator::default().estimate_permille(&other, 1000),
+        0,
+        "what is no such file has no size"
+    );
 }
 
 #[test]
@@ -217,7 +221,7 @@ fn failed_or_unfinished_write_keeps_the_old_checkpoint() {
     let new = keystore(9, 10);
     let wrong = CheckpointMeta { index: 1, ..meta(&new) };
     assert!(write(&path, &new.freeze(), &wrong).is_err());
-    let side = side_path(&path);
+    let side = temp_path(&path);
     fs::create_dir(&side).unwrap();
     assert!(write(&path, &new.freeze(), &meta(&new)).is_err(), "its side file cannot be made");
     fs::remove_dir(&side).unwrap();
@@ -233,7 +237,7 @@ fn failed_or_unfinished_write_keeps_the_old_checkpoint() {
 fn a_full_disk_is_an_error_and_leaves_nothing_behind() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("keystore-file");
-    std::os::unix::fs::symlink("/dev/full", side_path(&path)).unwrap();
+    std::os::unix::fs::symlink("/dev/full", temp_path(&path)).unwrap();
     let keystore = keystore(3, 10);
     let error = write(&path, &keystore.freeze(), &meta(&keystore)).unwrap_err();
     let full = |error: &io::Error| error.kind() == io::ErrorKind::StorageFull;
@@ -325,7 +329,7 @@ fn with_block(whole: &[u8], kind: u32) -> Vec<u8> {
     put_block(&mut bytes, blocks.len() as u32 - 1, kind, b"from the future");
     let mut digest = 0;
     for (at, _) in blocks_of(&bytes) {
-        digest = digest_of(&bytes[at..at + BLOCK_HEADER_BYTES], digest);
+        digest = extend_digest(&bytes[at..at + BLOCK_HEADER_BYTES], digest);
     }
     let mut body = whole[footer + BLOCK_HEADER_BYTES..].to_vec();
     body[..8].copy_from_slice(&(blocks.len() as u64).to_le_bytes());
@@ -346,9 +350,10 @@ fn a_block_of_an_unknown_kind_is_damage() {
 fn with_swap_and_message() -> Keystore {
     let mut keystore = keystore(300, 100);
     let mut changes = Vec::new();
-    for edit in
-        [Edit::Swap(Swap::NONE.then([0, 7]).view()), Edit::Publish(Audience::Channel, b"hello")]
-    {
+    for edit in [
+        Edit::Swap(Swap::NONE.followed_by([0, 7]).view()),
+        Edit::Publish(Audience::Channel, b"hello"),
+    ] {
         Effect { db: CHANNELS_DB, key: b"", edit }.encode(&mut changes);
     }
     let action = Action::Effects(Effects { changes: &changes, ..Effects::default() });
@@ -390,7 +395,7 @@ fn write_fails_on_memory_corruption() {
     let mut keystore = keystore(100, 10);
     write(&path, &keystore.freeze(), &meta(&keystore)).unwrap();
     let good = fs::read(&path).unwrap();
-    assert!(keystore.rot(b"key-55"));
+    assert!(keystore.corrupt_item(b"key-55"));
     let error = write(&path, &keystore.freeze(), &meta(&keystore)).unwrap_err();
     assert!(matches!(error, WriteError::Contents { index: 101, .. }), "{error}");
     assert!(error.to_string().contains("check this machine's memory"), "{error}");
@@ -423,7 +428,7 @@ fn write_paced_reports_progress_and_can_be_aborted() {
         }
         asked += 1;
         assert!(progress.bytes > last && progress.bytes - last < 5 << 20, "{progress:?}");
-        assert_eq!(progress.hurries(), asked > 1, "{progress:?}");
+        assert_eq!(progress.must_hurry(), asked > 1, "{progress:?}");
         last = progress.bytes;
         Ok(())
     });

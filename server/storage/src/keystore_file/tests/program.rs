@@ -46,7 +46,7 @@ fn program_resumes_from_a_checkpoint() {
     let path = dir.path().join("keystore-file");
     let mut keystore = Keystore::new(KeystoreLimits::default());
     let text = Text::default();
-    keystore.run(Box::new(text.clone())).unwrap();
+    keystore.attach_program(Box::new(text.clone())).unwrap();
     let open = Operation::OpenSession(OpenSession { session: 42 });
     keystore.apply(1, &Command::write(1_000, None, open));
     // This state is too large for a single block.
@@ -62,12 +62,12 @@ fn program_resumes_from_a_checkpoint() {
     // As when installing a snapshot from the leader, the program moves from the old keystore to the
     // new one.
     let mut old = Keystore::new(KeystoreLimits::default());
-    old.run(Box::new(again.clone())).unwrap();
-    found.succeed(&mut old).unwrap();
+    old.attach_program(Box::new(again.clone())).unwrap();
+    found.take_over_from(&mut old).unwrap();
     assert_eq!((found.checkpoint_after(), old.checkpoint_after()), (Some(7), None));
     say(&mut found, 3, b"c");
     assert_eq!(again.save(), [&long, b"bc".as_slice()].concat());
 
     let mut silent = super::keystore(3, 3);
-    assert!(silent.run(Box::new(again)).is_err(), "a store has no state for a program");
+    assert!(silent.attach_program(Box::new(again)).is_err(), "a store has no state for a program");
 }

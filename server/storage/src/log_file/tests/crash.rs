@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use raft::{Restored, SnapshotMeta};
+use raft::{RestoredState, SnapshotMeta};
 
 use super::*;
 use crate::files::faults::{Faults, FileId, Op};
@@ -227,7 +227,7 @@ fn smaller_segments_survive_a_crash_anywhere() {
     log.sync().unwrap();
     log.settle();
     faults.record();
-    log.limit_segments(1024).unwrap();
+    log.limit_segment_size(1024).unwrap();
     log.append(None, &entries[1..], 1).unwrap();
     assert_eq!(log.compact(2).unwrap(), 2);
     log.sync().unwrap();
@@ -269,7 +269,7 @@ fn repair_survives_a_crash_anywhere() {
     let (damaged, opener) = LogFile::scan(dir.path(), 3).unwrap();
     assert_eq!((damaged.damage.len(), damaged.end), (1, Position { index: 30, term: 2 }));
     let kept = damaged.stretches[0].entries.clone();
-    let mut restored = Restored {
+    let mut restored = RestoredState {
         hard_state,
         snapshot: SnapshotMeta { index: 3, term: 2, ..SnapshotMeta::default() },
         spans: damaged.stretches[0].spans.clone(),

@@ -3,13 +3,15 @@
 
 use std::path::Path;
 
-use raft::{Restored, SnapshotMeta};
+use raft::{RestoredState, SnapshotMeta};
 
 use super::super::high_water::COPIES;
 use super::super::segment::{list, path_of};
 use super::*;
 use crate::files::faults::{Errno, Faults, Kind};
-use crate::recovery::{Decision, Found, FoundCheckpoint, FoundLog, LogRepair, Recovery, decide};
+use crate::recovery::{
+    Decision, DiskContents, FoundCheckpoint, FoundLog, LogRepair, Recovery, decide,
+};
 
 pub(super) const TINY: LogOptions = LogOptions { segment_bytes: 640, keep: false };
 
@@ -66,7 +68,7 @@ pub(super) fn put(files: &[(PathBuf, Vec<u8>)]) {
 }
 
 fn voters() -> Membership {
-    Membership::of_voters((1..=3).map(|id| (NodeId(id), b"somewhere".as_slice().into())))
+    Membership::from_voters((1..=3).map(|id| (NodeId(id), b"somewhere".as_slice().into())))
 }
 
 pub(super) fn snapshot(dir: &Path) -> Vec<(PathBuf, Vec<u8>)> {
@@ -87,9 +89,9 @@ pub(super) fn decision(written: &Written, after: Index) -> (Decision<Payload>, L
     let (scan, opener) = LogFile::scan(written.dir.path(), after).unwrap();
     let term = written.model.entries[..after as usize].last().map_or(0, |entry| entry.term);
     let checkpoint =
-        FoundCheckpoint::Whole(SnapshotMeta { index: after, term, membership: voters() });
+        FoundCheckpoint::Intact(SnapshotMeta { index: after, term, membership: voters() });
     let log = FoundLog::Read(scan);
-    (decide(Found { id: NodeId(1), checkpoint, log }), opener)
+    (decide(DiskContents { id: NodeId(1), checkpoint, log }), opener)
 }
 
 pub(super) fn recovery(written: &Written, after: Index) -> (Recovery<Payload>, LogOpener) {
@@ -101,7 +103,7 @@ pub(super) fn recovery(written: &Written, after: Index) -> (Recovery<Payload>, L
 
 /// Checks that the server starts with a prefix of the written entries and a floor that covers the
 /// rest.
-pub(super) fn check(written: &Written, restored: &Restored<Payload>) {
+pub(super) fn check(written: &Written, restored: &RestoredState<Payload>) {
     let model = &written.model;
     assert_eq!(restored.hard_state, model.hard_state);
     let from = restored.snapshot.index as usize;
@@ -150,7 +152,7 @@ fn every_flipped_bit_is_repaired_or_known_to_be_beyond_repair() {
 }
 
 /// Checks that nothing but the last batch is missing.
-fn check_only_last_batch_cut(written: &Written, restored: &Restored<Payload>) {
+fn check_only_last_batch_cut(written: &Written, restored: &RestoredState<Payload>) {
     let entries = &restored.entries;
     assert_eq!(entries[..], written.model.entries[..entries.len()]);
     assert!(entries.len() >= written.before_last.entries.len());
@@ -489,7 +491,7 @@ fn few_entries_stay_in_memory_while_the_log_is_read() {
             Position { index, term: index.min(1) }
         };
         let begin = Position::default();
-        let (scan, _) = LogFile::scan_taking(dir.path(), begin, None, &mut take).unwrap();
+        let (scan, _) = LogFile::scan_and_apply(dir.path(), begin, None, &mut take).unwrap();
         let left: Vec<_> = scan.stretches.into_iter().flat_map(|stretch| stretch.entries).collect();
         let a_segment = SMALL.segment_bytes / 100;
         assert!(most < a_segment + 3 && left.len() < 2 * a_segment, "{most}, then {}", left.len());

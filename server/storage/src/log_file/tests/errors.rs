@@ -62,7 +62,7 @@ impl Owner {
             });
             self.model.append(vote, &entries, commit);
             // A commit mark is only a hint, so it is not retried.
-            if matches!(self.log().note_commit(first), Err(LogError::Io { .. })) {
+            if matches!(self.log().record_commit(first), Err(LogError::Io { .. })) {
                 self.log = None;
             }
         }

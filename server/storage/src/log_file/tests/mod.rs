@@ -32,7 +32,7 @@ fn command(index: Index, term: Term, bytes: &[u8]) -> Entry<Payload> {
 }
 
 fn membership(id: u64) -> Membership {
-    Membership::of_voters([(NodeId(id), b"somewhere".as_slice().into())])
+    Membership::from_voters([(NodeId(id), b"somewhere".as_slice().into())])
 }
 
 fn open(dir: &TempDir, after: Index) -> (LogFile, Recovered) {
@@ -145,7 +145,7 @@ fn appended_entries_survive_restarts() {
                 }
                 model.check_reader(&reader, &mut random);
             }
-            let (reader, commit) = look(dir.path()).unwrap();
+            let (reader, commit) = open_read_only(dir.path()).unwrap();
             assert_eq!(commit, model.commit);
             model.check_reader(&reader, &mut random);
         }
@@ -186,13 +186,13 @@ fn an_entry_larger_than_a_segment_fits() {
 fn a_commit_mark_needs_no_sync_and_no_entry() {
     let dir = tempfile::tempdir().unwrap();
     let (mut log, _) = open(&dir, 0);
-    log.note_commit(1).unwrap();
+    log.record_commit(1).unwrap();
     log.append(None, &[command(1, 1, b"a"), command(2, 1, b"b")], 0).unwrap();
     log.sync().unwrap();
-    log.note_commit(1).unwrap();
-    assert_eq!(look(dir.path()).unwrap().1, 1);
-    log.note_commit(9).unwrap();
-    assert_eq!(look(dir.path()).unwrap().1, 2, "no mark is ahead of the log");
+    log.record_commit(1).unwrap();
+    assert_eq!(open_read_only(dir.path()).unwrap().1, 1);
+    log.record_commit(9).unwrap();
+    assert_eq!(open_read_only(dir.path()).unwrap().1, 2, "no mark is ahead of the log");
     drop(log);
     assert_eq!(open(&dir, 0).1.commit, 2);
 }
@@ -374,7 +374,7 @@ fn looking_at_a_log_that_is_being_written_never_finds_damage() {
     let thread = std::thread::spawn(move || {
         let mut before = 0;
         while !stop.load(Ordering::Relaxed) {
-            let (reader, commit) = look(&path).unwrap();
+            let (reader, commit) = open_read_only(&path).unwrap();
             assert!(commit >= before && reader.range().1 >= commit);
             before = commit;
             if commit > 0 {

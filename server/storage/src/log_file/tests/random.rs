@@ -89,7 +89,7 @@ fn random_operations_match_the_model() {
                 state.check_reader(&reader, &mut random);
             }
             log.sync().unwrap();
-            let (reader, commit) = look(dir.path()).unwrap();
+            let (reader, commit) = open_read_only(dir.path()).unwrap();
             assert_eq!(commit, state.model.commit);
             state.check_reader(&reader, &mut random);
             drop(log);

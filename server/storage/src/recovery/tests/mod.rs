@@ -28,7 +28,7 @@ fn at(index: Index, term: Term) -> Position {
 }
 
 fn voters(ids: &[u64]) -> Membership {
-    Membership::of_voters(ids.iter().map(|id| (NodeId(*id), Arc::from(&b"info"[..]))))
+    Membership::from_voters(ids.iter().map(|id| (NodeId(*id), Arc::from(&b"info"[..]))))
 }
 
 /// Builds a stretch with entries of the given terms, starting at index `first`. Only the entries
@@ -42,7 +42,7 @@ fn stretch(first: Index, terms: &[Term], after: Index) -> Stretch<Cmd> {
         }
     }
     Stretch {
-        anew: false,
+        is_log_start: false,
         first,
         prev_term: None,
         spans,
@@ -54,7 +54,7 @@ fn stretch(first: Index, terms: &[Term], after: Index) -> Stretch<Cmd> {
 }
 
 fn begin(stretch: Stretch<Cmd>) -> Stretch<Cmd> {
-    Stretch { anew: true, ..stretch }
+    Stretch { is_log_start: true, ..stretch }
 }
 
 fn some_damage() -> Damage {
@@ -69,15 +69,15 @@ fn scan(stretches: Vec<Stretch<Cmd>>, end: Position) -> LogScan<Cmd> {
 }
 
 fn checkpoint(index: Index, term: Term) -> FoundCheckpoint {
-    FoundCheckpoint::Whole(SnapshotMeta { index, term, membership: voters(&[1, 2, 3]) })
+    FoundCheckpoint::Intact(SnapshotMeta { index, term, membership: voters(&[1, 2, 3]) })
 }
 
 fn lost_checkpoint() -> FoundCheckpoint {
     FoundCheckpoint::Missing(PathBuf::from("srv-1/keystore-file"))
 }
 
-fn found(checkpoint: FoundCheckpoint, scan: LogScan<Cmd>) -> Found<Cmd> {
-    Found { id: NodeId(1), checkpoint, log: FoundLog::Read(scan) }
+fn found(checkpoint: FoundCheckpoint, scan: LogScan<Cmd>) -> DiskContents<Cmd> {
+    DiskContents { id: NodeId(1), checkpoint, log: FoundLog::Read(scan) }
 }
 
 fn start(checkpoint: FoundCheckpoint, scan: LogScan<Cmd>) -> Recovery<Cmd> {
@@ -109,7 +109,7 @@ fn empty_log_after_a_snapshot_needs_no_repair() {
     // The first record may lack the last term of the snapshot.
     let recovery = start(checkpoint(4, 3), scan(vec![begin(stretch(5, &[], 4))], at(4, 0)));
     assert_eq!((recovery.repair, recovery.restored.floor), (LogRepair::Keep, None));
-    let empty = FoundCheckpoint::Whole(SnapshotMeta::default());
+    let empty = FoundCheckpoint::Intact(SnapshotMeta::default());
     let recovery = start(empty, scan(vec![begin(stretch(1, &[], 0))], at(0, 0)));
     assert_eq!((recovery.repair, recovery.restored.floor), (LogRepair::Keep, None));
 }
@@ -173,7 +173,7 @@ fn damage_after_the_checkpoint_truncates_the_log_and_sets_a_floor() {
 #[test]
 fn damage_that_hides_no_entry_costs_nothing() {
     let log = vec![begin(stretch(1, &[1, 1, 2], 0)), stretch(4, &[2, 3], 0)];
-    let empty = FoundCheckpoint::Whole(SnapshotMeta::default());
+    let empty = FoundCheckpoint::Intact(SnapshotMeta::default());
     let recovery = start(empty, scan(log, at(5, 3)));
     assert_eq!(recovery.repair, LogRepair::Cut { first: 1, last: 5 });
     assert_eq!((recovery.restored.floor, indexes(&recovery)), (None, vec![1, 2, 3, 4, 5]));
@@ -284,7 +284,7 @@ fn a_server_without_state_knows_the_newest_members() {
     let log =
         Stretch { memberships: vec![(5, voters(&[1, 2]))], ..begin(stretch(3, &[1, 1, 1], 4)) };
     let meta = SnapshotMeta { index: 4, term: 1, membership: voters(&[1]) };
-    let mut recovery = start(FoundCheckpoint::Whole(meta), scan(vec![log], at(5, 1)));
+    let mut recovery = start(FoundCheckpoint::Intact(meta), scan(vec![log], at(5, 1)));
     recovery.forget_state();
     assert_eq!(recovery.restored.snapshot.membership, voters(&[1, 2]));
     assert_eq!(recovery.restored.floor, Some(at(5, 1)));
@@ -297,7 +297,7 @@ fn a_vote_in_doubt_is_amnesia() {
     let Decision::Amnesia(why) = decide(found(checkpoint(0, 0), doubt)) else { panic!() };
     assert!(why.contains("0000000001.segment at offset 4711"), "{why}");
     let log = FoundLog::Missing(PathBuf::from("srv-1/log-file"));
-    let gone = Found::<Cmd> { id: NodeId(1), checkpoint: checkpoint(4, 1), log };
+    let gone = DiskContents::<Cmd> { id: NodeId(1), checkpoint: checkpoint(4, 1), log };
     let Decision::Amnesia(why) = decide(gone) else { panic!() };
     assert!(why.contains("srv-1/log-file is missing"), "{why}");
 }
@@ -307,14 +307,14 @@ fn a_repair_resumes_though_it_has_cut_the_entries_that_name_the_other_voters() {
     let founded = SnapshotMeta { index: 0, term: 0, membership: voters(&[1]) };
     let cut = scan(vec![begin(stretch(1, &[1, 1], 0))], at(2, 1));
     let cut = LogScan { floor: Some(at(9, 1)), damage: Vec::new(), ..cut };
-    assert_eq!(start(FoundCheckpoint::Whole(founded), cut).restored.floor, Some(at(9, 1)));
+    assert_eq!(start(FoundCheckpoint::Intact(founded), cut).restored.floor, Some(at(9, 1)));
 }
 
 #[test]
 fn sole_voter_refuses_to_start_after_losing_entries() {
     let alone = || {
         let membership = voters(&[1]);
-        FoundCheckpoint::Whole(SnapshotMeta { index: 2, term: 1, membership })
+        FoundCheckpoint::Intact(SnapshotMeta { index: 2, term: 1, membership })
     };
     let log = || vec![begin(stretch(1, &[1, 1, 1], 2)), stretch(5, &[1], 2)];
     let Decision::Refuse(why) = decide(found(alone(), scan(log(), at(5, 1)))) else { panic!() };

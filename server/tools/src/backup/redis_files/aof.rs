@@ -16,24 +16,24 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, bail, ensure};
 use base::input::text_file;
-use base::os::files::folder_of;
-use model::commands::replication::Words;
+use base::os::files::parent_dir;
+use model::commands::replication::OwnedArgs;
 use model::limits::MAX_STRING_BYTES;
 use protocol::resp::split_words;
 
 /// The name of the missing file or the unknown command in a guard (see [`guard_contents`]). It is
 /// worded as advice, because Redis prints it in its error message.
-const REMEDY: &str = "the-data-are-in-store-data--run-store-down-to-write-this-AOF";
+const GUARD_MESSAGE: &str = "the-data-are-in-store-data--run-store-down-to-write-this-AOF";
 
 /// The maximum length of a line that holds a count or an annotation.
 const MAX_LINE_BYTES: u64 = 1024;
 
 /// The maximum capacity reserved up front for an argument. A longer argument's buffer grows as it
 /// is read, because its declared length may be corrupt.
-const RESERVED_BYTES: usize = 1024 * 1024;
+const MAX_PREALLOCATED_BYTES: usize = 1024 * 1024;
 
 /// Returns the files listed in a manifest, in load order.
-pub(super) fn files_of(manifest: &Path) -> anyhow::Result<Vec<PathBuf>> {
+pub(super) fn read_manifest(manifest: &Path) -> anyhow::Result<Vec<PathBuf>> {
     let text = text_file::read_decoded(manifest).map_err(|error| anyhow::anyhow!("{error}"))?;
     let mut base = None;
     let mut increments = Vec::new();
@@ -60,7 +60,7 @@ pub(super) fn files_of(manifest: &Path) -> anyhow::Result<Vec<PathBuf>> {
                 .map(|it| it[1])
         };
         let name = value(b"file").filter(|name| !name.contains(&b'/')).with_context(malformed)?;
-        let path = folder_of(manifest).join(OsStr::from_bytes(name));
+        let path = parent_dir(manifest).join(OsStr::from_bytes(name));
         let number = value(b"seq").and_then(|it| str::from_utf8(it).ok()?.parse::<u64>().ok());
 
         // There may be only one base file, and the incremental files must be in ascending order.
@@ -98,18 +98,18 @@ pub(super) fn new_manifest(folder: &Path, name: &str) -> (String, [PathBuf; 2]) 
 /// Returns the contents of a *guard*, which makes Redis refuse to start: a manifest that lists a
 /// missing file, or an AOF with an unknown command. Redis's error message shows the name of that
 /// file or command, which tells the operator what to do.
-pub(super) fn guard(is_manifest: bool) -> String {
+pub(super) fn guard_contents(is_manifest: bool) -> String {
     match is_manifest {
-        true => format!("file {REMEDY} seq 1 type b\n"),
-        false => format!("*1\r\n${}\r\n{REMEDY}\r\n", REMEDY.len()),
+        true => format!("file {GUARD_MESSAGE} seq 1 type b\n"),
+        false => format!("*1\r\n${}\r\n{GUARD_MESSAGE}\r\n", GUARD_MESSAGE.len()),
     }
 }
 
 /// Returns whether this part of an AOF belongs to a guard (see [`guard_contents`]).
 pub(super) fn is_guard(part: &Path) -> bool {
-    let text = guard(false);
+    let text = guard_contents(false);
     let has_length = part.metadata().is_ok_and(|it| it.len() == text.len() as u64);
-    part.ends_with(REMEDY)
+    part.ends_with(GUARD_MESSAGE)
         || has_length && storage::files::read(part).is_ok_and(|it| it == text.as_bytes())
 }
 
@@ -118,7 +118,7 @@ pub(super) fn is_guard(part: &Path) -> bool {
 /// # Errors
 /// Returns `UnexpectedEof` if the file ends within a command, and `InvalidData` if the input is not
 /// a command.
-pub(super) fn next_command(input: &mut impl BufRead) -> io::Result<Option<Words>> {
+pub(super) fn next_command(input: &mut impl BufRead) -> io::Result<Option<OwnedArgs>> {
     let mut line = Vec::with_capacity(16);
     loop {
         match input.fill_buf()?.first() {
@@ -127,24 +127,24 @@ pub(super) fn next_command(input: &mut impl BufRead) -> io::Result<Option<Words>
             Some(_) => break,
         }
     }
-    let mut args = Words::new();
+    let mut args = OwnedArgs::new();
     for _ in 0..read_count(input, b'*', &mut line)? {
         let length = read_count(input, b'$', &mut line)?;
-        let mut arg = Vec::with_capacity(length.min(RESERVED_BYTES) + 2);
+        let mut arg = Vec::with_capacity(length.min(MAX_PREALLOCATED_BYTES) + 2);
         if input.by_ref().take(length as u64 + 2).read_to_end(&mut arg)? < length + 2 {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
         arg.truncate(length);
         args.push(arg);
     }
-    if args.is_empty() { Err(damage()) } else { Ok(Some(args)) }
+    if args.is_empty() { Err(damaged_error()) } else { Ok(Some(args)) }
 }
 
 /// Reads a line that consists of the byte `marker` and a number, such as `*3` or `$5`.
 fn read_count(input: &mut impl BufRead, marker: u8, line: &mut Vec<u8>) -> io::Result<usize> {
     read_line(input, marker, line)?;
     let count = str::from_utf8(line[1..].trim_ascii_end()).ok().and_then(|it| it.parse().ok());
-    count.filter(|count| *count <= MAX_STRING_BYTES).ok_or_else(damage)
+    count.filter(|count| *count <= MAX_STRING_BYTES).ok_or_else(damaged_error)
 }
 
 /// Reads a complete line into `line`, and checks that it begins with the byte `marker`.
@@ -152,11 +152,11 @@ fn read_line(input: &mut impl BufRead, marker: u8, line: &mut Vec<u8>) -> io::Re
     line.clear();
     let length = input.by_ref().take(MAX_LINE_BYTES).read_until(b'\n', line)?;
     if line.first().is_some_and(|first| *first != marker) || length as u64 == MAX_LINE_BYTES {
-        return Err(damage());
+        return Err(damaged_error());
     }
     if line.ends_with(b"\n") { Ok(()) } else { Err(io::ErrorKind::UnexpectedEof.into()) }
 }
 
-fn damage() -> io::Error {
+fn damaged_error() -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, "it is damaged: redis-check-aof shows where")
 }

@@ -13,7 +13,7 @@ use crate::backup::rdb::Origin;
 
 /// The data with which the store starts.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Choice {
+pub enum StartupData {
     /// Use the store's data. The file has the same data.
     Same,
     /// Use the store's data. The file holds an earlier state of it.
@@ -42,7 +42,7 @@ pub fn choose<E>(
     source: &Source,
     log_end: Option<Origin>,
     progress: impl FnOnce() -> Result<Progress, E>,
-) -> Result<Choice, E> {
+) -> Result<StartupData, E> {
     let fingerprint = source.fingerprint();
     let is_listed_in =
         |fingerprints: &[u64]| fingerprint.is_some_and(|it| fingerprints.contains(&it));
@@ -50,14 +50,18 @@ pub fn choose<E>(
 
     // The normal case: the store wrote this file itself, and its log still reaches that state.
     if is_listed_in(&ledger.written) && !is_ahead {
-        return Ok(if ledger.is_final_file(source) { Choice::Same } else { Choice::Older });
+        return Ok(if ledger.is_final_file(source) {
+            StartupData::Same
+        } else {
+            StartupData::Older
+        });
     }
 
     // The file is a restore if it has changed since the last clean shutdown, while the store's data
     // has not. A ledger of format 6 records only whether that shutdown was clean.
     let store = progress()?;
     let is_restore = ledger.stop.as_ref().map_or(ledger.is_final, |stop| {
-        let at_stop = stop.files.get(ledger.layout.name_of(source));
+        let at_stop = stop.files.get(ledger.layout.relative_path(source));
         store.has_same_data(stop.progress) && at_stop.is_some_and(|it| *it != fingerprint)
     });
     let is_loaded = is_listed_in(&ledger.loaded);
@@ -67,10 +71,12 @@ pub fn choose<E>(
     let is_ignored = ledger.layout.appendonly && matches!(source, Source::Snapshot(_));
     Ok(match () {
         // A `cas` of 0 means that the store has never been written to, so nothing can be lost.
-        () if is_restore || store.cas == 0 && !is_loaded => Choice::File,
-        () if is_loaded || is_from_own_history => Choice::Older,
-        () if is_ignored || ledger.tolerated.as_deref().is_some_and(is_listed_in) => Choice::Beside,
-        () if is_ahead => Choice::Ahead,
-        () => Choice::Conflict,
+        () if is_restore || store.cas == 0 && !is_loaded => StartupData::File,
+        () if is_loaded || is_from_own_history => StartupData::Older,
+        () if is_ignored || ledger.tolerated.as_deref().is_some_and(is_listed_in) => {
+            StartupData::Beside
+        }
+        () if is_ahead => StartupData::Ahead,
+        () => StartupData::Conflict,
     })
 }

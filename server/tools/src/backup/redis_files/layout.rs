@@ -47,7 +47,7 @@ pub struct SavePoint {
 
 impl SavePoint {
     /// Parses the value of a `save` directive.
-    pub fn all_of(value: &str) -> Vec<SavePoint> {
+    pub fn parse_list(value: &str) -> Vec<SavePoint> {
         let numbers: Vec<u64> = value.split_whitespace().flat_map(str::parse).collect();
         numbers
             .as_chunks()
@@ -70,7 +70,7 @@ impl Layout {
     }
 
     /// Returns the paths at which Redis looks for a manifest, a single-file AOF, and a snapshot.
-    pub(super) fn places(&self) -> [Source; 3] {
+    pub(super) fn candidate_sources(&self) -> [Source; 3] {
         let manifest =
             self.dir.join(&self.appenddirname).join(format!("{}.manifest", self.appendfilename));
         [
@@ -82,18 +82,18 @@ impl Layout {
 
     /// Returns whether Redis would use the same files with both layouts.
     pub(super) fn names_same_files(&self, other: &Layout) -> bool {
-        self.appendonly == other.appendonly && self.places() == other.places()
+        self.appendonly == other.appendonly && self.candidate_sources() == other.candidate_sources()
     }
 
     /// Returns the path of `source` relative to `dir`, or its full path if it is outside `dir`.
-    pub(super) fn name_of<'a>(&self, source: &'a Source) -> &'a Path {
+    pub(super) fn relative_path<'a>(&self, source: &'a Source) -> &'a Path {
         source.path().strip_prefix(&self.dir).unwrap_or(source.path())
     }
 
     /// Returns the AOF that Redis would load with `appendonly yes`. It may be a guard: an AOF
     /// without data that keeps Redis from starting.
     pub fn aof(&self) -> Option<Source> {
-        let [manifest, single, _] = self.places();
+        let [manifest, single, _] = self.candidate_sources();
         let moved = self.dir.join(&self.appenddirname).join(&self.appendfilename);
         // When Redis 7 converts a single-file AOF, it writes the manifest first and then moves the
         // file into the manifest's directory. If it was interrupted in between, ignore the manifest
@@ -107,21 +107,21 @@ impl Layout {
     }
 
     /// Returns the existing files that may contain data.
-    pub fn present(&self) -> Vec<Source> {
+    pub fn existing_sources(&self) -> Vec<Source> {
         let snapshot = Some(Source::Snapshot(self.snapshot())).filter(exists);
         self.aof().filter(|it| !it.is_guard()).into_iter().chain(snapshot).collect()
     }
 
     /// Returns the file to load at startup. With `appendonly` but no AOF, this is the snapshot,
     /// although Redis would ignore it.
-    pub fn source(&self) -> Option<Source> {
+    pub fn startup_source(&self) -> Option<Source> {
         self.aof()
             .filter(|_| self.appendonly)
             .or(Some(Source::Snapshot(self.snapshot())).filter(exists))
     }
 
     /// Returns a file of a multi-part AOF whose manifest is missing, if there is one.
-    pub fn orphan(&self) -> Option<PathBuf> {
+    pub fn orphaned_aof_part(&self) -> Option<PathBuf> {
         let parts = files::list(&self.dir.join(&self.appenddirname))
             .ok()
             .filter(|_| self.appendonly && self.aof().is_none())?;

@@ -13,7 +13,7 @@ use base::os::files::FileSystem as _;
 use cluster::ids::ClusterId;
 use model::commands::draft::Features;
 use serde::{Deserialize, Serialize};
-use state::keystore::Frozen;
+use state::keystore::FrozenKeystore;
 use storage::files::{self, Disk};
 
 use super::predecessor::Predecessor;
@@ -24,7 +24,7 @@ use crate::backup::rdb::Origin;
 const FILE_NAME: &str = "redis-files.json";
 
 /// The save points of a Redis without the directive `save`.
-const SAVE_POINTS: &str = "3600 1 300 100 60 10000";
+const DEFAULT_SAVE_POINTS: &str = "3600 1 300 100 60 10000";
 
 /// The store's durable record of Redis's files, and of its own last clean stop.
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -52,7 +52,7 @@ pub struct Ledger {
     /// on a full disk cannot clear this flag, so check it with [`Ledger::check_final`].
     pub is_final: bool,
     /// The state at the last clean shutdown, if it was recorded.
-    pub(super) stop: Option<Stop>,
+    pub(super) stop: Option<CleanStop>,
     /// The server whose directory is being replaced by a complete new one.
     pub replacing: Option<String>,
 }
@@ -60,7 +60,7 @@ pub struct Ledger {
 /// The state at the last clean shutdown. That shutdown saved all data, unless Redis's directives
 /// ask for no file.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub(super) struct Stop {
+pub(super) struct CleanStop {
     pub(super) progress: Progress,
     /// The fingerprints of Redis's files at the shutdown, keyed by their paths within `dir`. There
     /// is an entry for each path at which Redis would look for data, with `None` if no file was
@@ -81,7 +81,7 @@ pub struct Progress {
 
 impl Progress {
     /// Returns the progress of `state`.
-    pub fn of(cluster: ClusterId, state: &Frozen) -> Self {
+    pub fn of(cluster: ClusterId, state: &FrozenKeystore) -> Self {
         let at = state.position();
         Progress { cluster, index: at.applied, writes: at.writes, cas: at.cas_counter }
     }
@@ -140,10 +140,10 @@ impl Ledger {
             ledger.stop = None;
         }
         // A ledger of format 6 does not record which files existed at the stop.
-        ledger.is_final &=
-            ledger.stop.is_some() || ledger.layout.source() == previous.layout.source();
+        ledger.is_final &= ledger.stop.is_some()
+            || ledger.layout.startup_source() == previous.layout.startup_source();
         if ledger != previous
-            && let Err(error) = ledger.record()
+            && let Err(error) = ledger.persist()
         {
             // Saves read the layout from the ledger on disk. If that layout is outdated, a save
             // would report success without writing the file that Redis now loads, so refuse to
@@ -164,7 +164,7 @@ impl Ledger {
     ///
     /// # Errors
     /// The ledger cannot be written.
-    pub fn record(&self) -> anyhow::Result<()> {
+    pub fn persist(&self) -> anyhow::Result<()> {
         // Store `dir` as a relative path if possible, so that it stays valid if the volume is
         // moved.
         let mut stored = self.clone();
@@ -181,12 +181,12 @@ impl Ledger {
     /// Returns the server's cluster and the index of its last log entry at the last clean shutdown.
     pub fn stopped_at(&self) -> Option<Origin> {
         match &self.stop {
-            Some(Stop { progress, .. }) => {
+            Some(CleanStop { progress, .. }) => {
                 Some(Origin { cluster: progress.cluster, index: progress.index })
             }
             // A format 6 ledger does not record the shutdown, but the file written at that time
             // does.
-            None => self.layout.source().filter(|it| self.knows(it))?.origin(),
+            None => self.layout.startup_source().filter(|it| self.knows(it))?.origin(),
         }
     }
 
@@ -224,14 +224,14 @@ impl Ledger {
     /// Returns the save points that trigger automatic snapshots. `by_client` is the value of `save`
     /// if a client has set it, which overrides the configuration.
     pub fn save_points(&self, by_client: Option<&str>) -> Vec<SavePoint> {
-        let default = if self.is_single || self.is_in_use() { SAVE_POINTS } else { "" };
-        let given = by_client.map(SavePoint::all_of).or_else(|| self.layout.save.clone());
-        given.unwrap_or_else(|| SavePoint::all_of(default))
+        let default = if self.is_single || self.is_in_use() { DEFAULT_SAVE_POINTS } else { "" };
+        let given = by_client.map(SavePoint::parse_list).or_else(|| self.layout.save.clone());
+        given.unwrap_or_else(|| SavePoint::parse_list(default))
     }
 
     /// Returns the fingerprints of Redis's files that currently exist and may contain data.
     pub(super) fn fingerprints(&self) -> Vec<u64> {
-        self.layout.present().iter().filter_map(Source::fingerprint).collect()
+        self.layout.existing_sources().iter().filter_map(Source::fingerprint).collect()
     }
 
     /// Returns whether the store has loaded or written this file.
@@ -242,10 +242,10 @@ impl Ledger {
     }
 
     /// Returns the files that `cluster` has neither written nor loaded.
-    pub fn foreign(&self, cluster: Option<ClusterId>) -> Vec<Source> {
+    pub fn foreign_sources(&self, cluster: Option<ClusterId>) -> Vec<Source> {
         let is_own = |it: &Source| it.origin().is_some_and(|it| Some(it.cluster) == cluster);
         Vec::from_iter(
-            self.layout.present().into_iter().filter(|it| !self.knows(it) && !is_own(it)),
+            self.layout.existing_sources().into_iter().filter(|it| !self.knows(it) && !is_own(it)),
         )
     }
 
@@ -254,10 +254,10 @@ impl Ledger {
     ///
     /// # Errors
     /// The ledger cannot be written.
-    pub fn note_load(&mut self, source: &Source) -> anyhow::Result<()> {
+    pub fn record_load(&mut self, source: &Source) -> anyhow::Result<()> {
         self.predecessor = Some(Predecessor::of(source, &self.layout, self.predecessor.as_ref())?);
         self.loaded = Vec::from_iter(source.fingerprint());
-        match self.layout.source() {
+        match self.layout.startup_source() {
             Some(own) if own == *source => {
                 self.loaded.extend(Source::Snapshot(self.layout.snapshot()).fingerprint());
             }
@@ -265,7 +265,7 @@ impl Ledger {
         }
         self.is_final = false;
         self.stop = None;
-        self.record()
+        self.persist()
     }
 
     /// Forgets which files the store has written. The next save then treats the existing file as
@@ -284,12 +284,12 @@ impl Ledger {
         self.tolerated = Some(self.fingerprints());
         self.is_final = false;
         self.stop = None;
-        self.record()
+        self.persist()
     }
 
     /// Returns why the Redis that this store replaced could not load data with these features, or
     /// `None` if it could.
-    pub fn obstacle(&self, features: Features) -> Option<String> {
-        self.predecessor.as_ref()?.obstacle(features, &self.layout)
+    pub fn predecessor_incompatibility(&self, features: Features) -> Option<String> {
+        self.predecessor.as_ref()?.incompatibility(features, &self.layout)
     }
 }

@@ -18,7 +18,7 @@ use model::limits::MAX_STRING_BYTES;
 use model::operation::{DATABASES, ItemType, Stamp};
 use model::rdb::{Omissions, Section, Snapshot};
 use model::transaction::{
-    Budget, Effects, Facts, Reply, ReplyForm, SnapshotPart, Transaction, put_single,
+    Budget, Effects, Reply, ReplyEncoding, ServerInfo, SnapshotPart, Transaction, put_single,
 };
 use model::version::NEWEST;
 use script::Scripts;
@@ -37,10 +37,10 @@ const BUFFER_BYTES: usize = 256 * 1024;
 const PART_BYTES: usize = 64 * 1024;
 
 /// The maximum number of parts queued between the reading thread and the storing thread.
-const WAITING_PARTS: usize = 16;
+const MAX_QUEUED_PARTS: usize = 16;
 
 /// Garbage is freed each time this many entries have been applied.
-const STEP: u64 = 1024;
+const SWEEP_INTERVAL_ENTRIES: u64 = 1024;
 
 /// The prefixes of the errors that Redis would also return for the same command and data. Commands
 /// that fail with these errors are skipped.
@@ -123,7 +123,7 @@ fn read_ahead<P: Send>(
     progress: &mut dyn FnMut(u64),
     mut take: impl FnMut(P) -> anyhow::Result<()>,
 ) -> anyhow::Result<()> {
-    let (sender, parts) = mpsc::sync_channel(WAITING_PARTS);
+    let (sender, parts) = mpsc::sync_channel(MAX_QUEUED_PARTS);
     let read_all = move || loop {
         let part = read();
         let has_more = part.as_ref().is_ok_and(|part| !part.is_last);
@@ -147,7 +147,7 @@ fn read_ahead<P: Send>(
 fn transaction_of(db: u8, args: &[impl AsRef<[u8]>]) -> anyhow::Result<Transaction> {
     let mut body = BytesMut::with_capacity(args.iter().map(|arg| arg.as_ref().len() + 8).sum());
     put_single(db, args.iter().map(AsRef::as_ref), &mut body);
-    Ok(Transaction::new(body.freeze(), ReplyForm::Resp2, MAX_STRING_BYTES)?)
+    Ok(Transaction::new(body.freeze(), ReplyEncoding::Resp2, MAX_STRING_BYTES)?)
 }
 
 /// A piece of a file that the reading thread has parsed, and passes to the storing thread.
@@ -174,7 +174,7 @@ struct Loader {
 impl Loader {
     fn new(is_aof: bool, layout: &Layout) -> Self {
         let mut state = ReplayedState::empty();
-        state.keystore.limit_history(0);
+        state.keystore.set_default_history_limit(0);
         state.meta.term = 1;
         Loader {
             loaded: Loaded { state, warnings: Vec::new(), is_truncated: false },
@@ -182,7 +182,7 @@ impl Loader {
             is_aof,
             skips_checksum: layout.skips_checksum,
             renames: layout.renames(),
-            scripts: Scripts::new(Limits::whole(Duration::from_secs(60))),
+            scripts: Scripts::new(Limits::full(Duration::from_secs(60))),
             skipped_commands: None,
         }
     }
@@ -215,7 +215,7 @@ impl Loader {
         progress: &mut dyn FnMut(u64),
     ) -> anyhow::Result<Omissions> {
         snapshot.skips_checksum = self.skips_checksum;
-        let mut keys = self.keys();
+        let mut keys = self.key_count();
         let Loader { now, is_aof, .. } = *self;
 
         // The reading thread cannot see the real keystore, so it prepares each part against an
@@ -223,7 +223,8 @@ impl Loader {
         let keystore = ReplayedState::empty().keystore;
         let reading = &mut snapshot;
         let read = move || {
-            let empty = View { keystore: &keystore, lookahead: None, now, facts: &Facts::default };
+            let empty =
+                View { keystore: &keystore, lookahead: None, now, facts: &ServerInfo::default };
             let content =
                 SnapshotPart::read(reading, &empty, is_aof).map_err(|why| anyhow!(why))?;
             Ok(Part { end: reading.position(), is_last: content.is_last, content })
@@ -231,23 +232,23 @@ impl Loader {
         let mut failed_scripts = 0;
         read_ahead(read, progress, |part| {
             keys += part.keys;
-            self.store(part.effects());
+            self.apply_effects(part.effects());
             part.others
                 .iter()
-                .try_for_each(|section| self.take_section(section, &mut failed_scripts))
+                .try_for_each(|section| self.load_section(section, &mut failed_scripts))
         })?;
-        ensure!(self.keys() == keys, "it is damaged: a key appears twice");
+        ensure!(self.key_count() == keys, "it is damaged: a key appears twice");
         let mut omissions = snapshot.omissions().clone();
         omissions.scripts += failed_scripts;
         Ok(omissions)
     }
 
-    fn keys(&self) -> u64 {
+    fn key_count(&self) -> u64 {
         (0..DATABASES).map(|db| self.loaded.state.keystore.size(db).items).sum()
     }
 
     /// Loads a function library or a Lua script from a snapshot, and ignores other sections.
-    fn take_section(&mut self, section: &Section, failed_scripts: &mut u64) -> anyhow::Result<()> {
+    fn load_section(&mut self, section: &Section, failed_scripts: &mut u64) -> anyhow::Result<()> {
         match section {
             Section::Library(None) => bail!("a library of functions is too large"),
             Section::Library(Some(code)) => {
@@ -352,9 +353,9 @@ impl Loader {
     /// data would differ from Redis's.
     fn execute(&mut self, transaction: &Transaction) -> anyhow::Result<()> {
         let keystore = &self.loaded.state.keystore;
-        let view = View { keystore, lookahead: None, now: self.now, facts: &Facts::default };
+        let view = View { keystore, lookahead: None, now: self.now, facts: &ServerInfo::default };
         let done = transaction.run(&view, &mut self.scripts, Budget::UNLIMITED);
-        self.scripts.take_time();
+        self.scripts.take_cpu_time();
         if let Reply::Error(why) = &done.reply {
             let name = transaction.parts().commands().flatten().next().unwrap_or_default();
             let failure =
@@ -362,11 +363,11 @@ impl Loader {
             ensure!(SKIPPED_ERRORS.iter().any(|it| why.starts_with(it.as_bytes())), failure);
             self.skipped_commands.get_or_insert((failure, 0)).1 += 1;
         }
-        self.store(done.effects(None, Reply::ENCODED_OK));
+        self.apply_effects(done.effects(None, Reply::ENCODED_OK));
         Ok(())
     }
 
-    fn store(&mut self, effects: Effects<'_>) {
+    fn apply_effects(&mut self, effects: Effects<'_>) {
         self.apply(Action::Effects(effects));
     }
 
@@ -374,8 +375,8 @@ impl Loader {
         let ReplayedState { keystore, meta } = &mut self.loaded.state;
         meta.index += 1;
         keystore.apply(meta.index, &Command::new(self.now, None, action));
-        if meta.index.is_multiple_of(STEP) {
-            keystore.sweep(64 * STEP as usize);
+        if meta.index.is_multiple_of(SWEEP_INTERVAL_ENTRIES) {
+            keystore.sweep(64 * SWEEP_INTERVAL_ENTRIES as usize);
         }
     }
 }

@@ -20,9 +20,9 @@ mod predecessor;
 mod save;
 mod source;
 
-pub use choice::{Choice, choose};
+pub use choice::{StartupData, choose};
 pub use layout::{Layout, SavePoint};
 pub use ledger::{Ledger, Progress};
 pub use load::{Loaded, load};
-pub use save::{Saver, guard_aof, outdate};
-pub use source::{KEPT, LOADED, Source};
+pub use save::{Saver, guard_aof, mark_snapshot_outdated};
+pub use source::{KEPT_SUFFIX, LOADED_SUFFIX, Source};

@@ -9,7 +9,7 @@ use storage::files::Ownership;
 use super::{Layout, Source};
 
 /// The auxiliary RDB field in which the store's files record the predecessor's RDB version.
-pub(super) const FIELD: &str = "store-predecessor";
+pub(super) const VERSION_FIELD: &str = "store-predecessor";
 
 /// The file format that the predecessor reads, and the owner and permissions of its files. It is
 /// stored in the ledger, the store's record of Redis's files.
@@ -69,7 +69,7 @@ impl Predecessor {
     }
 
     /// Returns why the predecessor could not load data with these features, or `None` if it could.
-    pub(super) fn obstacle(&self, features: Features, layout: &Layout) -> Option<String> {
+    pub(super) fn incompatibility(&self, features: Features, layout: &Layout) -> Option<String> {
         let lacks = |version: u16| self.version.is_some_and(|it| it < version);
         let db = features.last_database;
         Some(match () {
@@ -95,7 +95,7 @@ fn version_of(source: &Source) -> Option<u16> {
     let (version, fields) = source.header()?;
     fields.iter().find_map(|[name, value]| match &**name {
         "redis-ver" | "valkey-ver" => Some(version),
-        FIELD => value.parse().ok(),
+        VERSION_FIELD => value.parse().ok(),
         _ => None,
     })
 }

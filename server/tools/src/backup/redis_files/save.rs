@@ -10,17 +10,17 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use anyhow::Context as _;
-use base::os::files::{FileSystem as _, beside, folder_of};
-use base::os::usage::{disk_bytes, free_bytes};
+use base::os::files::{FileSystem as _, parent_dir, with_suffix};
+use base::os::usage::{disk_usage_bytes, free_disk_bytes};
 use cluster::ids::ClusterId;
 use model::rdb::{Format, Outline};
 use model::settings::RDB_FORMAT;
-use state::keystore::Frozen;
+use state::keystore::FrozenKeystore;
 use storage::files::{self, Disk, File};
 
-use super::ledger::{Progress, Stop};
+use super::ledger::{CleanStop, Progress};
 use super::predecessor::{self, Predecessor};
-use super::source::{FOREIGN, KEPT};
+use super::source::{FOREIGN_SUFFIX, KEPT_SUFFIX};
 use super::{Ledger, Source, aof};
 use crate::backup::rdb::{Items, Origin, write_field_expiries};
 
@@ -38,11 +38,11 @@ pub struct Saver<'a> {
     /// The server's cluster.
     pub cluster: ClusterId,
     /// The data to write.
-    pub state: &'a Frozen,
+    pub state: &'a FrozenKeystore,
     /// The disk space that the server needs for its own files to keep accepting writes.
     pub needed_bytes: u64,
     /// Set when the server stops, which aborts the write.
-    pub stops: &'a AtomicBool,
+    pub is_stopping: &'a AtomicBool,
 }
 
 impl Saver<'_> {
@@ -58,7 +58,7 @@ impl Saver<'_> {
                 Items::Frozen(this.state).write(&this.outline(true)?, out)
             })
         })?;
-        let _ = files::remove_file(&beside(&path, OUTDATED));
+        let _ = files::remove_file(&with_suffix(&path, OUTDATED));
         Ok(path)
     }
 
@@ -77,7 +77,7 @@ impl Saver<'_> {
         let write_expiries = |out: &mut dyn io::Write| {
             names.map_or(Ok(()), |names| write_field_expiries(self.state, names, out))
         };
-        let target = aof_place(self.ledger);
+        let target = aof_location(self.ledger);
         let path = target.path();
 
         // A single-file AOF holds the snapshot, followed by the commands.
@@ -92,16 +92,16 @@ impl Saver<'_> {
 
         // A multi-part AOF gets new base and incremental files. Redis ignores them until the
         // manifest is replaced, which happens last.
-        let aof_dir = folder_of(path);
+        let aof_dir = parent_dir(path);
         let (manifest, [base, increment]) =
             aof::new_manifest(aof_dir, &self.ledger.layout.appendfilename);
         self.replace(Source::Manifest, path, |this, temp_path| {
-            make_folder(this.ledger, aof_dir)?;
+            create_dir_with_ownership(this.ledger, aof_dir)?;
             // If the process is killed here, the next stop overwrites the leftovers.
             this.write(temp_path, u64::MAX, write_base)?;
-            Disk::place(temp_path, &base)?;
+            Disk::rename_durably(temp_path, &base)?;
             this.write(temp_path, u64::MAX, write_expiries)?;
-            Disk::place(temp_path, &increment)?;
+            Disk::rename_durably(temp_path, &increment)?;
             this.write(temp_path, u64::MAX, |out| out.write_all(manifest.as_bytes()))
         })?;
         Ok(path.to_owned())
@@ -114,19 +114,22 @@ impl Saver<'_> {
     /// Fails if the ledger cannot be written.
     pub fn note_stop(&mut self) -> anyhow::Result<()> {
         let layout = &self.ledger.layout;
-        let files =
-            layout.places().map(|it| (layout.name_of(&it).to_owned(), it.fingerprint())).into();
-        self.ledger.stop = Some(Stop { progress: Progress::of(self.cluster, self.state), files });
+        let files = layout
+            .candidate_sources()
+            .map(|it| (layout.relative_path(&it).to_owned(), it.fingerprint()))
+            .into();
+        self.ledger.stop =
+            Some(CleanStop { progress: Progress::of(self.cluster, self.state), files });
         self.ledger.is_final = true;
-        self.ledger.record()
+        self.ledger.persist()
     }
 
     /// Returns the size of the largest snapshot that leaves enough disk space for client writes,
     /// both while the snapshot is written and afterwards.
     fn max_snapshot_bytes(&self, path: &Path) -> u64 {
         let server_dir = self.ledger.data_dir.join(self.server);
-        let Some(free) =
-            free_bytes(&server_dir).filter(|_| files::is_same_disk(folder_of(path), &server_dir))
+        let Some(free) = free_disk_bytes(&server_dir)
+            .filter(|_| files::is_same_disk(parent_dir(path), &server_dir))
         else {
             return u64::MAX;
         };
@@ -134,7 +137,7 @@ impl Saver<'_> {
         // Afterwards, the old snapshot's space is free again, and the server must still have
         // `needed_bytes` in total. During the write, a quarter of the free space must remain.
         let max_afterwards = free
-            .saturating_add(disk_bytes(&server_dir) + files::unshared_bytes(path))
+            .saturating_add(disk_usage_bytes(&server_dir) + files::unshared_bytes(path))
             .saturating_sub(self.needed_bytes);
         max_afterwards.min(free - free / 4)
     }
@@ -144,13 +147,13 @@ impl Saver<'_> {
     fn outline(&self, has_field_expiry: bool) -> io::Result<Outline> {
         let predecessor = self.ledger.predecessor.as_ref();
         let of_format = |format: Format| {
-            let mut outline = Outline::of_file(format, has_field_expiry);
+            let mut outline = Outline::for_file(format, has_field_expiry);
             Origin { cluster: self.cluster, index: self.state.position().applied }
                 .add_to(&mut outline);
             if let Some(version) = predecessor.and_then(|it| it.version) {
-                outline.add_field(predecessor::FIELD, version.to_string());
+                outline.add_field(predecessor::VERSION_FIELD, version.to_string());
             }
-            Items::Frozen(self.state).complete(outline)
+            Items::Frozen(self.state).fill_outline(outline)
         };
         match self.state.settings().get(RDB_FORMAT) {
             Some(chosen) => of_format(chosen),
@@ -170,12 +173,12 @@ impl Saver<'_> {
         fill: impl FnOnce(&Self, &Path) -> io::Result<()>,
     ) -> anyhow::Result<()> {
         let old = kind(path.to_owned());
-        let new = kind(beside(path, &format!(".{}.tmp", self.server)));
+        let new = kind(with_suffix(path, &format!(".{}.tmp", self.server)));
         let replace = || -> anyhow::Result<()> {
             fill(self, new.path())?;
             if path.exists() && !old.is_guard() && !self.ledger.knows(&old) {
                 let is_own = old.origin().is_some_and(|it| it.cluster == self.cluster);
-                let copy = old.keep(if is_own { KEPT } else { FOREIGN })?;
+                let copy = old.keep_copy(if is_own { KEPT_SUFFIX } else { FOREIGN_SUFFIX })?;
                 tracing::warn!(
                     "a file that the store has not written is kept as {}",
                     copy.path().display()
@@ -183,8 +186,8 @@ impl Saver<'_> {
             }
             self.ledger.written.extend(new.fingerprint());
             self.ledger.writer = Some(self.server.to_owned());
-            self.ledger.record()?;
-            take_place(self.ledger, &old, new.path())
+            self.ledger.persist()?;
+            replace_source(self.ledger, &old, new.path())
         };
         replace()
             .inspect_err(|_| _ = files::remove_file(new.path()))
@@ -201,7 +204,11 @@ impl Saver<'_> {
     ) -> io::Result<()> {
         let mut out = BufWriter::with_capacity(
             BUFFER_BYTES,
-            Limited { file: Disk::create(path)?, room: max_bytes, stops: self.stops },
+            LimitedWriter {
+                file: Disk::create(path)?,
+                remaining_bytes: max_bytes,
+                is_stopping: self.is_stopping,
+            },
         );
         fill(&mut out)?;
         out.flush()?;
@@ -219,21 +226,21 @@ impl Saver<'_> {
 /// # Errors
 /// Fails if a file cannot be written or renamed.
 pub fn guard_aof(ledger: &mut Ledger, cluster: ClusterId) -> anyhow::Result<()> {
-    let target = aof_place(ledger);
-    let is_foreign = ledger.foreign(Some(cluster)).contains(&target);
+    let target = aof_location(ledger);
+    let is_foreign = ledger.foreign_sources(Some(cluster)).contains(&target);
     if target.is_guard() || is_foreign && ledger.layout.appendonly {
         return Ok(());
     }
     if is_foreign {
-        target.keep(FOREIGN)?;
+        target.keep_copy(FOREIGN_SUFFIX)?;
     }
-    let temp_path = beside(target.path(), ".tmp");
-    make_folder(ledger, folder_of(&temp_path))?;
+    let temp_path = with_suffix(target.path(), ".tmp");
+    create_dir_with_ownership(ledger, parent_dir(&temp_path))?;
     let mut file = Disk::create(&temp_path)?;
-    file.write_all(aof::guard(matches!(target, Source::Manifest(_))).as_bytes())?;
+    file.write_all(aof::guard_contents(matches!(target, Source::Manifest(_))).as_bytes())?;
     copy_ownership(ledger, &temp_path);
     Disk::sync(&file)?;
-    take_place(ledger, &target, &temp_path)
+    replace_source(ledger, &target, &temp_path)
 }
 
 /// Renames the snapshot that `server` wrote to mark it as outdated, because another server now
@@ -241,12 +248,12 @@ pub fn guard_aof(ledger: &mut Ledger, cluster: ClusterId) -> anyhow::Result<()> 
 ///
 /// # Errors
 /// Fails if the file cannot be renamed.
-pub fn outdate(ledger: &Ledger, server: &str) -> anyhow::Result<()> {
+pub fn mark_snapshot_outdated(ledger: &Ledger, server: &str) -> anyhow::Result<()> {
     let path = ledger.layout.snapshot();
     if ledger.writer.as_deref().is_none_or(|it| it == server)
         && ledger.knows(&Source::Snapshot(path.clone()))
     {
-        Disk::place(&path, &beside(&path, OUTDATED))
+        Disk::rename_durably(&path, &with_suffix(&path, OUTDATED))
             .with_context(|| format!("cannot rename {}", path.display()))?;
     }
     Ok(())
@@ -254,16 +261,16 @@ pub fn outdate(ledger: &Ledger, server: &str) -> anyhow::Result<()> {
 
 /// Returns the existing AOF, or else the location of a new one in the form that the predecessor
 /// reads.
-fn aof_place(ledger: &Ledger) -> Source {
-    let [manifest, single, _] = ledger.layout.places();
+fn aof_location(ledger: &Ledger) -> Source {
+    let [manifest, single, _] = ledger.layout.candidate_sources();
     let is_single = ledger.predecessor.as_ref().is_some_and(|it| it.has_single_aof);
     ledger.layout.aof().unwrap_or(if is_single { single } else { manifest })
 }
 
 /// Renames `new` to the path of `old`, and removes the files of `old` that are no longer used.
-fn take_place(ledger: &mut Ledger, old: &Source, new: &Path) -> anyhow::Result<()> {
+fn replace_source(ledger: &mut Ledger, old: &Source, new: &Path) -> anyhow::Result<()> {
     let before = old.files();
-    Disk::place(new, old.path())?;
+    Disk::rename_durably(new, old.path())?;
     let after = old.files();
     before.iter().filter(|it| !after.contains(it)).for_each(|it| _ = files::remove_file(it));
     // Forget the files that are gone. If one of them reappears, somebody has restored it.
@@ -271,10 +278,10 @@ fn take_place(ledger: &mut Ledger, old: &Source, new: &Path) -> anyhow::Result<(
     ledger.written.retain(|it| present.contains(it));
     ledger.written.dedup();
     ledger.tolerated.get_or_insert_default().retain(|it| present.contains(it));
-    ledger.record()
+    ledger.persist()
 }
 
-fn make_folder(ledger: &Ledger, dir: &Path) -> io::Result<()> {
+fn create_dir_with_ownership(ledger: &Ledger, dir: &Path) -> io::Result<()> {
     if !dir.exists() {
         files::create_dir_all(dir)?;
         copy_ownership(ledger, dir);
@@ -285,27 +292,27 @@ fn make_folder(ledger: &Ledger, dir: &Path) -> io::Result<()> {
 /// Gives a new file or directory the owner and permissions of Redis's files. A failure is only
 /// logged, because a network share may not allow this.
 fn copy_ownership(ledger: &Ledger, path: &Path) {
-    if let Some(Err(error)) = ledger.predecessor.as_ref().map(|it| it.ownership().give_to(path)) {
+    if let Some(Err(error)) = ledger.predecessor.as_ref().map(|it| it.ownership().apply_to(path)) {
         tracing::debug!(%error, path = %path.display(), "it keeps its permissions");
     }
 }
 
 /// A writer that fails after `remaining_bytes`, or once the server is stopping.
-struct Limited<'a> {
+struct LimitedWriter<'a> {
     file: File,
-    room: u64,
-    stops: &'a AtomicBool,
+    remaining_bytes: u64,
+    is_stopping: &'a AtomicBool,
 }
 
-impl io::Write for Limited<'_> {
+impl io::Write for LimitedWriter<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        let why = match self.room.checked_sub(bytes.len() as u64) {
-            _ if self.stops.load(Ordering::Relaxed) => "the server stops",
+        let why = match self.remaining_bytes.checked_sub(bytes.len() as u64) {
+            _ if self.is_stopping.load(Ordering::Relaxed) => "the server stops",
             None => {
                 "it would leave no room for checkpoints: enlarge the disk, or fetch it by redis-cli --rdb"
             }
             Some(room) => {
-                self.room = room;
+                self.remaining_bytes = room;
                 return self.file.write_all(bytes).map(|()| bytes.len());
             }
         };

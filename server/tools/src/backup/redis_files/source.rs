@@ -4,7 +4,7 @@ use std::io::{self, BufReader, Read as _};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, bail, ensure};
-use base::os::files::{beside, folder_of};
+use base::os::files::{parent_dir, with_suffix};
 use model::rdb::{Section, Snapshot};
 use storage::files::{self, File};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
@@ -13,18 +13,18 @@ use super::aof;
 use crate::backup::rdb::Origin;
 
 /// The suffix of the copy of the files that the store first loaded.
-pub const LOADED: &str = ".loaded-1";
+pub const LOADED_SUFFIX: &str = ".loaded-1";
 
 /// The suffix of the copy of a file that the store wrote earlier, and that somebody may have put
 /// back as a backup.
-pub const KEPT: &str = ".kept";
+pub const KEPT_SUFFIX: &str = ".kept";
 
 /// The suffix of the copy of the last foreign file that the store has replaced.
-pub(super) const FOREIGN: &str = ".foreign";
+pub(super) const FOREIGN_SUFFIX: &str = ".foreign";
 
 /// The number of bytes at each end of a file that its fingerprint covers. The end of a snapshot
 /// includes its checksum.
-const END_BYTES: u64 = 4096;
+const FINGERPRINT_END_BYTES: u64 = 4096;
 
 /// A file from which Redis loads its data.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -42,7 +42,7 @@ impl Source {
     ///
     /// # Errors
     /// Fails if the path cannot be read, or names only one part of a multi-part AOF.
-    pub fn at(path: &Path) -> anyhow::Result<Source> {
+    pub fn detect(path: &Path) -> anyhow::Result<Source> {
         let name = path.display();
         let has_extension = |wanted: &str| path.extension().is_some_and(|it| it == wanted);
         let found = path.metadata().with_context(|| format!("cannot read {name}"))?;
@@ -69,7 +69,7 @@ impl Source {
             return Ok(Source::Snapshot(path.to_owned()));
         }
         ensure!(
-            manifests_in(folder_of(path)).is_empty(),
+            manifests_in(parent_dir(path)).is_empty(),
             "{name} is a part of an AOF: name its directory"
         );
         Ok(Source::Aof(path.to_owned()))
@@ -85,7 +85,7 @@ impl Source {
     pub(super) fn parts(&self) -> anyhow::Result<Vec<PathBuf>> {
         match self {
             Source::Snapshot(path) | Source::Aof(path) => Ok(vec![path.clone()]),
-            Source::Manifest(path) => aof::files_of(path),
+            Source::Manifest(path) => aof::read_manifest(path),
         }
     }
 
@@ -109,7 +109,7 @@ impl Source {
         let of_file = |path: &Path| {
             let bytes = path.metadata().ok().filter(|it| it.is_file())?.len();
             let file = File::open(path).ok()?;
-            let mut end = vec![0; bytes.min(END_BYTES) as usize];
+            let mut end = vec![0; bytes.min(FINGERPRINT_END_BYTES) as usize];
             [0, bytes - end.len() as u64].into_iter().try_fold(bytes, |hash, offset| {
                 file.read_exact_at(&mut end, offset).ok().map(|()| xxh3_64_with_seed(&end, hash))
             })
@@ -123,7 +123,8 @@ impl Source {
     pub(super) fn header(&self) -> Option<(u16, Vec<[String; 2]>)> {
         let path = self.parts().ok()?.into_iter().next().filter(|it| it.is_file())?;
         let mut snapshot =
-            Snapshot::open(BufReader::new(File::open(&path).ok()?.take(END_BYTES))).ok()?;
+            Snapshot::open(BufReader::new(File::open(&path).ok()?.take(FINGERPRINT_END_BYTES)))
+                .ok()?;
         let mut fields = Vec::new();
         while let Ok(Some(Section::Auxiliary(name, value))) = snapshot.section() {
             fields.push([name, value].map(|it| String::from_utf8_lossy(&it).into_owned()));
@@ -137,7 +138,7 @@ impl Source {
         let is_empty = |path: &PathBuf| path.metadata().is_ok_and(|it| it.len() == 0);
         let is_snapshot_only =
             !matches!(self, Source::Aof(_)) && self.parts().ok()?.iter().skip(1).all(is_empty);
-        Origin::among(&self.header().filter(|_| is_snapshot_only)?.1)
+        Origin::from_fields(&self.header().filter(|_| is_snapshot_only)?.1)
     }
 
     /// Returns whether this source was written from entries after `log_end`, which the server's log
@@ -147,12 +148,12 @@ impl Source {
     }
 
     /// Returns the location for a copy of this source with `suffix`, without copying anything.
-    pub fn copy(&self, suffix: &str) -> Source {
+    pub fn copy_location(&self, suffix: &str) -> Source {
         match self {
-            Source::Snapshot(path) => Source::Snapshot(beside(path, suffix)),
-            Source::Aof(path) => Source::Aof(beside(path, suffix)),
+            Source::Snapshot(path) => Source::Snapshot(with_suffix(path, suffix)),
+            Source::Aof(path) => Source::Aof(with_suffix(path, suffix)),
             Source::Manifest(path) => Source::Manifest(
-                beside(folder_of(path), suffix).join(path.file_name().unwrap_or_default()),
+                with_suffix(parent_dir(path), suffix).join(path.file_name().unwrap_or_default()),
             ),
         }
     }
@@ -162,9 +163,9 @@ impl Source {
     ///
     /// # Errors
     /// The copy cannot be written.
-    pub fn keep(&self, suffix: &str) -> anyhow::Result<Source> {
-        let copy = self.copy(suffix);
-        let dir = folder_of(copy.path());
+    pub fn keep_copy(&self, suffix: &str) -> anyhow::Result<Source> {
+        let copy = self.copy_location(suffix);
+        let dir = parent_dir(copy.path());
         let make = || -> io::Result<()> {
             copy.files().iter().rev().try_for_each(|it| files::remove_all(it))?;
             files::create_dir_all(dir)?;

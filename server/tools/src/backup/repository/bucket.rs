@@ -23,8 +23,8 @@ use object_store::{
 use storage::files::{self, File};
 use tokio::runtime::{Builder, Runtime};
 
-use super::Names;
-use super::location::{AWAY, Files, is_away};
+use super::FileListing;
+use super::location::{Backend, UNAVAILABLE, is_unavailable};
 
 /// The size of the parts in which large files are uploaded, and of the ranges in which they are
 /// read.
@@ -35,7 +35,7 @@ const MAX_PARTS: u64 = 10_000;
 
 /// The size of the first range that is read. It is small because some readers only need a backup's
 /// header.
-const FIRST_BYTES: u64 = 64 * 1024;
+const FIRST_RANGE_BYTES: u64 = 64 * 1024;
 
 /// The number of times that the library retries a request, over a few seconds. Beyond that, the
 /// leader retries the whole backup.
@@ -45,17 +45,17 @@ const RETRIES: usize = 5;
 const RETRY_DELAY: Duration = Duration::from_millis(500);
 
 /// The maximum number of characters of a service's error message that are shown.
-const SHOWN_CHARACTERS: usize = 300;
+const MAX_ERROR_CHARS: usize = 300;
 
 /// The text that precedes the HTTP status in the library's error messages.
-const STATUS: &str = "status code: ";
+const STATUS_PREFIX: &str = "status code: ";
 
 /// The error kind for a service that does not return the requested range of a file.
-const NO_RANGE: io::ErrorKind = io::ErrorKind::InvalidInput;
+const RANGE_NOT_SERVED: io::ErrorKind = io::ErrorKind::InvalidInput;
 
 /// Short explanations for the errors that an operator can fix, keyed by a fragment of the library's
 /// message. The full message is long, and includes the service's XML response.
-const EXPLAINED: &[(&str, &str)] = &[
+const KNOWN_ERRORS: &[(&str, &str)] = &[
     ("NoSuchBucket", "there is no such bucket"),
     ("InvalidAccessKeyId", "the service does not know this AWS_ACCESS_KEY_ID"),
     ("SignatureDoesNotMatch", "AWS_SECRET_ACCESS_KEY is wrong"),
@@ -80,7 +80,7 @@ impl Bucket {
         // Ignore the error if a provider is already installed, since it is the same one.
         let _ = rustls::crypto::ring::default_provider().install_default();
         let settings = AmazonS3Builder::from_env();
-        let is_plain = check(&settings)?;
+        let is_plain = validate_settings(&settings)?;
         let retry = RetryConfig { max_retries: RETRIES, ..RetryConfig::default() };
         let settings = settings
             .with_bucket_name(bucket)
@@ -103,12 +103,15 @@ impl Bucket {
     }
 
     /// Blocks on `request`, retrying until the timeout while the service is unavailable.
-    fn wait<T>(&self, request: impl AsyncFn() -> object_store::Result<T>) -> io::Result<T> {
+    fn block_on_with_retries<T>(
+        &self,
+        request: impl AsyncFn() -> object_store::Result<T>,
+    ) -> io::Result<T> {
         let mut failing_since = None;
         loop {
             match self.runtime.block_on(request()).map_err(to_io_error) {
                 Err(error)
-                    if is_away(&error)
+                    if is_unavailable(&error)
                         && failing_since.get_or_insert_with(Instant::now).elapsed()
                             < self.timeout =>
                 {
@@ -120,8 +123,8 @@ impl Bucket {
     }
 
     /// Reads at most `bytes` of a file, from the offset `at`.
-    fn range(&self, key: &Key, at: u64, bytes: u64) -> io::Result<(Bytes, Version)> {
-        let (read, version) = self.wait(async || {
+    fn read_range(&self, key: &Key, at: u64, bytes: u64) -> io::Result<(Bytes, Version)> {
+        let (read, version) = self.block_on_with_retries(async || {
             let options =
                 GetOptions { range: Some((at..at + bytes).into()), ..GetOptions::default() };
             let answer = self.store.get_opts(key, options).await?;
@@ -130,7 +133,9 @@ impl Bucket {
         })?;
         match read.len() as u64 == bytes.min(version.size.saturating_sub(at)) {
             true => Ok((read, version)),
-            false => Err(io::Error::new(AWAY, "the service has sent only a part of its answer")),
+            false => {
+                Err(io::Error::new(UNAVAILABLE, "the service has sent only a part of its answer"))
+            }
         }
     }
 
@@ -140,11 +145,11 @@ impl Bucket {
         let bytes = file.len()?;
         self.runtime.block_on(async {
             if bytes <= PART_BYTES {
-                let contents = part(&mut file, bytes)?;
+                let contents = read_part(&mut file, bytes)?;
                 return store.put(key, contents.into()).await.map(drop).map_err(to_io_error);
             }
             let mut upload = store.put_multipart(key).await.map_err(to_io_error)?;
-            let sent = send(&mut file, bytes, upload.as_mut()).await;
+            let sent = upload_parts(&mut file, bytes, upload.as_mut()).await;
             if sent.is_err() {
                 // Abort the upload, or the bucket would keep its parts without listing them.
                 let _ = upload.abort().await;
@@ -156,7 +161,7 @@ impl Bucket {
 
 /// Rejects settings that would make the library panic. The values may be secret, so the errors do
 /// not include them. Returns whether the service is reached without TLS.
-fn check(settings: &AmazonS3Builder) -> anyhow::Result<bool> {
+fn validate_settings(settings: &AmazonS3Builder) -> anyhow::Result<bool> {
     use AmazonS3ConfigKey::{AccessKeyId, Endpoint, Region, S3Endpoint, Token};
     let value = |key| settings.get_config_value(&key);
     let consists_of = |text: &str, others: &[u8]| {
@@ -186,14 +191,15 @@ fn to_io_error(error: object_store::Error) -> io::Error {
     let text = error.to_string();
 
     // The library exposes the HTTP status only in the text of its errors.
-    let explanation = EXPLAINED.iter().find(|(part, _)| text.contains(part)).map(|(_, why)| *why);
-    let response = text.split_once(STATUS).map(|(_, response)| response);
+    let explanation =
+        KNOWN_ERRORS.iter().find(|(part, _)| text.contains(part)).map(|(_, why)| *why);
+    let response = text.split_once(STATUS_PREFIX).map(|(_, response)| response);
     let kind = match (&error, response.and_then(|response| response.get(..3)?.parse().ok())) {
         (object_store::Error::NotFound { .. }, _) => io::ErrorKind::NotFound,
         (_, Some(400 | 501)) => io::ErrorKind::Unsupported,
-        (_, Some(416)) => NO_RANGE,
-        (_, None) if text.contains("non-partial response") => NO_RANGE,
-        (_, Some(408 | 429 | 500..) | None) if explanation.is_none() => AWAY,
+        (_, Some(416)) => RANGE_NOT_SERVED,
+        (_, None) if text.contains("non-partial response") => RANGE_NOT_SERVED,
+        (_, Some(408 | 429 | 500..) | None) if explanation.is_none() => UNAVAILABLE,
         _ => io::ErrorKind::Other,
     };
     let why = match (explanation, response) {
@@ -201,19 +207,20 @@ fn to_io_error(error: object_store::Error) -> io::Error {
         (None, Some(response)) => {
             let (status, body) = response.split_once(':').unwrap_or((response, ""));
             let detail =
-                error_in_listing(body).map_or(String::new(), |detail| format!(" ({detail})"));
+                parse_xml_error(body).map_or(String::new(), |detail| format!(" ({detail})"));
             format!("the service answers {status}{detail}")
         }
         (None, None) => anyhow::Error::new(error).root_cause().to_string(),
     };
     let shown = why.chars().map(|one| if one.is_control() { ' ' } else { one });
-    io::Error::new(kind, shown.take(SHOWN_CHARACTERS).collect::<String>())
+    io::Error::new(kind, shown.take(MAX_ERROR_CHARS).collect::<String>())
 }
 
-impl Files for Bucket {
-    fn list(&self) -> anyhow::Result<Names> {
+impl Backend for Bucket {
+    fn list(&self) -> anyhow::Result<FileListing> {
         let prefix = Key::from(self.prefix.as_str());
-        let listed = self.wait(async || self.store.list_with_delimiter(Some(&prefix)).await)?;
+        let listed = self
+            .block_on_with_retries(async || self.store.list_with_delimiter(Some(&prefix)).await)?;
         let named = listed.objects.iter().filter_map(|object| {
             let name = object.location.filename()?;
             (object.location == self.key(name)).then(|| (name.to_owned(), object.size))
@@ -223,30 +230,31 @@ impl Files for Bucket {
 
     fn open(&self, name: &str) -> io::Result<(Box<dyn Read>, u64)> {
         let key = self.key(name);
-        let (read, version) = match self.range(&key, 0, FIRST_BYTES) {
+        let (read, version) = match self.read_range(&key, 0, FIRST_RANGE_BYTES) {
             Ok(first) => first,
             // A range request fails on an empty file.
             Err(error)
-                if error.kind() == NO_RANGE
-                    && self.wait(async || self.store.head(&key).await)?.size == 0 =>
+                if error.kind() == RANGE_NOT_SERVED
+                    && self.block_on_with_retries(async || self.store.head(&key).await)?.size
+                        == 0 =>
             {
                 return Ok((Box::new(io::empty()), 0));
             }
             Err(error) => return Err(error),
         };
         let size = version.size;
-        let at = read.len() as u64;
-        Ok((Box::new(Object { bucket: self.clone(), key, version, at, read }), size))
+        let offset = read.len() as u64;
+        Ok((Box::new(ObjectReader { bucket: self.clone(), key, version, offset, read }), size))
     }
 
-    fn side(&self, name: &str, scratch: &Path) -> PathBuf {
+    fn temp_path(&self, name: &str, scratch: &Path) -> PathBuf {
         // Only one file of each kind is written at a time, so a fixed name is enough. A leftover
         // from a killed process is overwritten.
         let kind = name.rsplit_once('.').map_or(name, |(_, kind)| kind);
         scratch.join(format!("outgoing.{kind}"))
     }
 
-    fn take(&self, temp_path: &Path, name: &str) -> anyhow::Result<()> {
+    fn publish(&self, temp_path: &Path, name: &str) -> anyhow::Result<()> {
         let key = self.key(name);
         match self.upload(&self.store, temp_path, &key) {
             // Retry without a checksum, which some services do not support. The request signature
@@ -261,7 +269,7 @@ impl Files for Bucket {
     }
 
     fn remove(&self, name: &str) -> io::Result<()> {
-        match self.wait(async || self.store.delete(&self.key(name)).await) {
+        match self.block_on_with_retries(async || self.store.delete(&self.key(name)).await) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
             removed => removed,
         }
@@ -269,16 +277,20 @@ impl Files for Bucket {
 }
 
 /// Reads the next `bytes` of `file`, or fewer at its end.
-fn part(file: &mut File, bytes: u64) -> io::Result<Vec<u8>> {
+fn read_part(file: &mut File, bytes: u64) -> io::Result<Vec<u8>> {
     let mut part = Vec::new();
     file.take(bytes).read_to_end(&mut part)?;
     Ok(part)
 }
 
-async fn send(file: &mut File, bytes: u64, upload: &mut dyn MultipartUpload) -> io::Result<()> {
+async fn upload_parts(
+    file: &mut File,
+    bytes: u64,
+    upload: &mut dyn MultipartUpload,
+) -> io::Result<()> {
     let part_bytes = PART_BYTES.max(bytes.div_ceil(MAX_PARTS));
     for _ in 0..bytes.div_ceil(part_bytes) {
-        upload.put_part(part(file, part_bytes)?.into()).await.map_err(to_io_error)?;
+        upload.put_part(read_part(file, part_bytes)?.into()).await.map_err(to_io_error)?;
     }
     upload.complete().await.map_err(to_io_error)?;
     Ok(())
@@ -292,25 +304,25 @@ struct Version {
 }
 
 /// A sequential reader for an object in a bucket.
-struct Object {
+struct ObjectReader {
     bucket: Bucket,
     key: Key,
     version: Version,
     /// The offset up to which ranges have been fetched.
-    at: u64,
+    offset: u64,
     /// The unread remainder of the last range.
     read: Bytes,
 }
 
-impl Read for Object {
+impl Read for ObjectReader {
     fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
-        if self.read.is_empty() && self.at < self.version.size {
-            let (read, version) = self.bucket.range(&self.key, self.at, PART_BYTES)?;
+        if self.read.is_empty() && self.offset < self.version.size {
+            let (read, version) = self.bucket.read_range(&self.key, self.offset, PART_BYTES)?;
             // A mix of two versions would be mistaken for a damaged file.
             if version != self.version {
                 return Err(io::Error::other("it was replaced while it was read"));
             }
-            self.at += read.len() as u64;
+            self.offset += read.len() as u64;
             self.read = read;
         }
         let count = out.len().min(self.read.len());
@@ -332,17 +344,18 @@ pub(super) struct Connector;
 
 impl HttpConnector for Connector {
     fn connect(&self, options: &ClientOptions) -> object_store::Result<HttpClient> {
-        Ok(HttpClient::new(Checked(ReqwestConnector::default().connect(options)?)))
+        Ok(HttpClient::new(SanitizingClient(ReqwestConnector::default().connect(options)?)))
     }
 }
 
 #[derive(Debug)]
-struct Checked(HttpClient);
+struct SanitizingClient(HttpClient);
 
-type Answer<'a> = Pin<Box<dyn Future<Output = Result<HttpResponse, HttpError>> + Send + 'a>>;
+type ResponseFuture<'a> =
+    Pin<Box<dyn Future<Output = Result<HttpResponse, HttpError>> + Send + 'a>>;
 
-impl HttpService for Checked {
-    fn call<'own: 'answer, 'answer>(&'own self, request: HttpRequest) -> Answer<'answer>
+impl HttpService for SanitizingClient {
+    fn call<'own: 'answer, 'answer>(&'own self, request: HttpRequest) -> ResponseFuture<'answer>
     where
         Self: 'answer,
     {
@@ -367,36 +380,39 @@ fn sanitize_listing(page: &str) -> Result<String, &'static str> {
     if !page.contains("<ListBucketResult") {
         return Err("the reply is not a bucket listing: check AWS_ENDPOINT_URL");
     }
-    let is_truncated = text_of(page, "IsTruncated").is_some_and(|text| text.trim() == "true");
-    if is_truncated && text_of(page, "NextContinuationToken").is_none_or(str::is_empty) {
+    let is_truncated = element_text(page, "IsTruncated").is_some_and(|text| text.trim() == "true");
+    if is_truncated && element_text(page, "NextContinuationToken").is_none_or(str::is_empty) {
         return Err("the service lists only a part of the files: it lacks ListObjectsV2");
     }
 
     // The name of every file in a repository begins with a timestamp.
     let is_ours = |object: &str| {
         let name =
-            text_of(object, "Key").and_then(|key| key.rsplit('/').next()).unwrap_or_default();
+            element_text(object, "Key").and_then(|key| key.rsplit('/').next()).unwrap_or_default();
         name.starts_with(|first: char| first.is_ascii_digit())
             && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b".-".contains(&byte))
     };
-    Ok(retain(&retain(page, "CommonPrefixes", |_| false), "Contents", is_ours))
+    Ok(retain_elements(&retain_elements(page, "CommonPrefixes", |_| false), "Contents", is_ours))
 }
 
 /// Returns the text of the first element called `name`.
-fn text_of<'a>(xml: &'a str, name: &str) -> Option<&'a str> {
+fn element_text<'a>(xml: &'a str, name: &str) -> Option<&'a str> {
     let (_, rest) = xml.split_once(&format!("<{name}>"))?;
     Some(rest.split_once(&format!("</{name}>"))?.0)
 }
 
 /// Extracts the code and message from a service's XML error. The rest is dropped, because it may
 /// echo credentials.
-fn error_in_listing(xml: &str) -> Option<String> {
-    let code = text_of(xml, "Code")?;
-    Some(text_of(xml, "Message").map_or(code.to_owned(), |message| format!("{code}: {message}")))
+fn parse_xml_error(xml: &str) -> Option<String> {
+    let code = element_text(xml, "Code")?;
+    Some(
+        element_text(xml, "Message")
+            .map_or(code.to_owned(), |message| format!("{code}: {message}")),
+    )
 }
 
 /// Removes the elements called `name` whose contents are not `wanted`.
-fn retain(mut xml: &str, name: &str, wanted: impl Fn(&str) -> bool) -> String {
+fn retain_elements(mut xml: &str, name: &str, wanted: impl Fn(&str) -> bool) -> String {
     let open = format!("<{name}>");
     let close = format!("</{name}>");
     let mut kept = String::with_capacity(xml.len());

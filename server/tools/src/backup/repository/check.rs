@@ -8,7 +8,7 @@ use storage::keystore_file::KeystoreFileError;
 
 use super::generations::clusters_in;
 use super::log::{Excerpt, SUFFIX};
-use super::{Generation, Repository, backups_in, is_away};
+use super::{Generation, Repository, backups_in, is_unavailable};
 use crate::inspect::verify::{self, Finding, Health};
 
 impl Repository {
@@ -39,9 +39,11 @@ impl Repository {
         findings: &mut Vec<Finding>,
     ) -> Result<(), KeystoreFileError> {
         for listed in &generation.backups {
-            match self.opened(&listed.kept) {
-                Err(error) if is_away(&error) => return Err(error),
-                opened => findings.extend(verify::opened_backup(&self.path(&listed.kept), opened)),
+            match self.open_backup(&listed.file) {
+                Err(error) if is_unavailable(&error) => return Err(error),
+                opened => {
+                    findings.extend(verify::check_opened_backup(&self.path(&listed.file), opened))
+                }
             }
         }
         Ok(())
@@ -74,7 +76,7 @@ impl Repository {
         for excerpt in &generation.excerpts {
             match self.read_excerpt(excerpt) {
                 Ok(_) => intact.push(excerpt),
-                Err(error) if is_away(&error) => return Err(error),
+                Err(error) if is_unavailable(&error) => return Err(error),
                 Err(error) => {
                     let path = self.location.path(&excerpt.name());
                     let entries = Some((excerpt.first, excerpt.last));
@@ -94,14 +96,14 @@ impl Repository {
         let cluster = generation.cluster;
         if !intact.is_empty() {
             let path = self.location.path(&format!("*-{cluster}-*{SUFFIX}"));
-            findings.push(Finding::new(&path, Health::Well, ranges(&intact)));
+            findings.push(Finding::new(&path, Health::Well, describe_ranges(&intact)));
         }
         if generation.backups.is_empty() {
             let path = self.location.path(&format!("*-{cluster}{}", super::SUFFIX));
             let what = "this cluster has a log here, but no backup to apply it to";
             findings.push(Finding::new(&path, Health::Missing, what));
         }
-        findings.extend(gaps(generation).into_iter().map(|(first, last)| {
+        findings.extend(log_gaps(generation).into_iter().map(|(first, last)| {
             let path = self.location.path(&format!("*-{cluster}-{first}-{last}{SUFFIX}"));
             let what = format!(
                 "the log lacks entries {first} to {last}: a restore cannot continue past \
@@ -114,7 +116,7 @@ impl Repository {
 }
 
 /// Describes the entries in `excerpts`, for example `the log has entries 1 to 10, then 21 to 30`.
-fn ranges(excerpts: &[&Excerpt]) -> String {
+fn describe_ranges(excerpts: &[&Excerpt]) -> String {
     let mut what = "the log has entries".to_owned();
     let mut last = None::<Index>;
     for excerpt in excerpts {
@@ -129,12 +131,12 @@ fn ranges(excerpts: &[&Excerpt]) -> String {
 }
 
 /// Returns the first and last index of each gap between the oldest backup and the end of the log.
-fn gaps(generation: &Generation) -> Vec<(Index, Index)> {
-    let mut backups = generation.by_index();
+fn log_gaps(generation: &Generation) -> Vec<(Index, Index)> {
+    let mut backups = generation.backups_by_index();
     // Skip the backup that marks the start of the generation. It is never removed, but the log
     // after it is pruned as usual, which would look like a gap.
     if backups.len() > 1 {
-        backups.retain(|(kept, _)| Some(*kept) != generation.proof());
+        backups.retain(|(kept, _)| Some(*kept) != generation.start_marker());
     }
     let mut reached = backups.first().map(|(_, oldest)| oldest.index);
     let mut gaps = Vec::new();

@@ -25,15 +25,15 @@ use storage::backup_file::BackupMeta;
 use storage::keystore_file::KeystoreFileError;
 
 use super::log::{Excerpt, excerpts_in};
-use super::{Kept, Names, Repository, backups_in, is_away};
+use super::{FileListing, Repository, StoredBackup, backups_in, is_unavailable};
 
 /// A backup together with its header.
 #[derive(Debug)]
-pub struct Listed {
+pub struct ListedBackup {
     /// The information in the backup's file name.
-    pub kept: Kept,
+    pub file: StoredBackup,
     /// The backup's header, or the error from reading it.
-    pub about: Result<BackupMeta, KeystoreFileError>,
+    pub header: Result<BackupMeta, KeystoreFileError>,
 }
 
 /// The files of one cluster, from its start until it was wiped.
@@ -45,7 +45,7 @@ pub struct Generation {
     /// in the repository.
     pub number: Option<usize>,
     /// The backups, sorted by date.
-    pub backups: Vec<Listed>,
+    pub backups: Vec<ListedBackup>,
     /// The excerpts of the log, sorted by their first entry.
     pub(super) excerpts: Vec<Excerpt>,
 }
@@ -60,24 +60,25 @@ impl Generation {
     }
 
     /// Returns the backups with a readable header, sorted by their last entry.
-    pub fn by_index(&self) -> Vec<(&Kept, &BackupMeta)> {
+    pub fn backups_by_index(&self) -> Vec<(&StoredBackup, &BackupMeta)> {
         let known =
-            self.backups.iter().filter_map(|one| Some((&one.kept, one.about.as_ref().ok()?)));
+            self.backups.iter().filter_map(|one| Some((&one.file, one.header.as_ref().ok()?)));
         let mut known: Vec<_> = known.collect();
         known.sort_by_key(|(_, about)| about.index);
         known
     }
 
     /// Returns the highest index in any backup or in the log.
-    pub fn last(&self) -> Index {
-        let backups = self.by_index().into_iter().map(|(_, about)| about.index);
+    pub fn last_index(&self) -> Index {
+        let backups = self.backups_by_index().into_iter().map(|(_, about)| about.index);
         backups.chain(self.excerpts.iter().map(|excerpt| excerpt.last)).max().unwrap_or(0)
     }
 
     /// Returns the latest time, in Unix milliseconds, at which the cluster is known to have had no
     /// entry after `index`. This is the date of a backup or of a log excerpt.
     pub fn unchanged_until_ms(&self, index: Index) -> u64 {
-        let backups = self.by_index().into_iter().map(|(_, about)| (about.index, about.taken_ms));
+        let backups =
+            self.backups_by_index().into_iter().map(|(_, about)| (about.index, about.taken_ms));
         let excerpts = self.excerpts.iter().map(|excerpt| (excerpt.last, excerpt.written_ms));
         let (later, earlier): (Vec<_>, Vec<_>) =
             backups.chain(excerpts).partition(|(last, _)| *last > index);
@@ -93,14 +94,14 @@ impl Generation {
     }
 
     /// Returns the backup that distinguishes this generation from the previous one.
-    pub(super) fn proof(&self) -> Option<&Kept> {
-        self.backups.first().filter(|_| self.number > Some(1)).map(|first| &first.kept)
+    pub(super) fn start_marker(&self) -> Option<&StoredBackup> {
+        self.backups.first().filter(|_| self.number > Some(1)).map(|first| &first.file)
     }
 
     /// Returns whether the generation had begun at `unix_ms`. This is always true for the first
     /// generation.
     pub(super) fn had_begun(&self, unix_ms: u64) -> bool {
-        self.proof().is_none_or(|first| first.taken_ms <= unix_ms)
+        self.start_marker().is_none_or(|first| first.taken_ms <= unix_ms)
     }
 }
 
@@ -122,15 +123,19 @@ fn contradicts(later: &BackupMeta, earlier: &BackupMeta) -> bool {
 }
 
 /// Splits the files of a cluster into generations, oldest first. The result is never empty.
-fn split(cluster: ClusterId, backups: Vec<Listed>, excerpts: Vec<Excerpt>) -> Vec<Generation> {
+fn split_into_generations(
+    cluster: ClusterId,
+    backups: Vec<ListedBackup>,
+    excerpts: Vec<Excerpt>,
+) -> Vec<Generation> {
     let empty = || Generation { cluster, number: None, backups: Vec::new(), excerpts: Vec::new() };
     let mut generations = Vec::new();
     let mut current = empty();
 
     // A backup that contradicts any earlier one of the current generation begins the next one.
     for listed in backups {
-        let mut earlier = current.backups.iter().filter_map(|one| one.about.as_ref().ok());
-        if listed.about.as_ref().is_ok_and(|later| earlier.any(|one| contradicts(later, one))) {
+        let mut earlier = current.backups.iter().filter_map(|one| one.header.as_ref().ok());
+        if listed.header.as_ref().is_ok_and(|later| earlier.any(|one| contradicts(later, one))) {
             generations.push(std::mem::replace(&mut current, empty()));
         }
         current.backups.push(listed);
@@ -154,7 +159,7 @@ fn split(cluster: ClusterId, backups: Vec<Listed>, excerpts: Vec<Excerpt>) -> Ve
 }
 
 /// Returns the clusters that have files among `names`.
-pub(super) fn clusters_in(names: &Names) -> BTreeSet<ClusterId> {
+pub(super) fn clusters_in(names: &FileListing) -> BTreeSet<ClusterId> {
     let backups = backups_in(names).into_iter().map(|kept| kept.cluster);
     backups.chain(excerpts_in(names).into_iter().map(|excerpt| excerpt.cluster)).collect()
 }
@@ -179,17 +184,17 @@ impl Repository {
     pub(super) fn generations_of(
         &self,
         cluster: ClusterId,
-        names: &Names,
+        names: &FileListing,
     ) -> Result<Vec<Generation>, KeystoreFileError> {
         let mut backups = Vec::new();
-        for kept in backups_in(names).into_iter().filter(|kept| kept.cluster == cluster) {
-            match self.about(&kept) {
-                Err(error) if is_away(&error) => return Err(error),
-                about => backups.push(Listed { kept, about }),
+        for file in backups_in(names).into_iter().filter(|file| file.cluster == cluster) {
+            match self.read_header(&file) {
+                Err(error) if is_unavailable(&error) => return Err(error),
+                header => backups.push(ListedBackup { file, header }),
             }
         }
         let mut excerpts = excerpts_in(names);
         excerpts.retain(|excerpt| excerpt.cluster == cluster);
-        Ok(split(cluster, backups, excerpts))
+        Ok(split_into_generations(cluster, backups, excerpts))
     }
 }

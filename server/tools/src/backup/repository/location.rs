@@ -8,11 +8,11 @@ use std::path::{Path, PathBuf};
 use std::str::FromStr;
 use std::time::Duration;
 
-use base::os::files::{FileSystem as _, unfinished};
+use base::os::files::{FileSystem as _, temp_path_for};
 use percent_encoding::percent_decode_str;
 use storage::files::{self, Disk, File};
 
-use super::Names;
+use super::FileListing;
 
 /// The prefix of a bucket's address.
 const S3: &str = "s3://";
@@ -21,7 +21,7 @@ const S3: &str = "s3://";
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Location {
     /// A directory in the local file system.
-    Folder(PathBuf),
+    Dir(PathBuf),
     /// `s3://bucket/prefix`: the objects of a bucket whose names begin with `prefix/`. With an
     /// empty prefix, the objects whose names contain no `/`.
     Bucket {
@@ -36,27 +36,27 @@ impl Location {
     /// Returns the path of the file `name`, for use in messages.
     pub fn path(&self, name: &str) -> PathBuf {
         match self {
-            Location::Folder(dir) => dir.join(name),
+            Location::Dir(dir) => dir.join(name),
             Location::Bucket { .. } => format!("{self}/{name}").into(),
         }
     }
 
     /// Opens the location. Failing requests to a bucket are retried for at least `timeout`.
-    pub(super) fn open(&self, timeout: Duration) -> anyhow::Result<Box<dyn Files>> {
+    pub(super) fn open(&self, timeout: Duration) -> anyhow::Result<Box<dyn Backend>> {
         match self {
-            Location::Folder(dir) => Ok(Box::new(Folder(dir.clone()))),
+            Location::Dir(dir) => Ok(Box::new(DirBackend(dir.clone()))),
             Location::Bucket { bucket, prefix } => open_bucket(bucket, prefix, timeout),
         }
     }
 }
 
 #[cfg(feature = "s3")]
-fn open_bucket(bucket: &str, prefix: &str, timeout: Duration) -> anyhow::Result<Box<dyn Files>> {
+fn open_bucket(bucket: &str, prefix: &str, timeout: Duration) -> anyhow::Result<Box<dyn Backend>> {
     Ok(Box::new(super::bucket::Bucket::open(bucket, prefix, timeout)?))
 }
 
 #[cfg(not(feature = "s3"))]
-fn open_bucket(_: &str, _: &str, _: Duration) -> anyhow::Result<Box<dyn Files>> {
+fn open_bucket(_: &str, _: &str, _: Duration) -> anyhow::Result<Box<dyn Backend>> {
     anyhow::bail!(WITHOUT_S3)
 }
 
@@ -65,19 +65,19 @@ const WITHOUT_S3: &str = "this program was built without s3:// support: install 
      `cargo build --release --features s3`";
 
 /// The error kind for a repository that is unreachable or reports an internal failure.
-pub(super) const AWAY: io::ErrorKind = io::ErrorKind::HostUnreachable;
+pub(super) const UNAVAILABLE: io::ErrorKind = io::ErrorKind::HostUnreachable;
 
 /// Returns whether `error` is a possibly temporary outage of the whole repository, which says
 /// nothing about any particular file.
-pub(super) fn is_away(error: &io::Error) -> bool {
+pub(super) fn is_unavailable(error: &io::Error) -> bool {
     use io::ErrorKind::{NetworkDown, NetworkUnreachable, NotConnected, TimedOut};
-    matches!(error.kind(), AWAY | NetworkDown | NetworkUnreachable | NotConnected | TimedOut)
+    matches!(error.kind(), UNAVAILABLE | NetworkDown | NetworkUnreachable | NotConnected | TimedOut)
 }
 
 impl fmt::Display for Location {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Location::Folder(dir) => dir.display().fmt(out),
+            Location::Dir(dir) => dir.display().fmt(out),
             Location::Bucket { bucket, prefix } if prefix.is_empty() => write!(out, "{S3}{bucket}"),
             Location::Bucket { bucket, prefix } => write!(out, "{S3}{bucket}/{prefix}"),
         }
@@ -85,29 +85,29 @@ impl fmt::Display for Location {
 }
 
 /// The storage backend of a repository. Files appear atomically.
-pub(super) trait Files {
+pub(super) trait Backend {
     /// Returns the name and size of every file. A location that does not exist yet has no files.
-    fn list(&self) -> anyhow::Result<Names>;
+    fn list(&self) -> anyhow::Result<FileListing>;
 
     /// Opens a file for reading, and returns it with its size.
     fn open(&self, name: &str) -> io::Result<(Box<dyn Read>, u64)>;
 
     /// Returns the temporary path at which to write `name` before calling [`Backend::publish`].
     /// `scratch` is a local directory.
-    fn side(&self, name: &str, scratch: &Path) -> PathBuf;
+    fn temp_path(&self, name: &str, scratch: &Path) -> PathBuf;
 
     /// Moves the complete and synced file `temp_path` into the repository as `name`.
-    fn take(&self, temp_path: &Path, name: &str) -> anyhow::Result<()>;
+    fn publish(&self, temp_path: &Path, name: &str) -> anyhow::Result<()>;
 
     /// Removes a file if it exists.
     fn remove(&self, name: &str) -> io::Result<()>;
 }
 
 /// The backend for a repository in a local directory.
-struct Folder(PathBuf);
+struct DirBackend(PathBuf);
 
-impl Files for Folder {
-    fn list(&self) -> anyhow::Result<Names> {
+impl Backend for DirBackend {
+    fn list(&self) -> anyhow::Result<FileListing> {
         let paths = match files::list(&self.0) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
             paths => paths?,
@@ -135,12 +135,12 @@ impl Files for Folder {
         Ok((Box::new(file), bytes))
     }
 
-    fn side(&self, name: &str, _: &Path) -> PathBuf {
-        unfinished(&self.0.join(name))
+    fn temp_path(&self, name: &str, _: &Path) -> PathBuf {
+        temp_path_for(&self.0.join(name))
     }
 
-    fn take(&self, temp_path: &Path, name: &str) -> anyhow::Result<()> {
-        Ok(Disk::place(temp_path, &self.0.join(name))?)
+    fn publish(&self, temp_path: &Path, name: &str) -> anyhow::Result<()> {
+        Ok(Disk::rename_durably(temp_path, &self.0.join(name))?)
     }
 
     fn remove(&self, name: &str) -> io::Result<()> {
@@ -155,7 +155,7 @@ impl Files for Folder {
 /// Prefixes that count as URL schemes even without a following slash, as in `s3:bucket`.
 const SCHEMES: &[&str] = &["s3", "file", "gs", "gcs", "az", "azure", "b2", "sftp", "http", "https"];
 
-const FORMS: &str = "give a directory, file:///DIR or s3://BUCKET/PREFIX";
+const SUPPORTED_FORMS: &str = "give a directory, file:///DIR or s3://BUCKET/PREFIX";
 
 /// Error messages never include any part of the input that could be a password.
 impl FromStr for Location {
@@ -163,14 +163,14 @@ impl FromStr for Location {
 
     fn from_str(text: &str) -> Result<Location, String> {
         let Some((scheme, rest)) = scheme_of(text) else {
-            return Ok(Location::Folder(text.into()));
+            return Ok(Location::Dir(text.into()));
         };
         match scheme.to_ascii_lowercase().as_str() {
-            "s3" if cfg!(feature = "s3") => bucket(rest),
-            "s3" => bucket(rest).and(Err(WITHOUT_S3.to_owned())),
-            "file" => folder(rest).map(Location::Folder),
+            "s3" if cfg!(feature = "s3") => parse_bucket_url(rest),
+            "s3" => parse_bucket_url(rest).and(Err(WITHOUT_S3.to_owned())),
+            "file" => parse_file_url(rest).map(Location::Dir),
             _ => Err(format!(
-                "{}: is not supported: {FORMS}. Other services with the protocol of S3 need s3:// \
+                "{}: is not supported: {SUPPORTED_FORMS}. Other services with the protocol of S3 need s3:// \
                  and AWS_ENDPOINT_URL. Write ./ before a directory whose name has a colon",
                 scheme.escape_debug()
             )),
@@ -188,7 +188,7 @@ fn scheme_of(text: &str) -> Option<(&str, &str)> {
 }
 
 /// Parses the part of a URL after `s3:`.
-fn bucket(rest: &str) -> Result<Location, String> {
+fn parse_bucket_url(rest: &str) -> Result<Location, String> {
     let name = rest.strip_prefix("//").unwrap_or_default();
     let (bucket, prefix) = name.split_once('/').unwrap_or((name, ""));
 
@@ -220,7 +220,7 @@ fn bucket(rest: &str) -> Result<Location, String> {
 }
 
 /// Parses the part of a URL after `file:`, following RFC 8089.
-fn folder(rest: &str) -> Result<PathBuf, String> {
+fn parse_file_url(rest: &str) -> Result<PathBuf, String> {
     let path =
         rest.strip_prefix("//").map_or(rest, |rest| rest.strip_prefix("localhost").unwrap_or(rest));
     if !path.starts_with('/') {
@@ -253,7 +253,7 @@ mod tests {
             ("file://localhost/x", "/x"),
             ("file:/x", "/x"),
         ] {
-            assert_eq!(text.parse(), Ok(Location::Folder(dir.into())), "{text}");
+            assert_eq!(text.parse(), Ok(Location::Dir(dir.into())), "{text}");
         }
     }
 
@@ -266,7 +266,7 @@ mod tests {
             ("s3://tenant:b/x", "s3://tenant:b/x"),
             ("s3://b/me@work", "s3://b/me@work"),
         ] {
-            assert_eq!(bucket(&text["s3:".len()..]).unwrap().to_string(), shown);
+            assert_eq!(parse_bucket_url(&text["s3:".len()..]).unwrap().to_string(), shown);
             let wanted = if cfg!(feature = "s3") { Ok(shown) } else { Err(WITHOUT_S3) };
             let read = text.parse().map(|location: Location| location.to_string());
             assert_eq!(read.as_deref().map_err(String::as_str), wanted, "{text}");

@@ -19,15 +19,15 @@ use storage::files::File;
 use storage::keystore_file::KeystoreFileError;
 use storage::log_file::{LogReader, read_excerpt, write_excerpt};
 
-use super::{Generation, Names, Repository, begin_of, is_damage, name_of};
+use super::{FileListing, Generation, Repository, format_file_name, is_damage, parse_file_name};
 
 pub(super) const SUFFIX: &str = ".entries";
 
 /// The approximate maximum size of an excerpt. An excerpt is read and written in one piece.
-const EXCERPT_BYTES: usize = 16 * 1024 * 1024;
+const MAX_EXCERPT_BYTES: usize = 16 * 1024 * 1024;
 
 /// The error that [`read_excerpt`] returns for a newer format.
-const NEWER: &str = "a newer program wrote it";
+const NEWER_FORMAT_ERROR: &str = "a newer program wrote it";
 
 type Entries = Vec<Entry<Payload>>;
 
@@ -43,8 +43,8 @@ pub(super) struct Excerpt {
 }
 
 impl Excerpt {
-    fn of(name: &str) -> Option<Excerpt> {
-        let (written_ms, cluster, rest) = begin_of(name)?;
+    fn parse_name(name: &str) -> Option<Excerpt> {
+        let (written_ms, cluster, rest) = parse_file_name(name)?;
         let (first, last) = rest.strip_prefix('-')?.strip_suffix(SUFFIX)?.split_once('-')?;
         let first = first.parse().ok()?;
         let last = last.parse().ok()?;
@@ -55,13 +55,14 @@ impl Excerpt {
 
     pub(super) fn name(&self) -> String {
         let Excerpt { first, last, written_ms, cluster } = *self;
-        name_of(written_ms, cluster, &format!("-{first}-{last}{SUFFIX}"))
+        format_file_name(written_ms, cluster, &format!("-{first}-{last}{SUFFIX}"))
     }
 }
 
 /// Returns the excerpts among `names`, sorted by their first entry.
-pub(super) fn excerpts_in(names: &Names) -> Vec<Excerpt> {
-    let mut excerpts: Vec<_> = names.iter().filter_map(|(name, _)| Excerpt::of(name)).collect();
+pub(super) fn excerpts_in(names: &FileListing) -> Vec<Excerpt> {
+    let mut excerpts: Vec<_> =
+        names.iter().filter_map(|(name, _)| Excerpt::parse_name(name)).collect();
     excerpts.sort_unstable();
     excerpts
 }
@@ -120,7 +121,7 @@ impl Repository {
     /// # Errors
     /// Fails like `ship`. Also fails if the new excerpts would leave a gap in the stored log,
     /// because the next leader would continue after them without noticing the gap.
-    pub fn ship_rest(
+    pub fn ship_at_shutdown(
         &self,
         scratch: &Path,
         cluster: ClusterId,
@@ -134,10 +135,10 @@ impl Repository {
 
         // The date must not precede the generation's start, or the excerpts would be assigned to
         // the previous generation.
-        let date_ms = clock_ms.max(own.proof().map_or(0, |first| first.taken_ms));
+        let date_ms = clock_ms.max(own.start_marker().map_or(0, |first| first.taken_ms));
         let (begin, end) = log.range();
         ensure!(
-            begin <= own.last() + 1,
+            begin <= own.last_index() + 1,
             "the entries before {begin} are neither at the backup location nor on this server"
         );
         let mut next = own.excerpts.iter().map(|excerpt| excerpt.last + 1).fold(begin, Index::max);
@@ -159,12 +160,12 @@ impl Repository {
         written_ms: u64,
     ) -> anyhow::Result<Index> {
         let first = *wanted.start();
-        let entries = log.read(first, *wanted.end(), EXCERPT_BYTES)?;
+        let entries = log.read(first, *wanted.end(), MAX_EXCERPT_BYTES)?;
         let last = first + entries.len() as u64 - 1;
         let name = Excerpt { first, last, written_ms, cluster }.name();
         // Use a unique temporary name, because servers that stop together write the same excerpt.
         let unique_name = name.replace(SUFFIX, &format!("-{:08x}{SUFFIX}", rand::random::<u32>()));
-        self.put(&name, &self.files.side(&unique_name, scratch), |temp_path| {
+        self.put(&name, &self.backend.temp_path(&unique_name, scratch), |temp_path| {
             let mut file = File::create(temp_path)?;
             file.write_all(&write_excerpt(&entries))?;
             Ok(file.sync_all()?)
@@ -178,7 +179,7 @@ impl Repository {
         let file = self.location.path(&name);
         let mut bytes = Vec::new();
         if let Err(source) =
-            self.files.open(&name).and_then(|(mut it, _)| it.read_to_end(&mut bytes))
+            self.backend.open(&name).and_then(|(mut it, _)| it.read_to_end(&mut bytes))
         {
             return Err(KeystoreFileError::Io { file, source });
         }
@@ -190,27 +191,28 @@ impl Repository {
         let what = match read_excerpt(&bytes.into()) {
             Ok(entries) if matches_name(&entries) => return Ok(entries),
             Ok(_) => "it has been renamed",
-            Err(NEWER) => {
-                let source = std::io::Error::other(format!("{NEWER}: use that program"));
+            Err(NEWER_FORMAT_ERROR) => {
+                let source =
+                    std::io::Error::other(format!("{NEWER_FORMAT_ERROR}: use that program"));
                 return Err(KeystoreFileError::Io { file, source });
             }
             Err(what) => what,
         };
-        Err(KeystoreFileError::Damaged { file, offset: 0, what, way_out: "use another copy of it" })
+        Err(KeystoreFileError::Damaged { file, offset: 0, what, advice: "use another copy of it" })
     }
 
     /// Returns the log of `generation` after the entry `index`, up to its first gap.
-    pub fn log_behind<'a>(&'a self, generation: &'a Generation, index: Index) -> KeptLog<'a> {
-        let mut log = KeptLog {
+    pub fn log_after<'a>(&'a self, generation: &'a Generation, index: Index) -> StoredLog<'a> {
+        let mut log = StoredLog {
             repository: self,
             excerpts: Vec::new(),
-            behind: index,
+            after_index: index,
             last: index,
-            resumes: None,
+            first_after_gap: None,
         };
         for excerpt in generation.excerpts.iter().filter(|excerpt| excerpt.last > index) {
             if excerpt.first > log.last + 1 {
-                log.resumes = Some(excerpt.first);
+                log.first_after_gap = Some(excerpt.first);
                 break;
             }
             log.last = log.last.max(excerpt.last);
@@ -221,31 +223,31 @@ impl Repository {
 }
 
 /// A contiguous range of log entries stored in a repository.
-pub struct KeptLog<'a> {
+pub struct StoredLog<'a> {
     repository: &'a Repository,
     excerpts: Vec<&'a Excerpt>,
     /// The index of the entry that precedes this range.
-    behind: Index,
+    after_index: Index,
     last: Index,
-    resumes: Option<Index>,
+    first_after_gap: Option<Index>,
 }
 
-impl KeptLog<'_> {
+impl StoredLog<'_> {
     /// Returns the index of the last entry.
     pub fn last(&self) -> Index {
         self.last
     }
 
     /// Returns the index of the first entry after the gap, if this range ends at a gap.
-    pub fn resumes(&self) -> Option<Index> {
-        self.resumes
+    pub fn first_after_gap(&self) -> Option<Index> {
+        self.first_after_gap
     }
 
     /// Returns the entries up to `to`, in order, keeping one excerpt in memory at a time. A damaged
     /// excerpt is skipped if others contain its entries. An error is a [`KeystoreFileError`], and
     /// ends the iteration.
     pub fn entries(&self, to: Index) -> impl Iterator<Item = anyhow::Result<Entry<Payload>>> + '_ {
-        let mut next = self.behind + 1;
+        let mut next = self.after_index + 1;
         let to = to.min(self.last);
         let mut excerpts = self.excerpts.iter();
         let mut buffered = Entries::new().into_iter();

@@ -36,28 +36,28 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
-use base::os::files::{folder_of, make_dirs};
+use base::os::files::{create_dirs, parent_dir};
 use cluster::control::WrittenBackup;
 use cluster::ids::ClusterId;
 use jiff::Timestamp;
-use state::keystore::Frozen;
-use storage::backup_file::{self, Backup, BackupMeta, Opened};
+use state::keystore::FrozenKeystore;
+use storage::backup_file::{self, Backup, BackupMeta, BackupReader};
 use storage::files::{self, File};
 use storage::keystore_file::{CheckpointMeta, KeystoreFileError};
 
 use crate::inspect::verify::{self, Health};
-use location::Files;
+use location::Backend;
 
-pub use generations::{Generation, Listed};
+pub use generations::{Generation, ListedBackup};
 pub use location::Location;
-pub use log::KeptLog;
+pub use log::StoredLog;
 
 const SUFFIX: &str = ".backup";
-const UNFINISHED: &str = ".tmp";
+const UNFINISHED_SUFFIX: &str = ".tmp";
 
 /// How long a command retries a failing bucket. Servers do not wait, because they retry the whole
 /// backup later.
-const TIMEOUT: Duration = Duration::from_secs(10);
+const RETRY_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Returns whether `error` means that a file was read and its contents are invalid. After any other
 /// error, the file may be intact.
@@ -72,13 +72,13 @@ pub fn is_damage(error: &KeystoreFileError) -> bool {
 
 /// Returns whether `error` means that the repository is unreachable, so that trying other files is
 /// pointless.
-fn is_away(error: &KeystoreFileError) -> bool {
-    matches!(error, KeystoreFileError::Io { source, .. } if location::is_away(source))
+fn is_unavailable(error: &KeystoreFileError) -> bool {
+    matches!(error, KeystoreFileError::Io { source, .. } if location::is_unavailable(source))
 }
 
 /// A scheduled backup in a repository.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub struct Kept {
+pub struct StoredBackup {
     /// The time at which the backup was taken, in Unix milliseconds. File names record it to the
     /// second.
     pub taken_ms: u64,
@@ -88,33 +88,33 @@ pub struct Kept {
     pub bytes: u64,
 }
 
-impl Kept {
+impl StoredBackup {
     /// Parses a file name. Returns `None` if it is not the name of a complete backup.
-    fn of(name: &str, bytes: u64) -> Option<Kept> {
-        let (taken_ms, cluster, _) = begin_of(name)?;
-        Some(Kept { taken_ms, cluster, bytes }).filter(|kept| kept.name() == name)
+    fn parse_name(name: &str, bytes: u64) -> Option<StoredBackup> {
+        let (taken_ms, cluster, _) = parse_file_name(name)?;
+        Some(StoredBackup { taken_ms, cluster, bytes }).filter(|kept| kept.name() == name)
     }
 
     /// Returns the summary of this backup that a server reports.
-    pub fn written(&self) -> WrittenBackup {
+    pub fn summary(&self) -> WrittenBackup {
         WrittenBackup { taken_ms: self.taken_ms, bytes: self.bytes }
     }
 
     /// Returns the file name of the backup.
     pub fn name(&self) -> String {
-        name_of(self.taken_ms, self.cluster, SUFFIX)
+        format_file_name(self.taken_ms, self.cluster, SUFFIX)
     }
 }
 
 /// Formats a file name from a time, a cluster id and the suffix `rest`.
-fn name_of(unix_ms: u64, cluster: ClusterId, rest: &str) -> String {
+fn format_file_name(unix_ms: u64, cluster: ClusterId, rest: &str) -> String {
     let seconds = i64::try_from(unix_ms / 1000).unwrap_or(i64::MAX);
     let time = Timestamp::from_second(seconds).unwrap_or(Timestamp::MAX);
     format!("{}-{cluster}{rest}", time.strftime("%Y%m%dT%H%M%SZ"))
 }
 
 /// Splits a name produced by [`format_file_name`] into its time, cluster id and suffix.
-fn begin_of(name: &str) -> Option<(u64, ClusterId, &str)> {
+fn parse_file_name(name: &str) -> Option<(u64, ClusterId, &str)> {
     let (time, rest) = name.split_once('-')?;
     let (cluster, rest) = rest.split_at(rest.find(['-', '.'])?);
     let unix_ms = time.parse::<Timestamp>().ok()?.as_millisecond().try_into().ok()?;
@@ -122,12 +122,12 @@ fn begin_of(name: &str) -> Option<(u64, ClusterId, &str)> {
 }
 
 /// A list of file names with their sizes.
-type Names = Vec<(String, u64)>;
+type FileListing = Vec<(String, u64)>;
 
 /// Returns the backups among `names`, oldest first.
-fn backups_in(names: &Names) -> Vec<Kept> {
+fn backups_in(names: &FileListing) -> Vec<StoredBackup> {
     let mut kept: Vec<_> =
-        names.iter().filter_map(|(name, bytes)| Kept::of(name, *bytes)).collect();
+        names.iter().filter_map(|(name, bytes)| StoredBackup::parse_name(name, *bytes)).collect();
     kept.sort_unstable();
     kept
 }
@@ -135,7 +135,7 @@ fn backups_in(names: &Names) -> Vec<Kept> {
 /// An open repository.
 pub struct Repository {
     location: Location,
-    files: Box<dyn Files>,
+    backend: Box<dyn Backend>,
 }
 
 impl Repository {
@@ -152,55 +152,58 @@ impl Repository {
     ///
     /// # Errors
     /// As [`Repository::open`].
-    pub fn open_patiently(location: &Location) -> anyhow::Result<Repository> {
-        Self::open_with(location, TIMEOUT)
+    pub fn open_with_retries(location: &Location) -> anyhow::Result<Repository> {
+        Self::open_with(location, RETRY_TIMEOUT)
     }
 
     fn open_with(location: &Location, timeout: Duration) -> anyhow::Result<Repository> {
-        let files = location.open(timeout).with_context(|| format!("cannot use {location}"))?;
-        Ok(Repository { location: location.clone(), files })
+        let backend = location.open(timeout).with_context(|| format!("cannot use {location}"))?;
+        Ok(Repository { location: location.clone(), backend })
     }
 
     /// Returns the complete backups, oldest first.
     ///
     /// # Errors
     /// Fails if the repository cannot be listed.
-    pub fn list(&self) -> anyhow::Result<Vec<Kept>> {
+    pub fn list(&self) -> anyhow::Result<Vec<StoredBackup>> {
         Ok(backups_in(&self.names()?))
     }
 
-    fn names(&self) -> anyhow::Result<Names> {
-        self.files.list().with_context(|| format!("cannot read {}", self.location))
+    fn names(&self) -> anyhow::Result<FileListing> {
+        self.backend.list().with_context(|| format!("cannot read {}", self.location))
     }
 
     /// Returns the path of a backup, for use in messages.
-    pub fn path(&self, kept: &Kept) -> PathBuf {
+    pub fn path(&self, kept: &StoredBackup) -> PathBuf {
         self.location.path(&kept.name())
     }
 
-    fn opened(&self, kept: &Kept) -> Result<Opened<Box<dyn Read>>, KeystoreFileError> {
+    fn open_backup(
+        &self,
+        kept: &StoredBackup,
+    ) -> Result<BackupReader<Box<dyn Read>>, KeystoreFileError> {
         let path = self.path(kept);
         let (file, bytes) = self
-            .files
+            .backend
             .open(&kept.name())
             .map_err(|source| KeystoreFileError::Io { file: path.clone(), source })?;
-        Opened::new(&path, file, bytes)
+        BackupReader::new(&path, file, bytes)
     }
 
     /// Reads the header of a backup, but not its contents.
     ///
     /// # Errors
     /// As [`backup_file::about`].
-    pub fn about(&self, kept: &Kept) -> Result<BackupMeta, KeystoreFileError> {
-        self.opened(kept).map(|opened| opened.about)
+    pub fn read_header(&self, kept: &StoredBackup) -> Result<BackupMeta, KeystoreFileError> {
+        self.open_backup(kept).map(|opened| opened.about)
     }
 
     /// Reads and checks a whole backup.
     ///
     /// # Errors
     /// As [`backup_file::read`].
-    pub fn read(&self, kept: &Kept) -> Result<Backup, KeystoreFileError> {
-        self.opened(kept)?.read(&self.path(kept))
+    pub fn read(&self, kept: &StoredBackup) -> Result<Backup, KeystoreFileError> {
+        self.open_backup(kept)?.read(&self.path(kept))
     }
 
     /// Writes a backup, verifies it, and then removes all but the newest `keep` backups of its
@@ -213,14 +216,14 @@ impl Repository {
         &self,
         keep: usize,
         scratch: &Path,
-        frozen: Frozen,
+        frozen: FrozenKeystore,
         meta: &CheckpointMeta,
         about: &BackupMeta,
-    ) -> anyhow::Result<Kept> {
+    ) -> anyhow::Result<StoredBackup> {
         let cluster = about.cluster.context("this server belongs to no cluster")?;
-        let mut kept = Kept { taken_ms: about.taken_ms, cluster, bytes: 0 };
-        self.put(&kept.name(), &self.files.side(&kept.name(), scratch), |temp_path| {
-            kept.bytes = fill(temp_path, frozen, meta, about)?;
+        let mut kept = StoredBackup { taken_ms: about.taken_ms, cluster, bytes: 0 };
+        self.put(&kept.name(), &self.backend.temp_path(&kept.name(), scratch), |temp_path| {
+            kept.bytes = write_and_verify(temp_path, frozen, meta, about)?;
             Ok(())
         })?;
         if let Err(error) = self.prune(&kept, keep) {
@@ -237,10 +240,10 @@ impl Repository {
         temp_path: &Path,
         fill: impl FnOnce(&Path) -> anyhow::Result<()>,
     ) -> anyhow::Result<()> {
-        let written = make_dirs(folder_of(temp_path))
+        let written = create_dirs(parent_dir(temp_path))
             .map_err(anyhow::Error::from)
             .and_then(|()| fill(temp_path))
-            .and_then(|()| self.files.take(temp_path, name));
+            .and_then(|()| self.backend.publish(temp_path, name));
         if written.is_err() {
             // Remove the partial file, so that it does not occupy a disk that may be full.
             let _ = files::remove_all(temp_path);
@@ -250,14 +253,14 @@ impl Repository {
 }
 
 /// Writes the backup to `path`, syncs it, and reads all of it back. Returns its length.
-fn fill(
+fn write_and_verify(
     path: &Path,
-    frozen: Frozen,
+    frozen: FrozenKeystore,
     meta: &CheckpointMeta,
     about: &BackupMeta,
 ) -> anyhow::Result<u64> {
     let file = File::create(path)?;
-    backup_file::write_beside_log(&file, frozen, meta, about)?;
+    backup_file::write_throttled(&file, frozen, meta, about)?;
     file.sync_all()?;
     let findings = verify::backup_file(path);
     let flaw = findings.iter().find(|finding| finding.health != Health::Well);
@@ -281,9 +284,9 @@ impl Repository {
     ///
     /// # Errors
     /// Reports the first file that may be obsolete but could not be read or removed.
-    fn prune(&self, newest: &Kept, keep: usize) -> anyhow::Result<()> {
+    fn prune(&self, newest: &StoredBackup, keep: usize) -> anyhow::Result<()> {
         let names = self.names()?;
-        self.remove_all(unfinished(&names, newest))?;
+        self.remove_all(unfinished_files(&names, newest))?;
         if backups_in(&names).iter().filter(|one| one.cluster == newest.cluster).count() <= keep {
             return Ok(());
         }
@@ -299,11 +302,11 @@ impl Repository {
     fn prune_generation(
         &self,
         generation: &Generation,
-        newest: &Kept,
+        newest: &StoredBackup,
         keep: usize,
     ) -> anyhow::Result<()> {
         let newest_second = newest.taken_ms / 1000;
-        let mut obsolete = generation.by_index();
+        let mut obsolete = generation.backups_by_index();
         // If several backups end at the same entry, one whose date is later than that of `newest`
         // was written with a wrong clock. Rank it as older than the others.
         obsolete.sort_by_key(|(kept, about)| (about.index, kept.taken_ms / 1000 <= newest_second));
@@ -315,11 +318,11 @@ impl Repository {
         // may need the log.
         let mut read_error = None;
         for listed in &generation.backups {
-            let is_older = retained.iter().all(|(kept, _)| listed.kept.taken_ms < kept.taken_ms);
-            match &listed.about {
+            let is_older = retained.iter().all(|(kept, _)| listed.file.taken_ms < kept.taken_ms);
+            match &listed.header {
                 Ok(_) => {}
                 Err(error) if !is_damage(error) => read_error = read_error.or(Some(error)),
-                Err(_) if is_older && retained.len() >= keep => obsolete.push(&listed.kept),
+                Err(_) if is_older && retained.len() >= keep => obsolete.push(&listed.file),
                 Err(_) => {}
             }
         }
@@ -327,7 +330,7 @@ impl Repository {
         // Never remove the backup just written, or the one that distinguishes this generation from
         // an earlier one.
         obsolete.retain(|kept| {
-            Some(*kept) != generation.proof() && kept.taken_ms / 1000 != newest_second
+            Some(*kept) != generation.start_marker() && kept.taken_ms / 1000 != newest_second
         });
         self.remove_all(obsolete.iter().map(|kept| kept.name()))?;
         if let Some(error) = read_error {
@@ -347,8 +350,8 @@ impl Repository {
     fn remove_all(&self, names: impl Iterator<Item = String>) -> anyhow::Result<()> {
         let mut result = Ok(());
         for name in names {
-            let removed = self.files.remove(&name);
-            let is_away = removed.as_ref().is_err_and(location::is_away);
+            let removed = self.backend.remove(&name);
+            let is_away = removed.as_ref().is_err_and(location::is_unavailable);
             result = result.and(removed.context(name));
             if is_away {
                 break;
@@ -359,10 +362,10 @@ impl Repository {
 }
 
 /// Returns the unfinished files of the cluster of `newest` that were begun before that backup.
-fn unfinished(names: &Names, newest: &Kept) -> impl Iterator<Item = String> {
+fn unfinished_files(names: &FileListing, newest: &StoredBackup) -> impl Iterator<Item = String> {
     names.iter().filter_map(|(name, _)| {
-        let (begun_ms, cluster, rest) = begin_of(name)?;
+        let (begun_ms, cluster, rest) = parse_file_name(name)?;
         let is_older = cluster == newest.cluster && begun_ms / 1000 < newest.taken_ms / 1000;
-        (is_older && rest.ends_with(UNFINISHED)).then(|| name.clone())
+        (is_older && rest.ends_with(UNFINISHED_SUFFIX)).then(|| name.clone())
     })
 }

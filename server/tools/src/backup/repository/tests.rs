@@ -18,26 +18,31 @@ const CLUSTER: ClusterId = ClusterId(0xb4);
 const NOON_MS: u64 = 1_772_366_400_000;
 
 fn open(dir: &Path) -> Repository {
-    Repository::open(&Location::Folder(dir.to_owned())).unwrap()
+    Repository::open(&Location::Dir(dir.to_owned())).unwrap()
 }
 
 /// Adds a backup taken `seconds` after noon, using the same number as its index.
-fn add_at(dir: &Path, seconds: u64) -> anyhow::Result<Kept> {
+fn add_at(dir: &Path, seconds: u64) -> anyhow::Result<StoredBackup> {
     add(dir, seconds, NOON_MS + seconds * 1000 + 250)
 }
 
 /// Adds a backup at the entry `index`.
-fn add(dir: &Path, index: Index, taken_ms: u64) -> anyhow::Result<Kept> {
+fn add(dir: &Path, index: Index, taken_ms: u64) -> anyhow::Result<StoredBackup> {
     add_with_clock(dir, index, 1000, taken_ms)
 }
 
-fn add_with_clock(dir: &Path, index: Index, clock_ms: u64, taken_ms: u64) -> anyhow::Result<Kept> {
+fn add_with_clock(
+    dir: &Path,
+    index: Index,
+    clock_ms: u64,
+    taken_ms: u64,
+) -> anyhow::Result<StoredBackup> {
     let mut keystore = Keystore::new(KeystoreLimits::default());
     let key = b"a".as_slice();
     let value = b"1".as_slice();
     let store = Store { verb: StoreVerb::Set, key, flags: 0, exptime: 0, value };
     keystore.apply(index, &Command::write(clock_ms, None, Operation::Store(store)));
-    let membership = Membership::of_voters([(NodeId(4), b"there".as_slice().into())]);
+    let membership = Membership::from_voters([(NodeId(4), b"there".as_slice().into())]);
     let meta = CheckpointMeta { index, term: 1, membership };
     let frozen = keystore.freeze();
     let about = BackupMeta { cluster: Some(CLUSTER), ..BackupMeta::new(&frozen, &meta, taken_ms) };
@@ -54,13 +59,13 @@ fn the_newest_backups_are_kept_and_those_of_others_left_alone() {
     let dir = dir.path().join("made/by/it");
     assert_eq!(open(&dir).list().unwrap(), []);
     let name = |seconds: u64, cluster| {
-        Kept { taken_ms: NOON_MS + seconds * 1000, cluster, bytes: 0 }.name()
+        StoredBackup { taken_ms: NOON_MS + seconds * 1000, cluster, bytes: 0 }.name()
     };
     let first = add_at(&dir, 1).unwrap();
     assert_eq!(first.name(), format!("20260301T120001Z-{CLUSTER}.backup"));
     let other = name(0, ClusterId(7));
-    let dead = name(1, CLUSTER) + UNFINISHED;
-    let alive = name(9, CLUSTER) + UNFINISHED;
+    let dead = name(1, CLUSTER) + UNFINISHED_SUFFIX;
+    let alive = name(9, CLUSTER) + UNFINISHED_SUFFIX;
     for file in [&other, &dead, &alive] {
         fs::write(dir.join(file), "x").unwrap();
     }
@@ -81,7 +86,7 @@ fn backup_with_a_future_date_is_pruned_first() {
     for seconds in [1, 2] {
         add_at(dir.path(), seconds).unwrap();
     }
-    let seconds = |kept: Kept| (kept.taken_ms - NOON_MS) / 1000;
+    let seconds = |kept: StoredBackup| (kept.taken_ms - NOON_MS) / 1000;
     let kept = open(dir.path()).list().unwrap();
     assert_eq!(kept.into_iter().map(seconds).collect::<Vec<_>>(), [1, 2]);
 }
@@ -106,7 +111,7 @@ fn a_damaged_backup_does_not_push_out_an_intact_one() {
 #[test]
 fn a_backup_that_cannot_be_read_is_listed_and_stays() {
     let dir = tempfile::tempdir().unwrap();
-    let name = Kept { taken_ms: NOON_MS, cluster: CLUSTER, bytes: 0 }.name();
+    let name = StoredBackup { taken_ms: NOON_MS, cluster: CLUSTER, bytes: 0 }.name();
     std::os::unix::fs::symlink("/on/a/disk/that/is/away", dir.path().join(name)).unwrap();
     for seconds in 1..=3 {
         add_at(dir.path(), seconds).unwrap();
@@ -133,7 +138,7 @@ fn a_wiped_cluster_with_the_same_id_removes_only_its_own_backups() {
     }
     assert_eq!(seconds(dir.path()), [1, 2, 3, 6, 7]);
     let generations = open(dir.path()).generations(|_| true).unwrap();
-    let found: Vec<_> = generations.iter().map(|one| (one.name(), one.last())).collect();
+    let found: Vec<_> = generations.iter().map(|one| (one.name(), one.last_index())).collect();
     assert_eq!(found, [(format!("{CLUSTER}.1"), 60), (format!("{CLUSTER}.2"), 90)]);
 }
 
@@ -149,8 +154,8 @@ fn the_logs_of_two_generations_are_not_joined() {
     add_with_clock(&place, 1, NOON_MS + 2000, NOON_MS + 2000).unwrap();
     repository.ship(scratch, CLUSTER, &log.reader(), None, 10, NOON_MS + 3000).unwrap();
     let generations = repository.generations(|_| true).unwrap();
-    assert_eq!(repository.log_behind(&generations[0], 3).last(), 5);
-    assert_eq!(repository.log_behind(&generations[1], 1).last(), 10);
+    assert_eq!(repository.log_after(&generations[0], 3).last(), 5);
+    assert_eq!(repository.log_after(&generations[1], 1).last(), 10);
 }
 
 #[test]
@@ -165,9 +170,9 @@ fn another_excerpt_stands_in_for_a_damaged_one() {
     }
     let generations = repository.generations(|_| true).unwrap();
     let read_without = |range: &str| {
-        let name = name_of(NOON_MS, CLUSTER, &format!("-{range}.entries"));
+        let name = format_file_name(NOON_MS, CLUSTER, &format!("-{range}.entries"));
         fs::write(place.join(name), "spoiled").unwrap();
-        let log = repository.log_behind(&generations[0], 2);
+        let log = repository.log_after(&generations[0], 2);
         log.entries(9).map(|entry| entry.map_or(0, |entry| entry.index)).collect::<Vec<_>>()
     };
     assert_eq!(read_without("5-7"), [3, 4, 5, 6, 7, 8, 9]);
@@ -198,11 +203,11 @@ fn without_a_new_backup_the_old_ones_stay() {
     let dir = tempfile::tempdir().unwrap();
     add_at(dir.path(), 1).unwrap();
     // Block the backup's name with a directory.
-    let next = Kept { taken_ms: NOON_MS + 2000, cluster: CLUSTER, bytes: 0 }.name();
+    let next = StoredBackup { taken_ms: NOON_MS + 2000, cluster: CLUSTER, bytes: 0 }.name();
     fs::create_dir_all(dir.path().join(&next).join("x")).unwrap();
     let error = add_at(dir.path(), 2).unwrap_err();
     assert!(format!("{error:#}").contains(&next), "{error:#}");
-    let unfinished = found(dir.path()).into_iter().filter(|name| name.ends_with(UNFINISHED));
+    let unfinished = found(dir.path()).into_iter().filter(|name| name.ends_with(UNFINISHED_SUFFIX));
     assert_eq!(unfinished.count(), 0);
     assert!(dir.path().join(format!("20260301T120001Z-{CLUSTER}.backup")).exists());
 }
@@ -247,7 +252,7 @@ fn the_log_beside_the_backups_has_each_committed_entry() {
     };
     let behind = |index: Index, to: Index| {
         let generations = repository.generations(|_| true).unwrap();
-        let log = repository.log_behind(&generations[0], index);
+        let log = repository.log_after(&generations[0], index);
         let entries: Vec<_> = log.entries(to).map(|entry| entry.unwrap().index).collect();
         (log.last(), entries)
     };

@@ -9,8 +9,8 @@
 //! as a consumer's group.
 
 use model::collections::types::{
-    Consumer, Element, FieldDeadlines, Group, Hash, Pending, Set, SortedSet, Stream, StreamId,
-    StreamPart, Type,
+    CollectionType, Consumer, Element, FieldDeadlines, Group, Hash, Pending, Set, SortedSet,
+    Stream, StreamId, StreamPart,
 };
 use model::collections::{Collection, Entries, Entry, Splice};
 use model::operation::{Db, ItemType, PageCursor, Stamp, read_page};
@@ -18,7 +18,7 @@ use model::transaction::{Base, Spliced};
 
 /// A printable part of a collection. Deadlines are in Unix milliseconds.
 #[derive(Clone, Copy)]
-pub(super) enum Printed<'a> {
+pub(super) enum PrintedElement<'a> {
     /// An element of a collection of type `item_type`. `has_owners` is false for elements from the
     /// log, which does not record a consumer's group or the owner of a pending entry.
     Element { element: Element<'a>, item_type: ItemType, has_owners: bool },
@@ -36,7 +36,7 @@ pub(super) struct Elements<'a> {
 }
 
 enum Source<'a> {
-    Whole(Collection),
+    Complete(Collection),
     /// The entries that a splice inserts into a tree.
     Inserted {
         entries: Entries<'a>,
@@ -47,30 +47,31 @@ enum Source<'a> {
 impl Elements<'_> {
     /// Returns all elements of `collection` as of the time of `stamp`.
     pub(super) fn of(item_type: ItemType, collection: Collection, stamp: Stamp) -> Self {
-        Elements { item_type, stamp, source: Source::Whole(collection) }
+        Elements { item_type, stamp, source: Source::Complete(collection) }
     }
 
     /// Calls `visit` for each element in order, stopping at the first error.
-    pub(super) fn each<E>(
+    pub(super) fn try_for_each<E>(
         &self,
-        mut visit: impl FnMut(Printed<'_>) -> Result<(), E>,
+        mut visit: impl FnMut(PrintedElement<'_>) -> Result<(), E>,
     ) -> Result<(), E> {
         match &self.source {
-            Source::Whole(collection) => self.each_of_whole(collection, visit),
+            Source::Complete(collection) => self.visit_collection(collection, visit),
             Source::Inserted { entries, common_names } => { *entries }.try_for_each(|entry| {
-                self.in_tree(entry, common_names, &mut visit).unwrap_or(Ok(()))
+                self.visit_tree_entry(entry, common_names, &mut visit).unwrap_or(Ok(()))
             }),
         }
     }
 
-    fn each_of_whole<E>(
+    fn visit_collection<E>(
         &self,
         all: &Collection,
-        mut visit: impl FnMut(Printed<'_>) -> Result<(), E>,
+        mut visit: impl FnMut(PrintedElement<'_>) -> Result<(), E>,
     ) -> Result<(), E> {
         let Elements { item_type, stamp, .. } = *self;
-        let mut visit =
-            |element: Element<'_>| visit(Printed::Element { element, item_type, has_owners: true });
+        let mut visit = |element: Element<'_>| {
+            visit(PrintedElement::Element { element, item_type, has_owners: true })
+        };
 
         // `Element::Past` holds a stream's last id, which is printed before its groups. Emit it
         // once, at the first group or at its own position, whichever comes first.
@@ -96,35 +97,35 @@ impl Elements<'_> {
     }
 
     /// Visits the element that a tree entry represents. Returns `None` for an internal index entry.
-    fn in_tree<T>(
+    fn visit_tree_entry<T>(
         &self,
         entry: Entry<'_>,
         common_names: &[u8],
-        visit: impl FnOnce(Printed<'_>) -> T,
+        visit: impl FnOnce(PrintedElement<'_>) -> T,
     ) -> Option<T> {
         let fields: Vec<[&[u8]; 2]>;
         let element = match self.item_type {
             ItemType::String | ItemType::List => Element::Member(entry.value),
-            ItemType::Set => Element::Member(Set::member_in(entry)),
+            ItemType::Set => Element::Member(Set::decode_member(entry)),
             ItemType::SortedSet => {
-                let (member, score) = SortedSet::member_in(entry)?;
+                let (member, score) = SortedSet::decode_member(entry)?;
                 Element::Scored(member, score)
             }
-            ItemType::Hash => match Hash::field_in(entry) {
+            ItemType::Hash => match Hash::decode_field(entry) {
                 Some((name, value)) => Element::Field(name, value, None),
                 None => {
-                    let (name, ms) = FieldDeadlines::deadline_in(entry)?;
-                    return Some(visit(Printed::Deadline {
+                    let (name, ms) = FieldDeadlines::decode_deadline(entry)?;
+                    return Some(visit(PrintedElement::Deadline {
                         name,
                         deadline_ms: self.stamp.deadline_in_unix_ms(ms),
                     }));
                 }
             },
-            ItemType::Stream => match StreamPart::of(entry, common_names)? {
+            ItemType::Stream => match StreamPart::decode(entry, common_names)? {
                 StreamPart::CommonNames(_) => return None,
                 StreamPart::Entry(entry) => {
                     if let Some(values) = entry.values_without_names() {
-                        return Some(visit(Printed::PackedEntry { id: entry.id, values }));
+                        return Some(visit(PrintedElement::PackedEntry { id: entry.id, values }));
                     }
                     fields = entry.fields().map(<[_; 2]>::from).collect();
                     Element::Entry(entry.id, &fields)
@@ -140,7 +141,11 @@ impl Elements<'_> {
                 }
             },
         };
-        Some(visit(Printed::Element { element, item_type: self.item_type, has_owners: false }))
+        Some(visit(PrintedElement::Element {
+            element,
+            item_type: self.item_type,
+            has_owners: false,
+        }))
     }
 }
 
@@ -151,12 +156,12 @@ pub(super) struct TreeEdit<'a> {
     /// The database and key of the item whose entries the change starts from, if that is another
     /// item.
     pub(super) from: Option<(Db, &'a [u8])>,
-    pub(super) splices: Vec<ShownSplice<'a>>,
+    pub(super) splices: Vec<PrintedSplice<'a>>,
 }
 
 /// A splice prepared for printing. Positions and counts refer to tree entries, including internal
 /// index entries.
-pub(super) struct ShownSplice<'a> {
+pub(super) struct PrintedSplice<'a> {
     /// The position of the splice, or `None` for the end of the collection.
     pub(super) at: Option<usize>,
     pub(super) removed: usize,
@@ -166,41 +171,47 @@ pub(super) struct ShownSplice<'a> {
 
 /// Decodes the tree changes of one transaction, which must be passed in order.
 #[derive(Default)]
-pub(super) struct TreeEdits<'a> {
+pub(super) struct TreeEditDecoder<'a> {
     /// The database and key of each `Edit::Hold` so far. `Base::Held` is an index into this list.
     held: Vec<(Db, &'a [u8])>,
     /// The shared field names of the stream being changed, if one of its splices has included them.
     common_names: &'a [u8],
 }
 
-impl<'a> TreeEdits<'a> {
+impl<'a> TreeEditDecoder<'a> {
     /// Records an `Edit::Hold`, which leaves the item unchanged and lets a later change start from
     /// the item's tree.
     pub(super) fn hold(&mut self, db: Db, key: &'a [u8]) {
         self.held.push((db, key));
     }
 
-    pub(super) fn read(&mut self, spliced: Spliced<'a>, stamp: Stamp) -> TreeEdit<'a> {
+    pub(super) fn decode(&mut self, spliced: Spliced<'a>, stamp: Stamp) -> TreeEdit<'a> {
         let from = match spliced.base {
             Base::Empty | Base::Own => None,
             Base::Held(number) => self.held.get(number).copied(),
         };
-        let splices = spliced.splices.map(|it| self.splice(spliced.item_type, it, stamp)).collect();
+        let splices =
+            spliced.splices.map(|it| self.decode_splice(spliced.item_type, it, stamp)).collect();
         if spliced.is_last {
             self.common_names = &[];
         }
         TreeEdit { is_new: spliced.base == Base::Empty, from, splices }
     }
 
-    fn splice(&mut self, item_type: ItemType, splice: Splice<'a>, stamp: Stamp) -> ShownSplice<'a> {
+    fn decode_splice(
+        &mut self,
+        item_type: ItemType,
+        splice: Splice<'a>,
+        stamp: Stamp,
+    ) -> PrintedSplice<'a> {
         let entries = Entries(splice.inserted);
         for entry in entries.take_while(|_| item_type == ItemType::Stream) {
-            if let Some(StreamPart::CommonNames(names)) = StreamPart::of(entry, &[]) {
+            if let Some(StreamPart::CommonNames(names)) = StreamPart::decode(entry, &[]) {
                 self.common_names = names;
             }
         }
         let source = Source::Inserted { entries, common_names: self.common_names };
-        ShownSplice {
+        PrintedSplice {
             at: Some(splice.at).filter(|at| *at != usize::MAX),
             removed: splice.removed,
             inserted: entries.count(),

@@ -2,7 +2,7 @@
 
 /// Appends `key`, quoting it as a value would be quoted, and also if it contains a space.
 pub(super) fn put_key(out: &mut Vec<u8>, key: &[u8]) {
-    if is_plain(key) && !key.contains(&b' ') {
+    if can_print_unquoted(key) && !key.contains(&b' ') {
         out.extend_from_slice(key);
     } else {
         put_quoted(out, key);
@@ -10,7 +10,7 @@ pub(super) fn put_key(out: &mut Vec<u8>, key: &[u8]) {
 }
 
 pub(super) fn put_value(out: &mut Vec<u8>, value: &[u8]) {
-    if is_plain(value) {
+    if can_print_unquoted(value) {
         out.extend_from_slice(value);
     } else {
         put_quoted(out, value);
@@ -19,17 +19,17 @@ pub(super) fn put_value(out: &mut Vec<u8>, value: &[u8]) {
 
 /// Returns whether `bytes` are unambiguous without quotes. A leading `"` would look like a quoted
 /// string, and a leading `(` like an annotation such as `(delete)`.
-fn is_plain(bytes: &[u8]) -> bool {
+fn can_print_unquoted(bytes: &[u8]) -> bool {
     let Ok(text) = std::str::from_utf8(bytes) else { return false };
     !text.is_empty()
         && text.trim() == text
         && !text.starts_with(['"', '('])
-        && !text.chars().any(breaks_lines)
+        && !text.chars().any(is_control_or_line_break)
 }
 
 /// Returns whether `character` is a control character, or one that some programs treat as a line
 /// break.
-fn breaks_lines(character: char) -> bool {
+fn is_control_or_line_break(character: char) -> bool {
     character.is_control() || matches!(character, '\u{2028}' | '\u{2029}')
 }
 
@@ -45,7 +45,7 @@ pub(super) fn put_quoted(out: &mut Vec<u8>, bytes: &[u8]) {
                 '\n' => out.extend_from_slice(b"\\n"),
                 '\r' => out.extend_from_slice(b"\\r"),
                 '\t' => out.extend_from_slice(b"\\t"),
-                _ if breaks_lines(character) => put_hex(out, encoded),
+                _ if is_control_or_line_break(character) => put_hex(out, encoded),
                 _ => out.extend_from_slice(encoded),
             }
         }

@@ -17,11 +17,11 @@ use raft::{Body, Entry, Membership, Suffrage};
 use serde::Serialize;
 use serde::ser::{SerializeMap, SerializeSeq, SerializeStruct, Serializer};
 use serde_json::Value;
-use state::command::{Action, Command, Payload, change_of};
+use state::command::{Action, Command, Payload, decode_settings_change};
 use state::keystore::ItemView;
-use storage::replay::command;
+use storage::replay::decode_command;
 
-use super::elements::{Elements, Printed, ShownSplice, TreeEdits};
+use super::elements::{Elements, PrintedElement, PrintedSplice, TreeEditDecoder};
 use super::escapes::hex_text;
 use super::{PrintError, changes, changes_nothing};
 
@@ -107,7 +107,7 @@ struct Line<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     from: Option<Box<Line<'a>>>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    splices: Option<Vec<ShownSplice<'a>>>,
+    splices: Option<Vec<PrintedSplice<'a>>>,
 }
 
 /// Maps a database number to the number that is printed.
@@ -168,7 +168,7 @@ impl<'a> Line<'a> {
         }
     }
 
-    fn put(&self, out: &mut impl Write) -> io::Result<()> {
+    fn write_to(&self, out: &mut impl Write) -> io::Result<()> {
         serde_json::to_writer(&mut *out, self)?;
         out.write_all(b"\n")
     }
@@ -187,8 +187,9 @@ pub(super) fn log_line(
     entry: &Entry<Payload>,
     all: bool,
 ) -> Result<(), PrintError> {
-    let mut put =
-        |line: Line<'_>| Line { index: Some(entry.index), term: Some(entry.term), ..line }.put(out);
+    let mut put = |line: Line<'_>| {
+        Line { index: Some(entry.index), term: Some(entry.term), ..line }.write_to(out)
+    };
     let line = match &entry.body {
         Body::Noop if all => Line { op: Some("noop"), ..Line::default() },
         Body::Membership(membership) if all => {
@@ -198,7 +199,7 @@ pub(super) fn log_line(
         }
         Body::Noop | Body::Membership(_) => return Ok(()),
         Body::Command(payload) => {
-            let command = command(entry.index, payload)?;
+            let command = decode_command(entry.index, payload)?;
             let mut shown = command.unbundle().filter(|it| all || !is_internal(it));
             return Ok(shown.try_for_each(|member| put(command_line(&member)))?);
         }
@@ -247,14 +248,14 @@ fn command_line<'a>(command: &'a Command<'a>) -> Line<'a> {
         Action::Clock => Line { op: Some("clock"), ..line },
         Action::Resign { .. } => Line { op: Some("resign"), ..line },
         Action::Configure { change } => {
-            let change = change_of(change).map(|change| change.in_words()).ok();
+            let change = decode_settings_change(change).map(|change| change.in_words()).ok();
             Line { op: Some("configure"), change, ..line }
         }
         Action::Evict { keys, .. } => Line {
             op: Some("evict"),
-            keys: texts(keys),
-            keys_hex: hex_if_binary(keys),
-            dbs: databases(keys),
+            keys: keys_as_text(keys),
+            keys_hex: keys_as_hex_if_binary(keys),
+            dbs: key_databases(keys),
             ..line
         },
         Action::Check { algorithm } => {
@@ -268,7 +269,7 @@ fn command_line<'a>(command: &'a Command<'a>) -> Line<'a> {
 }
 
 fn change_lines<'a>(stamp: Stamp, effects: &Effects<'a>) -> Vec<Line<'a>> {
-    let mut trees = TreeEdits::default();
+    let mut trees = TreeEditDecoder::default();
     changes(effects).filter_map(|effect| change_line(stamp, effect, &mut trees)).collect()
 }
 
@@ -280,7 +281,7 @@ fn change_lines<'a>(stamp: Stamp, effects: &Effects<'a>) -> Vec<Line<'a>> {
 fn change_line<'a>(
     stamp: Stamp,
     Effect { db, key, edit }: Effect<'a>,
-    trees: &mut TreeEdits<'a>,
+    trees: &mut TreeEditDecoder<'a>,
 ) -> Option<Line<'a>> {
     let line = Line::default().key(db, key);
     let deadline = |ms| Some(stamp.deadline_in_unix_ms(ms));
@@ -302,7 +303,7 @@ fn change_line<'a>(
             return None;
         }
         Edit::Splice(spliced) => {
-            let edit = trees.read(spliced, stamp);
+            let edit = trees.decode(spliced, stamp);
             Line {
                 op: Some("edit"),
                 flags: Some(spliced.flags),
@@ -329,18 +330,18 @@ fn change_line<'a>(
 }
 
 /// Returns the keys in the packed key list as text, replacing invalid UTF-8.
-fn texts(packed: &[u8]) -> Vec<String> {
+fn keys_as_text(packed: &[u8]) -> Vec<String> {
     any_packed_keys(packed).map(|(_, key)| String::from_utf8_lossy(key).into_owned()).collect()
 }
 
 /// Returns all keys in hexadecimal if any of them is not UTF-8, and otherwise an empty list.
-fn hex_if_binary(packed: &[u8]) -> Vec<String> {
+fn keys_as_hex_if_binary(packed: &[u8]) -> Vec<String> {
     let is_binary = any_packed_keys(packed).any(|(_, key)| str::from_utf8(key).is_err());
     any_packed_keys(packed).filter(|_| is_binary).map(|(_, key)| hex_text(key)).collect()
 }
 
 /// Returns the database of each key, or an empty list if all keys are in database 0.
-fn databases(packed: &[u8]) -> Vec<Db> {
+fn key_databases(packed: &[u8]) -> Vec<Db> {
     let has_others = any_packed_keys(packed).any(|(db, _)| db != 0);
     any_packed_keys(packed).filter(|_| has_others).map(|(db, _)| shown_db(db)).collect()
 }
@@ -358,8 +359,8 @@ fn operation_line<'a>(
         op: Some(name),
         key,
         key_hex,
-        keys: texts(keys),
-        keys_hex: hex_if_binary(keys),
+        keys: keys_as_text(keys),
+        keys_hex: keys_as_hex_if_binary(keys),
         value,
         value_hex,
         flags,
@@ -372,7 +373,7 @@ fn operation_line<'a>(
 }
 
 /// Decodes a member's info. The incarnation is duplicated as `run`, its name in release b67f1a9.
-fn info(bytes: &[u8]) -> Value {
+fn decode_member_info(bytes: &[u8]) -> Value {
     let mut info: Value = serde_json::from_slice(bytes).unwrap_or_default();
     if let Some(incarnation) = info.get("incarnation").filter(|it| !it.is_null()).cloned() {
         info["run"] = incarnation;
@@ -386,14 +387,14 @@ fn members(membership: &Membership) -> Vec<Member> {
         .map(|(id, member)| Member {
             id: id.0,
             voter: member.suffrage == Suffrage::Voter,
-            info: info(&member.info),
+            info: decode_member_info(&member.info),
         })
         .collect()
 }
 
 fn dismissed(membership: &Membership) -> Vec<Dismissed> {
     let dismissed = membership.dismissed.iter();
-    dismissed.map(|(id, bytes)| Dismissed { id: id.0, info: info(bytes) }).collect()
+    dismissed.map(|(id, bytes)| Dismissed { id: id.0, info: decode_member_info(bytes) }).collect()
 }
 
 /// Writes a line for an item.
@@ -406,9 +407,9 @@ pub(super) fn item_line(out: &mut impl Write, item: ItemView<'_>, stamp: Stamp) 
     };
     let line = line.key(item.db, item.key);
     if item.item_type == ItemType::String {
-        return line.value(&item.string().whole()).put(out);
+        return line.value(&item.string().full_slice()).write_to(out);
     }
-    line.content(item, stamp).put(out)
+    line.content(item, stamp).write_to(out)
 }
 
 // The elements of collections in JSON.
@@ -416,12 +417,12 @@ pub(super) fn item_line(out: &mut impl Write, item: ItemView<'_>, stamp: Stamp) 
 impl Serialize for Elements<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let mut list = serializer.serialize_seq(None)?;
-        self.each(|element| list.serialize_element(&element))?;
+        self.try_for_each(|element| list.serialize_element(&element))?;
         list.end()
     }
 }
 
-impl Serialize for ShownSplice<'_> {
+impl Serialize for PrintedSplice<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let mut object = serializer.serialize_struct("Splice", 4)?;
         if let Some(at) = self.at {
@@ -434,10 +435,10 @@ impl Serialize for ShownSplice<'_> {
     }
 }
 
-impl Serialize for Printed<'_> {
+impl Serialize for PrintedElement<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let mut object = Object(serializer.serialize_map(None)?);
-        object.element(self)?;
+        object.put_element(self)?;
         object.0.end()
     }
 }
@@ -446,31 +447,35 @@ impl Serialize for Printed<'_> {
 struct Object<M>(M);
 
 impl<M: SerializeMap> Object<M> {
-    fn element(&mut self, printed: &Printed<'_>) -> Result<(), M::Error> {
+    fn put_element(&mut self, printed: &PrintedElement<'_>) -> Result<(), M::Error> {
         let (element, item_type, has_owners) = match *printed {
-            Printed::Element { element, item_type, has_owners } => (element, item_type, has_owners),
-            Printed::Deadline { name, deadline_ms } => {
-                self.bytes("name", name)?;
+            PrintedElement::Element { element, item_type, has_owners } => {
+                (element, item_type, has_owners)
+            }
+            PrintedElement::Deadline { name, deadline_ms } => {
+                self.put_bytes("name", name)?;
                 return self.put("deadline_ms", deadline_ms);
             }
-            Printed::PackedEntry { id, values } => {
+            PrintedElement::PackedEntry { id, values } => {
                 self.put("kind", "entry")?;
                 self.put("id", id.to_string())?;
-                return self.bytes("packed", values);
+                return self.put_bytes("packed", values);
             }
         };
         match element {
-            Element::Member(member) if item_type == ItemType::Set => self.bytes("member", member),
-            Element::Member(value) => self.bytes("value", value),
+            Element::Member(member) if item_type == ItemType::Set => {
+                self.put_bytes("member", member)
+            }
+            Element::Member(value) => self.put_bytes("value", value),
             Element::Scored(member, score) => {
-                self.bytes("member", member)?;
+                self.put_bytes("member", member)?;
                 // Use a string, because JSON numbers cannot represent infinity.
                 self.put("score", double_text(score))
             }
             Element::Field(name, value, deadline_ms) => {
-                self.bytes("name", name)?;
-                self.bytes("value", value)?;
-                self.maybe("deadline_ms", deadline_ms)
+                self.put_bytes("name", name)?;
+                self.put_bytes("value", value)?;
+                self.put_optional("deadline_ms", deadline_ms)
             }
 
             Element::Entry(id, fields) => {
@@ -479,7 +484,7 @@ impl<M: SerializeMap> Object<M> {
                 let fields = fields.iter().map(|[name, value]| Element::Field(name, value, None));
                 self.put(
                     "fields",
-                    Vec::from_iter(fields.map(|element| Printed::Element {
+                    Vec::from_iter(fields.map(|element| PrintedElement::Element {
                         element,
                         item_type,
                         has_owners,
@@ -492,15 +497,15 @@ impl<M: SerializeMap> Object<M> {
             }
             Element::Group { name, last_id, entries_read } => {
                 self.put("kind", "group")?;
-                self.bytes("name", name)?;
+                self.put_bytes("name", name)?;
                 self.put("last_id", last_id.to_string())?;
-                self.maybe("entries_read", entries_read)
+                self.put_optional("entries_read", entries_read)
             }
             Element::Consumer { name, group, seen_ms, .. } => {
                 self.put("kind", "consumer")?;
-                self.bytes("name", name)?;
+                self.put_bytes("name", name)?;
                 if has_owners {
-                    self.bytes("group", group)?;
+                    self.put_bytes("group", group)?;
                 }
                 self.put("seen_ms", seen_ms)
             }
@@ -508,8 +513,8 @@ impl<M: SerializeMap> Object<M> {
                 self.put("kind", "pending")?;
                 self.put("id", id.to_string())?;
                 if has_owners {
-                    self.bytes("group", group)?;
-                    self.bytes("consumer", consumer)?;
+                    self.put_bytes("group", group)?;
+                    self.put_bytes("consumer", consumer)?;
                 }
                 self.put("delivered_ms", delivered_ms)?;
                 self.put("deliveries", deliveries)
@@ -521,11 +526,11 @@ impl<M: SerializeMap> Object<M> {
         self.0.serialize_entry(name, &value)
     }
 
-    fn maybe(&mut self, name: &str, value: Option<impl Serialize>) -> Result<(), M::Error> {
+    fn put_optional(&mut self, name: &str, value: Option<impl Serialize>) -> Result<(), M::Error> {
         value.map_or(Ok(()), |value| self.put(name, value))
     }
 
-    fn bytes(&mut self, name: &str, bytes: &[u8]) -> Result<(), M::Error> {
+    fn put_bytes(&mut self, name: &str, bytes: &[u8]) -> Result<(), M::Error> {
         match str::from_utf8(bytes) {
             Ok(text) => self.put(name, text),
             Err(_) => self.put(&format!("{name}_hex"), hex_text(bytes)),

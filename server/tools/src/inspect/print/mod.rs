@@ -101,10 +101,10 @@ use raft::{Body, Entry, Index};
 use state::command::{Action, Command, Fragment, Part, Payload};
 use storage::keystore_file::KeystoreFileError;
 use storage::log_file::{LogError, LogReader};
-use storage::replay::{OfflineError, ReplayedState, each, look_up_to};
+use storage::replay::{OfflineError, ReplayedState, for_each_entry, open_log_up_to};
 
 /// The polling interval when following a log.
-const FOLLOW_PAUSE: Duration = Duration::from_millis(50);
+const FOLLOW_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Which entries to print, and how.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
@@ -191,7 +191,7 @@ pub fn follow_log_file(
         if end.is_some() || options.to.is_some_and(|to| next > to) {
             return Ok(());
         }
-        std::thread::sleep(FOLLOW_PAUSE);
+        std::thread::sleep(FOLLOW_POLL_INTERVAL);
     }
 }
 
@@ -205,7 +205,7 @@ fn print_committed(
 ) -> Result<(), PrintError> {
     let mut failed_at = None;
     loop {
-        let (reader, commit) = look_up_to(log_file, options.committed)?;
+        let (reader, commit) = open_log_up_to(log_file, options.committed)?;
         *next = (*next).max(reader.range().0);
         match print_entries(&reader, next, commit, out, options) {
             Err(PrintError::Offline(OfflineError::Log(_))) if failed_at != Some(*next) => {
@@ -225,8 +225,8 @@ fn print_entries(
 ) -> Result<(), PrintError> {
     let to = options.to.unwrap_or(Index::MAX).min(commit);
     let mut line = Vec::new();
-    each(reader, *next, to, |entry| -> Result<(), PrintError> {
-        let joined = joined_series(reader, entry)?;
+    for_each_entry(reader, *next, to, |entry| -> Result<(), PrintError> {
+        let joined = join_series(reader, entry)?;
         let entry = joined.as_ref().unwrap_or(entry);
         *next = entry.index + 1;
         line.clear();
@@ -249,7 +249,7 @@ pub fn print_keystore_file(
     out: &mut dyn Write,
     options: &ItemOptions,
 ) -> Result<(), PrintError> {
-    let state = ReplayedState::of_files(keystore_file, log_file, options.committed)?;
+    let state = ReplayedState::from_files(keystore_file, log_file, options.committed)?;
     let frozen = state.keystore.freeze();
     let wanted = |key: &[u8]| {
         options.from.as_deref().is_none_or(|from| key >= from)
@@ -306,7 +306,7 @@ fn changes_nothing(effects: &Effects<'_>) -> bool {
 // A large transaction spans a *series* of entries. It is printed at the last entry, where it takes
 // effect.
 
-fn part_of(entry: &Entry<Payload>) -> Option<(Command<'_>, Part<'_>)> {
+fn decode_part(entry: &Entry<Payload>) -> Option<(Command<'_>, Part<'_>)> {
     let Body::Command(payload) = &entry.body else { return None };
     let command = Command::decode(&payload.0).ok()?;
     let Action::Part(part) = command.action else { return None };
@@ -314,28 +314,28 @@ fn part_of(entry: &Entry<Payload>) -> Option<(Command<'_>, Part<'_>)> {
 }
 
 /// Returns whether `part` is a fragment of a single large change, and its encoded changes.
-fn piece_of(part: Part<'_>) -> (bool, Vec<u8>) {
+fn part_changes(part: Part<'_>) -> (bool, Vec<u8>) {
     (Fragment::decode(part.encoded()).is_some(), part.effects().changes.to_vec())
 }
 
 /// If `entry` ends a series, returns one entry that combines the changes of all its parts that are
 /// still in the log.
-fn joined_series(
+fn join_series(
     reader: &LogReader,
     entry: &Entry<Payload>,
 ) -> Result<Option<Entry<Payload>>, OfflineError> {
-    let Some((command, last)) = part_of(entry).filter(|(_, part)| part.is_last) else {
+    let Some((command, last)) = decode_part(entry).filter(|(_, part)| part.is_last) else {
         return Ok(None);
     };
-    let mut pieces = vec![piece_of(last)];
+    let mut pieces = vec![part_changes(last)];
     let mut index = entry.index;
 
     // Walk backward to collect the `last.number` earlier parts. Membership entries may be
     // interleaved with the parts.
     while pieces.len() <= last.number as usize && index > reader.range().0 {
         index -= 1;
-        each(reader, index, index, |earlier| {
-            pieces.extend(part_of(earlier).map(|(_, part)| piece_of(part)));
+        for_each_entry(reader, index, index, |earlier| {
+            pieces.extend(decode_part(earlier).map(|(_, part)| part_changes(part)));
             Ok::<_, OfflineError>(())
         })?;
     }

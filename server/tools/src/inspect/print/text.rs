@@ -13,16 +13,16 @@ use model::operation::{
 };
 use model::transaction::{Edit, Effect, Effects};
 use raft::{Body, Entry, Index, Suffrage};
-use state::command::{Action, Command, Payload, change_of};
+use state::command::{Action, Command, Payload, decode_settings_change};
 use state::keystore::ItemView;
-use storage::replay::command;
+use storage::replay::decode_command;
 
-use super::elements::{Elements, Printed, ShownSplice, TreeEdit, TreeEdits};
+use super::elements::{Elements, PrintedElement, PrintedSplice, TreeEdit, TreeEditDecoder};
 use super::escapes::{put_key, put_quoted, put_value};
 use super::{PrintError, changes, changes_nothing};
 
 /// The buffer size at which a long item's line is flushed to the output.
-const PIECE_BYTES: usize = 64 * 1024;
+const FLUSH_THRESHOLD_BYTES: usize = 64 * 1024;
 
 /// Writes the lines for a log entry. Entries that change no item are omitted unless `all` is set.
 pub(super) fn log_line(
@@ -44,7 +44,7 @@ pub(super) fn log_line(
             writeln!(out, "{index} (membership {voters} voters, {learners} learners{dismissed})")?;
         }
         Body::Noop | Body::Membership(_) => {}
-        Body::Command(payload) => command_lines(out, index, &command(index, payload)?, all)?,
+        Body::Command(payload) => command_lines(out, index, &decode_command(index, payload)?, all)?,
     }
     Ok(())
 }
@@ -66,7 +66,7 @@ fn command_lines(
         Action::Clock if all => writeln!(out, "{index} (clock)")?,
         Action::Resign { keeps } if all => writeln!(out, "{index} (resignation after {keeps})")?,
         Action::Configure { change } if all => {
-            let change = change_of(change).map(|change| change.in_words());
+            let change = decode_settings_change(change).map(|change| change.in_words());
             writeln!(out, "{index} ({})", change.unwrap_or_default())?;
         }
         Action::Check { .. }
@@ -111,11 +111,11 @@ fn effect_lines(
         put_database(out, db);
         out.extend_from_slice(b"(flush)\n");
     }
-    let mut trees = TreeEdits::default();
+    let mut trees = TreeEditDecoder::default();
     for Effect { db, key, edit } in changes(effects) {
         let start = out.len();
         write!(out, "{index} ")?;
-        put_place(out, if matches!(edit, Edit::Configure(_)) { 0 } else { db }, key);
+        put_db_and_key(out, if matches!(edit, Edit::Configure(_)) { 0 } else { db }, key);
         match edit {
             Edit::Remove => write!(out, "(delete)")?,
             Edit::Deadline(0) => write!(out, "(persist)")?,
@@ -148,7 +148,7 @@ fn effect_lines(
                 continue;
             }
             Edit::Splice(spliced) => {
-                put_tree_edit(out, spliced.item_type, trees.read(spliced, stamp))?;
+                put_tree_edit(out, spliced.item_type, trees.decode(spliced, stamp))?;
             }
             // No bytes of the old value are kept, so `middle` is the complete new value.
             Edit::Put(put) if put.front == 0 && put.back == 0 => {
@@ -208,7 +208,7 @@ pub(super) fn item_line(
     stamp: Stamp,
 ) -> io::Result<()> {
     let mut pass_on = |line: &mut Vec<u8>| out.write_all(line.drain(..).as_slice());
-    put_place(line, item.db, item.key);
+    put_db_and_key(line, item.db, item.key);
     put_content(line, item, stamp, &mut pass_on)?;
     line.push(b'\n');
     pass_on(line)
@@ -226,14 +226,14 @@ fn put_database(out: &mut Vec<u8>, db: Db) {
 }
 
 /// Writes the database prefix, the key and a space.
-fn put_place(out: &mut Vec<u8>, db: Db, key: &[u8]) {
+fn put_db_and_key(out: &mut Vec<u8>, db: Db, key: &[u8]) {
     put_database(out, db);
     put_key(out, key);
     out.push(b' ');
 }
 
 /// Writes the value or the elements of an item. `pass_on` is called to flush `out` whenever it
-/// reaches `PIECE_BYTES`.
+/// reaches `FLUSH_THRESHOLD_BYTES`.
 fn put_content(
     out: &mut Vec<u8>,
     item: ItemView<'_>,
@@ -241,13 +241,13 @@ fn put_content(
     mut pass_on: impl FnMut(&mut Vec<u8>) -> io::Result<()>,
 ) -> io::Result<()> {
     if item.item_type == ItemType::String {
-        put_value(out, &item.string().whole());
+        put_value(out, &item.string().full_slice());
         return Ok(());
     }
     write!(out, "({}", item.item_type.name())?;
-    Elements::of(item.item_type, item.collection(), stamp).each(|element| {
+    Elements::of(item.item_type, item.collection(), stamp).try_for_each(|element| {
         put_element(out, &element)?;
-        if out.len() < PIECE_BYTES { Ok(()) } else { pass_on(out) }
+        if out.len() < FLUSH_THRESHOLD_BYTES { Ok(()) } else { pass_on(out) }
     })?;
     write!(out, ")")
 }
@@ -259,7 +259,7 @@ fn put_tree_edit(out: &mut Vec<u8>, item_type: ItemType, edit: TreeEdit<'_>) -> 
         put_database(out, db);
         put_key(out, key);
     }
-    for ShownSplice { at, removed, inserted, elements } in edit.splices {
+    for PrintedSplice { at, removed, inserted, elements } in edit.splices {
         match at {
             Some(at) => write!(out, " (at {at}")?,
             None => write!(out, " (at end")?,
@@ -270,21 +270,21 @@ fn put_tree_edit(out: &mut Vec<u8>, item_type: ItemType, edit: TreeEdit<'_>) -> 
         if inserted > 0 {
             write!(out, " insert {inserted}")?;
         }
-        elements.each(|element| put_element(out, &element))?;
+        elements.try_for_each(|element| put_element(out, &element))?;
         out.push(b')');
     }
     write!(out, ")")
 }
 
 /// Writes a space followed by an element.
-fn put_element(out: &mut Vec<u8>, printed: &Printed<'_>) -> io::Result<()> {
+fn put_element(out: &mut Vec<u8>, printed: &PrintedElement<'_>) -> io::Result<()> {
     let (element, has_owners) = match *printed {
-        Printed::Element { element, has_owners, .. } => (element, has_owners),
-        Printed::Deadline { name, deadline_ms } => {
+        PrintedElement::Element { element, has_owners, .. } => (element, has_owners),
+        PrintedElement::Deadline { name, deadline_ms } => {
             put_name(out, " (expire", name);
             return write!(out, " {deadline_ms})");
         }
-        Printed::PackedEntry { id, values } => {
+        PrintedElement::PackedEntry { id, values } => {
             write!(out, " (entry {id} (packed")?;
             put_text(out, values);
             return write!(out, "))");

@@ -30,7 +30,7 @@ fn typed(line: &str) -> Config {
 }
 
 fn after(before: &Config, line: &str) -> Config {
-    config::resolve(&typed(line), &Record::of_node(before, NodeKind::Server), NodeKind::Server)
+    config::resolve(&typed(line), &Record::for_node(before, NodeKind::Server), NodeKind::Server)
         .unwrap()
         .0
 }
@@ -49,7 +49,7 @@ fn flags_override_recorded_options_and_defaults() {
     assert_eq!(options.get(DEAD_AFTER), Duration::from_secs(30));
     // The record stores the values as they were typed.
     let text = r#"{"heartbeat":"30ms","keep_log":"false","memory_limit":"64"}"#;
-    assert_eq!(serde_json::to_string(&Record::of_node(&options, NodeKind::Server)).unwrap(), text);
+    assert_eq!(serde_json::to_string(&Record::for_node(&options, NodeKind::Server)).unwrap(), text);
 }
 
 #[test]
@@ -86,7 +86,7 @@ fn options_round_trip_to_a_background_process() {
     heard.unset(ANNOUNCE);
     assert_eq!(Record::of_start(&heard), told);
     assert_eq!(words.len(), 8, "what concerns the command alone is not passed on: {words:?}");
-    let own = Record::of_node(&heard, NodeKind::Server);
+    let own = Record::for_node(&heard, NodeKind::Server);
     assert_eq!((own.given(MAX_ITEM_SIZE), own.given(CPORT)), (Some(2048), None));
 }
 

@@ -9,7 +9,7 @@ fn read(line: &str, text: impl AsRef<[u8]>) -> Result<(String, String), String> 
     let file = dir.path().join("redis.conf").display().to_string();
     std::fs::write(&file, text).unwrap();
     let words = shlex::split(&line.replace("FILE", &file)).unwrap();
-    let Invocation { config, notes, .. } = parse(words)?;
+    let Invocation { config, warnings, .. } = parse(words)?;
     let here = format!("={}/", std::env::current_dir().unwrap().display());
     let own = config
         .options
@@ -18,7 +18,7 @@ fn read(line: &str, text: impl AsRef<[u8]>) -> Result<(String, String), String> 
     let mut options =
         Vec::from_iter(own.chain(config.redis.password.map(|it| format!("requirepass={it}"))));
     options.sort_unstable();
-    Ok((options.join(" "), notes.join("\n")))
+    Ok((options.join(" "), warnings.join("\n")))
 }
 
 #[test]
@@ -154,7 +154,7 @@ fn invalid_directives_are_rejected_without_echoing_secrets() {
 fn omitted_directives_unset_options_and_reset_settings() {
     let before = typed("store addsrv --listen 0.0.0.0 --evict lru");
     let now = after(&before, "store redis-server");
-    assert!(!now.has(LISTEN) && !now.has(MEMORY_LIMIT));
+    assert!(!now.is_set(LISTEN) && !now.is_set(MEMORY_LIMIT));
     assert_eq!(now.given(EVICT), "none".parse().ok());
 }
 

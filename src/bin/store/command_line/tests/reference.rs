@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use clap::{Arg, ArgAction, Command, CommandFactory};
-use config::{Starter, options};
+use config::{StartCommand, options};
 
 use crate::command_line::Cli;
 
@@ -89,7 +89,8 @@ fn help_and_default(argument: &Arg) -> (String, String) {
 impl Row<'_> {
     /// Formats the option's environment variable and its key in the configuration file.
     fn sources(&self) -> String {
-        let starts_nodes = self.commands.iter().any(|command| Starter::named(command).is_some());
+        let starts_nodes =
+            self.commands.iter().any(|command| StartCommand::named(command).is_some());
         let variable =
             format!("`STORE_{}`", self.argument.get_id().as_str().to_uppercase().replace('-', "_"));
         match (self.argument.get_env(), self.argument.get_long()) {

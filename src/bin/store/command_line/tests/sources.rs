@@ -47,7 +47,7 @@ impl Host {
 
 fn recorded(now: &Config, before: &Record, kind: NodeKind) -> (Record, Vec<String>) {
     let (options, warnings) = config::resolve(now, before, kind).unwrap();
-    (Record::of_node(&options, kind), warnings)
+    (Record::for_node(&options, kind), warnings)
 }
 
 fn shown(record: &Record) -> String {
@@ -131,11 +131,11 @@ fn unrelated_store_variables_set_no_options() {
     for command in ["up", "addlb", "addsrv", "run 1 c l k", "start a", "restart --all"] {
         assert_eq!(values(&host.typed(&format!("{others} {command}"))), "", "{command}");
     }
-    let warnings = |variables: &str| host.parse(&format!("{variables} addsrv")).unwrap().notes;
+    let warnings = |variables: &str| host.parse(&format!("{variables} addsrv")).unwrap().warnings;
     assert_eq!(warnings(others), [""; 0]);
     let wanted = "warning: STORE_AUTHFILE has no effect: did you mean STORE_AUTH_FILE?";
     assert_eq!(warnings("STORE_AUTHFILE=a STORE_AUTH_FILE=a"), [wanted]);
-    let dir = |line| host.parse(line).unwrap().dir();
+    let dir = |line| host.parse(line).unwrap().explicit_dir();
     assert_eq!(dir("STORE_DIR=a status"), Some("a".into()));
     assert_eq!(dir("STORE_DIR=a down --dir b"), Some("b".into()));
     // The flags conflict with these variables, so the variables are ignored rather than rejected.

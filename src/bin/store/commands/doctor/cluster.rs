@@ -21,9 +21,9 @@ pub(super) fn check(
     let mut findings = Vec::new();
 
     // Report the nodes that left a note about why they last exited.
-    for (node, note) in last_exit::all(data_dir)? {
+    for (node, note) in last_exit::read_all(data_dir)? {
         let name = node.name.clone();
-        findings.push(Finding::failed(&name, last_exit::lines(&[(node, note)]).trim_end()));
+        findings.push(Finding::failed(&name, last_exit::format_lines(&[(node, note)]).trim_end()));
     }
     let names_lb = args.lbs.typed().is_some() || client::lbs::of_environment() != Ok(None);
     if nodes.is_empty() && !names_lb {
@@ -50,27 +50,28 @@ pub(super) fn check(
                 // should have replied.
                 findings.push(Finding::failed(ABOUT, why));
             }
-            findings.push(nothing_runs(nodes));
+            findings.push(no_running_nodes_hint(nodes));
             return Ok(findings);
         }
-        Err(_) if cluster.is_fixed() => cluster.of_servers()?,
+        Err(_) if cluster.is_fixed() => cluster.status_from_servers()?,
         Err(why) => {
             findings.push(Finding::failed(ABOUT, why));
-            cluster.of_servers()?
+            cluster.status_from_servers()?
         }
     };
     let mut health_findings = status.as_ref().map_or_else(Vec::new, health::findings);
     if let Some(lb) = status.as_ref().and_then(|status| status.lb.as_ref()) {
-        health_findings.extend(of_other_balancers(&cluster, lb)?);
+        health_findings.extend(other_lb_findings(&cluster, lb)?);
     }
-    findings.extend(status.iter().flat_map(|status| listed(status, &health_findings)));
+    findings
+        .extend(status.iter().flat_map(|status| findings_with_summaries(status, &health_findings)));
     findings.extend(network::check(data_dir, nodes, status.as_ref(), &health_findings)?);
     Ok(findings)
 }
 
 /// Returns the hint for a directory in which no node is running. This is not a problem, because the
 /// nodes may have been stopped on purpose, or the machine may have just booted.
-fn nothing_runs(nodes: &[LocalNode]) -> Finding {
+fn no_running_nodes_hint(nodes: &[LocalNode]) -> Finding {
     let is_fixed = |known: &LocalNode| matches!(known.settings, Some(Settings::Fixed(_)));
     let advice = match nodes.iter().any(is_fixed) {
         true => "start each node with the command that started it before",
@@ -85,11 +86,11 @@ fn nothing_runs(nodes: &[LocalNode]) -> Finding {
 
 /// Collects the findings about all load balancers other than `asked`. Each must be queried, because
 /// a load balancer's own state appears only in its own status.
-fn of_other_balancers(cluster: &Cluster, asked: &Balancer) -> CommandResult<Vec<health::Finding>> {
+fn other_lb_findings(cluster: &Cluster, asked: &Balancer) -> CommandResult<Vec<health::Finding>> {
     let mut others = cluster.clients().unwrap_or_default();
     others.retain(|address| *address != asked.client);
     // Load balancers that do not reply are reported by the network check.
-    let answers = query::all(&others)?.into_iter().flatten();
+    let answers = query::query_all(&others)?.into_iter().flatten();
     let own = |status: Status| {
         let name = status.lb.as_ref().filter(|lb| lb.peer != asked.peer).map(|lb| &lb.name);
         let mut findings = health::findings(&status);
@@ -101,16 +102,16 @@ fn of_other_balancers(cluster: &Cluster, asked: &Balancer) -> CommandResult<Vec<
 
 /// Returns the findings of the cluster's health check. For each of the subjects cluster,
 /// version and backups that has no such finding, appends a summary of its state.
-fn listed(status: &Status, health_findings: &[health::Finding]) -> Vec<Finding> {
+fn findings_with_summaries(status: &Status, health_findings: &[health::Finding]) -> Vec<Finding> {
     let (live, voter_count, _) = status.voters();
     let leads = |leader| format!("{leader} leads, and {live} of {voter_count} voters are live");
     let summaries = [
         status.leader.as_ref().map(|leader| Finding::ok(ABOUT, leads(leader))),
-        version(status),
+        compare_versions(status),
         backup_schedule::describe(status).map(|text| Finding::ok("backups", text)),
     ];
     let has_no_finding =
-        |summary: &Finding| health_findings.iter().all(|finding| finding.about() != summary.about);
+        |summary: &Finding| health_findings.iter().all(|finding| finding.label() != summary.about);
     let summaries = summaries.into_iter().flatten().filter(has_no_finding);
     health_findings.iter().cloned().map(Finding::from).chain(summaries).collect()
 }
@@ -118,7 +119,7 @@ fn listed(status: &Status, health_findings: &[health::Finding]) -> Vec<Finding> 
 /// Compares the version of this program with the first version that a node reports. One node is
 /// enough: if the nodes' versions differ, the health check has its own finding, and the caller
 /// drops this one.
-fn version(status: &Status) -> Option<Finding> {
+fn compare_versions(status: &Status) -> Option<Finding> {
     let live = status.servers.values().filter(|server| server.state.is_live());
     let servers = live.filter_map(|server| Some(&server.said.as_ref()?.version));
     let theirs = status.lb.iter().map(|lb| &lb.version).chain(servers).next()?;
@@ -141,18 +142,22 @@ const MAX_CLOCK_OFFSET_MS: i64 = 1000;
 
 /// The measured offset of a node's clock.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) struct Clock {
+pub(super) struct ClockOffset {
     /// The minimum number of milliseconds by which the node's clock is ahead of this machine's.
     /// Negative if it is behind.
     ahead_ms: i64,
 }
 
-impl Clock {
+impl ClockOffset {
     /// Computes the offset from a node's `stats`, which were requested at `sent_ms` and received at
-    /// `answered_ms` by this machine's clock. The node's time is truncated to seconds, and was read
+    /// `replied_ms` by this machine's clock. The node's time is truncated to seconds, and was read
     /// at some point between those two moments. The result is the smallest offset that is
     /// consistent with that.
-    pub(super) fn of(stats: &[(String, String)], sent_ms: u64, answered_ms: u64) -> Clock {
+    pub(super) fn from_stats(
+        stats: &[(String, String)],
+        sent_ms: u64,
+        replied_ms: u64,
+    ) -> ClockOffset {
         let number = |wanted: &str| {
             let found = stats.iter().find(|(name, _)| name == wanted);
             found.and_then(|(_, value)| value.parse::<i64>().ok())
@@ -163,7 +168,7 @@ impl Clock {
         let ahead_ms = number("time").map_or(0, |time_s| {
             let node_time_ms =
                 time_s.saturating_mul(1000).saturating_sub(cluster_ahead_ms.unwrap_or(0));
-            let offset_at_reply = node_time_ms - answered_ms.cast_signed();
+            let offset_at_reply = node_time_ms - replied_ms.cast_signed();
             let offset_at_request = node_time_ms - sent_ms.cast_signed();
 
             // The node is certainly ahead if its time is later than the arrival of the reply. It is
@@ -171,19 +176,19 @@ impl Clock {
             // the two terms is nonzero.
             offset_at_reply.max(0) + offset_at_request.saturating_add(999).min(0)
         });
-        Clock { ahead_ms }
+        ClockOffset { ahead_ms }
     }
 }
 
 /// Compares the clocks of all nodes that replied with this machine's clock.
-pub(super) fn compare_clocks(clocks: &[(&str, Clock)]) -> Option<Finding> {
+pub(super) fn compare_clocks(clocks: &[(&str, ClockOffset)]) -> Option<Finding> {
     const ABOUT: &str = "clock";
     if clocks.is_empty() {
         return None;
     }
     let wrong = clocks.iter().filter(|(_, clock)| clock.ahead_ms.abs() >= MAX_CLOCK_OFFSET_MS);
     let wrong: Vec<_> = wrong
-        .map(|(name, Clock { ahead_ms })| {
+        .map(|(name, ClockOffset { ahead_ms })| {
             let way = if *ahead_ms > 0 { "ahead" } else { "behind" };
             format!("that of {name} is {} s {way}", ahead_ms.abs() / 1000)
         })
@@ -235,7 +240,7 @@ mod tests {
             ..Report::fresh(info(number), 1)
         };
         let status = Status::of_servers(&live.iter().map(report).collect::<Vec<_>>());
-        let listed = listed(&status, &health::findings(&status)).into_iter();
+        let listed = findings_with_summaries(&status, &health::findings(&status)).into_iter();
         listed.map(|finding| format!("{} {:?}", finding.about, finding.state)).collect()
     }
 
@@ -247,16 +252,16 @@ mod tests {
         assert_eq!(states(&[1, 2, 3], "0.0.9"), ["cluster Ok", "version Hint"]);
     }
 
-    fn clock(stats: &[(&str, i64)], sent_ms: u64) -> Clock {
+    fn clock(stats: &[(&str, i64)], sent_ms: u64) -> ClockOffset {
         let stats: Vec<_> = stats.iter().map(|(a, b)| (a.to_string(), b.to_string())).collect();
-        Clock::of(&stats, sent_ms, sent_ms + 1)
+        ClockOffset::from_stats(&stats, sent_ms, sent_ms + 1)
     }
 
     #[test]
     fn clock_offset_allows_for_rounding_to_seconds() {
         let ahead_ms = |time_s, sent_ms| clock(&[("time", time_s)], sent_ms).ahead_ms;
         assert_eq!([ahead_ms(5, 5_900), ahead_ms(5, 6_000), ahead_ms(9, 5_900)], [0, -1, 3_099]);
-        let at = |ahead_ms| Clock { ahead_ms };
+        let at = |ahead_ms| ClockOffset { ahead_ms };
         assert_eq!(
             compare_clocks(&[("srv-1", at(0)), ("srv-2", at(-999))]).unwrap().state,
             Grade::Ok

@@ -11,8 +11,8 @@ use base::os::files::{Disk, FileSystem as _};
 use host::data_dir::DataDir;
 use host::output::table::micros;
 
-use super::folder::existing;
-use super::{Finding, LocalNode, shortest_timeout};
+use super::folder::nearest_existing_dir;
+use super::{Finding, LocalNode, min_election_timeout};
 
 /// How long the measurement runs.
 const DURATION: Duration = Duration::from_secs(1);
@@ -24,17 +24,17 @@ const WRITE_BYTES: u64 = 4096;
 
 /// The sync latency that is reported as a problem. A leader whose log writes take this long on
 /// average hands over leadership.
-const SLOW: Duration = Duration::from_millis(50);
+const SLOW_SYNC: Duration = Duration::from_millis(50);
 
 /// The sync latency that is reported as a hint. Most disks are faster, and clients notice anything
 /// slower.
-const MODERATE: Duration = Duration::from_millis(5);
+const MODERATE_SYNC: Duration = Duration::from_millis(5);
 
 /// Measures the disk that holds the data directory for one second.
 pub(super) fn check(data_dir: &DataDir, nodes: &[LocalNode]) -> Finding {
-    let place = existing(data_dir.dir());
+    let place = nearest_existing_dir(data_dir.dir());
     match measure(place, DURATION) {
-        Ok(times) => judge(&Times::of(times), shortest_timeout(nodes)),
+        Ok(times) => grade_latencies(&Latencies::from_samples(times), min_election_timeout(nodes)),
         Err(error) => Finding::problem(
             "disk",
             format!("cannot write and sync a file in {}: {error}", place.display()),
@@ -75,36 +75,36 @@ fn measure(dir: &Path, duration: Duration) -> io::Result<Vec<Duration>> {
 
 /// The distribution of the measured times.
 #[derive(Clone, Copy, Debug)]
-struct Times {
+struct Latencies {
     count: usize,
     median: Duration,
     p99: Duration,
-    longest: Duration,
+    max: Duration,
 }
 
-impl Times {
+impl Latencies {
     /// Computes the distribution of `times`, which must not be empty.
-    fn of(mut times: Vec<Duration>) -> Times {
+    fn from_samples(mut times: Vec<Duration>) -> Latencies {
         times.sort_unstable();
         let at = |percent: usize| times[(times.len() * percent / 100).min(times.len() - 1)];
-        Times { count: times.len(), median: at(50), p99: at(99), longest: at(100) }
+        Latencies { count: times.len(), median: at(50), p99: at(99), max: at(100) }
     }
 }
 
 /// Grades the measured sync latencies against fixed thresholds and the election timeout.
-fn judge(times: &Times, election_timeout: Duration) -> Finding {
+fn grade_latencies(times: &Latencies, election_timeout: Duration) -> Finding {
     const ABOUT: &str = "disk";
     let shown = |time: Duration| micros(time.as_micros().max(1) as u64).unwrap_or_default();
-    let Times { count, median, p99, longest } = *times;
+    let Latencies { count, median, p99, max } = *times;
     let what = format!(
         "a sync takes {}, 99 of 100 take up to {}, the longest {} ({count} measured)",
         shown(median),
         shown(p99),
-        shown(longest)
+        shown(max)
     );
     let advice = "find out what else uses the disk, or choose a faster one";
-    if median >= SLOW {
-        let slow = shown(SLOW);
+    if median >= SLOW_SYNC {
+        let slow = shown(SLOW_SYNC);
         let what = format!("{what}: a leader transfers leadership if its disk takes {slow}");
         return Finding::problem(ABOUT, what, advice);
     }
@@ -118,7 +118,7 @@ fn judge(times: &Times, election_timeout: Duration) -> Finding {
             format!("{advice}; or set a longer --election-timeout"),
         );
     }
-    if median >= MODERATE {
+    if median >= MODERATE_SYNC {
         let what = format!("{what}: each write waits for a sync");
         return Finding::hint(ABOUT, what, advice);
     }
@@ -132,7 +132,7 @@ mod tests {
 
     fn judged(times: &[u64]) -> Finding {
         let times = times.iter().copied().map(Duration::from_millis).collect();
-        judge(&Times::of(times), Duration::from_millis(200))
+        grade_latencies(&Latencies::from_samples(times), Duration::from_millis(200))
     }
 
     #[test]

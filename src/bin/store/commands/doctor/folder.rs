@@ -14,10 +14,10 @@ use transport::ClusterKey;
 use super::{Finding, LocalNode};
 
 /// The permission bits for everyone except the owner.
-const OTHERS: u32 = 0o077;
+const GROUP_AND_WORLD_BITS: u32 = 0o077;
 
 /// The permission bits for everyone except the owner and the group.
-const WORLD: u32 = 0o007;
+const WORLD_BITS: u32 = 0o007;
 
 /// The setgid bit, which marks a directory that is meant to be shared with its group.
 const SETGID: u32 = 0o2000;
@@ -28,20 +28,24 @@ const LOG_BYTES: u64 = 128 << 20;
 
 /// Checks the data directory, which need not exist.
 pub(super) fn check(data_dir: &DataDir, nodes: &[LocalNode]) -> Vec<Finding> {
-    vec![permissions(data_dir, nodes), key(data_dir, nodes), space(data_dir, nodes)]
+    vec![
+        check_permissions(data_dir, nodes),
+        check_key(data_dir, nodes),
+        check_space(data_dir, nodes),
+    ]
 }
 
 /// Returns `dir` if it exists, or else its nearest existing ancestor.
-pub(super) fn existing(dir: &Path) -> &Path {
+pub(super) fn nearest_existing_dir(dir: &Path) -> &Path {
     dir.ancestors().find(|dir| dir.is_dir()).unwrap_or(Path::new("/"))
 }
 
 /// Checks that the directory is writable, and that other users cannot access the nodes' files.
-fn permissions(data_dir: &DataDir, nodes: &[LocalNode]) -> Finding {
+fn check_permissions(data_dir: &DataDir, nodes: &[LocalNode]) -> Finding {
     const ABOUT: &str = "folder";
     let dir = data_dir.dir();
     let shown = dir.display();
-    let place = existing(dir);
+    let place = nearest_existing_dir(dir);
     if let Err(errno) = access(place, AccessFlags::W_OK | AccessFlags::X_OK) {
         let otherwise = "make it writable, or choose another directory with --dir";
         let advice = owner::advice_on_data_dir(place, &io::Error::from(errno), otherwise);
@@ -60,7 +64,7 @@ fn permissions(data_dir: &DataDir, nodes: &[LocalNode]) -> Finding {
         Some(open) => Finding::problem(
             ABOUT,
             format!("other users can look into {}", open.display()),
-            format!("chmod -R go= {}", suggestions::path(&open)),
+            format!("chmod -R go= {}", suggestions::quoted_path(&open)),
         ),
     }
 }
@@ -72,14 +76,16 @@ fn open_to_others(dir: &Path, inner: impl Iterator<Item = PathBuf>) -> Option<Pa
         let mode = path.metadata().map(|about| about.permissions().mode());
         // Kubernetes gives the pod's group access to a volume at every start, and sets the setgid
         // bit.
-        mode.is_ok_and(|mode| mode & (if mode & SETGID == 0 { OTHERS } else { WORLD }) != 0)
+        mode.is_ok_and(|mode| {
+            mode & (if mode & SETGID == 0 { GROUP_AND_WORLD_BITS } else { WORLD_BITS }) != 0
+        })
     };
     if is_open(dir) { inner.into_iter().find(|path| is_open(path)) } else { None }
 }
 
 /// Checks that the cluster key can be loaded and is private, or, if it is a certificate, that it
 /// does not expire soon.
-fn key(data_dir: &DataDir, nodes: &[LocalNode]) -> Finding {
+fn check_key(data_dir: &DataDir, nodes: &[LocalNode]) -> Finding {
     const ABOUT: &str = "key";
     let path = data_dir.key_file();
     let mode = path.metadata().map(|about| about.permissions().mode());
@@ -117,7 +123,7 @@ fn key(data_dir: &DataDir, nodes: &[LocalNode]) -> Finding {
                 remedy,
             ),
             None => {
-                let is_shared = mode.is_ok_and(|mode| mode & OTHERS != 0);
+                let is_shared = mode.is_ok_and(|mode| mode & GROUP_AND_WORLD_BITS != 0);
                 let who = if is_shared { "root and one group" } else { "its owner" };
                 let what = format!("only {who} can read the cluster key, whose fingerprint is");
                 let fingerprint = key.fingerprint();
@@ -128,15 +134,17 @@ fn key(data_dir: &DataDir, nodes: &[LocalNode]) -> Finding {
 }
 
 /// Checks that the disk has space for the next checkpoint and the log of each local server.
-fn space(data_dir: &DataDir, nodes: &[LocalNode]) -> Finding {
+fn check_space(data_dir: &DataDir, nodes: &[LocalNode]) -> Finding {
     // The next checkpoint is written while the previous one still exists.
     let checkpoint = |known: &LocalNode| {
         known.node.dir.join("keystore-file").metadata().map_or(0, |about| about.len())
     };
     let servers = nodes.iter().filter(|known| known.node.dir.join("log-file").exists());
     let needed = servers.map(|known| checkpoint(known) + LOG_BYTES).sum::<u64>().max(LOG_BYTES);
-    match statvfs(existing(data_dir.dir())) {
-        Ok(disk) => enough(product(disk.blocks_available(), disk.fragment_size()), needed),
+    match statvfs(nearest_existing_dir(data_dir.dir())) {
+        Ok(disk) => {
+            grade_free_space(product(disk.blocks_available(), disk.fragment_size()), needed)
+        }
         Err(errno) => Finding::hint(
             "space",
             format!("free space is unknown: {}", errno.desc()),
@@ -150,7 +158,7 @@ fn product(one: impl Into<u64>, other: impl Into<u64>) -> u64 {
     one.into() * other.into()
 }
 
-fn enough(free: u64, needed: u64) -> Finding {
+fn grade_free_space(free: u64, needed: u64) -> Finding {
     let what = format!("{} are free", size(free));
     match free >= needed {
         true => Finding::ok("space", what),
@@ -181,39 +189,39 @@ mod tests {
         let data_dir = DataDir::create(&temp.path().join("data")).unwrap();
         let nodes = [stopped(&data_dir, "srv-1")];
         chmod(&nodes[0].node.dir, 0o755);
-        assert_eq!(permissions(&data_dir, &nodes).state, Grade::Ok);
+        assert_eq!(check_permissions(&data_dir, &nodes).state, Grade::Ok);
         chmod(data_dir.dir(), 0o755);
-        let open = permissions(&data_dir, &nodes);
+        let open = check_permissions(&data_dir, &nodes);
         assert_eq!(open.state, Grade::Problem);
         assert!(open.what.ends_with("data/srv-1"), "{open:?}");
         for (mode, state) in [(0o770, Grade::Problem), (0o2770, Grade::Ok), (0o700, Grade::Ok)] {
             chmod(&nodes[0].node.dir, mode);
-            assert_eq!(permissions(&data_dir, &nodes).state, state, "{mode:o}");
+            assert_eq!(check_permissions(&data_dir, &nodes).state, state, "{mode:o}");
         }
         let none = DataDir::at(&temp.path().join("a/b")).unwrap();
-        assert!(permissions(&none, &[]).what.contains("does not exist yet"));
-        assert_eq!(existing(none.dir()), temp.path());
+        assert!(check_permissions(&none, &[]).what.contains("does not exist yet"));
+        assert_eq!(nearest_existing_dir(none.dir()), temp.path());
     }
 
     #[test]
     fn key_check_reports_missing_exposed_and_invalid_keys() {
         let temp = tempfile::tempdir().unwrap();
         let data_dir = DataDir::create(temp.path()).unwrap();
-        assert_eq!(key(&data_dir, &[]).state, Grade::Ok);
+        assert_eq!(check_key(&data_dir, &[]).state, Grade::Ok);
         let nodes = [stopped(&data_dir, "srv-1")];
-        assert!(key(&data_dir, &nodes).what.contains("missing"));
+        assert!(check_key(&data_dir, &nodes).what.contains("missing"));
         ClusterKey::load_or_create(&data_dir.key_file()).unwrap();
-        assert_eq!(key(&data_dir, &nodes).state, Grade::Ok);
+        assert_eq!(check_key(&data_dir, &nodes).state, Grade::Ok);
         chmod(&data_dir.key_file(), 0o644);
-        assert!(key(&data_dir, &nodes).advice.unwrap().contains("chmod 600"));
+        assert!(check_key(&data_dir, &nodes).advice.unwrap().contains("chmod 600"));
         fs::write(data_dir.key_file(), "no key").unwrap();
-        assert!(key(&data_dir, &nodes).what.contains("is not a cluster key"));
+        assert!(check_key(&data_dir, &nodes).what.contains("is not a cluster key"));
     }
 
     #[test]
     fn too_little_space_for_a_checkpoint_is_a_problem() {
-        assert_eq!(enough(1 << 30, 1 << 29).state, Grade::Ok);
-        let full = enough(1 << 29, 1 << 30);
+        assert_eq!(grade_free_space(1 << 30, 1 << 29).state, Grade::Ok);
+        let full = grade_free_space(1 << 29, 1 << 30);
         assert_eq!(full.state, Grade::Problem);
         assert!(full.what.contains("512M") && full.what.contains("1.0G"), "{full:?}");
     }

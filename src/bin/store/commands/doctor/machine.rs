@@ -14,14 +14,14 @@ use super::{Finding, Grade, LocalNode};
 const PORTS: &str = "ports";
 
 /// Checks that the open file limit allows the nodes to serve their maximum number of clients.
-pub(super) fn open_files(nodes: &[LocalNode]) -> Finding {
+pub(super) fn check_open_files(nodes: &[LocalNode]) -> Finding {
     let running = nodes.iter().filter_map(|known| {
         let limit = open_files::limit_of(known.pid?)?;
-        let wanted = access::port(&known.node)?.max_connections;
+        let wanted = access::port_options(&known.node)?.max_connections;
         Some((known.node.name.as_str(), limit, wanted))
     });
     // If no node is running, use the hard limit, to which a node raises its soft limit.
-    let here = ("a node", open_files::highest(), DEFAULT_MAX_CONNECTIONS);
+    let here = ("a node", open_files::highest_possible_limit(), DEFAULT_MAX_CONNECTIONS);
     let all: Vec<_> = running.collect();
     grade_file_limits(if all.is_empty() { std::slice::from_ref(&here) } else { &all })
 }
@@ -31,9 +31,9 @@ pub(super) fn open_files(nodes: &[LocalNode]) -> Finding {
 fn grade_file_limits(limits: &[(&str, u64, usize)]) -> Finding {
     const ABOUT: &str = "files";
     for &(name, limit, wanted) in limits {
-        let clients = open_files::clients_within(limit);
+        let clients = open_files::max_clients_for_limit(limit);
         if clients < wanted {
-            let needed = open_files::needed(wanted);
+            let needed = open_files::limit_needed_for(wanted);
             return Finding::hint(
                 ABOUT,
                 format!(
@@ -51,16 +51,16 @@ fn grade_file_limits(limits: &[(&str, u64, usize)]) -> Finding {
 
 /// Checks that the ports of stopped nodes are free. If there are no nodes, checks the ports that
 /// `store up` needs.
-pub(super) fn ports(nodes: &[LocalNode]) -> Vec<Finding> {
+pub(super) fn check_ports(nodes: &[LocalNode]) -> Vec<Finding> {
     if nodes.is_empty() {
-        return vec![default_ports()];
+        return vec![check_default_ports()];
     }
     let mut free = Vec::new();
     let mut findings = Vec::new();
     for known in nodes.iter().filter(|known| known.pid.is_none()) {
         let (Some(settings), name) = (&known.settings, known.node.name.as_str()) else { continue };
         let place = ListenAddresses::at(settings.client(), settings.peer());
-        match place.bind(listens_at(settings), sockets::choose_another, &[]) {
+        match place.bind(listen_address(settings), sockets::another_port_advice, &[]) {
             Ok(_) => free.push(name),
             Err(failure) => {
                 let what = format!("{name} cannot start: {}", failure.message);
@@ -77,7 +77,7 @@ pub(super) fn ports(nodes: &[LocalNode]) -> Vec<Finding> {
 
 /// Returns the node's `--listen` address, which is set if it binds a different address than others
 /// connect to.
-fn listens_at(settings: &Settings) -> Option<IpAddr> {
+fn listen_address(settings: &Settings) -> Option<IpAddr> {
     match settings {
         Settings::Server(server) => server.options.given(LISTEN),
         Settings::LoadBalancer(lb) => lb.options.given(LISTEN),
@@ -85,10 +85,10 @@ fn listens_at(settings: &Settings) -> Option<IpAddr> {
     }
 }
 
-fn default_ports() -> Finding {
+fn check_default_ports() -> Finding {
     let [client, peer] = LB_PORTS;
     let place = ListenAddresses { client: (LOOPBACK, client), peer: (LOOPBACK, peer) };
-    match place.bind(None, sockets::choose_another, &[]) {
+    match place.bind(None, sockets::another_port_advice, &[]) {
         Ok(_) => Finding::ok(PORTS, "5002 (TCP) and 5001 (UDP) are free for a load balancer"),
         // This is only a hint, because the ports matter only if a load balancer will run here.
         Err(failure) => Finding { state: Grade::Hint, ..Finding::failed(PORTS, failure.message) },
@@ -121,11 +121,11 @@ mod tests {
         let client = "127.0.0.1:0".parse().unwrap();
         let at = |peer| Some(Settings::Server(ServerSettings::new(client, peer, Vec::new())));
         let known = |peer| LocalNode { settings: at(peer), ..stopped(&data_dir, "srv-1") };
-        let found = ports(&[known(taken.local_addr().unwrap())]);
+        let found = check_ports(&[known(taken.local_addr().unwrap())]);
         assert_eq!((found.len(), found[0].state), (1, Grade::Problem), "{found:?}");
         assert!(found[0].what.contains("is taken by"), "{found:?}");
-        assert_eq!(ports(&[known(client)])[0].state, Grade::Ok);
+        assert_eq!(check_ports(&[known(client)])[0].state, Grade::Ok);
         // The ports of a running node are not checked, because its own process holds them.
-        assert_eq!(ports(&[LocalNode { pid: Some(1), ..known(client) }]), []);
+        assert_eq!(check_ports(&[LocalNode { pid: Some(1), ..known(client) }]), []);
     }
 }

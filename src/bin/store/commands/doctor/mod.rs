@@ -24,7 +24,7 @@ use std::time::Duration;
 use ::cluster::health::{self, Kind};
 use config::Record;
 use config::options::ELECTION_TIMEOUT;
-use host::data_dir::{DataDir, Node, Settings, is_folder, launcher};
+use host::data_dir::{DataDir, Node, Settings, is_dir, launcher};
 use host::output::{CommandResult, Failure, emit, say, suggestions};
 use serde::Serialize;
 use serde_json::json;
@@ -60,7 +60,7 @@ struct Finding {
 impl From<health::Finding> for Finding {
     fn from(found: health::Finding) -> Finding {
         Finding {
-            about: found.about().to_owned(),
+            about: found.label().to_owned(),
             state: if found.severity.is_problem() { Grade::Problem } else { Grade::Hint },
             what: found.cause,
             advice: Some(found.advice),
@@ -90,9 +90,9 @@ impl Finding {
     }
 
     /// Completes the suggested commands in the text so that they can be run as shown.
-    fn typeable(self) -> Finding {
-        let advice = self.advice.map(|advice| suggestions::typeable(&advice));
-        Finding { what: suggestions::typeable(&self.what), advice, ..self }
+    fn with_runnable_commands(self) -> Finding {
+        let advice = self.advice.map(|advice| suggestions::complete_commands(&advice));
+        Finding { what: suggestions::complete_commands(&self.what), advice, ..self }
     }
 }
 
@@ -108,21 +108,21 @@ struct LocalNode {
 /// Runs `store doctor`.
 pub(crate) fn run(args: &DoctorArgs) -> CommandResult {
     let data_dir = DataDir::at(args.cluster.data_dir.dir())?;
-    if args.cluster.data_dir.is_given() && !is_folder(data_dir.dir())? {
+    if args.cluster.data_dir.is_given() && !is_dir(data_dir.dir())? {
         return Err(Failure::usage(format!(
             "{} is not a directory: create it first, or choose another with --dir",
             data_dir.dir().display()
         )));
     }
-    launcher::fit_advice(&data_dir);
-    let (nodes, mut findings) = nodes(&data_dir)?;
+    launcher::customize_suggestions(&data_dir);
+    let (nodes, mut findings) = local_nodes(&data_dir)?;
     findings.extend(folder::check(&data_dir, &nodes));
     findings.extend(access::check(&data_dir));
     findings.push(disk::check(&data_dir, &nodes));
-    findings.push(machine::open_files(&nodes));
-    findings.extend(machine::ports(&nodes));
+    findings.push(machine::check_open_files(&nodes));
+    findings.extend(machine::check_ports(&nodes));
     findings.extend(cluster::check(&args.cluster, &data_dir, &nodes)?);
-    let findings: Vec<_> = findings.into_iter().map(Finding::typeable).collect();
+    let findings: Vec<_> = findings.into_iter().map(Finding::with_runnable_commands).collect();
     let problems = findings.iter().filter(|finding| finding.state == Grade::Problem).count();
     if args.json {
         emit!("{}", json!({ "well": problems == 0, "checks": findings }));
@@ -141,7 +141,7 @@ pub(crate) fn run(args: &DoctorArgs) -> CommandResult {
 }
 
 /// Returns the nodes in the data directory, and a problem for each node whose settings are damaged.
-fn nodes(data_dir: &DataDir) -> CommandResult<(Vec<LocalNode>, Vec<Finding>)> {
+fn local_nodes(data_dir: &DataDir) -> CommandResult<(Vec<LocalNode>, Vec<Finding>)> {
     let mut nodes = Vec::new();
     let mut findings = Vec::new();
     for node in data_dir.nodes()? {
@@ -149,7 +149,7 @@ fn nodes(data_dir: &DataDir) -> CommandResult<(Vec<LocalNode>, Vec<Finding>)> {
             findings.push(Finding::failed(&node.name, failure.message));
             None
         });
-        let pid = node.running();
+        let pid = node.running_pid();
         let is_unused = matches!(&settings, Some(Settings::Server(server)) if !server.registered);
         if is_unused && pid.is_none() {
             // No load balancer has ever accepted this server, and the next new server will reuse
@@ -162,7 +162,7 @@ fn nodes(data_dir: &DataDir) -> CommandResult<(Vec<LocalNode>, Vec<Finding>)> {
 }
 
 /// Returns the shortest election timeout among the local servers and the default.
-fn shortest_timeout(nodes: &[LocalNode]) -> Duration {
+fn min_election_timeout(nodes: &[LocalNode]) -> Duration {
     let typed = nodes.iter().filter_map(|known| match &known.settings {
         Some(Settings::Server(server)) => Some(server.options.clone()),
         Some(Settings::LoadBalancer(_) | Settings::Fixed(_)) | None => None,
@@ -206,7 +206,7 @@ mod tests {
     pub(super) fn stopped(data_dir: &DataDir, name: &str) -> LocalNode {
         let node = data_dir.node(name);
         std::fs::create_dir_all(&node.dir).unwrap();
-        node.record(&server(true)).unwrap();
+        node.save_settings(&server(true)).unwrap();
         LocalNode { node, settings: Some(server(true)), pid: None }
     }
 
@@ -229,8 +229,8 @@ mod tests {
         for file in data_dir.node("srv-2").settings_files() {
             std::fs::write(file, "{").unwrap();
         }
-        stopped(&data_dir, "srv-3").node.record(&server(false)).unwrap();
-        let (nodes, findings) = nodes(&data_dir).unwrap();
+        stopped(&data_dir, "srv-3").node.save_settings(&server(false)).unwrap();
+        let (nodes, findings) = local_nodes(&data_dir).unwrap();
         assert_eq!(nodes.len(), 2);
         assert!(nodes[0].settings.is_some() && nodes[1].settings.is_none());
         let [finding] = findings.as_slice() else { panic!("{findings:?}") };

@@ -16,8 +16,8 @@ use host::output::CommandResult;
 use host::output::table::micros;
 use transport::{ClusterKey, ConnectError};
 
-use super::cluster::{Clock, compare_clocks};
-use super::{Finding, LocalNode, shortest_timeout};
+use super::cluster::{ClockOffset, compare_clocks};
+use super::{Finding, LocalNode, min_election_timeout};
 
 /// The timeout for a request over TCP.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(1);
@@ -33,68 +33,68 @@ struct Target {
 
 /// The results of probing a node.
 #[derive(Clone, PartialEq, Eq, Debug)]
-struct Reached {
+struct ProbeResults {
     /// The round-trip time of a request over TCP, or `None` if the node's address for clients is
     /// unknown.
-    tcp: Option<Result<Duration, Miss>>,
+    tcp: Option<Result<Duration, ProbeError>>,
     /// The time to establish a link over UDP, or `None` if the cluster key is unavailable.
-    udp: Option<Result<Duration, Miss>>,
+    udp: Option<Result<Duration, ProbeError>>,
     /// The node's clock, or `None` if the node did not reply over TCP.
-    clock: Option<Clock>,
+    clock: Option<ClockOffset>,
 }
 
 /// The reason why a probe failed.
 #[derive(Clone, PartialEq, Eq, Debug)]
-enum Miss {
+enum ProbeError {
     /// There was no response at all. This is the only case that suggests a firewall.
-    Silence(String),
+    NoResponse(String),
     /// The host reported that nothing listens on the port.
-    Closed(String),
+    PortClosed(String),
     /// The client port replied, but requires a login or a certificate.
-    Access(String),
+    AccessDenied(String),
     /// The node replied, but one side refused the other. The message says what to do.
     Refusal(String),
 }
 
-impl Miss {
-    fn of_tcp(error: &client::Error) -> Miss {
+impl ProbeError {
+    fn from_tcp(error: &client::Error) -> ProbeError {
         let said = match error {
             client::Error::Unreachable { tried, .. } => tried.last().map(|it| it.said.clone()),
             client::Error::ClientError(why) => Some(why.clone()),
             _ => None,
         };
         match said.unwrap_or_else(|| error.to_string()) {
-            why if client::is_about_access(&why) => Miss::Access(why),
-            why if why.contains("Connection refused") => Miss::Closed(why),
-            why if error.is_refusal() => Miss::Refusal(why),
-            why => Miss::Silence(why),
+            why if client::is_about_access(&why) => ProbeError::AccessDenied(why),
+            why if why.contains("Connection refused") => ProbeError::PortClosed(why),
+            why if error.is_refusal() => ProbeError::Refusal(why),
+            why => ProbeError::NoResponse(why),
         }
     }
 
-    fn of_udp(error: &ConnectError) -> Miss {
+    fn from_udp(error: &ConnectError) -> ProbeError {
         match error {
             ConnectError::Timeout { .. } | ConnectError::Broken { .. } => {
-                Miss::Silence(error.to_string())
+                ProbeError::NoResponse(error.to_string())
             }
-            _ => Miss::Refusal(error.to_string()),
+            _ => ProbeError::Refusal(error.to_string()),
         }
     }
 }
 
-impl Reached {
+impl ProbeResults {
     fn is_udp_only(&self) -> bool {
         matches!(
             (&self.tcp, &self.udp),
-            (Some(Err(Miss::Silence(_) | Miss::Closed(_))), Some(Ok(_)))
+            (Some(Err(ProbeError::NoResponse(_) | ProbeError::PortClosed(_))), Some(Ok(_)))
         )
     }
 
     /// Returns the error if the node was probed and did not reply over either protocol.
-    fn silence(&self) -> Option<&str> {
+    fn unreachable_reason(&self) -> Option<&str> {
         match (&self.tcp, &self.udp) {
-            (_, Some(Ok(_) | Err(Miss::Refusal(_)))) => None,
-            (Some(Err(Miss::Silence(why) | Miss::Closed(why))), _) => Some(why),
-            (None, Some(Err(_))) => Some(diagnosis::BY_UDP),
+            (_, Some(Ok(_) | Err(ProbeError::Refusal(_)))) => None,
+            (Some(Err(ProbeError::NoResponse(why) | ProbeError::PortClosed(why))), _) => Some(why),
+            (None, Some(Err(_))) => Some(diagnosis::NO_UDP_REPLY),
             _ => None,
         }
     }
@@ -126,9 +126,9 @@ pub(super) fn check(
     targets.retain(|_, target| target.client.is_some() || key.is_some());
 
     // Run all probes concurrently, and collect their results in the order of `targets`.
-    let reached = query::wait_for(async {
+    let reached = query::block_on(async {
         let spawn_probe = |(&peer, target): (&SocketAddr, &Target)| {
-            tokio::spawn(reach(peer, target.client, key.clone()))
+            tokio::spawn(probe(peer, target.client, key.clone()))
         };
         let probes: Vec<_> = targets.iter().map(spawn_probe).collect();
         let mut reached = Vec::new();
@@ -137,26 +137,28 @@ pub(super) fn check(
         }
         reached
     })?;
-    let timeout = shortest_timeout(nodes);
+    let timeout = min_election_timeout(nodes);
     let is_local = |name: &str| nodes.iter().any(|it| it.node.name == name);
     let mut findings = Vec::new();
     let mut clocks = Vec::new();
     for ((peer, target), reached) in targets.iter().zip(reached) {
         let reached = reached.map_err(anyhow::Error::from)?;
-        let timeout = if leads_to_standby(nodes, status, *peer) { Duration::MAX } else { timeout };
+        let timeout = if involves_standby(nodes, status, *peer) { Duration::MAX } else { timeout };
 
         // Two failures are harmless: no reply at a load balancer's stale address, and a server on
         // another host that replies only over UDP.
-        findings.push(match reached.silence().filter(|_| target.is_lb) {
-            Some(_) if is_former(*peer, data_dir, status) => Finding::ok(
+        findings.push(match reached.unreachable_reason().filter(|_| target.is_lb) {
+            Some(_) if is_stale_address(*peer, data_dir, status) => Finding::ok(
                 &target.name,
                 "nothing answers, but no member has this address any more",
             ),
-            Some(error) => Finding::failed(&target.name, diagnosis::why(data_dir, *peer, error)),
-            None if !target.is_lb && !is_local(&target.name) && reached.is_udp_only() => {
-                udp_only(&target.name)
+            Some(error) => {
+                Finding::failed(&target.name, diagnosis::explain_no_reply(data_dir, *peer, error))
             }
-            None => judge(&target.name, *peer, &reached, timeout),
+            None if !target.is_lb && !is_local(&target.name) && reached.is_udp_only() => {
+                udp_only_hint(&target.name)
+            }
+            None => grade_probe(&target.name, *peer, &reached, timeout),
         });
         clocks.extend(reached.clock.map(|clock| (target.name.as_str(), clock)));
     }
@@ -168,7 +170,7 @@ pub(super) fn check(
 
 /// Returns whether either end of the path to `peer` is a standby, in which case its latency does
 /// not affect elections.
-fn leads_to_standby(nodes: &[LocalNode], status: Option<&Status>, peer: SocketAddr) -> bool {
+fn involves_standby(nodes: &[LocalNode], status: Option<&Status>, peer: SocketAddr) -> bool {
     let mut servers = status.into_iter().flat_map(|status| &status.servers);
     servers.any(|(name, server)| {
         server.standby
@@ -189,7 +191,7 @@ fn targets(nodes: &[LocalNode], status: Option<&Status>) -> BTreeMap<SocketAddr,
             Some(Settings::Server(server)) => {
                 for lb in &server.lbs {
                     let name = lb.to_string();
-                    let peer = lb.clone().looked_up().address();
+                    let peer = lb.clone().resolved().address();
                     targets.entry(peer).or_insert(Target { name, is_lb: true, client: None });
                 }
             }
@@ -213,7 +215,7 @@ fn targets(nodes: &[LocalNode], status: Option<&Status>) -> BTreeMap<SocketAddr,
 /// Returns whether `lb` is an address that a host no longer has, but that servers still remember.
 /// Every host runs a server as well as a load balancer. If no member of the cluster has this IP
 /// address, no current host has it either.
-fn is_former(lb: SocketAddr, data_dir: &DataDir, status: Option<&Status>) -> bool {
+fn is_stale_address(lb: SocketAddr, data_dir: &DataDir, status: Option<&Status>) -> bool {
     let is_unused = |status: &Status| {
         status.servers.values().all(|it| it.peer.ip() != lb.ip() || it.vote == Some(Vote::Removed))
     };
@@ -223,7 +225,11 @@ fn is_former(lb: SocketAddr, data_dir: &DataDir, status: Option<&Status>) -> boo
 
 /// Probes one node: over UDP if the cluster key is available, and over TCP if its client address is
 /// known.
-async fn reach(peer: SocketAddr, client: Option<SocketAddr>, key: Option<ClusterKey>) -> Reached {
+async fn probe(
+    peer: SocketAddr,
+    client: Option<SocketAddr>,
+    key: Option<ClusterKey>,
+) -> ProbeResults {
     let udp = match &key {
         None => None,
         Some(key) => {
@@ -233,21 +239,21 @@ async fn reach(peer: SocketAddr, client: Option<SocketAddr>, key: Option<Cluster
             if let Ok((endpoint, ..)) = &greeted {
                 endpoint.close().await;
             }
-            Some(greeted.map(|_| took).map_err(|error| Miss::of_udp(&error)))
+            Some(greeted.map(|_| took).map_err(|error| ProbeError::from_udp(&error)))
         }
     };
     let (tcp, clock) = match client {
         None => (None, None),
-        Some(client) => match ask(client).await {
+        Some(client) => match probe_tcp(client).await {
             Ok((took, clock)) => (Some(Ok(took)), Some(clock)),
-            Err(error) => (Some(Err(Miss::of_tcp(&error))), None),
+            Err(error) => (Some(Err(ProbeError::from_tcp(&error))), None),
         },
     };
-    Reached { tcp, udp, clock }
+    ProbeResults { tcp, udp, clock }
 }
 
 /// Returns the round-trip time of a request, and the offset of the node's clock.
-async fn ask(client: SocketAddr) -> Result<(Duration, Clock), client::Error> {
+async fn probe_tcp(client: SocketAddr) -> Result<(Duration, ClockOffset), client::Error> {
     let access = access::access();
     let options = Options { deadline: REPLY_TIMEOUT, access, ..Options::default() };
     let node = client::Cluster::with_servers(vec![client], options);
@@ -257,19 +263,24 @@ async fn ask(client: SocketAddr) -> Result<(Duration, Clock), client::Error> {
     let began = Instant::now();
     let stats = node.stats("").await?;
     let took = began.elapsed();
-    Ok((took, Clock::of(&stats, sent_ms, unix_ms())))
+    Ok((took, ClockOffset::from_stats(&stats, sent_ms, unix_ms())))
 }
 
 /// Grades the results of probing a node. A failed probe is a problem, and a round trip that is slow
 /// compared with the election timeout is a hint.
-fn judge(name: &str, peer: SocketAddr, reached: &Reached, election_timeout: Duration) -> Finding {
+fn grade_probe(
+    name: &str,
+    peer: SocketAddr,
+    reached: &ProbeResults,
+    election_timeout: Duration,
+) -> Finding {
     let shown = |time: &Duration| micros(time.as_micros().max(1) as u64).unwrap_or_default();
     let mut successes = Vec::new();
     for (protocol, result) in [("TCP", &reached.tcp), ("UDP", &reached.udp)] {
         match result {
             None => {}
             Some(Ok(took)) => successes.push(format!("by {protocol} in {}", shown(took))),
-            Some(Err(miss)) => return missed(name, peer, protocol, miss),
+            Some(Err(miss)) => return failed_probe_finding(name, peer, protocol, miss),
         }
     }
     let what = format!("it answers {}", successes.join(", "));
@@ -286,7 +297,7 @@ fn judge(name: &str, peer: SocketAddr, reached: &Reached, election_timeout: Dura
 
 /// Returns the finding for a server that is reachable only over UDP. This is a hint, because hosts
 /// need only each other's UDP ports.
-fn udp_only(name: &str) -> Finding {
+fn udp_only_hint(name: &str) -> Finding {
     Finding::hint(
         name,
         "it answers by UDP, which is all that the cluster needs, but not by TCP",
@@ -294,24 +305,31 @@ fn udp_only(name: &str) -> Finding {
     )
 }
 
-fn missed(name: &str, peer: SocketAddr, protocol: &str, error: &Miss) -> Finding {
+fn failed_probe_finding(
+    name: &str,
+    peer: SocketAddr,
+    protocol: &str,
+    error: &ProbeError,
+) -> Finding {
     match error {
-        Miss::Silence(why) => Finding::problem(
+        ProbeError::NoResponse(why) => Finding::problem(
             name,
             format!("it is not reachable by {protocol}: {why}"),
             format!("check whether a firewall blocks it; its UDP address is {peer}"),
         ),
-        Miss::Closed(why) => Finding::problem(
+        ProbeError::PortClosed(why) => Finding::problem(
             name,
             format!("nothing listens at its {protocol} port: {why}"),
             "check the end of its server.log, and the address that it was given",
         ),
-        Miss::Access(why) => Finding::problem(
+        ProbeError::AccessDenied(why) => Finding::problem(
             name,
             format!("it replies by {protocol}, but denies access to this command: {why}"),
-            diagnosis::LET_IN,
+            diagnosis::AUTH_ADVICE,
         ),
-        Miss::Refusal(why) => Finding::failed(name, format!("it is unusable by {protocol}: {why}")),
+        ProbeError::Refusal(why) => {
+            Finding::failed(name, format!("it is unusable by {protocol}: {why}"))
+        }
     }
 }
 
@@ -325,10 +343,10 @@ mod tests {
 
     fn judged(tcp: Result<u64, &str>, udp: Option<Result<u64, &str>>) -> Finding {
         let time = |result: Result<u64, &str>| {
-            result.map(Duration::from_millis).map_err(|why| Miss::Silence(why.to_owned()))
+            result.map(Duration::from_millis).map_err(|why| ProbeError::NoResponse(why.to_owned()))
         };
-        let reached = Reached { tcp: Some(time(tcp)), udp: udp.map(time), clock: None };
-        judge("srv-1", ([10, 0, 0, 1], 6001).into(), &reached, TIMEOUT)
+        let reached = ProbeResults { tcp: Some(time(tcp)), udp: udp.map(time), clock: None };
+        grade_probe("srv-1", ([10, 0, 0, 1], 6001).into(), &reached, TIMEOUT)
     }
 
     #[test]
@@ -348,9 +366,9 @@ mod tests {
         let tcp = |said: &str| {
             let kind = cluster::status::NodeKind::Server;
             let tried = vec![client::Tried { address: addr, kind, said: said.to_owned() }];
-            Miss::of_tcp(&client::Error::Unreachable { tried, advice: "" })
+            ProbeError::from_tcp(&client::Error::Unreachable { tried, advice: "" })
         };
-        let udp = |error| Miss::of_udp(&error);
+        let udp = |error| ProbeError::from_udp(&error);
         for (miss, is_blamed) in [
             (tcp("no answer in time"), true),
             (tcp("Connection refused (os error 111)"), false),
@@ -361,7 +379,8 @@ mod tests {
             (udp(ConnectError::DifferentKey { addr, fingerprint: String::new() }), false),
             (udp(ConnectError::Refused { addr, why: "revoked".to_owned() }), false),
         ] {
-            let advice = missed("srv-1", addr, "TCP", &miss).advice.unwrap_or_default();
+            let advice =
+                failed_probe_finding("srv-1", addr, "TCP", &miss).advice.unwrap_or_default();
             assert_eq!(advice.contains("firewall"), is_blamed, "{miss:?}");
         }
     }

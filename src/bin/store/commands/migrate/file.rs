@@ -7,14 +7,14 @@ use std::path::Path;
 use base::os::files::{Disk, FileSystem as _};
 use client::transfer::Progress;
 use client::transfer::redis::RdbFile;
-use host::operator::query::wait_for;
+use host::operator::query::block_on;
 use host::output::{CommandResult, Failure};
 use model::rdb::Format;
 use tools::backup::rdb::Items;
 use tools::backup::redis_files::{Layout, Ledger, Source};
 
-use super::outcome::{STAY, conclude, failure, show_forecast};
-use super::{counter, target};
+use super::outcome::{PARTIAL_COPY_NOTE, copy_failure, report_outcome, show_forecast};
+use super::{destination_client, progress_callback};
 use crate::command_line::MigrateArgs;
 
 /// Copies the keys in the file at `path` into the cluster, or with `--check` only predicts the
@@ -22,32 +22,32 @@ use crate::command_line::MigrateArgs;
 pub(super) fn run(args: &MigrateArgs, path: &Path) -> CommandResult {
     let name = path.display();
     let unreadable = |error| Failure::usage(format!("cannot read {name}: {error}"));
-    let source = Source::at(path).map_err(|error| Failure::usage(format!("{error:#}")))?;
-    let to = target(args)?;
+    let source = Source::detect(path).map_err(|error| Failure::usage(format!("{error:#}")))?;
+    let to = destination_client(args)?;
     let file = match source {
         Source::Snapshot(_) => File::open(path).map_err(unreadable)?,
-        Source::Aof(_) | Source::Manifest(_) => snapshot_of(&source, &layout(args))?,
+        Source::Aof(_) | Source::Manifest(_) => aof_to_snapshot(&source, &aof_layout(args))?,
     };
     let file = RdbFile::verify(file)
         .map_err(|error| Failure::refused(format!("{name}: {error}; nothing was copied")))?;
     let progress = Progress::new("migrate", Some(file.keys()));
     if args.check {
-        let forecast = wait_for(file.check(&to, counter(&progress)))?;
+        let forecast = block_on(file.check(&to, progress_callback(&progress)))?;
         progress.finish();
         return show_forecast(
-            &forecast.map_err(|error| failure(&name, error, "nothing was copied"))?,
+            &forecast.map_err(|error| copy_failure(&name, error, "nothing was copied"))?,
         );
     }
     let source = std::path::absolute(path).map_err(unreadable)?;
     let file = file.with_extra_keys(args.extra_keys.unwrap_or_default(), &source.to_string_lossy());
-    let copied = wait_for(file.copy(&to, args.keep, counter(&progress)))?;
+    let copied = block_on(file.copy(&to, args.keep, progress_callback(&progress)))?;
     progress.finish();
-    conclude(&copied.map_err(|error| failure(&name, error, STAY))?)
+    report_outcome(&copied.map_err(|error| copy_failure(&name, error, PARTIAL_COPY_NOTE))?)
 }
 
 /// Returns the directives for reading an AOF. If `--rename-command` is not given, the command
 /// renames are taken from the `store redis-server` that uses the data directory.
-fn layout(args: &MigrateArgs) -> Layout {
+fn aof_layout(args: &MigrateArgs) -> Layout {
     let mut rename_command = Vec::from_iter(
         args.renames().map(|[old, new]| format!("{old} {new}").to_ascii_lowercase()),
     );
@@ -64,7 +64,7 @@ fn layout(args: &MigrateArgs) -> Layout {
 
 /// Replays an AOF in memory, and writes the result as an RDB snapshot to an unlinked temporary
 /// file.
-fn snapshot_of(source: &Source, layout: &Layout) -> CommandResult<File> {
+fn aof_to_snapshot(source: &Source, layout: &Layout) -> CommandResult<File> {
     let state = host::launch::redis_files::read(source, layout)?.keystore.freeze();
     let path = std::env::temp_dir().join(format!("store-{:016x}.rdb", rand::random::<u64>()));
     let write = || -> io::Result<File> {

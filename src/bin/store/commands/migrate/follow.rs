@@ -14,13 +14,13 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 use tokio::time::sleep;
 
-use super::counter;
-use super::outcome::{failure, failure_to_open, show_report};
+use super::outcome::{copy_failure, failure_to_open, show_report};
+use super::progress_callback;
 use super::serve::listen_for_enter;
 use crate::command_line::MigrateArgs;
 
-const MEASURE_EVERY: Duration = Duration::from_millis(500);
-const SHOW_EVERY: Duration = Duration::from_secs(5);
+const LAG_POLL_INTERVAL: Duration = Duration::from_millis(500);
+const LAG_REPORT_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Replicates from the Redis at `url` until the operator switches, which they request with Enter or
 /// SIGUSR1. Succeeds only if a final comparison finds both sides equal.
@@ -40,7 +40,7 @@ pub(super) async fn run(
     // Leave SIGHUP ignored under `nohup`, so that the command survives the loss of its terminal.
     for stop_signal in [SIGINT, SIGTERM, SIGHUP, SIGQUIT, SIGUSR2]
         .into_iter()
-        .filter(|stop_signal| *stop_signal != SIGHUP || !state::ignores(SIGHUP))
+        .filter(|stop_signal| *stop_signal != SIGHUP || !state::is_signal_ignored(SIGHUP))
     {
         let mut signals = listen(SignalKind::from_raw(stop_signal as i32))?;
         let sender = sender.clone();
@@ -51,16 +51,18 @@ pub(super) async fn run(
     let switch = listen(SignalKind::user_defined1())?;
     say!("Copying {} keys from {url}, as its replica.", follower.keys());
     let progress = Progress::new("migrate", Some(follower.keys()));
-    follower.start(counter(&progress));
+    follower.start(progress_callback(&progress));
     let stopped = || Err(CopyError::Unfit("stopped before the switch".to_owned()));
     let outcome = tokio::select! {
         biased;
         () = show_events(&mut events, &progress) => stopped(),
-        outcome = guide(&mut follower, switch, args.compare_for) => outcome,
+        outcome = guide_switch(&mut follower, switch, args.compare_for) => outcome,
         Some(stop_signal) = stop_signals.recv() => Err(CopyError::Unfit(format!("stopped by {stop_signal} before the switch"))),
     };
     progress.finish();
-    let Err(error) = outcome.and_then(|comparison| conclude(&comparison)) else { return Ok(()) };
+    let Err(error) = outcome.and_then(|comparison| report_comparison(&comparison)) else {
+        return Ok(());
+    };
 
     // The migration failed or was stopped. Re-enable expiry for the copied keys, unless the
     // operator interrupts that with Ctrl-C.
@@ -77,13 +79,14 @@ pub(super) async fn run(
         "do not switch: the cluster has no accurate copy{expiry_note}. Empty the cluster before \
              you try again"
     );
-    Err(failure(url, error, &advice))
+    Err(copy_failure(url, error, &advice))
 }
 
 /// Runs `store migrate --repair`, which re-enables expiry after a killed `--follow` run.
 pub(super) async fn repair(cluster: &Cluster) -> CommandResult {
     let repaired = redis::repair(cluster).await;
-    repaired.map_err(|error| failure(&"", error, "expiry may still be disabled for some keys"))?;
+    repaired
+        .map_err(|error| copy_failure(&"", error, "expiry may still be disabled for some keys"))?;
     say!(
         "All keys expire at their times. A migration that ended before the switch may be \
          missing writes."
@@ -111,13 +114,13 @@ async fn show_events(events: &mut UnboundedReceiver<Event>, progress: &Progress)
 
 /// Shows the replication lag until the operator requests the switch and the Redis receives no more
 /// writes. Returns the comparison of both sides.
-async fn guide(
+async fn guide_switch(
     follower: &mut Follower,
     mut switch: Signal,
     time_limit: Option<Duration>,
 ) -> Result<Comparison, CopyError> {
     let mut enter = listen_for_enter();
-    let mut lines = LagLines { is_in_step: false, shown: Instant::now() };
+    let mut lines = LagReporter { is_in_step: false, last_shown: Instant::now() };
     loop {
         tokio::select! {
             shown = lines.show_next(follower) => {
@@ -136,18 +139,18 @@ async fn guide(
 }
 
 /// Prints the replication lag periodically, and whenever the copy catches up or falls behind.
-struct LagLines {
+struct LagReporter {
     is_in_step: bool,
-    shown: Instant,
+    last_shown: Instant,
 }
 
-impl LagLines {
+impl LagReporter {
     async fn show_next(&mut self, follower: &mut Follower) -> Result<(), CopyError> {
         let lag = follower.lag().await?;
         let is_in_step = matches!(lag, Some(Lag::InStep(_)));
         let has_changed = std::mem::replace(&mut self.is_in_step, is_in_step) != is_in_step;
-        if has_changed || self.shown.elapsed() >= SHOW_EVERY {
-            self.shown = Instant::now();
+        if has_changed || self.last_shown.elapsed() >= LAG_REPORT_INTERVAL {
+            self.last_shown = Instant::now();
             match lag {
                 Some(Lag::InStep(time)) if has_changed => say!(
                     "In step, {} ms behind. To switch, stop the programs that write to the Redis, \
@@ -164,14 +167,14 @@ impl LagLines {
             }
         }
         if lag != Some(Lag::Snapshot) {
-            sleep(MEASURE_EVERY).await;
+            sleep(LAG_POLL_INTERVAL).await;
         }
         Ok(())
     }
 }
 
 /// Prints the result of the final comparison, and fails if the two sides differ.
-fn conclude(comparison: &Comparison) -> Result<(), CopyError> {
+fn report_comparison(comparison: &Comparison) -> Result<(), CopyError> {
     let Comparison { items, differences, .. } = comparison;
     if *differences > 0 {
         for example in &comparison.examples {

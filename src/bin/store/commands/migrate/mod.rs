@@ -19,7 +19,7 @@ use std::time::Duration;
 use base::input::text_file::Lines;
 use client::transfer::{self, Progress, Which, Written};
 use client::{Access, AccessArgs, Error, Options, is_about_access};
-use host::operator::query::wait_for;
+use host::operator::query::block_on;
 use host::operator::{Cluster, access};
 use host::output::{CommandResult, Failure, complain, say};
 
@@ -32,13 +32,15 @@ const DEADLINE: Duration = Duration::from_secs(60);
 /// keys. Shorter lines that are invalid keys are rejected individually.
 const MAX_LINE_BYTES: usize = 1024 * 1024;
 
-const ADVICE_SOURCE: &str = "--from-login names a file with its login, and --from-tls-ca a file with the CA of its \
+const SOURCE_ACCESS_ADVICE: &str = "--from-login names a file with its login, and --from-tls-ca a file with the CA of its \
      certificate";
 
 /// Runs `store migrate`.
 pub(crate) fn run(args: &MigrateArgs) -> CommandResult {
     // Only `--repair` needs no source.
-    let Some(from) = &args.from else { return wait_for(follow::repair(&target(args)?))? };
+    let Some(from) = &args.from else {
+        return block_on(follow::repair(&destination_client(args)?))?;
+    };
     check_options(args, from)?;
     let source = source_access(args)?;
     let memcached = match from {
@@ -53,11 +55,11 @@ pub(crate) fn run(args: &MigrateArgs) -> CommandResult {
 
     // The remaining case is a one-time copy from memcached.
     let keys = args.keys_from.as_deref().map(read_keys).transpose()?;
-    let to = target(args)?;
+    let to = destination_client(args)?;
     let options = Options { deadline: DEADLINE, access: source, ..Options::default() };
     let from = client::Cluster::with_servers(memcached.addresses.clone(), options);
-    wait_for(check_source(&from, memcached.addresses[0]))??;
-    let (written, evicted) = wait_for(migrate(args, keys, &from, &to))?.map_err(|error| {
+    block_on(check_source(&from, memcached.addresses[0]))??;
+    let (written, evicted) = block_on(migrate(args, keys, &from, &to))?.map_err(|error| {
         let message = format!("{error}; the keys copied before that stay in the cluster");
         Failure::unreachable(message)
     })?;
@@ -90,9 +92,11 @@ fn check_options(args: &MigrateArgs, from: &Source) -> CommandResult {
 }
 
 /// Returns a client for the destination cluster.
-fn target(args: &MigrateArgs) -> CommandResult<client::Cluster> {
+fn destination_client(args: &MigrateArgs) -> CommandResult<client::Cluster> {
     let cluster = Cluster::find(&args.cluster)?;
-    if !cluster.is_of_folder() && access::url()?.and_then(|url| url.db).is_some_and(|db| db != 0) {
+    if !cluster.is_from_data_dir()
+        && access::url()?.and_then(|url| url.db).is_some_and(|db| db != 0)
+    {
         return Err(Failure::usage(
             "each key keeps its database: leave the /N out of the cluster's URL",
         ));
@@ -146,7 +150,7 @@ async fn check_source(from: &client::Cluster, at: SocketAddr) -> CommandResult {
         false => "check that it runs there. If it demands a login or TLS: ",
     };
     Err(Failure::unreachable(format!(
-        "cannot read the memcached at {at}: {why}; {advice}{ADVICE_SOURCE}"
+        "cannot read the memcached at {at}: {why}; {advice}{SOURCE_ACCESS_ADVICE}"
     )))
 }
 
@@ -179,7 +183,7 @@ fn read_keys(path: &Path) -> Result<Vec<Vec<u8>>, Failure> {
 }
 
 /// Returns a callback that adds a number of finished items to the total shown by `progress`.
-fn counter(progress: &Progress) -> impl Fn(u64) + Clone + Send + 'static + use<> {
+fn progress_callback(progress: &Progress) -> impl Fn(u64) + Clone + Send + 'static + use<> {
     let progress = progress.clone();
     let done = Arc::new(AtomicU64::new(0));
     move |more| {
@@ -204,7 +208,7 @@ async fn migrate(
     let (out, batches) = transfer::channel();
     let (read, written) = tokio::join!(
         transfer::read(from, which, out),
-        transfer::write_and_check(to, batches, args.keep, counter(&progress))
+        transfer::write_and_check(to, batches, args.keep, progress_callback(&progress))
     );
     progress.finish();
     // A write error also makes the reader fail, so report the write error first.

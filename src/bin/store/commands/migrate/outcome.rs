@@ -9,7 +9,7 @@ use host::output::{CommandResult, Failure, say};
 
 use super::{exit_result, show_refused};
 
-pub(super) const STAY: &str = "the keys copied before that stay in the cluster";
+pub(super) const PARTIAL_COPY_NOTE: &str = "the keys copied before that stay in the cluster";
 
 pub(super) fn show_report(report: &Report) {
     show_refused(&report.written);
@@ -29,7 +29,7 @@ pub(super) fn show_report(report: &Report) {
 }
 
 /// Prints a report, and fails unless the copy is complete.
-pub(super) fn conclude(report: &Report) -> CommandResult {
+pub(super) fn report_outcome(report: &Report) -> CommandResult {
     show_report(report);
     exit_result(report.written.refused + report.left.all(), report.evicted)?;
     report.flaw.as_ref().map_or(Ok(()), |flaw| Err(Failure::refused(flaw)))
@@ -54,7 +54,7 @@ pub(super) fn show_forecast(forecast: &Forecast) -> CommandResult {
 
 /// Converts a copy error into a command failure. `then` describes the state that the error has left
 /// behind.
-pub(super) fn failure(source: &impl Display, error: CopyError, then: &str) -> Failure {
+pub(super) fn copy_failure(source: &impl Display, error: CopyError, then: &str) -> Failure {
     match error {
         CopyError::Source(error) => {
             Failure::unreachable(format!("cannot read the Redis at {source}: {error}; {then}"))
@@ -69,12 +69,12 @@ pub(super) fn failure(source: &impl Display, error: CopyError, then: &str) -> Fa
 /// Converts an error that occurred before the first write into a command failure.
 pub(super) fn failure_to_open(url: &Url, error: CopyError) -> Failure {
     match error {
-        CopyError::Source(error) => not_open(url, &error),
-        error => failure(url, error, "nothing was copied"),
+        CopyError::Source(error) => source_open_failure(url, &error),
+        error => copy_failure(url, error, "nothing was copied"),
     }
 }
 
-fn not_open(url: &Url, error: &SourceError) -> Failure {
+fn source_open_failure(url: &Url, error: &SourceError) -> Failure {
     let advice = match error {
         SourceError::Connection(why) if is_about_access(why) => "",
         SourceError::Connection(_) if url.is_tls() => "; check that it runs there with TLS",

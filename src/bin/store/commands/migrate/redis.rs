@@ -3,37 +3,39 @@
 use client::transfer::Progress;
 use client::transfer::redis::{CopyError, Follower, Forecast, Source, Url};
 use client::{Access, Cluster};
-use host::operator::query::wait_for;
+use host::operator::query::block_on;
 use host::output::{CommandResult, Failure};
 
-use super::outcome::{STAY, conclude, failure, failure_to_open, show_forecast};
-use super::{counter, follow, target};
+use super::outcome::{
+    PARTIAL_COPY_NOTE, copy_failure, failure_to_open, report_outcome, show_forecast,
+};
+use super::{destination_client, follow, progress_callback};
 use crate::command_line::MigrateArgs;
 
 pub(super) fn run(args: &MigrateArgs, url: &Url, access: Access) -> CommandResult {
-    if let Some(why) = conflict(args, url) {
+    if let Some(why) = option_conflict(args, url) {
         return Err(Failure::usage(why));
     }
-    let to = target(args)?;
+    let to = destination_client(args)?;
     if args.check {
-        let forecast = wait_for(check(args, url, access, &to))?;
+        let forecast = block_on(check(args, url, access, &to))?;
         show_forecast(&forecast.map_err(|error| failure_to_open(url, error))?)
     } else if args.follow {
-        wait_for(follow::run(args, url, access, &to))?
+        block_on(follow::run(args, url, access, &to))?
     } else {
-        wait_for(copy(args, url, access, &to))?
+        block_on(copy(args, url, access, &to))?
     }
 }
 
 async fn copy(args: &MigrateArgs, url: &Url, access: Access, to: &Cluster) -> CommandResult {
     let source = Source::open(url, access).await;
     let source = source.map_err(|error| failure_to_open(url, error.into()))?;
-    let partial = partial(args, url, &source);
+    let partial = partial_source_error(args, url, &source);
     let progress = Progress::new("migrate", source.keys());
     let source = source.with_extra_keys(args.extra_keys.unwrap_or_default());
-    let copied = source.copy(to, args.keep, counter(&progress)).await;
+    let copied = source.copy(to, args.keep, progress_callback(&progress)).await;
     progress.finish();
-    conclude(&copied.map_err(|error| failure(url, error, STAY))?)?;
+    report_outcome(&copied.map_err(|error| copy_failure(url, error, PARTIAL_COPY_NOTE))?)?;
     partial.map_or(Ok(()), |why| Err(Failure::refused(why)))
 }
 
@@ -45,9 +47,9 @@ async fn check(
     to: &Cluster,
 ) -> Result<Forecast, CopyError> {
     let source = Source::open(url, access.clone()).await?;
-    let partial = partial(args, url, &source);
+    let partial = partial_source_error(args, url, &source);
     let progress = Progress::new("check", source.keys());
-    let forecast = source.check(to, counter(&progress)).await;
+    let forecast = source.check(to, progress_callback(&progress)).await;
     progress.finish();
     let mut forecast = forecast?;
     match args.follow {
@@ -59,7 +61,7 @@ async fn check(
 
 /// Returns an error message if the source is a node of a Redis Cluster, which has only some of the
 /// keys, and `--shard` was not given.
-fn partial(args: &MigrateArgs, url: &Url, source: &Source) -> Option<String> {
+fn partial_source_error(args: &MigrateArgs, url: &Url, source: &Source) -> Option<String> {
     (source.is_cluster_node() && !args.shard).then(|| {
         format!(
             "{url} is a node of a Redis Cluster, and has only a part of the keys: run this command \
@@ -69,7 +71,7 @@ fn partial(args: &MigrateArgs, url: &Url, source: &Source) -> Option<String> {
 }
 
 /// Returns an error message if the options cannot be used with this Redis source.
-fn conflict(args: &MigrateArgs, url: &Url) -> Option<&'static str> {
+fn option_conflict(args: &MigrateArgs, url: &Url) -> Option<&'static str> {
     let has_authorities = args.from_tls_ca.is_some();
     let conflicts = [
         (args.serve.is_some(), "--serve moves only the clients of a memcached: leave it out"),

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use client::Access;
 use client::migration::Migration;
-use host::operator::query::wait_for;
+use host::operator::query::block_on;
 use host::operator::{Cluster, access};
 use host::output::{CommandResult, Failure, complain, say};
 use host::process::{open_files, signals};
@@ -21,11 +21,11 @@ use super::show_refused;
 use crate::command_line::{Memcached, MigrateArgs};
 
 /// The pause between two copy passes.
-const COPY_EVERY: Duration = Duration::from_millis(200);
+const COPY_INTERVAL: Duration = Duration::from_millis(200);
 
 /// After the switch, the cluster stores a record that the clients have switched. This is the
 /// interval between checks that the record still exists.
-const REMEMBER_EVERY: Duration = Duration::from_secs(1);
+const SWITCH_RECORD_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Runs the proxy at the address `at` until the operator stops it.
 pub(super) fn run(
@@ -38,7 +38,7 @@ pub(super) fn run(
     let stop = signals::listen()?;
     open_files::raise_limit().map_err(Failure::usage)?;
     let lb = lbs[0];
-    wait_for(async {
+    block_on(async {
         let from = from.addresses.clone();
         let is_by_tls = source.is_by_tls();
         let migration = Migration::with_source_access(from, source, lbs, access::access()).await;
@@ -52,7 +52,7 @@ pub(super) fn run(
         tokio::spawn(Arc::clone(&migration).serve(listener));
         let ended = tokio::select! {
             () = stop.cancelled() => Ok(()),
-            Err(failure) = guide(&migration, at, lb) => Err(failure),
+            Err(failure) = guide_switch(&migration, at, lb) => Err(failure),
         };
         migration.stop().await;
         ended
@@ -60,11 +60,15 @@ pub(super) fn run(
 }
 
 /// Guides the operator through the switch, and then keeps running until it is cancelled.
-async fn guide(migration: &Migration, at: SocketAddr, lb: SocketAddr) -> CommandResult<Infallible> {
+async fn guide_switch(
+    migration: &Migration,
+    at: SocketAddr,
+    lb: SocketAddr,
+) -> CommandResult<Infallible> {
     if !migration.is_over().await {
         say!("Clients of {at} use the memcached for now.");
         let refused = copy(migration).await;
-        let except = match (refused, evicted(migration).await) {
+        let except = match (refused, count_evicted(migration).await) {
             (0, 0) => String::new(),
             (refused, 0) => format!(", except {refused} that the cluster refuses"),
             (0, evicted) => format!(", but the cluster is full, and has evicted {evicted} of them"),
@@ -75,7 +79,7 @@ async fn guide(migration: &Migration, at: SocketAddr, lb: SocketAddr) -> Command
         say!(
             "All items are copied{except}. Give all your clients the address {at}, then press Enter."
         );
-        until_switched(migration).await?;
+        copy_until_switched(migration).await?;
     }
     say!(
         "Clients of {at} use the cluster. Now give them the address of a load balancer, such as \
@@ -84,17 +88,17 @@ async fn guide(migration: &Migration, at: SocketAddr, lb: SocketAddr) -> Command
     loop {
         // Ignore errors. If the cluster is unreachable, the next iteration tries again.
         let _ = migration.remember().await;
-        sleep(REMEMBER_EVERY).await;
+        sleep(SWITCH_RECORD_INTERVAL).await;
     }
 }
 
 /// Keeps copying until the operator has switched the clients.
-async fn until_switched(migration: &Migration) -> CommandResult {
+async fn copy_until_switched(migration: &Migration) -> CommandResult {
     let mut enter = listen_for_enter();
     let mut reported_clients = BTreeSet::new();
     let mut reported_evictions = false;
     loop {
-        match timeout(COPY_EVERY, enter.recv()).await {
+        match timeout(COPY_INTERVAL, enter.recv()).await {
             Err(_) => {
                 copy(migration).await;
             }
@@ -120,7 +124,7 @@ async fn until_switched(migration: &Migration) -> CommandResult {
                     reported_clients = direct_clients;
                     continue;
                 }
-                if !reported_evictions && let evicted @ 1.. = evicted(migration).await {
+                if !reported_evictions && let evicted @ 1.. = count_evicted(migration).await {
                     say!(
                         "The cluster has evicted {evicted} items, which would be lost: its \
                              memory limit (-m) is too low. Press Enter again to switch anyway."
@@ -160,13 +164,13 @@ async fn copy(migration: &Migration) -> u64 {
 }
 
 /// Returns how many of the copied items the cluster has evicted, retrying until the query succeeds.
-async fn evicted(migration: &Migration) -> u64 {
+async fn count_evicted(migration: &Migration) -> u64 {
     loop {
         match migration.evicted().await {
             Ok(evicted) => return evicted,
             Err(error) => complain!("store: trying again: {error}"),
         }
-        sleep(REMEMBER_EVERY).await;
+        sleep(SWITCH_RECORD_INTERVAL).await;
     }
 }
 

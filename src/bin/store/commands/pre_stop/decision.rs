@@ -6,10 +6,10 @@ use std::time::Duration;
 /// How long [`Verdict::Spare`] must last before the pod stops. The delay lets hooks that start at
 /// about the same time discover each other. It also ensures that a server that has just died is no
 /// longer counted as ready.
-const SPARE_FOR: Duration = Duration::from_secs(2);
+const MIN_SPARE_DURATION: Duration = Duration::from_secs(2);
 
 /// How long [`Verdict::Outage`] must last, so that an election is not mistaken for an outage.
-const OUTAGE_FOR: Duration = Duration::from_secs(10);
+const MIN_OUTAGE_DURATION: Duration = Duration::from_secs(10);
 
 /// The state of another pod's preStop hook.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -38,7 +38,7 @@ pub(super) struct Group {
     pub(super) is_own_ready: bool,
     pub(super) peers: Vec<Peer>,
     /// The number of peers that must be ready before this pod stops.
-    pub(super) required: usize,
+    pub(super) required_peers: usize,
 }
 
 /// The result of one check of the cluster.
@@ -59,7 +59,7 @@ impl Group {
         // After `helm uninstall`, the pods must not wait for each other.
         let are_all_deleted = self.peers.iter().any(|peer| peer.hook != Hook::Absent)
             && self.peers.iter().all(|peer| peer.hook != Hook::Absent || !peer.is_live);
-        if available.len() >= self.required || are_all_deleted {
+        if available.len() >= self.required_peers || are_all_deleted {
             return Verdict::Spare;
         }
         if !self.is_own_ready && !self.peers.iter().any(|peer| peer.is_ready) {
@@ -89,8 +89,8 @@ impl Countdown {
         self.current.take_if(|(current, _)| current != verdict);
         let (_, since) = self.current.get_or_insert_with(|| (verdict.clone(), now));
         match verdict {
-            Verdict::Spare => now >= *since + SPARE_FOR,
-            Verdict::Outage => now >= *since + OUTAGE_FOR,
+            Verdict::Spare => now >= *since + MIN_SPARE_DURATION,
+            Verdict::Outage => now >= *since + MIN_OUTAGE_DURATION,
             Verdict::Needed(_) => false,
         }
     }
@@ -113,7 +113,7 @@ mod tests {
             },
         }));
         let voters = peers.len() + 1;
-        Group { is_own_ready, peers, required: voters / 2 + 1 }.verdict()
+        Group { is_own_ready, peers, required_peers: voters / 2 + 1 }.verdict()
     }
 
     #[test]

@@ -28,7 +28,7 @@ use presence::Presence;
 use crate::command_line::PreStopArgs;
 
 /// The pause between two checks of the cluster.
-const POLL: Duration = Duration::from_millis(400);
+const POLL_INTERVAL: Duration = Duration::from_millis(400);
 
 /// Runs `store pre-stop`.
 pub(crate) fn run(args: &PreStopArgs) -> CommandResult {
@@ -39,7 +39,7 @@ pub(crate) fn run(args: &PreStopArgs) -> CommandResult {
         Ok(Some(mut own)) => {
             let mut presence = Presence::announce(&own.name, own.ip, args.port);
             let outcome = wait_until_spare(&mut own, &mut presence, args.wait);
-            presence.commit();
+            presence.announce_stopping();
             finish_delay();
             outcome
         }
@@ -78,6 +78,6 @@ fn wait_until_spare(
                 reported = Some(why);
             }
         }
-        std::thread::sleep(POLL);
+        std::thread::sleep(POLL_INTERVAL);
     }
 }

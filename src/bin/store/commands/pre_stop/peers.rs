@@ -5,7 +5,7 @@
 use std::net::IpAddr;
 
 use cluster::control::LbState;
-use cluster::readiness::{self, LOOK_WITHIN, NO_ANSWER};
+use cluster::readiness::{self, CHECK_TIMEOUT, NO_REPLY};
 use cluster::status::{NodeKind, Server, Status, Vote};
 use host::data_dir::DataDir;
 use host::operator::{Cluster, access, query};
@@ -38,7 +38,7 @@ impl OwnNode {
                 None => return Ok(None),
             },
         };
-        let cluster = Cluster::of_folder(data_dir)?;
+        let cluster = Cluster::from_data_dir(data_dir)?;
         Ok(Some(OwnNode { name: node.name, ip: client.ip(), kind, cluster, committed: None }))
     }
 
@@ -46,7 +46,7 @@ impl OwnNode {
     pub(super) fn survey(&mut self, presence: &mut Presence) -> Option<Group> {
         // A load balancer that has just started knows no members yet, so ask the servers instead.
         let status = self.cluster.status().ok().filter(|status| status.voters().1 > 0);
-        let status = status.or_else(|| self.cluster.of_servers().ok()?)?;
+        let status = status.or_else(|| self.cluster.status_from_servers().ok()?)?;
         Some(match self.kind {
             NodeKind::Server => self.voters(&status, presence),
             NodeKind::LoadBalancer => self.load_balancers(&status, presence),
@@ -74,7 +74,7 @@ impl OwnNode {
         Group {
             is_own_ready: own.is_some_and(|server| is_ready(server, committed)),
             peers,
-            required: if own.is_some() && is_redundant { majority } else { 0 },
+            required_peers: if own.is_some() && is_redundant { majority } else { 0 },
         }
     }
 
@@ -84,8 +84,9 @@ impl OwnNode {
             let is_live = lb.state == LbState::Live;
             // A live load balancer can reach the leader. Query it only to see whether it refuses
             // clients, and assume that it does not if a network policy blocks the query.
-            let is_refusing =
-                || query::status(&[lb.client]).is_ok_and(|it| readiness::balancer(&it).is_err());
+            let is_refusing = || {
+                query::status(&[lb.client]).is_ok_and(|it| readiness::check_balancer(&it).is_err())
+            };
             Peer {
                 name: lb.name.clone(),
                 is_live,
@@ -93,8 +94,8 @@ impl OwnNode {
                 hook: presence.hook_of(&lb.name, lb.client.ip()),
             }
         });
-        let is_own_ready = readiness::balancer(status).is_ok();
-        Group { is_own_ready, peers: peers.collect(), required: 1 }
+        let is_own_ready = readiness::check_balancer(status).is_ok();
+        Group { is_own_ready, peers: peers.collect(), required_peers: 1 }
     }
 }
 
@@ -105,10 +106,9 @@ fn is_ready(server: &Server, committed: Option<u64>) -> bool {
     if !server.state.is_live() {
         return false;
     }
-    match query::wait_for(client::status::ready(server.client, &access::access())) {
-        Ok(Err(why)) if why.starts_with(NO_ANSWER) => {
-            committed.is_some_and(|index| readiness::is_reported_ready(server, index, LOOK_WITHIN))
-        }
+    match query::block_on(client::status::ready(server.client, &access::access())) {
+        Ok(Err(why)) if why.starts_with(NO_REPLY) => committed
+            .is_some_and(|index| readiness::is_reported_ready(server, index, CHECK_TIMEOUT)),
         reply => matches!(reply, Ok(Ok(()))),
     }
 }

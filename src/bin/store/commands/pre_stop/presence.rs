@@ -23,7 +23,7 @@ const TIMEOUT: Duration = Duration::from_millis(500);
 const SHUTDOWN_TIME: Duration = Duration::from_secs(10);
 
 /// The maximum size of a reply, in bytes.
-const MAX_REPLY: u64 = 256;
+const MAX_REPLY_BYTES: u64 = 256;
 
 /// This hook's listener, and what it has learned of the other hooks.
 pub(super) struct Presence {
@@ -54,7 +54,7 @@ impl Presence {
     }
 
     /// Announces that this hook has decided to let its pod stop.
-    pub(super) fn commit(&self) {
+    pub(super) fn announce_stopping(&self) {
         self.is_stopping.store(true, Ordering::Relaxed);
     }
 
@@ -88,6 +88,6 @@ fn read_reply(address: SocketAddr) -> std::io::Result<String> {
     let stream = TcpStream::connect_timeout(&address, TIMEOUT)?;
     stream.set_read_timeout(Some(TIMEOUT))?;
     let mut reply = String::new();
-    stream.take(MAX_REPLY).read_to_string(&mut reply)?;
+    stream.take(MAX_REPLY_BYTES).read_to_string(&mut reply)?;
     Ok(reply)
 }

@@ -7,10 +7,10 @@ mod twemproxy;
 
 use std::time::Duration;
 
-use base::input::{text_file, without_passwords};
+use base::input::{redact_urls, text_file};
 use client::transfer::rebalance::{Plan, Prefer, RebalanceError, Report};
 use client::{Access, Cluster, Options, lbs};
-use host::operator::query::wait_for;
+use host::operator::query::block_on;
 use host::output::{CommandResult, Failure, complain, say};
 use serde_json::json;
 use sharding::{Shard, Sharding};
@@ -34,8 +34,8 @@ pub(crate) fn run(args: &RebalanceArgs) -> CommandResult {
         args.drain.iter().map(|it| Shard { name: it.clone(), addresses: vec![it.clone()] });
     for Shard { name, addresses } in shards.into_iter().chain(drained) {
         let access =
-            args.access.read_for(&Vec::from_iter(&addresses)).map_err(Failure::usage_of)?;
-        let name = without_passwords(&name).escape_debug().to_string();
+            args.access.read_for(&Vec::from_iter(&addresses)).map_err(Failure::usage_from_error)?;
+        let name = redact_urls(&name).escape_debug().to_string();
         plan.clusters.push((name, connect(&addresses, access)?));
     }
     plan.databases = databases;
@@ -45,7 +45,7 @@ pub(crate) fn run(args: &RebalanceArgs) -> CommandResult {
         Some(Preferred::Owner) => Prefer::Owner,
         Some(Preferred::Misplaced) => Prefer::Misplaced,
     };
-    let report = wait_for(plan.run(owner))?.map_err(|error| failure(&error))?;
+    let report = block_on(plan.run(owner))?.map_err(|error| failure(&error))?;
     for problem in &report.problems {
         complain!("store: {problem}");
     }

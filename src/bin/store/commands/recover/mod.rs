@@ -8,10 +8,10 @@ mod rehearsal;
 mod remains;
 
 use cluster::ids::ClusterId;
-use host::data_dir::command_lock::{CommandLock, Work};
+use host::data_dir::command_lock::{CommandLock, LockPurpose};
 use host::data_dir::launcher::Launcher;
 use host::data_dir::{DataDir, Node, Settings};
-use host::launch::founder::remember;
+use host::launch::founder::record_cluster_in_lb;
 use host::operator::query;
 use host::output::{self, CommandResult, Failure, say, suggestions, time};
 use host::process::logging;
@@ -19,9 +19,9 @@ use storage::identity::Identity;
 use storage::superseded;
 use tools::backup::restore::Survivor;
 
-use self::remains::{Obstacle, Remains};
-use super::restore::{FURTHER_HOSTS, elsewhere};
-use super::server_files::Files;
+use self::remains::{Obstacle, SurveyResult};
+use super::restore::{OTHER_HOSTS_ADVICE, remote_lb_advice};
+use super::server_files::ServerFiles;
 use crate::command_line::RecoverArgs;
 
 const WARNING: &str = "This creates a new cluster from this server's data. Do it only if the majority of the \
@@ -32,20 +32,20 @@ const WARNING: &str = "This creates a new cluster from this server's data. Do it
 
 /// Runs `store recover`.
 pub(crate) fn run(args: &RecoverArgs) -> CommandResult {
-    let files = Files::find(&args.dir, "recover")?;
+    let files = ServerFiles::find(&args.dir, "recover")?;
     if let Some(Settings::Fixed(_)) = files.node.settings()? {
         return Err(Failure::refused(format!(
             "{} belongs to a fixed cluster, whose members are those of its configuration: \
                  take a backup with `store backup FILE --from {}` and create a new cluster \
                  from it with `store restore FILE --dir NEW`",
             args.dir.display(),
-            suggestions::path(&args.dir)
+            suggestions::quoted_path(&args.dir)
         )));
     }
     let dir = std::path::absolute(&args.dir)
         .map_err(|error| Failure::usage(format!("{}: {error}", args.dir.display())))?;
     let data_dir = DataDir::at(dir.parent().unwrap_or(&dir))?;
-    let mut lock = CommandLock::wait(&data_dir)?;
+    let mut lock = CommandLock::acquire(&data_dir)?;
     if !args.rehearse {
         refuse_following_standby(&files.node)?;
         stopped_load_balancers(&data_dir)?;
@@ -58,25 +58,25 @@ pub(crate) fn run(args: &RecoverArgs) -> CommandResult {
     let lost = lock.interrupted_recovery(folder).or(own).expect("a survivor has a cluster");
     let others = survivor.members().into_iter().filter(|it| it.folder != folder);
     let others = Vec::from_iter(others.map(|it| it.name));
-    let remains = Remains::ask(&data_dir, &survivor, lost)?;
+    let remains = SurveyResult::collect(&data_dir, &survivor, lost)?;
     if args.rehearse {
         drop(lock);
-        refuse_incomplete(&survivor)?;
-        describe(&survivor, &others, &remains);
+        ensure_caught_up(&survivor)?;
+        print_survivor(&survivor, &others, &remains);
         return rehearsal::run(survivor, &args.into);
     }
 
     // Refuse an unsafe recovery. Otherwise show what would be recovered, and ask for confirmation.
-    remains.check()?;
-    refuse_incomplete(&survivor)?;
-    describe(&survivor, &others, &remains);
+    remains.ensure_no_obstacle()?;
+    ensure_caught_up(&survivor)?;
+    print_survivor(&survivor, &others, &remains);
     say!("\n{WARNING}");
     if !args.i_understand_data_may_be_lost {
-        if !confirmed()? {
+        if !ask_confirmation()? {
             return Err(Failure::refused("nothing was changed"));
         }
         // Check again: the operator may have taken a long time to answer.
-        Remains::ask(&data_dir, &survivor, lost)?.check()?;
+        SurveyResult::collect(&data_dir, &survivor, lost)?.ensure_no_obstacle()?;
     }
     let lbs = stopped_load_balancers(&data_dir)?;
     // Normally the new id marks the cluster as the successor of the lost one, so that remaining old
@@ -89,27 +89,27 @@ pub(crate) fn run(args: &RecoverArgs) -> CommandResult {
 
     // Note the id in the command lock, so that an interrupted recovery can be repeated.
     let noted = if cluster.is_rival_of(lost) { lost } else { cluster };
-    lock.note(Work::Recovers { lost: Some((folder, noted)) })?;
-    let last_change = time::shown(survivor.clock_ms());
+    lock.record_work(LockPurpose::Recovers { lost: Some((folder, noted)) })?;
+    let last_change = time::format_unix_ms(survivor.clock_ms());
     survivor.recover(lost, cluster)?;
 
     // Record the new cluster's id for the local load balancers.
     for lb in &lbs {
-        remember(&data_dir, &lb.name, cluster)?;
+        record_cluster_in_lb(&data_dir, &lb.name, cluster)?;
     }
     lock.done();
     let audit_note = format!("recover: it is alone in cluster {cluster}");
-    logging::note_act(&data_dir.node(&name).log_path(), &audit_note);
+    logging::audit_admin_action(&data_dir.node(&name).log_path(), &audit_note);
     say!("{name} is the only voter of the new cluster {cluster}.");
     say!("Its data reach up to {last_change}.");
     if !others.is_empty() {
         say!("Never start {} again; move their directories away.", others.join(" and "));
     }
-    advise(&data_dir, &name, &lbs);
+    print_next_steps(&data_dir, &name, &lbs);
     Ok(())
 }
 
-fn refuse_incomplete(survivor: &Survivor) -> CommandResult {
+fn ensure_caught_up(survivor: &Survivor) -> CommandResult {
     match survivor.has_caught_up() {
         true => Ok(()),
         false => Err(Failure::refused(format!(
@@ -124,10 +124,10 @@ fn refuse_incomplete(survivor: &Survivor) -> CommandResult {
 /// Rejects a running standby that still follows a leader. Recovery would be refused anyway, so this
 /// spares the operator from stopping the standby first.
 fn refuse_following_standby(node: &Node) -> CommandResult {
-    let Some(settings) = node.running().and_then(|_| node.readable_settings()) else {
+    let Some(settings) = node.running_pid().and_then(|_| node.settings_or_warn()) else {
         return Ok(());
     };
-    let Ok(report) = query::current(settings.client()) else { return Ok(()) };
+    let Ok(report) = query::current_report(settings.client()) else { return Ok(()) };
     let is_standby =
         report.members.iter().any(|it| it.info.folder == report.info.folder && it.info.standby);
     let leader = remains::leader_of(&report).filter(|_| is_standby);
@@ -135,12 +135,12 @@ fn refuse_following_standby(node: &Node) -> CommandResult {
 }
 
 /// Prints how to start the new cluster, using the same launcher as the old one.
-fn advise(data_dir: &DataDir, name: &str, lbs: &[Node]) {
+fn print_next_steps(data_dir: &DataDir, name: &str, lbs: &[Node]) {
     let server_launcher = Launcher::read(&data_dir.node(name).dir);
     if let Some(host) = Launcher::read(data_dir.dir()).filter(|_| server_launcher.is_none()) {
-        return say!("Next, {host} starts it. {FURTHER_HOSTS}");
+        return say!("Next, {host} starts it. {OTHER_HOSTS_ADVICE}");
     }
-    say!("{}", elsewhere(name));
+    say!("{}", remote_lb_advice(name));
     if let Some(server_launcher) = server_launcher {
         for lb in lbs {
             let by_hand = || format!("`store start {}`", lb.name);
@@ -157,9 +157,9 @@ fn advise(data_dir: &DataDir, name: &str, lbs: &[Node]) {
     say!(
         "Type next:\n  {}\n  {}\nand for each additional server, which copies all data from \
          {name}:\n  {}",
-        suggestions::line("store addlb"),
-        suggestions::line(&format!("store addsrv --name {name}")),
-        suggestions::line("store addsrv")
+        suggestions::complete_command_line("store addlb"),
+        suggestions::complete_command_line(&format!("store addsrv --name {name}")),
+        suggestions::complete_command_line("store addsrv")
     );
 }
 
@@ -169,7 +169,7 @@ fn advise(data_dir: &DataDir, name: &str, lbs: &[Node]) {
 /// Fails if one of them is running.
 fn stopped_load_balancers(data_dir: &DataDir) -> CommandResult<Vec<Node>> {
     let lbs: Vec<_> = data_dir.load_balancers()?.into_iter().map(|(node, _)| node).collect();
-    match lbs.iter().find_map(|lb| Some((lb, lb.running()?))) {
+    match lbs.iter().find_map(|lb| Some((lb, lb.running_pid()?))) {
         None => Ok(lbs),
         Some((lb, pid)) => Err(Failure::refused(format!(
             "{} is running (pid {pid}) and still remembers the old cluster. If a majority of the \
@@ -179,17 +179,17 @@ fn stopped_load_balancers(data_dir: &DataDir) -> CommandResult<Vec<Node>> {
     }
 }
 
-fn describe(survivor: &Survivor, others: &[String], remains: &Remains<'_>) {
+fn print_survivor(survivor: &Survivor, others: &[String], remains: &SurveyResult<'_>) {
     let identity = survivor.identity();
-    let last = survivor.last();
+    let last = survivor.last_position();
     let cluster = identity.cluster.map_or("-".to_owned(), |id| id.to_string());
     let others = if others.is_empty() { "none".to_owned() } else { others.join(", ") };
     let rows = [
         ("server", format!("{} of cluster {cluster}", identity.name)),
         ("last entry", format!("{} of term {}", last.index, last.term)),
-        ("last change", time::shown(survivor.clock_ms())),
-        ("known to be committed", format!("up to entry {}", survivor.commit())),
-        ("keys in its checkpoint", survivor.items().to_string()),
+        ("last change", time::format_unix_ms(survivor.clock_ms())),
+        ("known to be committed", format!("up to entry {}", survivor.commit_index())),
+        ("keys in its checkpoint", survivor.item_count().to_string()),
         ("other members", others),
     ];
     for (what, value) in rows {
@@ -198,7 +198,7 @@ fn describe(survivor: &Survivor, others: &[String], remains: &Remains<'_>) {
     for loss in survivor.losses() {
         say!("{:>24}  {loss}", "damaged");
     }
-    for (address, why) in &remains.silent {
+    for (address, why) in &remains.unreachable {
         say!("{:>24}  {address}: {why}", "not reached");
     }
     if let Some(obstacle) = &remains.obstacle {
@@ -206,7 +206,7 @@ fn describe(survivor: &Survivor, others: &[String], remains: &Remains<'_>) {
     }
 }
 
-fn confirmed() -> CommandResult<bool> {
+fn ask_confirmation() -> CommandResult<bool> {
     if !output::can_prompt() {
         return Err(Failure::usage(
             "nothing was changed: there is no terminal to ask for a confirmation; to continue \
@@ -214,5 +214,5 @@ fn confirmed() -> CommandResult<bool> {
              --i-understand-data-may-be-lost",
         ));
     }
-    Ok(output::is_answered_yes("Type `yes` to continue: ")?)
+    Ok(output::confirm("Type `yes` to continue: ")?)
 }

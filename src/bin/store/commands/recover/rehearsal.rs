@@ -23,29 +23,30 @@ const NAME: &str = "srv-1";
 /// Creates the copy in the data directory `into`.
 pub(super) fn run(survivor: Survivor, into: &Path) -> CommandResult {
     let data_dir = DataDir::at(into)?;
-    if restore::refuse_used(&data_dir).is_err() || data_dir.own_key_file().exists() {
+    if restore::ensure_unused(&data_dir).is_err() || data_dir.own_key_file().exists() {
         return Err(Failure::refused(format!(
             "{} is not an empty directory: name a new one with --into",
             into.display()
         )));
     }
     let source = survivor.identity().name.clone();
-    let last_change = time::shown(survivor.clock_ms());
+    let last_change = time::format_unix_ms(survivor.clock_ms());
     let state = survivor.into_state()?;
     // If root started this command, it has so far acted as the owner of the original. Switch to the
     // user who must own the copy.
     acting_user::become_owner(into, Intent::Restore)?;
-    restore::in_new_folder(into, NAME, |data_dir| {
+    restore::create_in_unused_dir(into, NAME, |data_dir| {
         let default_options = Config::default();
-        let (client, peer) = restore::addresses(data_dir, &default_options, NAME)?;
+        let (client, peer) = restore::choose_addresses(data_dir, &default_options, NAME)?;
         let founder = Founder { name: NAME.to_owned(), peer, client, keeps_revisions: false };
         let prepare = |cluster| {
-            ClusterKey::load_or_create(&data_dir.own_key_file()).map_err(Failure::usage_of)?;
-            founder::remember(data_dir, LB_NAME, cluster)
+            ClusterKey::load_or_create(&data_dir.own_key_file())
+                .map_err(Failure::usage_from_error)?;
+            founder::record_cluster_in_lb(data_dir, LB_NAME, cluster)
         };
-        founder::found(data_dir, &founder, &state, prepare).map(drop)
+        founder::create(data_dir, &founder, &state, prepare).map(drop)
     })?;
-    let dir = suggestions::path(into);
+    let dir = suggestions::quoted_path(into);
     say!(
         "\n{dir} holds a copy with {} items, as a cluster with its own id and key.",
         state.keystore.len()
@@ -58,7 +59,8 @@ pub(super) fn run(survivor: Survivor, into: &Path) -> CommandResult {
         Some(RequiredTls::Yes) => " --tls-cert FILE --tls-key FILE",
         Some(RequiredTls::No) | None => "",
     };
-    let start = suggestions::line(&format!("store up --servers 1 --dir {dir}{tls}"));
+    let start =
+        suggestions::complete_command_line(&format!("store up --servers 1 --dir {dir}{tls}"));
     say!("Type next, to serve the copy on this machine:\n  {start}");
     Ok(())
 }

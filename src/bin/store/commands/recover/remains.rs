@@ -28,13 +28,13 @@ use transport::{ClusterKey, Endpoint, Lane, Receive};
 
 /// The timeout for connecting to a node. A distant or busy node may need several handshakes, and a
 /// leader must not be missed.
-const LINK_WITHIN: Duration = Duration::from_secs(3);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The timeout for connecting to a node at a loopback address.
-const LOCAL_LINK_WITHIN: Duration = Duration::from_secs(1);
+const LOCAL_CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The timeout for a node's reply after it has accepted the link.
-const ANSWER_WITHIN: Duration = Duration::from_secs(5);
+const REPLY_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A reason not to recover a server, with the name of the other server. The variants are ordered
 /// from least to most serious.
@@ -73,23 +73,24 @@ impl Obstacle {
 }
 
 /// The result of a survey.
-pub(super) struct Remains<'a> {
+pub(super) struct SurveyResult<'a> {
     survivor: &'a Survivor,
     lost: ClusterId,
     /// The most serious obstacle found.
     pub(super) obstacle: Option<Obstacle>,
     /// The addresses that did not reply, each with the reason.
-    pub(super) silent: BTreeMap<SocketAddr, String>,
+    pub(super) unreachable: BTreeMap<SocketAddr, String>,
 }
 
-impl<'a> Remains<'a> {
+impl<'a> SurveyResult<'a> {
     /// Surveys all nodes of the `lost` cluster that can be found.
-    pub(super) fn ask(
+    pub(super) fn collect(
         data_dir: &DataDir,
         survivor: &'a Survivor,
         lost: ClusterId,
     ) -> CommandResult<Self> {
-        let mut remains = Remains { survivor, lost, obstacle: None, silent: BTreeMap::new() };
+        let mut remains =
+            SurveyResult { survivor, lost, obstacle: None, unreachable: BTreeMap::new() };
 
         // Start from the other members, the other running servers of this data directory, and the
         // known load balancers outside it.
@@ -98,7 +99,7 @@ impl<'a> Remains<'a> {
         let mut known = hosts::other_lbs(data_dir);
         known.extend(others.iter().map(|it| it.peer));
         let is_other =
-            |node: &Node| node.name != survivor.identity().name && node.running().is_some();
+            |node: &Node| node.name != survivor.identity().name && node.running_pid().is_some();
         let beside = data_dir.servers()?.into_iter().filter(|(node, _)| is_other(node));
         known.extend(beside.map(|(_, it)| it.peer));
         let own_lbs = data_dir.load_balancers()?;
@@ -108,12 +109,12 @@ impl<'a> Remains<'a> {
         let clients = Vec::from_iter(others.iter().map(|it| it.client));
         let key = ClusterKey::load(&data_dir.key_file()).map_err(|error| error.to_string());
         let (claimed, reports) = std::thread::scope(|scope| {
-            let reports = scope.spawn(|| query::all(&clients));
-            let claimed = query::wait_for(remains.survey(known, &key));
+            let reports = scope.spawn(|| query::query_all(&clients));
+            let claimed = query::block_on(remains.survey(known, &key));
             (claimed, reports.join().expect("the query thread should not panic"))
         });
         let claimed = claimed?;
-        remains.silent.remove(&survivor.identity().peer);
+        remains.unreachable.remove(&survivor.identity().peer);
 
         // Use a report from a client port only if that server did not reply to the survey. The
         // report has no term for the last entry, so assume the survivor's.
@@ -121,15 +122,15 @@ impl<'a> Remains<'a> {
             if let Some((cluster, _)) =
                 report.member.filter(|_| !claimed.contains(&report.info.peer))
             {
-                let last = (survivor.last().term, report.last_index);
-                remains.judge(cluster, &report.info.name, leader_of(&report), last);
+                let last = (survivor.last_position().term, report.last_index);
+                remains.record_obstacle(cluster, &report.info.name, leader_of(&report), last);
             }
         }
         Ok(remains)
     }
 
     /// Fails if there is an obstacle.
-    pub(super) fn check(&self) -> CommandResult {
+    pub(super) fn ensure_no_obstacle(&self) -> CommandResult {
         self.obstacle.as_ref().map_or(Ok(()), |obstacle| Err(obstacle.refusal()))
     }
 
@@ -148,7 +149,7 @@ impl<'a> Remains<'a> {
         loop {
             for address in next.drain(..).filter(|address| asked.insert(*address)) {
                 let key = key.clone();
-                pending.spawn(async move { (address, ask(address, key).await) });
+                pending.spawn(async move { (address, survey_node(address, key).await) });
             }
             let Some(done) = pending.join_next().await else { return claimed };
             let (address, answer) = done.expect("a survey task should not panic");
@@ -156,7 +157,7 @@ impl<'a> Remains<'a> {
                 Ok((_, ToServer::Meet { servers })) => next = servers,
                 Ok((_, ToServer::Claim(claim))) if self.is_related(claim.cluster) => {
                     claimed.push(address);
-                    self.judge(claim.cluster, &claim.name, claim.leader, claim.last);
+                    self.record_obstacle(claim.cluster, &claim.name, claim.leader, claim.last);
                     next = claim.members;
                 }
                 Ok((party, ToServer::Operated(outcome))) => {
@@ -165,10 +166,15 @@ impl<'a> Remains<'a> {
                         if let Party::Member { cluster, .. } = party { cluster } else { self.lost };
                     let leader = matches!(outcome, OrderOutcome::Done(_))
                         .then(|| format!("behind {address}"));
-                    self.judge(cluster, &format!("the server at {address}"), leader, (0, 0));
+                    self.record_obstacle(
+                        cluster,
+                        &format!("the server at {address}"),
+                        leader,
+                        (0, 0),
+                    );
                 }
                 Ok(_) => {}
-                Err(why) => drop(self.silent.insert(address, why)),
+                Err(why) => drop(self.unreachable.insert(address, why)),
             }
         }
     }
@@ -179,8 +185,14 @@ impl<'a> Remains<'a> {
 
     /// Records the obstacle, if any, that the reply of the server `name` reveals. `last` is the
     /// term and the index of that server's last entry.
-    fn judge(&mut self, cluster: ClusterId, name: &str, leader: Option<String>, last: (u64, u64)) {
-        let own = self.survivor.last();
+    fn record_obstacle(
+        &mut self,
+        cluster: ClusterId,
+        name: &str,
+        leader: Option<String>,
+        last: (u64, u64),
+    ) {
+        let own = self.survivor.last_position();
         // Ignore a report that the survivor is the leader, because the others may not have noticed
         // yet that it has stopped.
         let leader = leader.filter(|it| it == name || *it != self.survivor.identity().name);
@@ -204,9 +216,9 @@ pub(super) fn leader_of(report: &Report) -> Option<String> {
 }
 
 /// Forwards a node's replies, and the reason why its link closed, to a channel.
-struct Answers(mpsc::UnboundedSender<Result<ToServer, String>>);
+struct ReplyForwarder(mpsc::UnboundedSender<Result<ToServer, String>>);
 
-impl Receive for Answers {
+impl Receive for ReplyForwarder {
     fn frame(&self, _lane: Lane, frame: Bytes) {
         let _ = self.0.send(ToServer::from_json(&frame).map_err(|error| error.to_string()));
     }
@@ -219,12 +231,13 @@ impl Receive for Answers {
 /// Surveys one node. Earlier releases do not understand a survey, so such a node is asked for the
 /// cluster's settings instead. Only a leader can answer that request, so success shows that a
 /// leader exists.
-async fn ask(
+async fn survey_node(
     address: SocketAddr,
     key: Result<ClusterKey, String>,
 ) -> Result<(Party, ToServer), String> {
-    let endpoint = Endpoint::of_operator(address, &key?).map_err(|error| error.to_string())?;
-    let connect_timeout = if address.ip().is_loopback() { LOCAL_LINK_WITHIN } else { LINK_WITHIN };
+    let endpoint = Endpoint::for_operator(address, &key?).map_err(|error| error.to_string())?;
+    let connect_timeout =
+        if address.ip().is_loopback() { LOCAL_CONNECT_TIMEOUT } else { CONNECT_TIMEOUT };
     let (link, hello) = endpoint
         .connect_with_timeout(address, connect_timeout)
         .await
@@ -234,10 +247,10 @@ async fn ask(
         false => ToLb::Operate(Order::ReadSettings),
     };
     let (sender, mut replies) = mpsc::unbounded_channel();
-    link.start(Arc::new(Answers(sender)));
+    link.start(Arc::new(ReplyForwarder(sender)));
     let json = request.to_json().into_bytes();
     link.send(Lane::Control, &json).map_err(|error| error.to_string())?;
-    let reply = timeout(ANSWER_WITHIN, replies.recv()).await.ok().flatten();
+    let reply = timeout(REPLY_TIMEOUT, replies.recv()).await.ok().flatten();
     endpoint.close().await;
     Ok((hello.from, reply.ok_or("no answer in time")??))
 }

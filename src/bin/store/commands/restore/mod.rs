@@ -16,10 +16,10 @@ use base::os::files::{Disk, FileSystem as _};
 use base::os::time::unix_ms;
 use cluster::ids::ClusterId;
 use config::Config;
-use host::data_dir::command_lock::{CommandLock, Work};
+use host::data_dir::command_lock::{CommandLock, LockPurpose};
 use host::data_dir::launcher::{self, Launcher};
-use host::data_dir::{DataDir, LOST_FOUND, RESTORING, unreadable};
-use host::launch::founder::{found, remember};
+use host::data_dir::{DataDir, LOST_FOUND, RESTORING_SUFFIX, read_failure};
+use host::launch::founder::{create, record_cluster_in_lb};
 use host::node::sockets::{self, ListenAddresses, Port};
 use host::output::{self, CommandResult, Failure, say, suggestions, time};
 use host::process::logging;
@@ -39,7 +39,7 @@ use crate::command_line::RestoreArgs;
 pub(super) const LB_NAME: &str = "lb-1";
 
 /// Advice on how the other hosts join a restored or recovered cluster.
-pub(super) const FURTHER_HOSTS: &str = "With several hosts, name this one first in --join everywhere. On every other host, move \
+pub(super) const OTHER_HOSTS_ADVICE: &str = "With several hosts, name this one first in --join everywhere. On every other host, move \
      the data directory away, and copy this host's cluster.key into a new data directory \
      before you start that host.";
 
@@ -59,8 +59,9 @@ pub(crate) fn run(args: &RestoreArgs) -> CommandResult {
             file.display()
         )));
     }
-    let data_dir = in_new_folder(args.data_dir.dir(), &args.name, |it| make(args, it))?;
-    advise(args, &data_dir);
+    let data_dir =
+        create_in_unused_dir(args.data_dir.dir(), &args.name, |it| restore_into(args, it))?;
+    print_next_steps(args, &data_dir);
     Ok(())
 }
 
@@ -72,23 +73,23 @@ fn is_rdb(path: &Path) -> bool {
 
 /// Calls `make` to create the server `name` in the unused data directory `dir`, and cleans up if
 /// that fails.
-pub(super) fn in_new_folder(
+pub(super) fn create_in_unused_dir(
     dir: &Path,
     name: &str,
     make: impl FnOnce(&DataDir) -> CommandResult,
 ) -> CommandResult<DataDir> {
     let data_dir = DataDir::at(dir)?;
-    refuse_used(&data_dir)?;
+    ensure_unused(&data_dir)?;
     let is_new = !data_dir.dir().exists();
     let data_dir = DataDir::create(dir)?;
-    let mut lock = CommandLock::wait(&data_dir)?;
+    let mut lock = CommandLock::acquire(&data_dir)?;
     // Check again under the lock, because another command may have used the directory in the
     // meantime.
-    refuse_used(&data_dir)?;
-    lock.note(Work::Restores { node: name.to_owned() })?;
-    let made = clear(&data_dir).and_then(|()| make(&data_dir));
+    ensure_unused(&data_dir)?;
+    lock.record_work(LockPurpose::Restores { node: name.to_owned() })?;
+    let made = remove_leftovers(&data_dir).and_then(|()| make(&data_dir));
     if made.is_err() {
-        clear(&data_dir)?;
+        remove_leftovers(&data_dir)?;
         if is_new {
             // Remove only what this command created. The directory stays if it contains anything
             // else.
@@ -104,13 +105,13 @@ pub(super) fn in_new_folder(
 
 /// Prints how to start the new cluster. A new directory has no recorded launcher, so the launcher
 /// is inferred from its location.
-fn advise(args: &RestoreArgs, data_dir: &DataDir) {
-    say!("{}", elsewhere(&args.name));
+fn print_next_steps(args: &RestoreArgs, data_dir: &DataDir) {
+    say!("{}", remote_lb_advice(&args.name));
     if let Some(launcher) = Launcher::expected(data_dir) {
         if launcher != Launcher::Container && Uid::effective().is_root() {
             say!(
                 "Its files are owned by root: `chown -R store: {}` lets the unit read them.",
-                suggestions::path(data_dir.dir())
+                suggestions::quoted_path(data_dir.dir())
             );
         }
         if data_dir.dir() == Path::new(launcher::UNIT_DIR) {
@@ -119,30 +120,33 @@ fn advise(args: &RestoreArgs, data_dir: &DataDir) {
                 args.name
             );
         }
-        return say!("\nFor a whole host, {launcher} serves it. {FURTHER_HOSTS}");
+        return say!("\nFor a whole host, {launcher} serves it. {OTHER_HOSTS_ADVICE}");
     }
-    let dir = suggestions::path(args.data_dir.dir());
+    let dir = suggestions::quoted_path(args.data_dir.dir());
     say!(
-        "\nIn Redis's place, run `store redis-server --dir {dir}` with your usual arguments. {FURTHER_HOSTS}"
+        "\nIn Redis's place, run `store redis-server --dir {dir}` with your usual arguments. {OTHER_HOSTS_ADVICE}"
     );
-    say!("\nType next, for a whole cluster on this machine:\n  {}", suggestions::line("store up"));
+    say!(
+        "\nType next, for a whole cluster on this machine:\n  {}",
+        suggestions::complete_command_line("store up")
+    );
     say!(
         "or, by hand:\n  {}\n  {}\nand then on this or other hosts, for each additional server \
          (which copies all data from the first):\n  {}",
-        suggestions::line("store addlb"),
-        suggestions::line(&format!("store addsrv --name {}", args.name)),
-        suggestions::line("store addsrv")
+        suggestions::complete_command_line("store addlb"),
+        suggestions::complete_command_line(&format!("store addsrv --name {}", args.name)),
+        suggestions::complete_command_line("store addsrv")
     );
 }
 
 /// Performs the restore and prints the result.
-fn make(args: &RestoreArgs, data_dir: &DataDir) -> CommandResult {
-    let mut state = state(args, data_dir)?;
+fn restore_into(args: &RestoreArgs, data_dir: &DataDir) -> CommandResult {
+    let mut state = load_state(args, data_dir)?;
     let index = state.meta.index;
     if let Some(revisions) = args.bump_revision {
         state.skip(revisions);
     }
-    let (client, peer) = addresses(data_dir, &args.place.options(), &args.name)?;
+    let (client, peer) = choose_addresses(data_dir, &args.place.options(), &args.name)?;
     ClusterKey::load_or_create(&data_dir.key_file())
         .map_err(|error| Failure::refused(error.to_string()))?;
     let keeps_revisions = args.bump_revision.is_some();
@@ -150,10 +154,11 @@ fn make(args: &RestoreArgs, data_dir: &DataDir) -> CommandResult {
     let node = data_dir.node(&args.name);
     // Record the cluster id for the load balancer. Otherwise it might form a new cluster from fresh
     // servers before this server has read its files.
-    let cluster =
-        found(data_dir, &founder, &state, |cluster| remember(data_dir, LB_NAME, cluster))?;
+    let cluster = create(data_dir, &founder, &state, |cluster| {
+        record_cluster_in_lb(data_dir, LB_NAME, cluster)
+    })?;
     let act = format!("restore: it is the first server of cluster {cluster}");
-    logging::note_act(&node.log_path(), &act);
+    logging::audit_admin_action(&node.log_path(), &act);
     say!(
         "{} holds {} items ({}) as of entry {index} (term {}, {}), as the first server of the new \
          cluster {cluster}.",
@@ -161,13 +166,13 @@ fn make(args: &RestoreArgs, data_dir: &DataDir) -> CommandResult {
         state.keystore.len(),
         HumanBytes(state.keystore.memory_bytes()),
         state.meta.term,
-        time::shown(state.keystore.stamp().unix_ms())
+        time::format_unix_ms(state.keystore.stamp().unix_ms())
     );
     Ok(())
 }
 
 /// Removes the remains of an unfinished restore from the data directory.
-fn clear(data_dir: &DataDir) -> CommandResult {
+fn remove_leftovers(data_dir: &DataDir) -> CommandResult {
     for path in entries(data_dir)?.iter().filter(|path| is_left_over(path)) {
         let removed = if path.is_dir() { fs::remove_dir_all(path) } else { fs::remove_file(path) };
         removed.map_err(|error| {
@@ -186,8 +191,8 @@ fn is_left_over(path: &Path) -> bool {
         entries.all(|entry| entry.file_name().to_string_lossy().starts_with(saved_state::FILE_NAME))
     };
     match path.is_dir() {
-        true => name.ends_with(RESTORING) || (name == LB_NAME && has_only_saved_state()),
-        false => name.starts_with("cluster.key.") || name.ends_with(RESTORING),
+        true => name.ends_with(RESTORING_SUFFIX) || (name == LB_NAME && has_only_saved_state()),
+        false => name.starts_with("cluster.key.") || name.ends_with(RESTORING_SUFFIX),
     }
 }
 
@@ -196,13 +201,13 @@ fn entries(data_dir: &DataDir) -> CommandResult<Vec<PathBuf>> {
     match fs::read_dir(data_dir.dir()) {
         Ok(entries) => Ok(entries.flatten().map(|entry| entry.path()).collect()),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
-        Err(error) => Err(unreadable(data_dir.dir(), &error)),
+        Err(error) => Err(read_failure(data_dir.dir(), &error)),
     }
 }
 
 /// Rejects a directory that contains anything but a key, bookkeeping files and the remains of a
 /// restore, so that existing data is never touched.
-pub(super) fn refuse_used(data_dir: &DataDir) -> CommandResult {
+pub(super) fn ensure_unused(data_dir: &DataDir) -> CommandResult {
     let mut foreign = entries(data_dir)?;
     foreign.retain(|path| {
         !["cluster.key", "commands.lock", launcher::FILE, LOST_FOUND]
@@ -222,13 +227,13 @@ pub(super) fn refuse_used(data_dir: &DataDir) -> CommandResult {
 }
 
 /// Copies standard input to a file, so that the backup can be read more than once.
-fn spool(data_dir: &DataDir) -> CommandResult<PathBuf> {
+fn spool_stdin(data_dir: &DataDir) -> CommandResult<PathBuf> {
     if output::can_prompt() {
         return Err(Failure::usage(
             "a backup is not text: redirect standard input from a file or a program",
         ));
     }
-    let path = data_dir.dir().join(format!("backup{RESTORING}"));
+    let path = data_dir.dir().join(format!("backup{RESTORING_SUFFIX}"));
     let spooled = Disk::create(&path);
     spooled.and_then(|mut file| io::copy(&mut io::stdin().lock(), &mut file)).map_err(|error| {
         Failure::refused(format!("cannot write standard input to {}: {error}", path.display()))
@@ -237,11 +242,17 @@ fn spool(data_dir: &DataDir) -> CommandResult<PathBuf> {
 }
 
 /// Reads the backup `file`, or standard input for `-`. Returns its state and the id of its cluster.
-fn of_file(file: &Path, data_dir: &DataDir) -> CommandResult<(ReplayedState, Option<ClusterId>)> {
-    let spooled = if file == Path::new("-") { Some(spool(data_dir)?) } else { None };
+fn read_backup_file(
+    file: &Path,
+    data_dir: &DataDir,
+) -> CommandResult<(ReplayedState, Option<ClusterId>)> {
+    let spooled = if file == Path::new("-") { Some(spool_stdin(data_dir)?) } else { None };
     let file = match &spooled {
         Some(spooled) => spooled.clone(),
-        None => super::server_files::local(file, "read from one with --from s3://BUCKET/PREFIX")?,
+        None => super::server_files::parse_local_path(
+            file,
+            "read from one with --from s3://BUCKET/PREFIX",
+        )?,
     };
     if file.is_dir() {
         return Err(Failure::usage(format!(
@@ -262,46 +273,47 @@ fn of_file(file: &Path, data_dir: &DataDir) -> CommandResult<(ReplayedState, Opt
         let _ = fs::remove_file(&file);
     }
     let cluster = read.about.cluster;
-    Ok((scheduled::complete(&file, read), cluster))
+    Ok((scheduled::report_and_into_state(&file, read), cluster))
 }
 
 /// Builds the state to restore from the sources on the command line. With `--keep-ttl`, postpones
 /// all expiry times by the age of that state.
-fn state(args: &RestoreArgs, data_dir: &DataDir) -> CommandResult<ReplayedState> {
+fn load_state(args: &RestoreArgs, data_dir: &DataDir) -> CommandResult<ReplayedState> {
     let mut state = match (&args.file, &args.from) {
-        (None, Some(location)) => scheduled::state(location, args)?,
+        (None, Some(location)) => scheduled::load_state(location, args)?,
         (file, _) => {
             let (mut state, cluster) = match file {
-                Some(file) => of_file(file, data_dir)?,
+                Some(file) => read_backup_file(file, data_dir)?,
                 None => (ReplayedState::empty(), None),
             };
             if let Some(dir) = &args.log {
-                replay::of_server(&mut state, cluster, dir, args)?.judge(&state, args)?;
+                replay::apply_server_log(&mut state, cluster, dir, args)?
+                    .ensure_complete(&state, args)?;
             }
             state
         }
     };
     if args.keep_ttl {
         let clock_ms = state.keystore.stamp().unix_ms();
-        state.keystore.postpone(unix_ms().saturating_sub(clock_ms));
+        state.keystore.postpone_deadlines(unix_ms().saturating_sub(clock_ms));
     }
     Ok(state)
 }
 
 /// Chooses the server's client and peer addresses. They are recorded in the membership, so they
 /// must be free now.
-pub(super) fn addresses(
+pub(super) fn choose_addresses(
     data_dir: &DataDir,
     asked: &Config,
     name: &str,
 ) -> CommandResult<(SocketAddr, SocketAddr)> {
-    let place = ListenAddresses::choose(asked, None, data_dir, Port::of_server(name));
-    let sockets = place.bind(None, sockets::choose_another, &[])?;
+    let place = ListenAddresses::choose(asked, None, data_dir, Port::server_defaults(name));
+    let sockets = place.bind(None, sockets::another_port_advice, &[])?;
     Ok((sockets.client_address, sockets.peer_address))
 }
 
 /// Returns advice about load balancers on other hosts, which this command cannot update.
-pub(super) fn elsewhere(server: &str) -> String {
+pub(super) fn remote_lb_advice(server: &str) -> String {
     let file = saved_state::FILE_NAME;
     format!(
         "A load balancer on another host that served the old cluster still remembers that \

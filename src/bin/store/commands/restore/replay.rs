@@ -10,73 +10,77 @@ use std::path::Path;
 use cluster::control::MemberInfo;
 use cluster::ids::ClusterId;
 use host::output::{CommandResult, Failure, complain, say, time};
-use storage::identity::Folder;
+use storage::identity::ServerDir;
 use storage::keystore_file::KeystoreFileError;
 use storage::log_file::LogArchive;
 use storage::replay::ReplayedState;
-use tools::backup::repository::{self, KeptLog};
-use tools::backup::restore::{self, Until};
+use tools::backup::repository::{self, StoredLog};
+use tools::backup::restore::{self, ReplayTarget};
 
 use crate::command_line::RestoreArgs;
-use crate::commands::server_files::Files;
+use crate::commands::server_files::ServerFiles;
 
 /// Advice for a restore that used only the backup location and no server's log.
-pub(super) const TRY_A_SERVER: &str =
+pub(super) const SERVER_LOG_ADVICE: &str =
     "add --log with the directory of a server, such as store-data/srv-1, which may be running";
 
 /// The outcome of replaying a log.
 pub(super) struct Outcome {
     /// Whether the replay reached `--until`, in which case missing entries do not matter.
-    pub(super) is_reached: bool,
+    pub(super) reached_target: bool,
     /// The reasons why a later state may have existed, such as gaps or damage in the log.
-    pub(super) lacks: Vec<String>,
+    pub(super) gaps: Vec<String>,
 }
 
 impl Outcome {
     /// Returns the outcome of a replay that produced `state` from a log whose last entry is `last`.
-    fn of(state: &ReplayedState, last: u64, until: Option<Until>) -> Outcome {
-        let is_reached = match until {
+    fn of(state: &ReplayedState, last: u64, until: Option<ReplayTarget>) -> Outcome {
+        let reached_target = match until {
             None => false,
-            Some(Until::Index(index)) => state.meta.index == index,
-            Some(Until::ClockMs(clock_ms)) => {
+            Some(ReplayTarget::Index(index)) => state.meta.index == index,
+            Some(ReplayTarget::ClockMs(clock_ms)) => {
                 // If the replay stopped before the end of the log, it met an entry from after the
                 // requested time.
                 state.meta.index < last || state.keystore.stamp().unix_ms() >= clock_ms
             }
         };
-        Outcome { is_reached, lacks: Vec::new() }
+        Outcome { reached_target, gaps: Vec::new() }
     }
 
     /// Fails if `state` may be older than the requested one, unless `--allow-older` is given.
-    pub(super) fn judge(mut self, state: &ReplayedState, args: &RestoreArgs) -> CommandResult {
+    pub(super) fn ensure_complete(
+        mut self,
+        state: &ReplayedState,
+        args: &RestoreArgs,
+    ) -> CommandResult {
         let index = state.meta.index;
-        if self.is_reached || (self.lacks.is_empty() && args.until.is_none()) {
+        if self.reached_target || (self.gaps.is_empty() && args.until.is_none()) {
             return Ok(());
         }
         let wanted = match args.until {
             None => "the newest state".to_owned(),
-            Some(Until::Index(index)) => format!("entry {index}"),
-            Some(Until::ClockMs(clock_ms)) => time::shown(clock_ms),
+            Some(ReplayTarget::Index(index)) => format!("entry {index}"),
+            Some(ReplayTarget::ClockMs(clock_ms)) => time::format_unix_ms(clock_ms),
         };
 
         // Nothing is known to be missing, but the log ends before `--until`.
-        if self.lacks.is_empty() {
-            self.lacks.push(match args.until {
-                Some(Until::Index(asked)) => format!(
+        if self.gaps.is_empty() {
+            self.gaps.push(match args.until {
+                Some(ReplayTarget::Index(asked)) => format!(
                     "there is no log after entry {index} (write @{asked} if this was meant \
                          as a time)"
                 ),
                 _ => format!("there is no log after entry {index}, so later writes are unknown"),
             });
         }
-        let reasons = self.lacks.join("; ");
-        let state_time = time::shown(state.keystore.stamp().unix_ms());
+        let reasons = self.gaps.join("; ");
+        let state_time = time::format_unix_ms(state.keystore.stamp().unix_ms());
         if args.allow_older {
             complain!("store: this is older than {wanted}, as --allow-older permits: {reasons}");
             return Ok(());
         }
         let advice = match args.log {
-            None => format!("For the missing entries, {TRY_A_SERVER}"),
+            None => format!("For the missing entries, {SERVER_LOG_ADVICE}"),
             Some(_) => "The log of another server may contain later entries".to_owned(),
         };
         Err(Failure::refused(format!(
@@ -88,41 +92,46 @@ impl Outcome {
 }
 
 /// Returns `until`, or `None` if it is an index beyond both `state` and the log's `last` entry.
-fn within(until: Option<Until>, state: &ReplayedState, last: u64) -> Option<Until> {
+fn reachable_target(
+    until: Option<ReplayTarget>,
+    state: &ReplayedState,
+    last: u64,
+) -> Option<ReplayTarget> {
     match until {
-        Some(Until::Index(index)) if index > last.max(state.meta.index) => None,
+        Some(ReplayTarget::Index(index)) if index > last.max(state.meta.index) => None,
         until => until,
     }
 }
 
 /// Applies the log that is stored with the scheduled backups.
-pub(super) fn of_place(
+pub(super) fn apply_repository_log(
     state: &mut ReplayedState,
-    log: &KeptLog<'_>,
-    until: Option<Until>,
+    log: &StoredLog<'_>,
+    until: Option<ReplayTarget>,
 ) -> CommandResult<Outcome> {
     let begin = state.meta.index;
-    let outcome = match restore::replay_kept(state, log, within(until, state, log.last())) {
-        Ok(_) => {
-            let gap = log.resumes().map(|first| {
-                format!(
-                    "the log beside the backups lacks entries {} to {}",
-                    log.last() + 1,
-                    first - 1
-                )
-            });
-            Outcome { lacks: gap.into_iter().collect(), ..Outcome::of(state, log.last(), until) }
-        }
-        Err(error) => match error.downcast_ref::<KeystoreFileError>() {
-            // Keep the entries that were applied before the damage, and record the damage as a gap.
-            Some(error) if repository::is_damage(error) => {
-                state.keystore.settle();
-                Outcome { lacks: vec![error.to_string()], ..Outcome::of(state, 0, until) }
+    let outcome =
+        match restore::replay_stored_log(state, log, reachable_target(until, state, log.last())) {
+            Ok(_) => {
+                let gap = log.first_after_gap().map(|first| {
+                    format!(
+                        "the log beside the backups lacks entries {} to {}",
+                        log.last() + 1,
+                        first - 1
+                    )
+                });
+                Outcome { gaps: gap.into_iter().collect(), ..Outcome::of(state, log.last(), until) }
             }
-            Some(error) => return Err(unread(error)),
-            None => return Err(error.into()),
-        },
-    };
+            Err(error) => match error.downcast_ref::<KeystoreFileError>() {
+                // Keep the entries that were applied before the damage, and record the damage as a gap.
+                Some(error) if repository::is_damage(error) => {
+                    state.keystore.settle();
+                    Outcome { gaps: vec![error.to_string()], ..Outcome::of(state, 0, until) }
+                }
+                Some(error) => return Err(unreadable_file_failure(error)),
+                None => return Err(error.into()),
+            },
+        };
     if state.meta.index > begin {
         say!("{} entries from the log beside it were applied on top.", state.meta.index - begin);
     }
@@ -131,7 +140,7 @@ pub(super) fn of_place(
 
 /// Returns the failure for a required file that could not be read but may be intact. No option
 /// skips such a file.
-pub(super) fn unread(error: &KeystoreFileError) -> Failure {
+pub(super) fn unreadable_file_failure(error: &KeystoreFileError) -> Failure {
     Failure::refused(format!(
         "{error}. That does not mean that it is damaged, so nothing was restored: try again when it \
          can be read"
@@ -139,14 +148,14 @@ pub(super) fn unread(error: &KeystoreFileError) -> Failure {
 }
 
 /// Applies the log of the server in `dir` to a backup of `cluster`.
-pub(super) fn of_server(
+pub(super) fn apply_server_log(
     state: &mut ReplayedState,
     cluster: Option<ClusterId>,
     dir: &Path,
     args: &RestoreArgs,
 ) -> CommandResult<Outcome> {
-    let files = Files::find(dir, "restore --log")?;
-    let end = files.last_entry(args.uncommitted);
+    let files = ServerFiles::find(dir, "restore --log")?;
+    let end = files.last_index_to_read(args.uncommitted);
     let archive = LogArchive::open_up_to(&files.log, end).map_err(anyhow::Error::from)?;
     let (first, last) = archive.range();
     // Skip the check if the log begins after the backup's last entry. A cluster that was restored
@@ -154,7 +163,7 @@ pub(super) fn of_server(
     if !args.allow_other_log && first <= state.meta.index {
         reject_foreign_log(state, cluster, &files)?;
     }
-    let until = within(args.until, state, last);
+    let until = reachable_target(args.until, state, last);
     let replayed = restore::replay_archive(state, &archive, &files.log, until)?;
     say!("{replayed} entries from {} were applied on top.", files.log.display());
     // The `archive` subdirectory holds old segments. Damage there precedes the entries that were
@@ -165,7 +174,7 @@ pub(super) fn of_server(
         .filter(|damage| !damage.file.starts_with(files.log.join("archive")));
     let lacks =
         damage.map(|damage| format!("{} is damaged: {}", damage.file.display(), damage.what));
-    Ok(Outcome { lacks: lacks.collect(), ..Outcome::of(state, last, args.until) })
+    Ok(Outcome { gaps: lacks.collect(), ..Outcome::of(state, last, args.until) })
 }
 
 /// Rejects a log that belongs to a different cluster than the backup. This compares ids, because
@@ -173,9 +182,9 @@ pub(super) fn of_server(
 fn reject_foreign_log(
     state: &ReplayedState,
     cluster: Option<ClusterId>,
-    files: &Files,
+    files: &ServerFiles,
 ) -> CommandResult {
-    let Ok(Some(identity)) = Folder::look(&files.node.dir) else { return Ok(()) };
+    let Ok(Some(identity)) = ServerDir::read_identity(&files.node.dir) else { return Ok(()) };
     let (Some(of_backup), Some(of_log)) = (cluster, identity.cluster) else { return Ok(()) };
     // After `store recover`, a former member continues its log under a new cluster id.
     let was_member = state.meta.membership.members.values().any(|member| {

@@ -15,8 +15,10 @@ use host::output::{CommandResult, Failure, complain, say, table, time};
 use storage::backup_file::{Backup, BackupMeta};
 use storage::keystore_file::KeystoreFileError;
 use storage::replay::ReplayedState;
-use tools::backup::repository::{Generation, Kept, Listed, Location, Repository, is_damage};
-use tools::backup::restore::Until;
+use tools::backup::repository::{
+    Generation, ListedBackup, Location, Repository, StoredBackup, is_damage,
+};
+use tools::backup::restore::ReplayTarget;
 
 use super::replay::{self, Outcome};
 use crate::command_line::RestoreArgs;
@@ -27,35 +29,38 @@ const ADVICE_FROM: &str = "give --from the directory or bucket of the cluster's 
 
 /// Loads the newest backup that contains nothing later than `--until`, and applies the log that
 /// follows it.
-pub(super) fn state(location: &Location, args: &RestoreArgs) -> CommandResult<ReplayedState> {
-    if let Location::Folder(dir) = location
+pub(super) fn load_state(location: &Location, args: &RestoreArgs) -> CommandResult<ReplayedState> {
+    if let Location::Dir(dir) = location
         && dir.is_file()
     {
         return Err(Failure::usage(format!("{location} is a file: give it without --from")));
     }
-    let repository = Repository::open_patiently(location)?;
-    let generation = choose(&repository, location, args.cluster.as_deref())?;
+    let repository = Repository::open_with_retries(location)?;
+    let generation = choose_generation(&repository, location, args.cluster.as_deref())?;
 
     // Start from the newest usable backup, or from an empty state if there are no backups and the
     // stored log begins at the first entry.
     let mut damaged = Vec::new();
-    let (mut state, taken_ms) = match newest(&repository, &generation, args.until, &mut damaged)? {
-        Some((kept, read)) => (complete(&repository.path(kept), read), kept.taken_ms),
-        None if generation.backups.is_empty()
-            && repository.log_behind(&generation, 0).last() > 0 =>
-        {
-            say!("{location} has no backup, but it has the log from the first entry on.");
-            (ReplayedState::empty(), 0)
-        }
-        None => return Err(none_is_intact(location, &generation, args, &damaged)),
-    };
+    let (mut state, taken_ms) =
+        match read_newest_intact(&repository, &generation, args.until, &mut damaged)? {
+            Some((kept, read)) => {
+                (report_and_into_state(&repository.path(kept), read), kept.taken_ms)
+            }
+            None if generation.backups.is_empty()
+                && repository.log_after(&generation, 0).last() > 0 =>
+            {
+                say!("{location} has no backup, but it has the log from the first entry on.");
+                (ReplayedState::empty(), 0)
+            }
+            None => return Err(no_intact_backup_failure(location, &generation, args, &damaged)),
+        };
 
     // Replay a server's log if `--log` names one, or else the log stored with the backups.
     let mut outcome = match &args.log {
-        Some(dir) => replay::of_server(&mut state, Some(generation.cluster), dir, args)?,
+        Some(dir) => replay::apply_server_log(&mut state, Some(generation.cluster), dir, args)?,
         None => {
-            let log = repository.log_behind(&generation, state.meta.index);
-            replay::of_place(&mut state, &log, args.until)?
+            let log = repository.log_after(&generation, state.meta.index);
+            replay::apply_repository_log(&mut state, &log, args.until)?
         }
     };
 
@@ -63,58 +68,62 @@ pub(super) fn state(location: &Location, args: &RestoreArgs) -> CommandResult<Re
     // until then.
     let index = state.meta.index;
     let unchanged_ms = generation.unchanged_until_ms(index);
-    outcome.is_reached |= matches!(args.until, Some(Until::ClockMs(ms)) if ms <= unchanged_ms);
+    outcome.reached_target |=
+        matches!(args.until, Some(ReplayTarget::ClockMs(ms)) if ms <= unchanged_ms);
     for (about, error) in &damaged {
-        skip(&mut outcome, error, about.index <= index);
+        note_unusable_backup(&mut outcome, error, about.index <= index);
     }
     // If a backup's header is unreadable, only its timestamp indicates what it contains.
-    for listed in generation.backups.iter().filter(|listed| listed.kept.taken_ms > taken_ms) {
-        let Err(error) = &listed.about else { continue };
-        let is_passed = listed.kept.taken_ms / 1000 < unchanged_ms / 1000;
-        if !is_damage(error) && !is_passed && !outcome.is_reached {
-            return Err(replay::unread(error));
+    for listed in generation.backups.iter().filter(|listed| listed.file.taken_ms > taken_ms) {
+        let Err(error) = &listed.header else { continue };
+        let is_passed = listed.file.taken_ms / 1000 < unchanged_ms / 1000;
+        if !is_damage(error) && !is_passed && !outcome.reached_target {
+            return Err(replay::unreadable_file_failure(error));
         }
-        skip(&mut outcome, error, is_passed);
+        note_unusable_backup(&mut outcome, error, is_passed);
     }
 
     // The repository knows of a later entry, but its log does not lead there.
-    if outcome.lacks.is_empty() && args.log.is_none() && index < generation.last() {
-        outcome.lacks.push(format!("there is no log from entry {} to the next backup", index + 1));
+    if outcome.gaps.is_empty() && args.log.is_none() && index < generation.last_index() {
+        outcome.gaps.push(format!("there is no log from entry {} to the next backup", index + 1));
     }
-    let is_at_end = !outcome.is_reached && args.log.is_none();
-    outcome.judge(&state, args)?;
+    let is_at_end = !outcome.reached_target && args.log.is_none();
+    outcome.ensure_complete(&state, args)?;
     if is_at_end {
-        let until = time::shown(unchanged_ms.max(state.keystore.stamp().unix_ms()));
-        say!("This reaches up to {until}. If there were later writes, {}.", replay::TRY_A_SERVER);
+        let until = time::format_unix_ms(unchanged_ms.max(state.keystore.stamp().unix_ms()));
+        say!(
+            "This reaches up to {until}. If there were later writes, {}.",
+            replay::SERVER_LOG_ADVICE
+        );
     }
     Ok(state)
 }
 
 /// Records a backup that could not be used. `is_passed` means that the replayed log has reached or
 /// passed that backup's state, so nothing is missing.
-fn skip(outcome: &mut Outcome, error: &KeystoreFileError, is_passed: bool) {
-    match is_passed || outcome.is_reached {
+fn note_unusable_backup(outcome: &mut Outcome, error: &KeystoreFileError, is_passed: bool) {
+    match is_passed || outcome.reached_target {
         true => complain!("store: {error}. This restore does not need it."),
-        false => outcome.lacks.push(error.to_string()),
+        false => outcome.gaps.push(error.to_string()),
     }
 }
 
 /// Reads the newest intact backup that is not later than `until`. Newer candidates that turn out to
 /// be damaged are added to `damaged`.
-fn newest<'a>(
+fn read_newest_intact<'a>(
     repository: &Repository,
     generation: &'a Generation,
-    until: Option<Until>,
+    until: Option<ReplayTarget>,
     damaged: &mut Vec<(&'a BackupMeta, KeystoreFileError)>,
-) -> CommandResult<Option<(&'a Kept, Backup)>> {
+) -> CommandResult<Option<(&'a StoredBackup, Backup)>> {
     let is_within_target = |about: &BackupMeta| until.is_none_or(|until| until.covers(about));
     for (kept, about) in
-        generation.by_index().into_iter().rev().filter(|(_, about)| is_within_target(about))
+        generation.backups_by_index().into_iter().rev().filter(|(_, about)| is_within_target(about))
     {
         match repository.read(kept) {
             Ok(backup) => return Ok(Some((kept, backup))),
             Err(error) if is_damage(&error) => damaged.push((about, error)),
-            Err(error) => return Err(replay::unread(&error)),
+            Err(error) => return Err(replay::unreadable_file_failure(&error)),
         }
     }
     Ok(None)
@@ -122,24 +131,24 @@ fn newest<'a>(
 
 /// Builds the failure for a generation without a usable backup, and prints what is damaged. A
 /// backup that is merely unreadable takes precedence, because it may be intact.
-fn none_is_intact(
+fn no_intact_backup_failure(
     location: &Location,
     generation: &Generation,
     args: &RestoreArgs,
     damaged: &[(&BackupMeta, KeystoreFileError)],
 ) -> Failure {
-    let header_errors = generation.backups.iter().filter_map(|listed| listed.about.as_ref().err());
+    let header_errors = generation.backups.iter().filter_map(|listed| listed.header.as_ref().err());
     if let Some(error) = header_errors.clone().rfind(|error| !is_damage(error)) {
-        return replay::unread(error);
+        return replay::unreadable_file_failure(error);
     }
     for error in header_errors.chain(damaged.iter().map(|(_, error)| error)) {
         complain!("store: {error}");
     }
-    let too_late_note = match (args.until, generation.by_index().first()) {
+    let too_late_note = match (args.until, generation.backups_by_index().first()) {
         (Some(_), Some((_, oldest))) => format!(
             " that is early enough: the oldest is as of entry {} ({})",
             oldest.index,
-            time::shown(oldest.clock_ms)
+            time::format_unix_ms(oldest.clock_ms)
         ),
         _ => String::new(),
     };
@@ -147,7 +156,7 @@ fn none_is_intact(
 }
 
 /// Returns the backups of the cluster that the user named, or of the only cluster at the location.
-fn choose(
+fn choose_generation(
     repository: &Repository,
     location: &Location,
     named: Option<&str>,
@@ -168,25 +177,25 @@ fn choose(
     };
     if found.is_empty() {
         return Err(Failure::refused(match location {
-            Location::Folder(dir) if !dir.exists() => {
+            Location::Dir(dir) if !dir.exists() => {
                 format!("{location} does not exist: {ADVICE_FROM}")
             }
             _ => format!("{location} has no intact backup: {ADVICE_FROM}"),
         }));
     }
-    found.sort_by_key(|one| one.backups.last().map(|listed| listed.kept.taken_ms));
-    let rows: Vec<_> = found.iter().map(row).collect();
+    found.sort_by_key(|one| one.backups.last().map(|listed| listed.file.taken_ms));
+    let rows: Vec<_> = found.iter().map(generation_row).collect();
     let header = ["  CLUSTER", "BACKUPS", "OLDEST", "NEWEST", "ITEMS"];
     let list = table::render(&header, &[false, true, false, false, true], &rows);
     Err(Failure::refused(format!("{problem}; choose one with --cluster ID:\n{}", list.trim_end())))
 }
 
-fn row(generation: &Generation) -> Vec<String> {
+fn generation_row(generation: &Generation) -> Vec<String> {
     let backups = &generation.backups;
-    let date = |listed: Option<&Listed>| {
-        listed.map_or("-".to_owned(), |listed| time::shown(listed.kept.taken_ms))
+    let date = |listed: Option<&ListedBackup>| {
+        listed.map_or("-".to_owned(), |listed| time::format_unix_ms(listed.file.taken_ms))
     };
-    let newest = backups.last().and_then(|listed| listed.about.as_ref().ok());
+    let newest = backups.last().and_then(|listed| listed.header.as_ref().ok());
     vec![
         format!("  {}", generation.name()),
         backups.len().to_string(),
@@ -197,11 +206,11 @@ fn row(generation: &Generation) -> Vec<String> {
 }
 
 /// Reports that a backup was read completely, and converts it into a state to replay on.
-pub(super) fn complete(file: &Path, read: Backup) -> ReplayedState {
+pub(super) fn report_and_into_state(file: &Path, read: Backup) -> ReplayedState {
     let items = read.about.visible_items();
     let BackupMeta { index, taken_ms, server, cluster, .. } = read.about;
     let cluster = cluster.map_or(String::new(), |cluster| format!(" of cluster {cluster}"));
-    let taken = time::shown(taken_ms);
+    let taken = time::format_unix_ms(taken_ms);
     say!(
         "{} is complete: {items} items as of entry {index}, taken {taken} from {server}{cluster}.",
         file.display()

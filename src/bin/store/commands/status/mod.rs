@@ -25,49 +25,54 @@ use view::View;
 use crate::command_line::StatusArgs;
 
 /// The refresh interval in watch mode.
-const WATCH: Duration = Duration::from_secs(1);
+const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The result of one query of the cluster.
 struct Observation {
     view: View,
     /// The reason why no load balancer replied, if the servers were queried instead.
-    trouble: Option<String>,
+    lb_error: Option<String>,
     /// The nodes of the data directory that exited without being told to stop.
-    ended: Vec<(Node, LastExit)>,
+    unexpected_exits: Vec<(Node, LastExit)>,
 }
 
 /// Runs `store status`.
 pub(crate) fn run(args: &StatusArgs) -> CommandResult {
     let cluster = Cluster::find(&args.cluster)?;
-    launcher::fit_advice(cluster.data_dir());
-    if args.draws() {
+    launcher::customize_suggestions(cluster.data_dir());
+    if args.draws_live_view() {
         return watch::run(cluster, args.wide);
     }
     let mut previous_view: Option<View> = None;
     loop {
-        let Observation { view, trouble, ended } = look(&cluster).inspect_err(|_| {
-            if !args.json && cluster.is_of_folder() {
-                // Ignore a failure to list the directory, because the original error is more
-                // informative.
-                let _ = print_local_nodes(cluster.data_dir());
-            }
-        })?;
+        let Observation { view, lb_error, unexpected_exits } =
+            observe(&cluster).inspect_err(|_| {
+                if !args.json && cluster.is_from_data_dir() {
+                    // Ignore a failure to list the directory, because the original error is more
+                    // informative.
+                    let _ = print_local_nodes(cluster.data_dir());
+                }
+            })?;
         if args.json {
             let mut json = view.to_json(previous_view.as_ref());
-            json["ended"] = ended.iter().map(|(node, ended)| (&*node.name, json!(ended))).collect();
+            json["ended"] = unexpected_exits
+                .iter()
+                .map(|(node, unexpected_exits)| (&*node.name, json!(unexpected_exits)))
+                .collect();
             emit!("{json}");
         } else {
-            let text = view.to_text(previous_view.as_ref(), args.wide) + &last_exit::lines(&ended);
+            let text = view.to_text(previous_view.as_ref(), args.wide)
+                + &last_exit::format_lines(&unexpected_exits);
             let gap = if previous_view.is_some() { "\n" } else { "" };
             say!("{gap}{}", text.trim_end());
         }
-        match trouble {
+        match lb_error {
             Some(why) if !args.watch => return Err(Failure::unreachable(why)),
             None if !args.watch => return Ok(()),
             _ => {}
         }
         previous_view = Some(view);
-        std::thread::sleep(WATCH);
+        std::thread::sleep(REFRESH_INTERVAL);
     }
 }
 
@@ -75,27 +80,31 @@ pub(crate) fn run(args: &StatusArgs) -> CommandResult {
 ///
 /// # Errors
 /// Fails if no node replies.
-fn look(cluster: &Cluster) -> CommandResult<Observation> {
-    let (status, trouble): (Status, _) = match cluster.status() {
+fn observe(cluster: &Cluster) -> CommandResult<Observation> {
+    let (status, lb_error): (Status, _) = match cluster.status() {
         Ok(status) => (status, None),
-        Err(why) => match cluster.of_servers()? {
+        Err(why) => match cluster.status_from_servers()? {
             Some(status) => (status, (!cluster.is_fixed()).then_some(why)),
             None => return Err(Failure::unreachable(why)),
         },
     };
-    let ended = match cluster.is_of_folder() {
-        true => last_exit::all(cluster.data_dir())?,
+    let unexpected_exits = match cluster.is_from_data_dir() {
+        true => last_exit::read_all(cluster.data_dir())?,
         false => Vec::new(),
     };
-    Ok(Observation { view: View { status, at: Instant::now() }, trouble, ended })
+    Ok(Observation {
+        view: View { status, fetched_at: Instant::now() },
+        lb_error,
+        unexpected_exits,
+    })
 }
 
 /// Prints the nodes of the data directory and their processes. Used when no node replies.
 fn print_local_nodes(data_dir: &DataDir) -> CommandResult {
     let mut rows = Vec::new();
     for node in data_dir.nodes()? {
-        let running = node.running();
-        let settings = node.readable_settings();
+        let running = node.running_pid();
+        let settings = node.settings_or_warn();
         let address = |of: fn(&Settings) -> SocketAddr| {
             settings.as_ref().map_or("-".to_owned(), |settings| of(settings).to_string())
         };
@@ -113,6 +122,6 @@ fn print_local_nodes(data_dir: &DataDir) -> CommandResult {
     }
     let header = ["NODE", "PROCESS", "PID", "CLIENTS", "SERVERS"];
     let table = table::render(&header, &[false, false, true, false, false], &rows);
-    say!("{}", (table + &last_exit::lines(&last_exit::all(data_dir)?)).trim_end());
+    say!("{}", (table + &last_exit::format_lines(&last_exit::read_all(data_dir)?)).trim_end());
     Ok(())
 }

@@ -26,13 +26,13 @@ use super::Observation;
 use super::view::{self, Columns, Tone, View};
 
 /// The combined width of a chart's name and its latest value.
-const CHART_LABEL: usize = 18;
+const CHART_LABEL_WIDTH: usize = 18;
 
 /// The number of lines that must remain for events before charts are shown.
-const FEWEST_EVENTS: usize = 4;
+const MIN_EVENT_LINES: usize = 4;
 
 /// The key help on the last line.
-const KEYS: &str = "q, Esc or Ctrl-C: leave";
+const KEY_HELP: &str = "q, Esc or Ctrl-C: leave";
 
 /// The result of one poll: the cluster's status, or the reason why no node replied.
 pub(super) struct Update {
@@ -47,9 +47,9 @@ pub(super) struct Screen {
     /// The latest successful observation.
     observed: Option<Observation>,
     /// The view of the observation before that, from which rates are computed.
-    before: Option<View>,
+    previous_view: Option<View>,
     /// The reason why the latest poll failed, if it did.
-    silence: Option<String>,
+    poll_error: Option<String>,
     events: Vec<ClusterEvent>,
     samples: Samples,
 }
@@ -57,18 +57,18 @@ pub(super) struct Screen {
 /// A sparkline of one metric.
 struct Chart {
     name: &'static str,
-    of: fn(&Sample) -> Option<f64>,
-    shown: fn(u64) -> String,
+    value_of: fn(&Sample) -> Option<f64>,
+    format: fn(u64) -> String,
 }
 
 const CHARTS: [Chart; 4] = [
-    Chart { name: "reads/s", of: |sample| Some(sample.reads), shown: count },
-    Chart { name: "writes/s", of: |sample| Some(sample.writes), shown: count },
-    Chart { name: "median", of: |sample| sample.p50_us, shown: time },
-    Chart { name: "99 of 100", of: |sample| sample.p99_us, shown: time },
+    Chart { name: "reads/s", value_of: |sample| Some(sample.reads), format: count },
+    Chart { name: "writes/s", value_of: |sample| Some(sample.writes), format: count },
+    Chart { name: "median", value_of: |sample| sample.p50_us, format: format_latency },
+    Chart { name: "99 of 100", value_of: |sample| sample.p99_us, format: format_latency },
 ];
 
-fn time(us: u64) -> String {
+fn format_latency(us: u64) -> String {
     micros(us).unwrap_or_else(|| "-".to_owned())
 }
 
@@ -77,8 +77,8 @@ impl Screen {
         Screen {
             is_wide,
             observed: None,
-            before: None,
-            silence: None,
+            previous_view: None,
+            poll_error: None,
             events: Vec::new(),
             samples: Samples::default(),
         }
@@ -88,12 +88,12 @@ impl Screen {
     pub(super) fn update(&mut self, update: Update, now_ms: u64) {
         match update.observed {
             // Keep showing the last successful observation.
-            Err(why) => self.silence = Some(why),
+            Err(why) => self.poll_error = Some(why),
             Ok(observed) => {
                 self.samples.add(&observed.view.status, now_ms);
-                self.before = self.observed.replace(observed).map(|observed| observed.view);
+                self.previous_view = self.observed.replace(observed).map(|observed| observed.view);
                 self.events = update.events;
-                self.silence = None;
+                self.poll_error = None;
             }
         }
     }
@@ -102,13 +102,13 @@ impl Screen {
     /// takes priority over charts and events.
     pub(super) fn lines(&self, width: usize, height: usize) -> Vec<(Tone, String)> {
         let blank = || (Tone::Usual, String::new());
-        let mut lines = self.head(width);
+        let mut lines = self.summary_lines(width);
         lines.push(blank());
         let table = [self.table(width), self.findings(width)].concat();
 
         // Reserve one row for the blank line after the table, and one for the key help.
         let used_rows = lines.len() + table.len() + 2;
-        if used_rows + CHARTS.len() + 1 + FEWEST_EVENTS <= height {
+        if used_rows + CHARTS.len() + 1 + MIN_EVENT_LINES <= height {
             lines.extend(CHARTS.iter().map(|chart| (Tone::Usual, self.chart(chart, width))));
             lines.push(blank());
         }
@@ -120,7 +120,7 @@ impl Screen {
             (tone, format!("{:>4}  {}", age(event.ago_ms / 1000), event.text))
         }));
         lines.resize(height.saturating_sub(1), blank());
-        lines.push((Tone::Usual, KEYS.to_owned()));
+        lines.push((Tone::Usual, KEY_HELP.to_owned()));
         lines.truncate(height);
         for (_, line) in &mut lines {
             // Names, events and reasons come from other nodes. Escape control characters, so that
@@ -134,25 +134,26 @@ impl Screen {
     }
 
     /// Renders the summary of the cluster, followed by any connection errors and node exits.
-    fn head(&self, width: usize) -> Vec<(Tone, String)> {
+    fn summary_lines(&self, width: usize) -> Vec<(Tone, String)> {
         let mut lines = Vec::new();
         let mut add = |tone, text: &str| {
-            let text = suggestions::typeable(text);
+            let text = suggestions::complete_commands(text);
             lines.extend(text.lines().flat_map(|line| wrapped(line, width)).map(|it| (tone, it)));
         };
         match &self.observed {
-            None if self.silence.is_none() => add(Tone::Usual, "Asking the cluster."),
+            None if self.poll_error.is_none() => add(Tone::Usual, "Asking the cluster."),
             None => {}
-            Some(observed) => add(Tone::Usual, &observed.view.head()),
+            Some(observed) => add(Tone::Usual, &observed.view.summary()),
         }
-        if let Some(why) = &self.silence {
-            let since = self.observed.as_ref().map(|observed| observed.view.at.elapsed().as_secs());
+        if let Some(why) = &self.poll_error {
+            let since =
+                self.observed.as_ref().map(|observed| observed.view.fetched_at.elapsed().as_secs());
             let since = since.map_or(String::new(), |since| format!("No answer for {since} s: "));
             add(Tone::Problem, &format!("{since}{why}"));
         }
         if let Some(observed) = &self.observed {
-            observed.trouble.iter().for_each(|why| add(Tone::Problem, why));
-            add(Tone::Problem, &last_exit::lines(&observed.ended));
+            observed.lb_error.iter().for_each(|why| add(Tone::Problem, why));
+            add(Tone::Problem, &last_exit::format_lines(&observed.unexpected_exits));
         }
         lines
     }
@@ -161,7 +162,7 @@ impl Screen {
         let columns = if self.is_wide { Columns::All } else { Columns::Width(width) };
         match &self.observed {
             Some(observed) if !observed.view.status.servers.is_empty() => {
-                view::server_lines(&observed.view, self.before.as_ref(), columns)
+                view::server_lines(&observed.view, self.previous_view.as_ref(), columns)
             }
             _ => Vec::new(),
         }
@@ -170,7 +171,9 @@ impl Screen {
     fn findings(&self, width: usize) -> Vec<(Tone, String)> {
         let findings = self.observed.iter().flat_map(|observed| observed.view.findings(false));
         let parts = |(tone, line): (Tone, String)| {
-            wrapped(&suggestions::typeable(&line), width).into_iter().map(move |part| (tone, part))
+            wrapped(&suggestions::complete_commands(&line), width)
+                .into_iter()
+                .map(move |part| (tone, part))
         };
         findings.flat_map(parts).collect()
     }
@@ -178,10 +181,10 @@ impl Screen {
     /// Renders a chart: its latest value, and one bar per second for as many seconds as fit.
     fn chart(&self, chart: &Chart, width: usize) -> String {
         const BARS: [char; 8] = ['▁', '▂', '▃', '▄', '▅', '▆', '▇', '█'];
-        let bar_count = width.saturating_sub(CHART_LABEL + 2);
+        let bar_count = width.saturating_sub(CHART_LABEL_WIDTH + 2);
         let samples = self.samples.list();
         let shown = samples.iter().skip(samples.len().saturating_sub(bar_count));
-        let values: Vec<_> = shown.map(chart.of).collect();
+        let values: Vec<_> = shown.map(chart.value_of).collect();
         let highest = values.iter().flatten().copied().fold(0.0, f64::max);
         let bar = |value: &Option<f64>| match value {
             None => ' ',
@@ -190,8 +193,8 @@ impl Screen {
         };
         let bars: String = values.iter().map(bar).collect();
         let newest = values.last().copied().flatten();
-        let newest = newest.map_or("-".to_owned(), |value| (chart.shown)(value as u64));
-        let value_width = CHART_LABEL - chart.name.len();
+        let newest = newest.map_or("-".to_owned(), |value| (chart.format)(value as u64));
+        let value_width = CHART_LABEL_WIDTH - chart.name.len();
         format!("{}{newest:>value_width$}  {bars:>bar_count$}", chart.name)
     }
 }
@@ -229,7 +232,7 @@ mod tests {
         let mut screen = Screen::new(false);
         for (now_ms, reads) in [(1000, 1000), (2000, 5000)] {
             let view = view(&[report(2, reads), report(10, 0)]);
-            let observed = Observation { view, trouble: None, ended: Vec::new() };
+            let observed = Observation { view, lb_error: None, unexpected_exits: Vec::new() };
             let update = Update { observed: Ok(observed), events: (1..=30).map(event).collect() };
             screen.update(update, now_ms);
         }
@@ -258,7 +261,7 @@ mod tests {
         assert!(row(&rows, "srv-10").contains("follower"));
         let newest = rows.iter().position(|row| row.contains("event 30")).unwrap();
         assert!(rows[newest].starts_with(" 30s  ") && rows[newest + 1].contains("event 29"));
-        assert_eq!(rows.last().unwrap(), KEYS);
+        assert_eq!(rows.last().unwrap(), KEY_HELP);
         // A wide terminal shows all columns.
         assert!(row(&drawn(&screen(), 250, 30), "SERVER").contains("VERSION"));
     }
@@ -280,7 +283,8 @@ mod tests {
         let mut view = view(&[report(2, 0)]);
         let server = view.status.servers["srv-2"].clone();
         view.status.servers.insert(odd.to_owned(), server);
-        let observed = Observation { view, trouble: Some(odd.to_owned()), ended: Vec::new() };
+        let observed =
+            Observation { view, lb_error: Some(odd.to_owned()), unexpected_exits: Vec::new() };
         let events = vec![ClusterEvent { text: odd.to_owned(), ..event(1) }];
         let mut screen = Screen::new(false);
         screen.update(Update { observed: Ok(observed), events }, 1000);

@@ -19,15 +19,15 @@ use serde_json::json;
 /// The cluster's status and the time at which it was fetched.
 pub(super) struct View {
     pub(super) status: Status,
-    pub(super) at: Instant,
+    pub(super) fetched_at: Instant,
 }
 
 impl View {
     /// Returns the named server's report in the previous view, and the seconds elapsed since that
     /// view.
-    fn said_before<'a>(&self, before: Option<&'a View>, name: &str) -> Option<(&'a Said, f64)> {
+    fn previous_report<'a>(&self, before: Option<&'a View>, name: &str) -> Option<(&'a Said, f64)> {
         let before = before?;
-        let seconds = self.at.duration_since(before.at).as_secs_f64();
+        let seconds = self.fetched_at.duration_since(before.fetched_at).as_secs_f64();
         let said = before.status.servers.get(name)?.said.as_ref()?;
         (seconds > 0.0).then_some((said, seconds))
     }
@@ -35,7 +35,7 @@ impl View {
     /// Renders the status as text with ANSI colors. If the previous view `before` is given, counts
     /// are shown as rates.
     pub(super) fn to_text(&self, before: Option<&View>, is_wide: bool) -> String {
-        let mut out = self.head();
+        let mut out = self.summary();
         let shown_columns = if is_wide { Columns::All } else { Columns::Usual };
         let has_servers = !self.status.servers.is_empty();
         let table =
@@ -46,7 +46,7 @@ impl View {
             let style = tone.style();
             out.push_str(&format!("{style}{line}{style:#}\n"));
         }
-        if !health::is_well(&health::findings(&self.status)) {
+        if !health::is_healthy(&health::findings(&self.status)) {
             out.push_str("`store doctor` also checks this machine and its network.\n");
         }
         out
@@ -67,7 +67,7 @@ impl View {
     }
 
     /// Renders the summary of the cluster that precedes the server table.
-    pub(super) fn head(&self) -> String {
+    pub(super) fn summary(&self) -> String {
         let Status { cluster, leader, lb, servers, .. } = &self.status;
         let mut out = match cluster {
             None => "No cluster yet".to_owned(),
@@ -120,10 +120,10 @@ impl View {
         let mut json = json!(self.status);
         add_fields_of_b67f1a9(&self.status, &mut json);
         let findings = health::findings(&self.status);
-        (json["well"], json["findings"]) = (json!(health::is_well(&findings)), json!(findings));
+        (json["well"], json["findings"]) = (json!(health::is_healthy(&findings)), json!(findings));
         for (name, server) in &self.status.servers {
             let (Some(said), Some((before, seconds))) =
-                (&server.said, self.said_before(before, name))
+                (&server.said, self.previous_report(before, name))
             else {
                 continue;
             };
@@ -167,7 +167,7 @@ pub(super) mod tests {
     use cluster::control::{MemberInfo, MemberRecord, Report, Role, Trouble};
     use cluster::ids::{ClusterId, FolderId, ServerId};
 
-    use super::super::WATCH;
+    use super::super::REFRESH_INTERVAL;
     use super::*;
 
     pub(in super::super) fn report(number: u64, reads: u64) -> Report {
@@ -201,7 +201,7 @@ pub(super) mod tests {
     }
 
     pub(in super::super) fn view(reports: &[Report]) -> View {
-        View { status: Status::of_servers(reports), at: Instant::now() }
+        View { status: Status::of_servers(reports), fetched_at: Instant::now() }
     }
 
     /// Renders the view as text without colors.
@@ -213,7 +213,10 @@ pub(super) mod tests {
     fn server_rows_are_sorted_numerically_and_fit_in_100_columns() {
         let mut second = report(2, 1_234_567_890);
         let now = view(&[report(10, 1_234_567_890), second.clone()]);
-        let before = View { at: now.at - WATCH, ..view(&[report(10, 5), report(2, 5)]) };
+        let before = View {
+            fetched_at: now.fetched_at - REFRESH_INTERVAL,
+            ..view(&[report(10, 5), report(2, 5)])
+        };
         for before in [None, Some(&before)] {
             let text = text(&now, before, false);
             let lines: Vec<_> = text.lines().collect();
@@ -284,7 +287,7 @@ pub(super) mod tests {
     fn json_has_rates() {
         let before = view(&[report(2, 5)]);
         let now = view(&[report(2, 25)]);
-        let now = View { at: before.at + Duration::from_secs(2), ..now };
+        let now = View { fetched_at: before.fetched_at + Duration::from_secs(2), ..now };
         let json = now.to_json(Some(&before));
         let server = &json["servers"]["srv-2"];
         assert_eq!((&server["reads"], &server["reads_per_second"]), (&json!(25), &json!(10.0)));
@@ -339,24 +342,24 @@ struct Row<'a> {
 /// A column of the server table.
 ///
 /// - `is_wide`: the column is shown only with `--wide`.
-/// - `is_right`: the column is aligned to the right.
+/// - `is_right_aligned`: the column is aligned to the right.
 /// - `is_rate`: the column is titled `NAME/S` when it shows a rate.
 /// - `cell`: computes the text for a server.
 struct Column {
     name: &'static str,
     is_wide: bool,
-    is_right: bool,
+    is_right_aligned: bool,
     is_rate: bool,
     cell: fn(&Row<'_>) -> Option<String>,
 }
 
 impl Column {
     const fn text(name: &'static str, cell: fn(&Row<'_>) -> Option<String>) -> Column {
-        Column { name, is_wide: false, is_right: false, is_rate: false, cell }
+        Column { name, is_wide: false, is_right_aligned: false, is_rate: false, cell }
     }
 
     const fn number(name: &'static str, cell: fn(&Row<'_>) -> Option<String>) -> Column {
-        Column { is_right: true, ..Column::text(name, cell) }
+        Column { is_right_aligned: true, ..Column::text(name, cell) }
     }
 
     const fn rate(name: &'static str, cell: fn(&Row<'_>) -> Option<String>) -> Column {
@@ -378,42 +381,42 @@ const COLUMNS: &[Column] = &[
         _ if row.server.standby => Some("standby".to_owned()),
         _ => Some(row.server.role?.name().to_owned()),
     }),
-    Column::text("STATE", |row| Some(state(row.server).to_owned())),
+    Column::text("STATE", |row| Some(state_label(row.server).to_owned())),
     Column::text("VOTE", |row| Some(row.server.vote?.name().to_owned())).wide(),
-    Column::number("TERM", |row| Some(row.said()?.term.to_string())).wide(),
-    Column::number("LAST", |row| Some(row.said()?.last_index.to_string())).wide(),
-    Column::number("COMMIT", |row| Some(row.said()?.commit_index.to_string())).wide(),
-    Column::number("APPLIED", |row| Some(row.said()?.applied_index.to_string())).wide(),
-    Column::number("LAG", |row| Some(count(row.said()?.lag?))),
-    Column::number("KEYS", |row| Some(count(row.said()?.keys))),
-    Column::number("ITEMS", |row| Some(size(row.said()?.memory_bytes))).wide(),
-    Column::rate("READS", |row| row.counted(|said| said.reads)),
+    Column::number("TERM", |row| Some(row.report()?.term.to_string())).wide(),
+    Column::number("LAST", |row| Some(row.report()?.last_index.to_string())).wide(),
+    Column::number("COMMIT", |row| Some(row.report()?.commit_index.to_string())).wide(),
+    Column::number("APPLIED", |row| Some(row.report()?.applied_index.to_string())).wide(),
+    Column::number("LAG", |row| Some(count(row.report()?.lag?))),
+    Column::number("KEYS", |row| Some(count(row.report()?.keys))),
+    Column::number("ITEMS", |row| Some(size(row.report()?.memory_bytes))).wide(),
+    Column::rate("READS", |row| row.format_counter(|said| said.reads)),
     Column::number("HITS", |row| {
-        let said = row.said()?;
+        let said = row.report()?;
         Some(format!("{}%", (said.hits * 100).checked_div(said.reads)?))
     }),
-    Column::rate("WRITES", |row| row.counted(|said| said.writes)),
-    Column::number("REQUEST", |row| micros(row.said()?.request_us)),
-    Column::number("SYNC", |row| micros(row.said()?.sync_us)),
-    Column::number("MEMORY", |row| measured(row.said()?.resident_bytes)),
-    Column::number("DISK", |row| measured(row.said()?.disk_bytes)),
-    Column::number("LOG", |row| measured(row.said()?.disk.log_bytes)).wide(),
+    Column::rate("WRITES", |row| row.format_counter(|said| said.writes)),
+    Column::number("REQUEST", |row| micros(row.report()?.request_us)),
+    Column::number("SYNC", |row| micros(row.report()?.sync_us)),
+    Column::number("MEMORY", |row| nonzero_size(row.report()?.resident_bytes)),
+    Column::number("DISK", |row| nonzero_size(row.report()?.disk_bytes)),
+    Column::number("LOG", |row| nonzero_size(row.report()?.disk.log_bytes)).wide(),
     Column::number("CHECKPOINT", |row| {
-        let at_ms = Some(row.said()?.disk.checkpoint_at_ms).filter(|at_ms| *at_ms > 0)?;
+        let at_ms = Some(row.report()?.disk.checkpoint_at_ms).filter(|at_ms| *at_ms > 0)?;
         Some(age(unix_ms().saturating_sub(at_ms) / 1000))
     })
     .wide(),
-    Column::number("UP", |row| Some(age(row.said()?.uptime_secs))),
-    Column::number("CONNS", |row| Some(row.said()?.connections.to_string())).wide(),
-    Column::number("PID", |row| Some(row.said()?.pid.to_string())).wide(),
-    Column::text("VERSION", |row| Some(row.said()?.version.clone())).wide(),
+    Column::number("UP", |row| Some(age(row.report()?.uptime_secs))),
+    Column::number("CONNS", |row| Some(row.report()?.connections.to_string())).wide(),
+    Column::number("PID", |row| Some(row.report()?.pid.to_string())).wide(),
+    Column::text("VERSION", |row| Some(row.report()?.version.clone())).wide(),
     Column::text("CLIENTS", |row| Some(row.server.client.to_string())).wide(),
     Column::text("SERVERS", |row| Some(row.server.peer.to_string())).wide(),
 ];
 
 /// Returns the text of the STATE column. For a live server with a problem, this is the name of the
 /// problem.
-fn state(server: &Server) -> &'static str {
+fn state_label(server: &Server) -> &'static str {
     let trouble = server.said.as_ref().and_then(|said| said.trouble);
     match (server.state, trouble) {
         (State::Live, Some(trouble)) => trouble.name(),
@@ -424,25 +427,25 @@ fn state(server: &Server) -> &'static str {
     }
 }
 
-fn measured(bytes: u64) -> Option<String> {
+fn nonzero_size(bytes: u64) -> Option<String> {
     (bytes > 0).then(|| size(bytes))
 }
 
 impl Row<'_> {
-    fn said(&self) -> Option<&Said> {
+    fn report(&self) -> Option<&Said> {
         self.server.said.as_ref()
     }
 
     /// Formats a counter, or its rate if there is a previous report.
-    fn counted(&self, of: fn(&Said) -> u64) -> Option<String> {
-        let now = of(self.said()?);
+    fn format_counter(&self, of: fn(&Said) -> u64) -> Option<String> {
+        let now = of(self.report()?);
         let Some((before, seconds)) = self.before else { return Some(count(now)) };
         // A restarted server's counters begin at zero, in which case there is no rate.
         Some(count((now.checked_sub(of(before))? as f64 / seconds) as u64))
     }
 
     fn tone(&self) -> Tone {
-        match state(self.server) {
+        match state_label(self.server) {
             "live" if self.server.role == Some(Role::Leader) => Tone::Leader,
             "live" | "fresh" => Tone::Usual,
             _ => Tone::Problem,
@@ -461,7 +464,7 @@ pub(super) fn server_lines(
     let rows = servers.into_iter().map(|(name, server)| Row {
         name,
         server,
-        before: view.said_before(before, name),
+        before: view.previous_report(before, name),
     });
     let rows: Vec<_> = rows.collect();
     let draw = |columns: &[&Column]| render(columns, &rows, before.is_some());
@@ -488,7 +491,7 @@ fn render(columns: &[&Column], rows: &[Row<'_>], has_rates: bool) -> String {
     };
     let header: Vec<_> = columns.iter().map(name).collect();
     let header: Vec<_> = header.iter().map(String::as_str).collect();
-    let right: Vec<_> = columns.iter().map(|column| column.is_right).collect();
+    let right: Vec<_> = columns.iter().map(|column| column.is_right_aligned).collect();
     let cell = |row, column: &&Column| (column.cell)(row).unwrap_or_else(|| "-".to_owned());
     let cells: Vec<Vec<_>> =
         rows.iter().map(|row| columns.iter().map(|column| cell(row, column)).collect()).collect();

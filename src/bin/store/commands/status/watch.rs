@@ -21,7 +21,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::screen::{Screen, Update};
 use super::view::Tone;
-use super::{Observation, WATCH, look};
+use super::{Observation, REFRESH_INTERVAL, observe};
 
 /// How long to wait for a key press before checking for updates and signals.
 const KEY_POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -35,34 +35,34 @@ pub(super) fn run(cluster: Cluster, is_wide: bool) -> CommandResult {
     let (sender, update) = mpsc::sync_channel(0);
     std::thread::Builder::new()
         .name("status".to_owned())
-        .spawn(move || follow(&cluster, &sender))
+        .spawn(move || poll_cluster(&cluster, &sender))
         .context("cannot start a thread")?;
     let shown = Terminal::enter()
-        .and_then(|terminal| show(&terminal, Screen::new(is_wide), &update, &stopped));
+        .and_then(|terminal| event_loop(&terminal, Screen::new(is_wide), &update, &stopped));
     Ok(shown
         .context("cannot draw on this terminal: `store status` prints the same information once")?)
 }
 
 /// Polls the cluster every second until the receiver is dropped.
-fn follow(cluster: &Cluster, update: &SyncSender<Update>) {
+fn poll_cluster(cluster: &Cluster, update: &SyncSender<Update>) {
     loop {
-        let observed = look(cluster).map_err(|failure| failure.message);
-        let events = observed.as_ref().map_or(Vec::new(), events);
+        let observed = observe(cluster).map_err(|failure| failure.message);
+        let events = observed.as_ref().map_or(Vec::new(), fetch_events);
         if update.send(Update { observed, events }).is_err() {
             return;
         }
-        std::thread::sleep(WATCH);
+        std::thread::sleep(REFRESH_INTERVAL);
     }
 }
 
 /// Fetches the latest cluster events, which only a load balancer knows.
-fn events(observed: &Observation) -> Vec<ClusterEvent> {
+fn fetch_events(observed: &Observation) -> Vec<ClusterEvent> {
     let lb = observed.view.status.lb.as_ref();
     lb.and_then(|lb| query::events(lb.client).ok()).unwrap_or_default()
 }
 
 /// Redraws the screen after each update or resize, until the user quits or a signal arrives.
-fn show(
+fn event_loop(
     terminal: &Terminal,
     mut screen: Screen,
     update: &Receiver<Update>,

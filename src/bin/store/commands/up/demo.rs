@@ -19,13 +19,13 @@ use nix::unistd::Pid;
 use tokio::task::JoinSet;
 
 /// The number of items in the data set: `demo:1`, `demo:2` and so on.
-const ITEMS: usize = 1000;
+const ITEM_COUNT: usize = 1000;
 
 /// The pause between two requests of the load.
 const REQUEST_INTERVAL: Duration = Duration::from_millis(10);
 
 /// How long the load runs before the leader is killed, and again afterwards.
-const PHASE: Duration = Duration::from_secs(3);
+const PHASE_DURATION: Duration = Duration::from_secs(3);
 
 /// The deadline for each request.
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -43,21 +43,23 @@ pub(crate) fn run(
     let options = Options { deadline: TIMEOUT, access: access::access(), ..Options::default() };
     let client = Cluster::with_servers(vec![lb], options);
     let failed = |error: Error| Failure::unreachable(format!("the demo ends: {error}"));
-    query::wait_for(fill(&client))?.map_err(failed)?;
-    say!("Demo: {ITEMS} items are stored, demo:1 to demo:{ITEMS}. A client reads and writes them.");
-    let queue = Running::start(lb);
-    let before_kill = query::wait_for(load(&client))?.map_err(failed)?;
+    query::block_on(store_items(&client))?.map_err(failed)?;
+    say!(
+        "Demo: {ITEM_COUNT} items are stored, demo:1 to demo:{ITEM_COUNT}. A client reads and writes them."
+    );
+    let queue = QueueDemo::start(lb);
+    let before_kill = query::block_on(run_load(&client))?.map_err(failed)?;
     say!("{before_kill}\n");
 
     let status = || query::status(&[lb]).map_err(Failure::unreachable);
-    let (name, pid) = victim(data_dir, &status()?)?;
+    let (name, pid) = leader_to_kill(data_dir, &status()?)?;
     if output::can_prompt() {
         output::wait_for_enter(&format!("Press Enter to kill the leader, {name}: "))?;
     }
     kill(Pid::from_raw(pid as i32), Signal::SIGKILL).map_err(|error| {
         Failure::refused(format!("{name} (pid {pid}) could not be killed: {error}"))
     })?;
-    let after_kill = query::wait_for(load(&client))?.map_err(failed)?;
+    let after_kill = query::block_on(run_load(&client))?.map_err(failed)?;
     let next = leader(&status()?)?;
     say!("{name} (pid {pid}) was killed, and {next} leads now. The client saw no error:");
     say!("{after_kill}\n");
@@ -67,21 +69,21 @@ pub(crate) fn run(
     queue_result
 }
 
-async fn fill(client: &Cluster) -> Result<(), Error> {
-    for number in 1..=ITEMS {
+async fn store_items(client: &Cluster) -> Result<(), Error> {
+    for number in 1..=ITEM_COUNT {
         client.set(format!("demo:{number}"), format!("value {number}")).await?;
     }
     Ok(())
 }
 
 /// The request count and latencies that the client observed.
-struct ClientRecord {
+struct LatencyStats {
     requests: usize,
     median: Duration,
     longest: Duration,
 }
 
-impl std::fmt::Display for ClientRecord {
+impl std::fmt::Display for LatencyStats {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let ms = |time: Duration| time.as_secs_f64() * 1e3;
         write!(
@@ -95,11 +97,11 @@ impl std::fmt::Display for ClientRecord {
 }
 
 /// Alternates writes and reads for the duration of `PHASE`.
-async fn load(client: &Cluster) -> Result<ClientRecord, Error> {
+async fn run_load(client: &Cluster) -> Result<LatencyStats, Error> {
     let began = Instant::now();
     let mut times = Vec::new();
-    while began.elapsed() < PHASE {
-        let key = format!("demo:{}", times.len() / 2 % ITEMS + 1);
+    while began.elapsed() < PHASE_DURATION {
+        let key = format!("demo:{}", times.len() / 2 % ITEM_COUNT + 1);
         let asked = Instant::now();
         match times.len() % 2 {
             0 => client.set(&key, "another value").await?,
@@ -111,7 +113,7 @@ async fn load(client: &Cluster) -> Result<ClientRecord, Error> {
     times.sort_unstable();
     let requests = times.len();
     let median = times[times.len() / 2];
-    Ok(ClientRecord { requests, median, longest: times[requests - 1] })
+    Ok(LatencyStats { requests, median, longest: times[requests - 1] })
 }
 
 /// Returns the leader's name, or fails if there is no leader.
@@ -121,7 +123,7 @@ fn leader(status: &Status) -> CommandResult<String> {
 
 /// Returns the leader's name and process id. Fails unless the leader runs in this data directory
 /// and other servers can take over.
-fn victim(data_dir: &DataDir, status: &Status) -> CommandResult<(String, u32)> {
+fn leader_to_kill(data_dir: &DataDir, status: &Status) -> CommandResult<(String, u32)> {
     let name = leader(status)?;
     let live = status.servers.values().filter(|server| server.state.is_live()).count();
     if live < 3 {
@@ -129,7 +131,7 @@ fn victim(data_dir: &DataDir, status: &Status) -> CommandResult<(String, u32)> {
             "the demo needs three servers: with fewer, no server can take over",
         ));
     }
-    match data_dir.node(&name).running() {
+    match data_dir.node(&name).running_pid() {
         Some(pid) => Ok((name, pid)),
         None => Err(Failure::refused(format!(
             "{name} is the leader, but does not run from this directory"
@@ -140,7 +142,7 @@ fn victim(data_dir: &DataDir, status: &Status) -> CommandResult<(String, u32)> {
 // The job queue of `store up --demo`. It runs on its own thread, so that it is active when the
 // leader dies.
 
-const KEY: &str = "demo:jobs";
+const QUEUE_KEY: &str = "demo:jobs";
 const PRODUCERS: usize = 2;
 const WORKERS: usize = 4;
 
@@ -148,39 +150,43 @@ const WORKERS: usize = 4;
 const JOB_INTERVAL: Duration = Duration::from_millis(10);
 
 /// The timeout of a worker's `BRPOP`.
-const WAIT: Duration = Duration::from_millis(500);
+const POP_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The ids of the jobs that a client has pushed or popped.
 type Jobs = Result<Vec<usize>, SourceError>;
 
 /// A handle to the running producers and workers.
-pub(super) struct Running {
-    is_over: Arc<AtomicBool>,
+pub(super) struct QueueDemo {
+    stop_requested: Arc<AtomicBool>,
     thread: JoinHandle<CommandResult<Tally>>,
 }
 
-impl Running {
-    pub(super) fn start(lb: SocketAddr) -> Running {
-        say!("{PRODUCERS} producers push jobs to {KEY}, and {WORKERS} workers wait in BRPOP.");
-        let is_over = Arc::<AtomicBool>::default();
-        let stop_flag = Arc::clone(&is_over);
+impl QueueDemo {
+    pub(super) fn start(lb: SocketAddr) -> QueueDemo {
+        say!(
+            "{PRODUCERS} producers push jobs to {QUEUE_KEY}, and {WORKERS} workers wait in BRPOP."
+        );
+        let stop_requested = Arc::<AtomicBool>::default();
+        let stop_flag = Arc::clone(&stop_requested);
         let failed =
             move |error| Failure::unreachable(format!("the demo's queue ends at {lb}: {error}"));
         let thread =
-            std::thread::spawn(move || query::wait_for(run_queue(lb, stop_flag))?.map_err(failed));
-        Running { is_over, thread }
+            std::thread::spawn(move || query::block_on(run_queue(lb, stop_flag))?.map_err(failed));
+        QueueDemo { stop_requested, thread }
     }
 
     /// Stops the producers, lets the workers drain the queue, and reports lost or repeated jobs.
     pub(super) fn finish(self) -> CommandResult {
-        self.is_over.store(true, Ordering::Relaxed);
+        self.stop_requested.store(true, Ordering::Relaxed);
         let ended = self.thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
         let Tally { pushed, taken, lost, repeated } = ended?;
         say!("The producers and workers kept their connections:");
         say!("  {pushed} jobs were pushed and {taken} taken: {lost} lost, {repeated} repeated\n");
         match lost + repeated {
             0 => Ok(()),
-            _ => Err(Failure::refused(format!("unless another client uses {KEY}, that is a bug"))),
+            _ => Err(Failure::refused(format!(
+                "unless another client uses {QUEUE_KEY}, that is a bug"
+            ))),
         }
     }
 }
@@ -207,7 +213,7 @@ impl Tally {
 
 async fn run_queue(lb: SocketAddr, is_over: Arc<AtomicBool>) -> Result<Tally, SourceError> {
     let access = access::access();
-    let open = || Queue::open(lb, &access, KEY);
+    let open = || Queue::open(lb, &access, QUEUE_KEY);
     // An interrupted demo may have left jobs in the queue.
     open().await?.clear().await?;
     let are_all_pushed = Arc::<AtomicBool>::default();
@@ -244,7 +250,7 @@ async fn work(mut queue: Queue, are_all_pushed: Arc<AtomicBool>) -> Jobs {
     loop {
         // Read the flag before the pop. An empty pop then proves that no job is left.
         let may_end = are_all_pushed.load(Ordering::Relaxed);
-        match queue.pop(WAIT).await? {
+        match queue.pop(POP_TIMEOUT).await? {
             None if may_end => return Ok(taken),
             job => taken.extend(job),
         }

@@ -17,7 +17,7 @@ use host::output::{CommandResult, Failure, say};
 use host::process::lifeline;
 use host::run::{self, Mode};
 use host::supervisor::{Background, Supervisor};
-use nodes::Nodes;
+use nodes::NodeReport;
 
 use crate::command_line::UpArgs;
 
@@ -29,7 +29,7 @@ const LEADER_TIMEOUT: Duration = Duration::from_secs(20);
 const LEADER_TIMEOUT_WITH_USERS: Duration = Duration::from_secs(120);
 
 /// The interval between checks for a leader.
-const POLL: Duration = Duration::from_millis(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Runs `store up`.
 pub(crate) fn run(args: &UpArgs, mut config: HostConfig) -> CommandResult {
@@ -63,7 +63,7 @@ pub(super) fn start_cluster(
 ) -> CommandResult {
     let data_dir = &DataDir::at(&config.options.dir())?;
     launch::prepare(&mut config, data_dir)?;
-    let (lb, mut processes) = start(&config, data_dir)?;
+    let (lb, mut processes) = start_nodes(&config, data_dir)?;
     let has_users = access::files(data_dir).iter().any(|it| it.users.is_some());
     let timeout =
         if has_users && !processes.is_empty() { LEADER_TIMEOUT_WITH_USERS } else { LEADER_TIMEOUT };
@@ -73,7 +73,7 @@ pub(super) fn start_cluster(
 
     // Prove that the cluster accepts writes. If it does not, prefer the load balancer's own
     // explanation of why it serves no clients.
-    query::wait_for(demonstrate(lb, began))?.map_err(|error| {
+    query::block_on(demonstrate(lb, began))?.map_err(|error| {
         let closed = query::status(&[lb]).ok().and_then(|status| status.lb?.closed);
         let why = closed.unwrap_or_else(|| error.to_string());
         Failure::unreachable(format!("the cluster has a leader but cannot store a key: {why}"))
@@ -98,29 +98,33 @@ pub(super) fn start_cluster(
 
 /// Starts the nodes that are not running, and prints all nodes. Returns a load balancer's client
 /// address and the newly started server processes.
-fn start(config: &HostConfig, data_dir: &DataDir) -> CommandResult<(SocketAddr, Vec<Background>)> {
+fn start_nodes(
+    config: &HostConfig,
+    data_dir: &DataDir,
+) -> CommandResult<(SocketAddr, Vec<Background>)> {
     let supervisor = Supervisor::lock(data_dir)?;
 
     // If nothing runs in this directory, forget the launcher, such as a systemd unit, that started
     // it before. Suggested commands are chosen to suit the recorded launcher.
-    if data_dir.nodes()?.iter().all(|it| it.running().is_none())
-        && lifeline::listener(data_dir.dir()).is_none()
+    if data_dir.nodes()?.iter().all(|it| it.running_pid().is_none())
+        && lifeline::listener_pid(data_dir.dir()).is_none()
     {
         Launcher::record(data_dir.dir(), None);
     }
-    let mut nodes = Nodes::find(&config.options, data_dir)?;
-    let launch = Launch::plan(config, &supervisor, launch::is_part(&config.options, data_dir)?)?;
-    let processes = nodes.add(launch.start()?);
-    nodes.list(&config.options, &launch.servers);
-    access::warn_of(&access::files(data_dir));
+    let mut nodes = NodeReport::find(&config.options, data_dir)?;
+    let launch =
+        Launch::plan(config, &supervisor, launch::is_partial_host(&config.options, data_dir)?)?;
+    let processes = nodes.add_started(launch.start()?);
+    nodes.print(&config.options, &launch.servers);
+    access::print_warnings(&access::files(data_dir));
     let lb = nodes.lb;
     nodes.finish()?;
-    Ok((lb.map_or_else(|| load_balancer_elsewhere(data_dir), Ok)?, processes))
+    Ok((lb.map_or_else(|| remote_lb_address(data_dir), Ok)?, processes))
 }
 
 /// Returns the client address of a load balancer that the data directory's servers register with.
-fn load_balancer_elsewhere(data_dir: &DataDir) -> CommandResult<SocketAddr> {
-    let lbs = Cluster::of_folder(data_dir)?.clients().map_err(Failure::unreachable)?;
+fn remote_lb_address(data_dir: &DataDir) -> CommandResult<SocketAddr> {
+    let lbs = Cluster::from_data_dir(data_dir)?.clients().map_err(Failure::unreachable)?;
     lbs.first().copied().ok_or_else(|| Failure::unreachable("no load balancer is known"))
 }
 
@@ -146,7 +150,7 @@ fn wait_for_leader(
             }
             Err(why) => last_problem = why,
         }
-        std::thread::sleep(POLL);
+        std::thread::sleep(POLL_INTERVAL);
     }
     Err(Failure::unreachable(format!(
         "no leader after {} s: the load balancer at {lb} was asked, {last_problem}; `store \

@@ -17,16 +17,16 @@ pub(super) fn print(data_dir: &DataDir, lb: SocketAddr) {
         access::files(data_dir).into_iter().find(|files| !is_open(files)).unwrap_or_default();
     let settings = query::status(&[lb]).map(|status| status.settings).unwrap_or_default();
     let has_users = settings.iter().any(|it| it.name == "users" && it.source != "default");
-    let mut client = Client::of(&files, has_users);
+    let mut client = ClientExample::of(&files, has_users);
     if !lbs::is_asked_anyway(lb) {
         client.options.insert_str(0, &format!(" --lb {lb}"));
     }
     let redis = redis_cli(lb, &files, has_users || files.users.is_some());
-    let Client { options, key, writes, missing } = client;
-    let runnable = |line: &str| suggestions::line(line);
+    let ClientExample { options, key, can_write, placeholder_notes } = client;
+    let runnable = |line: &str| suggestions::complete_command_line(line);
     let steps = [
         (runnable(&format!("client set{options} {key} world")), "store a value"),
-        match writes {
+        match can_write {
             true => (runnable(&format!("client get{options} {key}")), "read it"),
             false => (
                 runnable(&format!("client ping{options} {key}")),
@@ -40,10 +40,10 @@ pub(super) fn print(data_dir: &DataDir, lb: SocketAddr) {
     let row = |(line, what): &(String, &str)| vec![format!("  {line}"), (*what).into()];
 
     // Leave out the `set` step for a user who can only read.
-    let rows: Vec<_> = steps.iter().skip(usize::from(!writes)).map(row).collect();
+    let rows: Vec<_> = steps.iter().skip(usize::from(!can_write)).map(row).collect();
     let table = table::render(&["Type next:", ""], &[false, false], &rows);
     say!("{}", table.trim_end());
-    for file in missing {
+    for file in placeholder_notes {
         say!("{file}");
     }
 }
@@ -68,30 +68,34 @@ fn redis_cli(lb: SocketAddr, files: &AccessFiles, has_users: bool) -> String {
 }
 
 /// The arguments that `client` needs to access the port.
-struct Client {
+struct ClientExample {
     /// The login and TLS options, each preceded by a space.
     options: String,
     /// A key that the user may access, quoted for the shell.
     key: String,
-    writes: bool,
+    can_write: bool,
     /// Explanations of the placeholders in `options` that the user must replace with file names.
-    missing: Vec<&'static str>,
+    placeholder_notes: Vec<&'static str>,
 }
 
-impl Client {
+impl ClientExample {
     /// Derives the arguments from the port's access files. `has_users` is true if the cluster
     /// stores users itself, rather than reading them from a file. An option is omitted if its
     /// environment variable is set.
-    fn of(files: &AccessFiles, has_users: bool) -> Client {
+    fn of(files: &AccessFiles, has_users: bool) -> ClientExample {
         let is_set = |variable| std::env::var_os(variable).is_some();
-        let mut client =
-            Client { options: String::new(), key: "hello".into(), writes: true, missing: vec![] };
+        let mut client = ClientExample {
+            options: String::new(),
+            key: "hello".into(),
+            can_write: true,
+            placeholder_notes: vec![],
+        };
         match &files.users {
             _ if is_set("STORE_LOGIN") => {}
             Some(users) => client.log_in(users),
             None if has_users => {
                 client.options.push_str(" --login LOGIN");
-                client.missing.push("For LOGIN, name a file with a line name:password.");
+                client.placeholder_notes.push("For LOGIN, name a file with a line name:password.");
             }
             None => {}
         }
@@ -99,12 +103,14 @@ impl Client {
         if !is_set("STORE_TLS_CA") {
             client.options.push_str(" --tls-ca CA.pem");
             client
-                .missing
+                .placeholder_notes
                 .push("For CA.pem, name the certificate authority that signed the certificate.");
         }
         if tls.client_ca.is_some() && !is_set("STORE_TLS_IDENTITY") {
             client.options.push_str(" --tls-identity CLIENT.pem");
-            client.missing.push("For CLIENT.pem, name a client's certificate with its key.");
+            client
+                .placeholder_notes
+                .push("For CLIENT.pem, name a client's certificate with its key.");
         }
         client
     }
@@ -113,14 +119,14 @@ impl Client {
     /// user's key prefix and write permission.
     fn log_in(&mut self, users: &Path) {
         let here = std::env::current_dir().unwrap_or_default();
-        let shown = suggestions::path(users.strip_prefix(here).unwrap_or(users));
+        let shown = suggestions::quoted_path(users.strip_prefix(here).unwrap_or(users));
         self.options.push_str(&format!(" --login {shown}"));
         let text = text_file::read_decoded(users).unwrap_or_default();
         let mut lines = text.split(|byte| *byte == b'\n').map(<[u8]>::trim_ascii);
         let first = lines.find(|line| !matches!(line.first(), None | Some(b'#')));
         if let [_, _, prefix, permissions @ ..] = &user_fields(first.unwrap_or_default())[..] {
             self.key = suggestions::quoted(&format!("{}hello", String::from_utf8_lossy(prefix)));
-            self.writes = permissions.iter().all(|permissions| permissions.trim_ascii() != b"r");
+            self.can_write = permissions.iter().all(|permissions| permissions.trim_ascii() != b"r");
         }
     }
 }

@@ -12,7 +12,7 @@ use host::supervisor::Background;
 
 /// The rows of the node table, and the problems to report after it.
 #[derive(Default)]
-pub(super) struct Nodes {
+pub(super) struct NodeReport {
     rows: Vec<(NodeKind, Vec<String>)>,
     /// The client address of the first load balancer that replies.
     pub(super) lb: Option<SocketAddr>,
@@ -24,24 +24,26 @@ pub(super) struct Nodes {
     failures: Vec<Failure>,
 }
 
-impl Nodes {
+impl NodeReport {
     /// Collects the state of the existing nodes, before any node is started.
     pub(super) fn find(options: &Config, data_dir: &DataDir) -> CommandResult<Self> {
-        let mut nodes = Nodes::default();
+        let mut nodes = NodeReport::default();
         nodes.find_servers(options, data_dir)?;
         let kind = NodeKind::LoadBalancer;
         let lbs = data_dir.load_balancers()?;
         for (index, (node, lb)) in lbs.iter().enumerate() {
-            let Some(pid) = node.running() else { continue };
+            let Some(pid) = node.running_pid() else { continue };
 
             // Options that only one node can have, such as ports, apply to the first load balancer.
             if index == 0 {
                 check_address_unchanged(options, &node.name, pid, lb)?;
-                let given =
-                    options.iter().map(|(it, _)| it).filter(|it| it.is_exclusive && it.is_of(kind));
+                let given = options
+                    .iter()
+                    .map(|(it, _)| it)
+                    .filter(|it| it.is_exclusive && it.applies_to(kind));
                 nodes
                     .differing
-                    .extend(differ(options, &lb.options, given).then(|| node.name.clone()));
+                    .extend(options_differ(options, &lb.options, given).then(|| node.name.clone()));
             }
             let reply = query::status_or_errors(&[lb.client]);
             let state = if reply.is_ok() { "already running" } else { "does not answer" };
@@ -49,7 +51,7 @@ impl Nodes {
             match reply {
                 Ok(_) => nodes.lb = nodes.lb.or(Some(lb.client)),
                 Err(errors) => {
-                    let why = diagnosis::why(data_dir, lb.server, &errors.join(", "));
+                    let why = diagnosis::explain_no_reply(data_dir, lb.server, &errors.join(", "));
                     nodes.failures.push(Failure::unreachable(why));
                 }
             }
@@ -57,7 +59,7 @@ impl Nodes {
 
         // Fail at once if every load balancer is running but does not reply.
         match !lbs.is_empty() && nodes.failures.len() == lbs.len() {
-            true => Err(Failure::unreachable(Failure::messages(&nodes.failures))),
+            true => Err(Failure::unreachable(Failure::join_messages(&nodes.failures))),
             false => Ok(nodes),
         }
     }
@@ -65,7 +67,7 @@ impl Nodes {
     fn find_servers(&mut self, options: &Config, data_dir: &DataDir) -> CommandResult {
         let kind = NodeKind::Server;
         for (node, server) in data_dir.servers()? {
-            let pid = node.running();
+            let pid = node.running_pid();
             let addresses = Some([server.client, server.peer]);
             if server.removed && pid.is_none() {
                 self.add_row(kind, &node.name, None, addresses, "removed");
@@ -75,9 +77,9 @@ impl Nodes {
                 wanted.check_server()?;
                 if pid.is_some() {
                     self.add_row(kind, &node.name, pid, addresses, "already running");
-                    let all = ALL.iter().copied().filter(|it| it.is_of(kind));
+                    let all = ALL.iter().copied().filter(|it| it.applies_to(kind));
                     self.differing
-                        .extend(differ(&wanted, &server.options, all).then_some(node.name));
+                        .extend(options_differ(&wanted, &server.options, all).then_some(node.name));
                 }
             }
         }
@@ -86,7 +88,7 @@ impl Nodes {
 
     /// Adds the nodes that were just started. Returns the processes of the servers that were
     /// accepted.
-    pub(super) fn add(&mut self, started: Vec<Started>) -> Vec<Background> {
+    pub(super) fn add_started(&mut self, started: Vec<Started>) -> Vec<Background> {
         let mut servers = Vec::new();
         for Started { name, kind, is_new, addresses, process } in started {
             let what = match process {
@@ -120,7 +122,7 @@ impl Nodes {
 
     /// Prints the table of nodes, with notes on anything that the user may not expect. `names` are
     /// the names of the servers.
-    pub(super) fn list(&self, options: &Config, names: &[String]) {
+    pub(super) fn print(&self, options: &Config, names: &[String]) {
         let rows = Vec::from_iter(self.rows.iter().map(|(_, row)| row.clone()));
         let header = ["NODE", "PID", "CLIENTS", "SERVERS", ""];
         say!("{}", table::render(&header, &[false, true, false, false, false], &rows));
@@ -144,7 +146,7 @@ impl Nodes {
     /// given ones.
     pub(super) fn finish(self) -> CommandResult {
         if let Some(first) = self.failures.first() {
-            let each = Failure::messages(&self.failures);
+            let each = Failure::join_messages(&self.failures);
             let message =
                 format!("{each}\nThe other nodes keep running: `store status` shows them.");
             return Err(Failure { message, ..*first });
@@ -163,7 +165,7 @@ impl Nodes {
 }
 
 /// Returns whether any of `options` has a different value in `wanted` than in a node's record.
-fn differ<'a>(
+fn options_differ<'a>(
     wanted: &Config,
     record: &Record,
     mut options: impl Iterator<Item = &'a Definition>,

@@ -1,7 +1,7 @@
 //! Checks the account balances without using the log. Transfers only move money between accounts,
 //! so the balances in every audit must sum to 0.
 
-use model::transaction::Shape;
+use model::transaction::ReplyShape;
 
 use crate::history::{Action, History, Outcome};
 use crate::oracle::Violation;
@@ -18,7 +18,8 @@ pub(crate) fn check(history: &History) -> Result<(), Violation> {
         };
         let keys: Vec<_> = transaction.keys().collect();
         let reads = |command: &Command| matches!(command, Command::Get(_) | Command::MultiGet(_));
-        let only_reads = transaction.shape != Shape::Branch && transaction.commands().all(reads);
+        let only_reads =
+            transaction.shape != ReplyShape::Branch && transaction.commands().all(reads);
         let sum = || reply.parts().iter().map(Value::balance).sum::<Option<i64>>();
         if only_reads && is_audit(&keys) && sum() != Some(0) {
             return Err(Violation::new(

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use model::operation::{CACHED_SCRIPT, Db, ItemType, Marks};
-use model::transaction::{ReplyForm, Shape};
+use model::transaction::{ReplyEncoding, ReplyShape};
 use raft::Index;
 
 use super::collections::{self, set as set_field};
@@ -71,17 +71,21 @@ impl Store {
         let mut replies = self.execute_all(commands);
         if replies.iter().any(has_limit) {
             *self = before;
-            return Value::error(if transaction.form == ReplyForm::Packed { "ERR" } else { LIMIT });
+            return Value::error(if transaction.form == ReplyEncoding::Packed {
+                "ERR"
+            } else {
+                LIMIT
+            });
         }
         let error = replies.iter().find(|reply| matches!(reply, Value::Error(_))).cloned();
         match (transaction.shape, error) {
-            (Shape::Single, _) => replies.remove(0),
-            (Shape::Exec, _) if holds => Value::Array(replies),
-            (Shape::Exec, _) => Value::Nil,
-            (Shape::Branch, None) => {
+            (ReplyShape::Single, _) => replies.remove(0),
+            (ReplyShape::Exec, _) if holds => Value::Array(replies),
+            (ReplyShape::Exec, _) => Value::Nil,
+            (ReplyShape::Branch, None) => {
                 Value::Array(vec![Value::Integer(holds.into()), Value::Array(replies)])
             }
-            (Shape::Branch, Some(error)) => {
+            (ReplyShape::Branch, Some(error)) => {
                 *self = before;
                 error
             }

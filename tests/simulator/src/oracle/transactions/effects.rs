@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use model::operation::{CHANNELS_DB, Db, EventKind, ItemType, SCRIPTS_DB};
-use model::transaction::{Base, Edit, Effect, Effects, Put, Shape, Spliced, Swap};
+use model::transaction::{Base, Edit, Effect, Effects, Put, ReplyShape, Spliced, Swap};
 use raft::Index;
 use state::command::HOUSEKEEPING_REPLY;
 
@@ -202,7 +202,7 @@ impl Entry {
         };
         // Earlier transactions of its bundle count, and later ones are not noted yet.
         let holds = case.holds(&model.items, self.index) != Holds::No;
-        if !holds && case.transaction.shape == Shape::Exec {
+        if !holds && case.transaction.shape == ReplyShape::Exec {
             return fail("a WATCH misses no change", String::new());
         }
         let mut store = Store::new(model.items.clone(), self.index - 1, self.clock_ms);

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use model::collections::LEAF_BYTES;
+use model::collections::MAX_LEAF_BYTES;
 use model::operation::ItemType;
 use model::transaction::{Edit, Effects};
 use model::version::TRANSACTIONS;
@@ -81,7 +81,7 @@ impl Entries {
             Edit::Splice(spliced) => {
                 counts.collections += 1;
                 counts.chunked += u64::from(spliced.item_type == ItemType::String);
-                counts.trees += u64::from(spliced.tree_bytes > LEAF_BYTES);
+                counts.trees += u64::from(spliced.tree_bytes > MAX_LEAF_BYTES);
             }
         }
     }

@@ -2,7 +2,7 @@
 
 use bytes::BytesMut;
 use model::operation::{ItemType, Stamp};
-use model::transaction::{Edit, Effect, Effects, Flushes, Put, Reply, Shape};
+use model::transaction::{Edit, Effect, Effects, Flushes, Put, Reply, ReplyShape};
 use model::version::TRANSACTIONS;
 use raft::Body;
 use state::command::{self, Payload};
@@ -86,8 +86,10 @@ impl Story {
         let mut replies = vec![Reply::Bulk(tag(number))];
         then.extend(commands.iter().map(|(command, _)| command.clone()));
         replies.extend(commands.iter().map(|(_, reply)| Reply::Integer(*reply)));
-        let exec =
-            Transaction { conditions: conditions.into(), ..Transaction::new(Shape::Exec, then) };
+        let exec = Transaction {
+            conditions: conditions.into(),
+            ..Transaction::new(ReplyShape::Exec, then)
+        };
         self.add(exec, &Reply::Array(replies), changes);
     }
 
@@ -177,7 +179,7 @@ fn watch_may_abort_spuriously_only_after_a_checkpoint_load() {
         let mut story = after_transfers(&[(5, 2)]);
         story.history.loads.push((2, loaded));
         let conditions = vec![(1, Test::Unchanged { since: 0, existed: false })];
-        let exec = Transaction::new(Shape::Exec, [Command::Echo(1)]);
+        let exec = Transaction::new(ReplyShape::Exec, [Command::Echo(1)]);
         story.add(Transaction { conditions, ..exec }, &Reply::NilArray, &[]);
         assert_eq!(story.rule(), rule);
     }

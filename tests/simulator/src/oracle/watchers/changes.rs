@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use model::collections::types::Chunks;
-use model::collections::{Entries, LEAF_BYTES};
+use model::collections::{Entries, MAX_LEAF_BYTES};
 use model::operation::{Db, StoreVerb};
 use model::operation::{Event, EventId, EventKind, ItemType, SCRIPTS_DB, Stamp};
 use model::version::{COLLECTIONS, TRANSACTIONS};
@@ -74,7 +74,7 @@ impl Change {
     pub(super) fn recorded_bytes(&self) -> usize {
         let least_bytes = || self.value.len() - Entries(&self.value).count();
         let is_string = self.head.item_type == ItemType::String;
-        match self.may_be_deferred && (is_string || least_bytes() > LEAF_BYTES) {
+        match self.may_be_deferred && (is_string || least_bytes() > MAX_LEAF_BYTES) {
             true => Event { value: &[0], ..self.event() }.encoded_bytes(),
             false => self.event().encoded_bytes(),
         }
@@ -179,7 +179,7 @@ impl Changes {
                 // An append turns a long string into chunks, and the others keep those.
                 self.all[before..]
                     .iter_mut()
-                    .for_each(|it| it.may_have_chunks = it.value.len() >= Chunks::LEAST_BYTES);
+                    .for_each(|it| it.may_have_chunks = it.value.len() >= Chunks::MIN_STRING_BYTES);
             }
             // These remove an item only by a deadline in the past.
             Write::Store { .. } | Write::Touch { .. } | Write::Arithmetic { .. } => {
@@ -218,7 +218,7 @@ impl Changes {
         if change.db != SCRIPTS_DB {
             change.head.id = self.next;
             let is_long_hash =
-                change.head.item_type == ItemType::Hash && change.value.len() > LEAF_BYTES;
+                change.head.item_type == ItemType::Hash && change.value.len() > MAX_LEAF_BYTES;
             change.may_be_deferred |= self.defers && is_long_hash;
             self.next.number += 1;
             self.all.push(change);

@@ -17,7 +17,7 @@
 mod changes;
 
 use model::operation::{Event, EventId, Events};
-use model::request::poll::{EventsAnswer, EventsPoll};
+use model::request::poll::{EventsPoll, EventsReply};
 use model::request::watch::{ListItems, Page};
 use raft::Index;
 
@@ -134,7 +134,7 @@ impl Judge<'_> {
         Ok(())
     }
 
-    fn events(&self, step: &Step, poll: &EventsPoll, polled: &EventsAnswer) -> Verdict {
+    fn events(&self, step: &Step, poll: &EventsPoll, polled: &EventsReply) -> Verdict {
         let through = polled.through;
         require(through >= poll.after, GOES_BACK, || format!("the bookmark is {through}"))?;
         let last = EventId::end_of(step.ret.applied).max(poll.after);
@@ -154,7 +154,7 @@ impl Judge<'_> {
     }
 
     /// Checks where an answer ends.
-    fn end(&self, step: &Step, poll: &EventsPoll, polled: &EventsAnswer) -> Verdict {
+    fn end(&self, step: &Step, poll: &EventsPoll, polled: &EventsReply) -> Verdict {
         let through = polled.through;
         let is_split = !self.changes.between(through, EventId::end_of(through.revision)).is_empty();
         let last = self.changes.between(poll.after, through).last();
@@ -184,7 +184,7 @@ impl Judge<'_> {
     }
 
     /// Checks when the expiries of a calm period have come.
-    fn expiries(&self, step: &Step, poll: &EventsPoll, polled: &EventsAnswer) -> Verdict {
+    fn expiries(&self, step: &Step, poll: &EventsPoll, polled: &EventsReply) -> Verdict {
         let Some(since) = step.calm_since.filter(|_| !self.history.has_wrong_clocks) else {
             return Ok(());
         };

@@ -1,7 +1,7 @@
 //! Checks transaction entries and assigns positions to transactions while the witness replays the
 //! log.
 
-use model::transaction::{Effects, Shape};
+use model::transaction::{Effects, ReplyShape};
 use raft::Index;
 use state::command::Command;
 use state::keystore::sessions::Limits;
@@ -84,7 +84,9 @@ impl Replay<'_> {
     /// The number of `EXEC`s that were aborted.
     pub(super) fn aborted(&self) -> u64 {
         let nil = self.history.ops.iter().filter(|op| op.outcome == Outcome::Returned(Value::Nil));
-        nil.filter(|op| matches!(&op.action, Action::Transaction(it) if it.shape == Shape::Exec))
-            .count() as u64
+        nil.filter(
+            |op| matches!(&op.action, Action::Transaction(it) if it.shape == ReplyShape::Exec),
+        )
+        .count() as u64
     }
 }

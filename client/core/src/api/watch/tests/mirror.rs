@@ -38,7 +38,7 @@ async fn mirror_never_shows_partial_transaction() {
 async fn mirror_relists_until_watch_succeeds() {
     let script = Script::new([page(&[("ka", "1")], 10, false)]);
     let mut mirror = cluster_of(&script).mirror("k").await.unwrap();
-    script.answer([too_old("20"), packed(&Reply::fixed_error("NOPERM no"))]);
+    script.answer([too_old("20"), packed(&Reply::static_error("NOPERM no"))]);
     until(|| mirror.error() == Some(WatchError::Refused("NOPERM no".into()))).await;
     assert_eq!(shown(&mirror.snapshot()), "10: ka=1");
     script.answer([page(&[("kb", "1")], 30, false)]);

@@ -161,8 +161,8 @@ async fn watch_fails_on_lost_history_or_other_cluster() {
     let oldest = "7-1".parse().unwrap();
     let after = || WatchOptions::after(EventId::end_of(3));
     assert_eq!(error_of(&script, after()).await, WatchError::TooOld { oldest });
-    let other = EventsAnswer { cluster: "b".into(), ..answer(&[set("4-0", "k", "")], "4") };
-    for answer in [packed(&Answer::Events(other).into_reply()), too_old("7-1")] {
+    let other = EventsReply { cluster: "b".into(), ..answer(&[set("4-0", "k", "")], "4") };
+    for answer in [packed(&PollReply::Events(other).into_reply()), too_old("7-1")] {
         let script = Script::new([answer]);
         let mut watch = cluster_of(&script).watch("k", after().of_cluster("a")).await.unwrap();
         script.restore();
@@ -183,13 +183,13 @@ async fn watch_rejects_replies_that_do_not_advance() {
     ] {
         assert_eq!(
             error_of(&Script::new([answer]), WatchOptions::now()).await,
-            WatchError::misfit()
+            WatchError::unexpected_reply()
         );
     }
     let endless = || page(&[("k", "")], 10, true);
     for answers in [vec![page(&[], 10, true)], vec![endless(), endless()]] {
         let error = error_of(&Script::new(answers), WatchOptions::list()).await;
-        assert_eq!(error, WatchError::misfit());
+        assert_eq!(error, WatchError::unexpected_reply());
     }
 }
 
@@ -199,7 +199,7 @@ async fn watch_reports_why_it_cannot_start() {
         let cluster = Cluster::with_servers(vec![address], patient());
         cluster.watch(prefix, WatchOptions::now().in_database(db)).await.unwrap_err()
     };
-    let error = |text: &'static str| packed(&Reply::fixed_error(text));
+    let error = |text: &'static str| packed(&Reply::static_error(text));
     let upgrade = "transactions need this release on all servers: finish the upgrade";
     for (answer, expected) in [
         (reply("ERROR\r\n"), WatchError::Unsupported),

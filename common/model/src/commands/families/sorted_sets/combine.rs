@@ -8,10 +8,10 @@ use collections::types::{Scored, Set, SortedSet};
 
 use super::members::score_of;
 use super::ranges::store;
-use super::replies::Listing;
-use crate::commands::arguments::{count_from, is, number};
+use super::replies::ReplyFormat;
+use crate::commands::arguments::{count_at_least, is_keyword, number};
 use crate::commands::double;
-use crate::commands::draft::{Answer, BYTES_PER_ITEM, Draft, Open, Reply};
+use crate::commands::draft::{BYTES_PER_ITEM, CommandResult, Draft, OpenCollection, Reply};
 use crate::commands::errors::SYNTAX_ERROR;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -39,14 +39,14 @@ enum Aggregate {
 impl Aggregate {
     fn parse(arg: &[u8]) -> Result<Self, Reply> {
         match arg {
-            _ if is(arg, "sum") => Ok(Aggregate::Sum),
-            _ if is(arg, "min") => Ok(Aggregate::Min),
-            _ if is(arg, "max") => Ok(Aggregate::Max),
+            _ if is_keyword(arg, "sum") => Ok(Aggregate::Sum),
+            _ if is_keyword(arg, "min") => Ok(Aggregate::Min),
+            _ if is_keyword(arg, "max") => Ok(Aggregate::Max),
             _ => Err(SYNTAX_ERROR),
         }
     }
 
-    fn of(self, so_far: f64, next: f64) -> f64 {
+    fn apply(self, so_far: f64, next: f64) -> f64 {
         match self {
             Aggregate::Sum => zero_if_nan(so_far + next),
             Aggregate::Min if next < so_far => next,
@@ -61,8 +61,8 @@ fn zero_if_nan(score: f64) -> f64 {
 }
 
 enum Members {
-    Sorted(Open<SortedSet>),
-    Plain(Open<Set>),
+    Sorted(OpenCollection<SortedSet>),
+    Plain(OpenCollection<Set>),
 }
 
 struct Input {
@@ -101,7 +101,7 @@ impl Input {
         match &self.members {
             Members::Sorted(set) => Ok(score_of(draft, set, member)?.map(|it| it * self.weight)),
             Members::Plain(set) => {
-                draft.spend(set.lookup_bytes() + member.len())?;
+                draft.spend(set.lookup_cost() + member.len())?;
                 Ok(set.contains(member).then_some(self.weight))
             }
         }
@@ -134,7 +134,7 @@ impl Combination {
         let inputs = keys.iter().map(|key| Input::open(draft, key)).collect::<Result<_, _>>()?;
         let aggregate = Aggregate::Sum;
         let mut parsed = Combination { operation, inputs, aggregate, has_scores: false, limit: 0 };
-        parsed.read_options(options, output)?;
+        parsed.parse_options(options, output)?;
         if operation != Operator::Difference {
             // Start with the smallest input, which bounds the size of an intersection. The order
             // also determines how sums are rounded.
@@ -143,22 +143,22 @@ impl Combination {
         Ok(parsed)
     }
 
-    fn read_options(&mut self, mut args: &[Bytes], output: Output) -> Result<(), Reply> {
-        const INVALID_WEIGHT: Reply = Reply::fixed_error("ERR weight value is not a float");
+    fn parse_options(&mut self, mut args: &[Bytes], output: Output) -> Result<(), Reply> {
+        const INVALID_WEIGHT: Reply = Reply::static_error("ERR weight value is not a float");
         let aggregates = self.operation != Operator::Difference && output != Output::Count;
         while let Some(name) = args.split_off_first() {
-            if is(name, "weights") && aggregates {
+            if is_keyword(name, "weights") && aggregates {
                 let weights = args.split_off(..self.inputs.len()).ok_or(SYNTAX_ERROR)?;
                 for (input, weight) in self.inputs.iter_mut().zip(weights) {
                     input.weight = double::parse(weight).ok_or(INVALID_WEIGHT)?;
                 }
-            } else if is(name, "aggregate") && aggregates {
+            } else if is_keyword(name, "aggregate") && aggregates {
                 self.aggregate = Aggregate::parse(args.split_off_first().ok_or(SYNTAX_ERROR)?)?;
-            } else if is(name, "withscores") && output == Output::List {
+            } else if is_keyword(name, "withscores") && output == Output::List {
                 self.has_scores = true;
-            } else if is(name, "limit") && output == Output::Count {
+            } else if is_keyword(name, "limit") && output == Output::Count {
                 let limit = args.split_off_first().ok_or(SYNTAX_ERROR)?;
-                self.limit = count_from(0, limit, "ERR LIMIT can't be negative")?;
+                self.limit = count_at_least(0, limit, "ERR LIMIT can't be negative")?;
             } else {
                 return Err(SYNTAX_ERROR);
             }
@@ -173,7 +173,7 @@ impl Combination {
             let mut scores = BTreeMap::new();
             for (member, score) in self.inputs.iter().flat_map(Input::members) {
                 draft.spend(2 * sorting_bytes(member))?;
-                let aggregate = |so_far: &mut f64| *so_far = self.aggregate.of(*so_far, score);
+                let aggregate = |so_far: &mut f64| *so_far = self.aggregate.apply(*so_far, score);
                 scores.entry(member).and_modify(aggregate).or_insert(score);
             }
             return Ok(scores.into_iter().collect());
@@ -198,7 +198,7 @@ impl Combination {
     ) -> Result<Option<f64>, Reply> {
         for input in &self.inputs[1..] {
             match (self.operation, input.score(draft, member)?) {
-                (Operator::Intersection, Some(next)) => score = self.aggregate.of(score, next),
+                (Operator::Intersection, Some(next)) => score = self.aggregate.apply(score, next),
                 (Operator::Difference, None) => {}
                 _ => return Ok(None),
             }
@@ -207,7 +207,12 @@ impl Combination {
     }
 }
 
-fn combine(draft: &mut Draft<'_>, args: &[Bytes], operation: Operator, output: Output) -> Answer {
+fn combine(
+    draft: &mut Draft<'_>,
+    args: &[Bytes],
+    operation: Operator,
+    output: Output,
+) -> CommandResult {
     let combination = Combination::parse(draft, args, operation, output)?;
     let mut members = combination.members(draft)?;
     match output {
@@ -222,35 +227,35 @@ fn combine(draft: &mut Draft<'_>, args: &[Bytes], operation: Operator, output: O
         }
         Output::List => {
             members.sort_unstable_by(SortedSet::order);
-            Listing::of(draft, combination.has_scores).reply(draft, members)
+            ReplyFormat::of(draft, combination.has_scores).reply(draft, members)
         }
     }
 }
 
-pub(super) fn zunion(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+pub(super) fn zunion(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
     combine(draft, args, Operator::Union, Output::List)
 }
 
-pub(super) fn zinter(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+pub(super) fn zinter(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
     combine(draft, args, Operator::Intersection, Output::List)
 }
 
-pub(super) fn zdiff(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+pub(super) fn zdiff(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
     combine(draft, args, Operator::Difference, Output::List)
 }
 
-pub(super) fn zunionstore(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+pub(super) fn zunionstore(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
     combine(draft, args, Operator::Union, Output::Store)
 }
 
-pub(super) fn zinterstore(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+pub(super) fn zinterstore(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
     combine(draft, args, Operator::Intersection, Output::Store)
 }
 
-pub(super) fn zdiffstore(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+pub(super) fn zdiffstore(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
     combine(draft, args, Operator::Difference, Output::Store)
 }
 
-pub(super) fn zintercard(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+pub(super) fn zintercard(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
     combine(draft, args, Operator::Intersection, Output::Count)
 }

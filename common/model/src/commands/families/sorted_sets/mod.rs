@@ -7,15 +7,15 @@ mod ranges;
 mod replies;
 
 use crate::commands::category;
-use crate::commands::spec::{BLOCKING, DENY_OOM, FAST, Keys, ONE_KEY, Spec, TWO_KEYS};
+use crate::commands::spec::{BLOCKING, DENY_OOM, FAST, KeySpec, ONE_KEY, Spec, TWO_KEYS};
 
 pub(super) use members::{AddOptions, score_of};
 pub(super) use pops::demand;
 pub(super) use ranges::store;
 
-const KEYS_AND_TIMEOUT: &[Keys] = &[Keys::Range { first: 1, last: -2, step: 1 }];
-const COUNTED: &[Keys] = &[Keys::Counted(1)];
-const KEY_AND_COUNTED: &[Keys] = &[Keys::at(1), Keys::Counted(2)];
+const KEYS_AND_TIMEOUT: &[KeySpec] = &[KeySpec::Range { first: 1, last: -2, step: 1 }];
+const COUNTED: &[KeySpec] = &[KeySpec::Counted(1)];
+const KEY_AND_COUNTED: &[KeySpec] = &[KeySpec::at(1), KeySpec::Counted(2)];
 
 pub(crate) const COMMANDS: &[Spec] = &[
     Spec::write("zadd", -4, ONE_KEY, members::zadd).with(DENY_OOM | FAST).acl(category::SORTED_SET),
@@ -53,7 +53,7 @@ pub(crate) const COMMANDS: &[Spec] = &[
     Spec::write("bzpopmax", -3, KEYS_AND_TIMEOUT, pops::bzpopmax)
         .with(FAST | BLOCKING)
         .acl(category::SORTED_SET),
-    Spec::write("bzmpop", -5, &[Keys::Counted(2)], pops::bzmpop)
+    Spec::write("bzmpop", -5, &[KeySpec::Counted(2)], pops::bzmpop)
         .with(BLOCKING)
         .acl(category::SORTED_SET),
     Spec::read("zunion", -3, COUNTED, combine::zunion).acl(category::SORTED_SET),

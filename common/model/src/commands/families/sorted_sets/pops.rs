@@ -3,11 +3,11 @@
 use bytes::Bytes;
 use collections::types::SortedSet;
 
-use super::ranges::save_without;
-use super::replies::Listing;
-use crate::commands::arguments::{MultiPop, is, pop_count, timeout_ms, valid_timeout_ms};
+use super::ranges::remove_and_save;
+use super::replies::ReplyFormat;
+use crate::commands::arguments::{MultiPop, is_keyword, pop_count, timeout_ms, valid_timeout_ms};
 use crate::commands::demand::{Demand, Want};
-use crate::commands::draft::{Answer, Draft, Open, Reply};
+use crate::commands::draft::{CommandResult, Draft, OpenCollection, Reply};
 use crate::commands::errors::SYNTAX_ERROR;
 
 #[derive(Clone, Copy)]
@@ -19,38 +19,38 @@ enum End {
 impl End {
     fn parse(arg: &[u8]) -> Result<End, Reply> {
         match arg {
-            _ if is(arg, "min") => Ok(End::Min),
-            _ if is(arg, "max") => Ok(End::Max),
+            _ if is_keyword(arg, "min") => Ok(End::Min),
+            _ if is_keyword(arg, "max") => Ok(End::Max),
             _ => Err(SYNTAX_ERROR),
         }
     }
 
     /// Removes up to `count` members, and returns them as reply elements.
-    fn take(
+    fn pop(
         self,
         draft: &mut Draft<'_>,
-        set: Open<SortedSet>,
+        set: OpenCollection<SortedSet>,
         count: usize,
-        listing: Listing,
+        listing: ReplyFormat,
     ) -> Result<Vec<Reply>, Reply> {
         let count = count.min(set.len());
         let (ranks, parts) = match self {
-            End::Min => (0..count, listing.parts(draft, set.range(0..count))?),
+            End::Min => (0..count, listing.elements(draft, set.range(0..count))?),
             End::Max => {
                 let ranks = set.len() - count..set.len();
-                (ranks.clone(), listing.parts(draft, set.range(ranks).rev())?)
+                (ranks.clone(), listing.elements(draft, set.range(ranks).rev())?)
             }
         };
         let event = if matches!(self, End::Min) { "zpopmin" } else { "zpopmax" };
-        save_without(draft, event, set, ranks).map(|()| parts)
+        remove_and_save(draft, event, set, ranks).map(|()| parts)
     }
 }
 
 /// Returns the first of `keys` that exists, together with its sorted set.
-fn first_filled(
+fn open_first_existing(
     draft: &mut Draft<'_>,
     keys: &[Bytes],
-) -> Result<Option<(Reply, Open<SortedSet>)>, Reply> {
+) -> Result<Option<(Reply, OpenCollection<SortedSet>)>, Reply> {
     for key in keys {
         draft.step()?;
         let set = draft.open::<SortedSet>(key)?;
@@ -61,14 +61,14 @@ fn first_filled(
     Ok(None)
 }
 
-fn pop(draft: &mut Draft<'_>, args: &[Bytes], end: End) -> Answer {
+fn pop(draft: &mut Draft<'_>, args: &[Bytes], end: End) -> CommandResult {
     let (count, listing) = match &args[2..] {
-        [] => (1, Listing::Flat),
-        [count] => (pop_count(count)?, Listing::of(draft, true)),
+        [] => (1, ReplyFormat::Flat),
+        [count] => (pop_count(count)?, ReplyFormat::of(draft, true)),
         _ => return Err(SYNTAX_ERROR),
     };
     let set = draft.open::<SortedSet>(&args[1])?;
-    end.take(draft, set, count, listing).map(Reply::Array)
+    end.pop(draft, set, count, listing).map(Reply::Array)
 }
 
 /// See [`Spec::demand`](crate::commands::Spec::demand).
@@ -83,42 +83,44 @@ pub(crate) fn demand(name: &str, args: &[Bytes]) -> Option<Demand> {
     Some(Demand::new(keys, &Want::SortedSet, count, valid_timeout_ms(timeout)?))
 }
 
-fn blocking_pop(draft: &mut Draft<'_>, args: &[Bytes], end: End) -> Answer {
+fn blocking_pop(draft: &mut Draft<'_>, args: &[Bytes], end: End) -> CommandResult {
     let [_, keys @ .., timeout] = args else { return Err(SYNTAX_ERROR) };
     timeout_ms(draft, timeout)?;
-    let Some((key, set)) = first_filled(draft, keys)? else { return Ok(Reply::NilArray) };
-    let parts = end.take(draft, set, 1, Listing::Flat)?;
+    let Some((key, set)) = open_first_existing(draft, keys)? else { return Ok(Reply::NilArray) };
+    let parts = end.pop(draft, set, 1, ReplyFormat::Flat)?;
     Ok(Reply::Array([key].into_iter().chain(parts).collect()))
 }
 
-pub(super) fn zmpop(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+pub(super) fn zmpop(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
     pop_from_first(draft, &MultiPop::parse(&args[1..], End::parse)?)
 }
 
-pub(super) fn bzmpop(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+pub(super) fn bzmpop(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
     let pop = MultiPop::parse(&args[2..], End::parse)?;
     timeout_ms(draft, &args[1])?;
     pop_from_first(draft, &pop)
 }
 
-fn pop_from_first(draft: &mut Draft<'_>, pop: &MultiPop<'_, End>) -> Answer {
-    let Some((key, set)) = first_filled(draft, pop.keys)? else { return Ok(Reply::NilArray) };
-    let pairs = pop.end.take(draft, set, pop.count, Listing::Pairs)?;
+fn pop_from_first(draft: &mut Draft<'_>, pop: &MultiPop<'_, End>) -> CommandResult {
+    let Some((key, set)) = open_first_existing(draft, pop.keys)? else {
+        return Ok(Reply::NilArray);
+    };
+    let pairs = pop.end.pop(draft, set, pop.count, ReplyFormat::Pairs)?;
     Ok(Reply::Array(vec![key, Reply::Array(pairs)]))
 }
 
-pub(super) fn zpopmin(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+pub(super) fn zpopmin(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
     pop(draft, args, End::Min)
 }
 
-pub(super) fn zpopmax(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+pub(super) fn zpopmax(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
     pop(draft, args, End::Max)
 }
 
-pub(super) fn bzpopmin(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+pub(super) fn bzpopmin(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
     blocking_pop(draft, args, End::Min)
 }
 
-pub(super) fn bzpopmax(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+pub(super) fn bzpopmax(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
     blocking_pop(draft, args, End::Max)
 }

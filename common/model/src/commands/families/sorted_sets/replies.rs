@@ -3,11 +3,11 @@
 use collections::types::Scored;
 
 use crate::commands::double;
-use crate::commands::draft::{Answer, Draft, Reply};
+use crate::commands::draft::{CommandResult, Draft, Reply};
 
 /// How a reply lists members.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Listing {
+pub(super) enum ReplyFormat {
     Members,
     /// Each member is followed by its score.
     Flat,
@@ -15,13 +15,13 @@ pub(super) enum Listing {
     Pairs,
 }
 
-impl Listing {
+impl ReplyFormat {
     /// Returns the format for a command that accepts `WITHSCORES`.
-    pub(super) fn of(draft: &Draft<'_>, has_scores: bool) -> Listing {
+    pub(super) fn of(draft: &Draft<'_>, has_scores: bool) -> ReplyFormat {
         match has_scores {
-            false => Listing::Members,
-            true if draft.is_resp3() => Listing::Pairs,
-            true => Listing::Flat,
+            false => ReplyFormat::Members,
+            true if draft.is_resp3() => ReplyFormat::Pairs,
+            true => ReplyFormat::Flat,
         }
     }
 
@@ -29,11 +29,11 @@ impl Listing {
         self,
         draft: &mut Draft<'_>,
         members: impl IntoIterator<Item = Scored<'a>>,
-    ) -> Answer {
-        self.parts(draft, members).map(Reply::Array)
+    ) -> CommandResult {
+        self.elements(draft, members).map(Reply::Array)
     }
 
-    pub(super) fn parts<'a>(
+    pub(super) fn elements<'a>(
         self,
         draft: &mut Draft<'_>,
         members: impl IntoIterator<Item = Scored<'a>>,
@@ -42,15 +42,17 @@ impl Listing {
         for (member, number) in members {
             let member = draft.bulk(member)?;
             match self {
-                Listing::Members => parts.push(member),
-                Listing::Flat => parts.extend([member, score(draft, number)?]),
-                Listing::Pairs => parts.push(Reply::Array(vec![member, score(draft, number)?])),
+                ReplyFormat::Members => parts.push(member),
+                ReplyFormat::Flat => parts.extend([member, score_reply(draft, number)?]),
+                ReplyFormat::Pairs => {
+                    parts.push(Reply::Array(vec![member, score_reply(draft, number)?]))
+                }
             }
         }
         Ok(parts)
     }
 }
 
-pub(super) fn score(draft: &mut Draft<'_>, score: f64) -> Answer {
+pub(super) fn score_reply(draft: &mut Draft<'_>, score: f64) -> CommandResult {
     draft.double(double::text(score))
 }

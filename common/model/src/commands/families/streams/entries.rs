@@ -5,13 +5,13 @@ use std::ops::RangeInclusive;
 use bytes::Bytes;
 use collections::types::{Stream, StreamId};
 
-use super::references::References;
+use super::references::ReferencePolicy;
 use super::words::{
-    ALL_IDS, LOOKUP_BYTES, NO_SUCH_KEY, array, entry_reply, id, id_reply, ids, interval, limit,
-    now_ms, open, open_to_read,
+    ALL_IDS, LOOKUP_BYTES, NO_SUCH_KEY, array_reply, count_to_limit, entry_reply, id_reply, now_ms,
+    open, open_to_read, parse_id, parse_ids, parse_interval,
 };
-use crate::commands::arguments::{is, number};
-use crate::commands::draft::{Answer, Draft, Reply};
+use crate::commands::arguments::{is_keyword, number};
+use crate::commands::draft::{CommandResult, Draft, Reply};
 use crate::commands::errors::{SYNTAX_ERROR, wrong_arity};
 use crate::settings::Class;
 
@@ -31,26 +31,26 @@ const DEFAULT_LIMIT: i64 = 10_000;
 /// The options of `XADD` and `XTRIM`.
 #[derive(Default)]
 struct Options {
-    keep: Option<Keep>,
+    strategy: Option<TrimStrategy>,
     is_approximate: bool,
     limit: Option<i64>,
     must_exist: bool,
-    references: Option<References>,
+    references: Option<ReferencePolicy>,
 }
 
 /// Which entries survive trimming: the newest ones (`MAXLEN`), or those from an ID on (`MINID`).
 #[derive(Clone, Copy)]
-enum Keep {
-    Last(usize),
-    From(StreamId),
+enum TrimStrategy {
+    MaxLen(usize),
+    MinId(StreamId),
 }
 
 /// The ID argument of `XADD`.
 #[derive(Clone, Copy, PartialEq)]
 enum NewId {
-    Any,
-    Within { ms: u64 },
-    Exactly(StreamId),
+    Auto,
+    AutoSequence { ms: u64 },
+    Explicit(StreamId),
 }
 
 impl Options {
@@ -60,15 +60,17 @@ impl Options {
         let mut options = Options::default();
         loop {
             *args = match *args {
-                [name, rest @ ..] if is_xadd && is(name, "nomkstream") => {
+                [name, rest @ ..] if is_xadd && is_keyword(name, "nomkstream") => {
                     options.must_exist = true;
                     rest
                 }
-                [name, count, rest @ ..] if is(name, "limit") => {
-                    options.limit = Some(not_negative(count, "LIMIT")?);
+                [name, count, rest @ ..] if is_keyword(name, "limit") => {
+                    options.limit = Some(parse_non_negative(count, "LIMIT")?);
                     rest
                 }
-                [name, first, rest @ ..] if is(name, "maxlen") || is(name, "minid") => {
+                [name, first, rest @ ..]
+                    if is_keyword(name, "maxlen") || is_keyword(name, "minid") =>
+                {
                     let (threshold, rest) = match (&first[..], rest) {
                         (b"~" | b"=", [threshold, rest @ ..]) => (threshold, rest),
                         _ => (first, rest),
@@ -78,7 +80,9 @@ impl Options {
                     rest
                 }
                 [name, rest @ ..] if options.references.is_none() => {
-                    let Some(references) = References::of_option(name) else { return Ok(options) };
+                    let Some(references) = ReferencePolicy::from_option(name) else {
+                        return Ok(options);
+                    };
                     options.references = Some(references);
                     rest
                 }
@@ -88,20 +92,22 @@ impl Options {
     }
 
     fn set_threshold(&mut self, name: &[u8], threshold: &[u8]) -> Result<(), Reply> {
-        if self.keep.is_some() {
-            return Err(syntax("MAXLEN and MINID options at the same time are not compatible"));
+        if self.strategy.is_some() {
+            return Err(syntax_error(
+                "MAXLEN and MINID options at the same time are not compatible",
+            ));
         }
-        self.keep = Some(match is(name, "minid") {
-            true => Keep::From(id(threshold)?),
-            false => {
-                Keep::Last(not_negative(threshold, "MAXLEN")?.try_into().unwrap_or(usize::MAX))
-            }
+        self.strategy = Some(match is_keyword(name, "minid") {
+            true => TrimStrategy::MinId(parse_id(threshold)?),
+            false => TrimStrategy::MaxLen(
+                parse_non_negative(threshold, "MAXLEN")?.try_into().unwrap_or(usize::MAX),
+            ),
         });
         Ok(())
     }
 
     fn check(&self, is_xadd: bool) -> Result<(), Reply> {
-        Err(syntax(match (self.keep, self.limit) {
+        Err(syntax_error(match (self.strategy, self.limit) {
             (None, Some(1..)) => "LIMIT cannot be used without specifying a trimming strategy",
             (None, _) if !is_xadd => "XTRIM must be called with a trimming strategy",
             (_, Some(_)) if !self.is_approximate => {
@@ -115,13 +121,13 @@ impl Options {
     fn trim(&self, draft: &mut Draft<'_>, stream: &mut Stream) -> Result<usize, Reply> {
         // `count` is the number of entries to remove, and `candidates` is the number of oldest
         // entries from which they may be chosen.
-        let (mut count, candidates) = match self.keep {
+        let (mut count, candidates) = match self.strategy {
             None => return Ok(0),
-            Some(Keep::Last(len)) => (stream.len().saturating_sub(len), stream.len()),
-            Some(Keep::From(id)) => [stream.count_below(id); 2].into(),
+            Some(TrimStrategy::MaxLen(len)) => (stream.len().saturating_sub(len), stream.len()),
+            Some(TrimStrategy::MinId(id)) => [stream.count_below(id); 2].into(),
         };
         if self.is_approximate {
-            count = count.min(limit(self.limit.unwrap_or(DEFAULT_LIMIT)));
+            count = count.min(count_to_limit(self.limit.unwrap_or(DEFAULT_LIMIT)));
         }
         if count == 0 || (self.is_approximate && is_in_first_node(stream, count)) {
             return Ok(0);
@@ -148,11 +154,11 @@ fn is_in_first_node(stream: &Stream, index: usize) -> bool {
     bytes.sum::<usize>() < NODE_BYTES
 }
 
-fn syntax(reason: &str) -> Reply {
+fn syntax_error(reason: &str) -> Reply {
     Reply::error(format!("ERR syntax error, {reason}"))
 }
 
-fn not_negative(arg: &[u8], name: &str) -> Result<i64, Reply> {
+fn parse_non_negative(arg: &[u8], name: &str) -> Result<i64, Reply> {
     match number(arg)? {
         ..0 => Err(Reply::error(format!("ERR The {name} argument must be >= 0."))),
         number => Ok(number),
@@ -162,49 +168,51 @@ fn not_negative(arg: &[u8], name: &str) -> Result<i64, Reply> {
 impl NewId {
     fn parse(arg: &[u8]) -> Result<NewId, Reply> {
         Ok(match arg {
-            b"*" => NewId::Any,
-            [begin @ .., b'-', b'*'] => NewId::Within { ms: id(&[begin, b"-0"].concat())?.ms },
-            _ => NewId::Exactly(id(arg)?),
+            b"*" => NewId::Auto,
+            [begin @ .., b'-', b'*'] => {
+                NewId::AutoSequence { ms: parse_id(&[begin, b"-0"].concat())?.ms }
+            }
+            _ => NewId::Explicit(parse_id(arg)?),
         })
     }
 
     /// Returns the ID of the new entry. Fails unless it is greater than `last`, the stream's last
     /// ID.
-    fn after(self, last: StreamId, now_ms: u64) -> Result<StreamId, Reply> {
-        let next = last.next().ok_or(Reply::fixed_error(
+    fn resolve(self, last: StreamId, now_ms: u64) -> Result<StreamId, Reply> {
+        let next = last.next().ok_or(Reply::static_error(
             "ERR The stream has exhausted the last possible ID, unable to add more items",
         ))?;
         let id = match self {
-            NewId::Any => next.max(StreamId { ms: now_ms, sequence: 0 }),
-            NewId::Within { ms } if ms == next.ms => next,
-            NewId::Within { ms } => StreamId { ms, sequence: 0 },
-            NewId::Exactly(id) => id,
+            NewId::Auto => next.max(StreamId { ms: now_ms, sequence: 0 }),
+            NewId::AutoSequence { ms } if ms == next.ms => next,
+            NewId::AutoSequence { ms } => StreamId { ms, sequence: 0 },
+            NewId::Explicit(id) => id,
         };
-        (id > last).then_some(id).ok_or(Reply::fixed_error(
+        (id > last).then_some(id).ok_or(Reply::static_error(
             "ERR The ID specified in XADD is equal or smaller than the target stream top item",
         ))
     }
 }
 
 /// `XADD key [NOMKSTREAM] [the options of XTRIM] id field value...`
-pub(super) fn xadd(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+pub(super) fn xadd(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
     let mut rest = &args[2..];
     let options = Options::take(&mut rest, true)?;
-    let wanted = rest.split_off_first().map_or(Ok(NewId::Any), |arg| NewId::parse(arg))?;
+    let wanted = rest.split_off_first().map_or(Ok(NewId::Auto), |arg| NewId::parse(arg))?;
     options.check(true)?;
     let (fields @ [_, ..], []) = rest.as_chunks() else { return Err(wrong_arity("xadd")) };
-    if wanted == NewId::Exactly(StreamId::MIN) {
-        return Err(Reply::fixed_error("ERR The ID specified in XADD must be greater than 0-0"));
+    if wanted == NewId::Explicit(StreamId::MIN) {
+        return Err(Reply::static_error("ERR The ID specified in XADD must be greater than 0-0"));
     }
     let mut stream = open(draft, &args[1])?;
     if options.must_exist && !stream.exists() {
         return Ok(Reply::Nil);
     }
-    let id = wanted.after(stream.last_id(), now_ms(draft))?;
+    let id = wanted.resolve(stream.last_id(), now_ms(draft))?;
     draft.check_elements(rest)?;
     stream.add(id, fields);
     let removed = options.trim(draft, &mut stream)?;
-    draft.save_as("xadd", stream)?;
+    draft.save_and_notify("xadd", stream)?;
     if removed > 0 {
         draft.notify(Class::Stream, "xtrim", &args[1]);
     }
@@ -212,7 +220,7 @@ pub(super) fn xadd(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
 }
 
 /// `XTRIM key MAXLEN|MINID [=|~] threshold [LIMIT count] [KEEPREF|DELREF|ACKED]`
-pub(super) fn xtrim(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+pub(super) fn xtrim(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
     let mut rest = &args[2..];
     let options = Options::take(&mut rest, false)?;
     if !rest.is_empty() {
@@ -221,37 +229,37 @@ pub(super) fn xtrim(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
     options.check(false)?;
     let mut stream = open(draft, &args[1])?;
     let removed = options.trim(draft, &mut stream)?;
-    draft.save_as("xtrim", stream).map(|()| Reply::count(removed))
+    draft.save_and_notify("xtrim", stream).map(|()| Reply::count(removed))
 }
 
-pub(super) fn xdel(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+pub(super) fn xdel(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
     let mut stream = open(draft, &args[1])?;
     if !stream.exists() {
         return Ok(Reply::Integer(0));
     }
     let mut removed = 0;
-    for id in ids(&args[2..])? {
+    for id in parse_ids(&args[2..])? {
         draft.spend(2 * LOOKUP_BYTES)?;
         removed += usize::from(stream.remove(id));
     }
-    draft.save_as("xdel", stream).map(|()| Reply::count(removed))
+    draft.save_and_notify("xdel", stream).map(|()| Reply::count(removed))
 }
 
 /// `XSETID key id [ENTRIESADDED count] [MAXDELETEDID id]`
-pub(super) fn xsetid(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
-    const NEGATIVE: Reply = Reply::fixed_error("ERR entries_added must be positive");
+pub(super) fn xsetid(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
+    const NEGATIVE: Reply = Reply::static_error("ERR entries_added must be positive");
     let too_small = |what, than| {
         Err(Reply::error(format!("ERR The {what} specified in XSETID is smaller than {than}")))
     };
-    let last_id = id(&args[2])?;
+    let last_id = parse_id(&args[2])?;
     let mut added = None;
     let mut deleted = StreamId::MIN;
     for option in args[3..].chunks(2) {
         match option {
-            [name, count] if is(name, "entriesadded") => {
+            [name, count] if is_keyword(name, "entriesadded") => {
                 added = Some(u64::try_from(number(count)?).map_err(|_| NEGATIVE)?);
             }
-            [name, arg] if is(name, "maxdeletedid") => deleted = id(arg)?,
+            [name, arg] if is_keyword(name, "maxdeletedid") => deleted = parse_id(arg)?,
             _ => return Err(SYNTAX_ERROR),
         }
         if last_id < deleted {
@@ -264,28 +272,28 @@ pub(super) fn xsetid(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
         return Err(NO_SUCH_KEY);
     } else if last_id < stream.max_deleted_id() {
         return too_small("ID", "current max_deleted_entry_id");
-    } else if last_id < stream.top_id() {
+    } else if last_id < stream.last_entry_id() {
         return too_small("ID", "the target stream top item");
     } else if added < stream.len() as u64 {
         return too_small("entries_added", "the target stream length");
     }
     let deleted = if deleted == StreamId::MIN { stream.max_deleted_id() } else { deleted };
-    stream.set_past(last_id, added, deleted);
+    stream.set_history(last_id, added, deleted);
     draft.save(stream)?;
     draft.notify(Class::Stream, "xsetid", &args[1]);
     Ok(Reply::OK)
 }
 
-pub(super) fn xlen(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+pub(super) fn xlen(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
     Ok(Reply::count(open_to_read(draft, &args[1])?.len()))
 }
 
-pub(super) fn xrange(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
-    range(draft, args, interval(&args[2], &args[3])?, false)
+pub(super) fn xrange(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
+    range(draft, args, parse_interval(&args[2], &args[3])?, false)
 }
 
-pub(super) fn xrevrange(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
-    range(draft, args, interval(&args[3], &args[2])?, true)
+pub(super) fn xrevrange(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
+    range(draft, args, parse_interval(&args[3], &args[2])?, true)
 }
 
 fn range(
@@ -293,11 +301,11 @@ fn range(
     args: &[Bytes],
     ids: RangeInclusive<StreamId>,
     is_reversed: bool,
-) -> Answer {
+) -> CommandResult {
     let mut count = i64::MAX;
     for option in args[4..].chunks(2) {
         count = match option {
-            [name, count] if is(name, "count") => number(count)?,
+            [name, count] if is_keyword(name, "count") => number(count)?,
             _ => return Err(SYNTAX_ERROR),
         };
     }
@@ -305,7 +313,7 @@ fn range(
     let entries = stream.range(ids);
     match is_reversed {
         _ if count <= 0 && stream.exists() => Ok(Reply::NilArray),
-        true => array(draft, entries.rev().take(limit(count)), entry_reply),
-        false => array(draft, entries.take(limit(count)), entry_reply),
+        true => array_reply(draft, entries.rev().take(count_to_limit(count)), entry_reply),
+        false => array_reply(draft, entries.take(count_to_limit(count)), entry_reply),
     }
 }

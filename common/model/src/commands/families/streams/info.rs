@@ -4,18 +4,18 @@ use bytes::Bytes;
 use collections::types::{Consumer, Group, Stream};
 
 use super::groups::Progress;
-use super::pending::counted_consumers;
+use super::pending::consumers_with_pending_counts;
 use super::words::{
-    ALL_IDS, LOOKUP_BYTES, NO_SUCH_KEY, array, elapsed, entry_reply, help, id_reply, limit, now_ms,
-    open_to_read, subcommand_group, subcommand_syntax,
+    ALL_IDS, LOOKUP_BYTES, NO_SUCH_KEY, array_reply, count_to_limit, elapsed_reply, entry_reply,
+    help_reply, id_reply, now_ms, open_to_read, subcommand_group, subcommand_syntax_error,
 };
-use crate::commands::arguments::{is, number};
+use crate::commands::arguments::{is_keyword, number};
 use crate::commands::category;
-use crate::commands::draft::{Answer, CHANGES_PREFIX, Draft, Open, Reply};
+use crate::commands::draft::{CHANGES_PREFIX, CommandResult, Draft, OpenCollection, Reply};
 use crate::commands::families::changes;
-use crate::commands::spec::{FORMAT_3, Keys, NO_KEY, READS_CHANGES, Spec};
+use crate::commands::spec::{FORMAT_3, KeySpec, NO_KEY, READS_CHANGES, Spec};
 
-const KEY: &[Keys] = &[Keys::at(2)];
+const KEY: &[KeySpec] = &[KeySpec::at(2)];
 
 pub(super) const XINFO: &[Spec] = &[
     Spec::read("xinfo|stream", -3, KEY, stream)
@@ -23,7 +23,7 @@ pub(super) const XINFO: &[Spec] = &[
         .acl(category::STREAM),
     Spec::read("xinfo|groups", 3, KEY, groups).acl(category::STREAM),
     Spec::read("xinfo|consumers", 4, KEY, consumers).acl(category::STREAM),
-    Spec::read("xinfo|help", 2, NO_KEY, |_, _| Ok(help(HELP))).acl(category::STREAM),
+    Spec::read("xinfo|help", 2, NO_KEY, |_, _| Ok(help_reply(HELP))).acl(category::STREAM),
 ];
 
 const HELP: &str = "\
@@ -41,31 +41,36 @@ HELP
 /// entries.
 const DEFAULT_COUNT: usize = 10;
 
-fn existing(draft: &mut Draft<'_>, key: &Bytes) -> Result<Open<Stream>, Reply> {
-    Some(open_to_read(draft, key)?).filter(Open::exists).ok_or(NO_SUCH_KEY)
+fn open_existing(draft: &mut Draft<'_>, key: &Bytes) -> Result<OpenCollection<Stream>, Reply> {
+    Some(open_to_read(draft, key)?).filter(OpenCollection::exists).ok_or(NO_SUCH_KEY)
 }
 
-fn map(draft: &mut Draft<'_>, pairs: impl IntoIterator<Item = (&'static str, Reply)>) -> Answer {
+fn map_reply(
+    draft: &mut Draft<'_>,
+    pairs: impl IntoIterator<Item = (&'static str, Reply)>,
+) -> CommandResult {
     draft.spend(LOOKUP_BYTES)?;
     let pairs = pairs.into_iter().map(|(name, value)| Ok((draft.bulk(name.as_bytes())?, value)));
     pairs.collect::<Result<_, _>>().map(Reply::Map)
 }
 
-fn stream(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+fn stream(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
     if let [_, _, name] = args
         && let Some(prefix) = name.strip_prefix(CHANGES_PREFIX)
     {
-        return changes::describe(draft, prefix);
+        return changes::stream_info(draft, prefix);
     }
-    let stream = existing(draft, &args[2])?;
+    let stream = open_existing(draft, &args[2])?;
     let full_count = match &args[3..] {
         [] => None,
-        [full] if is(full, "full") => Some(DEFAULT_COUNT),
-        [full, name, count] if is(full, "full") && is(name, "count") => match number(count)? {
-            ..0 => Some(DEFAULT_COUNT),
-            count => Some(limit(count)),
-        },
-        _ => return Err(subcommand_syntax(args)),
+        [full] if is_keyword(full, "full") => Some(DEFAULT_COUNT),
+        [full, name, count] if is_keyword(full, "full") && is_keyword(name, "count") => {
+            match number(count)? {
+                ..0 => Some(DEFAULT_COUNT),
+                count => Some(count_to_limit(count)),
+            }
+        }
+        _ => return Err(subcommand_syntax_error(args)),
     };
     let mut pairs = vec![
         ("length", Reply::count(stream.len())),
@@ -78,8 +83,8 @@ fn stream(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
     ];
     let entries = || stream.range(ALL_IDS);
     if let Some(count) = full_count {
-        pairs.push(("entries", array(draft, entries().take(count), entry_reply)?));
-        let groups = array(draft, stream.groups(), |draft, (name, group)| {
+        pairs.push(("entries", array_reply(draft, entries().take(count), entry_reply)?));
+        let groups = array_reply(draft, stream.groups(), |draft, (name, group)| {
             full_group(draft, (&args[2], &stream), name, &group, count)
         });
         pairs.push(("groups", groups?));
@@ -91,11 +96,11 @@ fn stream(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
             pairs.push((name, end.map_or(Ok(Reply::Nil), |entry| entry_reply(draft, entry))?));
         }
     }
-    map(draft, pairs)
+    map_reply(draft, pairs)
 }
 
 /// Returns the reply fields that describe a group's progress.
-fn place(
+fn progress_fields(
     draft: &mut Draft<'_>,
     stream: &Stream,
     group: &Group,
@@ -114,21 +119,21 @@ fn full_group(
     name: &[u8],
     group: &Group,
     count: usize,
-) -> Answer {
+) -> CommandResult {
     let mut pairs = vec![("name", draft.bulk(name)?)];
-    pairs.extend(place(draft, stream, group)?);
+    pairs.extend(progress_fields(draft, stream, group)?);
     pairs.extend(full_pending(draft, stream, group, None, count)?);
-    let consumers = array(draft, stream.consumers(group), |draft, (name, consumer)| {
+    let consumers = array_reply(draft, stream.consumers(group), |draft, (name, consumer)| {
         let fields = [
             ("name", draft.bulk(name)?),
             ("seen-time", Reply::count(draft.seen_ms(key, &consumer))),
             ("active-time", consumer.active_ms.map_or(Reply::Integer(-1), Reply::count)),
         ];
         let pending = full_pending(draft, stream, group, Some(&consumer), count)?;
-        map(draft, fields.into_iter().chain(pending))
+        map_reply(draft, fields.into_iter().chain(pending))
     });
     pairs.push(("consumers", consumers?));
-    map(draft, pairs)
+    map_reply(draft, pairs)
 }
 
 /// Returns the reply fields for the pending entries of `consumer`. Without a consumer, lists those
@@ -142,7 +147,7 @@ fn full_pending(
 ) -> Result<[(&'static str, Reply); 2], Reply> {
     let pending = stream.pending_range(group, consumer, ALL_IDS);
     let total = Reply::count(pending.len());
-    let listed = array(draft, pending.take(count), |draft, pending| {
+    let listed = array_reply(draft, pending.take(count), |draft, pending| {
         draft.step()?;
         let mut parts = vec![id_reply(draft, pending.id)?];
         if consumer.is_none() {
@@ -155,31 +160,34 @@ fn full_pending(
     Ok([("pel-count", total), ("pending", listed?)])
 }
 
-fn groups(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
-    let stream = existing(draft, &args[2])?;
-    array(draft, stream.groups(), |draft, (name, group)| {
+fn groups(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
+    let stream = open_existing(draft, &args[2])?;
+    array_reply(draft, stream.groups(), |draft, (name, group)| {
         let own = [
             ("name", draft.bulk(name)?),
             ("consumers", Reply::count(stream.consumers(&group).len())),
             ("pending", Reply::count(stream.pending_count(&group, None))),
         ];
-        let progress = place(draft, &stream, &group)?;
-        map(draft, own.into_iter().chain(progress))
+        let progress = progress_fields(draft, &stream, &group)?;
+        map_reply(draft, own.into_iter().chain(progress))
     })
 }
 
-fn consumers(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
-    let stream = existing(draft, &args[2])?;
+fn consumers(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
+    let stream = open_existing(draft, &args[2])?;
     let group = subcommand_group(&stream, args)?;
     let now_ms = now_ms(draft);
-    let consumers = counted_consumers(draft, &stream, &group)?;
-    array(draft, consumers, |draft, (name, consumer, pending)| {
+    let consumers = consumers_with_pending_counts(draft, &stream, &group)?;
+    array_reply(draft, consumers, |draft, (name, consumer, pending)| {
         let pairs = [
             ("name", draft.bulk(name)?),
             ("pending", Reply::count(pending)),
-            ("idle", elapsed(draft.seen_ms(&args[2], &consumer), now_ms)),
-            ("inactive", consumer.active_ms.map_or(Reply::Integer(-1), |ms| elapsed(ms, now_ms))),
+            ("idle", elapsed_reply(draft.seen_ms(&args[2], &consumer), now_ms)),
+            (
+                "inactive",
+                consumer.active_ms.map_or(Reply::Integer(-1), |ms| elapsed_reply(ms, now_ms)),
+            ),
         ];
-        map(draft, pairs)
+        map_reply(draft, pairs)
     })
 }

@@ -22,13 +22,13 @@ mod words;
 
 use crate::commands::category;
 use crate::commands::spec::{
-    BLOCKING, DENY_OOM, FAST, FORMAT_3, INTERNAL, Keys, ONE_KEY, READS_CHANGES, STANDALONE, Spec,
-    since,
+    BLOCKING, DENY_OOM, FAST, FORMAT_3, INTERNAL, KeySpec, ONE_KEY, READS_CHANGES, STANDALONE,
+    Spec, since,
 };
 
 pub(super) use read::demand;
 
-const STREAMS: &[Keys] = &[Keys::HalfAfter("streams", 1)];
+const STREAMS: &[KeySpec] = &[KeySpec::HalfAfter("streams", 1)];
 
 pub(crate) const COMMANDS: &[Spec] = &[
     Spec::write("xadd", -5, ONE_KEY, entries::xadd).with(DENY_OOM | FAST).acl(category::STREAM),

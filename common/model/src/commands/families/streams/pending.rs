@@ -9,21 +9,21 @@ use bytes::Bytes;
 use collections::types::{Consumer, Group, Pending, Stream, StreamId};
 
 use super::words::{
-    ALL_IDS, LOOKUP_BYTES, elapsed, entry_reply, group_of, id, id_reply, ids, interval, now_ms,
-    open, open_to_read, see_consumer, start,
+    ALL_IDS, LOOKUP_BYTES, elapsed_reply, entry_reply, group_of, id_reply, now_ms, open,
+    open_to_read, parse_id, parse_ids, parse_interval, parse_start, touch_consumer,
 };
-use crate::commands::arguments::{integer, is, number};
-use crate::commands::draft::{Answer, Draft, Reply};
+use crate::commands::arguments::{integer, is_keyword, number};
+use crate::commands::draft::{CommandResult, Draft, Reply};
 use crate::commands::errors::SYNTAX_ERROR;
 
 /// The maximum number of pending entries that `XAUTOCLAIM` examines per entry that it may claim.
 const ATTEMPTS_PER_CLAIM: usize = 10;
 
-pub(super) fn xack(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+pub(super) fn xack(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
     let mut stream = open(draft, &args[1])?;
     let Some(group) = stream.group(&args[2]) else { return Ok(Reply::Integer(0)) };
     let mut acknowledged = 0;
-    for id in ids(&args[3..])? {
+    for id in parse_ids(&args[3..])? {
         draft.spend(LOOKUP_BYTES)?;
         acknowledged += usize::from(stream.acknowledge(&group, id));
     }
@@ -35,16 +35,16 @@ fn is_idle(pending: &Pending, min_idle_ms: i64, now_ms: u64) -> bool {
 }
 
 /// `XPENDING key group [[IDLE ms] start end count [consumer]]`
-pub(super) fn xpending(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+pub(super) fn xpending(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
     let (min_idle_ms, rest) = match &args[3..] {
         [] => return summary(draft, args),
         rest if !(3..=6).contains(&rest.len()) => return Err(SYNTAX_ERROR),
-        [name, ms, rest @ ..] if is(name, "idle") => (number(ms)?, rest),
+        [name, ms, rest @ ..] if is_keyword(name, "idle") => (number(ms)?, rest),
         rest => (0, rest),
     };
     let [first, last, count, rest @ ..] = rest else { return Err(SYNTAX_ERROR) };
     let count = usize::try_from(number(count)?).unwrap_or(0);
-    let ids = interval(first, last)?;
+    let ids = parse_interval(first, last)?;
     let stream = open_to_read(draft, &args[1])?;
     let group = group_of(&stream, args)?;
     let consumer = rest.first().map(|name| stream.consumer(&group, name));
@@ -58,7 +58,7 @@ pub(super) fn xpending(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
             found.push(Reply::Array(vec![
                 id_reply(draft, pending.id)?,
                 draft.bulk(stream.owner(&group, &pending))?,
-                elapsed(pending.delivered_ms, now_ms(draft)),
+                elapsed_reply(pending.delivered_ms, now_ms(draft)),
                 Reply::Integer(pending.deliveries.cast_signed()),
             ]));
         }
@@ -68,7 +68,7 @@ pub(super) fn xpending(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
 
 /// Returns the summary form of `XPENDING`: the number of pending entries, their first and last IDs,
 /// and the count for each consumer.
-fn summary(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+fn summary(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
     let stream = open_to_read(draft, &args[1])?;
     let group = group_of(&stream, args)?;
     let mut pending = stream.pending_range(&group, None, ALL_IDS);
@@ -78,7 +78,7 @@ fn summary(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
     };
     let last = pending.next_back().unwrap_or(first);
     let mut owners = Vec::new();
-    for (name, _, owned) in counted_consumers(draft, &stream, &group)? {
+    for (name, _, owned) in consumers_with_pending_counts(draft, &stream, &group)? {
         if owned > 0 {
             owners.push(Reply::Array(vec![
                 draft.bulk(name)?,
@@ -91,7 +91,7 @@ fn summary(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
 }
 
 /// Returns the consumers of a group, each with its number of pending entries.
-pub(super) fn counted_consumers<'s>(
+pub(super) fn consumers_with_pending_counts<'s>(
     draft: &mut Draft<'_>,
     stream: &'s Stream,
     group: &'s Group,
@@ -117,12 +117,12 @@ struct Claim {
     last_id: StreamId,
 }
 
-enum Claimed {
-    Taken(Reply),
+enum ClaimOutcome {
+    Claimed(Reply),
     /// The entry is not pending, or has not been idle for long enough.
-    Left,
+    Skipped,
     /// The entry was deleted from the stream, so it has been removed from the pending entries.
-    Gone,
+    Deleted,
 }
 
 impl Claim {
@@ -141,21 +141,25 @@ impl Claim {
         let clamp_to_past =
             |ms| if (0..=now_ms).contains(&ms) { ms } else { now_ms }.cast_unsigned();
         while let Some(name) = args.split_off_first() {
-            if is(name, "force") || is(name, "justid") {
-                *if is(name, "force") { &mut self.is_forced } else { &mut self.is_just_id } = true;
+            if is_keyword(name, "force") || is_keyword(name, "justid") {
+                *if is_keyword(name, "force") {
+                    &mut self.is_forced
+                } else {
+                    &mut self.is_just_id
+                } = true;
                 continue;
             }
             match args.split_off_first() {
-                Some(ms) if is(name, "idle") => {
+                Some(ms) if is_keyword(name, "idle") => {
                     self.delivered_ms = clamp_to_past(now_ms.saturating_sub(number(ms, "IDLE")?));
                 }
-                Some(ms) if is(name, "time") => {
+                Some(ms) if is_keyword(name, "time") => {
                     self.delivered_ms = clamp_to_past(number(ms, "TIME")?)
                 }
-                Some(count) if is(name, "retrycount") => {
+                Some(count) if is_keyword(name, "retrycount") => {
                     self.deliveries = number(count, "RETRYCOUNT")?.try_into().ok();
                 }
-                Some(arg) if is(name, "lastid") => self.last_id = id(arg)?,
+                Some(arg) if is_keyword(name, "lastid") => self.last_id = parse_id(arg)?,
                 _ => {
                     let begin = &b"ERR Unrecognized XCLAIM option '"[..];
                     return Err(Reply::error([begin, name, b"'"].concat()));
@@ -166,23 +170,23 @@ impl Claim {
     }
 
     /// Tries to transfer the entry `id` to `consumer`.
-    fn take(
+    fn claim_entry(
         &self,
         draft: &mut Draft<'_>,
         stream: &mut Stream,
         group: &Group,
         consumer: &mut Consumer,
         id: StreamId,
-    ) -> Result<Claimed, Reply> {
+    ) -> Result<ClaimOutcome, Reply> {
         draft.spend(3 * LOOKUP_BYTES)?;
         let Some(entry) = stream.get(id) else {
             stream.acknowledge(group, id);
-            return Ok(Claimed::Gone);
+            return Ok(ClaimOutcome::Deleted);
         };
         let old_deliveries = match stream.pending(group, id) {
             Some(old) if is_idle(&old, self.min_idle_ms, now_ms(draft)) => old.deliveries,
             None if self.is_forced => 1,
-            _ => return Ok(Claimed::Left),
+            _ => return Ok(ClaimOutcome::Skipped),
         };
         let reply = if self.is_just_id { id_reply(draft, id) } else { entry_reply(draft, entry) }?;
 
@@ -191,48 +195,50 @@ impl Claim {
             self.deliveries.unwrap_or(old_deliveries.wrapping_add((!self.is_just_id).into()));
         stream.store_pending(group, &consumer.pending(id, self.delivered_ms, deliveries));
         consumer.active_ms = Some(consumer.seen_ms);
-        Ok(Claimed::Taken(reply))
+        Ok(ClaimOutcome::Claimed(reply))
     }
 }
 
 /// `XCLAIM key group consumer min-idle id... [IDLE ms] [TIME ms] [RETRYCOUNT n] [FORCE] [JUSTID]
 /// [LASTID id]`
-pub(super) fn xclaim(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+pub(super) fn xclaim(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
     let mut stream = open(draft, &args[1])?;
     let mut group = group_of(&stream, args)?;
     let mut claim = Claim::new(draft, args, "XCLAIM")?;
-    let ids: Vec<_> = args[5..].iter().map_while(|arg| id(arg).ok()).collect();
+    let ids: Vec<_> = args[5..].iter().map_while(|arg| parse_id(arg).ok()).collect();
     claim.set_options(&args[5 + ids.len()..], draft.now_ms())?;
     draft.check_elements(&args[3..4])?;
     if claim.last_id > group.last_id {
         group.last_id = claim.last_id;
         stream.store_group(&args[2], &group);
     }
-    let mut consumer = see_consumer(draft, (&args[1], &mut stream), &group, &args[3]);
+    let mut consumer = touch_consumer(draft, (&args[1], &mut stream), &group, &args[3]);
     let mut taken = Vec::new();
     for id in ids {
-        if let Claimed::Taken(reply) = claim.take(draft, &mut stream, &group, &mut consumer, id)? {
+        if let ClaimOutcome::Claimed(reply) =
+            claim.claim_entry(draft, &mut stream, &group, &mut consumer, id)?
+        {
             taken.push(reply);
         }
     }
-    draft.keep_consumer((&args[1], &mut stream), &group, &args[3], &consumer);
+    draft.record_consumer_seen((&args[1], &mut stream), &group, &args[3], &consumer);
     draft.save(stream).map(|()| Reply::Array(taken))
 }
 
 /// Parses the options of `XAUTOCLAIM`, and returns the count.
-fn automatic_options(claim: &mut Claim, mut args: &[Bytes]) -> Result<usize, Reply> {
+fn parse_autoclaim_options(claim: &mut Claim, mut args: &[Bytes]) -> Result<usize, Reply> {
     /// The range of counts that Redis accepts.
     const COUNTS: RangeInclusive<i64> = 1..=i64::MAX / 16;
     let mut count = 100;
     loop {
         args = match args {
             [] => return Ok(usize::try_from(count).unwrap_or(usize::MAX)),
-            [name, arg, rest @ ..] if is(name, "count") => {
+            [name, arg, rest @ ..] if is_keyword(name, "count") => {
                 let valid = integer(arg).filter(|count| COUNTS.contains(count));
-                count = valid.ok_or(Reply::fixed_error("ERR COUNT must be > 0"))?;
+                count = valid.ok_or(Reply::static_error("ERR COUNT must be > 0"))?;
                 rest
             }
-            [name, rest @ ..] if is(name, "justid") => {
+            [name, rest @ ..] if is_keyword(name, "justid") => {
                 claim.is_just_id = true;
                 rest
             }
@@ -242,24 +248,24 @@ fn automatic_options(claim: &mut Claim, mut args: &[Bytes]) -> Result<usize, Rep
 }
 
 /// `XAUTOCLAIM key group consumer min-idle start [COUNT n] [JUSTID]`
-pub(super) fn xautoclaim(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+pub(super) fn xautoclaim(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
     let mut claim = Claim::new(draft, args, "XAUTOCLAIM")?;
-    let first = start(&args[5])?;
-    let count = automatic_options(&mut claim, &args[6..])?;
+    let first = parse_start(&args[5])?;
+    let count = parse_autoclaim_options(&mut claim, &args[6..])?;
     let mut stream = open(draft, &args[1])?;
     let group = group_of(&stream, args)?;
     draft.check_elements(&args[3..4])?;
-    let mut consumer = see_consumer(draft, (&args[1], &mut stream), &group, &args[3]);
+    let mut consumer = touch_consumer(draft, (&args[1], &mut stream), &group, &args[3]);
 
     // Iterate over a copy, because claiming modifies the stream.
     let snapshot = stream.clone();
     let mut ids = snapshot.pending_range(&group, None, first..=StreamId::MAX).map(|it| it.id);
     let [mut taken, mut deleted] = [Vec::new(), Vec::new()];
     for id in ids.by_ref().take(count.saturating_mul(ATTEMPTS_PER_CLAIM)) {
-        match claim.take(draft, &mut stream, &group, &mut consumer, id)? {
-            Claimed::Taken(reply) => taken.push(reply),
-            Claimed::Gone => deleted.push(id_reply(draft, id)?),
-            Claimed::Left => {}
+        match claim.claim_entry(draft, &mut stream, &group, &mut consumer, id)? {
+            ClaimOutcome::Claimed(reply) => taken.push(reply),
+            ClaimOutcome::Deleted => deleted.push(id_reply(draft, id)?),
+            ClaimOutcome::Skipped => {}
         }
         if taken.len() + deleted.len() == count {
             break;
@@ -268,7 +274,7 @@ pub(super) fn xautoclaim(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
 
     // The cursor is the next pending ID, or `0-0` if the scan is complete.
     let next = id_reply(draft, ids.next().unwrap_or_default())?;
-    draft.keep_consumer((&args[1], &mut stream), &group, &args[3], &consumer);
+    draft.record_consumer_seen((&args[1], &mut stream), &group, &args[3], &consumer);
     draft
         .save(stream)
         .map(|()| Reply::Array(vec![next, Reply::Array(taken), Reply::Array(deleted)]))

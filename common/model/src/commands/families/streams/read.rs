@@ -8,24 +8,24 @@ use collections::types::{Consumer, Group, Stream, StreamId};
 
 use super::groups::Progress;
 use super::words::{
-    ALL_IDS, LOOKUP_BYTES, above, array, entry_reply, id, id_reply, limit, no_key_or_group, open,
-    open_to_read, see_consumer,
+    ALL_IDS, LOOKUP_BYTES, array_reply, count_to_limit, entry_reply, id_reply, ids_after,
+    no_key_or_group, open, open_to_read, parse_id, touch_consumer,
 };
-use crate::commands::arguments::{is, milliseconds, number};
+use crate::commands::arguments::{is_keyword, milliseconds, number};
 use crate::commands::demand::{Demand, FAR_FUTURE_MS, Want};
-use crate::commands::draft::{Answer, CHANGES_PREFIX, Draft, Reply};
+use crate::commands::draft::{CHANGES_PREFIX, CommandResult, Draft, Reply};
 use crate::commands::errors::SYNTAX_ERROR;
-use crate::commands::families::changes::{MIXED_STREAMS, NOT_ALONE};
+use crate::commands::families::changes::{MIXED_STREAMS, XREAD_IN_TRANSACTION};
 
 /// The ID that represents `>`. As in Redis, a client may also pass this ID literally.
 const NEW_ENTRIES: StreamId = StreamId::MAX;
 
-const ONLY_FOR_GROUPS: Reply = Reply::fixed_error(
+const ONLY_FOR_GROUPS: Reply = Reply::static_error(
     "ERR The > ID can be specified only when calling XREADGROUP using the GROUP <group> <consumer> \
      option.",
 );
 
-fn not_for_groups(id: char) -> Reply {
+fn invalid_group_id_error(id: char) -> Reply {
     Reply::error(format!(
         "ERR The {id} ID is meaningless in the context of XREADGROUP: you want to read the history \
          of this consumer by specifying a proper ID, or use the > ID to get new messages. The {id} \
@@ -34,22 +34,22 @@ fn not_for_groups(id: char) -> Reply {
 }
 
 /// `[GROUP group consumer] [COUNT n] [BLOCK ms] [NOACK] STREAMS key... id...`
-struct Read<'w> {
+struct ReadArgs<'w> {
     count: usize,
     block_ms: Option<u64>,
     /// The names of the group and the consumer.
-    reader: Option<[&'w Bytes; 2]>,
+    group_and_consumer: Option<[&'w Bytes; 2]>,
     needs_ack: bool,
     keys: &'w [Bytes],
     ids: &'w [Bytes],
 }
 
-impl<'w> Read<'w> {
+impl<'w> ReadArgs<'w> {
     fn parse(now_ms: i64, args: &'w [Bytes], has_group: bool) -> Result<Self, Reply> {
-        let mut read = Read {
+        let mut read = ReadArgs {
             count: usize::MAX,
             block_ms: None,
-            reader: None,
+            group_and_consumer: None,
             needs_ack: true,
             keys: &[],
             ids: &[],
@@ -63,27 +63,31 @@ impl<'w> Read<'w> {
         let mut args = &args[1..];
         loop {
             args = match args {
-                [name, ms, rest @ ..] if is(name, "block") => {
+                [name, ms, rest @ ..] if is_keyword(name, "block") => {
                     read.block_ms = Some(milliseconds(ms, now_ms)?);
                     rest
                 }
-                [name, count, rest @ ..] if is(name, "count") => {
-                    read.count = limit(number(count)?);
+                [name, count, rest @ ..] if is_keyword(name, "count") => {
+                    read.count = count_to_limit(number(count)?);
                     rest
                 }
-                [name, group, consumer, rest @ ..] if is(name, "group") => {
+                [name, group, consumer, rest @ ..] if is_keyword(name, "group") => {
                     check_group("GROUP")?;
-                    read.reader = Some([group, consumer]);
+                    read.group_and_consumer = Some([group, consumer]);
                     rest
                 }
-                [name, rest @ ..] if is(name, "noack") => {
+                [name, rest @ ..] if is_keyword(name, "noack") => {
                     check_group("NOACK")?;
                     read.needs_ack = false;
                     rest
                 }
-                [name, rest @ ..] if is(name, "streams") && !rest.is_empty() => {
+                [name, rest @ ..] if is_keyword(name, "streams") && !rest.is_empty() => {
                     (read.keys, read.ids) = rest.split_at(rest.len() / 2);
-                    return if rest.len() % 2 == 0 { Ok(read) } else { Err(unbalanced(has_group)) };
+                    return if rest.len() % 2 == 0 {
+                        Ok(read)
+                    } else {
+                        Err(unbalanced_error(has_group))
+                    };
                 }
                 _ => return Err(SYNTAX_ERROR),
             }
@@ -95,18 +99,18 @@ impl<'w> Read<'w> {
 pub(crate) fn demand(name: &str, args: &[Bytes]) -> Option<Demand> {
     let has_group = name == "xreadgroup";
     let read = (has_group || name == "xread")
-        .then(|| Read::parse(FAR_FUTURE_MS, args, has_group))?
+        .then(|| ReadArgs::parse(FAR_FUTURE_MS, args, has_group))?
         .ok()?;
     let mut demand = Demand::new(read.keys, &Want::Above(None), read.count, read.block_ms?);
-    demand.consumer = read.reader.map(|[_, consumer]| consumer.clone());
+    demand.consumer = read.group_and_consumer.map(|[_, consumer]| consumer.clone());
     for ((key, want), arg) in demand.wants.iter_mut().zip(read.ids) {
         *want = match &arg[..] {
             _ if key.starts_with(CHANGES_PREFIX) => return None,
             b"$" if !has_group => Want::Above(None),
             b"+" if !has_group => Want::Last,
-            arg if !has_group => Want::Above(Some(id(arg).ok()?)),
-            arg if arg == b">" || id(arg) == Ok(NEW_ENTRIES) => {
-                Want::Group(read.reader?[0].clone())
+            arg if !has_group => Want::Above(Some(parse_id(arg).ok()?)),
+            arg if arg == b">" || parse_id(arg) == Ok(NEW_ENTRIES) => {
+                Want::Group(read.group_and_consumer?[0].clone())
             }
             _ => return None,
         };
@@ -114,7 +118,7 @@ pub(crate) fn demand(name: &str, args: &[Bytes]) -> Option<Demand> {
     Some(demand)
 }
 
-fn unbalanced(has_group: bool) -> Reply {
+fn unbalanced_error(has_group: bool) -> Reply {
     let (name, id) = if has_group { ("xreadgroup", '>') } else { ("xread", '$') };
     Reply::error(format!(
         "ERR Unbalanced '{name}' list of streams: for each stream key an ID or '{id}' must be \
@@ -131,35 +135,40 @@ fn reply(draft: &Draft<'_>, found: Vec<(Reply, Reply)>) -> Reply {
     }
 }
 
-pub(super) fn xread(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
-    let read = Read::parse(draft.now_ms(), args, false)?;
+pub(super) fn xread(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
+    let read = ReadArgs::parse(draft.now_ms(), args, false)?;
 
     // The connection handler serves change streams itself, so they get here only inside a
     // transaction or script, or mixed with stored streams.
     match read.keys.iter().filter(|key| key.starts_with(CHANGES_PREFIX)).count() {
         0 => {}
-        all if all == read.keys.len() => return Err(NOT_ALONE),
+        all if all == read.keys.len() => return Err(XREAD_IN_TRANSACTION),
         _ => return Err(MIXED_STREAMS),
     }
     let mut found = Vec::new();
     for (key, arg) in read.keys.iter().zip(read.ids) {
         let stream = open_to_read(draft, key)?;
-        let entries = stream.range(above(match &arg[..] {
+        let entries = stream.range(ids_after(match &arg[..] {
             b"$" => stream.last_id(),
-            b"+" => stream.top_id().previous().unwrap_or(StreamId::MIN),
+            b"+" => stream.last_entry_id().previous().unwrap_or(StreamId::MIN),
             b">" => return Err(ONLY_FOR_GROUPS),
-            arg => id(arg)?,
+            arg => parse_id(arg)?,
         }));
         if entries.len() > 0 {
-            found.push((draft.bulk(key)?, array(draft, entries.take(read.count), entry_reply)?));
+            found.push((
+                draft.bulk(key)?,
+                array_reply(draft, entries.take(read.count), entry_reply)?,
+            ));
         }
     }
     Ok(reply(draft, found))
 }
 
-pub(super) fn xreadgroup(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
-    let read = Read::parse(draft.now_ms(), args, true)?;
-    let names = read.reader.ok_or(Reply::fixed_error("ERR Missing GROUP option for XREADGROUP"))?;
+pub(super) fn xreadgroup(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
+    let read = ReadArgs::parse(draft.now_ms(), args, true)?;
+    let names = read
+        .group_and_consumer
+        .ok_or(Reply::static_error("ERR Missing GROUP option for XREADGROUP"))?;
     let [group_name, consumer_name] = names;
     let group_in = |stream: &Stream, key| {
         let missing = || no_key_or_group(key, group_name, " in XREADGROUP with GROUP option");
@@ -171,9 +180,9 @@ pub(super) fn xreadgroup(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
         draft.spend(LOOKUP_BYTES + group_name.len() + consumer_name.len())?;
         group_in(&*open(draft, key)?, key)?;
         starts.push(match &arg[..] {
-            &[sign @ (b'$' | b'+')] => return Err(not_for_groups(sign.into())),
+            &[sign @ (b'$' | b'+')] => return Err(invalid_group_id_error(sign.into())),
             b">" => NEW_ENTRIES,
-            arg => id(arg)?,
+            arg => parse_id(arg)?,
         });
     }
     draft.check_elements(&[consumer_name])?;
@@ -182,33 +191,33 @@ pub(super) fn xreadgroup(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
         draft.step()?;
         let mut stream = open(draft, key)?;
         let mut group = group_in(&stream, key)?;
-        let mut consumer = see_consumer(draft, (key, &mut stream), &group, consumer_name);
+        let mut consumer = touch_consumer(draft, (key, &mut stream), &group, consumer_name);
         if start != NEW_ENTRIES {
-            let entries = deliver_again(draft, &mut stream, &group, &consumer, start, read.count)?;
+            let entries = redeliver(draft, &mut stream, &group, &consumer, start, read.count)?;
             found.push((draft.bulk(key)?, entries));
-        } else if stream.top_id() > group.last_id {
-            let entries = deliver(draft, &mut stream, &mut group, &mut consumer, &read)?;
+        } else if stream.last_entry_id() > group.last_id {
+            let entries = deliver_new(draft, &mut stream, &mut group, &mut consumer, &read)?;
             found.push((draft.bulk(key)?, entries));
             stream.store_group(group_name, &group);
         }
-        draft.keep_consumer((key, &mut stream), &group, consumer_name, &consumer);
+        draft.record_consumer_seen((key, &mut stream), &group, consumer_name, &consumer);
         draft.save(stream)?;
     }
     Ok(reply(draft, found))
 }
 
 /// Delivers entries that the group has not seen yet.
-fn deliver(
+fn deliver_new(
     draft: &mut Draft<'_>,
     stream: &mut Stream,
     group: &mut Group,
     consumer: &mut Consumer,
-    read: &Read<'_>,
-) -> Answer {
+    read: &ReadArgs<'_>,
+) -> CommandResult {
     let progress = Progress::of(stream);
     let mut ids = Vec::new();
-    let entries = stream.range(above(group.last_id)).take(read.count);
-    let reply = array(draft, entries.inspect(|entry| ids.push(entry.id)), entry_reply)?;
+    let entries = stream.range(ids_after(group.last_id)).take(read.count);
+    let reply = array_reply(draft, entries.inspect(|entry| ids.push(entry.id)), entry_reply)?;
     ids.iter().for_each(|id| progress.advance(group, *id));
     if read.needs_ack {
         // New entries can overlap the range of pending IDs only if the group was rewound.
@@ -226,17 +235,17 @@ fn deliver(
 
 /// Redelivers a consumer's pending entries with IDs greater than `after`. Deleted entries are
 /// returned without fields.
-fn deliver_again(
+fn redeliver(
     draft: &mut Draft<'_>,
     stream: &mut Stream,
     group: &Group,
     consumer: &Consumer,
     after: StreamId,
     count: usize,
-) -> Answer {
+) -> CommandResult {
     let snapshot = stream.clone();
-    let pending = snapshot.pending_range(group, Some(consumer), above(after)).take(count);
-    array(draft, pending, |draft, pending| {
+    let pending = snapshot.pending_range(group, Some(consumer), ids_after(after)).take(count);
+    array_reply(draft, pending, |draft, pending| {
         draft.spend(2 * LOOKUP_BYTES)?;
         let Some(entry) = snapshot.get(pending.id) else {
             return Ok(Reply::Array(vec![id_reply(draft, pending.id)?, Reply::NilArray]));

@@ -8,9 +8,9 @@ use std::ops::Range;
 use bytes::Bytes;
 use collections::types::{Group, Stream, StreamId};
 
-use super::words::{ALL_IDS, LOOKUP_BYTES, ids, open};
-use crate::commands::arguments::{count_from, is};
-use crate::commands::draft::{Answer, Draft, Reply};
+use super::words::{ALL_IDS, LOOKUP_BYTES, open, parse_ids};
+use crate::commands::arguments::{count_at_least, is_keyword};
+use crate::commands::draft::{CommandResult, Draft, Reply};
 use crate::commands::errors::SYNTAX_ERROR;
 use crate::settings::Class;
 
@@ -21,20 +21,24 @@ const STILL_NEEDED: i64 = 2;
 
 /// How removing an entry treats the groups' references to it.
 #[derive(Clone, Copy, PartialEq, Default)]
-pub(super) enum References {
+pub(super) enum ReferencePolicy {
     /// `KEEPREF`: the entry remains pending.
     #[default]
     Keep,
     /// `DELREF`: the entry is also removed from the pending entries.
     Delete,
     /// `ACKED`: the entry is removed only if no group refers to it.
-    Respect,
+    OnlyAcked,
 }
 
-impl References {
-    pub(super) fn of_option(arg: &[u8]) -> Option<References> {
-        let options = [("keepref", Self::Keep), ("delref", Self::Delete), ("acked", Self::Respect)];
-        options.into_iter().find(|(name, _)| is(arg, name)).map(|(_, references)| references)
+impl ReferencePolicy {
+    pub(super) fn from_option(arg: &[u8]) -> Option<ReferencePolicy> {
+        let options =
+            [("keepref", Self::Keep), ("delref", Self::Delete), ("acked", Self::OnlyAcked)];
+        options
+            .into_iter()
+            .find(|(name, _)| is_keyword(arg, name))
+            .map(|(_, references)| references)
     }
 
     /// Removes up to `count` of the first `candidates` entries, oldest first, and returns the
@@ -52,7 +56,7 @@ impl References {
             return Ok(count);
         };
         let snapshot = stream.clone();
-        let ids = if self == Self::Respect { StreamId::MIN..=read_by_all } else { ALL_IDS };
+        let ids = if self == Self::OnlyAcked { StreamId::MIN..=read_by_all } else { ALL_IDS };
 
         // Collect the removable entries as runs of consecutive indexes. The runs are removed from
         // the back, so that the remaining indexes stay valid.
@@ -101,34 +105,42 @@ impl References {
 }
 
 /// Parses `[KEEPREF | DELREF | ACKED] IDS count id...`, in any order.
-fn parse(mut args: &[Bytes]) -> Result<(References, &[Bytes]), Reply> {
+fn parse(mut args: &[Bytes]) -> Result<(ReferencePolicy, &[Bytes]), Reply> {
     const TOO_FEW: Reply =
-        Reply::fixed_error("ERR The `numids` parameter must match the number of arguments");
+        Reply::static_error("ERR The `numids` parameter must match the number of arguments");
     let mut references = None;
     let mut ids = None;
     while let Some(arg) = args.split_off_first() {
-        if is(arg, "ids") {
+        if is_keyword(arg, "ids") {
             let count = args.split_off_first().ok_or(SYNTAX_ERROR)?;
-            let count = count_from(1, count, "ERR Number of IDs must be a positive integer")?;
+            let count = count_at_least(1, count, "ERR Number of IDs must be a positive integer")?;
             ids = Some(args.split_off(..count).ok_or(TOO_FEW)?);
-        } else if references.replace(References::of_option(arg).ok_or(SYNTAX_ERROR)?).is_some() {
+        } else if references
+            .replace(ReferencePolicy::from_option(arg).ok_or(SYNTAX_ERROR)?)
+            .is_some()
+        {
             return Err(SYNTAX_ERROR);
         }
     }
     Ok((references.unwrap_or_default(), ids.ok_or(SYNTAX_ERROR)?))
 }
 
-pub(super) fn xdelex(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+pub(super) fn xdelex(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
     remove(draft, &args[1], None, &args[2..])
 }
 
-pub(super) fn xackdel(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+pub(super) fn xackdel(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
     remove(draft, &args[1], Some(&args[2]), &args[3..])
 }
 
 /// Implements `XDELEX` and `XACKDEL`. If a group `name` is given, each ID is acknowledged first,
 /// and IDs that were not pending are skipped.
-fn remove(draft: &mut Draft<'_>, key: &Bytes, name: Option<&Bytes>, args: &[Bytes]) -> Answer {
+fn remove(
+    draft: &mut Draft<'_>,
+    key: &Bytes,
+    name: Option<&Bytes>,
+    args: &[Bytes],
+) -> CommandResult {
     let mut stream = open(draft, key)?;
     let (references, args) = parse(args)?;
     let group = name.and_then(|name| stream.group(name));
@@ -138,7 +150,7 @@ fn remove(draft: &mut Draft<'_>, key: &Bytes, name: Option<&Bytes>, args: &[Byte
     let groups = references.groups(draft, &stream)?;
     let old_len = stream.len();
     let mut outcomes = Vec::new();
-    for id in ids(args)? {
+    for id in parse_ids(args)? {
         draft.spend(3 * LOOKUP_BYTES)?;
         let outcome = if group.is_some_and(|group| !stream.acknowledge(&group, id)) {
             NOT_FOUND

@@ -3,9 +3,9 @@
 
 use bytes::Bytes;
 
-use super::words::{LOOKUP_BYTES, group_of, id, now_ms, open};
+use super::words::{LOOKUP_BYTES, group_of, now_ms, open, parse_id};
 use crate::commands::arguments::number;
-use crate::commands::draft::{Answer, Draft, Reply};
+use crate::commands::draft::{CommandResult, Draft, Reply};
 
 /// Parses a Unix time in milliseconds, clamped to the present. Returns `None` if it is negative.
 fn past_ms(draft: &Draft<'_>, arg: &[u8]) -> Result<Option<u64>, Reply> {
@@ -14,12 +14,12 @@ fn past_ms(draft: &Draft<'_>, arg: &[u8]) -> Result<Option<u64>, Reply> {
 
 /// `stream.consumer key group name seen active`. A negative `seen` means now, and a negative
 /// `active` means never.
-pub(super) fn consumer(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
+pub(super) fn consumer(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
     let seen_ms = past_ms(draft, &args[4])?.unwrap_or(now_ms(draft));
     let mut stream = open(draft, &args[1])?;
     let group = group_of(&stream, args)?;
     draft.check_elements(&args[3..4])?;
-    let mut consumer = stream.see_consumer(&group, &args[3], seen_ms);
+    let mut consumer = stream.touch_consumer(&group, &args[3], seen_ms);
     consumer.active_ms = past_ms(draft, &args[5])?;
     stream.store_consumer(&group, &args[3], &consumer);
     draft.save(stream).map(|()| Reply::OK)
@@ -27,8 +27,8 @@ pub(super) fn consumer(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
 
 /// `stream.pending key group consumer id delivered deliveries`. A negative `delivered` means now.
 /// The consumer is created if it does not exist.
-pub(super) fn pending(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
-    let id = id(&args[4])?;
+pub(super) fn pending(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
+    let id = parse_id(&args[4])?;
     let delivered_ms = past_ms(draft, &args[5])?.unwrap_or(now_ms(draft));
     let deliveries = number(&args[6])?.cast_unsigned();
     let mut stream = open(draft, &args[1])?;
@@ -36,7 +36,7 @@ pub(super) fn pending(draft: &mut Draft<'_>, args: &[Bytes]) -> Answer {
     draft.check_elements(&args[3..4])?;
     draft.spend(3 * LOOKUP_BYTES)?;
     let consumer = stream.consumer(&group, &args[3]).unwrap_or_else(|| {
-        let consumer = stream.see_consumer(&group, &args[3], delivered_ms);
+        let consumer = stream.touch_consumer(&group, &args[3], delivered_ms);
         stream.store_consumer(&group, &args[3], &consumer);
         consumer
     });

@@ -3,37 +3,40 @@
 use std::ops::RangeInclusive;
 
 use bytes::Bytes;
-use collections::LEAF_BYTES;
+use collections::MAX_LEAF_BYTES;
 use collections::types::{Consumer, Group, Stream, StreamEntry, StreamId};
 
 use crate::commands::arguments::integer;
-use crate::commands::draft::{Answer, Draft, Open, Reply, check_stream_name};
-use crate::commands::errors::{NO_PERMISSION, quoting};
+use crate::commands::draft::{CommandResult, Draft, OpenCollection, Reply, check_stream_name};
+use crate::commands::errors::{NO_PERMISSION, error_quoting};
 use crate::settings::Class;
 
 pub(super) const ALL_IDS: RangeInclusive<StreamId> = StreamId::MIN..=StreamId::MAX;
 
 /// The cost of finding or changing an entry, as the number of bytes that could be copied in the
 /// same time.
-pub(super) const LOOKUP_BYTES: usize = LEAF_BYTES;
+pub(super) const LOOKUP_BYTES: usize = MAX_LEAF_BYTES;
 
-pub(super) const NO_SUCH_KEY: Reply = Reply::fixed_error("ERR no such key");
+pub(super) const NO_SUCH_KEY: Reply = Reply::static_error("ERR no such key");
 
 const INVALID_ID: Reply =
-    Reply::fixed_error("ERR Invalid stream ID specified as stream command argument");
+    Reply::static_error("ERR Invalid stream ID specified as stream command argument");
 
 /// The maximum length of an ID that Redis accepts.
 const MAX_ID_BYTES: usize = 127;
 
 /// Opens the stream at `key` for modification.
-pub(super) fn open(draft: &mut Draft<'_>, key: &Bytes) -> Result<Open<Stream>, Reply> {
+pub(super) fn open(draft: &mut Draft<'_>, key: &Bytes) -> Result<OpenCollection<Stream>, Reply> {
     check_stream_name(key)?;
     draft.open(key)
 }
 
 /// Opens the stream at `key` for reading. Also checks the user's prefix, because a format 3 load
 /// balancer treats `XREAD` and `XINFO STREAM` as commands without keys.
-pub(super) fn open_to_read(draft: &mut Draft<'_>, key: &Bytes) -> Result<Open<Stream>, Reply> {
+pub(super) fn open_to_read(
+    draft: &mut Draft<'_>,
+    key: &Bytes,
+) -> Result<OpenCollection<Stream>, Reply> {
     check_stream_name(key)?;
     if !key.starts_with(&draft.scope().prefix) {
         return Err(NO_PERMISSION);
@@ -61,9 +64,9 @@ pub(super) fn subcommand_group(stream: &Stream, args: &[Bytes]) -> Result<Group,
 }
 
 /// Returns the error for a subcommand with invalid options.
-pub(super) fn subcommand_syntax(args: &[Bytes]) -> Reply {
+pub(super) fn subcommand_syntax_error(args: &[Bytes]) -> Reply {
     let end = format!("'. Try {} HELP.", String::from_utf8_lossy(&args[0]).to_uppercase());
-    quoting("ERR unknown subcommand or wrong number of arguments for '", &args[1], &end)
+    error_quoting("ERR unknown subcommand or wrong number of arguments for '", &args[1], &end)
 }
 
 /// Returns the transaction's time in Unix milliseconds.
@@ -72,18 +75,18 @@ pub(super) fn now_ms(draft: &Draft<'_>) -> u64 {
 }
 
 /// Returns the milliseconds from `then_ms` to `now_ms`, or 0 if the clock was set back.
-pub(super) fn elapsed(then_ms: u64, now_ms: u64) -> Reply {
+pub(super) fn elapsed_reply(then_ms: u64, now_ms: u64) -> Reply {
     Reply::count(now_ms.saturating_sub(then_ms))
 }
 
 /// Converts a count to a limit, where 0 or less means unlimited.
-pub(super) fn limit(count: i64) -> usize {
+pub(super) fn count_to_limit(count: i64) -> usize {
     usize::try_from(count).ok().filter(|count| *count > 0).unwrap_or(usize::MAX)
 }
 
 /// Parses one half of an ID. Like Redis, accepts whatever `strtoull` accepts, except for plain
 /// negative numbers.
-fn half(arg: &[u8]) -> Option<u64> {
+fn parse_id_part(arg: &[u8]) -> Option<u64> {
     if let Some(number) = integer(arg) {
         return number.try_into().ok();
     }
@@ -96,83 +99,85 @@ fn half(arg: &[u8]) -> Option<u64> {
 }
 
 /// Parses `MS-SEQUENCE`, or `MS` with `sequence` as the default sequence number.
-fn id_or(arg: &[u8], sequence: u64) -> Result<StreamId, Reply> {
+fn parse_id_with_default(arg: &[u8], sequence: u64) -> Result<StreamId, Reply> {
     if arg.len() > MAX_ID_BYTES {
         return Err(INVALID_ID);
     }
-    let mut halves = arg.splitn(2, |byte| *byte == b'-').map(half);
+    let mut halves = arg.splitn(2, |byte| *byte == b'-').map(parse_id_part);
     let ms = halves.next().flatten().ok_or(INVALID_ID)?;
     Ok(StreamId { ms, sequence: halves.next().unwrap_or(Some(sequence)).ok_or(INVALID_ID)? })
 }
 
 /// Parses `MS-SEQUENCE` or `MS`.
-pub(super) fn id(arg: &[u8]) -> Result<StreamId, Reply> {
-    id_or(arg, 0)
+pub(super) fn parse_id(arg: &[u8]) -> Result<StreamId, Reply> {
+    parse_id_with_default(arg, 0)
 }
 
 /// Parses each argument with [`parse_id`].
-pub(super) fn ids(args: &[Bytes]) -> Result<Vec<StreamId>, Reply> {
-    args.iter().map(|arg| id(arg)).collect()
+pub(super) fn parse_ids(args: &[Bytes]) -> Result<Vec<StreamId>, Reply> {
+    args.iter().map(|arg| parse_id(arg)).collect()
 }
 
 /// Like [`parse_id_with_default`], but also accepts `-` and `+`.
-pub(super) fn bound(arg: &[u8], sequence: u64) -> Result<StreamId, Reply> {
+pub(super) fn parse_bound(arg: &[u8], sequence: u64) -> Result<StreamId, Reply> {
     match arg {
         b"-" => Ok(StreamId::MIN),
         b"+" => Ok(StreamId::MAX),
-        _ => id_or(arg, sequence),
+        _ => parse_id_with_default(arg, sequence),
     }
 }
 
 /// Parses the start of an interval. A leading `(` makes the bound exclusive.
-pub(super) fn start(arg: &[u8]) -> Result<StreamId, Reply> {
-    let Some(excluded) = arg.strip_prefix(b"(") else { return bound(arg, 0) };
-    id(excluded)?.next().ok_or(Reply::fixed_error("ERR invalid start ID for the interval"))
+pub(super) fn parse_start(arg: &[u8]) -> Result<StreamId, Reply> {
+    let Some(excluded) = arg.strip_prefix(b"(") else { return parse_bound(arg, 0) };
+    parse_id(excluded)?.next().ok_or(Reply::static_error("ERR invalid start ID for the interval"))
 }
 
 /// Parses an interval from its [start](parse_start) and end arguments.
-pub(super) fn interval(first: &[u8], last: &[u8]) -> Result<RangeInclusive<StreamId>, Reply> {
-    const INVALID_END: Reply = Reply::fixed_error("ERR invalid end ID for the interval");
-    let first = start(first)?;
+pub(super) fn parse_interval(first: &[u8], last: &[u8]) -> Result<RangeInclusive<StreamId>, Reply> {
+    const INVALID_END: Reply = Reply::static_error("ERR invalid end ID for the interval");
+    let first = parse_start(first)?;
     Ok(match last.strip_prefix(b"(") {
-        Some(excluded) => first..=id_or(excluded, u64::MAX)?.previous().ok_or(INVALID_END)?,
-        None => first..=bound(last, u64::MAX)?,
+        Some(excluded) => {
+            first..=parse_id_with_default(excluded, u64::MAX)?.previous().ok_or(INVALID_END)?
+        }
+        None => first..=parse_bound(last, u64::MAX)?,
     })
 }
 
 /// Returns the range of IDs greater than `id`.
-pub(super) fn above(id: StreamId) -> RangeInclusive<StreamId> {
+pub(super) fn ids_after(id: StreamId) -> RangeInclusive<StreamId> {
     id.next().map_or(StreamId::MAX..=StreamId::MIN, |next| next..=StreamId::MAX)
 }
 
-pub(super) fn id_reply(draft: &mut Draft<'_>, id: StreamId) -> Answer {
+pub(super) fn id_reply(draft: &mut Draft<'_>, id: StreamId) -> CommandResult {
     draft.bulk(id.to_string().as_bytes())
 }
 
 /// Formats an entry as its ID followed by an array of alternating field names and values.
-pub(super) fn entry_reply(draft: &mut Draft<'_>, entry: StreamEntry<'_>) -> Answer {
+pub(super) fn entry_reply(draft: &mut Draft<'_>, entry: StreamEntry<'_>) -> CommandResult {
     let names_and_values = entry.fields().flat_map(|(name, value)| [name, value]);
-    let fields = array(draft, names_and_values, Draft::bulk)?;
+    let fields = array_reply(draft, names_and_values, Draft::bulk)?;
     Ok(Reply::Array(vec![id_reply(draft, entry.id)?, fields]))
 }
 
 /// Maps `parts` to an array reply. `reply` must charge the budget for each part.
-pub(super) fn array<'d, T>(
+pub(super) fn array_reply<'d, T>(
     draft: &mut Draft<'d>,
     parts: impl Iterator<Item = T>,
-    mut reply: impl FnMut(&mut Draft<'d>, T) -> Answer,
-) -> Answer {
+    mut reply: impl FnMut(&mut Draft<'d>, T) -> CommandResult,
+) -> CommandResult {
     parts.map(|part| reply(draft, part)).collect::<Result<_, _>>().map(Reply::Array)
 }
 
 /// Formats `text` as the reply to `HELP`.
-pub(super) fn help(text: &'static str) -> Reply {
+pub(super) fn help_reply(text: &'static str) -> Reply {
     Reply::Array(text.lines().map(Reply::status).collect())
 }
 
 /// Returns the consumer `name` of the stream at `key`, marked as seen now. The consumer is created
 /// if it does not exist.
-pub(super) fn see_consumer(
+pub(super) fn touch_consumer(
     draft: &mut Draft<'_>,
     (key, stream): (&[u8], &mut Stream),
     group: &Group,
@@ -181,5 +186,5 @@ pub(super) fn see_consumer(
     if draft.notifies(Class::Stream) && stream.consumer(group, name).is_none() {
         draft.notify(Class::Stream, "xgroup-createconsumer", key);
     }
-    stream.see_consumer(group, name, now_ms(draft))
+    stream.touch_consumer(group, name, now_ms(draft))
 }

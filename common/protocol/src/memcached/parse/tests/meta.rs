@@ -6,7 +6,7 @@ use model::operation::{
     Arithmetic, Delete, DeletePrefix, Delta, Initial, Operation, Plain, Refresh, Store, StoreVerb,
     Terms,
 };
-use model::request::{Confirm, ListForm, Request};
+use model::request::{AckFormat, ListFormat, Request};
 
 use super::{MAX_VALUE_BYTES, run, shown};
 use crate::Parsed;
@@ -17,7 +17,7 @@ fn write(line: &str) -> (Operation<Bytes>, String) {
     let requests = run([line.as_bytes()]);
     assert_eq!(requests, run(line.as_bytes().chunks(1)), "{line}");
     match &requests[..] {
-        [Request::Write { operation, confirm: Confirm::Meta(flags) }] => {
+        [Request::Write { operation, confirm: AckFormat::Meta(flags) }] => {
             (operation.clone(), String::from_utf8(flags.to_vec()).unwrap())
         }
         other => panic!("{line}: {other:?}"),
@@ -115,7 +115,7 @@ fn ml_parses_paging_and_data_flags() {
         let after = Bytes::from_static(after.as_bytes());
         format!("{:?}", list::list(Bytes::from_static(b"key"), after, count, form))
     };
-    let keys = |flags: &'static str| ListForm::Keys(Bytes::from_static(flags.as_bytes()));
+    let keys = |flags: &'static str| ListFormat::Keys(Bytes::from_static(flags.as_bytes()));
     for (line, expected) in [
         ("ml key", list("", u32::MAX, keys(""))),
         ("ml a2V5 b s t c f h l", list("", u32::MAX, keys(" b s t c f h l"))),
@@ -133,7 +133,9 @@ fn ml_parses_paging_and_data_flags() {
     }
     let all = list::all(keys(" b"));
     assert_eq!(shown(b"ml * b\r\n"), [format!("{all:?}")]);
-    for (line, form) in [("metadump all", ListForm::Metadump), ("mgdump hash", ListForm::Mgdump)] {
+    for (line, form) in
+        [("metadump all", ListFormat::Metadump), ("mgdump hash", ListFormat::Mgdump)]
+    {
         let input = format!("lru_crawler {line}\r\n");
         assert_eq!(shown(input.as_bytes()), [format!("{:?}", list::all(form))]);
     }

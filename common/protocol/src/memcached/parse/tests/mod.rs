@@ -6,11 +6,11 @@ mod transactions;
 
 use model::limits::MAX_KEY_BYTES;
 use model::operation::{Arithmetic, Delete, Delta, Flush, OpenSession, Operation, Store};
-use model::request::{Confirm, Form};
+use model::request::{AckFormat, ItemFormat};
 
 use super::*;
 use crate::memcached::texts::BAD_SHUTDOWN;
-use crate::memcached::words::{signed, unsigned};
+use crate::memcached::words::{parse_signed, unsigned};
 
 const MAX_VALUE_BYTES: usize = 1024;
 
@@ -23,9 +23,13 @@ fn show(request: &Request) -> String {
         Request::Transaction(_) | Request::Poll(_) | Request::Replied(_) => format!("{request:?}"),
         Request::Get { keys, form } => {
             let keys: Vec<String> = keys.iter().map(text).collect();
-            format!("{} {}", if *form == Form::Lines { "get" } else { "gets" }, keys.join(" "))
+            format!(
+                "{} {}",
+                if *form == ItemFormat::Lines { "get" } else { "gets" },
+                keys.join(" ")
+            )
         }
-        Request::Write { operation, confirm: Confirm::TooLarge } => {
+        Request::Write { operation, confirm: AckFormat::TooLarge } => {
             format!("too large, {}", text(operation.key().unwrap()))
         }
         Request::Write { operation, .. } => match operation {
@@ -75,8 +79,8 @@ fn run<'a>(pieces: impl IntoIterator<Item = &'a [u8]>) -> Vec<Request> {
             match parser.next(&mut input) {
                 Parsed::Incomplete => break,
                 Parsed::Login(credentials) => panic!("{credentials:?}"),
-                Parsed::Shutdown { understood } => {
-                    let reply = if understood { "shutdown" } else { BAD_SHUTDOWN };
+                Parsed::Shutdown { is_valid } => {
+                    let reply = if is_valid { "shutdown" } else { BAD_SHUTDOWN };
                     requests.push(Request::answered(reply, false));
                 }
                 Parsed::Broken => return requests,
@@ -325,7 +329,9 @@ fn each_write_gets_the_ids_of_its_own_token() {
         for piece in text.chunks(size) {
             input.extend_from_slice(piece);
             while let Parsed::Request(_) = parser.next(&mut input) {
-                found.push(parser.ids().map(|ids| (ids.first_sequence, ids.done_below, ids.again)));
+                found.push(
+                    parser.ids().map(|ids| (ids.first_sequence, ids.done_below, ids.is_retry)),
+                );
             }
         }
         let named = |sequence, done_below, again| Some((sequence, done_below, again));

@@ -84,7 +84,7 @@ proptest! {
 
     #[test]
     fn numbers_agree_with_the_standard_library(text in "[+-]?[0-9]{0,21}") {
-        prop_assert_eq!(signed(text.as_bytes()), text.parse::<i64>().ok());
+        prop_assert_eq!(parse_signed(text.as_bytes()), text.parse::<i64>().ok());
         let expected = match text.strip_prefix('-') {
             None => text.parse::<u64>().ok(),
             Some(digits) if digits.starts_with('+') => None,

@@ -1,8 +1,8 @@
 //! Tests the parsing of `txn`.
 
 use model::limits::{MAX_COMMANDS, MAX_PLAIN_TRANSACTION_BYTES};
-use model::request::Kind;
-use model::transaction::{Builder, ReplyForm, Shape};
+use model::request::RequestKind;
+use model::transaction::{Builder, ReplyEncoding, ReplyShape};
 
 use super::*;
 use crate::memcached::refusals::TOO_LARGE;
@@ -15,17 +15,19 @@ fn txn(body: &[u8], token: &str) -> Vec<u8> {
 fn gets(count: usize) -> bytes::Bytes {
     let mut builder = Builder::default();
     (0..count).for_each(|_| builder.then(&["get", "k"]));
-    builder.body(Shape::Branch, 0)
+    builder.body(ReplyShape::Branch, 0)
 }
 
 #[test]
 fn a_transaction_with_a_write_id_gets_an_entry_even_if_it_only_reads() {
-    for (token, kind, sequence) in [("", Kind::Read, None), (" @f.7.1", Kind::Write, Some(7))] {
+    for (token, kind, sequence) in
+        [("", RequestKind::Read, None), (" @f.7.1", RequestKind::Write, Some(7))]
+    {
         let mut parser = Parser::new(MAX_VALUE_BYTES);
         let bytes = txn(&gets(2), token);
         let Parsed::Request(request) = parser.next(&mut bytes[..].into()) else { panic!() };
         let transaction = request.transaction().unwrap();
-        assert_eq!((transaction.body(), transaction.form), (&gets(2), ReplyForm::Packed));
+        assert_eq!((transaction.body(), transaction.form), (&gets(2), ReplyEncoding::Packed));
         assert_eq!(transaction.max_value_bytes, MAX_VALUE_BYTES);
         assert_eq!((request.kind(), parser.ids().map(|ids| ids.first_sequence)), (kind, sequence));
         assert_eq!(run(bytes.chunks(1)), [request]);

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use raft::{
     Body, Config, Entry, Envelope, HardState, Index, Membership, Message, Node, NodeId, Output,
-    Restored, RoleKind, SnapshotMeta, Suffrage, Term,
+    RestoredState, RoleKind, SnapshotMeta, Suffrage, Term,
 };
 
 use super::{Cmd, World};
@@ -29,14 +29,14 @@ pub(crate) fn alone(
     hard_state: HardState,
     entries: Vec<Entry<Cmd>>,
 ) -> Node<Cmd> {
-    let membership = Membership::of_voters((1..=voters).map(|n| (id(n), info(""))));
+    let membership = Membership::from_voters((1..=voters).map(|n| (id(n), info(""))));
     let mut spans: Vec<(Index, Term)> = Vec::new();
     for entry in &entries {
         if spans.last().is_none_or(|span| span.1 != entry.term) {
             spans.push((entry.index, entry.term));
         }
     }
-    let restored = Restored {
+    let restored = RestoredState {
         hard_state,
         snapshot: SnapshotMeta { index: 0, term: 0, membership },
         spans,

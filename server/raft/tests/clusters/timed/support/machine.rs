@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use raft::{
-    Body, Entry, Fetch, Index, Membership, Node, NodeId, Output, Persist, Restored, SnapshotMeta,
-    SnapshotTask, Term,
+    Body, Entry, Fetch, Index, Membership, Node, NodeId, Output, Persist, RestoredState,
+    SnapshotMeta, SnapshotTask, Term,
 };
 
 use super::{Cmd, World};
@@ -75,7 +75,7 @@ impl Machine {
         self.side_file_done = 0;
     }
 
-    pub(crate) fn restore(&mut self) -> Restored<Cmd> {
+    pub(crate) fn restore(&mut self) -> RestoredState<Cmd> {
         self.applied = self.disk.checkpoint.index;
         self.digest = self.disk.state;
         self.disk.restore()

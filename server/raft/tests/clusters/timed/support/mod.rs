@@ -159,7 +159,7 @@ impl World {
             reads_served: 0,
             reads_failed: 0,
         };
-        let first = Membership::of_voters((1..=voters).map(|n| (id(n), info("first"))));
+        let first = Membership::from_voters((1..=voters).map(|n| (id(n), info("first"))));
         for voter in 1..=voters {
             world.add(id(voter), first.clone());
         }

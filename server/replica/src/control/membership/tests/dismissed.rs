@@ -73,8 +73,8 @@ fn dismissed_server_is_reported_and_does_not_block_others() {
 #[test]
 fn followers_report_dismissed_servers() {
     let own = MemberInfo { folder: FolderId(1), ..info(1) };
-    let mut membership = raft::Membership::of_voters([(NodeId(1), info_bytes(&own))]);
-    membership.dismissed.insert(NodeId(2), info_bytes(&info(2)));
+    let mut membership = raft::Membership::from_voters([(NodeId(1), encode_raft_info(&own))]);
+    membership.dismissed.insert(NodeId(2), encode_raft_info(&info(2)));
     let driver = driver_of(own, membership);
     assert!(!driver.node().is_leader());
     let report = driver.report(0);
@@ -115,7 +115,7 @@ fn preview_resolves_member_and_removal_by_id_spares_successor() {
     for _ in 0..2 {
         assert_eq!(members.operate(&mut driver, NOW, &look("srv-2"), &[]), means(2));
         settle(&mut driver, &mut actions);
-        assert_eq!(driver.roster().in_force().len(), 2, "nothing was changed");
+        assert_eq!(driver.roster().effective().len(), 2, "nothing was changed");
     }
     assert_eq!(members.operate(&mut driver, NOW, &removal("#2"), &[]), means(2));
     settle(&mut driver, &mut actions);
@@ -133,6 +133,6 @@ fn preview_resolves_member_and_removal_by_id_spares_successor() {
     settle(&mut driver, &mut actions);
     let again = members.operate(&mut driver, NOW, &removal("#2"), &[]);
     assert!(matches!(again, OrderOutcome::Unknown(_)), "{again:?}");
-    assert_eq!(driver.roster().in_force().len(), 2, "the one that came since stays");
+    assert_eq!(driver.roster().effective().len(), 2, "the one that came since stays");
     assert_eq!(members.operate(&mut driver, NOW, &look("srv-2"), &[]), means(3));
 }

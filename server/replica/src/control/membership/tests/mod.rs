@@ -7,7 +7,7 @@ use cluster::control::{Incarnation, Reached};
 use cluster::ids::FolderId;
 use raft::PeerState;
 
-use super::operator::{FewVoters, few_voters};
+use super::operator::{RemovalObjection, check_voter_removal};
 use super::*;
 
 const NOW: Now = Now { mono_us: 100_000_000, wall_ms: 0 };
@@ -41,7 +41,7 @@ fn peers(silent_ms: &[u64]) -> Vec<PeerStatus> {
 
 fn gone_after(dead_after: Duration, silent_ms: &[u64]) -> Option<u64> {
     let voters = silent_ms.len() + 1;
-    gone(NOW, voters, &peers(silent_ms), &[], dead_after, MIN_VOTERS).map(|id| id.0)
+    next_to_remove(NOW, voters, &peers(silent_ms), &[], dead_after, MIN_VOTERS).map(|id| id.0)
 }
 
 #[test]
@@ -49,7 +49,8 @@ fn replaced_member_is_removed_promptly_if_majority_remains() {
     let gone = |silent_ms: &[u64], replaced: &[u64]| {
         let replaced: Vec<_> = replaced.iter().map(|id| NodeId(*id)).collect();
         let voters = silent_ms.len() + 1;
-        gone(NOW, voters, &peers(silent_ms), &replaced, DEAD_AFTER, MIN_VOTERS).map(|id| id.0)
+        next_to_remove(NOW, voters, &peers(silent_ms), &replaced, DEAD_AFTER, MIN_VOTERS)
+            .map(|id| id.0)
     };
     assert_eq!(gone(&[1_100, 10], &[]), None);
     assert_eq!(gone(&[1_100, 10], &[2]), Some(2));
@@ -60,10 +61,10 @@ fn replaced_member_is_removed_promptly_if_majority_remains() {
     // A replaced member is removed even if removals for silence are disabled.
     let peers = peers(&[60_000, 10, 60_000]);
     assert_eq!(
-        super::gone(NOW, 4, &peers, &[NodeId(2)], Duration::ZERO, MIN_VOTERS),
+        super::next_to_remove(NOW, 4, &peers, &[NodeId(2)], Duration::ZERO, MIN_VOTERS),
         Some(NodeId(2))
     );
-    assert_eq!(super::gone(NOW, 4, &peers, &[], Duration::ZERO, MIN_VOTERS), None);
+    assert_eq!(super::next_to_remove(NOW, 4, &peers, &[], Duration::ZERO, MIN_VOTERS), None);
 }
 
 #[test]
@@ -86,7 +87,9 @@ fn silent_learner_is_removed_only_while_leader_hears_majority() {
             ..peers[0]
         };
         peers.push(learner);
-        let gone = |dead_after| gone(NOW, silent_ms.len() + 1, &peers, &[], dead_after, MIN_VOTERS);
+        let gone = |dead_after| {
+            next_to_remove(NOW, silent_ms.len() + 1, &peers, &[], dead_after, MIN_VOTERS)
+        };
         let [usual, short] = [DEAD_AFTER, Duration::from_millis(20)].map(gone);
         assert!(
             usual.is_some() || silent_ms != [10] || short.is_none(),
@@ -104,7 +107,7 @@ fn silent_learner_is_removed_only_while_leader_hears_majority() {
 fn a_learner_that_was_never_heard_has_time_to_read_its_disk() {
     let mut peers = peers(&[10, 59_000]);
     peers[1].suffrage = Suffrage::Learner;
-    let gone = |peers: &[PeerStatus]| gone(NOW, 2, peers, &[], DEAD_AFTER, MIN_VOTERS);
+    let gone = |peers: &[PeerStatus]| next_to_remove(NOW, 2, peers, &[], DEAD_AFTER, MIN_VOTERS);
     assert_eq!(gone(&peers), Some(NodeId(3)));
     peers[1].matched = 0;
     assert_eq!(gone(&peers), None);
@@ -113,8 +116,11 @@ fn a_learner_that_was_never_heard_has_time_to_read_its_disk() {
 #[test]
 fn silent_voter_is_removed_by_default_only_if_three_remain() {
     let kept = Members::new(DEAD_AFTER).kept_voters;
-    assert_eq!(gone(NOW, 3, &peers(&[10, 33_000]), &[], DEAD_AFTER, kept), None);
-    assert_eq!(gone(NOW, 4, &peers(&[10, 33_000, 10]), &[], DEAD_AFTER, kept), Some(NodeId(3)));
+    assert_eq!(next_to_remove(NOW, 3, &peers(&[10, 33_000]), &[], DEAD_AFTER, kept), None);
+    assert_eq!(
+        next_to_remove(NOW, 4, &peers(&[10, 33_000, 10]), &[], DEAD_AFTER, kept),
+        Some(NodeId(3))
+    );
 }
 
 /// Returns the members due for removal and the waiting successors when voter 2 of three is silent
@@ -128,9 +134,10 @@ fn replacements(change: impl Fn(&mut [MemberRecord], &mut [PeerStatus])) -> [Vec
     let mut status = Status { peers: peers(&[1_100, 10, 10]), ..driver.node().status() };
     change(&mut members, &mut status.peers);
     let voters = members.iter().filter(|it| it.voter);
-    status.membership =
-        raft::Membership::of_voters(voters.map(|it| (NodeId(it.id.0), info_bytes(&it.info))))
-            .into();
+    status.membership = raft::Membership::from_voters(
+        voters.map(|it| (NodeId(it.id.0), encode_raft_info(&it.info))),
+    )
+    .into();
     let all =
         Replacements { now: NOW, node: driver.node(), status: &status, members, by_name: true };
     [all.due(), all.waiting()].map(|ids| ids.iter().map(|id| id.0).collect())
@@ -176,7 +183,7 @@ fn removal_requires_live_majority_of_remaining_voters() {
     assert_eq!(gone_after(DEAD_AFTER, &[6_000, 4_000]), None);
     assert_eq!(gone_after(DEAD_AFTER, &[6_000, 6_000, 10]), Some(2));
     assert_eq!(gone_after(DEAD_AFTER, &[6_000, 6_000, 6_000, 10]), None);
-    // Use a `dead_after` that is shorter than `HEARD_LATELY`.
+    // Use a `dead_after` that is shorter than `LIVENESS_WINDOW`.
     let short = Duration::from_millis(300);
     assert_eq!(gone_after(short, &[900, 600]), None);
     assert_eq!(gone_after(short, &[900, 200]), None);
@@ -187,25 +194,27 @@ fn removal_requires_live_majority_of_remaining_voters() {
 #[test]
 fn liveness_is_measured_from_time_of_request() {
     let mut peers = peers(&[10, 6_000]);
-    assert_eq!(gone(NOW, 3, &peers, &[], DEAD_AFTER, MIN_VOTERS), Some(NodeId(3)));
+    assert_eq!(next_to_remove(NOW, 3, &peers, &[], DEAD_AFTER, MIN_VOTERS), Some(NodeId(3)));
     peers[0].alive_at = Some(NOW.mono_us - 900_000);
-    assert_eq!(gone(NOW, 3, &peers, &[], DEAD_AFTER, MIN_VOTERS), None);
+    assert_eq!(next_to_remove(NOW, 3, &peers, &[], DEAD_AFTER, MIN_VOTERS), None);
 }
 
 /// A new leader initially treats all peers as recently heard, even dead ones.
 #[test]
 fn operator_removal_requires_live_majority() {
-    let few = |leaving, peers: &[PeerStatus]| few_voters(NOW, NodeId(leaving), peers.len(), peers);
+    let few = |leaving, peers: &[PeerStatus]| {
+        check_voter_removal(NOW, NodeId(leaving), peers.len(), peers)
+    };
     assert_eq!(few(2, &peers(&[10, 10])), None);
     assert_eq!(few(3, &peers(&[10, 6_000])), None, "the dead one may go");
-    assert!(matches!(few(2, &peers(&[10, 6_000])), Some(FewVoters::For(_))));
-    assert!(matches!(few(2, &peers(&[10])), Some(FewVoters::For(_))));
+    assert!(matches!(few(2, &peers(&[10, 6_000])), Some(RemovalObjection::TooFewVoters(_))));
+    assert!(matches!(few(2, &peers(&[10])), Some(RemovalObjection::TooFewVoters(_))));
     let mut unheard = peers(&[10, 10]);
     unheard[1].alive_at = None;
-    assert_eq!(few(2, &unheard), Some(FewVoters::Perhaps));
+    assert_eq!(few(2, &unheard), Some(RemovalObjection::LivenessUnknown));
     assert_eq!(few(3, &unheard), None);
     unheard[0] = peers(&[6_000])[0];
-    assert_eq!(gone(NOW, 3, &unheard, &[], DEAD_AFTER, MIN_VOTERS), None);
+    assert_eq!(next_to_remove(NOW, 3, &unheard, &[], DEAD_AFTER, MIN_VOTERS), None);
 }
 
 /// Returns the leader of a single-server cluster. The test controls when its disk writes complete.
@@ -222,7 +231,7 @@ fn leader_of(incarnation: Option<Incarnation>) -> (Driver, crate::requests::Acti
         incarnation: None,
         standby: false,
     };
-    let membership = raft::Membership::of_voters([(NodeId(1), info_bytes(&info))]);
+    let membership = raft::Membership::from_voters([(NodeId(1), encode_raft_info(&info))]);
     let mut driver = driver_of(MemberInfo { incarnation, ..info }, membership);
     let mut actions = crate::requests::Actions::default();
     driver.node_mut().campaign(NOW.mono_us);
@@ -241,7 +250,7 @@ fn driver_below(
     info: MemberInfo,
     membership: raft::Membership,
 ) -> Driver {
-    let restored = raft::Restored {
+    let restored = raft::RestoredState {
         hard_state: raft::HardState::default(),
         snapshot: raft::SnapshotMeta { membership, ..raft::SnapshotMeta::default() },
         spans: Vec::new(),
@@ -288,7 +297,7 @@ fn directory_is_admitted_only_once() {
     assert_eq!(members.admit(&mut driver, NOW, &info, &[]), Some(Ok(ServerId(2))));
     settle(&mut driver, &mut actions);
     assert_eq!(members.admit(&mut driver, NOW, &info, &[]), Some(Ok(ServerId(2))));
-    assert_eq!(driver.roster().in_force().len(), 2);
+    assert_eq!(driver.roster().effective().len(), 2);
 }
 
 fn incarnation(count: u64) -> Option<Incarnation> {
@@ -310,10 +319,10 @@ fn server_removed_for_silence_is_readmitted_without_restart() {
     let silent = Now { mono_us: NOW.mono_us + 700_000_000, ..NOW };
     members.tick(&mut driver, silent);
     let ids = |members: Vec<MemberRecord>| members.iter().map(|one| one.id.0).collect::<Vec<_>>();
-    assert_eq!(ids(driver.roster().in_force()), [1]);
+    assert_eq!(ids(driver.roster().effective()), [1]);
     assert_eq!(ids(driver.roster().linked()), [1, 2], "another leader may undo the removal");
     settle(&mut driver, &mut actions);
-    assert_eq!(driver.roster().in_force().len(), 1);
+    assert_eq!(driver.roster().effective().len(), 1);
     assert_eq!(driver.roster().linked().len(), 1);
     assert_eq!(members.admit(&mut driver, silent, &info, &[]), None);
     settle(&mut driver, &mut actions);
@@ -334,7 +343,7 @@ fn leader_records_each_newer_incarnation_once() {
     let _ = members.admit(&mut driver, NOW, &info, &[]);
     settle(&mut driver, &mut actions);
     let noted = |driver: &Driver| {
-        driver.roster().in_force().iter().map(|member| member.info.incarnation).collect::<Vec<_>>()
+        driver.roster().effective().iter().map(|member| member.info.incarnation).collect::<Vec<_>>()
     };
     assert_eq!(noted(&driver), [None, incarnation(2)], "an admission brings the incarnation along");
     let mut tick = |driver: &mut Driver, members: &mut Members| {
@@ -347,12 +356,12 @@ fn leader_records_each_newer_incarnation_once() {
     };
     assert_eq!(tick(&mut driver, &mut members), 1);
     assert_eq!(noted(&driver), [incarnation(4), incarnation(2)]);
-    members.heard_incarnation(NodeId(2), incarnation(3));
-    members.heard_incarnation(NodeId(9), incarnation(3));
+    members.record_claimed_incarnation(NodeId(2), incarnation(3));
+    members.record_claimed_incarnation(NodeId(9), incarnation(3));
     assert_eq!(tick(&mut driver, &mut members), 1, "the stranger is no member");
     assert_eq!(noted(&driver), [incarnation(4), incarnation(3)]);
     for late in [incarnation(3), incarnation(2), None] {
-        members.heard_incarnation(NodeId(2), late);
+        members.record_claimed_incarnation(NodeId(2), late);
         let moved = MemberInfo { incarnation: late, ..info.clone() };
         let _ = members.admit(&mut driver, NOW, &moved, &[]);
         assert_eq!(tick(&mut driver, &mut members), 0);
@@ -376,7 +385,7 @@ fn moved_member_address_is_updated_unless_directory_is_a_copy() {
         let info = MemberInfo { peer, incarnation: incarnations.last().copied(), ..info.clone() };
         let answer = members.admit(&mut driver, NOW, &info, incarnations).expect("it is known");
         settle(&mut driver, &mut actions);
-        let found = &driver.roster().in_force()[1].info;
+        let found = &driver.roster().effective()[1].info;
         assert_eq!(found.incarnation, Some(noted), "only a link brings another incarnation");
         (answer.is_ok(), found.peer == peer)
     };
@@ -398,18 +407,18 @@ fn moved_member_address_is_updated_unless_directory_is_a_copy() {
 fn server_is_stale_if_its_log_records_another_incarnation() {
     let incarnation = |count, nonce| Incarnation { count, nonce };
     let (mut driver, mut actions) = leader_of(Some(incarnation(2, 5)));
-    assert_eq!(stale_here(&driver, &[]), None);
+    assert_eq!(stale_dir_reason(&driver, &[]), None);
     Members::new(DEAD_AFTER).tick(&mut driver, NOW);
-    assert_eq!(driver.roster().in_force()[0].info.incarnation, Some(incarnation(2, 5)));
-    assert_eq!(stale_here(&driver, &[incarnation(1, 4)]), None, "that may be taken back");
+    assert_eq!(driver.roster().effective()[0].info.incarnation, Some(incarnation(2, 5)));
+    assert_eq!(stale_dir_reason(&driver, &[incarnation(1, 4)]), None, "that may be taken back");
     settle(&mut driver, &mut actions);
     assert_eq!(
-        stale_here(&driver, &[incarnation(1, 4), incarnation(2, 5), incarnation(3, 9)]),
+        stale_dir_reason(&driver, &[incarnation(1, 4), incarnation(2, 5), incarnation(3, 9)]),
         None
     );
-    let why = stale_here(&driver, &[incarnation(1, 4), incarnation(2, 6)]).unwrap();
+    let why = stale_dir_reason(&driver, &[incarnation(1, 4), incarnation(2, 6)]).unwrap();
     assert!(why.contains("a copy") && why.contains("server 1 (srv-1)"), "{why}");
-    let why = stale_here(&driver, &[incarnation(1, 4)]).unwrap();
+    let why = stale_dir_reason(&driver, &[incarnation(1, 4)]).unwrap();
     assert!(why.contains("an older state"), "{why}");
 }
 
@@ -424,7 +433,7 @@ fn leader_tracks_acknowledged_log_positions() {
     let peer = NodeId(2);
     let status = driver.node().status();
     let at = |index| Reached { term: status.term, log_term: status.term, index };
-    assert_eq!(reached(&driver), at(status.last_index));
+    assert_eq!(startup_position(&driver), at(status.last_index));
     assert_eq!(members.acknowledged(&driver, peer), None, "it has said nothing in this leadership");
     let message = raft::Message::AppendReply { match_index: 2, read_round: 0 };
     let term = status.term;
@@ -433,7 +442,7 @@ fn leader_tracks_acknowledged_log_positions() {
     assert_eq!(members.acknowledged(&driver, NodeId(3)), None);
     // Compact the leader's log so that it no longer has the last entry that the peer acknowledges.
     for count in 1..=3 {
-        members.heard_incarnation(peer, incarnation(count));
+        members.record_claimed_incarnation(peer, incarnation(count));
         members.tick(&mut driver, NOW);
         settle(&mut driver, &mut actions);
     }
@@ -464,5 +473,5 @@ fn leader_tracks_acknowledged_log_positions() {
 fn reached_returns_floor_after_known_loss() {
     let floor = raft::Position { index: 9, term: 3 };
     let driver = driver_below(Some(floor), info(1), raft::Membership::default());
-    assert_eq!(reached(&driver), Reached { term: 3, log_term: 3, index: 9 });
+    assert_eq!(startup_position(&driver), Reached { term: 3, log_term: 3, index: 9 });
 }

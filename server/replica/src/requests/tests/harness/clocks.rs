@@ -11,7 +11,7 @@ impl Cluster {
         let now = self.now;
         let step = Duration::from_millis(STEP_MS);
         if self.driver(id).local.progress.at.is_some_and(|at| at + step >= now.mono()) {
-            for peer in self.driver(id).local.followers_to_tell().collect::<Vec<_>>() {
+            for peer in self.driver(id).local.progress_recipients().collect::<Vec<_>>() {
                 if !self.cut.contains(&(id, peer.0)) {
                     self.driver(peer.0).handle_progress(now, NodeId(id));
                 }
@@ -32,7 +32,7 @@ impl Cluster {
         self.set_wall_clock(wall_ms);
         let count = self.servers.len() as u64;
         for server in &mut self.servers {
-            (1..=count).for_each(|peer| server.driver.local.clock.meet(NodeId(peer)));
+            (1..=count).for_each(|peer| server.driver.local.clock.peer_connected(NodeId(peer)));
         }
         self.run();
     }

@@ -1,7 +1,7 @@
 //! Sends the replies of a forwarded batch back, as the runtime does.
 
-use frontend::{Finish, Finished};
-use model::request::poll::KeysAnswer;
+use frontend::{BatchOrigin, FinishedBatch};
+use model::request::poll::KeysReply;
 
 use super::*;
 
@@ -18,14 +18,14 @@ impl ForwardOrigin {
     }
 }
 
-impl Finish for ForwardOrigin {
-    fn finish(&self, finished: Finished) {
+impl BatchOrigin for ForwardOrigin {
+    fn finish(&self, finished: FinishedBatch) {
         if finished.complete {
-            self.send(|out| finished.into_answer().encode(self.from.number, out));
+            self.send(|out| finished.into_forward_reply().encode(self.from.number, out));
         }
     }
 
-    fn take_receipt(&self, receipt: &KeysAnswer) -> bool {
+    fn take_receipt(&self, receipt: &KeysReply) -> bool {
         self.send(|out| forward::encode_receipt(self.from.number, receipt, out));
         true
     }

@@ -19,7 +19,8 @@ use model::limits::MAX_LONG_FRAME_BYTES;
 use model::request::Request;
 use model::version::NEWEST;
 use raft::{
-    Config, DurableMark, Envelope, HardState, Membership, Message, NodeId, Restored, SnapshotMeta,
+    Config, DurableMark, Envelope, HardState, Membership, Message, NodeId, RestoredState,
+    SnapshotMeta,
 };
 use state::keystore::{Keystore, KeystoreLimits};
 
@@ -126,7 +127,7 @@ impl Cluster {
     pub(super) fn with(count: u64, set: impl Fn(&mut Config)) -> Self {
         let infos = (1..=count)
             .map(|id| (NodeId(id), serde_json::to_vec(&info(id)).expect("plain data").into()));
-        let membership = Membership::of_voters(infos);
+        let membership = Membership::from_voters(infos);
         let now = Now { mono_us: 1_000_000, wall_ms: 1_700_000_000_000 };
         let servers = (1..=count).map(|id| Server::new(now, id, &membership, &set)).collect();
         Cluster {
@@ -352,7 +353,7 @@ impl Cluster {
         let refusals = std::mem::take(&mut actions.refuse);
         let digests = std::mem::take(&mut actions.digests);
         server.failures.extend(actions.integrity_failure.take());
-        for (peer, message) in std::mem::take(&mut server.actions.tell) {
+        for (peer, message) in std::mem::take(&mut server.actions.peer_messages) {
             self.send(id, peer.0, Kind::Time, serde_json::to_vec(&message).unwrap().into());
         }
         for (leader, report) in digests {
@@ -418,8 +419,8 @@ impl Cluster {
         if frame.kind == Kind::Time {
             let message = serde_json::from_slice(&frame.bytes).expect("a message");
             let (clock, context) = server.driver.local.clock();
-            let answer = clock.message(now, context, from, &message);
-            return server.actions.tell.extend(answer.map(|answer| (from, answer)));
+            let answer = clock.handle_message(now, context, from, &message);
+            return server.actions.peer_messages.extend(answer.map(|answer| (from, answer)));
         }
         match forward::decode_forward(&frame.bytes).expect("a request or its answer") {
             ForwardFrame::Requests { number, ids, requests } => {
@@ -429,7 +430,7 @@ impl Cluster {
                 let requests = decode_requests(requests).expect("requests");
                 let origin = Arc::new(ForwardOrigin { from, replies });
                 let mut batch = Batch::new(requests, BytesMut::new(), bytes, origin);
-                batch.needs_one_frame = !server.driver.local.shares_long_work(NodeId(frame.from));
+                batch.needs_one_frame = !server.driver.local.supports_long_work(NodeId(frame.from));
                 server.driver.handle_forwarded(now, from, ids, batch);
             }
             ForwardFrame::Reply { number, reply } => {
@@ -447,7 +448,7 @@ impl Server {
     fn new(now: Now, id: u64, membership: &Membership, set: &impl Fn(&mut Config)) -> Self {
         let mut config = Config::new(NodeId(id), id);
         set(&mut config);
-        let restored = Restored {
+        let restored = RestoredState {
             hard_state: HardState::default(),
             snapshot: SnapshotMeta { membership: membership.clone(), ..SnapshotMeta::default() },
             spans: Vec::new(),
@@ -468,9 +469,9 @@ impl Server {
         let node = Node::new(now.mono_us, config, restored);
         let keystore = Keystore::new(KeystoreLimits::default());
         let mut driver = Driver::new(node, keystore, process);
-        driver.ignore_the_clock();
+        driver.limit_scripts_by_steps();
         let peers = membership.members.keys().filter(|peer| peer.0 != id);
-        peers.for_each(|peer| driver.local.meet(*peer, NEWEST));
+        peers.for_each(|peer| driver.local.handle_link_up(*peer, NEWEST));
         Server {
             driver,
             actions: Actions::default(),

@@ -13,7 +13,7 @@ impl Cluster {
         let server = self.server(id);
         let count = server.actions.tasks.len();
         for task in server.actions.tasks.drain(..) {
-            server.driver.handle_ran(now, *task.run());
+            server.driver.handle_task_result(now, *task.run());
         }
         count
     }

@@ -30,7 +30,7 @@ use model::settings::{Class, EvictionOrder, EvictionPolicy};
 
 use super::Dataset;
 use super::saved_usages::SavedUsages;
-use crate::keystore::items::{BYTES_PER_SLOT, Keyspace, Share};
+use crate::keystore::items::{BYTES_PER_SLOT, Keyspace, WorkShare};
 use sample::{Candidate, Cursor, Sample};
 
 /// The cost of evicting one item. The work budget is measured in *slots*, where one slot is the
@@ -64,7 +64,7 @@ pub(crate) struct Eviction {
     chosen_bytes: u64,
     cursor: Cursor,
     /// The number of times that searches have wrapped around since a candidate was last found.
-    fruitless_ends: u32,
+    empty_wraps: u32,
     /// The applied index at which a complete search found no candidate.
     exhausted_at: Option<u64>,
     pub(crate) saved_usages: SavedUsages,
@@ -89,7 +89,7 @@ pub struct Evicted {
     /// The number of evicted items that were never read on this server.
     pub unread: u64,
     /// The number of evicted items that had an expiry time.
-    pub mortal: u64,
+    pub with_ttl: u64,
     /// How long the last evicted item had been idle, in seconds.
     pub idle_s: u64,
     /// The number of evicted scripts.
@@ -149,7 +149,8 @@ impl Eviction {
         protected_key: &[u8],
     ) -> Option<Victims> {
         let order = self.limits.policy.order()?;
-        let limit = self.limits.memory_bytes.filter(|_| data.budget.left(Share::Choosing) > 0)?;
+        let limit =
+            self.limits.memory_bytes.filter(|_| data.budget.remaining(WorkShare::Choosing) > 0)?;
 
         // After a restart, finish restoring the saved usages first, because ranks depend on them.
         if self.saved_usages.is_due(&data.keyspace) {
@@ -193,11 +194,11 @@ impl Eviction {
         // Nothing is left to evict if the search covered every item, or if searches have wrapped
         // around twice, and have thus made a full round, without finding a victim.
         if keys.is_empty() {
-            self.fruitless_ends = self.fruitless_ends.saturating_add(has_wrapped.into());
-            self.exhausted_at = (is_exhaustive || self.fruitless_ends >= 2).then_some(up_to);
+            self.empty_wraps = self.empty_wraps.saturating_add(has_wrapped.into());
+            self.exhausted_at = (is_exhaustive || self.empty_wraps >= 2).then_some(up_to);
             return None;
         }
-        (self.fruitless_ends, self.exhausted_at) = (0, None);
+        (self.empty_wraps, self.exhausted_at) = (0, None);
         Some(Victims { up_to, keys, bytes })
     }
 
@@ -240,7 +241,7 @@ impl Eviction {
                 let (was_read, idle_s) = item.usage.use_at(data.keyspace.now_ms(), false);
                 evicted.items += 1;
                 evicted.unread += u64::from(!was_read);
-                evicted.mortal += u64::from(item.deadline_ms() != 0);
+                evicted.with_ttl += u64::from(item.deadline_ms() != 0);
                 evicted.idle_s = idle_s;
             }
             data.budget.extend(cost);
@@ -252,6 +253,6 @@ impl Eviction {
 
     pub(crate) fn forget_victims(&mut self) {
         self.chosen.clear();
-        (self.chosen_bytes, self.fruitless_ends, self.exhausted_at) = (0, 0, None);
+        (self.chosen_bytes, self.empty_wraps, self.exhausted_at) = (0, 0, None);
     }
 }

@@ -44,7 +44,7 @@ const MAX_SKIPPED_DEADLINES: u64 = 4096;
 
 /// If fewer than one in this many items has a deadline, a `volatile` policy searches the index of
 /// deadlines instead of the table.
-const RARE: u64 = 8;
+const RARE_DEADLINE_RATIO: u64 = 8;
 
 /// A pseudo-random generator that is deterministic, as the simulator requires.
 #[derive(Clone, Copy, Default)]
@@ -107,7 +107,7 @@ pub(super) fn collect<'a>(
 ) -> Sample<'a> {
     let sample = Sample { cursor: eviction.cursor, ..Sample::default() };
     let mut search =
-        Search { data, eviction, order, stored: protected_key, wanted_bytes, bytes: 0, sample };
+        Search { data, eviction, order, protected_key, wanted_bytes, bytes: 0, sample };
     let covered = eviction.evictable_items(data);
 
     // `average_bytes` is `Some` only if the search may skip items. The `skim_` methods skip, and
@@ -116,7 +116,7 @@ pub(super) fn collect<'a>(
         covered >= MIN_ITEMS_TO_SKIP
             && covered.saturating_mul(*bytes) / MIN_PARTS_TO_SKIP >= needed_bytes
     });
-    match (covered.saturating_mul(RARE) < data.keyspace.len(), average_bytes) {
+    match (covered.saturating_mul(RARE_DEADLINE_RATIO) < data.keyspace.len(), average_bytes) {
         (false, None) => search.scan_table(),
         (false, Some(_)) => search.skim_table(),
         (true, None) => search.scan_deadlines(),
@@ -131,7 +131,7 @@ struct Search<'a, 'b> {
     data: &'a Dataset,
     eviction: &'b Eviction,
     order: EvictionOrder,
-    stored: &'b [u8],
+    protected_key: &'b [u8],
     wanted_bytes: u64,
     /// The total memory of the candidates found so far.
     bytes: u64,
@@ -241,8 +241,8 @@ impl<'a> Search<'a, '_> {
         }
         let hash = keyspace.table.hash_of(item);
         let db = keyspace.table.db_of(item);
-        let is_candidate = keyspace.shows(item)
-            && (db, item.key()) != (0, self.stored)
+        let is_candidate = keyspace.is_visible(item)
+            && (db, item.key()) != (0, self.protected_key)
             && item.view_in(db).is_evictable()
             && !self.eviction.chosen.contains_key(&hash);
         if is_candidate {

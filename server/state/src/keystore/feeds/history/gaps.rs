@@ -28,7 +28,7 @@ use crate::keystore::items::Databases;
 /// merge.
 const MAX_STEMS: usize = 1024;
 
-const LONGEST_STEM_BYTES: usize = 128;
+const MAX_STEM_BYTES: usize = 128;
 
 /// The minimum history size for using gaps. In a smaller history, any transaction would count as
 /// too large.
@@ -50,7 +50,7 @@ impl Gap {
     }
 
     /// Returns whether any of the gap's events might match `poll`.
-    pub fn concerns(&self, poll: &EventsPoll) -> bool {
+    pub fn may_match(&self, poll: &EventsPoll) -> bool {
         poll.prefixes.iter().any(|prefix| {
             let stem = self.stem(poll.db, prefix);
             self.stems.range::<Vec<u8>, _>(&stem..).next().is_some_and(|it| it.starts_with(&stem))
@@ -106,9 +106,9 @@ impl History {
     }
 
     /// Records that any key of a database may have changed.
-    pub(crate) fn leave_out_database(&mut self, db: u8) {
+    pub(crate) fn add_database_gap(&mut self, db: u8) {
         if self.limit_bytes == 0 || self.next <= self.oldest {
-            return self.lose();
+            return self.record_lost_event();
         }
         self.seal();
         let gap = Gap::of_swap(self.next, db);
@@ -123,7 +123,7 @@ impl History {
 
     /// Adds the next event to a gap if its burst has used up its share of the history, and returns
     /// whether it did so. All segments must be sealed.
-    pub(super) fn leave_out(&mut self, kind: EventKind, db: u8, key: &[u8]) -> bool {
+    pub(super) fn try_add_to_gap(&mut self, kind: EventKind, db: u8, key: &[u8]) -> bool {
         if kind.is_of_prefix() || self.limit_bytes < MIN_HISTORY_BYTES {
             return false;
         }
@@ -140,7 +140,7 @@ impl History {
             let gap = Gap {
                 last: self.next,
                 stems: BTreeSet::new(),
-                stem_bytes: LONGEST_STEM_BYTES,
+                stem_bytes: MAX_STEM_BYTES,
                 is_swap: false,
             };
             self.gaps.push(Arc::new(gap));

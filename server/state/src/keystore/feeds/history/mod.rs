@@ -47,7 +47,7 @@ const SEGMENT_BYTES: usize = 32 * 1024;
 const MIN_SEGMENTS: u64 = 16;
 
 /// The factor by which the history is smaller until the first watch.
-const UNWATCHED_SHARE: u64 = 32;
+const UNWATCHED_SIZE_DIVISOR: u64 = 32;
 
 /// Freeing a segment takes about as long as examining this many slots.
 const SLOTS_PER_SEGMENT: usize = 8;
@@ -73,7 +73,7 @@ pub struct History {
     burst_from: EventId,
     limit_bytes: u64,
     /// This server's size limit, which applies unless the cluster's settings specify one.
-    pub(crate) own_limit_bytes: u64,
+    pub(crate) local_limit_bytes: u64,
     /// Whether `local_limit_bytes` applies in full only after the cluster's first watch.
     pub(crate) starts_small: bool,
     /// Whether the history has held events that were recorded before format `UNWATCHED_FEEDS`.
@@ -86,7 +86,7 @@ pub struct History {
     pub(crate) defers_hashes: bool,
     /// The maximum size of a value in an event, for hashes and strings that are stored as trees.
     /// The events of larger items carry no value.
-    pub(crate) most_value_bytes: usize,
+    pub(crate) max_value_bytes: usize,
 }
 
 #[derive(Clone, Debug)]
@@ -106,8 +106,8 @@ impl History {
             oldest,
             newest: oldest,
             limit_bytes: DEFAULT_HISTORY_BYTES,
-            own_limit_bytes: DEFAULT_HISTORY_BYTES,
-            most_value_bytes: DEFAULT_MAX_VALUE_BYTES,
+            local_limit_bytes: DEFAULT_HISTORY_BYTES,
+            max_value_bytes: DEFAULT_MAX_VALUE_BYTES,
             ..History::default()
         }
     }
@@ -208,10 +208,10 @@ impl History {
     #[inline(always)]
     pub(crate) fn push(&mut self, event: Event<'_>) {
         if self.limit_bytes == 0 || self.next <= self.oldest {
-            return self.lose();
+            return self.record_lost_event();
         }
         if event.encoded_bytes() <= self.open.capacity() - self.open.len()
-            || self.make_room(event.encoded_bytes(), event.kind, event.db, event.key)
+            || self.start_segment(event.encoded_bytes(), event.kind, event.db, event.key)
         {
             Event { id: self.next, ..event }.encode(&mut self.open);
         }
@@ -221,7 +221,7 @@ impl History {
 
     /// Notes that an event of the current entry was not recorded, which makes everything up to the
     /// end of that entry unreadable.
-    pub(crate) fn lose(&mut self) {
+    pub(crate) fn record_lost_event(&mut self) {
         if self.bytes() > 0 {
             (self.sealed, self.open) = Default::default();
         }
@@ -232,9 +232,9 @@ impl History {
     /// Starts a new segment for an event of `bytes` bytes. Returns `false` if the event was added
     /// to a gap instead.
     #[cold]
-    fn make_room(&mut self, bytes: usize, kind: EventKind, db: u8, key: &[u8]) -> bool {
+    fn start_segment(&mut self, bytes: usize, kind: EventKind, db: u8, key: &[u8]) -> bool {
         self.seal();
-        if self.leave_out(kind, db, key) {
+        if self.try_add_to_gap(kind, db, key) {
             return false;
         }
         let usual = SEGMENT_BYTES.min((self.limit_bytes / MIN_SEGMENTS) as usize);
@@ -278,7 +278,7 @@ impl History {
     }
 
     /// Replaces this history with a copy to which more events have been added.
-    pub(crate) fn replace_by(&mut self, mut copy: History, garbage: &mut Garbage) {
+    pub(crate) fn replace_with(&mut self, mut copy: History, garbage: &mut Garbage) {
         // The sweep may have added versions since the copy was made.
         copy.versions = std::mem::take(&mut self.versions);
         // The entry may have raised the format version since the copy was made.
@@ -310,13 +310,13 @@ impl History {
             // The positions in this history were issued by the cluster that this one replaces. That
             // cluster may have had later events that are missing here, so start with an empty
             // history.
-            let History { offset, own_limit_bytes, starts_small, .. } = *self;
+            let History { offset, local_limit_bytes, starts_small, .. } = *self;
             let oldest = EventId::end_of(self.revision_of(position.applied));
-            let new = History { offset, own_limit_bytes, starts_small, ..History::after(oldest) };
+            let new = History { offset, local_limit_bytes, starts_small, ..History::after(oldest) };
             std::mem::replace(self, new).discard(garbage);
         }
         self.defers_hashes = position.version >= COLLECTIONS;
-        self.most_value_bytes = settings.get(MAX_ITEM_SIZE).unwrap_or(DEFAULT_MAX_VALUE_BYTES);
+        self.max_value_bytes = settings.get(MAX_ITEM_SIZE).unwrap_or(DEFAULT_MAX_VALUE_BYTES);
 
         // A size in the cluster's settings takes precedence. Otherwise use this server's limit, or
         // a fraction of it until the first watch.
@@ -324,9 +324,11 @@ impl History {
             && position.version >= UNWATCHED_FEEDS
             && [HISTORY_SIZE, WATCHED].iter().all(|name| settings.entry(name).is_none());
         let own_bytes =
-            self.own_limit_bytes / if self.is_unwatched() { UNWATCHED_SHARE } else { 1 };
+            self.local_limit_bytes / if self.is_unwatched() { UNWATCHED_SIZE_DIVISOR } else { 1 };
         self.limit_bytes = settings.get(HISTORY_SIZE).unwrap_or(own_bytes);
-        garbage.add_remains(self.versions.trim(self.limit_bytes.try_into().unwrap_or(usize::MAX)));
+        garbage.add_removed_nodes(
+            self.versions.trim(self.limit_bytes.try_into().unwrap_or(usize::MAX)),
+        );
         if self.bytes() > self.limit_bytes {
             // Hand a clone to the sweep, so that trimming does not free many segments at once.
             self.clone().discard(garbage);
@@ -339,14 +341,14 @@ impl History {
 // Recording the keystore's changes as events.
 
 impl History {
-    /// Records that an item was stored, or given a new deadline, at the time `stamp`. `was_shown`
+    /// Records that an item was stored, or given a new deadline, at the time `stamp`. `was_visible`
     /// says whether the key previously had an item that clients could see.
     #[inline(always)]
-    pub(crate) fn stored(
+    pub(crate) fn record_store(
         &mut self,
         (kind, item): (EventKind, ItemView<'_>),
         stamp: Stamp,
-        was_shown: bool,
+        was_visible: bool,
     ) {
         let ItemView { db, key, item_type, flags, cas, value, .. } = item;
         // The internal databases have no events.
@@ -355,8 +357,8 @@ impl History {
         let event = Event { deadline_ms, ..Event::new(kind, db, key) };
         if (1..=stamp.clock_ms).contains(&item.deadline_ms) {
             // The new deadline has already passed, so watchers see only the old item expire.
-            if was_shown {
-                self.removed(EventKind::Expire, item.db, key);
+            if was_visible {
+                self.record_removal(EventKind::Expire, item.db, key);
             }
         } else if (item_type != ItemType::String || item.tree.is_some()) && kind == EventKind::Set {
             // The event of a collection or chunked string may omit the value (see `versions.rs`).
@@ -375,7 +377,7 @@ impl History {
     }
 
     /// Records the removal of an item, or of all items under a prefix.
-    pub(crate) fn removed(&mut self, kind: EventKind, db: Db, key: &[u8]) {
+    pub(crate) fn record_removal(&mut self, kind: EventKind, db: Db, key: &[u8]) {
         if let Ok(db) = u8::try_from(db) {
             self.push(Event::new(kind, db, key));
         }
@@ -386,11 +388,11 @@ impl History {
 
 /// The target size of an excerpt in bytes. The excerpt ends after the transaction in which it
 /// reaches this size.
-const ENOUGH_BYTES: usize = 128 * 1024;
+const EXCERPT_TARGET_BYTES: usize = 128 * 1024;
 
 /// The number of examined events after which an excerpt ends. Examining them takes a fraction of a
 /// millisecond.
-const ENOUGH_EXAMINED: usize = 8 * 1024;
+const EXCERPT_TARGET_EXAMINED: usize = 8 * 1024;
 
 /// Examining an event takes about as long as copying this many bytes.
 const BYTES_PER_EXAMINED: usize = 128;
@@ -426,7 +428,7 @@ impl History {
 
     /// Returns the oldest position after which the history has all events that match `poll`.
     fn oldest_for(&self, poll: &EventsPoll) -> EventId {
-        let gaps = self.gaps_after(self.oldest).filter(|gap| gap.concerns(poll));
+        let gaps = self.gaps_after(self.oldest).filter(|gap| gap.may_match(poll));
         gaps.last().map_or(self.oldest, |gap| gap.last)
     }
 
@@ -482,14 +484,14 @@ impl History {
                 *through = EventId::end_of(event.id.revision - 1);
             }
             let has_enough = count >= max_events
-                || encoded.len() >= ENOUGH_BYTES
-                || *examined >= ENOUGH_EXAMINED;
+                || encoded.len() >= EXCERPT_TARGET_BYTES
+                || *examined >= EXCERPT_TARGET_EXAMINED;
             // Expiries are not part of a transaction, so an excerpt may end after any of them.
             if has_enough && (starts_revision || is_expiry) {
                 return Ok(excerpt);
             }
             // Stop in the middle of a long transaction if none of its events has matched so far.
-            if *examined >= 2 * ENOUGH_EXAMINED && matched_revision != event.id.revision {
+            if *examined >= 2 * EXCERPT_TARGET_EXAMINED && matched_revision != event.id.revision {
                 return Ok(excerpt);
             }
             if poll.matches(event) {

@@ -11,9 +11,11 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use collections::packing::{put_bytes, put_number, take_length, take_number};
-use collections::types::{Hash, StringView, Type};
-use collections::{Collection, Entries, Entry, LEAF_BYTES, Remains, Splice, Splices, Tree};
-use model::commands::draft::equal_ends;
+use collections::types::{CollectionType, Hash, StringView};
+use collections::{
+    Collection, DetachedNodes, Entries, Entry, MAX_LEAF_BYTES, Splice, Splices, Tree,
+};
+use model::commands::draft::common_ends;
 use model::operation::{Event, EventFormat, ItemType, ItemView};
 
 use super::History;
@@ -35,7 +37,7 @@ const TREE_UNDO: u8 = 3;
 const MIN_SHARED_BYTES: usize = 16 * 1024;
 
 /// The maximum size of the header that precedes a version in a packed entry.
-const HEAD_BYTES: usize = 16;
+const MAX_HEADER_BYTES: usize = 16;
 
 /// A cas token in big-endian order, so that the oldest versions sort first.
 type Key = [u8; 8];
@@ -55,7 +57,7 @@ pub(crate) struct Versions {
     shared: BTreeMap<Key, Tree>,
     shared_bytes: usize,
     /// The splices of the change that is being applied.
-    pub(super) expected: Vec<u8>,
+    pub(super) pending_splices: Vec<u8>,
     /// The number of bytes added during the current entry.
     pub(super) added_bytes: usize,
 }
@@ -63,8 +65,8 @@ pub(crate) struct Versions {
 impl Versions {
     /// Remembers the splices that are about to replace the current version, so that they can be
     /// inverted.
-    pub(crate) fn expect(&mut self, splices: Splices<'_>) {
-        self.expected = splices.0.to_vec();
+    pub(crate) fn set_pending_splices(&mut self, splices: Splices<'_>) {
+        self.pending_splices = splices.0.to_vec();
     }
 
     pub(super) fn get(&self, token: u64) -> Option<Version<'_>> {
@@ -74,7 +76,7 @@ impl Versions {
         }
         Some(match self.copied.search(&key).ok()?.1.split_first()? {
             (&PACKED, whole) => Version::Packed(whole),
-            (&TREE, whole) => Version::Tree(Tree::of(whole)),
+            (&TREE, whole) => Version::Tree(Tree::from_packed(whole)),
             (_, undo) => Version::Undo(undo),
         })
     }
@@ -83,11 +85,11 @@ impl Versions {
     pub(super) fn insert(&mut self, token: u64, parts: &[&[u8]]) -> usize {
         let key = token.to_be_bytes();
         let bytes: usize = parts.iter().map(|part| part.len()).sum();
-        if let Some(at) = self.free_rank(key) {
+        if let Some(at) = self.insertion_rank(key) {
             let mut entry = pack(key, parts);
-            let owner = (bytes > LEAF_BYTES).then(|| Bytes::from(std::mem::take(&mut entry)));
+            let owner = (bytes > MAX_LEAF_BYTES).then(|| Bytes::from(std::mem::take(&mut entry)));
             let splice = Splice { at, removed: 0, inserted: owner.as_deref().unwrap_or(&entry) };
-            self.copied.apply_from(owner.as_ref(), splice, &mut Remains::default());
+            self.copied.apply_from(owner.as_ref(), splice, &mut DetachedNodes::default());
         }
         self.added_bytes += bytes;
         bytes
@@ -98,9 +100,9 @@ impl Versions {
         let key = token.to_be_bytes();
         let bytes = tree.totals().bytes;
         if bytes < MIN_SHARED_BYTES {
-            return self.insert(token, &parts_of(tree));
+            return self.insert(token, &tree_parts(tree));
         }
-        if self.free_rank(key).is_some() {
+        if self.insertion_rank(key).is_some() {
             self.shared.insert(key, tree.clone());
             self.shared_bytes += bytes;
         }
@@ -110,13 +112,13 @@ impl Versions {
 
     /// Returns the position in `copied` at which to insert `key`, or `None` if it already has a
     /// version.
-    fn free_rank(&self, key: Key) -> Option<usize> {
+    fn insertion_rank(&self, key: Key) -> Option<usize> {
         self.copied.search(&key).err().filter(|_| !self.shared.contains_key(&key))
     }
 
     /// Drops the oldest versions until at most `max_bytes` remain.
-    pub(super) fn trim(&mut self, max_bytes: usize) -> Remains {
-        let mut remains = Remains::default();
+    pub(super) fn trim(&mut self, max_bytes: usize) -> DetachedNodes {
+        let mut remains = DetachedNodes::default();
         let Versions { copied, shared, shared_bytes, .. } = self;
         while copied.totals().bytes + *shared_bytes > max_bytes {
             // Count the copied versions that are older than the oldest shared tree. If there are
@@ -154,7 +156,7 @@ impl Versions {
             let next = shared.peek();
             let is_older = |entry: &Entry<'_>| next.is_none_or(|(key, _)| entry.key < &key[..]);
             match Entries(leaf.0).take_while(is_older).count() {
-                0 => shared.next().map(|(key, tree)| pack(*key, &parts_of(tree)).into()),
+                0 => shared.next().map(|(key, tree)| pack(*key, &tree_parts(tree)).into()),
                 older => Some(leaf.split_off(older).into()),
             }
         })
@@ -166,14 +168,14 @@ impl Versions {
     }
 }
 
-fn parts_of(tree: &Tree) -> Vec<&[u8]> {
+fn tree_parts(tree: &Tree) -> Vec<&[u8]> {
     [&[TREE][..]].into_iter().chain(tree.pieces()).collect()
 }
 
 /// Builds the packed entry for a version that is the concatenation of `parts`.
 fn pack(key: Key, parts: &[&[u8]]) -> Vec<u8> {
     let bytes: usize = parts.iter().map(|part| part.len()).sum();
-    let mut entry = Vec::with_capacity(HEAD_BYTES + bytes);
+    let mut entry = Vec::with_capacity(MAX_HEADER_BYTES + bytes);
     put_bytes(&key, &mut entry);
     put_number(bytes as u64, &mut entry);
     parts.iter().for_each(|part| entry.extend_from_slice(part));
@@ -203,12 +205,12 @@ fn pack(key: Key, parts: &[&[u8]]) -> Vec<u8> {
 const DEFERRED: &[u8] = &[0xff];
 
 /// The maximum size of a hash whose fields are stored directly in its event.
-const SHORT_BYTES: usize = LEAF_BYTES;
+const MAX_INLINE_VALUE_BYTES: usize = MAX_LEAF_BYTES;
 
 /// Controls how often a version is kept in full instead of as an undo record. For a value of `n`
 /// bytes, this happens about once in `n / FULL_VERSION_BYTES_PER_CHANGE` changes, so full versions
 /// cost about this many bytes per change on average.
-const WHOLE_BYTES_PER_CHANGE: usize = 128;
+const FULL_VERSION_BYTES_PER_CHANGE: usize = 128;
 
 /// Returns the value that watchers receive for an item: the bytes of a string or the packed fields
 /// of a hash. The value is empty for other types and for trees larger than `max_bytes`.
@@ -216,7 +218,7 @@ pub(crate) fn event_value(item: ItemView<'_>, max_bytes: usize) -> Cow<'_, [u8]>
     match (item.item_type, item.tree) {
         (ItemType::String | ItemType::Hash, None) => item.value.into(),
         _ if deferrable_bytes(item, max_bytes).is_none() => Cow::default(),
-        (ItemType::String, _) => item.string().whole(),
+        (ItemType::String, _) => item.string().full_slice(),
         _ => Hash::of(item.collection()).to_packed().into(),
     }
 }
@@ -238,24 +240,24 @@ impl History {
     /// Returns the value to record in the event of a collection or a chunked string.
     #[inline(never)]
     pub(super) fn recorded_value<'a>(&self, item: ItemView<'a>) -> Cow<'a, [u8]> {
-        if self.defers(item) { DEFERRED.into() } else { event_value(item, self.most_value_bytes) }
+        if self.defers(item) { DEFERRED.into() } else { event_value(item, self.max_value_bytes) }
     }
 
     fn defers(&self, item: ItemView<'_>) -> bool {
         self.defers_hashes
-            && deferrable_bytes(item, self.most_value_bytes)
-                .is_some_and(|bytes| bytes > SHORT_BYTES)
+            && deferrable_bytes(item, self.max_value_bytes)
+                .is_some_and(|bytes| bytes > MAX_INLINE_VALUE_BYTES)
     }
 
     /// Returns whether the history may hold a deferred event for `item`. If so, the caller must
     /// [keep](History::keep_version) the item's version before changing it.
     #[inline(always)]
-    pub(crate) fn needs(&self, item: ItemRef<'_>) -> bool {
-        !item.has_short_header() && self.needs_other(item)
+    pub(crate) fn needs_version(&self, item: ItemRef<'_>) -> bool {
+        !item.has_short_header() && self.needs_version_slow(item)
     }
 
     #[inline(never)]
-    fn needs_other(&self, item: ItemRef<'_>) -> bool {
+    fn needs_version_slow(&self, item: ItemRef<'_>) -> bool {
         (item.item_type() == ItemType::Hash
             || (item.item_type() == ItemType::String && item.tree().is_some()))
             && !item.database().is_internal()
@@ -274,7 +276,7 @@ impl History {
         token: u64,
     ) -> usize {
         let old = old.view();
-        let splices = std::mem::take(&mut self.versions.expected);
+        let splices = std::mem::take(&mut self.versions.pending_splices);
         let max_bytes = usize::try_from(self.limit_bytes).unwrap_or(usize::MAX);
         // An unchanged token normally means an unchanged value. However, a memcached client may
         // reuse the old token for a new value. Such a value is always contiguous, so detect this
@@ -290,7 +292,7 @@ impl History {
 
         // Prefer an undo record, but keep about one in `chain_length` versions in full. The choice
         // depends only on the token and the size.
-        let chain_length = (bytes / WHOLE_BYTES_PER_CHANGE) as u64;
+        let chain_length = (bytes / FULL_VERSION_BYTES_PER_CHANGE) as u64;
         let ends_chain = hash::chained(&old.cas.to_le_bytes(), 0).is_multiple_of(chain_length);
         let next = next
             .map(ItemRef::view)
@@ -302,7 +304,7 @@ impl History {
             (None, Some(tree)) => self.versions.insert_tree(old.cas, tree),
         };
         let freed_bytes = self.versions.trim(max_bytes).bytes();
-        LEAF_BYTES + 2 * copied_bytes + freed_bytes / 8
+        MAX_LEAF_BYTES + 2 * copied_bytes + freed_bytes / 8
     }
 
     /// Iterates over the encoded versions, in pieces.
@@ -314,7 +316,7 @@ impl History {
     #[must_use]
     pub fn restore_versions(&mut self, piece: &[u8]) -> bool {
         self.versions.restore(piece);
-        Entries(piece).are_whole()
+        Entries(piece).are_valid()
     }
 
     /// Appends `event` to `out` in the form that watchers receive. Returns the work done in bytes,
@@ -332,7 +334,7 @@ impl History {
         }
         let (value, undone) = self.value_of(table, event)?;
         Event { value: &value, omits_value: false, ..event }.encode(out);
-        Some(4 * value.len() + undone * LEAF_BYTES)
+        Some(4 * value.len() + undone * MAX_LEAF_BYTES)
     }
 
     /// Reconstructs the value of a deferred event. Also returns the number of changes that had to
@@ -364,7 +366,7 @@ impl History {
         // Apply the undo records from newest to oldest, to get back to the event's version.
         for mut undo in undos.iter().rev().copied() {
             if let Some(tree) = &mut tree {
-                Splices(undo).for_each(|splice| tree.apply(splice, &mut Remains::default()));
+                Splices(undo).for_each(|splice| tree.apply(splice, &mut DetachedNodes::default()));
             } else {
                 let front = take_length(&mut undo)?;
                 let back = take_length(&mut undo)?;
@@ -373,8 +375,8 @@ impl History {
             }
         }
         let of_tree = |tree: Tree| match item_type {
-            ItemType::String => StringView::Chunked(&tree).whole().into_owned(),
-            _ => Hash::of(Collection::of_item(b"", Some(&tree))).to_packed(),
+            ItemType::String => StringView::Chunked(&tree).full_slice().into_owned(),
+            _ => Hash::of(Collection::from_item(b"", Some(&tree))).to_packed(),
         };
         Some((tree.map_or(packed, of_tree), undos.len()))
     }
@@ -387,7 +389,7 @@ fn undo(old: ItemView<'_>, next: ItemView<'_>, splices: Splices<'_>) -> Option<V
     put_number(next.cas, &mut version);
     match (old.tree, next.tree) {
         (None, None) => {
-            let (front, back) = equal_ends(old.value, next.value);
+            let (front, back) = common_ends(old.value, next.value);
             [front, back].into_iter().for_each(|bytes| put_number(bytes as u64, &mut version));
             version.extend_from_slice(&old.value[front..old.value.len() - back]);
         }
@@ -402,7 +404,9 @@ fn undo(old: ItemView<'_>, next: ItemView<'_>, splices: Splices<'_>) -> Option<V
                 let end = at.saturating_add(removed);
                 let mut lost = Vec::new();
                 if unapplied.last().is_some_and(|last| end > last.at) {
-                    unapplied.drain(..).for_each(|it| tree.apply(it, &mut Remains::default()));
+                    unapplied
+                        .drain(..)
+                        .for_each(|it| tree.apply(it, &mut DetachedNodes::default()));
                 }
                 tree.range(at..end).for_each(|entry| entry.pack(&mut lost));
                 inverse_splices.push((at, Entries(inserted).count(), lost));
@@ -429,10 +433,10 @@ mod tests {
         let mut copies = Versions::default();
         for number in 0..150_u64 {
             let is_large = number % 7 < 2;
-            let tree = Chunks::tree_of(&vec![number as u8; if is_large { 20_000 } else { 300 }]);
+            let tree = Chunks::build_tree(&vec![number as u8; if is_large { 20_000 } else { 300 }]);
             let token = number * 37 % 100;
             assert_eq!(versions.insert_tree(token, &tree) == 0, is_large);
-            copies.insert(token, &parts_of(&tree));
+            copies.insert(token, &tree_parts(&tree));
         }
         let saved = |versions: &Versions| Vec::from_iter(versions.pieces()).concat();
         let all = saved(&copies);
@@ -441,7 +445,7 @@ mod tests {
             versions.trim(most_bytes);
             let left = saved(&versions);
             assert!(all.ends_with(&left), "{most_bytes}");
-            assert!(left.len() <= most_bytes + HEAD_BYTES * versions.shared.len());
+            assert!(left.len() <= most_bytes + MAX_HEADER_BYTES * versions.shared.len());
             assert!(left.len() + 22_000 > most_bytes);
         }
     }

@@ -1,6 +1,8 @@
 //! Tests of printing collections, both packed and as trees.
 
-use model::collections::types::{End, Hash, List, Set, SortedSet, Stream, StreamId, Type};
+use model::collections::types::{
+    CollectionType, End, Hash, List, Set, SortedSet, Stream, StreamId,
+};
 use model::collections::{Contents, Splice, Splices};
 use model::transaction::{Base, Spliced};
 use serde_json::{Value, json};
@@ -15,7 +17,7 @@ fn long() -> String {
 }
 
 /// Prints a collection as text and as JSON. `long()` is shortened to `…`.
-fn item(item_type: ItemType, collection: impl Type) -> (String, Value) {
+fn item(item_type: ItemType, collection: impl CollectionType) -> (String, Value) {
     let contents = collection.into_collection().into_contents();
     let item = ItemView { key: b"k", item_type, ..ItemView::default() };
     let item = match &contents {
@@ -31,7 +33,11 @@ fn item(item_type: ItemType, collection: impl Type) -> (String, Value) {
 
 /// Applies `change` to a stored tree, and returns the text and the JSON `splices` of the resulting
 /// log entry.
-fn edited<T: Type>(item_type: ItemType, old: T, change: impl FnOnce(&mut T)) -> (String, Value) {
+fn edited<T: CollectionType>(
+    item_type: ItemType,
+    old: T,
+    change: impl FnOnce(&mut T),
+) -> (String, Value) {
     let Contents::Tree(mut tree) = old.into_collection().into_contents() else { panic!("packed") };
     tree.origin = Some((0, "k".into()));
     let mut collection = T::of(Contents::Tree(tree).into());
@@ -80,7 +86,7 @@ fn lists_show_their_elements() {
     list.push(End::Left, &[long()]);
     assert_eq!(item(ItemType::List, list.clone()).0, r#"(list "…" "a b" "\xff")"#);
     let (text, json) = edited(ItemType::List, list, |list| {
-        list.remove_at(End::Left, 2);
+        list.remove_from_end(End::Left, 2);
         list.push(End::Right, &["c", "d"]);
     });
     assert_eq!(text, r#"(edit list (at 0 remove 2) (at 1 insert 2 "c" "d"))"#);
@@ -91,13 +97,13 @@ fn lists_show_their_elements() {
 
 #[test]
 fn sets_and_sorted_sets_show_their_members() {
-    assert_eq!(item(ItemType::Set, Set::of_distinct(vec![b"a", b")"])).0, r#"(set "a" ")")"#);
-    let set = Set::of_distinct(vec![long().as_bytes()]);
+    assert_eq!(item(ItemType::Set, Set::from_distinct(vec![b"a", b")"])).0, r#"(set "a" ")")"#);
+    let set = Set::from_distinct(vec![long().as_bytes()]);
     assert_eq!(item(ItemType::Set, set.clone()).1["elements"], json!([{ "member": "…" }]));
     let (_, json) = edited(ItemType::Set, set, |set| _ = set.insert(b"b"));
     assert_eq!(json[0]["elements"], json!([{ "member": "b" }]));
 
-    let mut set = SortedSet::of_members(vec![(b"b", f64::INFINITY), (b"a", 1.5)]);
+    let mut set = SortedSet::from_members(vec![(b"b", f64::INFINITY), (b"a", 1.5)]);
     let (text, json) = item(ItemType::SortedSet, set.clone());
     assert_eq!(text, r#"(zset "a" 1.5 "b" inf)"#);
     assert_eq!(json["elements"][1], json!({ "member": "b", "score": "inf" }));
@@ -133,7 +139,7 @@ fn stream_with_group(value: &str) -> Stream {
     stream.add(id(1), &[["n", value], ["m", "2"]]);
     stream.add_group(b"g", id(1), Some(1));
     let group = stream.group(b"g").unwrap();
-    let consumer = stream.see_consumer(&group, b"c", 7);
+    let consumer = stream.touch_consumer(&group, b"c", 7);
     stream.store_consumer(&group, b"c", &consumer);
     stream.append_pending(&group, &consumer, &[id(1)]);
     stream

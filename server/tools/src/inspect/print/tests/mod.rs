@@ -13,7 +13,7 @@ use state::command::{Action, Command, Payload};
 use state::keystore::{Keystore, KeystoreLimits};
 use storage::keystore_file::{self, CheckpointMeta};
 use storage::log_file::{LogFile, LogOptions};
-use storage::replay::command;
+use storage::replay::decode_command;
 
 use super::escapes::{put_key, put_value};
 use super::*;
@@ -36,7 +36,7 @@ fn entries() -> Vec<Entry<Payload>> {
         Entry {
             index: 2,
             term: 1,
-            body: Body::Membership(Membership::of_voters([(NodeId(1), b"".as_slice().into())])),
+            body: Body::Membership(Membership::from_voters([(NodeId(1), b"".as_slice().into())])),
         },
         entry(3, store(StoreVerb::Set, b"greeting", b"hello world")),
         entry(4, store(StoreVerb::APPEND, b"greeting", b"!\r\n")),
@@ -119,7 +119,7 @@ fn the_keystore_is_the_checkpoint_and_the_log_behind_it() {
     for entry in &entries()[..7] {
         match &entry.body {
             Body::Command(payload) => {
-                keystore.apply(entry.index, &command(entry.index, payload).unwrap());
+                keystore.apply(entry.index, &decode_command(entry.index, payload).unwrap());
             }
             _ => keystore.advance(entry.index),
         }
@@ -195,7 +195,7 @@ fn every_write_has_its_line() {
 
 #[test]
 fn a_swap_has_a_line_for_each_database() {
-    let swap = Swap::NONE.then([0, 2]);
+    let swap = Swap::NONE.followed_by([0, 2]);
     let edit = Edit::Swap(swap.view());
     let [text, json] = printed(&[], &[Effect { db: CHANNELS_DB, key: b"", edit }], false);
     assert_eq!(text, "3 (swap from db 2)\n3 (db 2) (swap from db 0)\n");

@@ -15,7 +15,7 @@ mod route;
 mod yaml;
 
 use maglev::Table;
-use route::route;
+use route::find_ring;
 use yaml::Node;
 
 use super::sharding::{Shard, Sharding, hashed_part};
@@ -48,8 +48,8 @@ pub(super) fn is_configuration(text: &str) -> bool {
 pub(super) fn sharding(text: &str, wanted: Option<&str>) -> Result<Sharding, String> {
     let tree = yaml::load(text)?;
     let resources = Node(Some(&tree)).at("static_resources");
-    let (name, has_hash_tags) = route(resources, wanted)?;
-    let ring = named(resources, "clusters", name)?;
+    let (name, has_hash_tags) = find_ring(resources, wanted)?;
+    let ring = find_by_name(resources, "clusters", name)?;
     let in_ring = |why: String| format!("cluster `{}`: {why}", name.escape_debug());
     let (table, shards) = read_ring(resources, ring).map_err(in_ring)?;
     let braces = has_hash_tags.then_some(*b"{}");
@@ -60,7 +60,7 @@ pub(super) fn sharding(text: &str, wanted: Option<&str>) -> Result<Sharding, Str
 /// Checks that the ring `cluster` uses only supported settings, and returns its Maglev lookup table
 /// and its shards.
 fn read_ring(resources: Node<'_>, cluster: Node<'_>) -> Result<(Table, Vec<Shard>), String> {
-    if let Some(field) = cluster.other_field(&RING_FIELDS) {
+    if let Some(field) = cluster.unknown_field(&RING_FIELDS) {
         return Err(format!(
             "`{}` could change the owners of keys: remove it",
             field.escape_debug()
@@ -82,7 +82,7 @@ fn read_ring(resources: Node<'_>, cluster: Node<'_>) -> Result<(Table, Vec<Shard
     let mut hash_keys = Vec::new();
     let mut shards = Vec::new();
     for (slot, entry) in (0..).zip(group.at("lb_endpoints").items()) {
-        if let Some(field) = entry.other_field(&["endpoint", "metadata"]) {
+        if let Some(field) = entry.unknown_field(&["endpoint", "metadata"]) {
             let field = field.escape_debug();
             return Err(format!("`{field}` of an endpoint is not supported: remove it"));
         }
@@ -111,12 +111,12 @@ fn shard(resources: Node<'_>, entry: Node<'_>) -> Result<Shard, String> {
     let Some(listener) = internal_listener(entry) else {
         return address(entry).map(|it| Shard { name: it.clone(), addresses: vec![it] });
     };
-    let mut proxies = filters(named(resources, "listeners", listener)?, ".TcpProxy");
+    let mut proxies = filters(find_by_name(resources, "listeners", listener)?, ".TcpProxy");
     let cluster = proxies.next().and_then(|proxy| proxy.at("cluster").text());
     let shown = listener.escape_debug();
     let cluster =
         cluster.ok_or_else(|| format!("listener `{shown}` has no TCP proxy with a `cluster`"))?;
-    let entries = endpoints(named(resources, "clusters", cluster)?);
+    let entries = endpoints(find_by_name(resources, "clusters", cluster)?);
     let addresses: Vec<_> = entries.map(address).collect::<Result<_, _>>()?;
     if addresses.is_empty() {
         return Err(format!("listener `{shown}` leads to no host"));
@@ -155,7 +155,7 @@ fn filters<'a>(listener: Node<'a>, suffix: &'static str) -> impl Iterator<Item =
 }
 
 /// Finds the entry called `name` in `list`, which is `listeners` or `clusters`.
-fn named<'a>(resources: Node<'a>, list: &str, name: &str) -> Result<Node<'a>, String> {
+fn find_by_name<'a>(resources: Node<'a>, list: &str, name: &str) -> Result<Node<'a>, String> {
     let found = resources.at(list).items().find(|it| it.at("name").text() == Some(name));
     found.ok_or_else(|| format!("`{list}` has no entry with the name `{}`", name.escape_debug()))
 }

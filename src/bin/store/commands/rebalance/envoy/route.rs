@@ -9,7 +9,7 @@
 use std::iter::successors;
 
 use super::yaml::Node;
-use super::{endpoints, filters, internal_listener, named, optional};
+use super::{endpoints, filters, find_by_name, internal_listener, optional};
 
 /// The maximum length of a chain of proxies. It ends the search if the proxies form a cycle.
 const MAX_CHAIN: usize = 8;
@@ -23,7 +23,7 @@ const UNSUPPORTED_ROUTES: &str = "`routes` is supported only to remove the prefi
 
 /// Returns the name of the ring to which the Redis proxies send keys, and whether they use hash
 /// tags.
-pub(super) fn route<'a>(
+pub(super) fn find_ring<'a>(
     resources: Node<'a>,
     wanted: Option<&str>,
 ) -> Result<(&'a str, bool), String> {
@@ -73,9 +73,9 @@ fn catch_all_cluster(proxy: Node<'_>) -> Option<&str> {
 /// Returns the internal listener to which `proxy` forwards all commands, if that listener has
 /// another Redis proxy.
 fn next_listener<'a>(resources: Node<'a>, proxy: Node<'a>) -> Option<Node<'a>> {
-    let cluster = named(resources, "clusters", catch_all_cluster(proxy)?).ok()?;
+    let cluster = find_by_name(resources, "clusters", catch_all_cluster(proxy)?).ok()?;
     let [entry] = Vec::from_iter(endpoints(cluster))[..] else { return None };
-    let listener = named(resources, "listeners", internal_listener(entry)?).ok()?;
+    let listener = find_by_name(resources, "listeners", internal_listener(entry)?).ok()?;
     filters(listener, REDIS_PROXY).next().map(|_| listener)
 }
 
@@ -122,11 +122,11 @@ fn check_keys_are_unchanged(resources: Node<'_>, chain: &[Node<'_>]) -> Result<(
 /// Returns whether the named Envoy cluster has no hosts, so that Envoy rejects every command routed
 /// to it.
 fn has_no_hosts(resources: Node<'_>, name: &str) -> bool {
-    named(resources, "clusters", name).is_ok_and(|it| it.other_field(&["name"]).is_none())
+    find_by_name(resources, "clusters", name).is_ok_and(|it| it.unknown_field(&["name"]).is_none())
 }
 
 fn check_fields(node: Node<'_>, known: &[&str]) -> Result<(), String> {
-    node.other_field(known).map_or(Ok(()), |field| {
+    node.unknown_field(known).map_or(Ok(()), |field| {
         Err(format!("`{}` is not supported in `prefix_routes`: remove it", field.escape_debug()))
     })
 }

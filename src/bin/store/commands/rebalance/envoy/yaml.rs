@@ -12,11 +12,11 @@ const MAX_DEPTH: usize = 100;
 /// Parses the first document of a YAML or JSON text.
 pub(super) fn load(text: &str) -> Result<Yaml, String> {
     check_size(text)?;
-    let documents = YamlLoader::load_from_str(text).map_err(|error| no_yaml(&error))?;
+    let documents = YamlLoader::load_from_str(text).map_err(|error| syntax_error(&error))?;
     Ok(documents.into_iter().next().unwrap_or(Yaml::Null))
 }
 
-fn no_yaml(error: &ScanError) -> String {
+fn syntax_error(error: &ScanError) -> String {
     format!("line {}: this is not valid YAML: {}", error.marker().line(), error.info())
 }
 
@@ -30,7 +30,7 @@ fn check_size(text: &str) -> Result<(), String> {
     while bytes <= MAX_EXPANDED_BYTES && open.len() <= MAX_DEPTH {
         let before = bytes;
         bytes += size_of::<Yaml>();
-        match parser.next_token().map_err(|error| no_yaml(&error))?.0 {
+        match parser.next_token().map_err(|error| syntax_error(&error))?.0 {
             Event::StreamEnd => return Ok(()),
             Event::Alias(anchor) => bytes += anchor_bytes.get(&anchor).unwrap_or(&0),
             Event::Scalar(value, _, anchor, _) => {
@@ -74,7 +74,7 @@ impl<'a> Node<'a> {
     }
 
     /// Returns the name of the first field of this mapping that is not in `known`.
-    pub(super) fn other_field(self, known: &[&str]) -> Option<&'a str> {
+    pub(super) fn unknown_field(self, known: &[&str]) -> Option<&'a str> {
         let mut names = self.fields().map(|(name, _)| name);
         names.find(|name| !known.iter().any(|known| is_same_name(name, known)))
     }

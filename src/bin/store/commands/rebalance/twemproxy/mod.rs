@@ -12,7 +12,7 @@ use yaml_rust2::parser::{Event, Parser};
 use super::sharding::{Shard, Sharding};
 
 /// Pool settings that do not affect key ownership. An unknown setting might, and is rejected.
-const IGNORED: [&str; 9] = [
+const IGNORED_SETTINGS: [&str; 9] = [
     "listen",
     "timeout",
     "backlog",
@@ -38,7 +38,7 @@ struct Pool {
 
 /// Returns the sharding of the pool named `wanted`, or the one that all pools share.
 pub(super) fn sharding(text: &str, wanted: Option<&str>) -> Result<Sharding, String> {
-    let (placement, databases) = choose(text, wanted)?;
+    let (placement, databases) = select_pools(text, wanted)?;
     let ring = Ring::new(&placement)?;
     let shard = |server: Server| Shard { name: server.name, addresses: vec![server.address] };
     let shards = placement.servers.into_iter().map(shard).collect();
@@ -46,12 +46,12 @@ pub(super) fn sharding(text: &str, wanted: Option<&str>) -> Result<Sharding, Str
 }
 
 /// Returns the placement and the databases of the pool named `wanted`, or of all pools.
-fn choose(text: &str, wanted: Option<&str>) -> Result<(Placement, Vec<u8>), String> {
+fn select_pools(text: &str, wanted: Option<&str>) -> Result<(Placement, Vec<u8>), String> {
     let mut chosen = Vec::new();
     let mut others = Vec::new();
     let mut names = Vec::new();
     for (name, settings) in read_yaml(text)? {
-        let pool = pool(&settings);
+        let pool = parse_pool(&settings);
         let shown = format!("`{}`", name.escape_debug());
         if wanted.is_none_or(|wanted| wanted == name) {
             chosen.push(pool.map_err(|why| format!("pool {shown}: {why}"))?);
@@ -93,7 +93,7 @@ impl Pool {
 
 /// Interprets the settings of one pool, and rejects those with which key ownership is
 /// unpredictable.
-fn pool(settings: &[Setting]) -> Result<Pool, String> {
+fn parse_pool(settings: &[Setting]) -> Result<Pool, String> {
     let mut placement = Placement { hash: Hash::Fnv1a64, tag: None, servers: Vec::new() };
     let mut db = 0;
     let mut is_redis = false;
@@ -104,7 +104,9 @@ fn pool(settings: &[Setting]) -> Result<Pool, String> {
         let values: Vec<_> = values.iter().map(String::as_str).collect();
         match (name.as_str(), &values[..]) {
             (name, _) if !seen.insert(name) => return Err(wrong("appears twice")),
-            ("servers", all) => placement.servers = servers(all).map_err(|why| wrong(&why))?,
+            ("servers", all) => {
+                placement.servers = parse_servers(all).map_err(|why| wrong(&why))?
+            }
             ("hash", value) => {
                 let known = HASHES.iter().find(|(name, _)| value == [*name]);
                 let names = HASHES.map(|(name, _)| name).join(", ");
@@ -123,7 +125,7 @@ fn pool(settings: &[Setting]) -> Result<Pool, String> {
                 db = number.ok_or_else(|| wrong(&format!("must be 0 to {}", DATABASES - 1)))?;
             }
             ("redis_auth", _) => has_password = true,
-            (name, _) if IGNORED.contains(&name) => {}
+            (name, _) if IGNORED_SETTINGS.contains(&name) => {}
             _ => return Err(wrong("is not a setting of twemproxy 0.5")),
         }
     }
@@ -139,11 +141,11 @@ fn pool(settings: &[Setting]) -> Result<Pool, String> {
 }
 
 /// Parses the entries of `servers`, and sorts them by name.
-fn servers(lines: &[&str]) -> Result<Vec<Server>, String> {
+fn parse_servers(lines: &[&str]) -> Result<Vec<Server>, String> {
     let mut servers = Vec::new();
     for line in lines {
         let wrong = |why: &str| format!("has `{}`: {why}", line.escape_debug());
-        let server = server(line).ok_or_else(|| wrong("write HOST:PORT:WEIGHT NAME"))?;
+        let server = parse_server(line).ok_or_else(|| wrong("write HOST:PORT:WEIGHT NAME"))?;
         if server.name.len() > MAX_NAME_BYTES {
             return Err(wrong(&format!("give it a name of at most {MAX_NAME_BYTES} bytes")));
         }
@@ -157,7 +159,7 @@ fn servers(lines: &[&str]) -> Result<Vec<Server>, String> {
 }
 
 /// Parses `HOST:PORT:WEIGHT [NAME]` or `/SOCKET:WEIGHT NAME`.
-fn server(line: &str) -> Option<Server> {
+fn parse_server(line: &str) -> Option<Server> {
     let (place, name) = line.rsplit_once(' ').map_or((line, None), |(a, b)| (a, Some(b)));
     let (address, weight) = place.rsplit_once(':')?;
     let weight = weight.parse().ok().filter(|weight| *weight > 0)?;
@@ -196,11 +198,11 @@ fn read_yaml(text: &str) -> Result<Vec<(String, Vec<Setting>)>, String> {
     let mut events = Events { parser: Parser::new_from_str(text), line: 1 };
     let mut pools = Vec::new();
     events.expect_mapping("a pool, such as `sessions:` with its settings below")?;
-    while let Some(pool) = events.name()? {
+    while let Some(pool) = events.next_key()? {
         events.expect_mapping("the settings of a pool, indented below its name")?;
         let mut settings = Vec::new();
-        while let Some(name) = events.name()? {
-            settings.push(Setting { name, line: events.line, values: events.values()? });
+        while let Some(name) = events.next_key()? {
+            settings.push(Setting { name, line: events.line, values: events.next_values()? });
         }
         pools.push((pool, settings));
     }
@@ -231,7 +233,7 @@ impl Events<'_> {
     }
 
     /// Returns the next key of a mapping, or `None` at the end of the mapping.
-    fn name(&mut self) -> Result<Option<String>, String> {
+    fn next_key(&mut self) -> Result<Option<String>, String> {
         match self.next()? {
             Event::Scalar(name, ..) => Ok(Some(name)),
             Event::MappingEnd => Ok(None),
@@ -239,7 +241,7 @@ impl Events<'_> {
         }
     }
 
-    fn values(&mut self) -> Result<Vec<String>, String> {
+    fn next_values(&mut self) -> Result<Vec<String>, String> {
         match self.next()? {
             Event::Scalar(value, ..) => return Ok(vec![value]),
             Event::SequenceStart(..) => {}
@@ -276,7 +278,7 @@ mod tests {
             ("/run/lb.sock:3 a", "a", "/run/lb.sock"),
         ] {
             assert_eq!(
-                server(line),
+                parse_server(line),
                 Some(Server { name: name.into(), address: address.into(), weight: 3 })
             );
         }
@@ -286,12 +288,12 @@ mod tests {
     fn pools_are_combined_only_if_their_placements_agree() {
         let text =
             format!("---\nm:\n{SERVERS}r: # Redis\n  redis: true\n  redis_db: '3'\n{SERVERS}");
-        assert_eq!(choose(&text, None).unwrap().1, [0, 3]);
-        assert_eq!(choose(&text, Some("r")).unwrap().1, [3]);
-        assert!(choose(&text, Some("x")).unwrap_err().ends_with("the pools are: `m`, `r`"));
+        assert_eq!(select_pools(&text, None).unwrap().1, [0, 3]);
+        assert_eq!(select_pools(&text, Some("r")).unwrap().1, [3]);
+        assert!(select_pools(&text, Some("x")).unwrap_err().ends_with("the pools are: `m`, `r`"));
         let text = format!("m:\n{SERVERS}r:\n  hash: md5\n{SERVERS}");
-        assert!(choose(&text, None).unwrap_err().contains("differ in"));
-        assert!(choose(&text, Some("r")).unwrap_err().contains("but other owners"));
+        assert!(select_pools(&text, None).unwrap_err().contains("differ in"));
+        assert!(select_pools(&text, Some("r")).unwrap_err().contains("but other owners"));
     }
 
     #[test]
@@ -301,7 +303,7 @@ mod tests {
                 let text = format!(
                     "p:\n  redis: {redis}\n  auto_eject_hosts: {no}\n  redis_db: 3\n{SERVERS}"
                 );
-                assert_eq!(choose(&text, None).unwrap().1, [db], "{text}");
+                assert_eq!(select_pools(&text, None).unwrap().1, [db], "{text}");
             }
         }
     }
@@ -324,9 +326,9 @@ mod tests {
             ("listen: &a x\n  timeout: *a", "line 3: expected a string"),
             ("redis_auth: 'secret", "not valid YAML"),
         ] {
-            let error = choose(&format!("p:\n  {setting}\n{SERVERS}"), None).unwrap_err();
+            let error = select_pools(&format!("p:\n  {setting}\n{SERVERS}"), None).unwrap_err();
             assert!(error.contains(why) && !error.contains("secret"), "{setting}: {error}");
         }
-        assert!(choose("", None).unwrap_err().contains("expected a pool"));
+        assert!(select_pools("", None).unwrap_err().contains("expected a pool"));
     }
 }
