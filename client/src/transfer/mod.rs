@@ -26,6 +26,7 @@
 //! A transfer is not a snapshot: each item is copied as it was when it was read. Items that clients
 //! have invalidated are treated as absent.
 
+mod assemble;
 mod batch;
 mod digest;
 mod element;
@@ -47,10 +48,10 @@ mod support;
 #[cfg(test)]
 mod tests;
 mod text;
-mod whole;
 mod write;
 mod written;
 
+pub(crate) use assemble::PART_BYTES;
 pub(crate) use batch::{Batch, CHANNEL_CAPACITY};
 pub use batch::{Batches, channel};
 pub(crate) use element::DumpedElement;
@@ -62,7 +63,6 @@ pub(crate) use read::read_records;
 pub use read::{Which, count, read};
 pub(crate) use record::{Contents, Record};
 pub use record::{Entry, now};
-pub(crate) use whole::PART_BYTES;
 pub(crate) use write::write_records;
 pub use write::{write, write_and_check};
 pub use written::{Refused, Written};

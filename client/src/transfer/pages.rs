@@ -10,11 +10,11 @@ use client_core::api::transaction::{Op, Output, Reply, Transaction, TransactionE
 use model::collections::Entries;
 use model::operation::ItemType;
 
+use super::assemble::{CompleteItem, ItemBuilder, PART_BYTES, Purpose, STRING_PART_BYTES};
 use super::digest::{CLOCK_SKEW_MS, Digest};
 use super::element::{Consumer, DumpedElement, Group, Pending, StreamEntry, StreamMetadata};
 use super::record::{Contents, ExtendedItem};
 use super::text::{Pairs, Text};
-use super::whole::{CompleteItem, ItemBuilder, PART_BYTES, Purpose, STRING_PART_BYTES};
 
 /// The page size for each successive attempt to read a collection. An attempt fails if the
 /// collection changes between two pages. Later attempts use larger pages, because fewer pages make

@@ -11,6 +11,7 @@ use client_core::api::cluster::Cluster;
 use client_core::api::transaction::{Condition, Done, Op, Output, Transaction, TransactionError};
 use client_core::error::Error;
 
+use super::assemble::{CompleteItem, Purpose};
 use super::digest::CLOCK_SKEW_MS;
 use super::evictions::EvictionTracker;
 use super::listing::{FingerprintSet, KeyScan};
@@ -19,7 +20,6 @@ use super::parts::Staging;
 use super::progress::Progress;
 use super::record::expiry_at;
 use super::scan::next_batch_size;
-use super::whole::{CompleteItem, Purpose};
 
 impl Plan {
     /// Moves each item to the cluster whose index `owner` returns for its key.

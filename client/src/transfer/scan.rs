@@ -7,10 +7,10 @@ use client_core::error::Error;
 use model::operation::ItemType;
 use tokio::sync::mpsc;
 
+use super::assemble::{ItemSender, Purpose, send_parts};
 use super::listing::{FingerprintSet, KeyScan, databases_in_use};
 use super::pages::{FoundItem, ItemReader, KEEPS_CHANGING};
 use super::record::{MAX_TRANSACTION_KEYS, Record};
-use super::whole::{ItemSender, Purpose, send_parts};
 use super::written::Written;
 
 /// The target size of a reply that carries items. It is small enough to arrive within one attempt,

@@ -16,7 +16,7 @@ use tracing::{info, warn};
 use super::announce::{Announcement, LbAddresses};
 use super::placement::Placement;
 use super::sockets::{self, LB_PORTS, ListenAddresses};
-use super::{configs, further_sockets, lifecycle};
+use super::{configs, extra_sockets, lifecycle};
 use crate::data_dir::command_lock::CommandLock;
 use crate::data_dir::{DataDir, LbSettings, Node, Settings};
 use crate::operator::orders;
@@ -141,7 +141,7 @@ pub(super) fn serve(
 fn bind_extra_sockets(mut sockets: Sockets, options: &Config) -> CommandResult<Sockets> {
     let listen = options.given(LISTEN).unwrap_or(sockets.client_address.ip());
     let first = SocketAddr::new(listen, sockets.client_address.port());
-    sockets.extra_clients = further_sockets::bind(options, first)?;
+    sockets.extra_clients = extra_sockets::bind(options, first)?;
     sockets.sentinel = sockets::bind_sentinel(options.get(SENTINEL_PORT), listen)?;
     let http = match options.given(HTTP) {
         Some(http) => sockets::bind_http(http, listen)?,

@@ -6,7 +6,7 @@
 //! | `lifecycle` | what every node does when it starts and exits |
 //! | `placement`, `hosted` | the differences for a node that shares the process of `store redis-server` |
 //! | `configs` | converting options to the configurations of the server and load balancer crates |
-//! | `sockets`, `further_sockets` | choosing and binding addresses and ports |
+//! | `sockets`, `extra_sockets` | choosing and binding addresses and ports |
 //! | `preflight` | checking before a restart that the next start will succeed |
 //! | `auto_restart` | restarting after a failure |
 //! | `announce` | reporting to the command that started the node |
@@ -14,8 +14,8 @@
 pub mod announce;
 pub mod auto_restart;
 mod configs;
+mod extra_sockets;
 pub mod fixed_server;
-mod further_sockets;
 pub mod hosted;
 pub mod lifecycle;
 pub mod load_balancer;

@@ -11,7 +11,7 @@ use frontend::{PortOptions, UnixSocketFile};
 use transport::{ClusterKey, ConnectError};
 
 use super::sockets::{self, ListenAddresses, Port, Purpose, Reserved};
-use super::{configs, further_sockets};
+use super::{configs, extra_sockets};
 use crate::data_dir::{DataDir, Node, Settings};
 use crate::operator::query;
 use crate::output::{CommandResult, Failure};
@@ -119,7 +119,7 @@ impl StartRequirements {
         ];
 
         let first = sockets::probe(client, Purpose::CLIENTS, &reserved, node.running_pid())?;
-        let needed = further_sockets::addresses(&self.options, first)?
+        let needed = extra_sockets::addresses(&self.options, first)?
             .into_iter()
             .filter(|it| !it.is_optional);
         let places = needed.map(|it| Some((it.value.ip(), Port::Exactly(it.value.port()))));

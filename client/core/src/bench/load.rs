@@ -252,7 +252,8 @@ impl<'a> Load<'a> {
                     match Socket::set_up(stream.into(), peer, self.targets) {
                         Ok(socket) => lane.socket = Some(socket),
                         Err(error) => {
-                            return self.drop_connection(index, &format!("cannot connect: {error}"));
+                            return self
+                                .drop_connection(index, &format!("cannot connect: {error}"));
                         }
                     }
                     lane.connected = true;

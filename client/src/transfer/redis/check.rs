@@ -15,9 +15,9 @@ use super::info::{Info, count_in};
 use super::link::{Link, Reply};
 use super::report::{CopyError, Left, describe_key, escape_truncated};
 use super::target::{TargetLimits, parameter};
+use crate::transfer::assemble::{CompleteItem, ItemReceiver};
 use crate::transfer::evictions::MemoryStats;
 use crate::transfer::spool::{MEMORY_BYTES, check_temp_space};
-use crate::transfer::whole::{CompleteItem, ItemReceiver};
 
 /// Commands that applications seldom depend on, so their absence is only a note and not a problem.
 /// Either only operators and replicas use them, or clients already cope with a refusal.

@@ -11,8 +11,8 @@ use super::libraries::Libraries;
 use super::reader::Reader;
 use super::report::{CopyError, describe_key};
 use super::target::TargetLimits;
+use crate::transfer::assemble::{CompleteItem, ItemReceiver, ItemSender, Purpose};
 use crate::transfer::pages::{FoundItem, ItemReader};
-use crate::transfer::whole::{CompleteItem, ItemReceiver, ItemSender, Purpose};
 
 /// Expiry times that differ by no more than this count as equal. A tolerance is needed because
 /// Redis's expiry times are read as remaining durations.

@@ -12,13 +12,13 @@
 //! | `snapshot` | reads an RDB file |
 //! | `follow` | follows the source's writes as a replica |
 //! | `check`, `compare` | predict what would not work, and find what differs afterward |
-//! | `extra`, `journal` | find keys that only the cluster has, such as those of earlier copies |
+//! | `extra_keys`, `journal` | find keys that only the cluster has, such as those of earlier copies |
 //! | `target` | the cluster's limits |
 //! | `report` | the result of a copy |
 
 mod check;
 mod compare;
-mod extra;
+mod extra_keys;
 mod follow;
 mod info;
 mod journal;
@@ -39,10 +39,10 @@ use std::time::Instant;
 use client_core::api::cluster::Cluster;
 use client_core::connection::access::Access;
 
-use super::whole::{ItemSender, Purpose};
+use super::assemble::{ItemSender, Purpose};
 use check::Survey;
 use compare::Comparer;
-use extra::Sweeper;
+use extra_keys::Sweeper;
 use info::Info;
 use libraries::Libraries;
 use reader::Reader;
@@ -50,7 +50,7 @@ use target::TargetLimits;
 
 pub use check::Forecast;
 pub use compare::Comparison;
-pub use extra::ExtraKeys;
+pub use extra_keys::ExtraKeys;
 pub use follow::{Event, Follower, Lag, repair};
 pub use link::{SourceError, Url};
 pub use report::{CopyError, Left, Report};

@@ -13,12 +13,12 @@ use model::operation::ItemType;
 use super::link::{Link, Reply, SourceError};
 use super::replies::{self, MAX_PAGE_BYTES, elements, values};
 use super::report::SkipReason;
+use crate::transfer::assemble::{ItemBuilder, Purpose, STRING_PART_BYTES};
 use crate::transfer::digest::{CLOCK_SKEW_MS, Digest};
 use crate::transfer::element::DumpedElement;
 use crate::transfer::listing::FingerprintSet;
 use crate::transfer::record::Contents;
 use crate::transfer::text::Text;
-use crate::transfer::whole::{ItemBuilder, Purpose, STRING_PART_BYTES};
 
 /// The number of elements per request in each successive pass. Later passes use larger pages,
 /// because an item is less likely to change during fewer requests.

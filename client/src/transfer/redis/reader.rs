@@ -16,9 +16,9 @@ use super::pages::{PagedReader, Stop, single_page_command};
 use super::replies::{MAX_PAGE_BYTES, parse_scan_reply};
 use super::report::{Left, SkipReason};
 use super::target::TargetLimits;
+use crate::transfer::assemble::{ItemBuilder, ItemSender};
 use crate::transfer::batch::Batch;
 use crate::transfer::record::ExtendedItem;
-use crate::transfer::whole::{ItemBuilder, ItemSender};
 
 /// The number of keys that one `SCAN` asks for.
 const SCAN_COUNT: &[u8] = b"500";

@@ -10,10 +10,10 @@ use model::limits::{MAX_ITEM_BYTES, MAX_LONG_KEY_BYTES};
 use tokio::sync::mpsc;
 
 use super::link::SourceError;
+use crate::transfer::assemble::{ItemReceiver, send_parts};
 use crate::transfer::batch::CHANNEL_CAPACITY;
 use crate::transfer::pages::KEEPS_CHANGING;
 use crate::transfer::record::ExtendedItem;
-use crate::transfer::whole::{ItemReceiver, send_parts};
 use crate::transfer::write::write_records;
 use crate::transfer::written::Written;
 

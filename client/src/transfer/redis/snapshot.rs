@@ -13,13 +13,15 @@ use tokio::runtime::Handle;
 use tokio::task::spawn_blocking;
 
 use super::check::{Forecast, Survey};
-use super::extra::{ExtraKeys, Sweeper};
+use super::extra_keys::{ExtraKeys, Sweeper};
 use super::libraries::Libraries;
 use super::report::{CopyError, Left, Report, SkipReason};
 use super::target::TargetLimits;
+use crate::transfer::assemble::{
+    CompleteItem, ItemBuilder, ItemSender, Purpose, STRING_PART_BYTES,
+};
 use crate::transfer::element::DumpedElement;
 use crate::transfer::record::{Contents, ExtendedItem};
-use crate::transfer::whole::{CompleteItem, ItemBuilder, ItemSender, Purpose, STRING_PART_BYTES};
 
 const BUFFER_BYTES: usize = 256 * 1024;
 

@@ -5,8 +5,8 @@ use fake_server::clock::{self, Clocked};
 use tokio::sync::mpsc;
 
 use super::*;
+use crate::transfer::assemble::send_parts;
 use crate::transfer::lines::print_record;
-use crate::transfer::whole::send_parts;
 
 /// Starts a fake Redis server for one connection. `answer` receives each command as space-separated
 /// arguments.

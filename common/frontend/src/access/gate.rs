@@ -25,8 +25,8 @@ use model::transaction::Scope;
 use protocol::{Login, Notice};
 
 use super::accounts::Accounts;
+use super::effective_rules::SharedRules;
 use super::hashing::PasswordCheck;
-use super::in_force::SharedRules;
 use super::users::UserPermissions;
 
 /// The authentication state of one connection. If the port has no users, every request passes.

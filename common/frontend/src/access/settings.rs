@@ -21,8 +21,8 @@ use model::settings::{
 };
 use tokio::sync::{oneshot, watch};
 
+use super::effective_rules::Subscription;
 use super::hashing::{LoginDigest, login_digest};
-use super::in_force::Subscription;
 use super::users::Users;
 use super::{Access, AccessError, AccessFiles};
 

@@ -9,7 +9,7 @@
 //! | `acl`, `acl_log`, `parameters` | the node's part of `ACL` and `CONFIG` |
 //! | `statistics` | the table of statistics for `INFO`, `stats` and the metrics |
 //! | `info`, `awaited_keys` | the node's fields of `INFO`, and its count of blocked keys |
-//! | `stats`, `node` | memcached's `stats`, and Redis's commands about the node |
+//! | `stats`, `registration` | memcached's `stats`, and Redis's commands about the node |
 
 mod acl;
 mod acl_log;
@@ -20,8 +20,8 @@ mod clients;
 pub(crate) mod counters;
 mod info;
 mod monitors;
-mod node;
 mod parameters;
+mod registration;
 mod slow_log;
 mod slow_requests;
 pub mod statistics;
@@ -31,8 +31,8 @@ pub mod usage;
 pub(crate) use client::{ActivitySource, Client, ClientState, Load};
 pub use counters::Counters;
 pub use info::set_config_file;
-pub(crate) use node::Registration;
-pub use node::ShardSource;
 pub(crate) use parameters::max_clients_for_fd_limit;
+pub(crate) use registration::Registration;
+pub use registration::ShardSource;
 pub(crate) use slow_log::describe;
 pub use slow_log::{Sender, SlowLog};

@@ -9,8 +9,8 @@
 
 pub mod channels;
 pub mod hot_keys;
+mod permissions;
 pub mod poll;
-mod rights;
 pub mod settlements;
 pub mod waiter;
 pub mod watch;

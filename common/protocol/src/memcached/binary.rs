@@ -33,11 +33,11 @@ use super::status::{
     DONE, EXISTS, INTERNAL_ERROR, INVALID, NO_MEMORY, NOT_ALLOWED, NOT_FOUND, Status,
     TEMPORARY_FAILURE, TOO_BIG, UNKNOWN_COMMAND,
 };
+use super::statuses::OutcomeStatus;
 use super::texts::{
     BAD_FORMAT, BAD_LOGIN, END, ERROR, LOGIN_FAILED, NOT_PERMITTED, OK, RESET, SASL_MECHANISMS,
     STORED, UNAUTHENTICATED,
 };
-use super::wording::OutcomeStatus;
 use crate::decoder::{Login, Parsed};
 use crate::replies::Replies;
 

@@ -13,9 +13,9 @@ use model::transaction::Reply;
 
 use super::binary::{put_item, put_outcome};
 use super::refusals::line_of;
+use super::statuses::put_outcome_line;
 use super::texts::{END_LINE, ERROR, OK, RESET, STATS_DETAIL_USAGE, VERSION_REPLY};
-use super::wording::put_outcome_line;
-use super::words::put_line;
+use super::tokens::put_line;
 use super::{discovery, list, meta};
 use crate::replies::Replies;
 

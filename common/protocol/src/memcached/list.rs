@@ -30,7 +30,7 @@ use model::request::{List, ListFormat};
 use model::response::ItemWithUsage;
 
 use super::meta;
-use super::words::put_number;
+use super::tokens::put_number;
 
 /// The prefix of a page's last line when it carries a cursor.
 const CURSOR_LINE_PREFIX: &[u8] = b"EN C";

@@ -20,8 +20,8 @@ use model::operation::{Operation, Outcome, Target};
 use model::request::Request;
 use model::response::ItemWithUsage;
 
-use super::wording::{META_DONE, OutcomeStatus, put_outcome_line};
-use super::words::{put_number, unsigned};
+use super::statuses::{META_DONE, OutcomeStatus, put_outcome_line};
+use super::tokens::{put_number, unsigned};
 
 /// Builds the request for an `mg` that modifies nothing, or for `me` if `debug` is `true`.
 #[inline]

@@ -13,9 +13,9 @@ mod meta;
 mod parse;
 mod refusals;
 mod status;
+mod statuses;
 mod texts;
-mod wording;
-mod words;
+mod tokens;
 
 pub use binary::RequestHead;
 pub use codec::Memcached;

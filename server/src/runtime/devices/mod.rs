@@ -36,10 +36,10 @@ use storage::log_file::{LogFile, LogReader, LogUsage};
 use transport::{Lane, Link, PathStats};
 
 use super::Resources;
+use super::network::leader_watch::LeaderWatch;
 use super::network::reply_path::{ForwardOrigin, LbLinks};
 use super::network::rivals;
 use super::network::transport::{OwnIdentity, Transport};
-use super::network::watch_connection::LeaderWatch;
 use super::startup::identity::incarnations_of;
 use super::startup::quarantine;
 use crate::config::{SnapshotProgress, StartupStep};

@@ -3,13 +3,13 @@
 
 mod addlb;
 mod addsrv;
-pub(crate) mod aliases;
 mod backup;
 mod clear_rivals;
 mod config;
 mod doctor;
 mod down;
 mod healthcheck;
+pub(crate) mod legacy_args;
 mod log_and_keystore;
 mod manual;
 mod migrate;

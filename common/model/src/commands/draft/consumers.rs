@@ -1,7 +1,7 @@
 //! Reads and updates the last-seen times of stream consumers.
 //!
 //! Such a time is kept either in the stream or as a *sighting* in the server's memory (see
-//! `sightings.rs`). A sighting avoids changing the stream when a consumer receives no entries.
+//! `last_seen.rs`). A sighting avoids changing the stream when a consumer receives no entries.
 
 use collections::types::{Consumer, Group, Stream};
 

@@ -13,7 +13,7 @@
 //! | `scan`, `scan_index` | scans that include the draft's changes |
 //! | `messages` | Pub/Sub messages and keyspace notifications |
 //! | `cluster` | server facts and cluster settings |
-//! | `consumers`, `sightings` | the last-seen times of stream consumers |
+//! | `consumers`, `last_seen` | the last-seen times of stream consumers |
 //! | `names` | keys that are reserved for change streams |
 //! | `open` | a collection that a command is reading or changing |
 //! | `strings` | reading and editing chunked and unchunked strings |
@@ -33,6 +33,7 @@ mod footprint;
 mod hunks;
 mod interpreter;
 mod items;
+mod last_seen;
 mod messages;
 mod names;
 mod numbering;
@@ -42,7 +43,6 @@ mod scan;
 mod scan_index;
 mod scope;
 mod script_calls;
-mod sightings;
 mod small_map;
 mod source;
 mod strings;
@@ -57,6 +57,7 @@ pub use interpreter::{
     Aborted, CommandCallback, Interpreter, KillSwitch, Purpose, RunningFunction, Script,
 };
 pub use items::{Draft, too_long_error};
+pub use last_seen::LastSeenTimes;
 pub use messages::{may_receive, may_subscribe, subject};
 pub use names::{CHANGES_PREFIX, check_stream_name};
 pub use numbering::{OwnedSwap, Swap};
@@ -64,7 +65,6 @@ pub use open::OpenCollection;
 pub use reply::{CommandResult, OUT_OF_MEMORY, REPLY_TOO_LARGE, Reply, WRONG_TYPE};
 pub use scope::Scope;
 pub use script_calls::ScriptCalls;
-pub use sightings::LastSeenTimes;
 pub use source::{
     Backlog, Baseline, DumpStatus, Features, HistorySummary, HotKey, HotKeys, MaintenanceStats,
     QueueMeasurement, Saves, ServerInfo, Size, Source, StoredItem,

@@ -18,7 +18,7 @@ use collections::Tree;
 use collections::types::{FieldDeadlines, StringView};
 
 use super::interpreter::KillSwitch;
-use super::sightings::LastSeenTimes;
+use super::last_seen::LastSeenTimes;
 use crate::limits::MAX_PREFIX_BYTES;
 use crate::operation::{DATABASES, Db, EventId, FIRST_HIGH_DB, ItemType, Stamp};
 use crate::settings::{ClusterSettings, EvictionPolicy, KeyspaceEvents};

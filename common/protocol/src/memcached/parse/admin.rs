@@ -13,7 +13,7 @@ use crate::memcached::texts::{
     BAD_CLASS, BAD_FORMAT, BAD_LINE, BAD_SLAB, END, ERROR, MEMORY_FIXED, MEMORY_TOO_SMALL,
     NO_REASSIGNMENT, NO_WATCH, OK,
 };
-use crate::memcached::words::{Arguments, Tokens, parse_signed, unsigned};
+use crate::memcached::tokens::{Arguments, Tokens, parse_signed, unsigned};
 
 impl LineParser<'_> {
     /// `verbosity <level> [noreply]`

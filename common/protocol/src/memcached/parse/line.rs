@@ -20,7 +20,7 @@ use crate::memcached::texts::{
     BAD_DELTA, BAD_EXPTIME, BAD_FORMAT, BAD_WRITE_ID, DELETE_USAGE, END, ERROR, LOGIN_TOO_LONG,
     NO_OP, UNAUTHENTICATED,
 };
-use crate::memcached::words::{
+use crate::memcached::tokens::{
     Arguments, Tokens, is_valid_key, parse_expiry, parse_signed, unsigned,
 };
 

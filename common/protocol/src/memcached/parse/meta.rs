@@ -29,7 +29,7 @@ use crate::memcached::texts::{
     BAD_FLAG, BAD_FORMAT, BAD_META_MODE, BAD_TOKEN, BAD_WRITE_ID, DUPLICATE_FLAG, ERROR,
     INVALID_FLAG, LONG_OPAQUE, TOO_MANY_FLAGS,
 };
-use crate::memcached::words::{Tokens, is_valid_key, parse_signed, unsigned};
+use crate::memcached::tokens::{Tokens, is_valid_key, parse_signed, unsigned};
 
 /// The maximum number of arguments after the command name. This corresponds to memcached's
 /// `MFLAG_MAX_OPT_LENGTH`, which also counts the command and the terminator.

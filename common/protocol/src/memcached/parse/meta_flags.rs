@@ -16,7 +16,7 @@ use crate::memcached::texts::{
     BAD_FORMAT, BAD_KEY, BAD_META_DELTA, BAD_META_INITIAL, BAD_MODE_LENGTH, BAD_SET_MODE,
     BAD_TOKEN, BAD_WRITE_ID, DUPLICATE_FLAG, INVALID_FLAG, LONG_OPAQUE,
 };
-use crate::memcached::words::{Tokens, parse_expiry, unsigned};
+use crate::memcached::tokens::{Tokens, parse_expiry, unsigned};
 
 /// The maximum length of the opaque flag, including its letter.
 const MAX_OPAQUE_BYTES: usize = 32;

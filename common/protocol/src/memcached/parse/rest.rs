@@ -7,7 +7,7 @@ use bytes::{Buf, Bytes, BytesMut};
 use model::operation::{Delete, Operation};
 use model::request::{AckFormat, Request, WriteIds};
 
-use crate::memcached::words::Arguments;
+use crate::memcached::tokens::Arguments;
 
 /// A line at the front of the input whose command name has been parsed.
 pub(super) struct LineParser<'a> {

@@ -11,7 +11,7 @@
 //! | other transactions | the write waits until the forwarder has their replies |
 //! | memcached reads | the write's entry names their keys, and all servers retain the items |
 //!
-//! This module handles the first three cases, and `reads/recalled.rs` handles the last.
+//! This module handles the first three cases, and `reads/retained.rs` handles the last.
 
 use std::ops::{Range, RangeInclusive};
 

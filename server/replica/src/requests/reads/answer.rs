@@ -10,7 +10,7 @@ use model::response::{Hit, ItemSource as _, Refusal, Response};
 use model::transaction::{REPLY_TOO_LARGE, ReplyEncoding};
 use state::keystore::PREFETCH_KEYS;
 
-use super::recalled::RetainedReads;
+use super::retained::RetainedReads;
 use crate::requests::job::items::{answer_read, reply_size};
 use crate::requests::job::{Job, prefetch};
 use crate::requests::local::LocalState;

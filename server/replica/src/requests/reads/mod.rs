@@ -7,7 +7,7 @@
 pub(super) mod answer;
 pub(super) mod expiry;
 mod lists;
-mod recalled;
+mod retained;
 pub(super) mod saves;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -25,7 +25,7 @@ use super::transactions::Executor;
 use super::transactions::task::TaskResult;
 use expiry::Unapplied;
 use lists::Lists;
-use recalled::RetainedReads;
+use retained::RetainedReads;
 use saves::PendingSaves;
 
 /// A follower that is still behind the read index after this time forwards the reads to the leader.

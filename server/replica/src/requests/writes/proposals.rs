@@ -96,7 +96,7 @@ impl Proposals {
                 Command::write(stamp, job.request_id_at(position), operation.borrowed());
 
             // Log the keys of the reads before this write, so that every server retains their
-            // items for a retry (`reads/recalled.rs`).
+            // items for a retry (`reads/retained.rs`).
             if next < position && command.id.is_some() && stamp.version >= LONG_WORK {
                 reads.clear();
                 job.pack_reads(next..position, &mut reads);

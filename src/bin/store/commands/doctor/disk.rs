@@ -11,7 +11,7 @@ use base::os::files::{Disk, FileSystem as _};
 use host::data_dir::DataDir;
 use host::output::table::micros;
 
-use super::folder::nearest_existing_dir;
+use super::directory::nearest_existing_dir;
 use super::{Finding, LocalNode, min_election_timeout};
 
 /// How long the measurement runs.

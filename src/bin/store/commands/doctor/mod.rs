@@ -14,8 +14,8 @@
 
 mod access;
 mod cluster;
+mod directory;
 mod disk;
-mod folder;
 mod machine;
 mod network;
 
@@ -116,7 +116,7 @@ pub(crate) fn run(args: &DoctorArgs) -> CommandResult {
     }
     launcher::customize_suggestions(&data_dir);
     let (nodes, mut findings) = local_nodes(&data_dir)?;
-    findings.extend(folder::check(&data_dir, &nodes));
+    findings.extend(directory::check(&data_dir, &nodes));
     findings.extend(access::check(&data_dir));
     findings.push(disk::check(&data_dir, &nodes));
     findings.push(machine::check_open_files(&nodes));

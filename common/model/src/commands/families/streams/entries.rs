@@ -5,11 +5,11 @@ use std::ops::RangeInclusive;
 use bytes::Bytes;
 use collections::types::{Stream, StreamId};
 
-use super::references::ReferencePolicy;
-use super::words::{
+use super::helpers::{
     ALL_IDS, LOOKUP_BYTES, NO_SUCH_KEY, array_reply, count_to_limit, entry_reply, id_reply, now_ms,
     open, open_to_read, parse_id, parse_ids, parse_interval,
 };
+use super::references::ReferencePolicy;
 use crate::commands::arguments::{is_keyword, number};
 use crate::commands::draft::{CommandResult, Draft, Reply};
 use crate::commands::errors::{SYNTAX_ERROR, wrong_arity};

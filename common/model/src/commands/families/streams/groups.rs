@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use collections::types::{Group, Stream, StreamId};
 
-use super::words::{
+use super::helpers::{
     LOOKUP_BYTES, help_reply, now_ms, open, parse_bound, parse_id, subcommand_group,
     subcommand_syntax_error,
 };

@@ -9,16 +9,16 @@
 //! | `references` | removing entries that groups may still need |
 //! | `info` | `XINFO` |
 //! | `restore` | internal commands for copying a stream |
-//! | `words` | shared helpers for keys, IDs and replies |
+//! | `helpers` | shared helpers for keys, IDs and replies |
 
 mod entries;
 mod groups;
+mod helpers;
 mod info;
 mod pending;
 mod read;
 mod references;
 mod restore;
-mod words;
 
 use crate::commands::category;
 use crate::commands::spec::{

@@ -8,7 +8,7 @@ use std::ops::RangeInclusive;
 use bytes::Bytes;
 use collections::types::{Consumer, Group, Pending, Stream, StreamId};
 
-use super::words::{
+use super::helpers::{
     ALL_IDS, LOOKUP_BYTES, elapsed_reply, entry_reply, group_of, id_reply, now_ms, open,
     open_to_read, parse_id, parse_ids, parse_interval, parse_start, touch_consumer,
 };

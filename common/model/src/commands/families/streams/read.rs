@@ -7,7 +7,7 @@ use bytes::Bytes;
 use collections::types::{Consumer, Group, Stream, StreamId};
 
 use super::groups::Progress;
-use super::words::{
+use super::helpers::{
     ALL_IDS, LOOKUP_BYTES, array_reply, count_to_limit, entry_reply, id_reply, ids_after,
     no_key_or_group, open, open_to_read, parse_id, touch_consumer,
 };

@@ -8,7 +8,7 @@ use std::ops::Range;
 use bytes::Bytes;
 use collections::types::{Group, Stream, StreamId};
 
-use super::words::{ALL_IDS, LOOKUP_BYTES, open, parse_ids};
+use super::helpers::{ALL_IDS, LOOKUP_BYTES, open, parse_ids};
 use crate::commands::arguments::{count_at_least, is_keyword};
 use crate::commands::draft::{CommandResult, Draft, Reply};
 use crate::commands::errors::SYNTAX_ERROR;

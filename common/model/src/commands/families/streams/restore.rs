@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 
-use super::words::{LOOKUP_BYTES, group_of, now_ms, open, parse_id};
+use super::helpers::{LOOKUP_BYTES, group_of, now_ms, open, parse_id};
 use crate::commands::arguments::number;
 use crate::commands::draft::{CommandResult, Draft, Reply};
 

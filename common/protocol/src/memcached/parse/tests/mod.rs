@@ -10,7 +10,7 @@ use model::request::{AckFormat, ItemFormat};
 
 use super::*;
 use crate::memcached::texts::BAD_SHUTDOWN;
-use crate::memcached::words::{parse_signed, unsigned};
+use crate::memcached::tokens::{parse_signed, unsigned};
 
 const MAX_VALUE_BYTES: usize = 1024;
 

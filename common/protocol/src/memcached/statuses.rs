@@ -5,7 +5,7 @@ use model::operation::Outcome;
 
 use super::status::{self, Status};
 use super::texts::{NON_NUMERIC, OK};
-use super::words::{put_line, put_number};
+use super::tokens::{put_line, put_number};
 
 /// The representation of one outcome in each protocol.
 pub(super) struct OutcomeStatus {

@@ -13,10 +13,10 @@ use model::operation::{LOCK_SUFFIX, lock_holder};
 
 use super::journal::Journal;
 use super::report::{CopyError, Report, describe_key};
+use crate::transfer::assemble::Purpose;
 use crate::transfer::listing::{FingerprintSet, KeyScan, databases_in_use};
 use crate::transfer::pages::{ItemReader, Page};
 use crate::transfer::record::{Contents, ExtendedItem, MAX_TRANSACTION_KEYS};
-use crate::transfer::whole::Purpose;
 
 /// An upper bound on the size of a lock's value.
 const LOCK_BYTES: usize = 4096;
