@@ -92,8 +92,8 @@ fn memcached_parser_survives_fuzzing() {
     fuzz("txn", &corpus::txn_streams(), 20_000, fixed, parse);
 }
 
-/// The parser reserves memory for one announced word. What is sent also stands in for the reply of a
-/// server, which the codec reads, too.
+/// The parser reserves memory for one announced word. What is sent also stands in for the reply of
+/// a server, which the codec reads, too.
 #[test]
 fn resp_parser_survives_fuzzing() {
     let fixed = FIXED_BYTES + MAX_ITEM_BYTES;

@@ -176,7 +176,8 @@ impl Config {
     /// shorter than the election timeout.
     pub fn check_server(&self) -> Result {
         let evict = self.get(EVICT);
-        // Redis accepts `maxmemory-policy` on its own, because `CONFIG SET` can add the limit later.
+        // Redis accepts `maxmemory-policy` on its own, because `CONFIG SET` can add the limit
+        // later.
         let is_directive = self.origin(EVICT) == Some(Origin::Redis);
         if evict.evicts() && self.get(MEMORY_LIMIT) == 0 && !is_directive {
             return Err(Error(format!(

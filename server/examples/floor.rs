@@ -49,7 +49,8 @@ fn main() -> io::Result<()> {
     let arguments: Vec<_> = std::env::args().skip(1).collect();
     let [port, dir] = &arguments[..] else { panic!("usage: floor PORT DIR") };
     let dir = Path::new(dir);
-    // The followers are threads of this process. They share nothing with the leader, not even items.
+    // The followers are threads of this process. They share nothing with the leader, not even
+    // items.
     let followers = ["follower-1", "follower-2"].map(|name| {
         let port = std::net::TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("a free port");
         let address = port.local_addr().expect("the listener is bound");

@@ -57,7 +57,8 @@ impl Hosts {
         finish(&mut self.shell(host, line))
     }
 
-    /// Plays lines that name their hosts. A command in the foreground replaces the one `running` there.
+    /// Plays lines that name their hosts. A command in the foreground replaces the one `running`
+    /// there.
     fn play(&self, lines: &[String], running: &mut BTreeMap<usize, Foreground>) {
         for line in lines {
             let (line, names) = line.rsplit_once("# on ").expect("each command names its hosts");
@@ -142,8 +143,8 @@ fn documented_multi_host_cluster_survives_host_restarts() {
     wrong_port.complains(&format!("servers register with it at {a}:5001"));
 }
 
-/// The commands of `docs/high-availability.md`: those for three hosts, for growing from one, and for
-/// replacing sentinels.
+/// The commands of `docs/high-availability.md`: those for three hosts, for growing from one, and
+/// for replacing sentinels.
 fn page() -> [Vec<String>; 3] {
     let steps = support::manual::steps("docs/high-availability.md".as_ref());
     let mut lines: Vec<_> = steps.into_iter().map(|step| step.line).collect();

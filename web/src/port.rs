@@ -119,7 +119,7 @@ async fn serve(listener: &tokio::net::TcpListener, node: Node) {
     let node = Arc::new(node);
     match node.kind {
         NodeKind::Server => {
-            accept(listener, &node, &common_routes(&node).fallback(no_dashboard)).await
+            accept(listener, &node, &common_routes(&node).fallback(no_dashboard)).await;
         }
         NodeKind::LoadBalancer => {
             let dashboard = Arc::new(Dashboard::new(&node));

@@ -2,7 +2,7 @@
 //! them.
 //!
 //! A [`Record`] is either a *plain* item ([`Entry`]), which is a string in database 0 that
-//! memcached's meta commands can access, or an [`Extended`] item, which needs transactions.
+//! memcached's meta commands can access, or an [`ExtendedItem`], which needs transactions.
 //!
 //! A server handles a connection's transactions one at a time, so each transaction carries many
 //! items.

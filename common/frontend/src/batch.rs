@@ -63,7 +63,7 @@ pub struct Batch {
     pub must_not_forward: bool,
     /// Set while the batch travels from a load balancer to a single-member server in the same
     /// process, until the server accepts it. If the batch is dropped in that time, it is [given
-    /// back](Batch::give_back).
+    /// back](Batch::defer_all).
     pub is_direct: bool,
     /// Whether the replies must fit in one frame, because the forwarder does not support long
     /// frames.
@@ -73,7 +73,7 @@ pub struct Batch {
     pub waits_for_disk: bool,
     /// Set for a follow-up, which is a batch sent before its predecessor was answered. Holds the
     /// predecessor's place in the log. If this batch cannot be logged after that place, it must be
-    /// [given back](Batch::give_back).
+    /// [given back](Batch::defer_all).
     pub follows: Option<LogPosition>,
     /// Whether the origin is waiting for the batch's [place in the log](Batch::report_place).
     pub(crate) wants_place: bool,
@@ -192,7 +192,7 @@ pub struct FinishedBatch {
 }
 
 impl FinishedBatch {
-    /// Returns whether the batch was [given back](Batch::give_back), meaning that nothing in it was
+    /// Returns whether the batch was [given back](Batch::defer_all), meaning that nothing in it was
     /// executed or answered.
     pub fn is_given_back(&self) -> bool {
         self.requests.is_empty() && !self.rest.requests.is_empty()

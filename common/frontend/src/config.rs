@@ -132,8 +132,8 @@ pub struct PortConfig {
     pub threads: usize,
     /// The maximum number of connections. Further clients get an error and are disconnected.
     pub max_connections: usize,
-    /// The maximum value size unless the cluster sets one (see [`SizeLimits::new`]). Larger values are
-    /// refused and their data is skipped.
+    /// The maximum value size unless the cluster sets one (see [`SizeLimits::new`]). Larger values
+    /// are refused and their data is skipped.
     pub max_value_bytes: usize,
     /// The port's authentication and authorization rules.
     pub access: Arc<Access>,

@@ -67,7 +67,7 @@ impl Direct {
         locked(&self.server).clone()
     }
 
-    /// Records whether the server's own port is [internal](crate::Entrances::is_internal).
+    /// Records whether the server's own port is [internal](crate::SocketRules::is_internal).
     pub fn set_internal_port(&self, is_internal: bool) {
         self.has_internal_port.store(is_internal, Relaxed);
     }

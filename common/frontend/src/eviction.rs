@@ -52,8 +52,8 @@ impl Accounting {
 }
 
 impl Account {
-    /// Records that the client holds `bytes`, and enforces `limit`. Returns whether this client must
-    /// be evicted. A client without a `waker` counts toward the limit, but is never evicted.
+    /// Records that the client holds `bytes`, and enforces `limit`. Returns whether this client
+    /// must be evicted. A client without a `waker` counts toward the limit, but is never evicted.
     pub(crate) fn update(&mut self, bytes: u64, waker: Option<&Waker>, limit: u64) -> bool {
         let mut books = locked(&self.memory.0);
         books.release(self);

@@ -35,7 +35,8 @@ pub enum Response<'a> {
         outcome: Outcome,
         /// The CAS token of the item that the write has just stored, if any.
         cas: Option<u64>,
-        /// The item after the write, if the request [needs](crate::request::Confirm::needs_item) it.
+        /// The item after the write, if the request [needs](crate::request::AckFormat::needs_item)
+        /// it.
         item: Option<Hit<'a>>,
     },
     /// A transaction ran, either now or in an earlier attempt.
@@ -62,8 +63,9 @@ pub enum Response<'a> {
         /// The voters' client addresses.
         servers: &'a [SocketAddr],
     },
-    /// The request was carried out. For a [`Kind::Local`](crate::request::Kind::Local) request, the
-    /// protocol supplies the reply.
+    /// The request was carried out. For a
+    /// [`RequestKind::Local`](crate::request::RequestKind::Local) request, the protocol supplies
+    /// the reply.
     Done,
     /// This node does not support the request.
     Unsupported,
@@ -175,7 +177,8 @@ pub trait ItemSource {
 /// The number of keys that are prefetched together.
 pub const PREFETCH_KEYS: usize = 32;
 
-/// [Prefetches](ItemSource::prefetch) a sequence of keys in groups, ahead of looking them up in order.
+/// [Prefetches](ItemSource::prefetch) a sequence of keys in groups, ahead of looking them up in
+/// order.
 pub struct Prefetcher<I> {
     keys: I,
     looked_up: usize,

@@ -142,8 +142,8 @@ fn nonce(number: u64) -> Nonce {
 struct RouteSelector {
     /// When a frame was last sent on its lane.
     last_lane_send: Option<Instant>,
-    /// The number of packets that QUIC had lost at `last_lane_send`. `lost_at` is when that number was
-    /// last seen to grow.
+    /// The number of packets that QUIC had lost at `last_lane_send`. `lost_at` is when that number
+    /// was last seen to grow.
     lost: u64,
     lost_at: Option<Instant>,
 }

@@ -316,9 +316,9 @@ impl fmt::Display for Purpose<'_> {
     }
 }
 
-/// Binds a socket by calling `bind`. For `Port::FirstFreeFrom`, tries the following ports until one is free.
-/// `owner` returns the stopped node that has reserved an address, if any. A reserved address counts
-/// as taken, except for `Port::Recorded`.
+/// Binds a socket by calling `bind`. For `Port::FirstFreeFrom`, tries the following ports until one
+/// is free. `owner` returns the stopped node that has reserved an address, if any. A reserved
+/// address counts as taken, except for `Port::Recorded`.
 pub(super) fn bind<'a, S>(
     (ip, port): (IpAddr, Port),
     purpose: Purpose<'_>,

@@ -325,8 +325,8 @@ pub(crate) enum Change {
 //
 // The *rotation* is the list of servers that clients should use. A server leaves it immediately
 // when its link closes or it announces that it is stopping. Otherwise it leaves after
-// `SERVER_SILENCE_TIMEOUT` without a report. This affects only this load balancer. Whether a silent server
-// remains a voter is decided by the cluster, through a committed membership change.
+// `SERVER_SILENCE_TIMEOUT` without a report. This affects only this load balancer. Whether a silent
+// server remains a voter is decided by the cluster, through a committed membership change.
 
 /// A gap between two ticks that is longer than this means that this process stalled, because it was
 /// stopped, swapped out or starved of CPU.

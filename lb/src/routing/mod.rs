@@ -240,7 +240,7 @@ impl<W: Wire> Router<W> {
         match job.send_mode {
             SendMode::Mandated(_) => self.process_mandated_reply(now, over, number, *job, reply),
             SendMode::Normal | SendMode::Unmandated(_) => {
-                self.process_reply(now, (over, number), *job, reply)
+                self.process_reply(now, (over, number), *job, reply);
             }
         }
     }

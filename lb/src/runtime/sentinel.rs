@@ -156,8 +156,8 @@ impl Sentinel {
         self.views.send_if_modified(|view| view.take().is_some());
     }
 
-    /// Publishes the current view. `is_down` marks the master as down, and `rejects_clients` makes the
-    /// port turn clients away, so that they ask another sentinel.
+    /// Publishes the current view. `is_down` marks the master as down, and `rejects_clients` makes
+    /// the port turn clients away, so that they ask another sentinel.
     fn publish_view(&self, is_down: bool, rejects_clients: bool) {
         let mut shard = Shard { master: self.last_master, is_down, ..self.shard.clone() };
         shard.replicas.remove(&self.last_master);

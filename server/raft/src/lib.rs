@@ -169,8 +169,8 @@
 //!    hard state that it was given*. Only then does it call [`Node::snapshot_written`]. Meanwhile,
 //!    only hard states are written.
 //! 10. **Restart.** [`RestoredState`] contains what is on the disk, and what is known to be missing
-//!     there (see "Damage"). Before anything is written, [`RestoredState::discard_unconnected`] tells
-//!     whether the log file must be reset. `Config::seed` must differ at each start.
+//!     there (see "Damage"). Before anything is written, [`RestoredState::discard_unconnected`]
+//!     tells whether the log file must be reset. `Config::seed` must differ at each start.
 //! 11. **Ids.** A new server may only learn its id once its membership entry is committed. An
 //!     uncommitted entry can be lost, and another server can get its id. A server that lost its
 //!     disk is a new server.

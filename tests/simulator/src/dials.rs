@@ -109,8 +109,8 @@ impl World {
         }
     }
 
-    /// The process of the server `id` on `host` has ended. If its machine goes on, the kernel closes
-    /// its connections.
+    /// The process of the server `id` on `host` has ended. If its machine goes on, the kernel
+    /// closes its connections.
     pub(crate) fn tell_watchers(&mut self, id: raft::NodeId, host: usize) {
         let machine_goes_on = self.disk_rng.chance(500);
         for other in 0..self.hosts.len() {

@@ -195,7 +195,8 @@ impl Disk {
         self.rot.written(hard_state, first.map(|entry| entry.index));
     }
 
-    /// Crashes the host. A random prefix of the unsynced batches survives: see the top of this file.
+    /// Crashes the host. A random prefix of the unsynced batches survives: see the top of this
+    /// file.
     pub(crate) fn crash(&mut self, rng: &mut Rng) -> usize {
         let lost = self.waiting.len();
         if lost > 1 {

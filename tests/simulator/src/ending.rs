@@ -48,7 +48,8 @@ pub(crate) struct Ending {
     pub(crate) stage: Stage,
     /// The hosts that return only when the others serve.
     pub(crate) away: Vec<usize>,
-    /// Meanwhile, the most bytes that each host has had of a snapshot, and when that has last grown.
+    /// Meanwhile, the most bytes that each host has had of a snapshot, and when that has last
+    /// grown.
     pub(crate) received: [usize; MAX_HOSTS],
     pub(crate) received_at: Micros,
     /// The reads between two rounds.

@@ -112,7 +112,8 @@ impl World {
             // A removed server that does not know of its removal elects no leader.
             let counts = !is_cut && self.hosts[other].disk.id.is_some_and(|id| self.is_member(id));
             let process = self.hosts[other].process.as_ref().filter(|_| counts);
-            // A server takes links only between its turns. Within one, its gate may lag behind its log.
+            // A server takes links only between its turns. Within one, its gate may lag behind its
+            // log.
             let Some(process) = process.filter(|process| !process.inline) else { continue };
             // A new member that does not know of its own admission elects no leader, either. Nor
             // does one that does not know the returning server.

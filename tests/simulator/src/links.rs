@@ -91,8 +91,8 @@ impl World {
         self.out.frames = frames;
     }
 
-    /// A real link delivers a request and its answer, or breaks. Waiters rely on that, as their polls
-    /// last long. So in their runs, both ends learn of a drop when frames get through again.
+    /// A real link delivers a request and its answer, or breaks. Waiters rely on that, as their
+    /// polls last long. So in their runs, both ends learn of a drop when frames get through again.
     fn mind_drops(&mut self, [from, to]: [(usize, NodeId); 2], lane: Lane, is_up: bool) {
         let has_dropped = &mut self.links.has_dropped[from.0][to.0];
         if !is_up || self.network.is_cut(from.0, to.0) {

@@ -87,8 +87,8 @@ impl World {
         }
     }
 
-    /// May ask a lone server to stop in the turn in which it gets this direct batch. A stop at a random time
-    /// rarely meets one, and hardly ever a pop.
+    /// May ask a lone server to stop in the turn in which it gets this direct batch. A stop at a
+    /// random time rarely meets one, and hardly ever a pop.
     fn stop_before(&mut self, host: usize, batch: &Batch) {
         let mut rng = Rng::new(self.plan.seed ^ self.fingerprint, 402);
         if !self.healed
@@ -103,8 +103,8 @@ impl World {
         }
     }
 
-    /// Whether the lone server behind this port has ended since then. Its direct writes have no ids, so the
-    /// outcome of one that it had logged is unknown.
+    /// Whether the lone server behind this port has ended since then. Its direct writes have no
+    /// ids, so the outcome of one that it had logged is unknown.
     pub(crate) fn has_lost_lone_server(&self, node: Node, since: Micros) -> bool {
         matches!(node, Node::Lb(lb) if self.shares_process(lb) && self.hosts[lb].ended_alone_at >= Some(since))
     }

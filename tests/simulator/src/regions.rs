@@ -190,8 +190,8 @@ impl World {
         self.interrupt_step(host);
     }
 
-    /// May isolate a leader that has just begun a step of a switchover, most often the last one. May
-    /// also interrupt the operator.
+    /// May isolate a leader that has just begun a step of a switchover, most often the last one.
+    /// May also interrupt the operator.
     fn interrupt_step(&mut self, host: usize) {
         let leader = self.hosts[host].driver().filter(|driver| driver.node().is_leader());
         let Some(voters) = leader.map(|it| it.node().membership().voters().count()) else { return };

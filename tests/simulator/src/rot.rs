@@ -99,8 +99,8 @@ impl Disk {
         Some(if self.rot.end { "the end of its log is damaged" } else { "an entry is damaged" })
     }
 
-    /// Damages the first entry, if the checkpoint names no other voter. A repair then cuts off all entries
-    /// that name them. Returns whether it has.
+    /// Damages the first entry, if the checkpoint names no other voter. A repair then cuts off all
+    /// entries that name them. Returns whether it has.
     pub(crate) fn damage_growth(&mut self) -> bool {
         let has_grown = self.meta.membership.voters().eq(self.id) && !self.entries.is_empty();
         has_grown && self.rot.entries.insert(self.base + 1)

@@ -40,7 +40,8 @@ impl World {
         }
     }
 
-    /// The time for the next chunk of a snapshot. After the last one, the whole snapshot is read back.
+    /// The time for the next chunk of a snapshot. After the last one, the whole snapshot is read
+    /// back.
     fn chunk_latency(&mut self, host: usize) -> Micros {
         let usual = self.disk_rng.between(50, 2_000);
         let Host { disk_mode: DiskMode::Slow, process: Some(process), .. } = &self.hosts[host]

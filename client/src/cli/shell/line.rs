@@ -234,8 +234,8 @@ fn take_quoted<'a>(
     }
 }
 
-/// Quotes `bytes` as a single argument that is safe to show on a terminal and that [`split_quoted_args`]
-/// can parse back.
+/// Quotes `bytes` as a single argument that is safe to show on a terminal and that
+/// [`split_quoted_args`] can parse back.
 pub(super) fn quoted(bytes: &[u8]) -> String {
     let mut text = String::from('"');
     for chunk in bytes.utf8_chunks() {

@@ -3,8 +3,8 @@
 //!
 //! Every write gives its item a cas token that is larger than all earlier tokens. The journal
 //! records the next token at the start and at the end of each copy. An item whose token lies in
-//! that range was written during the copy. `extra_keys.rs` uses this to recognize keys that an earlier
-//! copy left behind.
+//! that range was written during the copy. `extra_keys.rs` uses this to recognize keys that an
+//! earlier copy left behind.
 
 use std::collections::BTreeMap;
 

@@ -66,7 +66,8 @@ impl RdbFile {
         RdbFile { extra_keys, name: name.to_owned(), ..self }
     }
 
-    /// Copies the file's items into the cluster, like [`Source::copy_location`](super::Source::copy).
+    /// Copies the file's items into the cluster, like
+    /// [`Source::copy_location`](super::Source::copy).
     ///
     /// # Errors
     /// See [`CopyError`].

@@ -111,7 +111,7 @@ pub trait FileSystem {
         Self::replace_with(path, |file| file.write_all(bytes))
     }
 
-    /// Replaces the file and then its [copy](copy_of), each like [`FileSystem::replace`]. A crash
+    /// Replaces the file and then its [copy](copy_path), each like [`FileSystem::replace`]. A crash
     /// leaves at least one of them intact. If they differ, the primary file takes precedence.
     ///
     /// # Errors

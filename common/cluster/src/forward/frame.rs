@@ -28,8 +28,8 @@
 //!
 //! Integers are little-endian. `requests` has the format of [`encode_requests`]. `replies` are the
 //! bytes to send to the client, in order. "Done in part" also gives the number of requests that
-//! remain, and the number of keys that remain in the first of them ([`DeferredCount`]). Since version 6,
-//! batches from Redis clients get "answered" instead of either, which includes the
+//! remain, and the number of keys that remain in the first of them ([`DeferredCount`]). Since
+//! version 6, batches from Redis clients get "answered" instead of either, which includes the
 //! [causes](ErrorCause) of any errors among the replies.
 //!
 //! A *forwarder* (a load balancer, or a server that is not the leader) numbers each attempt to send

@@ -57,7 +57,7 @@ use crate::ids::ServerId;
 pub struct Mandate {
     /// The leader's term.
     pub term: u64,
-    /// The [digest](Mandate::digest_of) of the voters.
+    /// The [digest](Mandate::voter_digest) of the voters.
     pub voters: u64,
 }
 

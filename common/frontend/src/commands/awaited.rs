@@ -218,7 +218,8 @@ impl AwaitedReply {
         AwaitedReply { questions, ..self }
     }
 
-    /// Returns whether [`AwaitedReply::process_reply`] writes a file, and so must not run on the port's thread.
+    /// Returns whether [`AwaitedReply::process_reply`] writes a file, and so must not run on the
+    /// port's thread.
     pub(crate) fn writes_file(&self) -> bool {
         self.questions
             .all

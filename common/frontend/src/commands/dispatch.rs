@@ -152,7 +152,7 @@ impl Dispatcher {
         let Some((awaited, pending)) = self.pending.take() else { return };
         match (pending, awaited.array()) {
             (PendingChange::Watch(keys), Some(reply)) => {
-                self.watches.add(self.profile.db, keys, reply)
+                self.watches.add(self.profile.db, keys, reply);
             }
             (PendingChange::Watch(_), None) => self.watches.fail(),
             (PendingChange::Exec(profile, subscribing), Some(_)) => {

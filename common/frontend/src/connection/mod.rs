@@ -199,8 +199,8 @@ impl Connection {
         self.is_readable = !self.has_input_ended;
     }
 
-    /// Records the result of one round of writing. After [`WriteProgress::Blocked`], the caller writes
-    /// again only once the socket is writable.
+    /// Records the result of one round of writing. After [`WriteProgress::Blocked`], the caller
+    /// writes again only once the socket is writable.
     pub fn handle_written(&mut self, now: Duration, how: WriteProgress) {
         self.active_at = now;
         // The client caused this delay, so it must not count toward the deadline of its requests.
@@ -249,8 +249,8 @@ impl Connection {
         self.stops_at = Some(*self.killed_at.get_or_insert(now));
     }
 
-    /// Tells the connection that its port is draining. After [`DRAIN_TIMEOUT`](crate::DRAIN_TIMEOUT),
-    /// it starts no further batch.
+    /// Tells the connection that its port is draining. After
+    /// [`DRAIN_TIMEOUT`](crate::DRAIN_TIMEOUT), it starts no further batch.
     pub fn handle_drain(&mut self, now: Duration, may_move: bool) {
         self.draining.get_or_insert_with(|| Box::new(Draining::new(now, may_move)));
     }
@@ -330,8 +330,8 @@ impl Connection {
     }
 
     /// Returns whether further requests may run even though replies may still be unread. If
-    /// `keeps_running` is true, they may run even if the unread replies are larger than the client's
-    /// input.
+    /// `keeps_running` is true, they may run even if the unread replies are larger than the
+    /// client's input.
     #[inline]
     pub(crate) fn may_run(&self, keeps_running: bool) -> bool {
         if self.outbox.is_empty() {

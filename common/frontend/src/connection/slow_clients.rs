@@ -40,9 +40,9 @@ impl HeldBytes {
         }
     }
 
-    /// Returns when the client last added another [`SMALL_BUFFER_BYTES`] to its incomplete request, whose
-    /// size is now `bytes`. The total time for the request would be an unfair measure, because it
-    /// also depends on how busy this process is.
+    /// Returns when the client last added another [`SMALL_BUFFER_BYTES`] to its incomplete request,
+    /// whose size is now `bytes`. The total time for the request would be an unfair measure,
+    /// because it also depends on how busy this process is.
     pub(super) fn progress(&mut self, now: Duration, bytes: usize) -> Duration {
         match self.half_sent {
             Some((since, before)) if bytes < before + SMALL_BUFFER_BYTES => since,

@@ -2,7 +2,8 @@
 //! service, and receiving it back. The service may answer a batch in several parts.
 //!
 //! The [service](crate::batch::Service) is the part of the node that executes or forwards batches.
-//! A batch's [*origin*](Finish) is the callback to which the service returns it with its replies.
+//! A batch's [*origin*](BatchOrigin) is the callback to which the service returns it with its
+//! replies.
 
 use std::sync::Arc;
 use std::time::Duration;

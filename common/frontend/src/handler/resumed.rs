@@ -1,6 +1,6 @@
 //! The handler state that is handed over to the node's next process. When a node restarts, the old
-//! process passes its open client sockets to the new one, each with a [`SavedConnection`], so that the
-//! clients stay connected.
+//! process passes its open client sockets to the new one, each with a [`SavedConnection`], so that
+//! the clients stay connected.
 
 use std::time::Duration;
 

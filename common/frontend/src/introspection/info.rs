@@ -49,7 +49,8 @@ pub(super) fn needs_server(names: &[&[u8]]) -> bool {
     names.is_empty() || !names.iter().all(is_own)
 }
 
-/// Builds the complete `INFO` reply for the sections `names` from the server's reply `server_reply`.
+/// Builds the complete `INFO` reply for the sections `names` from the server's reply
+/// `server_reply`.
 pub(super) fn complete_info(
     counters: &Counters,
     shard: &Shard,

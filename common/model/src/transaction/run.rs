@@ -2,8 +2,8 @@
 //! collecting the result.
 //!
 //! The commands run on a [`Draft`], which holds their changes on top of the unmodified keystore.
-//! The result is a [`RunOutput`], with the reply and the *effects*: the changes in the form in which the
-//! log stores them.
+//! The result is a [`RunOutput`], with the reply and the *effects*: the changes in the form in
+//! which the log stores them.
 
 use bytes::Bytes;
 use smallvec::SmallVec;

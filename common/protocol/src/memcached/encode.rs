@@ -35,7 +35,7 @@ pub(super) fn encode(request: &Request, response: Response<'_>, out: &mut Replie
             }
         }
         Response::Written { outcome, cas, item } => {
-            encode_write_result(request, outcome, cas, item, out)
+            encode_write_result(request, outcome, cas, item, out);
         }
         Response::Replied(reply) => encode_transaction_reply(reply, out),
         Response::Listed { found, now_ms } => {

@@ -66,8 +66,8 @@ pub(crate) fn known_refusal(text: &[u8]) -> Option<Refusal> {
     TEXTS.iter().find(|(known, _)| known.as_bytes() == text).map(|(_, refusal)| *refusal)
 }
 
-/// Like [`parse_refusal`], but takes a complete line without its line ending. Also returns `None` if
-/// the line is not a `SERVER_ERROR`.
+/// Like [`parse_refusal`], but takes a complete line without its line ending. Also returns `None`
+/// if the line is not a `SERVER_ERROR`.
 pub fn parse_refusal_line(line: &[u8]) -> Option<Refusal> {
     parse_refusal(line.strip_prefix(SERVER_ERROR)?)
 }

@@ -70,7 +70,7 @@ pub(crate) fn encode(request: &Request, response: Response<'_>, out: &mut Replie
         | Response::Voters { .. }
         | Response::Unsupported
         | Response::BadArguments => {
-            debug_assert!(false, "RESP cannot encode the response to {request:?}")
+            debug_assert!(false, "RESP cannot encode the response to {request:?}");
         }
     }
 }
@@ -154,7 +154,7 @@ pub fn put_reply(reply: &Reply, form: ReplyEncoding, out: &mut Replies) {
             [b"txt:", &lines[..], b"\r\n"].iter().for_each(|part| text.extend_from_slice(part));
         }
         (Reply::Array(parts), _) | (Reply::Set(parts), false) => {
-            put_aggregate(b'*', parts, form, out)
+            put_aggregate(b'*', parts, form, out);
         }
         (Reply::Set(parts), true) => put_aggregate(b'~', parts, form, out),
         (Reply::Map(pairs), has_maps) => {

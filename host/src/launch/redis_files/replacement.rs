@@ -110,8 +110,8 @@ pub(crate) fn finish_replacement(data_dir: &DataDir) -> CommandResult {
     move_into_place(data_dir, |old| replay(old).is_ok())
 }
 
-/// Does the work of [`finish_replacement`]. `is_readable` gets the directory to which the old server has moved,
-/// and returns whether a restore can read it.
+/// Does the work of [`finish_replacement`]. `is_readable` gets the directory to which the old
+/// server has moved, and returns whether a restore can read it.
 fn move_into_place(data_dir: &DataDir, is_readable: impl FnOnce(&Path) -> bool) -> CommandResult {
     let Some(mut ledger) = Ledger::read(data_dir.dir())? else { return Ok(()) };
     let Some(name) = ledger.replacing.take() else { return Ok(()) };

@@ -178,7 +178,7 @@ pub enum Event {
         /// The first removed index.
         from: Index,
     },
-    /// The log has grown back to its floor (`Restored::floor`), so the lost entries have been
+    /// The log has grown back to its floor (`RestoredState::floor`), so the lost entries have been
     /// recovered.
     FloorReached {
         /// The current end of the log.

@@ -165,9 +165,9 @@ pub trait LogStore {
         None
     }
 
-    /// Maintains a reserve of disk space, and releases it to the log once `must_keep_version` is set.
-    /// Returns whether the log is using the reserve. Called several times a second while the disk
-    /// is low on space.
+    /// Maintains a reserve of disk space, and releases it to the log once `must_keep_version` is
+    /// set. Returns whether the log is using the reserve. Called several times a second while the
+    /// disk is low on space.
     fn maintain_reserve(&mut self, _is_needed: bool) -> bool {
         false
     }
@@ -200,8 +200,8 @@ pub trait SnapshotStore {
     fn forget_snapshot(&mut self, peer: NodeId);
 
     /// Writes a received snapshot chunk to a file next to the keystore-file, then produces
-    /// [`Input::ChunkWritten`]. After the last chunk, produces [`Input::SnapshotReceived`] if the snapshot
-    /// is intact and durable.
+    /// [`Input::ChunkWritten`]. After the last chunk, produces [`Input::SnapshotReceived`] if the
+    /// snapshot is intact and durable.
     fn write_chunk(&mut self, meta: SnapshotMeta, offset: u64, data: Vec<u8>, done: bool);
 
     /// Returns the progress of the snapshot being received, if any.

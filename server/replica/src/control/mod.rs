@@ -318,7 +318,7 @@ impl Replica {
             Input::LbCount(count) => self.config.lbs = count,
             Input::Options(options) => self.settings().set_options(now, options, devices),
             Input::AddressesResolved(members) => {
-                tracker::adopt_resolved_addresses(now, &members, driver, devices)
+                tracker::adopt_resolved_addresses(now, &members, driver, devices);
             }
             Input::LinkUp { peer, incarnation, newest, replaces } => {
                 if replaces {
@@ -415,7 +415,7 @@ impl Replica {
             WriteOutcome::Synced { mark, took } => self.synced(now, mark, took, devices),
             WriteOutcome::Pending => {}
             WriteOutcome::Failed(error) => {
-                self.shutdown.end(NeedsRestart::disk_failed(error).into())
+                self.shutdown.end(NeedsRestart::disk_failed(error).into());
             }
         }
     }

@@ -309,9 +309,9 @@ impl Forwarding {
     pub(super) fn abandon(&mut self, now: Now, local: &LocalState, jobs: Jobs, why: Refusal) {
         for job in jobs {
             if job.waits_past_deadline(now.mono()) {
-                self.park(now, local, job)
+                self.park(now, local, job);
             } else {
-                job.abandon(why)
+                job.abandon(why);
             }
         }
     }

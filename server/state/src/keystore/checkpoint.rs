@@ -1,9 +1,9 @@
 //! The entire state as of one entry: freezing it for a checkpoint, and restoring it from one.
 //!
 //! The hash table of items is divided into *groups*, each of which holds several *shards*. A
-//! [`FrozenKeystore`] snapshot shares the groups with the live keystore instead of copying their items, and
-//! a [`Restorer`] rebuilds them. The *sums* are running totals of the items' count, memory and
-//! content hashes.
+//! [`FrozenKeystore`] snapshot shares the groups with the live keystore instead of copying their
+//! items, and a [`Restorer`] rebuilds them. The *sums* are running totals of the items' count,
+//! memory and content hashes.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -83,7 +83,7 @@ pub use write::{
 };
 
 #[cfg(doc)]
-use state::keystore::Frozen;
+use state::keystore::FrozenKeystore;
 
 const MAGIC: &[u8; 8] = b"STOREKEY";
 /// The newest format version that this program can read and write.

@@ -32,10 +32,10 @@
 //! - **Its term and vote** (the hard state). Without them, it could vote twice in one term. If they
 //!   are lost or uncertain, the server has *amnesia* and must not rejoin under its old id.
 //! - **The position where its log ended**, or a later one. This position becomes the *floor*
-//!   (`raft::RestoredState::floor`). While its log ends below the floor, the server does not campaign,
-//!   and votes only for candidates whose logs reach the floor, just as an undamaged server would.
-//!   It follows the leader, receives the lost entries and acknowledges them again. The
-//!   documentation of the `raft` crate has the full argument.
+//!   (`raft::RestoredState::floor`). While its log ends below the floor, the server does not
+//!   campaign, and votes only for candidates whose logs reach the floor, just as an undamaged
+//!   server would. It follows the leader, receives the lost entries and acknowledges them again.
+//!   The documentation of the `raft` crate has the full argument.
 //!
 //! # Joining the parts of a damaged log
 //!
@@ -476,7 +476,7 @@ impl<P> Log<P> {
         for stretch in stretches {
             match &mut log {
                 Some(log) if !stretch.is_log_start && log.is_continued_by(&stretch) => {
-                    log.append(stretch)
+                    log.append(stretch);
                 }
                 // The stretch does not continue the log so far. It replaces that log if it connects
                 // to the checkpoint, and is dropped otherwise.

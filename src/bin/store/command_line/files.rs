@@ -192,7 +192,8 @@ pub(crate) struct RestoreArgs {
     /// With --log: also apply entries at the end of the log that are not known to be committed
     #[arg(long, requires = "log")]
     pub(crate) uncommitted: bool,
-    /// With --from or --log: the last entry to apply, as an index, a time, or @seconds [default: all]
+    /// With --from or --log: the last entry to apply, as an index, a time, or @seconds [default:
+    /// all]
     #[arg(long, requires = "entries", value_parser = time::parse_until, value_name = "WHEN")]
     pub(crate) until: Option<ReplayTarget>,
     /// If files are damaged or missing, or end before --until, restore the latest state that can

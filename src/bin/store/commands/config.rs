@@ -176,7 +176,7 @@ fn print_settings(args: &SettingsArgs, name: Option<&str>) -> CommandResult {
     match (name, args.json) {
         (_, true) => say!("{}", as_json(&status, name)),
         (Some(_), false) => {
-            matching_settings(&status, name).for_each(|setting| say!("{}", setting.value))
+            matching_settings(&status, name).for_each(|setting| say!("{}", setting.value));
         }
         (None, false) => {
             let row = |it: &Shown| vec![it.name.clone(), it.value.clone(), it.source.clone()];

@@ -21,7 +21,7 @@ pub(crate) fn run(args: &TransferArgs) -> CommandResult {
                     to = Some(name);
                 }
                 OrderOutcome::Pending(why) | OrderOutcome::Stops(why) => {
-                    channel.wait_before_retry(&why).await?
+                    channel.wait_before_retry(&why).await?;
                 }
                 OrderOutcome::Removes { name, .. } => {
                     return Err(Failure::refused(format!("{name} is being removed instead")));

@@ -40,7 +40,8 @@ const HANGS_AFTER: Duration = Duration::from_secs(20);
 /// A client may give up after this time without a reply.
 const GIVES_UP_AFTER: Duration = Duration::from_secs(1);
 
-/// Plays the connection of a seed. Returns how it has ended, if that was before its client was done.
+/// Plays the connection of a seed. Returns how it has ended, if that was before its client was
+/// done.
 pub(crate) fn play(seed: u64) -> Result<Option<Ending>, Violation> {
     rights::play(seed)?;
     limits::play(seed)?;

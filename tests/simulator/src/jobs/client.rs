@@ -343,8 +343,9 @@ impl World {
         }
     }
 
-    /// Whether its node may close its connection for an outage. To a waiter or a subscriber, only the
-    /// longest pause or the early end of a session is one, or the lapse of a pop that cannot be undone.
+    /// Whether its node may close its connection for an outage. To a waiter or a subscriber, only
+    /// the longest pause or the early end of a session is one, or the lapse of a pop that cannot be
+    /// undone.
     pub(super) fn may_hear_of_outage(&self, number: usize) -> bool {
         let client = &self.jobs.clients[number];
         let listens = match &client.role {

@@ -17,8 +17,8 @@ use crate::queue::Micros;
 use crate::transactions::{Value, number_in_value};
 use crate::world::World;
 
-/// While a leader stays, a client that is owed something gets it within this time. That is enough for
-/// a broken link to return, and far less than a poll waits.
+/// While a leader stays, a client that is owed something gets it within this time. That is enough
+/// for a broken link to return, and far less than a poll waits.
 const MOVES_WITHIN: Micros = 5_000 * MS;
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Debug)]
@@ -165,7 +165,8 @@ impl World {
         }
     }
 
-    /// Notes the pops that the cluster still keeps. None of them is that of a node which has lived on.
+    /// Notes the pops that the cluster still keeps. None of them is that of a node which has lived
+    /// on.
     pub(crate) fn note_pops_in_doubt(&mut self) {
         let count = self.out.watch.log.len() as u64;
         let keystores =

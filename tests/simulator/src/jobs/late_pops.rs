@@ -14,7 +14,8 @@ use crate::rng::Rng;
 use crate::world::World;
 
 impl World {
-    /// May keep a copy of a pop for later. The caller then drops the batch, so its outcome is unknown.
+    /// May keep a copy of a pop for later. The caller then drops the batch, so its outcome is
+    /// unknown.
     pub(super) fn delay_pop(&mut self, batch: &Batch, rng: &mut Rng) -> bool {
         let is_late = !self.healed
             && self.allowed.and(self.plan.faults).has(Fault::Delay)

@@ -247,7 +247,8 @@ impl Port {
         }
     }
 
-    /// Closes a client's end. Returns whether a pop is under way, or a drain may withhold its reply.
+    /// Closes a client's end. Returns whether a pop is under way, or a drain may withhold its
+    /// reply.
     pub(super) fn hang_up(&mut self, client: usize) -> bool {
         let is_stopping = self.is_stopping;
         let Some(socket) = self.wake(client) else { return false };

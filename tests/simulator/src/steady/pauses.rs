@@ -45,8 +45,8 @@ impl World {
         let lines = || answer.split(|byte| *byte == b'\n').map(<[u8]>::trim_ascii_end);
         let says = |why| lines().any(|line| is_refusal(line, why));
         let took = self.now - arrived;
-        // A write without a reply cannot say that its outcome is unknown. If its batch was split, the
-        // answer comes only when the later slices are done.
+        // A write without a reply cannot say that its outcome is unknown. If its batch was split,
+        // the answer comes only when the later slices are done.
         let is_silent = self.requests.get(&batch).is_some_and(|it| it.iter().any(Request::noreply));
         let is_excused = took >= REQUEST_DEADLINE.as_micros() as Micros
             || self.steady.pauses.loaded_at >= arrived

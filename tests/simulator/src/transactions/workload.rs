@@ -119,8 +119,8 @@ impl Plan {
     }
 }
 
-/// From this seed on, as in the nights, runs may use a database above 15. Tests and planted bugs rely
-/// on what the lower seeds play.
+/// From this seed on, as in the nights, runs may use a database above 15. Tests and planted bugs
+/// rely on what the lower seeds play.
 const HIGH_DATABASES_FROM: u64 = 1_000_000_000;
 
 impl Workload {

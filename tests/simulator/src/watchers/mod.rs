@@ -164,7 +164,8 @@ impl World {
     pub(crate) fn watcher(&mut self, watcher: usize) {
         let committed = self.out.watch.log.len() as u64;
         let question = self.watchers.all[watcher].ask(committed, self.healed);
-        // A removed server holds a listing until its deadline, which is half of the time to recover.
+        // A removed server holds a listing until its deadline, which is half of the time to
+        // recover.
         let members: Vec<_> = self.members().filter(|_| self.healed).collect();
         let hosts = if members.is_empty() { (0..self.hosts.len()).collect() } else { members };
         self.send_question(watcher, question, &hosts);

@@ -154,8 +154,8 @@ fn lines(queue: &Value) -> Vec<String> {
 ///
 /// If the server hangs, the polls of all waiting clients time out within this time of each other. A
 /// client further back may therefore notice a free lock up to a second before the first client
-/// does. It still does not skip the first client, because it must wait for `FIRST_WAITER_GRACE`, which
-/// is also a second.
+/// does. It still does not skip the first client, because it must wait for `FIRST_WAITER_GRACE`,
+/// which is also a second.
 const LONG_POLL_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The state of the lock and its queue at one point in time.

@@ -124,7 +124,7 @@ impl Transaction {
         })
     }
 
-    /// Decodes the reply to the request built by [`to_call`](Self::call).
+    /// Decodes the reply to the request built by [`to_call`](Self::to_call).
     pub(super) fn decode_reply(
         &self,
         answer: Result<Answer, Error>,

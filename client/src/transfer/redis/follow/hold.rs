@@ -163,7 +163,7 @@ pub(super) async fn release(
                 release_database(cluster, db, None).await?;
             }
             Some(_) if includes_fields => {
-                release_database(cluster, db, Some(ItemType::Hash)).await?
+                release_database(cluster, db, Some(ItemType::Hash)).await?;
             }
             _ => {}
         }

@@ -2,8 +2,8 @@
 //!
 //! Such a client sends its next command while the previous one is waiting for a disk sync. With one
 //! batch at a time, the new command would wait for the rest of that sync and then for its own.
-//! Instead, the leader reports a batch's [place](LogPosition) in the log as soon as it has logged it,
-//! and the handler sends a *follow-up*:
+//! Instead, the leader reports a batch's [place](LogPosition) in the log as soon as it has logged
+//! it, and the handler sends a *follow-up*:
 //!
 //! ```text
 //! handler                                  leader

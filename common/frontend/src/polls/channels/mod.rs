@@ -15,7 +15,7 @@
 //! **Invariants.**
 //!
 //! - The hub's cursor passes each message of the ring exactly once. If it cannot, all subscribers
-//!   are [dismissed](Dismissal).
+//!   are [dismissed](DropReason).
 //! - A subscription change takes effect when the cursor passes the marker of its registration. A
 //!   subscriber therefore gets every message published after its reply, and none published before
 //!   its command.

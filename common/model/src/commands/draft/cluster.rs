@@ -39,7 +39,7 @@ impl<'a> Draft<'a> {
         self.source.hashes_with_deadlines(db)
     }
 
-    /// See [`Source::longest_queues`](super::Source::longest).
+    /// See [`Source::longest_queues`](super::Source::longest_queues).
     pub fn longest(&self) -> &'a [QueueMeasurement] {
         self.source.longest_queues()
     }

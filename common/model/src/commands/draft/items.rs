@@ -574,7 +574,7 @@ impl Draft<'_> {
 }
 
 /// Returns the error for a value longer than `limit`, which is one of the limits in
-/// [`SizeLimits`](crate::limits::Sizes).
+/// [`SizeLimits`](crate::limits::SizeLimits).
 #[cold]
 pub fn too_long_error(limit: usize) -> Reply {
     Reply::error(match limit {

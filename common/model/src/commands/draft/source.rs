@@ -63,7 +63,7 @@ pub trait Source {
 
     /// Returns the time that decides expiry: a deadline up to this time has passed.
     ///
-    /// During a read, [`Source::fetch_latest`] may be later than this. That later time is only this server's
+    /// During a read, [`Source::now`] may be later than this. That later time is only this server's
     /// estimate, so it must not decide whether a client still sees an item.
     fn passed_ms(&self) -> u64 {
         self.now().clock_ms

@@ -164,7 +164,7 @@ fn bitop(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
             output.iter_mut().zip(input).for_each(|(output, input)| *output &= input);
         }),
         name if is_keyword(name, "or") => (0, |output, input| {
-            output.iter_mut().zip(input).for_each(|(output, input)| *output |= input)
+            output.iter_mut().zip(input).for_each(|(output, input)| *output |= input);
         }),
         name if is_keyword(name, "xor") => (0, xor),
         name if is_keyword(name, "not") && keys.len() == 1 => (0xff, xor),

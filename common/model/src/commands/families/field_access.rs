@@ -108,7 +108,7 @@ impl FieldAction {
     fn apply(self, hash: &mut Hash, field: &[u8]) -> bool {
         match self {
             FieldAction::Persist if hash.deadline_ms(field).is_some() => {
-                hash.set_deadline(field, None)
+                hash.set_deadline(field, None);
             }
             FieldAction::Keep | FieldAction::Persist => return false,
             FieldAction::Deadline(deadline_ms) => hash.set_deadline(field, Some(deadline_ms)),
@@ -180,7 +180,8 @@ fn hgetex(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
     Ok(values)
 }
 
-/// `HSETEX key [NX | XX] [FNX | FXX] [EX | PX | EXAT | PXAT time | KEEPTTL] FIELDS count field value...`
+/// `HSETEX key [NX | XX] [FNX | FXX] [EX | PX | EXAT | PXAT time | KEEPTTL] FIELDS count field
+/// value...`
 fn hsetex(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
     let key = &args[1];
     let (options, elements) = Options::parse(&args[2..], true)?;

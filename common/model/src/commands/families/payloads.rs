@@ -279,7 +279,7 @@ impl ValueBuilder {
                 *value = Bytes::copy_from_slice(bytes);
             }
             (ValueBuilder::List(list), Element::Member(element)) => {
-                list.push(End::Right, &[element])
+                list.push(End::Right, &[element]);
             }
             (ValueBuilder::Set(set), Element::Member(member)) => return set.insert(member),
             (ValueBuilder::SortedSet(set), Element::Scored(member, score)) => {

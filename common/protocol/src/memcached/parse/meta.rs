@@ -7,9 +7,9 @@
 //! ```
 //!
 //! Each flag is a letter, optionally followed directly by a value. Flags that only ask for data are
-//! kept unparsed ([`AckFormat::Meta`]). The order of the flags does not affect the operation, except
-//! that a missing item is created with the expiry of whichever of `T` and `N` comes last. The `P`
-//! flag, which memcached ignores, carries a write's [token](crate::memcached::write_token).
+//! kept unparsed ([`AckFormat::Meta`]). The order of the flags does not affect the operation,
+//! except that a missing item is created with the expiry of whichever of `T` and `N` comes last.
+//! The `P` flag, which memcached ignores, carries a write's [token](crate::memcached::write_token).
 
 use std::ops::Range;
 

@@ -24,8 +24,8 @@ use crate::control::network::send_to_peer;
 use crate::requests::{Driver, Now};
 
 /// A link is lossy if it lost this fraction of its packets within the last second, in at least
-/// `MIN_LOSS_EVENTS` separate events. A fast transfer over a good link loses a smaller fraction, and
-/// a full buffer loses many packets in a single event.
+/// `MIN_LOSS_EVENTS` separate events. A fast transfer over a good link loses a smaller fraction,
+/// and a full buffer loses many packets in a single event.
 const LOST_PERMILLE: u64 = 20;
 const MIN_LOSS_EVENTS: usize = 3;
 

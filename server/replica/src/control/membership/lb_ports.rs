@@ -1,7 +1,8 @@
 //! The counters of the load balancers' client ports, which a server passes on in its reports.
 //!
-//! Load balancers have no links to each other, but each dashboard charts the traffic of all of them.
-//! The counters are not part of the list of load balancers, because they change with every request.
+//! Load balancers have no links to each other, but each dashboard charts the traffic of all of
+//! them. The counters are not part of the list of load balancers, because they change with every
+//! request.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

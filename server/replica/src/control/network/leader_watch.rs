@@ -78,7 +78,7 @@ impl Watch {
             }
             DialOutcome::Closed(_) => self.has_reached = true,
             DialOutcome::Refused | DialOutcome::Reset | DialOutcome::Failed => {
-                self.has_reached = false
+                self.has_reached = false;
             }
         }
         self.pause = (2 * self.pause).clamp(MIN_BACKOFF, MAX_BACKOFF);

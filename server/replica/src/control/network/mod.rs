@@ -24,7 +24,7 @@ use crate::requests::Forwarder;
 pub(super) fn send_to_peer(peer: NodeId, message: &ToPeer, devices: &mut impl Links) -> bool {
     let json = message.to_json();
     devices.send_frame(Forwarder::Peer(peer), Lane::Control, |out| {
-        out.extend_from_slice(json.as_bytes())
+        out.extend_from_slice(json.as_bytes());
     })
 }
 

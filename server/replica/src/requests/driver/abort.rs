@@ -33,9 +33,9 @@ impl Driver {
         let progress = local.progress;
 
         // A batch is late once its deadline has passed. A late batch is overdue, and must end,
-        // unless its outcome is worth waiting for. Past `Batch::leader_wait_deadline`, a batch is overdue as
-        // soon as it is late or no leader is known. If a batch that was sent to the leader is late
-        // but not overdue, that attempt is treated as lost.
+        // unless its outcome is worth waiting for. Past `Batch::leader_wait_deadline`, a batch is
+        // overdue as soon as it is late or no leader is known. If a batch that was sent to the
+        // leader is late but not overdue, that attempt is treated as lost.
         let is_late = |job: &Job| progress.deadline_of(job) <= now.mono();
         let lacks_leader = local.node.leader().is_none();
         let has_lapsed = |job: &Job| job.lapses_at <= now.mono() && (lacks_leader || is_late(job));

@@ -545,8 +545,9 @@ impl ItemSource for NoItems {
     }
 }
 
-/// Finds where to split a batch so that its reply has at most about `target` bytes and [`MAX_KEYS_PER_STEP`]
-/// keys. Returns the part that is left for later, or `None` if everything fits.
+/// Finds where to split a batch so that its reply has at most about `target` bytes and
+/// [`MAX_KEYS_PER_STEP`] keys. Returns the part that is left for later, or `None` if everything
+/// fits.
 ///
 /// The first request is kept even if its reply exceeds `target`. If it is a multi-key `get`, it is
 /// split between two keys once its reply exceeds `limit`.

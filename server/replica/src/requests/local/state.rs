@@ -143,8 +143,8 @@ impl LocalState {
         self.propose_stamped(now, stamp, action)
     }
 
-    /// Like [`LocalState::propose_internal`], but uses `stamp`, or the stamp of the [`WriteLock`] if one
-    /// is held.
+    /// Like [`LocalState::propose_internal`], but uses `stamp`, or the stamp of the [`WriteLock`]
+    /// if one is held.
     pub(crate) fn propose_stamped(&mut self, now: Now, stamp: Stamp, action: Action<'_>) -> bool {
         let changes_no_item = matches!(
             action,

@@ -94,7 +94,7 @@ impl Reads {
         let place = self.groups.iter().take_while(|group| group.index.is_some()).count();
         match self.groups.range_mut(..place).next_back() {
             Some(last) if last.index == index && !last.checked_for_overtaking => {
-                last.jobs.push_back(job)
+                last.jobs.push_back(job);
             }
             _ => {
                 let asked_at = now.mono();

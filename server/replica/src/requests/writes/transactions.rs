@@ -51,7 +51,8 @@ const MAX_BUNDLED_EFFECTS_BYTES: usize = 4 * 1024;
 const BUNDLE_BYTES: usize = 16 * 1024;
 const BUNDLE_WORK_BYTES: usize = 256 * 1024;
 
-/// A bundle that is not proposed yet. If it has a guard, the lookahead already has its transactions.
+/// A bundle that is not proposed yet. If it has a guard, the lookahead already has its
+/// transactions.
 struct OpenBundle {
     id: Option<RequestId>,
     /// The batch positions of the bundle's first and last transactions.

@@ -153,7 +153,7 @@ pub(crate) trait WriteTarget {
             }
             Change::Remove => self.delete(at),
             Change::Mark { deadline_ms, marks } => {
-                self.set_deadline_and_marks(at, deadline_ms, Some(marks))
+                self.set_deadline_and_marks(at, deadline_ms, Some(marks));
             }
             Change::Put { flags, deadline_ms, marks, cas, value } => {
                 *self.last_token() += 1;

@@ -2,8 +2,8 @@
 //! eviction, freeing memory and listings.
 //!
 //! Work is measured in *slots*, where one slot is the time needed to examine one slot of the table.
-//! All such work is done in small steps, and a step starts only while its [`WorkShare`] of the budget
-//! lasts:
+//! All such work is done in small steps, and a step starts only while its [`WorkShare`] of the
+//! budget lasts:
 //!
 //! - Choosing items to evict stops once a quarter of the budget is spent.
 //! - Freeing memory and serving listings stop at three quarters.

@@ -273,9 +273,9 @@ impl Keystore {
     }
 
     /// Prefetches tree nodes into the CPU cache for each command whose first change is to a large
-    /// tree. Each command is paired with [its hash](Keystore::hash_of). The prefetch ignores that
-    /// earlier commands shift the positions of elements, because that rarely moves an element into
-    /// another leaf.
+    /// tree. Each command is paired with [its hash](Keystore::first_key_hash). The prefetch ignores
+    /// that earlier commands shift the positions of elements, because that rarely moves an element
+    /// into another leaf.
     pub fn prefetch_trees<'a>(&self, commands: impl Iterator<Item = (&'a Command<'a>, u64)>) {
         let changes = commands
             .filter_map(|(command, hash)| self.data.keyspace.table.cold_change(command, hash));

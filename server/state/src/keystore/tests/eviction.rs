@@ -109,7 +109,7 @@ fn cache(policy: EvictionPolicy) -> Keystore {
 
 fn read_hot(keystore: &Keystore) {
     (0..300).for_each(|number| {
-        assert!(keystore.lookup(format!("hot{number}").as_bytes(), true).is_ok())
+        assert!(keystore.lookup(format!("hot{number}").as_bytes(), true).is_ok());
     });
 }
 

@@ -42,7 +42,7 @@ impl Repository {
             match self.open_backup(&listed.file) {
                 Err(error) if is_unavailable(&error) => return Err(error),
                 opened => {
-                    findings.extend(verify::check_opened_backup(&self.path(&listed.file), opened))
+                    findings.extend(verify::check_opened_backup(&self.path(&listed.file), opened));
                 }
             }
         }

@@ -193,7 +193,7 @@ impl Repository {
     /// Reads the header of a backup, but not its contents.
     ///
     /// # Errors
-    /// As [`backup_file::about`].
+    /// As [`backup_file::read_meta`].
     pub fn read_header(&self, kept: &StoredBackup) -> Result<BackupMeta, KeystoreFileError> {
         self.open_backup(kept).map(|opened| opened.about)
     }

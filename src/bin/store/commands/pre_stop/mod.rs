@@ -1,11 +1,11 @@
 //! `store pre-stop`: the preStop hook of the Helm chart and of the Kubernetes manifests.
 //!
-//! Our StatefulSets need `podManagementPolicy: Parallel`, because no server is ready until a majority
-//! runs. With that policy, a rolling update waits only for pods with higher numbers. It deletes a
-//! ready pod even if a lower-numbered one is down, and it ignores disruption budgets.
+//! Our StatefulSets need `podManagementPolicy: Parallel`, because no server is ready until a
+//! majority runs. With that policy, a rolling update waits only for pods with higher numbers. It
+//! deletes a ready pod even if a lower-numbered one is down, and it ignores disruption budgets.
 //!
-//! A deleted pod keeps running until its hook returns. So this command returns only once the cluster
-//! can do without the pod. The controller updates no further pod meanwhile.
+//! A deleted pod keeps running until its hook returns. So this command returns only once the
+//! cluster can do without the pod. The controller updates no further pod meanwhile.
 //!
 //! | module | contents |
 //! | --- | --- |

@@ -18,8 +18,8 @@ use super::decision::Hook;
 /// The timeout for connecting to another hook, and for reading its reply.
 const TIMEOUT: Duration = Duration::from_millis(500);
 
-/// How long a pod that precedes this one still counts as deleted after its hook has exited. Its node
-/// looks ready until it has received SIGTERM and has handed over its leadership.
+/// How long a pod that precedes this one still counts as deleted after its hook has exited. Its
+/// node looks ready until it has received SIGTERM and has handed over its leadership.
 const SHUTDOWN_TIME: Duration = Duration::from_secs(10);
 
 /// The maximum size of a reply, in bytes.

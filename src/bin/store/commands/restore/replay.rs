@@ -123,7 +123,8 @@ pub(super) fn apply_repository_log(
                 Outcome { gaps: gap.into_iter().collect(), ..Outcome::of(state, log.last(), until) }
             }
             Err(error) => match error.downcast_ref::<KeystoreFileError>() {
-                // Keep the entries that were applied before the damage, and record the damage as a gap.
+                // Keep the entries that were applied before the damage, and record the damage as a
+                // gap.
                 Some(error) if repository::is_damage(error) => {
                     state.keystore.settle();
                     Outcome { gaps: vec![error.to_string()], ..Outcome::of(state, 0, until) }

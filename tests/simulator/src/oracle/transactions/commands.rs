@@ -179,7 +179,8 @@ impl Store {
         commands.iter().map(|it| self.execute(it).unwrap_or_else(Value::error)).collect()
     }
 
-    /// As in Redis, a full store refuses the calls that add data, until the script has made another write.
+    /// As in Redis, a full store refuses the calls that add data, until the script has made another
+    /// write.
     fn call_each(&mut self, commands: &[Command]) -> Vec<Value> {
         let mut refuses = self.is_full;
         let call = |command: &Command| {

@@ -110,7 +110,8 @@ fn splice(old: Option<Item>, spliced: &Spliced<'_>, held: &mut [Option<Stored>])
     Some(Item { flags: spliced.flags, ..item_of(spliced.item_type, stored).filter(|_| has_size)? })
 }
 
-/// The reply in an entry. It may refer to the string that its first change meets, or to that of a key that it names.
+/// The reply in an entry. It may refer to the string that its first change meets, or to that of a
+/// key that it names.
 fn reply_of(effects: &Effects<'_>, model: &Model) -> Option<Value> {
     if effects.reply == HOUSEKEEPING_REPLY {
         return Some(Value::Ok);

@@ -228,7 +228,8 @@ impl Judge<'_> {
         self.compare(Events(&held.events), changes, "a history has no gap")
     }
 
-    /// Checks that a server which has applied so many entries may have lost the events up to `oldest`.
+    /// Checks that a server which has applied so many entries may have lost the events up to
+    /// `oldest`.
     fn oldest(&self, oldest: EventId, applied: Index, rule: &'static str) -> Verdict {
         let (least, largest) = self.record.limits;
         let is_new = oldest == EventId::default();

@@ -69,7 +69,8 @@ impl Replay<'_> {
     }
 
     /// A client that has sent a transaction again and again must get its reply, unless the table of
-    /// sessions has no room for that. A forwarder's repeats show nothing: it repeats only what has no answer.
+    /// sessions has no room for that. A forwarder's repeats show nothing: it repeats only what has
+    /// no answer.
     pub(super) fn no_reply_lost(&self, limits: Limits) -> Result<(), Violation> {
         let op = |number: OpId| &self.history.ops[number as usize];
         let mut repeated = self.entries.repeated(&self.history.client_sessions, MOST_SENDINGS - 1);

@@ -45,7 +45,7 @@ impl ReplyFormat {
                 ReplyFormat::Members => parts.push(member),
                 ReplyFormat::Flat => parts.extend([member, score_reply(draft, number)?]),
                 ReplyFormat::Pairs => {
-                    parts.push(Reply::Array(vec![member, score_reply(draft, number)?]))
+                    parts.push(Reply::Array(vec![member, score_reply(draft, number)?]));
                 }
             }
         }

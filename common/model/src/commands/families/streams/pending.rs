@@ -154,7 +154,7 @@ impl Claim {
                     self.delivered_ms = clamp_to_past(now_ms.saturating_sub(number(ms, "IDLE")?));
                 }
                 Some(ms) if is_keyword(name, "time") => {
-                    self.delivered_ms = clamp_to_past(number(ms, "TIME")?)
+                    self.delivered_ms = clamp_to_past(number(ms, "TIME")?);
                 }
                 Some(count) if is_keyword(name, "retrycount") => {
                     self.deliveries = number(count, "RETRYCOUNT")?.try_into().ok();

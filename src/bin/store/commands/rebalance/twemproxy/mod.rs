@@ -105,7 +105,7 @@ fn parse_pool(settings: &[Setting]) -> Result<Pool, String> {
         match (name.as_str(), &values[..]) {
             (name, _) if !seen.insert(name) => return Err(wrong("appears twice")),
             ("servers", all) => {
-                placement.servers = parse_servers(all).map_err(|why| wrong(&why))?
+                placement.servers = parse_servers(all).map_err(|why| wrong(&why))?;
             }
             ("hash", value) => {
                 let known = HASHES.iter().find(|(name, _)| value == [*name]);
