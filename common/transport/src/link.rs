@@ -165,8 +165,12 @@ impl Link {
     }
 
     /// Like [`Link::send_shared`], but the frame may exceed [`MAX_FRAME_BYTES`] if the peer
-    /// supports version 4. Such a frame has lower priority than all other traffic, and arrives on
-    /// [`Lane::Request`].
+    /// supports format version 4 ([`LONG_WORK`](model::version::LONG_WORK)), which introduced long
+    /// frames. This method does not check the peer's version.
+    ///
+    /// `lane` is used only for a frame within that limit. A longer frame is sent in pieces on
+    /// [`Lane::Snapshot`], so it has lower priority than all other traffic. The peer reassembles
+    /// the pieces and delivers the result as a frame of [`Lane::Request`].
     ///
     /// # Errors
     /// Returns a [`SendError`] if the frame cannot be queued, in which case no part of it is sent.

@@ -41,6 +41,9 @@ async fn send_request(endpoint: &Endpoint, peer: SocketAddr, save: &Save) -> Sav
     }
     let (sender, mut answers) = unbounded_channel();
     link.start(Arc::new(ReplyReceiver(sender)));
+    // The type names describe the link between a server and a load balancer. An operator's link
+    // reuses the types, and the operator sends `ToLb` and receives `ToServer` even if its peer is a
+    // server.
     let json = ToLb::Save(Box::new(save.clone())).to_json().into_bytes();
     link.send(Lane::Control, &json).map_err(|error| error.to_string())?;
     answers.recv().await.ok_or("the link has ended")?

@@ -41,7 +41,11 @@ pub(crate) fn check(source: &[u8], limits: &Limits) -> Result<(), Limit> {
         return Err(Limit::Source);
     }
 
-    // Overestimate the number of branches and variables. Any comma may declare another variable.
+    // Overestimate the number of branches and variables. Any comma may declare another variable, so
+    // each keyword only has to account for the variables that no comma precedes. `function` counts
+    // as 2, for its first parameter and an implicit `self` or `arg`. `for` counts as 4, for its
+    // first variable and Lua's three hidden loop variables. `local` needs only 1, but is given the
+    // same weight as `for`.
     let mut words = 0;
     let mut branches = 0;
     let mut functions = 1;

@@ -28,6 +28,8 @@ pub(super) struct Queue {
     is_aborted: bool,
     /// The profile that the connection will have after these commands.
     pub(super) profile: ConnectionProfile,
+    /// The queued commands that the client's node answers itself, such as `CLIENT LIST` or `INFO`.
+    /// Their replies replace placeholders in the reply to `EXEC`.
     pub(super) questions: Questions,
     /// The commands that subscribe or unsubscribe, each with its index in the transaction. They run
     /// after the other commands.

@@ -138,6 +138,14 @@ impl Watcher {
 
     /// Sends a poll. If a failover has used up its waiting time, sends a non-waiting poll instead.
     async fn poll(&mut self, poll: &EventsPoll) -> Outcome {
+        // A poll that may wait is sent only once, because each retry would restart its wait. Its
+        // outcome is returned unless:
+        //
+        // - the poll is overdue,
+        // - it was refused because there is no leader, or
+        // - it was refused because of another kind of outage, and `max_pause` allows retries.
+        //
+        // In those cases, and if the poll has no wait, send a non-waiting poll with retries.
         if !poll.wait.is_zero()
             && let waiting = self.send_once(request_of(poll.clone()))
             && let Ok(answer) = tokio::time::timeout(poll.wait + OVERDUE_AFTER, waiting).await

@@ -86,6 +86,10 @@ impl<B: AsRef<[u8]>> Touch<B> {
     }
 
     /// Applies the touch to one of its items, and returns the resulting change and outcome.
+    ///
+    /// [`Change::Mark`] sets both the expiry time and the item's *marks*, the flags that record
+    /// whether the value is stale and whether a client has been told to recompute it. A touch
+    /// changes only the expiry time, so it passes on the existing marks.
     pub fn apply(&self, old: Option<ItemView<'_>>, stamp: Stamp) -> (Change<'static>, Outcome) {
         let Some(ItemView { marks, .. }) = old else { return (Change::Keep, Outcome::NotFound) };
         let deadline_ms = deadline_ms(self.exptime, stamp);

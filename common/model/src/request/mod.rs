@@ -61,7 +61,9 @@ pub enum Request {
     Transaction(Transaction),
     /// A read that waits at a server. A poll is always alone in its batch.
     Poll(Box<Poll>),
-    /// A request that the connection handler has already answered with these bytes.
+    /// A request that the connection handler has already answered with these bytes, such as a
+    /// command that `MULTI` has queued. Unlike in [`Request::Answered`], the reply may be built at
+    /// run time, and there are no flags to suppress it or to close the connection.
     Replied(Bytes),
     /// `version`.
     Version,
@@ -84,8 +86,9 @@ pub enum Request {
     },
     /// `quit`, which closes the connection.
     Quit,
-    /// A request whose reply is known without executing it: an invalid request, one that the client
-    /// is not permitted to make, a login, or `mn`.
+    /// A request with a constant reply that is known without executing it: an invalid request, one
+    /// that the client is not permitted to make, a login, or `mn`. For a reply that is built at run
+    /// time, see [`Request::Replied`].
     Answered {
         /// The reply, already formatted for the protocol that parsed the request.
         reply: &'static str,
@@ -284,7 +287,11 @@ impl Request {
             Request::List(_) | Request::Poll(_) => true,
             Request::Get { keys: Keys::Many(packed), .. } => packed.len() > MAX_LINE_BYTES,
             Request::Write { .. } => self.touched_items() > 1,
-            // Either all writes in a batch are transactions, or none of them is.
+            // A `Packed` transaction arrives over memcached's protocol, so it could otherwise share
+            // a batch with plain writes. It is kept alone because either all writes in a batch must
+            // be transactions, or none. The other cases are `KEYS`, which examines all items, a
+            // save, which must include only the earlier commands of its pipeline, a read that is
+            // served outside the command table, and a blocking command.
             Request::Transaction(transaction) => {
                 transaction.form == ReplyEncoding::Packed
                     || (transaction.needs().any_key

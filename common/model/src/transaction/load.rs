@@ -32,7 +32,11 @@ pub struct SnapshotPart {
 
 impl SnapshotPart {
     /// Reads the next part of `snapshot`. `empty` must contain no items, and supplies the current
-    /// time. If `holds` is set, expiry times are [held](crate::commands::held_ms).
+    /// time.
+    ///
+    /// If `holds` is set, expiry times are [held](crate::commands::held_ms): they are shifted
+    /// centuries into the future, so that the keys do not expire until the internal command
+    /// `expiry.release` restores the original times.
     ///
     /// # Errors
     /// Fails if the snapshot is corrupt or contains a key that this store cannot hold.

@@ -1,5 +1,7 @@
 //! Writes backups, either for an operator who requests one over a dedicated link, or to the
-//! repository of scheduled backups when the leader asks.
+//! repository of scheduled backups when the leader asks. [`LogShipper`] also copies committed log
+//! entries to that repository (*log shipping*), so that a restore can replay the writes that
+//! followed a backup.
 //!
 //! A backup is linearizable: it contains every write that was acknowledged before the request. To
 //! ensure this, the request is submitted as a *read barrier*: an empty batch that completes once
@@ -57,8 +59,8 @@ pub(crate) fn plan(resources: &Resources, settings: &ClusterSettings) -> Option<
 /// Starts a background search for the newest scheduled backup of `cluster`, whose result arrives as
 /// [`Input::BackedUp`]. Returns the state to report until then.
 ///
-/// `is_new` is set for a server of a fixed cluster whose log is empty. The search then reports no
-/// backup.
+/// `is_new` is set for a server whose log is empty and that belongs to a *fixed cluster*, one whose
+/// servers are started with `store run`. The search then reports no backup.
 ///
 /// A fixed cluster derives its id from its configuration, so it keeps that id when it is wiped. If
 /// all servers are new, any backups with this id belong to the data from before the wipe. Ignoring
@@ -78,6 +80,8 @@ pub(crate) fn find_newest(
         });
         inbox.push(Input::BackedUp(newest.map_err(|error| log_failure(&error))));
     });
+    // `Some(0)` reports that log shipping is enabled but nothing has been stored yet. `None`
+    // reports that it is disabled.
     let log_ms = plan.keep_log.then_some(0);
     Backups { is_busy: true, log_ms, ..Backups::every(plan.every.as_secs()) }
 }

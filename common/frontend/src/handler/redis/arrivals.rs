@@ -11,7 +11,8 @@ use std::time::Duration;
 /// Reads within this interval are merged into one record.
 const RESOLUTION: Duration = Duration::from_millis(50);
 
-/// The maximum number of records, which is enough to cover the longest pause.
+/// The maximum number of records. At one record per [`RESOLUTION`], they cover at least 102 s,
+/// which exceeds the 50 s that a command waits for a leader ([`MAX_PAUSE`](crate::MAX_PAUSE)).
 const MAX_READS: usize = 2048;
 
 /// The arrival times of a connection's input. Recording starts when input is read while an earlier

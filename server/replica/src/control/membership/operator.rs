@@ -295,6 +295,11 @@ pub(super) fn check_voter_removal(
             .filter(|peer| check(now, peer, LIVENESS_WINDOW))
             .count()
     };
+    // `alive` counts voters that have replied to a heartbeat sent within the window, which proves
+    // that they were running. `heard` only requires a recent time of last contact. That proves
+    // nothing, because a reply may have been delayed, and a new leader initializes the time to that
+    // of its election. If only `heard` is a majority, the leader cannot tell yet whether enough
+    // voters are live.
     let alive = count(was_alive_within);
     let heard = count(was_heard_within);
     if alive > voters / 2 {
@@ -313,6 +318,7 @@ pub(super) fn check_voter_removal(
 pub(super) enum RemovalObjection {
     /// Too few voters, or too few live ones, would remain. Holds the explanation for the operator.
     TooFewVoters(String),
-    /// The leader was elected so recently that it has not heard from the other voters yet.
+    /// A majority of the remaining voters may be live, but too few have proved it by replying to a
+    /// recent heartbeat. This typically happens just after an election.
     LivenessUnknown,
 }

@@ -204,6 +204,8 @@ impl LongWrites {
         };
         let Some(mut write) = self.write.take_if(is_for_this_task) else { return };
 
+        // A write that ran always produces at least one entry. An empty list therefore comes from
+        // `Task::no_thread_result`, which means that the thread could not be started.
         if ran.entries.is_empty() {
             write.abort(&NO_THREAD);
         } else if let Some(error) = write.script.as_ref().and_then(KillSwitch::error).cloned() {
@@ -218,8 +220,9 @@ impl LongWrites {
         } else if ran.needs_space && !disk_limit::allows(local, ran.growth, in_flight) {
             write.abort(&DISK_FULL);
         } else if admit(&mut local.keystore, ran.growth) || !ran.needs_space {
-            // The write is admitted. For a series or an unlogged reply, keep the reply that the
-            // task has encoded.
+            // The write is admitted. Keep the reply that the task has encoded if the effects are
+            // split over several entries (a *series*), or if the reply is *unlogged*: left out of
+            // the entry because the transaction changed nothing and the reply is too large to log.
             if ran.entries.len() > 1 || ran.is_reply_unlogged {
                 write.job.encoded_reply = Some(Box::new(ran.reply));
                 local.telemetry.counts.add(Counted::TotalItems, ran.stored as u64);

@@ -35,8 +35,12 @@ pub(crate) struct Indexes {
     pub(crate) script_cache: ScriptCache,
     pub(crate) miss_reasons: MissReasons,
     pub(crate) removals: Removals,
+    /// The times at which stream consumers were last seen, if this server has not yet written those
+    /// times to their streams.
     pub(crate) sightings: LastSeenTimes,
-    /// Whether any item was ever stored as stale.
+    /// Whether any item was ever stored with the `stale` mark, which means that its value is out of
+    /// date and is served only until it is replaced. While this is false, reads need not check for
+    /// stale items to claim.
     pub(crate) may_be_stale: bool,
 }
 
@@ -45,6 +49,8 @@ pub(crate) struct Indexes {
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Replaced {
     pub(crate) deadline_ms: u64,
+    /// Whether the item was a collection stored as a tree. If so, `expiring_fields` must be updated
+    /// even if the new item has no tree.
     pub(crate) had_tree: bool,
 }
 

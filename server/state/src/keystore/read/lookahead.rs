@@ -63,6 +63,7 @@ pub struct Lookahead {
     clock_ms: u64,
     flush_at_ms: u64,
     pub(crate) cas_counter: u64,
+    /// The expected hash of all skipped writes, not their number. See [`Lookahead::guard`].
     skips: u64,
     /// The last change of each key, per database. Databases are identified by number (via
     /// `DatabaseId::initial_for`), regardless of their current id.
@@ -165,7 +166,11 @@ impl Lookahead {
     }
 
     /// Adds the next log entry. `command` is `None` if the entry has no command. The command must
-    /// have format 3 or later, and must neither end a series nor swap databases.
+    /// have format 3 or later, and must not swap databases.
+    ///
+    /// The command must not be the last entry of a *series* either. A series is a run of entries
+    /// that carry the effects of one large transaction, and the lookahead ignores the effects in
+    /// its earlier entries ([`Action::Part`]).
     pub fn push(&mut self, keystore: &Keystore, command: Option<&Command<'_>>) {
         self.through += 1;
         let Some(command) = command else { return };
@@ -270,7 +275,8 @@ impl Lookahead {
         self.get(keystore, (db, key), self.clock_ms)
     }
 
-    /// Builds the head for an item stored by the lookahead's last entry.
+    /// Builds the *head* of an item stored by the lookahead's last entry: the fields of `item`,
+    /// plus the id of its database and the index of that entry.
     #[inline(always)]
     fn head<'a>(&self, keystore: &Keystore, item: ItemView<'a>) -> ItemFields<'a> {
         let database = keystore.data.keyspace.table.databases.id(item.db);
@@ -568,7 +574,8 @@ impl Keyed for WriteId {
     }
 }
 
-/// A change to a tree that the lookahead has recorded but not yet computed.
+/// A change to a tree that the lookahead has recorded but not yet computed. The change consists of
+/// *splices*, each of which replaces a run of consecutive entries in the tree with other entries.
 ///
 /// The lookahead shares trees with the keystore, so each splice would copy a path of the tree. That
 /// work is wasted unless a transaction reads the key before the entry is applied, so it is

@@ -3,8 +3,10 @@
 //! A newer backup than the chosen one may exist but be unusable. That is harmless if replaying the
 //! log reaches that backup's state anyway. Otherwise, the outcome depends on the reason:
 //!
-//! - If the backup cannot be read, or was written by a newer release, the restore fails.
-//! - If the backup is damaged, the restore fails unless `--allow-older` is given.
+//! - The backup is *unreadable* if reading it fails with an I/O error, or if a newer release wrote
+//!   it. It may still be intact, so the restore fails.
+//! - The backup is *damaged* if it was read and its contents are invalid. The restore fails unless
+//!   `--allow-older` is given.
 //!
 //! A location may hold the backups of several clusters. A [`Generation`] is the set of files that
 //! one cluster wrote between its start and being wiped.
@@ -43,8 +45,8 @@ pub(super) fn load_state(location: &Location, args: &RestoreArgs) -> CommandResu
     let mut damaged = Vec::new();
     let (mut state, taken_ms) =
         match read_newest_intact(&repository, &generation, args.until, &mut damaged)? {
-            Some((kept, read)) => {
-                (report_and_into_state(&repository.path(kept), read), kept.taken_ms)
+            Some((stored, backup)) => {
+                (report_and_into_state(&repository.path(stored), backup), stored.taken_ms)
             }
             None if generation.backups.is_empty()
                 && repository.log_after(&generation, 0).last() > 0 =>
@@ -70,17 +72,21 @@ pub(super) fn load_state(location: &Location, args: &RestoreArgs) -> CommandResu
     let unchanged_ms = generation.unchanged_until_ms(index);
     outcome.reached_target |=
         matches!(args.until, Some(ReplayTarget::ClockMs(ms)) if ms <= unchanged_ms);
-    for (about, error) in &damaged {
-        note_unusable_backup(&mut outcome, error, about.index <= index);
+    for (header, error) in &damaged {
+        note_unusable_backup(&mut outcome, error, header.index <= index);
     }
-    // If a backup's header is unreadable, only its timestamp indicates what it contains.
+    // Check the newer backups whose header is damaged or unreadable. Their log index is unknown, so
+    // only the time in the file name indicates what they contain.
     for listed in generation.backups.iter().filter(|listed| listed.file.taken_ms > taken_ms) {
         let Err(error) = &listed.header else { continue };
-        let is_passed = listed.file.taken_ms / 1000 < unchanged_ms / 1000;
-        if !is_damage(error) && !is_passed && !outcome.reached_target {
+        // The cluster had no entry after `index` until `unchanged_ms`, so the restored state covers
+        // any backup taken before then. File names record only whole seconds, so the backup is
+        // certain to be earlier only if its second is strictly earlier.
+        let is_covered = listed.file.taken_ms / 1000 < unchanged_ms / 1000;
+        if !is_damage(error) && !is_covered && !outcome.reached_target {
             return Err(replay::unreadable_file_failure(error));
         }
-        note_unusable_backup(&mut outcome, error, is_passed);
+        note_unusable_backup(&mut outcome, error, is_covered);
     }
 
     // The repository knows of a later entry, but its log does not lead there.
@@ -99,10 +105,11 @@ pub(super) fn load_state(location: &Location, args: &RestoreArgs) -> CommandResu
     Ok(state)
 }
 
-/// Records a backup that could not be used. `is_passed` means that the replayed log has reached or
-/// passed that backup's state, so nothing is missing.
-fn note_unusable_backup(outcome: &mut Outcome, error: &KeystoreFileError, is_passed: bool) {
-    match is_passed || outcome.reached_target {
+/// Prints a warning about a damaged or unreadable backup if the restore does not need it, and
+/// otherwise records a gap in `outcome`. `is_covered` means that the restored state is at least as
+/// recent as that backup's state.
+fn note_unusable_backup(outcome: &mut Outcome, error: &KeystoreFileError, is_covered: bool) {
+    match is_covered || outcome.reached_target {
         true => complain!("store: {error}. This restore does not need it."),
         false => outcome.gaps.push(error.to_string()),
     }
@@ -116,13 +123,16 @@ fn read_newest_intact<'a>(
     until: Option<ReplayTarget>,
     damaged: &mut Vec<(&'a BackupMeta, KeystoreFileError)>,
 ) -> CommandResult<Option<(&'a StoredBackup, Backup)>> {
-    let is_within_target = |about: &BackupMeta| until.is_none_or(|until| until.covers(about));
-    for (kept, about) in
-        generation.backups_by_index().into_iter().rev().filter(|(_, about)| is_within_target(about))
+    let is_within_target = |header: &BackupMeta| until.is_none_or(|until| until.covers(header));
+    for (stored, header) in generation
+        .backups_by_index()
+        .into_iter()
+        .rev()
+        .filter(|(_, header)| is_within_target(header))
     {
-        match repository.read(kept) {
-            Ok(backup) => return Ok(Some((kept, backup))),
-            Err(error) if is_damage(&error) => damaged.push((about, error)),
+        match repository.read(stored) {
+            Ok(backup) => return Ok(Some((stored, backup))),
+            Err(error) if is_damage(&error) => damaged.push((header, error)),
             Err(error) => return Err(replay::unreadable_file_failure(&error)),
         }
     }
@@ -201,19 +211,19 @@ fn generation_row(generation: &Generation) -> Vec<String> {
         backups.len().to_string(),
         date(backups.first()),
         date(backups.last()),
-        newest.map_or("?".to_owned(), |about| about.visible_items().to_string()),
+        newest.map_or("?".to_owned(), |header| header.visible_items().to_string()),
     ]
 }
 
 /// Reports that a backup was read completely, and converts it into a state to replay on.
-pub(super) fn report_and_into_state(file: &Path, read: Backup) -> ReplayedState {
-    let items = read.about.visible_items();
-    let BackupMeta { index, taken_ms, server, cluster, .. } = read.about;
+pub(super) fn report_and_into_state(file: &Path, backup: Backup) -> ReplayedState {
+    let items = backup.about.visible_items();
+    let BackupMeta { index, taken_ms, server, cluster, .. } = backup.about;
     let cluster = cluster.map_or(String::new(), |cluster| format!(" of cluster {cluster}"));
     let taken = time::format_unix_ms(taken_ms);
     say!(
         "{} is complete: {items} items as of entry {index}, taken {taken} from {server}{cluster}.",
         file.display()
     );
-    ReplayedState { keystore: read.keystore, meta: read.meta }
+    ReplayedState { keystore: backup.keystore, meta: backup.meta }
 }
