@@ -166,6 +166,20 @@ pub fn send_request(data_dir: &Path, order: &Greeting) -> bool {
     })
 }
 
+/// Tells the data directory's foreground process to stop all nodes and exit, and waits until it has
+/// released the directory. Returns `false` if there is no such process.
+pub fn shut_down(data_dir: &Path) -> bool {
+    let Some(stream) = connect(data_dir, &Greeting::Down) else { return false };
+    let _ = stream.set_read_timeout(Some(REQUEST_TIMEOUT));
+    if wait_for_close(&stream) {
+        // The kernel closes the files of an exiting process one by one, which takes a while on a
+        // busy disk. Until it reaches the listening socket, the directory still counts as in use.
+        // Nothing accepts a ping in that state, so the ping returns when the socket is closed.
+        is_responsive(data_dir);
+    }
+    true
+}
+
 /// Connects this process, which runs the node in `dir`, to the data directory's foreground process,
 /// if there is one. The node then stops when that connection closes.
 pub(crate) fn attach(dir: &Path, name: &str) -> anyhow::Result<()> {
@@ -185,6 +199,33 @@ pub(crate) fn attach(dir: &Path, name: &str) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn wait_for_close(mut stream: &UnixStream) {
-    let _ = io::copy(&mut stream, &mut io::sink());
+/// Waits until the peer closes `stream`. Returns `false` if the read timeout expires first.
+fn wait_for_close(mut stream: &UnixStream) -> bool {
+    let result = io::copy(&mut stream, &mut io::sink());
+    !result.is_err_and(|error| error.kind() == io::ErrorKind::WouldBlock)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::{BufRead, BufReader};
+
+    use super::*;
+
+    #[test]
+    fn shut_down_waits_until_an_exiting_process_has_closed_its_socket() {
+        let dir = tempfile::tempdir().unwrap();
+        assert!(!shut_down(dir.path()));
+        let listener = UnixListener::bind_addr(&address(dir.path()).unwrap()).unwrap();
+        let process = std::thread::spawn(move || {
+            let mut greeting = String::new();
+            BufReader::new(listener.accept().unwrap().0).read_line(&mut greeting).unwrap();
+            // The request's connection is closed now. A slow disk delays the remaining files.
+            std::thread::sleep(Duration::from_millis(200));
+            greeting
+        });
+
+        assert!(shut_down(dir.path()));
+        assert_eq!(listener_pid(dir.path()), None);
+        assert_eq!(process.join().unwrap(), "\"down\"\n");
+    }
 }

@@ -6,7 +6,7 @@ use std::time::Instant;
 use host::data_dir::DataDir;
 use host::data_dir::command_lock::CommandLock;
 use host::output::{CommandResult, Failure, complain, say};
-use host::process::lifeline::{self, Greeting};
+use host::process::lifeline;
 use host::supervisor::stop::{POLL_INTERVAL, SLOW_STOP_AFTER, stop_all, stop_orphans};
 
 use crate::command_line::DownArgs;
@@ -26,7 +26,7 @@ pub(crate) fn run(args: &DownArgs) -> CommandResult {
     }
 
     // Tell a foreground supervisor to shut down first, because it would restart the stopped nodes.
-    let had_foreground = lifeline::send_request(data_dir.dir(), &Greeting::Down);
+    let had_foreground = lifeline::shut_down(data_dir.dir());
     let began = Instant::now();
     let mut lock = None;
     let mut stopped_any = had_foreground;
@@ -36,9 +36,7 @@ pub(crate) fn run(args: &DownArgs) -> CommandResult {
         // node afterwards.
         let is_last_pass = lock.is_some() || !data_dir.lock_file().exists();
         // A daemon that was still starting may have begun to listen since the first attempt.
-        stopped_any |= is_last_pass
-            && !had_foreground
-            && lifeline::send_request(data_dir.dir(), &Greeting::Down);
+        stopped_any |= is_last_pass && !had_foreground && lifeline::shut_down(data_dir.dir());
         stopped_any |= stop_all(&data_dir)?;
         if is_last_pass {
             break;
