@@ -203,7 +203,11 @@ fn interrupted_restore_and_recover_keep_the_data() {
     };
     survivor(&home.home());
     let identity = |dir: &Path| {
-        storage::identity::Folder::look(&dir.join("srv-2")).unwrap().unwrap().cluster.unwrap()
+        storage::identity::ServerDir::read_identity(&dir.join("srv-2"))
+            .unwrap()
+            .unwrap()
+            .cluster
+            .unwrap()
     };
     at_each_step(&home, 9, recover, |step, finished| {
         if finished.is_none() && noted(&home) {

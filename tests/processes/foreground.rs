@@ -186,7 +186,7 @@ fn rewrite_reclaims_the_disk_space_of_deleted_data() {
         ("FLUSHALL", "+OK"),
         ("BGREWRITEAOF", "+Background append only file rewriting started"),
     ]);
-    let bytes = |file| base::os::usage::disk_bytes(&home.home().join("srv-1").join(file));
+    let bytes = |file| base::os::usage::disk_usage_bytes(&home.home().join("srv-1").join(file));
     eventually("small files", PATIENCE, || match bytes("log-file") + bytes("keystore-file") {
         ..8_000_000 => Ok(()),
         bytes => Err(format!("{bytes} bytes")),

@@ -13,7 +13,7 @@ use std::fs;
 use model::operation::Outcome;
 use serde_json::{Value, json};
 use state::command::RequestId;
-use state::keystore::sessions::Known;
+use state::keystore::sessions::WriteStatus;
 use storage::log_file::LogArchive;
 use stored::{Stored, state_at};
 use support::process::Process;
@@ -174,7 +174,7 @@ fn crashed_format_0_cluster_restarts_with_identical_servers() {
     for (sequence, outcome) in (1..).zip(outcomes) {
         let id = RequestId { session: 0xabc, sequence, done_below: 1 };
         let now = keystore.clock_ms();
-        assert_eq!(keystore.sessions().look(id, now, now), Known::Applied(outcome));
+        assert_eq!(keystore.sessions().lookup(id, now, now), WriteStatus::Applied(outcome));
     }
 
     stored.types("store restore --log store-data/srv-1 --dir history").expect(0);

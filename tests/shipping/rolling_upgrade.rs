@@ -194,7 +194,11 @@ impl Upgrade<'_> {
             lb.and_then(|mut lb| lb.set("large", &value)).map_err(|error| error.to_string())?;
             SERVERS[..2].iter().try_for_each(|name| {
                 let log = self.cluster.home().join(name).join("log-file");
-                match storage::log_file::look(&log).map_err(|error| error.to_string())?.0.range() {
+                match storage::log_file::open_read_only(&log)
+                    .map_err(|error| error.to_string())?
+                    .0
+                    .range()
+                {
                     (first, _) if first > needed => Ok(()),
                     (first, _) => Err(format!("the log of {name} begins at {first}")),
                 }

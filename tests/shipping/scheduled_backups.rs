@@ -24,7 +24,7 @@ fn backups(dir: &Path) -> Vec<PathBuf> {
 /// The server that has written the newest backup.
 fn writer(dir: &Path) -> Result<String, String> {
     let newest = backups(dir).pop().ok_or("there is none yet")?;
-    storage::backup_file::about(&newest)
+    storage::backup_file::read_meta(&newest)
         .map(|about| about.server)
         .map_err(|error| error.to_string())
 }

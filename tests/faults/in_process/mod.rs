@@ -21,7 +21,7 @@ use std::time::{Duration, Instant};
 use base::os::sockets::Sockets;
 use cluster::control::{MemberInfo, MemberRecord};
 use cluster::ids::{ClusterId, FolderId, ServerId};
-use server::config::{FixedCluster, Progress, ServerConfig};
+use server::config::{FixedCluster, ServerConfig, StartupStep};
 use support::places::{Places, beside_another};
 use tokio_util::sync::CancellationToken;
 
@@ -33,7 +33,7 @@ struct Trio {
     dir: tempfile::TempDir,
     members: Vec<MemberRecord>,
     running: Vec<Option<Running>>,
-    steps: Arc<Mutex<Vec<(u64, Progress)>>>,
+    steps: Arc<Mutex<Vec<(u64, StartupStep)>>>,
     checkpoint_after_bytes: u64,
     _place: Places,
 }
@@ -158,8 +158,8 @@ impl Trio {
     /// What servers said about repairs.
     fn repairs(&self) -> Vec<String> {
         let steps = self.steps.lock().unwrap();
-        let repair = |(_, step): &(u64, Progress)| match step {
-            Progress::Repairing { what } => Some(what.clone()),
+        let repair = |(_, step): &(u64, StartupStep)| match step {
+            StartupStep::Repairing { what } => Some(what.clone()),
             _ => None,
         };
         steps.iter().filter_map(repair).collect()

@@ -3,7 +3,9 @@
 
 use std::time::Duration;
 
-use model::transaction::{Budget, Builder, Done, Facts, Reply, ReplyForm, Shape, Transaction};
+use model::transaction::{
+    Budget, Builder, Reply, ReplyEncoding, ReplyShape, RunOutput, ServerInfo, Transaction,
+};
 use raft::Body;
 use script::Scripts;
 use script::limits::Limits;
@@ -27,9 +29,10 @@ pub(super) const COMMANDS: &[&str] = &[
 ];
 
 /// Runs a transaction that has effects.
-pub(super) fn run(transaction: &Transaction, keystore: &Keystore) -> Done {
-    let view = View { keystore, lookahead: None, now: keystore.stamp(), facts: &Facts::default };
-    let mut scripts = Scripts::new(Limits::whole(Duration::from_secs(5)));
+pub(super) fn run(transaction: &Transaction, keystore: &Keystore) -> RunOutput {
+    let view =
+        View { keystore, lookahead: None, now: keystore.stamp(), facts: &ServerInfo::default };
+    let mut scripts = Scripts::new(Limits::full(Duration::from_secs(5)));
     let done = transaction.run(&view, &mut scripts, Budget::TURN);
     assert!(done.has_effects(), "{:?}", done.reply);
     done
@@ -41,7 +44,7 @@ pub(super) fn effects(second: u64, line: &str, keystore: &Keystore) -> Body<Payl
     let mut builder = Builder::default();
     line.split("; ").for_each(|command| builder.then(&Vec::from_iter(command.split(' '))));
     let transaction =
-        Transaction::new(builder.body(Shape::Branch, 3), ReplyEncoding::Packed, 1 << 20);
+        Transaction::new(builder.body(ReplyShape::Branch, 3), ReplyEncoding::Packed, 1 << 20);
     let done = run(&transaction.unwrap(), keystore);
     entry(second, Action::Effects(done.effects(None, Reply::ENCODED_OK)))
 }

@@ -1,7 +1,9 @@
 //! Generates the log entries and items that were introduced in format 5.
 
 use model::limits::MAX_STRING_BYTES;
-use model::transaction::{Builder, Done, Effects, Reply, ReplyForm, Shape, Transaction};
+use model::transaction::{
+    Builder, Effects, Reply, ReplyEncoding, ReplyShape, RunOutput, Transaction,
+};
 use raft::Body;
 use state::command::{Action, BundleBuilder, Fragment, Part, Payload, RequestId};
 use state::keystore::Keystore;
@@ -13,10 +15,10 @@ const SECOND: u64 = 171;
 
 const LIBRARY: &str = "#!lua name=golden\nredis.register_function('one', function() return 1 end)";
 
-fn run(words: &[&str], delivery_tag: u64, keystore: &Keystore) -> Done {
+fn run(words: &[&str], delivery_tag: u64, keystore: &Keystore) -> RunOutput {
     let mut builder = Builder::default();
     builder.then(words);
-    let body = builder.body(Shape::Single, 3);
+    let body = builder.body(ReplyShape::Single, 3);
     let mut transaction = Transaction::new(body, ReplyEncoding::Resp2, MAX_STRING_BYTES).unwrap();
     transaction.delivery_tag = delivery_tag;
     collections::run(&transaction, keystore)
@@ -45,7 +47,7 @@ fn series(keystore: &Keystore) -> Vec<Body<Payload>> {
     let done = run(&["set", "fragments", "a value that takes several entries"], 0, keystore);
     let effects = done.effects(None, Reply::ENCODED_OK);
     let mut pieces = Vec::new();
-    for fragment in Fragment::all(effects.changes, 32) {
+    for fragment in Fragment::split(effects.changes, 32) {
         let mut bytes = Vec::new();
         fragment.encode(&mut bytes);
         pieces.push((false, bytes));

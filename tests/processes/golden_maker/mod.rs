@@ -16,7 +16,7 @@ use model::operation::{
 use raft::{Body, Entry, HardState, Member, Membership, NodeId, Suffrage};
 use state::command::{Action, Command, Payload, RequestId};
 use storage::backup_file::{self, BackupMeta};
-use storage::identity::{Folder, Identity};
+use storage::identity::{Identity, ServerDir};
 use storage::keystore_file;
 use storage::log_file::{LogFile, LogOptions};
 use storage::replay::ReplayedState;
@@ -78,7 +78,7 @@ pub(crate) fn make(dir: &Path) -> anyhow::Result<()> {
 }
 
 fn identity(server: &Path) -> anyhow::Result<Identity> {
-    let mut folder = Folder::open(server)?;
+    let mut folder = ServerDir::open(server)?;
     let peer = "127.0.0.1:6001".parse()?;
     let client = "127.0.0.1:7001".parse()?;
     let mut identity = Identity {
@@ -117,7 +117,7 @@ fn memberships(identity: &Identity) -> Vec<Membership> {
             MemberInfo { folder, name: name.to_owned(), peer, client, incarnation, standby: false };
         serde_json::to_vec(&info).unwrap_or_default().into()
     };
-    let alone = Membership::of_voters([(NodeId(1), info("srv-1"))]);
+    let alone = Membership::from_voters([(NodeId(1), info("srv-1"))]);
     let mut with_learner = alone.clone();
     let learner = Member { suffrage: Suffrage::Learner, info: info("srv-2") };
     with_learner.members.insert(NodeId(2), learner);
@@ -198,7 +198,7 @@ impl History {
         let entries = &self.entries[begin..];
         log.append(None, entries, self.next - 2)?;
         log.sync()?;
-        log.note_commit(self.next - 1)?;
+        log.record_commit(self.next - 1)?;
         entries.iter().try_for_each(|entry| state.apply(entry))?;
         Ok(())
     }

@@ -4,7 +4,7 @@
 use std::fs;
 use std::net::SocketAddr;
 
-use model::transaction::{Builder, Shape};
+use model::transaction::{Builder, ReplyShape};
 use nix::sys::signal::Signal::SIGTERM;
 use support::background::Background;
 use support::cluster::{PATIENCE, TestCluster};
@@ -40,7 +40,7 @@ fn logged_in(node: SocketAddr, name: &str) -> Redis {
 fn by_library(client: &mut Connection, db: u8, words: &[&str]) -> String {
     let mut builder = Builder::default();
     builder.then(words);
-    let body = builder.body(Shape::Branch, db);
+    let body = builder.body(ReplyShape::Branch, db);
     client.ask([format!("txn {}\r\n", body.len()).as_bytes(), &body, b"\r\n"].concat()).unwrap()
 }
 

@@ -42,12 +42,14 @@ fn large_sorted_set_survives_failover_snapshot_and_backup() {
         }
         add(client, first);
     }
-    let needed = storage::log_file::look(&cluster.home().join(&killed).join("log-file")).unwrap();
+    let needed =
+        storage::log_file::open_read_only(&cluster.home().join(&killed).join("log-file")).unwrap();
     let filler = "v".repeat(256 * 1024);
     eventually("the others have freed what it needs", PATIENCE, || {
         (0..=members / 50_000).for_each(|_| _ = client.call(&["SET", "filler", &filler]));
         cluster.running().iter().try_for_each(|name| {
-            let log = storage::log_file::look(&cluster.home().join(name).join("log-file"));
+            let log =
+                storage::log_file::open_read_only(&cluster.home().join(name).join("log-file"));
             match log.map_err(|error| error.to_string())?.0.range() {
                 (first, _) if first > needed.0.range().1 + 1 => Ok(()),
                 (first, _) => Err(format!("the log of {name} begins at {first}")),

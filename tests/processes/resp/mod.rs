@@ -22,7 +22,7 @@ mod watch;
 
 use std::net::SocketAddr;
 
-use model::transaction::{Builder, Condition, Reply, Shape, Test};
+use model::transaction::{Builder, Condition, Predicate, Reply, ReplyShape};
 use support::cluster::TestCluster;
 use support::memcached::Connection;
 use support::resp::{Redis, ask_all};
@@ -86,9 +86,9 @@ fn a_multi_has_no_rollback(node: SocketAddr) {
 /// The same write id at two nodes gets the same reply.
 fn txn_takes_effect_once(node: SocketAddr, other: SocketAddr) {
     let mut builder = Builder::default();
-    builder.when(Condition { db: 0, key: b"once", test: Test::Missing });
+    builder.when(Condition { db: 0, key: b"once", test: Predicate::Missing });
     builder.then(&["incrby", "once", "3"]);
-    let body = builder.body(Shape::Branch, 0);
+    let body = builder.body(ReplyShape::Branch, 0);
     let mut reply = Vec::new();
     Reply::Array(vec![Reply::Integer(1), Reply::Array(vec![Reply::Integer(3)])]).encode(&mut reply);
     let session = node.port();

@@ -88,7 +88,7 @@ fn tools_report_large_keys_hot_keys_and_memory_use() {
     await_field(&mut client, "used_memory", |bytes| bytes < 1e5);
     await_field(&mut client, "used_memory_peak", |bytes| (1e5..2e5).contains(&bytes));
     await_field(&mut client, "mem_fragmentation_ratio", |ratio| ratio > 1.0);
-    let usable = base::os::usage::usable_bytes().unwrap();
+    let usable = base::os::usage::usable_memory_bytes().unwrap();
     assert_eq!(field(&mut client, "total_system_memory"), usable.to_string());
 }
 

@@ -34,7 +34,8 @@ pub(super) fn assert_alike(addresses: [SocketAddr; 2]) {
     let mut lines = Vec::from_iter(LINES.split("; ").cycle().take(100).map(words));
     for name in &commands {
         let spec = model::commands::Spec::of(name.split('|').map(str::as_bytes)).unwrap();
-        let is_plain = spec.keys.iter().all(|it| matches!(it, model::commands::Keys::Range { .. }));
+        let is_plain =
+            spec.keys.iter().all(|it| matches!(it, model::commands::KeySpec::Range { .. }));
         if is_plain && spec.subcommands().next().is_none() {
             let all = name.split('|').chain(std::iter::repeat("K")).map(str::to_owned);
             // Valkey checks no key of a `PFMERGE` without a source.

@@ -15,7 +15,7 @@ use support::foreground::Foreground;
 use support::namespace::Namespace;
 use support::process::{Finished, command};
 use support::resp::{Redis, pipeline};
-use tools::backup::restore::{Until, replay};
+use tools::backup::restore::{ReplayTarget, replay};
 
 use super::replies::Exchange;
 

@@ -51,7 +51,7 @@ fn entries_of(name: &str) -> Option<(u64, u64)> {
 fn backup_with(dir: &Path, index: u64) -> String {
     eventually("there is a backup", PATIENCE, || {
         let has_it = |name: &String| {
-            storage::backup_file::about(&dir.join(name)).is_ok_and(|about| about.index >= index)
+            storage::backup_file::read_meta(&dir.join(name)).is_ok_and(|about| about.index >= index)
         };
         files_in(dir).into_keys().find(has_it).ok_or_else(|| format!("none has {index}"))
     })

@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 
-use model::transaction::{Builder, Shape};
+use model::transaction::{Builder, ReplyShape};
 
 use support::cluster::PATIENCE;
 use support::eventually;
@@ -39,7 +39,7 @@ pub(super) fn pass_no_old_load_balancer(lb: SocketAddr, server: SocketAddr) {
     });
     let mut builder = Builder::default();
     builder.then(&["lpush", "early", "a"]);
-    let body = builder.body(Shape::Single, 0);
+    let body = builder.body(ReplyShape::Single, 0);
     eventually("the load balancer's command is refused", PATIENCE, || {
         let mut client = Connection::open(lb).unwrap();
         let head =

@@ -112,7 +112,7 @@ fn value_in(table: &[(&str, &'static str)], name: &str) -> Option<&'static str> 
 /// Every option that a node of this kind records, as flags.
 fn all_flags(kind: NodeKind, cluster: &TestCluster) -> String {
     // `TestCluster` passes `--expect` itself.
-    let recorded = options::ALL.iter().filter(|it| it.is_of(kind) && it.name != "expect");
+    let recorded = options::ALL.iter().filter(|it| it.applies_to(kind) && it.name != "expect");
     let flags = recorded.map(|option| {
         let name = option.name;
         let value = value_in(OPTIONS, name).unwrap_or_else(|| panic!("add {name} to OPTIONS"));
