@@ -92,7 +92,7 @@ fn typos_and_bad_values_are_refused_by_name() {
         ("backup.every=daily", "/backup/every"),
         ("master.persistence.size=1Gi", "move their values to the top"),
         ("auth.password=x,auth.existingSecret=y", "either auth.password or"),
-        ("auth.password=x\n", "without spaces"),
+        ("auth.password=x\n", "without leading or trailing spaces"),
         ("commonConfiguration=x,existingConfigmap=y", "either commonConfiguration or"),
         ("sentinel.masterSet=shop", "store config set sentinel-name shop"),
         ("tls.enabled=true", "needs tls.existingSecret"),
