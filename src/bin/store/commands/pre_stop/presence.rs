@@ -18,8 +18,8 @@ use super::decision::Hook;
 /// The timeout for connecting to another hook, and for reading its reply.
 const TIMEOUT: Duration = Duration::from_millis(500);
 
-/// How long a pod that precedes this one still counts as deleted after its hook has exited. Its
-/// node looks ready until it has received SIGTERM and has handed over its leadership.
+/// How long a pod still counts as deleted after its hook has exited. Its node looks ready until it
+/// has received SIGTERM and has handed over its leadership.
 const SHUTDOWN_TIME: Duration = Duration::from_secs(10);
 
 /// The maximum size of a reply, in bytes.
@@ -30,8 +30,8 @@ pub(super) struct Presence {
     name: String,
     port: u16,
     is_stopping: Arc<AtomicBool>,
-    /// For each node whose hook precedes this one, the time of that hook's last reply.
-    preceding: HashMap<String, Instant>,
+    /// The time of the last reply from each other hook, by the name of its node.
+    last_replies: HashMap<String, Instant>,
 }
 
 impl Presence {
@@ -50,7 +50,7 @@ impl Presence {
                  this one stops; give all pods another --port"
             ),
         }
-        Presence { name: name.to_owned(), port, is_stopping, preceding: HashMap::new() }
+        Presence { name: name.to_owned(), port, is_stopping, last_replies: HashMap::new() }
     }
 
     /// Announces that this hook has decided to let its pod stop.
@@ -62,17 +62,18 @@ impl Presence {
     pub(super) fn hook_of(&mut self, name: &str, ip: IpAddr) -> Hook {
         let reply = read_reply(SocketAddr::new(ip, self.port)).unwrap_or_default();
         // The address may belong to another pod by now, so the name must match.
-        match reply.strip_prefix(name) {
+        let hook = match reply.strip_prefix(name) {
             Some(" waiting\n") if name < self.name.as_str() => Hook::Yields,
-            Some(" waiting\n" | " stopping\n") => {
-                self.preceding.insert(name.to_owned(), Instant::now());
-                Hook::Precedes
+            Some(" waiting\n" | " stopping\n") => Hook::Precedes,
+            // A hook that has just exited lets its pod stop, even if it was yielding before. That
+            // happens when all pods are deleted together.
+            _ if self.last_replies.get(name).is_some_and(|at| at.elapsed() < SHUTDOWN_TIME) => {
+                return Hook::Precedes;
             }
-            _ if self.preceding.get(name).is_some_and(|at| at.elapsed() < SHUTDOWN_TIME) => {
-                Hook::Precedes
-            }
-            _ => Hook::Absent,
-        }
+            _ => return Hook::Absent,
+        };
+        self.last_replies.insert(name.to_owned(), Instant::now());
+        hook
     }
 }
 
@@ -90,4 +91,29 @@ fn read_reply(address: SocketAddr) -> std::io::Result<String> {
     let mut reply = String::new();
     stream.take(MAX_REPLY_BYTES).read_to_string(&mut reply)?;
     Ok(reply)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_yielding_hook_that_exits_still_counts_as_a_deleted_pod() {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let address = listener.local_addr().unwrap();
+        let other_hook = std::thread::spawn(move || {
+            listener.accept().unwrap().0.write_all(b"srv-0 waiting\n").unwrap();
+        });
+        let mut presence = Presence {
+            name: "srv-1".to_owned(),
+            port: address.port(),
+            is_stopping: Arc::default(),
+            last_replies: HashMap::new(),
+        };
+
+        assert_eq!(presence.hook_of("srv-0", address.ip()), Hook::Yields);
+        other_hook.join().unwrap();
+        assert_eq!(presence.hook_of("srv-0", address.ip()), Hook::Precedes);
+        assert_eq!(presence.hook_of("srv-2", address.ip()), Hook::Absent);
+    }
 }
