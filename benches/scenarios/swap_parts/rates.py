@@ -31,9 +31,17 @@ ZADD = ["ZADD", "ranks", "__rand_int__", "member:__rand_int__"]
 LIMIT = ["EVALSHA", hashlib.sha1(LIMITER.encode()).hexdigest(), "1", "rate:__rand_int__"]
 
 
-def send(words: list[str], connections: int, pipeline: int, at: Address, count: int) -> Figures:
-    options = ["-n", count, "-c", connections, "-P", pipeline, "-r", 100_000, "--csv"]
-    report = run("redis-benchmark", "-h", at[0], "-p", at[1], *options, *words)
+def send(
+    words: list[str],
+    connections: int,
+    pipeline: int,
+    at: Address,
+    count: int,
+    keys: int = 100_000,
+    generator: str = "redis-benchmark",
+) -> Figures:
+    options = ["-n", count, "-c", connections, "-P", pipeline, "-r", keys, "--csv"]
+    report = run(generator, "-h", at[0], "-p", at[1], *options, *words)
     (figures,) = csv.DictReader(report.splitlines())
     return {name: float(figure) for name, figure in figures.items() if name != "test"}
 
