@@ -87,7 +87,8 @@ fn a_member_serves_without_its_load_balancers() {
     home.up(3);
     let restart = |texts: &[&str]| {
         home.store("stop srv-3").expect(0);
-        let mut started = home.store("addsrv --name srv-3").expect(0).says("srv-3 serves (pid ");
+        let mut started =
+            home.store("addsrv --name srv-3").expect(0).says("srv-3 is serving (pid ");
         for text in texts {
             started = started.says(text);
         }
