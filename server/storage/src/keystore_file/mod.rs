@@ -1,6 +1,6 @@
 //! The keystore-file, which is a checkpoint of the keystore as of one log index.
 //!
-//! [`write_paced`] writes a [`Frozen`] keystore to a temporary file, syncs it, renames it and syncs
+//! [`write_paced`] writes a [`FrozenKeystore`] to a temporary file, syncs it, renames it and syncs
 //! the directory. The path therefore always refers to a complete checkpoint, either the old or the
 //! new one. [`read()`] loads the checkpoint.
 //!
