@@ -247,8 +247,9 @@ impl Port {
         }
     }
 
-    /// Closes a client's end. Returns whether a pop is under way, or a drain may withhold its
-    /// reply.
+    /// Closes the client's end of its connection. Returns whether a pop may have run without the
+    /// client learning of it: either the pop is still in flight, or the node is stopping and may be
+    /// withholding the reply.
     pub(super) fn hang_up(&mut self, client: usize) -> bool {
         let is_stopping = self.is_stopping;
         let Some(socket) = self.wake(client) else { return false };
@@ -262,13 +263,14 @@ impl Port {
         self.config.acks.inherit(unsent);
     }
 
-    /// Its process ends. Returns the settlements for the next one, of which a crash leaves none.
+    /// Ends the port's process, and returns the unsent settlements that the next process inherits.
+    /// A crash loses them, so the result is then empty.
     pub(super) fn end(self) -> Settlements {
         drop(self.sockets);
         if self.is_stopping { self.config.acks.unsent() } else { Settlements::default() }
     }
 
-    /// Whether this tag is its own, and it has nothing more to say about any.
+    /// Returns whether this port issued `tag`, and has no connections or unsent settlements left.
     pub(super) fn is_done_with(&self, tag: u64) -> bool {
         tag >> 32 == self.id && self.sockets.is_empty() && self.config.acks.unsent().is_empty()
     }
