@@ -29,7 +29,7 @@
 //!    then work concurrently with the next step.
 //! 4. [`Driver::apply`] applies committed entries and answers the requests that waited for them.
 //! 5. The turn repeats from step 2 while [`Driver::wants_poll`] returns true.
-//! 6. [`Driver::end_turn`] renews the budget for background work.
+//! 6. [`Driver::end_turn`] renews the budgets for transactions and background work.
 //! 7. [`Driver::poll_timeout`] returns the deadline for the next turn.
 //!
 //! # How a batch is routed

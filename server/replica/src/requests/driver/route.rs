@@ -36,7 +36,7 @@ impl Driver {
     pub fn handle_client(&mut self, now: Now, batch: Batch) {
         let deadline = self.deadline(now, &batch);
         let ids = batch.ids;
-        self.local.telemetry.hot_keys.count(&batch.requests);
+        self.note_arrival(now, &batch);
         let mut job = Job::new(batch, ids, deadline, None);
         job.lapses_at = job.batch.leader_wait_deadline(now.mono());
         self.route(now, job);
@@ -46,7 +46,7 @@ impl Driver {
     /// leader. `ids` identify the writes.
     pub fn handle_forwarded(&mut self, now: Now, from: ForwardId, ids: WriteIds, batch: Batch) {
         let deadline = self.deadline(now, &batch);
-        self.local.telemetry.hot_keys.count(&batch.requests);
+        self.note_arrival(now, &batch);
         self.route(now, Job::new(batch, ids, deadline, Some(from)));
     }
 
@@ -62,7 +62,7 @@ impl Driver {
         batch: Batch,
     ) {
         let deadline = self.deadline(now, &batch);
-        self.local.telemetry.hot_keys.count(&batch.requests);
+        self.note_arrival(now, &batch);
         let mut job = Job::new(batch, ids, deadline, Some(from));
         job.mandate = Some(mandate);
         self.route(now, job);
@@ -72,6 +72,12 @@ impl Driver {
     /// and voters are still current on this server.
     pub fn handle_mandate_check(&mut self, now: Now, from: ForwardId, mandate: Mandate) {
         self.reads.handle_mandate_query(now, &mut self.local.node, from, mandate);
+    }
+
+    #[inline]
+    fn note_arrival(&mut self, now: Now, batch: &Batch) {
+        self.local.telemetry.hot_keys.count(&batch.requests);
+        self.executor.pacing.note_arrival(now.mono_us, &batch.requests);
     }
 
     /// Returns the deadline for answering a batch. A batch that has already waited a long time

@@ -70,7 +70,8 @@ impl Driver {
         if local.node.is_leader() {
             local.telemetry.count_reclaimed(reclaimed);
         }
-        self.reads.lists.tick(now, &mut local.keystore);
+        let pauses = self.executor.pacing.has_active_clients(now.mono_us);
+        self.reads.lists.tick(now, &mut local.keystore, pauses);
         if let Some(verdict) = local.integrity.poll_digest(&local.node, &mut local.keystore) {
             local.propose_internal(now, verdict);
         }
@@ -315,6 +316,7 @@ impl Driver {
     /// Ends the turn and records the background work that it did.
     pub fn end_turn(&mut self) {
         self.last_work = self.local.keystore.end_turn();
+        self.executor.pacing.end_turn();
     }
 }
 

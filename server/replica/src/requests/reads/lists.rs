@@ -21,7 +21,7 @@ use crate::requests::local::Now;
 /// The size of one slice of work on a page or on the index. It takes a fraction of a millisecond.
 const SLOTS_PER_SLICE: usize = 4 * 1024;
 
-/// The interval between slices.
+/// The interval between slices while other clients are active, or while no listing waits.
 const INTERVAL_US: Time = 1000;
 
 /// A listing that waits for the index receives an empty page after this time. That shows the client
@@ -38,7 +38,7 @@ const PERIOD_US: Time = 30_000_000;
 pub(crate) struct Lists {
     waiting: VecDeque<Waiting>,
     in_progress: Option<(Waiting, Scan)>,
-    advanced_at: Time,
+    next_slice_at: Time,
     /// Whether the index is being built or freed.
     is_indexing: bool,
     /// When the listings that wait for the index receive an empty page.
@@ -154,16 +154,17 @@ impl Lists {
     pub(crate) fn next_deadline(&self) -> Option<Time> {
         match self.is_idle() && !self.is_indexing {
             true => self.period_ends_at,
-            false => Some(self.advanced_at + INTERVAL_US),
+            false => Some(self.next_slice_at),
         }
     }
 
-    /// Performs a slice of work if one is due, and answers the listings that complete.
-    pub(crate) fn tick(&mut self, now: Now, keystore: &mut Keystore) {
+    /// Performs a slice of work if one is due, and answers the listings that complete. Unless
+    /// `pauses` is set, a waiting listing gets its next slice in the next turn.
+    pub(crate) fn tick(&mut self, now: Now, keystore: &mut Keystore, pauses: bool) {
         if self.next_deadline().is_none_or(|at| at > now.mono_us) {
             return;
         }
-        self.advanced_at = now.mono_us;
+        self.next_slice_at = now.mono_us + if pauses || self.is_idle() { INTERVAL_US } else { 0 };
         self.refuse_overdue(now);
         // A snapshot or a database swap has discarded the index, so restart the scan.
         let is_lost =
@@ -289,7 +290,7 @@ mod tests {
             assert!(lists.queue_if_listing(job).is_none());
         }
         let now = Now { mono_us: 2_000_000, wall_ms: 0 };
-        lists.tick(now, &mut Keystore::new(KeystoreLimits::default()));
+        lists.tick(now, &mut Keystore::new(KeystoreLimits::default()), true);
         assert!(lists.waiting.is_empty(), "the client still waits, and it is its turn");
     }
 }

@@ -16,8 +16,6 @@ impl Cluster {
             let pairs = fields.join(" 1 ");
             let names = fields.join(" ");
             self.command(1, &format!("hset {key} {pairs} 1; hexpire {key} 1 fields 100 {names}"));
-            // Let the pacing debt be paid off, so that the next transaction does not have to wait.
-            self.pass_ms(2);
         }
     }
 

@@ -93,9 +93,7 @@ impl Executor {
         let view = View { keystore, lookahead: looks_ahead.then_some(lookahead), now, facts };
         let done = transaction.run(&view, scripts, thresholds.turn);
         let script_time = transaction.needs().interpreter.then(|| scripts.take_cpu_time());
-        // Cap the charge. A run stops before it does work that would far exceed its budget, so
-        // `work_bytes` may include work that was never done.
-        pacing.charge(done.work_bytes.min(2 * Budget::TURN.work_bytes), script_time);
+        pacing.charge(done.work_bytes, script_time);
         done
     }
 
@@ -109,8 +107,7 @@ impl Executor {
     ) -> RunOutput {
         let view = View { facts: &|| facts(local), ..view_of(local, Some(&self.lookahead), now) };
         let done = transaction.run_after_oom(&view, &mut self.scripts, self.thresholds.turn);
-        let work_bytes = done.work_bytes.min(2 * Budget::TURN.work_bytes);
-        self.pacing.charge(work_bytes, Some(self.scripts.take_cpu_time()));
+        self.pacing.charge(done.work_bytes, Some(self.scripts.take_cpu_time()));
         done
     }
 

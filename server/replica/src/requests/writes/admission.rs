@@ -250,7 +250,7 @@ const MAX_DEBT_BYTES: i64 = 1 << 20;
 /// Background eviction pauses while this many chosen victims are waiting to be applied.
 const MAX_CHOSEN_VICTIMS: usize = 16 * 1024;
 
-/// The interval between eviction steps.
+/// The interval between eviction steps, unless writes are waiting for them.
 const INTERVAL_US: Time = 1000;
 
 /// Evicts in steps, so that no turn takes long regardless of how much must be evicted.
@@ -363,6 +363,7 @@ impl Evictions {
         if may_evict && keystore.excess_after(owed) > 0 && keystore.may_find_victims() {
             if self.choose_if_due(now, keystore) && self.is_behind() {
                 local.note_progress(now);
+                self.next_deadline = Some(now.mono_us);
             }
         } else {
             (self.balance, self.next_deadline) = (0, None);
