@@ -53,6 +53,7 @@ pub(crate) fn to_lua(native: &Native<'_>, reply: &Reply, is_resp3: bool) -> Resu
             pairs.iter().try_for_each(|(name, it)| table.raw_set(convert(name)?, convert(it)?))?;
             native.new_record("map", Value::Table(table))
         }
+        Reply::Packed(packed) => convert(&packed.unpack()),
         Reply::Array(parts) | Reply::Set(parts) => array(parts.len(), &mut parts.iter()),
         Reply::Map(pairs) => {
             array(2 * pairs.len(), &mut pairs.iter().flat_map(|(name, value)| [name, value]))

@@ -6,6 +6,8 @@
 
 use std::ops::RangeInclusive;
 
+use smallvec::SmallVec;
+
 /// Parses a double. Returns `None` for invalid input, NaN, overflow and underflow.
 pub(super) fn parse(word: &[u8]) -> Option<f64> {
     read(word).filter(|(_, is_in_range)| *is_in_range).map(|(number, _)| number)
@@ -21,6 +23,11 @@ pub(super) fn parse_leniently(word: &[u8]) -> Option<f64> {
 
 /// Parses a double, and also returns whether it was in range (neither overflowed nor underflowed).
 fn read(word: &[u8]) -> Option<(f64, bool)> {
+    // Most scores are integers, and those with up to 15 digits are exact.
+    if (1..=15).contains(&word.len()) && word.iter().all(u8::is_ascii_digit) {
+        let integer = word.iter().fold(0, |sum, digit| 10 * sum + i64::from(digit - b'0'));
+        return Some((integer as f64, true));
+    }
     let text = str::from_utf8(word).ok()?;
     let unsigned = text.strip_prefix(['+', '-']).unwrap_or(text);
     let (number, digits) = match unsigned.split_at_checked(2) {
@@ -76,30 +83,43 @@ fn hexadecimal(digits: &str, power: &str) -> Option<f64> {
 
 /// Formats a double as it appears in a reply.
 pub fn text(number: f64) -> String {
-    if !number.is_finite() || number == 0.0 {
-        return number.to_string().to_lowercase();
+    digits(number).iter().copied().map(char::from).collect()
+}
+
+/// Like [`text`], but does not allocate.
+pub(super) fn digits(number: f64) -> SmallVec<[u8; 32]> {
+    let mut buffer = itoa::Buffer::new();
+    let integer = number as i64;
+    if integer != 0 && integer as f64 == number && integer.unsigned_abs() <= 1 << 62 {
+        return SmallVec::from_slice(buffer.format(integer).as_bytes());
+    } else if number.is_nan() {
+        return SmallVec::from_slice(b"nan");
     }
-    if number.fract() == 0.0 && number.abs() <= (1_u64 << 62) as f64 {
-        return itoa::Buffer::new().format(number as i64).to_owned();
+    let mut text = SmallVec::from_slice(if number.is_sign_negative() { b"-" } else { b"" });
+    let mut put = |parts: &[&[u8]]| parts.iter().for_each(|part| text.extend_from_slice(part));
+    if number == 0.0 || number.is_infinite() {
+        put(&[if number == 0.0 { b"0" } else { b"inf" }]);
+        return text;
     }
     let (digits, power) = grisu2(number.abs());
-    let mut buffer = itoa::Buffer::new();
-    let digits = buffer.format(digits);
-    let sign = if number < 0.0 { "-" } else { "" };
+    let digits = buffer.format(digits).as_bytes();
     let exponent = power + digits.len() as i32 - 1;
     let places = power.unsigned_abs() as usize;
+    let zeros = |count: usize| &b"0000000"[..count];
 
     // Choose between an integer padded with zeros, a decimal fraction and scientific notation.
     if (0..8).contains(&power) {
-        format!("{sign}{digits}{:0<places$}", "")
+        put(&[digits, zeros(places)]);
     } else if power < 0 && (power > -7 || exponent.abs() < 4) {
         let (whole, fraction) = digits.split_at(digits.len().saturating_sub(places));
-        format!("{sign}{whole:0>1}.{fraction:0>places$}")
+        put(&[whole, zeros(whole.is_empty().into()), b".", zeros(places - fraction.len()), fraction]);
     } else {
         let (first, rest) = digits.split_at(1);
-        let point = if rest.is_empty() { "" } else { "." };
-        format!("{sign}{first}{point}{rest}e{exponent:+}")
+        let point: &[u8] = if rest.is_empty() { b"" } else { b"." };
+        let sign = if exponent < 0 { b"e-" } else { b"e+" };
+        put(&[first, point, rest, sign, itoa::Buffer::new().format(exponent.abs()).as_bytes()]);
     }
+    text
 }
 
 const FIRST_POWER: i32 = -348;

@@ -10,7 +10,8 @@
 //! - Errors for limits that Redis does not have use the code
 //!   [`STORELIMIT`](draft::Reply::is_limit_error).
 //! - It checks the size of a value before allocating one that is larger than the request.
-//! - It builds each element of a long reply with [`bulk`](draft::Draft::bulk).
+//! - It builds each element of a long reply with [`append`](draft::Draft::append) or
+//!   [`bulk`](draft::Draft::bulk).
 //! - It [charges](draft::Draft::charge) for work that grows with the size of a value, and exits
 //!   long loops once the transaction has exceeded its limits.
 //!

@@ -46,7 +46,7 @@ use body::SHAPE_BITS;
 pub use crate::commands::draft::{
     Aborted, BYTES_PER_ITEM, Backlog, Base, Budget, CommandCallback, Draft, Edit, Effect, Effects,
     Flushes, Footprint, HistorySummary, Hunk, Hunks, Interpreter, Item, KillSwitch, OUT_OF_MEMORY,
-    OwnedFlushes, OwnedSwap, Purpose, Put, QueueMeasurement, REPLY_TOO_LARGE, Reply, Scope, Script,
+    OwnedFlushes, OwnedSwap, PackedReply, Purpose, Put, QueueMeasurement, REPLY_TOO_LARGE, Reply, ReplyBuilder, ReplyPart, ReplyParts, Scope, Script,
     ScriptCalls, ServerInfo, Size, Source, Spliced, StoredItem, Swap,
 };
 pub use body::{

@@ -6,12 +6,13 @@
 
 use std::sync::OnceLock;
 
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::{Bytes, BytesMut};
 use model::commands::describe;
+use model::limits::MIN_SHARED_VALUE_BYTES;
 use model::operation::{Audience, Message};
 use model::request::Request;
 use model::response::{Refusal, Response};
-use model::transaction::{OUT_OF_MEMORY, REPLY_TOO_LARGE, Reply, ReplyEncoding};
+use model::transaction::{OUT_OF_MEMORY, PackedReply, REPLY_TOO_LARGE, Reply, ReplyEncoding, ReplyPart};
 
 use super::released;
 use crate::replies::Replies;
@@ -54,7 +55,7 @@ pub(crate) fn encode(request: &Request, response: Response<'_>, out: &mut Replie
             }
         }
         Response::Item(hit) => {
-            put_number(b'$', hit.found.item.string().len(), &mut out.text);
+            put_length(b'$', hit.found.item.string().len(), &mut out.text);
             out.put_value(hit);
             out.text.extend_from_slice(b"\r\n");
         }
@@ -132,47 +133,85 @@ pub fn refusal(why: Refusal) -> Reply {
 
 /// Appends a reply in the RESP version given by `form`.
 pub fn put_reply(reply: &Reply, form: ReplyEncoding, out: &mut Replies) {
-    let text = &mut out.text;
-    match (reply, form == ReplyEncoding::Resp3) {
-        (Reply::Status(line), _) if **line == *b"OK" => text.extend_from_slice(OK),
-        (Reply::Status(line), _) => put_line(b'+', line, text),
-        (Reply::Error(line), _) => put_line(b'-', line, text),
-        (Reply::Integer(number), _) => put_number(b':', *number, text),
-        (Reply::Bulk(bytes), _) | (Reply::Double(bytes) | Reply::Text(bytes), false) => {
-            put_number(b'$', bytes.len(), text);
+    let is_resp3 = form == ReplyEncoding::Resp3;
+    match (reply, is_resp3) {
+        (Reply::Bulk(bytes), _) | (Reply::Text(bytes), false) => {
+            put_length(b'$', bytes.len(), &mut out.text);
             out.put_bulk(bytes);
-            out.text.extend_from_slice(b"\r\n");
+            return out.text.extend_from_slice(b"\r\n");
         }
-        (Reply::Nil | Reply::NilArray, true) => text.extend_from_slice(b"_\r\n"),
-        (Reply::Nil, false) => text.extend_from_slice(b"$-1\r\n"),
-        (Reply::NilArray, false) => text.extend_from_slice(b"*-1\r\n"),
-        (Reply::Boolean(is_true), true) => put_line(b'#', if *is_true { b"t" } else { b"f" }, text),
-        (Reply::Boolean(is_true), false) => put_number(b':', u8::from(*is_true), text),
-        (Reply::Double(digits), true) => put_line(b',', digits, text),
-        (Reply::Text(lines), true) => {
-            put_number(b'=', "txt:".len() + lines.len(), text);
-            [b"txt:", &lines[..], b"\r\n"].iter().for_each(|part| text.extend_from_slice(part));
+        _ => put_part(reply.head(), is_resp3, &mut out.text),
+    }
+    match reply {
+        Reply::Array(parts) | Reply::Set(parts) => {
+            parts.iter().for_each(|part| put_reply(part, form, out));
         }
-        (Reply::Array(parts), _) | (Reply::Set(parts), false) => {
-            put_aggregate(b'*', parts, form, out);
-        }
-        (Reply::Set(parts), true) => put_aggregate(b'~', parts, form, out),
-        (Reply::Map(pairs), has_maps) => {
-            match has_maps {
-                true => put_number(b'%', pairs.len(), text),
-                false => put_number(b'*', 2 * pairs.len(), text),
-            }
+        Reply::Map(pairs) => {
             for (name, value) in pairs {
                 put_reply(name, form, out);
                 put_reply(value, form, out);
             }
         }
+        Reply::Packed(packed) => put_elements(packed, is_resp3, out),
+        _ => {}
     }
 }
 
-fn put_aggregate(kind: u8, parts: &[Reply], form: ReplyEncoding, out: &mut Replies) {
-    put_number(kind, parts.len(), &mut out.text);
-    parts.iter().for_each(|part| put_reply(part, form, out));
+#[inline(never)]
+fn put_elements(packed: &PackedReply, is_resp3: bool, out: &mut Replies) {
+    for part in packed.parts() {
+        match part {
+            ReplyPart::Bulk(bytes) if bytes.len() < MIN_SHARED_VALUE_BYTES => {
+                put_bulk(bytes, &mut out.text);
+            }
+            ReplyPart::Bulk(bytes) => {
+                put_length(b'$', bytes.len(), &mut out.text);
+                out.append(packed.buffer().slice_ref(bytes));
+                out.text.extend_from_slice(b"\r\n");
+            }
+            _ => put_part(part, is_resp3, &mut out.text),
+        }
+    }
+}
+
+#[inline]
+fn put_part(part: ReplyPart<'_>, is_resp3: bool, text: &mut BytesMut) {
+    match (part, is_resp3) {
+        (ReplyPart::Status(b"OK"), _) => text.extend_from_slice(OK),
+        (ReplyPart::Status(line), _) => put_line(b'+', line, text),
+        (ReplyPart::Error(line), _) => put_line(b'-', line, text),
+        (ReplyPart::Integer(number), _) => put_number(b':', number, text),
+        (ReplyPart::Bulk(bytes), _) | (ReplyPart::Double(bytes) | ReplyPart::Text(bytes), false) => {
+            put_bulk(bytes, text);
+        }
+        (ReplyPart::Nil | ReplyPart::NilArray, true) => text.extend_from_slice(b"_\r\n"),
+        (ReplyPart::Nil, false) => text.extend_from_slice(b"$-1\r\n"),
+        (ReplyPart::NilArray, false) => text.extend_from_slice(b"*-1\r\n"),
+        (ReplyPart::Boolean(it), true) => put_line(b'#', if it { b"t" } else { b"f" }, text),
+        (ReplyPart::Boolean(is_true), false) => put_number(b':', u8::from(is_true), text),
+        (ReplyPart::Double(digits), true) => put_line(b',', digits, text),
+        (ReplyPart::Text(lines), true) => {
+            put_length(b'=', "txt:".len() + lines.len(), text);
+            [b"txt:", lines, b"\r\n"].iter().for_each(|part| text.extend_from_slice(part));
+        }
+        (ReplyPart::Set(len), true) => put_length(b'~', len, text),
+        (ReplyPart::Map(pairs), true) => put_length(b'%', pairs, text),
+        (ReplyPart::Array(_) | ReplyPart::Set(_) | ReplyPart::Map(_), _) => {
+            put_length(b'*', part.elements(), text);
+        }
+    }
+}
+
+/// Like [`put_number`], but faster for short lengths, because copies of a fixed size are inlined.
+#[inline(always)]
+fn put_length(kind: u8, length: usize, out: &mut BytesMut) {
+    let digit = |place: usize| b'0' + (length / place % 10) as u8;
+    match length {
+        ..10 => out.extend_from_slice(&[kind, digit(1), b'\r', b'\n']),
+        10..100 => out.extend_from_slice(&[kind, digit(10), digit(1), b'\r', b'\n']),
+        100..1000 => out.extend_from_slice(&[kind, digit(100), digit(10), digit(1), b'\r', b'\n']),
+        _ => put_number(kind, length, out),
+    }
 }
 
 /// Appends a single-line reply. Line breaks within `line` become spaces, because the client would
@@ -217,10 +256,11 @@ pub fn put_push(parts: usize, word: &str, is_resp3: bool, out: &mut BytesMut) {
 }
 
 /// Appends a bulk string.
+#[inline]
 pub fn put_bulk(bytes: &[u8], out: &mut BytesMut) {
-    put_number(b'$', bytes.len(), out);
-    out.put_slice(bytes);
-    out.put_slice(b"\r\n");
+    put_length(b'$', bytes.len(), out);
+    out.extend_from_slice(bytes);
+    out.extend_from_slice(b"\r\n");
 }
 
 /// Appends a command in the form in which a client sends it.

@@ -16,6 +16,7 @@ use super::footprint::Footprint;
 use super::interpreter::Aborted;
 use super::names::check_stream_name;
 use super::numbering::Numbering;
+use super::packed_reply::{ReplyBuilder, ReplyPart};
 use super::reply::{REPLY_TOO_LARGE, Reply};
 use super::scan_index::ScanIndex;
 use super::scope::Scope;
@@ -32,6 +33,10 @@ const CHANGE_BYTES: usize = 192;
 /// The cost of building one element of a reply, as the number of bytes that could be copied in the
 /// same time.
 const BYTES_PER_PART: usize = 128;
+
+/// The cost of appending one element to a packed reply, in the same unit and in addition to the
+/// element's size.
+const BYTES_PER_PACKED_PART: usize = 32;
 
 const TOO_MUCH_WORK: Reply = Reply::static_error(
     "STORELIMIT the transaction or script reads or writes too much, not executed: split it",
@@ -358,6 +363,7 @@ impl<'a> Draft<'a> {
     ///
     /// # Errors
     /// Fails as [`Draft::step`] does.
+    #[inline]
     pub fn spend(&mut self, bytes: usize) -> Result<(), Reply> {
         self.charge(bytes);
         self.check_limits().map_err(|Aborted(error)| error)
@@ -372,13 +378,41 @@ impl<'a> Draft<'a> {
         self.spend(BYTES_PER_PART + bytes.len()).map(|()| Reply::bulk(bytes))
     }
 
+    /// Appends a part to a long reply, charging the budget before allocating.
+    ///
+    /// # Errors
+    /// Fails as [`Draft::step`] does.
+    #[inline(always)]
+    pub fn append(&mut self, reply: &mut ReplyBuilder, part: ReplyPart<'_>) -> Result<(), Reply> {
+        self.reply_bytes += part.bytes();
+        self.spend(BYTES_PER_PACKED_PART + part.bytes()).map(|()| reply.push(part))
+    }
+
+    /// Starts a long reply with a bulk string for each of `elements`.
+    ///
+    /// # Errors
+    /// Fails as [`Draft::step`] does.
+    #[inline]
+    pub fn bulks<'e>(
+        &mut self,
+        elements: impl IntoIterator<Item = &'e [u8]>,
+    ) -> Result<ReplyBuilder, Reply> {
+        let elements = elements.into_iter();
+        self.check_reply_elements(elements.size_hint().0)?;
+        let mut reply = ReplyBuilder::default();
+        for element in elements {
+            self.append(&mut reply, ReplyPart::Bulk(element))?;
+        }
+        Ok(reply)
+    }
+
     /// Like [`Draft::bulk`], but for a formatted floating-point number.
     ///
     /// # Errors
     /// Fails as [`Draft::step`] does.
-    pub fn double(&mut self, text: String) -> Result<Reply, Reply> {
+    pub fn double(&mut self, text: &[u8]) -> Result<Reply, Reply> {
         self.reply_bytes += Reply::Nil.bytes() + text.len();
-        self.step().map(|()| Reply::Double(text.into()))
+        self.step().map(|()| Reply::Double(Bytes::copy_from_slice(text)))
     }
 
     /// Checks that a reply with `count` elements could fit in the budget, before any of them is
@@ -404,6 +438,7 @@ impl<'a> Draft<'a> {
     ///
     /// # Errors
     /// Fails if the budget is exceeded.
+    #[inline]
     pub fn check_limits(&self) -> Result<(), Aborted> {
         let is_within = self.work_bytes <= self.budget.work_bytes
             && self.changed_bytes <= self.budget.draft_bytes;

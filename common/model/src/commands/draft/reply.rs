@@ -13,14 +13,15 @@
 
 use bytes::{Buf, BufMut, Bytes};
 
+use super::packed_reply::{PackedReply, ReplyPart, from_zigzag};
 use crate::limits::MAX_REPLY_DEPTH;
-use collections::packing::{put_bytes, put_number, take_number};
+use collections::packing::{put_number, take_number};
 
 /// The result of a command: either its reply or its error reply.
 pub type CommandResult = Result<Reply, Reply>;
 
 /// The reply to a command.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, Debug)]
 pub enum Reply {
     /// A status such as `OK`. Must not contain a line break.
     Status(Bytes),
@@ -47,6 +48,28 @@ pub enum Reply {
     Set(Vec<Reply>),
     /// A list of key-value pairs.
     Map(Vec<(Reply, Reply)>),
+    /// An array, a set or a map with all its elements in one buffer. Code that inspects the
+    /// elements of a command's reply must [unpack](Reply::unpacked) it first.
+    Packed(Box<PackedReply>),
+}
+
+impl Eq for Reply {}
+
+/// A packed reply equals the tree of its elements.
+impl PartialEq for Reply {
+    fn eq(&self, other: &Reply) -> bool {
+        match (self, other) {
+            _ if self.head() != other.head() => false,
+            (Reply::Packed(packed), other) | (other, Reply::Packed(packed)) => {
+                packed.unpack() == *other
+            }
+            (Reply::Array(one), Reply::Array(other)) | (Reply::Set(one), Reply::Set(other)) => {
+                one == other
+            }
+            (Reply::Map(one), Reply::Map(other)) => one == other,
+            _ => true,
+        }
+    }
 }
 
 /// The error for a transaction whose reply would be too large.
@@ -64,8 +87,8 @@ pub const WRONG_TYPE: Reply =
 /// See [`Reply::is_limit_error`].
 const LIMIT_CODE: &[u8] = b"STORELIMIT ";
 
-/// The maximum number of bytes that a protocol adds to each element of a reply.
-const ELEMENT_OVERHEAD_BYTES: usize = 24;
+/// [`Reply::decode_packed`] returns a shorter aggregate as a tree, which is then cheaper.
+const MIN_PACKED_BYTES: usize = 16;
 
 impl Reply {
     /// The reply to most writes.
@@ -131,55 +154,66 @@ impl Reply {
         Some(Reply::error([b"ERR ", text.strip_prefix(LIMIT_CODE)?].concat()))
     }
 
+    /// Returns the reply without its elements.
+    #[inline]
+    pub fn head(&self) -> ReplyPart<'_> {
+        match self {
+            Reply::Status(bytes) => ReplyPart::Status(bytes),
+            Reply::Error(bytes) => ReplyPart::Error(bytes),
+            Reply::Integer(number) => ReplyPart::Integer(*number),
+            Reply::Bulk(bytes) => ReplyPart::Bulk(bytes),
+            Reply::Nil => ReplyPart::Nil,
+            Reply::NilArray => ReplyPart::NilArray,
+            Reply::Boolean(is_true) => ReplyPart::Boolean(*is_true),
+            Reply::Double(bytes) => ReplyPart::Double(bytes),
+            Reply::Text(bytes) => ReplyPart::Text(bytes),
+            Reply::Array(parts) => ReplyPart::Array(parts.len()),
+            Reply::Set(parts) => ReplyPart::Set(parts.len()),
+            Reply::Map(pairs) => ReplyPart::Map(pairs.len()),
+            Reply::Packed(packed) => packed.head(),
+        }
+    }
+
+    /// Returns an equal reply that has no [`Reply::Packed`] at any depth.
+    #[must_use]
+    pub fn unpacked(self) -> Reply {
+        let each = |parts: Vec<Reply>| parts.into_iter().map(Reply::unpacked).collect();
+        match self {
+            Reply::Packed(packed) => packed.unpack(),
+            Reply::Array(parts) => Reply::Array(each(parts)),
+            Reply::Set(parts) => Reply::Set(each(parts)),
+            Reply::Map(pairs) => {
+                Reply::Map(pairs.into_iter().map(|it| (it.0.unpacked(), it.1.unpacked())).collect())
+            }
+            other => other,
+        }
+    }
+
     /// Returns an upper bound on the reply's size in any encoding.
     #[inline]
     pub fn bytes(&self) -> usize {
-        ELEMENT_OVERHEAD_BYTES
+        self.head().bytes()
             + match self {
-                Reply::Status(bytes)
-                | Reply::Error(bytes)
-                | Reply::Bulk(bytes)
-                | Reply::Double(bytes)
-                | Reply::Text(bytes) => bytes.len(),
-                Reply::Integer(_) | Reply::Nil | Reply::NilArray | Reply::Boolean(_) => 0,
                 Reply::Array(parts) | Reply::Set(parts) => total_bytes(parts.iter()),
                 Reply::Map(pairs) => total_bytes(pairs.iter().flat_map(|(name, it)| [name, it])),
+                Reply::Packed(packed) => packed.element_bytes(),
+                _ => 0,
             }
     }
 
     /// Appends the encoded reply to `out`.
     pub fn encode(&self, out: &mut impl BufMut) {
-        let mut put = |code, bytes: &[u8]| {
-            out.put_u8(code);
-            put_bytes(bytes, out);
-        };
+        self.head().encode(out);
         match self {
-            Reply::Status(word) if word == "OK" => out.put_slice(Reply::ENCODED_OK),
-            Reply::Nil => out.put_u8(1),
-            Reply::NilArray => out.put_u8(2),
-            Reply::Boolean(is_true) => out.put_u8(3 + u8::from(*is_true)),
-            Reply::Integer(number) => {
-                out.put_u8(5);
-                put_number((number << 1 ^ number >> 63).cast_unsigned(), out);
-            }
-            Reply::Bulk(bytes) => put(6, bytes),
-            Reply::Status(bytes) => put(7, bytes),
-            Reply::Error(bytes) => put(8, bytes),
-            Reply::Double(bytes) => put(9, bytes),
-            Reply::Text(bytes) => put(10, bytes),
-            Reply::Array(parts) | Reply::Set(parts) => {
-                out.put_u8(if matches!(self, Reply::Array(_)) { 11 } else { 12 });
-                put_number(parts.len() as u64, out);
-                parts.iter().for_each(|part| part.encode(out));
-            }
+            Reply::Array(parts) | Reply::Set(parts) => parts.iter().for_each(|it| it.encode(out)),
             Reply::Map(pairs) => {
-                out.put_u8(13);
-                put_number(pairs.len() as u64, out);
                 for (name, value) in pairs {
                     name.encode(out);
                     value.encode(out);
                 }
             }
+            Reply::Packed(packed) => out.put_slice(packed.buffer()),
+            _ => {}
         }
     }
 
@@ -204,6 +238,14 @@ impl Reply {
     /// Decodes a reply. Returns `None` unless `bytes` holds exactly one reply.
     pub fn decode(bytes: &[u8]) -> Option<Reply> {
         Reply::decode_shared(bytes)
+    }
+
+    /// Like [`Reply::decode`], for a reply that is only passed on. An aggregate may stay
+    /// [packed](Reply::Packed).
+    #[inline]
+    pub fn decode_packed(bytes: &[u8]) -> Option<Reply> {
+        let packed = (bytes.len() >= MIN_PACKED_BYTES).then(|| PackedReply::decode(bytes)).flatten();
+        packed.map(|it| Reply::Packed(Box::new(it))).or_else(|| Reply::decode(bytes))
     }
 
     /// Like [`Reply::decode`], but shares values with the buffer instead of copying them, if the
@@ -244,10 +286,7 @@ fn decode_reply<B: Buf>(input: &mut B, depth: usize) -> Option<Reply> {
         1 => Reply::Nil,
         2 => Reply::NilArray,
         code @ (3 | 4) => Reply::Boolean(code == 4),
-        5 => {
-            let number = decode_varint(input)?;
-            Reply::Integer((number >> 1).cast_signed() ^ -(number & 1).cast_signed())
-        }
+        5 => Reply::Integer(from_zigzag(decode_varint(input)?)),
         6 => Reply::Bulk(bytes(input)?),
         7 => Reply::Status(bytes(input)?),
         8 => Reply::Error(bytes(input)?),

@@ -10,7 +10,7 @@ use super::sorted_sets::{AddOptions, score_of, store};
 use crate::commands::arguments::{is_keyword, number};
 use crate::commands::category;
 use crate::commands::double;
-use crate::commands::draft::{BYTES_PER_ITEM, CommandResult, Draft, Reply};
+use crate::commands::draft::{BYTES_PER_ITEM, CommandResult, Draft, Reply, ReplyBuilder};
 use crate::commands::errors::{SYNTAX_ERROR, error_quoting};
 use crate::commands::spec::{DENY_OOM, KeySpec, ONE_KEY, Spec, TWO_KEYS};
 
@@ -95,12 +95,9 @@ struct Match<'a> {
 }
 
 impl Match<'_> {
+    /// Returns the member's name followed by the details that the query asks for.
     fn reply(&self, draft: &mut Draft<'_>, query: &Query<'_>) -> CommandResult {
-        let member = draft.bulk(self.member)?;
-        if !query.has_details() {
-            return Ok(member);
-        }
-        let mut parts = vec![member];
+        let mut parts = vec![draft.bulk(self.member)?];
         if query.has_distances {
             parts.push(distance_reply(draft, self.distance)?);
         }
@@ -159,6 +156,9 @@ fn search(draft: &mut Draft<'_>, args: &[Bytes], form: Form, may_store: bool) ->
     }
     let found = found.iter().take(count);
     let Some(destination) = query.destination else {
+        if !query.has_details() {
+            return draft.bulks(found.map(|it| it.member)).map(ReplyBuilder::into_array);
+        }
         return found.map(|it| it.reply(draft, &query)).collect::<Result<_, _>>().map(Reply::Array);
     };
     let score = |it: &Match<'_>| if query.stores_distances { it.distance } else { it.score };
@@ -429,7 +429,7 @@ fn distance_reply(draft: &mut Draft<'_>, distance: f64) -> CommandResult {
 fn coordinates_reply(draft: &mut Draft<'_>, point: Point) -> CommandResult {
     let mut part = |degrees: f64| {
         let text = format!("{degrees:.17}");
-        draft.double(text.trim_end_matches('0').trim_end_matches('.').to_owned())
+        draft.double(text.trim_end_matches('0').trim_end_matches('.').as_bytes())
     };
     Ok(Reply::Array(vec![part(point.longitude)?, part(point.latitude)?]))
 }

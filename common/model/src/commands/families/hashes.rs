@@ -9,7 +9,7 @@ use super::field_expiry;
 use super::scan::{self, ScanTarget};
 use crate::commands::arguments::number;
 use crate::commands::category;
-use crate::commands::draft::{CommandResult, Draft, OpenCollection, Reply};
+use crate::commands::draft::{CommandResult, Draft, OpenCollection, Reply, ReplyBuilder, ReplyPart};
 use crate::commands::errors::wrong_arity;
 use crate::commands::random::{self, Sample};
 use crate::commands::spec::{DENY_OOM, FAST, FORMAT_3, ONE_KEY, Spec};
@@ -153,8 +153,12 @@ fn hget(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
 
 fn hmget(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
     let hash = draft.open_to_read::<Hash>(&args[1])?;
-    let values = args[2..].iter().map(|field| value_or_nil(draft, &hash, field));
-    values.collect::<Result<_, _>>().map(Reply::Array)
+    let mut values = ReplyBuilder::default();
+    for field in &args[2..] {
+        let value = field_value(draft, &hash, field)?;
+        draft.append(&mut values, value.map_or(ReplyPart::Nil, ReplyPart::Bulk))?;
+    }
+    Ok(values.into_array())
 }
 
 pub(super) fn value_or_nil(draft: &mut Draft<'_>, hash: &Hash, field: &[u8]) -> CommandResult {
@@ -178,25 +182,29 @@ fn hlen(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
 
 fn hgetall(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
     let hash = open_for_iteration(draft, &args[1])?;
-    let pairs = hash.fields().map(|(field, value)| Ok((draft.bulk(field)?, draft.bulk(value)?)));
-    pairs.collect::<Result<_, _>>().map(Reply::Map)
+    let mut pairs = ReplyBuilder::default();
+    for (field, value) in hash.fields() {
+        draft.append(&mut pairs, ReplyPart::Bulk(field))?;
+        draft.append(&mut pairs, ReplyPart::Bulk(value))?;
+    }
+    Ok(pairs.into_map())
 }
 
 fn hkeys(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
     let hash = open_for_iteration(draft, &args[1])?;
-    hash.fields().map(|(field, _)| draft.bulk(field)).collect::<Result<_, _>>().map(Reply::Array)
+    draft.bulks(hash.fields().map(|(field, _)| field)).map(ReplyBuilder::into_array)
 }
 
 fn hvals(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
     let hash = open_for_iteration(draft, &args[1])?;
-    hash.fields().map(|(_, value)| draft.bulk(value)).collect::<Result<_, _>>().map(Reply::Array)
+    draft.bulks(hash.fields().map(|(_, value)| value)).map(ReplyBuilder::into_array)
 }
 
 fn hscan(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
     let cursor = scan::parse_cursor(&args[2])?;
     let hash = draft.open_to_read::<Hash>(&args[1])?;
     if !hash.exists() {
-        return Ok(scan::page_reply(0, Vec::new()));
+        return Ok(scan::page_reply(0, ReplyBuilder::default()));
     }
     let options = scan::Options::parse(&args[3..], ScanTarget::Fields)?;
     if let expired @ 1.. = hash.expired_count() {
@@ -205,12 +213,12 @@ fn hscan(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
         draft.spend(options.count.min(hash.len() + expired) * MAX_LEAF_BYTES)?;
     }
     let (fields, next) = hash.page(cursor, options.count);
-    let mut parts = Vec::new();
+    let mut parts = ReplyBuilder::default();
     for (field, value) in fields {
         if options.matches(draft, field)? {
-            parts.push(draft.bulk(field)?);
+            draft.append(&mut parts, ReplyPart::Bulk(field))?;
             if options.has_values {
-                parts.push(draft.bulk(value)?);
+                draft.append(&mut parts, ReplyPart::Bulk(value))?;
             }
         }
     }
@@ -224,14 +232,15 @@ fn hrandfield(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
         let chosen = hash.at(random::rank(draft, hash.len()));
         return chosen.map_or(Ok(Reply::Nil), |(field, _)| draft.bulk(field));
     };
-    let mut parts = Vec::new();
+    let mut parts = ReplyBuilder::default();
     for (field, value) in random::ranks(draft, hash.len(), count)?.filter_map(|at| hash.at(at)) {
-        let field = draft.bulk(field)?;
-        match has_values {
-            false => parts.push(field),
-            true if draft.is_resp3() => parts.push(Reply::Array(vec![field, draft.bulk(value)?])),
-            true => parts.extend([field, draft.bulk(value)?]),
+        if has_values && draft.is_resp3() {
+            draft.append(&mut parts, ReplyPart::Array(2))?;
+        }
+        draft.append(&mut parts, ReplyPart::Bulk(field))?;
+        if has_values {
+            draft.append(&mut parts, ReplyPart::Bulk(value))?;
         }
     }
-    Ok(Reply::Array(parts))
+    Ok(parts.into_array())
 }

@@ -12,7 +12,7 @@ use crate::commands::arguments::{
 };
 use crate::commands::category;
 use crate::commands::demand::{Demand, Want};
-use crate::commands::draft::{CommandResult, Draft, OpenCollection, Reply};
+use crate::commands::draft::{CommandResult, Draft, OpenCollection, Reply, ReplyBuilder};
 use crate::commands::errors::{SYNTAX_ERROR, wrong_arity};
 use crate::commands::spec::{BLOCKING, DENY_OOM, DRAINS, FAST, KeySpec, ONE_KEY, Spec, TWO_KEYS};
 use crate::settings::Class;
@@ -164,26 +164,28 @@ fn pop(draft: &mut Draft<'_>, args: &[Bytes], end: End, name: &str) -> CommandRe
     let list = draft.open(&args[1])?;
     match count {
         None => pop_one(draft, list, end),
-        Some(count) if list.exists() => pop_elements(draft, list, end, count).map(Reply::Array),
+        Some(count) if list.exists() => pop_elements(draft, list, end, count),
         Some(_) => Ok(Reply::NilArray),
     }
 }
 
-/// Removes up to `count` elements at one end, and returns them.
+/// Removes up to `count` elements at one end, and returns them as an array.
 fn pop_elements(
     draft: &mut Draft<'_>,
     mut list: OpenCollection<List>,
     end: End,
     count: usize,
-) -> Result<Vec<Reply>, Reply> {
-    let taken = list.walk(end, count).map(|(_, element)| draft.bulk(element));
-    let taken = taken.collect::<Result<_, _>>()?;
+) -> CommandResult {
+    let taken = draft.bulks(list.walk(end, count).map(|(_, element)| element))?;
     list.remove_from_end(end, count);
-    draft.save_and_notify(pop_event(end), list).map(|()| taken)
+    draft.save_and_notify(pop_event(end), list).map(|()| taken.into_array())
 }
 
-fn pop_one(draft: &mut Draft<'_>, list: OpenCollection<List>, end: End) -> CommandResult {
-    pop_elements(draft, list, end, 1).map(|mut taken| taken.pop().unwrap_or(Reply::Nil))
+fn pop_one(draft: &mut Draft<'_>, mut list: OpenCollection<List>, end: End) -> CommandResult {
+    let rank = if end == End::Left { 0 } else { list.len().saturating_sub(1) };
+    let taken = list.at(rank).map_or(Ok(Reply::Nil), |element| draft.bulk(element))?;
+    list.remove_from_end(end, 1);
+    draft.save_and_notify(pop_event(end), list).map(|()| taken)
 }
 
 /// Pops from the first of `keys` that holds a list, and replies with that key and the result.
@@ -247,7 +249,7 @@ fn blmpop(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
 
 fn multi_pop(draft: &mut Draft<'_>, pop: &MultiPop<'_, End>) -> CommandResult {
     pop_from_first(draft, pop.keys, |draft, list| {
-        pop_elements(draft, list, pop.end, pop.count).map(Reply::Array)
+        pop_elements(draft, list, pop.end, pop.count)
     })
 }
 
@@ -370,8 +372,7 @@ fn lrange(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
     let stop = number(&args[3])?;
     let list = open_to_read(draft, &args[1])?;
     let elements = list.range(index_range(start, stop, list.len()));
-    draft.check_reply_elements(elements.len())?;
-    elements.map(|element| draft.bulk(element)).collect::<Result<_, _>>().map(Reply::Array)
+    draft.bulks(elements).map(ReplyBuilder::into_array)
 }
 
 fn lpos(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {

@@ -4,7 +4,7 @@ use bytes::Bytes;
 
 use crate::commands::arguments::{is_keyword, number};
 use crate::commands::category;
-use crate::commands::draft::{CommandResult, Draft, REPLY_TOO_LARGE, Reply};
+use crate::commands::draft::{CommandResult, Draft, REPLY_TOO_LARGE, Reply, ReplyBuilder, ReplyPart};
 use crate::commands::errors::SYNTAX_ERROR;
 use crate::commands::glob;
 use crate::commands::spec::{ANY_KEY, AT_LEADER, FORMAT_3, NO_KEY, READ_ONLY, Spec};
@@ -88,8 +88,7 @@ impl<'a> Options<'a> {
 /// The keys found so far.
 #[derive(Default)]
 struct FoundKeys {
-    keys: Vec<Reply>,
-    bytes: usize,
+    keys: ReplyBuilder,
     examined: usize,
 }
 
@@ -111,9 +110,8 @@ impl FoundKeys {
                 && options.type_name.is_none_or(|name| is_keyword(name, item_type.name()))
                 && glob::matches_counting(options.pattern, key, &mut work_bytes)
             {
-                let key = Reply::bulk(key);
-                (self.bytes, work_bytes) = (self.bytes + key.bytes(), work_bytes + key.bytes());
-                self.keys.push(key);
+                work_bytes += ReplyPart::Bulk(key).bytes();
+                self.keys.push(ReplyPart::Bulk(key));
             }
         });
         self.examined += examined;
@@ -130,7 +128,7 @@ fn scan(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
     let mut found = FoundKeys::default();
     loop {
         cursor = found.add_part(draft, cursor, &options)?;
-        let has_enough = found.keys.len() >= options.count || found.bytes >= REPLY_PART_BYTES;
+        let has_enough = found.keys.len() >= options.count || found.keys.bytes() >= REPLY_PART_BYTES;
         let is_at_work_limit =
             found.examined >= max_examined || draft.work_bytes() >= max_work_bytes;
         if cursor == 0 || has_enough || is_at_work_limit {
@@ -146,10 +144,10 @@ fn keys(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
     let mut found = FoundKeys::default();
     loop {
         cursor = found.add_part(draft, cursor, &options)?;
-        if found.bytes > MAX_READ_REPLY_BYTES {
+        if found.keys.bytes() > MAX_READ_REPLY_BYTES {
             return Err(REPLY_TOO_LARGE);
         } else if cursor == 0 {
-            return Ok(Reply::Array(found.keys));
+            return Ok(found.keys.into_array());
         }
     }
 }
@@ -167,6 +165,6 @@ pub(super) fn parse_cursor(arg: &[u8]) -> Result<u64, Reply> {
     cursor.ok_or(Reply::static_error("ERR invalid cursor"))
 }
 
-pub(super) fn page_reply(cursor: u64, parts: Vec<Reply>) -> Reply {
-    Reply::Array(vec![Reply::bulk(itoa::Buffer::new().format(cursor)), Reply::Array(parts)])
+pub(super) fn page_reply(cursor: u64, parts: ReplyBuilder) -> Reply {
+    Reply::Array(vec![Reply::bulk(itoa::Buffer::new().format(cursor)), parts.into_array()])
 }

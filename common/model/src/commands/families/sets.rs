@@ -10,7 +10,7 @@ use crate::commands::arguments::{
     count_at_least, is_keyword, key_count, negatable_number, pop_count,
 };
 use crate::commands::category;
-use crate::commands::draft::{BYTES_PER_ITEM, CommandResult, Draft, OpenCollection, Reply};
+use crate::commands::draft::{BYTES_PER_ITEM, CommandResult, Draft, OpenCollection, Reply, ReplyBuilder, ReplyPart};
 use crate::commands::errors::SYNTAX_ERROR;
 use crate::commands::random;
 use crate::commands::spec::{ALL_KEYS, DENY_OOM, FAST, KeySpec, ONE_KEY, Spec, TWO_KEYS};
@@ -43,13 +43,11 @@ fn contains(draft: &mut Draft<'_>, set: &Set, member: &[u8]) -> Result<bool, Rep
     draft.spend(set.lookup_cost() + member.len()).map(|()| set.contains(member))
 }
 
-fn member_replies<'a>(
+fn set_reply<'a>(
     draft: &mut Draft<'_>,
     members: impl IntoIterator<Item = &'a [u8]>,
-) -> Result<Vec<Reply>, Reply> {
-    let members = members.into_iter();
-    draft.check_reply_elements(members.size_hint().0)?;
-    members.map(|member| draft.bulk(member)).collect()
+) -> CommandResult {
+    draft.bulks(members).map(ReplyBuilder::into_set)
 }
 
 fn sadd(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
@@ -119,22 +117,30 @@ fn spop(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
     let ranks = random::ranks(draft, set.len(), wanted)?;
     let runs = ranks.as_slice().chunk_by(|rank, next| rank + 1 == *next);
     let runs = runs.map(|run| run[0]..run[0] + run.len());
-    let mut popped = member_replies(draft, runs.clone().flat_map(|run| set.range(run)))?;
+    let reply = {
+        let mut popped = runs.clone().flat_map(|run| set.range(run));
+        match count {
+            Some(_) => set_reply(draft, popped)?,
+            None => popped.next().map_or(Ok(Reply::Nil), |member| draft.bulk(member))?,
+        }
+    };
     // Remove from the back so that the remaining ranks stay valid.
     for run in runs.rev() {
         draft.spend(set.lookup_cost())?;
         set.remove_range(run);
     }
-    draft.save_and_notify("spop", set)?;
-    Ok(if count.is_some() { Reply::Set(popped) } else { popped.pop().unwrap_or(Reply::Nil) })
+    draft.save_and_notify("spop", set).map(|()| reply)
 }
 
 fn srandmember(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
     let count = optional_count(args, negatable_number)?;
     let set = draft.open_to_read::<Set>(&args[1])?;
     let ranks = random::ranks(draft, set.len(), count.unwrap_or(1))?;
-    let mut chosen = member_replies(draft, ranks.filter_map(|rank| set.at(rank)))?;
-    Ok(if count.is_some() { Reply::Array(chosen) } else { chosen.pop().unwrap_or(Reply::Nil) })
+    let mut chosen = ranks.filter_map(|rank| set.at(rank));
+    match count {
+        Some(_) => draft.bulks(chosen).map(ReplyBuilder::into_array),
+        None => chosen.next().map_or(Ok(Reply::Nil), |member| draft.bulk(member)),
+    }
 }
 
 fn sismember(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
@@ -155,21 +161,21 @@ fn scard(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
 
 fn smembers(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
     let set = draft.open_to_read::<Set>(&args[1])?;
-    member_replies(draft, set.members()).map(Reply::Set)
+    set_reply(draft, set.members())
 }
 
 fn sscan(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
     let cursor = scan::parse_cursor(&args[2])?;
     let set = draft.open_to_read::<Set>(&args[1])?;
     if !set.exists() {
-        return Ok(scan::page_reply(0, Vec::new()));
+        return Ok(scan::page_reply(0, ReplyBuilder::default()));
     }
     let options = scan::Options::parse(&args[3..], ScanTarget::Members)?;
     let (members, next) = set.page(cursor, options.count);
-    let mut parts = Vec::new();
+    let mut parts = ReplyBuilder::default();
     for member in members {
         if options.matches(draft, member)? {
-            parts.push(draft.bulk(member)?);
+            draft.append(&mut parts, ReplyPart::Bulk(member))?;
         }
     }
     Ok(scan::page_reply(next, parts))
@@ -285,7 +291,7 @@ fn store(draft: &mut Draft<'_>, event: &str, key: &Bytes, members: Members<'_>) 
 fn sinter(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
     let sets = open_all(draft, &args[1..])?;
     let members = intersection(draft, &sets)?;
-    member_replies(draft, members).map(Reply::Set)
+    set_reply(draft, members)
 }
 
 fn sinterstore(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
@@ -319,7 +325,7 @@ fn sintercard(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
 fn sunion(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
     let sets = open_all(draft, &args[1..])?;
     let members = union(draft, &sets)?;
-    member_replies(draft, members).map(Reply::Set)
+    set_reply(draft, members)
 }
 
 fn sunionstore(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
@@ -332,7 +338,7 @@ fn sdiff(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
     let first = draft.open_to_read::<Set>(&args[1])?;
     let others = open_all(draft, &args[2..])?;
     let members = difference(draft, &first, &others)?;
-    member_replies(draft, members).map(Reply::Set)
+    set_reply(draft, members)
 }
 
 fn sdiffstore(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {

@@ -17,7 +17,7 @@ use crate::commands::acl::Keyspace;
 use crate::commands::arguments::{is_keyword, number};
 use crate::commands::category;
 use crate::commands::double;
-use crate::commands::draft::{CommandResult, Draft, Item, Reply, Scope, WRONG_TYPE};
+use crate::commands::draft::{CommandResult, Draft, Item, Reply, ReplyBuilder, Scope, WRONG_TYPE};
 use crate::commands::errors::SYNTAX_ERROR;
 use crate::commands::spec::{ANY_KEY, DENY_OOM, KeySpec, ONE_KEY, Spec};
 use crate::operation::ItemType;
@@ -293,6 +293,9 @@ fn run(draft: &mut Draft<'_>, key: &Bytes, mut options: Options<'_>) -> CommandR
     }
     let elements = sortable.select(draft, &options)?;
     draft.check_reply_elements(elements.len().saturating_mul(options.gets.len()))?;
+    if let (None, [Pattern::Element]) = (options.store, &options.gets[..]) {
+        return draft.bulks(elements).map(ReplyBuilder::into_array);
+    }
     let mut values = Vec::new();
     for element in elements {
         for get in &options.gets {

@@ -443,7 +443,7 @@ impl Keystore {
             None if ReferringReply::has_reference(effects.reply) => {
                 Reply::decode_shared(self.last_referring.as_ref()?.to_buf())
             }
-            None => Reply::decode(effects.reply),
+            None => Reply::decode_packed(effects.reply),
             Some(id) => Reply::decode_shared(self.sessions.reply_to(id)?),
         }
     }

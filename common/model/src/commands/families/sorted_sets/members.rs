@@ -6,7 +6,7 @@ use collections::types::{Scored, SortedSet};
 use super::replies::{self, ReplyFormat};
 use crate::commands::arguments::is_keyword;
 use crate::commands::double;
-use crate::commands::draft::{CommandResult, Draft, Reply};
+use crate::commands::draft::{CommandResult, Draft, Reply, ReplyBuilder, ReplyPart};
 use crate::commands::errors::{SYNTAX_ERROR, wrong_arity};
 use crate::commands::families::counters::NOT_A_FLOAT;
 use crate::commands::families::scan::{self, ScanTarget};
@@ -190,17 +190,17 @@ pub(super) fn zscan(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
     let cursor = scan::parse_cursor(&args[2])?;
     let set = draft.open_to_read::<SortedSet>(&args[1])?;
     if !set.exists() {
-        return Ok(scan::page_reply(0, Vec::new()));
+        return Ok(scan::page_reply(0, ReplyBuilder::default()));
     }
     let options = scan::Options::parse(&args[3..], ScanTarget::ScoredMembers)?;
     let (members, next) = set.page(cursor, options.count);
-    let mut parts = Vec::new();
+    let mut parts = ReplyBuilder::default();
     for (member, score) in members {
         draft.step()?;
         if options.matches(draft, member)? {
-            parts.push(draft.bulk(member)?);
+            draft.append(&mut parts, ReplyPart::Bulk(member))?;
             if options.has_values {
-                parts.push(draft.bulk(double::text(score).as_bytes())?);
+                draft.append(&mut parts, ReplyPart::Bulk(&double::digits(score)))?;
             }
         }
     }

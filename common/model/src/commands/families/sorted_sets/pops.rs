@@ -7,7 +7,7 @@ use super::ranges::remove_and_save;
 use super::replies::ReplyFormat;
 use crate::commands::arguments::{MultiPop, is_keyword, pop_count, timeout_ms, valid_timeout_ms};
 use crate::commands::demand::{Demand, Want};
-use crate::commands::draft::{CommandResult, Draft, OpenCollection, Reply};
+use crate::commands::draft::{CommandResult, Draft, OpenCollection, Reply, ReplyBuilder};
 use crate::commands::errors::SYNTAX_ERROR;
 
 #[derive(Clone, Copy)]
@@ -25,37 +25,37 @@ impl End {
         }
     }
 
-    /// Removes up to `count` members, and returns them as reply elements.
+    /// Removes up to `count` members, and returns an array of the elements of `reply` followed by
+    /// those members.
     fn pop(
         self,
         draft: &mut Draft<'_>,
         set: OpenCollection<SortedSet>,
         count: usize,
         listing: ReplyFormat,
-    ) -> Result<Vec<Reply>, Reply> {
+        mut reply: ReplyBuilder,
+    ) -> CommandResult {
         let count = count.min(set.len());
-        let (ranks, parts) = match self {
-            End::Min => (0..count, listing.elements(draft, set.range(0..count))?),
-            End::Max => {
-                let ranks = set.len() - count..set.len();
-                (ranks.clone(), listing.elements(draft, set.range(ranks).rev())?)
-            }
-        };
+        let ranks = if matches!(self, End::Min) { 0..count } else { set.len() - count..set.len() };
+        match self {
+            End::Min => listing.append(draft, &mut reply, set.range(ranks.clone()))?,
+            End::Max => listing.append(draft, &mut reply, set.range(ranks.clone()).rev())?,
+        }
         let event = if matches!(self, End::Min) { "zpopmin" } else { "zpopmax" };
-        remove_and_save(draft, event, set, ranks).map(|()| parts)
+        remove_and_save(draft, event, set, ranks).map(|()| reply.into_array())
     }
 }
 
 /// Returns the first of `keys` that exists, together with its sorted set.
-fn open_first_existing(
+fn open_first_existing<'k>(
     draft: &mut Draft<'_>,
-    keys: &[Bytes],
-) -> Result<Option<(Reply, OpenCollection<SortedSet>)>, Reply> {
+    keys: &'k [Bytes],
+) -> Result<Option<(&'k [u8], OpenCollection<SortedSet>)>, Reply> {
     for key in keys {
         draft.step()?;
         let set = draft.open::<SortedSet>(key)?;
         if set.exists() {
-            return Ok(Some((draft.bulk(key)?, set)));
+            return Ok(Some((key, set)));
         }
     }
     Ok(None)
@@ -68,7 +68,7 @@ fn pop(draft: &mut Draft<'_>, args: &[Bytes], end: End) -> CommandResult {
         _ => return Err(SYNTAX_ERROR),
     };
     let set = draft.open::<SortedSet>(&args[1])?;
-    end.pop(draft, set, count, listing).map(Reply::Array)
+    end.pop(draft, set, count, listing, ReplyBuilder::default())
 }
 
 /// See [`Spec::demand`](crate::commands::Spec::demand).
@@ -87,8 +87,8 @@ fn blocking_pop(draft: &mut Draft<'_>, args: &[Bytes], end: End) -> CommandResul
     let [_, keys @ .., timeout] = args else { return Err(SYNTAX_ERROR) };
     timeout_ms(draft, timeout)?;
     let Some((key, set)) = open_first_existing(draft, keys)? else { return Ok(Reply::NilArray) };
-    let parts = end.pop(draft, set, 1, ReplyFormat::Flat)?;
-    Ok(Reply::Array([key].into_iter().chain(parts).collect()))
+    let reply = draft.bulks([key])?;
+    end.pop(draft, set, 1, ReplyFormat::Flat, reply)
 }
 
 pub(super) fn zmpop(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
@@ -105,8 +105,9 @@ fn pop_from_first(draft: &mut Draft<'_>, pop: &MultiPop<'_, End>) -> CommandResu
     let Some((key, set)) = open_first_existing(draft, pop.keys)? else {
         return Ok(Reply::NilArray);
     };
-    let pairs = pop.end.pop(draft, set, pop.count, ReplyFormat::Pairs)?;
-    Ok(Reply::Array(vec![key, Reply::Array(pairs)]))
+    let key = draft.bulk(key)?;
+    let pairs = pop.end.pop(draft, set, pop.count, ReplyFormat::Pairs, ReplyBuilder::default())?;
+    Ok(Reply::Array(vec![key, pairs]))
 }
 
 pub(super) fn zpopmin(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {

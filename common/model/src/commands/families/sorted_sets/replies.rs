@@ -3,7 +3,10 @@
 use collections::types::Scored;
 
 use crate::commands::double;
-use crate::commands::draft::{CommandResult, Draft, Reply};
+use crate::commands::draft::{CommandResult, Draft, Reply, ReplyBuilder, ReplyPart};
+
+/// The cost of formatting a score, as the number of bytes that could be copied in the same time.
+const FORMATTING_BYTES: usize = 192;
 
 /// How a reply lists members.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -30,29 +33,30 @@ impl ReplyFormat {
         draft: &mut Draft<'_>,
         members: impl IntoIterator<Item = Scored<'a>>,
     ) -> CommandResult {
-        self.elements(draft, members).map(Reply::Array)
+        let mut reply = ReplyBuilder::default();
+        self.append(draft, &mut reply, members).map(|()| reply.into_array())
     }
 
-    pub(super) fn elements<'a>(
+    pub(super) fn append<'a>(
         self,
         draft: &mut Draft<'_>,
+        reply: &mut ReplyBuilder,
         members: impl IntoIterator<Item = Scored<'a>>,
-    ) -> Result<Vec<Reply>, Reply> {
-        let mut parts = Vec::new();
-        for (member, number) in members {
-            let member = draft.bulk(member)?;
-            match self {
-                ReplyFormat::Members => parts.push(member),
-                ReplyFormat::Flat => parts.extend([member, score_reply(draft, number)?]),
-                ReplyFormat::Pairs => {
-                    parts.push(Reply::Array(vec![member, score_reply(draft, number)?]));
-                }
+    ) -> Result<(), Reply> {
+        for (member, score) in members {
+            if self == ReplyFormat::Pairs {
+                draft.append(reply, ReplyPart::Array(2))?;
+            }
+            draft.append(reply, ReplyPart::Bulk(member))?;
+            if self != ReplyFormat::Members {
+                draft.charge(FORMATTING_BYTES);
+                draft.append(reply, ReplyPart::Double(&double::digits(score)))?;
             }
         }
-        Ok(parts)
+        Ok(())
     }
 }
 
 pub(super) fn score_reply(draft: &mut Draft<'_>, score: f64) -> CommandResult {
-    draft.double(double::text(score))
+    draft.double(&double::digits(score))
 }

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use collections::types::{Stream, StreamId};
 
 use super::helpers::{
-    ALL_IDS, LOOKUP_BYTES, NO_SUCH_KEY, array_reply, count_to_limit, entry_reply, id_reply, now_ms,
+    ALL_IDS, LOOKUP_BYTES, NO_SUCH_KEY, count_to_limit, entries_reply, id_reply, now_ms,
     open, open_to_read, parse_id, parse_ids, parse_interval,
 };
 use super::references::ReferencePolicy;
@@ -313,7 +313,7 @@ fn range(
     let entries = stream.range(ids);
     match is_reversed {
         _ if count <= 0 && stream.exists() => Ok(Reply::NilArray),
-        true => array_reply(draft, entries.rev().take(count_to_limit(count)), entry_reply),
-        false => array_reply(draft, entries.take(count_to_limit(count)), entry_reply),
+        true => entries_reply(draft, entries.rev().take(count_to_limit(count))),
+        false => entries_reply(draft, entries.take(count_to_limit(count))),
     }
 }

@@ -5,9 +5,10 @@ use std::ops::RangeInclusive;
 use bytes::Bytes;
 use collections::MAX_LEAF_BYTES;
 use collections::types::{Consumer, Group, Stream, StreamEntry, StreamId};
+use smallvec::SmallVec;
 
 use crate::commands::arguments::integer;
-use crate::commands::draft::{CommandResult, Draft, OpenCollection, Reply, check_stream_name};
+use crate::commands::draft::{CommandResult, Draft, OpenCollection, Reply, ReplyBuilder, ReplyPart, check_stream_name};
 use crate::commands::errors::{NO_PERMISSION, error_quoting};
 use crate::settings::Class;
 
@@ -151,14 +152,47 @@ pub(super) fn ids_after(id: StreamId) -> RangeInclusive<StreamId> {
 }
 
 pub(super) fn id_reply(draft: &mut Draft<'_>, id: StreamId) -> CommandResult {
-    draft.bulk(id.to_string().as_bytes())
+    draft.bulk(&id_text(id))
+}
+
+fn id_text(id: StreamId) -> SmallVec<[u8; 64]> {
+    let mut digits = itoa::Buffer::new();
+    let mut text = SmallVec::from_slice(digits.format(id.ms).as_bytes());
+    text.push(b'-');
+    text.extend_from_slice(digits.format(id.sequence).as_bytes());
+    text
 }
 
 /// Formats an entry as its ID followed by an array of alternating field names and values.
 pub(super) fn entry_reply(draft: &mut Draft<'_>, entry: StreamEntry<'_>) -> CommandResult {
-    let names_and_values = entry.fields().flat_map(|(name, value)| [name, value]);
-    let fields = array_reply(draft, names_and_values, Draft::bulk)?;
-    Ok(Reply::Array(vec![id_reply(draft, entry.id)?, fields]))
+    let mut reply = ReplyBuilder::default();
+    append_id_and_fields(draft, &mut reply, entry).map(|()| reply.into_array())
+}
+
+/// Returns an array with the [reply](entry_reply) of each entry.
+pub(super) fn entries_reply<'e>(
+    draft: &mut Draft<'_>,
+    entries: impl Iterator<Item = StreamEntry<'e>>,
+) -> CommandResult {
+    let mut reply = ReplyBuilder::default();
+    for entry in entries {
+        draft.append(&mut reply, ReplyPart::Array(2))?;
+        append_id_and_fields(draft, &mut reply, entry)?;
+    }
+    Ok(reply.into_array())
+}
+
+fn append_id_and_fields(
+    draft: &mut Draft<'_>,
+    reply: &mut ReplyBuilder,
+    entry: StreamEntry<'_>,
+) -> Result<(), Reply> {
+    draft.append(reply, ReplyPart::Bulk(&id_text(entry.id)))?;
+    draft.append(reply, ReplyPart::Array(2 * entry.fields().count()))?;
+    entry.fields().try_for_each(|(name, value)| {
+        draft.append(reply, ReplyPart::Bulk(name))?;
+        draft.append(reply, ReplyPart::Bulk(value))
+    })
 }
 
 /// Maps `parts` to an array reply. `reply` must charge the budget for each part.

@@ -5,7 +5,7 @@ use collections::types::{Consumer, Group, Stream};
 
 use super::groups::Progress;
 use super::helpers::{
-    ALL_IDS, LOOKUP_BYTES, NO_SUCH_KEY, array_reply, count_to_limit, elapsed_reply, entry_reply,
+    ALL_IDS, LOOKUP_BYTES, NO_SUCH_KEY, array_reply, count_to_limit, elapsed_reply, entries_reply, entry_reply,
     help_reply, id_reply, now_ms, open_to_read, subcommand_group, subcommand_syntax_error,
 };
 use super::pending::consumers_with_pending_counts;
@@ -83,7 +83,7 @@ fn stream(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
     ];
     let entries = || stream.range(ALL_IDS);
     if let Some(count) = full_count {
-        pairs.push(("entries", array_reply(draft, entries().take(count), entry_reply)?));
+        pairs.push(("entries", entries_reply(draft, entries().take(count))?));
         let groups = array_reply(draft, stream.groups(), |draft, (name, group)| {
             full_group(draft, (&args[2], &stream), name, &group, count)
         });

@@ -8,7 +8,7 @@ use collections::types::{Consumer, Group, Stream, StreamId};
 
 use super::groups::Progress;
 use super::helpers::{
-    ALL_IDS, LOOKUP_BYTES, array_reply, count_to_limit, entry_reply, id_reply, ids_after,
+    ALL_IDS, LOOKUP_BYTES, array_reply, count_to_limit, entries_reply, entry_reply, id_reply, ids_after,
     no_key_or_group, open, open_to_read, parse_id, touch_consumer,
 };
 use crate::commands::arguments::{is_keyword, milliseconds, number};
@@ -157,7 +157,7 @@ pub(super) fn xread(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
         if entries.len() > 0 {
             found.push((
                 draft.bulk(key)?,
-                array_reply(draft, entries.take(read.count), entry_reply)?,
+                entries_reply(draft, entries.take(read.count))?,
             ));
         }
     }
@@ -217,7 +217,7 @@ fn deliver_new(
     let progress = Progress::of(stream);
     let mut ids = Vec::new();
     let entries = stream.range(ids_after(group.last_id)).take(read.count);
-    let reply = array_reply(draft, entries.inspect(|entry| ids.push(entry.id)), entry_reply)?;
+    let reply = entries_reply(draft, entries.inspect(|entry| ids.push(entry.id)))?;
     ids.iter().for_each(|id| progress.advance(group, *id));
     if read.needs_ack {
         // New entries can overlap the range of pending IDs only if the group was rewound.
