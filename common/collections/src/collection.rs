@@ -6,14 +6,19 @@
 //! [`types`](crate::types) wrap a [`Collection`] and define what its entries mean.
 
 use std::cmp::Ordering;
-use std::ops::Range as Ranks;
+use std::ops::{Deref, Range as Ranks};
 
 use bytes::Bytes;
+use smallvec::SmallVec;
 
 use crate::entry::{Entries, Entry};
 use crate::journal::Journaled;
+use crate::packing::put_number_with;
 use crate::splice::Splice;
-use crate::tree::{MAX_LEAF_BYTES, Range, Tree, search_packed};
+use crate::tree::{MAX_LEAF_BYTES, Range, Tree, compare_keys, search_packed};
+
+/// A search costs about as much as scanning this many entries.
+const MAX_SCAN_STEPS: usize = 8;
 
 /// The entries of a list, a set or another collection type. Cloning is cheap, and a clone is not
 /// affected by later changes.
@@ -124,7 +129,7 @@ impl Collection {
             Contents::Packed(packed) => {
                 Range::from_packed(packed, ranks.start..ranks.end.min(self.len))
             }
-            Contents::Tree(journaled) => journaled.tree().range(ranks),
+            Contents::Tree(journaled) => journaled.range(ranks),
         }
     }
 
@@ -141,11 +146,15 @@ impl Collection {
     /// Replaces the entries at `ranks` with `new`.
     pub fn splice<'e>(&mut self, ranks: Ranks<usize>, new: impl IntoIterator<Item = Entry<'e>>) {
         let ranks = ranks.start.min(self.len)..ranks.end.min(self.len);
-        let mut inserted = Vec::new();
+        let mut inserted = SmallVec::<[u8; 256]>::new();
         let mut count = 0;
         for entry in new {
-            inserted.reserve(entry.key.len() + entry.value.len() + 4);
-            entry.pack(&mut inserted);
+            for bytes in [entry.key, entry.value] {
+                put_number_with(bytes.len() as u64, |byte| inserted.push(byte));
+                if !bytes.is_empty() {
+                    inserted.extend_from_slice(bytes);
+                }
+            }
             count += 1;
         }
         if count == 0 && ranks.is_empty() {
@@ -191,13 +200,10 @@ impl Collection {
         }
     }
 
-    /// Replaces the contents with a new tree of `entries`, sorted by key.
-    pub fn replace_with_sorted_tree(&mut self, mut entries: Vec<(Vec<u8>, Vec<u8>)>) {
-        entries.sort_unstable();
-        let mut packed = Vec::new();
-        entries.iter().for_each(|(key, value)| Entry::new(key, value).pack(&mut packed));
-        self.work_bytes += 512 * entries.len();
-        self.replace_with_tree(Tree::from_packed(&packed));
+    /// Replaces the contents with a new tree of `packed` entries, which must be sorted by key.
+    pub(crate) fn replace_with_sorted_tree(&mut self, packed: &[u8]) {
+        self.replace_with_tree(Tree::from_packed(packed));
+        self.work_bytes += 128 * self.len;
     }
 
     fn replace_with_tree(&mut self, tree: Tree) {
@@ -216,7 +222,7 @@ impl Collection {
     pub fn search(&self, key: &[u8]) -> Result<(usize, &[u8]), usize> {
         match &self.contents {
             Contents::Packed(packed) => search_packed(packed, key, 0),
-            Contents::Tree(journaled) => journaled.tree().search(key),
+            Contents::Tree(journaled) => journaled.search(key),
         }
     }
 
@@ -249,37 +255,21 @@ impl Collection {
         ranks.is_empty()
     }
 
-    /// Returns a lookup function that must be called with ascending keys. If the next key is
-    /// nearby, it scans forward instead of searching again.
-    pub fn seeker<'a>(&'a self) -> impl FnMut(&[u8]) -> Option<(usize, &'a [u8])> {
-        const MAX_SCAN_STEPS: usize = 16;
-        let mut ahead = None;
-        move |key| {
-            let mut steps = 0;
-            loop {
-                let rest =
-                    ahead.get_or_insert_with(|| self.range(self.rank(key)..self.len).peekable());
-                let entry = *rest.peek()?;
-                match entry.key.cmp(key) {
-                    Ordering::Less if steps == MAX_SCAN_STEPS => ahead = None,
-                    Ordering::Less => _ = rest.next(),
-                    Ordering::Equal => return Some((self.len - rest.len(), entry.value)),
-                    Ordering::Greater => return None,
-                }
-                steps += 1;
-            }
-        }
+    /// Prepares for about `lookups` lookups of ascending keys.
+    pub(crate) fn seeker(&self, lookups: usize) -> Seeker<'_> {
+        let max_steps = if self.len / MAX_SCAN_STEPS <= lookups { 2 * MAX_SCAN_STEPS } else { 0 };
+        Seeker { collection: self, max_steps, next: None, rest: self.range(0..0) }
     }
 
     /// Removes `keys`, which must be distinct, using one splice per run of adjacent entries.
-    pub fn remove_keys(&mut self, mut keys: Vec<Vec<u8>>) {
+    pub fn remove_keys<K: Deref<Target = [u8]> + Ord>(&mut self, mut keys: Vec<K>) {
         if let [only] = &keys[..] {
             self.remove(only);
             return;
         }
         keys.sort_unstable();
-        let mut seek = self.seeker();
-        let ranks: Vec<_> = keys.iter().filter_map(move |key| Some(seek(key)?.0)).collect();
+        let mut seeker = self.seeker(usize::MAX);
+        let ranks: Vec<_> = keys.iter().filter_map(move |key| Some(seeker.seek(key)?.0)).collect();
 
         // Remove from the back, so that the remaining ranks stay valid.
         for run in ranks.chunk_by(|one, next| one + 1 == *next).rev() {
@@ -291,5 +281,53 @@ impl Collection {
     pub fn remove(&mut self, key: &[u8]) -> bool {
         let found = self.search(key).map(|(at, _)| at);
         found.map(|at| self.remove_range(at..at + 1)).is_ok()
+    }
+}
+
+/// Estimates the cost of one of `lookups` calls of [`Seeker::seek`] among `len` entries, as the
+/// number of bytes that could be copied in the same time.
+pub(crate) fn seek_cost(len: usize, lookups: usize) -> usize {
+    (32 * (1 + len / lookups.max(1))).min(MAX_LEAF_BYTES)
+}
+
+/// Looks up strictly ascending keys in a sorted collection. If the next key is nearby, it scans forward
+/// instead of searching again.
+pub(crate) struct Seeker<'a> {
+    collection: &'a Collection,
+    /// The number of entries to scan before searching. 0 if the keys are expected to be far apart.
+    max_steps: usize,
+    /// The first entry after the previous key, and the entries after it.
+    next: Option<Entry<'a>>,
+    rest: Range<'a>,
+}
+
+impl<'a> Seeker<'a> {
+    /// Returns the rank and value of `key`.
+    #[inline]
+    pub(crate) fn seek(&mut self, key: &[u8]) -> Option<(usize, &'a [u8])> {
+        for _ in 0..self.max_steps {
+            let Some(entry) = self.next else { break };
+            match compare_keys(entry.key, key) {
+                Ordering::Less => self.next = self.rest.next(),
+                Ordering::Equal => {
+                    let rank = self.collection.len - self.rest.len() - 1;
+                    self.next = self.rest.next();
+                    return Some((rank, entry.value));
+                }
+                Ordering::Greater => return None,
+            }
+        }
+        self.search(key)
+    }
+
+    #[inline(never)]
+    fn search(&mut self, key: &[u8]) -> Option<(usize, &'a [u8])> {
+        let found = self.collection.search(key);
+        if self.max_steps > 0 {
+            let start = found.map_or_else(|rank| rank, |(rank, _)| rank + 1);
+            self.rest = self.collection.range(start..self.collection.len);
+            self.next = self.rest.next();
+        }
+        found.ok()
     }
 }

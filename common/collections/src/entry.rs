@@ -93,6 +93,32 @@ impl<'a> Entries<'a> {
         count
     }
 
+    /// Skips entries whose first 16 key bytes show that they sort before `key`, and returns their
+    /// number. This is a fast path and may stop early.
+    #[inline]
+    pub(crate) fn skip_smaller(&mut self, key: &[u8]) -> usize {
+        let mut wanted = [0; 16];
+        wanted.iter_mut().zip(key).for_each(|(to, byte)| *to = *byte);
+        let wanted = u128::from_be_bytes(wanted);
+        let mut count = 0;
+        while let Some(&[key_bytes @ 1..0x80, ref head @ ..]) = self.0.first_chunk::<17>()
+            // Clear the bytes that follow a short key.
+            && u128::from_be_bytes(*head) & u128::MAX << (128 - 8 * key_bytes.min(16)) < wanted
+            && let Some(end) = end_of_bytes(self.0, 1 + usize::from(key_bytes))
+            && let Some(rest) = self.0.get(end..)
+        {
+            self.0 = rest;
+            count += 1;
+        }
+        count
+    }
+
+    /// Returns the packed form of the next entry.
+    #[inline]
+    pub(crate) fn peek_packed(&self) -> Option<&'a [u8]> {
+        Some(&self.0[..end_of_entry(self.0, 0)?])
+    }
+
     /// Removes and returns as many entries as fit into `max_bytes`, but at least one.
     pub fn split_off_bytes(&mut self, max_bytes: usize) -> &'a [u8] {
         let packed = self.0;
@@ -193,10 +219,17 @@ impl Totals {
     pub fn of(packed: &[u8]) -> Totals {
         let mut totals = Totals::default();
         let mut entries = Entries(packed);
-        while let one @ [_, ..] = entries.split_off(1) {
-            totals = totals.plus(Totals { len: 1, bytes: one.len(), hash: xxh3_64(one) });
+        while let Some(one) = entries.peek_packed() {
+            totals = totals.plus(Totals::of_one(one));
+            entries.0 = &entries.0[one.len()..];
         }
         totals
+    }
+
+    /// Returns the totals of a single packed entry.
+    #[inline]
+    pub(crate) fn of_one(packed: &[u8]) -> Totals {
+        Totals { len: 1, bytes: packed.len(), hash: xxh3_64(packed) }
     }
 
     /// Returns the combined totals of two sets of entries.

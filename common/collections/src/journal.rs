@@ -1,29 +1,31 @@
 //! A transaction's version of a tree, together with the splices that produced it. A
 //! [`Splice`] replaces a run of entries, addressed by *rank*, which is an entry's position.
 //!
-//! Modifying a shared tree copies a path of nodes. Usually nothing reads that copy, because the log
-//! needs only the splices. Splices are therefore *deferred* until the next read.
-//!
-//! **Invariant.** Deferred splices proceed from the back of the tree to the front: each ends at or
-//! before the start of the previous one. Earlier splices therefore do not shift the entries that a
-//! later one removes. Their size can be looked up in the unmodified tree, so the new total size is
-//! known without applying anything.
+//! Modifying a shared tree copies a path of nodes. That copy would be wasted, because the log needs
+//! only the splices. Splices to a shared tree are therefore *deferred*. Searches and ranges see
+//! their result through a [piece table](crate::pieces) over the unchanged tree, so a command can
+//! alternate between lookups and changes without copying any node.
 
 use std::borrow::Cow;
+use std::ops::Range as Ranks;
 use std::sync::OnceLock;
 
 use bytes::Bytes;
 use triomphe::Arc;
 
-use crate::entry::Entries;
+use crate::entry::{Entries, Totals};
+use crate::pieces::{Piece, Pieces};
 use crate::splice::{Splice, Splices};
-use crate::tree::{DetachedNodes, Tree};
+use crate::tree::{DetachedNodes, EntrySource, Range, Tree, search_packed};
 
-/// The maximum number of deferred splices, which bounds the work that a read must do first.
-const MAX_DEFERRED_SPLICES: usize = 4;
+/// The maximum number of deferred splices. Each lookup scans the pieces that they have created.
+const MAX_DEFERRED_SPLICES: usize = 96;
 
-/// The capacity of a journal record in bytes, which is enough for the splices of most commands.
-const RECORD_BYTES: usize = 128;
+/// The initial capacity of a journal record in bytes, which is enough for most commands.
+const FIRST_RECORD_BYTES: usize = 128;
+
+/// The size up to which a record grows. Beyond it, starting a new record is cheaper.
+const MAX_RECORD_BYTES: usize = 4096;
 
 /// The space reserved for the three numbers in an encoded splice. They rarely need more.
 const NUMBERS_BYTES: usize = 8;
@@ -41,19 +43,18 @@ pub struct Journaled {
     journal: Option<Arc<Record>>,
 }
 
-/// A summary of the journal's deferred splices and of their effect on the base tree.
-#[derive(Debug)]
+/// The journal's deferred splices, and their effect on the base tree.
+#[derive(Clone, Debug)]
 struct Deferred {
     count: usize,
     /// The offset in the journal at which the deferred splices start.
     start: usize,
-    /// The entries before this rank are not affected by the deferred splices.
-    lowest_rank: usize,
+    pieces: Pieces,
     /// The number of entries after the deferred splices.
     len: usize,
     /// The packed size of the entries after the deferred splices.
     bytes: usize,
-    /// The tree with the deferred splices applied, which the first read computes.
+    /// The tree with the deferred splices applied, once [`Journaled::tree`] has computed it.
     applied: OnceLock<Tree>,
 }
 
@@ -67,6 +68,18 @@ struct Record {
 }
 
 impl Record {
+    /// Returns the journal's bytes from `offset` to the end of the record that contains it.
+    #[inline]
+    fn bytes_from(&self, offset: usize) -> &[u8] {
+        let mut record = self;
+        loop {
+            match offset.checked_sub(record.journal_bytes - record.splices.len()) {
+                Some(start) => return &record.splices[start..],
+                None => record = record.earlier.as_ref().expect("the first record starts at 0"),
+            }
+        }
+    }
+
     /// Applies the journal's splices from offset `start` up to the end of this record.
     fn replay(&self, start: usize, tree: &mut Tree) {
         let earlier_bytes = self.journal_bytes - self.splices.len();
@@ -128,8 +141,83 @@ impl Journaled {
     /// See [`Tree::first_byte`].
     #[inline]
     pub(crate) fn first_byte(&self) -> u8 {
-        let is_unchanged = self.deferred.as_ref().is_none_or(|deferred| deferred.lowest_rank > 0);
-        if is_unchanged { self.base.first_byte() } else { self.tree().first_byte() }
+        match self.deferred.as_ref().map(|deferred| deferred.pieces.as_slice()) {
+            None | Some([Piece::Base(Ranks { start: 0, .. }), ..]) => self.base.first_byte(),
+            Some(_) => *self.range(0..1).next().and_then(|it| it.key.first()).unwrap_or(&0),
+        }
+    }
+
+    /// See [`Tree::range`].
+    #[inline]
+    pub(crate) fn range(&self, ranks: Ranks<usize>) -> Range<'_> {
+        match &self.deferred {
+            None => self.base.range(ranks),
+            Some(deferred) => Range::from_source(self, ranks.start..ranks.end.min(deferred.len)),
+        }
+    }
+
+    /// See [`Tree::search`].
+    #[inline]
+    pub(crate) fn search(&self, key: &[u8]) -> Result<(usize, &[u8]), usize> {
+        let found = self.base.search(key);
+        match &self.deferred {
+            None => found,
+            Some(deferred) => self.search_pieces(deferred.pieces.as_slice(), key, found),
+        }
+    }
+
+    /// Converts `found`, the result of searching the base tree for `key`, to the result for this
+    /// version.
+    fn search_pieces<'a>(
+        &'a self,
+        pieces: &[Piece],
+        key: &[u8],
+        found: Result<(usize, &'a [u8]), usize>,
+    ) -> Result<(usize, &'a [u8]), usize> {
+        // The pieces of the base tree narrow the search down to one of them, or to the gap between
+        // two of them. `gap` holds the indexes of the pieces in that gap.
+        let in_base = found.map_or_else(|rank| rank, |(rank, _)| rank);
+        let mut gap = 0..pieces.len();
+        let mut gap_rank = 0;
+        let mut rank = 0;
+        for (at, piece) in pieces.iter().enumerate() {
+            if let Piece::Base(ranks) = piece {
+                if ranks.end <= in_base {
+                    (gap.start, gap_rank) = (at + 1, rank + ranks.len());
+                } else if ranks.start < in_base || (ranks.start == in_base && found.is_ok()) {
+                    let rank = rank + in_base - ranks.start;
+                    return found.map(|(_, value)| (rank, value)).or(Err(rank));
+                } else {
+                    gap.end = at;
+                    break;
+                }
+            }
+            rank += piece.len();
+        }
+        for piece in &pieces[gap] {
+            let Piece::New { len, bytes } = piece else { unreachable!("a gap has no base piece") };
+            match search_packed(self.journal_slice(bytes), key, gap_rank) {
+                Err(rank) if rank == gap_rank + len => gap_rank = rank,
+                result => return result,
+            }
+        }
+        Err(gap_rank)
+    }
+
+    /// Returns the journal's bytes at the offsets `bytes`, which must lie within one splice.
+    #[inline]
+    fn journal_slice(&self, bytes: &Ranks<usize>) -> &[u8] {
+        let journal = self.journal.as_ref().expect("new entries are in the journal");
+        &journal.bytes_from(bytes.start)[..bytes.len()]
+    }
+
+    /// Returns the piece that contains `rank`, and the rank of its first entry. Some splices must
+    /// be deferred.
+    fn piece_at(&self, rank: usize) -> (&Piece, usize) {
+        let pieces =
+            &self.deferred.as_ref().expect("a tree without pieces is read directly").pieces;
+        let (at, start) = pieces.find(rank);
+        (&pieces.as_slice()[at], start)
     }
 
     /// Iterates over the splices that transform the origin into this version.
@@ -167,52 +255,94 @@ impl Journaled {
         if self.origin.is_none() {
             return self.base.apply(splice, &mut DetachedNodes::default());
         }
-        self.apply_or_defer(splice);
+        if let Some(Deferred { count, applied, .. }) = self.deferred.as_deref()
+            && (*count == MAX_DEFERRED_SPLICES || applied.get().is_some())
+        {
+            self.base = self.tree().clone();
+            self.deferred = None;
+        }
+        let start = self.changed_bytes();
+        self.record(splice);
+        if self.deferred.is_some() || self.base.is_shared() {
+            self.defer(splice, start);
+        } else {
+            self.base.apply(splice, &mut DetachedNodes::default());
+        }
+    }
 
-        // Append to the newest record if it is not shared and has space. Otherwise start a new
-        // record.
+    /// Appends `splice` to the newest record if that is not shared and has space, and otherwise to
+    /// a new record.
+    fn record(&mut self, splice: Splice<'_>) {
         let bytes = NUMBERS_BYTES + splice.inserted.len();
         if let Some(last) = self.journal.as_mut().and_then(Arc::get_mut)
-            && last.splices.len() + bytes <= RECORD_BYTES
+            && last.splices.len() + bytes <= MAX_RECORD_BYTES
         {
             let before = last.splices.len();
             splice.encode(&mut last.splices);
             last.journal_bytes += last.splices.len() - before;
             return;
         }
-        let mut encoded = Vec::with_capacity(bytes.max(RECORD_BYTES));
+        let mut encoded = Vec::with_capacity(bytes.max(FIRST_RECORD_BYTES));
         splice.encode(&mut encoded);
         let journal_bytes = self.changed_bytes() + encoded.len();
         let earlier = self.journal.take();
         self.journal = Some(Arc::new(Record { splices: encoded, journal_bytes, earlier }));
     }
 
-    /// Defers `splice` if the tree is shared, and otherwise applies it. Earlier deferred splices
-    /// are applied first if there are too many, if a read has already computed their result, or if
-    /// `splice` does not lie before them.
-    fn apply_or_defer(&mut self, splice @ Splice { at, removed, inserted }: Splice<'_>) {
-        if let Some(Deferred { count, lowest_rank, applied, .. }) = self.deferred.as_deref()
-            && (*count == MAX_DEFERRED_SPLICES
-                || at + removed > *lowest_rank
-                || applied.get().is_some())
-        {
-            self.base = self.tree().clone();
-            self.deferred = None;
+    /// Adds the journal's last splice, which begins at the offset `start`, to the pieces.
+    fn defer(&mut self, Splice { at, removed, inserted }: Splice<'_>, start: usize) {
+        let Journaled { base, deferred, journal, .. } = self;
+        let journal = journal.as_deref().expect("the splice has been recorded");
+        let deferred = Arc::make_mut(deferred.get_or_insert_with(|| {
+            let Totals { len, bytes, .. } = base.totals();
+            let pieces = Pieces::unchanged(len);
+            Arc::new(Deferred { count: 0, start, pieces, len, bytes, applied: OnceLock::new() })
+        }));
+        // Another version that shared these pieces may have computed its tree in the meantime.
+        deferred.applied.take();
+
+        // An encoded splice ends with its inserted entries.
+        let len = Entries(inserted).count();
+        let bytes = journal.journal_bytes - inserted.len()..journal.journal_bytes;
+        let new = (len > 0).then_some(Piece::New { len, bytes });
+        let skip = |from, count| from + Entries(journal.bytes_from(from)).split_off(count).len();
+        deferred.pieces.splice(at..at + removed, new, skip, |piece| {
+            deferred.bytes -= match piece {
+                Piece::Base(ranks) => base.bytes_in(ranks.clone()),
+                Piece::New { bytes, .. } => bytes.len(),
+            };
+        });
+        deferred.count += 1;
+        deferred.len = deferred.len - removed + len;
+        deferred.bytes += inserted.len();
+    }
+}
+
+impl EntrySource for Journaled {
+    fn entries_from(&self, rank: usize, wanted: usize) -> Entries<'_> {
+        match self.piece_at(rank) {
+            (Piece::New { bytes, .. }, start) => {
+                let mut entries = Entries(self.journal_slice(bytes));
+                entries.split_off(rank - start);
+                entries
+            }
+            (Piece::Base(ranks), start) => {
+                let from = ranks.start + rank - start;
+                let (mut entries, count) = self.base.entries_from(from);
+                let left = ranks.end - from;
+                if left < count.min(wanted) { Entries(entries.split_off(left)) } else { entries }
+            }
         }
-        if self.deferred.is_none() && !self.base.is_shared() {
-            return self.base.apply(splice, &mut DetachedNodes::default());
-        }
-        let new = Deferred {
-            count: 1 + self.deferred.as_ref().map_or(0, |deferred| deferred.count),
-            start: self.deferred.as_ref().map_or(self.changed_bytes(), |deferred| deferred.start),
-            lowest_rank: at,
-            len: self.len() - removed + Entries(inserted).count(),
-            bytes: self.bytes() - self.base.bytes_in(at..at + removed) + inserted.len(),
-            applied: OnceLock::new(),
-        };
-        match self.deferred.as_mut().and_then(Arc::get_mut) {
-            Some(old) => *old = new,
-            None => self.deferred = Some(Arc::new(new)),
+    }
+
+    fn run_at(&self, rank: usize) -> (Entries<'_>, usize) {
+        match self.piece_at(rank) {
+            (Piece::New { bytes, .. }, start) => (Entries(self.journal_slice(bytes)), start),
+            (Piece::Base(ranks), start) => {
+                let (mut entries, first) = self.base.leaf_at(ranks.start + rank - start);
+                entries.split_off(ranks.start.saturating_sub(first));
+                (entries, start + first.saturating_sub(ranks.start))
+            }
         }
     }
 }
@@ -230,18 +360,50 @@ mod tests {
     }
 
     #[test]
-    fn descending_splices_are_deferred_until_a_read() {
+    fn splices_and_lookups_leave_a_shared_tree_uncopied() {
         let stored = stored();
         let mut journaled = Journaled::new(stored.clone(), Some(Default::default()));
-        for at in [50, 30, 29] {
+        for key in [30, 50, 0] {
+            let (at, _) = journaled.search(&[key]).unwrap();
             journaled.apply(Splice { at, removed: 1, inserted: b"" });
         }
-        assert_eq!((journaled.len(), journaled.bytes(), journaled.first_byte()), (57, 57 * 103, 0));
+        assert_eq!((journaled.len(), journaled.bytes(), journaled.first_byte()), (57, 57 * 103, 1));
+        assert_eq!(journaled.range(0..60).count(), 57);
         assert_eq!(journaled.base, stored);
         assert!(journaled.deferred.unwrap().applied.get().is_none());
     }
 
     proptest! {
+        #[test]
+        fn searches_see_deferred_splices(
+            steps in vec((0..70_u8, 0..4_u8, vec(any::<u8>(), 0..4), any::<bool>()), 1..150),
+        ) {
+            let mut twin = stored();
+            let mut journaled = Journaled::new(twin.clone(), Some(Default::default()));
+            let mut versions = vec![journaled.clone()];
+            for (step, (first, width, mut suffixes, is_kept)) in steps.into_iter().enumerate() {
+                // Replace the keys in a range with other keys of that range.
+                suffixes.sort_unstable();
+                suffixes.dedup();
+                let keys: Vec<_> = suffixes.iter().map(|it| [first, *it]).collect();
+                let rank = |key: &[u8]| twin.search(key).map_or_else(|at| at, |(at, _)| at);
+                let at = rank(&[first, 0][..1 + usize::from(width % 2)]);
+                let inserted = keys.iter().flat_map(|[a, b]| [2, *a, *b, 1, step as u8]);
+                let inserted = &Vec::from_iter(inserted);
+                let splice = Splice { at, removed: rank(&[first + 1 + width / 3]) - at, inserted };
+                journaled.apply(splice);
+                twin.apply(splice, &mut DetachedNodes::default());
+                for key in keys.iter().chain(&[[first, 128], [first + 1, 0]]) {
+                    prop_assert_eq!(journaled.search(key), twin.search(key));
+                    prop_assert_eq!(journaled.search(&key[..1]), twin.search(&key[..1]));
+                }
+                versions.extend(is_kept.then(|| journaled.clone()));
+            }
+            for entry in twin.range(0..usize::MAX) {
+                prop_assert_eq!(journaled.search(entry.key), twin.search(entry.key));
+            }
+        }
+
         #[test]
         fn deferred_versions_match_an_eagerly_modified_tree(
             steps in vec((0..70_usize, 0..25_usize, 0..20_usize, 0..6_u8), 1..20),
@@ -256,6 +418,10 @@ mod tests {
                 journaled.apply(splice);
                 twin.apply(splice, &mut DetachedNodes::default());
                 assert_eq!((journaled.len(), journaled.bytes()), (twin.len(), twin.totals().bytes));
+                for ranks in [0..usize::MAX, at.saturating_sub(2)..at + removed] {
+                    assert!(journaled.range(ranks.clone()).eq(twin.range(ranks.clone())));
+                    assert!(journaled.range(ranks.clone()).rev().eq(twin.range(ranks).rev()));
+                }
                 match then {
                     0 => assert_eq!(*journaled.tree(), twin),
                     1 => assert_eq!(journaled.first_byte(), twin.first_byte()),

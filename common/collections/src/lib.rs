@@ -18,6 +18,7 @@ mod collection;
 mod entry;
 mod journal;
 pub mod packing;
+mod pieces;
 mod splice;
 mod tree;
 pub mod types;

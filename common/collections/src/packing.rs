@@ -12,19 +12,28 @@ const MAX_NUMBER_BYTES: usize = 10;
 
 /// Appends a variable-length number.
 #[inline]
-pub fn put_number(mut number: u64, out: &mut impl BufMut) {
+pub fn put_number(number: u64, out: &mut impl BufMut) {
+    put_number_with(number, |byte| out.put_u8(byte));
+}
+
+/// Calls `put` with each byte of a variable-length number.
+#[inline]
+pub(crate) fn put_number_with(mut number: u64, mut put: impl FnMut(u8)) {
     while number >= 0x80 {
-        out.put_u8(number as u8 | 0x80);
+        put(number as u8 | 0x80);
         number >>= 7;
     }
-    out.put_u8(number as u8);
+    put(number as u8);
 }
 
 /// Appends `bytes`, prefixed with their length.
 #[inline]
 pub fn put_bytes(bytes: &[u8], out: &mut impl BufMut) {
     put_number(bytes.len() as u64, out);
-    out.put_slice(bytes);
+    // An empty slice often points to unmapped memory, which makes `memcpy` slow on some CPUs.
+    if !bytes.is_empty() {
+        out.put_slice(bytes);
+    }
 }
 
 /// Consumes one byte from `input`.
@@ -39,6 +48,10 @@ pub fn take_number(input: &mut &[u8]) -> Option<u64> {
     if let [short @ ..0x80, ref rest @ ..] = **input {
         *input = rest;
         return Some(short.into());
+    }
+    if let [low, high @ ..0x80, ref rest @ ..] = **input {
+        *input = rest;
+        return Some(u64::from(low & 0x7f) | u64::from(high) << 7);
     }
     let (number, rest) = split_long_number(input)?;
     *input = rest;

@@ -14,7 +14,7 @@ use super::Tree;
 use super::leaf::{self, FULL_BYTES};
 use super::node::{
     Body, Branch, MAX_CHILDREN, Node, NodeView, child_at, first_prefix, prefetch_ref_counts,
-    stride_of,
+    stride_of, totals_of,
 };
 use crate::entry::{Entries, Totals};
 
@@ -37,10 +37,11 @@ impl Inserted<'_> {
         let mut rest = Entries(self.packed);
         let next = || {
             let even_bytes = rest.0.len() / rest.0.len().div_ceil(FULL_BYTES).max(1);
-            let part = rest.split_off_bytes(FULL_BYTES.min(even_bytes + even_bytes / 8));
+            let max_bytes = FULL_BYTES.min(even_bytes + even_bytes / 8);
+            let (part, totals, stride) = Node::measure(&mut rest, max_bytes);
             match self.owner.filter(|owner| part.len() > FULL_BYTES.max(owner.len() / 8 * 7)) {
-                Some(owner) => Some(Node::large(owner.slice_ref(part))),
-                None => (!part.is_empty()).then(|| Node::leaf(&[part], Totals::of(part))),
+                Some(owner) => Some(Node::large(owner.slice_ref(part), totals)),
+                None => (!part.is_empty()).then(|| Node::measured_leaf(part, totals, stride)),
             }
         };
         std::iter::from_fn(next).collect()
@@ -61,7 +62,7 @@ pub(super) fn splice(
     };
 
     // If the range spans several children, or empties one, the list of children changes.
-    let (at, before) = child_at(&branch.slice, ranks.start);
+    let (at, before) = child_at(&branch.slice, node.totals.len, ranks.start);
     let old = branch.slice[at].totals;
     if ranks.end - before > old.len || (ranks.len() == old.len && inserted.is_empty()) {
         return regroup(node, |children| splice_children(children, ranks, inserted, remains));
@@ -121,7 +122,7 @@ fn splice_children(
     inserted: &Inserted<'_>,
     remains: &mut DetachedNodes,
 ) {
-    let (first, before) = child_at(children, ranks.start);
+    let (first, before) = child_at(children, totals_of(children).len, ranks.start);
     let start = ranks.start - before;
     let mut end = ranks.end - before;
     let first_len = children[first].totals.len;

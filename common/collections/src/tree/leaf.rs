@@ -18,14 +18,22 @@ const COUNT_BYTES: usize = size_of::<u64>();
 /// size class, which is a quarter larger.
 pub(super) const FULL_BYTES: usize = MAX_LEAF_BYTES - COUNT_BYTES;
 
+/// The space that mimalloc adds to align a block whose size class is not a power of two. A leaf
+/// that filled such a class exactly would get a block of the next one.
+const ALIGNMENT_BYTES: usize = align_of::<u64>();
+
 const CACHE_LINE_BYTES: usize = 64;
 
 /// Returns the capacity of a leaf whose entries take `bytes`. It is rounded up to a size class of
 /// mimalloc, which has four classes per power of two.
 fn capacity(bytes: usize) -> usize {
-    let allocated = bytes + COUNT_BYTES;
+    let allocated = bytes + COUNT_BYTES + ALIGNMENT_BYTES;
     let step = (allocated.next_power_of_two() / 8).max(16);
-    ((allocated + step - 1) & !(step - 1)) - COUNT_BYTES
+    match (allocated + step - 1) & !(step - 1) {
+        _ if bytes <= FULL_BYTES && allocated > MAX_LEAF_BYTES => FULL_BYTES,
+        class if class.is_power_of_two() => class - COUNT_BYTES,
+        class => class - COUNT_BYTES - ALIGNMENT_BYTES,
+    }
 }
 
 /// Allocates a leaf that starts with the concatenation of `parts`.
@@ -41,7 +49,7 @@ pub(super) fn from_parts(parts: &[&[u8]]) -> Arc<[u8]> {
     };
     let buffer = Arc::get_mut(&mut leaf).expect("a new allocation is not shared");
     let mut at = 0;
-    for part in parts {
+    for part in parts.iter().filter(|part| !part.is_empty()) {
         buffer[at..at + part.len()].copy_from_slice(part);
         at += part.len();
     }
@@ -62,13 +70,17 @@ pub(super) fn replace(leaf: &mut Arc<[u8]>, used: usize, old: Range<usize>, new:
     if end != old.end {
         buffer.copy_within(old.end..used, end);
     }
-    buffer[old.start..end].copy_from_slice(new);
+    if !new.is_empty() {
+        buffer[old.start..end].copy_from_slice(new);
+    }
 }
 
 /// Loads the entries into the CPU cache in parallel. A plain scan would wait for one cache line
 /// after another.
 #[inline]
 pub(super) fn prefetch(packed: &[u8]) {
-    let (lines, _) = packed[..packed.len().min(MAX_LEAF_BYTES)].as_chunks::<CACHE_LINE_BYTES>();
-    black_box(lines.iter().fold(0, |all, [.., last]| all ^ last));
+    let packed = &packed[..packed.len().min(MAX_LEAF_BYTES)];
+    let (lines, _) = packed.as_chunks::<CACHE_LINE_BYTES>();
+    let ends = packed.first().zip(packed.last()).map_or(0, |(first, last)| first ^ last);
+    black_box(lines.iter().fold(ends, |all, [.., last]| all ^ last));
 }

@@ -26,6 +26,7 @@ mod tests;
 use std::hint::black_box;
 
 use bytes::Bytes;
+use smallvec::SmallVec;
 
 use crate::entry::{Entries, Totals};
 use crate::splice::Splice;
@@ -34,7 +35,8 @@ use node::{Node, NodeView, child_at};
 
 pub use edit::DetachedNodes;
 pub use leaf::MAX_LEAF_BYTES;
-pub(crate) use node::search_packed;
+pub(crate) use node::{compare_keys, search_packed};
+pub(crate) use range::EntrySource;
 pub use range::Range;
 
 /// A sequence of entries, stored in a counted B+tree and addressed by rank. Cloning is cheap,
@@ -89,6 +91,17 @@ impl Tree {
     /// If the key is missing, returns the rank at which it would be inserted.
     pub fn search(&self, key: &[u8]) -> Result<(usize, &[u8]), usize> {
         self.root.as_ref().ok_or(0_usize)?.search(key)
+    }
+
+    /// Returns the entries from `rank` to the end of its leaf, and their number.
+    pub(crate) fn entries_from(&self, rank: usize) -> (Entries<'_>, usize) {
+        self.root.as_ref().map_or_else(Default::default, |root| root.entries_from(rank))
+    }
+
+    /// Returns the entries of the leaf that contains `rank`, and the rank of its first entry.
+    pub(crate) fn leaf_at(&self, rank: usize) -> (Entries<'_>, usize) {
+        let leaf = self.root.as_ref().map(|root| root.leaf_at(rank));
+        leaf.map_or_else(Default::default, |(packed, ranks)| (Entries(packed), ranks.start))
     }
 
     /// Returns the first byte of the first key, or 0 if there is none, without descending into the
@@ -214,38 +227,61 @@ impl std::fmt::Debug for Tree {
 // A change to a large tree stalls on memory at each of its lower levels. Each step here reads one
 // level of all paths, so that those cache misses overlap.
 
+/// The number of paths that are prefetched together.
+const PREFETCH_PATHS: usize = 32;
+
 /// The maximum number of paths to prefetch. With more, the leaves would evict each other from the
 /// cache.
-const MAX_PREFETCH_PATHS: usize = 96;
+const MAX_PREFETCH_PATHS: usize = 8 * PREFETCH_PATHS;
+
+/// A path that has been prefetched down to `node`.
+struct Path<'a> {
+    node: &'a Node,
+    /// The rank of the change within `node`.
+    rank: usize,
+    /// Whether the change probably moves the entries after it.
+    moves_rest: bool,
+}
 
 impl Tree {
-    /// Prefetches the paths to the given ranks, to speed up upcoming changes. Only about the first
-    /// hundred are prefetched.
-    pub fn prefetch<'a>(targets: impl Iterator<Item = (&'a Tree, usize)>) {
-        let roots = targets.filter_map(|(tree, rank)| Some((tree.root.as_ref()?, rank)));
-        prefetch_paths(roots.take(MAX_PREFETCH_PATHS).collect());
+    /// Prefetches what upcoming splices to the given trees will touch. Only the first few hundred
+    /// are considered.
+    pub fn prefetch<'a>(splices: impl Iterator<Item = (&'a Tree, Splice<'a>)>) {
+        let mut paths = SmallVec::<[Path<'_>; PREFETCH_PATHS]>::new();
+        for (tree, splice) in splices.take(MAX_PREFETCH_PATHS) {
+            let moves_rest = splice.removed != 1 || splice.inserted.is_empty();
+            paths.extend(tree.root.as_ref().map(|node| Path { node, rank: splice.at, moves_rest }));
+            if paths.len() == PREFETCH_PATHS {
+                prefetch_paths(&mut paths);
+                paths.clear();
+            }
+        }
+        // Prefetching a single path gains nothing.
+        if paths.len() > 1 {
+            prefetch_paths(&mut paths);
+        }
     }
 }
 
 /// Walks down all `paths` together, one level per iteration, loading each node into the cache.
-fn prefetch_paths(mut paths: Vec<(&Node, usize)>) {
-    // Prefetching a single path gains nothing.
-    while paths.len() > 1 {
-        black_box(paths.iter().fold(false, |all, (node, _)| all ^ node.is_shared()));
-        for (node, _) in &paths {
-            match node.view() {
-                NodeView::Entries(packed) => leaf::prefetch(packed),
-                NodeView::Children(children) => {
-                    black_box(children.iter().fold(0, |all, child| all ^ child.first));
-                }
+fn prefetch_paths(paths: &mut [Path<'_>]) {
+    let mut has_branches = true;
+    while std::mem::take(&mut has_branches) {
+        black_box(paths.iter().fold(false, |all, path| all ^ path.node.is_shared()));
+        for Path { node, rank, .. } in &mut *paths {
+            if let NodeView::Children(children) = node.view() {
+                let (at, before) = child_at(children, node.totals.len, *rank);
+                (*node, *rank) = (&children[at], *rank - before);
+                has_branches = true;
             }
         }
-        paths.retain_mut(|(node, rank)| {
-            let NodeView::Children(children) = node.view() else { return false };
-            let (at, before) = child_at(children, *rank);
-            *node = &children[at];
-            *rank -= before;
-            true
-        });
+    }
+    for Path { node, rank, moves_rest } in paths {
+        let NodeView::Entries(packed) = node.view() else { continue };
+        // With a stride, the entries before the change are not scanned.
+        leaf::prefetch(node.stride().map_or(packed, |stride| {
+            let rest = packed.get(rank.saturating_mul(stride)..).unwrap_or_default();
+            if *moves_rest { rest } else { &rest[..stride.min(rest.len())] }
+        }));
     }
 }

@@ -3,7 +3,8 @@
 //! The [`Tree`](super::Tree) is a counted B+tree. Its leaves hold *packed* entries, which lie back
 //! to back in one buffer. An entry's *rank* is its position.
 
-use std::hint::black_box;
+use std::cmp::Ordering;
+use std::hint::{black_box, select_unpredictable};
 use std::num::NonZeroU16;
 
 use bytes::Bytes;
@@ -11,6 +12,7 @@ use triomphe::{Arc, ThinArc};
 
 use super::leaf;
 use crate::entry::{Entries, Totals};
+use crate::packing::take_bytes;
 
 /// The maximum number of children of a branch. Copying a shared branch increments the reference
 /// count of each child.
@@ -57,11 +59,37 @@ impl Node {
         Node { totals, first: first_prefix(&leaf), body: Body::Leaf(leaf, stride) }
     }
 
+    /// Removes as many of `entries` as fit into `max_bytes`, but at least one, and returns their
+    /// bytes, their totals and their stride. This needs a single pass.
+    pub(super) fn measure<'a>(
+        entries: &mut Entries<'a>,
+        max_bytes: usize,
+    ) -> (&'a [u8], Totals, Stride) {
+        let packed = entries.0;
+        let mut totals = Totals::default();
+        let mut stride = 0;
+        while let Some(one) = entries.peek_packed()
+            && (totals.len == 0 || totals.bytes + one.len() <= max_bytes)
+        {
+            stride = if totals.len == 0 || stride == one.len() { one.len() } else { 0 };
+            totals = totals.plus(Totals::of_one(one));
+            entries.0 = &entries.0[one.len()..];
+        }
+        (&packed[..totals.bytes], totals, stride.try_into().ok().and_then(NonZeroU16::new))
+    }
+
+    /// Creates a leaf from the result of [`Node::measure`].
+    pub(super) fn measured_leaf(packed: &[u8], totals: Totals, stride: Stride) -> Node {
+        Node {
+            totals,
+            first: first_prefix(packed),
+            body: Body::Leaf(leaf::from_parts(&[packed]), stride),
+        }
+    }
+
     /// Creates a leaf that shares the buffer of one packed entry.
-    pub(super) fn large(entry: Bytes) -> Node {
-        let totals = Totals::of(&entry);
-        let first = first_prefix(&entry);
-        Node { totals, first, body: Body::Large(Arc::new(entry)) }
+    pub(super) fn large(entry: Bytes, totals: Totals) -> Node {
+        Node { totals, first: first_prefix(&entry), body: Body::Large(Arc::new(entry)) }
     }
 
     pub(super) fn branch(children: impl ExactSizeIterator<Item = Node>) -> Node {
@@ -123,7 +151,7 @@ impl Node {
             match node.view() {
                 NodeView::Entries(packed) => return (node, packed, start),
                 NodeView::Children(children) => {
-                    let (at, before) = child_at(children, rank - start);
+                    let (at, before) = child_at(children, node.totals.len, rank - start);
                     (node, start) = (&children[at], start + before);
                 }
             }
@@ -133,9 +161,12 @@ impl Node {
     /// Returns the packed size of the entries before `rank`, in bytes.
     pub(super) fn bytes_before(&self, rank: usize) -> usize {
         match self.view() {
-            NodeView::Entries(packed) => Entries(packed).split_off(rank).len(),
+            NodeView::Entries(packed) => match self.stride() {
+                Some(stride) => rank.min(self.totals.len) * stride,
+                None => Entries(packed).split_off(rank).len(),
+            },
             NodeView::Children(children) => {
-                let (at, before) = child_at(children, rank);
+                let (at, before) = child_at(children, self.totals.len, rank);
                 totals_of(&children[..at]).bytes + children[at].bytes_before(rank - before)
             }
         }
@@ -151,11 +182,25 @@ impl Node {
         };
         let mut node = self;
         let mut start = 0;
+        // The prefix of the first key after `node`.
+        let mut next = None;
         loop {
             match node.view() {
                 NodeView::Entries(packed) => {
-                    leaf::prefetch(packed);
-                    return search_packed(packed, key, start);
+                    // Hashes are spread evenly, and so are most scores and ids within one leaf.
+                    // Estimating the key's position avoids loading most of the leaf from memory.
+                    let span = next.map_or(0, |next: u64| next.saturating_sub(node.first));
+                    let share = wanted.saturating_sub(node.first) as f32 / span as f32;
+                    let share = if span == 0 { 1.0 } else { share.min(1.0) };
+                    let Some(stride) = node.stride() else {
+                        let end = (share * packed.len() as f32) as usize + packed.len() / 8;
+                        leaf::prefetch(&packed[..end.min(packed.len())]);
+                        return search_packed(packed, key, start);
+                    };
+                    let guess = (share * node.totals.len as f32) as usize;
+                    let rank = count_smaller(packed, stride, node.totals.len, guess, key);
+                    let found = Entries(&packed[rank * stride..]).next().filter(|it| it.key == key);
+                    return found.map(|entry| (start + rank, entry.value)).ok_or(start + rank);
                 }
                 NodeView::Children(children) => {
                     // A linear scan is faster than a binary search here, because its memory loads
@@ -168,11 +213,47 @@ impl Node {
                         at += children[at + 1..].partition_point(starts_at_or_before_key);
                     }
                     start += children[..at].iter().map(|child| child.totals.len).sum::<usize>();
+                    next = children.get(at + 1).map(|child| child.first).or(next);
                     node = &children[at];
                 }
             }
         }
     }
+}
+
+/// Counts the entries whose keys sort before `key`, among `len` entries of `stride` bytes each. The
+/// search is fastest if the result is near `guess`.
+#[inline]
+fn count_smaller(packed: &[u8], stride: usize, len: usize, guess: usize, key: &[u8]) -> usize {
+    const MARGIN: usize = 5;
+    let wanted = prefix(key);
+    let is_smaller = |rank: usize| {
+        let other = take_bytes(&mut &packed[rank * stride..]).unwrap_or_default();
+        prefix(other) < wanted || (prefix(other) == wanted && other < key)
+    };
+    let near = guess.saturating_sub(MARGIN)..len.min(guess + MARGIN);
+    leaf::prefetch(&packed[near.start * stride..near.end * stride]);
+    let ranks = if near.start > 0 && !is_smaller(near.start - 1) {
+        0..near.start - 1
+    } else if near.end < len && is_smaller(near.end) {
+        near.end + 1..len
+    } else {
+        near
+    };
+    let mut first = ranks.start;
+    let mut count = ranks.len();
+    while count > 0 {
+        let half = count / 2;
+        let upper = (first + half + 1, count - half - 1);
+        (first, count) = select_unpredictable(is_smaller(first + half), upper, (first, half));
+    }
+    first
+}
+
+/// Compares two keys. Most keys differ in their first 8 bytes, which is quick to check.
+#[inline]
+pub(crate) fn compare_keys(one: &[u8], other: &[u8]) -> Ordering {
+    prefix(one).cmp(&prefix(other)).then_with(|| one.cmp(other))
 }
 
 /// Like [`Node::search`], but for packed entries whose first entry has the rank `start`.
@@ -183,13 +264,13 @@ pub(crate) fn search_packed<'a>(
 ) -> Result<(usize, &'a [u8]), usize> {
     let wanted = prefix(key);
     let mut entries = Entries(packed);
-    let is_before = |other: &[u8]| other.len() >= size_of::<u64>() && prefix(other) < wanted;
-    let mut rank = start + entries.skip_same_length(usize::MAX, is_before);
+    let mut rank = start + entries.skip_same_length(usize::MAX, |other| prefix(other) < wanted);
+    rank += entries.skip_smaller(key);
     for entry in entries {
         match prefix(entry.key).cmp(&wanted).then_with(|| entry.key.cmp(key)) {
-            std::cmp::Ordering::Less => rank += 1,
-            std::cmp::Ordering::Equal => return Ok((rank, entry.value)),
-            std::cmp::Ordering::Greater => break,
+            Ordering::Less => rank += 1,
+            Ordering::Equal => return Ok((rank, entry.value)),
+            Ordering::Greater => break,
         }
     }
     Err(rank)
@@ -197,17 +278,15 @@ pub(crate) fn search_packed<'a>(
 
 /// Computes the [`Stride`] of packed entries.
 pub(super) fn stride_of(packed: &[u8]) -> Stride {
-    let mut rest = Entries(packed);
-    let bytes = rest.split_off(1).len();
-    while !rest.0.is_empty() {
-        if rest.split_off(1).len() != bytes {
-            return None;
-        }
+    let bytes = Entries(packed).peek_packed()?.len();
+    let mut rest = &packed[bytes..];
+    while !rest.is_empty() {
+        rest = &rest[Entries(rest).peek_packed().filter(|one| one.len() == bytes)?.len()..];
     }
     NonZeroU16::new(bytes.try_into().ok()?)
 }
 
-fn totals_of(children: &[Node]) -> Totals {
+pub(super) fn totals_of(children: &[Node]) -> Totals {
     children.iter().fold(Totals::default(), |sum, child| sum.plus(child.totals))
 }
 
@@ -223,8 +302,20 @@ pub(super) fn first_prefix(packed: &[u8]) -> u64 {
 }
 
 /// Returns the index of the child that contains `rank`, and the number of entries before that
-/// child. A rank past the end belongs to the last child.
-pub(super) fn child_at(children: &[Node], rank: usize) -> (usize, usize) {
+/// child. `len` is the number of entries in all children. A rank past the end belongs to the last
+/// child.
+#[inline]
+pub(super) fn child_at(children: &[Node], len: usize, rank: usize) -> (usize, usize) {
+    // Scan from the nearer end. Lists and streams are mostly accessed at one of them.
+    if rank > len / 2 {
+        let mut at = children.len() - 1;
+        let mut before = len - children[at].totals.len;
+        while before > rank {
+            at -= 1;
+            before -= children[at].totals.len;
+        }
+        return (at, before);
+    }
     let mut at = 0;
     let mut before = 0;
     while at + 1 < children.len() && before + children[at].totals.len <= rank {
@@ -238,8 +329,22 @@ pub(super) fn child_at(children: &[Node], rank: usize) -> (usize, usize) {
 /// compare in the same order as their keys.
 #[inline]
 fn prefix(key: &[u8]) -> u64 {
-    match key.first_chunk() {
-        Some(eight) => u64::from_be_bytes(*eight),
-        None => key.iter().zip((0..8).rev()).map(|(byte, at)| u64::from(*byte) << (8 * at)).sum(),
+    if let Some(eight) = key.first_chunk() {
+        return u64::from_be_bytes(*eight);
+    }
+    // The parts may overlap, which saves a loop.
+    let shift = 8 * (8 - key.len());
+    match (key, key.first_chunk().zip(key.last_chunk())) {
+        (_, Some((front, back))) => {
+            u64::from(u32::from_be_bytes(*front)) << 32
+                | u64::from(u32::from_be_bytes(*back)) << shift
+        }
+        ([], _) => 0,
+        ([first, ..], _) => {
+            let middle = key.len() / 2;
+            u64::from(*first) << 56
+                | u64::from(key[middle]) << (56 - 8 * middle)
+                | u64::from(key[key.len() - 1]) << shift
+        }
     }
 }

@@ -15,23 +15,59 @@ pub struct Range<'a> {
     front: Entries<'a>,
     /// The buffered entries of a leaf, ending at the last remaining rank.
     back: Vec<Entry<'a>>,
+    has_yielded_back: bool,
 }
 
-/// The source of the entries: one buffer of packed entries, or the leaves of a subtree.
+/// A sequence of entries that is stored as several runs of packed entries.
+pub(crate) trait EntrySource: Sync {
+    /// Returns the entries from `rank` to the end of its run. Only the first `wanted` of them have
+    /// to belong to the sequence.
+    fn entries_from(&self, rank: usize, wanted: usize) -> Entries<'_>;
+
+    /// Returns the run that contains `rank`, and the rank of its first entry. The entries after
+    /// `rank` do not have to belong to the sequence.
+    fn run_at(&self, rank: usize) -> (Entries<'_>, usize);
+}
+
+/// The source of the entries.
 #[derive(Clone, Copy)]
 enum Leaves<'a> {
     Packed(&'a [u8]),
     Tree(&'a Node),
+    Other(&'a dyn EntrySource),
 }
 
 impl<'a> Range<'a> {
     /// Iterates over packed entries. `ranks` must be in bounds.
     pub(crate) fn from_packed(packed: &'a [u8], ranks: std::ops::Range<usize>) -> Self {
-        Range { leaves: Leaves::Packed(packed), ranks, front: Entries::default(), back: Vec::new() }
+        Range {
+            leaves: Leaves::Packed(packed),
+            ranks,
+            front: Entries::default(),
+            back: Vec::new(),
+            has_yielded_back: false,
+        }
     }
 
     pub(super) fn from_node(node: &'a Node, ranks: std::ops::Range<usize>) -> Self {
         Range { leaves: Leaves::Tree(node), ..Range::from_packed(&[], ranks) }
+    }
+
+    /// Iterates over the entries of `source`. `ranks` must be in bounds.
+    pub(crate) fn from_source(source: &'a dyn EntrySource, ranks: std::ops::Range<usize>) -> Self {
+        Range { leaves: Leaves::Other(source), ..Range::from_packed(&[], ranks) }
+    }
+
+    /// Continues at `rank`, which lies in another leaf, and returns its entry.
+    #[inline(never)]
+    fn enter_leaf(&mut self, rank: usize) -> Option<Entry<'a>> {
+        let skipped;
+        (self.front, skipped) = match self.leaves {
+            Leaves::Packed(packed) => (Entries(packed), rank),
+            Leaves::Tree(node) => (node.entries_from(rank).0, 0),
+            Leaves::Other(source) => (source.entries_from(rank, self.ranks.end - rank), 0),
+        };
+        self.front.nth(skipped)
     }
 
     /// Returns the entries of the leaf that contains `rank`, and the rank of its first entry.
@@ -42,6 +78,7 @@ impl<'a> Range<'a> {
                 let (packed, ranks) = node.leaf_at(rank);
                 (Entries(packed), ranks.start)
             }
+            Leaves::Other(source) => source.run_at(rank),
         }
     }
 }
@@ -49,17 +86,10 @@ impl<'a> Range<'a> {
 impl<'a> Iterator for Range<'a> {
     type Item = Entry<'a>;
 
-    #[inline]
+    #[inline(always)]
     fn next(&mut self) -> Option<Entry<'a>> {
         let rank = self.ranks.next()?;
-        self.front.next().or_else(|| {
-            let skipped;
-            (self.front, skipped) = match self.leaves {
-                Leaves::Packed(packed) => (Entries(packed), rank),
-                Leaves::Tree(node) => (node.entries_from(rank).0, 0),
-            };
-            self.front.nth(skipped)
-        })
+        self.front.next().or_else(|| self.enter_leaf(rank))
     }
 
     fn nth(&mut self, skipped: usize) -> Option<Entry<'a>> {
@@ -80,7 +110,10 @@ impl<'a> DoubleEndedIterator for Range<'a> {
         let rank = self.ranks.next_back()?;
 
         // Packed entries can only be parsed forward, so buffer the part of the leaf that is in
-        // range.
+        // range. Many callers want only the last entry, which is cheaper to find alone.
+        if !std::mem::replace(&mut self.has_yielded_back, true) {
+            return Range { leaves: self.leaves, ..Range::from_packed(&[], rank..rank + 1) }.next();
+        }
         if self.back.is_empty() {
             let (mut entries, start) = self.leaf_at(rank);
             let skipped = self.ranks.start.saturating_sub(start);

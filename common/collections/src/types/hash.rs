@@ -234,9 +234,10 @@ impl Hash {
     }
 
     fn convert_to_tree(&mut self) {
-        let entry = |(field, value): (_, &[u8])| (hashed::key(FIELDS, field), value.to_vec());
-        let entries = self.fields().map(entry).collect();
-        self.entries.replace_with_sorted_tree(entries);
+        let fields: Vec<_> = self.fields().collect();
+        let mut packed = Vec::new();
+        hashed::pack_section(FIELDS, fields.len(), |at| fields[at], &mut packed);
+        self.entries.replace_with_sorted_tree(&packed);
     }
 }
 
@@ -326,8 +327,10 @@ impl Head {
         Some(u64::from_be_bytes(*time.first_chunk()?).saturating_add(self.shift_ms))
     }
 
-    fn time_key(self, deadline_ms: u64, field: &[u8]) -> Vec<u8> {
-        [&[BY_TIME][..], &self.time_of(deadline_ms).to_be_bytes(), field].concat()
+    fn time_key(self, deadline_ms: u64, field: &[u8]) -> hashed::Key {
+        let mut head = [BY_TIME; TIME_KEY_BYTES];
+        head[1..].copy_from_slice(&self.time_of(deadline_ms).to_be_bytes());
+        hashed::join(head, field)
     }
 }
 
@@ -350,28 +353,65 @@ impl Head {
 /// Each query takes one or two lookups.
 #[derive(Clone, Copy, Debug)]
 pub struct FieldDeadlines<'a> {
-    tree: &'a Tree,
+    tree: Version<'a>,
     head: Head,
+}
+
+/// A stored tree, or a transaction's version of one.
+#[derive(Clone, Copy, Debug)]
+enum Version<'a> {
+    Stored(&'a Tree),
+    Changed(&'a Journaled),
+}
+
+impl<'a> Version<'a> {
+    fn len(self) -> usize {
+        match self {
+            Version::Stored(tree) => tree.len(),
+            Version::Changed(journaled) => journaled.len(),
+        }
+    }
+
+    fn at(self, rank: usize) -> Option<Entry<'a>> {
+        match self {
+            Version::Stored(tree) => tree.range(rank..rank + 1).next(),
+            Version::Changed(journaled) => journaled.range(rank..rank + 1).next(),
+        }
+    }
+
+    fn search(self, key: &[u8]) -> Result<(usize, &'a [u8]), usize> {
+        match self {
+            Version::Stored(tree) => tree.search(key),
+            Version::Changed(journaled) => journaled.search(key),
+        }
+    }
+
+    fn to_tree(self) -> Tree {
+        match self {
+            Version::Stored(tree) => tree.clone(),
+            Version::Changed(journaled) => journaled.tree().clone(),
+        }
+    }
 }
 
 impl<'a> FieldDeadlines<'a> {
     /// Returns the deadlines in a hash's tree, or `None` if no field has a deadline.
     #[inline]
     pub fn of(tree: &'a Tree) -> Option<Self> {
-        if tree.first_byte() != HEAD[0] {
-            return None;
-        }
-        let first = Entries(tree.pieces().next()?).next().filter(|first| first.key == HEAD)?;
+        (tree.first_byte() == HEAD[0]).then(|| FieldDeadlines::read(Version::Stored(tree)))?
+    }
+
+    /// Like [`FieldDeadlines::of`], for a transaction's version of a tree.
+    #[inline]
+    pub fn of_journaled(tree: &'a Journaled) -> Option<Self> {
+        (tree.first_byte() == HEAD[0]).then(|| FieldDeadlines::read(Version::Changed(tree)))?
+    }
+
+    fn read(tree: Version<'a>) -> Option<Self> {
+        let first = tree.at(0).filter(|first| first.key == HEAD)?;
         let (&[shift_ms, item_time], _) = first.value.as_chunks() else { return None };
         let [shift_ms, item_time] = [shift_ms, item_time].map(u64::from_be_bytes);
         Some(FieldDeadlines { tree, head: Head { shift_ms, item_time } })
-    }
-
-    /// Like [`FieldDeadlines::of`], for a transaction's version of a tree. If the hash has no
-    /// deadlines, this can usually be determined without applying the journal's deferred splices.
-    #[inline]
-    pub fn of_journaled(journaled: &'a Journaled) -> Option<Self> {
-        (journaled.first_byte() == HEAD[0]).then(|| FieldDeadlines::of(journaled.tree()))?
     }
 
     /// Decodes an entry of a hash's tree into a field and its deadline, or returns `None` for other
@@ -392,10 +432,11 @@ impl<'a> FieldDeadlines<'a> {
 
     /// Returns the time at which the last field expires, if every field has a deadline.
     pub fn end_ms(self) -> Option<u64> {
-        let count = self.count();
-
         // If every field has a deadline, the tree consists of the head and three entries per field.
-        self.nth(count.checked_sub(1)?).filter(|_| self.tree.len() == 1 + 3 * count).map(|it| it.0)
+        // Otherwise the first third of its entries extends past the section `D`.
+        let entries = self.tree.len() - 1;
+        let last = (entries / 3).checked_sub(1).filter(|_| entries.is_multiple_of(3))?;
+        self.nth(last).map(|(deadline_ms, _)| deadline_ms)
     }
 
     /// Returns the earliest deadline.
@@ -411,7 +452,7 @@ impl<'a> FieldDeadlines<'a> {
     /// Returns a copy of the tree in which all deadlines, including the item's, are `by_ms` later.
     pub fn postponed(self, by_ms: u64) -> Tree {
         let head = Head { shift_ms: self.head.shift_ms.saturating_add(by_ms), ..self.head };
-        let mut tree = self.tree.clone();
+        let mut tree = self.tree.to_tree();
         let mut inserted = Vec::new();
         Entry::new(HEAD, &head.encode()).pack(&mut inserted);
         tree.apply(
@@ -445,7 +486,7 @@ impl<'a> FieldDeadlines<'a> {
 
     /// Returns the deadline at `rank` in time order, with its field.
     fn nth(self, rank: usize) -> Option<(u64, &'a [u8])> {
-        let entry = self.tree.range(1 + rank..2 + rank).next()?;
+        let entry = self.tree.at(1 + rank)?;
         let (head, field) = entry.key.split_at_checked(TIME_KEY_BYTES)?;
         Some((self.head.deadline_of(head.strip_prefix(&[BY_TIME])?)?, field))
     }
@@ -464,7 +505,7 @@ fn field_deadlines(entries: &Collection) -> Option<FieldDeadlines<'_>> {
 }
 
 /// Sets the deadline of a field in a hash's tree. The splices are applied in descending rank order,
-/// so that none depends on the result of another.
+/// so that all ranks can be looked up first.
 fn set_deadline(entries: &mut Collection, field: &[u8], deadline_ms: u64) {
     let head = field_deadlines(entries).map(|deadlines| deadlines.head).unwrap_or_else(|| {
         entries.insert(HEAD, &Head::default().encode());

@@ -14,16 +14,62 @@
 
 use std::ops::Range;
 
+use smallvec::SmallVec;
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::collection::Collection;
+use crate::packing::{put_bytes, put_number};
 
 /// The length of the section byte and the hash, which precede the member in a key.
 pub(super) const KEY_PREFIX_BYTES: usize = 5;
 
+/// A tree key or a short value. Most of them need no allocation.
+pub(super) type Key = SmallVec<[u8; 64]>;
+
+/// Concatenates a head of fixed size and the rest of a key.
+#[inline]
+pub(super) fn join<const N: usize>(head: [u8; N], rest: &[u8]) -> Key {
+    let mut inline = [0; 64];
+    let Some(tail) = inline.get_mut(N..N + rest.len()) else {
+        return [&head, rest].concat().into();
+    };
+    if !rest.is_empty() {
+        tail.copy_from_slice(rest);
+    }
+    inline[..N].copy_from_slice(&head);
+    Key::from_buf_and_len(inline, N + rest.len())
+}
+
 /// Returns the tree key for `member`.
-pub(super) fn key(section: u8, member: &[u8]) -> Vec<u8> {
-    [&head(section, hash(member)), member].concat()
+#[inline]
+pub(super) fn key(section: u8, member: &[u8]) -> Key {
+    join(head(section, hash(member)), member)
+}
+
+/// Appends a section's packed entries in the order of their keys. `entry` returns the member and
+/// the value for each index below `len`. The members must be distinct.
+pub(super) fn pack_section<'a>(
+    section: u8,
+    len: usize,
+    entry: impl Fn(usize) -> (&'a [u8], &'a [u8]),
+    out: &mut Vec<u8>,
+) {
+    // Sorting plain numbers is fastest. Only members with equal hashes are compared afterward.
+    assert!(u32::try_from(len).is_ok(), "a transaction cannot build a collection of this size");
+    let mut order: Vec<u64> =
+        (0..len).map(|at| u64::from(hash(entry(at).0)) << 32 | at as u64).collect();
+    order.sort_unstable();
+    let entry = |number: u64| entry(number as u32 as usize);
+    for equal in order.chunk_by_mut(|one, next| one >> 32 == next >> 32) {
+        equal.sort_unstable_by_key(|number| entry(*number).0);
+    }
+    for number in order {
+        let (member, value) = entry(number);
+        put_number((KEY_PREFIX_BYTES + member.len()) as u64, out);
+        out.extend_from_slice(&head(section, (number >> 32) as u32));
+        out.extend_from_slice(member);
+        put_bytes(value, out);
+    }
 }
 
 /// Returns the hash by which members are primarily sorted.

@@ -17,7 +17,7 @@ use bytes::Bytes;
 
 use super::integers::{Integers, parse_canonical_integer};
 use super::{CollectionType, hashed};
-use crate::collection::{Collection, Contents};
+use crate::collection::{Collection, Contents, seek_cost};
 use crate::entry::{Entries, Entry};
 use crate::tree::MAX_LEAF_BYTES;
 
@@ -60,7 +60,7 @@ impl Set {
             Set::sort_like_packed(&mut members);
             entries.splice(0..0, members.into_iter().map(|member| Entry::new(member, b"")));
         } else {
-            entries.replace_with_sorted_tree(members.into_iter().map(tree_entry).collect());
+            entries.replace_with_sorted_tree(&tree_entries(&members));
         }
         Set::of(entries)
     }
@@ -190,16 +190,38 @@ impl Set {
         self.rank(member).is_some()
     }
 
-    /// Returns a function equivalent to [`Set::contains`], which must be called with the members of
-    /// `other` in their order. All trees use the same order, so two trees of similar size are
-    /// walked in step instead of being searched.
-    pub fn finder_for<'a>(&'a self, other: &Set) -> impl FnMut(&[u8]) -> bool + use<'a> {
-        let are_trees = !self.entries.is_packed() && !other.entries.is_packed();
-        let walks = are_trees && self.len() / 8 <= other.len();
-        let mut seek = self.entries.seeker();
-        move |member| match walks {
-            true => seek(&hashed::key(MEMBERS, member)).is_some(),
-            false => self.contains(member),
+    /// Iterates over the members, each with whether it is in all of `others` if `in_all` is set, or
+    /// in none of them otherwise.
+    ///
+    /// All trees use the same order, so trees of similar size are walked in step instead of being
+    /// searched.
+    pub fn compare<'a>(
+        &'a self,
+        others: &[&'a Set],
+        in_all: bool,
+    ) -> impl Iterator<Item = (&'a [u8], bool)> + use<'a> {
+        let is_tree = !self.entries.is_packed();
+        let with_seeker = |other: &&'a Set| {
+            let are_trees = is_tree && !other.entries.is_packed();
+            (*other, are_trees.then(|| other.entries.seeker(self.len())))
+        };
+        let mut others: Vec<_> = others.iter().map(with_seeker).collect();
+        self.member_entries().entries().map(move |Entry { key, .. }| {
+            let member = if is_tree { hashed::member(key) } else { key };
+            let matches = others.iter_mut().all(|(other, seeker)| match seeker {
+                Some(seeker) => seeker.seek(key).is_some() == in_all,
+                None => other.contains(member) == in_all,
+            });
+            (member, matches)
+        })
+    }
+
+    /// Estimates the cost of checking one member of `first` against this set in [`Set::compare`],
+    /// in the unit of [`Set::lookup_cost`].
+    pub fn compare_cost(&self, first: &Set) -> usize {
+        match self.entries.is_packed() || first.entries.is_packed() {
+            true => self.lookup_cost(),
+            false => seek_cost(self.len(), first.len()),
         }
     }
 
@@ -244,8 +266,8 @@ impl Set {
             let at = self.rank_among_integers(member).unwrap_or(self.len());
             self.entries.splice(at..at, [Entry::new(member, b"")]);
         } else {
-            let entries = self.members().chain([member]).map(tree_entry).collect();
-            self.entries.replace_with_sorted_tree(entries);
+            let entries = tree_entries(&Vec::from_iter(self.members().chain([member])));
+            self.entries.replace_with_sorted_tree(&entries);
         }
         true
     }
@@ -298,8 +320,10 @@ fn fits_packed<'a>(mut members: impl Iterator<Item = &'a [u8]> + Clone, len: usi
         || members.map(<[u8]>::len).sum::<usize>() <= MAX_LEAF_BYTES
 }
 
-fn tree_entry(member: &[u8]) -> (Vec<u8>, Vec<u8>) {
-    (hashed::key(MEMBERS, member), Vec::new())
+fn tree_entries(members: &[&[u8]]) -> Vec<u8> {
+    let mut packed = Vec::new();
+    hashed::pack_section(MEMBERS, members.len(), |at| (members[at], b""), &mut packed);
+    packed
 }
 
 #[cfg(test)]

@@ -27,10 +27,12 @@ use std::cmp::Ordering;
 use std::ops::Range;
 
 use ring::digest::{SHA256, SHA256_OUTPUT_LEN, digest};
+use smallvec::SmallVec;
 
-use super::{CollectionType, hashed};
-use crate::collection::Collection;
-use crate::entry::Entry;
+use super::CollectionType;
+use super::hashed::{self, Key};
+use crate::collection::{Collection, seek_cost};
+use crate::entry::{Entries, Entry};
 use crate::tree::MAX_LEAF_BYTES;
 
 /// The first byte of keys in the score section. That section comes first in the tree, so the rank
@@ -55,7 +57,7 @@ pub struct SortedSet {
 /// The result of looking up a member.
 struct Found {
     /// The member's key in the member section. Empty for the packed form.
-    key: Vec<u8>,
+    key: Key,
     /// The rank at which `key` is or would be stored, or the rank of the member's packed entry.
     at: usize,
     /// The member's score, or `None` if the member is missing.
@@ -84,7 +86,7 @@ impl SortedSet {
             let packed = members.iter().zip(&scores).map(|(it, score)| Entry::new(it.0, score));
             entries.splice(0..0, packed);
         } else {
-            entries.replace_with_sorted_tree(tree_entries(members.into_iter()));
+            entries.replace_with_sorted_tree(&tree_entries(&members));
         }
         SortedSet { entries }
     }
@@ -92,7 +94,7 @@ impl SortedSet {
     /// Estimates the cost of one member in [`SortedSet::from_members`], as the number of bytes that
     /// could be copied in the same time.
     pub fn build_cost(member: &[u8]) -> usize {
-        MAX_LEAF_BYTES + 16 * member.len()
+        512 + if is_long(member) { 512 + 16 * member.len() } else { 0 }
     }
 
     /// Compares two members by score, and then by their bytes.
@@ -155,16 +157,59 @@ impl SortedSet {
             false => hashed::page(&self.entries, BY_MEMBER, cursor, count),
         };
         let members =
-            self.entries.range(ranks).filter_map(|entry| match hashed::member(entry.key) {
-                _ if self.entries.is_packed() => Some(self.scored(entry)),
-                // A long member is stored only in the score section. Find it by its score and
-                // separator.
-                name if is_long(name) => {
-                    self.at(self.entries.rank(&[&[BY_SCORE], entry.value].concat()))
-                }
-                member => Some((member, decode_ordered(entry.value))),
+            self.entries.range(ranks).filter_map(|entry| match self.entries.is_packed() {
+                true => Some(self.scored(entry)),
+                false => self.resolve(entry),
             });
         (members, next)
+    }
+
+    /// Returns the member that an entry of the member section stands for.
+    #[inline]
+    fn resolve<'a>(&'a self, entry: Entry<'a>) -> Option<Scored<'a>> {
+        match hashed::member(entry.key) {
+            // A long member is stored only in the score section. Find it by its score and
+            // separator.
+            name if is_long(name) => {
+                self.at(self.entries.rank(&hashed::join([BY_SCORE], entry.value)))
+            }
+            member => Some((member, decode_ordered(entry.value))),
+        }
+    }
+
+    /// Returns whether the set is stored as a tree, which [`SortedSet::compare`] requires.
+    pub fn is_tree(&self) -> bool {
+        !self.entries.is_packed()
+    }
+
+    /// Iterates over the members in arbitrary order, and yields those that `combine` keeps. For
+    /// each of `others` in turn, `combine` gets that set's index, the member's score so far, and its
+    /// score in that set. It returns the new score, or `None` to drop the member. `weigh` returns
+    /// the initial score from the member's own.
+    ///
+    /// All sets must be [trees](SortedSet::is_tree). They order their members in the same way, so
+    /// sets of similar size are walked in step instead of being searched.
+    pub fn compare<'a>(
+        &'a self,
+        others: impl Iterator<Item = &'a SortedSet>,
+        weigh: impl Fn(f64) -> f64,
+        combine: impl Fn(usize, f64, Option<f64>) -> Option<f64>,
+    ) -> impl Iterator<Item = Option<Scored<'a>>> {
+        let mut seekers: Vec<_> = others.map(|it| it.entries.seeker(2 * self.len())).collect();
+        self.entries.range(self.len()..self.entries.len()).map(move |entry| {
+            let mut score = weigh(decode_ordered(entry.value));
+            for (index, seeker) in seekers.iter_mut().enumerate() {
+                let other = seeker.seek(entry.key).map(|(_, value)| decode_ordered(value));
+                score = combine(index, score, other)?;
+            }
+            Some((self.resolve(entry)?.0, score))
+        })
+    }
+
+    /// Estimates the cost of checking one member of `first` against this set in
+    /// [`SortedSet::compare`], in the unit of [`SortedSet::lookup_cost`].
+    pub fn compare_cost(&self, first: &SortedSet) -> usize {
+        seek_cost(self.len(), first.len())
     }
 
     /// Returns the score of a member.
@@ -286,7 +331,7 @@ impl SortedSet {
     fn find(&self, member: &[u8]) -> Found {
         if self.entries.is_packed() {
             let (at, score) = self.rank(member).unzip();
-            return Found { key: Vec::new(), at: at.unwrap_or_default(), score };
+            return Found { key: Key::new(), at: at.unwrap_or_default(), score };
         }
         let key = member_key(member);
         match self.entries.search(&key) {
@@ -344,8 +389,7 @@ impl SortedSet {
     }
 
     /// Inserts `entry` at `rank` and removes the entry at `old_rank`, if given. Both ranks refer to
-    /// the state before the change, so the higher one is spliced first. That order also lets a tree
-    /// defer both splices.
+    /// the state before the change, so the higher one is spliced first.
     fn move_entry(&mut self, old_rank: Option<usize>, rank: usize, entry: Entry<'_>) {
         match old_rank {
             None => self.entries.splice(rank..rank, [entry]),
@@ -366,8 +410,8 @@ impl SortedSet {
     fn convert_to_tree_if_needed(&mut self, member: &[u8]) -> bool {
         let lengths = self.entries.packed().map(|entry| entry.key.len()).chain([member.len()]);
         if !fits_packed(self.len() + 1, lengths) {
-            let entries = tree_entries(self.members());
-            self.entries.replace_with_sorted_tree(entries);
+            let entries = tree_entries(&Vec::from_iter(self.members()));
+            self.entries.replace_with_sorted_tree(&entries);
         }
         !self.entries.is_packed()
     }
@@ -378,14 +422,23 @@ fn fits_packed(count: usize, mut lengths: impl Iterator<Item = usize> + Clone) -
         && (lengths.clone().sum::<usize>() <= MAX_LEAF_BYTES || lengths.all(|it| it <= SHORT_BYTES))
 }
 
-/// Builds the entries of both sections from members that are in sorted order.
-fn tree_entries<'a>(members: impl Iterator<Item = Scored<'a>>) -> Vec<(Vec<u8>, Vec<u8>)> {
+/// Packs the entries of both sections for members that are in sorted order.
+fn tree_entries(members: &[Scored<'_>]) -> Vec<u8> {
+    let mut packed = Vec::with_capacity(members.iter().map(|it| 96 + it.0.len()).sum());
+
+    // Write the score section, and collect the names and values of the member section.
+    let mut named = Vec::with_capacity(members.len() * 40);
+    let mut offsets = Vec::with_capacity(members.len());
     let mut earlier = None;
-    let both = |scored: Scored<'a>| {
+    for &scored in members {
+        Entry::new(&score_key(scored), b"").pack(&mut packed);
+        offsets.push(named.len());
         let value = member_value(earlier.replace(scored), scored);
-        [(score_key(scored), Vec::new()), (member_key(scored.0), value)]
-    };
-    members.flat_map(both).collect()
+        with_name(scored.0, |name| Entry::new(name, &value).pack(&mut named));
+    }
+    let entry = |at: usize| Entries(&named[offsets[at]..]).pairs().next().unwrap_or_default();
+    hashed::pack_section(BY_MEMBER, members.len(), entry, &mut packed);
+    packed
 }
 
 /// Returns whether a member is named by its digest. Short members are shorter than a digest, so
@@ -394,25 +447,30 @@ fn is_long(member: &[u8]) -> bool {
     member.len() >= SHA256_OUTPUT_LEN
 }
 
-fn score_key((member, score): Scored<'_>) -> Vec<u8> {
-    [&[BY_SCORE][..], &encode_ordered(score), member].concat()
+#[inline]
+fn score_key((member, score): Scored<'_>) -> Key {
+    let mut head = [BY_SCORE; 1 + ORDERED_BYTES];
+    head[1..].copy_from_slice(&encode_ordered(score));
+    hashed::join(head, member)
 }
 
-fn member_key(member: &[u8]) -> Vec<u8> {
-    match is_long(member) {
-        true => hashed::key(BY_MEMBER, digest(&SHA256, member).as_ref()),
-        false => hashed::key(BY_MEMBER, member),
-    }
+#[inline]
+fn with_name<T>(member: &[u8], visit: impl FnOnce(&[u8]) -> T) -> T {
+    if is_long(member) { visit(digest(&SHA256, member).as_ref()) } else { visit(member) }
+}
+
+fn member_key(member: &[u8]) -> Key {
+    with_name(member, |name| hashed::key(BY_MEMBER, name))
 }
 
 /// Returns a member's value in the member section: its score, followed by the shortest separator
 /// that sorts after `earlier`, the preceding member.
-fn member_value(earlier: Option<Scored<'_>>, (member, score): Scored<'_>) -> Vec<u8> {
+fn member_value(earlier: Option<Scored<'_>>, (member, score): Scored<'_>) -> Key {
     let tied = earlier.filter(|(_, other)| *other == score && is_long(member));
     let shared =
         tied.map(|(other, _)| other.iter().zip(member).take_while(|(a, b)| a == b).count());
     let separator = shared.and_then(|shared| member.get(..=shared)).unwrap_or_default();
-    [&encode_ordered(score), separator].concat()
+    hashed::join(encode_ordered(score), separator)
 }
 
 // The two binary encodings of a score. A score is never NaN, and both encodings store negative zero
@@ -438,13 +496,13 @@ fn decode_ordered(bytes: &[u8]) -> f64 {
 
 /// Encodes an integer score in at most 7 little-endian bytes, with the sign in the lowest bit. Any
 /// other score uses its [ordered](encode_ordered) form.
-fn encode_compact(score: f64) -> Vec<u8> {
+fn encode_compact(score: f64) -> SmallVec<[u8; ORDERED_BYTES]> {
     let integer = score as i64;
     let zigzag = (integer << 1 ^ integer >> 63).cast_unsigned();
     let length = (u64::BITS - zigzag.leading_zeros()).div_ceil(8) as usize;
     match integer as f64 == score && length < ORDERED_BYTES {
-        true => zigzag.to_le_bytes()[..length].to_vec(),
-        false => encode_ordered(score).to_vec(),
+        true => SmallVec::from_buf_and_len(zigzag.to_le_bytes(), length),
+        false => encode_ordered(score).into(),
     }
 }
 

@@ -12,6 +12,7 @@ use std::ops::RangeInclusive;
 use super::id::{StreamId, decode_numbers, encode_numbers, put_ordered, take_ordered};
 use super::log::Stream;
 use crate::entry::Entry;
+use crate::types::hashed::{self, Key};
 
 // The first byte of a group's own key, and of the keys of its consumers and pending entries.
 pub(super) const GROUPS: u8 = 1;
@@ -63,21 +64,23 @@ impl Group {
     }
 
     /// Returns the common key prefix of the group's consumers and pending entries.
-    fn prefix(&self) -> Vec<u8> {
-        let mut prefix = Vec::with_capacity(32);
+    fn prefix(&self) -> Key {
+        let mut prefix = Key::new();
         prefix.push(GROUP_DATA);
         put_ordered(self.number, &mut prefix);
         prefix
     }
 
-    fn key(&self, section: u8, rest: &[u8]) -> Vec<u8> {
+    fn key(&self, section: u8, rest: &[u8]) -> Key {
         let mut key = self.prefix();
         key.push(section);
-        key.extend(rest);
+        if !rest.is_empty() {
+            key.extend_from_slice(rest);
+        }
         key
     }
 
-    fn consumer_key(&self, section: u8, consumer: u64) -> Vec<u8> {
+    fn consumer_key(&self, section: u8, consumer: u64) -> Key {
         let mut key = self.key(section, &[]);
         put_ordered(consumer, &mut key);
         key
@@ -85,7 +88,7 @@ impl Group {
 
     /// Returns the key prefix of the pending ids of `consumer`, or of the entire group if it is
     /// `None`.
-    fn pending_prefix(&self, consumer: Option<&Consumer>) -> Vec<u8> {
+    fn pending_prefix(&self, consumer: Option<&Consumer>) -> Key {
         consumer.map_or_else(|| self.key(PENDING, &[]), |it| self.consumer_key(OWNED, it.number))
     }
 }
@@ -108,13 +111,13 @@ impl Pending {
         Pending { id, owner, delivered_ms, deliveries }
     }
 
-    fn encode(&self) -> Vec<u8> {
+    fn encode(&self) -> Key {
         encode_numbers(&[self.owner, self.delivered_ms, self.deliveries])
     }
 }
 
-fn group_key(name: &[u8]) -> Vec<u8> {
-    [&[GROUPS], name].concat()
+fn group_key(name: &[u8]) -> Key {
+    hashed::join([GROUPS], name)
 }
 
 /// Encodes `None` as 0 and `Some(n)` as `n + 1`.
@@ -126,7 +129,7 @@ fn encode_optional(number: Option<u64>) -> u64 {
 impl Stream {
     /// Iterates over all groups, sorted by name.
     pub fn groups(&self) -> impl ExactSizeIterator<Item = (&[u8], Group)> {
-        self.entries_with_prefix(vec![GROUPS]).map(|(name, value)| (name, Group::decode(value)))
+        self.entries_with_prefix(group_key(b"")).map(|(name, value)| (name, Group::decode(value)))
     }
 
     /// Returns the group with the given name.
@@ -192,7 +195,7 @@ impl Stream {
         let Some(Consumer { number, .. }) = self.consumer(group, name) else { return };
         let owned = group.consumer_key(OWNED, number);
         let pending = group.pending_prefix(None);
-        let key = |(id, _): (&[u8], _)| [&pending, id].concat();
+        let key = |(id, _): (&[u8], _)| [&pending[..], id].concat();
         let keys = self.entries_with_prefix(owned.clone()).map(key).collect();
         self.collection.remove_keys(keys);
         self.collection.remove_range(self.collection.prefix_ranks(&owned));
@@ -202,10 +205,7 @@ impl Stream {
 
     /// Iterates over the entries whose keys start with `prefix`, yielding the rest of each key and
     /// its value.
-    fn entries_with_prefix(
-        &self,
-        prefix: Vec<u8>,
-    ) -> impl ExactSizeIterator<Item = (&[u8], &[u8])> {
+    fn entries_with_prefix(&self, prefix: Key) -> impl ExactSizeIterator<Item = (&[u8], &[u8])> {
         let entries = self.collection.range(self.collection.prefix_ranks(&prefix));
         entries.map(move |entry| (entry.key.get(prefix.len()..).unwrap_or_default(), entry.value))
     }
@@ -233,6 +233,13 @@ impl Stream {
             };
             Pending::decode(id, value)
         })
+    }
+
+    /// Returns the highest id that is pending in `group`.
+    pub fn last_pending_id(&self, group: &Group) -> Option<StreamId> {
+        let after = self.collection.rank(&group.key(PENDING + 1, &[]));
+        let last = self.collection.at(after.checked_sub(1)?)?;
+        last.key.strip_prefix(&group.pending_prefix(None)[..]).map(StreamId::decode)
     }
 
     /// Returns the number of pending entries of `consumer`, or of the entire group if it is `None`.

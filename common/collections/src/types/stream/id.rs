@@ -12,6 +12,7 @@
 use std::fmt;
 
 use crate::packing::take_u8;
+use crate::types::hashed::Key;
 
 /// The lowest first byte of an encoded number. Lower bytes are available as section markers.
 const FIRST_SHORT: u8 = 16;
@@ -52,9 +53,11 @@ impl StreamId {
     }
 
     /// Returns a key that consists of `prefix` followed by this id.
-    pub(super) fn key(self, prefix: &[u8]) -> Vec<u8> {
-        let mut key = Vec::with_capacity(prefix.len() + 18);
-        key.extend(prefix);
+    pub(super) fn key(self, prefix: &[u8]) -> Key {
+        let mut key = Key::new();
+        if !prefix.is_empty() {
+            key.extend_from_slice(prefix);
+        }
         put_ordered(self.ms, &mut key);
         if self.sequence != 0 {
             put_ordered(self.sequence, &mut key);
@@ -75,14 +78,14 @@ impl fmt::Display for StreamId {
 }
 
 /// Appends a number in the order-preserving encoding.
-pub(super) fn put_ordered(number: u64, out: &mut Vec<u8>) {
+pub(super) fn put_ordered(number: u64, out: &mut Key) {
     if number < u64::from(FIRST_LONG - FIRST_SHORT) {
         return out.push(FIRST_SHORT + number as u8);
     }
     let further = (u64::BITS - number.leading_zeros() - 3).div_ceil(8);
     let highest = number.checked_shr(8 * further).unwrap_or(0);
     out.push(FIRST_LONG + 8 * (further as u8 - 1) + highest as u8);
-    out.extend(&number.to_be_bytes()[8 - further as usize..]);
+    (0..further).rev().for_each(|byte| out.push((number >> (8 * byte)) as u8));
 }
 
 /// Consumes a number in the order-preserving encoding. Returns 0 if the input is empty.
@@ -96,8 +99,8 @@ pub(super) fn take_ordered(input: &mut &[u8]) -> u64 {
 }
 
 /// Encodes a sequence of numbers.
-pub(super) fn encode_numbers(numbers: &[u64]) -> Vec<u8> {
-    let mut bytes = Vec::with_capacity(9 * numbers.len());
+pub(super) fn encode_numbers(numbers: &[u64]) -> Key {
+    let mut bytes = Key::new();
     numbers.iter().for_each(|number| put_ordered(*number, &mut bytes));
     bytes
 }

@@ -5,12 +5,14 @@
 //! before them.
 
 use std::ops::{Range, RangeInclusive};
+use std::sync::OnceLock;
 
 use super::id::{StreamId, decode_numbers, encode_numbers};
 use crate::collection::Collection;
 use crate::entry::Entry;
 use crate::packing::{put_bytes, put_number, take_bytes, take_number};
 use crate::types::CollectionType;
+use crate::types::hashed::Key;
 
 // The keys of the common field names and of the header.
 pub(super) const NAMES: &[u8] = &[3];
@@ -23,6 +25,8 @@ pub struct Stream {
     header: Header,
     /// The number of stream entries, not counting the header, the common names or the groups.
     len: usize,
+    /// Caches [`Stream::last_entry_id`], because finding the last entry scans an entire leaf.
+    last_entry_id: OnceLock<StreamId>,
 }
 
 /// The stream's metadata that cannot be derived from its entries. Adding an entry never changes it.
@@ -38,7 +42,7 @@ struct Header {
 }
 
 impl Header {
-    fn encode(&self) -> Vec<u8> {
+    fn encode(&self) -> Key {
         let Header { last_id: last, max_deleted_id: deleted, removed, last_number } = *self;
         encode_numbers(&[
             last.ms,
@@ -63,7 +67,8 @@ impl CollectionType for Stream {
 
     fn of(collection: Collection) -> Self {
         let Ok((rank, header)) = collection.search(HEADER) else { return Stream::default() };
-        Stream { header: Header::decode(header), len: collection.len() - rank - 1, collection }
+        let len = collection.len() - rank - 1;
+        Stream { header: Header::decode(header), len, collection, last_entry_id: OnceLock::new() }
     }
 
     fn into_collection(self) -> Collection {
@@ -89,7 +94,10 @@ impl Stream {
 
     /// Returns the id of the last entry, or `0-0` if the stream is empty.
     pub fn last_entry_id(&self) -> StreamId {
-        if self.is_empty() { StreamId::MIN } else { self.id_at(self.collection.len() - 1) }
+        match self.is_empty() {
+            true => StreamId::MIN,
+            false => *self.last_entry_id.get_or_init(|| self.id_at(self.collection.len() - 1)),
+        }
     }
 
     /// Returns the stream's last id. The next entry's id must be greater.
@@ -149,6 +157,7 @@ impl Stream {
         let end = self.collection.len();
         self.splice(end..end, [Entry::new(&id.key(&[]), &encoded)]);
         self.len += 1;
+        self.last_entry_id = id.into();
     }
 
     /// Removes an entry and returns whether it existed. The entry remains pending in any group in
@@ -171,6 +180,7 @@ impl Stream {
         let start = self.start();
         self.collection.remove_range(start + positions.start..start + positions.end);
         self.len -= positions.len();
+        self.last_entry_id.take();
         self.header.removed = self.header.removed.saturating_add(positions.len() as u64);
         self.store_header(0);
     }
@@ -207,6 +217,9 @@ impl Stream {
     /// Returns the ranks of the keys that consist of `prefix` followed by an id within `ids`.
     pub(super) fn ranks(&self, prefix: &[u8], ids: RangeInclusive<StreamId>) -> Range<usize> {
         let start = self.collection.rank(&ids.start().key(prefix));
+        if prefix.is_empty() && *ids.end() == StreamId::MAX {
+            return start..self.collection.len();
+        }
         let last = self.collection.search(&ids.end().key(prefix));
         start..last.map_or_else(|rank| rank, |(rank, _)| rank + 1).max(start)
     }

@@ -156,8 +156,8 @@ fn encoded_ids_preserve_order() {
     let mut last_key = vec![15];
     for id in ids.map(|(ms, sequence)| StreamId { ms, sequence }) {
         let key = id.key(&[]);
-        assert!(last_key < key && StreamId::decode(&key) == id, "{id}");
-        last_key = key;
+        assert!(*last_key < *key && StreamId::decode(&key) == id, "{id}");
+        last_key = key.to_vec();
     }
 }
 

@@ -10,7 +10,9 @@ use crate::commands::arguments::{
     count_at_least, is_keyword, key_count, negatable_number, pop_count,
 };
 use crate::commands::category;
-use crate::commands::draft::{BYTES_PER_ITEM, CommandResult, Draft, OpenCollection, Reply, ReplyBuilder, ReplyPart};
+use crate::commands::draft::{
+    BYTES_PER_ITEM, CommandResult, Draft, OpenCollection, Reply, ReplyBuilder, ReplyPart,
+};
 use crate::commands::errors::SYNTAX_ERROR;
 use crate::commands::random;
 use crate::commands::spec::{ALL_KEYS, DENY_OOM, FAST, KeySpec, ONE_KEY, Spec, TWO_KEYS};
@@ -35,6 +37,10 @@ pub(crate) const COMMANDS: &[Spec] = &[
     Spec::write("sunionstore", -3, ALL_KEYS, sunionstore).with(DENY_OOM).acl(category::SET),
     Spec::write("sdiffstore", -3, ALL_KEYS, sdiffstore).with(DENY_OOM).acl(category::SET),
 ];
+
+/// The cost of stepping to the next member, as the number of bytes that could be copied in the same
+/// time.
+const BYTES_PER_STEP: usize = 32;
 
 /// Distinct members, borrowed from open sets.
 type Members<'s> = Vec<&'s [u8]>;
@@ -203,23 +209,22 @@ fn visit_common<'s>(
     sets: &'s [OpenCollection<Set>],
     mut visit: impl FnMut(&'s [u8]) -> bool,
 ) -> Result<(), Reply> {
-    let mut sets: Vec<_> = sets.iter().collect();
+    let mut sets: Vec<&Set> = sets.iter().map(|set| &**set).collect();
     sets.sort_by_key(|set| set.len());
     let [smallest, others @ ..] = &sets[..] else { return Ok(()) };
-    let mut others: Vec<_> = others.iter().map(|it| (it, it.finder_for(smallest))).collect();
-    'members: for member in smallest.members() {
-        draft.spend(BYTES_PER_ITEM + member.len())?;
-        for (other, is_member) in &mut others {
-            draft.spend(other.lookup_cost() + member.len())?;
-            if !is_member(member) {
-                continue 'members;
-            }
-        }
-        if !visit(member) {
+    let cost = compare_cost(smallest, others);
+    for (member, is_common) in smallest.compare(others, true) {
+        draft.spend(cost + sets.len() * member.len())?;
+        if is_common && !visit(member) {
             break;
         }
     }
     Ok(())
+}
+
+/// Estimates the cost of one step of [`Set::compare`].
+fn compare_cost(first: &Set, others: &[&Set]) -> usize {
+    others.iter().map(|other| other.compare_cost(first)).sum::<usize>() + BYTES_PER_STEP
 }
 
 fn intersection<'s>(
@@ -239,7 +244,7 @@ fn union<'s>(draft: &mut Draft<'_>, sets: &'s [OpenCollection<Set>]) -> Result<M
     let mut distinct = 0;
     for set in sets {
         for member in set.members() {
-            draft.spend(BYTES_PER_ITEM + member.len())?;
+            draft.spend(BYTES_PER_ITEM / 2 + member.len())?;
             members.push(member);
         }
         // Deduplicate periodically so that many sets with the same members cannot exhaust memory.
@@ -256,26 +261,21 @@ fn union<'s>(draft: &mut Draft<'_>, sets: &'s [OpenCollection<Set>]) -> Result<M
 fn difference<'s>(
     draft: &mut Draft<'_>,
     first: &'s Set,
-    others: &[OpenCollection<Set>],
+    others: &'s [OpenCollection<Set>],
 ) -> Result<Members<'s>, Reply> {
-    // Collect the members of the smaller sets, and probe the larger ones for each member.
-    let (small, large): (Vec<_>, Vec<_>) = others.iter().partition(|set| set.len() < first.len());
+    // Collect the members of much smaller sets, and probe the others for each member.
+    let (small, large): (Vec<&Set>, Vec<&Set>) =
+        others.iter().map(|set| &**set).partition(|set| set.len() < first.len() / 8);
     let mut excluded = BTreeSet::new();
     for member in small.iter().flat_map(|set| set.members()) {
         draft.spend(BYTES_PER_ITEM + member.len())?;
         excluded.insert(member);
     }
+    let cost = compare_cost(first, &large) + if excluded.is_empty() { 0 } else { BYTES_PER_ITEM };
     let mut members = Vec::new();
-    let mut large: Vec<_> = large.iter().map(|it| (it, it.finder_for(first))).collect();
-    'members: for member in first.members() {
-        draft.spend(BYTES_PER_ITEM + member.len())?;
-        for (other, is_member) in &mut large {
-            draft.spend(other.lookup_cost() + member.len())?;
-            if is_member(member) {
-                continue 'members;
-            }
-        }
-        if !excluded.contains(member) {
+    for (member, is_in_none) in first.compare(&large, false) {
+        draft.spend(cost + (1 + large.len()) * member.len())?;
+        if is_in_none && !excluded.contains(member) {
             members.push(member);
         }
     }

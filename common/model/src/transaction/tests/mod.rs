@@ -84,7 +84,8 @@ impl Store {
     }
 
     fn run(&mut self, transaction: &Transaction) -> RunOutput {
-        let done = transaction.run(self, &mut Lines, BUDGET);
+        let mut done = transaction.run(self, &mut Lines, BUDGET);
+        done.reply = done.reply.unpacked();
         let effects = done.effects(None, &[]);
         let last_token = self.cas_counter;
         let holds = effects.iter().filter(|effect| effect.edit == Edit::Hold);

@@ -76,7 +76,7 @@ fn expensive_sorted_set_commands_stop_at_turn_budget() {
     let store = with_large_set();
     for line in [
         "zunion 1 large",
-        "zintercard 2 large large",
+        "zintercard 8 large large large large large large large large",
         "zrangestore copy large 0 -1",
         "zremrangebyrank large 1 -1",
         "georadius large 0 0 20000 km count 1",
@@ -141,4 +141,42 @@ fn a_scope_covers_all_keys_of_sorted_sets() {
 #[test]
 fn zscan_can_leave_out_the_scores() {
     Store::new().play("zadd z 1 a 2 b 3 ab; zscan z 0 NOSCORES match a* -> [3, [0, [a, ab]]]");
+}
+
+#[test]
+fn sorted_sets_of_any_sizes_combine_like_maps() {
+    let mut store = Store::new();
+    let name = |n: usize| format!("{}{n}", "m".repeat(if n.is_multiple_of(5) { 40 } else { 1 }));
+    let sets = [(20, 7), (150, 3), (400, 2), (3000, 1)].map(|(len, step)| {
+        let scores = BTreeMap::from_iter((0..len).map(|n| (name(n * step), n as i64 % 9)));
+        let pairs: String = scores.iter().map(|(name, score)| format!(" {score} {name}")).collect();
+        store.play(&format!("zadd z{len}{pairs} -> {len}"));
+        (format!("z{len}"), scores)
+    });
+    let listed = |scores: BTreeMap<&String, i64>| {
+        let mut ordered = Vec::from_iter(scores.into_iter().map(|(name, score)| (score, name)));
+        ordered.sort();
+        let parts = Vec::from_iter(ordered.iter().map(|(score, name)| format!("{name}, {score}")));
+        format!("[{}]", parts.join(", "))
+    };
+    for ((one, first), (other, second)) in
+        sets.iter().flat_map(|a| sets.iter().map(move |b| (a, b)))
+    {
+        let sum = |name| 2 * first.get(name).unwrap_or(&0) - 3 * second.get(name).unwrap_or(&0);
+        let (common, only): (Vec<_>, Vec<_>) =
+            first.keys().partition(|it| second.contains_key(*it));
+        let union = listed(first.keys().chain(second.keys()).map(|it| (it, sum(it))).collect());
+        let intersection = listed(common.iter().map(|it| (*it, sum(it))).collect());
+        let difference = listed(only.iter().map(|it| (*it, first[*it])).collect());
+        let keys = format!("2 {one} {other}");
+        assert_eq!(store.ask(&format!("zdiff {keys} withscores")), difference);
+        assert_eq!(
+            store.ask(&format!("zintercard {keys} limit 60")),
+            common.len().min(60).to_string()
+        );
+        for (operation, expected) in [("zunion", union), ("zinter", intersection)] {
+            store.ask(&format!("{operation}store result {keys} weights 2 -3"));
+            assert_eq!(store.ask("zrange result 0 -1 withscores").replace("-0", "0"), expected);
+        }
+    }
 }

@@ -279,7 +279,7 @@ impl Keystore {
     pub fn prefetch_trees<'a>(&self, commands: impl Iterator<Item = (&'a Command<'a>, u64)>) {
         let changes = commands
             .filter_map(|(command, hash)| self.data.keyspace.table.cold_change(command, hash));
-        Tree::prefetch(changes.flat_map(|(tree, splices)| splices.map(move |it| (tree, it.at))));
+        Tree::prefetch(changes.flat_map(|(tree, splices)| splices.map(move |it| (tree, it))));
     }
 }
 

@@ -1,10 +1,11 @@
 //! Unions, intersections and differences of sorted sets. An input may also be a plain set, whose
 //! members all have a score of 1.
 
-use std::collections::BTreeMap;
-
 use bytes::Bytes;
 use collections::types::{Scored, Set, SortedSet};
+use hashbrown::HashTable;
+use hashbrown::hash_table::Entry;
+use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::members::score_of;
 use super::ranges::store;
@@ -13,6 +14,10 @@ use crate::commands::arguments::{count_at_least, is_keyword, number};
 use crate::commands::double;
 use crate::commands::draft::{BYTES_PER_ITEM, CommandResult, Draft, OpenCollection, Reply};
 use crate::commands::errors::SYNTAX_ERROR;
+
+/// The cost of stepping to the next member, as the number of bytes that could be copied in the same
+/// time.
+const BYTES_PER_STEP: usize = 32;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Operator {
@@ -85,6 +90,11 @@ impl Input {
             Members::Sorted(set) => set.len(),
             Members::Plain(set) => set.len(),
         }
+    }
+
+    fn as_tree(&self) -> Option<&SortedSet> {
+        let Members::Sorted(set) = &self.members else { return None };
+        set.is_tree().then_some(set)
     }
 
     /// Returns the input's members with their weighted scores.
@@ -166,27 +176,61 @@ impl Combination {
         Ok(())
     }
 
-    /// Computes the result in arbitrary order, and charges the budget for sorting it.
+    /// Computes the result in arbitrary order.
     fn members(&self, draft: &mut Draft<'_>) -> Result<Vec<Scored<'_>>, Reply> {
-        let sorting_bytes = |member: &[u8]| 2 * BYTES_PER_ITEM + 8 * member.len();
         if self.operation == Operator::Union {
-            let mut scores = BTreeMap::new();
-            for (member, score) in self.inputs.iter().flat_map(Input::members) {
-                draft.spend(2 * sorting_bytes(member))?;
-                let aggregate = |so_far: &mut f64| *so_far = self.aggregate.apply(*so_far, score);
-                scores.entry(member).and_modify(aggregate).or_insert(score);
-            }
-            return Ok(scores.into_iter().collect());
+            return self.union(draft);
         }
+        let limit = if self.limit > 0 { self.limit } else { usize::MAX };
         let mut kept = Vec::new();
-        for (member, score) in self.inputs[0].members() {
-            draft.spend(sorting_bytes(member))?;
-            kept.extend(self.score_if_kept(draft, (member, score))?.map(|score| (member, score)));
-            if self.limit > 0 && kept.len() == self.limit {
+        let trees: Option<Vec<_>> = self.inputs.iter().map(Input::as_tree).collect();
+        let Some([first, others @ ..]) = trees.as_deref() else {
+            for (member, score) in self.inputs[0].members() {
+                draft.spend(BYTES_PER_STEP + member.len())?;
+                kept.extend(self.score_if_kept(draft, (member, score))?.map(|it| (member, it)));
+                if kept.len() == limit {
+                    break;
+                }
+            }
+            return Ok(kept);
+        };
+        let cost = BYTES_PER_STEP + others.iter().map(|it| it.compare_cost(first)).sum::<usize>();
+        let weigh = |score| zero_if_nan(score * self.inputs[0].weight);
+        let combine = |index: usize, so_far, next: Option<f64>| {
+            self.combine(so_far, next.map(|next| next * self.inputs[index + 1].weight))
+        };
+        for scored in first.compare(others.iter().copied(), weigh, combine) {
+            draft.spend(cost + scored.map_or(0, |(member, _)| 16 * member.len()))?;
+            kept.extend(scored);
+            if kept.len() == limit {
                 break;
             }
         }
         Ok(kept)
+    }
+
+    fn union(&self, draft: &mut Draft<'_>) -> Result<Vec<Scored<'_>>, Reply> {
+        // The seed keeps clients from choosing members that collide.
+        let seed = draft.random();
+        let hash = |member: &[u8]| xxh3_64_with_seed(member, seed);
+        let largest = self.inputs.iter().map(Input::len).max().unwrap_or(0);
+        draft.spend(largest * BYTES_PER_STEP)?;
+        let mut all: Vec<Scored<'_>> = Vec::with_capacity(largest);
+        let mut positions = HashTable::<usize>::with_capacity(2 * largest);
+        for (member, score) in self.inputs.iter().flat_map(Input::members) {
+            draft.spend(BYTES_PER_ITEM / 4 + 2 * member.len())?;
+            match positions.entry(hash(member), |at| all[*at].0 == member, |at| hash(all[*at].0)) {
+                Entry::Occupied(found) => {
+                    let (_, so_far) = &mut all[*found.get()];
+                    *so_far = self.aggregate.apply(*so_far, score);
+                }
+                Entry::Vacant(slot) => {
+                    slot.insert(all.len());
+                    all.push((member, score));
+                }
+            }
+        }
+        Ok(all)
     }
 
     /// Returns the score that a member of the first input has in an intersection or difference, or
@@ -197,13 +241,23 @@ impl Combination {
         (member, mut score): Scored<'_>,
     ) -> Result<Option<f64>, Reply> {
         for input in &self.inputs[1..] {
-            match (self.operation, input.score(draft, member)?) {
-                (Operator::Intersection, Some(next)) => score = self.aggregate.apply(score, next),
-                (Operator::Difference, None) => {}
-                _ => return Ok(None),
-            }
+            let Some(next) = self.combine(score, input.score(draft, member)?) else {
+                return Ok(None);
+            };
+            score = next;
         }
         Ok(Some(score))
+    }
+
+    /// Returns a member's score after the next input, in which it has the weighted score `next`.
+    /// Returns `None` if that input excludes the member from an intersection or difference.
+    #[inline]
+    fn combine(&self, so_far: f64, next: Option<f64>) -> Option<f64> {
+        match (self.operation, next) {
+            (Operator::Intersection, Some(next)) => Some(self.aggregate.apply(so_far, next)),
+            (Operator::Difference, None) => Some(so_far),
+            _ => None,
+        }
     }
 }
 
@@ -226,6 +280,7 @@ fn combine(
             store(draft, event, &args[1], members)
         }
         Output::List => {
+            members.iter().try_for_each(|it| draft.spend(BYTES_PER_ITEM + 8 * it.0.len()))?;
             members.sort_unstable_by(SortedSet::order);
             ReplyFormat::of(draft, combination.has_scores).reply(draft, members)
         }

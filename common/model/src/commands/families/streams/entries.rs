@@ -6,8 +6,8 @@ use bytes::Bytes;
 use collections::types::{Stream, StreamId};
 
 use super::helpers::{
-    ALL_IDS, LOOKUP_BYTES, NO_SUCH_KEY, count_to_limit, entries_reply, id_reply, now_ms,
-    open, open_to_read, parse_id, parse_ids, parse_interval,
+    ALL_IDS, LOOKUP_BYTES, NO_SUCH_KEY, count_to_limit, entries_reply, id_reply, now_ms, open,
+    open_to_read, parse_id, parse_ids, parse_interval,
 };
 use super::references::ReferencePolicy;
 use crate::commands::arguments::{is_keyword, number};

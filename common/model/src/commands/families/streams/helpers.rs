@@ -8,7 +8,9 @@ use collections::types::{Consumer, Group, Stream, StreamEntry, StreamId};
 use smallvec::SmallVec;
 
 use crate::commands::arguments::integer;
-use crate::commands::draft::{CommandResult, Draft, OpenCollection, Reply, ReplyBuilder, ReplyPart, check_stream_name};
+use crate::commands::draft::{
+    CommandResult, Draft, OpenCollection, Reply, ReplyBuilder, ReplyPart, check_stream_name,
+};
 use crate::commands::errors::{NO_PERMISSION, error_quoting};
 use crate::settings::Class;
 

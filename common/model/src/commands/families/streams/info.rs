@@ -5,8 +5,9 @@ use collections::types::{Consumer, Group, Stream};
 
 use super::groups::Progress;
 use super::helpers::{
-    ALL_IDS, LOOKUP_BYTES, NO_SUCH_KEY, array_reply, count_to_limit, elapsed_reply, entries_reply, entry_reply,
-    help_reply, id_reply, now_ms, open_to_read, subcommand_group, subcommand_syntax_error,
+    ALL_IDS, LOOKUP_BYTES, NO_SUCH_KEY, array_reply, count_to_limit, elapsed_reply, entries_reply,
+    entry_reply, help_reply, id_reply, now_ms, open_to_read, subcommand_group,
+    subcommand_syntax_error,
 };
 use super::pending::consumers_with_pending_counts;
 use crate::commands::arguments::{is_keyword, number};

@@ -8,7 +8,7 @@ use collections::types::{Consumer, Group, Stream, StreamId};
 
 use super::groups::Progress;
 use super::helpers::{
-    ALL_IDS, LOOKUP_BYTES, array_reply, count_to_limit, entries_reply, entry_reply, id_reply, ids_after,
+    LOOKUP_BYTES, array_reply, count_to_limit, entries_reply, entry_reply, id_reply, ids_after,
     no_key_or_group, open, open_to_read, parse_id, touch_consumer,
 };
 use crate::commands::arguments::{is_keyword, milliseconds, number};
@@ -155,10 +155,7 @@ pub(super) fn xread(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
             arg => parse_id(arg)?,
         }));
         if entries.len() > 0 {
-            found.push((
-                draft.bulk(key)?,
-                entries_reply(draft, entries.take(read.count))?,
-            ));
+            found.push((draft.bulk(key)?, entries_reply(draft, entries.take(read.count))?));
         }
     }
     Ok(reply(draft, found))
@@ -176,9 +173,12 @@ pub(super) fn xreadgroup(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult
     };
     // Validate all keys and IDs before modifying any stream.
     let mut starts = Vec::new();
+    let mut first = None;
     for (key, arg) in read.keys.iter().zip(read.ids) {
         draft.spend(LOOKUP_BYTES + group_name.len() + consumer_name.len())?;
-        group_in(&*open(draft, key)?, key)?;
+        let stream = open(draft, key)?;
+        let group = group_in(&stream, key)?;
+        first.get_or_insert((stream, group));
         starts.push(match &arg[..] {
             &[sign @ (b'$' | b'+')] => return Err(invalid_group_id_error(sign.into())),
             b">" => NEW_ENTRIES,
@@ -189,8 +189,11 @@ pub(super) fn xreadgroup(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult
     let mut found = Vec::new();
     for (key, start) in read.keys.iter().zip(starts) {
         draft.step()?;
-        let mut stream = open(draft, key)?;
-        let mut group = group_in(&stream, key)?;
+        // Open the later streams again, because a key may be repeated.
+        let (mut stream, mut group) = match first.take() {
+            Some(first) => first,
+            None => open(draft, key).and_then(|it| group_in(&it, key).map(|group| (it, group)))?,
+        };
         let mut consumer = touch_consumer(draft, (key, &mut stream), &group, consumer_name);
         if start != NEW_ENTRIES {
             let entries = redeliver(draft, &mut stream, &group, &consumer, start, read.count)?;
@@ -221,7 +224,7 @@ fn deliver_new(
     ids.iter().for_each(|id| progress.advance(group, *id));
     if read.needs_ack {
         // New entries can overlap the range of pending IDs only if the group was rewound.
-        let last = stream.pending_range(group, None, ALL_IDS).next_back().map(|it| it.id);
+        let last = stream.last_pending_id(group);
         let (overlapping, appended) = ids.split_at(ids.partition_point(|id| Some(*id) <= last));
         for id in overlapping {
             draft.spend(3 * LOOKUP_BYTES)?;
