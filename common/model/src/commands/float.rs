@@ -42,6 +42,10 @@ impl Float {
             return Some(Float::INFINITY);
         }
 
+        if let Some(float) = Float::parse_short(is_negative, text.as_bytes()) {
+            return Some(float);
+        }
+
         // Reduce the text to a string of digits and a power of ten.
         let (digits, power) = text.split_once(['e', 'E']).unwrap_or((text, "0"));
         let (whole, fraction) = digits.split_once('.').unwrap_or((digits, ""));
@@ -63,6 +67,25 @@ impl Float {
         }
         let float = Float::from_decimal(is_negative, digits, power as i32, work_bytes);
         EXPONENTS.contains(&float.exponent).then_some(float)
+    }
+
+    /// A fast path for up to 19 digits with an optional decimal point, and at most 18 of them after
+    /// it.
+    fn parse_short(is_negative: bool, text: &[u8]) -> Option<Float> {
+        let point = text.iter().position(|byte| *byte == b'.').unwrap_or(text.len());
+        let (whole, fraction) = (&text[..point], text.get(point + 1..).unwrap_or_default());
+        if !(1..=19).contains(&(whole.len() + fraction.len())) || fraction.len() > 18 {
+            return None;
+        }
+        let number = whole.iter().chain(fraction).try_fold(0, |number: u128, digit| {
+            digit.is_ascii_digit().then(|| 10 * number + u128::from(digit - b'0'))
+        })?;
+        // The divisor has at most 60 bits, so the quotient has more bits than the mantissa.
+        let shift = number.leading_zeros().min(127);
+        let divisor = 10_u128.pow(fraction.len() as u32);
+        let quotient = (number << shift) / divisor;
+        let is_inexact = quotient * divisor != number << shift;
+        Some(Float::rounded(is_negative, quotient | u128::from(is_inexact), -(shift as i32)))
     }
 
     /// Returns the number nearest to `digits * 10^power`.
@@ -128,6 +151,29 @@ impl Float {
 
     /// Formats a finite number in decimal, without an exponent.
     pub(super) fn to_text(self, work_bytes: &mut usize) -> String {
+        self.to_short_text().unwrap_or_else(|| self.to_any_text(work_bytes))
+    }
+
+    /// A fast path for the numbers whose scaled value fits into 128 bits.
+    fn to_short_text(self) -> Option<String> {
+        const SCALE: u64 = 10_u64.pow(DECIMAL_PLACES as u32);
+        let shift = u32::try_from(-self.exponent).ok().filter(|shift| (1..120).contains(shift))?;
+        let scaled = u128::from(self.mantissa) * u128::from(SCALE);
+        let rounded = (scaled + (1 << (shift - 1)) - 1 + (scaled >> shift & 1)) >> shift;
+        let whole = (rounded / u128::from(SCALE)) as u64;
+        let fraction = (rounded - u128::from(whole) * u128::from(SCALE)) as u64;
+        let mut text = String::with_capacity(40);
+        text.extend((self.is_negative && rounded != 0).then_some('-'));
+        text.push_str(itoa::Buffer::new().format(whole));
+        if fraction != 0 {
+            text.push('.');
+            // The leading 1 preserves the fraction's leading zeros.
+            text.push_str(itoa::Buffer::new().format(SCALE + fraction)[1..].trim_end_matches('0'));
+        }
+        Some(text)
+    }
+
+    fn to_any_text(self, work_bytes: &mut usize) -> String {
         let mut number = BigUint { limbs: Vec::new(), work_bytes };
 
         // Compute the value times 10^17 with one extra bit, and use that bit to round half to even.
@@ -211,5 +257,20 @@ impl BigUint<'_> {
             remaining -= step;
         }
         is_inexact
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    proptest::proptest! {
+        #[test]
+        fn fast_paths_match_the_general_ones(text in "[0-9]{0,12}[.][0-9]{1,7}|0[.][0-9]{18}|[0-9]{19}") {
+            let short = Float::parse_short(true, text.as_bytes()).unwrap();
+            let general = Float::parse(format!("-{text}e0").as_bytes(), &mut 0).unwrap();
+            assert_eq!(format!("{short:?}"), format!("{general:?}"));
+            assert_eq!(short.to_text(&mut 0), general.to_any_text(&mut 0));
+        }
     }
 }

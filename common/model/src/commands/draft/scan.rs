@@ -21,7 +21,9 @@ impl Draft<'_> {
         let db = self.db();
         let prefix = &self.scope().prefix;
         let mut visit_if_visible = |key: &[u8], item_type: Option<ItemType>| {
-            if let Some(item_type) = item_type.filter(|_| key.starts_with(prefix)) {
+            // Comparing with an empty prefix is slow on some CPUs, because its pointer is unmapped.
+            let is_visible = prefix.is_empty() || key.starts_with(prefix);
+            if let Some(item_type) = item_type.filter(|_| is_visible) {
                 visit(key, item_type);
             }
         };

@@ -119,13 +119,18 @@ fn find<'s>(
     limit: usize,
 ) -> Result<Vec<Match<'s>>, Reply> {
     let mut found = Vec::new();
+    let may_be_inside = area.rough_filter();
     for scores in covering_cells(area).into_iter().map(Cell::scores) {
-        draft.spend(2 * set.lookup_cost(b""))?;
-        let [start, end] = [scores.start, scores.end].map(|it| set.count_below_score(it, false));
-        for (member, score) in set.range(start..end) {
-            // This charge also covers sorting the results.
-            draft.spend(2 * BYTES_PER_ITEM)?;
-            if let Some(meters) = area.meters_if_inside(point_of_score(score)) {
+        draft.spend(set.lookup_cost(b""))?;
+        let members = set.range(set.count_below_score(scores.start, false)..set.len());
+        for (member, score) in members.take_while(|(_, score)| *score < scores.end) {
+            draft.spend(BYTES_PER_ITEM / 4)?;
+            let point = point_of_score(score);
+            if may_be_inside(point)
+                && let Some(meters) = area.meters_if_inside(point)
+            {
+                // This charge covers sorting the results.
+                draft.charge(BYTES_PER_ITEM);
                 found.push(Match { member, score, distance: meters / area.unit_meters });
             }
             if found.len() == limit {
@@ -501,6 +506,24 @@ impl Area {
         is_inside.then_some(meters)
     }
 
+    /// Returns a test that needs no trigonometry, and that every point inside the area passes. Its
+    /// margins leave the points near the edge to [`Area::meters_if_inside`].
+    fn rough_filter(&self) -> impl Fn(Point) -> bool {
+        let degrees = |meters: f64| (1.01 * meters + 1.0) / RADIUS_METERS / RADIANS_PER_DEGREE;
+        let (half_width, half_height) = self.half_sides_meters();
+        let center = self.center;
+        let along = degrees(half_height);
+        // Degrees of longitude are shortest at the latitude nearest to a pole. For an area of a few
+        // degrees, a great circle is less than 1% shorter than the path along that latitude.
+        let widest = radians((center.latitude.abs() + along).min(90.0));
+        let across = Some(degrees(half_width) / widest.cos()).filter(|it| *it < 10.0);
+        move |point| {
+            let apart = (point.longitude - center.longitude).abs();
+            (point.latitude - center.latitude).abs() <= along
+                && across.is_none_or(|across| apart.min(360.0 - apart) <= across)
+        }
+    }
+
     /// Returns the distance from the center to the area's farthest point.
     fn max_distance_meters(&self) -> f64 {
         self.unit_meters
@@ -560,8 +583,7 @@ impl Cell {
     }
 
     fn hash(self) -> u64 {
-        let pair = |bit| u64::from((self.column >> bit & 1) << 1 | self.row >> bit & 1);
-        (0..u32::BITS).map(|bit| pair(bit) << (2 * bit)).sum()
+        spread_bits(self.column) << 1 | spread_bits(self.row)
     }
 
     /// Returns the range of scores of the members in this cell.
@@ -590,6 +612,27 @@ impl Cell {
     }
 }
 
+/// Masks that keep the lower half of every group of 2, 4, 8, 16, 32 and 64 bits.
+const LOWER_HALVES: [u64; 6] = [
+    0x5555_5555_5555_5555,
+    0x3333_3333_3333_3333,
+    0x0f0f_0f0f_0f0f_0f0f,
+    0x00ff_00ff_00ff_00ff,
+    0x0000_ffff_0000_ffff,
+    0x0000_0000_ffff_ffff,
+];
+
+/// Moves each bit `n` to position `2 * n`.
+fn spread_bits(bits: u32) -> u64 {
+    (0..5).rfold(bits.into(), |bits: u64, step| (bits | bits << (1 << step)) & LOWER_HALVES[step])
+}
+
+/// The inverse of [`spread_bits`], which ignores the bits at odd positions.
+fn even_bits(bits: u64) -> u32 {
+    let gather = |bits: u64, step: usize| (bits | bits >> (1 << step)) & LOWER_HALVES[step + 1];
+    (0..5).fold(bits & LOWER_HALVES[0], gather) as u32
+}
+
 /// Returns the score of a member located at `point`.
 fn score_of_point(point: Point) -> f64 {
     Cell::of(point, FINEST_LEVEL, MAX_LATITUDE).hash() as f64
@@ -604,7 +647,6 @@ fn point_of_score(score: f64) -> Point {
         _ if score < u64::MAX as f64 => score as u64,
         _ => 0,
     };
-    let even_bits = |of: u64| (0..u32::BITS).map(|bit| ((of >> (2 * bit) & 1) as u32) << bit).sum();
     let cell = Cell { column: even_bits(hash >> 1), row: even_bits(hash), level: FINEST_LEVEL };
     let [low, high] = cell.corners();
     Point {
@@ -663,4 +705,39 @@ fn search_level(area: &Area) -> u32 {
     let doublings = reaches.take(32).take_while(|meters| *meters < HALF_EQUATOR_METERS).count();
     let narrowings = [66.0, 80.0].iter().filter(|from| area.center.latitude.abs() > **from).count();
     (doublings.saturating_sub(1 + narrowings) as u32).clamp(1, FINEST_LEVEL)
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    proptest! {
+        #[test]
+        fn even_bits_inverts_spread_bits(bits: u32, odd: u32) {
+            let spread: u64 = (0..32).map(|bit| u64::from(bits >> bit & 1) << (2 * bit)).sum();
+            prop_assert_eq!(spread_bits(bits), spread);
+            prop_assert_eq!(even_bits(spread | spread_bits(odd) << 1), bits);
+        }
+
+        #[test]
+        fn rough_filter_passes_points_at_the_edge_of_an_area(
+            (longitude, latitude) in (-180.0..180.0, -85.0..85.0),
+            (east, north) in (-1.0..1.0, -1.0..1.0),
+            scale in prop_oneof![Just(1e-6), Just(0.01), Just(9.0), Just(170.0)],
+        ) {
+            let center = Point { longitude, latitude };
+            let point = Point {
+                longitude: f64::rem_euclid(longitude + east * scale + 180.0, 360.0) - 180.0,
+                latitude: f64::clamp(latitude + north * scale, -85.0, 85.0),
+            };
+            let width = 2.0 * point.meters_to(Point { longitude, ..point });
+            let height = 2.0 * point.meters_to_latitude(latitude);
+            for shape in [Shape::Circle { radius: center.meters_to(point) }, Shape::Box { width, height }] {
+                let area = Area { center, shape, unit_meters: 1.0 };
+                prop_assert!(area.meters_if_inside(point).is_some() && area.rough_filter()(point));
+            }
+        }
+    }
 }

@@ -173,11 +173,23 @@ impl Run {
 }
 
 /// Unpacks the ranks of eight dense registers.
+#[inline(always)]
 fn unpack([a, b, c, d, e, f]: [u8; 6]) -> [u8; 8] {
     let packed = u64::from_le_bytes([a, b, c, d, e, f, 0, 0]);
     let fours = packed & 0xff_ffff | packed >> 24 << 32;
     let pairs = fours & 0x0000_0fff_0000_0fff | fours << 4 & 0x0fff_0000_0fff_0000;
     (pairs & 0x003f_003f_003f_003f | pairs << 2 & 0x3f00_3f00_3f00_3f00).to_le_bytes()
+}
+
+/// Raises each register of `union` to at least its value in the dense registers `packed`.
+#[multiversion::multiversion(targets("x86_64+avx2"))]
+fn merge_dense(packed: &[u8], union: &mut Registers) {
+    // Blocks keep the unpacked ranks in the fastest cache, and let both loops be vectorized.
+    for (block, union) in packed.as_chunks::<192>().0.iter().zip(union.as_chunks_mut::<256>().0) {
+        let mut own = [[0; 8]; 32];
+        own.iter_mut().zip(block.as_chunks().0).for_each(|(ranks, group)| *ranks = unpack(*group));
+        union.iter_mut().zip(own.as_flattened()).for_each(|(rank, own)| *rank = (*own).max(*rank));
+    }
 }
 
 /// Returns the offset of the three-byte group that holds a dense register and three others.
@@ -294,13 +306,7 @@ impl Sketch {
     /// Raises each register of `union` to at least its value in this sketch.
     fn merge_into(&self, union: &mut Registers) -> Result<(), Reply> {
         if self.is_dense() {
-            let (groups, _) = self.0[HEADER_BYTES..].as_chunks();
-            let mut own = [[0; 8]; REGISTERS / 8];
-            own.iter_mut().zip(groups).for_each(|(ranks, group)| *ranks = unpack(*group));
-            union
-                .iter_mut()
-                .zip(own.as_flattened())
-                .for_each(|(rank, own)| *rank = (*own).max(*rank));
+            merge_dense(&self.0[HEADER_BYTES..], union);
             return Ok(());
         }
         let mut at = HEADER_BYTES;
@@ -453,16 +459,23 @@ fn estimate(registers: &Registers) -> u64 {
 }
 
 /// Counts the registers with each rank.
+#[multiversion::multiversion(targets("x86_64+avx2"))]
 fn histogram(registers: &Registers) -> [u32; 64] {
-    // Use several tables, because with only one, each increment would have to wait for the previous
-    // one.
-    let mut tables = [[0_u32; 64]; 8];
-    for ranks in registers.as_chunks::<8>().0.iter().filter(|ranks| **ranks != [0; 8]) {
-        tables.iter_mut().zip(ranks).for_each(|(table, rank)| table[usize::from(rank % 64)] += 1);
+    // Most registers have one of a few ranks. Counting one rank in a block is a vectorized pass,
+    // which is much faster than incrementing a counter for each register.
+    let mut counts = [0; 64];
+    for block in registers.as_chunks::<4096>().0 {
+        let lowest = block.iter().fold(u8::MAX, |lowest, rank| lowest.min(*rank));
+        let highest = block.iter().fold(0, |highest, rank| highest.max(*rank));
+        for rank in lowest..=highest {
+            let mut lanes = [0_u8; 64];
+            for row in block.as_chunks::<64>().0 {
+                lanes.iter_mut().zip(row).for_each(|(sum, it)| *sum += u8::from(*it == rank));
+            }
+            counts[usize::from(rank)] += lanes.iter().copied().map(u32::from).sum::<u32>();
+        }
     }
-    let mut sums: [u32; 64] = std::array::from_fn(|rank| tables.iter().map(|it| it[rank]).sum());
-    sums[0] = REGISTERS as u32 - sums[1..].iter().sum::<u32>();
-    sums
+    counts
 }
 
 /// The paper's correction term for empty registers. `share` is the fraction of registers that are
@@ -543,6 +556,8 @@ mod tests {
         each.make_dense().unwrap();
         assert!((0..REGISTERS).all(|at| each.raise(at, registers[at]) == Ok(registers[at] > 0)));
         assert!(each.0 == sketch.0);
+        let count = |rank| registers.iter().filter(|it| usize::from(**it) == rank).count() as u32;
+        assert_eq!(histogram(&registers), std::array::from_fn(count));
         let mut union = [5; REGISTERS];
         sketch.merge_into(&mut union).unwrap();
         assert!(union == registers.map(|rank| rank.max(5)));

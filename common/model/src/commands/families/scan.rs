@@ -4,7 +4,9 @@ use bytes::Bytes;
 
 use crate::commands::arguments::{is_keyword, number};
 use crate::commands::category;
-use crate::commands::draft::{CommandResult, Draft, REPLY_TOO_LARGE, Reply, ReplyBuilder, ReplyPart};
+use crate::commands::draft::{
+    CommandResult, Draft, REPLY_TOO_LARGE, Reply, ReplyBuilder, ReplyPart,
+};
 use crate::commands::errors::SYNTAX_ERROR;
 use crate::commands::glob;
 use crate::commands::spec::{ANY_KEY, AT_LEADER, FORMAT_3, NO_KEY, READ_ONLY, Spec};
@@ -108,7 +110,8 @@ impl FoundKeys {
             // anyway.
             if work_bytes <= max_work_bytes
                 && options.type_name.is_none_or(|name| is_keyword(name, item_type.name()))
-                && glob::matches_counting(options.pattern, key, &mut work_bytes)
+                && (options.pattern == b"*"
+                    || glob::matches_counting(options.pattern, key, &mut work_bytes))
             {
                 work_bytes += ReplyPart::Bulk(key).bytes();
                 self.keys.push(ReplyPart::Bulk(key));
@@ -128,7 +131,8 @@ fn scan(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
     let mut found = FoundKeys::default();
     loop {
         cursor = found.add_part(draft, cursor, &options)?;
-        let has_enough = found.keys.len() >= options.count || found.keys.bytes() >= REPLY_PART_BYTES;
+        let has_enough =
+            found.keys.len() >= options.count || found.keys.bytes() >= REPLY_PART_BYTES;
         let is_at_work_limit =
             found.examined >= max_examined || draft.work_bytes() >= max_work_bytes;
         if cursor == 0 || has_enough || is_at_work_limit {
