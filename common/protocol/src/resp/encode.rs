@@ -12,7 +12,9 @@ use model::limits::MIN_SHARED_VALUE_BYTES;
 use model::operation::{Audience, Message};
 use model::request::Request;
 use model::response::{Refusal, Response};
-use model::transaction::{OUT_OF_MEMORY, PackedReply, REPLY_TOO_LARGE, Reply, ReplyEncoding, ReplyPart};
+use model::transaction::{
+    OUT_OF_MEMORY, PackedReply, REPLY_TOO_LARGE, Reply, ReplyEncoding, ReplyPart,
+};
 
 use super::released;
 use crate::replies::Replies;
@@ -32,9 +34,13 @@ pub const OK: &[u8] = b"+OK\r\n";
 #[inline]
 pub(crate) fn encode(request: &Request, response: Response<'_>, out: &mut Replies) {
     let form = request.transaction().map_or(ReplyEncoding::Resp2, |transaction| transaction.form);
+    let start = out.len();
     match response {
         Response::Replied(Reply::Error(line)) => put_error(request, line, out),
-        Response::Replied(reply) => put_reply(reply, form, out),
+        Response::Replied(reply) => {
+            put_reply(reply, form, out);
+            out.mark_successful(start);
+        }
         Response::Refused(why) => {
             let has_failed =
                 why.is_retryable() || matches!(why, Refusal::OutcomeUnknown | Refusal::SessionOver);
@@ -52,12 +58,16 @@ pub(crate) fn encode(request: &Request, response: Response<'_>, out: &mut Replie
                     out.add_cause(0, cause);
                 }
                 out.text.extend_from_slice(reply);
+                if *reply == OK || *reply == QUEUED {
+                    out.mark_successful(start);
+                }
             }
         }
         Response::Item(hit) => {
             put_length(b'$', hit.found.item.string().len(), &mut out.text);
             out.put_value(hit);
             out.text.extend_from_slice(b"\r\n");
+            out.mark_successful(start);
         }
         // Only memcached requests produce these responses.
         Response::Miss
@@ -181,7 +191,8 @@ fn put_part(part: ReplyPart<'_>, is_resp3: bool, text: &mut BytesMut) {
         (ReplyPart::Status(line), _) => put_line(b'+', line, text),
         (ReplyPart::Error(line), _) => put_line(b'-', line, text),
         (ReplyPart::Integer(number), _) => put_number(b':', number, text),
-        (ReplyPart::Bulk(bytes), _) | (ReplyPart::Double(bytes) | ReplyPart::Text(bytes), false) => {
+        (ReplyPart::Bulk(bytes), _)
+        | (ReplyPart::Double(bytes) | ReplyPart::Text(bytes), false) => {
             put_bulk(bytes, text);
         }
         (ReplyPart::Nil | ReplyPart::NilArray, true) => text.extend_from_slice(b"_\r\n"),

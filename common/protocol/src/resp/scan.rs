@@ -14,11 +14,7 @@ use crate::replies::Replies;
 /// Records the errors among the replies to `requests` in `stats`. If `requests` is empty, errors
 /// are counted only by code and not by command.
 pub fn record_errors(replies: &Replies, requests: &[Request], stats: &ErrorStats) {
-    // Searching many small replies for an error is faster than parsing them. Replies with large
-    // values are parsed instead, so that the values can be skipped.
-    let text = &replies.text[..];
-    let may_be_error = |at: usize| (at == 0 || text[at - 1] == b'\n') && is_error(&text[at..]);
-    if replies.len() > text.len() || memchr::memchr_iter(b'-', text).any(may_be_error) {
+    if !replies.has_no_errors() && may_have_errors(replies) {
         let max_replies = if requests.is_empty() { usize::MAX } else { requests.len() };
         let mut requests = requests.iter();
         visit_first(replies, max_replies, |_, line| {
@@ -32,6 +28,17 @@ pub fn record_errors(replies: &Replies, requests: &[Request], stats: &ErrorStats
             }
         });
     }
+}
+
+/// Searches for lines that look like errors, which is faster than parsing many small replies or
+/// elements. Long strings are not searched, because parsing can skip them.
+fn may_have_errors(replies: &Replies) -> bool {
+    let is_mostly_strings = replies.len() > replies.text.len() && replies.chunk().starts_with(b"$");
+    let has_error_line = |part: &[u8]| {
+        let starts_line = |at: usize| (at == 0 || part[at - 1] == b'\n') && is_error(&part[at..]);
+        memchr::memchr_iter(b'-', part).any(starts_line)
+    };
+    is_mostly_strings || replies.parts().any(has_error_line)
 }
 
 /// The errors that Redis returns before it runs a command.

@@ -45,6 +45,49 @@ fn every_reply_kind_encodes_in_resp2_and_resp3() {
 }
 
 #[test]
+fn packed_reply_encodes_like_its_tree() {
+    let strings = [9, 10, 99, 100, 999, 1000, 10_000].map(|length| Reply::bulk("v".repeat(length)));
+    let elements = Vec::from_iter(kinds().into_iter().map(|(reply, ..)| reply).chain(strings));
+    let pairs = elements.iter().map(|it| (it.clone(), it.clone())).collect();
+    for tree in [Reply::Array(elements.clone()), Reply::Set(elements), Reply::Map(pairs)] {
+        let mut bytes = Vec::new();
+        tree.encode(&mut bytes);
+        let packed = Reply::decode_packed(&bytes).unwrap();
+        assert!(matches!(packed, Reply::Packed(_)));
+        for form in [ReplyEncoding::Resp2, ReplyEncoding::Resp3] {
+            let [packed, tree] = [&packed, &tree].map(|it| encoded(std::slice::from_ref(it), form));
+            assert!(packed.own_bytes() >= packed.len(), "the copy is charged to the client");
+            assert!(packed.into_text() == tree.into_text());
+        }
+    }
+}
+
+#[test]
+fn errors_are_counted_in_own_and_relayed_replies() {
+    let body = Builder::default().body(ReplyShape::Exec, 0);
+    let request = Request::Transaction(Transaction::new(body, ReplyEncoding::Resp2, 1).unwrap());
+    let lookalike = Reply::bulk("\r\n-ERR x".repeat(2000));
+    for first in [Reply::OK, lookalike.clone(), Reply::Array(vec![lookalike])] {
+        for errors in [0, 2] {
+            let mut own = Replies::default();
+            let replies =
+                [vec![first.clone()], vec![Reply::error("ERR y"); errors], vec![Reply::OK]];
+            for reply in replies.concat() {
+                Protocol::Resp.encode(&request, Response::Replied(&reply), &mut own);
+            }
+            assert_eq!(own.has_no_errors(), errors == 0);
+            let mut relayed = Replies::default();
+            Protocol::Resp.relay(own.clone().into_text().freeze().into(), &mut relayed);
+            for replies in [own, relayed] {
+                let stats = base::telemetry::commands::ErrorStats::default();
+                Protocol::Resp.inspect(&replies, &[], &stats);
+                assert_eq!(stats.all().values().sum::<u64>(), errors as u64);
+            }
+        }
+    }
+}
+
+#[test]
 fn refusal_code_tells_whether_the_command_may_have_run() {
     for (why, line) in [
         (Refusal::NoLeader, "-TRYAGAIN no leader, not executed"),
