@@ -63,7 +63,9 @@ const _: () = assert!(
 
 /// The maximum number of bytes written to one client before yielding to others. Writing this much
 /// takes a fraction of a millisecond.
-pub(crate) const QUANTUM_BYTES: usize = 256 * 1024;
+///
+/// The additional 4 KiB keep the headers of 256 KiB of values from needing another write.
+pub(crate) const QUANTUM_BYTES: usize = 260 * 1024;
 
 /// The maximum default thread count. The node's main loop cannot keep more threads busy.
 const MAX_DEFAULT_THREADS: usize = 8;

@@ -15,7 +15,7 @@ const MAX_NAME_BYTES: usize = 1024;
 pub(super) const DEFAULT_USER: &[u8] = model::settings::DEFAULT_USER.as_bytes();
 
 /// The state of a connection, apart from `MULTI` and `WATCH`.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct ConnectionProfile {
     /// The `CLIENT ID`, assigned by the node.
     pub(super) id: u64,
@@ -32,6 +32,34 @@ pub(super) struct ConnectionProfile {
     pub(super) mode: Mode,
     /// Whether `HELLO` reports the role `replica` instead of `master`.
     pub(super) is_at_replica: bool,
+}
+
+/// Every `EXEC` compares two profiles, and their names are usually empty. Passing empty slices to
+/// `memcmp` is slow on some CPUs, because their pointers are unmapped.
+impl PartialEq for ConnectionProfile {
+    fn eq(&self, other: &Self) -> bool {
+        let ConnectionProfile {
+            id,
+            form,
+            db,
+            is_no_touch,
+            is_no_evict,
+            name,
+            library,
+            library_version,
+            mode,
+            is_at_replica,
+        } = self;
+        let is_same = |one: &Bytes, other: &Bytes| {
+            one.len() == other.len() && (one.is_empty() || one == other)
+        };
+        (*id, *form, *db, *mode) == (other.id, other.form, other.db, other.mode)
+            && [*is_no_touch, *is_no_evict, *is_at_replica]
+                == [other.is_no_touch, other.is_no_evict, other.is_at_replica]
+            && is_same(name, &other.name)
+            && is_same(library, &other.library)
+            && is_same(library_version, &other.library_version)
+    }
 }
 
 /// The kinds of Redis deployment that a node can present itself as.

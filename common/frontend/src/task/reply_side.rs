@@ -27,7 +27,7 @@ use crate::handler::Delivery;
 use crate::introspection::{ActivitySource, Client, Counters, Sender};
 
 /// The maximum number of buffers in one vectored write.
-const MAX_IO_SLICES: usize = 32;
+const MAX_IO_SLICES: usize = 128;
 
 /// The write half of a connection. It is also the *origin* of the connection's batches, the object
 /// that receives them when they are finished. Each connection has one, and reuses it for every
@@ -255,10 +255,13 @@ impl ReplySide {
     }
 
     fn write_plain(&self, out: &mut Replies, max_bytes: usize) -> io::Result<usize> {
-        let mut pieces = [IoSlice::new(b""); MAX_IO_SLICES];
-        let written = match out.fill_io_slices(max_bytes, &mut pieces) {
-            1 => self.socket.try_write(&pieces[0]),
-            count => self.socket.try_write_vectored(&pieces[..count]),
+        let first = out.chunk();
+        let written = if first.len() >= out.len().min(max_bytes) {
+            self.socket.try_write(&first[..first.len().min(max_bytes)])
+        } else {
+            let mut pieces = [IoSlice::new(b""); MAX_IO_SLICES];
+            let count = out.fill_io_slices(max_bytes, &mut pieces);
+            self.socket.try_write_vectored(&pieces[..count])
         };
         written.inspect(|bytes| out.advance(*bytes))
     }
