@@ -26,6 +26,7 @@ mod memory;
 mod named;
 mod notifications;
 mod once;
+mod pacing;
 mod parts;
 mod progress;
 mod reads;

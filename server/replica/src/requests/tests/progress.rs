@@ -22,6 +22,7 @@ fn a_repeated_pipeline_may_take_longer_than_a_deadline() {
     const COUNT: usize = 250;
     let mut cluster = counting();
     cluster.command(1, &format!("set k {}x", "\0".repeat(999_999))).is("+OK");
+    cluster.slow_transactions();
     cluster.hold(Kind::Reply);
     let slow = "bitpos k 1; bitpos k 1; incr n";
     let answer = cluster.hand_over(3, transactions::batch(&[slow; COUNT].join(", ")), |batch| {

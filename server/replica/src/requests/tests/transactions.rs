@@ -182,6 +182,7 @@ fn large_replies_are_sent_in_parts() {
 fn costly_transactions_take_turns_with_other_work() {
     let mut cluster = Cluster::led(3);
     cluster.command(1, "setrange k 999999 x").is(":1000000");
+    cluster.slow_transactions();
     let long = "bitpos k 1; bitpos k 1; bitpos k 1; incr n";
     let answers = [(); 20].map(|()| cluster.submit(1, long));
     let other = cluster.play(1, &set("other", "1"));

@@ -86,6 +86,9 @@ struct Server {
     slow_threads: bool,
     /// Whether inputs are handled between the turns that apply a backlog.
     slow_apply: bool,
+    /// If the budget for transactions is renewed only once per clock step, the time of the last
+    /// renewal.
+    renewed_at: Option<raft::Time>,
     /// The batch that a slow disk is currently writing.
     writing: Option<DurableMark>,
     /// Whether sending forwarded requests fails, as if there were no link.
@@ -328,7 +331,11 @@ impl Cluster {
                 }
             }
             server.driver.apply(now);
+            let is_same_step = server.renewed_at == Some(now.mono_us);
+            let kept = is_same_step.then(|| std::mem::take(&mut server.driver.executor.pacing));
             server.driver.end_turn();
+            kept.into_iter().for_each(|kept| server.driver.executor.pacing = kept);
+            server.renewed_at = server.renewed_at.and(Some(now.mono_us));
             assert_eq!(server.driver.last_work().overdraft, 0, "server {id} exceeds its budget");
             if !server.driver.wants_poll(&server.actions)
                 && (server.slow_apply || !server.driver.local.has_more_to_apply())
@@ -479,6 +486,7 @@ impl Server {
             slow_disk: false,
             slow_threads: false,
             slow_apply: false,
+            renewed_at: None,
             writing: None,
             no_link: false,
             failures: Vec::new(),

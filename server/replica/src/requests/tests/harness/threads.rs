@@ -18,6 +18,12 @@ impl Cluster {
         count
     }
 
+    /// Makes the transactions of one turn take a step of the clock on every server.
+    pub(in crate::requests::tests) fn slow_transactions(&mut self) {
+        let now = self.now.mono_us;
+        self.servers.iter_mut().for_each(|server| server.renewed_at = Some(now));
+    }
+
     /// Lets a server handle inputs between the turns in which it applies a backlog.
     pub(in crate::requests::tests) fn slow_apply(&mut self, id: u64) {
         self.server(id).slow_apply = true;
