@@ -112,7 +112,13 @@ pub(super) fn digits(number: f64) -> SmallVec<[u8; 32]> {
         put(&[digits, zeros(places)]);
     } else if power < 0 && (power > -7 || exponent.abs() < 4) {
         let (whole, fraction) = digits.split_at(digits.len().saturating_sub(places));
-        put(&[whole, zeros(whole.is_empty().into()), b".", zeros(places - fraction.len()), fraction]);
+        put(&[
+            whole,
+            zeros(whole.is_empty().into()),
+            b".",
+            zeros(places - fraction.len()),
+            fraction,
+        ]);
     } else {
         let (first, rest) = digits.split_at(1);
         let point: &[u8] = if rest.is_empty() { b"" } else { b"." };

@@ -286,6 +286,25 @@ impl Spec {
         self.keys.iter().flat_map(move |keys| keys.select(args.clone()))
     }
 
+    /// Like [`Spec::keys_of`], but faster.
+    #[inline]
+    pub(crate) fn visit_keys<'a, W>(&self, mut args: W, mut visit: impl FnMut(&'a [u8]))
+    where
+        W: ExactSizeIterator<Item = &'a [u8]> + Clone,
+    {
+        match self.keys {
+            ONE_KEY => args.nth(1).into_iter().for_each(visit),
+            ALL_KEYS => args.skip(1).for_each(visit),
+            specs => specs.iter().for_each(|keys| keys.select(args.clone()).for_each(&mut visit)),
+        }
+    }
+
+    /// Returns whether the first argument is the command's only key.
+    #[inline]
+    pub(crate) fn has_one_key(&self) -> bool {
+        matches!(self.keys, ONE_KEY)
+    }
+
     /// Returns whether this call's effects and reply are independent of the stored data.
     #[inline]
     pub fn is_blind<'a>(&self, args: impl Iterator<Item = &'a [u8]>) -> bool {

@@ -311,15 +311,14 @@ impl Request {
         }
     }
 
-    /// Returns the keys that a `get`, `mg` or `me` reads, or the [likely
-    /// key](Transaction::likely_key) of a transaction.
+    /// Returns the keys that a `get`, `mg` or `me` reads.
     #[inline]
     pub fn keys_to_read(&self) -> impl Iterator<Item = &[u8]> {
         let (many, one) = match self {
             Request::Get { keys, .. } => (Some(keys), None),
             Request::MetaGet { key, .. } => (None, Some(&key[..])),
-            Request::Transaction(transaction) => (None, transaction.likely_key()),
-            Request::Poll(_)
+            Request::Transaction(_)
+            | Request::Poll(_)
             | Request::List(_)
             | Request::Write { .. }
             | Request::Version

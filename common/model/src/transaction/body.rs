@@ -160,6 +160,9 @@ impl<'a> Parts<'a> {
     }
 }
 
+/// The initial capacity for the commands of a [`Builder`], which is enough for most transactions.
+const FIRST_CAPACITY: usize = 256;
+
 /// Collects the conditions and commands of a transaction.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct Builder {
@@ -176,6 +179,9 @@ impl Builder {
 
     /// Adds a command to run if all conditions are met.
     pub fn then(&mut self, words: &[impl AsRef<[u8]>]) {
+        if self.then.is_empty() {
+            self.then.reserve(FIRST_CAPACITY);
+        }
         put_command(words.iter().map(AsRef::as_ref), &mut self.then);
     }
 
@@ -200,7 +206,7 @@ impl Builder {
     }
 }
 
-/// See [`Transaction::likely_key`](super::Transaction::likely_key).
+/// Returns the first argument if the body is a single command in database 0.
 #[inline]
 pub(super) fn first_argument(body: &[u8]) -> Option<&[u8]> {
     // Match a single command in database 0 with no conditions and no `otherwise` branch, then skip

@@ -46,8 +46,9 @@ use body::SHAPE_BITS;
 pub use crate::commands::draft::{
     Aborted, BYTES_PER_ITEM, Backlog, Base, Budget, CommandCallback, Draft, Edit, Effect, Effects,
     Flushes, Footprint, HistorySummary, Hunk, Hunks, Interpreter, Item, KillSwitch, OUT_OF_MEMORY,
-    OwnedFlushes, OwnedSwap, PackedReply, Purpose, Put, QueueMeasurement, REPLY_TOO_LARGE, Reply, ReplyBuilder, ReplyPart, ReplyParts, Scope, Script,
-    ScriptCalls, ServerInfo, Size, Source, Spliced, StoredItem, Swap,
+    OwnedFlushes, OwnedSwap, PackedReply, Purpose, Put, QueueMeasurement, REPLY_TOO_LARGE, Reply,
+    ReplyBuilder, ReplyPart, ReplyParts, Scope, Script, ScriptCalls, ServerInfo, Size, Source,
+    Spliced, StoredItem, Swap,
 };
 pub use body::{
     Args, Builder, Commands, Condition, Parts, Predicate, ReplyShape, Tracked, put_single,
@@ -66,6 +67,8 @@ pub struct Transaction {
     /// See [`Transaction::origin`].
     origin: u32,
     may_block: bool,
+    /// Whether the transaction is a single command whose only key is its first argument.
+    has_one_key: bool,
     /// Whether the transaction is read-only but gets a log entry anyway.
     is_logged_read: bool,
     /// Whether the transaction contains a `PUBLISH` or `SPUBLISH`. Only the client's node needs
@@ -192,6 +195,7 @@ impl Transaction {
         let mut commands = 0;
         let mut arg_count = 0;
         let mut may_block = false;
+        let mut has_one_key = false;
         let mut publishes = false;
         let mut needs_acls = false;
 
@@ -203,6 +207,7 @@ impl Transaction {
             // which transactions are writes.
             if let Some(spec) = Spec::of(command).filter(|spec| spec.since() <= origin) {
                 needs.add(spec, command, parts.shape);
+                has_one_key = spec.has_one_key() && parts.shape == ReplyShape::Single;
                 publishes |= spec.publishes();
                 needs_acls |= spec.changes_users();
                 may_block = spec.may_block(command)
@@ -237,6 +242,7 @@ impl Transaction {
             needs,
             origin,
             may_block,
+            has_one_key,
             publishes,
             needs_acls,
             is_logged_read: false,
@@ -284,6 +290,7 @@ impl Transaction {
             needs,
             origin: NEWEST,
             may_block,
+            has_one_key: spec.has_one_key(),
             publishes: spec.publishes(),
             needs_acls: spec.changes_users(),
             is_logged_read: false,
@@ -320,6 +327,7 @@ impl Transaction {
             needs,
             origin,
             may_block: false,
+            has_one_key: false,
             publishes: false,
             needs_acls: false,
             is_logged_read: false,
@@ -384,11 +392,23 @@ impl Transaction {
         self.needs.entry && !self.is_logged_read
     }
 
-    /// Returns the first argument if the transaction is a single command in database 0. That
-    /// argument is usually a key, and is worth prefetching.
+    /// Calls `visit` with each key that is worth prefetching, and its database. These are the
+    /// [keys](Transaction::keys) of a transaction that is not [large](Transaction::is_large).
     #[inline]
-    pub fn likely_key(&self) -> Option<&[u8]> {
-        body::first_argument(&self.body)
+    pub fn visit_likely_keys(&self, mut visit: impl FnMut(u8, &[u8])) {
+        if self.has_one_key
+            && let Some(key) = body::first_argument(&self.body)
+        {
+            visit(0, key);
+        } else if !self.is_large() {
+            let parts = self.parts();
+            parts.conditions().for_each(|condition| visit(condition.db, condition.key));
+            for words in parts.then {
+                if let Some(spec) = Spec::of(words) {
+                    spec.visit_keys(words, |key| visit(parts.db, key));
+                }
+            }
+        }
     }
 
     /// Returns the key if the transaction is a single `GET` in database 0.

@@ -49,6 +49,7 @@ pub use dataset::{Evicted, KeystoreLimits, Reclaimed, Victims, encode_settings, 
 pub use feeds::{Excerpt, Gap, History, Ring};
 pub use indexes::{common_prefix, index_key};
 pub use items::{Databases, GROUPS, ItemLiveness, KeyHasher, Position, Sum, Work, WorkShare};
+pub use machine::prefetch::ItemPrefetch;
 pub use machine::{Applied, Keystore, PostWriteView};
 pub use model::limits::{ITEM_OVERHEAD_BYTES, item_bytes};
 pub use model::operation::ItemView;

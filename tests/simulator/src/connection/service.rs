@@ -128,5 +128,6 @@ fn key_of(request: &Request) -> Option<&[u8]> {
     if let Request::Write { operation: Operation::Store(store), .. } = request {
         return Some(&store.key);
     }
-    request.keys_to_read().next()
+    let named = request.transaction().and_then(|it| it.keys().next());
+    named.map(|(_, key)| key).or_else(|| request.keys_to_read().next())
 }

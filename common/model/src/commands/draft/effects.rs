@@ -188,7 +188,7 @@ impl<'a> Put<'a> {
 
 impl<'a> Effects<'a> {
     /// Returns an iterator over the changes, in order.
-    pub fn iter(&self) -> impl Iterator<Item = Effect<'a>> + use<'a> {
+    pub fn iter(&self) -> impl Iterator<Item = Effect<'a>> + Clone + use<'a> {
         let mut changes = self.changes;
         std::iter::from_fn(move || Effect::take(&mut changes))
     }

@@ -243,6 +243,16 @@ impl<'a> Draft<'a> {
         }
     }
 
+    /// Like [`Draft::peek`], but only returns whether the item exists, which avoids copying it.
+    pub fn contains(&mut self, key: &Bytes) -> bool {
+        if self.change_of(self.db, key).is_some() || self.is_flushed(self.db) {
+            return self.peek(key).is_some();
+        }
+        self.has_read = true;
+        self.charge(BYTES_PER_ITEM);
+        self.source.contains(self.numbering.origin(self.db, key), key)
+    }
+
     /// Returns the item at `key` and its CAS token.
     pub fn get_with_token(&mut self, key: &Bytes) -> Option<(Item, u64)> {
         self.has_read = true;

@@ -244,7 +244,8 @@ impl Reply {
     /// [packed](Reply::Packed).
     #[inline]
     pub fn decode_packed(bytes: &[u8]) -> Option<Reply> {
-        let packed = (bytes.len() >= MIN_PACKED_BYTES).then(|| PackedReply::decode(bytes)).flatten();
+        let packed =
+            (bytes.len() >= MIN_PACKED_BYTES).then(|| PackedReply::decode(bytes)).flatten();
         packed.map(|it| Reply::Packed(Box::new(it))).or_else(|| Reply::decode(bytes))
     }
 

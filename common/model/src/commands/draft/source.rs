@@ -28,8 +28,7 @@ use crate::settings::{ClusterSettings, EvictionPolicy, KeyspaceEvents};
 pub struct StoredItem {
     /// The item's type, which determines how the value is interpreted.
     pub item_type: ItemType,
-    /// The bytes of a string, or the packed entries of a collection. If `tree` is set, holds the
-    /// tree's totals instead.
+    /// The bytes of a string, or the packed entries of a collection. Unused if `tree` is set.
     pub value: Bytes,
     /// The entries of a large collection, or the chunks of a string.
     pub tree: Option<Box<Tree>>,
@@ -80,6 +79,11 @@ pub trait Source {
 
     /// Returns the item at `key`.
     fn get(&self, db: Db, key: &[u8]) -> Option<StoredItem>;
+
+    /// Returns whether [`Source::get`] would find an item.
+    fn contains(&self, db: Db, key: &[u8]) -> bool {
+        self.get(db, key).is_some()
+    }
 
     /// Like [`Source::get`], but also marks the item as used, which delays its eviction.
     fn read(&self, db: Db, key: &[u8]) -> Option<StoredItem> {

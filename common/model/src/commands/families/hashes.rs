@@ -9,7 +9,9 @@ use super::field_expiry;
 use super::scan::{self, ScanTarget};
 use crate::commands::arguments::number;
 use crate::commands::category;
-use crate::commands::draft::{CommandResult, Draft, OpenCollection, Reply, ReplyBuilder, ReplyPart};
+use crate::commands::draft::{
+    CommandResult, Draft, OpenCollection, Reply, ReplyBuilder, ReplyPart,
+};
 use crate::commands::errors::wrong_arity;
 use crate::commands::random::{self, Sample};
 use crate::commands::spec::{DENY_OOM, FAST, FORMAT_3, ONE_KEY, Spec};

@@ -39,7 +39,7 @@ fn del(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
 }
 
 fn exists(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
-    Ok(Reply::count(args[1..].iter().filter(|key| draft.peek(key).is_some()).count()))
+    Ok(Reply::count(args[1..].iter().filter(|key| draft.contains(key)).count()))
 }
 
 /// Like `EXISTS`, but marks the items as used, even after `CLIENT NO-TOUCH`.

@@ -248,9 +248,7 @@ fn blmpop(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
 }
 
 fn multi_pop(draft: &mut Draft<'_>, pop: &MultiPop<'_, End>) -> CommandResult {
-    pop_from_first(draft, pop.keys, |draft, list| {
-        pop_elements(draft, list, pop.end, pop.count)
-    })
+    pop_from_first(draft, pop.keys, |draft, list| pop_elements(draft, list, pop.end, pop.count))
 }
 
 fn lmove(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {

@@ -287,7 +287,9 @@ pub(crate) fn keep(
     reply: &Reply,
 ) -> Result<(), Reply> {
     let origin = Origin::of(args).filter(|_| draft.version() >= DELIVERY_TAGS);
-    let (Some(origin), Reply::Array(parts)) = (origin, reply.clone().unpacked()) else { return Ok(()) };
+    let (Some(origin), Reply::Array(parts)) = (origin, reply.clone().unpacked()) else {
+        return Ok(());
+    };
     let [Reply::Bulk(key), elements @ ..] = &parts[..] else { return Ok(()) };
     let mut packed = Vec::new();
     pack(elements, &mut packed);

@@ -154,8 +154,8 @@ impl Driver {
     fn answer_before(&mut self, job: &mut Job, command: &Command<'_>) {
         // Batches of transactions need no prefetch here, because even the reads between their
         // writes have entries.
-        if job.cursor == 0 && !job.has_transactions {
-            prefetch::of_next_reads(&self.local.keystore, job);
+        if job.cursor == 0 && !job.has_transactions && job.batch.requests.len() > 1 {
+            prefetch::of_requests(&self.local.keystore, job.remaining());
         }
         let is_past =
             job.attempt.may_have_executed() && !self.local.keystore.is_first_application(command);

@@ -262,7 +262,7 @@ impl Driver {
                 prefetched = prefetch::of_reads(&self.local.keystore, &jobs);
             }
             let Some(job) = jobs.pop_front() else { return };
-            prefetched = prefetched.saturating_sub(job.keys_to_read().count());
+            prefetched -= 1;
             if let Err(step) = self.read(now, job) {
                 self.dispatch(now, step);
             }

@@ -5,10 +5,9 @@
 //! 100,000 items.
 
 use model::request::Request;
-use model::response::ItemSource as _;
 use raft::{Body, Entry};
 use state::command::{Command, CommandError, Payload};
-use state::keystore::{Keystore, PREFETCH_KEYS};
+use state::keystore::{ItemPrefetch, Keystore, PREFETCH_KEYS};
 
 use super::{Job, Jobs};
 
@@ -53,29 +52,43 @@ pub(crate) fn of_bundle(keystore: &Keystore, bundle: &[Command<'_>]) -> [u64; PR
     hashes
 }
 
-/// Prefetches up to [`PREFETCH_KEYS`] items that the first of these batches read. Returns how many.
+/// Prefetches for as many of the first batches as are needed to reach [`PREFETCH_KEYS`] keys.
+/// Returns the number of those batches.
 pub(crate) fn of_reads(keystore: &Keystore, jobs: &Jobs) -> usize {
-    let mut hashes = [0; PREFETCH_KEYS];
+    let mut items = ItemPrefetch::new(keystore);
     let mut count = 0;
-    let jobs = jobs.iter().take(PREFETCH_KEYS);
-    for (hash, key) in hashes.iter_mut().zip(jobs.flat_map(|job| job.keys_to_read())) {
-        *hash = keystore.hash(key);
+    for job in jobs.iter().take(PREFETCH_KEYS) {
+        add_requests(&mut items, job.remaining());
         count += 1;
+        if items.count() >= PREFETCH_KEYS {
+            break;
+        }
     }
-    keystore.prefetch_hashes(&hashes[..count]);
+    items.finish();
     count
 }
 
-/// Prefetches the items that the batch's next [`PREFETCH_KEYS`] requests read. This is used for
-/// reads between writes, and for long batches.
-pub(crate) fn of_next_reads(keystore: &Keystore, job: &Job) {
-    if let next @ [_, _, ..] = &job.batch.requests[job.cursor..] {
-        keystore.prefetch(next.iter().take(PREFETCH_KEYS).flat_map(Request::keys_to_read));
+/// Prefetches the items of the first [`PREFETCH_KEYS`] of `requests`. This is used for the
+/// transactions that a leader runs, for reads between writes, and for long batches.
+pub(crate) fn of_requests(keystore: &Keystore, requests: &[Request]) {
+    let mut items = ItemPrefetch::new(keystore);
+    add_requests(&mut items, requests);
+    items.finish();
+}
+
+#[inline]
+fn add_requests(items: &mut ItemPrefetch<'_>, requests: &[Request]) {
+    for request in requests.iter().take(PREFETCH_KEYS) {
+        match request.transaction() {
+            Some(transaction) => transaction.visit_likely_keys(|db, key| items.add(db.into(), key)),
+            // A `get` prefetches its further keys as it answers them.
+            None => request.keys_to_read().take(PREFETCH_KEYS).for_each(|key| items.add(0, key)),
+        }
     }
 }
 
 impl Job {
-    /// Returns the keys of all reads in the batch.
+    /// Returns the keys that the batch's memcached requests read.
     pub(crate) fn keys_to_read(&self) -> impl Iterator<Item = &[u8]> {
         self.batch.requests.iter().flat_map(Request::keys_to_read)
     }

@@ -65,7 +65,7 @@ pub(crate) fn answer_each(
         let request = &job.batch.requests[job.cursor];
         // The caller has already prefetched for the first requests.
         if job.cursor > 0 && job.cursor.is_multiple_of(PREFETCH_KEYS) {
-            prefetch::of_next_reads(&local.keystore, job);
+            prefetch::of_requests(&local.keystore, job.remaining());
         }
         let refusal = if request.is_write() { job.refusal() } else { None };
 

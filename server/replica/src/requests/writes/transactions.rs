@@ -19,11 +19,9 @@ use bytes::BytesMut;
 use frontend::LogPosition;
 use model::limits::REPLY_PART_BYTES;
 use model::operation::Stamp;
-use model::response::{Prefetcher, Refusal};
+use model::response::{PREFETCH_KEYS, Refusal};
 use model::settings::Class;
-use model::transaction::{
-    OUT_OF_MEMORY, REPLY_TOO_LARGE, Reply, Requirements, RunOutput, Transaction,
-};
+use model::transaction::{OUT_OF_MEMORY, REPLY_TOO_LARGE, Reply, Requirements, RunOutput};
 use model::version::{BUNDLES, TRANSACTIONS};
 use state::command::{Action, Command, Payload, RequestId};
 use state::keystore::sessions::WriteStatus;
@@ -33,7 +31,7 @@ use super::disk_limit::{self, DISK_FULL};
 use super::proposals::{Cost, Span};
 use super::unlogged::{ObservedState, Results, may_skip_log};
 use crate::requests::job::early_reads::{LoggedReads, MAX_LOGGED_BYTES, referred_key};
-use crate::requests::job::{Job, Step};
+use crate::requests::job::{Job, Step, prefetch};
 use crate::requests::local::{LocalState, Node, Now};
 use crate::requests::polls::waiters::Waiters;
 use crate::requests::transactions::task::is_large_read;
@@ -208,8 +206,7 @@ impl Proposer<'_> {
         let Proposed { is_guarded, planned_end: end, .. } = *proposed;
         let mut reads = LoggedReads::default();
         let mut net_growth = 0;
-        let mut prefetcher =
-            Prefetcher::new(job.transactions().filter_map(Transaction::likely_key));
+        let mut prefetched_end = job.cursor;
         for (position, transaction) in job.to_propose(end) {
             let Requirements { interpreter, .. } = transaction.needs();
             let may_run = proposed.reply_bytes <= REPLY_PART_BYTES
@@ -218,8 +215,9 @@ impl Proposer<'_> {
             if !may_run {
                 break;
             }
-            if is_guarded && end > job.cursor + 1 {
-                prefetcher.step(&self.local.keystore);
+            if is_guarded && position >= prefetched_end {
+                prefetch::of_requests(&self.local.keystore, &job.batch.requests[position..end]);
+                prefetched_end = position + PREFETCH_KEYS;
             }
 
             // Run the transaction. If its entry can refer to a key instead of holding the reply,

@@ -22,6 +22,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use model::operation::{DATABASES, OpenSession, Operation, Outcome, Stamp};
+use model::response::PREFETCH_KEYS;
 use model::transaction::{Edit, Effect, Effects, Reply};
 use model::version::TRANSACTIONS;
 
@@ -304,13 +305,14 @@ impl Keystore {
 
         // Apply the changes. The caller has already hashed the first key.
         let mut context = EditContext::after(self.data.keyspace.position.cas_counter);
-        let mut first_hash = Some(hash);
         let mut has_changed = effects.flushed().any(|db| db < DATABASES);
-        for effect in effects.iter() {
-            has_changed |= changes_data(&effect);
-            let table = &self.data.keyspace.table;
-            let hash = first_hash.take().unwrap_or_else(|| table.hash_in(effect.db, effect.key));
-            self.data.apply_effect(effect, hash, &mut context);
+        let mut rest = effects.iter();
+        if let Some(first) = rest.next() {
+            has_changed |= changes_data(&first);
+            self.data.apply_effect(first, hash, &mut context);
+        }
+        if rest.clone().next().is_some() {
+            has_changed |= self.apply_further_effects(rest, &mut context);
         }
         let is_client_write = command.id.is_some() || effects.reply != HOUSEKEEPING_REPLY;
         self.data.keyspace.position.count_write(has_changed && is_client_write);
@@ -318,6 +320,32 @@ impl Keystore {
             return self.end_referring(command.id);
         }
         self.end_effects(command.id, effects.reply)
+    }
+
+    /// Applies the effects after a transaction's first one, and returns whether any of them
+    /// [changes data](changes_data). Only the first effect can be a swap, so the keys of the others
+    /// can be hashed and prefetched in advance.
+    #[inline(never)]
+    fn apply_further_effects<'a>(
+        &mut self,
+        mut effects: impl Iterator<Item = Effect<'a>> + Clone,
+        context: &mut EditContext,
+    ) -> bool {
+        let mut has_changed = false;
+        let mut hashes = [0; PREFETCH_KEYS];
+        loop {
+            let table = &self.data.keyspace.table;
+            let ahead = effects.clone().map(|effect| table.hash_in(effect.db, effect.key));
+            let count = hashes.iter_mut().zip(ahead).map(|(slot, hash)| *slot = hash).count();
+            table.prefetch_hashes(&hashes[..count]);
+            for (hash, effect) in hashes[..count].iter().zip(&mut effects) {
+                has_changed |= changes_data(&effect);
+                self.data.apply_effect(effect, *hash, context);
+            }
+            if count < PREFETCH_KEYS {
+                return has_changed;
+            }
+        }
     }
 
     /// Looks up and keeps the item that the reply refers to. Such a reply names an item instead of

@@ -3,6 +3,7 @@
 
 pub(super) mod apply;
 mod maintenance;
+pub(super) mod prefetch;
 mod queries;
 
 use std::sync::Arc;

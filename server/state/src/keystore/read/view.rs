@@ -212,8 +212,8 @@ impl View<'_> {
     #[inline(always)]
     fn to_stored(&self, db: Db, item: ItemRef<'_>) -> StoredItem {
         let ItemView { item_type, flags, deadline_ms, cas, tree, .. } = item.view();
+        let value = if tree.is_some() { Bytes::new() } else { item.share_value() };
         let tree = tree.map(|tree| Box::new(tree.clone()));
-        let value = item.share_value();
         let revision = self.keyspace().table.changed_at(db, item);
         StoredItem { item_type, value, tree, flags, deadline_ms, cas, revision }
     }
@@ -258,6 +258,10 @@ impl Source for View<'_> {
 
     fn get(&self, db: Db, key: &[u8]) -> Option<StoredItem> {
         self.item(db, key).map(|item| self.to_stored(db, item))
+    }
+
+    fn contains(&self, db: Db, key: &[u8]) -> bool {
+        self.item(db, key).is_some()
     }
 
     fn read(&self, db: Db, key: &[u8]) -> Option<StoredItem> {
