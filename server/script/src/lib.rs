@@ -17,8 +17,9 @@
 //!
 //! | file | contents |
 //! | --- | --- |
-//! | `limits`, `meter` | the limits on time and memory, and their enforcement during a run |
+//! | `limits`, `meter`, `clock` | the limits on time and memory, and their enforcement during a run |
 //! | `machine`, `source` | the Lua state with its compiled scripts, and the checks on sources |
+//! | `per_thread` | keeping the Lua state on its thread when the interpreter moves |
 //! | `bytecode` | passing a large compiled source from the thread to the event loop |
 //! | `sandbox.lua` | the globals that a script sees |
 //! | `functions.lua` | how a library registers its functions, and how they are called |
@@ -26,40 +27,45 @@
 //! | `replies`, `numbers` | conversions between Lua values and command arguments and replies |
 
 mod bytecode;
+mod clock;
 mod libraries;
 pub mod limits;
 mod machine;
 mod meter;
 mod native;
 mod numbers;
+mod per_thread;
 mod replies;
 mod source;
 #[cfg(test)]
 mod tests;
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use model::transaction::{
     Aborted, CommandCallback, Interpreter, KillSwitch, Purpose, Reply, Script,
 };
 
+use clock::Clock;
 use limits::Limits;
 use machine::Machine;
-use meter::Meter;
 pub use meter::interpreter_bytes;
+use per_thread::PerThread;
 use source::Kind;
 
 use crate::bytecode::Bytecodes;
 
-/// A server's script interpreter. The Lua state is created lazily, for the first script.
+/// A server's script interpreter. The Lua state is created lazily, for the first script that the
+/// interpreter runs on a thread.
 #[derive(Default)]
 pub struct Scripts {
-    meter: Arc<Meter>,
-    machine: Option<Machine>,
+    limits: Limits,
+    machine: PerThread<Machine>,
     bytecodes: Bytecodes,
-    /// Whether the current transaction has used the interpreter.
-    is_timing: bool,
+    /// The time that the scripts of the current transaction have used.
+    clock: Clock,
+    /// Set only for scripts that run on a separate thread.
+    kill_switch: Option<KillSwitch>,
     /// Whether a script of the current transaction was aborted.
     has_exceeded: bool,
 }
@@ -68,39 +74,34 @@ impl Scripts {
     /// Creates an interpreter with the given limits. `Scripts::default` uses the limits for the
     /// event loop.
     pub fn new(limits: Limits) -> Scripts {
-        Scripts { meter: Arc::new(Meter::new(limits)), ..Scripts::default() }
+        Scripts { limits, ..Scripts::default() }
     }
 
     /// Returns the interpreter's limits.
     pub fn limits(&self) -> Limits {
-        self.meter.limits
+        self.limits
     }
 
-    /// Takes the bytecode of the large sources that `other` has compiled, so that they can run in
+    /// Adds the bytecode of the large sources that `other` has compiled, so that they can run in
     /// this interpreter too.
-    pub fn take_bytecodes_from(&mut self, other: &mut Scripts) {
-        self.bytecodes.take_from(&mut other.bytecodes);
+    pub fn add_bytecodes_from(&mut self, other: &Scripts) {
+        self.bytecodes.add_from(&other.bytecodes);
     }
 
     /// Installs and returns a new kill switch for the next transaction.
     pub fn kill_switch(&mut self) -> KillSwitch {
-        let switch = KillSwitch::default();
-        self.meter.set_kill_switch(switch.clone());
-        switch
+        self.kill_switch.insert(KillSwitch::default()).clone()
     }
 
     /// Ends the current transaction, and returns the CPU time that its scripts used.
     pub fn take_cpu_time(&mut self) -> Duration {
         self.has_exceeded = false;
-        match std::mem::take(&mut self.is_timing) {
-            true => self.meter.take_cpu_time(),
-            false => Duration::ZERO,
-        }
+        self.clock.take(self.limits.time)
     }
 
     /// Measures time by counting steps instead of reading a clock, which makes runs deterministic.
     pub fn use_step_clock(&mut self) {
-        self.meter.use_step_clock();
+        self.clock = Clock::Steps(0);
     }
 
     /// Runs `work` within the limits. The Lua state is dropped afterward if it has failed or grown
@@ -110,25 +111,27 @@ impl Scripts {
         purpose: Purpose<'_>,
         work: impl FnOnce(&mut Machine, &mut Bytecodes) -> mlua::Result<T>,
     ) -> Result<T, Aborted> {
-        let failed = |error| abort_reason(&error, &self.meter.limits);
-        let machine = match &mut self.machine {
+        let failed = |error| abort_reason(&error, &self.limits);
+        let mut machine = match self.machine.take() {
             Some(machine) => machine,
-            none => none.insert(Machine::new(&self.meter).map_err(failed)?),
+            None => Box::new(Machine::new(self.limits).map_err(failed)?),
         };
-        self.is_timing = true;
-        let result = machine.begin(purpose).and_then(|()| work(machine, &mut self.bytecodes));
+        let result = machine
+            .begin(purpose, self.clock, self.kill_switch.as_ref())
+            .and_then(|()| work(&mut machine, &mut self.bytecodes));
+        self.clock = machine.meter.clock();
 
         // An abort that the meter has recorded takes precedence over the result. Any other error
         // means that the Lua state itself has failed.
-        let aborted = self.meter.take_abort();
+        let aborted = machine.meter.take_abort();
         let has_failed = result.is_err() && aborted.is_none();
         let result = match aborted {
             Some(aborted) => Err(aborted),
             None => result.map_err(failed),
         };
         self.has_exceeded |= result.is_err();
-        if has_failed || !machine.end() {
-            self.machine = None;
+        if !has_failed && machine.end() {
+            self.machine.put(machine);
         }
         result
     }

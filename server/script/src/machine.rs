@@ -5,8 +5,7 @@
 //! with `end`. The [`Meter`] enforces the time and memory limits throughout.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
-use std::sync::atomic::Ordering::Relaxed;
+use std::rc::Rc;
 
 use bytes::Bytes;
 use mlua::chunk::ChunkMode;
@@ -14,9 +13,10 @@ use mlua::{
     Error, Function, Lua, LuaOptions, LuaString, MultiValue, RegistryKey, Result, StdLib, Table,
     Value,
 };
-use model::transaction::{CommandCallback, Purpose, Reply, Script};
+use model::transaction::{CommandCallback, KillSwitch, Purpose, Reply, Script};
 
 use crate::bytecode::Bytecodes;
+use crate::clock::Clock;
 use crate::libraries::{self, RunState, errors, redis};
 use crate::limits::Limits;
 use crate::meter::{Meter, lift_memory_limit};
@@ -27,8 +27,8 @@ use crate::source::{self, Kind};
 pub(crate) struct Machine {
     scripts: Sources,
     libraries: Sources,
-    meter: Arc<Meter>,
-    state: Arc<RunState>,
+    pub(crate) meter: Rc<Meter>,
+    state: Rc<RunState>,
     /// Lua's original `xpcall`, and the error handler that records the line of an error.
     xpcall: Function,
     error_handler: Function,
@@ -65,9 +65,10 @@ impl Slot {
 }
 
 impl Machine {
-    pub(crate) fn new(meter: &Arc<Meter>) -> Result<Machine> {
+    pub(crate) fn new(limits: Limits) -> Result<Machine> {
+        let meter = &Rc::new(Meter::new(limits));
         let lua = Lua::new_with(StdLib::TABLE | StdLib::STRING | StdLib::MATH, LuaOptions::new())?;
-        let state = Arc::new(RunState::default());
+        let state = Rc::new(RunState::default());
         let xpcall = lua.globals().get("xpcall")?;
         let helpers = libraries::add(&lua, meter, &state)?;
         let load_builtin =
@@ -83,7 +84,7 @@ impl Machine {
         let machine = Machine {
             scripts: sources(script_environment, "with_one_result")?,
             libraries: sources(library_environment, "as_library")?,
-            meter: Arc::clone(meter),
+            meter: Rc::clone(meter),
             state,
             xpcall,
             error_handler: helpers.get("locate")?,
@@ -97,8 +98,13 @@ impl Machine {
     }
 
     /// Prepares the machine. Must be called before each use.
-    pub(crate) fn begin(&self, purpose: Purpose<'_>) -> Result<()> {
-        self.meter.begin(&self.lua, purpose)
+    pub(crate) fn begin(
+        &self,
+        purpose: Purpose<'_>,
+        clock: Clock,
+        kill_switch: Option<&KillSwitch>,
+    ) -> Result<()> {
+        self.meter.begin(&self.lua, purpose, clock, kill_switch)
     }
 
     /// Cleans up after each use. Returns whether the machine should be kept.
@@ -147,7 +153,7 @@ impl Machine {
             Ok(function) => {
                 // Save the bytecode of a source that is too costly to compile on the event loop.
                 if mode == ChunkMode::Text && source::check(source, &Limits::EVENT_LOOP).is_err() {
-                    bytecodes.insert(kind, sha, function.dump(false));
+                    bytecodes.insert(kind, sha, function.dump(false).into());
                 }
                 let function: Function = sources.wrap.call(function)?;
                 sources.compiled.insert(sha.into(), self.lua.create_registry_value(&function)?);
@@ -186,8 +192,8 @@ impl Machine {
         let (is_ok, result): (bool, Value) =
             redis::with_commands(call, || self.xpcall.call((function, &self.error_handler)))?;
         Native::run(context, "", MultiValue::new(), |native| match is_ok {
-            true => replies::from_lua(native, &result, state.is_resp3.load(Relaxed)),
-            false => errors::reply(native, result, script, state.error_line.load(Relaxed)),
+            true => replies::from_lua(native, &result, state.is_resp3.get()),
+            false => errors::reply(native, result, script, state.error_line.get()),
         })
     }
 }

@@ -7,15 +7,16 @@
 //! runs finalizers, and Lua raises their errors with `longjmp`. An automatic collection could start
 //! anywhere, so such an error could jump across Rust frames.
 
+use std::cell::{RefCell, RefMut};
+use std::rc::Rc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use mlua::{HookTriggers, Lua, Result, VmState};
 use model::transaction::{Aborted, KillSwitch, Purpose};
-use nix::time::ClockId;
 
-use crate::limits::{Limit, Limits, MAX_CACHE_BYTES, MAX_LOAD_STEPS, STEP_TIME};
+use crate::clock::Clock;
+use crate::limits::{Limit, Limits, MAX_CACHE_BYTES, MAX_LOAD_STEPS};
 use crate::source::Kind;
 
 /// The minimum amount of garbage that is worth a collection.
@@ -37,10 +38,9 @@ pub fn interpreter_bytes() -> u64 {
 }
 
 /// The resource accounting that is shared by the instruction hook and the library functions.
-#[derive(Default)]
 pub(crate) struct Meter {
     pub(crate) limits: Limits,
-    state: Mutex<MeterState>,
+    state: RefCell<MeterState>,
 }
 
 #[derive(Default)]
@@ -113,15 +113,11 @@ impl MeterState {
 
 impl Meter {
     pub(crate) fn new(limits: Limits) -> Meter {
-        Meter { limits, state: Mutex::default() }
+        Meter { limits, state: RefCell::default() }
     }
 
-    fn state(&self) -> MutexGuard<'_, MeterState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    pub(crate) fn set_kill_switch(&self, switch: KillSwitch) {
-        self.state().kill_switch = Some(switch);
+    fn state(&self) -> RefMut<'_, MeterState> {
+        self.state.borrow_mut()
     }
 
     /// Returns the name of the running source, as it appears in error messages.
@@ -129,18 +125,13 @@ impl Meter {
         self.state().kind.name()
     }
 
-    /// Derives time from the number of steps instead of a real clock, so runs are deterministic.
-    pub(crate) fn use_step_clock(&self) {
-        self.state().clock = Clock::Steps(0);
-    }
-
     pub(crate) fn uses_step_clock(&self) -> bool {
         matches!(self.state().clock, Clock::Steps(_))
     }
 
-    /// Returns the time that this transaction's scripts have used, and resets the clock.
-    pub(crate) fn take_cpu_time(&self) -> Duration {
-        self.state().clock.take(self.limits.time)
+    /// Returns the transaction's clock, with which its next run must begin.
+    pub(crate) fn clock(&self) -> Clock {
+        self.state().clock
     }
 
     /// Returns the time that this transaction's scripts have used so far.
@@ -165,13 +156,21 @@ impl Meter {
         Ok(())
     }
 
-    /// Starts metering a run.
-    pub(crate) fn begin(&self, lua: &Lua, purpose: Purpose<'_>) -> Result<()> {
+    /// Starts metering a run. `clock` has the time of the transaction's earlier runs.
+    pub(crate) fn begin(
+        &self,
+        lua: &Lua,
+        purpose: Purpose<'_>,
+        clock: Clock,
+        kill_switch: Option<&KillSwitch>,
+    ) -> Result<()> {
         let mut readings = self.state();
         let used = lua.used_memory();
-        if let Some(switch) = &readings.kill_switch {
+        if let Some(switch) = kill_switch {
             switch.set_running(purpose);
         }
+        readings.kill_switch = kill_switch.cloned();
+        readings.clock = clock;
         readings.kind = Kind::of(purpose);
         readings.load_steps = matches!(purpose, Purpose::Register).then_some(0);
         readings.base_bytes = used;
@@ -213,7 +212,7 @@ impl Meter {
 
     /// Checks the limits before Lua code continues, collects garbage if needed, and sets the number
     /// of instructions until the next check.
-    pub(crate) fn check(self: &Arc<Self>, lua: &Lua, steps: usize) -> Result<()> {
+    pub(crate) fn check(self: &Rc<Self>, lua: &Lua, steps: usize) -> Result<()> {
         let mut readings = self.state();
         let mut used = lua.used_memory();
         readings.spend(steps, used, &self.limits)?;
@@ -234,7 +233,7 @@ impl Meter {
                 .ilog2();
         if interval != readings.interval {
             readings.interval = interval;
-            let meter = Arc::clone(self);
+            let meter = Rc::clone(self);
             let triggers = HookTriggers::new().every_nth_instruction(interval as u32);
             lua.set_global_hook(triggers, move |lua, _| {
                 meter.check(lua, interval).map(|()| VmState::Continue)
@@ -264,130 +263,4 @@ fn collect(lua: &Lua) -> Result<usize> {
 /// Returns the memory usage at which enough garbage may have accumulated for another collection.
 fn next_collection(used_bytes: usize) -> usize {
     used_bytes + used_bytes.max(MIN_GARBAGE_BYTES)
-}
-
-/// A transaction that finishes within this time never reads the CPU clock.
-const FIRST_READING_DELAY: Duration = Duration::from_millis(1);
-
-/// Measures the time that the scripts of one transaction have used.
-///
-/// The limit applies to the thread's CPU time, so that scripts are not aborted just because the
-/// machine is busy. Reading the CPU time is a system call. The wall clock is cheap and never runs
-/// slower than CPU time, so it is used to decide when to read the CPU time.
-///
-/// Only the wall time is known for the period before the first reading. The thread may have spent
-/// that period in one slow instruction, or just waiting for a CPU. At most one millisecond of it
-/// therefore counts toward the limit. All of it, up to the limit, is reported to the server, which
-/// uses it to pace its work.
-#[derive(Default)]
-pub(crate) enum Clock {
-    /// No script of this transaction has started yet.
-    #[default]
-    Idle,
-    Running {
-        started: Instant,
-        /// The CPU time at the first reading, and the wall time that had elapsed by then.
-        first_reading: Option<(Duration, Duration)>,
-        /// The elapsed wall time before which the limit cannot be reached.
-        next_reading: Duration,
-    },
-    /// The clock is ignored, and this many steps have been counted instead.
-    Steps(usize),
-}
-
-impl Clock {
-    /// Counts `steps` and returns whether the time limit has been reached. The first call starts
-    /// the clock.
-    pub(crate) fn is_over_limit(&mut self, steps: usize, limit: Duration) -> bool {
-        match self {
-            Clock::Idle => {
-                *self = Clock::Running {
-                    started: Instant::now(),
-                    first_reading: None,
-                    next_reading: FIRST_READING_DELAY,
-                };
-                false
-            }
-            Clock::Running { started, first_reading, next_reading } => {
-                let elapsed = started.elapsed();
-                if elapsed < *next_reading {
-                    return false;
-                }
-                let now = thread_cpu_time().unwrap_or(elapsed);
-                let (origin, before) = *first_reading.get_or_insert((now, elapsed));
-                let used = now.saturating_sub(origin) + before.min(FIRST_READING_DELAY);
-                *next_reading = elapsed + limit.saturating_sub(used);
-                used >= limit
-            }
-            Clock::Steps(count) => {
-                *count = count.saturating_add(steps);
-                steps_to_time(*count) > limit
-            }
-        }
-    }
-
-    /// Forces the next check to read the CPU clock.
-    pub(crate) fn force_next_reading(&mut self) {
-        if let Clock::Running { next_reading, .. } = self {
-            *next_reading = Duration::ZERO;
-        }
-    }
-
-    /// Returns the time used so far and resets the clock.
-    pub(crate) fn take(&mut self, limit: Duration) -> Duration {
-        let time = self.time_used(limit);
-        *self = if let Clock::Steps(_) = self { Clock::Steps(0) } else { Clock::Idle };
-        time
-    }
-
-    pub(crate) fn time_used(&self, limit: Duration) -> Duration {
-        match *self {
-            Clock::Idle => Duration::ZERO,
-            Clock::Running { started, first_reading: None, .. } => started.elapsed().min(limit),
-            Clock::Running { started, first_reading: Some((origin, before)), .. } => {
-                let now = thread_cpu_time().unwrap_or_else(|| started.elapsed());
-                now.saturating_sub(origin) + before.min(limit)
-            }
-            Clock::Steps(count) => steps_to_time(count).min(limit),
-        }
-    }
-}
-
-fn steps_to_time(steps: usize) -> Duration {
-    STEP_TIME * u32::try_from(steps).unwrap_or(u32::MAX)
-}
-
-/// Returns the thread's CPU time, or `None` if the system has no such clock. Callers then use the
-/// wall clock.
-fn thread_cpu_time() -> Option<Duration> {
-    ClockId::CLOCK_THREAD_CPUTIME_ID.now().ok().map(Duration::from)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    const MAX_TIME: Duration = Duration::from_millis(50);
-
-    #[test]
-    fn slow_first_step_is_reported_but_does_not_abort() {
-        for is_checked in [false, true] {
-            let mut clock = Clock::default();
-            assert!(!clock.is_over_limit(1, MAX_TIME));
-            std::thread::sleep(MAX_TIME);
-            assert!(!(is_checked && clock.is_over_limit(1, MAX_TIME)));
-            assert!(clock.take(MAX_TIME) >= MAX_TIME);
-        }
-    }
-
-    #[test]
-    fn announced_long_step_counts_in_full() {
-        let mut clock = Clock::default();
-        assert!(!clock.is_over_limit(1, MAX_TIME));
-        clock.force_next_reading();
-        assert!(!clock.is_over_limit(1, MAX_TIME));
-        let until = thread_cpu_time().unwrap() + MAX_TIME + FIRST_READING_DELAY;
-        while thread_cpu_time().unwrap() < until {}
-        assert!(clock.is_over_limit(1, MAX_TIME));
-    }
 }

@@ -7,7 +7,7 @@
 
 use std::cell::Cell;
 use std::fmt::Display;
-use std::sync::Arc;
+use std::rc::Rc;
 
 use mlua::{
     Either, Error, Function, IntoLuaMulti, Lua, LuaString, MultiValue, Result, Table, Value,
@@ -30,7 +30,7 @@ const MAX_UNCHECKED_STRINGS: usize = 64;
 /// The context of a call from a script into Rust.
 pub(crate) struct Native<'a> {
     pub(crate) lua: &'a Lua,
-    pub(crate) meter: &'a Arc<Meter>,
+    pub(crate) meter: &'a Rc<Meter>,
     pub(crate) arguments: MultiValue,
     name: &'static str,
     /// The steps that have not been reported to the meter yet.
@@ -41,7 +41,7 @@ impl<'a> Native<'a> {
     /// Runs `work` with Lua's memory limit lifted, then lets the meter check and restore the
     /// limits.
     pub(crate) fn run<T>(
-        (lua, meter): (&'a Lua, &'a Arc<Meter>),
+        (lua, meter): (&'a Lua, &'a Rc<Meter>),
         name: &'static str,
         arguments: MultiValue,
         work: impl FnOnce(&Native<'_>) -> Result<T>,
@@ -213,7 +213,7 @@ impl<'a> Native<'a> {
 /// A Lua table to which Rust functions are added.
 pub(crate) struct Library<'a> {
     pub(crate) lua: &'a Lua,
-    pub(crate) meter: &'a Arc<Meter>,
+    pub(crate) meter: &'a Rc<Meter>,
     pub(crate) table: Table,
 }
 
@@ -223,9 +223,9 @@ impl Library<'_> {
     pub(crate) fn add<T: IntoLuaMulti>(
         &self,
         name: &'static str,
-        work: impl Fn(&Native<'_>) -> Result<T> + Send + 'static,
+        work: impl Fn(&Native<'_>) -> Result<T> + 'static,
     ) -> Result<()> {
-        let meter = Arc::clone(self.meter);
+        let meter = Rc::clone(self.meter);
         let function: Function = self.lua.create_function(move |lua, arguments| {
             Native::run((lua, &meter), name, arguments, &work)
         })?;

@@ -4,8 +4,7 @@
 //! of such an object, because `pcall` and `xpcall` pass it through [`caught`] first.
 
 use std::fmt;
-use std::sync::Arc;
-use std::sync::atomic::Ordering::Relaxed;
+use std::rc::Rc;
 
 use bytes::Bytes;
 use mlua::{Error, Result, Value};
@@ -42,14 +41,14 @@ pub(super) fn coded_error(text: impl Into<Bytes>) -> Error {
 
 /// Registers two helpers for the sandbox: `caught`, which converts an error for a script, and
 /// `locate`, an error handler that records the line at which the script failed.
-pub(super) fn add(helpers: &Library<'_>, state: &Arc<RunState>) -> Result<()> {
+pub(super) fn add(helpers: &Library<'_>, state: &Rc<RunState>) -> Result<()> {
     helpers.add("caught", |native| caught(native, native.value(1).clone(), None))?;
-    let state = Arc::clone(state);
-    let meter = Arc::clone(helpers.meter);
+    let state = Rc::clone(state);
+    let meter = Rc::clone(helpers.meter);
     // This error handler must not check any limit, because Lua would call it again for the
     // resulting error.
     let locate = helpers.lua.create_function(move |lua, error: Value| {
-        state.error_line.store(script_line(lua, meter.source_name()).unwrap_or(1), Relaxed);
+        state.error_line.set(script_line(lua, meter.source_name()).unwrap_or(1));
         Ok(error)
     })?;
     helpers.table.set("locate", locate)

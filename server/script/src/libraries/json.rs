@@ -2,8 +2,9 @@
 //!
 //! Lua scripts use it to encode and decode JSON. Its work counts toward a script's limits.
 
+use std::cell::Cell;
 use std::ops::RangeInclusive;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::rc::Rc;
 
 use mlua::{Error, IntoLuaMulti, Result, Table, Value};
 
@@ -421,19 +422,15 @@ impl Settings {
 
 /// The settings shared by the functions of one `cjson` table.
 #[derive(Clone, Default)]
-pub(super) struct SharedSettings(Arc<Mutex<Settings>>);
+pub(super) struct SharedSettings(Rc<Cell<Settings>>);
 
 impl SharedSettings {
-    fn lock(&self) -> MutexGuard<'_, Settings> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     pub(super) fn get(&self) -> Settings {
-        *self.lock()
+        self.0.get()
     }
 
     pub(super) fn reset(&self) {
-        *self.lock() = Settings::default();
+        self.0.set(Settings::default());
     }
 
     fn add_functions(&self, cjson: &Library<'_>) -> Result<()> {
@@ -477,7 +474,10 @@ impl SharedSettings {
             if native.arguments.len() > max_arguments {
                 return Err(native.bad_argument(max_arguments + 1, "found too many arguments"));
             }
-            change(native, &mut shared.lock())
+            let mut settings = shared.get();
+            let result = change(native, &mut settings);
+            shared.0.set(settings);
+            result
         })
     }
 }

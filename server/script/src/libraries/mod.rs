@@ -12,9 +12,8 @@ pub(crate) mod redis;
 mod strings;
 mod structs;
 
-use std::sync::Arc;
-use std::sync::atomic::Ordering::Relaxed;
-use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
+use std::cell::Cell;
+use std::rc::Rc;
 
 use mlua::{Lua, Result, Table};
 
@@ -27,33 +26,33 @@ use crate::native::Library;
 /// minutes to shift its entries, so the script is aborted instead.
 const ENTRY_BYTES: usize = 16;
 
-/// The state that the libraries keep during one run. Only one thread uses it at a time.
+/// The state that the libraries keep during one run.
 #[derive(Default)]
 pub(crate) struct RunState {
     /// Whether the script has called `redis.setresp(3)`.
-    pub(crate) is_resp3: AtomicBool,
+    pub(crate) is_resp3: Cell<bool>,
     /// The line number of the error that ended the script.
-    pub(crate) error_line: AtomicUsize,
+    pub(crate) error_line: Cell<usize>,
     /// The state of `math.random`; 0 before its first use.
-    random: AtomicU64,
+    random: Cell<u64>,
     /// The settings of the global `cjson` table.
     json: json::SharedSettings,
     /// The number of runs so far.
-    runs: AtomicU64,
+    runs: Cell<u64>,
 }
 
 impl RunState {
     pub(crate) fn reset(&self) {
-        self.is_resp3.store(false, Relaxed);
-        self.error_line.store(1, Relaxed);
-        self.random.store(0, Relaxed);
+        self.is_resp3.set(false);
+        self.error_line.set(1);
+        self.random.set(0);
         self.json.reset();
-        self.runs.store(self.runs.load(Relaxed) + 1, Relaxed);
+        self.runs.set(self.runs.get() + 1);
     }
 }
 
 /// Adds the libraries to Lua's globals. Returns the table of helper functions for `sandbox.lua`.
-pub(crate) fn add(lua: &Lua, meter: &Arc<Meter>, state: &Arc<RunState>) -> Result<Table> {
+pub(crate) fn add(lua: &Lua, meter: &Rc<Meter>, state: &Rc<RunState>) -> Result<Table> {
     let library = |name: &str| -> Result<Library<'_>> {
         let table = match lua.globals().get(name)? {
             Some(table) => table,

@@ -2,8 +2,7 @@
 //! the same numbers as Redis, because both use POSIX's `lrand48`.
 
 use std::hash::{BuildHasher, DefaultHasher, Hasher, RandomState};
-use std::sync::Arc;
-use std::sync::atomic::Ordering::Relaxed;
+use std::rc::Rc;
 
 use mlua::Result;
 
@@ -13,13 +12,13 @@ use crate::native::{Library, Native};
 /// The bit that marks a state as seeded. The generator uses only the 48 bits below it.
 const SEEDED: u64 = 1 << 48;
 
-pub(super) fn add(math: &Library<'_>, state: &Arc<RunState>) -> Result<()> {
-    let shared = Arc::clone(state);
+pub(super) fn add(math: &Library<'_>, state: &Rc<RunState>) -> Result<()> {
+    let shared = Rc::clone(state);
     math.add("randomseed", move |native| {
-        shared.random.store(SEEDED | u64::from(native.integer(1)? as u32) << 16 | 0x330E, Relaxed);
+        shared.random.set(SEEDED | u64::from(native.integer(1)? as u32) << 16 | 0x330E);
         Ok(())
     })?;
-    let state = Arc::clone(state);
+    let state = Rc::clone(state);
     math.add("random", move |native| {
         let fraction = next(native, &state);
         let (low, high) = match native.arguments.len() {
@@ -37,7 +36,7 @@ pub(super) fn add(math: &Library<'_>, state: &Arc<RunState>) -> Result<()> {
 
 /// Returns the next random number, which is at least 0 and less than 1.
 fn next(native: &Native<'_>, state: &RunState) -> f64 {
-    let mut last = state.random.load(Relaxed);
+    let mut last = state.random.get();
 
     // The script has not called `math.randomseed`. Pick a random seed, or a reproducible one if the
     // meter counts steps instead of real time.
@@ -46,12 +45,12 @@ fn next(native: &Native<'_>, state: &RunState) -> f64 {
             true => DefaultHasher::new(),
             false => RandomState::new().build_hasher(),
         };
-        hasher.write_u64(state.runs.load(Relaxed));
+        hasher.write_u64(state.runs.get());
         last = hasher.finish();
     }
 
     // Advance the linear congruential generator of `lrand48`, whose output is the top 31 bits.
     let next = last.wrapping_mul(0x5_DEEC_E66D).wrapping_add(0xB) % SEEDED;
-    state.random.store(SEEDED | next, Relaxed);
+    state.random.set(SEEDED | next);
     ((next >> 17) % i32::MAX as u64) as f64 / f64::from(i32::MAX)
 }

@@ -4,8 +4,7 @@
 //! This crate does not execute commands. `redis.call` passes them to a callback, which
 //! [`with_commands`] installs for the duration of one run.
 
-use std::sync::Arc;
-use std::sync::atomic::Ordering::Relaxed;
+use std::rc::Rc;
 
 use bytes::{Bytes, BytesMut};
 use mlua::{LightUserData, Result, Value};
@@ -50,11 +49,11 @@ pub(crate) fn with_commands<T>(call: &mut CommandCallback<'_>, script: impl FnOn
 }
 
 /// Adds all functions of the library except `pcall`, which is defined in `sandbox.lua`.
-pub(super) fn add(redis: &Library<'_>, helpers: &Library<'_>, state: &Arc<RunState>) -> Result<()> {
+pub(super) fn add(redis: &Library<'_>, helpers: &Library<'_>, state: &Rc<RunState>) -> Result<()> {
     helpers.table.set("protected", PROTECTED)?;
     redis.table.set("REDIS_VERSION", REDIS_VERSION)?;
     CONSTANTS.into_iter().try_for_each(|(name, value)| redis.table.set(name, value))?;
-    let call_state = Arc::clone(state);
+    let call_state = Rc::clone(state);
     redis.add("call", move |native| call(native, &call_state))?;
     redis.add("error_reply", error_reply)?;
     redis.add("status_reply", |native| match (native.arguments.len(), native.value(1)) {
@@ -85,13 +84,13 @@ pub(super) fn add(redis: &Library<'_>, helpers: &Library<'_>, state: &Arc<RunSta
             "ERR Invalid replication flags. Use REPL_AOF, REPL_REPLICA, REPL_ALL or REPL_NONE.",
         )),
     })?;
-    let state = Arc::clone(state);
+    let state = Rc::clone(state);
     redis.add("setresp", move |native| match native.integer(1) {
         _ if native.arguments.len() != 1 => {
             Err(coded_error("ERR redis.setresp() requires one argument."))
         }
         Ok(version @ (2 | 3)) => {
-            state.is_resp3.store(version == 3, Relaxed);
+            state.is_resp3.set(version == 3);
             Ok(())
         }
         _ => Err(coded_error("ERR RESP version must be 2 or 3.")),
@@ -111,12 +110,12 @@ fn call(native: &Native<'_>, state: &RunState) -> Result<Value> {
         // A finalizer may run between two scripts.
         Some(_) if !COMMANDS.is_set() => Reply::static_error("ERR no script is running"),
         Some(words) => COMMANDS
-            .with(|call| call(&words, state.is_resp3.load(Relaxed)))
+            .with(|call| call(&words, state.is_resp3.get()))
             .map_err(|aborted| native.meter.abort(aborted))?,
     };
     match reply {
         Reply::Error(text) if !is_protected => Err(coded_error(text)),
-        reply => replies::to_lua(native, &reply, state.is_resp3.load(Relaxed)),
+        reply => replies::to_lua(native, &reply, state.is_resp3.get()),
     }
 }
 

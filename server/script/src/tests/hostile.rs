@@ -186,7 +186,10 @@ fn the_cache_of_compiled_scripts_is_bounded() {
     for number in 0..4 * MAX_CACHE_BYTES / 50_000 {
         let source = format!("return #'{number:050000}'");
         assert_eq!(run(&mut scripts, &source), "50000");
-        drops += usize::from(scripts.machine.is_none());
+        match scripts.machine.take() {
+            Some(machine) => scripts.machine.put(machine),
+            None => drops += 1,
+        }
     }
     assert!((2..=4).contains(&drops), "{drops}");
 }

@@ -125,8 +125,25 @@ fn a_large_source_runs_on_the_loop_once_a_thread_has_compiled_it() {
     assert!(run(&mut on_loop, &source).contains("size limit"));
     let reply = run(&mut on_thread, &source);
     assert!(reply.contains("nonexistent global variable 'missing' @5001"), "{reply}");
-    on_loop.take_bytecodes_from(&mut on_thread);
+    on_loop.add_bytecodes_from(&on_thread);
     assert_eq!(run(&mut on_loop, &source), reply);
+}
+
+#[test]
+fn an_interpreter_keeps_its_time_and_bytecodes_on_another_thread() {
+    let source = "if not KEYS then return 0 end\n".repeat(5000) + "return 1";
+    let mut scripts = Scripts::new(Limits::full(std::time::Duration::from_secs(60)));
+    scripts.use_step_clock();
+    assert_eq!(run_within(&mut scripts, source.as_bytes(), &[]), Ok(Reply::Integer(1)));
+    let moved = std::thread::spawn(move || {
+        assert!(scripts.take_cpu_time() > std::time::Duration::ZERO);
+        // The source is invalid, so only the saved bytecode can produce the reply.
+        let sha = &sha(source.as_bytes());
+        let script =
+            Script { sha, source: b"(", purpose: Purpose::Eval, keys: &[], arguments: &[] };
+        scripts.run(script, &mut command)
+    });
+    assert_eq!(moved.join().unwrap(), Ok(Reply::Integer(1)));
 }
 
 #[test]

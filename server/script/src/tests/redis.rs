@@ -129,7 +129,7 @@ fn a_server_without_scripts_has_no_lua_state() {
     let mut scripts = Scripts::default();
     is_send(&scripts);
     assert_eq!(scripts.take_cpu_time(), Duration::ZERO);
-    assert!(scripts.machine.is_none());
+    assert!(scripts.machine.take().is_none());
 }
 
 #[test]

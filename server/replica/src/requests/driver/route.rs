@@ -107,8 +107,8 @@ impl Driver {
     }
 
     /// Handles the result that a long transaction's thread has produced.
-    pub fn handle_task_result(&mut self, now: Now, mut ran: TaskResult) {
-        self.executor.scripts.take_bytecodes_from(&mut ran.scripts);
+    pub fn handle_task_result(&mut self, now: Now, ran: TaskResult) {
+        self.executor.scripts.add_bytecodes_from(&ran.scripts);
         self.local.telemetry.counts.add_get(ran.keys_read, ran.hits);
         self.executor.running = self.executor.running.saturating_sub(1);
         if !self.reads.long.awaits(&ran) {

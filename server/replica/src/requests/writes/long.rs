@@ -102,7 +102,8 @@ pub(crate) struct LongWrites {
     write: Option<Box<Write>>,
     /// Batches that wait while the replica [blocks writes](LocalState::blocks_writes).
     pub(crate) blocked: Jobs,
-    /// The interpreter for the next write, with the scripts that it has compiled.
+    /// The interpreter for the next write, with the bytecode of the large scripts that it has
+    /// compiled.
     scripts: Option<Scripts>,
     /// Whether scripts are limited by their steps instead of their time, for repeatable runs.
     pub(crate) counts_steps: bool,
