@@ -35,20 +35,44 @@ pub(crate) struct ScriptCache {
 
 #[derive(Default)]
 struct Order {
-    /// For each script, the log index of its last use and its memory in bytes.
-    by_sha: BTreeMap<Arc<[u8]>, (u64, u64)>,
+    by_sha: BTreeMap<Arc<[u8]>, Usage>,
+    /// The scripts by [`Usage::sorted_at`]. Using a script does not move it here, because that is
+    /// far more frequent than evicting one. [`Order::pop_oldest`] catches up on the moves.
     by_use: BTreeSet<(u64, Arc<[u8]>)>,
 }
 
+struct Usage {
+    /// The log index of the script's last use.
+    used_at: u64,
+    /// The log index under which the script is in [`Order::by_use`]. It is at most `used_at`.
+    sorted_at: u64,
+    memory_bytes: u64,
+}
+
 impl Order {
-    fn insert(&mut self, sha: Arc<[u8]>, used: u64, bytes: u64) {
-        self.by_use.insert((used, Arc::clone(&sha)));
-        self.by_sha.insert(sha, (used, bytes));
+    fn insert(&mut self, sha: Arc<[u8]>, used_at: u64, memory_bytes: u64) {
+        self.by_use.insert((used_at, Arc::clone(&sha)));
+        self.by_sha.insert(sha, Usage { used_at, sorted_at: used_at, memory_bytes });
     }
 
-    fn remove(&mut self, sha: &[u8]) -> Option<(Arc<[u8]>, u64)> {
-        let (sha, (used, bytes)) = self.by_sha.remove_entry(sha)?;
-        self.by_use.take(&(used, sha)).map(|(_, sha)| (sha, bytes))
+    /// Removes a script, and returns its memory in bytes.
+    fn remove(&mut self, sha: &[u8]) -> Option<u64> {
+        let (sha, usage) = self.by_sha.remove_entry(sha)?;
+        self.by_use.remove(&(usage.sorted_at, sha));
+        Some(usage.memory_bytes)
+    }
+
+    /// Removes the least recently used script from `by_use` only, and returns its entry.
+    fn pop_oldest(&mut self) -> Option<(u64, Arc<[u8]>)> {
+        loop {
+            let (sorted_at, sha) = self.by_use.pop_first()?;
+            let usage = self.by_sha.get_mut(&sha)?;
+            if usage.used_at == sorted_at {
+                return Some((sorted_at, sha));
+            }
+            usage.sorted_at = usage.used_at;
+            self.by_use.insert((usage.used_at, sha));
+        }
     }
 }
 
@@ -71,7 +95,7 @@ impl ScriptCache {
     /// Updates the cache for a script that was removed from the table.
     #[cold]
     pub(crate) fn removed(&mut self, script: ItemRef<'_>) {
-        let Some((_, bytes)) = self.order().remove(script.key()) else { return };
+        let Some(bytes) = self.order().remove(script.key()) else { return };
         self.scripts -= 1;
         self.bytes -= bytes;
     }
@@ -91,9 +115,8 @@ impl ScriptCache {
 
     /// Marks a script as used by the entry at `index`.
     pub(crate) fn touch(&self, sha: &[u8], index: u64) {
-        let mut order = self.order();
-        if let Some((sha, bytes)) = order.remove(sha) {
-            order.insert(sha, index, bytes);
+        if let Some(usage) = self.order().by_sha.get_mut(sha) {
+            usage.used_at = usage.used_at.max(index);
         }
     }
 
@@ -106,14 +129,18 @@ impl ScriptCache {
     pub(crate) fn choose_victims(&mut self, keys: &mut Vec<u8>) -> u64 {
         let mut bytes = 0;
         self.is_evicting = true;
-        let order = self.order();
-        for (chosen, (_, sha)) in order.by_use.iter().take(MAX_EVICTED_PER_ENTRY).enumerate() {
-            if !exceeds_limits(self.scripts - chosen, self.bytes - bytes) {
-                break;
-            }
-            bytes += order.by_sha[sha].1;
-            pack_any_key(SCRIPTS_DB, sha, keys);
+        let mut order = self.order();
+        let mut chosen = Vec::new();
+        while chosen.len() < MAX_EVICTED_PER_ENTRY
+            && exceeds_limits(self.scripts - chosen.len(), self.bytes - bytes)
+            && let Some((used_at, sha)) = order.pop_oldest()
+        {
+            bytes += order.by_sha[&sha].memory_bytes;
+            pack_any_key(SCRIPTS_DB, &sha, keys);
+            chosen.push((used_at, sha));
         }
+        // The victims stay in the cache until their eviction is applied.
+        order.by_use.extend(chosen);
         bytes
     }
 }
