@@ -17,7 +17,7 @@
 //!
 //! | file | contents |
 //! | --- | --- |
-//! | `limits`, `meter`, `clock` | the limits on time and memory, and their enforcement during a run |
+//! | `limits`, `meter`, `clock` | the limits on time and memory, and their enforcement |
 //! | `machine`, `source` | the Lua state with its compiled scripts, and the checks on sources |
 //! | `per_thread` | keeping the Lua state on its thread when the interpreter moves |
 //! | `bytecode` | passing a large compiled source from the thread to the event loop |
@@ -43,7 +43,7 @@ mod tests;
 use std::time::Duration;
 
 use model::transaction::{
-    Aborted, CommandCallback, Interpreter, KillSwitch, Purpose, Reply, Script,
+    Aborted, CommandCallback, Interpreter, KillSwitch, Purpose, Reply, Script, ShaHints,
 };
 
 use clock::Clock;
@@ -62,6 +62,7 @@ pub struct Scripts {
     limits: Limits,
     machine: PerThread<Machine>,
     bytecodes: Bytecodes,
+    sha_hints: ShaHints,
     /// The time that the scripts of the current transaction have used.
     clock: Clock,
     /// Set only for scripts that run on a separate thread.
@@ -157,6 +158,10 @@ impl Interpreter for Scripts {
 
     fn has_exceeded(&self) -> bool {
         self.has_exceeded
+    }
+
+    fn sha_hints(&mut self) -> Option<&mut ShaHints> {
+        Some(&mut self.sha_hints)
     }
 
     fn run(

@@ -47,7 +47,7 @@ pub use crate::commands::draft::{
     Aborted, BYTES_PER_ITEM, Backlog, Base, Budget, CommandCallback, Draft, Edit, Effect, Effects,
     Flushes, Footprint, HistorySummary, Hunk, Hunks, Interpreter, Item, KillSwitch, OUT_OF_MEMORY,
     OwnedFlushes, OwnedSwap, PackedReply, Purpose, Put, QueueMeasurement, REPLY_TOO_LARGE, Reply,
-    ReplyBuilder, ReplyPart, ReplyParts, Scope, Script, ScriptCalls, ServerInfo, Size, Source,
+    ReplyBuilder, ReplyPart, ReplyParts, Scope, Script, ScriptCalls, ServerInfo, ShaHints, Size, Source,
     Spliced, StoredItem, Swap,
 };
 pub use body::{

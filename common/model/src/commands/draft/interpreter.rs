@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use bytes::Bytes;
 
 use super::reply::Reply;
+use super::sha_hints::ShaHints;
 
 /// A handle for aborting a script from another thread and for inspecting what is running. Clones
 /// refer to the same switch.
@@ -117,5 +118,10 @@ pub trait Interpreter {
     /// compilation.
     fn has_exceeded(&self) -> bool {
         false
+    }
+
+    /// Returns the hints that this interpreter keeps between transactions, if it keeps any.
+    fn sha_hints(&mut self) -> Option<&mut ShaHints> {
+        None
     }
 }

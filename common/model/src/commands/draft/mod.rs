@@ -8,6 +8,7 @@
 //! | --- | --- |
 //! | `source`, `scope`, `budget` | the underlying state, permissions, and resource limits |
 //! | `interpreter` | the interface for running scripts and functions |
+//! | `sha_hints` | the SHA-1 of recent scripts, so that `EVAL` need not compute it |
 //! | `items` | the `Draft` type and its operations on single items |
 //! | `databases` | flushing, measuring and swapping databases |
 //! | `scan`, `scan_index` | scans that include the draft's changes |
@@ -45,6 +46,7 @@ mod scan;
 mod scan_index;
 mod scope;
 mod script_calls;
+mod sha_hints;
 mod small_map;
 mod source;
 mod strings;
@@ -68,6 +70,7 @@ pub use packed_reply::{PackedReply, ReplyBuilder, ReplyPart, ReplyParts};
 pub use reply::{CommandResult, OUT_OF_MEMORY, REPLY_TOO_LARGE, Reply, WRONG_TYPE};
 pub use scope::Scope;
 pub use script_calls::ScriptCalls;
+pub use sha_hints::ShaHints;
 pub use source::{
     Backlog, Baseline, DumpStatus, Features, HistorySummary, HotKey, HotKeys, MaintenanceStats,
     QueueMeasurement, Saves, ServerInfo, Size, Source, StoredItem,

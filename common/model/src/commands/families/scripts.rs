@@ -189,10 +189,20 @@ fn prepare(
     let key_count = key_count(number(&args[2])?, args)?;
     if named == ScriptRef::BySha {
         let (sha, script) = find_script(draft, &args[1]).ok_or(NOT_LOADED)?;
-        return Ok((ParsedScript::new(sha, &script.value)?, key_count));
+        return Ok((ParsedScript::new(sha, script.value)?, key_count));
     }
-    let loaded = ParsedScript::new(sha_of(draft, &args[1]), &args[1])?;
-    if find_script(draft, &loaded.sha).is_none() {
+    if let Some(sha) = interpreter.sha_hints().and_then(|hints| hints.get(&args[1]))
+        && let Some(script) = stored_script(draft, sha)
+        && script.value == args[1]
+    {
+        draft.charge(args[1].len());
+        return Ok((ParsedScript::new(sha.clone(), script.value)?, key_count));
+    }
+    let loaded = ParsedScript::new(sha_of(draft, &args[1]), args[1].clone())?;
+    if let Some(hints) = interpreter.sha_hints() {
+        hints.insert(&args[1], loaded.sha.clone());
+    }
+    if stored_script(draft, &loaded.sha).is_none() {
         interpreter.compile(loaded.sha(), &loaded.source)?;
         // This bound is reached only while eviction lags behind. The script runs even if it is not
         // stored.
@@ -308,8 +318,8 @@ fn load_text(
     interpreter: &mut dyn Interpreter,
     text: &Bytes,
 ) -> CommandResult {
-    let loaded = ParsedScript::new(sha_of(draft, text), text)?;
-    if find_script(draft, &loaded.sha).is_none_or(|(_, script)| script.flags == CACHED_SCRIPT) {
+    let loaded = ParsedScript::new(sha_of(draft, text), text.clone())?;
+    if stored_script(draft, &loaded.sha).is_none_or(|script| script.flags == CACHED_SCRIPT) {
         interpreter.compile(loaded.sha(), &loaded.source)?;
         if !has_capacity(draft, text) {
             return Err(Reply::error(format!(
@@ -382,11 +392,11 @@ struct ParsedScript {
 }
 
 impl ParsedScript {
-    fn new(sha: Bytes, text: &Bytes) -> Result<ParsedScript, Reply> {
+    fn new(sha: Bytes, text: Bytes) -> Result<ParsedScript, Reply> {
         /// The maximum length of the `#!` line, which is parsed on every run.
         const MAX_LINE_BYTES: usize = 512;
         if !text.starts_with(b"#!") {
-            return Ok(ParsedScript { sha, source: text.clone(), flags: None });
+            return Ok(ParsedScript { sha, source: text, flags: None });
         }
         let end = text.iter().take(MAX_LINE_BYTES).position(|byte| *byte == b'\n');
         let end = end.ok_or(Reply::static_error("ERR Invalid script shebang"))?;
@@ -425,12 +435,18 @@ fn find_script(draft: &mut Draft<'_>, sha: &Bytes) -> Option<(Bytes, Item)> {
     if sha.len() != SHA_DIGITS || !sha.is_ascii() {
         return None;
     }
-    let has_upper_case = sha.iter().any(u8::is_ascii_uppercase);
+    // Unlike `any`, this loop has no early exit, so the compiler vectorizes it.
+    let has_upper_case = sha.iter().fold(false, |found, byte| found | byte.is_ascii_uppercase());
     let sha = if has_upper_case { sha.to_ascii_lowercase().into() } else { sha.clone() };
+    stored_script(draft, &sha).map(|script| (sha, script))
+}
+
+/// Looks up a script by its lowercase SHA-1.
+fn stored_script(draft: &mut Draft<'_>, sha: &Bytes) -> Option<Item> {
     let selected = draft.select(SCRIPTS_DB);
-    let item = draft.get(&sha);
+    let script = draft.get(sha);
     draft.select(selected);
-    Some((sha, item?))
+    script
 }
 
 fn store(draft: &mut Draft<'_>, sha: &Bytes, text: &Bytes, flags: u32) -> Result<(), Reply> {

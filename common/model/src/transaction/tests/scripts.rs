@@ -4,6 +4,7 @@
 use super::*;
 use crate::limits::MAX_SCRIPTS_BYTES;
 use crate::operation::SCRIPTS_DB;
+use crate::transaction::ShaHints;
 
 /// The SHA-1 of `ping`.
 const PING: &str = "572982bbc4f29ee92ae2d65a9edc2453d2c9170c";
@@ -126,4 +127,45 @@ fn script_show_returns_source_and_sort_orders_sets_in_scripts() {
     assert_eq!(store.ask(&format!("script show {sha}")), "sort set by nothing");
     assert_eq!(store.ask(&format!("evalsha {sha} 0")), "[[a, b, c]]");
     assert!(store.ask("script show other").starts_with("NOSCRIPT"));
+}
+
+/// [`Lines`] with hints for the SHA-1 of scripts.
+#[derive(Default)]
+struct HintedLines(ShaHints);
+
+impl Interpreter for HintedLines {
+    fn compile(&mut self, sha: &str, source: &[u8]) -> Result<(), Reply> {
+        Lines.compile(sha, source)
+    }
+
+    fn run(&mut self, script: Script<'_>, _: &mut CommandCallback<'_>) -> Result<Reply, Aborted> {
+        Ok(Reply::Array(vec![Reply::bulk(script.sha), Reply::bulk(script.source)]))
+    }
+
+    fn sha_hints(&mut self) -> Option<&mut ShaHints> {
+        Some(&mut self.0)
+    }
+}
+
+#[test]
+fn eval_uses_a_hint_only_if_the_stored_script_has_its_text() {
+    let mut store = Store::new();
+    let mut lines = HintedLines::default();
+    let eval = |store: &Store, lines: &mut HintedLines| {
+        let transaction = store.transaction(ReplyShape::Single, &[&["eval", "ping", "0"]]);
+        let done = transaction.run(store, lines, Budget::TURN);
+        assert_eq!(show(&done.reply), format!("[{PING}, ping]"));
+        done
+    };
+    let Reply::Bulk(other_sha) = store.reply(&["script", "load", "time"]) else { panic!() };
+    store.reply(&["script", "load", "ping"]);
+    let first = eval(&store, &mut lines);
+    assert!(eval(&store, &mut lines).work_bytes < first.work_bytes);
+
+    // This is the state after a script whose fast hash is the same.
+    lines.0.insert(b"ping", other_sha);
+    eval(&store, &mut lines);
+
+    store.reply(&["script", "flush"]);
+    assert!(eval(&store, &mut lines).has_effects(), "the script must be stored again");
 }
