@@ -25,8 +25,30 @@ const PATCHES: &[(&str, &[(&str, &str)])] = &[
             ("close_func(&lexstate);", "close_func(&lexstate); L->top--;"),
         ],
     ),
-    // Lua compares strings one zero-terminated segment at a time, which is up to 200 times slower.
-    ("lvm.c", &[("int temp = strcoll(l, r);", COMPARE_BYTES)]),
+    (
+        "lvm.c",
+        &[
+            // Lua compares strings one zero-terminated segment at a time, which is up to 200 times
+            // slower.
+            ("int temp = strcoll(l, r);", COMPARE_BYTES),
+            // Scripts often build keys from integers, which `sprintf` formats ten times faster than
+            // floating-point numbers.
+            ("lua_number2str(s, n);", FORMAT_INTEGERS),
+        ],
+    ),
+    // A full collection starts by finishing the current cycle. Between cycles, Lua sweeps all
+    // objects for that, which frees nothing and costs as many cache misses as the real sweep.
+    (
+        "lgc.c",
+        &[
+            ("if (g->gcstate <= GCSpropagate) {", "if (g->gcstate == GCSpropagate) {"),
+            ("lua_assert(g->gcstate != GCSpause && g->gcstate != GCSpropagate);", ""),
+            (
+                "while (g->gcstate != GCSfinalize) {",
+                "while (g->gcstate != GCSfinalize && g->gcstate != GCSpause) {",
+            ),
+        ],
+    ),
     // CVE-2025-46817: the computation overflows for the smallest index.
     ("ltable.c", &[("cast(unsigned int, key-1) <", "cast(unsigned int, key)-1 <")]),
     // Raise the stack limit. In Redis, `redis.call` accepts the 7,999 values that `unpack` can
@@ -56,6 +78,11 @@ const HASH_ALL_BYTES: &str = "
 const COMPARE_BYTES: &str = "
     int temp = memcmp(l, r, ll < lr ? ll : lr);
     if (temp == 0) return (ll > lr) - (ll < lr);";
+
+/// Formats a number as Lua's `%.14g` does. Zero takes the general path because it may be negative.
+const FORMAT_INTEGERS: &str = "
+    if (n != 0 && n > -1e14 && n < 1e14 && n == (long long)n) sprintf(s, \"%lld\", (long long)n);
+    else lua_number2str(s, n);";
 
 /// An environment variable that is set while this program runs as its own child to locate the Lua
 /// sources. It holds the path of the symlink to create.

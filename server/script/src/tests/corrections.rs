@@ -83,3 +83,13 @@ fn longest_long_bracket_is_lexed_correctly() {
     let level = "=".repeat(LIMITS.source_bytes / 2 - 8);
     check(&format!("return [{level}[a]{level}] => 'a'"));
 }
+
+#[test]
+fn integers_become_the_same_text_as_with_the_general_format() {
+    check(
+        "local zero = 0 return {1 .. '', -7 .. '', zero .. '', -zero .. '', 2.5 .. '', 1/0 .. ''}
+        => ['1' '-7' '0' '-0' '2.5' 'inf']
+        return {tostring(1e14 - 1), tostring(1 - 1e14), tostring(1e14), tostring(-2^63)}
+        => ['99999999999999' '-99999999999999' '1e+14' '-9.2233720368548e+18']",
+    );
+}
