@@ -10,7 +10,8 @@ use std::fmt::Display;
 use std::rc::Rc;
 
 use mlua::{
-    Either, Error, Function, IntoLuaMulti, Lua, LuaString, MultiValue, Result, Table, Value,
+    Either, Error, FromLua, Function, IntoLuaMulti, Lua, LuaString, MultiValue, Result, Table,
+    Value,
 };
 
 use crate::limits::{Limit, MAX_NESTING, MAX_RESULTS};
@@ -26,6 +27,9 @@ const BYTES_PER_STEP: usize = 256;
 /// The maximum number of short strings from which an array is built without intermediate checks. A
 /// string is short if it costs a single step.
 const MAX_UNCHECKED_STRINGS: usize = 64;
+
+/// The initial capacity of the buffer into which a table is encoded.
+pub(crate) const TYPICAL_OUTPUT_BYTES: usize = 256;
 
 /// The context of a call from a script into Rust.
 pub(crate) struct Native<'a> {
@@ -79,6 +83,7 @@ impl<'a> Native<'a> {
     }
 
     /// Appends to a string that is being built, enforcing the limits.
+    #[inline]
     pub(crate) fn append(&self, out: &mut Vec<u8>, bytes: &[u8]) -> Result<()> {
         self.check_string_size(out.len() + bytes.len())?;
         out.extend_from_slice(bytes);
@@ -92,27 +97,34 @@ impl<'a> Native<'a> {
     }
 
     /// Visits the keys and values of a table.
-    pub(crate) fn for_each(
+    pub(crate) fn for_each<V: FromLua>(
         &self,
         table: &Table,
-        mut visit: impl FnMut(Value, Value) -> Result<()>,
+        mut visit: impl FnMut(Value, V) -> Result<()>,
     ) -> Result<()> {
-        table.for_each(|key, value| self.spend(1).and_then(|()| visit(key, value)))?;
+        let result = table.for_each(|key, value| self.spend(1).and_then(|()| visit(key, value)));
         // Check the clock now, because even an empty table can have a million empty slots to scan.
-        self.meter.spend(self.lua, self.steps.take())
+        self.meter.spend(self.lua, self.steps.take()).and(result)
     }
 
-    /// Returns the number of entries in a table and, if all its keys are positive integers, the
-    /// largest key.
-    pub(crate) fn len_and_max_index(&self, table: &Table) -> Result<(usize, Option<usize>)> {
-        let mut entries = 0;
-        let mut greatest = Some(0);
-        self.for_each(table, |key, _| {
-            let index = key.as_usize().filter(|index| *index > 0);
-            (entries, greatest) = (entries + 1, greatest.zip(index).map(|(a, b)| a.max(b)));
+    /// Returns the number of entries in a table and its largest key, or `None` if it has a key that
+    /// is not a positive integer.
+    pub(crate) fn len_and_max_index(&self, table: &Table) -> Result<Option<(usize, usize)>> {
+        let (mut entries, mut greatest) = (0, 0);
+        // Reading the values as `bool` saves creating a reference to each.
+        let result = self.for_each(table, |key, _: bool| {
+            let Some(index @ 1..) = key.as_usize() else {
+                // Only an error stops the iteration. This one cannot occur otherwise, because
+                // scripts have no coroutines.
+                return Err(Error::CoroutineUnresumable);
+            };
+            (entries, greatest) = (entries + 1, greatest.max(index));
             Ok(())
-        })?;
-        Ok((entries, greatest))
+        });
+        match result {
+            Err(Error::CoroutineUnresumable) => Ok(None),
+            other => other.map(|()| Some((entries, greatest))),
+        }
     }
 
     pub(crate) fn new_string(&self, bytes: impl AsRef<[u8]>) -> Result<Value> {

@@ -119,7 +119,7 @@ impl Conversion<'_> {
         }
         let mut parts = Vec::new();
         if let Value::Table(set) = table.raw_get("set")? {
-            self.native.for_each(&set, |member, _| {
+            self.native.for_each(&set, |member, _: bool| {
                 parts.push(self.value(&member, depth)?);
                 Ok(())
             })?;

@@ -9,7 +9,7 @@ use std::rc::Rc;
 use mlua::{Error, IntoLuaMulti, Result, Table, Value};
 
 use crate::limits::{Limit, MAX_NESTING};
-use crate::native::{Library, Native, as_number, type_name};
+use crate::native::{Library, Native, TYPICAL_OUTPUT_BYTES, as_number, type_name};
 use crate::numbers;
 
 /// The bytes that have a two-character escape, each with the character that follows the backslash.
@@ -34,8 +34,8 @@ pub(super) fn add(cjson: &Library<'_>, settings: &SharedSettings) -> Result<()> 
     let shared = settings.clone();
     cjson.add("encode", move |native| {
         expect_one_argument(native)?;
-        let mut encoder =
-            Encoder { native, settings: shared.get(), out: Vec::new(), ancestors: Vec::new() };
+        let out = Vec::with_capacity(TYPICAL_OUTPUT_BYTES);
+        let mut encoder = Encoder { native, settings: shared.get(), out, ancestors: Vec::new() };
         encoder.value(native.value(1), 0)?;
         native.new_string(encoder.out)
     })?;
@@ -134,7 +134,7 @@ impl Encoder<'_> {
             return Err(self.native.meter.abort(Limit::Nesting));
         }
         self.ancestors.push(address);
-        let (entries, Some(length @ 1..=0x7fff_ffff)) = self.native.len_and_max_index(table)?
+        let Some((entries, length @ 1..=0x7fff_ffff)) = self.native.len_and_max_index(table)?
         else {
             return self.object(table, depth);
         };
@@ -332,6 +332,12 @@ impl Decoder<'_> {
         let problem = loop {
             let rest = &self.text[self.at..];
             let plain = memchr::memchr3(b'"', b'\\', 0, rest).unwrap_or(rest.len());
+            // A string without escapes needs no intermediate copy.
+            if out.is_empty() && rest.get(plain) == Some(&b'"') {
+                self.native.check_string_size(plain)?;
+                self.at += plain + 1;
+                return self.native.new_string(&rest[..plain]).map(Token::Scalar);
+            }
             self.native.append(&mut out, &rest[..plain])?;
             self.at += plain;
             self.at += match &rest[plain..] {

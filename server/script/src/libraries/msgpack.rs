@@ -3,7 +3,7 @@
 use mlua::{MultiValue, Result, Table, Value};
 
 use crate::limits::{Limit, MAX_NESTING};
-use crate::native::{Library, Native};
+use crate::native::{Library, Native, TYPICAL_OUTPUT_BYTES};
 
 /// The maximum nesting depth when packing. As in Redis, deeper tables are packed as nil.
 const MAX_PACK_DEPTH: usize = 16;
@@ -15,7 +15,7 @@ pub(super) fn add(cmsgpack: &Library<'_>) -> Result<()> {
         if native.arguments.is_empty() {
             return Err(native.bad_argument(0, "MessagePack pack needs input."));
         }
-        let mut packer = Packer { native, out: Vec::new() };
+        let mut packer = Packer { native, out: Vec::with_capacity(TYPICAL_OUTPUT_BYTES) };
         native.arguments.iter().try_for_each(|value| packer.value(value, 0))?;
         native.new_string(packer.out)
     })?;
@@ -94,16 +94,26 @@ impl Packer<'_> {
 
     /// Writes a table as an array if its keys are exactly 1 to n, and as a map otherwise.
     fn table(&mut self, table: &Table, depth: usize) -> Result<()> {
-        let (entries, greatest) = self.native.len_and_max_index(table)?;
-        if greatest == Some(entries) {
+        if let Some((entries, greatest)) = self.native.len_and_max_index(table)?
+            && entries == greatest
+        {
             self.put_header(entries, (0x90, 16), 0xdc)?;
             return (1..=entries).try_for_each(|index| self.value(&table.raw_get(index)?, depth));
         }
-        self.put_header(entries, (0x80, 16), 0xde)?;
+
+        // Count the entries while writing them, and then move the header in front of them.
+        let start = self.out.len();
+        let mut entries = 0;
         self.native.for_each(table, |key, value| {
+            entries += 1;
             self.value(&key, depth)?;
             self.value(&value, depth)
-        })
+        })?;
+        let end = self.out.len();
+        self.put_header(entries, (0x80, 16), 0xde)?;
+        let header_bytes = self.out.len() - end;
+        self.out[start..].rotate_right(header_bytes);
+        self.native.spend_bytes(end - start)
     }
 }
 

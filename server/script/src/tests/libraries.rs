@@ -66,6 +66,9 @@ fn cmsgpack_packs_and_unpacks() {
         => [-1 -200 -1099511627776 [1 ['a']]]
         return cmsgpack.unpack(cmsgpack.pack({a=0.1})).a == 0.1 => 1
         local s = ('x'):rep(70000) return cmsgpack.unpack(cmsgpack.pack(s)) == s => 1
+        return cmsgpack.pack({1, {[2]=3}}, {4, a=5}) => '<92><01><81><02><03><82><01><04><a1>a<05>'
+        local t = {} for i = 2, 21 do t[i] = 0 end return cmsgpack.pack(7, t):sub(1, 4)
+        => '<07><de><00><14>'
         local t = {} t[1] = t return #cmsgpack.pack(t) => 17
         return {cmsgpack.unpack_one('\1\2')} => [1 1]
         return {cmsgpack.unpack_limit('\1\2\3', 2, 1)} => [-1 2 3]
