@@ -36,6 +36,10 @@ pub(crate) enum Clock {
 }
 
 impl Clock {
+    pub(crate) fn counts_steps(&self) -> bool {
+        matches!(self, Clock::Steps(_))
+    }
+
     /// Counts `steps` and returns whether the time limit has been reached. The first call starts
     /// the clock.
     pub(crate) fn is_over_limit(&mut self, steps: usize, limit: Duration) -> bool {
@@ -76,7 +80,7 @@ impl Clock {
     /// Returns the time used so far and resets the clock.
     pub(crate) fn take(&mut self, limit: Duration) -> Duration {
         let time = self.time_used(limit);
-        *self = if let Clock::Steps(_) = self { Clock::Steps(0) } else { Clock::Idle };
+        *self = if self.counts_steps() { Clock::Steps(0) } else { Clock::Idle };
         time
     }
 

@@ -1,7 +1,8 @@
 -- Runs function libraries. Returns the global environment that library code sees.
 --
 -- A library's code is re-executed before each call, so its variables cannot retain another user's
--- data or partial results from an abandoned run.
+-- data or partial results from an abandoned run. The exception is a function that uses none of
+-- those variables. It has no state, so the same closure serves all its calls.
 
 local helpers, globals = ...
 local error, type, select, next, ipairs = error, type, select, next, ipairs
@@ -91,21 +92,36 @@ local function list(code)
   return registered
 end
 
-local function call(code, rank)
-  local keys, arguments, callback = globals.KEYS, globals.ARGV, nil
-  globals.KEYS, globals.ARGV, helpers.run_mark = nil, nil, {}
+-- Executes the library's code, and returns the function that it registers at the index `rank`.
+local function find(code, rank)
+  local callback
   load(code, function(first, second)
     if rank == 0 then callback = second or first.callback or check_named(first).callback end
     rank = rank - 1
   end)
-  return (callback(keys, arguments))
+  return callback
 end
 
--- Each run sets `helpers.rank` to the index of the function to call, or to nil to list them all.
+-- Each run sets `helpers.rank` to the index of the function to call, or to false to list them.
 function helpers.as_library(code)
+  -- For each rank that has been called: the function if it has no state, and otherwise false.
+  local stateless = {}
   return function()
-    if helpers.rank then return (call(code, helpers.rank)) end
-    return (list(code))
+    local rank = helpers.rank
+    if not rank then return (list(code)) end
+    local keys, arguments = globals.KEYS, globals.ARGV
+    globals.KEYS, globals.ARGV = nil, nil
+    local callback = stateless[rank]
+    if callback then
+      -- An earlier run may have been aborted while it was loading a library.
+      lookup.__index, current.register = globals, too_late
+    else
+      callback = find(code, rank)
+      if stateless[rank] == nil then
+        stateless[rank] = helpers.is_stateless(callback) and callback
+      end
+    end
+    return (callback(keys, arguments))
   end
 end
 

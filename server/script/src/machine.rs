@@ -10,8 +10,7 @@ use std::rc::Rc;
 use bytes::Bytes;
 use mlua::chunk::ChunkMode;
 use mlua::{
-    Error, Function, Lua, LuaOptions, LuaString, MultiValue, RegistryKey, Result, StdLib, Table,
-    Value,
+    Error, Function, Lua, LuaOptions, MultiValue, RegistryKey, Result, StdLib, Table, Value,
 };
 use model::transaction::{CommandCallback, KillSwitch, Purpose, Reply, Script};
 
@@ -29,39 +28,22 @@ pub(crate) struct Machine {
     libraries: Sources,
     pub(crate) meter: Rc<Meter>,
     state: Rc<RunState>,
-    /// Lua's original `xpcall`, and the error handler that records the line of an error.
-    xpcall: Function,
-    error_handler: Function,
-    /// The global `KEYS`.
-    keys: Slot,
-    /// The global `ARGV`.
-    arguments: Slot,
-    /// Tells `functions.lua` which of a library's functions to call. Nil while registering them.
-    rank: Slot,
+    /// Sets the arguments of a run, and calls its compiled source. See `helpers.run` in
+    /// `sandbox.lua`.
+    entry: Function,
+    /// The table that holds `KEYS`, `ARGV` and the other globals.
+    globals: Table,
     lua: Lua,
 }
 
 /// The compiled sources of one [`Kind`].
 struct Sources {
     /// The compiled functions, keyed by the SHA-1 of their source.
-    compiled: BTreeMap<Box<str>, RegistryKey>,
+    compiled: BTreeMap<Box<str>, Rc<RegistryKey>>,
     /// The read-only globals that these sources see.
     environment: Table,
     /// Wraps a compiled source for `xpcall`.
     wrap: Function,
-}
-
-/// A table field that is set again for each run.
-struct Slot(Table, LuaString);
-
-impl Slot {
-    fn set(&self, value: Value) -> Result<()> {
-        self.0.raw_set(&self.1, value)
-    }
-
-    fn set_strings(&self, native: &Native<'_>, strings: &[Bytes]) -> Result<()> {
-        self.set(native.new_strings(strings.iter().map(|string| &string[..]))?)
-    }
 }
 
 impl Machine {
@@ -69,7 +51,6 @@ impl Machine {
         let meter = &Rc::new(Meter::new(limits));
         let lua = Lua::new_with(StdLib::TABLE | StdLib::STRING | StdLib::MATH, LuaOptions::new())?;
         let state = Rc::new(RunState::default());
-        let xpcall = lua.globals().get("xpcall")?;
         let helpers = libraries::add(&lua, meter, &state)?;
         let load_builtin =
             |source: &'static str| lua.load(source).set_name(format!("={}", errors::SANDBOX_NAME));
@@ -80,17 +61,13 @@ impl Machine {
         let sources = |environment: Table, wrap: &str| {
             helpers.get(wrap).map(|wrap| Sources { compiled: BTreeMap::new(), environment, wrap })
         };
-        let slot = |table, name| lua.create_string(name).map(|name| Slot(table, name));
         let machine = Machine {
             scripts: sources(script_environment, "with_one_result")?,
             libraries: sources(library_environment, "as_library")?,
             meter: Rc::clone(meter),
             state,
-            xpcall,
-            error_handler: helpers.get("locate")?,
-            keys: slot(globals.clone(), "KEYS")?,
-            arguments: slot(globals, "ARGV")?,
-            rank: slot(helpers, "rank")?,
+            entry: helpers.get("run")?,
+            globals,
             lua,
         };
         meter.attach(&machine.lua)?;
@@ -111,27 +88,27 @@ impl Machine {
     pub(crate) fn end(&self) -> bool {
         let rest = || {
             lift_memory_limit(&self.lua)?;
-            self.keys.set(Value::Nil)?;
-            self.arguments.set(Value::Nil)?;
+            self.globals.raw_set("KEYS", Value::Nil)?;
+            self.globals.raw_set("ARGV", Value::Nil)?;
             self.meter.collect_while_idle(&self.lua)
         };
         !self.meter.needs_idle_collection(&self.lua) || rest().unwrap_or(false)
     }
 
-    /// Returns the compiled function for a source, or the error reply if it does not compile.
+    /// Returns the key of a source's compiled function, or the error reply if it does not compile.
     pub(crate) fn compile(
         &mut self,
         kind: Kind,
         sha: &str,
         source: &[u8],
         bytecodes: &mut Bytecodes,
-    ) -> Result<std::result::Result<Function, Reply>> {
+    ) -> Result<std::result::Result<Rc<RegistryKey>, Reply>> {
         let (sources, what) = match kind {
             Kind::Script => (&mut self.scripts, "script (new function)"),
             Kind::Library => (&mut self.libraries, "function"),
         };
         if let Some(key) = sources.compiled.get(sha) {
-            return self.lua.registry_value(key).map(Ok);
+            return Ok(Ok(Rc::clone(key)));
         }
 
         // Prefer saved bytecode. Otherwise, check first that the source is cheap enough to compile,
@@ -156,8 +133,9 @@ impl Machine {
                     bytecodes.insert(kind, sha, function.dump(false).into());
                 }
                 let function: Function = sources.wrap.call(function)?;
-                sources.compiled.insert(sha.into(), self.lua.create_registry_value(&function)?);
-                Ok(Ok(function))
+                let key = Rc::new(self.lua.create_registry_value(function)?);
+                sources.compiled.insert(sha.into(), Rc::clone(&key));
+                Ok(Ok(key))
             }
             Err(Error::SyntaxError { message, .. } | Error::RuntimeError(message)) => {
                 Ok(Err(Reply::error(format!("ERR Error compiling {what}: {message}"))))
@@ -173,24 +151,27 @@ impl Machine {
     /// Runs a compiled script or function, and converts its result or error to a reply.
     pub(crate) fn run(
         &self,
-        function: &Function,
+        function: &RegistryKey,
         script: Script<'_>,
         call: &mut CommandCallback<'_>,
     ) -> Result<Reply> {
         let context = (&self.lua, &self.meter);
         let state = &*self.state;
         state.reset();
-        Native::run(context, "", MultiValue::new(), |native| {
-            match script.purpose {
-                Purpose::Eval => {}
-                Purpose::Register => self.rank.set(Value::Nil)?,
-                Purpose::Call { rank, .. } => self.rank.set(Value::Number(rank as f64))?,
-            }
-            self.keys.set_strings(native, script.keys)?;
-            self.arguments.set_strings(native, script.arguments)
+        let (keys, arguments) = Native::run(context, "", MultiValue::new(), |native| {
+            // `sandbox.lua` creates an empty table if it is needed.
+            let table = |strings: &[Bytes]| match strings {
+                [] => Ok(Value::Nil),
+                _ => native.new_strings(strings.iter().map(|string| &string[..])),
+            };
+            Ok((table(script.keys)?, table(script.arguments)?))
         })?;
+        let rank = match script.purpose {
+            Purpose::Call { rank, .. } => Value::Number(rank as f64),
+            Purpose::Eval | Purpose::Register => Value::Nil,
+        };
         let (is_ok, result): (bool, Value) =
-            redis::with_commands(call, || self.xpcall.call((function, &self.error_handler)))?;
+            redis::with_commands(call, || self.entry.call((function, keys, arguments, rank)))?;
         Native::run(context, "", MultiValue::new(), |native| match is_ok {
             true => replies::from_lua(native, &result, state.is_resp3.get()),
             false => errors::reply(native, result, script, state.error_line.get()),

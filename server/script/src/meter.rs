@@ -1,7 +1,7 @@
 //! Enforces the time and memory limits of a running script, and collects its garbage.
 //!
 //! A single instruction can be slow: concatenating two 100 MB strings copies and hashes them. The
-//! limits are therefore checked more often when a script uses more memory.
+//! limits are therefore checked more often when a script has larger values.
 //!
 //! Lua's automatic collector is stopped, and collections run only from this module. A collection
 //! runs finalizers, and Lua raises their errors with `longjmp`. An automatic collection could start
@@ -19,15 +19,16 @@ use crate::clock::Clock;
 use crate::limits::{Limit, Limits, MAX_CACHE_BYTES, MAX_LOAD_STEPS};
 use crate::source::Kind;
 
-/// The minimum amount of garbage that is worth a collection.
+/// The minimum amount of garbage that is worth a collection. With more, the garbage would leave the
+/// CPU's cache before it is freed and reused.
 const MIN_GARBAGE_BYTES: usize = 128 * 1024;
-
-/// The minimum amount of garbage for a collection between runs. It is larger because such a
-/// collection visits all compiled scripts.
-const MIN_IDLE_GARBAGE_BYTES: usize = 512 * 1024;
 
 /// Between runs, collections are repeated as long as each frees more than this.
 const SHRINK_BYTES: usize = 32 * 1024;
+
+/// The number of steps after which a check reads the clock. Reading it takes as long as several
+/// Lua instructions.
+const STEPS_PER_READING: usize = 256;
 
 /// The sum of `idle_bytes` over all meters in the process.
 static TOTAL_IDLE_BYTES: AtomicUsize = AtomicUsize::new(0);
@@ -55,6 +56,8 @@ struct MeterState {
     aborted: Option<Limit>,
     /// The memory limit of the Lua state during this run.
     max_bytes: usize,
+    /// The steps since the last check of the time limit. See [`MeterState::spend`].
+    untimed_steps: usize,
     /// The number of instructions between two calls of the hook.
     interval: usize,
     /// The memory in use after the last collection between runs.
@@ -63,6 +66,10 @@ struct MeterState {
     base_bytes: usize,
     /// The memory usage at which the next collection runs.
     collect_at_bytes: usize,
+    /// The memory in use at the end of the last [`Meter::check`].
+    checked_bytes: usize,
+    /// The largest growth of the memory between two checks of this run.
+    largest_growth_bytes: usize,
 }
 
 impl Drop for MeterState {
@@ -79,6 +86,7 @@ impl MeterState {
             .fetch_sub(std::mem::replace(&mut self.idle_bytes, bytes), Ordering::Relaxed);
     }
 
+    #[cold]
     fn abort(&mut self, reason: impl Into<Limit>) -> mlua::Error {
         self.aborted.get_or_insert_with(|| reason.into());
         mlua::Error::runtime("aborted")
@@ -90,7 +98,30 @@ impl MeterState {
             next_collection(used_bytes).min(used_bytes.midpoint(self.max_bytes));
     }
 
-    /// Counts `steps`, and fails if the script has been killed or has exceeded a limit.
+    /// Makes the next [`MeterState::spend`] check the time, however few steps it counts.
+    fn note_uncounted_work(&mut self) {
+        self.untimed_steps = STEPS_PER_READING;
+    }
+
+    /// Returns the number of instructions that may run before the next check. They must leave space
+    /// for the garbage that they create, which depends on the size of the script's largest value.
+    ///
+    /// No value is larger than all the script's memory. That estimate is safe, but it makes a
+    /// script with many small values several times slower on the event loop. Scripts that fit there
+    /// use the largest growth between two checks instead. If that estimate is too low, the script
+    /// runs again on a thread.
+    fn choose_interval(&self, used_bytes: usize, limits: &Limits) -> usize {
+        let script_bytes = used_bytes.saturating_sub(self.base_bytes);
+        let value_bytes = match script_bytes <= Limits::EVENT_LOOP.memory_bytes {
+            true => script_bytes.min(self.largest_growth_bytes),
+            false => script_bytes,
+        };
+        1 << (limits.memory_bytes / value_bytes.max(1)).clamp(1, limits.check_interval).ilog2()
+    }
+
+    /// Counts `steps`, and fails if the script has been killed or has exceeded a limit. A real
+    /// clock is read only once [`STEPS_PER_READING`] steps have accumulated.
+    #[inline]
     fn spend(&mut self, steps: usize, used_bytes: usize, limits: &Limits) -> Result<()> {
         if let Some(error) = self.kill_switch.as_ref().and_then(KillSwitch::error).cloned() {
             return Err(self.abort(Aborted(error)));
@@ -101,7 +132,12 @@ impl MeterState {
                 return Err(self.abort(Limit::LoadTime));
             }
         }
-        if self.aborted.is_some() || self.clock.is_over_limit(steps, limits.time) {
+        self.untimed_steps += steps;
+        let checks_time = self.untimed_steps >= STEPS_PER_READING || self.clock.counts_steps();
+        if checks_time {
+            self.untimed_steps = 0;
+        }
+        if self.aborted.is_some() || (checks_time && self.clock.is_over_limit(steps, limits.time)) {
             return Err(self.abort(Limit::Time));
         }
         if used_bytes > self.max_bytes {
@@ -126,7 +162,7 @@ impl Meter {
     }
 
     pub(crate) fn uses_step_clock(&self) -> bool {
-        matches!(self.state().clock, Clock::Steps(_))
+        self.state().clock.counts_steps()
     }
 
     /// Returns the transaction's clock, with which its next run must begin.
@@ -175,14 +211,15 @@ impl Meter {
         readings.load_steps = matches!(purpose, Purpose::Register).then_some(0);
         readings.base_bytes = used;
         readings.max_bytes = used + self.limits.memory_bytes;
+        (readings.checked_bytes, readings.largest_growth_bytes) = (used, 0);
         readings.plan_collection(used);
+        readings.note_uncounted_work();
         readings.spend(1, used, &self.limits)
     }
 
     /// Returns whether earlier runs have left enough garbage to justify a collection between runs.
     pub(crate) fn needs_idle_collection(&self, lua: &Lua) -> bool {
-        let resting_bytes = self.state().idle_bytes;
-        lua.used_memory() > resting_bytes + resting_bytes.max(MIN_IDLE_GARBAGE_BYTES)
+        lua.used_memory() > next_collection(self.state().idle_bytes)
     }
 
     /// Collects garbage between runs. Returns whether the Lua state is then small enough to keep.
@@ -205,8 +242,14 @@ impl Meter {
         self.spend(lua, 1)
     }
 
-    /// Charges for work done in Rust code, and checks the limits.
+    /// Makes the next [`Meter::check`] read the clock, because some work is not counted in steps.
+    pub(crate) fn note_uncounted_work(&self) {
+        self.state().note_uncounted_work();
+    }
+
+    /// Charges for work done in Rust code, and checks all limits.
     pub(crate) fn spend(&self, lua: &Lua, steps: usize) -> Result<()> {
+        self.note_uncounted_work();
         self.state().spend(steps, lua.used_memory(), &self.limits)
     }
 
@@ -216,26 +259,31 @@ impl Meter {
         let mut readings = self.state();
         let mut used = lua.used_memory();
         readings.spend(steps, used, &self.limits)?;
+        let growth = used.saturating_sub(readings.checked_bytes);
+        readings.largest_growth_bytes = readings.largest_growth_bytes.max(growth);
         if used > readings.collect_at_bytes {
+            readings.note_uncounted_work();
             used = collect(lua)?;
             // The collection also freed the garbage of earlier runs, so lower the baseline.
             readings.base_bytes = readings.base_bytes.min(used);
             readings.max_bytes = readings.base_bytes + self.limits.memory_bytes;
             readings.plan_collection(used);
         }
-        let script_bytes = used.saturating_sub(readings.base_bytes);
+        readings.checked_bytes = used;
         lua.set_memory_limit(readings.max_bytes)?;
 
-        // Choose an interval that leaves space for the garbage created before the next check.
-        let interval = 1
-            << (self.limits.memory_bytes / script_bytes.max(1))
-                .clamp(1, self.limits.check_interval)
-                .ilog2();
+        let interval = readings.choose_interval(used, &self.limits);
         if interval != readings.interval {
+            // Setting the hook restarts its count, so check the time of the instructions since its
+            // last call now.
+            readings.note_uncounted_work();
+            readings.spend(0, used, &self.limits)?;
             readings.interval = interval;
             let meter = Rc::clone(self);
             let triggers = HookTriggers::new().every_nth_instruction(interval as u32);
             lua.set_global_hook(triggers, move |lua, _| {
+                // Any instruction may have been slow.
+                meter.note_uncounted_work();
                 meter.check(lua, interval).map(|()| VmState::Continue)
             })?;
         }
@@ -263,4 +311,22 @@ fn collect(lua: &Lua) -> Result<usize> {
 /// Returns the memory usage at which enough garbage may have accumulated for another collection.
 fn next_collection(used_bytes: usize) -> usize {
     used_bytes + used_bytes.max(MIN_GARBAGE_BYTES)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_large_values_shorten_the_interval_on_the_event_loop() {
+        let interval = |used_kib: usize, growth_kib: usize, limits: Limits| {
+            let mut state = MeterState::default();
+            state.largest_growth_bytes = growth_kib << 10;
+            state.choose_interval(used_kib << 10, &limits)
+        };
+        assert_eq!(interval(256, 2, Limits::EVENT_LOOP), 128);
+        assert_eq!(interval(256, 64, Limits::EVENT_LOOP), 8);
+        // A thread has no second attempt, so all of a script's memory counts there.
+        assert_eq!(interval(256 << 10, 2, Limits::full(Duration::ZERO)), 4);
+    }
 }

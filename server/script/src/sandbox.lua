@@ -17,6 +17,18 @@ local globals = {
   tonumber = tonumber, type = type,
 }
 
+-- Whether `KEYS` and `ARGV` may be set. Lua 5.1 inserts a missing key even to assign nil to it,
+-- which can rehash all globals in every run.
+local has_keys, has_arguments = false, false
+
+-- Creates `KEYS` and `ARGV` if they are empty. This waits until a script looks for them, because
+-- allocating and collecting a table is a large part of a short run. Functions have neither.
+local function add_empty_arguments()
+  if helpers.rank then return end
+  has_keys, has_arguments = true, true
+  globals.KEYS, globals.ARGV = rawget(globals, "KEYS") or {}, rawget(globals, "ARGV") or {}
+end
+
 -- Read-only tables
 
 local READ_ONLY = "Attempt to modify a readonly table"
@@ -47,10 +59,15 @@ end
 function globals.pairs(t)
   local contents = shown[t]
   if not contents then return pairs(t) end
+  if contents == globals then add_empty_arguments() end
   return function(_, key) return next(contents, key) end, t, nil
 end
 
-function globals.rawget(t, key) return (rawget(shown[t] or t, key)) end
+function globals.rawget(t, key)
+  local contents = shown[t]
+  if contents == globals then add_empty_arguments() end
+  return (rawget(contents or t, key))
+end
 
 function globals.rawset(t, key, value)
   if shown[t] then error(READ_ONLY, 0) end
@@ -94,18 +111,14 @@ function redis.acl_check_cmd(...) return redis.call("acl.check", ...) == 1 end
 
 -- Replacements for functions that would leak memory addresses or information about other scripts
 
--- `tostring` prints per-run sequence numbers instead of addresses. Each run has a new KEYS table,
--- which identifies the run. Function calls have no KEYS and use `helpers.run_mark` instead.
-local numbers, count = {}, 0
+-- `tostring` prints per-run sequence numbers instead of addresses. `helpers.run` resets `numbers`.
+local numbers, count
 
 function globals.tostring(...)
   local text, kind = tostring(...), type((...))
   if kind ~= "table" and kind ~= "function" then return text end
   if type(text) ~= "string" or sub(text, 1, #kind + 4) ~= kind .. ": 0x" then return text end
-  local mark = rawget(globals, "KEYS") or helpers.run_mark
-  if not numbers[mark] then
-    numbers, count = setmetatable({ [mark] = 0 }, { __mode = "k" }), 0
-  end
+  if not numbers then numbers, count = setmetatable({}, { __mode = "k" }), 0 end
   local value = ...
   if not numbers[value] then
     count = count + 1
@@ -121,12 +134,13 @@ function globals.collectgarbage() return 0 end
 local function is_index(number) return number > -2^30 and number < 2^30 end
 
 function globals.unpack(t, first, last)
+  -- The default range cannot overflow. Omit the unused arguments, because each one takes a stack
+  -- slot that a result could use.
+  if first == nil and last == nil then return unpack(t) end
   if type(t) == "table" then
     local from, to = tonumber(first) or 1, tonumber(last) or #t
     if not (is_index(from) and is_index(to)) then error("too many results to unpack") end
   end
-  -- Omit unused arguments, because each one takes a stack slot that a result could use.
-  if first == nil and last == nil then return unpack(t) end
   return unpack(t, first, last)
 end
 
@@ -214,6 +228,24 @@ string.gfind = string.gmatch
 
 function globals.loadstring(source, name) return helpers.loadstring(source, name, globals._G) end
 
+-- Running a script
+
+local xpcall, locate = xpcall, helpers.locate
+
+-- Runs a wrapped source, and returns whether it succeeded, followed by its result or its error.
+-- `keys` and `arguments` are nil if they are empty. `rank` is set for the call of a function.
+function helpers.run(source, keys, arguments, rank)
+  if rank then keys, arguments = keys or {}, arguments or {} end
+  -- Set each flag first, because a limit can abort the run after any instruction.
+  if keys then has_keys = true end
+  if arguments then has_arguments = true end
+  if has_keys then globals.KEYS = keys end
+  if has_arguments then globals.ARGV = arguments end
+  has_keys, has_arguments = keys ~= nil, arguments ~= nil
+  helpers.rank, numbers = rank or false, nil
+  return xpcall(source, locate)
+end
+
 -- Assembling the global environment
 
 local libraries = { "bit", "cjson", "cmsgpack", "math", "os", "redis", "string", "struct", "table" }
@@ -223,7 +255,11 @@ getmetatable("").__metatable = view { __index = globals.string }
 
 globals._G = view(globals)
 setmetatable(globals, {
-  __index = function(_, name)
+  __index = function(t, name)
+    if t == globals and (name == "KEYS" or name == "ARGV") and not helpers.rank then
+      add_empty_arguments()
+      return globals[name]
+    end
     name = type(name) == "string" and name or type(name)
     error("Script attempted to access nonexistent global variable '" .. name .. "'", 2)
   end,

@@ -12,9 +12,10 @@ pub(crate) mod redis;
 mod strings;
 mod structs;
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 
+use bytes::BytesMut;
 use mlua::{Lua, Result, Table};
 
 use crate::limits::Limit;
@@ -37,6 +38,8 @@ pub(crate) struct RunState {
     random: Cell<u64>,
     /// The settings of the global `cjson` table.
     json: json::SharedSettings,
+    /// The buffer for the short arguments of commands. It is reused once no command refers to it.
+    argument_buffer: RefCell<BytesMut>,
     /// The number of runs so far.
     runs: Cell<u64>,
 }
@@ -65,6 +68,10 @@ pub(crate) fn add(lua: &Lua, meter: &Rc<Meter>, state: &Rc<RunState>) -> Result<
     bit::add(&library("bit")?)?;
     errors::add(&helpers, state)?;
     json::add(&library("cjson")?, &state.json)?;
+    // Scripts cannot change a function's environment, so upvalues are its only state.
+    helpers.add("is_stateless", |native| {
+        Ok(native.value(1).as_function().is_some_and(|it| it.info().num_upvalues == 0))
+    })?;
     helpers.add("loadstring", loadstring::loadstring)?;
     msgpack::add(&library("cmsgpack")?)?;
     library("os")?.add("clock", |native| Ok(native.meter.time().as_secs_f64()))?;

@@ -11,6 +11,7 @@ use mlua::{LightUserData, Result, Value};
 use model::commands::REDIS_VERSION;
 use model::transaction::{CommandCallback, Reply};
 use ring::digest::{Context, SHA1_FOR_LEGACY_USE_ONLY};
+use smallvec::SmallVec;
 
 use super::RunState;
 use super::errors::coded_error;
@@ -36,10 +37,12 @@ const PROTECTED: LightUserData = LightUserData(std::ptr::dangling_mut());
 
 const WRONG_ARGUMENTS: &str = "ERR wrong number or type of arguments";
 
-/// Command arguments of up to `MAX_SHORT_ARG_BYTES` share one buffer, which is created with
-/// `TYPICAL_ARG_BYTES` of capacity per argument.
+/// Command arguments of up to `MAX_SHORT_ARG_BYTES` share buffers of `ARG_BUFFER_BYTES`.
 const MAX_SHORT_ARG_BYTES: usize = 128;
-const TYPICAL_ARG_BYTES: usize = 32;
+const ARG_BUFFER_BYTES: usize = 1024;
+
+/// The name and the arguments of a command.
+type CommandArgs = SmallVec<[Bytes; 8]>;
 
 scoped_tls_hkt::scoped_thread_local!(static mut COMMANDS: for<'a> &'a mut CommandCallback<'a>);
 
@@ -100,18 +103,19 @@ pub(super) fn add(redis: &Library<'_>, helpers: &Library<'_>, state: &Rc<RunStat
 /// Implements `redis.call` and `redis.pcall`.
 fn call(native: &Native<'_>, state: &RunState) -> Result<Value> {
     let is_protected = matches!(native.value(1), Value::LightUserData(it) if *it == PROTECTED);
-    let reply = match command_args(native, usize::from(is_protected))? {
-        None => {
-            Reply::static_error("ERR Lua redis lib command arguments must be strings or integers")
-        }
-        Some(words) if words.is_empty() => {
-            Reply::static_error("ERR Please specify at least one argument for this redis lib call")
-        }
+    let mut args = CommandArgs::new();
+    let reply = if !convert_args(native, state, usize::from(is_protected), &mut args)? {
+        Reply::static_error("ERR Lua redis lib command arguments must be strings or integers")
+    } else if args.is_empty() {
+        Reply::static_error("ERR Please specify at least one argument for this redis lib call")
+    } else if !COMMANDS.is_set() {
         // A finalizer may run between two scripts.
-        Some(_) if !COMMANDS.is_set() => Reply::static_error("ERR no script is running"),
-        Some(words) => COMMANDS
-            .with(|call| call(&words, state.is_resp3.get()))
-            .map_err(|aborted| native.meter.abort(aborted))?,
+        Reply::static_error("ERR no script is running")
+    } else {
+        native.meter.note_uncounted_work();
+        COMMANDS
+            .with(|call| call(&args, state.is_resp3.get()))
+            .map_err(|aborted| native.meter.abort(aborted))?
     };
     match reply {
         Reply::Error(text) if !is_protected => Err(coded_error(text)),
@@ -119,32 +123,44 @@ fn call(native: &Native<'_>, state: &RunState) -> Result<Value> {
     }
 }
 
-/// Converts the Lua arguments after the first `skipped` into command arguments. Returns `None` if
-/// any is neither a string nor a number.
-fn command_args(native: &Native<'_>, skipped: usize) -> Result<Option<Vec<Bytes>>> {
-    let mut words = Vec::with_capacity(native.arguments.len());
+/// Converts the Lua arguments after the first `skipped`, and appends them to `args`. Returns
+/// `false` if any is neither a string nor a number.
+fn convert_args(
+    native: &Native<'_>,
+    state: &RunState,
+    skipped: usize,
+    args: &mut CommandArgs,
+) -> Result<bool> {
+    let buffer = &mut *state.argument_buffer.borrow_mut();
     let mut bytes = 0;
-    let mut shared_buffer = BytesMut::with_capacity(TYPICAL_ARG_BYTES * native.arguments.len());
+    args.reserve(native.arguments.len());
     for argument in native.arguments.iter().skip(skipped) {
         let arg = match (argument, as_number(argument)) {
-            (Value::String(string), _) => match &*string.as_bytes() {
-                long if long.len() > MAX_SHORT_ARG_BYTES => Bytes::copy_from_slice(long),
-                arg => {
-                    shared_buffer.extend_from_slice(arg);
-                    shared_buffer.split().freeze()
-                }
-            },
+            (Value::String(string), _) => copy_arg(&string.as_bytes(), buffer),
             (_, Some(number)) => numbers::format_argument(number).into(),
-            _ => return Ok(None),
+            _ => return Ok(false),
         };
         bytes += arg.len();
-        // `allow` accepts a quarter of the memory limit, so the arguments may use three quarters in
-        // total. This leaves space for the longest allowed string and other arguments.
+        // `check_string_size` accepts a quarter of the memory limit, so the arguments may use three
+        // quarters in total. This leaves space for the longest allowed string and other arguments.
         native.check_string_size(bytes / 3)?;
-        words.push(arg);
+        args.push(arg);
     }
     native.spend_bytes(bytes)?;
-    Ok(Some(words))
+    Ok(true)
+}
+
+/// Copies an argument out of Lua's memory, into `buffer` if it is short.
+#[inline]
+fn copy_arg(arg: &[u8], buffer: &mut BytesMut) -> Bytes {
+    if arg.len() > MAX_SHORT_ARG_BYTES {
+        return Bytes::copy_from_slice(arg);
+    }
+    if buffer.capacity() < arg.len() && !buffer.try_reclaim(arg.len()) {
+        *buffer = BytesMut::with_capacity(ARG_BUFFER_BYTES);
+    }
+    buffer.extend_from_slice(arg);
+    buffer.split().freeze()
 }
 
 fn error_reply(native: &Native<'_>) -> Result<Value> {

@@ -4,6 +4,7 @@ use model::transaction::{Aborted, Interpreter, Purpose, Script};
 
 use super::{check, command, run, scripts, sha, show};
 use crate::Scripts;
+use crate::limits::STEP_TIME;
 
 /// Calls the library's function at `rank`, or lists all its functions if `rank` is `None`.
 fn library(scripts: &mut Scripts, source: &str, rank: Option<usize>) -> String {
@@ -44,6 +45,31 @@ fn each_call_sees_freshly_loaded_library_state() {
         assert!(reply.contains(error), "{reply}");
         assert_eq!(library(scripts, source, Some(0)), "[11 ['k'] ['a'] 'table: 0x00000001' 42]");
         assert_eq!(run(scripts, "return {KEYS, redis.register_function}"), "[['k']]");
+    }
+}
+
+#[test]
+fn only_functions_with_upvalues_execute_their_library_again() {
+    let source = "local seen = {}
+        local function count() seen[#seen + 1] = true return #seen end
+        for i = 1, 10000 do end
+        redis.register_function('a', function(keys) return {keys, redis.call('incr')} end)
+        redis.register_function('b', function() return count() end)";
+    let scripts = &mut scripts();
+    let mut call = |rank| {
+        let words = ["fcall", "f", "1", "k"].map(Into::into);
+        let purpose = Purpose::Call { rank, command: &words, began_ms: 0 };
+        let source = source.as_bytes();
+        let script = Script { sha: "", source, purpose, keys: &words[3..], arguments: &[] };
+        let reply = show(&scripts.run(script, &mut command).unwrap());
+        let has_loaded = scripts.take_cpu_time() > 9000 * STEP_TIME;
+        // Leave a library aborted in the middle of loading.
+        assert!(library(scripts, "while true do end", None).contains("time limit"));
+        (reply, has_loaded)
+    };
+    for is_first in [true, false] {
+        assert_eq!(call(0), ("[['k'] 42]".to_owned(), is_first));
+        assert_eq!(call(1), ("1".to_owned(), true));
     }
 }
 

@@ -1,6 +1,9 @@
 //! Tests scripts that try to run forever, exhaust memory or affect other scripts.
 
-use model::transaction::{Interpreter, Reply};
+use std::time::Duration;
+
+use model::transaction::{Interpreter, Purpose, Reply, Script};
+use nix::time::ClockId;
 
 use super::{LIMITS, check, run, run_within, scripts, sha, show};
 use crate::Scripts;
@@ -94,18 +97,28 @@ fn the_clock_aborts_scripts_too() {
 fn time_spent_off_the_cpu_does_not_count() {
     let mut scripts = Scripts::new(LIMITS);
     let source = b"redis.call('a') redis.call('b') return 1";
-    let script = model::transaction::Script {
-        sha: "",
-        source,
-        purpose: model::transaction::Purpose::Eval,
-        keys: &[],
-        arguments: &[],
-    };
+    let script = Script { sha: "", source, purpose: Purpose::Eval, keys: &[], arguments: &[] };
     let mut stall = |_: &[bytes::Bytes], _| {
         std::thread::sleep(LIMITS.time);
         Ok(Reply::OK)
     };
     assert_eq!(scripts.run(script, &mut stall), Ok(Reply::Integer(1)));
+}
+
+#[test]
+fn the_time_is_checked_after_each_command() {
+    let cpu_time = || Duration::from(ClockId::CLOCK_THREAD_CPUTIME_ID.now().unwrap());
+    let source = b"for i = 1, 5 do redis.call('a') end";
+    let script = Script { sha: "", source, purpose: Purpose::Eval, keys: &[], arguments: &[] };
+    let mut calls = 0;
+    let result = Scripts::new(LIMITS).run(script, &mut |_, _| {
+        let until = cpu_time() + 2 * LIMITS.time;
+        while cpu_time() < until {}
+        calls += 1;
+        Ok(Reply::OK)
+    });
+    assert!(show(&result.unwrap_err().0).contains("time limit"));
+    assert_eq!(calls, 1);
 }
 
 #[test]
@@ -148,6 +161,14 @@ fn event_loop_memory_limit_prevents_slow_instructions() {
 fn garbage_does_not_count_as_memory() {
     let source = "local s = ('x'):rep(1e6) for i = 1, 100 do local _ = s .. i end return 1";
     assert_eq!(run(&mut scripts(), source), "1");
+}
+
+#[test]
+fn a_growing_string_stays_on_the_event_loop() {
+    let mut scripts = Scripts::new(Limits { time: LIMITS.time, ..Limits::EVENT_LOOP });
+    scripts.use_step_clock();
+    let source = "local s = '' for i = 1, 4000 do s = s .. 'ten bytes.' end return #s";
+    assert_eq!(run(&mut scripts, source), "40000");
 }
 
 #[test]

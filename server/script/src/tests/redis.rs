@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use model::transaction::Interpreter;
+use model::transaction::{Interpreter, Purpose, Script};
 
 use super::{check, run, run_within, scripts, sha, show};
 use crate::Scripts;
@@ -143,4 +143,43 @@ fn without_the_clock_runs_are_repeatable() {
     assert_ne!(first.0, second.0, "each run has other random numbers");
     assert!(first.1 > Duration::ZERO);
     assert_eq!([first, second], two_runs());
+}
+
+#[test]
+fn each_run_without_arguments_gets_new_empty_tables() {
+    let mut scripts = scripts();
+    let mut run = |source: &str, purpose| {
+        let (sha, source) = (&sha(source.as_bytes()), source.as_bytes());
+        let script = Script { sha, source, purpose, keys: &[], arguments: &[] };
+        show(&scripts.run(script, &mut super::command).unwrap())
+    };
+    for source in [
+        "KEYS[#KEYS + 1] = 1 ARGV[#ARGV + 1] = 2 return {KEYS, _G.ARGV}",
+        "table.insert(rawget(_G, 'KEYS'), 1) table.insert(rawget(_G, 'ARGV'), 2)
+        return {KEYS, ARGV}",
+        "local all = {} for name, value in pairs(_G) do all[name] = value end
+        table.insert(all.KEYS, 1) table.insert(all.ARGV, 2) return {KEYS, ARGV}",
+    ] {
+        assert_eq!([(); 2].map(|()| run(source, Purpose::Eval)), ["[[1] [2]]"; 2], "{source}");
+    }
+    assert!(run("return KEYS", Purpose::Register).contains("nonexistent global variable"));
+    let source = "redis.register_function('f', function(keys, args)
+        return {keys, args, rawget(_G, 'KEYS') == nil} end)";
+    let call = Purpose::Call { rank: 0, command: &[], began_ms: 0 };
+    assert_eq!(run(source, call), "[[] [] 1]");
+}
+
+#[test]
+fn a_run_without_arguments_does_not_see_those_of_the_previous_run() {
+    let mut scripts = scripts();
+    let (source, words) = (b"return {KEYS, ARGV}", ["a".into()]);
+    for (keys, arguments, expected) in [
+        (&words[..], &words[..], "[['a'] ['a']]"),
+        (&words, &[], "[['a'] []]"),
+        (&[], &words, "[[] ['a']]"),
+        (&[], &[], "[[] []]"),
+    ] {
+        let script = Script { sha: "", source, purpose: Purpose::Eval, keys, arguments };
+        assert_eq!(show(&scripts.run(script, &mut super::command).unwrap()), expected);
+    }
 }

@@ -10,6 +10,7 @@ use bytes::Bytes;
 use collections::packing::{put_bytes, put_number, take_bytes, take_number};
 use collections::types::{CollectionType, Hash};
 use rdb::{Payload, payload_of_libraries};
+use smallvec::SmallVec;
 
 use super::scripts::{ScriptFlags, ScriptResult, key_count, kill, run_with_flags, sha_of};
 use crate::commands::arguments::{integer, is_flush_mode, is_keyword};
@@ -436,7 +437,9 @@ impl Catalog {
 
     /// Looks up a function by name, ignoring case.
     fn function(&self, name: &[u8]) -> Option<Function<'_>> {
-        Function::decode(self.functions.get(&name.to_ascii_lowercase())?)
+        let mut name = SmallVec::<[u8; 64]>::from_slice(name);
+        name.make_ascii_lowercase();
+        Function::decode(self.functions.get(&name)?)
     }
 
     fn functions_of(&self, library: &[u8]) -> impl Iterator<Item = Function<'_>> {
