@@ -8,7 +8,7 @@
 
 use mlua::{Result, Table, Value};
 use model::limits::MAX_REPLY_DEPTH;
-use model::transaction::Reply;
+use model::transaction::{Reply, ReplyPart, ReplyParts};
 
 use crate::limits::Limit;
 use crate::native::{Native, as_number};
@@ -53,11 +53,35 @@ pub(crate) fn to_lua(native: &Native<'_>, reply: &Reply, is_resp3: bool) -> Resu
             pairs.iter().try_for_each(|(name, it)| table.raw_set(convert(name)?, convert(it)?))?;
             native.new_record("map", Value::Table(table))
         }
-        Reply::Packed(packed) => convert(&packed.unpack()),
+        Reply::Packed(packed) => part_to_lua(native, packed.head(), &mut packed.parts(), is_resp3),
         Reply::Array(parts) | Reply::Set(parts) => array(parts.len(), &mut parts.iter()),
         Reply::Map(pairs) => {
             array(2 * pairs.len(), &mut pairs.iter().flat_map(|(name, value)| [name, value]))
         }
+    }
+}
+
+/// Like [`to_lua`], for the reply that starts with `head`. Takes its elements from `rest`.
+fn part_to_lua(
+    native: &Native<'_>,
+    head: ReplyPart<'_>,
+    rest: &mut ReplyParts<'_>,
+    is_resp3: bool,
+) -> Result<Value> {
+    match head {
+        ReplyPart::Bulk(bytes) => native.new_string(bytes),
+        ReplyPart::Array(_) | ReplyPart::Set(_) | ReplyPart::Map(_)
+            if !is_resp3 || matches!(head, ReplyPart::Array(_)) =>
+        {
+            let table = native.lua.create_table_with_capacity(head.elements(), 0)?;
+            for index in 1..=head.elements() {
+                native.spend(1)?;
+                let part = rest.next().expect("a packed reply has all its elements");
+                table.raw_seti(index, part_to_lua(native, part, rest, is_resp3)?)?;
+            }
+            Ok(Value::Table(table))
+        }
+        _ => to_lua(native, &rest.take_reply(head), is_resp3),
     }
 }
 
@@ -83,14 +107,25 @@ impl Conversion<'_> {
             Value::Integer(number) => Reply::Integer(*number),
             Value::Number(number) => Reply::Integer(numbers::truncated(*number)),
             Value::String(string) => Reply::bulk(string.as_bytes()),
+            Value::Table(table) if self.is_short_array(table)? => {
+                return self.collection(table, depth + 1, false);
+            }
             Value::Table(table) => match scalar(table)? {
                 Some(reply) => reply,
-                None => return self.collection(table, depth + 1),
+                None => return self.collection(table, depth + 1, true),
             },
             _ => Reply::Nil,
         };
         self.add_reply_bytes(reply.bytes())?;
         Ok(reply)
+    }
+
+    /// Returns whether `table` is short and has no named fields. Checking that is faster than
+    /// looking up each field that gives a table a special meaning.
+    fn is_short_array(&self, table: &Table) -> Result<bool> {
+        const MAX_SHORT_LEN: usize = 12;
+        let is_short = (1..=MAX_SHORT_LEN).contains(&table.raw_len());
+        Ok(is_short && self.native.len_and_max_index(table)?.is_some())
     }
 
     fn add_reply_bytes(&mut self, bytes: usize) -> Result<()> {
@@ -102,14 +137,15 @@ impl Conversion<'_> {
     }
 
     /// Converts `{map = ...}` to a map and `{set = ...}` to a set. Any other table becomes an array
-    /// of its elements up to the first nil.
-    fn collection(&mut self, table: &Table, depth: usize) -> Result<Reply> {
+    /// of its elements up to the first nil. `has_names` is false if the table is known to have no
+    /// named fields.
+    fn collection(&mut self, table: &Table, depth: usize, has_names: bool) -> Result<Reply> {
         if depth > MAX_REPLY_DEPTH {
             return Err(self.native.meter.abort(Limit::ReplyDepth));
         }
         self.native.spend(8)?;
         self.add_reply_bytes(Reply::Nil.bytes())?;
-        if let Value::Table(map) = table.raw_get("map")? {
+        if has_names && let Value::Table(map) = table.raw_get("map")? {
             let mut pairs = Vec::new();
             self.native.for_each(&map, |name, value| {
                 pairs.push((self.value(&name, depth)?, self.value(&value, depth)?));
@@ -118,7 +154,7 @@ impl Conversion<'_> {
             return Ok(Reply::Map(pairs));
         }
         let mut parts = Vec::new();
-        if let Value::Table(set) = table.raw_get("set")? {
+        if has_names && let Value::Table(set) = table.raw_get("set")? {
             self.native.for_each(&set, |member, _: bool| {
                 parts.push(self.value(&member, depth)?);
                 Ok(())

@@ -41,10 +41,43 @@ fn command(words: &[Bytes], _: bool) -> Result<Reply, Aborted> {
         b"get" => Reply::Nil,
         b"incr" => Reply::Integer(42),
         b"hgetall" => Reply::Map(vec![(Reply::bulk("f"), Reply::bulk("v"))]),
+        b"tree" => nested(),
+        b"packed" => {
+            let mut encoded = Vec::new();
+            nested().encode(&mut encoded);
+            Reply::decode_packed(&encoded).unwrap()
+        }
         b"info" => Reply::Text("lines".into()),
         b"abort" => return Err(Aborted(Reply::static_error("STORELIMIT too much, not executed"))),
         _ => Reply::static_error("WRONGTYPE no"),
     })
+}
+
+/// Returns a reply with every kind of element.
+fn nested() -> Reply {
+    let scalars = [Reply::OK, Reply::Integer(1), Reply::Double("1.5".into()), Reply::bulk("b")];
+    Reply::Array(vec![
+        Reply::Map(vec![(Reply::bulk("f"), Reply::Array(scalars.into()))]),
+        Reply::Set(vec![Reply::bulk("m")]),
+        Reply::Array(vec![Reply::error("ERR e"), Reply::Text("t".into()), Reply::Nil]),
+        Reply::bulk("last"),
+    ])
+}
+
+#[test]
+fn packed_reply_converts_like_its_tree() {
+    for version in [2, 3] {
+        let [tree, packed] = ["tree", "packed"].map(|name| {
+            run(&mut scripts(), &format!("redis.setresp({version}) return redis.call('{name}')"))
+        });
+        assert!(tree.ends_with("'last']"), "{tree}");
+        assert_eq!(packed, tree);
+    }
+}
+
+#[test]
+fn named_field_takes_precedence_over_the_elements_of_a_short_table() {
+    check("return {1, 2, ok = 'yes'} => +yes\nreturn {1, set = {a = true}} => ~['a']");
 }
 
 /// Runs a script within the current transaction.
@@ -91,6 +124,7 @@ fn show(reply: &Reply) -> String {
         Reply::Boolean(is_true) => is_true.to_string(),
         Reply::Double(bytes) => format!(",{}", text(bytes)),
         Reply::Text(bytes) => format!("={}", text(bytes)),
+        Reply::Packed(packed) => show(&packed.unpack()),
         Reply::Array(parts) => format!("[{}]", list(parts)),
         Reply::Set(parts) => format!("~[{}]", list(parts)),
         Reply::Map(pairs) => {

@@ -132,6 +132,30 @@ pub(super) fn from_zigzag(number: u64) -> i64 {
 #[derive(Clone, Debug)]
 pub struct ReplyParts<'a>(&'a [u8]);
 
+impl ReplyParts<'_> {
+    /// Builds the reply that starts with `head`, consuming the parts of its elements.
+    pub fn take_reply(&mut self, head: ReplyPart<'_>) -> Reply {
+        let mut next = || {
+            let head = self.next().expect("a packed reply has all its elements");
+            self.take_reply(head)
+        };
+        match head {
+            ReplyPart::Status(bytes) => Reply::Status(Bytes::copy_from_slice(bytes)),
+            ReplyPart::Error(bytes) => Reply::Error(Bytes::copy_from_slice(bytes)),
+            ReplyPart::Integer(number) => Reply::Integer(number),
+            ReplyPart::Bulk(bytes) => Reply::bulk(bytes),
+            ReplyPart::Nil => Reply::Nil,
+            ReplyPart::NilArray => Reply::NilArray,
+            ReplyPart::Boolean(is_true) => Reply::Boolean(is_true),
+            ReplyPart::Double(bytes) => Reply::Double(Bytes::copy_from_slice(bytes)),
+            ReplyPart::Text(bytes) => Reply::Text(Bytes::copy_from_slice(bytes)),
+            ReplyPart::Array(len) => Reply::Array((0..len).map(|_| next()).collect()),
+            ReplyPart::Set(len) => Reply::Set((0..len).map(|_| next()).collect()),
+            ReplyPart::Map(pairs) => Reply::Map((0..pairs).map(|_| (next(), next())).collect()),
+        }
+    }
+}
+
 impl<'a> Iterator for ReplyParts<'a> {
     type Item = ReplyPart<'a>;
 
@@ -185,7 +209,7 @@ impl PackedReply {
 
     /// Converts the aggregate to a tree of separate replies.
     pub fn unpack(&self) -> Reply {
-        to_tree(self.head, &mut self.parts())
+        self.parts().take_reply(self.head)
     }
 }
 
@@ -204,25 +228,6 @@ fn measure(input: &mut &[u8], count: usize, depth: usize) -> Option<usize> {
         };
         Some(bytes + part.bytes() + nested)
     })
-}
-
-/// Builds the reply that starts with `head`, taking its elements from `rest`.
-fn to_tree(head: ReplyPart<'_>, rest: &mut ReplyParts<'_>) -> Reply {
-    let mut next = || to_tree(rest.next().expect("a packed reply has all its elements"), rest);
-    match head {
-        ReplyPart::Status(bytes) => Reply::Status(Bytes::copy_from_slice(bytes)),
-        ReplyPart::Error(bytes) => Reply::Error(Bytes::copy_from_slice(bytes)),
-        ReplyPart::Integer(number) => Reply::Integer(number),
-        ReplyPart::Bulk(bytes) => Reply::bulk(bytes),
-        ReplyPart::Nil => Reply::Nil,
-        ReplyPart::NilArray => Reply::NilArray,
-        ReplyPart::Boolean(is_true) => Reply::Boolean(is_true),
-        ReplyPart::Double(bytes) => Reply::Double(Bytes::copy_from_slice(bytes)),
-        ReplyPart::Text(bytes) => Reply::Text(Bytes::copy_from_slice(bytes)),
-        ReplyPart::Array(len) => Reply::Array((0..len).map(|_| next()).collect()),
-        ReplyPart::Set(len) => Reply::Set((0..len).map(|_| next()).collect()),
-        ReplyPart::Map(pairs) => Reply::Map((0..pairs).map(|_| (next(), next())).collect()),
-    }
 }
 
 /// Collects the elements of a [`PackedReply`]. Commands add them with
@@ -294,7 +299,7 @@ impl ReplyBuilder {
         let head = head(self.len);
         assert!(self.missing == 0 && head.elements() == self.len, "a reply lacks elements");
         if self.is_empty() {
-            return to_tree(head, &mut ReplyParts(&[]));
+            return ReplyParts(&[]).take_reply(head);
         }
         let elements = self.encoded.into();
         Reply::Packed(Box::new(PackedReply { head, elements, element_bytes: self.bytes }))

@@ -334,19 +334,23 @@ impl Source for View<'_> {
 
     fn scan(&self, db: Db, cursor: u64, visit: &mut dyn FnMut(&[u8], ItemType)) -> (u64, usize) {
         let first = self.first_cursor();
-        let at = (self.scan_start(cursor) - first) as usize;
+        let at = cursor.checked_sub(first).filter(|at| *at < SHARDS as u64).unwrap_or(0) as usize;
         let table = &self.keyspace().table;
         let database = table.databases.id(db);
         let (passed, items) = table.next_items_of(database, at);
         let is_last = at + passed == SHARDS;
         let mut examined = 0;
-        for item in items.inspect(|_| examined += 1).filter(|item| item.database() == database) {
+        items.for_each(|item| {
+            examined += 1;
             let item = match self.lookahead {
+                _ if item.database() != database => None,
                 Some(_) => self.item(db, item.key()),
                 None => Some(item).filter(|item| self.keyspace().is_visible(*item)),
             };
-            item.into_iter().for_each(|item| visit(item.key(), item.item_type()));
-        }
+            if let Some(item) = item {
+                visit(item.key(), item.item_type());
+            }
+        });
         // Also report keys that exist only in the lookahead, together with the shard that will hold
         // them. Otherwise a scan could pass that shard just before the key's entry is applied, and
         // miss the key.
