@@ -1,10 +1,12 @@
 //! The entire state as of one entry: freezing it for a checkpoint, and restoring it from one.
 //!
-//! The hash table of items is divided into *groups*, each of which holds several *shards*. A
-//! [`FrozenKeystore`] snapshot shares the groups with the live keystore instead of copying their
-//! items, and a [`Restorer`] rebuilds them. The *sums* are running totals of the items' count,
-//! memory and content hashes.
+//! The hash table of items is divided into *partitions*. A [`FrozenKeystore`] snapshot shares the
+//! partitions with the live keystore instead of copying their items, and a [`Restorer`] rebuilds
+//! them. A checkpoint stores the items in smaller units, called *groups* (see
+//! `items/placement.rs`). The *sums* are running totals of the items' count, memory and content
+//! hashes.
 
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -18,9 +20,10 @@ use crate::keystore::feeds::{History, Ring};
 use crate::keystore::indexes::removals::Removals;
 use crate::keystore::indexes::{Indexes, Replaced};
 use crate::keystore::items::{
-    Databases, Due, GROUPS, Group, HiddenItems, Item, ItemLiveness, ItemRef, KeyHasher, Keyspace,
-    NewItem, Position, SHARDS_PER_GROUP, Sum, Sums, Table, Tombstones, UsageCell, group_of,
-    hash_in_db, shard_of,
+    Databases, Due, HiddenItems, Item, ItemLiveness, ItemRef, KeyHasher, Keyspace, NewItem,
+    PARTITIONS, Partition, Position, RestoredPiece, SHARDS, SHARDS_PER_GROUP, SHARDS_PER_PARTITION,
+    Sum, Sums, Table, Tombstones, UsageCell, group_of, hash_in_db, partition_of,
+    partition_shard_of,
 };
 use crate::keystore::sessions::Sessions;
 
@@ -29,12 +32,12 @@ pub use super::program::Program;
 /// An immutable snapshot of the keystore. It is cheap to create and can be sent to another thread.
 ///
 /// A snapshot keeps its items alive, so an item that is overwritten in the meantime takes memory
-/// twice. If one pass over the items is enough, use `into_groups`, which frees each group as soon
-/// as it is dropped.
+/// twice. If one pass over the items is enough, use `into_groups`, which releases the items as
+/// it proceeds.
 #[derive(Clone)]
 pub struct FrozenKeystore {
-    /// The groups that may have items, with their numbers in the table, in ascending order.
-    groups: Vec<(usize, Group)>,
+    /// The partitions that may have items, with their numbers in the table, in ascending order.
+    partitions: Vec<(usize, Partition)>,
     position: Position,
     tombstones: Arc<Tombstones>,
     /// Whether the sums cover exactly the visible items.
@@ -71,7 +74,7 @@ impl FrozenKeystore {
         let Keyspace { table, position, tombstones, .. } = &data.keyspace;
         let counter = Arc::clone(&data.sweeper.retained_bytes);
         FrozenKeystore {
-            groups: table.occupied_groups().map(|(at, group)| (at, group.clone())).collect(),
+            partitions: table.occupied_partitions().map(|(at, it)| (at, it.clone())).collect(),
             position: position.clone(),
             tombstones: Arc::clone(tombstones),
             has_exact_sums: tombstones.is_empty(),
@@ -95,7 +98,7 @@ impl FrozenKeystore {
             self.has_exact_sums = true;
             let alive = &self.position.alive;
             let tombstones = &self.tombstones;
-            let items = self.groups.iter().flat_map(|(_, group)| group.items());
+            let items = self.partitions.iter().flat_map(|(_, partition)| partition.items());
             items
                 .filter(|item| alive.is_counted(*item) && tombstones.covers(*item))
                 .for_each(|item| self.position.sum.subtract(Sum::of(item)));
@@ -127,7 +130,7 @@ impl FrozenKeystore {
     /// Deadlines are converted to Unix time.
     pub fn items(&self) -> impl Iterator<Item = ItemView<'_>> {
         let stamp = self.position.stamp();
-        let items = self.groups.iter().flat_map(|(_, group)| group.items());
+        let items = self.partitions.iter().flat_map(|(_, partition)| partition.items());
         let shown = items.filter(|item| self.position.alive.is_visible(*item, &self.tombstones));
         let views = shown.map(|item| item.view_in(self.db_of(item)));
         views.map(move |item| ItemView {
@@ -141,14 +144,14 @@ impl FrozenKeystore {
         self.sections.databases.number(item.database())
     }
 
-    fn group(&self, number: usize) -> Option<&Group> {
-        let found = self.groups.binary_search_by_key(&number, |(number, _)| *number);
-        found.ok().map(|found| &self.groups[found].1)
+    fn partition(&self, number: usize) -> Option<&Partition> {
+        let found = self.partitions.binary_search_by_key(&number, |(number, _)| *number);
+        found.ok().map(|found| &self.partitions[found].1)
     }
 
     /// Returns the visible item under `key`, whatever its type.
     pub(crate) fn get(&self, hash: u64, key: &[u8]) -> Option<ItemRef<'_>> {
-        let item = self.group(group_of(hash))?.get(hash, key)?;
+        let item = self.partition(partition_of(hash))?.get(hash, key)?;
         self.position.alive.is_visible(item, &self.tombstones).then_some(item)
     }
 
@@ -164,19 +167,31 @@ impl FrozenKeystore {
     pub(crate) fn shard(&self, at: usize) -> impl Iterator<Item = ItemRef<'_>> {
         let alive = &self.position.alive;
         let tombstones = &self.tombstones;
-        let group = self.group(at / SHARDS_PER_GROUP);
-        let items = group.into_iter().flat_map(move |group| group.shard(at % SHARDS_PER_GROUP));
+        let partition = self.partition(at / SHARDS_PER_PARTITION);
+        let items = partition.into_iter().flat_map(move |it| it.shard(at % SHARDS_PER_PARTITION));
         items.filter(move |item| alive.is_visible(*item, tombstones))
     }
 
-    /// Consumes the snapshot and yields its non-empty groups with their numbers. Dropping a group
-    /// frees the memory that only the group kept alive.
+    /// Consumes the snapshot and yields its non-empty groups with their numbers. A partition is
+    /// released once the iterator has passed it and its groups have been dropped.
     pub fn into_groups(self) -> impl Iterator<Item = (usize, LiveGroup)> {
         let alive = self.position.alive;
         let tombstones = self.tombstones;
-        let groups = self.groups.into_iter().filter(|(_, group)| !group.is_empty());
-        groups.map(move |(number, group)| {
-            (number, LiveGroup { group, alive: alive.clone(), tombstones: Arc::clone(&tombstones) })
+        self.partitions.into_iter().flat_map(move |(number, partition)| {
+            let alive = alive.clone();
+            let tombstones = Arc::clone(&tombstones);
+            let shards = partition.filled_shards();
+            let mut firsts = Vec::from_iter(shards.map(|it| it - it % SHARDS_PER_GROUP));
+            firsts.dedup();
+            firsts.into_iter().map(move |first| {
+                let group = LiveGroup {
+                    partition: partition.clone(),
+                    shards: first..first + SHARDS_PER_GROUP,
+                    alive: alive.clone(),
+                    tombstones: Arc::clone(&tombstones),
+                };
+                ((number * SHARDS_PER_PARTITION + first) / SHARDS_PER_GROUP, group)
+            })
         })
     }
 
@@ -225,14 +240,17 @@ impl std::fmt::Debug for FrozenKeystore {
 
 /// The live items of one group of the table.
 pub struct LiveGroup {
-    group: Group,
+    partition: Partition,
+    /// The group's shards within the partition.
+    shards: Range<usize>,
     alive: ItemLiveness,
     tombstones: Arc<Tombstones>,
 }
 
 impl LiveGroup {
     pub fn items(&self) -> impl Iterator<Item = ItemRef<'_>> {
-        self.group.items().filter(|item| self.alive.is_retained(*item, &self.tombstones))
+        let items = self.shards.clone().flat_map(|shard| self.partition.shard(shard));
+        items.filter(|item| self.alive.is_retained(*item, &self.tombstones))
     }
 }
 
@@ -250,13 +268,10 @@ impl RetainedBytes {
     }
 }
 
-/// A group and the set of databases in each of its shards, as expected by [`Table::put_group`].
-type RestoredGroup = (Group, [u64; SHARDS_PER_GROUP]);
-
 /// Rebuilds some of the table's groups from a checkpoint. Several restorers can work in parallel on
 /// disjoint groups.
 pub struct Restorer {
-    groups: Vec<Option<Box<RestoredGroup>>>,
+    pieces: Vec<Option<RestoredPiece>>,
     hasher: KeyHasher,
     expected_items: u64,
     sum: Sum,
@@ -270,9 +285,9 @@ impl Restorer {
     /// Creates a restorer. `expected` is the approximate number of items in the entire keystore,
     /// and is used to size the tables.
     pub fn new(hasher: KeyHasher, expected_items: u64) -> Self {
-        let groups = (0..GROUPS).map(|_| None).collect();
+        let pieces = (0..PARTITIONS).map(|_| None).collect();
         let (sum, sums, indexes) = Default::default();
-        Restorer { groups, hasher, expected_items, sum, sums, indexes, partial_item: None }
+        Restorer { pieces, hasher, expected_items, sum, sums, indexes, partial_item: None }
     }
 
     /// Adds an encoded item, or the next [piece](Tree::pieces) of the previous item's tree.
@@ -314,15 +329,18 @@ impl Restorer {
     fn insert(&mut self, group: Option<usize>, new: NewItem<'_>) -> Result<(), &'static str> {
         let item = new.borrowed();
         let hash = hash_in_db(self.hasher.hash(item.key()), item.database());
-        let number = group_of(hash);
-        if group.is_some_and(|group| group != number) {
+        if group.is_some_and(|group| group != group_of(hash)) {
             return Err("an item in the wrong group");
         }
-        let empty =
-            || (Group::with_capacity(self.expected_items as usize / GROUPS), Default::default());
-        let (group, ids) = &mut **self.groups[number].get_or_insert_with(|| empty().into());
-        ids[shard_of(hash)] |= item.database().bit();
-        if group.get(hash, item.key()).is_some() {
+        let empty = || RestoredPiece {
+            partition: Partition::default(),
+            databases: vec![0; SHARDS_PER_PARTITION],
+        };
+        let RestoredPiece { partition: piece, databases } =
+            self.pieces[partition_of(hash)].get_or_insert_with(empty);
+        piece.allocate_shard(partition_shard_of(hash), self.expected_items as usize / SHARDS);
+        databases[partition_shard_of(hash)] |= item.database().bit();
+        if piece.get(hash, item.key()).is_some() {
             return Err("the same key twice");
         }
         let sum = Sum::of(item);
@@ -333,25 +351,31 @@ impl Restorer {
         self.indexes.stored(hash, item, &head, Replaced::default());
         self.sum.add(sum);
         self.sums.add(item.database(), Due { ms: head.deadline_ms, hash }, sum);
-        group.insert(hash, new, self.hasher);
+        piece.insert(hash, new, self.hasher);
         Ok(())
     }
 
     /// Combines the restorers into a dataset. The sums in `position` are replaced by those computed
     /// from the items.
-    pub(crate) fn finish(hasher: KeyHasher, position: Position, parts: Vec<Restorer>) -> Dataset {
+    pub(crate) fn finish(
+        hasher: KeyHasher,
+        position: Position,
+        mut parts: Vec<Restorer>,
+    ) -> Dataset {
         let position = Position { sum: Sum::default(), ..position };
         let mut keyspace = Keyspace::new(Table::new(hasher), position, Sums::default());
         let mut indexes =
             Indexes { removals: Removals::after(keyspace.position.applied), ..Indexes::default() };
+        for number in 0..PARTITIONS {
+            let pieces = Vec::from_iter(parts.iter_mut().filter_map(|it| it.pieces[number].take()));
+            if !pieces.is_empty() {
+                keyspace.table.put_partition(number, pieces);
+            }
+        }
         for part in parts {
             keyspace.position.sum.add(part.sum);
             keyspace.sums.merge(&part.sums);
             indexes.merge(part.indexes);
-            let groups = part.groups.into_iter().enumerate();
-            for (number, (group, ids)) in groups.filter_map(|(number, it)| Some((number, *it?))) {
-                keyspace.table.put_group(number, group, &ids);
-            }
         }
         indexes.deadlines.advance_to(keyspace.clock_ms());
         Dataset::new(keyspace, indexes)

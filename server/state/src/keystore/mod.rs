@@ -5,7 +5,7 @@
 //! identical.
 //!
 //! - **Items** are packed into slabs unless they are large (see `slabs`).
-//! - **The table** is copy-on-write in small parts (see `group`). [`Keystore::freeze`] takes a
+//! - **The table** is copy-on-write in small parts (`partition`). [`Keystore::freeze`] takes a
 //!   snapshot by referencing those parts. A later write copies little more than the item that it
 //!   changes.
 //! - **Large collections** are copy-on-write trees attached to their items (see [`collections`]).

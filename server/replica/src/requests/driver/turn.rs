@@ -98,7 +98,7 @@ impl Driver {
         if let Some(check) = local.integrity.tick(now, &local.node) {
             local.propose_internal(now, check);
         }
-        local.keystore.check_for_mergeable_groups();
+        local.keystore.check_for_mergeable_partitions();
         let elapsed_us =
             now.mono_us.saturating_sub(std::mem::replace(&mut self.ticked_at, now.mono_us));
         // Do not age messages while there is no leader or this machine is stalled, because client

@@ -189,9 +189,9 @@ impl Dataset {
     pub(crate) fn postpone_deadlines(&mut self, by_ms: u64) {
         // Round up, because deadlines in format 1 are whole steps.
         let by_ms = by_ms.next_multiple_of(EXPIRY_STEP_MS);
-        let groups = self.keyspace.table.occupied_groups().flat_map(|(_, group)| group.items());
+        let items = self.keyspace.table.items();
         let expiring =
-            groups.filter(|item| item.deadline_ms() != 0 || item.field_deadlines().is_some());
+            items.filter(|item| item.deadline_ms() != 0 || item.field_deadlines().is_some());
         let keys: Vec<(Db, Box<[u8]>)> =
             expiring.map(|item| (self.keyspace.table.db_of(item), item.key().into())).collect();
         for (db, key) in keys {

@@ -169,9 +169,9 @@ pub(crate) struct Sweeper {
     pub(crate) moves: [u64; 2],
     pub(crate) reclaimed: Reclaimed,
     pub(crate) garbage: Garbage,
-    /// Whether the sweep may have groups to merge. A group of the table that is written while a
-    /// snapshot shares it keeps those writes separately, and they are merged in once it is no
-    /// longer shared.
+    /// Whether the sweep may have partitions to merge. A partition of the table that is written
+    /// while a snapshot shares it keeps those writes separately, and they are merged in once it is
+    /// no longer shared.
     pub(crate) is_merging: bool,
     /// The total bytes of items that were still shared when the table dropped them.
     pub(crate) retained_bytes: Arc<AtomicU64>,

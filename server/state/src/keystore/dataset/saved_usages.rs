@@ -24,7 +24,7 @@ const SLOTS_PER_RESTORED: usize = 1;
 pub(crate) fn save(keyspace: &Keyspace, out: &mut impl Write) -> io::Result<()> {
     let Keyspace { table, position, .. } = keyspace;
     out.write_all([table.hasher().seed(), position.applied].map(u64::to_le_bytes).as_flattened())?;
-    for item in table.occupied_groups().flat_map(|(_, group)| group.items()) {
+    for item in table.items() {
         if let Usage(usage @ 1..) = item.usage.get()
             && keyspace.is_retained(item)
         {

@@ -5,14 +5,16 @@ mod budget;
 mod databases;
 pub(super) mod detached;
 mod due;
-mod group;
 pub(super) mod hash;
 mod header;
 mod item;
 mod item_ref;
 mod keyspace;
+mod partition;
+mod placement;
 mod position;
 mod shard_set;
+mod shards;
 mod slabs;
 mod sums;
 mod table;
@@ -23,18 +25,20 @@ pub use budget::{Work, WorkShare};
 pub use databases::Databases;
 pub(super) use databases::{DatabaseId, PerDatabase};
 pub(super) use due::Due;
-pub(super) use group::{Group, SHARDS_PER_GROUP, shard_of};
 pub use hash::KeyHasher;
 pub(super) use header::ItemFields;
 pub(super) use item::{Item, NewItem, Scratch, supplied_bytes};
 pub(super) use item_ref::ItemRef;
 pub(super) use keyspace::Keyspace;
+pub(super) use partition::Partition;
+pub use placement::GROUPS;
+pub(super) use placement::{
+    PARTITIONS, SHARDS, SHARDS_PER_GROUP, SHARDS_PER_PARTITION, group_of, hash_in_db, partition_of,
+    partition_shard_of, table_shard_of,
+};
 pub(super) use position::{HiddenItems, Tombstones};
 pub use position::{ItemLiveness, Position};
 pub use sums::Sum;
 pub(super) use sums::Sums;
-pub use table::GROUPS;
-pub(super) use table::{
-    HashedKey, ItemLocation, SHARDS, Table, group_of, hash_in_db, table_shard_of,
-};
+pub(super) use table::{HashedKey, ItemLocation, RestoredPiece, Table};
 pub(super) use usage::{Usage, UsageCell};

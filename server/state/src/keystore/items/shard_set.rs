@@ -1,4 +1,4 @@
-//! A bit set of shard or group numbers.
+//! A bit set of shard or partition numbers.
 
 use std::ops::Range;
 

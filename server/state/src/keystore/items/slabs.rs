@@ -1,9 +1,8 @@
-//! Storage for the items of one group. Small items are packed into *slabs*, with one slab per size
-//! class.
+//! Storage for the items of one [partition](super::partition) of the table. Small items are packed
+//! into *slabs*, with one slab per size class.
 //!
-//! A *group* is one of the parts of the keystore's hash table (see `group.rs`). A slab stores slots
-//! of equal size in full pages and one partial page, its tail. Removing an item moves the slab's
-//! last item into the hole, which changes that item's [`Handle`]:
+//! A slab stores slots of equal size in full pages and one partial page, its tail. Removing an item
+//! moves the slab's last item into the hole, which changes that item's [`Handle`]:
 //!
 //! ```text
 //! before removing b   page 0: [a][b][c][d]   tail: [e][f]
@@ -33,8 +32,12 @@ const BOXED: usize = 127;
 
 const _: () = assert!(CLASSES < BOXED);
 
-/// The address of a slot in a group: `is_fresh:1 bit slab:7 bits position:24 bits`. That is enough
-/// for 17 billion items of one size in the table.
+/// The number of slots at which a slab is full, and its size class gets another slab. Unit tests
+/// use a limit that they can reach.
+const MAX_SLOTS: usize = if cfg!(test) { 4096 } else { 1 << Handle::POSITION_BITS };
+
+/// The address of a slot in a partition: `is_fresh:1 bit slab:7 bits position:24 bits`. That is
+/// enough for 500 million boxed items in the table, and for at least 8 billion small ones.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct Handle(u32);
 
@@ -47,7 +50,7 @@ impl Handle {
         Handle((slab << Handle::POSITION_BITS | position) as u32)
     }
 
-    /// Returns the handle for the same slot in a group's fresh slabs.
+    /// Returns the handle for the same slot in a partition's fresh slabs.
     pub(super) fn fresh(self) -> Self {
         Handle(self.0 | Handle::FRESH)
     }
@@ -129,14 +132,15 @@ fn shrink<T>(vec: &mut Vec<T>, more: usize) {
     }
 }
 
-/// The slabs of a group: one for each size class in use, and one for boxed items.
+/// The slabs of a partition: one for each size class in use, and one for boxed items.
 #[derive(Clone)]
 #[repr(C)] // What a read needs comes first, in one cache line.
 pub(super) struct Slabs {
     len: usize,
     small: Vec<Slab>,
     boxed: Vec<Item>,
-    /// The slab number plus 1 for each size class, or 0 if the class has no slab.
+    /// For each size class, the number plus 1 of the slab that takes new items, or 0 if the class
+    /// has no slab.
     numbers: [u8; CLASSES],
 }
 
@@ -207,14 +211,28 @@ impl Slabs {
                 return Handle::new(BOXED, self.boxed.len() - 1);
             }
         };
-        let (class, slot_bytes) = class_of(needed_bytes(item));
-        if self.numbers[class] == 0 {
+        let number = self.slab_with_space(needed_bytes(item), 1);
+        Handle::new(number, self.small[number].push(item))
+    }
+
+    /// Returns the number of a slab that has space for `slots` more items of `bytes` bytes.
+    #[inline]
+    fn slab_with_space(&mut self, bytes: usize, slots: usize) -> usize {
+        let (class, slot_bytes) = class_of(bytes);
+        let has_space = |slab: &Slab| slab.usages.len() + slots <= MAX_SLOTS;
+        let current = usize::from(self.numbers[class]).wrapping_sub(1);
+        if self.small.get(current).is_some_and(has_space) {
+            return current;
+        }
+        let found = self.small.iter().position(|it| it.slot_bytes() == slot_bytes && has_space(it));
+        let number = found.unwrap_or_else(|| {
+            assert!(self.small.len() < BOXED, "a partition is full");
             grow(&mut self.small, 1);
             self.small.push(Slab::new(slot_bytes));
-            self.numbers[class] = self.small.len() as u8;
-        }
-        let number = usize::from(self.numbers[class] - 1);
-        Handle::new(number, self.small[number].push(item))
+            self.small.len() - 1
+        });
+        self.numbers[class] = number as u8 + 1;
+        number
     }
 
     /// Overwrites the slot `handle` with `new`. Returns the old item if it was boxed.
@@ -262,15 +280,89 @@ impl Slabs {
         boxed
     }
 
-    /// Reallocates the pages whose numbers satisfy `chosen`. Returns the number of bytes moved.
-    pub(super) fn move_pages(&mut self, chosen: impl Fn(usize) -> bool) -> usize {
-        let pages = self.small.iter_mut().flat_map(|it| it.pages.iter_mut().chain([&mut it.tail]));
+    /// Reallocates one in `shares` of the pages. The calls for all values of `share` below `shares`
+    /// together reallocate each page once. Returns the number of bytes moved.
+    pub(super) fn move_pages(&mut self, share: usize, shares: usize) -> usize {
         let mut bytes = 0;
-        for (_, page) in pages.enumerate().filter(|(number, _)| chosen(*number)) {
-            bytes += page.len();
-            *page = page.as_slice().to_vec();
+        for (number, slab) in self.small.iter_mut().enumerate() {
+            let pages = slab.pages.iter_mut().chain([&mut slab.tail]);
+            for page in pages.skip((share + number) % shares).step_by(shares) {
+                bytes += page.len();
+                *page = page.as_slice().to_vec();
+            }
         }
         bytes
+    }
+
+    /// Combines `pieces`, and returns for each piece where its items are now. Only the items in the
+    /// tails are copied.
+    pub(super) fn join(mut pieces: Vec<Slabs>) -> (Slabs, Vec<Relocation>) {
+        // Move all full pages first, because a page cannot follow a partly filled tail.
+        let mut joined = Slabs::default();
+        let mut relocations = Vec::new();
+        for piece in &mut pieces {
+            let slabs = piece.small.iter_mut().map(|slab| joined.take_pages(slab)).collect();
+            relocations.push(Relocation { slabs, first_boxed: joined.boxed.len() });
+            joined.len += piece.boxed.len();
+            grow(&mut joined.boxed, piece.boxed.len());
+            joined.boxed.append(&mut piece.boxed);
+        }
+        for (piece, relocation) in pieces.into_iter().zip(&mut relocations) {
+            for (slab, moved) in piece.small.iter().zip(&mut relocation.slabs) {
+                let items = (0..slab.usages.len()).map(|position| slab.get(position));
+                moved.tail = items.map(|item| joined.push(NewItem::Small(item))).collect();
+            }
+        }
+        (joined, relocations)
+    }
+
+    /// Takes over the full pages of `from`, which keeps only its tail. No slab here may have a
+    /// partly filled tail.
+    fn take_pages(&mut self, from: &mut Slab) -> MovedSlab {
+        let slots_per_page = from.slots_per_page as usize;
+        let slot_bytes = from.slot_bytes();
+        let mut usages = from.usages.drain(..from.pages.len() * slots_per_page);
+        let take_page = |page| {
+            let number = self.slab_with_space(slot_bytes, slots_per_page);
+            let slab = &mut self.small[number];
+            let first = Handle::new(number, slab.usages.len());
+            slab.end_tail_if_full();
+            slab.tail = page;
+            grow(&mut slab.usages, slots_per_page);
+            slab.usages.extend(usages.by_ref().take(slots_per_page));
+            self.len += slots_per_page;
+            first
+        };
+        let pages = from.pages.drain(..).map(take_page).collect();
+        MovedSlab { slots_per_page, pages, tail: Vec::new() }
+    }
+}
+
+/// Where [`Slabs::join`] has put the items of one piece.
+pub(super) struct Relocation {
+    slabs: Vec<MovedSlab>,
+    first_boxed: usize,
+}
+
+struct MovedSlab {
+    slots_per_page: usize,
+    /// The new handle of the first slot of each full page.
+    pages: Vec<Handle>,
+    /// The new handle of each slot of the tail.
+    tail: Vec<Handle>,
+}
+
+impl Relocation {
+    /// Returns the new handle of the item that was at `old`.
+    pub(super) fn apply(&self, old: Handle) -> Handle {
+        let position = old.position();
+        let Some(MovedSlab { slots_per_page, pages, tail }) = self.slabs.get(old.slab()) else {
+            return Handle::new(BOXED, self.first_boxed + position);
+        };
+        match pages.get(position / slots_per_page) {
+            Some(first) => first.moved_to(first.position() + position % slots_per_page),
+            None => tail[position % slots_per_page],
+        }
     }
 }
 
@@ -342,14 +434,20 @@ impl Slab {
         self.usages[position].set(item.usage.get());
     }
 
+    /// Adds the tail to the full pages if it is one. The caller must then start a new tail.
+    #[inline]
+    fn end_tail_if_full(&mut self) {
+        if self.tail.len() == self.slot_bytes() * self.slots_per_page as usize {
+            grow(&mut self.pages, 1);
+            self.pages.push(std::mem::take(&mut self.tail));
+        }
+    }
+
     /// Appends an item and returns the position of its slot.
     #[inline]
     fn push(&mut self, item: ItemRef<'_>) -> usize {
         let slot_bytes = self.slot_bytes();
-        if self.tail.len() == slot_bytes * self.slots_per_page as usize {
-            grow(&mut self.pages, 1);
-            self.pages.push(std::mem::take(&mut self.tail));
-        }
+        self.end_tail_if_full();
         grow(&mut self.tail, slot_bytes);
         self.tail.resize(self.tail.len() + slot_bytes, 0);
         grow(&mut self.usages, 1);
@@ -380,7 +478,62 @@ impl Slab {
 
 #[cfg(test)]
 mod tests {
+    use proptest::collection::vec;
+    use proptest::prelude::*;
+
+    use super::super::usage::Usage;
     use super::*;
+
+    /// Adds an item of `bytes` bytes whose contents and usage are derived from `number`.
+    fn push(slabs: &mut Slabs, number: u32, bytes: usize) -> Handle {
+        let usage = UsageCell::default();
+        usage.set(Usage(number));
+        let bytes = number.to_le_bytes().repeat(bytes / 4);
+        slabs.push(NewItem::of(ItemRef { deadline: 0, bytes: &bytes, usage: &usage, owner: None }))
+    }
+
+    fn holds(slabs: &Slabs, handle: Handle, number: u32, bytes: usize) -> bool {
+        let item = slabs.get(handle);
+        item.bytes == number.to_le_bytes().repeat(bytes / 4) && item.usage.get() == Usage(number)
+    }
+
+    #[test]
+    fn full_slab_continues_in_another_and_is_refilled_later() {
+        let mut slabs = Slabs::default();
+        let handles = Vec::from_iter((0..2 * MAX_SLOTS as u32).map(|it| push(&mut slabs, it, 8)));
+        assert!((0..).zip(&handles).all(|(number, handle)| holds(&slabs, *handle, number, 8)));
+        slabs.swap_remove(handles[MAX_SLOTS - 1]);
+        assert_eq!(push(&mut slabs, 7, 8), handles[MAX_SLOTS - 1]);
+        assert_eq!(slabs.small.len(), 2);
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig::with_cases(32))]
+        #[test]
+        fn join_keeps_every_item_at_its_relocated_handle(
+            runs in vec(vec(prop_oneof![(Just(8), 0..3000), (4..5000_usize, 0..20)], 0..5), 1..5),
+        ) {
+            let mut numbers = 0..;
+            let mut pieces = vec![Slabs::default(); runs.len()];
+            let mut items = Vec::new();
+            for (piece, runs) in runs.into_iter().enumerate() {
+                for (bytes, count) in runs {
+                    for (_, number) in (0..count).zip(&mut numbers) {
+                        items.push((piece, push(&mut pieces[piece], number, bytes), number, bytes));
+                    }
+                }
+            }
+            let (mut joined, relocations) = Slabs::join(pieces);
+            prop_assert_eq!(joined.len(), items.len());
+            for (piece, old, number, bytes) in items {
+                prop_assert!(holds(&joined, relocations[piece].apply(old), number, bytes));
+            }
+            while let Some(last) = joined.any_last() {
+                joined.swap_remove(last);
+            }
+            prop_assert_eq!(joined.len(), 0);
+        }
+    }
 
     #[test]
     fn each_size_has_one_class_whose_spare_bytes_fit_into_seven_bits() {

@@ -1,35 +1,31 @@
-//! The keystore's hash table, which consists of 1024 [groups](super::group) with 32 shards each.
+//! The keystore's hash table, which consists of [partitions](super::partition). See
+//! [`placement`](super::placement) for how keys are assigned to them.
 //!
-//! Groups are reference-counted and shared with frozen keystores, so freezing takes the same short
-//! time for any number of items. All empty groups share one allocation.
-//!
-//! All databases share the table. The same key falls into a different group in each database
-//! ([`hash_in_db`]), so the items within a group can be distinguished by key alone.
+//! Partitions are reference-counted and shared with frozen keystores, so freezing takes the same
+//! short time for any number of items. All empty partitions share one allocation.
 
 use std::hint::black_box;
 
 use collections::{Splices, Tree};
-use model::operation::{ALL_DATABASES, Db, ItemType};
+use model::operation::{Db, ItemType};
 use model::response::PREFETCH_KEYS;
 use model::transaction::Edit;
 
 use super::budget::Garbage;
 use super::databases::{DatabaseId, Databases, PerDatabase};
-use super::group::{GROUP_BITS, GROUP_SHIFT, Group, SHARDS_PER_GROUP, shard_of};
 use super::hash::KeyHasher;
 use super::item::{Item, NewItem};
 use super::item_ref::ItemRef;
+use super::partition::Partition;
+use super::placement::{
+    PARTITIONS, SHARDS, SHARDS_PER_PARTITION, hash_in_db, partition_of, partition_shard_of,
+    table_shard_of,
+};
 use super::shard_set::ShardSet;
 use super::slabs::Handle;
 use crate::command::{Action, Command};
 
-/// The number of groups in the table.
-pub const GROUPS: usize = 1 << GROUP_BITS;
-pub(crate) const SHARDS: usize = GROUPS * SHARDS_PER_GROUP;
-
-const _: () = assert!(ALL_DATABASES as usize <= GROUPS, "a key needs a group for each database");
-
-/// Each write also [merges](Group::merge) up to this many slots of its group.
+/// Each write also [merges](Partition::merge) up to this many slots of its partition.
 const MERGED_PER_WRITE: usize = 2;
 
 /// A key in a database, with its hash.
@@ -47,40 +43,47 @@ pub(crate) struct ItemLocation {
     handle: Handle,
 }
 
-/// The hash table of all items. A clone shares the groups.
+/// The hash table of all items. A clone shares the partitions.
 #[derive(Clone)]
 pub(crate) struct Table {
-    groups: Vec<Group>,
+    partitions: Vec<Partition>,
     /// The shards that may have items. A sweep skips the others.
     occupied: ShardSet,
     /// The shards that may have live items, for each database id. A scan skips the other shards.
     scanned: PerDatabase<ShardSet>,
-    /// The groups that were written while they were frozen, and may have slots to merge.
+    /// The partitions that were written while they were frozen, and may have slots to merge.
     unmerged: ShardSet,
     pub(crate) databases: Databases,
     hasher: KeyHasher,
-    empty: Group,
+    empty: Partition,
 }
 
 impl Table {
     pub(crate) fn new(hasher: KeyHasher) -> Self {
         let (occupied, scanned, unmerged, databases) = Default::default();
-        let empty = Group::default();
-        let groups = vec![empty.clone(); GROUPS];
-        Table { groups, occupied, scanned, unmerged, databases, hasher, empty }
+        let empty = Partition::default();
+        let partitions = vec![empty.clone(); PARTITIONS];
+        Table { partitions, occupied, scanned, unmerged, databases, hasher, empty }
     }
 
     pub(crate) fn hasher(&self) -> KeyHasher {
         self.hasher
     }
 
-    /// Iterates over the groups that may have items, with their numbers. Skipping the others
-    /// matters in tests, where most keystores occupy only a few groups.
-    pub(crate) fn occupied_groups(&self) -> impl Iterator<Item = (usize, &Group)> {
-        let first_from =
-            |group| Some(self.occupied.first_from(group * SHARDS_PER_GROUP)? / SHARDS_PER_GROUP);
-        let numbers = std::iter::successors(first_from(0), move |group| first_from(group + 1));
-        numbers.map(|number| (number, &self.groups[number]))
+    /// Iterates over the partitions that may have items, with their numbers. Skipping the
+    /// others matters in tests, where most keystores occupy only a few partitions.
+    pub(crate) fn occupied_partitions(&self) -> impl Iterator<Item = (usize, &Partition)> {
+        let first_from = |partition| {
+            Some(self.occupied.first_from(partition * SHARDS_PER_PARTITION)? / SHARDS_PER_PARTITION)
+        };
+        let numbers =
+            std::iter::successors(first_from(0), move |partition| first_from(partition + 1));
+        numbers.map(|number| (number, &self.partitions[number]))
+    }
+
+    /// Iterates over all items, live or not.
+    pub(crate) fn items(&self) -> impl Iterator<Item = ItemRef<'_>> {
+        self.occupied_partitions().flat_map(|(_, partition)| partition.items())
     }
 
     /// Returns the number of the database that holds `item`.
@@ -114,7 +117,7 @@ impl Table {
 
     #[inline]
     pub(crate) fn get(&self, hash: u64, key: &[u8]) -> Option<ItemRef<'_>> {
-        self.groups[group_of(hash)].get(hash, key)
+        self.partitions[partition_of(hash)].get(hash, key)
     }
 
     #[inline]
@@ -134,7 +137,7 @@ impl Table {
         hash: u64,
         matches: impl Fn(ItemRef<'_>) -> bool,
     ) -> Option<(ItemLocation, ItemRef<'_>)> {
-        let (handle, item) = self.groups[group_of(hash)].find(hash, matches)?;
+        let (handle, item) = self.partitions[partition_of(hash)].find(hash, matches)?;
         Some((ItemLocation { hash, handle }, item))
     }
 
@@ -145,14 +148,14 @@ impl Table {
 
     #[inline]
     pub(crate) fn at(&self, place: ItemLocation) -> ItemRef<'_> {
-        self.groups[group_of(place.hash)].at(place.handle)
+        self.partitions[partition_of(place.hash)].at(place.handle)
     }
 
     /// Returns whether a frozen keystore or a reply would keep the item's memory alive after its
     /// removal.
     #[inline]
     pub(crate) fn is_shared(&self, place: ItemLocation) -> bool {
-        self.groups[group_of(place.hash)].is_shared(place.handle)
+        self.partitions[partition_of(place.hash)].is_shared(place.handle)
     }
 
     /// Returns the item's own allocation, if it has one and no frozen keystore shares its slot.
@@ -160,7 +163,7 @@ impl Table {
     pub(crate) fn boxed_mut(&mut self, place: ItemLocation) -> Option<&mut Item> {
         // The caller may overwrite a flushed item with a live one, which scans must find.
         self.occupy(self.at(place).database(), table_shard_of(place.hash));
-        self.groups[group_of(place.hash)].boxed_mut(place.handle)
+        self.partitions[partition_of(place.hash)].boxed_mut(place.handle)
     }
 
     /// Stores an item with this hash. `old` is the place of the key's current item, if there is
@@ -173,12 +176,12 @@ impl Table {
         garbage: &mut Garbage,
     ) {
         self.occupy(new.borrowed().database(), table_shard_of(hash));
-        let group = &mut self.groups[group_of(hash)];
+        let partition = &mut self.partitions[partition_of(hash)];
         match old {
-            Some(old) => group.replace((hash, old.handle), new, self.hasher, garbage),
-            None => group.insert(hash, new, self.hasher),
+            Some(old) => partition.replace((hash, old.handle), new, self.hasher, garbage),
+            None => partition.insert(hash, new, self.hasher),
         }
-        self.after_write(group_of(hash), garbage);
+        self.after_write(partition_of(hash), garbage);
     }
 
     /// Marks a shard as holding an item of `database`, so that sweeps and scans visit it.
@@ -194,40 +197,40 @@ impl Table {
         garbage: &mut Garbage,
     ) {
         let database = self.at(place).database();
-        let group = &mut self.groups[group_of(hash)];
-        group.remove((hash, handle), self.hasher, garbage);
-        if group.shard_len(shard_of(hash)) == 0 {
+        let partition = &mut self.partitions[partition_of(hash)];
+        partition.remove((hash, handle), self.hasher, garbage);
+        if partition.shard_len(partition_shard_of(hash)) == 0 {
             self.scanned.entry(database).remove(table_shard_of(hash));
         }
-        self.after_write(group_of(hash), garbage);
+        self.after_write(partition_of(hash), garbage);
     }
 
     #[inline]
     fn after_write(&mut self, number: usize, garbage: &mut Garbage) {
-        let group = &mut self.groups[number];
-        if group.has_unmerged() {
-            group.merge(MERGED_PER_WRITE, self.hasher, garbage);
+        let partition = &mut self.partitions[number];
+        if partition.has_unmerged() {
+            partition.merge(MERGED_PER_WRITE, self.hasher, garbage);
             self.unmerged.insert(number);
         }
     }
 
-    /// Merges up to `max_slots` slots of a group that is no longer frozen. Returns the number of
-    /// slots merged, or `None` if no such group needs merging.
+    /// Merges up to `max_slots` slots of a partition that is no longer frozen. Returns the number
+    /// of slots merged, or `None` if no such partition needs merging.
     pub(crate) fn merge(&mut self, max_slots: usize, garbage: &mut Garbage) -> Option<usize> {
         let number = self.mergeable()?;
-        let group = &mut self.groups[number];
-        let merged = group.merge(max_slots, self.hasher, garbage);
-        if !group.has_unmerged() {
+        let partition = &mut self.partitions[number];
+        let merged = partition.merge(max_slots, self.hasher, garbage);
+        if !partition.has_unmerged() {
             self.unmerged.remove(number);
         }
         Some(merged)
     }
 
-    /// Returns the number of the group that [`Table::merge`] would work on next.
+    /// Returns the number of the partition that [`Table::merge`] would work on next.
     pub(crate) fn mergeable(&self) -> Option<usize> {
         let first_from = |number| self.unmerged.first_from(number);
         let mut numbers = std::iter::successors(first_from(0), |number| first_from(number + 1));
-        numbers.find(|number| !self.groups[*number].is_frozen())
+        numbers.find(|number| !self.partitions[*number].is_frozen())
     }
 
     /// Makes scans skip all current items of a database that has been flushed.
@@ -267,7 +270,8 @@ impl Table {
     }
 
     fn items_in(&self, shard: Option<usize>) -> impl Iterator<Item = ItemRef<'_>> {
-        let items = shard.map(|at| self.groups[at / SHARDS_PER_GROUP].shard(at % SHARDS_PER_GROUP));
+        let items = shard
+            .map(|at| self.partitions[at / SHARDS_PER_PARTITION].shard(at % SHARDS_PER_PARTITION));
         items.into_iter().flatten()
     }
 
@@ -290,44 +294,56 @@ impl Table {
     /// Finishes a step of the sweep by recording which databases still have items in the swept
     /// shard.
     pub(crate) fn finish_sweep_step(&mut self, SweepStep { last, dead_hashes, .. }: &SweepStep) {
-        let number = last / SHARDS_PER_GROUP;
-        let shard = last % SHARDS_PER_GROUP;
-        let group = &mut self.groups[number];
+        let number = last / SHARDS_PER_PARTITION;
+        let shard = last % SHARDS_PER_PARTITION;
+        let partition = &mut self.partitions[number];
         if !dead_hashes.is_empty() {
             self.scanned.values_mut().for_each(|shards| shards.remove(*last));
-            group.shard(shard).for_each(|item| self.scanned.entry(item.database()).insert(*last));
+            partition
+                .shard(shard)
+                .for_each(|item| self.scanned.entry(item.database()).insert(*last));
         }
 
-        // Let later sweeps skip an empty shard, and release the memory of an empty group.
-        if group.shard_len(shard) == 0 {
+        // Let later sweeps skip an empty shard, and release the memory of an empty partition.
+        if partition.shard_len(shard) == 0 {
             self.occupied.remove(*last);
-            if group.is_empty() && !group.has_unmerged() {
-                *group = self.empty.clone();
+            if partition.slots() == 0 && !partition.has_unmerged() {
+                *partition = self.empty.clone();
                 self.unmerged.remove(number);
             }
         }
     }
 
-    /// See [`Group::defragment`].
+    /// See [`Partition::defragment`].
     pub(crate) fn defragment(&mut self, at: usize, moves: &mut [u64; 2]) -> usize {
-        self.groups[at / SHARDS_PER_GROUP].defragment(at % SHARDS_PER_GROUP, moves)
+        self.partitions[at / SHARDS_PER_PARTITION].defragment(at % SHARDS_PER_PARTITION, moves)
     }
 
-    /// Installs a group that was read from a checkpoint. For each shard, `ids` has the
-    /// [bits](DatabaseId::bit) of the databases with items there.
-    pub(crate) fn put_group(&mut self, number: usize, group: Group, ids: &[u64; SHARDS_PER_GROUP]) {
-        for (shard, ids) in ids.iter().enumerate() {
-            let at = number * SHARDS_PER_GROUP + shard;
-            // The highest bit stands for all ids from 63 on, so read those from the items.
-            if ids.leading_zeros() == 0 {
-                group.shard(shard).for_each(|item| self.occupy(item.database(), at));
-            } else {
-                let all = (0..).map(DatabaseId).take_while(|id| id.bit() <= *ids);
-                all.filter(|id| ids & id.bit() != 0).for_each(|id| self.occupy(id, at));
+    /// Installs a partition from the pieces that were read from a checkpoint.
+    pub(crate) fn put_partition(&mut self, number: usize, pieces: Vec<RestoredPiece>) {
+        for piece in &pieces {
+            for shard in piece.partition.filled_shards() {
+                let at = number * SHARDS_PER_PARTITION + shard;
+                let ids = piece.databases[shard];
+                // The highest bit stands for all ids from 63 on, so read those from the items.
+                if ids.leading_zeros() == 0 {
+                    piece.partition.shard(shard).for_each(|item| self.occupy(item.database(), at));
+                } else {
+                    let all = (0..).map(DatabaseId).take_while(|id| id.bit() <= ids);
+                    all.filter(|id| ids & id.bit() != 0).for_each(|id| self.occupy(id, at));
+                }
             }
         }
-        self.groups[number] = group;
+        self.partitions[number] =
+            Partition::join(pieces.into_iter().map(|it| it.partition).collect());
     }
+}
+
+/// The part of a partition that one thread has read from a checkpoint.
+pub(crate) struct RestoredPiece {
+    pub(crate) partition: Partition,
+    /// For each shard, the [bits](DatabaseId::bit) of the databases with items there.
+    pub(crate) databases: Vec<u64>,
 }
 
 /// The result of a step of a sweep.
@@ -342,28 +358,10 @@ pub(crate) struct SweepStep {
     pub(crate) dead_hashes: Vec<u64>,
 }
 
-#[inline]
-pub(crate) fn group_of(hash: u64) -> usize {
-    (hash >> GROUP_SHIFT) as usize & (GROUPS - 1)
-}
-
-/// Turns a key's hash into its hash in `database`. Only the bits that select the group differ
-/// between databases.
-#[inline]
-pub(crate) fn hash_in_db(hash: u64, database: DatabaseId) -> u64 {
-    hash ^ u64::from(database.0) << GROUP_SHIFT
-}
-
-/// Returns the table-wide number of the shard for `hash`.
-#[inline]
-pub(crate) fn table_shard_of(hash: u64) -> usize {
-    group_of(hash) * SHARDS_PER_GROUP + shard_of(hash)
-}
-
 // Prefetching, which loads many items into the CPU cache at once.
 //
-// Accessing one item takes about six dependent memory reads: its group, its shard, the slots and
-// the item itself. Each step here reads one level for all items, so that the CPU waits for many
+// Accessing one item takes about six dependent memory reads: its partition, its shard, the slots
+// and the item itself. Each step here reads one level for all items, so that the CPU waits for many
 // reads in parallel.
 
 /// The minimum size of a tree that is prefetched. A smaller tree stays in the CPU cache while it is
@@ -376,17 +374,17 @@ impl Table {
         if hashes.len() < 2 {
             return;
         }
-        let group = |hash: u64| &self.groups[group_of(hash)];
-        black_box(hashes.iter().fold(0, |all, hash| all ^ group(*hash).touch_headers(*hash)));
+        let partition = |hash: u64| &self.partitions[partition_of(hash)];
+        black_box(hashes.iter().fold(0, |all, hash| all ^ partition(*hash).touch_headers(*hash)));
         let mut handles = [None; PREFETCH_KEYS];
         for (handle, hash) in handles.iter_mut().zip(hashes) {
-            *handle = group(*hash).probable_handle(*hash);
+            *handle = partition(*hash).probable_handle(*hash);
         }
         let places = handles.iter().zip(hashes).filter_map(|(it, hash)| Some((*hash, (*it)?)));
         black_box(
-            places.clone().fold(0, |all, (hash, handle)| all ^ group(hash).touch_slab(handle)),
+            places.clone().fold(0, |all, (hash, handle)| all ^ partition(hash).touch_slab(handle)),
         );
-        black_box(places.fold(0, |all, (hash, handle)| all ^ group(hash).touch(handle)));
+        black_box(places.fold(0, |all, (hash, handle)| all ^ partition(hash).touch(handle)));
     }
 
     /// If the first change of `command` is to a large tree, returns that tree and the splices to
@@ -398,9 +396,9 @@ impl Table {
         hash: u64,
     ) -> Option<(&Tree, Splices<'a>)> {
         let Action::Effects(effects) = &command.action else { return None };
-        let group = &self.groups[group_of(hash)];
-        let item =
-            group.at(effects.begins_with_splice().then(|| group.probable_handle(hash))??);
+        let partition = &self.partitions[partition_of(hash)];
+        let item = partition
+            .at(effects.begins_with_splice().then(|| partition.probable_handle(hash))??);
         let tree = item.tree().filter(|tree| tree.totals().bytes >= COLD_TREE_BYTES)?;
         // Lists and streams change at their ends, which stay in the cache.
         if matches!(item.item_type(), ItemType::List | ItemType::Stream) {

@@ -18,7 +18,7 @@ use crate::keystore::items::{Budget, SHARDS, Work, WorkShare};
 /// Moving an item takes about as long as examining this many slots.
 const SLOTS_PER_MOVE: usize = 2;
 
-/// The maximum number of slots merged per step in a group that was written while frozen.
+/// The maximum number of slots merged per step in a partition that was written while frozen.
 const MAX_MERGED_PER_STEP: usize = 64;
 
 impl Keystore {
@@ -68,10 +68,10 @@ impl Keystore {
         }
     }
 
-    /// Checks whether the table has groups to merge. Writes to a group are kept separately while a
-    /// frozen snapshot shares it. Once the group is no longer shared, the sweep merges those writes
-    /// into it and frees the overwritten items. Call this several times a second.
-    pub fn check_for_mergeable_groups(&mut self) {
+    /// Checks whether the table has partitions to merge. Writes to a partition are kept separately
+    /// while a frozen snapshot shares it. Once it is no longer shared, the sweep merges those
+    /// writes into it and frees the overwritten items. Call this several times a second.
+    pub fn check_for_mergeable_partitions(&mut self) {
         self.data.sweeper.is_merging = self.data.keyspace.table.mergeable().is_some();
     }
 

@@ -112,8 +112,8 @@ impl Keystore {
         Keystore { random_draws, ..Keystore::from_dataset(self.data.fork(), self.limits()) }
     }
 
-    /// Takes a snapshot that later writes do not affect. This costs one reference per group of the
-    /// table, not per item.
+    /// Takes a snapshot that later writes do not affect. This costs one reference per partition of
+    /// the table, not per item.
     pub fn freeze(&self) -> FrozenKeystore {
         assert!(!self.is_half_applied(), "cannot freeze while a transaction is half applied");
         let sections = Sections {

@@ -505,5 +505,5 @@ fn memory_kept_by_a_frozen_keystore_is_counted_and_released_per_group() {
     for number in 100..200u32 {
         set(&mut keystore, &number.to_le_bytes(), b"9876543210");
     }
-    assert_eq!(kept.bytes(), 2 * item_bytes, "all groups are the keystore's own again");
+    assert_eq!(kept.bytes(), 2 * item_bytes, "all partitions are the keystore's own again");
 }

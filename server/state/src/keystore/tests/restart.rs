@@ -16,8 +16,10 @@ pub(super) fn there_and_back(frozen: &FrozenKeystore) -> Keystore {
     assert!(old.version_pieces().all(|piece| history.restore_versions(&piece)));
     let databases = frozen.sections.databases.encode();
     let databases = databases.map(|bytes| Databases::decode(&bytes).unwrap()).unwrap_or_default();
-    let mut restorer = Restorer::new(hasher, position.sum.items);
+    // Like the threads that load a checkpoint, the restorers take the groups in turn.
+    let mut restorers = [(); 3].map(|()| Restorer::new(hasher, position.sum.items));
     for (number, group) in frozen.into_groups() {
+        let restorer = &mut restorers[number % 3];
         for item in group.items() {
             let mut bytes = Vec::new();
             item.encode(&mut bytes);
@@ -29,7 +31,7 @@ pub(super) fn there_and_back(frozen: &FrozenKeystore) -> Keystore {
     }
     let sessions = Sessions::decode(&sessions).unwrap();
     let sections = Sections { sessions, databases, history: Some(history), ..Sections::default() };
-    let keystore = Keystore::restored(hasher, position.clone(), vec![restorer], sections);
+    let keystore = Keystore::restored(hasher, position.clone(), restorers.into(), sections);
     assert_eq!(keystore.position().sum, position.sum);
     keystore
 }

@@ -7,15 +7,16 @@ use model::operation::ItemView;
 use proptest::prelude::*;
 
 use crate::keystore::items::{
-    DatabaseId, Garbage, ItemFields, KeyHasher, Scratch, Table, Usage, group_of,
+    DatabaseId, Garbage, ItemFields, KeyHasher, SHARDS_PER_PARTITION, Scratch, Table, Usage,
+    partition_of,
 };
 
 const HASHER: KeyHasher = KeyHasher::with_seed(5);
 
-/// Keys that all fall into one group, so that they share its slabs.
+/// Keys that all fall into one partition, so that they share its slabs.
 static KEYS: LazyLock<Vec<[u8; 4]>> = LazyLock::new(|| {
     let all = (0..).map(u32::to_le_bytes);
-    all.filter(|key| group_of(HASHER.hash(key)) == 0).take(40).collect()
+    all.filter(|key| partition_of(HASHER.hash(key)) == 0).take(40).collect()
 });
 
 /// The reference map from keys to values. Each item's usage is set to the first byte of its value.
@@ -42,7 +43,7 @@ fn step() -> impl Strategy<Value = Step> {
         1 => Just(Step::Freeze),
         2 => (0..3_usize).prop_map(Step::Thaw),
         1 => (1..9_usize).prop_map(Step::Merge),
-        1 => (0..32_usize).prop_map(Step::Defragment),
+        1 => prop_oneof![0..4_usize, 0..SHARDS_PER_PARTITION].prop_map(Step::Defragment),
     ]
 }
 
@@ -62,14 +63,13 @@ fn is_like(table: &Table, twin: &Twin) -> bool {
         }
         (item, value) => item.is_none() && value.is_none(),
     };
-    let mut keys: Vec<_> =
-        table.occupied_groups().flat_map(|it| it.1.items()).map(|it| it.key()).collect();
+    let mut keys: Vec<_> = table.items().map(|it| it.key()).collect();
     keys.sort_unstable();
     KEYS.iter().all(has) && twin.keys().eq(keys)
 }
 
 fn slots(table: &Table) -> usize {
-    table.occupied_groups().map(|(_, group)| group.slots()).sum()
+    table.occupied_partitions().map(|(_, partition)| partition.slots()).sum()
 }
 
 proptest! {

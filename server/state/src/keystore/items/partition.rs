@@ -1,7 +1,11 @@
-//! One group of the table. It consists of [slabs](super::slabs) that hold the items, and 32
-//! *shards*, which are small hash tables that map keys to slots in the slabs.
+//! One *partition* of the table. It consists of [slabs](super::slabs) that hold the items, and
+//! 1,024 [shards](super::shards), which are small hash tables that map keys to slots in the slabs.
 //!
-//! A frozen keystore (a copy-on-write snapshot) shares the group. Writes then leave the *base*
+//! The number of partitions is a compromise. Each partition has a partly filled page for every size
+//! class in use, so more partitions waste more memory on values of mixed sizes. Fewer partitions
+//! make a checkpoint hold overwritten items for longer, because it releases a partition at a time.
+//!
+//! A frozen keystore (a copy-on-write snapshot) shares the partition. Writes then leave the *base*
 //! slabs untouched: a new item goes into the *fresh* slabs, and the old item's slot is only marked
 //! as *dead*. Once the frozen keystore is dropped, the fresh slabs are *merged* into the base a few
 //! slots at a time.
@@ -24,29 +28,18 @@ use super::budget::{BYTES_PER_SLOT, Garbage};
 use super::hash::KeyHasher;
 use super::item::{Item, NewItem};
 use super::item_ref::ItemRef;
+use super::placement::{SHARDS_PER_PARTITION, hash_in_db, partition_shard_of};
+use super::shards::Shards;
 use super::slabs::{Handle, Slabs};
 
-pub(super) const GROUP_BITS: u32 = 10;
-const SHARD_BITS: u32 = 5;
-pub(crate) const SHARDS_PER_GROUP: usize = 1 << SHARD_BITS;
-
-/// The position of the group number within a hash. A shard's hash table uses the lowest bits and
-/// the top seven bits, so the group and shard numbers are taken from the bits in between.
-pub(super) const GROUP_SHIFT: u32 = 57 - GROUP_BITS;
-
-#[inline]
-pub(crate) fn shard_of(hash: u64) -> usize {
-    (hash >> (GROUP_SHIFT - SHARD_BITS)) as usize & (SHARDS_PER_GROUP - 1)
-}
-
-/// One group of the table. A clone shares all memory with the original and does not see later
+/// One partition of the table. A clone shares all memory with the original and does not see later
 /// writes.
 #[derive(Clone, Default)]
-pub(crate) struct Group(Arc<Parts>);
+pub(crate) struct Partition(Arc<Parts>);
 
-#[derive(Clone)]
+#[derive(Clone, Default)]
 struct Parts {
-    shards: [Arc<HashTable<Handle>>; SHARDS_PER_GROUP],
+    shards: Shards,
     base: Arc<Slabs>,
     /// The base slots that no shard points to, and that wait to be freed. The list is complete but
     /// may have stale entries: removals move items between slots, so a listed slot may be in use
@@ -55,40 +48,63 @@ struct Parts {
     fresh: Slabs,
 }
 
-impl Default for Parts {
-    fn default() -> Self {
-        let (empty, base, dead, fresh) = Default::default();
-        Parts { shards: std::array::from_fn(|_| Arc::clone(&empty)), base, dead, fresh }
+impl Partition {
+    /// Allocates `shard` with capacity for `items` items, unless it is allocated already.
+    #[inline]
+    pub(crate) fn allocate_shard(&mut self, shard: usize, items: usize) {
+        let allocate = || Arc::new(HashTable::with_capacity(items));
+        self.parts_mut().shards.entry(shard).get_or_insert_with(allocate);
     }
-}
 
-impl Group {
-    /// Creates an empty group with capacity for `items` items.
-    pub(crate) fn with_capacity(items: usize) -> Self {
-        let shard = |_| Arc::new(HashTable::with_capacity(items / SHARDS_PER_GROUP));
-        Group(Arc::new(Parts { shards: std::array::from_fn(shard), ..Parts::default() }))
+    /// Combines the pieces of one partition that several threads have restored. The pieces must use
+    /// disjoint shards, and must never have been frozen.
+    pub(crate) fn join(mut pieces: Vec<Partition>) -> Partition {
+        if pieces.len() < 2 {
+            return pieces.pop().unwrap_or_default();
+        }
+        let take_base = |piece: &mut Partition| {
+            let base = Arc::get_mut(&mut piece.parts_mut().base);
+            std::mem::take(base.expect("a restored piece is not frozen"))
+        };
+        let (base, relocations) = Slabs::join(pieces.iter_mut().map(take_base).collect());
+        let mut joined = Parts { base: Arc::new(base), ..Parts::default() };
+        for (piece, relocation) in pieces.iter_mut().zip(relocations) {
+            let shards = &mut piece.parts_mut().shards;
+            for number in Vec::from_iter(shards.filled()) {
+                shards.get_mut(number).iter_mut().for_each(|it| *it = relocation.apply(*it));
+                let target = joined.shards.entry(number);
+                assert!(target.is_none(), "two pieces use the same shard");
+                *target = shards.entry(number).take();
+            }
+        }
+        Partition(Arc::new(joined))
     }
 
     pub(crate) fn items(&self) -> impl Iterator<Item = ItemRef<'_>> {
-        let filled = (0..SHARDS_PER_GROUP).filter(|shard| self.shard_len(*shard) > 0);
-        filled.flat_map(|shard| self.shard(shard))
+        self.filled_shards().flat_map(|shard| self.shard(shard))
+    }
+
+    /// Iterates over the numbers of the shards that have items, in ascending order.
+    pub(crate) fn filled_shards(&self) -> impl Iterator<Item = usize> {
+        self.0.shards.filled()
     }
 
     /// Iterates over the items of a shard. They are first prefetched together, so that the caller
     /// does not incur one cache miss after another.
     pub(crate) fn shard(&self, shard: usize) -> impl Iterator<Item = ItemRef<'_>> {
-        let handles = || self.0.shards[shard].iter().copied();
+        let handles = || self.0.shards.get(shard).into_iter().flat_map(|it| it.iter().copied());
         black_box(handles().fold(0, |all, handle| all ^ self.touch(handle)));
         handles().map(|handle| self.at(handle))
     }
 
     #[inline]
     pub(super) fn shard_len(&self, shard: usize) -> usize {
-        self.0.shards[shard].len()
+        self.0.shards.get(shard).map_or(0, HashTable::len)
     }
 
-    pub(crate) fn is_empty(&self) -> bool {
-        self.0.shards.iter().all(|shard| shard.is_empty())
+    /// Returns the number of slots in the partition, including dead ones.
+    pub(crate) fn slots(&self) -> usize {
+        self.0.base.len() + self.0.fresh.len()
     }
 
     #[inline]
@@ -103,14 +119,14 @@ impl Group {
         hash: u64,
         matches: impl Fn(ItemRef<'_>) -> bool,
     ) -> Option<(Handle, ItemRef<'_>)> {
-        let handles = self.0.shards[shard_of(hash)].iter_hash(hash);
+        let handles = self.0.shard(hash)?.iter_hash(hash);
         handles.map(|handle| (*handle, self.at(*handle))).find(|(_, item)| matches(*item))
     }
 
     /// Returns the slot that probably holds the key with this hash, without comparing keys.
     #[inline]
     pub(super) fn probable_handle(&self, hash: u64) -> Option<Handle> {
-        self.0.shards[shard_of(hash)].find(hash, |_| true).copied()
+        self.0.shard(hash)?.find(hash, |_| true).copied()
     }
 
     #[inline(always)]
@@ -121,7 +137,7 @@ impl Group {
     /// Prefetches the headers of the base and of the shard for `hash` into the CPU cache.
     #[inline]
     pub(super) fn touch_headers(&self, hash: u64) -> usize {
-        self.shard_len(shard_of(hash)) ^ self.0.base.len()
+        self.shard_len(partition_shard_of(hash)) ^ self.0.base.len()
     }
 
     /// See [`Slabs::touch_slab`].
@@ -162,7 +178,7 @@ impl Group {
         let handle = parts.add(new);
         let Parts { shards, base, fresh, .. } = parts;
         let rehash = |it: &Handle| hash_at(*it, base, fresh, hasher);
-        Arc::make_mut(&mut shards[shard_of(hash)]).insert_unique(hash, handle, rehash);
+        shards.get_mut(partition_shard_of(hash)).insert_unique(hash, handle, rehash);
     }
 
     /// Replaces an item with one that has the same key.
@@ -197,7 +213,7 @@ impl Group {
     ) {
         let parts = self.parts_mut();
         let Parts { shards, base, fresh, .. } = parts;
-        let shard = Arc::make_mut(&mut shards[shard_of(hash)]);
+        let shard = shards.get_mut(partition_shard_of(hash));
         shard.find_entry(hash, |it| *it == old).expect("item should be in its shard").remove();
         if shard.len() <= shard.capacity() / 5 {
             shard.shrink_to(shard.len() * 3 / 2, |it| hash_at(*it, base, fresh, hasher));
@@ -205,7 +221,7 @@ impl Group {
         parts.release(old, hasher, garbage);
     }
 
-    /// Returns whether the group has fresh or dead slots.
+    /// Returns whether the partition has fresh or dead slots.
     #[inline]
     pub(super) fn has_unmerged(&self) -> bool {
         self.0.unmerged() > 0
@@ -233,9 +249,8 @@ impl Group {
     pub(super) fn defragment(&mut self, shard: usize, moves: &mut [u64; 2]) -> usize {
         let Some(parts) = Arc::get_mut(&mut self.0) else { return 0 };
         let Some(base) = Arc::get_mut(&mut parts.base) else { return 0 };
-        let handles = HashTable::clone(&parts.shards[shard]);
-        let mut work =
-            1 + base.move_pages(|page| page % SHARDS_PER_GROUP == shard) / BYTES_PER_SLOT;
+        let handles = parts.shards.get(shard).cloned().unwrap_or_default();
+        let mut work = 1 + base.move_pages(shard, SHARDS_PER_PARTITION) / BYTES_PER_SLOT;
         for handle in handles.iter().filter(|handle| !handle.is_fresh()) {
             let is_unmovable = base.boxed_mut(*handle).is_some_and(|item| {
                 work += 1 + item.borrowed().encoded_bytes() / BYTES_PER_SLOT;
@@ -244,12 +259,12 @@ impl Group {
             moves[usize::from(is_unmovable)] += 1;
         }
         if !handles.is_empty() {
-            parts.shards[shard] = Arc::new(handles);
+            *parts.shards.entry(shard) = Some(Arc::new(handles));
         }
         work
     }
 
-    /// Returns the group's parts for writing, copying them first if a frozen keystore shares them.
+    /// Returns the parts for writing, copying them first if a frozen keystore shares them.
     #[inline(always)]
     fn parts_mut(&mut self) -> &mut Parts {
         if !self.0.is_unique() {
@@ -271,6 +286,11 @@ impl Group {
 }
 
 impl Parts {
+    #[inline(always)]
+    fn shard(&self, hash: u64) -> Option<&HashTable<Handle>> {
+        self.shards.get(partition_shard_of(hash))
+    }
+
     #[inline(always)]
     fn slabs(&self, handle: Handle) -> &Slabs {
         if handle.is_fresh() { &self.fresh } else { &self.base }
@@ -299,7 +319,7 @@ impl Parts {
     /// entry.
     #[inline]
     fn repoint(&mut self, hash: u64, old: Handle, new: Handle) -> bool {
-        let shard = Arc::make_mut(&mut self.shards[shard_of(hash)]);
+        let shard = self.shards.get_mut(partition_shard_of(hash));
         shard.find_mut(hash, |it| *it == old).map(|it| *it = new).is_some()
     }
 
@@ -327,7 +347,7 @@ impl Parts {
         if let Some(slot) = self.dead.pop() {
             let is_referenced = || {
                 let hash = hash_at(slot, &self.base, &self.fresh, hasher);
-                self.shards[shard_of(hash)].find(hash, |it| *it == slot).is_some()
+                self.shard(hash).and_then(|shard| shard.find(hash, |it| *it == slot)).is_some()
             };
             if self.base.last_in_same_slab(slot).is_some() && !is_referenced() {
                 self.release(slot, hasher, garbage);
@@ -341,7 +361,7 @@ impl Parts {
         // Move a fresh item into the base. Taking the last of its slab moves no other item.
         let Some(last) = self.fresh.any_last().map(Handle::fresh) else { return false };
         let item = self.fresh.get(last);
-        let hash = hasher.hash(item.key());
+        let hash = hash_at(last, &self.base, &self.fresh, hasher);
         let moved = Arc::make_mut(&mut self.base).push(NewItem::of(item));
         self.repoint(hash, last, moved);
         self.fresh.swap_remove(last);
@@ -352,13 +372,6 @@ impl Parts {
 /// Returns the hash under which a shard stores the slot `handle`.
 #[inline]
 fn hash_at(handle: Handle, base: &Slabs, fresh: &Slabs, hasher: KeyHasher) -> u64 {
-    hasher.hash(if handle.is_fresh() { fresh } else { base }.get(handle).key())
-}
-
-#[cfg(test)]
-impl Group {
-    /// Returns the number of slots in the group, including dead ones.
-    pub(crate) fn slots(&self) -> usize {
-        self.0.base.len() + self.0.fresh.len()
-    }
+    let item = if handle.is_fresh() { fresh } else { base }.get(handle);
+    hash_in_db(hasher.hash(item.key()), item.database())
 }
