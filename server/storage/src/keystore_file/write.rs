@@ -21,7 +21,7 @@ use crate::files::{DirectWriter, Disk, write_cached, write_direct};
 use crate::log_file::put_membership;
 
 /// The size at which an item block is ended and a new one started.
-const BLOCK_BYTES: usize = 256 * 1024;
+pub(super) const BLOCK_BYTES: usize = 256 * 1024;
 
 /// The amount of buffered data that triggers a write, after which `pace` is called. It is small
 /// because, on a machine with few cores, a long computation here would delay the thread that serves
@@ -36,9 +36,9 @@ pub const CHECKPOINT_BYTES_PER_SECOND: u64 = 32 * 1024 * 1024;
 /// checkpoint has saved it exists twice in memory. The checkpoint therefore ignores its rate limit
 /// until it has written this many bytes for each such byte.
 ///
-/// With writes to random items, at most 1 / (8 e) of the items then exist twice, where e is Euler's
-/// number. That is about a twentieth.
-const AHEAD_OF_WRITES: u64 = 8;
+/// With writes to random items, at most 1 / (16 e) of the items then exist twice, where e is
+/// Euler's number. That is about a fortieth.
+const AHEAD_OF_WRITES: u64 = 16;
 
 /// Statistics about a finished checkpoint.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
