@@ -6,6 +6,7 @@
 use std::path::Path;
 use std::time::{Duration, Instant};
 
+use bytes::Bytes;
 use raft::{Body, Entry, Index, Position};
 use state::command::{Command, CommandError, Payload};
 use state::keystore::{Keystore, KeystoreLimits, PREFETCH_KEYS};
@@ -179,7 +180,7 @@ pub fn decode_command(index: Index, payload: &Payload) -> Result<Command<'_>, Of
 // | moment | in memory |
 // | --- | --- |
 // | the checkpoint is read | the items |
-// | the log is read | the items, three segments, and the entries that are not applied yet |
+// | the log is read | the items, one or two segments, and the entries that are not applied yet |
 // | the server runs | the items, and the newest entries (`raft::Config::cache_bytes`) |
 //
 // After each segment, `Replaying::take` applies the committed entries except the newest ones, which
@@ -315,6 +316,16 @@ impl Replaying {
             }
         }
         entries.drain(..applied);
+
+        // An entry keeps the buffer of its entire segment alive, so give the remaining entries
+        // their own memory. Skip a long uncommitted tail, which each call would copy again.
+        if entries.iter().map(memory_bytes).sum::<u64>() / 2 <= self.newest_bytes {
+            for entry in entries {
+                if let Body::Command(payload) = &mut entry.body {
+                    payload.0 = Bytes::copy_from_slice(&payload.0);
+                }
+            }
+        }
         self.applied += applied as u64;
         self.state.keystore.sweep(applied * SWEEP_SLOTS_PER_ENTRY);
         Position { index: self.state.meta.index, term: self.state.meta.term }

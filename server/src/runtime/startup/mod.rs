@@ -179,7 +179,8 @@ pub(crate) fn read(
     let is_checkpoint_lost = state.is_none();
     let log_file = &config.log_file;
     let mut state = state.map(|state| Replaying::new(state, newest_bytes));
-    let (scan, opener) = replay::read_log(&mut state, &mut checkpoint, log_file, log_end)?;
+    let (scan, opener) =
+        on_temporary_thread(|| replay::read_log(&mut state, &mut checkpoint, log_file, log_end))?;
     let log = match opener.is_missing() {
         true => FoundLog::Missing(log_file.clone()),
         false => FoundLog::Read(scan),
@@ -249,14 +250,20 @@ pub(crate) fn read(
     Ok(ReadOutcome::Start(Box::new(StartupState { restored, keystore, log, replayed, found })))
 }
 
+/// Runs `load`, which allocates items, on a thread that then exits.
+///
+/// The allocator reuses freed memory only for the thread that owns its page, until that thread
+/// exits. The thread that starts a server may sleep until the server stops, so the memory of the
+/// items that it loaded could not be reused after they are overwritten.
+fn on_temporary_thread<T: Send>(load: impl FnOnce() -> T + Send) -> T {
+    let result = std::thread::scope(|scope| scope.spawn(load).join());
+    result.unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+}
+
 /// Applies this server's own limits, which are used while the cluster has none.
 pub(super) fn apply_limits(keystore: &mut Keystore, config: &ServerConfig) {
     keystore
         .set_limits(KeystoreLimits { memory_bytes: config.memory_bytes, policy: config.eviction });
-    limit_history(keystore, config);
-}
-
-fn limit_history(keystore: &mut Keystore, config: &ServerConfig) {
     if config.history_starts_small {
         keystore.shrink_unwatched_history();
     }
@@ -272,10 +279,10 @@ fn read_checkpoint(
     config: &ServerConfig,
 ) -> anyhow::Result<(Option<ReplayedState>, FoundCheckpoint, Option<String>)> {
     let path = &config.keystore_file;
-    let damage = match keystore_file::read(path) {
+    let damage = match on_temporary_thread(|| keystore_file::read(path)) {
         Ok(Some((mut keystore, meta))) => {
-            // Apply the history limit now, so that it also holds during log replay.
-            limit_history(&mut keystore, config);
+            // Apply the limits now, so that the history and the indexes keep to them during replay.
+            apply_limits(&mut keystore, config);
             let found = FoundCheckpoint::Intact(meta.clone());
             return Ok((Some(ReplayedState { keystore, meta }), found, None));
         }

@@ -13,6 +13,7 @@ use bytes::Buf;
 use state::keystore::{GROUPS, Keystore, Restorer, Sections};
 
 use super::blocks::{BAD_CRC, Block, BlockReader, Footer};
+use super::write::BLOCK_BYTES;
 use super::{CheckpointMeta, ITEMS, KeystoreFileError, temp_path};
 use crate::files::{self, File};
 use crate::format0;
@@ -25,9 +26,8 @@ const PARALLEL_BYTES: u64 = 1024 * 1024;
 /// reads the file.
 const MAX_THREADS: usize = 6;
 
-/// The capacity of each worker's queue, in blocks. Consecutive blocks mostly belong to one group
-/// and go to the same worker, and a group usually has fewer blocks than this.
-const QUEUED_BLOCKS: usize = 32;
+/// The maximum capacity of each worker's queue, in blocks.
+const MAX_QUEUED_BLOCKS: usize = 32;
 
 /// The size of the smallest item including its length prefix. Used to bound the number of items
 /// that a file can hold.
@@ -91,7 +91,11 @@ pub fn read_from<R: Read>(
         _ => 1,
     };
     thread::scope(|scope| {
-        let mut crew = WorkerPool::new(scope, threads, || Restorer::new(start.hasher, expected));
+        // The blocks of a group are consecutive and go to the same worker. Its queue must hold them
+        // all, so that the next worker is not kept waiting. A longer queue would only use memory.
+        let queued = (size as usize / GROUPS / BLOCK_BYTES + 2).min(MAX_QUEUED_BLOCKS);
+        let mut crew =
+            WorkerPool::new(scope, threads, queued, || Restorer::new(start.hasher, expected));
         let mut contents = None;
         let read = read_items(&mut blocks, &mut crew, &mut contents);
         // Report the error that comes first in the file, since it causes the later ones.
@@ -201,6 +205,7 @@ impl<'scope> WorkerPool<'scope> {
     fn new(
         scope: &'scope Scope<'scope, '_>,
         threads: usize,
+        queued_blocks: usize,
         restorer: impl Fn() -> Restorer,
     ) -> Self {
         if threads < 2 {
@@ -212,7 +217,7 @@ impl<'scope> WorkerPool<'scope> {
         }
         let (give_back, spare) = channel();
         let start = |_| {
-            let (blocks, queue) = sync_channel(QUEUED_BLOCKS);
+            let (blocks, queue) = sync_channel(queued_blocks);
             let restorer = restorer();
             let give_back = give_back.clone();
             let handle = scope.spawn(move || run_worker(restorer, &queue, &give_back));

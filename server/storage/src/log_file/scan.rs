@@ -29,6 +29,10 @@ use super::walk::{Gap, SegmentFacts, Walk, walk};
 use crate::files::errors::{Reaction, diagnose};
 use crate::recovery::LogScan;
 
+/// Reading ahead keeps a second segment in memory. The log only has this many segments if the data
+/// is large enough for that not to matter, and a shorter log is read quickly anyway.
+pub(super) const MIN_SEGMENTS_FOR_READ_AHEAD: usize = 32;
+
 /// The remains of an unfinished last write.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct TornTail {
@@ -353,8 +357,8 @@ struct Scanner<'a> {
 }
 
 impl Scanner<'_> {
-    /// Reads the segments from `first` on. A second thread reads and verifies the next segment
-    /// while this thread replays the records of the current one.
+    /// Reads the segments from `first` on. If there are many, a second thread reads and verifies
+    /// the next segment while this thread replays the records of the current one.
     fn run(&mut self, first: u64) -> Result<(), LogError> {
         let skipped: HashSet<u64> =
             (first..self.last_used).filter(|number| self.may_skip(*number)).collect();
@@ -366,7 +370,7 @@ impl Scanner<'_> {
             // The receiver is dropped at the end of this closure, which unblocks the reading thread
             // if the replay fails.
             let (sender, walked) = sync_channel(0);
-            if wanted.len() <= 1 {
+            if wanted.len() < MIN_SEGMENTS_FOR_READ_AHEAD {
                 drop(sender);
                 return self.replay_segments(first, &skipped, &walked);
             }

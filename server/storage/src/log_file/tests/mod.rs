@@ -391,3 +391,20 @@ fn looking_at_a_log_that_is_being_written_never_finds_damage() {
     done.store(true, Ordering::Relaxed);
     thread.join().unwrap();
 }
+
+#[test]
+fn log_is_read_the_same_with_and_without_reading_ahead() {
+    let dir = TempDir::new().unwrap();
+    let mut model = Model::default();
+    let mut term = 1;
+    let mut random = SmallRng::seed_from_u64(1);
+    for segments in [4, 2 * scan::MIN_SEGMENTS_FOR_READ_AHEAD] {
+        let (mut log, _) = open(&dir, 0);
+        while fs::read_dir(dir.path()).unwrap().count() < segments {
+            random_batch(&mut log, &mut model, &mut term, &mut random);
+        }
+        log.sync().unwrap();
+        drop(log);
+        model.check(&open(&dir, 0).1, 0);
+    }
+}
