@@ -50,7 +50,9 @@ pub use errors::{
     unknown_command, wrong_arity,
 };
 pub use families::changes::{entry_fields, stream_prefix};
-pub use families::channels::{PORTS, SILENT_PORT, check_channel, subscriptions_key};
+pub use families::channels::{
+    PORTS, SILENT_PORT, check_channel, delivered_index, subscriptions_key,
+};
 pub use families::config::config_set_error as config_set_failed;
 pub use families::field_expiry::REMOVE_EXPIRED_FIELDS;
 pub use families::functions::{LIBRARIES, libraries_in};

@@ -13,6 +13,9 @@
 //! In this example, a new subscriber receives only the message after the marker. It is also
 //! included in the subscriber count that is returned to that message's publisher. Polls show the
 //! leader that a port is alive, so idle subscribers cause no writes.
+//!
+//! A port that receives many messages also uses registrations to report how far it has
+//! [delivered](Registration::delivered) them, so that the servers can free them early.
 
 use std::time::Duration;
 
@@ -37,7 +40,14 @@ pub struct Registration {
     /// The new subscriber counts, each with the kind and [registry field](TopicKind::field) of its
     /// topic.
     pub counts: Vec<(TopicKind, Bytes, usize)>,
+    /// Promises that neither this process nor its successor will ask again for the messages of the
+    /// log entries up to this index. A registration without it withdraws any earlier promise.
+    pub delivered: Option<u64>,
 }
+
+/// The keyword for [`Registration::delivered`]. It takes the place of a topic's kind, because
+/// earlier releases ignore kinds that they do not know.
+pub(crate) const DELIVERED: &str = "delivered";
 
 impl Registration {
     /// Builds the transaction for this registration. Its reply is a log index that precedes the
@@ -51,6 +61,9 @@ impl Registration {
         ];
         for (kind, field, count) in &self.counts {
             args.extend([kind.name().into(), field.clone(), count.to_string().into()]);
+        }
+        if let Some(index) = self.delivered {
+            args.extend([DELIVERED.into(), Bytes::new(), index.to_string().into()]);
         }
         transaction(&args)
     }

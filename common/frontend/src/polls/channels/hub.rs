@@ -25,6 +25,10 @@ use crate::polls::poller::{Call, Outcome, Poller};
 /// this many numbers, so that it never reuses one.
 const MAX_REGISTRATIONS_PER_DRAIN: u64 = 1 << 24;
 
+/// The hub reports its progress whenever it has received this many bytes of messages. Each report
+/// is a small write, and lets the servers free the messages that all ports have delivered.
+pub(super) const REPORT_AFTER_BYTES: usize = 1024 * 1024;
+
 /// The two kinds of request that a hub sends.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum HubRequest {
@@ -93,6 +97,10 @@ pub(super) struct Hub {
     is_unlisted: bool,
     registering: Option<Registering>,
     cursor: Option<Cursor>,
+    /// The size of the messages received since the hub last reported its progress.
+    unreported_bytes: usize,
+    /// The last reported progress, which every registration repeats.
+    reported: Option<u64>,
 }
 
 impl Hub {
@@ -106,6 +114,8 @@ impl Hub {
             is_unlisted: false,
             registering: None,
             cursor: None,
+            unreported_bytes: 0,
+            reported: None,
         }
     }
 
@@ -185,6 +195,7 @@ impl Hub {
         match answer {
             PollReply::Messages(next) if cursor.cluster.iter().all(|it| *it == next.cluster) => {
                 cursor.after = Messages(&next.encoded).last().map_or(cursor.after, |it| it.id);
+                self.unreported_bytes += next.encoded.len();
                 cursor.undelivered = next.encoded;
                 cursor.cluster = Some(next.cluster);
             }
@@ -216,12 +227,32 @@ impl Hub {
         }
     }
 
+    /// Returns the index of the last log entry whose messages this port will never need again.
+    /// Returns `None` once a subscriber has been handed over, because the next process continues
+    /// from that subscriber's position.
+    fn delivered_index(&self) -> Option<u64> {
+        let cursor = self.cursor.as_ref().filter(|_| !self.subscribers.has_departed())?;
+        // The entry of the last delivered message may have further messages.
+        cursor.delivered()?.revision.checked_sub(1)
+    }
+
     fn next_registration(&mut self, now: Duration) -> Option<Registering> {
-        let counts = self.subscribers.next_counts()?;
+        let delivered =
+            self.delivered_index().filter(|_| self.unreported_bytes >= REPORT_AFTER_BYTES);
+        let counts = self.subscribers.next_counts().or(delivered.map(|_| Vec::new()))?;
+        if delivered.is_some() {
+            self.unreported_bytes = 0;
+            self.reported = delivered;
+        }
         self.number += 1;
         let replaces = !std::mem::replace(&mut self.is_registered, true);
-        let registration =
-            Registration { port: self.port.clone(), number: self.number, replaces, counts };
+        let registration = Registration {
+            port: self.port.clone(),
+            number: self.number,
+            replaces,
+            counts,
+            delivered: self.reported,
+        };
         Some(Registering {
             transaction: registration.transaction(),
             poller: Poller::new(now, None),
@@ -297,5 +328,7 @@ impl Hub {
         self.is_unlisted = false;
         self.registering = None;
         self.cursor = None;
+        self.unreported_bytes = 0;
+        self.reported = None;
     }
 }

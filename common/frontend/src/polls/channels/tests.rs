@@ -151,6 +151,28 @@ fn a_large_change_is_confirmed_with_its_last_registration() {
 }
 
 #[test]
+fn hub_reports_its_progress_until_a_subscriber_is_handed_over() {
+    let mut world = World::new();
+    let [early, late] = [(); 2].map(|()| world.subscribe("", &["a"]));
+    world.register();
+    let half = "x".repeat(hub::REPORT_AFTER_BYTES / 2);
+    world.deliver(&[(PORT, "1"), ("b", &half)]);
+    assert!(world.registration.is_none());
+    world.deliver(&[("b", &half)]);
+    assert_eq!(world.register(), format!("2 changes delivered  {}", world.index - 1));
+    world.deliver(&[(PORT, "2")]);
+    let _other = world.subscribe("", &["c"]);
+    let expected = format!("3 changes channels c 1 delivered  {}", world.index - 2);
+    assert_eq!(world.register(), expected);
+    world.deliver(&[(PORT, "3")]);
+
+    early.depart().unwrap();
+    world.deliver(&[("b", &half), ("b", &half), ("a", "x")]);
+    assert!(world.registration.is_none(), "the next process needs these messages");
+    assert_eq!(read(&late), "ack a x");
+}
+
+#[test]
 fn a_message_for_many_patterns_takes_several_steps() {
     let mut world = World::new();
     let subscriber = world.channels.join(Bytes::new(), Waker::noop().clone());

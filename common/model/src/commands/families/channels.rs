@@ -24,6 +24,7 @@ use crate::commands::spec::{
 use crate::limits::{MAX_CHANNEL_BYTES, MAX_LONG_KEY_BYTES};
 use crate::operation::TopicKind::{self, Channel, Pattern, Shard};
 use crate::operation::{Audience, CHANNELS_DB, ItemType};
+use crate::request::channels::DELIVERED;
 
 pub(crate) const COMMANDS: &[Spec] = &[
     Spec::write("publish", 3, NO_KEY, publish).with(PUBLISHES | FAST).acl(category::PUBSUB),
@@ -212,7 +213,7 @@ fn help(_: &mut Draft<'_>, _: &[Bytes]) -> CommandResult {
 //
 // | key | field | value |
 // | --- | --- | --- |
-// | `ports` | a port | its last registration's number, a space, and the preceding log index |
+// | `ports` | a port | its last registration, as `NUMBER PRECEDING_LOG_INDEX [DELIVERED_INDEX]` |
 // | `PORT:channels`, `PORT:patterns`, `PORT:shards` | see `TopicKind::field` | subscriber count |
 //
 // After a port with subscribers is dropped, the string `silent` holds its name for an hour.
@@ -242,7 +243,8 @@ fn subscription_tables(
 
 /// Implements `channels.register PORT NUMBER all|changes [KIND FIELD COUNT]...`, with which a
 /// client port reports its subscriber counts. `all` replaces the port's counts, and `changes`
-/// updates only the listed ones.
+/// updates only the listed ones. The triple `delivered "" INDEX` reports the port's
+/// [progress](crate::request::channels::Registration::delivered).
 ///
 /// Each registration publishes a *marker* message, which shows the port where in the message stream
 /// the registration takes effect. The reply is a log index that precedes this marker, or nil if
@@ -285,7 +287,12 @@ fn register(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
         }
 
         // Record the registration and publish its marker.
-        ports.insert(port, format!("{sequence} {}", draft.revision()).as_bytes());
+        let mut value = format!("{sequence} {}", draft.revision());
+        let delivered = counts.iter().find(|[kind_name, ..]| kind_name == DELIVERED);
+        if let Some(index) = delivered.and_then(|[.., index]| integer(index)) {
+            value += &format!(" {index}");
+        }
+        ports.insert(port, value.as_bytes());
         draft.save(ports)?;
         draft.publish_to(Audience::Port, port, &args[2]);
         Ok(Reply::count(draft.revision()))
@@ -318,6 +325,12 @@ fn drop_port(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
 fn parse_registration(value: &[u8]) -> Option<(i64, i64)> {
     let mut numbers = value.split(|byte| *byte == b' ').map(integer);
     numbers.next()?.zip(numbers.next()?)
+}
+
+/// Returns the log index up to which a port has promised not to ask for messages again, given the
+/// port's value in the [`PORTS`] hash.
+pub fn delivered_index(value: &[u8]) -> Option<u64> {
+    integer(value.split(|byte| *byte == b' ').nth(2)?)?.try_into().ok()
 }
 
 /// Removes a port's subscriptions, and returns whether it had any.

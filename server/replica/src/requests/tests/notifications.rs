@@ -66,6 +66,32 @@ fn the_ring_keeps_only_what_a_port_may_still_fetch() {
 }
 
 #[test]
+fn every_server_frees_the_messages_that_all_ports_have_delivered() {
+    let publish = format!("publish news {}", "x".repeat(500_000));
+    let mut cluster = Cluster::led(3);
+    for port in ["p", "q"] {
+        cluster.command(1, &format!("channels.register {port} 1 all channels news 1"));
+    }
+    let indexes = [(); 6].map(|()| {
+        cluster.command(1, &publish);
+        cluster.last_index(1)
+    });
+    // The last report is limited by the newest MiB, which is always kept.
+    for (port, number, delivered, dropped) in
+        [("p", 2, 5, None), ("q", 2, 1, Some(1)), ("q", 3, 5, Some(3))]
+    {
+        let index = indexes[delivered];
+        cluster
+            .command(1, &format!("channels.register {port} {number} changes delivered - {index}"));
+        cluster.advance_ms(200);
+        for id in 1..=3 {
+            let oldest = cluster.driver(id).keystore().ring().oldest().revision;
+            assert_eq!(indexes.iter().position(|index| *index == oldest), dropped);
+        }
+    }
+}
+
+#[test]
 fn a_burst_pushes_no_message_of_another_channel_out_of_the_ring() {
     let large = "x".repeat(1_000_000);
     for (channel, expected) in [

@@ -9,8 +9,8 @@
 //! may still fetch, according to the replicated registry of subscriptions:
 //!
 //! - If no port is registered, it keeps nothing more.
-//! - If all registered ports are polling, it keeps the last minute of messages. Only time with a
-//!   leader counts toward that minute.
+//! - If all registered ports are polling, it keeps the last minute of messages, except those that
+//!   every port has reported as delivered. Only time with a leader counts toward that minute.
 //! - If a port with subscribers has stopped polling, it keeps everything that fits.
 
 use std::collections::{BTreeMap, VecDeque};
@@ -19,7 +19,7 @@ use bytes::Bytes;
 use collections::packing::take_bytes;
 use collections::types::{CollectionType, Hash};
 use model::commands::draft::may_receive;
-use model::commands::{PORTS, SILENT_PORT, glob, subscriptions_key};
+use model::commands::{PORTS, SILENT_PORT, delivered_index, glob, subscriptions_key};
 use model::limits::{
     LARGE_MESSAGES_BYTES, MAX_ENTRY_MESSAGE_BYTES, MAX_ITEM_BYTES, MESSAGE_RING_BYTES,
 };
@@ -151,6 +151,10 @@ impl Ring {
         if self.admit_or_omit(keyspace, message) {
             self.push(message);
         }
+        // The marker of a registration, which may have reported that messages were delivered.
+        if audience == Audience::Port {
+            self.drop_unneeded(keyspace);
+        }
     }
 
     /// Like [`Ring::add`], but without copying the payload, which is `buffer[at..]`. The message
@@ -237,14 +241,13 @@ impl Ring {
     }
 
     fn trim(&mut self) {
-        self.drop_oldest(MESSAGE_RING_BYTES + self.extra_capacity_bytes, u64::MAX);
+        self.drop_oldest(MESSAGE_RING_BYTES + self.extra_capacity_bytes, |_| true);
     }
 
-    /// Drops the oldest chunks completed no later than `ended_ms`, until at most `max_bytes`
-    /// remain.
-    fn drop_oldest(&mut self, max_bytes: usize, ended_ms: u64) {
+    /// Drops the oldest chunks while they satisfy `may_drop`, until at most `max_bytes` remain.
+    fn drop_oldest(&mut self, max_bytes: usize, may_drop: impl Fn(&Chunk) -> bool) {
         while self.chunk_bytes > max_bytes
-            && self.chunks.front().is_some_and(|chunk| chunk.ended_ms <= ended_ms)
+            && self.chunks.front().is_some_and(&may_drop)
             && let Some(chunk) = self.chunks.pop_front()
         {
             self.chunk_bytes -= chunk.messages.len();
@@ -256,19 +259,24 @@ impl Ring {
     /// messages that no port needs any more.
     pub(crate) fn age(&mut self, keyspace: &Keyspace, elapsed_ms: u64) {
         self.age_ms += elapsed_ms;
-        let is_registered = |key: &[u8]| keyspace.get(CHANNELS_DB, key).is_some();
+        self.drop_unneeded(keyspace);
+    }
 
-        // `SILENT_PORT` exists if a port has stopped polling, and `PORTS` if any is registered.
-        if self.chunk_bytes > MIN_RETAINED_BYTES
-            && keyspace.position.version >= UNWATCHED_FEEDS
-            && !is_registered(&SILENT_PORT)
+    fn drop_unneeded(&mut self, keyspace: &Keyspace) {
+        // `SILENT_PORT` exists if a port has stopped polling.
+        if self.chunk_bytes <= MIN_RETAINED_BYTES
+            || keyspace.position.version < UNWATCHED_FEEDS
+            || keyspace.get(CHANNELS_DB, &SILENT_PORT).is_some()
         {
-            let kept_ms = if is_registered(&PORTS) { FETCH_TIMEOUT_MS } else { 0 };
-            self.age_ms
-                .checked_sub(kept_ms)
-                .into_iter()
-                .for_each(|at| self.drop_oldest(MIN_RETAINED_BYTES, at));
+            return;
         }
+        let ports = keyspace.get(CHANNELS_DB, &PORTS).map(|it| Hash::of(it.view().collection()));
+        let indexes = ports.iter().flat_map(Hash::fields).map(|(_, value)| delivered_index(value));
+        let delivered = indexes.map(Option::unwrap_or_default).min().unwrap_or(u64::MAX);
+        let age_ms = self.age_ms;
+        self.drop_oldest(MIN_RETAINED_BYTES, |chunk| {
+            chunk.last.revision <= delivered || chunk.ended_ms + FETCH_TIMEOUT_MS <= age_ms
+        });
     }
 }
 
