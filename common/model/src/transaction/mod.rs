@@ -44,11 +44,11 @@ use crate::version::{ACLS, HIGH_DATABASES, LARGE_VALUES, LONG_WORK, NEWEST, TRAN
 use body::SHAPE_BITS;
 
 pub use crate::commands::draft::{
-    Aborted, BYTES_PER_ITEM, Backlog, Base, Budget, CommandCallback, Draft, Edit, Effect, Effects,
-    Flushes, Footprint, HistorySummary, Hunk, Hunks, Interpreter, Item, KillSwitch, OUT_OF_MEMORY,
-    OwnedFlushes, OwnedSwap, PackedReply, Purpose, Put, QueueMeasurement, REPLY_TOO_LARGE, Reply,
-    ReplyBuilder, ReplyPart, ReplyParts, Scope, Script, ScriptCalls, ServerInfo, ShaHints, Size,
-    Source, Spliced, StoredItem, Swap,
+    Aborted, BYTES_PER_ITEM, Backlog, Base, Budget, CommandCallback, DeferredTrees, Draft, Edit,
+    Effect, Effects, Flushes, Footprint, HistorySummary, Hunk, Hunks, Interpreter, Item,
+    KillSwitch, OUT_OF_MEMORY, OwnedFlushes, OwnedSwap, PackedReply, Purpose, Put,
+    QueueMeasurement, REPLY_TOO_LARGE, Reply, ReplyBuilder, ReplyPart, ReplyParts, Scope, Script,
+    ScriptCalls, ServerInfo, ShaHints, Size, Source, Spliced, StoredItem, Swap,
 };
 pub use body::{
     Args, Builder, Commands, Condition, Parts, Predicate, ReplyShape, Tracked, put_single,

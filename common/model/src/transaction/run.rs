@@ -12,8 +12,8 @@ use super::body::{Parts, ReplyShape};
 use super::{ReplyEncoding, Transaction};
 use crate::commands;
 use crate::commands::draft::{
-    Aborted, BYTES_PER_ITEM, Budget, Draft, Effects, Interpreter, OUT_OF_MEMORY, OwnedFlushes,
-    REPLY_TOO_LARGE, Reply, ScriptCalls, Source,
+    Aborted, BYTES_PER_ITEM, Budget, DeferredTrees, Draft, Effects, Interpreter, OUT_OF_MEMORY,
+    OwnedFlushes, REPLY_TOO_LARGE, Reply, ScriptCalls, Source,
 };
 
 const TOO_MANY_CHANGES: Reply = Reply::static_error(
@@ -44,12 +44,20 @@ pub struct RunOutput {
     observed_time: bool,
     flushes: OwnedFlushes,
     changes: Vec<u8>,
+    /// The trees that [`RunOutput::effects`] leaves out. See [`Budget::encoded_tree_bytes`].
+    pub deferred: DeferredTrees,
 }
 
 impl RunOutput {
     /// Discards the effects, and replaces the reply with `error`.
     pub fn abort(&mut self, error: Reply) {
         (self.reply, self.flushes, self.changes) = (error, OwnedFlushes::default(), Vec::new());
+        self.deferred = DeferredTrees::default();
+    }
+
+    /// Returns the size of the changes in the log.
+    fn changes_bytes(&self) -> usize {
+        self.changes.len() + self.deferred.bytes()
     }
 
     /// Wraps the reply with the script calls, unless that could exceed a limit. Limit errors are
@@ -58,7 +66,7 @@ impl RunOutput {
     fn add_calls(&mut self, calls: ScriptCalls, budget: Budget) {
         let bytes = self.reply.bytes() + ScriptCalls::MAX_BYTES;
         let fits =
-            bytes <= budget.reply_bytes && self.changes.len() + bytes <= budget.effects_bytes;
+            bytes <= budget.reply_bytes && self.changes_bytes() + bytes <= budget.effects_bytes;
         if fits && !self.is_unfinished && !self.reply.is_limit_error() {
             self.reply = calls.wrap_reply(std::mem::replace(&mut self.reply, Reply::Nil));
         }
@@ -158,20 +166,21 @@ impl Transaction {
             observed_time: draft.learned.time,
             flushes,
             changes,
+            deferred: DeferredTrees::default(),
         };
 
         // Encode the changes for the log. The footprint is derived from them, so it is added
         // afterward.
         let is_logged = self.needs.entry && !is_undone;
         if is_logged {
-            done.flushes = draft.encode(self.needs.state, &mut done.changes);
+            (done.flushes, done.deferred) = draft.encode(self.needs.state, &mut done.changes);
         }
         if let Some(index) = tracked_at {
             done.add_footprint(index, &mut draft);
         }
 
         // The log stores both the changes and the reply, so their combined size is limited.
-        if is_logged && done.changes.len() + done.reply.bytes() > budget.effects_bytes {
+        if is_logged && done.changes_bytes() + done.reply.bytes() > budget.effects_bytes {
             done.abort(if done.has_effects() { TOO_MANY_CHANGES } else { REPLY_TOO_LARGE });
             done.is_unfinished = true;
         }

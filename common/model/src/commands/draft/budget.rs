@@ -26,6 +26,9 @@ pub struct Budget {
     pub reply_bytes: usize,
     /// The maximum combined size of the effects and the reply, if the transaction is logged.
     pub effects_bytes: usize,
+    /// A new tree above this size is [deferred](super::DeferredTrees) instead of encoded. Only a
+    /// caller that expands the deferred trees may lower this from `usize::MAX`.
+    pub encoded_tree_bytes: usize,
 }
 
 impl Budget {
@@ -36,6 +39,7 @@ impl Budget {
         draft_bytes: 4 * MIB,
         reply_bytes: 4 * MIB,
         effects_bytes: 2 * MIB,
+        encoded_tree_bytes: usize::MAX,
     };
 
     /// An effectively unlimited budget, for effects that are never written to a log.
@@ -44,6 +48,7 @@ impl Budget {
         draft_bytes: usize::MAX / 8,
         reply_bytes: usize::MAX / 8,
         effects_bytes: usize::MAX / 8,
+        encoded_tree_bytes: usize::MAX,
     };
 
     /// Returns the full budget of a transaction in a cluster that writes format `version`. Commands
@@ -64,6 +69,7 @@ impl Budget {
                 LONG_WORK => 128 * MIB,
                 LARGE_VALUES.. => MAX_EFFECTS_BYTES,
             },
+            encoded_tree_bytes: usize::MAX,
         }
     }
 }

@@ -9,6 +9,7 @@ use bytes::Bytes;
 use collections::types::{Chunks, CollectionType, FieldDeadlines, Hash, StringView};
 use collections::{Collection, Contents, Entries, Journaled, Splice, Splices};
 
+use super::deferred::DeferredTrees;
 use super::effects::{Base, Edit, Effect, Put, Spliced};
 use super::flushes::Flushes;
 use super::hunks::{self, Hunk, Hunks, common_ends};
@@ -21,14 +22,14 @@ const MIN_DIFF_BYTES: usize = 256;
 /// The changes to a large collection or chunked string (a *tree*) are logged as splices, each of
 /// which replaces a range of entries. A new effect starts after this many bytes or after
 /// `CHANGE_SPLICES` splices.
-const CHANGE_BYTES: usize = 32 * 1024;
-const CHANGE_SPLICES: usize = 64;
+pub(super) const CHANGE_BYTES: usize = 32 * 1024;
+pub(super) const CHANGE_SPLICES: usize = 64;
 
 /// An upper bound on the typical encoded size of a [`Put`], excluding its key and value.
 const PUT_FIELDS_BYTES: usize = 24;
 
 /// An upper bound on the encoded size of a change with one splice, excluding its key and entries.
-const SPLICE_FIELDS_BYTES: usize = 64;
+pub(super) const SPLICE_FIELDS_BYTES: usize = 64;
 
 /// An item, as commands read and write it.
 #[derive(Clone, Debug)]
@@ -121,6 +122,8 @@ pub(super) struct Encoder<'a, F> {
     /// The maximum size of the effects. Larger effects are rejected anyway, so encoding stops at
     /// this size.
     pub(super) max_bytes: usize,
+    /// See [`Budget::encoded_tree_bytes`](super::Budget::encoded_tree_bytes).
+    pub(super) max_tree_bytes: usize,
     /// Client strings longer than this are stored in chunks.
     pub(super) max_flat_bytes: usize,
     /// Whether the cluster's format allows one effect to replace several separate ranges (*hunks*)
@@ -132,7 +135,12 @@ pub(super) struct Encoder<'a, F> {
 
 impl<F: Fn(Db, &[u8]) -> Option<Bytes>> Encoder<'_, F> {
     /// Appends the effects for `changes` to `out`. Stops early once `out` exceeds `max_bytes`.
-    pub(super) fn encode(&self, changes: &Changes, out: &mut Vec<u8>) {
+    pub(super) fn encode(
+        &self,
+        changes: &Changes,
+        deferred: &mut DeferredTrees,
+        out: &mut Vec<u8>,
+    ) {
         // First hold the stored trees that are about to move or be flushed, because later changes
         // are expressed relative to them.
         for (target, changed) in changes.iter() {
@@ -153,7 +161,7 @@ impl<F: Fn(Db, &[u8]) -> Option<Bytes>> Encoder<'_, F> {
                 None => Edit::Remove,
                 Some(ChangedItem { item, token: 0 }) => Edit::Deadline(self.deadline_of(item)),
                 Some(changed @ ChangedItem { item: Item { tree: Some(tree), .. }, .. }) => {
-                    self.encode_tree(target, changed, tree, &mut held, out);
+                    self.encode_tree(target, changed, tree, &mut held, deferred, out);
                     continue;
                 }
                 Some(changed @ ChangedItem { item, .. })
@@ -219,6 +227,7 @@ impl<F: Fn(Db, &[u8]) -> Option<Bytes>> Encoder<'_, F> {
         ChangedItem { item, token }: &ChangedItem,
         tree: &Journaled,
         held: &mut usize,
+        deferred: &mut DeferredTrees,
         out: &mut Vec<u8>,
     ) {
         let mut base = match origin(tree) {
@@ -240,6 +249,12 @@ impl<F: Fn(Db, &[u8]) -> Option<Bytes>> Encoder<'_, F> {
             out.reserve(SPLICE_FIELDS_BYTES + key.len() + splices.len());
             Effect { db: *db, key, edit: Edit::Splice(spliced) }.encode(out);
         };
+
+        if base == Base::Empty && tree.bytes() > self.max_tree_bytes {
+            let start = out.len();
+            put(base, true, b"", out);
+            return deferred.push(start..out.len(), key, tree.tree().clone());
+        }
 
         // A small change to an existing tree fits in one effect.
         if base != Base::Empty && tree.changed_bytes() <= CHANGE_BYTES {

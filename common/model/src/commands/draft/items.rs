@@ -11,6 +11,7 @@ use collections::{Journaled, MAX_LEAF_BYTES};
 
 use super::budget::{BYTES_PER_ITEM, Budget};
 use super::changes::{ChangedItem, Changes, Encoder, Item, deadline_after};
+use super::deferred::DeferredTrees;
 use super::flushes::OwnedFlushes;
 use super::footprint::Footprint;
 use super::interpreter::Aborted;
@@ -460,15 +461,21 @@ impl<'a> Draft<'a> {
     }
 
     /// Finishes the draft by appending its changes to `out` in the format of
-    /// [`Effects`](super::Effects), and returns the flushed databases. `has_state` indicates that
-    /// the source is exactly the state to which the effects will be applied.
-    pub(crate) fn encode(&mut self, has_state: bool, out: &mut Vec<u8>) -> OwnedFlushes {
+    /// [`Effects`](super::Effects), and returns the flushed databases and the deferred trees.
+    /// `has_state` indicates that the source is exactly the state to which the effects will be
+    /// applied.
+    pub(crate) fn encode(
+        &mut self,
+        has_state: bool,
+        out: &mut Vec<u8>,
+    ) -> (OwnedFlushes, DeferredTrees) {
         debug_assert!(has_state || !self.has_read, "a write-only (blind) command read the state");
         let old_value = |db, key: &[u8]| Some(has_state.then(|| self.stored(db, key))??.value);
         let encoder = Encoder {
             flushes: self.flushes.view(),
             offset_ms: self.now.offset_ms,
             max_bytes: self.budget.effects_bytes,
+            max_tree_bytes: self.budget.encoded_tree_bytes,
             max_flat_bytes: self.max_unchunked_bytes(),
             has_hunks: self.version() >= HUNKS,
             old_value,
@@ -476,13 +483,14 @@ impl<'a> Draft<'a> {
 
         // The format requires the swap to come first, and the messages and settings last.
         let renumbered = self.numbering.0.is_some().then(|| self.encode_swap(out));
-        encoder.encode(&self.changed, out);
+        let mut deferred = DeferredTrees::default();
+        encoder.encode(&self.changed, &mut deferred, out);
         if out.is_empty() {
             std::mem::swap(out, &mut self.messages);
         } else if !self.messages.is_empty() {
             out.extend_from_slice(&self.messages);
         }
-        renumbered.unwrap_or_else(|| std::mem::take(&mut self.flushes))
+        (renumbered.unwrap_or_else(|| std::mem::take(&mut self.flushes)), deferred)
     }
 
     pub(super) fn is_flushed(&self, db: Db) -> bool {

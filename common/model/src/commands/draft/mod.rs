@@ -29,6 +29,7 @@ mod changes;
 mod cluster;
 mod consumers;
 mod databases;
+mod deferred;
 mod effects;
 mod flushes;
 mod footprint;
@@ -53,6 +54,7 @@ mod strings;
 
 pub use budget::{BYTES_PER_ITEM, Budget};
 pub use changes::Item;
+pub use deferred::DeferredTrees;
 pub use effects::{Base, Edit, Effect, Effects, Put, Spliced};
 pub use flushes::{Flushes, OwnedFlushes};
 pub use footprint::Footprint;

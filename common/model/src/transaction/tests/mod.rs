@@ -42,6 +42,7 @@ const BUDGET: Budget = Budget {
     draft_bytes: 64 << 20,
     reply_bytes: 15 << 20,
     effects_bytes: 4 << 20,
+    ..Budget::UNLIMITED
 };
 
 /// An in-memory keystore, together with the scope and limits of the client that uses it.

@@ -134,6 +134,28 @@ fn changes_that_exceed_a_part_are_joined_from_their_fragments() {
 }
 
 #[test]
+fn deferred_trees_take_effect_in_order_with_the_other_changes() {
+    for part_bytes in [1000, 5000, 15_000] {
+        let mut cluster = led();
+        for id in 1..=3 {
+            let turn = Budget { effects_bytes: 1000, ..Budget::TURN };
+            cluster.driver(id).set_thresholds(Thresholds { turn, part_bytes });
+        }
+        let long = cluster.command(
+            3,
+            "incr a; setbit x 160000 1; expire x 100; incr b; setrange y 18000 end; copy x z; \
+             publish news done",
+        );
+        cluster.advance_ms(400);
+        long.is("*7 :1 :0 :1 :1 :18003 :1 :0");
+        for id in 1..=3 {
+            let reads = "get a, get b, bitpos x 1, ttl x, strlen z, getrange y 18000 -1";
+            cluster.command(id, reads).is("$1 1 $1 1 :160000 :100 :20001 $3 end");
+        }
+    }
+}
+
+#[test]
 fn a_repeat_gets_the_reply_of_the_series_without_a_thread() {
     let mut cluster = led();
     cluster.command(3, "set a 5").is("+OK");

@@ -8,7 +8,7 @@ use model::operation::Stamp;
 use model::request::Request;
 use model::response::Response;
 use model::transaction::{
-    Budget, Edit, Effects, Reply, RunOutput, ServerInfo, Spliced, Transaction,
+    Budget, DeferredTrees, Edit, Effects, Reply, RunOutput, ServerInfo, Spliced, Transaction,
 };
 use model::version::LONG_WORK;
 use protocol::{Protocol, Replies};
@@ -77,7 +77,10 @@ impl Task {
         let view = View { keystore: &self.keystore, lookahead, now: self.stamp, facts };
         let run =
             if self.was_out_of_memory { Transaction::run_after_oom } else { Transaction::run };
-        let done = run(&self.transaction, &view, &mut self.scripts, self.budget);
+        if self.stamp.version >= LONG_WORK {
+            self.budget.encoded_tree_bytes = self.part_bytes;
+        }
+        let mut done = run(&self.transaction, &view, &mut self.scripts, self.budget);
         self.scripts.take_cpu_time();
         let RunOutput { keys_read, hits, needs_memory: needs_room, .. } = done;
         let mut ran = TaskResult {
@@ -102,10 +105,11 @@ impl Task {
         } else if let Some(lookahead) = lookahead {
             let mut reply = Vec::new();
             done.reply.encode(&mut reply);
+            let deferred = std::mem::take(&mut done.deferred);
             let effects = done.effects(Some(lookahead.guard()), &reply);
             ran.growth = view.growth_by(&effects);
             ran.stored = stored_by(&effects);
-            ran.entries = self.entries(&view, effects);
+            ran.entries = self.entries(&view, effects, deferred);
         }
         let request = Request::Transaction(self.transaction);
         self.protocol.encode(&request, Response::Replied(&done.reply), &mut ran.reply);
@@ -122,24 +126,43 @@ impl Task {
 
     /// Encodes the effects as log entries. Large effects are split into a *series* of entries if
     /// the cluster's format supports that. Only the last entry of a series carries the write's ID.
-    fn entries(&self, view: &View<'_>, effects: Effects<'_>) -> VecDeque<Payload> {
-        let parts = view.split_effects(&effects, self.part_bytes);
-        if parts.len() == 1 || self.stamp.version < LONG_WORK {
+    fn entries(
+        &self,
+        view: &View<'_>,
+        effects: Effects<'_>,
+        deferred: DeferredTrees,
+    ) -> VecDeque<Payload> {
+        // Stay just below the size of a part, which is one of the allocator's block sizes. The next
+        // block size is a quarter larger, and all parts are in memory at once.
+        let run_bytes = self.part_bytes - self.part_bytes / 64;
+        let mut entries = VecDeque::new();
+        let changes = deferred.expand(effects.changes, run_bytes, |changes| {
+            let run = Effects { changes, ..Effects::default() };
+            self.push_parts(&view.split_effects(&run, self.part_bytes), false, &mut entries);
+        });
+        let pieces = view.split_effects(&Effects { changes, ..effects }, self.part_bytes);
+        if entries.is_empty() && (pieces.len() == 1 || self.stamp.version < LONG_WORK) {
             return [payload(&Command::new(self.stamp, self.id, Action::Effects(effects)))].into();
         }
+        self.push_parts(&pieces, true, &mut entries);
+        entries
+    }
+
+    /// Appends an entry for each of `pieces` to the series in `entries`.
+    fn push_parts(&self, pieces: &[Piece<'_>], ends_series: bool, entries: &mut VecDeque<Payload>) {
         let mut encoded = Vec::new();
-        let entry = |(number, piece): (u32, &Piece<'_>)| {
+        for (nth, piece) in pieces.iter().enumerate() {
             encoded.clear();
             match piece {
                 Piece::Effects(effects) => effects.encode(&mut encoded),
                 Piece::Fragment(fragment) => fragment.encode(&mut encoded),
             }
-            let is_last = number as usize + 1 == parts.len();
-            let part =
-                Part::new(number, is_last, &encoded).expect("an encoded piece is a valid part");
-            payload(&Command::new(self.stamp, self.id.filter(|_| is_last), Action::Part(part)))
-        };
-        (0..).zip(&parts).map(entry).collect()
+            let is_last = ends_series && nth + 1 == pieces.len();
+            let part = Part::new(entries.len() as u32, is_last, &encoded)
+                .expect("an encoded piece is a valid part");
+            let id = self.id.filter(|_| is_last);
+            entries.push_back(payload(&Command::new(self.stamp, id, Action::Part(part))));
+        }
     }
 }
 
