@@ -10,7 +10,8 @@ three     three hosts against a primary with two replicas, which does not wait f
 up        the three servers of `store up` against the same
 cache     one server with --memory-only against one with Valkey's defaults
 zones     round trips of a request at three hosts, with 10 ms between them
-memory    resident memory: few data, a full cache, idle connections, many keys, and after deletes
+memory    resident memory: few data, a subscriber, a full cache, a large bitmap, idle connections,
+          many keys, and after deletes
 density   the resident bytes for each further key or element
 misses    the misses of a cache under Zipf's distribution, with and without scans
 cliffs    commands on both sides of the sizes at which a value changes its form

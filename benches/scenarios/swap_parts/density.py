@@ -29,6 +29,10 @@ def varied(number: int) -> bytes:
     return b"SET key:%012d %b EX 3600" % (number, b"v" * (10 + scattered(number, 191)))
 
 
+def pages(number: int) -> bytes:
+    return b"SET key:%012d %b" % (number, b"v" * (300 + scattered(number, 1701)))
+
+
 def hashes(number: int) -> bytes:
     return b"HSET key:%012d " % number + FIELDS % (number % 1000)
 
@@ -47,6 +51,7 @@ KINDS: dict[str, tuple[Callable[[int], bytes], int]] = {
     "a key of 16 bytes with a value of 32": (plain, 1),
     "the same, with deadlines spread over 30 days": (spread, 1),
     "values of 10 to 200 bytes with a deadline": (varied, 1),
+    "values of 300 to 2,000 bytes": (pages, 1),
     "a hash of six fields": (hashes, 1),
     "an integer in a set of 100": (integers, 50),
     "a stream's entry of six fields": (stream, 1),

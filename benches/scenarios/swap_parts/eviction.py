@@ -15,7 +15,7 @@ from .servers import Server
 KEYS = 4_000_000
 REQUESTS = 2_400_000
 AT_A_TIME = 200
-VALUE = "v" * 100
+VALUES = ["v" * size for size in range(10, 191)]
 
 
 @cache
@@ -38,7 +38,8 @@ def case(policy: str, has_scans: bool) -> Callable[[Server], Figures]:
             missed = [key for key, value in zip(keys, found, strict=True) if value is None]
             misses += len(missed) * (start >= REQUESTS // 2)
             missed += range(KEYS + start, KEYS + start + AT_A_TIME // 5 * has_scans)
-            client.ask("MSET", "last", start, *(word for key in missed for word in (key, VALUE)))
+            pairs = ((key, VALUES[key % len(VALUES)]) for key in missed)
+            client.ask("MSET", "last", start, *(word for pair in pairs for word in pair))
         percent = 200 * misses / REQUESTS
         return {f"{name}: percent of misses": percent, f"{name}: resident MiB": mebibytes(server)}
 

@@ -1,19 +1,20 @@
 """The memory, the disk and the processor time that a server takes, with all of its processes."""
 
 import os
+import random
 import re
 import signal
+import threading
 import time
 from argparse import Namespace
 from collections.abc import Callable, Iterable
 from concurrent.futures import ThreadPoolExecutor
-from itertools import islice
+from itertools import cycle, islice
 from pathlib import Path
 
-from queue_parts.connection import Address, Connection
+from queue_parts.connection import Address, Connection, check
 from queue_parts.systems import BALANCER, VALKEY, builds, run, store, wait_for
 from queue_parts.tables import Figures, table
-from speed_parts.generator import Load
 from speed_parts.loads import processor_us
 
 from . import disks
@@ -43,43 +44,95 @@ def pipe(server: Server, commands: Iterable[bytes]) -> None:
             client.reply()
 
 
-def fill_cache(address: Address, count: int) -> None:
-    Load("set", count, pipeline=16, value_bytes=500, keys=10**8).send(address)
+def mixed(low: int, high: int) -> list[bytes]:
+    """Values of each size in a range, shuffled. A single size would hide fragmentation."""
+    values = [b"v" * size for size in range(low, high + 1)]
+    random.Random(1).shuffle(values)
+    return values
 
 
-def for_keys(server: Server, command: bytes, numbers: Iterable[int], value: bytes = b"") -> None:
-    """Sends MSET or DEL, for 100 keys of 16 bytes at a time."""
-    client, rest = Connection(server.address), iter(numbers)
-    each = b"$16\r\nkey:%012d\r\n" + (b"$%d\r\n%b\r\n" % (len(value), value) if value else b"")
+def bulk(value: bytes) -> bytes:
+    return b"$%d\r\n%b\r\n" % (len(value), value)
+
+
+def fill_cache(address: Address, numbers: range) -> None:
+    """Sets keys to values of 300 to 2,000 bytes, in pipelines of 500."""
+    client, values = Connection(address), cycle(map(bulk, mixed(300, 2000)))
+    each = b"*3\r\n$3\r\nSET\r\n$16\r\nkey:%012d\r\n%b"
+    for start in range(0, len(numbers), 500):
+        part = numbers[start : start + 500]
+        client.socket.sendall(b"".join(each % it for it in zip(part, values, strict=False)))
+        check(client.replies.read(5 * len(part)), b"+OK\r\n" * len(part))
+
+
+def for_keys(server: Server, numbers: Iterable[int], values: list[bytes] | None = None) -> None:
+    """Sets keys of 16 bytes to each of `values` in turn, or deletes them, 100 at a time."""
+    client, encoded = Connection(server.address), cycle(map(bulk, values) if values else [b""])
+    rest = (b"$16\r\nkey:%012d\r\n%b" % it for it in zip(numbers, encoded, strict=False))
+    command, words = (bulk(b"MSET"), 2) if values else (bulk(b"DEL"), 1)
     while parts := [part for _ in range(20) if (part := tuple(islice(rest, 100)))]:
         for part in parts:
-            head = b"*%d\r\n$%d\r\n" % (1 + len(part) * (2 if value else 1), len(command))
-            client.socket.sendall(head + command + b"\r\n" + each * len(part) % part)
+            client.socket.sendall(b"*%d\r\n" % (1 + len(part) * words) + command + b"".join(part))
         for _ in parts:
             client.reply()
 
 
 def cache(server: Server) -> Figures:
-    fill_cache(server.address, 1_400_000)
-    figures = {"a full cache of 256 MiB": mebibytes(server)}
+    fill_cache(server.address, range(900_000))
+    time.sleep(REST_S)
+    figures = {"a full cache of 256 MiB, at rest": mebibytes(server)}
     figures["its peak"] = mebibytes(server, "VmHWM")
     server.kill()
     server.__enter__().ready()
-    fill_cache(server.address, 400_000)
+    fill_cache(server.address, range(900_000, 1_200_000))
     return figures | {"its peak at a restart, and after it": mebibytes(server, "VmHWM")}
 
 
-def small(server: Server) -> Figures:
+def write_and_publish(server: Server) -> None:
+    """Keeps 0.2 MiB of data, and publishes 150,000 messages of 500 bytes on average."""
     Connection(server.address).ask("CONFIG", "SET", "maxmemory", "32mb")
-    value = b"v" * 100
-    kinds = [b"SET key:%d " + value, b"HSET hash %d " + value, b"PUBLISH %d " + value * 5]
-    pipe(server, (kind % (it % 700) for it in range(150_000) for kind in kinds))
+    values = cycle(mixed(10, 190))
+
+    def commands(number: int, value: bytes) -> list[bytes]:
+        pair = b"%d %b" % (number % 700, value)
+        return [b"SET key:" + pair, b"HSET hash " + pair, b"PUBLISH news " + value * 5]
+
+    pipe(server, (it for number in range(150_000) for it in commands(number, next(values))))
     time.sleep(REST_S)
+
+
+def small(server: Server) -> Figures:
+    write_and_publish(server)
     return {"0.2 MiB of data, after many writes and messages": mebibytes(server)}
 
 
+def subscriber(server: Server) -> Figures:
+    client = Connection(server.address)
+    client.ask("SUBSCRIBE", "news")
+    received = []
+
+    def receive() -> None:
+        received.append(sum(1 for _ in range(150_000) if client.reply()))
+
+    reader = threading.Thread(target=receive, daemon=True)
+    reader.start()
+    write_and_publish(server)
+    reader.join()
+    check(received, [150_000])
+    return {
+        "0.2 MiB of data and a subscriber that keeps up": mebibytes(server),
+        "the peak with that subscriber": mebibytes(server, "VmHWM"),
+    }
+
+
+def bitmap(server: Server) -> Figures:
+    Connection(server.address).ask("SETBIT", "bitmap", 2**31 - 1, 1)
+    time.sleep(REST_S)
+    return {"the peak of a SETBIT that creates 256 MiB": mebibytes(server, "VmHWM")}
+
+
 def flushed(server: Server) -> Figures:
-    fill_cache(server.address, 800_000)
+    fill_cache(server.address, range(375_000))
     client = Connection(server.address)
     client.ask("FLUSHALL")
     for second in range(40):
@@ -100,9 +153,9 @@ def connections(server: Server) -> Figures:
 
 
 def keys(server: Server) -> Figures:
-    for_keys(server, b"MSET", range(10**7), b"v" * 32)
+    for_keys(server, range(10**7), mixed(8, 56))
     time.sleep(REST_S)
-    figures = {"10 million keys of 16 + 32 bytes": mebibytes(server)}
+    figures = {"10 million keys of 16 bytes with values of 8 to 56": mebibytes(server)}
     server.kill()
     server.__enter__().ready()
     seconds = sum(map(processor_us, server.pids())) / 1e6
@@ -111,17 +164,17 @@ def keys(server: Server) -> Figures:
 
 def churn(server: Server) -> Figures:
     numbers = range(2_000_000)
-    for_keys(server, b"MSET", numbers, b"v" * 235)
-    for_keys(server, b"DEL", (it for it in numbers if it % 10))
+    for_keys(server, numbers, mixed(35, 435))
+    for_keys(server, (it for it in numbers if it % 10))
     time.sleep(30)
     figures = {"30 s after 9 of 10 keys are deleted; 60 MiB are left": mebibytes(server)}
-    for_keys(server, b"DEL", numbers[::10])
+    for_keys(server, numbers[::10])
     time.sleep(60)
     return figures | {"a minute after all are deleted": mebibytes(server)}
 
 
 def idle(server: Server) -> Figures:
-    Load("set", 400_000, pipeline=16, value_bytes=500).send(server.address)
+    fill_cache(server.address, range(175_000))
     client = Connection(server.address)
     client.ask("FLUSHALL")
     wait_for("a rewrite", lambda: client.ask("BGREWRITEAOF"))
@@ -161,19 +214,20 @@ def compare(title: str, options: Namespace, *cases: Callable[[Server], Figures])
 
 
 def memory(options: Namespace) -> None:
-    compare("resident MiB", options, small, cache, flushed, connections, keys, churn)
+    cases = [small, subscriber, cache, bitmap, flushed, connections, keys, churn]
+    compare("resident MiB", options, *cases)
 
 
 def snapshot(options: Namespace) -> None:
     def measure(program: str) -> Figures:
         with store(program, CACHE) as cluster:
-            fill_cache(BALANCER, 800_000)
+            fill_cache(BALANCER, range(350_000))
             follower = f"srv-{cluster.leader().number % 3 + 1}"
             pids, log = cluster.pids(follower), Path(cluster.folder, follower, "server.log")
             before = total(pids, "status", "VmHWM") / 1024
             os.kill(pids[0], signal.SIGSTOP)
             try:
-                fill_cache(BALANCER, 800_000)
+                fill_cache(BALANCER, range(350_000, 700_000))
             finally:
                 os.kill(pids[0], signal.SIGCONT)
             wait_for("a snapshot", lambda: "snapshot received" in log.read_text())
