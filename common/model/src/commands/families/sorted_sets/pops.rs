@@ -46,11 +46,14 @@ impl End {
     }
 }
 
+/// A key and its sorted set.
+type Found<'k> = (&'k [u8], OpenCollection<SortedSet>);
+
 /// Returns the first of `keys` that exists, together with its sorted set.
 fn open_first_existing<'k>(
     draft: &mut Draft<'_>,
     keys: &'k [Bytes],
-) -> Result<Option<(&'k [u8], OpenCollection<SortedSet>)>, Reply> {
+) -> Result<Option<Found<'k>>, Reply> {
     for key in keys {
         draft.step()?;
         let set = draft.open::<SortedSet>(key)?;
