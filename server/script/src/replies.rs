@@ -81,7 +81,7 @@ fn part_to_lua(
             }
             Ok(Value::Table(table))
         }
-        _ => to_lua(native, &rest.take_reply(head), is_resp3),
+        _ => to_lua(native, &Reply::from_parts(head, rest), is_resp3),
     }
 }
 

@@ -50,6 +50,7 @@ pub use errors::{
     unknown_command, wrong_arity,
 };
 pub use families::changes::{entry_fields, stream_prefix};
+pub(crate) use families::channels::DELIVERED;
 pub use families::channels::{
     PORTS, SILENT_PORT, check_channel, delivered_index, subscriptions_key,
 };

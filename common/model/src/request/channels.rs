@@ -21,6 +21,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
+use crate::commands::DELIVERED;
 use crate::operation::TopicKind;
 use crate::transaction::Transaction;
 
@@ -44,10 +45,6 @@ pub struct Registration {
     /// log entries up to this index. A registration without it withdraws any earlier promise.
     pub delivered: Option<u64>,
 }
-
-/// The keyword for [`Registration::delivered`]. It takes the place of a topic's kind, because
-/// earlier releases ignore kinds that they do not know.
-pub(crate) const DELIVERED: &str = "delivered";
 
 impl Registration {
     /// Builds the transaction for this registration. Its reply is a log index that precedes the

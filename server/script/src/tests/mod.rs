@@ -124,7 +124,7 @@ fn show(reply: &Reply) -> String {
         Reply::Boolean(is_true) => is_true.to_string(),
         Reply::Double(bytes) => format!(",{}", text(bytes)),
         Reply::Text(bytes) => format!("={}", text(bytes)),
-        Reply::Packed(packed) => show(&packed.unpack()),
+        Reply::Packed(packed) => show(&Reply::from_packed(packed)),
         Reply::Array(parts) => format!("[{}]", list(parts)),
         Reply::Set(parts) => format!("~[{}]", list(parts)),
         Reply::Map(pairs) => {

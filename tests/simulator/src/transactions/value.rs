@@ -42,7 +42,7 @@ impl Value {
             Reply::Bulk(bytes) | Reply::Double(bytes) => Value::Bulk(bytes),
             Reply::Nil | Reply::NilArray => Value::Nil,
             Reply::Array(parts) | Reply::Set(parts) => Value::Array(array(parts)?),
-            Reply::Packed(packed) => return Value::of(packed.unpack()),
+            Reply::Packed(packed) => return Value::of(Reply::from_packed(&packed)),
             Reply::Map(pairs) => {
                 Value::Array(array(pairs.into_iter().flat_map(<[Reply; 2]>::from).collect())?)
             }

@@ -257,7 +257,7 @@ impl Reply {
             Raw::Array(parts) | Raw::Set(parts) => {
                 Reply::Array(parts.into_iter().map(Reply::from_raw).collect())
             }
-            Raw::Packed(packed) => Reply::from_raw(packed.unpack()),
+            Raw::Packed(packed) => Reply::from_raw(Raw::from_packed(&packed)),
             Raw::Map(pairs) => {
                 let pair = |(name, value)| (Reply::from_raw(name), Reply::from_raw(value));
                 Reply::Map(pairs.into_iter().map(pair).collect())

@@ -10,7 +10,9 @@ use collections::types::{Chunks, CollectionType, FieldDeadlines, Hash, StringVie
 use collections::{Collection, Contents, Entries, Journaled, Splice, Splices};
 
 use super::deferred::DeferredTrees;
-use super::effects::{Base, Edit, Effect, Put, Spliced};
+use super::effects::{
+    Base, CHANGE_BYTES, CHANGE_SPLICES, Edit, Effect, Put, SPLICE_FIELDS_BYTES, Spliced,
+};
 use super::flushes::Flushes;
 use super::hunks::{self, Hunk, Hunks, common_ends};
 use super::small_map::SmallMap;
@@ -19,17 +21,8 @@ use crate::operation::{DATABASES, Db, ItemType};
 /// Values of at least this length are logged as a diff against the old value.
 const MIN_DIFF_BYTES: usize = 256;
 
-/// The changes to a large collection or chunked string (a *tree*) are logged as splices, each of
-/// which replaces a range of entries. A new effect starts after this many bytes or after
-/// `CHANGE_SPLICES` splices.
-pub(super) const CHANGE_BYTES: usize = 32 * 1024;
-pub(super) const CHANGE_SPLICES: usize = 64;
-
 /// An upper bound on the typical encoded size of a [`Put`], excluding its key and value.
 const PUT_FIELDS_BYTES: usize = 24;
-
-/// An upper bound on the encoded size of a change with one splice, excluding its key and entries.
-pub(super) const SPLICE_FIELDS_BYTES: usize = 64;
 
 /// An item, as commands read and write it.
 #[derive(Clone, Debug)]

@@ -11,8 +11,9 @@ use std::ops::Range;
 
 use collections::{DetachedNodes, Entries, Splice, Splices, Tree};
 
-use super::changes::{CHANGE_BYTES, CHANGE_SPLICES, SPLICE_FIELDS_BYTES};
-use super::effects::{Base, Edit, Effect, Effects, Spliced};
+use super::effects::{
+    Base, CHANGE_BYTES, CHANGE_SPLICES, Edit, Effect, Effects, SPLICE_FIELDS_BYTES, Spliced,
+};
 
 /// The trees for which a transaction's encoded changes have only placeholders.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]

@@ -64,6 +64,15 @@ const FIELDS_BYTES: usize = 24;
 /// The maximum size of the fields that precede the reply, excluding the flushes.
 const OTHER_FIELDS_BYTES: usize = 19;
 
+/// The changes to a large collection or chunked string (a *tree*) are logged as splices, each of
+/// which replaces a range of entries. A new effect starts after this many bytes or after
+/// `CHANGE_SPLICES` splices.
+pub(super) const CHANGE_BYTES: usize = 32 * 1024;
+pub(super) const CHANGE_SPLICES: usize = 64;
+
+/// An upper bound on the encoded size of a change with one splice, excluding its key and entries.
+pub(super) const SPLICE_FIELDS_BYTES: usize = 64;
+
 /// The effects of a transaction, and its reply.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct Effects<'a> {

@@ -20,7 +20,7 @@
 //! | `strings` | reading and editing chunked and unchunked strings |
 //! | `numbering` | database numbers after a swap |
 //! | `changes`, `small_map` | tracking changes and encoding them as effects |
-//! | `packed_reply` | building long replies in one buffer |
+//! | `packed_reply`, `reply_builder` | building long replies in one buffer |
 //! | `hunks` | diffs between old and new values |
 //! | `effects`, `flushes`, `reply`, `footprint`, `script_calls` | the results stored in the log |
 
@@ -43,6 +43,7 @@ mod numbering;
 mod open;
 mod packed_reply;
 pub(super) mod reply;
+mod reply_builder;
 mod scan;
 mod scan_index;
 mod scope;
@@ -68,8 +69,9 @@ pub use messages::{may_receive, may_subscribe, subject};
 pub use names::{CHANGES_PREFIX, check_stream_name};
 pub use numbering::{OwnedSwap, Swap};
 pub use open::OpenCollection;
-pub use packed_reply::{PackedReply, ReplyBuilder, ReplyPart, ReplyParts};
+pub use packed_reply::{PackedReply, ReplyPart, ReplyParts};
 pub use reply::{CommandResult, OUT_OF_MEMORY, REPLY_TOO_LARGE, Reply, WRONG_TYPE};
+pub use reply_builder::ReplyBuilder;
 pub use scope::Scope;
 pub use script_calls::ScriptCalls;
 pub use sha_hints::ShaHints;

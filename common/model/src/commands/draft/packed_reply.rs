@@ -7,17 +7,13 @@
 use bytes::{BufMut, Bytes};
 use collections::packing::{put_bytes, put_number, take_bytes, take_length, take_number, take_u8};
 
-use super::reply::Reply;
 use crate::limits::MAX_REPLY_DEPTH;
 
 /// The maximum number of bytes that a protocol adds to each part of a reply.
 const PART_OVERHEAD_BYTES: usize = 24;
 
-/// The initial capacity of a [`ReplyBuilder`], which is enough for most replies.
-const FIRST_CAPACITY: usize = 512;
-
 /// A reply without its elements. An aggregate is followed by the parts of its elements, in order.
-/// The variants mean the same as those of [`Reply`].
+/// The variants mean the same as those of [`Reply`](super::Reply).
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ReplyPart<'a> {
     /// A status such as `OK`.
@@ -74,7 +70,7 @@ impl<'a> ReplyPart<'a> {
     #[inline(always)]
     pub(super) fn encode(self, out: &mut impl BufMut) {
         let (code, bytes) = match self {
-            ReplyPart::Status(b"OK") => return out.put_slice(Reply::ENCODED_OK),
+            ReplyPart::Status(b"OK") => return out.put_u8(0),
             ReplyPart::Nil => return out.put_u8(1),
             ReplyPart::NilArray => return out.put_u8(2),
             ReplyPart::Boolean(is_true) => return out.put_u8(3 + u8::from(is_true)),
@@ -130,31 +126,7 @@ pub(super) fn from_zigzag(number: u64) -> i64 {
 
 /// An iterator over encoded parts.
 #[derive(Clone, Debug)]
-pub struct ReplyParts<'a>(&'a [u8]);
-
-impl ReplyParts<'_> {
-    /// Builds the reply that starts with `head`, consuming the parts of its elements.
-    pub fn take_reply(&mut self, head: ReplyPart<'_>) -> Reply {
-        let mut next = || {
-            let head = self.next().expect("a packed reply has all its elements");
-            self.take_reply(head)
-        };
-        match head {
-            ReplyPart::Status(bytes) => Reply::Status(Bytes::copy_from_slice(bytes)),
-            ReplyPart::Error(bytes) => Reply::Error(Bytes::copy_from_slice(bytes)),
-            ReplyPart::Integer(number) => Reply::Integer(number),
-            ReplyPart::Bulk(bytes) => Reply::bulk(bytes),
-            ReplyPart::Nil => Reply::Nil,
-            ReplyPart::NilArray => Reply::NilArray,
-            ReplyPart::Boolean(is_true) => Reply::Boolean(is_true),
-            ReplyPart::Double(bytes) => Reply::Double(Bytes::copy_from_slice(bytes)),
-            ReplyPart::Text(bytes) => Reply::Text(Bytes::copy_from_slice(bytes)),
-            ReplyPart::Array(len) => Reply::Array((0..len).map(|_| next()).collect()),
-            ReplyPart::Set(len) => Reply::Set((0..len).map(|_| next()).collect()),
-            ReplyPart::Map(pairs) => Reply::Map((0..pairs).map(|_| (next(), next())).collect()),
-        }
-    }
-}
+pub struct ReplyParts<'a>(pub(super) &'a [u8]);
 
 impl<'a> Iterator for ReplyParts<'a> {
     type Item = ReplyPart<'a>;
@@ -175,6 +147,11 @@ pub struct PackedReply {
 }
 
 impl PackedReply {
+    /// Wraps the encoded `elements` that follow `head`.
+    pub(super) fn new(head: ReplyPart<'static>, elements: Bytes, element_bytes: usize) -> Self {
+        PackedReply { head, elements, element_bytes }
+    }
+
     /// Copies an encoded aggregate. Returns `None` unless `encoded` holds exactly one aggregate.
     pub(super) fn decode(mut encoded: &[u8]) -> Option<PackedReply> {
         let head = match ReplyPart::decode(&mut encoded)? {
@@ -206,11 +183,6 @@ impl PackedReply {
     pub(super) fn element_bytes(&self) -> usize {
         self.element_bytes
     }
-
-    /// Converts the aggregate to a tree of separate replies.
-    pub fn unpack(&self) -> Reply {
-        self.parts().take_reply(self.head)
-    }
 }
 
 /// Consumes `count` replies that are nested in `depth` aggregates, and returns the sum of their
@@ -228,143 +200,4 @@ fn measure(input: &mut &[u8], count: usize, depth: usize) -> Option<usize> {
         };
         Some(bytes + part.bytes() + nested)
     })
-}
-
-/// Collects the elements of a [`PackedReply`]. Commands add them with
-/// [`Draft::append`](super::Draft::append), which charges their budget.
-#[derive(Default, Debug)]
-pub struct ReplyBuilder {
-    encoded: Vec<u8>,
-    /// The number of elements, not counting those of nested aggregates.
-    len: usize,
-    /// The number of replies that the nested aggregates still lack.
-    missing: usize,
-    bytes: usize,
-}
-
-impl ReplyBuilder {
-    /// Appends a part. The start of a nested aggregate must be followed by all of its elements.
-    #[inline(always)]
-    pub fn push(&mut self, part: ReplyPart<'_>) {
-        if self.encoded.capacity() == 0 {
-            self.encoded = Vec::with_capacity(FIRST_CAPACITY);
-        }
-        match self.missing {
-            0 => self.len += 1,
-            _ => self.missing -= 1,
-        }
-        self.missing += part.elements();
-        self.bytes += part.bytes();
-        match part {
-            // This is the usual case, and `BufMut` would check the capacity several times.
-            ReplyPart::Bulk(bytes) if bytes.len() < 0x80 => {
-                self.encoded.extend_from_slice(&[6, bytes.len() as u8]);
-                self.encoded.extend_from_slice(bytes);
-            }
-            _ => part.encode(&mut self.encoded),
-        }
-    }
-
-    /// Returns the number of elements, not counting those of nested aggregates.
-    pub fn len(&self) -> usize {
-        self.len
-    }
-
-    /// Returns whether no element has been added.
-    pub fn is_empty(&self) -> bool {
-        self.len == 0
-    }
-
-    /// Returns an upper bound on the size of the elements in any encoding.
-    pub fn bytes(&self) -> usize {
-        self.bytes
-    }
-
-    /// Returns an array of the elements.
-    pub fn into_array(self) -> Reply {
-        self.finish(ReplyPart::Array)
-    }
-
-    /// Returns a set of the elements.
-    pub fn into_set(self) -> Reply {
-        self.finish(ReplyPart::Set)
-    }
-
-    /// Returns a map whose names and values are the elements, in alternation.
-    pub fn into_map(self) -> Reply {
-        self.finish(|len| ReplyPart::Map(len / 2))
-    }
-
-    fn finish(self, head: fn(usize) -> ReplyPart<'static>) -> Reply {
-        let head = head(self.len);
-        assert!(self.missing == 0 && head.elements() == self.len, "a reply lacks elements");
-        if self.is_empty() {
-            return ReplyParts(&[]).take_reply(head);
-        }
-        let elements = self.encoded.into();
-        Reply::Packed(Box::new(PackedReply { head, elements, element_bytes: self.bytes }))
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use proptest::collection::vec;
-    use proptest::prelude::*;
-
-    use super::*;
-
-    fn any_reply() -> impl Strategy<Value = Reply> {
-        let text = || vec(any::<u8>(), 0..200).prop_map(Bytes::from);
-        let scalar = prop_oneof![
-            prop_oneof![Just(Reply::OK), Just(Reply::Nil), Just(Reply::NilArray)],
-            any::<bool>().prop_map(Reply::Boolean),
-            any::<i64>().prop_map(Reply::Integer),
-            text().prop_map(Reply::Bulk),
-            text().prop_map(Reply::Status),
-            text().prop_map(Reply::Error),
-            text().prop_map(Reply::Double),
-            text().prop_map(Reply::Text),
-        ];
-        scalar.prop_recursive(3, 20, 4, |inner| {
-            prop_oneof![
-                vec(inner.clone(), 0..4).prop_map(Reply::Array),
-                vec(inner.clone(), 0..4).prop_map(Reply::Set),
-                vec((inner.clone(), inner), 0..3).prop_map(Reply::Map),
-            ]
-        })
-    }
-
-    fn encoded(reply: &Reply) -> Vec<u8> {
-        let mut out = Vec::new();
-        reply.encode(&mut out);
-        out
-    }
-
-    proptest! {
-        #[test]
-        fn packed_reply_matches_the_tree_of_its_elements(elements in vec(any_reply(), 0..5)) {
-            let mut builder = ReplyBuilder::default();
-            for element in &elements {
-                ReplyParts(&encoded(element)).for_each(|part| builder.push(part));
-            }
-            let tree = Reply::Array(elements);
-            let bytes = encoded(&tree);
-            let decoded = Reply::Packed(Box::new(PackedReply::decode(&bytes).unwrap()));
-            for packed in [builder.into_array(), decoded] {
-                prop_assert_eq!((packed.bytes(), &encoded(&packed)), (tree.bytes(), &bytes));
-                prop_assert_eq!(&packed, &tree);
-                prop_assert_ne!(&packed, &Reply::Array(vec![tree.clone()]));
-            }
-            prop_assert!(PackedReply::decode(&bytes[..bytes.len() - 1]).is_none());
-            prop_assert!(PackedReply::decode(&[&bytes[..], &[1]].concat()).is_none());
-        }
-    }
-
-    #[test]
-    fn both_decoders_accept_the_same_depth() {
-        for depth in MAX_REPLY_DEPTH..MAX_REPLY_DEPTH + 6 {
-            let bytes = [[11, 1].repeat(depth), vec![1]].concat();
-            assert_eq!(PackedReply::decode(&bytes).is_some(), Reply::decode(&bytes).is_some());
-        }
-    }
 }

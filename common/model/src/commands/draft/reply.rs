@@ -13,7 +13,7 @@
 
 use bytes::{Buf, BufMut, Bytes};
 
-use super::packed_reply::{PackedReply, ReplyPart, from_zigzag};
+use super::packed_reply::{PackedReply, ReplyPart, ReplyParts, from_zigzag};
 use crate::limits::MAX_REPLY_DEPTH;
 use collections::packing::{put_number, take_number};
 
@@ -61,7 +61,7 @@ impl PartialEq for Reply {
         match (self, other) {
             _ if self.head() != other.head() => false,
             (Reply::Packed(packed), other) | (other, Reply::Packed(packed)) => {
-                packed.unpack() == *other
+                Reply::from_packed(packed) == *other
             }
             (Reply::Array(one), Reply::Array(other)) | (Reply::Set(one), Reply::Set(other)) => {
                 one == other
@@ -174,12 +174,39 @@ impl Reply {
         }
     }
 
+    /// Builds the reply that starts with `head`, consuming the parts of its elements.
+    pub fn from_parts(head: ReplyPart<'_>, rest: &mut ReplyParts<'_>) -> Reply {
+        let mut next = || {
+            let head = rest.next().expect("a packed reply has all its elements");
+            Reply::from_parts(head, rest)
+        };
+        match head {
+            ReplyPart::Status(bytes) => Reply::Status(Bytes::copy_from_slice(bytes)),
+            ReplyPart::Error(bytes) => Reply::Error(Bytes::copy_from_slice(bytes)),
+            ReplyPart::Integer(number) => Reply::Integer(number),
+            ReplyPart::Bulk(bytes) => Reply::bulk(bytes),
+            ReplyPart::Nil => Reply::Nil,
+            ReplyPart::NilArray => Reply::NilArray,
+            ReplyPart::Boolean(is_true) => Reply::Boolean(is_true),
+            ReplyPart::Double(bytes) => Reply::Double(Bytes::copy_from_slice(bytes)),
+            ReplyPart::Text(bytes) => Reply::Text(Bytes::copy_from_slice(bytes)),
+            ReplyPart::Array(len) => Reply::Array((0..len).map(|_| next()).collect()),
+            ReplyPart::Set(len) => Reply::Set((0..len).map(|_| next()).collect()),
+            ReplyPart::Map(pairs) => Reply::Map((0..pairs).map(|_| (next(), next())).collect()),
+        }
+    }
+
+    /// Converts a packed aggregate to a tree of separate replies.
+    pub fn from_packed(packed: &PackedReply) -> Reply {
+        Reply::from_parts(packed.head(), &mut packed.parts())
+    }
+
     /// Returns an equal reply that has no [`Reply::Packed`] at any depth.
     #[must_use]
     pub fn unpacked(self) -> Reply {
         let each = |parts: Vec<Reply>| parts.into_iter().map(Reply::unpacked).collect();
         match self {
-            Reply::Packed(packed) => packed.unpack(),
+            Reply::Packed(packed) => Reply::from_packed(&packed),
             Reply::Array(parts) => Reply::Array(each(parts)),
             Reply::Set(parts) => Reply::Set(each(parts)),
             Reply::Map(pairs) => {

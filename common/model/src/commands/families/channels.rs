@@ -24,7 +24,10 @@ use crate::commands::spec::{
 use crate::limits::{MAX_CHANNEL_BYTES, MAX_LONG_KEY_BYTES};
 use crate::operation::TopicKind::{self, Channel, Pattern, Shard};
 use crate::operation::{Audience, CHANNELS_DB, ItemType};
-use crate::request::channels::DELIVERED;
+
+/// The keyword with which a port's registration reports how far it has delivered messages. It takes
+/// the place of a topic's kind, because earlier releases ignore kinds that they do not know.
+pub(crate) const DELIVERED: &str = "delivered";
 
 pub(crate) const COMMANDS: &[Spec] = &[
     Spec::write("publish", 3, NO_KEY, publish).with(PUBLISHES | FAST).acl(category::PUBSUB),
