@@ -92,7 +92,7 @@ impl World {
             return;
         };
         let term = leader.node().term();
-        let stays_old = self.members().any(|host| self.hosts[host].newest < COLLECTIONS);
+        let stays_old = self.members().any(|host| self.hosts[host].running_version() < COLLECTIONS);
         let is_filled = |queue: &&Queue| {
             !queue.is_stream() && leader.keystore().get_in(DB, &key_name(queue.key())).is_some()
         };
