@@ -12,6 +12,7 @@ pub mod operation;
 pub mod request;
 pub mod response;
 pub mod settings;
+pub mod shards;
 pub mod transaction;
 pub mod units;
 pub mod version;

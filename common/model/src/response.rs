@@ -241,6 +241,8 @@ pub enum Refusal {
     ReplyTooLarge,
     /// A server in the cluster runs a release that does not support transactions.
     NotUpgraded,
+    /// The request is a memcached command or a watch, which a [shard](crate::shards) does not serve.
+    Sharded,
 }
 
 impl Refusal {
@@ -267,7 +269,8 @@ impl Refusal {
             | Refusal::TooLarge
             | Refusal::OutOfMemory
             | Refusal::ReplyTooLarge
-            | Refusal::NotUpgraded => false,
+            | Refusal::NotUpgraded
+            | Refusal::Sharded => false,
         }
     }
 }

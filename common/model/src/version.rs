@@ -23,7 +23,8 @@
 //!   whether a client port has gone silent. Servers save their host's redis.conf or ACL file at
 //!   another node's request, and report whether they were started with a password.
 //! - Version 8 is not released yet. Its servers can start with an eviction policy but no memory
-//!   limit, so the options recorded in a data directory may contain that combination.
+//!   limit, so the options recorded in a data directory may contain that combination. The
+//!   settings may hold a shard layout, which earlier releases would not enforce.
 //!
 //! # Changing a format
 //!
@@ -180,6 +181,9 @@ pub const ALL_POLICIES: u32 = 7;
 
 /// The first version whose servers can start with an eviction policy but no memory limit.
 pub const POLICY_WITHOUT_LIMIT: u32 = 8;
+
+/// The first version in which a cluster can be a [shard](crate::shards).
+pub const SHARDS: u32 = 8;
 
 /// The first version in which a small set of integers is stored as binary numbers.
 pub const INTEGER_SETS: u32 = 7;

@@ -9,7 +9,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use collections::types::{List, SortedSet, Stream, StreamId};
 
-use super::draft::Draft;
+use super::draft::{Draft, check_slots};
+use crate::settings::ClusterSettings;
 
 /// Connection handlers do not know the Unix time, so they validate timeouts against this time in
 /// the year 2109. The server later rejects timeouts that actually overflow.
@@ -58,6 +59,12 @@ impl Demand {
         let timeout =
             if timeout_ms == 0 { Duration::MAX } else { Duration::from_millis(timeout_ms) };
         Demand { wants, count, timeout, consumer: None }
+    }
+
+    /// Returns whether the command would fail because this shard does not serve its keys.
+    pub fn is_misrouted(&self, settings: &ClusterSettings) -> bool {
+        let keys = self.wants.iter().map(|(key, _)| &key[..]);
+        settings.shard_layout().is_some_and(|layout| check_slots(layout, keys).is_err())
     }
 
     /// Returns whether the command must run even if no elements are available, because it would

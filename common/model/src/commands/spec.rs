@@ -8,7 +8,9 @@ use bytes::Bytes;
 
 use super::arguments::{integer, is_keyword};
 use super::category::Categories;
-use super::draft::{Aborted, CHANGES_PREFIX, CommandResult, Draft, Footprint, Interpreter, Reply};
+use super::draft::{
+    Aborted, CHANGES_PREFIX, CommandResult, Draft, Footprint, Interpreter, Reply, SlotPolicy,
+};
 use super::errors::not_upgraded;
 use crate::operation::TopicKind;
 use crate::version::{ACLS, COLLECTIONS, TRANSACTIONS};
@@ -336,6 +338,25 @@ impl Spec {
         self.since == ACLS && self.access == Access::Write
     }
 
+    /// Returns whether a shard must refuse the command while it does not serve its slots. Commands
+    /// about the connection or the node, and the store's own housekeeping, always run.
+    pub(crate) fn needs_serving_shard(&self) -> bool {
+        self.verb.is_none() && (!self.is_internal() || self.is_client_access())
+    }
+
+    /// Returns which keys the command may access on a shard.
+    pub(crate) fn slot_policy(&self) -> SlotPolicy {
+        match self.is_internal() && !self.is_client_access() {
+            true => SlotPolicy::AnyOwned,
+            false => SlotPolicy::Declared,
+        }
+    }
+
+    /// Returns whether this internal command accesses keys on behalf of a client.
+    fn is_client_access(&self) -> bool {
+        !self.keys.is_empty() && self.name.starts_with("item.")
+    }
+
     /// Returns whether the command may be rejected at the memory limit.
     #[inline]
     pub(super) fn needs_memory(&self) -> bool {
@@ -375,7 +396,7 @@ impl Spec {
 
     /// Returns whether `count` arguments, including the command name, match the arity.
     #[inline]
-    pub(super) fn accepts_arg_count(&self, count: usize) -> bool {
+    pub(crate) fn accepts_arg_count(&self, count: usize) -> bool {
         let min = self.arity.unsigned_abs() as usize;
         count == min || self.arity < 0 && count > min
     }
@@ -496,6 +517,9 @@ pub enum Verb {
     /// A command about the node or its clients, such as `SLOWLOG GET`.
     Node,
     Ping,
+    /// A subcommand of `PUBSUB`. A server answers it. If the node serves cluster clients, the
+    /// handler replaces the reply with one about the node's own subscribers.
+    PubSub,
     Quit,
     /// `READONLY` and `READWRITE`. They change nothing, as every node serves all commands.
     ReadMode,

@@ -48,6 +48,7 @@ static FAMILIES: &[(&str, &[Spec])] = &[
     ("keys", families::payloads::COMMANDS),
     ("expiry", families::held_expiry::COMMANDS),
     ("expiry", families::moves::COMMANDS),
+    ("the server", families::shards::COMMANDS),
     ("pops in doubt", families::unacked::COMMANDS),
 ];
 

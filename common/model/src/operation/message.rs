@@ -137,6 +137,15 @@ impl<'a> Message<'a> {
             .then_some(Omission(self.payload))
     }
 
+    /// Returns whether subscribers on other shards receive this message. Shard channels and
+    /// keyspace notifications stay within their shard.
+    pub fn reaches_other_shards(&self) -> bool {
+        let is_notification = |start: &[u8]| self.channel.starts_with(start);
+        self.audience == Audience::Channel
+            && !is_notification(b"__keyspace@")
+            && !is_notification(b"__keyevent@")
+    }
+
     /// Appends the encoded message to `out`.
     pub fn encode(&self, out: &mut impl BufMut) {
         self.encode_head(out);

@@ -29,6 +29,9 @@ use crate::transaction::Transaction;
 /// subscribers. Each new leader measures this time from the beginning.
 pub const LEASE: Duration = Duration::from_secs(5);
 
+/// The start of the name under which a port registers with a shard other than its own.
+pub const OTHER_SHARD_PORT: &[u8] = b"shard-";
+
 /// Reports a port's subscriber counts to the cluster. A registration can safely be repeated.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Registration {

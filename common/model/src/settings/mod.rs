@@ -21,6 +21,7 @@ pub mod directives;
 mod eviction;
 mod redis_conf;
 mod report;
+mod sharding;
 #[cfg(test)]
 mod tests;
 mod user;
@@ -45,6 +46,7 @@ pub use redis_conf::{
     SAVED,
 };
 pub use report::{Conflict, SettingsReport, Shown};
+pub use sharding::SHARD_LAYOUT;
 pub use user::{MAX_USERS, PasswordHash, StoredUser, TOO_MANY_USERS, UNHASHED_USERS};
 pub use users::{ACL_USER, DEFAULT_USER, DELETED_USER, OLD_PASSWORD, USER};
 pub use values::{Class, KeyspaceEvents, Prefixes};
@@ -88,6 +90,8 @@ pub struct ClusterSettings {
     entries: BTreeMap<String, Entry>,
     /// The IDs of the most recent operator orders, oldest first.
     orders: Vec<u64>,
+    #[serde(skip)]
+    layout: sharding::ParsedLayout,
 }
 
 /// The value of one setting.
@@ -176,6 +180,7 @@ impl Change {
                     format!("user remove {user}")
                 }
                 (Some(user), Some(_)) => format!("user set {user}"),
+                _ if name == SHARD_LAYOUT => "change of the shard layout".to_owned(),
                 (_, None) if name == SWITCHOVER => "end of the switchover".to_owned(),
                 (_, Some(to)) if name == SWITCHOVER => format!("switchover {to}"),
                 (_, None) => format!("config unset {name}"),
@@ -204,6 +209,7 @@ impl ClusterSettings {
             self.orders.push(order);
         }
         self.version = index;
+        self.layout.clear();
         // Changing a user drops the user's old password, unless the change sets that password
         // again. Format 3 commands do not know about old passwords, so they would never remove one
         // themselves.
@@ -225,13 +231,14 @@ impl ClusterSettings {
         }
     }
 
-    /// Applies a client's change, which comes from the log entry at `index`. For a user, an empty
-    /// value removes the entry.
+    /// Applies a client's change, which comes from the log entry at `index`. For a user and for the
+    /// shard layout, an empty value removes the entry.
     pub fn set_by_client(&mut self, index: u64, name: &[u8], value: &[u8]) {
         let [name, value] = [name, value].map(|text| String::from_utf8_lossy(text).into_owned());
         self.version = index;
+        self.layout.clear();
         self.entries.remove(&format!("{name}{OLD_PASSWORD}"));
-        match value.is_empty() && name.starts_with(USER) {
+        match value.is_empty() && (name.starts_with(USER) || name == SHARD_LAYOUT) {
             true => self.entries.remove(&name),
             false => self.entries.insert(name, Entry { value, source: Source::client() }),
         };
@@ -269,12 +276,14 @@ impl ClusterSettings {
     }
 
     /// Returns the settings for a new cluster that is restored from a backup of this one. The new
-    /// cluster has different servers, and must not write its backups to the same location.
+    /// cluster has different servers, must not write its backups to the same location, and must
+    /// not serve the same slots.
     #[must_use]
     pub fn for_restore(&self) -> ClusterSettings {
         let mut kept = self.clone();
         let dropped = [BACKUP_TO, KEEP_LOG, VOTERS, FORKS, STOPPED_RIVALS];
         kept.entries.retain(|name, _| !dropped.contains(&name.as_str()));
+        kept.suspend_shard();
         if !kept.entries.is_empty() {
             kept.entries.insert(
                 RESTORED.to_owned(),

@@ -10,11 +10,11 @@ use smallvec::SmallVec;
 
 use super::body::{Parts, ReplyShape};
 use super::{ReplyEncoding, Transaction};
-use crate::commands;
 use crate::commands::draft::{
     Aborted, BYTES_PER_ITEM, Budget, DeferredTrees, Draft, Effects, Interpreter, OUT_OF_MEMORY,
-    OwnedFlushes, REPLY_TOO_LARGE, Reply, ScriptCalls, Source,
+    OwnedFlushes, REPLY_TOO_LARGE, Reply, ScriptCalls, SlotPolicy, Source,
 };
+use crate::commands::{self, SPAN_SLOTS, Spec};
 
 const TOO_MANY_CHANGES: Reply = Reply::static_error(
     "STORELIMIT the changes and the reply of the transaction are too large, not executed: split it",
@@ -148,12 +148,15 @@ impl Transaction {
         let flushes = OwnedFlushes::default();
         let changes = Vec::new();
         let needs_memory = draft.needs_memory;
-        let is_unfinished = result.is_err();
-        let reply = result.unwrap_or_else(|Aborted(error)| error);
+        let misrouted = draft.take_misrouted();
+        let is_misrouted = misrouted.is_some();
+        let is_unfinished = result.is_err() && !is_misrouted;
+        let reply = misrouted.unwrap_or_else(|| result.unwrap_or_else(|Aborted(error)| error));
 
-        // Nothing takes effect if the transaction was aborted, if it hit a limit, or if a command
-        // of a `Branch` transaction failed.
+        // Nothing takes effect if the transaction was aborted, if it hit a limit or a key of
+        // another shard, or if a command of a `Branch` transaction failed.
         let is_undone = is_unfinished
+            || is_misrouted
             || (reply.is_error() && (parts.shape == ReplyShape::Branch || reply.is_limit_error()));
         let mut done = RunOutput {
             reply,
@@ -219,6 +222,9 @@ impl Transaction {
         if self.is_large() {
             self.charge_request(parts, draft)?;
         }
+        if draft.is_shard() {
+            check_routing(parts, draft)?;
+        }
 
         // A blocking pop whose attempt has been withdrawn must not remove any element.
         if self.delivery_tag != 0 && commands::is_withdrawn(draft, self.delivery_tag) {
@@ -261,4 +267,23 @@ impl Transaction {
             ReplyShape::Single | ReplyShape::Exec => Reply::NilArray,
         })
     }
+}
+
+/// Checks that this shard may run all commands and conditions of a transaction, in both branches.
+#[inline(never)]
+fn check_routing(parts: &Parts<'_>, draft: &mut Draft<'_>) -> Result<(), Aborted> {
+    let spans_slots = parts.shape == ReplyShape::Branch
+        && parts.commands().any(|mut words| words.next() == Some(SPAN_SLOTS.as_bytes()));
+    let policy = |usual| if spans_slots { SlotPolicy::AnyOwned } else { usual };
+    let watched = parts.conditions().map(|condition| condition.key);
+    draft.claim_keys(watched, policy(SlotPolicy::Declared))?;
+    for words in parts.commands() {
+        if let Some(spec) = Spec::of(words).filter(|spec| spec.accepts_arg_count(words.len())) {
+            if spec.needs_serving_shard() {
+                draft.require_serving()?;
+            }
+            draft.claim_keys(spec.keys_of(words), policy(spec.slot_policy()))?;
+        }
+    }
+    draft.require_owned_slot()
 }

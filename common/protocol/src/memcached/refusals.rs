@@ -44,6 +44,7 @@ lines! {
     OutOfMemory "out of memory storing object"
     ReplyTooLarge "out of memory writing get response"
     NotUpgraded "transactions need this release on all servers: finish the upgrade"
+    Sharded "this cluster is a shard, without memcached commands, locks or watches: use a Redis Cluster client"
 }
 
 /// The reply to a value that exceeds the size limit.
@@ -110,7 +111,8 @@ mod tests {
                 Refusal::TooLarge
                 | Refusal::OutOfMemory
                 | Refusal::ReplyTooLarge
-                | Refusal::NotUpgraded => None,
+                | Refusal::NotUpgraded
+                | Refusal::Sharded => None,
                 _ => Some(Refusal::NoLeader),
             };
             assert_eq!(parse_refusal(text.as_bytes()), Some(refusal), "{text}");

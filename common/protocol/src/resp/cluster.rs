@@ -1,11 +1,13 @@
-//! The `CLUSTER` command, which presents the store as a Redis Cluster with a single shard.
+//! The `CLUSTER` command, which tells Redis Cluster clients where to connect.
 //!
-//! Its only purpose is to tell cluster clients where to connect. Every node serves all keys, so
-//! requests are never redirected and an outdated view of the cluster is harmless.
+//! A cluster without a [`Layout`] presents itself as a single shard that owns all slots. Within a
+//! shard, every node serves all of the shard's keys, so the roles only tell clients which node to
+//! prefer.
 
 use std::net::SocketAddr;
 
-use model::commands::help;
+use model::commands::{error_quoting, help};
+use model::shards::{Layout, Member, SLOTS, ShardId, SlotRange, slot_of};
 use model::transaction::Reply;
 
 use super::shard::{Shard, node_id};
@@ -17,116 +19,160 @@ pub const CLUSTER_DISABLED: Reply =
 const DOWN: Reply =
     Reply::static_error("CLUSTERDOWN this load balancer reaches no leader: ask another one");
 
-const SLOTS: u16 = 16384;
+/// One node's view of all shards, as reported by `CLUSTER`.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Topology {
+    /// This node's address for clients.
+    own: SocketAddr,
+    own_shard: ShardId,
+    /// Whether clients should ask another node instead.
+    is_down: bool,
+    shards: Vec<ShardNodes>,
+}
 
-/// The id of the only shard. It is the same on every node, regardless of which node is the master.
-const SHARD_ID: &str = "0000000000000000000000000000000000000001";
+#[derive(Clone, PartialEq, Eq, Debug)]
+struct ShardNodes {
+    id: ShardId,
+    slots: Vec<SlotRange>,
+    /// The client addresses, starting with the master.
+    nodes: Vec<SocketAddr>,
+    epoch: u64,
+}
 
-impl Shard {
+impl ShardNodes {
+    /// Each shard's epoch is its id, because Redis's tools expect distinct epochs.
+    fn of(member: &Member) -> ShardNodes {
+        let nodes = member.hosts.iter().map(|host| host.client).collect();
+        ShardNodes { id: member.id, slots: member.slots.clone(), nodes, epoch: member.id.into() }
+    }
+}
+
+impl Topology {
+    /// Returns the topology of a cluster that is not part of a sharded deployment.
+    pub fn unsharded(shard: &Shard) -> Topology {
+        let nodes = [shard.master].into_iter().chain(shard.replicas.iter().copied()).collect();
+        let only = ShardNodes { id: 1, slots: vec![SlotRange::ALL], nodes, epoch: shard.epoch };
+        Topology { own: shard.own, own_shard: 1, is_down: shard.is_down, shards: vec![only] }
+    }
+
+    /// Returns the topology that `layout` describes, as seen from the node of `shard`.
+    pub fn sharded(shard: &Shard, layout: &Layout) -> Topology {
+        let shards = layout.members.iter().map(ShardNodes::of).collect();
+        Topology { own: shard.own, own_shard: layout.own, is_down: shard.is_down, shards }
+    }
+
     /// Returns the reply to the subcommand `name`, whose arguments have already been validated.
-    pub fn cluster_reply(&self, name: &str, arguments: &[&[u8]], has_tls: bool) -> Reply {
+    pub fn reply(&self, name: &str, arguments: &[&[u8]], has_tls: bool) -> Reply {
         match (name, arguments) {
             ("cluster|keyslot", [key]) => Reply::count(slot_of(key)),
             ("cluster|myid", _) => Reply::bulk(node_id(self.own)),
-            ("cluster|myshardid", _) => Reply::bulk(SHARD_ID),
+            ("cluster|myshardid", _) => Reply::bulk(format!("{:040x}", self.own_shard)),
             ("cluster|info", _) => Reply::Text(self.info().into()),
             ("cluster|nodes" | "cluster|shards" | "cluster|slots", _) if self.is_down => DOWN,
-            ("cluster|nodes", _) => Reply::Text(
-                self.nodes().map(|node| self.node_line(node)).collect::<String>().into(),
-            ),
-            ("cluster|shards", _) => self.shards(has_tls),
+            ("cluster|nodes", _) => {
+                let lines = self.nodes().map(|(shard, node)| self.node_line(shard, node) + "\n");
+                Reply::Text(lines.collect::<String>().into())
+            }
+            ("cluster|replicas", [id]) => self.replicas(id),
+            ("cluster|shards", _) => {
+                Reply::Array(self.shards.iter().map(|shard| describe(shard, has_tls)).collect())
+            }
             ("cluster|slots", _) => self.slots(),
             _ => help("cluster"),
         }
     }
 
-    /// Iterates over all nodes, starting with the master.
-    fn nodes(&self) -> impl Iterator<Item = SocketAddr> {
-        [self.master].into_iter().chain(self.replicas.iter().copied())
+    fn nodes(&self) -> impl Iterator<Item = (&ShardNodes, SocketAddr)> {
+        self.shards.iter().flat_map(|shard| shard.nodes.iter().map(move |node| (shard, *node)))
     }
 
+    /// The state is `ok` even while another shard is down, because this one still serves.
     fn info(&self) -> String {
         let (state, failed) = if self.is_down { ("fail", SLOTS) } else { ("ok", 0) };
+        let epochs = || self.shards.iter().map(|shard| (shard.epoch, shard.id));
         format!(
             "cluster_state:{state}\r\ncluster_slots_assigned:{SLOTS}\r\ncluster_slots_ok:{served}\r\n\
              cluster_slots_pfail:0\r\ncluster_slots_fail:{failed}\r\ncluster_known_nodes:{nodes}\r\n\
-             cluster_size:1\r\ncluster_current_epoch:{epoch}\r\ncluster_my_epoch:{epoch}\r\n",
+             cluster_size:{size}\r\ncluster_current_epoch:{current}\r\ncluster_my_epoch:{own}\r\n",
             served = SLOTS - failed,
             nodes = self.nodes().count(),
-            epoch = self.epoch,
+            size = self.shards.iter().filter(|shard| !shard.slots.is_empty()).count(),
+            current = epochs().max().unwrap_or_default().0,
+            own = epochs().find(|(_, id)| *id == self.own_shard).unwrap_or_default().0,
         )
     }
 
     /// Formats one line of `CLUSTER NODES`. There is no cluster bus, so the bus port and the ping
     /// times are 0.
-    fn node_line(&self, node: SocketAddr) -> String {
+    fn node_line(&self, shard: &ShardNodes, node: SocketAddr) -> String {
         let myself = if node == self.own { "myself," } else { "" };
-        let (role, slots) = match node == self.master {
-            true => ("master -".to_owned(), format!(" 0-{}", SLOTS - 1)),
-            false => (format!("slave {}", node_id(self.master)), String::new()),
+        let master = shard.nodes[0];
+        let (role, slots) = match node == master {
+            true => ("master -".to_owned(), &shard.slots[..]),
+            false => (format!("slave {}", node_id(master)), &[][..]),
         };
         let address = format!("{}:{}@0", node.ip(), node.port());
-        format!("{} {address} {myself}{role} 0 0 {} connected{slots}\n", node_id(node), self.epoch)
+        let head =
+            format!("{} {address} {myself}{role} 0 0 {} connected", node_id(node), shard.epoch);
+        slots.iter().fold(head, |line, range| format!("{line} {range}"))
+    }
+
+    fn replicas(&self, id: &[u8]) -> Reply {
+        match self.nodes().find(|(_, node)| node_id(*node).as_bytes() == id) {
+            None => error_quoting("ERR Unknown node ", id, ""),
+            Some((shard, node)) if node != shard.nodes[0] => {
+                Reply::static_error("ERR The specified node is not a master")
+            }
+            Some((shard, _)) => {
+                let lines = shard.nodes[1..].iter().map(|node| self.node_line(shard, *node));
+                Reply::Array(lines.map(Reply::bulk).collect())
+            }
+        }
     }
 
     fn slots(&self) -> Reply {
-        let nodes = self.nodes().map(|node| {
-            let ip = Reply::bulk(node.ip().to_string());
-            Reply::Array(vec![ip, Reply::count(node.port()), Reply::bulk(node_id(node)), map([])])
+        let owned = self.shards.iter().flat_map(|it| it.slots.iter().map(move |range| (range, it)));
+        let mut owned = Vec::from_iter(owned);
+        owned.sort_by_key(|(range, _)| **range);
+        let rows = owned.into_iter().map(|(range, shard)| {
+            let nodes = shard.nodes.iter().map(|node| {
+                let [ip, id] = [node.ip().to_string(), node_id(*node)].map(Reply::bulk);
+                Reply::Array(vec![ip, Reply::count(node.port()), id, map([])])
+            });
+            Reply::Array(bounds(range).into_iter().chain(nodes).collect())
         });
-        Reply::Array(vec![Reply::Array(all_slots().into_iter().chain(nodes).collect())])
-    }
-
-    fn shards(&self, has_tls: bool) -> Reply {
-        let nodes = self.nodes().map(|node| {
-            map([
-                ("id", Reply::bulk(node_id(node))),
-                (if has_tls { "tls-port" } else { "port" }, Reply::count(node.port())),
-                ("ip", Reply::bulk(node.ip().to_string())),
-                ("endpoint", Reply::bulk(node.ip().to_string())),
-                ("role", Reply::bulk(if node == self.master { "master" } else { "replica" })),
-                ("replication-offset", Reply::Integer(0)),
-                ("health", Reply::bulk("online")),
-            ])
-        });
-        let slots = Reply::Array(all_slots().into());
-        Reply::Array(vec![map([("slots", slots), ("nodes", Reply::Array(nodes.collect()))])])
+        Reply::Array(rows.collect())
     }
 }
 
-fn all_slots() -> [Reply; 2] {
-    [0, SLOTS - 1].map(Reply::count)
+/// Returns a shard's element of `CLUSTER SHARDS`.
+fn describe(shard: &ShardNodes, has_tls: bool) -> Reply {
+    let nodes = shard.nodes.iter().map(|node| {
+        map([
+            ("id", Reply::bulk(node_id(*node))),
+            (if has_tls { "tls-port" } else { "port" }, Reply::count(node.port())),
+            ("ip", Reply::bulk(node.ip().to_string())),
+            ("endpoint", Reply::bulk(node.ip().to_string())),
+            ("role", Reply::bulk(if *node == shard.nodes[0] { "master" } else { "replica" })),
+            ("replication-offset", Reply::Integer(0)),
+            ("health", Reply::bulk("online")),
+        ])
+    });
+    let slots = Reply::Array(shard.slots.iter().flat_map(bounds).collect());
+    map([("slots", slots), ("nodes", Reply::Array(nodes.collect()))])
+}
+
+fn bounds(range: &SlotRange) -> [Reply; 2] {
+    [range.first, range.last].map(Reply::count)
 }
 
 fn map<const N: usize>(fields: [(&str, Reply); N]) -> Reply {
     Reply::Map(fields.map(|(name, value)| (Reply::bulk(name), value)).into())
 }
 
-/// Returns the key's hash slot, based on the CRC-16 (XMODEM) of the key, or of the text within its
-/// first braces if that is not empty.
-fn slot_of(key: &[u8]) -> u16 {
-    let after_brace = memchr::memchr(b'{', key).map(|at| &key[at + 1..]);
-    let tag = after_brace.and_then(|rest| Some(&rest[..memchr::memchr(b'}', rest)?]));
-    let mut crc = 0_u16;
-    for byte in tag.filter(|tag| !tag.is_empty()).unwrap_or(key) {
-        crc ^= u16::from(*byte) << 8;
-        for _ in 0..8 {
-            crc = (crc << 1) ^ if crc & 0x8000 == 0 { 0 } else { 0x1021 };
-        }
-    }
-    crc % SLOTS
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn key_slots_match_redis() {
-        let keys = ["123456789", "", "foo", "a{foo}{b}", "}{foo}"];
-        assert_eq!(keys.map(|key| slot_of(key.as_bytes())), [0x31c3, 0, 12182, 12182, 12182]);
-        assert!(![0, 12182].contains(&slot_of(b"{}{foo}")));
-    }
 
     #[test]
     fn replica_reports_the_master_unless_it_is_down() {
@@ -137,9 +183,11 @@ mod tests {
             "{first} 10.0.0.2:5002@0 master - 0 0 3 connected 0-16383\n\
              {second} fd00::1:5012@0 myself,slave {first} 0 0 3 connected\n"
         );
-        assert_eq!(shard.cluster_reply("cluster|nodes", &[], false), Reply::Text(lines.into()));
+        let nodes = Topology::unsharded(&shard).reply("cluster|nodes", &[], false);
+        assert_eq!(nodes, Reply::Text(lines.into()));
         shard.is_down = true;
-        assert_eq!(shard.cluster_reply("cluster|slots", &[], false), DOWN);
-        assert!(shard.info().starts_with("cluster_state:fail\r\n"));
+        let topology = Topology::unsharded(&shard);
+        assert_eq!(topology.reply("cluster|slots", &[], false), DOWN);
+        assert!(topology.info().starts_with("cluster_state:fail\r\n"));
     }
 }

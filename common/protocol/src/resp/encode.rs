@@ -134,7 +134,7 @@ pub fn refusal(why: Refusal) -> Reply {
         | Refusal::SessionUnknown
         | Refusal::TooManySessions => "TRYAGAIN",
         Refusal::OutcomeUnknown | Refusal::SessionOver => "UNKNOWN",
-        Refusal::TooLarge | Refusal::NotUpgraded => "STORELIMIT",
+        Refusal::TooLarge | Refusal::NotUpgraded | Refusal::Sharded => "STORELIMIT",
         Refusal::OutOfMemory => return OUT_OF_MEMORY,
         Refusal::ReplyTooLarge => return REPLY_TOO_LARGE,
     };

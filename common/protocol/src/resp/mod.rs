@@ -29,7 +29,7 @@ mod shard;
 mod tests;
 mod xread;
 
-pub use cluster::CLUSTER_DISABLED;
+pub use cluster::{CLUSTER_DISABLED, Topology};
 pub use detect::{ARRAY, is_resp};
 pub use dropped::rewrite_dropped_execs;
 pub use inline::{quoted_byte, split as split_words};

@@ -9,7 +9,7 @@ use super::effects::{Edit, Effect};
 use super::items::Draft;
 use super::source::{QueueMeasurement, ServerInfo};
 use crate::operation::{CHANNELS_DB, Db};
-use crate::settings::{CLUSTER_CLIENTS, ClusterSettings, Entry, NOTIFY_KEYSPACE_EVENTS};
+use crate::settings::{ClusterSettings, Entry, NOTIFY_KEYSPACE_EVENTS};
 
 impl<'a> Draft<'a> {
     /// Returns a random number. Replicas need not agree on it, because they apply the logged
@@ -62,7 +62,7 @@ impl<'a> Draft<'a> {
 
     /// Returns whether the store presents itself to clients as a Redis Cluster.
     pub fn is_cluster_enabled(&self) -> bool {
-        self.setting(CLUSTER_CLIENTS).is_some_and(|entry| entry.value == "true")
+        self.settings().serves_cluster_clients()
     }
 
     /// Changes a setting, provided that the transaction takes effect. Requires format 4 or later.

@@ -24,9 +24,14 @@ impl Draft<'_> {
     ///
     /// # Errors
     /// Fails for databases 16 and above if a server or the client's node runs a release that does
-    /// not support them.
+    /// not support them. On a shard, fails for all databases but 0.
     #[inline]
     pub fn checked_db(&self, db: u8) -> Result<Db, Reply> {
+        if db != 0 && self.is_shard() {
+            return Err(Reply::static_error(
+                "ERR DB index is out of range: a sharded deployment has only database 0",
+            ));
+        }
         if db < FIRST_HIGH_DB || self.has_high_databases() {
             return Ok(db.into());
         }
@@ -107,6 +112,12 @@ impl Draft<'_> {
             size.items = (size.items + u64::from(changed.is_some())).saturating_sub(had.into());
         }
         size
+    }
+
+    /// Returns the number of locks of `client lock` before this transaction.
+    pub(crate) fn count_locks(&mut self) -> usize {
+        self.has_read = true;
+        self.source.locks().len()
     }
 
     /// Returns the number of changed keys that a pass over the database has to examine.

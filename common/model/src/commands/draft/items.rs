@@ -23,6 +23,7 @@ use super::reply_builder::ReplyBuilder;
 use super::scan_index::ScanIndex;
 use super::scope::Scope;
 use super::script_calls::ScriptCalls;
+use super::slots::Routing;
 use super::source::{HistorySummary, Observed, Source, StoredItem};
 use crate::limits::{MAX_ELEMENT_BYTES, MAX_STRING_BYTES, SizeLimits, max_key_bytes};
 use crate::operation::{Db, ItemType, ItemView, Stamp};
@@ -93,6 +94,8 @@ pub struct Draft<'a> {
     /// Set if the client's node has a `MONITOR` client.
     pub(crate) calls: Option<Box<ScriptCalls>>,
     pub(crate) learned: Observed,
+    /// Set if the cluster is a shard.
+    pub(super) routing: Option<Routing<'a>>,
 }
 
 impl<'a> Draft<'a> {
@@ -133,6 +136,7 @@ impl<'a> Draft<'a> {
             footprint: None,
             calls: None,
             learned: Observed::default(),
+            routing: source.settings().and_then(ClusterSettings::shard_layout).map(Routing::new),
         }
     }
 

@@ -14,6 +14,7 @@
 //! | `scan`, `scan_index` | scans that include the draft's changes |
 //! | `messages` | Pub/Sub messages and keyspace notifications |
 //! | `cluster` | server facts and cluster settings |
+//! | `slots` | the check that a shard owns the keys of a command |
 //! | `consumers`, `last_seen` | the last-seen times of stream consumers |
 //! | `names` | keys that are reserved for change streams |
 //! | `open` | a collection that a command is reading or changing |
@@ -49,6 +50,7 @@ mod scan_index;
 mod scope;
 mod script_calls;
 mod sha_hints;
+mod slots;
 mod small_map;
 mod source;
 mod strings;
@@ -75,6 +77,8 @@ pub use reply_builder::ReplyBuilder;
 pub use scope::Scope;
 pub use script_calls::ScriptCalls;
 pub use sha_hints::ShaHints;
+pub(crate) use slots::SlotPolicy;
+pub use slots::check_slots;
 pub use source::{
     Backlog, Baseline, DumpStatus, Features, HistorySummary, HotKey, HotKeys, MaintenanceStats,
     QueueMeasurement, Saves, ServerInfo, Size, Source, StoredItem,

@@ -46,17 +46,25 @@ pub(crate) const COMMANDS: &[Spec] = &[
 ];
 
 const PUBSUB: &[Spec] = &[
-    Spec::read("pubsub|channels", -2, NO_KEY, |draft, args| list_channels(draft, args, Channel))
-        .acl(category::PUBSUB),
+    about_subscribers(Spec::read("pubsub|channels", -2, NO_KEY, |draft, args| {
+        list_channels(draft, args, Channel)
+    })),
     Spec::read("pubsub|help", 2, NO_KEY, help),
-    Spec::read("pubsub|numpat", 2, NO_KEY, numpat).acl(category::PUBSUB),
-    Spec::read("pubsub|numsub", -2, NO_KEY, |draft, args| numsub(draft, args, Channel))
-        .acl(category::PUBSUB),
-    Spec::read("pubsub|shardchannels", -2, NO_KEY, |draft, args| list_channels(draft, args, Shard))
-        .acl(category::PUBSUB),
-    Spec::read("pubsub|shardnumsub", -2, NO_KEY, |draft, args| numsub(draft, args, Shard))
-        .acl(category::PUBSUB),
+    about_subscribers(Spec::read("pubsub|numpat", 2, NO_KEY, numpat)),
+    about_subscribers(Spec::read("pubsub|numsub", -2, NO_KEY, |draft, args| {
+        numsub(draft, args, Channel)
+    })),
+    about_subscribers(Spec::read("pubsub|shardchannels", -2, NO_KEY, |draft, args| {
+        list_channels(draft, args, Shard)
+    })),
+    about_subscribers(Spec::read("pubsub|shardnumsub", -2, NO_KEY, |draft, args| {
+        numsub(draft, args, Shard)
+    })),
 ];
+
+const fn about_subscribers(spec: Spec) -> Spec {
+    spec.acl(category::PUBSUB).handled_by(Verb::PubSub)
+}
 
 /// Validates a channel name.
 ///
@@ -196,7 +204,8 @@ pub(super) fn count_topics(draft: &mut Draft<'_>, kind: TopicKind) -> Result<usi
 
 fn help(_: &mut Draft<'_>, _: &[Bytes]) -> CommandResult {
     let lines = [
-        "PUBSUB counts the subscribers of the whole cluster. Subcommands are:",
+        "PUBSUB counts the subscribers of all hosts, or in cluster mode those of this host.",
+        "Subcommands are:",
         "CHANNELS [<pattern>]",
         "HELP",
         "NUMPAT",

@@ -62,7 +62,12 @@ fn known_parameters(draft: &Draft<'_>) -> Vec<(&'static str, String)> {
         ("cluster-enabled", if draft.is_cluster_enabled() { "yes" } else { "no" }.to_owned()),
         (
             "databases",
-            if draft.has_high_databases() { DATABASES } else { FIRST_HIGH_DB.into() }.to_string(),
+            match draft.has_high_databases() {
+                _ if draft.is_shard() => 1,
+                true => DATABASES,
+                false => FIRST_HIGH_DB.into(),
+            }
+            .to_string(),
         ),
         ("maxmemory", setting(MEMORY_LIMIT).unwrap_or(facts.memory_limit_bytes.to_string())),
         ("maxmemory-policy", policy.redis_name().to_owned()),

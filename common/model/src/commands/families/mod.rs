@@ -34,6 +34,7 @@ pub(super) mod scan;
 pub(super) mod scripts;
 pub(super) mod server;
 pub(super) mod sets;
+pub(super) mod shards;
 pub(super) mod sort;
 pub(super) mod sorted_sets;
 pub(super) mod streams;

@@ -13,7 +13,7 @@ use crate::commands::arguments::{is_flush_mode, number};
 use crate::commands::category;
 use crate::commands::draft::{
     Aborted, BYTES_PER_ITEM, CommandResult, Draft, Interpreter, Item, OUT_OF_MEMORY, Purpose,
-    Reply, Scope, Script,
+    Reply, Scope, Script, SlotPolicy,
 };
 use crate::commands::errors::{NO_PERMISSION, error_quoting};
 use crate::commands::spec::{
@@ -145,6 +145,14 @@ pub(super) fn run_with_flags(
         let text = "ERR Can not execute a script with write flag using *_ro command.";
         return Ok(Reply::static_error(text));
     }
+    if flags.is_some_and(ScriptFlags::forbids_shards) && draft.is_shard() {
+        let text = "ERR Can not run script on cluster, 'no-cluster' flag is set.";
+        return Ok(Reply::static_error(text));
+    }
+    let slot_policy = match flags.is_none_or(ScriptFlags::allows_cross_slot_keys) {
+        true => SlotPolicy::AnyOwned,
+        false => SlotPolicy::Declared,
+    };
     let may_write = access == Access::Write && declared_access != Some(Access::Read);
     let selected = draft.db();
     let is_resp3 = draft.is_resp3;
@@ -159,6 +167,9 @@ pub(super) fn run_with_flags(
     draft.is_in_script = true;
     let result = interpreter.run(script, &mut |args, is_resp3| {
         draft.is_resp3 = is_resp3;
+        if draft.is_shard() {
+            check_routing(draft, args, slot_policy)?;
+        }
         let reply = call(draft, args, may_write, &mut is_admitted).unwrap_or_else(|error| error);
         // Charge for the interpreter copying the arguments and the reply.
         let copied = args.iter().map(|arg| arg.len() + size_of::<Bytes>()).sum::<usize>();
@@ -174,6 +185,16 @@ pub(super) fn run_with_flags(
     draft.needs_memory |= draft.was_out_of_memory
         && matches!(&result, Ok(Reply::Error(text)) if text.starts_with(b"OOM "));
     result
+}
+
+/// Checks that this shard owns the keys of a command that a script calls. The script cannot catch a
+/// failure, which cancels the whole transaction.
+#[inline(never)]
+fn check_routing(draft: &mut Draft<'_>, args: &[Bytes], policy: SlotPolicy) -> Result<(), Aborted> {
+    let spec = resolve_command(draft.scope(), args).filter(|it| it.accepts_arg_count(args.len()));
+    let Some(spec) = spec else { return Ok(()) };
+    draft.claim_keys(spec.keys_of(args.iter().map(|arg| &arg[..])), policy)?;
+    draft.require_owned_slot()
 }
 
 /// Returns the script of an `EVAL` or `EVALSHA`, and its number of keys.
@@ -356,8 +377,7 @@ fn flush(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
 pub(super) struct ScriptFlags(pub(super) u8);
 
 impl ScriptFlags {
-    /// The last three flags concern states in which this store never runs a script, so they have no
-    /// effect.
+    /// `allow-stale` has no effect, because this store never runs a script on stale data.
     const NAMES: [&str; 5] =
         ["no-writes", "allow-oom", "allow-stale", "no-cluster", "allow-cross-slot-keys"];
 
@@ -377,6 +397,14 @@ impl ScriptFlags {
 
     fn allows_oom(self) -> bool {
         self.0 & 2 != 0
+    }
+
+    fn forbids_shards(self) -> bool {
+        self.0 & 8 != 0
+    }
+
+    fn allows_cross_slot_keys(self) -> bool {
+        self.0 & 16 != 0
     }
 }
 

@@ -21,6 +21,7 @@ use crate::commands::draft::{CommandResult, Draft, Item, Reply, ReplyBuilder, Sc
 use crate::commands::errors::SYNTAX_ERROR;
 use crate::commands::spec::{ANY_KEY, DENY_OOM, KeySpec, ONE_KEY, Spec};
 use crate::operation::ItemType;
+use crate::shards::{slot_of, slot_of_prefix};
 
 pub(crate) const COMMANDS: &[Spec] = &[
     Spec::write("sort", -2, &[KeySpec::at(1), KeySpec::After("store", 2)], sort)
@@ -65,6 +66,19 @@ impl<'a> Pattern<'a> {
         let arrow = rest.windows(3).position(|bytes| bytes.starts_with(b"->"));
         let after = &rest[..arrow.unwrap_or(rest.len())];
         Ok(Pattern::Key { before, after, field: arrow.map(|arrow| &rest[arrow + 2..]) })
+    }
+
+    /// Fails unless all keys that the pattern could produce are in the same slot as `sorted`.
+    fn check_slot(self, option: &str, sorted: &[u8]) -> Result<(), Reply> {
+        match self {
+            Pattern::Key { before, .. } if slot_of_prefix(before) != Some(slot_of(sorted)) => {
+                Err(Reply::error(format!(
+                    "ERR {option} option of SORT denied in Cluster mode when keys formed by the \
+                     pattern may be in different slots."
+                )))
+            }
+            Pattern::Key { .. } | Pattern::Element | Pattern::Nothing => Ok(()),
+        }
     }
 
     /// Looks up the value for `element`. Returns `None` if it is missing or the key has the wrong
@@ -284,6 +298,10 @@ fn sort_ro(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
 }
 
 fn run(draft: &mut Draft<'_>, key: &Bytes, mut options: Options<'_>) -> CommandResult {
+    if draft.is_shard() {
+        options.by.iter().try_for_each(|pattern| pattern.check_slot("BY", key))?;
+        options.gets.iter().try_for_each(|pattern| pattern.check_slot("GET", key))?;
+    }
     let sortable = Sortable::of(draft.read(key))?;
     // Like Redis, sort a set anyway if the result is stored or returned to a script, so that the
     // set's arbitrary order is not exposed.

@@ -148,7 +148,9 @@ pub static ALL: &[Directive] = &[
         "cluster-enabled",
         "no",
         &["no"],
-        "enable the setting cluster-clients to serve Redis Cluster clients",
+        "to replace a Redis Cluster, remove the cluster directives, start one cluster for each \
+         shard, join them with `store shards form`, and copy the data with `store migrate`; for \
+         a single shard, enable the setting cluster-clients instead",
     ),
     refused("import-mode", "no", &["no"], "import data with `store migrate`").lenient(),
     refused("loadmodule", "", &[], "there are no modules").scope(File),

@@ -1,0 +1,77 @@
+//! The internal commands that read and change a cluster's [`Layout`].
+//!
+//! | command | reply |
+//! | --- | --- |
+//! | `shards.get` | the layout as JSON or an empty string, and the cluster's [`Contents`] as JSON |
+//! | `shards.set TOKEN LAYOUT` | `OK`, if the current layout has this [token](Layout::token) |
+//! | `shards.span` | `OK` |
+//!
+//! An empty `LAYOUT` removes the record. A transaction that contains `shards.span` may access keys
+//! in any of the shard's slots. The store's own tools use this to copy many keys at once.
+
+use bytes::Bytes;
+use collections::types::Hash;
+
+use super::unacked::{UNACKED, UnackedPop};
+use crate::commands::draft::{CommandResult, Draft, Reply};
+use crate::commands::spec::{ADMIN, ANY_KEY, FULL_PERMISSIONS, INTERNAL, NO_KEY, Spec, since};
+use crate::operation::CHANNELS_DB;
+use crate::settings::SHARD_LAYOUT;
+use crate::shards::{Contents, Layout};
+use crate::version::SHARDS;
+
+/// The name of the command that reads the layout.
+pub const GET_LAYOUT: &str = "shards.get";
+
+/// The name of the command that changes the layout.
+pub const SET_LAYOUT: &str = "shards.set";
+
+/// The name of the command that lets its transaction span the shard's slots.
+pub const SPAN_SLOTS: &str = "shards.span";
+
+/// The error of [`SET_LAYOUT`] if the token is outdated.
+pub const LAYOUT_CHANGED: &str = "BUSY the shard layout has changed in the meantime";
+
+pub(crate) const COMMANDS: &[Spec] = &[
+    Spec::read(GET_LAYOUT, 1, NO_KEY, get).with(FLAGS),
+    Spec::write(SET_LAYOUT, 3, NO_KEY, set).with(FLAGS),
+    Spec::read(SPAN_SLOTS, 1, NO_KEY, |_, _| Ok(Reply::OK)).with(INTERNAL | since(SHARDS)),
+];
+
+const FLAGS: u64 = ADMIN | ANY_KEY | FULL_PERMISSIONS | INTERNAL | since(SHARDS);
+
+fn get(draft: &mut Draft<'_>, _: &[Bytes]) -> CommandResult {
+    let layout = draft.setting(SHARD_LAYOUT).map(|entry| entry.value.clone()).unwrap_or_default();
+    let contents = serde_json::to_string(&contents(draft)).expect("contents serialize to JSON");
+    Ok(Reply::Array(vec![Reply::bulk(layout), Reply::bulk(contents)]))
+}
+
+fn set(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
+    let refuse = |why: String| Reply::error(format!("ERR {why}"));
+    let old = draft.settings().recorded_layout().cloned();
+    if args[1] != Layout::token(old.as_deref()) {
+        return Err(Reply::static_error(LAYOUT_CHANGED));
+    }
+    let json = String::from_utf8_lossy(&args[2]);
+    let new = (!json.is_empty()).then(|| json.parse::<Layout>()).transpose().map_err(refuse)?;
+    Layout::check_change(old.as_deref(), new.as_ref(), || contents(draft)).map_err(refuse)?;
+    draft.configure(SHARD_LAYOUT, &json);
+    Ok(Reply::OK)
+}
+
+fn contents(draft: &mut Draft<'_>) -> Contents {
+    let mut items = Vec::from_iter(draft.databases_in_use().map(|db| (db, draft.size(db).items)));
+    if let Ok(unacked) = draft.within(CHANNELS_DB, |draft| draft.open::<Hash>(&UNACKED)) {
+        items.extend(UnackedPop::all(&unacked).map(|pop| (pop.db, 1)));
+    }
+    let obstacle = match items.iter().find(|(db, count)| *db != 0 && *count > 0) {
+        Some((db, _)) => Some(format!(
+            "database {db} has keys or unacknowledged pops, and shards have only database 0: move \
+             or delete them"
+        )),
+        None => (draft.count_locks() > 0).then(|| {
+            "it holds locks of `client lock`, which shards do not support: release them".to_owned()
+        }),
+    };
+    Contents { items: items.iter().map(|(_, count)| count).sum(), obstacle }
+}

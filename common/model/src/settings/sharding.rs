@@ -1,0 +1,88 @@
+//! The settings of a cluster that is a [shard](crate::shards).
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, OnceLock};
+
+use xxhash_rust::xxh3::xxh3_64;
+
+use super::{
+    ALL, AUTH_FILE, BACKUP_TO, BY_CLIENT, CLUSTER_CLIENTS, ClusterSettings, SENTINEL_NAME, VOTERS,
+};
+use crate::shards::{Layout, Stage};
+
+/// The hidden setting that holds the cluster's [`Layout`].
+pub const SHARD_LAYOUT: &str = "shard-layout";
+
+/// The settings that are expected to differ between the shards of a deployment, or that are
+/// compared in another form.
+const NOT_COMPARED: [&str; 5] = [AUTH_FILE, BACKUP_TO, CLUSTER_CLIENTS, SENTINEL_NAME, VOTERS];
+
+/// A cache of the parsed layout, which every command on a shard consults.
+#[derive(Clone, Default, Debug)]
+pub(super) struct ParsedLayout(OnceLock<Option<Arc<Layout>>>);
+
+impl ParsedLayout {
+    pub(super) fn clear(&mut self) {
+        self.0.take();
+    }
+}
+
+/// The cache is derived from the entries, so it does not affect whether two settings are equal.
+impl PartialEq for ParsedLayout {
+    fn eq(&self, _: &Self) -> bool {
+        true
+    }
+}
+
+impl Eq for ParsedLayout {}
+
+impl ClusterSettings {
+    /// Returns the cluster's layout in any stage, including one that is only proposed.
+    #[inline]
+    pub fn recorded_layout(&self) -> Option<&Arc<Layout>> {
+        self.layout.0.get_or_init(|| self.get(SHARD_LAYOUT).map(Arc::new)).as_ref()
+    }
+
+    /// Returns the layout that commands must obey, or `None` if the cluster serves all keys.
+    #[inline]
+    pub fn shard_layout(&self) -> Option<&Layout> {
+        self.recorded_layout().map(Arc::as_ref).filter(|layout| layout.stage != Stage::Proposed)
+    }
+
+    /// Returns whether the nodes present themselves to clients as a Redis Cluster.
+    pub fn serves_cluster_clients(&self) -> bool {
+        self.shard_layout().is_some() || self.get(CLUSTER_CLIENTS) == Some(true)
+    }
+
+    /// Replaces the layout with the one for a [copy](Layout::for_copy) of this cluster.
+    pub(super) fn suspend_shard(&mut self) {
+        let copy = self.recorded_layout().and_then(|layout| layout.for_copy());
+        self.layout.clear();
+        if let Some((mut entry, copy)) = self.entries.remove(SHARD_LAYOUT).zip(copy) {
+            entry.value = copy.to_string();
+            self.entries.insert(SHARD_LAYOUT.to_owned(), entry);
+        }
+    }
+
+    /// Returns a hash of each setting that all shards should agree on, except for those that have
+    /// their default values. The entry `users` covers the users' names and permissions. It cannot
+    /// cover passwords that each cluster hashes with its own salt.
+    pub fn fingerprints(&self) -> BTreeMap<String, u64> {
+        let compared = ALL.iter().filter(|it| !NOT_COMPARED.contains(&it.name));
+        let changed = compared.filter(|it| self.value_or_default(it.name) != it.default);
+        let settings = changed.map(|it| (it.name, self.value_or_default(it.name)));
+        let parameters = (self.entries.iter())
+            .filter_map(|(name, entry)| Some((name.strip_prefix(BY_CLIENT)?, &*entry.value)));
+        let hashed = |(name, value): (&str, &str)| (name.to_owned(), xxh3_64(value.as_bytes()));
+        let mut all = BTreeMap::from_iter(settings.chain(parameters).map(hashed));
+
+        // A user's ACL rules follow the revision at which the user was created.
+        let with_rules = self.acl_users(self.redis_conf()).map(|(name, stored)| {
+            format!("{name}\t{}", stored.split_once('\t').map_or(stored, |(_, rules)| rules))
+        });
+        let plain = self.users().map(|it| format!("{:?}", (it.name, it.prefix, it.writes)));
+        let users = with_rules.chain(plain).map(|user| xxh3_64(user.as_bytes()));
+        all.extend(users.reduce(u64::wrapping_add).map(|sum| ("users".to_owned(), sum)));
+        all
+    }
+}

@@ -1,0 +1,313 @@
+//! Plans the steps that turn a list of clusters into a deployment, or complete an existing one.
+//!
+//! Each [`Step`] is a compare-and-set of one cluster's [`Layout`]. A new deployment is set up by a
+//! two-phase commit, which the first shard's log decides:
+//!
+//! 1. The first cluster records the plan as `Proposed`.
+//! 2. Every other cluster becomes `Reserved`, which requires that it is empty and keeps it empty.
+//! 3. The first cluster becomes `Active`. This is the commit point.
+//! 4. The others become `Active`.
+//!
+//! The planner keeps no state, so a setup that was interrupted continues when it is repeated. A
+//! reservation is released only after the first cluster has dropped the plan, and a dropped plan can
+//! never commit. Concurrent setups therefore cannot give a slot two owners.
+//!
+//! Every cluster passes through `Proposed` before its data are checked. In that stage, the leader
+//! runs all writes against the end of its log, so none can slip in behind the check.
+
+use super::layout::{Contents, Host, Layout, MAX_SHARDS, Member, ShardId, Stage};
+use super::slots::SlotRange;
+
+/// A cluster that the operator has listed, and its current state.
+///
+/// **The first candidate's state must be read after those of all others.** Otherwise the planner
+/// could see a reservation but miss its plan, and release a cluster that the plan relies on.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Candidate {
+    /// How the operator named the cluster, for error messages.
+    pub label: String,
+    /// The cluster's id.
+    pub cluster: String,
+    /// See [`Member::hosts`].
+    pub hosts: Vec<Host>,
+    /// See [`Member::names`].
+    pub names: Vec<String>,
+    /// The cluster's current record, if it has one.
+    pub layout: Option<Layout>,
+    /// The cluster's data.
+    pub contents: Contents,
+}
+
+/// The operator's decisions.
+#[derive(Clone, Copy, Default, Debug)]
+pub struct Request {
+    /// A random id for a new deployment. It must differ for each step.
+    pub new_deployment: u64,
+    /// Whether suspended shards may serve again.
+    pub readmits: bool,
+    /// A shard whose data are lost. The empty cluster at that position of the list takes its slots.
+    pub replaces: Option<ShardId>,
+}
+
+/// A change to one candidate's record.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Step {
+    /// The candidate's position in the list.
+    pub index: usize,
+    /// The new record, or `None` to remove it.
+    pub layout: Option<Layout>,
+}
+
+/// The result of planning: the next step, `None` if the deployment is complete, or the reason why
+/// the candidates cannot form one.
+pub type Plan = Result<Option<Step>, String>;
+
+/// Returns the next step toward a deployment of exactly these `candidates`.
+///
+/// # Errors
+/// Fails with a message for the operator if the candidates cannot form a deployment.
+pub fn next_step(candidates: &[Candidate], request: Request) -> Plan {
+    if !(1..=MAX_SHARDS).contains(&candidates.len()) {
+        return Err(format!("a deployment has 1 to {MAX_SHARDS} shards"));
+    }
+    for (index, it) in candidates.iter().enumerate() {
+        if let Some(same) = candidates[..index].iter().find(|other| other.cluster == it.cluster) {
+            return Err(format!(
+                "{} and {} belong to the same cluster: list one host of each shard",
+                same.label, it.label
+            ));
+        }
+    }
+    match candidates.iter().any(|it| it.established().is_some()) {
+        true => complete(candidates, request),
+        false => create(candidates, request),
+    }
+}
+
+impl Candidate {
+    fn established(&self) -> Option<&Layout> {
+        self.layout.as_ref().filter(|layout| layout.is_established())
+    }
+
+    fn in_stage(&self, stage: Stage) -> Option<&Layout> {
+        self.layout.as_ref().filter(|layout| layout.stage == stage)
+    }
+
+    fn member(&self, id: ShardId, generation: u64, slots: Vec<SlotRange>) -> Member {
+        let Candidate { cluster, hosts, names, .. } = self.clone();
+        Member { id, cluster, generation, slots, hosts, names }
+    }
+
+    fn check_contents(&self, keeps_all_slots: bool) -> Result<(), String> {
+        let checked = self.contents.check(keeps_all_slots);
+        checked.map_err(|why| format!("{} cannot become a shard: {why}", self.label))
+    }
+
+    /// Returns the step that gives this candidate, at position `index`, the record `layout`.
+    fn step(&self, index: usize, mut layout: Layout) -> Option<Step> {
+        layout.revision = self.layout.as_ref().map_or(0, |old| old.revision + 1);
+        Some(Step { index, layout: Some(layout) })
+    }
+
+    /// Returns the next step toward reserving this candidate as the shard `own` of `plan`, or
+    /// `None` if it is reserved already.
+    fn reserve(&self, index: usize, plan: &Layout, own: ShardId) -> Plan {
+        let current = self.layout.as_ref().filter(|it| it.deployment == plan.deployment);
+        let stage = match (current.map(|it| it.stage), self.in_stage(Stage::Reserved)) {
+            (Some(Stage::Reserved), _) => return Ok(None),
+            (_, Some(other)) => {
+                return Err(format!(
+                    "{} is reserved by an unfinished setup that lists the cluster {} first: repeat \
+                     that setup, or start this cluster again with an empty data directory",
+                    self.label, other.members[0].cluster
+                ));
+            }
+            (Some(_), None) => Stage::Reserved,
+            (None, None) => Stage::Proposed,
+        };
+        self.check_contents(own == 1 && plan.stage == Stage::Proposed)?;
+        Ok(self.step(index, Layout { stage, own, ..plan.clone() }))
+    }
+}
+
+/// Plans a new deployment. None of the candidates is a shard yet.
+fn create(candidates: &[Candidate], request: Request) -> Plan {
+    let first = &candidates[0];
+    let has_data = first.contents.items > 0;
+    let slots = |index| match has_data {
+        true => Vec::from_iter((index == 0).then_some(SlotRange::ALL)),
+        false => vec![SlotRange::even_part(index, candidates.len())],
+    };
+    let members = candidates.iter().zip(1..).enumerate();
+    let members = Vec::from_iter(members.map(|(index, (it, id))| it.member(id, 1, slots(index))));
+    let checked = candidates.iter().enumerate().try_for_each(|(i, it)| it.check_contents(i == 0));
+
+    // Drop a plan that cannot succeed, or that lists other clusters.
+    let plan = first.in_stage(Stage::Proposed).filter(|plan| {
+        let planned = plan.members.iter().map(|it| (&it.cluster, &it.slots));
+        plan.own == 1 && planned.eq(members.iter().map(|it| (&it.cluster, &it.slots)))
+    });
+    if first.in_stage(Stage::Proposed).is_some() && (plan.is_none() || checked.is_err()) {
+        return Ok(Some(Step { index: 0, layout: None }));
+    }
+
+    // Release the clusters that take part in a plan that the first cluster has dropped.
+    let is_abandoned = |it: &Layout| {
+        it.members[0].cluster == first.cluster
+            && plan.is_none_or(|plan| plan.deployment != it.deployment)
+    };
+    let abandoned = candidates.iter().position(|it| it.layout.as_ref().is_some_and(is_abandoned));
+    if let Some(index) = abandoned {
+        return Ok(Some(Step { index, layout: None }));
+    }
+    checked?;
+
+    let Some(plan) = plan else {
+        let deployment = request.new_deployment;
+        let plan = Layout { deployment, revision: 0, stage: Stage::Proposed, own: 1, members };
+        // This fails if another plan has reserved the first cluster.
+        return first.reserve(0, &plan, 1);
+    };
+    for (index, it) in candidates.iter().enumerate().skip(1) {
+        if let Some(step) = it.reserve(index, plan, plan.members[index].id)? {
+            return Ok(Some(step));
+        }
+    }
+    Ok(first.step(0, plan.next(Stage::Active)))
+}
+
+/// Plans the remaining steps for a deployment of which at least one candidate is a shard.
+fn complete(candidates: &[Candidate], request: Request) -> Plan {
+    let mut known = newest_knowledge(candidates)?;
+    let mut positions = Vec::new();
+    for member in &known.members {
+        positions.push(find_candidate(candidates, member, request)?);
+    }
+    let added = Vec::from_iter((0..candidates.len()).filter(|index| !positions.contains(index)));
+    added.iter().try_for_each(|index| candidates[*index].check_contents(false))?;
+
+    // Record the current addresses, and activate each shard that is not serving.
+    for (member, index) in known.members.iter_mut().zip(&positions) {
+        let it = &candidates[*index];
+        if it.cluster == member.cluster {
+            member.hosts.clone_from(&it.hosts);
+            if !it.names.is_empty() {
+                member.names.clone_from(&it.names);
+            }
+        }
+    }
+    for (member, index) in known.members.iter().zip(&positions) {
+        let it = &candidates[*index];
+        let mut next = Layout { stage: Stage::Active, own: member.id, ..known.clone() };
+        let is_suspended = it.in_stage(Stage::Suspended).is_some();
+        if is_suspended || it.cluster != member.cluster {
+            next.members[usize::from(member.id) - 1] =
+                it.member(member.id, member.generation + 1, member.slots.clone());
+        }
+        match it.established() {
+            Some(_) if !is_suspended => {}
+            Some(_) => return Ok(it.step(*index, next)),
+            None => return Ok(it.reserve(*index, &next, member.id)?.or(it.step(*index, next))),
+        }
+    }
+
+    // Add one new shard. The first shard's log assigns its number, and the loop above then
+    // activates it.
+    if let Some(&index) = added.first() {
+        let it = &candidates[index];
+        let id = known.members.len() as ShardId + 1;
+        known.members.push(it.member(id, 1, Vec::new()));
+        let first = Layout { stage: Stage::Active, own: 1, ..known.clone() };
+        let add = candidates[positions[0]].step(positions[0], first);
+        return Ok(it.reserve(index, &known, id)?.or(add));
+    }
+
+    // Update the shards whose hints would not lead them to all others. Running shards track
+    // changes of the hosts by themselves.
+    let essentials = |it: &Member| (it.generation, it.cluster.clone(), it.names.clone());
+    for (member, index) in known.members.iter().zip(&positions) {
+        let it = &candidates[*index];
+        let hints = it.layout.as_ref().map_or(&[][..], |layout| &layout.members);
+        let shares_host = |(hint, now): (&Member, &Member)| {
+            hint.hosts.iter().any(|host| now.hosts.contains(host))
+        };
+        if !hints.iter().map(essentials).eq(known.members.iter().map(essentials))
+            || !hints.iter().zip(&known.members).all(shares_host)
+        {
+            let next = Layout { stage: Stage::Active, own: member.id, ..known.clone() };
+            return Ok(it.step(*index, next));
+        }
+    }
+    Ok(None)
+}
+
+/// Combines the records of all established candidates, keeping the highest claim for each shard.
+fn newest_knowledge(candidates: &[Candidate]) -> Result<Layout, String> {
+    let mut records = candidates.iter().filter_map(|it| Some((it, it.established()?)));
+    let (first, known) = records.next().expect("at least one candidate is established");
+    let mut known = known.clone();
+    for (index, (it, layout)) in records.clone().enumerate() {
+        let mut earlier = records.clone().take(index).map(|(it, layout)| (it, layout.own));
+        let twin = earlier.find(|(_, own)| *own == layout.own).map(|(it, _)| it);
+        if layout.deployment != known.deployment {
+            return Err(format!(
+                "{} and {} are shards of different deployments: check the addresses",
+                first.label, it.label
+            ));
+        }
+        if let Some(twin) = twin.or((known.own == layout.own).then_some(first)) {
+            return Err(format!(
+                "{} and {} are both shard {}: list only the one that should serve",
+                twin.label, it.label, layout.own
+            ));
+        }
+        for (index, member) in layout.members.iter().enumerate() {
+            match known.members.get_mut(index) {
+                Some(known) if member.claim() > known.claim() => known.clone_from(member),
+                Some(_) => {}
+                None => known.members.push(member.clone()),
+            }
+        }
+    }
+    Ok(known)
+}
+
+/// Returns the position of the candidate that is, or will become, the shard `member`.
+fn find_candidate(
+    candidates: &[Candidate],
+    member: &Member,
+    request: Request,
+) -> Result<usize, String> {
+    let id = member.id;
+    let is_shard = |it: &Candidate| it.established().is_some_and(|layout| layout.own == id);
+    let is_planned = |it: &Candidate| it.established().is_none() && it.cluster == member.cluster;
+    let replacement = request.replaces.filter(|lost| *lost == id).map(|id| usize::from(id) - 1);
+    let is_spare =
+        |index: &usize| candidates.get(*index).is_some_and(|it| it.established().is_none());
+    let index = (candidates.iter().position(is_shard))
+        .or_else(|| candidates.iter().position(is_planned))
+        .or(replacement.filter(is_spare))
+        .ok_or_else(|| {
+            format!(
+                "shard {id}, last seen at {}, is not in the list: list one host of every shard. \
+                 If its data are lost, restore a backup, or put an empty cluster in its place and \
+                 add --replace {id}",
+                member.hosts[0].client
+            )
+        })?;
+    let it = &candidates[index];
+    match it.established() {
+        Some(layout) if layout.stage == Stage::Suspended && !request.readmits => Err(format!(
+            "{} is a restored, recovered or replaced copy of shard {id}, and serves nothing: make \
+             sure that no other copy of that shard is running, and add --readmit",
+            it.label
+        )),
+        Some(layout) if layout.stage == Stage::Active && it.cluster != member.cluster => {
+            Err(format!(
+                "{} has been replaced as shard {id} by the cluster {} at {}: list that one instead",
+                it.label, member.cluster, member.hosts[0].client
+            ))
+        }
+        _ => Ok(index),
+    }
+}

@@ -1,0 +1,178 @@
+use super::setup::{Candidate, Request, Step, next_step};
+use super::*;
+
+fn candidate(number: u8, items: u64) -> Candidate {
+    let address = ([10, 0, 0, number], 5002).into();
+    Candidate {
+        label: format!("host-{number}"),
+        cluster: format!("cluster-{number}"),
+        hosts: vec![Host { client: address, peer: address }],
+        names: Vec::new(),
+        layout: None,
+        contents: Contents { items, obstacle: None },
+    }
+}
+
+fn empty(count: u8) -> Vec<Candidate> {
+    (1..=count).map(|number| candidate(number, 0)).collect()
+}
+
+/// Carries out at most `limit` steps, each of which the cluster must accept. Returns their number.
+fn run(candidates: &mut [Candidate], request: Request, limit: usize) -> Result<usize, String> {
+    for count in 0..limit {
+        let request = Request { new_deployment: request.new_deployment + count as u64, ..request };
+        let Some(Step { index, layout }) = next_step(candidates, request)? else {
+            return Ok(count);
+        };
+        let it = &mut candidates[index];
+        Layout::check_change(it.layout.as_ref(), layout.as_ref(), || it.contents.clone()).unwrap();
+        it.layout = layout.map(|layout| layout.to_string().parse().unwrap());
+    }
+    Ok(limit)
+}
+
+fn form(candidates: &mut [Candidate]) -> Result<usize, String> {
+    run(candidates, Request { new_deployment: 1_000, ..Request::default() }, 1_000)
+}
+
+fn slots(candidates: &[Candidate]) -> Vec<String> {
+    let layouts = candidates.iter().map(|it| it.layout.as_ref().unwrap());
+    assert!(layouts.clone().all(|layout| layout.stage == Stage::Active));
+    layouts.map(|layout| format_slots(&layout.own_member().slots)).collect()
+}
+
+const THIRDS: [&str; 3] = ["0-5460", "5461-10922", "10923-16383"];
+
+#[test]
+fn keys_hash_to_the_slots_of_the_specification() {
+    let keys = ["123456789", "", "foo", "a{foo}{b}", "}{foo}"];
+    assert_eq!(keys.map(|key| slot_of(key.as_bytes())), [0x31c3, 0, 12182, 12182, 12182]);
+    assert_ne!(slot_of(b"{}{foo}"), slot_of(b"foo"));
+    assert_eq!([b"{foo}:", b"{foo:x"].map(|prefix| slot_of_prefix(prefix)), [Some(12182), None]);
+}
+
+#[test]
+fn even_parts_cover_all_slots() {
+    for count in 1..=MAX_SHARDS {
+        let parts = Vec::from_iter((0..count).map(|index| SlotRange::even_part(index, count)));
+        assert_eq!(count_slots(&parts), usize::from(SLOTS));
+        assert!(parts.windows(2).all(|pair| pair[0].last + 1 == pair[1].first));
+    }
+}
+
+#[test]
+fn empty_clusters_divide_the_slots_evenly() {
+    let mut candidates = empty(3);
+    form(&mut candidates).unwrap();
+    assert_eq!(slots(&candidates), THIRDS);
+    assert_eq!(form(&mut candidates), Ok(0));
+    candidates.reverse();
+    assert_eq!(form(&mut candidates), Ok(0));
+}
+
+#[test]
+fn a_first_cluster_with_data_keeps_all_slots() {
+    let mut candidates = vec![candidate(1, 5), candidate(2, 0)];
+    form(&mut candidates).unwrap();
+    assert_eq!(slots(&candidates), ["0-16383", "none"]);
+}
+
+#[test]
+fn a_later_cluster_with_data_is_refused_before_any_change() {
+    let mut candidates = vec![candidate(1, 0), candidate(2, 5)];
+    assert!(
+        form(&mut candidates).unwrap_err().contains("host-2 cannot become a shard: it holds 5")
+    );
+    assert!(candidates.iter().all(|it| it.layout.is_none()));
+}
+
+#[test]
+fn a_setup_that_is_interrupted_at_any_step_can_be_completed_with_another_list() {
+    for limit in 0..form(&mut empty(3)).unwrap() {
+        let mut candidates = empty(3);
+        run(&mut candidates, Request::default(), limit).unwrap();
+        candidates.swap(1, 2);
+        form(&mut candidates).unwrap();
+        let mut owned = slots(&candidates);
+        owned.sort_by_key(|it| THIRDS.iter().position(|third| third == it));
+        assert_eq!(owned, THIRDS, "after {limit} steps");
+    }
+}
+
+#[test]
+fn a_setup_that_meets_new_data_releases_its_reservations() {
+    let mut candidates = empty(3);
+    run(&mut candidates, Request::default(), 3).unwrap();
+    assert_eq!(candidates[1].layout.as_ref().unwrap().stage, Stage::Reserved);
+    candidates[2].contents.items = 1;
+    form(&mut candidates).unwrap_err();
+    assert!(candidates.iter().all(|it| it.layout.is_none()));
+}
+
+#[test]
+fn an_added_shard_owns_no_slots() {
+    let mut candidates = empty(3);
+    form(&mut candidates[..2]).unwrap();
+    form(&mut candidates).unwrap();
+    assert_eq!(slots(&candidates), ["0-8191", "8192-16383", "none"]);
+}
+
+#[test]
+fn wrong_lists_are_refused() {
+    let (mut ours, mut theirs) = (empty(2), vec![candidate(8, 0)]);
+    form(&mut ours).unwrap();
+    run(&mut theirs, Request::default(), 10).unwrap();
+    let refusal = |list: &[&Candidate]| form(&mut Vec::from_iter(list.iter().copied().cloned()));
+    assert!(refusal(&[&ours[0]]).unwrap_err().contains("shard 2, last seen at 10.0.0.2:5002"));
+    assert!(refusal(&[&ours[0], &ours[0]]).unwrap_err().contains("the same cluster"));
+    assert!(refusal(&[&ours[0], &theirs[0]]).unwrap_err().contains("different deployments"));
+    assert!(refusal(&[&ours[0], &candidate(9, 0)]).unwrap_err().contains("--replace 2"));
+}
+
+#[test]
+fn a_restored_shard_serves_only_after_its_readmission_and_suspends_the_original() {
+    let mut candidates = empty(2);
+    form(&mut candidates).unwrap();
+    let mut original = candidates[1].layout.clone().unwrap();
+    candidates[1] = Candidate { layout: original.for_copy(), ..candidate(9, 5) };
+    assert!(form(&mut candidates).unwrap_err().contains("--readmit"));
+
+    run(&mut candidates, Request { readmits: true, ..Request::default() }, 10).unwrap();
+    assert_eq!(slots(&candidates), ["0-8191", "8192-16383"]);
+    original.learn(&candidates[0].layout.as_ref().unwrap().members[1]);
+    assert_eq!(original.stage, Stage::Suspended);
+}
+
+#[test]
+fn an_empty_cluster_can_replace_a_lost_shard() {
+    let mut candidates = empty(3);
+    form(&mut candidates).unwrap();
+    candidates[0] = candidate(9, 0);
+    run(&mut candidates, Request { replaces: Some(1), ..Request::default() }, 10).unwrap();
+    assert_eq!(slots(&candidates), THIRDS);
+}
+
+#[test]
+fn a_shard_cannot_leave_or_change_its_slots() {
+    let mut candidates = empty(2);
+    form(&mut candidates).unwrap();
+    let old = candidates[0].layout.clone().unwrap();
+    let mut swapped = old.next(Stage::Active);
+    swapped.members[0].slots = old.members[1].slots.clone();
+    swapped.members[1].slots = old.members[0].slots.clone();
+    for new in [None, Some(swapped), Some(old.next(Stage::Proposed)), Some(old.clone())] {
+        Layout::check_change(Some(&old), new.as_ref(), Contents::default).unwrap_err();
+    }
+}
+
+#[test]
+fn layouts_with_gaps_or_overlaps_do_not_parse() {
+    let mut candidates = empty(2);
+    form(&mut candidates).unwrap();
+    let json = candidates[0].layout.as_ref().unwrap().to_string();
+    for (from, to) in
+        [("8191", "8190"), ("8191", "8192"), ("16383", "65535"), ("\"own\":1", "\"own\":3")]
+    {
+        json.replace(from, to).parse::<Layout>().unwrap_err();
+    }
+}
