@@ -44,6 +44,12 @@ impl Replacement {
                  in with `store migrate --from FILE`",
             ));
         }
+        if old.as_ref().is_some_and(|it| it.keystore.settings().shard_layout().is_some()) {
+            return Err(Failure::refused(
+                "Redis's file cannot replace the data of a shard, because it may hold keys of other \
+                 shards: move it away, start, and copy it in with `store migrate --from FILE`",
+            ));
+        }
         let inherited = old.map(|it| (it.meta.index, Arc::clone(it.keystore.settings())));
         Ok(Replacement { data_dir: data_dir.clone(), server, inherited })
     }

@@ -18,7 +18,7 @@ use cluster::control::MemberInfo;
 use cluster::ids::{ClusterId, ServerId};
 use cluster::rivals::{self, Fork};
 use model::operation::{REVISION_OFFSET, Stamp};
-use model::settings::{Change, FORKS, Source};
+use model::settings::{Change, FORKS, SHARD_LAYOUT, Source};
 use model::version::{LONG_WORK, RIVALS};
 use raft::{
     Body, Entry, HardState, Index, Member, Membership, NodeId, Position, RestoredState, Suffrage,
@@ -534,6 +534,11 @@ pub fn first_entry(
         forks.retain(|it| it.from.is_rival_of(cluster));
         let json = serde_json::to_string(&forks).expect("forks should serialize to JSON");
         change.values.insert(FORKS.to_owned(), Some(json));
+        // The lost cluster may still be running, so a recovered shard must not serve its slots yet.
+        if let Some(layout) = settings.recorded_layout() {
+            let suspended = layout.for_copy().map(|it| it.to_string());
+            change.values.insert(SHARD_LAYOUT.to_owned(), suspended);
+        }
         // Raise the format to one that counts client writes. If this cluster meets the one that it
         // replaced, those counts decide which of them keeps running.
         stamp.version = stamp.version.max(RIVALS);

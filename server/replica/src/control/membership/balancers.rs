@@ -346,6 +346,7 @@ mod tests {
             is_standby: false,
             may_have_moved: false,
             certificate_gap: None,
+            peer: None,
         }
     }
 

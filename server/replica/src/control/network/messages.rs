@@ -269,8 +269,7 @@ impl Replica {
                 self.health.handle_pong(now, from, sent_us, majority_us, &self.driver, devices);
             }
             ToPeer::AskTime { .. } | ToPeer::Time { .. } => {
-                let (clock, context) = self.driver.local.clock();
-                if let Some(answer) = clock.handle_message(now, context, from, &message) {
+                if let Some(answer) = self.driver.handle_clock_message(now, from, &message) {
                     send_to_peer(from, &answer, devices);
                 }
             }

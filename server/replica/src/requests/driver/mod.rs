@@ -11,7 +11,7 @@ mod defragmenter;
 mod route;
 pub(super) mod turn;
 
-use cluster::control::Report;
+use cluster::control::{Report, ToPeer};
 use model::commands::draft::Saves;
 use raft::{Entry, Envelope, Index, NodeId, Output};
 use state::command::Payload;
@@ -98,6 +98,17 @@ impl Driver {
     pub fn handle_link_up(&mut self, peer: NodeId, newest: u32) {
         self.forwarding.unpark = true;
         self.local.handle_link_up(peer, newest);
+    }
+
+    /// Handles a peer's query or report about its clock. Returns the reply to send, if any.
+    pub fn handle_clock_message(
+        &mut self,
+        now: Now,
+        from: NodeId,
+        message: &ToPeer,
+    ) -> Option<ToPeer> {
+        let (clock, context) = self.local.clock();
+        clock.handle_message(now, context, from, message)
     }
 
     /// Handles a progress signal from a peer, which means that the leader is doing long-running

@@ -25,6 +25,7 @@ use crate::requests::reads::answer::{answer_each, claim_stale};
 use crate::requests::reads::expiry::check_expiry;
 use crate::requests::transactions::task::TaskResult;
 use crate::requests::writes::expiry::MAX_SWEEP_SLOTS;
+use crate::requests::writes::shards;
 use crate::requests::writes::transactions::{DEADLINE_MARGIN, Proposer};
 
 impl Driver {
@@ -240,6 +241,10 @@ impl Driver {
             Err(step) => return step,
         };
         if !job.proposes_transactions() {
+            let job = match shards::admit_operations(local, executor, stamp, job) {
+                Ok(job) => job,
+                Err(step) => return step,
+            };
             return writes.propose(now, local, stamp, job);
         }
 

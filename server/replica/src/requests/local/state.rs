@@ -6,6 +6,7 @@ use bytes::BytesMut;
 use cluster::control::{HandOver, Trouble};
 use model::operation::Stamp;
 use model::settings::SINCE_VERSION;
+use model::shards::{Layout, Stage};
 use model::transaction::KillSwitch;
 use model::version::LONG_WORK;
 use raft::{Entry, Index, NodeId, Term, TransferError};
@@ -174,6 +175,25 @@ impl LocalState {
     /// Returns the newest version that all members support. See `cluster.rs`.
     pub fn version(&self) -> u32 {
         self.versions.write_version(&self.node, self.newest_stamp())
+    }
+
+    /// Returns the layout in the applied state, if the cluster is a shard.
+    #[inline]
+    pub(crate) fn shard_layout(&self) -> Option<&Layout> {
+        self.keystore.settings().shard_layout()
+    }
+
+    /// Returns whether a setup may turn the cluster into a shard at any moment. A setup first waits
+    /// until its proposal has been applied, so only a new leader can be unaware of one.
+    #[inline]
+    pub(crate) fn may_become_shard(&self) -> bool {
+        self.keystore.settings().recorded_layout().is_some_and(|it| it.stage == Stage::Proposed)
+    }
+
+    /// Returns whether this leader has not yet applied all entries of earlier leaders.
+    #[inline]
+    pub(crate) fn has_earlier_terms_to_apply(&self) -> bool {
+        self.node.min_term_at(self.keystore.applied()) != self.node.term()
     }
 
     /// Returns the members, with their names and addresses.

@@ -13,8 +13,8 @@ use bytes::Bytes;
 use model::collections::types::{CollectionType, Hash};
 use model::commands::PORTS;
 use model::limits::REPLY_PART_BYTES;
-use model::operation::{CHANNELS_DB, EventId, Messages};
-use model::request::channels::{LEASE, drop_port_transaction};
+use model::operation::{Audience, CHANNELS_DB, EventId, Message, Messages};
+use model::request::channels::{LEASE, OTHER_SHARD_PORT, drop_port_transaction};
 use model::request::poll::{MessagesPoll, MessagesReply, Poll, PollReply};
 use model::version::OMISSIONS;
 use raft::{Term, Time};
@@ -104,6 +104,12 @@ impl Channels {
             let is_older = matches!(job.poll(), Some(Poll::Messages(it)) if it.origin < OMISSIONS);
             let misses = |it: &[u8]| is_older && Messages(it).any(|it| it.omission().is_some());
             let encoded = ring.read(after, MAX_REPLY_BYTES).filter(|it| is_known && !misses(it));
+            let is_for_other_shard = matches!(
+                job.poll(),
+                Some(Poll::Messages(it)) if it.port.starts_with(OTHER_SHARD_PORT)
+            );
+            let encoded =
+                encoded.map(|it| if is_for_other_shard { for_other_shard(it) } else { it });
             bytes += encoded.as_ref().map_or(0, Bytes::len);
             let cluster = local.process.cluster.to_string().into();
             let messages = encoded.map(|encoded| MessagesReply { encoded, cluster });
@@ -139,4 +145,19 @@ impl Channels {
             self.leases.insert(Bytes::copy_from_slice(port), lease);
         }
     }
+}
+
+/// Removes the messages that stay within this shard. The last one is replaced with an empty
+/// placeholder, so that the port's cursor still advances.
+fn for_other_shard(encoded: Bytes) -> Bytes {
+    let is_needed = |it: &Message<'_>| it.audience == Audience::Port || it.reaches_other_shards();
+    if Messages(&encoded).all(|it| is_needed(&it)) {
+        return encoded;
+    }
+    let mut needed = Vec::new();
+    Messages(&encoded).filter(is_needed).for_each(|it| it.encode(&mut needed));
+    if let Some(last) = Messages(&encoded).last().filter(|it| !is_needed(it)) {
+        Message { payload: b"", ..last }.encode(&mut needed);
+    }
+    needed.into()
 }

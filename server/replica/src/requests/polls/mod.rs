@@ -22,6 +22,7 @@ mod watches;
 use cluster::forward::AttemptOutcome;
 use model::request::poll::Poll;
 use model::request::watch::ListItems;
+use model::response::Refusal;
 use model::settings::{Change, Source, WATCHED};
 use raft::{Term, Time};
 
@@ -79,6 +80,8 @@ impl Polls {
         }
         let deadline = now.mono_us + poll.wait().as_micros() as Time;
         match poll {
+            // A watch would silently miss the changes on all other shards.
+            Poll::Events(_) if local.shard_layout().is_some() => job.abandon(Refusal::Sharded),
             Poll::Events(poll) => self.watches.add(job, poll, deadline),
             Poll::Keys(poll) => self.waiters.add(now, local, job, &poll, deadline),
             Poll::Messages(poll) => self.channels.add(job, &poll, deadline),

@@ -104,6 +104,10 @@ impl Waiters {
             Some(ticket) => KeysReply { ticket, ..KeysReply::default() },
             None => self.first_answer(local, db, &mut demand),
         };
+        // Let the command itself report that its keys belong to another shard.
+        if demand.is_misrouted(local.keystore.settings()) {
+            (reply.is_ready, reply.was_empty) = (true, false);
+        }
         // A server of an earlier release may be relaying the poll, and would pass on neither
         // receipts nor tags.
         let has_receipts = local.version() >= RECEIPTS;

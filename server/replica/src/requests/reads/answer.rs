@@ -4,6 +4,7 @@
 
 use std::collections::BTreeSet;
 
+use model::commands::draft::check_slots;
 use model::operation::{Marks, Operation};
 use model::request::Request;
 use model::response::{Hit, ItemSource as _, Refusal, Response};
@@ -93,6 +94,9 @@ pub(crate) fn answer_each(
             Request::Get { .. } | Request::MetaGet { .. } if is_past => {
                 to.send(Response::Refused(Refusal::NoLeader));
             }
+            Request::Get { .. } | Request::MetaGet { .. } if local.shard_layout().is_some() => {
+                to.send(Response::Refused(Refusal::Sharded));
+            }
             Request::Get { .. } | Request::MetaGet { .. } => {
                 let lookups = answer_read(&local.keystore, limit, to);
                 local.telemetry.counts.add_read(to.request, &lookups);
@@ -153,6 +157,9 @@ fn answer_get(local: &mut LocalState, job: &mut Job, space: usize) -> Option<()>
     let get =
         to.request.transaction().filter(|it| it.form != ReplyEncoding::Packed && !it.peeks)?;
     let key = get.key_of_get()?;
+    if let Some(layout) = local.shard_layout() {
+        check_slots(layout, [key].into_iter()).ok()?;
+    }
     let found =
         &local.keystore.lookup(key, true).ok().filter(|found| reply_size(found) <= space)?;
     to.send(Response::Item(Hit { found, share: &|| local.keystore.share(key) }));

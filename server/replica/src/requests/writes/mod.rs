@@ -8,6 +8,7 @@ mod disk_limit;
 pub(super) mod expiry;
 mod long;
 pub(super) mod proposals;
+pub(super) mod shards;
 pub(super) mod transactions;
 pub(super) mod unlogged;
 

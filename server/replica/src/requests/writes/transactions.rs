@@ -141,6 +141,7 @@ impl Proposer<'_> {
         let is_guarded = self.has_limit()
             || job.follows().is_some()
             || self.notifications_need_state()
+            || self.local.may_become_shard()
             || job.to_propose(end).any(|(_, transaction)| transaction.needs().state);
         let mut proposed =
             Proposed { end: job.cursor, planned_end: end, is_guarded, ..Proposed::default() };
@@ -419,7 +420,7 @@ impl Proposer<'_> {
     #[inline]
     fn notifications_need_state(&self) -> bool {
         self.local.keystore.keyspace_events().has(Class::New)
-            || self.local.node.min_term_at(self.local.keystore.applied()) != self.local.node.term()
+            || self.local.has_earlier_terms_to_apply()
     }
 
     /// Returns whether this write has already taken effect. If so, its new entry will be skipped,

@@ -425,8 +425,7 @@ impl Cluster {
         }
         if frame.kind == Kind::Time {
             let message = serde_json::from_slice(&frame.bytes).expect("a message");
-            let (clock, context) = server.driver.local.clock();
-            let answer = clock.handle_message(now, context, from, &message);
+            let answer = server.driver.handle_clock_message(now, from, &message);
             return server.actions.peer_messages.extend(answer.map(|answer| (from, answer)));
         }
         match forward::decode_forward(&frame.bytes).expect("a request or its answer") {

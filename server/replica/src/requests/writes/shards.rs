@@ -1,0 +1,52 @@
+//! Keeps writes from bypassing the [shard layout](model::shards).
+//!
+//! A transaction checks its keys against the state that it runs on. Two kinds of writes do not
+//! normally run on the state at the end of the log: a plain `SET`, which needs no lookahead, and a
+//! memcached write, which is logged as is. While the log may hold an unapplied entry that turns the
+//! cluster into a shard, both must consult the lookahead.
+
+use model::operation::{Operation, Stamp};
+use model::response::Refusal;
+use model::transaction::Source;
+use model::version::SHARDS;
+
+use crate::requests::job::{Job, Step};
+use crate::requests::local::LocalState;
+use crate::requests::transactions::{Executor, view_of};
+
+/// Refuses a batch's next memcached writes if the cluster is a shard by the end of its log. Returns
+/// the batch if it may be proposed, and otherwise its next step.
+#[inline]
+pub(crate) fn admit_operations(
+    local: &LocalState,
+    executor: &mut Executor,
+    stamp: Stamp,
+    mut job: Box<Job>,
+) -> Result<Box<Job>, Step> {
+    let is_in_doubt =
+        stamp.version >= SHARDS && (local.may_become_shard() || local.has_earlier_terms_to_apply());
+    let is_shard = match is_in_doubt {
+        false => local.shard_layout().is_some(),
+        true if !executor.look_ahead(local) => return Err(Step::Throttle(job)),
+        true => {
+            let view = view_of(local, Some(&executor.lookahead), stamp);
+            view.settings().is_some_and(|settings| settings.shard_layout().is_some())
+        }
+    };
+    if !is_shard {
+        return Ok(job);
+    }
+
+    // Sessions are still needed, because they also make transactions take effect only once.
+    let writes = job.writes().filter(|(_, write)| !matches!(write, Operation::OpenSession(_)));
+    let positions = Vec::from_iter(writes.map(|(position, _)| position));
+    if positions.is_empty() {
+        return Ok(job);
+    }
+    let may_have_executed = job.attempt.may_have_executed();
+    job.refuse(
+        positions,
+        if may_have_executed { Refusal::OutcomeUnknown } else { Refusal::Sharded },
+    );
+    Err(Step::Route(job))
+}
