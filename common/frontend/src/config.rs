@@ -26,8 +26,8 @@ use crate::eviction::ClientMemory;
 use crate::introspection::{Counters, ShardSource, max_clients_for_fd_limit};
 use crate::isolation::Isolation;
 use crate::polls::Acks;
-use crate::polls::channels::Channels;
 use crate::polls::channels::pending::PendingSubscriptions;
+use crate::polls::channels::{Channels, OtherShards};
 use crate::polls::tracking::Tracker;
 
 /// The initial capacity of a connection's buffers.
@@ -176,6 +176,8 @@ pub struct PortConfig {
     pub rdb_source: Option<RdbSource>,
     /// The source of the node list that `CLUSTER` reports.
     pub shard_source: Option<Arc<dyn ShardSource>>,
+    /// The links over which the Pub/Sub hub reaches other shards. Only a load balancer has them.
+    pub other_shards: Option<Arc<dyn OtherShards>>,
     /// The port's Pub/Sub hub.
     pub channels: Channels,
     /// The tracker that sends cache invalidations to the port's clients.
@@ -237,6 +239,7 @@ impl PortConfig {
             dir: None,
             rdb_source: None,
             shard_source: None,
+            other_shards: None,
             channels: Channels::default(),
             tracker: Tracker::default(),
             pending_subscriptions: Arc::default(),

@@ -15,9 +15,8 @@ use base::input::text_file;
 use base::os::sync::locked;
 use cluster::ids::ClusterId;
 use model::settings::{
-    AUTH_FILE, CLUSTER_CLIENTS, ClusterSettings, Conflict, GIVES_PASSWORD, MAX_ITEM_SIZE,
-    MAX_USERS, Options, PasswordHash, RedisConf, RequiredTls, StoredUser, TOO_MANY_USERS,
-    UNHASHED_USERS,
+    AUTH_FILE, ClusterSettings, Conflict, GIVES_PASSWORD, MAX_ITEM_SIZE, MAX_USERS, Options,
+    PasswordHash, RedisConf, RequiredTls, StoredUser, TOO_MANY_USERS, UNHASHED_USERS,
 };
 use tokio::sync::{oneshot, watch};
 
@@ -176,7 +175,7 @@ impl Access {
 
     /// Returns whether the port supports the `CLUSTER` command.
     pub(crate) fn is_cluster_enabled(&self) -> bool {
-        locked(&self.settings).get(CLUSTER_CLIENTS) == Some(true)
+        locked(&self.settings).serves_cluster_clients()
     }
 
     /// Returns whether the port is configured for TLS.

@@ -370,6 +370,9 @@ impl Dispatcher {
             (Verb::Watch, true) => Reply::static_error("ERR WATCH inside MULTI is not allowed"),
             (Verb::Subscribe(kind) | Verb::Unsubscribe(kind), is_queued) => {
                 let adds = verb == Verb::Subscribe(kind);
+                if let Some(node) = self.node.as_ref().filter(|_| adds) {
+                    node.check_topics(kind, command.args().skip(1))?;
+                }
                 let prefix = self.prefix();
                 let subscribing = SubscriptionCommand::check(
                     (kind, adds),
@@ -392,6 +395,9 @@ impl Dispatcher {
                 }
                 return self.enqueue(Some(verb), command);
             }
+            (Verb::Select, _) if self.selects_database_on_shard(command) => {
+                return Err(Reply::static_error("ERR SELECT is not allowed in cluster mode"));
+            }
             // Close the connection, because many clients ignore this error and continue in the
             // wrong database.
             (Verb::Select, _) if self.selects_missing_database(command) => {
@@ -406,6 +412,17 @@ impl Dispatcher {
             (Verb::Configure, _) => return self.configure(command),
             (Verb::ConfigGet | Verb::Info | Verb::Node | Verb::ResetStats, _) => {
                 return self.ask_node(verb, command);
+            }
+            // Cluster clients add up the replies of all nodes, so each counts only its own
+            // subscribers.
+            (Verb::PubSub, is_queued)
+                if (is_queued || self.is_paused) && self.is_cluster_enabled() =>
+            {
+                return self.ask_node(verb, command);
+            }
+            (Verb::PubSub, false) => {
+                let transaction = self.single_command_transaction(command.args(), command.bytes());
+                return transaction.map(Request::Transaction);
             }
             (
                 Verb::Monitor
@@ -663,6 +680,7 @@ impl Dispatcher {
                 | Verb::Tracking,
                 None,
             ) => true,
+            (Verb::PubSub, None) => self.is_cluster_enabled(),
             (Verb::Configure, Some(_)) => name == ACL_LOAD,
             (Verb::Exec, Some(queue)) => !queue.questions.is_empty(),
             (Verb::Reset, _) => self.replying != ReplyMode::On || self.tracking.is_some(),
@@ -673,6 +691,11 @@ impl Dispatcher {
 
     fn node(&self) -> Result<Arc<Registration>, Reply> {
         self.node.clone().ok_or(Reply::static_error("ERR this connection belongs to no node"))
+    }
+
+    fn selects_database_on_shard(&self, command: Command<'_>) -> bool {
+        let number = command.args().nth(1).and_then(commands::integer);
+        number.is_some_and(|it| it != 0) && self.node.as_ref().is_some_and(|node| node.is_shard())
     }
 
     fn selects_missing_database(&self, command: Command<'_>) -> bool {
@@ -712,7 +735,7 @@ impl Dispatcher {
         }
         let mut questions = Questions::default();
         questions.add(node.clone(), None, command, state)?;
-        let needs_server = matches!(verb, Verb::ConfigGet | Verb::ResetStats)
+        let needs_server = matches!(verb, Verb::ConfigGet | Verb::PubSub | Verb::ResetStats)
             || verb == Verb::Info && node.needs_server(&command.arguments());
         let request = if needs_server {
             Request::Transaction(self.single_command_transaction(command.args(), command.bytes())?)

@@ -32,6 +32,7 @@ pub(crate) use client::{ActivitySource, Client, ClientState, Load};
 pub use counters::Counters;
 pub use info::set_config_file;
 pub(crate) use parameters::max_clients_for_fd_limit;
+pub(crate) use registration::LocalSubscribers;
 pub(crate) use registration::Registration;
 pub use registration::ShardSource;
 pub(crate) use slow_log::describe;

@@ -12,14 +12,17 @@ use base::os::shutdown::FinalSave;
 use base::os::sync::locked;
 use bytes::Bytes;
 use model::commands::acl::{Denial, Keyspace};
+use model::commands::draft::check_slots;
 use model::commands::{NO_PERMISSION, Spec, help};
 use model::operation::DATABASES;
+use model::operation::TopicKind;
 use model::response::Refusal;
 use model::settings::DEFAULT_USER;
+use model::shards::Layout;
 use model::transaction::Reply;
 use protocol::Invalidation;
 use protocol::resp::encode::refusal;
-use protocol::resp::{CLUSTER_DISABLED, Shard};
+use protocol::resp::{CLUSTER_DISABLED, Shard, Topology};
 use tokio::net::TcpStream;
 use tokio_util::sync::CancellationToken;
 
@@ -36,6 +39,23 @@ use crate::access::{Access, ClientAddress, Parameter};
 pub trait ShardSource: Debug + Send + Sync {
     /// Returns the current topology, as reported by `CLUSTER`, `ROLE` and `INFO`.
     fn shard(&self) -> Shard;
+
+    /// Returns `recorded`, the layout in the cluster's settings, with the latest known hosts of all
+    /// shards.
+    fn current_layout(&self, recorded: &Layout) -> Layout;
+}
+
+/// Answers questions about a port's own Pub/Sub subscribers.
+pub(crate) trait LocalSubscribers: Send + Sync {
+    /// Runs the `PUBSUB` subcommand `name` for a user with the key prefix `prefix`. A server has
+    /// already validated the arguments.
+    fn answer(&self, name: &str, arguments: &[&[u8]], prefix: &[u8]) -> Reply;
+}
+
+impl Debug for dyn LocalSubscribers {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("LocalSubscribers")
+    }
 }
 
 /// A handler's access to its port. The client stays in the port's client list until this is
@@ -46,6 +66,7 @@ pub(crate) struct Registration {
     counters: Arc<Counters>,
     access: Arc<Access>,
     shard_source: Option<Arc<dyn ShardSource>>,
+    subscribers: Arc<dyn LocalSubscribers>,
 }
 
 impl Registration {
@@ -58,10 +79,11 @@ impl Registration {
         counters: Arc<Counters>,
         access: Arc<Access>,
         shard_source: Option<Arc<dyn ShardSource>>,
+        subscribers: Arc<dyn LocalSubscribers>,
     ) -> Arc<Self> {
         let client =
             counters.connections.add(|new| Client::new(id.unwrap_or(new), socket, address, stop));
-        Arc::new(Registration { client, counters, access, shard_source })
+        Arc::new(Registration { client, counters, access, shard_source, subscribers })
     }
 
     /// Returns the topology to report. Without a `ShardSource`, the node lists only itself, under
@@ -73,6 +95,45 @@ impl Registration {
         let on_loopback = SocketAddr::from((Ipv4Addr::LOCALHOST, self.counters.tcp_port() as u16));
         let own = self.client.local_address.parse().unwrap_or(on_loopback);
         Shard::single_node(SocketAddr::new(own.ip().to_canonical(), own.port()))
+    }
+
+    /// Returns the nodes and slots of all shards.
+    fn topology(&self) -> Topology {
+        let shard = self.shard();
+        match (self.access.settings().shard_layout(), &self.shard_source) {
+            (None, _) => Topology::unsharded(&shard),
+            (Some(layout), None) => Topology::sharded(&shard, layout),
+            (Some(layout), Some(source)) => {
+                Topology::sharded(&shard, &source.current_layout(layout))
+            }
+        }
+    }
+
+    /// Returns whether the cluster is a shard.
+    pub(crate) fn is_shard(&self) -> bool {
+        self.access.settings().shard_layout().is_some()
+    }
+
+    /// Checks that a subscriber of this port would receive all messages for the given topics.
+    ///
+    /// # Errors
+    /// Fails for shard channels of another shard. On a server's own port, which has no links to
+    /// other shards, it also fails for all other topics.
+    pub(crate) fn check_topics<'a>(
+        &self,
+        kind: TopicKind,
+        names: impl Iterator<Item = &'a [u8]>,
+    ) -> Result<(), Reply> {
+        let settings = self.access.settings();
+        match settings.shard_layout() {
+            Some(layout) if kind == TopicKind::Shard => check_slots(layout, names),
+            Some(layout) if self.shard_source.is_none() => Err(Reply::error(format!(
+                "ERR a server's own port does not receive the messages of other shards: subscribe \
+                 at the load balancer, {}",
+                layout.own_member().hosts[0].client
+            ))),
+            _ => Ok(()),
+        }
     }
 
     /// Sends invalidations to the connection `id`. Returns false if it no longer exists or this
@@ -140,9 +201,12 @@ impl Registration {
             }
             "module|list" => Ok(Reply::Array(Vec::new())),
             name if spec.base_name() == "cluster" => match self.is_cluster_enabled() {
-                true => Ok(self.shard().cluster_reply(name, arguments, self.access.has_tls())),
+                true => Ok(self.topology().reply(name, arguments, self.access.has_tls())),
                 false => Err(CLUSTER_DISABLED),
             },
+            name if spec.base_name() == "pubsub" => {
+                Ok(self.subscribers.answer(name, arguments, &user.scope.prefix))
+            }
             _ => Ok(help(spec.base_name())),
         };
         answer.unwrap_or_else(|error| error)

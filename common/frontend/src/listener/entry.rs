@@ -169,6 +169,7 @@ async fn admit_client(
         config.counters.clone(),
         access.clone(),
         config.shard_source.clone(),
+        config.channels.local_subscribers(),
     );
     let is_guarded = access.is_guarded_at(&socket);
     // The login deadline does not apply if the port requires neither TLS nor a login.

@@ -24,11 +24,15 @@
 //!
 //! | module | contents |
 //! | --- | --- |
-//! | `hub` | the cursor, and the requests to the leader |
+//! | `hub` | when subscription changes take effect, also across shards |
+//! | `feed` | the cursor in one cluster's ring, and the requests to its leader |
+//! | `local` | the replies to `PUBSUB` for cluster clients |
 //! | `subscribers` | who has subscribed to what, and what must be reported to the cluster |
 //! | `pending` | requests that must not overtake a subscription |
 
+mod feed;
 mod hub;
+mod local;
 pub(crate) mod pending;
 mod subscribers;
 #[cfg(test)]
@@ -43,16 +47,24 @@ use std::time::Duration;
 
 use base::os::sync::locked;
 use bytes::Bytes;
+use model::shards::ShardId;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::poller::Call;
 use crate::batch::{FinishedBatch, FinishedFuture, Service};
+use crate::introspection::LocalSubscribers;
 use hub::Hub;
 
-pub use hub::HubRequest;
+pub use feed::HubRequest;
 pub use protocol::{Change, Topic};
-pub use subscribers::{DropReason, Mail, SavedSubscriber};
+pub use subscribers::{DropReason, FeedId, Mail, OWN_FEED, SavedSubscriber};
+
+/// Carries a hub's requests to the other shards of its deployment.
+pub trait OtherShards: std::fmt::Debug + Send + Sync {
+    /// Returns the service that forwards batches to `shard`. It drops those that it cannot send.
+    fn service(&self, shard: ShardId) -> Arc<dyn Service>;
+}
 
 /// A handle to a port's Pub/Sub hub. Clones share the hub. Times are measured from an arbitrary
 /// fixed instant.
@@ -63,6 +75,15 @@ impl Channels {
     /// Creates a hub. `id` must never have been used by another hub of the cluster.
     pub fn new(id: u64) -> Self {
         Channels(Arc::new(Mutex::new(Hub::new(format!("{id:016x}").into()))))
+    }
+
+    /// Makes the hub also deliver the messages that are published on `shard`.
+    pub fn add_shard(&self, shard: ShardId) {
+        self.hub().ensure_feed(shard);
+    }
+
+    pub(crate) fn local_subscribers(&self) -> Arc<dyn LocalSubscribers> {
+        self.0.clone()
     }
 
     /// Adds a client whose user has the given `prefix`. `waker` is woken when the client has mail.
@@ -88,10 +109,7 @@ impl Channels {
     /// Handles the reply to the latest call for `request`. The caller must discard replies to
     /// earlier calls.
     pub fn handle_reply(&self, now: Duration, request: HubRequest, finished: FinishedBatch) {
-        match request {
-            HubRequest::Registration => self.hub().handle_registered(now, finished),
-            HubRequest::Poll => self.hub().handle_polled(now, finished),
-        }
+        self.hub().handle_reply(now, request, finished);
     }
 
     /// Returns the latest time at which `poll` must be called again. It may be in the past.
@@ -172,7 +190,7 @@ impl Drop for Subscriber {
 /// Drives the hub until `stop` is cancelled and the hub has nothing left to report to the cluster.
 pub(crate) async fn run_hub(
     channels: Channels,
-    service: Arc<dyn Service>,
+    (service, other_shards): (Arc<dyn Service>, Option<Arc<dyn OtherShards>>),
     answer_within: Duration,
     stop: CancellationToken,
 ) {
@@ -191,7 +209,11 @@ pub(crate) async fn run_hub(
         });
         while let Some((request, call)) = channels.poll(now) {
             sent.retain(|(earlier, _)| *earlier != request);
-            sent.push((request, call.submit(&*service, answer_within)));
+            let target = match request.feed() {
+                OWN_FEED => Some(Arc::clone(&service)),
+                shard => other_shards.as_ref().map(|others| others.service(shard)),
+            };
+            sent.extend(target.map(|it| (request, call.submit(&*it, answer_within))));
             cx.waker().wake_by_ref();
         }
         if let Some(at) = channels.timeout() {

@@ -19,13 +19,23 @@ use model::commands::draft::subject;
 use model::commands::glob;
 use model::limits::{MAX_ITEM_BYTES, MAX_PORT_SUBSCRIBED_BYTES, MAX_UNREAD_MESSAGE_BYTES};
 use model::operation::{Audience, EventId, Message, Messages, Omission, TopicKind};
+use model::shards::ShardId;
 use protocol::resp::encode::put_message_head;
 use protocol::{Change, Topic};
 use serde::{Deserialize, Serialize};
 
 /// The maximum number of counts in one registration. With typical names, the leader processes that
 /// many in one turn of its loop.
-const MAX_COUNTS: usize = 256;
+pub(super) const MAX_COUNTS: usize = 256;
+
+/// Identifies a source of messages: [`OWN_FEED`], or the id of another shard.
+pub type FeedId = ShardId;
+
+/// The feed of the port's own cluster.
+pub const OWN_FEED: FeedId = 0;
+
+/// A field of the cluster's registry, with the kind of topic that it counts.
+pub(super) type Field = (TopicKind, Bytes);
 
 /// The reason why a hub dropped a subscriber.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
@@ -77,11 +87,17 @@ pub(super) struct Client {
     pub(super) max_unread_bytes: Option<usize>,
     pub(super) dismissal: Option<DropReason>,
     pub(super) waker: Option<Waker>,
-    /// The position up to which the previous process delivered this client's messages.
-    pub(super) after: EventId,
+    /// For each feed, the position up to which the previous process delivered this client's
+    /// messages.
+    inherited: BTreeMap<FeedId, EventId>,
 }
 
 impl Client {
+    #[inline]
+    pub(super) fn inherited_position(&self, feed: FeedId) -> EventId {
+        self.inherited.get(&feed).copied().unwrap_or_default()
+    }
+
     /// Queues encoded output for the client, or dismisses the client if it has fallen too far
     /// behind. `share_bytes` is its share of the memory of `piece`.
     #[inline]
@@ -113,9 +129,9 @@ impl Client {
 /// The number of subscribers for each field of the cluster's registry.
 #[derive(Default)]
 struct Counts {
-    all: BTreeMap<(TopicKind, Bytes), usize>,
-    /// The fields whose counts have changed since they were last registered.
-    dirty: BTreeSet<(TopicKind, Bytes)>,
+    all: BTreeMap<Field, usize>,
+    /// The fields whose counts have changed since the feeds were last told.
+    dirty: BTreeSet<Field>,
     /// The total size of all subscriptions.
     bytes: usize,
 }
@@ -142,9 +158,9 @@ pub(super) struct Subscribers {
     counts: Counts,
     waiting: BTreeMap<usize, Change>,
     admitted: BTreeMap<usize, Change>,
-    /// The highest `Client::after` among the clients inherited from the previous process. Some of
+    /// For each feed, the highest position of a client inherited from the previous process. Some of
     /// those clients may already have received the messages up to this position.
-    pub(super) latest_arrival: EventId,
+    latest_arrival: BTreeMap<FeedId, EventId>,
     /// The size of the subscriptions that the next process takes over. They remain in the counts.
     departed_bytes: usize,
 }
@@ -209,21 +225,31 @@ impl Subscribers {
             self.clients[id].topics.insert(topic);
         }
         self.clients[id].is_resp3 = departure.is_resp3;
-        self.clients[id].after = departure.after();
-        self.latest_arrival = self.latest_arrival.max(departure.after());
+        for position in departure.positions() {
+            self.clients[id].inherited.insert(position.feed, position.after());
+            let latest = self.latest_arrival.entry(position.feed).or_default();
+            *latest = position.after().max(*latest);
+        }
         id
     }
 
-    /// Handles a notice, at position `at`, that the cluster left messages out of its ring buffer.
+    /// Handles a notice, at position `at` of `feed`, that the cluster left messages out of its ring buffer.
     /// Dismisses the clients that subscribe to the affected topics. If `is_unlisted` is true, the
     /// cluster may not know all of this port's subscriptions, so any subscriber may have missed a
     /// message and all are dismissed.
-    pub(super) fn handle_omission(&mut self, at: EventId, it: Omission<'_>, is_unlisted: bool) {
+    pub(super) fn handle_omission(
+        &mut self,
+        (feed, at): (FeedId, EventId),
+        it: Omission<'_>,
+        is_unlisted: bool,
+    ) {
         let Subscribers { clients, routes, .. } = self;
         let mut dismiss = |ids: &BTreeSet<usize>, prefix: Option<&[u8]>, why| {
             for id in ids {
                 let client = &mut clients[*id];
-                if at > client.after && prefix.is_none_or(|it| client.prefix == it) {
+                if at > client.inherited_position(feed)
+                    && prefix.is_none_or(|it| client.prefix == it)
+                {
                     client.dismiss(why);
                 }
             }
@@ -255,32 +281,45 @@ impl Subscribers {
     /// Returns whether no remaining client has a subscription and there is nothing to register.
     pub(super) fn is_empty(&self) -> bool {
         let has_changes = !self.waiting.is_empty() || !self.admitted.is_empty();
-        self.counts.bytes == self.departed_bytes && self.is_clean() && !has_changes
+        self.counts.bytes == self.departed_bytes && self.counts.dirty.is_empty() && !has_changes
     }
 
-    pub(super) fn is_clean(&self) -> bool {
-        self.counts.dirty.is_empty()
+    /// Iterates over the fields that have subscribers.
+    pub(super) fn fields(&self) -> impl ExactSizeIterator<Item = &Field> {
+        self.counts.all.keys()
     }
 
-    /// Marks all counts for registration, after the cluster has forgotten them.
-    pub(super) fn mark_all_dirty(&mut self) {
-        self.counts.dirty = self.counts.all.keys().cloned().collect();
+    pub(super) fn count(&self, field: &Field) -> usize {
+        self.counts.all.get(field).copied().unwrap_or(0)
     }
 
-    /// Returns the counts for the next registration, if one is needed.
-    pub(super) fn next_counts(&mut self) -> Option<Vec<(TopicKind, Bytes, usize)>> {
-        if self.admitted.is_empty() && self.counts.dirty.len() <= MAX_COUNTS {
-            std::mem::take(&mut self.waiting).into_iter().for_each(|(id, it)| self.admit(id, it));
+    /// Returns whether a client subscribes to a channel or a pattern, as opposed to a shard channel.
+    pub(super) fn has_plain_topics(&self) -> bool {
+        // Shard channels sort last.
+        self.fields().next().is_some_and(|(kind, _)| *kind != TopicKind::Shard)
+    }
+
+    /// Returns whether [`Subscribers::take_changed`] would return a channel or a pattern.
+    pub(super) fn has_changed_plain_topics(&self) -> bool {
+        self.counts.dirty.first().is_some_and(|(kind, _)| *kind != TopicKind::Shard)
+    }
+
+    /// Returns the fields whose counts have changed since the last call.
+    pub(super) fn take_changed(&mut self) -> BTreeSet<Field> {
+        std::mem::take(&mut self.counts.dirty)
+    }
+
+    pub(super) fn has_admitted(&self) -> bool {
+        !self.admitted.is_empty()
+    }
+
+    /// Admits the waiting changes, unless a round is in progress. Returns whether a round has begun.
+    pub(super) fn admit_waiting(&mut self) -> bool {
+        if self.has_admitted() {
+            return false;
         }
-        if self.admitted.is_empty() && self.is_clean() {
-            return None;
-        }
-        let Counts { all, dirty, .. } = &mut self.counts;
-        let counts = std::iter::from_fn(|| dirty.pop_first()).map(|key| {
-            let count = all.get(&key).copied().unwrap_or(0);
-            (key.0, key.1, count)
-        });
-        Some(counts.take(MAX_COUNTS).collect())
+        std::mem::take(&mut self.waiting).into_iter().for_each(|(id, it)| self.admit(id, it));
+        self.has_admitted()
     }
 
     /// Makes the admitted changes take effect, and sends their replies.
@@ -341,6 +380,9 @@ pub struct SavedSubscriber {
     pub(super) is_unlisted: bool,
     /// The position up to which the subscriber has received its messages.
     pub(super) after: (u64, u32),
+    /// The subscriber's positions in the messages of other shards.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) other_shards: Vec<SavedPosition>,
     pub(super) prefix: Vec<u8>,
     pub(super) is_resp3: bool,
     /// The subscribed names, indexed by `TopicKind`.
@@ -360,6 +402,26 @@ impl SavedSubscriber {
         Bytes::copy_from_slice(&self.prefix)
     }
 
+    /// Returns the subscriber's position in each feed.
+    pub(super) fn positions(&self) -> Vec<SavedPosition> {
+        let SavedSubscriber { is_unlisted, after, .. } = *self;
+        let own =
+            SavedPosition { feed: OWN_FEED, cluster: self.cluster.clone(), is_unlisted, after };
+        [&[own], &self.other_shards[..]].concat()
+    }
+}
+
+/// A saved subscriber's position in one feed. See [`SavedSubscriber`] for the fields.
+#[derive(Clone, Serialize, Deserialize, Debug)]
+#[serde(deny_unknown_fields)]
+pub(super) struct SavedPosition {
+    pub(super) feed: FeedId,
+    pub(super) cluster: Option<Vec<u8>>,
+    pub(super) is_unlisted: bool,
+    pub(super) after: (u64, u32),
+}
+
+impl SavedPosition {
     pub(super) fn after(&self) -> EventId {
         EventId { revision: self.after.0, number: self.after.1 }
     }
@@ -387,7 +449,7 @@ impl Subscribers {
     /// with the same message.
     pub(super) fn fan_out<'a>(
         &mut self,
-        encoded: &'a Bytes,
+        (feed, encoded): (FeedId, &'a Bytes),
         first: Message<'a>,
         later: &mut Messages<'a>,
         next_pattern: &mut Option<Bytes>,
@@ -416,9 +478,10 @@ impl Subscribers {
         }
         // With several matching routes, deliver one message at a time, so that a client gets all
         // copies of a message before the next.
+        let is_new_to_all = self.latest_arrival.get(&feed).is_none_or(|latest| first.id > *latest);
         let run = match routes.len() {
             0 => return work_bytes,
-            1 if from.is_none() && next_pattern.is_none() && first.id > self.latest_arrival => {
+            1 if from.is_none() && next_pattern.is_none() && is_new_to_all => {
                 take_run(first, later)
             }
             _ => vec![first],
@@ -431,7 +494,8 @@ impl Subscribers {
             let mut pieces: [Option<Vec<Bytes>>; 2] = [None, None];
             for id in ids {
                 let client = &mut self.clients[*id];
-                let is_new = client.dismissal.is_none() && first.id > client.after;
+                let is_new =
+                    client.dismissal.is_none() && first.id > client.inherited_position(feed);
                 if is_new && subject.starts_with(&client.prefix) {
                     let pieces = pieces[usize::from(client.is_resp3)]
                         .get_or_insert_with(|| encode(encoded, &run, pattern, client.is_resp3));

@@ -67,7 +67,11 @@ impl World {
     fn answer_registration(&mut self, answer: Result<Reply, Refusal>) -> String {
         self.run();
         let (call, words) = self.registration.take().expect("a registration");
-        self.channels.handle_reply(self.now, HubRequest::Registration, finish(call, answer));
+        self.channels.handle_reply(
+            self.now,
+            HubRequest::Registration(OWN_FEED),
+            finish(call, answer),
+        );
         words
     }
 
@@ -78,7 +82,7 @@ impl World {
     fn answer_poll(&mut self, answer: Result<Reply, Refusal>) -> u64 {
         self.run();
         let (call, poll) = self.poll.take().expect("a poll");
-        self.channels.handle_reply(self.now, HubRequest::Poll, finish(call, answer));
+        self.channels.handle_reply(self.now, HubRequest::Poll(OWN_FEED), finish(call, answer));
         self.run();
         poll.after.revision
     }
@@ -155,7 +159,7 @@ fn hub_reports_its_progress_until_a_subscriber_is_handed_over() {
     let mut world = World::new();
     let [early, late] = [(); 2].map(|()| world.subscribe("", &["a"]));
     world.register();
-    let half = "x".repeat(hub::REPORT_AFTER_BYTES / 2);
+    let half = "x".repeat(feed::REPORT_AFTER_BYTES / 2);
     world.deliver(&[(PORT, "1"), ("b", &half)]);
     assert!(world.registration.is_none());
     world.deliver(&[("b", &half)]);
