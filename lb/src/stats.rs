@@ -57,6 +57,7 @@ pub fn status(balancer: &Balancer, counters: &Counters, routing: Routing, now: D
         wanted_voters: reported.wanted_voters,
         switchover: reported.switchover,
         stopped_rivals: cluster::rivals::decode(reported.stopped_rivals),
+        shards: balancer.shard_statuses(),
         cluster,
         at_ms: unix_ms(),
         leader: leading.as_ref().map(KnownLeader::name),

@@ -11,6 +11,7 @@ import "./keys.js";
 import { showLoad } from "./load.js";
 import { showQueues } from "./queues.js";
 import { showSettings } from "./settings.js";
+import { showShards } from "./shards.js";
 import { showTraffic } from "./traffic.js";
 
 // Updates arrive every second, and the stream reconnects every two minutes. Only a longer silence
@@ -36,6 +37,7 @@ function show({ status, findings, backups, events, samples, administered }) {
   heardAt = Date.now();
   delete document.body.dataset.old;
   showCluster(status, findings, backups, samples.at(-1)?.at_ms ?? heardAt);
+  showShards(status.shards ?? []);
   showQueues(status);
   showSettings(status);
   showAdministration(status);

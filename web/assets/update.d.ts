@@ -25,6 +25,22 @@ export interface Status {
   servers: Record<string, Server>;
   settings: { name: string; value: string; source: string }[];
   wanted_voters: number | null;
+  shards?: Shard[];
+}
+
+export interface Shard {
+  id: number;
+  is_own: boolean;
+  state: string;
+  slots: { first: number; last: number }[];
+  hosts: string[];
+  usage: {
+    keys: number;
+    memory_bytes: number;
+    limit_bytes: number;
+    reads_per_second: number;
+    writes_per_second: number;
+  } | null;
 }
 
 export interface ClusterNode {

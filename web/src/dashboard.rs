@@ -65,6 +65,7 @@ const FILES: &[(&str, &str, &str)] = &[
     asset!("ranking.js", SCRIPT),
     asset!("session.js", SCRIPT),
     asset!("settings.js", SCRIPT),
+    asset!("shards.js", SCRIPT),
     asset!("traffic.js", SCRIPT),
     asset!("watch.js", SCRIPT),
 ];

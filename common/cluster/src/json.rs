@@ -5,6 +5,7 @@
 //! of [`Json`] avoids that.
 
 use crate::control::{Report, ToLb, ToPeer, ToServer};
+use crate::shards::Greeting;
 use crate::status::{ClusterEvent, Status};
 
 /// A message that is encoded as JSON.
@@ -36,4 +37,4 @@ macro_rules! codecs {
     )*};
 }
 
-codecs!(ToLb, ToServer, ToPeer, Report, Status, Vec<ClusterEvent>);
+codecs!(ToLb, ToServer, ToPeer, Report, Greeting, Status, Vec<ClusterEvent>);

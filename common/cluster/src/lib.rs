@@ -11,4 +11,5 @@ pub mod json;
 pub mod readiness;
 pub mod rivals;
 pub mod samples;
+pub mod shards;
 pub mod status;

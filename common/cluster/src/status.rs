@@ -26,6 +26,7 @@ use super::control::{
 use super::ids::{ClusterId, FolderId, ServerId};
 use super::json::Json;
 use super::rivals::{self, StoppedRival};
+use super::shards::ShardStatus;
 
 /// The argument to `stats` that makes a server return its [`Report`] only after it has applied
 /// every write acknowledged before the request.
@@ -75,6 +76,9 @@ pub struct Status {
     /// an operator clears them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub stopped_rivals: Vec<StoppedRival>,
+    /// All shards of the deployment, if the cluster is one of them and a load balancer replied.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub shards: Vec<ShardStatus>,
 }
 
 /// The state of a load balancer.
@@ -366,6 +370,7 @@ impl Status {
             leader: record.map(|record| record.info.name.clone()),
             at_ms: unix_ms(),
             lb: None,
+            shards: Vec::new(),
             load_balancers: load_balancers(reports),
             other_lb_ports: lb_ports(&heard, None),
             servers: servers(&heard, members, reports.iter().find(leads)),

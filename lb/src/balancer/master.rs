@@ -12,7 +12,6 @@ use std::time::Duration;
 
 use cluster::control::{CertificateGap, LbList, LbPort, LbReport, LbState, ListedLb, ToServer};
 use model::limits::{LB_SILENCE_TIMEOUT, REPORT_INTERVAL};
-use model::settings::CLUSTER_CLIENTS;
 use protocol::resp::Shard;
 
 use super::Balancer;
@@ -93,7 +92,7 @@ impl Balancer {
     }
 
     fn serves_cluster_clients(&self) -> bool {
-        self.cluster_settings().0.get(CLUSTER_CLIENTS) == Some(true)
+        self.cluster_settings().0.serves_cluster_clients()
     }
 
     /// Returns whether Redis Cluster clients need a master and no sentinel is available for that
@@ -264,6 +263,7 @@ impl Balancer {
             is_standby: false,
             may_have_moved: false,
             certificate_gap: certificate,
+            peer: self.cluster_settings().0.recorded_layout().map(|_| self.settings.peer),
         }
     }
 

@@ -24,6 +24,7 @@ mod master;
 mod operator;
 mod persistence;
 mod settings;
+mod shards;
 #[cfg(test)]
 mod tests;
 
@@ -52,9 +53,11 @@ use master::MasterTracker;
 use operator::Operators;
 use persistence::Persistence;
 use settings::KnownSettings;
+use shards::ShardTracker;
 
 pub use io::{Input, Output, Settings};
 pub use master::Master;
+pub use shards::{GREETING_INTERVAL, GREETING_TIMEOUT};
 
 /// How long to remember a server that is out of contact and not in the membership.
 const FORGET_AFTER: Duration = Duration::from_secs(60);
@@ -78,6 +81,7 @@ pub struct Balancer {
     failover: Failover,
     known_settings: KnownSettings,
     master_tracker: MasterTracker,
+    shard_tracker: ShardTracker,
     persistence: Persistence,
     liveness: Liveness,
     events: Events,
@@ -106,6 +110,7 @@ impl Balancer {
             failover: Failover::default(),
             known_settings: KnownSettings::default(),
             master_tracker: MasterTracker::default(),
+            shard_tracker: ShardTracker::default(),
             persistence: Persistence::new(saved),
             liveness: Liveness::default(),
             events: Events::default(),
@@ -211,6 +216,7 @@ impl Balancer {
         self.request_newer_settings();
         self.update_routes();
         self.follow_master();
+        self.measure_shard();
     }
 
     /// Returns the next action to perform. After each input, call this until it returns `None`.

@@ -24,6 +24,7 @@ use frontend::{
 use frontend::{Direct, Servers};
 use model::request::Request;
 use model::response::{Response, Statistics};
+use model::shards::Layout;
 use protocol::resp::Shard;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep_until};
@@ -80,6 +81,10 @@ impl Service for ClientPort {
 impl ShardSource for ClientPort {
     fn shard(&self) -> Shard {
         self.balancer().shard()
+    }
+
+    fn current_layout(&self, recorded: &Layout) -> Layout {
+        self.balancer().current_layout(recorded)
     }
 }
 

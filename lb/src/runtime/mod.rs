@@ -7,6 +7,7 @@ mod client_port;
 mod master_watch;
 mod sentinel;
 mod server_link;
+mod shard_links;
 
 use std::collections::HashMap;
 use std::net::SocketAddr;
@@ -43,6 +44,7 @@ use web::{Administrator, HttpPort, Node};
 
 use self::master_watch::MasterWatch;
 use self::server_link::ServerLink;
+use self::shard_links::ShardLinks;
 use crate::balancer::{Balancer, Input, Output, Settings};
 use crate::cluster::events::{Event, Severity};
 use crate::cluster::registry::LinkId;
@@ -162,6 +164,8 @@ async fn serve(
     access.set_servers(client_port::KnownServers(Arc::downgrade(&port), endpoint.clone()));
     port_config.rdb_source = Some(port.clone().rdb_source(endpoint.clone()));
     port_config.shard_source = Some(port.clone());
+    let shard_links = ShardLinks::new(port.clone(), endpoint.clone(), port_config.channels.clone());
+    port_config.other_shards = Some(shard_links.other_shards());
     usage::watch(Vec::from_iter(dir.clone()), &port_config.counters);
     let node = || Node::new(NodeKind::LoadBalancer, port.clone(), port_config.counters.clone());
     let (orders, administrators) = mpsc::channel(MAX_ADMINISTRATORS);
@@ -188,6 +192,7 @@ async fn serve(
     let mut event_loop = EventLoop {
         sentinel,
         master_watch: None,
+        shard_links,
         state: LbState::Live,
         process,
         balancer,
@@ -223,6 +228,7 @@ struct EventLoop {
     sentinel: Option<Sentinel>,
     /// Watches the master load balancer. Used only without a sentinel, which has its own watch.
     master_watch: Option<MasterWatch>,
+    shard_links: ShardLinks,
     state: LbState,
     /// The random id of this process, as sent in its `Hello`.
     process: u64,
@@ -345,6 +351,9 @@ impl EventLoop {
     }
 
     fn open(&mut self, link: &Link, hello: Hello) {
+        if self.shard_links.expects(&hello.from) {
+            return self.shard_links.accept(link);
+        }
         self.last_link_id += 1;
         let id = LinkId(self.last_link_id);
         let remote = link.remote();
@@ -407,6 +416,8 @@ impl EventLoop {
                 master.map(|at| MasterWatch::at_client_port(at, self.inputs.clone()));
         }
         self.reach.update(self.started.elapsed(), &routes, &balancer, self.sentinel.as_ref());
+        // The Pub/Sub hub must know all shards before the settings let it serve subscribers.
+        self.shard_links.update(&balancer);
         let (settings, are_newest) = balancer.cluster_settings();
         self.access.set_settings(settings, are_newest);
         let cluster = balancer.cluster();

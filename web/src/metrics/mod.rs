@@ -7,6 +7,7 @@
 
 mod exposition;
 mod findings;
+mod shards;
 
 use std::sync::{Arc, OnceLock};
 
@@ -63,6 +64,7 @@ pub(crate) async fn scrape(
                 }
                 findings::add_cluster_info(status.cluster, &mut text);
                 servers(&status, &mut text);
+                shards::add(&status.shards, &mut text);
                 findings::add_latency_metrics(&status, &mut text);
                 add_reported_queue_metrics(&status, &mut text);
                 add_reported_watch_metrics(&status, &mut text);

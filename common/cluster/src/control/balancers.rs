@@ -51,6 +51,9 @@ pub struct ListedLb {
     /// `client`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub certificate_gap: Option<CertificateGap>,
+    /// The UDP address for other nodes. Set only in a shard, where other shards need it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub peer: Option<SocketAddr>,
 }
 
 /// Describes what a certificate lists instead of its node's IP address.

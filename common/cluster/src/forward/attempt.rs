@@ -119,7 +119,8 @@ impl AttemptOutcome {
             Refusal::TooLarge
             | Refusal::OutOfMemory
             | Refusal::ReplyTooLarge
-            | Refusal::NotUpgraded => None,
+            | Refusal::NotUpgraded
+            | Refusal::Sharded => None,
         }
     }
 

@@ -74,6 +74,7 @@ kinds! {
     StoreFull "store-full" Critical Some("memory");
     DataDisagree "data-disagree" Critical Some("data");
     RivalStopped "rival-stopped" Critical Some("data");
+    ShardInactive "shard-inactive" Critical Some("shards");
     ReplicaRefused "replica-refused" Critical None;
     CertificateExpired "certificate-expired" Critical None;
 
@@ -82,6 +83,8 @@ kinds! {
     ServerBehind "server-behind" Warning None;
     StandbyBehind "standby-behind" Warning None;
     LbAway "lb-away" Warning None;
+    ShardDown "shard-down" Warning Some("shards");
+    ShardsDiffer "shards-differ" Warning Some("shards");
     LeaderRelayed "leader-relayed" Warning None;
     FewerVoters "fewer-voters" Warning None;
     VotersUnlinked "voters-unlinked" Warning None;

@@ -14,6 +14,7 @@
 //! | `members.rs` | the leader, the voters, each server's replication state, load balancers |
 //! | `standbys.rs` | the lag of standbys, and the `--standby` option |
 //! | `rivals.rs` | writes left behind in a rival cluster that has yielded to this one |
+//! | `shards.rs` | the other shards of a sharded deployment |
 //! | `capacity.rs` | the memory limit, process memory, disk space, connections |
 //! | `nodes.rs` | certificates, settings, open ports, versions, the cluster's time, clocks |
 //! | `data.rs` | scheduled backups, pops in doubt, unfinished migrations from Redis |
@@ -26,6 +27,7 @@ mod finding;
 mod members;
 mod nodes;
 mod rivals;
+mod shards;
 mod standbys;
 #[cfg(test)]
 mod tests;
@@ -49,6 +51,7 @@ pub fn findings(status: &Status) -> Vec<Finding> {
         data::check_queues,
         data::check_migrations,
         rivals::check,
+        shards::check,
     ];
     let mut found: Vec<_> = checks.iter().flat_map(|check| check(status)).collect();
     found.iter_mut().for_each(|finding| append_host_to_advice(status, finding));

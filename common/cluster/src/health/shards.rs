@@ -1,0 +1,60 @@
+//! Checks the shards of a sharded deployment.
+
+use model::shards::{count_slots, format_slots};
+
+use super::finding::{Finding, Kind};
+use crate::shards::{ShardState, ShardStatus};
+use crate::status::Status;
+
+pub(super) fn check(status: &Status) -> Vec<Finding> {
+    let own = status.shards.iter().find(|shard| shard.is_own).map_or(0, |shard| shard.id);
+    let differing = status.shards.iter().filter(|shard| !shard.differing_settings.is_empty());
+    let differing = differing.map(|shard| {
+        let names = shard.differing_settings.join(", ");
+        Finding::new(
+            Kind::ShardsDiffer,
+            format!("shards {own} and {} differ in: {names}", shard.id),
+            format!(
+                "users and settings are changed per shard: repeat the change on each, for example \
+                 with `--lb {}`",
+                shard.hosts[0]
+            ),
+        )
+    });
+    status.shards.iter().filter_map(check_state).chain(differing).collect()
+}
+
+fn check_state(shard: &ShardStatus) -> Option<Finding> {
+    let ShardStatus { id, slots, hosts, .. } = shard;
+    let consequence = match count_slots(slots) {
+        0 => "it owns no slots".to_owned(),
+        _ => format!("its slots {} are not served", format_slots(slots)),
+    };
+    let look = format!("`store status --lb {}` shows that shard", hosts[0]);
+    let (kind, problem, advice) = match shard.state {
+        ShardState::Serving => return None,
+        // The checks of the members already report this.
+        ShardState::NoLeader if shard.is_own => return None,
+        ShardState::NoLeader => (Kind::ShardDown, "has no leader", look),
+        ShardState::Unreachable => {
+            let cause = format!("no load balancer of shard {id} replies to this one");
+            let advice = format!(
+                "{look}; shards need the same cluster key, and must reach each other's UDP ports"
+            );
+            return Some(Finding::new(Kind::ShardDown, cause, advice));
+        }
+        ShardState::Forming => {
+            let cause = format!("the setup of shard {id} is unfinished");
+            let advice = "repeat `store shards form` with one host of each shard";
+            return Some(Finding::new(Kind::ShardInactive, cause, advice));
+        }
+        ShardState::Suspended => (
+            Kind::ShardInactive,
+            "has been restored, recovered or replaced",
+            "make sure that no other copy of it is running, and run `store shards form --readmit` \
+             with one host of each shard"
+                .to_owned(),
+        ),
+    };
+    Some(Finding::new(kind, format!("shard {id} {problem}, and {consequence}"), advice))
+}

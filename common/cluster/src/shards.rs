@@ -1,0 +1,106 @@
+//! What the [shards](model::shards) of a deployment tell each other, and what the status shows
+//! about them.
+//!
+//! Each load balancer keeps a link to one load balancer of every other shard. Both ends exchange
+//! [`Greeting`]s over it. Nothing in a greeting affects which slots a shard owns.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+
+use model::shards::{Member, ShardId, SlotRange};
+use serde::{Deserialize, Serialize};
+
+/// A load balancer's periodic message to a load balancer of another shard.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Greeting {
+    /// The id of the sender's deployment.
+    pub deployment: u64,
+    /// The sender's description of its own shard.
+    pub report: ShardReport,
+    /// The receiver's shard as the sender knows it. From this, a cluster that has been replaced
+    /// learns that it must stop serving.
+    pub receiver: Option<Member>,
+}
+
+/// A load balancer's description of its own shard.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct ShardReport {
+    /// The shard with all of its hosts. Those that are serving come first.
+    pub member: Member,
+    /// The number of hosts that are serving.
+    pub live_hosts: usize,
+    /// Whether the sender is cut off from the rest of its shard, so that this report is outdated.
+    pub is_cut_off: bool,
+    /// Whether the shard serves its slots.
+    pub state: ShardState,
+    /// The shard's data and traffic.
+    pub usage: ShardUsage,
+    /// See [`ClusterSettings::fingerprints`](model::settings::ClusterSettings::fingerprints).
+    pub fingerprints: BTreeMap<String, u64>,
+}
+
+/// Whether a shard serves its slots.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum ShardState {
+    /// The shard has a leader and serves its slots.
+    Serving,
+    /// The shard has no leader.
+    NoLeader,
+    /// No load balancer of the shard replies.
+    Unreachable,
+    /// The shard's setup is unfinished.
+    Forming,
+    /// The shard is [suspended](model::shards::Stage::Suspended).
+    Suspended,
+}
+
+impl ShardState {
+    /// Returns the state in words.
+    pub fn name(self) -> &'static str {
+        match self {
+            ShardState::Serving => "serving",
+            ShardState::NoLeader => "no leader",
+            ShardState::Unreachable => "unreachable",
+            ShardState::Forming => "forming",
+            ShardState::Suspended => "suspended",
+        }
+    }
+}
+
+/// A shard's data and traffic.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
+pub struct ShardUsage {
+    /// The number of keys.
+    pub keys: u64,
+    /// The memory of the keys and values.
+    pub memory_bytes: u64,
+    /// The memory limit, or 0 if there is none.
+    pub limit_bytes: u64,
+    /// The recent rate of keys read.
+    pub reads_per_second: u64,
+    /// The recent rate of writes.
+    pub writes_per_second: u64,
+}
+
+/// One shard in a cluster's [`Status`](crate::status::Status).
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct ShardStatus {
+    /// The shard's number.
+    pub id: ShardId,
+    /// The id of the shard's cluster.
+    pub cluster: String,
+    /// Whether this is the shard that produced the status.
+    pub is_own: bool,
+    /// Whether the shard serves its slots.
+    pub state: ShardState,
+    /// The slots that the shard owns.
+    pub slots: Vec<SlotRange>,
+    /// The client addresses of the shard's load balancers, starting with the master.
+    pub hosts: Vec<SocketAddr>,
+    /// The shard's data and traffic, unless it is unreachable.
+    pub usage: Option<ShardUsage>,
+    /// The settings in which the shard differs from the one that produced the status. `users`
+    /// stands for the users and their permissions.
+    pub differing_settings: Vec<String>,
+}

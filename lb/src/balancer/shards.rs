@@ -1,0 +1,253 @@
+//! Tracks the other [shards](model::shards) of the deployment: where their hosts are, and whether
+//! they serve.
+//!
+//! The layout in the cluster's log records where each shard was last seen, and servers use that for
+//! `MOVED`. A load balancer has fresher knowledge from the [`Greeting`]s of other shards, and uses
+//! it for `CLUSTER`. The shard's master also [records](Balancer::layout_to_record) it in the log.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use base::telemetry::counts::Counted;
+use cluster::control::Role;
+use cluster::shards::{Greeting, ShardReport, ShardState, ShardStatus, ShardUsage};
+use model::shards::{Host, Layout, Member, ShardId, Stage};
+
+use super::Balancer;
+
+/// How often a load balancer greets each other shard.
+pub const GREETING_INTERVAL: Duration = Duration::from_millis(500);
+
+/// A link to another shard is given up after this long without a reply.
+pub const GREETING_TIMEOUT: Duration = Duration::from_millis(1500);
+
+/// A shard counts as unreachable after this long without a report. That leaves time to try its
+/// other hosts.
+const UNREACHABLE_AFTER: Duration = Duration::from_secs(4);
+
+/// The interval over which the request rates are measured.
+const RATE_INTERVAL: Duration = Duration::from_secs(2);
+
+/// What a load balancer knows about the shards beyond the recorded layout.
+#[derive(Default, Debug)]
+pub(super) struct ShardTracker {
+    /// The latest report of each other shard, and when it arrived.
+    reports: BTreeMap<ShardId, (Duration, ShardReport)>,
+    /// The cluster that has replaced this one as its shard, if another shard has named one.
+    successor: Option<Member>,
+    /// The fingerprints of this cluster's settings, and the version of those settings.
+    fingerprints: (u64, BTreeMap<String, u64>),
+    /// The time of the last measurement, and the total reads and writes at that time.
+    measured: Option<(Duration, [u64; 2])>,
+    /// The reads and writes per second.
+    rates: [u64; 2],
+}
+
+impl Balancer {
+    /// Returns the layout in the cluster's settings, if the cluster is an active or suspended shard.
+    pub fn established_layout(&self) -> Option<&Arc<Layout>> {
+        self.cluster_settings().0.recorded_layout().filter(|layout| layout.is_established())
+    }
+
+    /// Returns the greeting for a load balancer of the shard `to`.
+    pub fn greeting(&self, to: ShardId) -> Option<Greeting> {
+        let layout = self.established_layout()?;
+        let reported = self.shard_tracker.reports.get(&to).map(|(_, report)| &report.member);
+        let receiver = layout.member(to).into_iter().chain(reported).max_by_key(|it| it.claim());
+        let report = self.own_report(layout);
+        Some(Greeting { deployment: layout.deployment, report, receiver: receiver.cloned() })
+    }
+
+    /// Handles another shard's greeting. `is_dialed` is whether this load balancer opened the link.
+    ///
+    /// # Errors
+    /// Fails if the sender is not the cluster that acts as another shard of this deployment. After
+    /// replying, the caller should look for another host.
+    pub fn handle_greeting(&mut self, greeting: Greeting, is_dialed: bool) -> Result<(), String> {
+        let layout = self.established_layout().cloned().ok_or("this cluster is not a shard")?;
+        let Greeting { deployment, report, receiver } = greeting;
+        let id = report.member.id;
+        if deployment != layout.deployment || id == layout.own || report.member.hosts.is_empty() {
+            return Err("it is not another shard of this deployment".to_owned());
+        }
+        let tracker = &mut self.shard_tracker;
+        let own = layout.own_member();
+        if let Some(successor) = receiver.filter(|it| it.id == own.id && it.claim() > own.claim()) {
+            tracker.successor = Some(successor);
+        }
+
+        // A suspended copy has the claim of the cluster that it was copied from. Its report is
+        // useful for the status, but must not displace the reports of that cluster.
+        let known = tracker.reports.get(&id);
+        let claims = layout.member(id).into_iter().chain(known.map(|(_, it)| &it.member));
+        if claims.map(Member::claim).max() > Some(report.member.claim()) {
+            return Err(format!("it has been replaced as shard {id}"));
+        }
+        if report.is_cut_off {
+            return Err("it is cut off from its shard".to_owned());
+        }
+
+        // The hosts of a shard may briefly disagree about the master, so follow only one of them.
+        // The others matter if that one is gone, or if the shard has moved to new addresses.
+        let is_fresh = known.is_some_and(|(at, _)| self.now < *at + GREETING_TIMEOUT);
+        if is_dialed || !is_fresh {
+            tracker.reports.insert(id, (self.now, report));
+        }
+        Ok(())
+    }
+
+    /// Returns the addresses at which to look for `shard`, and its DNS names. The master comes last,
+    /// because another host can report at once when the master fails.
+    pub fn shard_addresses(&self, shard: ShardId) -> (Vec<SocketAddr>, Vec<String>) {
+        let recorded = self.established_layout().and_then(|layout| layout.member(shard));
+        let reported = self.shard_tracker.reports.get(&shard).map(|(_, report)| &report.member);
+        let mut addresses = Vec::new();
+        for hosts in reported.into_iter().chain(recorded).map(|member| &member.hosts) {
+            for Host { peer, .. } in hosts[1..].iter().chain(&hosts[..1]) {
+                if !addresses.contains(peer) {
+                    addresses.push(*peer);
+                }
+            }
+        }
+        (addresses, recorded.map(|member| member.names.clone()).unwrap_or_default())
+    }
+
+    /// Returns `recorded` with only the hosts that are serving, as far as they are known.
+    pub fn current_layout(&self, recorded: &Layout) -> Layout {
+        let mut layout = recorded.clone();
+        for report in self.serving_reports() {
+            let mut member = report.member.clone();
+            member.hosts.truncate(report.live_hosts.max(1));
+            layout.learn(&member);
+        }
+        let (mut hosts, live_hosts) = self.own_hosts();
+        hosts.truncate(live_hosts);
+        layout.members[usize::from(layout.own) - 1].hosts = hosts;
+        layout
+    }
+
+    /// Returns the next revision of the layout, if this load balancer is the master and knows of a
+    /// change that the log should record.
+    pub fn layout_to_record(&self) -> Option<Layout> {
+        let recorded = self.established_layout()?;
+        let shard = self.shard();
+        if shard.is_replica() || shard.is_down || self.routes.leader.is_none() {
+            return None;
+        }
+        let mut layout = recorded.next(recorded.stage);
+        let others = self.serving_reports().map(|report| &report.member);
+        others.chain(&self.shard_tracker.successor).for_each(|member| layout.learn(member));
+        layout.members[usize::from(layout.own) - 1].hosts = self.own_hosts().0;
+
+        // The order of the replicas changes whenever one of them restarts, and is not worth a write.
+        let essentials = |it: &Member| {
+            (it.generation, it.cluster.clone(), it.hosts[0], BTreeSet::from_iter(it.hosts.clone()))
+        };
+        let is_same =
+            layout.members.iter().map(essentials).eq(recorded.members.iter().map(essentials));
+        (!is_same || layout.stage != recorded.stage).then_some(layout)
+    }
+
+    /// Describes all shards for the status. Returns nothing if the cluster has no layout.
+    pub fn shard_statuses(&self) -> Vec<ShardStatus> {
+        let Some(recorded) = self.cluster_settings().0.recorded_layout() else { return Vec::new() };
+        let own = self.own_report(recorded);
+        let shown = |member: &Member| recorded.is_established() || member.id == recorded.own;
+        let members = self.current_layout(recorded).members.into_iter().filter(shown);
+        let statuses = members.map(|member| {
+            let is_own = member.id == recorded.own;
+            let heard = self.shard_tracker.reports.get(&member.id);
+            let heard = heard.filter(|(at, _)| self.now < *at + UNREACHABLE_AFTER);
+            let report = if is_own { Some(&own) } else { heard.map(|(_, report)| report) };
+            ShardStatus {
+                id: member.id,
+                cluster: member.cluster,
+                is_own,
+                state: report.map_or(ShardState::Unreachable, |report| report.state),
+                slots: member.slots,
+                hosts: member.hosts.iter().map(|host| host.client).collect(),
+                usage: report.map(|report| report.usage),
+                differing_settings: report.map(|it| differences(&own, it)).unwrap_or_default(),
+            }
+        });
+        statuses.collect()
+    }
+
+    /// Updates the values that this load balancer reports about its own shard.
+    pub(super) fn measure_shard(&mut self) {
+        let settings = self.cluster_settings().0;
+        if settings.recorded_layout().is_none() {
+            return;
+        }
+        if self.shard_tracker.fingerprints.0 != settings.version() {
+            self.shard_tracker.fingerprints = (settings.version(), settings.fingerprints());
+        }
+        let tracker = &mut self.shard_tracker;
+        if tracker.measured.is_none_or(|(at, _)| self.now >= at + RATE_INTERVAL) {
+            let counts = || self.registry.iter().map(|entry| &entry.report.counts);
+            let reads = counts().map(|it| it.of(Counted::CmdGet)).sum();
+            let totals = [reads, counts().map(|it| it.writes()).sum()];
+            if let Some((at, before)) = tracker.measured.replace((self.now, totals)) {
+                let elapsed_ms = (self.now - at).as_millis() as u64;
+                tracker.rates =
+                    [0, 1].map(|i| totals[i].saturating_sub(before[i]) * 1000 / elapsed_ms);
+            }
+        }
+    }
+
+    /// Iterates over the latest reports of the other shards, except for those of suspended copies.
+    fn serving_reports(&self) -> impl Iterator<Item = &ShardReport> {
+        let reports = self.shard_tracker.reports.values().map(|(_, report)| report);
+        reports.filter(|report| report.state != ShardState::Suspended)
+    }
+
+    /// Returns this shard's hosts and how many of them are serving. The master comes first, then
+    /// the others that are serving, and then the rest.
+    fn own_hosts(&self) -> (Vec<Host>, usize) {
+        let shard = self.shard();
+        let own = Host { client: self.settings.client, peer: self.settings.peer };
+        let listed = self.lb_list().balancers.iter().filter(|lb| lb.client != own.client);
+        let listed = listed.filter_map(|lb| Some(Host { client: lb.client, peer: lb.peer? }));
+        let mut hosts = Vec::from_iter(listed.chain([own]));
+        let is_live =
+            |host: &Host| host.client == shard.master || shard.replicas.contains(&host.client);
+        hosts.sort_by_key(|host| (host.client != shard.master, !is_live(host), *host));
+        let live_hosts = hosts.iter().filter(|host| is_live(host)).count();
+        (hosts, live_hosts)
+    }
+
+    fn own_report(&self, layout: &Layout) -> ShardReport {
+        let (hosts, live_hosts) = self.own_hosts();
+        let reports = self.registry.iter().map(|entry| &entry.report);
+        let newest = reports.max_by_key(|it| (it.term, it.role == Role::Leader, it.applied_index));
+        let [reads_per_second, writes_per_second] = self.shard_tracker.rates;
+        ShardReport {
+            member: Member { hosts, ..layout.own_member().clone() },
+            live_hosts,
+            is_cut_off: self.shard().is_down,
+            state: match layout.stage {
+                Stage::Proposed | Stage::Reserved => ShardState::Forming,
+                Stage::Suspended => ShardState::Suspended,
+                Stage::Active if self.routes.leader.is_none() => ShardState::NoLeader,
+                Stage::Active => ShardState::Serving,
+            },
+            usage: ShardUsage {
+                keys: newest.map_or(0, |report| report.keys),
+                memory_bytes: newest.map_or(0, |report| report.memory_bytes),
+                limit_bytes: newest.map_or(0, |report| report.limit_bytes),
+                reads_per_second,
+                writes_per_second,
+            },
+            fingerprints: self.shard_tracker.fingerprints.1.clone(),
+        }
+    }
+}
+
+/// Returns the names of the settings in which two shards differ.
+fn differences(one: &ShardReport, other: &ShardReport) -> Vec<String> {
+    let names = BTreeSet::from_iter(one.fingerprints.keys().chain(other.fingerprints.keys()));
+    let differs = |name: &&String| one.fingerprints.get(*name) != other.fingerprints.get(*name);
+    names.into_iter().filter(differs).cloned().collect()
+}
