@@ -20,6 +20,7 @@ use tools::backup::repository::Location;
 use crate::commands::StartCommand;
 use crate::config_file::ConfigFile;
 use crate::error::{Error, Result};
+use crate::key::Scope;
 use crate::key::{Definition, Key, NodeKind, Origin, Value};
 use crate::options::*;
 use crate::values::DEFAULT_DIR;
@@ -141,6 +142,34 @@ impl Config {
     /// Removes an option's value.
     pub fn unset<T>(&mut self, key: Key<T>) {
         self.values.remove(key.name);
+    }
+
+    /// Returns an option's value as text, if it is set.
+    pub fn text<T>(&self, key: Key<T>) -> Option<&str> {
+        self.values.get(key.name).map(|value| &*value.text)
+    }
+
+    /// Returns these options without those that only one node can have, such as ports.
+    #[must_use]
+    pub fn without_exclusive(&self) -> Config {
+        let mut shared = self.clone();
+        self.iter()
+            .filter(|(it, _)| it.is_exclusive)
+            .for_each(|(it, _)| _ = shared.values.remove(it.name));
+        shared
+    }
+
+    /// Copies the options that are not set here from `other`, the options of a node of another
+    /// cluster. Addresses and other options that are specific to that node are skipped.
+    pub fn inherit(&mut self, other: &Config) {
+        for (option, value) in other.iter() {
+            let is_shared = matches!(option.scope, Scope::Node | Scope::Only(_))
+                && !option.is_exclusive
+                && ![EXPECT.name, STANDBY.name].contains(&option.name);
+            if is_shared {
+                self.values.entry(option.name).or_insert_with(|| value.clone());
+            }
+        }
     }
 
     /// Returns the subset of a host's options that applies to one node. Exclusive options, such as

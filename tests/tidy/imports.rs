@@ -14,6 +14,7 @@ pub(super) const ORDER: &[(&str, &[&str])] = &[
             "transaction",
             "commands",
             "settings",
+            "shards",
             "units",
             "operation",
             "limits",

@@ -125,6 +125,13 @@ impl Error {
         }
     }
 
+    /// Returns whether the request was refused because the cluster is a shard, which serves no
+    /// memcached commands.
+    #[doc(hidden)]
+    pub fn is_from_shard(&self) -> bool {
+        matches!(self, Error::ServerError(text) if parse_refusal(text.as_bytes()) == Some(Refusal::Sharded))
+    }
+
     /// Returns a clearer message if a node of an earlier release rejected a request as malformed
     /// because it does not support database `db`.
     pub(crate) fn missing_database(&self, db: u8) -> Option<String> {

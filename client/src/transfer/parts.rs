@@ -14,6 +14,7 @@ use client_core::api::transaction::{
 use client_core::error::Error;
 use model::limits::MAX_PREFIX_BYTES;
 use model::operation::ItemType;
+use model::shards::slot_of;
 
 use super::element::{self, DumpedElement};
 use super::evictions::EvictionTracker;
@@ -204,13 +205,20 @@ pub(super) struct Staging {
 
 impl Staging {
     pub(super) fn new(item: &ExtendedItem) -> Self {
-        let suffix = format!("{STAGING_MARKER}{:0DIGITS$x}", rand::random::<u64>()).into_bytes();
-        let kept = item.key.len().min(MAX_PREFIX_BYTES - suffix.len());
-        Staging {
-            db: item.db,
-            key: [&item.key[..kept], &suffix].concat(),
-            suffix,
-            has_begun: false,
+        let suffix_bytes = STAGING_MARKER.len() + DIGITS;
+        let kept = &item.key[..item.key.len().min(MAX_PREFIX_BYTES - suffix_bytes)];
+        let mut key = [kept, STAGING_MARKER.as_bytes(), &[b'0'; DIGITS]].concat();
+
+        // A shard accepts the temporary key only if it is in the same slot as the final one.
+        let slot = slot_of(&item.key);
+        let digits = key.len() - DIGITS;
+        loop {
+            let number = format!("{:0DIGITS$x}", rand::random::<u64>());
+            key[digits..].copy_from_slice(number.as_bytes());
+            if slot_of(&key) == slot {
+                let suffix = key[kept.len()..].to_vec();
+                return Staging { db: item.db, key, suffix, has_begun: false };
+            }
         }
     }
 

@@ -84,7 +84,7 @@ async fn write_all(
     for _ in 0..LANES {
         let (lane, mut batches) = mpsc::channel::<Vec<Record>>(1);
         lanes.push(lane);
-        let cluster = to.clone();
+        let cluster = to.for_bulk_transfer();
         let copied = copied.clone();
         let progress = progress.clone();
         tasks.spawn(async move {
@@ -181,7 +181,8 @@ async fn store(
                 Record::Extended(item) => items.push(item),
             }
         }
-        store_plain(cluster, entries, keep, copied, written).await?;
+        let for_shard = store_plain(cluster, entries, keep, copied, written).await?;
+        items.extend(for_shard.into_iter().map(ExtendedItem::from));
         items.sort_by_key(|item| item.db);
         for items in
             items.chunk_by(|a, b| a.db == b.db).flat_map(|all| all.chunks(MAX_TRANSACTION_KEYS))
@@ -204,13 +205,15 @@ fn reorderable_prefix_len(records: &[Record]) -> usize {
     records.iter().take_while(|record| keys.insert((record.db(), record.key()))).count()
 }
 
+/// Stores plain strings with meta commands. Returns those that need a transaction instead, because
+/// the store is a shard.
 async fn store_plain(
     cluster: &Cluster,
     entries: Vec<Entry>,
     keep: bool,
     copied: &EvictionTracker,
     written: &mut Written,
-) -> Result<(), Error> {
+) -> Result<Vec<Entry>, Error> {
     let verb = if keep { StoreVerb::Add } else { StoreVerb::Set };
     let mut calls = Vec::new();
     let mut sent = Vec::new();
@@ -227,22 +230,24 @@ async fn store_plain(
         }
     }
     if calls.is_empty() {
-        return Ok(());
+        return Ok(Vec::new());
     }
-    for (entry, reply) in sent.iter().zip(cluster.run_each(calls).await?) {
+    let mut for_shard = Vec::new();
+    for (entry, reply) in sent.into_iter().zip(cluster.run_each(calls).await?) {
         match reply.and_then(meta::outcome) {
             Ok((Outcome::Stored, _)) => {
                 written.stored += 1;
                 copied.record_plain(&entry.key, entry.value.len(), entry.expires);
             }
             Ok(_) => written.kept += 1,
+            Err(error) if error.is_from_shard() => for_shard.push(entry),
             Err(error) if error.is_refusal() => {
-                written.refuse(entry, error.of_value(entry.value.len()));
+                written.refuse(&entry, error.of_value(entry.value.len()));
             }
             Err(error) => return Err(error),
         }
     }
-    Ok(())
+    Ok(for_shard)
 }
 
 /// Stores items of one database in a single transaction. The whole transaction has no effect if one

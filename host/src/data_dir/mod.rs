@@ -138,6 +138,28 @@ impl DataDir {
         self.dir.join("commands.lock")
     }
 
+    /// Iterates over the data directories of shard 2 and later, which `store up --shards` creates
+    /// below this one.
+    pub fn further_shards(&self) -> impl Iterator<Item = DataDir> {
+        (2..).map(|number| self.shard(number)).take_while(|shard| shard.dir.is_dir())
+    }
+
+    /// Returns the data directory of a further shard, creating it if necessary. It shares this
+    /// directory's cluster key through a link, so that a rotation of the key covers all shards.
+    pub fn create_shard(&self, number: u16) -> CommandResult<DataDir> {
+        let shard = DataDir::create(&self.shard(number).dir)?;
+        let link = shard.own_key_file();
+        if self.own_key_file().exists() && !link.exists() {
+            std::os::unix::fs::symlink("../cluster.key", &link)
+                .with_context(|| format!("cannot create the link {}", link.display()))?;
+        }
+        Ok(shard)
+    }
+
+    fn shard(&self, number: u16) -> DataDir {
+        DataDir { dir: self.dir.join(format!("shard-{number}")) }
+    }
+
     /// Returns the node called `name`, whose directory need not exist.
     pub fn node(&self, name: &str) -> Node {
         Node { name: name.to_owned(), dir: self.dir.join(name) }

@@ -8,6 +8,7 @@
 //! | `access` | authentication at client ports |
 //! | `orders` | orders for the leader, and the links that carry them |
 //! | `hosts` | the nodes on other hosts |
+//! | `shards` | joining clusters into a sharded deployment |
 //! | `diagnosis` | why a load balancer does not reply |
 //!
 //! This module finds the cluster that a command operates on. Its load balancers are given on the
@@ -19,6 +20,7 @@ pub mod diagnosis;
 pub mod hosts;
 pub mod orders;
 pub mod query;
+pub mod shards;
 mod target;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -6,6 +6,7 @@
 //! | `table`, `time`, `backup_schedule` | formats tables, timestamps and the state of backups |
 
 pub mod backup_schedule;
+pub mod shards;
 pub mod suggestions;
 pub mod table;
 pub mod time;
@@ -101,6 +102,12 @@ impl Failure {
     /// Joins the messages of several failures, one per line.
     pub fn join_messages(failures: &[Failure]) -> String {
         failures.iter().map(|failure| &*failure.message).collect::<Vec<_>>().join("\n")
+    }
+
+    /// Fails with the messages of all `failures` and the exit status of the first, if there are any.
+    pub fn combine(failures: Vec<Failure>) -> CommandResult {
+        let message = Failure::join_messages(&failures);
+        failures.into_iter().next().map_or(Ok(()), |first| Err(Failure { message, ..first }))
     }
 
     /// Creates a failure with exit code [`UNREACHABLE`].

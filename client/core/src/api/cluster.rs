@@ -49,6 +49,8 @@ pub enum Outcome {
 #[derive(Clone, Debug)]
 pub struct Cluster {
     pool: Arc<Pool>,
+    /// See [`Cluster::for_bulk_transfer`].
+    pub(super) spans_slots: bool,
 }
 
 impl Cluster {
@@ -57,7 +59,10 @@ impl Cluster {
     /// Once the client has learned of servers, it asks them as well, so it keeps working even if
     /// all load balancers are down.
     pub fn new(lbs: Vec<SocketAddr>, options: Options) -> Self {
-        Cluster { pool: Arc::new(Pool::new(KnownServers::from_lbs(lbs), options)) }
+        Cluster {
+            pool: Arc::new(Pool::new(KnownServers::from_lbs(lbs), options)),
+            spans_slots: false,
+        }
     }
 
     /// Creates a client from a load balancer's URL, `redis://[[user]:password@]host[:port][/db]`,
@@ -97,7 +102,10 @@ impl Cluster {
     /// Creates a client for a fixed list of servers. The client prefers the first server and never
     /// discovers others.
     pub fn with_servers(servers: Vec<SocketAddr>, options: Options) -> Self {
-        Cluster { pool: Arc::new(Pool::new(KnownServers::from_servers(servers), options)) }
+        Cluster {
+            pool: Arc::new(Pool::new(KnownServers::from_servers(servers), options)),
+            spans_slots: false,
+        }
     }
 
     /// Creates a client for the load balancer or server that listens on the Unix socket `path`.
@@ -120,7 +128,15 @@ impl Cluster {
         if let Some(path) = &self.options().access.unix_socket {
             options.access = options.access.at_unix_socket(path.clone());
         }
-        Cluster { pool: Arc::new(self.pool.another(options)) }
+        Cluster { pool: Arc::new(self.pool.another(options)), spans_slots: self.spans_slots }
+    }
+
+    /// Returns a client whose transactions may combine keys of different slots, as long as one shard
+    /// owns all of them. This is for copying data, where the keys are unrelated.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn for_bulk_transfer(&self) -> Self {
+        Cluster { spans_slots: true, ..self.clone() }
     }
 
     /// Returns the options that this client was created with.

@@ -313,6 +313,11 @@ impl Url {
         self.login.is_some()
     }
 
+    /// Returns the URL of another node that takes the same login.
+    pub(super) fn at(&self, address: Address) -> Url {
+        Url { address, ..self.clone() }
+    }
+
     pub(super) fn port(&self) -> u16 {
         self.address.port.unwrap_or(RedisUrl::DEFAULT_PORT)
     }

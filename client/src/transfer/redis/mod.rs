@@ -9,6 +9,7 @@
 //! | `queue` | uses the same connection type for the job queue of `store up --demo` |
 //! | `libraries` | copies function libraries |
 //! | `info` | parses what the source reports about itself |
+//! | `cluster` | finds the primaries of a Redis Cluster, and selects keys by slot |
 //! | `snapshot` | reads an RDB file |
 //! | `follow` | follows the source's writes as a replica |
 //! | `check`, `compare` | predict what would not work, and find what differs afterward |
@@ -17,6 +18,7 @@
 //! | `report` | the result of a copy |
 
 mod check;
+mod cluster;
 mod compare;
 mod extra_keys;
 mod follow;
@@ -38,9 +40,11 @@ use std::time::Instant;
 
 use client_core::api::cluster::Cluster;
 use client_core::connection::access::Access;
+use model::shards::SlotRange;
 
 use super::assemble::{ItemSender, Purpose};
 use check::Survey;
+use cluster::SlotFilter;
 use compare::Comparer;
 use extra_keys::Sweeper;
 use info::Info;
@@ -49,6 +53,8 @@ use reader::Reader;
 use target::TargetLimits;
 
 pub use check::Forecast;
+#[doc(hidden)]
+pub use cluster::{Primary, primaries};
 pub use compare::Comparison;
 pub use extra_keys::ExtraKeys;
 pub use follow::{Event, Follower, Lag, repair};
@@ -88,6 +94,14 @@ impl Source {
     #[must_use]
     pub fn with_extra_keys(self, extra_keys: ExtraKeys) -> Self {
         Source { extra_keys, ..self }
+    }
+
+    /// Restricts a copy or a check to the keys in `slots`, for a destination that is a shard.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_slots(mut self, slots: Option<&[SlotRange]>) -> Self {
+        self.reader.filter = SlotFilter(slots.map(Into::into));
+        self
     }
 
     /// Returns the number of keys of all types, if the server reports it.
@@ -176,7 +190,8 @@ impl Source {
         let before = self.reader.info.clone();
         let persistent_counted = self.reader.min_persistent_keys();
         let lifetimes = self.reader.lifetimes.clone();
-        let persistent_read = lifetimes.persistent;
+        // The keys of other shards were listed too, but their TTLs are unknown.
+        let persistent_read = lifetimes.persistent + self.reader.filtered_out;
 
         // If Redis may have been written to since the copy began, compare both sides. That finds
         // new and changed keys. Deleted keys show up only as a lower number of items.

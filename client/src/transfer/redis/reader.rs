@@ -10,6 +10,7 @@ use base::os::time::unix_ms;
 use model::limits::MAX_LONG_KEY_BYTES;
 use model::operation::ItemType;
 
+use super::cluster::SlotFilter;
 use super::info::{Info, count_in};
 use super::link::{Link, Reply, SourceError};
 use super::pages::{PagedReader, Stop, single_page_command};
@@ -36,6 +37,9 @@ pub(super) struct Reader {
     /// The server's `INFO` at the time when the reader was created.
     pub(super) info: Info,
     pub(super) only_db: Option<u8>,
+    pub(super) filter: SlotFilter,
+    /// The number of listed keys that `filter` has not selected.
+    pub(super) filtered_out: u64,
     /// The databases to read, and whether hash fields may expire in each.
     databases: BTreeMap<u8, bool>,
     /// The number of keys in the databases to read, or `None` if the server refuses `INFO`.
@@ -134,6 +138,8 @@ impl Reader {
             skew_ms: info.skew_ms(),
             info,
             only_db,
+            filter: SlotFilter::default(),
+            filtered_out: 0,
             databases,
             keys,
             lifetimes: TtlHistogram::default(),
@@ -145,7 +151,11 @@ impl Reader {
 
     /// Returns a new reader on the same connection, based on the server's current state.
     pub(super) async fn refreshed(self) -> Result<Self, SourceError> {
-        Ok(Reader { db: self.db, ..Reader::new(self.link, self.only_db).await? })
+        Ok(Reader {
+            db: self.db,
+            filter: self.filter,
+            ..Reader::new(self.link, self.only_db).await?
+        })
     }
 
     pub(super) fn has_expiring_fields(&self) -> bool {
@@ -192,7 +202,9 @@ impl Reader {
                     .link
                     .request(&[b"SCAN", &cursor, b"COUNT", SCAN_COUNT], MAX_PAGE_BYTES)
                     .await?;
-                let (next, keys) = parse_scan_reply(reply, "SCAN")?;
+                let (next, mut keys) = parse_scan_reply(reply, "SCAN")?;
+                let foreign = keys.extract_if(.., |key| !self.filter.selects(key));
+                self.filtered_out += foreign.count() as u64;
                 self.copy(keys, &mut out).await?;
                 if next == b"0" {
                     break;

@@ -9,10 +9,12 @@ use client_core::error::Error;
 use model::limits::{MAX_LONG_KEY_BYTES, MAX_SCRIPTS_BYTES};
 use model::operation::ItemType;
 use model::rdb::{self, Element, Key, Omissions, Section, Snapshot, ValueType};
+use model::shards::SlotRange;
 use tokio::runtime::Handle;
 use tokio::task::spawn_blocking;
 
 use super::check::{Forecast, Survey};
+use super::cluster::SlotFilter;
 use super::extra_keys::{ExtraKeys, Sweeper};
 use super::libraries::Libraries;
 use super::report::{CopyError, Left, Report, SkipReason};
@@ -32,6 +34,7 @@ pub struct RdbFile {
     keys: u64,
     name: String,
     extra_keys: ExtraKeys,
+    filter: SlotFilter,
 }
 
 impl RdbFile {
@@ -51,7 +54,13 @@ impl RdbFile {
             }
             keys += u64::from(matches!(section, Section::Key(_)));
         }
-        Ok(RdbFile { file, keys, name: String::new(), extra_keys: ExtraKeys::default() })
+        Ok(RdbFile {
+            file,
+            keys,
+            name: String::new(),
+            extra_keys: ExtraKeys::default(),
+            filter: SlotFilter::default(),
+        })
     }
 
     /// Returns the number of keys in the file.
@@ -66,6 +75,17 @@ impl RdbFile {
         RdbFile { extra_keys, name: name.to_owned(), ..self }
     }
 
+    /// Returns another handle for the file that copies or checks only the keys in `slots`. The two
+    /// share a file position, so only one may be in use at a time.
+    ///
+    /// # Errors
+    /// Fails if the process cannot open more files.
+    #[doc(hidden)]
+    pub fn for_slots(&self, slots: Option<&[SlotRange]>) -> std::io::Result<Self> {
+        let filter = SlotFilter(slots.map(Into::into));
+        Ok(RdbFile { file: self.file.try_clone()?, name: self.name.clone(), filter, ..*self })
+    }
+
     /// Copies the file's items into the cluster, like
     /// [`Source::copy_location`](super::Source::copy).
     ///
@@ -77,7 +97,7 @@ impl RdbFile {
         keep: bool,
         progress: impl Fn(u64) + Clone + Send + 'static,
     ) -> Result<Report, CopyError> {
-        let loader = Loader::for_all_databases(TargetLimits::of(to).await?);
+        let loader = Loader::for_all_databases(TargetLimits::of(to).await?, self.filter);
         let policy = if keep { ExtraKeys::Ignore } else { self.extra_keys };
         let mut sweeper = Sweeper::begin(to, &self.name, None, policy).await?;
         let copied =
@@ -92,7 +112,8 @@ impl RdbFile {
     /// See [`CopyError`].
     pub async fn check(self, to: &Cluster, progress: impl Fn(u64)) -> Result<Forecast, CopyError> {
         let (out, batches) = ItemSender::new(Purpose::Measure);
-        let read = Loader::for_all_databases(TargetLimits::of(to).await?).read(self.file, out);
+        let read = Loader::for_all_databases(TargetLimits::of(to).await?, self.filter)
+            .read(self.file, out);
         let (rest, survey) = tokio::join!(read, Survey::of(batches, progress));
         let SnapshotExtras { mut left, libraries, omissions, .. } = rest?;
         libraries.check(to, &mut left).await?;
@@ -124,8 +145,9 @@ impl<'a> Sections<'a> {
 }
 
 /// The options for loading a snapshot.
-#[derive(Clone, Copy)]
+#[derive(Clone)]
 pub(super) struct Loader {
+    pub(super) filter: SlotFilter,
     pub(super) limit: TargetLimits,
     /// If set, only this database is loaded.
     pub(super) only_db: Option<u8>,
@@ -143,8 +165,8 @@ struct SnapshotExtras {
 }
 
 impl Loader {
-    fn for_all_databases(limit: TargetLimits) -> Loader {
-        Loader { limit, only_db: None, map_expiry: |at_ms| at_ms }
+    fn for_all_databases(limit: TargetLimits, filter: SlotFilter) -> Loader {
+        Loader { filter, limit, only_db: None, map_expiry: |at_ms| at_ms }
     }
 
     /// Stores the snapshot's items, function libraries and scripts in the cluster. If `keep` is
@@ -196,6 +218,8 @@ impl Loader {
         while let Some(section) = sections.next()?.filter(|_| out.is_open()) {
             match section {
                 Section::Key(key) if self.only_db.is_some_and(|db| key.db != u64::from(db)) => {}
+                Section::Key(key)
+                    if key.name.as_ref().is_some_and(|it| !self.filter.selects(it)) => {}
                 Section::Key(key) => {
                     if let Some(item) =
                         self.item(key, &mut sections, &mut rest.left, out.purpose)?
@@ -225,7 +249,7 @@ impl Loader {
     /// Reads an item's value. Returns `None` if the item is skipped or is an empty collection,
     /// which old Redis versions sometimes saved.
     fn item(
-        self,
+        &self,
         key: Key,
         sections: &mut Sections<'_>,
         left: &mut Left,
@@ -259,7 +283,7 @@ impl Loader {
     }
 
     /// Returns the item without its contents, or `None` if it is skipped.
-    fn head(self, key: Key, left: &mut Left) -> Option<(ItemType, ExtendedItem)> {
+    fn head(&self, key: Key, left: &mut Left) -> Option<(ItemType, ExtendedItem)> {
         let Some(db) = u8::try_from(key.db).ok().filter(|db| *db <= self.limit.last_db) else {
             left.in_other_databases += 1;
             return None;

@@ -184,7 +184,7 @@ pub(crate) struct MigrateArgs {
     /// anything
     #[arg(long)]
     pub(crate) check: bool,
-    /// Allow the source to be one node of a Redis Cluster, which holds only some of the keys
+    /// Copy only the named node of a Redis Cluster, instead of all of its primaries
     #[arg(long)]
     pub(crate) shard: bool,
     /// Re-enable key expiry after a --follow run was killed, without copying anything

@@ -100,8 +100,12 @@ pub(crate) struct VerifyArgs {
     The backup is a consistent snapshot. It contains all writes acknowledged before the command\n\
     started. Check it with `store verify FILE`, and restore it with `store restore FILE`.")]
 pub(crate) struct BackupArgs {
-    /// File to write, or `-` for standard output
+    /// File to write, or `-` for standard output. For a sharded deployment, a directory that gets
+    /// one file for each shard
     pub(crate) file: PathBuf,
+    /// Back up only this shard of a sharded deployment, to a single file
+    #[arg(long, value_name = "N", conflicts_with = "from")]
+    pub(crate) shard: Option<u16>,
     /// The cluster to back up.
     #[command(flatten)]
     pub(crate) cluster: ClusterArgs,

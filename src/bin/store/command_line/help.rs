@@ -17,6 +17,7 @@ const GROUPS: [(&str, &[&str]); 5] = [
             "removesrv",
             "transfer",
             "switchover",
+            "shards",
             "reset-time",
         ],
     ),

@@ -4,6 +4,7 @@ mod cluster;
 mod files;
 mod help;
 mod nodes;
+mod shards;
 mod target;
 #[cfg(test)]
 mod tests;
@@ -21,6 +22,7 @@ pub(crate) use files::*;
 pub(crate) use host::operator::{ClusterArgs, DataDirArgs};
 use host::output::CommandResult;
 pub(crate) use nodes::*;
+pub(crate) use shards::*;
 
 /// A replicated, durable, linearizable key-value store for memcached and Redis
 /// clients.
@@ -94,6 +96,8 @@ pub(crate) enum Command {
     Transfer(TransferArgs),
     /// Make other servers the voters, such as the standbys in another region
     Switchover(SwitchoverArgs),
+    /// Join several clusters into a deployment that divides the keys among them
+    Shards(ShardsArgs),
     /// Reset the cluster's time to the servers' clocks if it has run ahead
     ResetTime(ClusterArgs),
     /// Print a server's log-file: `<index> <key> <value>`

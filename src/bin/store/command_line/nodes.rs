@@ -8,6 +8,7 @@ use std::time::Duration;
 use clap::{ArgGroup, Args, ValueHint};
 use config::options::{CIP, CPORT, SIP, SPORT};
 use config::{Config, NodeKind, StartCommand, values};
+use model::shards::MAX_SHARDS;
 
 use super::DataDirArgs;
 
@@ -32,6 +33,7 @@ use super::DataDirArgs;
 #[command(after_help = "Examples:\n  \
     store up\n  \
     store up --demo      also kills the leader, and measures the pause\n  \
+    store up --shards 3  three clusters that divide the keys among themselves\n  \
     store up --servers 5 --dir /tmp/try --cport 5012 --sport 5011\n  \
     store up --foreground --join a,b,c   on each of the hosts a, b and c\n\n\
     It also takes the flags of redis-server, such as --port, --bind and --maxmemory.\n\
@@ -48,6 +50,11 @@ pub(crate) struct UpArgs {
     /// they observed
     #[arg(long, conflicts_with = "foreground")]
     pub(crate) demo: bool,
+    /// Divide the keys among this many shards, for Redis Cluster clients. Each shard is a cluster
+    /// of its own, with ports 10 above those of the previous one
+    #[arg(long, value_name = "N", conflicts_with = "demo")]
+    #[arg(value_parser = clap::value_parser!(u16).range(1..=MAX_SHARDS as i64))]
+    pub(crate) shards: Option<u16>,
 }
 
 /// The addresses that a restored server listens on.

@@ -40,6 +40,7 @@ impl Command {
         match self {
             Command::Stop(args) => Some(&mut args.data_dir),
             Command::Down(args) => Some(&mut args.data_dir),
+            Command::Shards(args) => Some(&mut args.data_dir),
             Command::PreStop(args) => Some(&mut args.data_dir),
             Command::Restore(args) => Some(&mut args.data_dir),
             Command::Log(args) => Some(&mut args.data_dir),
@@ -107,6 +108,7 @@ impl Invocation {
             | Command::Removelb(_)
             | Command::Transfer(_)
             | Command::Switchover(_)
+            | Command::Shards(_)
             | Command::ResetTime(_)
             | Command::ClearRivals(_)
             | Command::Log(_)

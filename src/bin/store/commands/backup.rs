@@ -8,8 +8,10 @@ use std::time::{Duration, Instant};
 use base::input::Address;
 use base::os::files::{self, Disk, FileSystem as _, parent_dir};
 use base::os::time::unix_ms;
+use cluster::shards::ShardStatus;
+use cluster::status::Status;
 use host::data_dir::DataDir;
-use host::operator::Cluster;
+use host::operator::{Cluster, query};
 use host::output::{CommandResult, Failure, complain, time};
 use host::process::signals;
 use indicatif::{HumanBytes, ProgressBar, ProgressDrawTarget, ProgressStyle};
@@ -48,13 +50,74 @@ pub(crate) fn run(args: &BackupArgs) -> CommandResult {
     }
     let file =
         super::server_files::parse_local_path(&args.file, "servers write to one with --backup-to")?;
+    if let Some(from) = &args.from {
+        return back_up(args, &file, || named_source(args, from));
+    }
+    let status = match cluster_status(args) {
+        Ok(status) => status,
+        // An existing file is the more useful error, because it is easier to fix.
+        Err(failure) => return back_up(args, &file, || Err(failure)),
+    };
+    match args.shard {
+        Some(id) => {
+            let shard = status.shards.iter().find(|shard| shard.id == id).ok_or_else(|| {
+                Failure::usage(format!("there is no shard {id}: `store status` lists the shards"))
+            })?;
+            back_up(args, &file, || running_source(args, &shard_status(shard)?))
+        }
+        None if status.shards.len() > 1 => back_up_shards(args, &status.shards, &file),
+        None => back_up(args, &file, || running_source(args, &status)),
+    }
+}
+
+/// Writes one backup for each shard to the directory `dir`.
+fn back_up_shards(args: &BackupArgs, shards: &[ShardStatus], dir: &Path) -> CommandResult {
+    if args.file == Path::new("-") || args.name.is_some() || dir.is_file() {
+        return Err(Failure::usage(format!(
+            "the deployment has {} shards: name a directory for their backups, or choose one with \
+             --shard",
+            shards.len()
+        )));
+    }
+    files::create_dirs(dir).map_err(|error| {
+        Failure::usage(format!("cannot create the directory {}: {error}", dir.display()))
+    })?;
+
+    // A shard that is down must not prevent the backups of the others.
+    let extension = if args.rdb.is_some() { "rdb" } else { "backup" };
+    let failures = Vec::from_iter(shards.iter().filter_map(|shard| {
+        let file = dir.join(format!("shard-{}.{extension}", shard.id));
+        let failure = back_up(args, &file, || running_source(args, &shard_status(shard)?)).err()?;
+        Some(Failure { message: format!("shard {} has no backup: {failure}", shard.id), ..failure })
+    }));
+    Failure::combine(failures)
+}
+
+/// Returns a shard's own status, and checks that the expected cluster has replied.
+fn shard_status(shard: &ShardStatus) -> CommandResult<Status> {
+    let status = query::status(&shard.hosts).map_err(Failure::unreachable)?;
+    match status.cluster.is_some_and(|id| id.to_string() == shard.cluster) {
+        true => Ok(status),
+        false => {
+            Err(Failure::unreachable(format!("another cluster answers at {}", shard.hosts[0])))
+        }
+    }
+}
+
+/// Writes one backup to `file`, or to standard output, and reports the result.
+fn back_up(
+    args: &BackupArgs,
+    file: &Path,
+    choose_source: impl FnOnce() -> CommandResult<Source>,
+) -> CommandResult {
+    let to_stdout = args.file == Path::new("-");
     if !to_stdout && !args.force && file.exists() {
         return Err(Failure::refused(format!(
             "{} already exists: choose another file, or overwrite it with --force",
             file.display()
         )));
     }
-    let source = choose_source(args)?;
+    let source = choose_source()?;
     if args.uncommitted && !matches!(source, Source::Stopped { .. }) {
         return Err(Failure::usage(
             "--uncommitted is only for the directory of a stopped server: leave it out",
@@ -67,7 +130,7 @@ pub(crate) fn run(args: &BackupArgs) -> CommandResult {
             let about = write_backup(&source, args.rdb, &mut out)?;
             (about, out.bytes)
         }
-        false => write_to_file(&source, args.rdb, &file)?,
+        false => write_to_file(&source, args.rdb, file)?,
     };
     let place = if to_stdout { String::new() } else { format!(" in {}", file.display()) };
     // This goes to standard error, because standard output may be the backup itself.
@@ -87,63 +150,75 @@ pub(crate) fn run(args: &BackupArgs) -> CommandResult {
     Ok(())
 }
 
-/// Determines the source of the backup from `--from`, or else from the cluster's status.
-fn choose_source(args: &BackupArgs) -> CommandResult<Source> {
-    let key = |dir: &Path| match &args.key {
-        Some(key) => CommandResult::Ok(key.clone()),
-        None => Ok(DataDir::at(dir)?.key_file()),
-    };
-    if let Some(from) = &args.from {
-        // With `--rdb`, `--from` may name an existing backup file to convert.
-        if let Some(format) = args.rdb.filter(|_| Path::new(from).is_file()) {
-            return Ok(Source::Backup(from.into(), format));
-        }
+/// Returns the path of the cluster key for the nodes of the data directory `dir`.
+fn key_file(args: &BackupArgs, dir: &Path) -> CommandResult<PathBuf> {
+    args.key.clone().map_or_else(|| Ok(DataDir::at(dir)?.key_file()), Ok)
+}
 
-        // Otherwise it names a server's directory or, failing that, a server's address.
-        let dir = &super::server_files::resolve_node_name(Path::new(from), &args.cluster.data_dir);
-        let Some(files) = ServerFiles::in_dir(dir)? else {
-            let address = Address::parse(from).ok().filter(|address| address.port.is_some());
-            let peers = address.and_then(|address| address.resolve(0).ok()).ok_or_else(|| {
-                Failure::usage(format!(
-                    "--from {from} is neither a server's directory, such as store-data/srv-1, nor a \
-                     server's address for servers, such as 127.0.0.1:6001. With --rdb, it may \
-                     be a backup"
-                ))
-            })?;
-            let key = key(args.cluster.data_dir.dir())?;
-            return Ok(Source::Running { peers, key });
-        };
-
-        // Read a stopped server's files directly, but fetch from a running server over the network.
-        return match (files.node.running_pid(), files.node.settings()?) {
-            (None, _) => {
-                Ok(Source::Stopped { last: files.last_index_to_read(args.uncommitted), files })
-            }
-            (Some(_), Some(settings)) => {
-                let key = key(parent_dir(dir))?;
-                Ok(Source::Running { peers: vec![settings.peer()], key })
-            }
-            (Some(pid), None) => Err(Failure::refused(format!(
-                "{from} is running (pid {pid}), but its settings.json has no address: give \
-                     its address with --from",
-            ))),
-        };
+/// Determines the source that `--from` names.
+fn named_source(args: &BackupArgs, from: &str) -> CommandResult<Source> {
+    // With `--rdb`, `--from` may name an existing backup file to convert.
+    if let Some(format) = args.rdb.filter(|_| Path::new(from).is_file()) {
+        return Ok(Source::Backup(from.into(), format));
     }
 
-    // Without `--from`, choose among the servers in the cluster's status.
-    let cluster = Cluster::find(&args.cluster)?;
-    let status = match cluster.status() {
-        Ok(status) => status,
-        // No load balancer replied, so ask the data directory's servers instead.
-        Err(why) => cluster.status_from_servers()?.ok_or_else(|| Failure::unreachable(why))?,
+    // Otherwise it names a server's directory or, failing that, a server's address.
+    let dir = &super::server_files::resolve_node_name(Path::new(from), &args.cluster.data_dir);
+    let Some(files) = ServerFiles::in_dir(dir)? else {
+        let address = Address::parse(from).ok().filter(|address| address.port.is_some());
+        let peers = address.and_then(|address| address.resolve(0).ok()).ok_or_else(|| {
+            Failure::usage(format!(
+                "--from {from} is neither a server's directory, such as store-data/srv-1, nor a \
+                     server's address for servers, such as 127.0.0.1:6001. With --rdb, it may \
+                     be a backup"
+            ))
+        })?;
+        let key = key_file(args, args.cluster.data_dir.dir())?;
+        return Ok(Source::Running { peers, key });
     };
+
+    // Read a stopped server's files directly, but fetch from a running server over the network.
+    match (files.node.running_pid(), files.node.settings()?) {
+        (None, _) => {
+            Ok(Source::Stopped { last: files.last_index_to_read(args.uncommitted), files })
+        }
+        (Some(_), Some(settings)) => {
+            let key = key_file(args, parent_dir(dir))?;
+            Ok(Source::Running { peers: vec![settings.peer()], key })
+        }
+        (Some(pid), None) => Err(Failure::refused(format!(
+            "{from} is running (pid {pid}), but its settings.json has no address: give \
+                     its address with --from",
+        ))),
+    }
+}
+
+fn cluster_status(args: &BackupArgs) -> CommandResult<Status> {
+    let cluster = Cluster::find(&args.cluster)?;
+    let why = match cluster.status() {
+        Ok(status) => return Ok(status),
+        Err(why) => why,
+    };
+    // Only a load balancer knows the shards. Without one, a backup of the first shard could pass
+    // for a backup of all.
+    let from_shard = |dir: DataDir| Cluster::from_data_dir(&dir).ok()?.status().ok();
+    let data_dir = cluster.data_dir();
+    let status = match data_dir.further_shards().next() {
+        Some(_) => data_dir.further_shards().find_map(from_shard),
+        None => cluster.status_from_servers()?,
+    };
+    status.ok_or_else(|| Failure::unreachable(why))
+}
+
+/// Chooses among the servers in a cluster's status.
+fn running_source(args: &BackupArgs, status: &Status) -> CommandResult<Source> {
     let who = match &status.lb {
         Some(lb) => format!("the load balancer at {} was", lb.client),
         None => "no load balancer answers, the servers were".to_owned(),
     };
-    let peers = choose_servers(&status, args.name.as_deref())
+    let peers = choose_servers(status, args.name.as_deref())
         .map_err(|why| Failure::refused(format!("{why}; {who} asked, see `store status`")))?;
-    Ok(Source::Running { peers, key: key(cluster.data_dir().dir())? })
+    Ok(Source::Running { peers, key: key_file(args, args.cluster.data_dir.dir())? })
 }
 
 /// An error while writing a backup to a file.

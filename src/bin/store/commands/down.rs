@@ -14,7 +14,15 @@ use crate::command_line::DownArgs;
 /// Runs `store down`.
 pub(crate) fn run(args: &DownArgs) -> CommandResult {
     let data_dir = DataDir::at(args.data_dir.dir())?;
-    let had_orphans = stop_orphans(&data_dir)?;
+
+    // A shard that cannot be stopped must not keep the others running.
+    let results = Vec::from_iter(data_dir.further_shards().map(|shard| stop(&shard, true)));
+    stop(&data_dir, false).and(results.into_iter().collect())
+}
+
+/// Stops the nodes of one cluster.
+fn stop(data_dir: &DataDir, is_further_shard: bool) -> CommandResult {
+    let had_orphans = stop_orphans(data_dir)?;
     if data_dir.dir().metadata().is_err_and(|error| error.kind() == ErrorKind::NotFound) {
         if had_orphans {
             return Ok(());
@@ -37,23 +45,24 @@ pub(crate) fn run(args: &DownArgs) -> CommandResult {
         let is_last_pass = lock.is_some() || !data_dir.lock_file().exists();
         // A daemon that was still starting may have begun to listen since the first attempt.
         stopped_any |= is_last_pass && !had_foreground && lifeline::shut_down(data_dir.dir());
-        stopped_any |= stop_all(&data_dir)?;
+        stopped_any |= stop_all(data_dir)?;
         if is_last_pass {
             break;
         }
-        lock = CommandLock::try_acquire(&data_dir)?;
+        lock = CommandLock::try_acquire(data_dir)?;
         if lock.is_none() {
             if began.elapsed() > SLOW_STOP_AFTER && !std::mem::replace(&mut has_reported_wait, true)
             {
-                complain!("store: {}", CommandLock::waiting_message(&data_dir));
+                complain!("store: {}", CommandLock::waiting_message(data_dir));
             }
             std::thread::sleep(POLL_INTERVAL);
         }
     }
     match stopped_any {
+        true if is_further_shard => say!("{} is stopped.", data_dir.dir().display()),
         true => say!("Everything is stopped; the data stays in {}.", data_dir.dir().display()),
         false if had_orphans => {}
         false => say!("Nothing runs on {}.", data_dir.dir().display()),
     }
-    host::launch::redis_files::save_final(&data_dir, stopped_any)
+    host::launch::redis_files::save_final(data_dir, stopped_any)
 }

@@ -24,6 +24,7 @@ mod restart;
 mod restore;
 mod run;
 mod server_files;
+mod shards;
 mod start;
 mod status;
 mod stop;
@@ -58,6 +59,7 @@ pub(crate) fn dispatch(command: Command, host: HostConfig) -> CommandResult {
         Command::Down(args) => down::run(&args),
         Command::Removesrv(args) => removesrv::run(&args),
         Command::Switchover(args) => switchover::run(&args),
+        Command::Shards(args) => shards::run(&args),
         Command::Transfer(args) => transfer::run(&args),
         Command::Removelb(args) => removelb::run(&args),
         Command::ClearRivals(args) => clear_rivals::run(&args),

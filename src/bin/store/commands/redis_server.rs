@@ -14,6 +14,7 @@ use crate::command_line::UpArgs;
 pub(crate) fn run(args: &UpArgs, mut config: HostConfig) -> CommandResult {
     let began = Instant::now();
     up::check_demo(args, &config)?;
+    up::shards::check_mode(args, &config)?;
     let data_dir = run::prepare(&mut config)?;
     match Mode::choose(&config, &data_dir)? {
         Mode::Serve => run::serve(config, &data_dir, Launcher::RedisServer),

@@ -33,6 +33,7 @@ use host::supervisor::one_process;
 use host::supervisor::stop::{self, Process};
 
 use super::start::{self, CheckedNode};
+use super::up;
 use crate::command_line::RestartArgs;
 
 /// The interval between checks of the cluster.
@@ -44,22 +45,35 @@ const NOTICE_AFTER: Duration = Duration::from_secs(2);
 /// Runs `store restart`. `changed` holds the options that the nodes should change.
 pub(crate) fn run(args: &RestartArgs, changed: &Config) -> CommandResult {
     let data_dir = DataDir::at(&changed.dir())?;
-    let named = start::find_nodes(&data_dir, &args.names)?;
+    restart_cluster(args, changed, &data_dir)?;
+    let is_running = |shard: &DataDir| running_nodes(shard).is_ok_and(|nodes| !nodes.is_empty());
+    for shard in data_dir.further_shards().filter(|shard| args.all && is_running(shard)) {
+        say!("\n{}:", shard.dir().display());
+        let mut changed = changed.without_exclusive();
+        up::shards::separate_backups(&mut changed, &shard)?;
+        restart_cluster(args, &changed, &shard)?;
+    }
+    Ok(())
+}
+
+/// Restarts nodes of the cluster in `data_dir`.
+fn restart_cluster(args: &RestartArgs, changed: &Config, data_dir: &DataDir) -> CommandResult {
+    let named = start::find_nodes(data_dir, &args.names)?;
     if data_dir.nodes()?.is_empty() {
         let dir = data_dir.dir().display();
         return Err(Failure::usage(format!(
             "{dir} holds no node: choose another directory with --dir"
         )));
     }
-    let supervisor = Supervisor::lock(&data_dir)?;
+    let supervisor = Supervisor::lock(data_dir)?;
 
     // Validate all nodes before stopping any. Each keeps its current log format.
-    let nodes = if args.all { running_nodes(&data_dir)? } else { named };
+    let nodes = if args.all { running_nodes(data_dir)? } else { named };
     let formats = nodes.iter().map(background_format).collect::<CommandResult<Vec<_>>>()?;
-    let mut remaining = CheckedNode::check_all(&data_dir, nodes, changed)?;
+    let mut remaining = CheckedNode::check_all(data_dir, nodes, changed)?;
     let mut claimed = ClaimedAddresses::default();
     for (checked, format) in remaining.iter_mut().zip(formats) {
-        checked.check_restart(&data_dir, &mut claimed)?;
+        checked.check_restart(data_dir, &mut claimed)?;
         format.inspect(|it| checked.changed.set(LOG_FORMAT, *it));
     }
     let restart = Restart { supervisor, args };

@@ -38,8 +38,7 @@ pub(crate) fn run(args: &StartArgs, changed: &Config) -> CommandResult {
             None => failures.extend(checked.start(&supervisor, args.shared.wait).err()),
         }
     }
-    let message = Failure::join_messages(&failures);
-    failures.into_iter().next().map_or(Ok(()), |first| Err(Failure { message, ..first }))
+    Failure::combine(failures)
 }
 
 /// Iterates over the node options that were given on the command line.

@@ -4,7 +4,7 @@
 //! first command is required. A key such as `$l2` names a type from [`FIXTURES`] and a number.
 //! A command without a line is called with placeholder arguments, and the proxy must refuse it.
 
-use model::commands::Spec;
+use model::commands::{Spec, Verb};
 
 use super::rig::{Layout, Play};
 
@@ -99,7 +99,7 @@ impl Example {
             layout,
             comparison: self.comparison,
             is_between_writes: false,
-            changes_connection: self.spec.verb.is_some(),
+            changes_connection: self.spec.verb.is_some_and(|verb| verb != Verb::PubSub),
         }
     }
 

@@ -50,6 +50,8 @@ mod tests;
 
 use super::cluster::Cluster;
 
+use model::commands::SPAN_SLOTS;
+
 pub use builder::Transaction;
 pub use error::TransactionError;
 #[doc(hidden)]
@@ -68,8 +70,18 @@ impl Cluster {
     /// See [`TransactionError`]. Nothing has changed unless the error reports that the outcome is
     /// unknown.
     pub async fn transact(&self, transaction: &Transaction) -> Result<Done, TransactionError> {
-        let call = transaction.to_call()?;
-        transaction.decode_reply(self.run(call).await)
+        match transaction.decode_reply(self.run(transaction.to_call()?).await) {
+            // Only a shard knows the command that permits this, so wait until one asks for it.
+            Err(TransactionError::Failed(why))
+                if self.spans_slots && why.starts_with("CROSSSLOT") =>
+            {
+                let spanning = transaction.clone().then([Op::command([SPAN_SLOTS])]);
+                let mut done = spanning.decode_reply(self.run(spanning.to_call()?).await)?;
+                done.results.truncate(done.results.len() - usize::from(done.is_met));
+                Ok(done)
+            }
+            result => result,
+        }
     }
 
     /// Runs one Redis command in database 0. The command runs as a transaction, so it takes effect

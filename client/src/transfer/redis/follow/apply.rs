@@ -17,6 +17,7 @@ use super::hold::taken_by_other;
 use super::shared::{Event, Shared};
 use crate::transfer::batch::Batch;
 use crate::transfer::record::select;
+use crate::transfer::redis::cluster::SlotFilter;
 use crate::transfer::redis::libraries::Libraries;
 use crate::transfer::redis::report::{CopyError, describe_key, escape_truncated};
 use crate::transfer::redis::snapshot::Loader;
@@ -67,7 +68,12 @@ async fn load(
             shared.cluster.command(["function", "flush"]).await?;
         }
     }
-    let loader = Loader { limit: shared.limit, only_db: shared.url.db, map_expiry: held_ms };
+    let loader = Loader {
+        filter: SlotFilter::default(),
+        limit: shared.limit,
+        only_db: shared.url.db,
+        map_expiry: held_ms,
+    };
     let report = loader.load(file, &shared.cluster, false, |_| {}, progress).await?;
     let why = match report.evicted {
         _ if report.is_whole() => None,

@@ -8,13 +8,14 @@ use base::os::files::{Disk, FileSystem as _};
 use client::transfer::Progress;
 use client::transfer::redis::RdbFile;
 use host::operator::query::block_on;
-use host::output::{CommandResult, Failure};
+use host::output::{CommandResult, Failure, say};
 use model::rdb::Format;
 use tools::backup::rdb::Items;
 use tools::backup::redis_files::{Layout, Ledger, Source};
 
+use super::destination::Destination;
 use super::outcome::{PARTIAL_COPY_NOTE, copy_failure, report_outcome, show_forecast};
-use super::{destination_client, progress_callback};
+use super::{destination, progress_callback};
 use crate::command_line::MigrateArgs;
 
 /// Copies the keys in the file at `path` into the cluster, or with `--check` only predicts the
@@ -23,24 +24,37 @@ pub(super) fn run(args: &MigrateArgs, path: &Path) -> CommandResult {
     let name = path.display();
     let unreadable = |error| Failure::usage(format!("cannot read {name}: {error}"));
     let source = Source::detect(path).map_err(|error| Failure::usage(format!("{error:#}")))?;
-    let to = destination_client(args)?;
+    let destinations = destination::all(args)?;
     let file = match source {
         Source::Snapshot(_) => File::open(path).map_err(unreadable)?,
         Source::Aof(_) | Source::Manifest(_) => aof_to_snapshot(&source, &aof_layout(args))?,
     };
     let file = RdbFile::verify(file)
         .map_err(|error| Failure::refused(format!("{name}: {error}; nothing was copied")))?;
-    let progress = Progress::new("migrate", Some(file.keys()));
+    let source = std::path::absolute(path).map_err(unreadable)?;
+    let file = file.with_extra_keys(args.extra_keys.unwrap_or_default(), &source.to_string_lossy());
+
+    // Read the file once for each shard.
+    let mut failures = Vec::new();
+    for to in &destinations {
+        to.shard.iter().for_each(|(id, _)| say!("Shard {id}:"));
+        let file = file.for_slots(to.slots()).map_err(unreadable)?;
+        failures.extend(copy(args, path, file, to).err());
+    }
+    Failure::combine(failures)
+}
+
+fn copy(args: &MigrateArgs, path: &Path, file: RdbFile, to: &Destination) -> CommandResult {
+    let name = path.display();
+    let progress = Progress::new("migrate", to.shard.is_none().then(|| file.keys()));
     if args.check {
-        let forecast = block_on(file.check(&to, progress_callback(&progress)))?;
+        let forecast = block_on(file.check(&to.client, progress_callback(&progress)))?;
         progress.finish();
         return show_forecast(
             &forecast.map_err(|error| copy_failure(&name, error, "nothing was copied"))?,
         );
     }
-    let source = std::path::absolute(path).map_err(unreadable)?;
-    let file = file.with_extra_keys(args.extra_keys.unwrap_or_default(), &source.to_string_lossy());
-    let copied = block_on(file.copy(&to, args.keep, progress_callback(&progress)))?;
+    let copied = block_on(file.copy(&to.client, args.keep, progress_callback(&progress)))?;
     progress.finish();
     report_outcome(&copied.map_err(|error| copy_failure(&name, error, PARTIAL_COPY_NOTE))?)
 }

@@ -2,6 +2,7 @@
 //! it. It can also switch the clients over: with `--serve` for memcached, and with `--follow` for
 //! Redis.
 
+mod destination;
 mod file;
 mod follow;
 mod outcome;
@@ -20,7 +21,6 @@ use base::input::text_file::Lines;
 use client::transfer::{self, Progress, Which, Written};
 use client::{Access, AccessArgs, Error, Options, is_about_access};
 use host::operator::query::block_on;
-use host::operator::{Cluster, access};
 use host::output::{CommandResult, Failure, complain, say};
 
 use crate::command_line::{MigrateArgs, Source};
@@ -39,7 +39,7 @@ const SOURCE_ACCESS_ADVICE: &str = "--from-login names a file with its login, an
 pub(crate) fn run(args: &MigrateArgs) -> CommandResult {
     // Only `--repair` needs no source.
     let Some(from) = &args.from else {
-        return block_on(follow::repair(&destination_client(args)?))?;
+        return block_on(follow::repair(&destination::unsharded(args)?))?;
     };
     check_options(args, from)?;
     let source = source_access(args)?;
@@ -55,7 +55,7 @@ pub(crate) fn run(args: &MigrateArgs) -> CommandResult {
 
     // The remaining case is a one-time copy from memcached.
     let keys = args.keys_from.as_deref().map(read_keys).transpose()?;
-    let to = destination_client(args)?;
+    let to = destination::unsharded(args)?;
     let options = Options { deadline: DEADLINE, access: source, ..Options::default() };
     let from = client::Cluster::with_servers(memcached.addresses.clone(), options);
     block_on(check_source(&from, memcached.addresses[0]))??;
@@ -89,21 +89,6 @@ fn check_options(args: &MigrateArgs, from: &Source) -> CommandResult {
         }
         _ => return Ok(()),
     }))
-}
-
-/// Returns a client for the destination cluster.
-fn destination_client(args: &MigrateArgs) -> CommandResult<client::Cluster> {
-    let cluster = Cluster::find(&args.cluster)?;
-    if !cluster.is_from_data_dir()
-        && access::url()?.and_then(|url| url.db).is_some_and(|db| db != 0)
-    {
-        return Err(Failure::usage(
-            "each key keeps its database: leave the /N out of the cluster's URL",
-        ));
-    }
-    let lbs = cluster.clients().map_err(Failure::unreachable)?;
-    let options = Options { deadline: DEADLINE, access: access::access(), ..Options::default() };
-    Ok(client::Cluster::new(lbs, options))
 }
 
 /// Fails if any items were not copied, or were evicted after they were copied.

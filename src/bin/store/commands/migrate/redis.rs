@@ -1,73 +1,111 @@
-//! `store migrate` from a running Redis server.
+//! `store migrate` from a running Redis server or Redis Cluster.
+//!
+//! Each primary of the source is copied separately into each shard with which it has slots in
+//! common.
 
+use client::Access;
 use client::transfer::Progress;
-use client::transfer::redis::{CopyError, Follower, Forecast, Source, Url};
-use client::{Access, Cluster};
+use client::transfer::redis::{CopyError, Follower, Forecast, Primary, Source, Url, primaries};
 use host::operator::query::block_on;
-use host::output::{CommandResult, Failure};
+use host::output::{CommandResult, Failure, say};
+use model::shards::SlotRange;
 
+use super::destination::{self, Destination};
 use super::outcome::{
     PARTIAL_COPY_NOTE, copy_failure, failure_to_open, report_outcome, show_forecast,
 };
-use super::{destination_client, follow, progress_callback};
+use super::{follow, progress_callback};
 use crate::command_line::MigrateArgs;
 
 pub(super) fn run(args: &MigrateArgs, url: &Url, access: Access) -> CommandResult {
     if let Some(why) = option_conflict(args, url) {
         return Err(Failure::usage(why));
     }
-    let to = destination_client(args)?;
-    if args.check {
-        let forecast = block_on(check(args, url, access, &to))?;
-        show_forecast(&forecast.map_err(|error| failure_to_open(url, error))?)
-    } else if args.follow {
-        block_on(follow::run(args, url, access, &to))?
-    } else {
-        block_on(copy(args, url, access, &to))?
+    if !args.follow {
+        return block_on(copy_all(args, url, &access, &destination::all(args)?))?;
     }
+    let to = Destination { client: destination::unsharded(args)?, shard: None };
+    if !args.check {
+        return block_on(follow::run(args, url, access, &to.client))?;
+    }
+    let forecast = block_on(async {
+        let mut forecast = check(Source::open(url, access.clone()).await?, &to).await?;
+        Follower::check(url, access, &to.client, &mut forecast).await.map(|()| forecast)
+    })?;
+    show_forecast(&forecast.map_err(|error| failure_to_open(url, error))?)
 }
 
-async fn copy(args: &MigrateArgs, url: &Url, access: Access, to: &Cluster) -> CommandResult {
-    let source = Source::open(url, access).await;
-    let source = source.map_err(|error| failure_to_open(url, error.into()))?;
-    let partial = partial_source_error(args, url, &source);
-    let progress = Progress::new("migrate", source.keys());
-    let source = source.with_extra_keys(args.extra_keys.unwrap_or_default());
-    let copied = source.copy(to, args.keep, progress_callback(&progress)).await;
-    progress.finish();
-    report_outcome(&copied.map_err(|error| copy_failure(url, error, PARTIAL_COPY_NOTE))?)?;
-    partial.map_or(Ok(()), |why| Err(Failure::refused(why)))
-}
-
-/// Predicts the result of the migration for `--check`, without copying anything.
-async fn check(
+/// Copies or checks the Redis at `url`, or the whole Redis Cluster that it belongs to.
+async fn copy_all(
     args: &MigrateArgs,
     url: &Url,
-    access: Access,
-    to: &Cluster,
-) -> Result<Forecast, CopyError> {
-    let source = Source::open(url, access.clone()).await?;
-    let partial = partial_source_error(args, url, &source);
-    let progress = Progress::new("check", source.keys());
-    let forecast = source.check(to, progress_callback(&progress)).await;
-    progress.finish();
-    let mut forecast = forecast?;
-    match args.follow {
-        true => Follower::check(url, access, to, &mut forecast).await?,
-        false => forecast.problems.extend(partial),
+    access: &Access,
+    destinations: &[Destination],
+) -> CommandResult {
+    let open = async |url: &Url| {
+        let source = Source::open(url, access.clone()).await;
+        source.map_err(|error| failure_to_open(url, error.into()))
+    };
+    let first = open(url).await?;
+    let is_whole_cluster = first.is_cluster_node() && !args.shard;
+    if let ([to], false) = (destinations, is_whole_cluster) {
+        return copy(args, url, first, to).await;
     }
-    Ok(forecast)
+    drop(first);
+    let find_primaries = async || match is_whole_cluster {
+        true => primaries(url, access).await,
+        false => Ok(vec![Primary { url: url.clone(), slots: vec![SlotRange::ALL] }]),
+    };
+    let sources = find_primaries().await.map_err(|error| {
+        Failure::refused(format!(
+            "cannot copy the whole Redis Cluster of {url}: {error}; nothing was copied. With --shard, \
+             this command copies a single node"
+        ))
+    })?;
+
+    let mut failures = Vec::new();
+    for to in destinations {
+        // A shard without slots still needs the function libraries, which every primary has.
+        let overlapping = Vec::from_iter(sources.iter().filter(|from| overlaps(from, to)));
+        for from in if overlapping.is_empty() { vec![&sources[0]] } else { overlapping } {
+            let shard = to.shard.as_ref().map(|(id, _)| format!(" to shard {id}"));
+            say!("From {}{}:", from.url, shard.unwrap_or_default());
+            let copied = async { copy(args, &from.url, open(&from.url).await?, to).await };
+            failures.extend(copied.await.err());
+        }
+    }
+    if failures.is_empty() && find_primaries().await.ok().as_ref() != Some(&sources) {
+        return Err(Failure::refused(
+            "the Redis Cluster has moved slots or changed a primary during the copy, so keys may be \
+             missing: run this again",
+        ));
+    }
+    Failure::combine(failures)
 }
 
-/// Returns an error message if the source is a node of a Redis Cluster, which has only some of the
-/// keys, and `--shard` was not given.
-fn partial_source_error(args: &MigrateArgs, url: &Url, source: &Source) -> Option<String> {
-    (source.is_cluster_node() && !args.shard).then(|| {
-        format!(
-            "{url} is a node of a Redis Cluster, and has only a part of the keys: run this command \
-             for each primary, with --shard"
-        )
-    })
+fn overlaps(from: &Primary, to: &Destination) -> bool {
+    let touches = |a: &SlotRange, b: &SlotRange| a.first <= b.last && b.first <= a.last;
+    to.slots().is_none_or(|slots| slots.iter().any(|a| from.slots.iter().any(|b| touches(a, b))))
+}
+
+/// Copies the keys of one server that belong to `to`, or with `--check` predicts the result.
+async fn copy(args: &MigrateArgs, url: &Url, source: Source, to: &Destination) -> CommandResult {
+    let source = source.with_slots(to.slots());
+    if args.check {
+        return show_forecast(&check(source, to).await.map_err(|it| failure_to_open(url, it))?);
+    }
+    let progress = Progress::new("migrate", source.keys().filter(|_| to.shard.is_none()));
+    let source = source.with_extra_keys(args.extra_keys.unwrap_or_default());
+    let copied = source.copy(&to.client, args.keep, progress_callback(&progress)).await;
+    progress.finish();
+    report_outcome(&copied.map_err(|error| copy_failure(url, error, PARTIAL_COPY_NOTE))?)
+}
+
+async fn check(source: Source, to: &Destination) -> Result<Forecast, CopyError> {
+    let progress = Progress::new("check", source.keys().filter(|_| to.shard.is_none()));
+    let forecast = source.check(&to.client, progress_callback(&progress)).await;
+    progress.finish();
+    forecast
 }
 
 /// Returns an error message if the options cannot be used with this Redis source.

@@ -18,7 +18,7 @@ use cluster::status::Status;
 use host::data_dir::last_exit::{self, LastExit};
 use host::data_dir::{DataDir, Node, Settings, launcher};
 use host::operator::Cluster;
-use host::output::{CommandResult, Failure, emit, say, table};
+use host::output::{self, CommandResult, Failure, emit, say, table};
 use serde_json::json;
 use view::View;
 
@@ -51,6 +51,7 @@ pub(crate) fn run(args: &StatusArgs) -> CommandResult {
                     // Ignore a failure to list the directory, because the original error is more
                     // informative.
                     let _ = print_local_nodes(cluster.data_dir());
+                    print_shards_from_another_shard(cluster.data_dir());
                 }
             })?;
         if args.json {
@@ -65,6 +66,9 @@ pub(crate) fn run(args: &StatusArgs) -> CommandResult {
                 + &last_exit::format_lines(&unexpected_exits);
             let gap = if previous_view.is_some() { "\n" } else { "" };
             say!("{gap}{}", text.trim_end());
+            if lb_error.is_some() {
+                print_shards_from_another_shard(cluster.data_dir());
+            }
         }
         match lb_error {
             Some(why) if !args.watch => return Err(Failure::unreachable(why)),
@@ -97,6 +101,15 @@ fn observe(cluster: &Cluster) -> CommandResult<Observation> {
         lb_error,
         unexpected_exits,
     })
+}
+
+/// Prints the shards as a further shard of the data directory sees them. Used when the first
+/// shard's load balancer does not reply.
+fn print_shards_from_another_shard(data_dir: &DataDir) {
+    let ask = |dir: DataDir| Cluster::from_data_dir(&dir).ok()?.status().ok();
+    if let Some(status) = data_dir.further_shards().find_map(ask) {
+        say!("\n{}", output::shards::render(&status.shards).trim_end());
+    }
 }
 
 /// Prints the nodes of the data directory and their processes. Used when no node replies.

@@ -104,7 +104,8 @@ impl Screen {
         let blank = || (Tone::Usual, String::new());
         let mut lines = self.summary_lines(width);
         lines.push(blank());
-        let table = [self.table(width), self.findings(width)].concat();
+        let shards = self.observed.iter().flat_map(|observed| observed.view.shard_lines());
+        let table = [self.table(width), shards.collect(), self.findings(width)].concat();
 
         // Reserve one row for the blank line after the table, and one for the key help.
         let used_rows = lines.len() + table.len() + 2;

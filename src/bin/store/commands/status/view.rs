@@ -11,9 +11,10 @@ use base::os::time::unix_ms;
 use cluster::control::Role;
 use cluster::health::{self, Finding};
 use cluster::ids::split_number;
+use cluster::shards::ShardState;
 use cluster::status::{Said, Server, State, Status, Vote};
-use host::output::backup_schedule;
 use host::output::table::{self, age, count, micros, size, uptime};
+use host::output::{self, backup_schedule};
 use serde_json::json;
 
 /// The cluster's status and the time at which it was fetched.
@@ -40,7 +41,9 @@ impl View {
         let has_servers = !self.status.servers.is_empty();
         let table =
             if has_servers { server_lines(self, before, shown_columns) } else { Vec::new() };
-        let parts = [table, self.findings(true)].into_iter().filter(|part| !part.is_empty());
+        let parts = [table, self.shard_lines(), self.findings(true)]
+            .into_iter()
+            .filter(|part| !part.is_empty());
         let blank = || std::iter::once((Tone::Usual, String::new()));
         for (tone, line) in parts.flat_map(|part| blank().chain(part)) {
             let style = tone.style();
@@ -50,6 +53,16 @@ impl View {
             out.push_str("`store doctor` also checks this machine and its network.\n");
         }
         out
+    }
+
+    /// Renders the table of shards, or nothing if the cluster is not a shard.
+    pub(super) fn shard_lines(&self) -> Vec<(Tone, String)> {
+        let shards = &self.status.shards;
+        let is_healthy = shards.iter().map(|shard| shard.state == ShardState::Serving);
+        let tones = is_healthy.map(|is| if is { Tone::Usual } else { Tone::Problem });
+        let header = (!shards.is_empty()).then_some(Tone::Usual);
+        let table = output::shards::render(shards);
+        header.into_iter().chain(tones).zip(table.lines().map(str::to_owned)).collect()
     }
 
     /// Renders one line for each finding and one for its advice. The advice for hints is included
@@ -73,6 +86,9 @@ impl View {
             None => "No cluster yet".to_owned(),
             Some(cluster) => format!("Cluster {cluster}"),
         };
+        if let Some(shard) = self.status.shards.iter().find(|shard| shard.is_own) {
+            out.push_str(&format!(" (shard {})", shard.id));
+        }
         let said = self.status.leader().and_then(|leader| leader.said.as_ref());
         match (leader, said) {
             (None, _) => out.push_str(", no leader"),

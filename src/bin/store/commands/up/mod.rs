@@ -3,6 +3,7 @@
 mod demo;
 mod next_steps;
 mod nodes;
+pub(super) mod shards;
 
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
@@ -13,7 +14,7 @@ use host::data_dir::DataDir;
 use host::data_dir::launcher::Launcher;
 use host::launch::{self, Launch};
 use host::operator::{Cluster, access, query};
-use host::output::{CommandResult, Failure, say};
+use host::output::{self, CommandResult, Failure, say};
 use host::process::lifeline;
 use host::run::{self, Mode};
 use host::supervisor::{Background, Supervisor};
@@ -35,6 +36,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 pub(crate) fn run(args: &UpArgs, mut config: HostConfig) -> CommandResult {
     let began = Instant::now();
     check_demo(args, &config)?;
+    shards::check_mode(args, &config)?;
     let data_dir = run::prepare(&mut config)?;
     match Mode::choose(&config, &data_dir)? {
         Mode::Serve => run::serve(config, &data_dir, Launcher::UpInForeground),
@@ -62,24 +64,31 @@ pub(super) fn start_cluster(
     began: Instant,
 ) -> CommandResult {
     let data_dir = &DataDir::at(&config.options.dir())?;
+    let shard_count = shards::count(args, data_dir)?;
     launch::prepare(&mut config, data_dir)?;
-    let (lb, mut processes) = start_nodes(&config, data_dir)?;
-    let has_users = access::files(data_dir).iter().any(|it| it.users.is_some());
-    let timeout =
-        if has_users && !processes.is_empty() { LEADER_TIMEOUT_WITH_USERS } else { LEADER_TIMEOUT };
-    let (name, leader, dashboard) = wait_for_leader(lb, &mut processes, timeout)?;
-    let elapsed_secs = began.elapsed().as_secs_f64();
-    say!("{name} ({leader}) leads: the cluster serves after {elapsed_secs:.2} s.\n");
+    if let Some(count) = shard_count {
+        return shards::start(&config, data_dir, count, began);
+    }
+    let Serving { lb, dashboard } = start_and_wait(&config, data_dir, began)?;
 
     // Prove that the cluster accepts writes. If it does not, prefer the load balancer's own
     // explanation of why it serves no clients.
-    query::block_on(demonstrate(lb, began))?.map_err(|error| {
+    query::block_on(demonstrate(lb, began))?.or_else(|error| {
+        // A shard refuses the memcached commands of the demonstration.
+        if query::status(&[lb]).is_ok_and(|status| !status.shards.is_empty()) {
+            return Ok(());
+        }
         let closed = query::status(&[lb]).ok().and_then(|status| status.lb?.closed);
         let why = closed.unwrap_or_else(|| error.to_string());
-        Failure::unreachable(format!("the cluster has a leader but cannot store a key: {why}"))
+        Err(Failure::unreachable(format!("the cluster has a leader but cannot store a key: {why}")))
     })?;
     if let Ok(status) = query::status(&[lb]) {
         super::config::warn_of_conflicts(&status);
+        if !status.shards.is_empty() {
+            say!("{}", output::shards::render(&status.shards));
+            next_steps::print_for_shard(data_dir, lb);
+            return Ok(());
+        }
     }
     if let Some(dashboard) = dashboard {
         say!("The dashboard is at http://{dashboard}\n");
@@ -94,6 +103,29 @@ pub(super) fn start_cluster(
     }
     next_steps::print(data_dir, lb);
     Ok(())
+}
+
+/// The addresses of a cluster that has a leader.
+struct Serving {
+    /// A load balancer's address for clients.
+    lb: SocketAddr,
+    dashboard: Option<SocketAddr>,
+}
+
+/// Starts the nodes of one cluster that are not running, and waits for its leader.
+fn start_and_wait(
+    config: &HostConfig,
+    data_dir: &DataDir,
+    began: Instant,
+) -> CommandResult<Serving> {
+    let (lb, mut processes) = start_nodes(config, data_dir)?;
+    let has_users = access::files(data_dir).iter().any(|it| it.users.is_some());
+    let timeout =
+        if has_users && !processes.is_empty() { LEADER_TIMEOUT_WITH_USERS } else { LEADER_TIMEOUT };
+    let (name, leader, dashboard) = wait_for_leader(lb, &mut processes, timeout)?;
+    let elapsed_secs = began.elapsed().as_secs_f64();
+    say!("{name} ({leader}) leads: the cluster serves after {elapsed_secs:.2} s.\n");
+    Ok(Serving { lb, dashboard })
 }
 
 /// Starts the nodes that are not running, and prints all nodes. Returns a load balancer's client

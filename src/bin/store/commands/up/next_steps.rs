@@ -12,11 +12,7 @@ use host::output::{say, suggestions, table};
 
 /// Prints the next commands to try with the load balancer at `lb`.
 pub(super) fn print(data_dir: &DataDir, lb: SocketAddr) {
-    let is_open = |files: &AccessFiles| *files == AccessFiles::default();
-    let files =
-        access::files(data_dir).into_iter().find(|files| !is_open(files)).unwrap_or_default();
-    let settings = query::status(&[lb]).map(|status| status.settings).unwrap_or_default();
-    let has_users = settings.iter().any(|it| it.name == "users" && it.source != "default");
+    let (files, has_users) = protection(data_dir, lb);
     let mut client = ClientExample::of(&files, has_users);
     if !lbs::is_asked_anyway(lb) {
         client.options.insert_str(0, &format!(" --lb {lb}"));
@@ -37,15 +33,39 @@ pub(super) fn print(data_dir: &DataDir, lb: SocketAddr) {
         (runnable("store status"), "see what each server does"),
         (runnable("store down"), "stop everything; the data stays"),
     ];
-    let row = |(line, what): &(String, &str)| vec![format!("  {line}"), (*what).into()];
 
     // Leave out the `set` step for a user who can only read.
-    let rows: Vec<_> = steps.iter().skip(usize::from(!can_write)).map(row).collect();
-    let table = table::render(&["Type next:", ""], &[false, false], &rows);
-    say!("{}", table.trim_end());
+    print_steps(&steps[usize::from(!can_write)..]);
     for file in placeholder_notes {
         say!("{file}");
     }
+}
+
+/// Prints the commands to try on a sharded deployment, which serves only Redis Cluster clients.
+pub(super) fn print_for_shard(data_dir: &DataDir, lb: SocketAddr) {
+    let (files, has_users) = protection(data_dir, lb);
+    let redis = redis_cli(lb, &files, has_users || files.users.is_some());
+    let runnable = suggestions::complete_command_line;
+    print_steps(&[
+        (format!("{redis} -c"), "use it as a Redis Cluster"),
+        (runnable("store status"), "see what each shard does"),
+        (runnable("store down"), "stop everything; the data stays"),
+    ]);
+}
+
+/// Returns the access files of the directory's nodes, and whether the cluster itself stores users.
+fn protection(data_dir: &DataDir, lb: SocketAddr) -> (AccessFiles, bool) {
+    let is_open = |files: &AccessFiles| *files == AccessFiles::default();
+    let files = access::files(data_dir).into_iter().find(|files| !is_open(files));
+    let settings = query::status(&[lb]).map(|status| status.settings).unwrap_or_default();
+    let has_users = settings.iter().any(|it| it.name == "users" && it.source != "default");
+    (files.unwrap_or_default(), has_users)
+}
+
+fn print_steps(steps: &[(String, &str)]) {
+    let rows = steps.iter().map(|(line, what)| vec![format!("  {line}"), (*what).into()]);
+    let table = table::render(&["Type next:", ""], &[false, false], &Vec::from_iter(rows));
+    say!("{}", table.trim_end());
 }
 
 /// Returns the `redis-cli` command line that connects to the load balancer.

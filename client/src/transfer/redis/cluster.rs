@@ -1,0 +1,126 @@
+//! Finds the primaries of a Redis Cluster, and selects the keys that belong to one shard.
+
+use std::sync::Arc;
+
+use base::input::Address;
+use client_core::connection::access::Access;
+use model::shards::{SLOTS, SlotRange, slot_of};
+
+use super::link::{Link, Reply, SourceError, Url};
+use super::replies::MAX_PAGE_BYTES;
+
+/// Selects the keys to copy. The default selects all of them.
+#[derive(Clone, Default, Debug)]
+pub(super) struct SlotFilter(pub(super) Option<Arc<[SlotRange]>>);
+
+impl SlotFilter {
+    pub(super) fn selects(&self, key: &[u8]) -> bool {
+        self.0.as_ref().is_none_or(|ranges| {
+            let slot = slot_of(key);
+            ranges.iter().any(|range| range.contains(slot))
+        })
+    }
+}
+
+/// A primary of a Redis Cluster that owns slots.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Primary {
+    /// The primary's address, with the login and TLS setting of the node that named it.
+    pub url: Url,
+    /// The slots that the primary owns.
+    pub slots: Vec<SlotRange>,
+}
+
+/// Returns the primaries of the Redis Cluster that the node at `url` belongs to, ordered by slot.
+///
+/// # Errors
+/// Fails if a primary cannot be reached, if a slot has no owner, or if a slot is being moved. A copy
+/// could miss keys in those cases.
+pub async fn primaries(url: &Url, access: &Access) -> Result<Vec<Primary>, SourceError> {
+    let primaries = ask(url, access).await?;
+    // Only the two nodes that take part in a move report it.
+    for primary in &primaries {
+        if ask(&primary.url, access).await? != primaries {
+            let why = "its nodes disagree about the slots: try again when the cluster is stable";
+            return Err(SourceError::Refused(why.to_owned()));
+        }
+    }
+    Ok(primaries)
+}
+
+async fn ask(url: &Url, access: &Access) -> Result<Vec<Primary>, SourceError> {
+    let mut link = Link::open(url, access.clone()).await?;
+    match link.request(&[b"CLUSTER", b"NODES"], MAX_PAGE_BYTES).await? {
+        Reply::Bytes(text) => parse_nodes(&String::from_utf8_lossy(&text), url)
+            .map_err(|why| SourceError::Refused(why.to_owned())),
+        other => Err(other.unexpected("CLUSTER NODES")),
+    }
+}
+
+/// Parses the reply to `CLUSTER NODES` from the node at `asked`.
+fn parse_nodes(text: &str, asked: &Url) -> Result<Vec<Primary>, &'static str> {
+    const MALFORMED: &str = "its reply to CLUSTER NODES is malformed";
+    let mut primaries = Vec::new();
+    for line in text.lines() {
+        let fields = Vec::from_iter(line.split_whitespace());
+        let Some((head, ranges)) = fields.split_at_checked(8) else { return Err(MALFORMED) };
+        if ranges.iter().any(|range| range.starts_with('[')) {
+            return Err("it is moving slots between its nodes: finish or undo that first");
+        }
+        let slots = ranges.iter().map(|range| parse_range(range)).collect::<Option<Vec<_>>>();
+        let slots = slots.ok_or(MALFORMED)?;
+        if slots.is_empty() {
+            continue;
+        }
+
+        // The address is `IP:PORT@BUS_PORT[,HOSTNAME]`. A node that has met no other has no IP.
+        let (at, rest) = head[1].split_once('@').unwrap_or((head[1], ""));
+        let (ip, port) = at.rsplit_once(':').ok_or(MALFORMED)?;
+        let name = rest.split(',').nth(1).filter(|name| !name.is_empty() && asked.is_tls());
+        let host = name.or((!ip.is_empty()).then_some(ip)).unwrap_or(&asked.address.host);
+        let port = Some(port.parse().or(Err(MALFORMED))?);
+        primaries.push(Primary { url: asked.at(Address { host: host.to_owned(), port }), slots });
+    }
+    primaries.sort_by_key(|primary| primary.slots[0]);
+    let owned: usize = primaries.iter().map(|it| model::shards::count_slots(&it.slots)).sum();
+    match owned == usize::from(SLOTS) {
+        true => Ok(primaries),
+        false => Err("some of its slots have no owner"),
+    }
+}
+
+fn parse_range(text: &str) -> Option<SlotRange> {
+    let (first, last) = text.split_once('-').unwrap_or((text, text));
+    Some(SlotRange { first: first.parse().ok()?, last: last.parse().ok()? })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn parse(lines: &[&str]) -> Result<Vec<String>, &'static str> {
+        let asked = "redis://:secret@seed:7000".parse().unwrap();
+        let primaries = parse_nodes(&lines.join("\n"), &asked)?;
+        assert!(primaries.iter().all(|primary| primary.url.has_login()));
+        Ok(primaries.iter().map(|it| format!("{} {}", it.url, it.slots.len())).collect())
+    }
+
+    #[test]
+    fn primaries_are_parsed_from_cluster_nodes() {
+        let lines = [
+            "b fd00::2:7001@17001,name master - 0 0 2 connected 5 100-16383",
+            "c 10.0.0.3:7002@17002 slave b 0 0 2 connected",
+            "a :7000@17000 myself,master - 0 0 1 connected 0-4 6-99",
+        ];
+        assert_eq!(parse(&lines).unwrap(), ["seed:7000 2", "[fd00::2]:7001 2"]);
+    }
+
+    #[test]
+    fn clusters_that_could_hide_keys_are_refused() {
+        let node = |slots| format!("a 10.0.0.1:7000@17000 myself,master - 0 0 1 connected {slots}");
+        assert!(parse(&[&node("0-16382")]).unwrap_err().contains("no owner"));
+        assert!(parse(&[&node("0-16383 [7->-b]")]).unwrap_err().contains("moving slots"));
+        assert!(parse(&[&node("0-x")]).unwrap_err().contains("malformed"));
+        assert!(parse(&["a b"]).unwrap_err().contains("malformed"));
+    }
+}

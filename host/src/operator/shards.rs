@@ -1,0 +1,287 @@
+//! Joins clusters into a [sharded deployment](model::shards), by carrying out the steps that
+//! [`setup`] plans.
+
+use std::net::SocketAddr;
+use std::time::{Duration, Instant};
+
+use client::transaction::{Reply, TransactionError};
+use cluster::control::{LbState, Party};
+use cluster::shards::ShardState;
+use cluster::status::Status;
+use model::commands::{GET_LAYOUT, LAYOUT_CHANGED, SET_LAYOUT};
+use model::settings::REQUIRE_TLS;
+use model::shards::setup::{self, Candidate, Request, Step};
+use model::shards::{Host, Layout, Stage};
+use transport::ClusterKey;
+
+use super::{access, query};
+use crate::data_dir::DataDir;
+use crate::output::{CommandResult, Failure};
+
+/// The pause between two attempts to reach a cluster.
+const RETRY_INTERVAL: Duration = Duration::from_millis(50);
+
+/// How often a setup starts over because something else has changed a layout, before it gives up.
+const MAX_CONFLICTS: usize = 100;
+
+/// The time limit for one request, which is long enough for a failover.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// A cluster that should be a shard.
+#[derive(Clone, Debug)]
+pub struct Target {
+    /// How the operator named the cluster.
+    pub label: String,
+    /// The client addresses of some of its load balancers.
+    pub clients: Vec<SocketAddr>,
+    /// The DNS name from which `clients` were resolved, if any.
+    pub host_name: Option<String>,
+}
+
+/// Makes `targets` the shards of one deployment, and waits until each of them sees all others
+/// serving. Each cluster gets `wait` to elect a leader. Returns the status of the first target.
+///
+/// # Errors
+/// Fails if a cluster is unreachable or cannot become a shard. The call can safely be repeated.
+pub fn form(
+    data_dir: &DataDir,
+    targets: &[Target],
+    request: Request,
+    wait: Duration,
+) -> CommandResult<Status> {
+    let key = ClusterKey::load(&data_dir.key_file()).map_err(|error| {
+        Failure::usage(format!("{error}; --dir names the directory that has it"))
+    })?;
+    let deadline = Instant::now() + wait;
+    let mut statuses = Vec::new();
+    for target in targets {
+        let status = wait_for(target, deadline, |status| match status.leader {
+            Some(_) => Ok(()),
+            None => Err("it has no leader".to_owned()),
+        })?;
+        check_key(target, &status, &key)?;
+        statuses.push(status);
+    }
+    check_compatible(targets, &statuses)?;
+    query::block_on(carry_out(targets, &statuses, request))??;
+
+    // Clients can use the deployment once every load balancer has its layout and its links.
+    let deadline = Instant::now() + wait;
+    let all_serve = |status: &Status| match status
+        .shards
+        .iter()
+        .find(|shard| shard.state != ShardState::Serving)
+    {
+        Some(shard) => Err(format!("it reports shard {} as {}", shard.id, shard.state.name())),
+        None if status.shards.len() < targets.len() => Err("it lacks the layout".to_owned()),
+        None => Ok(()),
+    };
+    let mut statuses = targets.iter().rev().map(|target| wait_for(target, deadline, all_serve));
+    let last = statuses.try_fold(None, |_, status| status.map(Some))?;
+    Ok(last.expect("a deployment has at least one shard"))
+}
+
+/// Polls the status of `target` until it passes `check`.
+fn wait_for(
+    target: &Target,
+    deadline: Instant,
+    check: impl Fn(&Status) -> Result<(), String>,
+) -> CommandResult<Status> {
+    loop {
+        match query::status(&target.clients).and_then(|status| check(&status).map(|()| status)) {
+            Ok(status) => return Ok(status),
+            Err(why) if Instant::now() >= deadline => {
+                return Err(Failure::unreachable(format!(
+                    "{} is not ready: {why}; repeat this command once it is",
+                    target.label
+                )));
+            }
+            Err(_) => std::thread::sleep(RETRY_INTERVAL),
+        }
+    }
+}
+
+/// Returns the load balancers in a status, starting with the one that produced it.
+fn hosts(status: &Status) -> Vec<Host> {
+    let own = status.lb.as_ref().map(|lb| Host { client: lb.client, peer: lb.peer });
+    let live = status.load_balancers.iter().filter(|lb| lb.state == LbState::Live);
+    let others = live.filter_map(|lb| Some(Host { client: lb.client, peer: lb.peer? }));
+    own.into_iter().chain(others.filter(|host| Some(*host) != own)).collect()
+}
+
+/// Checks that the cluster accepts `key`, without which the other shards could not link to it.
+fn check_key(target: &Target, status: &Status, key: &ClusterKey) -> CommandResult {
+    let label = &target.label;
+    let Some(Host { peer, .. }) = hosts(status).first().copied() else {
+        return Err(Failure::usage(format!("{label} is not a load balancer")));
+    };
+    let greeted = query::block_on(async {
+        let (endpoint, _, party) = query::greet(peer, key).await.map_err(|it| it.to_string())?;
+        endpoint.close().await;
+        let is_lb = matches!(party, Party::LoadBalancer { .. });
+        is_lb.then_some(()).ok_or_else(|| "another node answers there".to_owned())
+    })?;
+    greeted.map_err(|why| {
+        Failure::refused(format!(
+            "{label} cannot be reached at its UDP address {peer} with this cluster key: {why}; all \
+             shards need the same cluster.key"
+        ))
+    })
+}
+
+/// Rejects clusters that could not reach each other, or that are less protected than the first.
+fn check_compatible(targets: &[Target], statuses: &[Status]) -> CommandResult {
+    let is_local = |status: &Status| hosts(status)[0].peer.ip().is_loopback();
+    let lacks = |status: &Status, (name, off): (&str, &str)| {
+        status.settings.iter().any(|setting| setting.name == name && setting.value == off)
+    };
+    for (target, status) in targets.iter().zip(statuses).skip(1) {
+        let [first, label] = [&targets[0].label, &target.label];
+        if is_local(status) != is_local(&statuses[0]) {
+            return Err(Failure::refused(format!(
+                "only one of {first} and {label} listens on a loopback address, so they cannot \
+                 reach each other: start both with --ip"
+            )));
+        }
+        for (protection, what) in
+            [(("users", "no login"), "a login"), ((REQUIRE_TLS, "false"), "TLS")]
+        {
+            if status.shards.is_empty()
+                && lacks(status, protection)
+                && !lacks(&statuses[0], protection)
+            {
+                return Err(Failure::refused(format!(
+                    "{first} requires {what}, but {label} does not: give all shards the same users \
+                     and certificates first"
+                )));
+            }
+        }
+    }
+    Ok(())
+}
+
+async fn carry_out(targets: &[Target], statuses: &[Status], request: Request) -> CommandResult {
+    let options = client::Options {
+        deadline: REQUEST_TIMEOUT,
+        access: access::access(),
+        ..Default::default()
+    };
+    let connect = |target: &Target| client::Cluster::new(target.clients.clone(), options.clone());
+    let clients = Vec::from_iter(targets.iter().map(connect));
+    for _ in 0..MAX_CONFLICTS {
+        // The planner requires that the first cluster is read last.
+        let mut candidates = Vec::new();
+        for index in (0..targets.len()).rev() {
+            candidates.insert(0, read(&targets[index], &statuses[index], &clients[index]).await?);
+        }
+        if request.readmits || request.replaces.is_some() {
+            check_predecessors_are_gone(&candidates, &options).await?;
+        }
+        loop {
+            let request = Request { new_deployment: rand::random(), ..request };
+            let step = setup::next_step(&candidates, request).map_err(Failure::refused)?;
+            let Some(Step { index, layout }) = step else { return Ok(()) };
+            let candidate = &mut candidates[index];
+            let token = Layout::token(candidate.layout.as_ref());
+            let json = layout.as_ref().map(Layout::to_string).unwrap_or_default();
+            match clients[index].command([SET_LAYOUT, &token, &json]).await {
+                Ok(_) => candidate.layout = layout,
+                // The layout or the data have changed since they were read, so plan again.
+                Err(TransactionError::Failed(why)) if why == LAYOUT_CHANGED => break,
+                Err(error @ TransactionError::Failed(_)) => {
+                    let now = read(&targets[index], &statuses[index], &clients[index]).await?;
+                    if now.contents == candidate.contents {
+                        return Err(request_failure(&targets[index], &error));
+                    }
+                    break;
+                }
+                Err(error) => return Err(request_failure(&targets[index], &error)),
+            }
+        }
+        tokio::time::sleep(RETRY_INTERVAL).await;
+    }
+    Err(Failure::refused("another `store shards form` keeps changing these clusters: stop it"))
+}
+
+async fn read(
+    target: &Target,
+    status: &Status,
+    client: &client::Cluster,
+) -> CommandResult<Candidate> {
+    let (layout, contents) =
+        read_layout(client).await.map_err(|it| request_failure(target, &it))?;
+    let hosts = hosts(status);
+    let with_port = |name| format!("{name}:{}", hosts[0].peer.port());
+    Ok(Candidate {
+        label: target.label.clone(),
+        cluster: status.cluster.map(|id| id.to_string()).unwrap_or_default(),
+        names: target.host_name.iter().map(with_port).collect(),
+        hosts,
+        layout,
+        contents,
+    })
+}
+
+async fn read_layout(
+    client: &client::Cluster,
+) -> Result<(Option<Layout>, model::shards::Contents), TransactionError> {
+    let parse = |reply: Reply| {
+        let Reply::Array(parts) = reply else { return None };
+        let [Reply::Bytes(layout), Reply::Bytes(contents)] = &parts[..] else { return None };
+        let layout = str::from_utf8(layout).ok()?;
+        let layout = (!layout.is_empty()).then(|| layout.parse()).transpose().ok()?;
+        Some((layout, serde_json::from_slice(contents).ok()?))
+    };
+    parse(client.command([GET_LAYOUT]).await?).ok_or_else(TransactionError::misfit)
+}
+
+/// Fails if a cluster that is not listed still serves as one of the deployment's shards. Admitting
+/// a copy of that shard would give its slots a second owner.
+async fn check_predecessors_are_gone(
+    candidates: &[Candidate],
+    options: &client::Options,
+) -> CommandResult {
+    let layouts = candidates.iter().filter_map(|it| it.layout.as_ref());
+    let members = layouts.flat_map(|it| it.members.iter().map(|member| (it.deployment, member)));
+    let is_listed = |cluster: &String| candidates.iter().any(|it| it.cluster == *cluster);
+    let mut asked = Vec::new();
+    for (deployment, member) in members.filter(|(_, member)| !is_listed(&member.cluster)) {
+        for Host { client: address, .. } in &member.hosts {
+            if asked.contains(address) {
+                continue;
+            }
+            asked.push(*address);
+            let options = client::Options { deadline: query::REPLY_TIMEOUT, ..options.clone() };
+            let layout = read_layout(&client::Cluster::new(vec![*address], options)).await;
+            if let Ok((Some(layout), _)) = layout
+                && (layout.deployment, layout.stage) == (deployment, Stage::Active)
+                && !is_listed(&layout.own_member().cluster)
+            {
+                return Err(Failure::refused(format!(
+                    "shard {} is still serving at {address}: stop all of its hosts first",
+                    layout.own
+                )));
+            }
+        }
+    }
+    Ok(())
+}
+
+fn request_failure(target: &Target, error: &TransactionError) -> Failure {
+    let label = &target.label;
+    match error {
+        TransactionError::Failed(why)
+            if why.contains("unknown command") || why.contains("release") =>
+        {
+            Failure::refused(format!(
+                "{label} has nodes of an earlier release, which does not support shards: upgrade \
+                 all of them first"
+            ))
+        }
+        TransactionError::Failed(why) => {
+            let why = why.strip_prefix("ERR ").unwrap_or(why);
+            Failure::refused(format!("{label} cannot become a shard: {why}"))
+        }
+        other => Failure::unreachable(format!("{label}: {other}; repeat this command to continue")),
+    }
+}

@@ -1,0 +1,31 @@
+//! Formats the shards of a deployment.
+
+use cluster::shards::ShardStatus;
+use model::shards::format_slots;
+
+use super::table::{self, count, size};
+
+/// Renders a table with one row for each shard.
+pub fn render(shards: &[ShardStatus]) -> String {
+    let rows = shards.iter().map(|shard| {
+        let usage = shard.usage.map(|it| {
+            let limit = if it.limit_bytes > 0 {
+                format!(" of {}", size(it.limit_bytes))
+            } else {
+                String::new()
+            };
+            let memory = size(it.memory_bytes) + &limit;
+            [count(it.keys), memory, count(it.reads_per_second), count(it.writes_per_second)]
+        });
+        let start = [
+            shard.id.to_string(),
+            shard.state.name().to_owned(),
+            format_slots(&shard.slots),
+            shard.hosts.first().map(ToString::to_string).unwrap_or_default(),
+        ];
+        [start, usage.unwrap_or_else(|| ["-"; 4].map(str::to_owned))].concat()
+    });
+    let header = ["SHARD", "STATE", "SLOTS", "MASTER", "KEYS", "MEMORY", "READS/S", "WRITES/S"];
+    let right = [false, false, false, false, true, true, true, true];
+    table::render(&header, &right, &Vec::from_iter(rows))
+}

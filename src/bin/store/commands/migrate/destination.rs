@@ -1,0 +1,68 @@
+//! The clusters that `store migrate` copies into: a single one, or each shard of a deployment.
+
+use client::Options;
+use cluster::shards::ShardState;
+use host::operator::{Cluster, access};
+use host::output::{CommandResult, Failure};
+use model::shards::{ShardId, SlotRange};
+
+use super::DEADLINE;
+use crate::command_line::MigrateArgs;
+
+/// One cluster to copy into.
+pub(super) struct Destination {
+    pub(super) client: client::Cluster,
+    /// The cluster's number and slots, if it is a shard.
+    pub(super) shard: Option<(ShardId, Vec<SlotRange>)>,
+}
+
+impl Destination {
+    /// Returns the slots whose keys belong here, or `None` if all keys do.
+    pub(super) fn slots(&self) -> Option<&[SlotRange]> {
+        self.shard.as_ref().map(|(_, slots)| &slots[..])
+    }
+}
+
+/// Returns the cluster that the command names, or all shards of its deployment.
+pub(super) fn all(args: &MigrateArgs) -> CommandResult<Vec<Destination>> {
+    let cluster = Cluster::find(&args.cluster)?;
+    if !cluster.is_from_data_dir()
+        && access::url()?.and_then(|url| url.db).is_some_and(|db| db != 0)
+    {
+        return Err(Failure::usage(
+            "each key keeps its database: leave the /N out of the cluster's URL",
+        ));
+    }
+    let lbs = cluster.clients().map_err(Failure::unreachable)?;
+    let options = Options { deadline: DEADLINE, access: access::access(), ..Options::default() };
+
+    // A user with few permissions may get no status. If the cluster is a shard nevertheless, it
+    // refuses the keys of other shards, and the copy fails.
+    let shards = cluster.status().map(|status| status.shards).unwrap_or_default();
+    if shards.is_empty() {
+        return Ok(vec![Destination { client: client::Cluster::new(lbs, options), shard: None }]);
+    }
+    let destinations = shards.into_iter().map(|shard| match shard.state {
+        ShardState::Serving | ShardState::NoLeader => Ok(Destination {
+            client: client::Cluster::new(shard.hosts, options.clone()).for_bulk_transfer(),
+            shard: Some((shard.id, shard.slots)),
+        }),
+        state => Err(Failure::unreachable(format!(
+            "shard {} is {}, so nothing was copied: see `store status`",
+            shard.id,
+            state.name()
+        ))),
+    });
+    destinations.collect()
+}
+
+/// Returns a client for the destination, which must not be a sharded deployment.
+pub(super) fn unsharded(args: &MigrateArgs) -> CommandResult<client::Cluster> {
+    let only = all(args)?.pop().filter(|destination| destination.shard.is_none());
+    only.map(|destination| destination.client).ok_or_else(|| {
+        Failure::usage(
+            "a sharded deployment takes only a one-time copy from a Redis or a file: stop the \
+             clients, and run this with --from redis://HOST and without --follow",
+        )
+    })
+}

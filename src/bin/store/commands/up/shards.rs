@@ -1,0 +1,133 @@
+//! `store up --shards`: runs all shards of a deployment on this machine.
+//!
+//! The first shard lives in the data directory itself, so an existing cluster can become that
+//! shard. Each further shard has a data directory of its own below it, such as `shard-2`.
+
+use std::time::Instant;
+
+use config::options::{
+    BACKUP_TO, CPORT, DIR, FOREGROUND, HTTP, IP, JOIN, MEMORY_ONLY, SERVERS, SPORT,
+};
+use config::{Config, HostConfig, Origin};
+use host::data_dir::DataDir;
+use host::operator::shards;
+use host::output::{CommandResult, Failure, say};
+use model::shards::setup::Request;
+
+use super::{LEADER_TIMEOUT, next_steps, start_and_wait};
+use crate::command_line::UpArgs;
+use crate::commands::shards::{local_targets, print_deployment};
+
+/// The distance between the ports of consecutive shards.
+const PORT_STEP: u16 = 10;
+
+/// Rejects `--shards` in the modes that run exactly one cluster.
+pub(crate) fn check_mode(args: &UpArgs, config: &HostConfig) -> CommandResult {
+    let options = &config.options;
+    let is_host = options.get(FOREGROUND)
+        || options.is_set(JOIN)
+        || options.get(MEMORY_ONLY)
+        || config.redis.is_one_process
+        || config.redis.detaches;
+    let has_shards =
+        || Ok::<_, Failure>(DataDir::at(&options.dir())?.further_shards().next().is_some());
+    if is_host && (args.shards.is_some() || has_shards()?) {
+        return Err(Failure::usage(
+            "only a plain `store up` runs several shards. With `store redis-server`, --foreground \
+             or --join, start each shard in a data directory of its own, and join them with `store \
+             shards form`",
+        ));
+    }
+    Ok(())
+}
+
+/// Returns the number of shards to run, or `None` for a cluster without shards.
+pub(super) fn count(args: &UpArgs, data_dir: &DataDir) -> CommandResult<Option<u16>> {
+    let existing = 1 + data_dir.further_shards().count() as u16;
+    match args.shards {
+        Some(wanted) if wanted < existing => Err(Failure::refused(format!(
+            "{} has {existing} shards, and shards cannot be removed: leave out --shards",
+            data_dir.dir().display()
+        ))),
+        None if existing > 1 && args.demo => {
+            Err(Failure::usage("the demo needs a cluster without shards: choose another --dir"))
+        }
+        wanted => Ok(wanted.or((existing > 1).then_some(existing))),
+    }
+}
+
+/// Starts the nodes of `count` shards, and joins the shards unless they are joined already.
+pub(super) fn start(
+    config: &HostConfig,
+    data_dir: &DataDir,
+    count: u16,
+    began: Instant,
+) -> CommandResult {
+    say!("Shard 1:");
+    let first = start_and_wait(config, data_dir, began)?;
+
+    // A shard that cannot start must not keep the others down.
+    let mut failures = Vec::new();
+    for number in 2..=count {
+        say!("Shard {number}:");
+        let dir = data_dir.create_shard(number)?;
+        let config = config_of_shard(config, data_dir, &dir, number)?;
+        failures.extend(start_and_wait(&config, &dir, began).err());
+    }
+    Failure::combine(failures)?;
+
+    let status =
+        shards::form(data_dir, &local_targets(data_dir)?, Request::default(), LEADER_TIMEOUT)?;
+    print_deployment(&status);
+    say!("");
+    if let Some(dashboard) = first.dashboard {
+        say!("The dashboard is at http://{dashboard}\n");
+    }
+    next_steps::print_for_shard(data_dir, first.lb);
+    Ok(())
+}
+
+/// Derives a further shard's configuration from that of the `first` one. A new shard also inherits
+/// the options that the first shard has recorded, so that it never starts without their password.
+fn config_of_shard(
+    config: &HostConfig,
+    first: &DataDir,
+    dir: &DataDir,
+    number: u16,
+) -> CommandResult<HostConfig> {
+    let mut options = config.options.without_exclusive();
+    options.parse(&DIR, dir.dir(), Origin::CommandLine)?;
+    let lbs = first.load_balancers()?;
+    if let Some((_, lb)) =
+        lbs.first().filter(|_| dir.load_balancers().is_ok_and(|it| it.is_empty()))
+    {
+        let servers = first.servers()?;
+        for record in servers.iter().map(|(_, server)| &server.options).chain([&lb.options]) {
+            options.inherit(&record.config()?);
+        }
+        options.set(IP, lb.client.ip());
+        if !options.is_set(SERVERS) {
+            options.set(SERVERS, servers.iter().filter(|(_, it)| !it.removed).count().max(1));
+        }
+        for (option, address) in [(CPORT, lb.client), (SPORT, lb.server)] {
+            let port = address.port().checked_add(PORT_STEP * (number - 1)).ok_or_else(|| {
+                Failure::usage(format!("shard {number} needs a port above 65535: use lower ports"))
+            })?;
+            options.set(option, port);
+        }
+        // The first shard's dashboard and metrics cover all shards.
+        options.parse(&HTTP, "off", Origin::CommandLine)?;
+    }
+    separate_backups(&mut options, dir)?;
+    Ok(HostConfig { options, ..HostConfig::default() })
+}
+
+/// Gives a further shard its own subdirectory of the place for scheduled backups.
+pub(crate) fn separate_backups(options: &mut Config, shard: &DataDir) -> CommandResult {
+    if let Some(place) = options.text(BACKUP_TO).filter(|place| !place.is_empty()) {
+        let name = shard.dir().file_name().unwrap_or_default().display();
+        let place = format!("{}/{name}", place.trim_end_matches('/'));
+        options.parse(&BACKUP_TO, place, Origin::CommandLine)?;
+    }
+    Ok(())
+}
