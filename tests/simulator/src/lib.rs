@@ -34,6 +34,7 @@
 //! | `client_port`, `routing` | the load balancers' client connections, and the path of requests to the servers and back |
 //! | `one_process`, `logins` | hosts that run `store redis-server`: two nodes in one process, with a password |
 //! | `connection` | the socket, client and service around one real connection, separately from the cluster |
+//! | `shards` | three further clusters that become a sharded deployment, separately from the main cluster |
 //! | `operator` | operators who remove servers and transfer leadership |
 //! | `versions` | servers that restart with an older or newer release |
 //! | `admin` | how new servers respond to load balancers; which changes and faults are allowed |
@@ -76,6 +77,7 @@
 //!   `oracle/jobs`).
 //! - No client-side cache misses an invalidation (see `jobs/cacher.rs`).
 //! - A write goes to the database that results from the preceding swaps (see `oracle/swaps.rs`).
+//! - Each slot has one owner, and a shard stores and serves only its own keys (see `shards`).
 //! - All keystores match a naive model, including cas tokens and flags. Locks survive eviction,
 //!   flushes and prefix deletes.
 //!
@@ -105,6 +107,7 @@
 //! | one run in | has |
 //! | ---: | --- |
 //! | 5 | hosts whose two nodes share a process |
+//! | 8 | a sharded deployment before the main cluster |
 //! | 10 | many concurrent transactions and a small session table, so the leader executes most transactions on top of entries that it has not applied |
 //! | 13 | followers that crash repeatedly, leaders that fail gradually, or damaged logs after a power failure |
 //! | 16 | standbys in another region |
@@ -170,6 +173,7 @@ mod rot;
 mod routing;
 mod run;
 mod settings;
+mod shards;
 mod silence;
 mod slow;
 mod steady;

@@ -113,7 +113,9 @@ pub fn run(options: Options) -> Report {
     let servers = plan.servers;
     let faults_end_us = plan.faults_end.max(plan.churn_until);
     let mut world = World::new(plan, options.faults, options.bug, options.trace);
-    let play = || match crate::connection::play(options.seed) {
+    let play = || match crate::connection::play(options.seed)
+        .and_then(|_| crate::shards::play(options.seed))
+    {
         Ok(_) => world.play(),
         Err(violation) => world.out.watch.fail(violation),
     };

@@ -1,0 +1,177 @@
+//! Clients that ignore redirections, and the check of their replies.
+//!
+//! A reply is correct if it follows from any layout that the cluster had between the request and
+//! the reply.
+
+use bytes::{Bytes, BytesMut};
+use model::limits::DEFAULT_MAX_VALUE_BYTES;
+use model::request::Request;
+use model::shards::{Layout, Stage, slot_of};
+use model::transaction::{Builder, ReplyEncoding, ReplyShape, Transaction};
+use protocol::Parsed;
+use protocol::memcached::Parser;
+use replica::requests::Now;
+
+use super::cluster::{Cluster, Pending};
+use crate::oracle::Violation;
+use crate::rng::Rng;
+
+/// The keys that clients use. An even division of the slots gives each shard some of them.
+pub(super) const KEYS: [&str; 6] = ["a", "b", "c", "d", "f", "g"];
+
+/// Writes a key that the script declares, and then one that it does not declare.
+const SCRIPT: &str = "redis.call('SET', KEYS[1], 1) return redis.pcall('SET', ARGV[1], 1)";
+
+#[derive(Clone, Copy, Debug)]
+enum Command {
+    Set(&'static str),
+    Get(&'static str),
+    Push(&'static str),
+    MultiSet(&'static str, &'static str),
+    Script { declared: &'static str, undeclared: &'static str },
+    MemcachedSet(&'static str),
+    MemcachedGet(&'static str),
+}
+
+/// How a cluster treated a command.
+#[derive(PartialEq, Eq, Debug)]
+enum Outcome {
+    Served,
+    Moved(String),
+    CrossSlot,
+    Down,
+    Unsupported,
+}
+
+#[derive(Default)]
+pub(super) struct Clients {
+    in_flight: Vec<Sent>,
+    /// The number of replies that have been checked.
+    pub(super) checked: usize,
+}
+
+struct Sent {
+    command: Command,
+    cluster: usize,
+    /// The position of the cluster's newest layout at the time of the request.
+    layout: usize,
+    reply: Pending,
+}
+
+impl Clients {
+    /// Sends a random command to `cluster`.
+    pub(super) fn send(&mut self, now: Now, cluster: &mut Cluster, rng: &mut Rng) {
+        let [key, other] = [*rng.pick(&KEYS), *rng.pick(&KEYS)];
+        let command = *rng.pick(&[
+            Command::Set(key),
+            Command::Set(key),
+            Command::Get(key),
+            Command::Push(key),
+            Command::MultiSet(key, other),
+            Command::Script { declared: key, undeclared: other },
+            Command::MemcachedSet(key),
+            Command::MemcachedGet(key),
+        ]);
+        let layout = cluster.layouts.len() - 1;
+        let reply = cluster.submit(now, command.request(), rng);
+        let cluster = cluster.number;
+        self.in_flight.extend(reply.map(|reply| Sent { command, cluster, layout, reply }));
+    }
+
+    pub(super) fn check_replies(&mut self, clusters: &[Cluster]) -> Result<(), Violation> {
+        for sent in std::mem::take(&mut self.in_flight) {
+            let Some(reply) = sent.reply.poll() else {
+                self.in_flight.push(sent);
+                continue;
+            };
+            let Some(outcome) = Outcome::of(&reply) else { continue };
+            let Sent { command, cluster, layout, .. } = sent;
+            let layouts = &clusters[cluster].layouts[layout..];
+            let allowed = Vec::from_iter(layouts.iter().map(|it| command.outcome(it.as_deref())));
+            if !allowed.contains(&outcome) {
+                return Err(Violation::new(
+                    "a shard serves exactly the commands for its own slots",
+                    format!("cluster {cluster} replied {reply:?} to {command:?}, not {allowed:?}"),
+                ));
+            }
+            self.checked += 1;
+        }
+        Ok(())
+    }
+}
+
+impl Command {
+    fn request(self) -> Request {
+        let memcached = |text: String| match Parser::new(DEFAULT_MAX_VALUE_BYTES)
+            .next(&mut BytesMut::from(&*text))
+        {
+            Parsed::Request(request) => request,
+            _ => unreachable!("{text:?} is a complete request"),
+        };
+        match self {
+            Command::Set(key) => command(&["SET", key, "1"]),
+            Command::Get(key) => command(&["GET", key]),
+            Command::Push(key) => command(&["LPUSH", key, "1"]),
+            Command::MultiSet(key, other) => command(&["MSET", key, "1", other, "1"]),
+            Command::Script { declared, undeclared } => {
+                command(&["EVAL", SCRIPT, "1", declared, undeclared])
+            }
+            Command::MemcachedSet(key) => memcached(format!("set {key} 0 0 1\r\n1\r\n")),
+            Command::MemcachedGet(key) => memcached(format!("get {key}\r\n")),
+        }
+    }
+
+    /// Returns how a cluster with `layout` must treat this command.
+    fn outcome(self, layout: Option<&Layout>) -> Outcome {
+        let Some(layout) = layout.filter(|it| it.stage != Stage::Proposed) else {
+            return Outcome::Served;
+        };
+        let slot = |key: &str| slot_of(key.as_bytes());
+        let is_own = |key: &str| layout.own_member().owns(slot(key));
+        let route = |key: &str| match is_own(key) {
+            true => Outcome::Served,
+            false => {
+                let owner = layout.owner_of(slot(key)).hosts[0].client;
+                Outcome::Moved(format!("{} {owner}", slot(key)))
+            }
+        };
+        match self {
+            Command::MemcachedSet(_) | Command::MemcachedGet(_) => Outcome::Unsupported,
+            _ if layout.stage != Stage::Active => Outcome::Down,
+            Command::MultiSet(key, other) if key != other => Outcome::CrossSlot,
+            Command::Script { declared, undeclared } if is_own(declared) && !is_own(undeclared) => {
+                Outcome::CrossSlot
+            }
+            Command::Set(key)
+            | Command::Get(key)
+            | Command::Push(key)
+            | Command::MultiSet(key, _)
+            | Command::Script { declared: key, .. } => route(key),
+        }
+    }
+}
+
+impl Outcome {
+    /// Classifies a reply. Returns `None` if the request failed because of a fault.
+    fn of(reply: &str) -> Option<Outcome> {
+        let (code, rest) = reply.trim_end().split_once(' ').unwrap_or((reply, ""));
+        match code {
+            "-MOVED" => Some(Outcome::Moved(rest.to_owned())),
+            "-CROSSSLOT" => Some(Outcome::CrossSlot),
+            "-CLUSTERDOWN" if rest.contains("store shards form") => Some(Outcome::Down),
+            "SERVER_ERROR" if rest.contains("is a shard") => Some(Outcome::Unsupported),
+            "-WRONGTYPE" => Some(Outcome::Served),
+            _ if code.starts_with('-') || code == "SERVER_ERROR" => None,
+            _ => Some(Outcome::Served),
+        }
+    }
+}
+
+/// Returns the request that a client port produces for a Redis command.
+pub(super) fn command(args: &[&str]) -> Request {
+    let mut builder = Builder::default();
+    builder.then(&Vec::from_iter(args.iter().map(|arg| Bytes::copy_from_slice(arg.as_bytes()))));
+    let body = builder.body(ReplyShape::Single, 0);
+    let transaction = Transaction::new(body, ReplyEncoding::Resp2, DEFAULT_MAX_VALUE_BYTES);
+    Request::Transaction(transaction.expect("the command is within the limits"))
+}
