@@ -7,6 +7,7 @@
 # Older values are left out on purpose. If one of them is missing, the user has removed it with
 # `null`, as in `podSecurityContext.runAsUser: null` for OpenShift.
 majorityWaitSeconds: 86400
+shards: 0
 networkPolicy:
   enabled: false
   allowExternal: true

@@ -18,7 +18,7 @@ use super::{CHART, PLAY};
 use crate::api_server::{self, ApiServer};
 use crate::kubernetes::commands;
 
-const CONTROLLERS: &str = "statefulset,endpointslice,disruption,garbagecollector,serviceaccount,\
+const CONTROLLERS: &str = "statefulset,job,endpointslice,disruption,garbagecollector,serviceaccount,\
                            persistentvolume-binder,pvc-protection";
 
 /// `kubectl exec POD -- COMMAND` would need a real kubelet.

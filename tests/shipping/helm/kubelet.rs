@@ -95,6 +95,16 @@ impl Kubelet {
         }
         let spec = &pod["spec"]["containers"][0];
         let mut container = sandbox.start(spec);
+        if pod["spec"]["restartPolicy"] == "Never" {
+            while container.ended().is_none() && self.goes_on() {
+                publish_names(&sandbox, &mut names);
+            }
+            assert_success(&mut container, Duration::ZERO);
+            self.addresses.lock().unwrap().push_back(ip);
+            let patch = json!({ "status": { "phase": "Succeeded" } });
+            self.api.call("PATCH", &format!("{path}/status"), &patch);
+            return;
+        }
         let [mut startup, mut liveness, mut readiness] =
             ["startupProbe", "livenessProbe", "readinessProbe"].map(|it| Probe::of(spec, it, ip));
         let mut reported = None;
@@ -187,11 +197,20 @@ fn report(sandbox: &Sandbox<'_>, is_ready: bool) {
 /// Writes a pod's /etc/hosts. As in Kubernetes, its own name is always right. `history` has the
 /// lines for the other pods within the last [`DNS_LAG`].
 fn publish_names(sandbox: &Sandbox<'_>, history: &mut VecDeque<(Instant, String)>) {
-    let service = text(&sandbox.pod["spec"]["subdomain"]);
-    let line = |ip, pod: &str| format!("{ip} {pod}.{service}.default.svc.cluster.local\n");
-    let others = sandbox.api.endpoints(service).into_iter().filter(|it| it.pod != sandbox.name());
-    let mut lines: String = others.map(|it| line(it.ip, &it.pod)).collect();
-    let mut own = line(sandbox.ip, sandbox.name());
+    let service = sandbox.pod["spec"]["subdomain"].as_str().unwrap_or_default();
+    let line = |ip, name: &str| format!("{ip} {name}.default.svc.cluster.local\n");
+    let mut own = line(sandbox.ip, &format!("{}.{service}", sandbox.name()));
+    let mut lines = String::new();
+    for headless in list(&sandbox.api.get("services")["items"])
+        .iter()
+        .filter(|it| it["spec"]["clusterIP"] == "None")
+    {
+        let name = text(&headless["metadata"]["name"]);
+        for other in sandbox.api.endpoints(name).iter().filter(|it| it.pod != sandbox.name()) {
+            lines += &line(other.ip, &format!("{}.{name}", other.pod));
+            lines += &line(other.ip, name);
+        }
+    }
     // Each load balancer of the plain manifests has a service of its own. There is no kube-proxy, so
     // the name of that service leads straight to the pod. Without a pod, it must still resolve.
     if sandbox.pod["metadata"]["labels"].get("app").is_some() {

@@ -1,6 +1,6 @@
 //! Tests the chart in `packaging/helm/store`. The tests in this file need only Helm. Those in
-//! `objects` submit the chart to an API server. Those in `play` and `rolling_updates` install it
-//! and run its pods.
+//! `objects` submit the chart to an API server. Those in `play`, `rolling_updates` and `shards`
+//! install it and run its pods.
 
 mod api;
 mod cluster;
@@ -10,6 +10,7 @@ mod objects;
 mod play;
 mod released_values;
 mod rolling_updates;
+mod shards;
 
 use support::process::{Finished, run};
 use support::{has, root};
@@ -28,7 +29,12 @@ fn the_chart_passes_the_lint() {
     if !has(&["helm"], PLAY) {
         return;
     }
-    for values in ["", " --set architecture=standalone", " -f tests/shipping/helm/values.yaml"] {
+    for values in [
+        "",
+        " --set architecture=standalone",
+        " --set shards=3",
+        " -f tests/shipping/helm/values.yaml",
+    ] {
         helm(&format!("lint --strict{values}")).expect(0);
     }
     helm("template").expect(0).says(concat!("image: \"store:", env!("CARGO_PKG_VERSION"), "\""));
@@ -105,6 +111,13 @@ fn typos_and_bad_values_are_refused_by_name() {
         ("persistence.existingClaim=own,persistence.enabled=false,replicaCount=1", "Claim needs"),
         ("networkPolicy.allowExternl=false", "'allowExternl' not allowed"),
         ("networkPolicy.metrics.allowExternal=no", "want boolean"),
+        ("shards=-1", "/shards"),
+        (
+            "shards=2,replicaCount=1,persistence.existingClaim=own",
+            "each shard needs its own volume",
+        ),
+        ("shards=2,replicaCount=1,persistence.enabled=false", "would forget its slots"),
+        ("shards=2,replicaCount=1,restore.args={--from,/backups}", "write --from=PLACE"),
         ("restore.args={--from=/backups}", "only a single host can restore"),
     ] {
         helm(&format!("template --set {values}")).expect(1).complains(error);

@@ -17,7 +17,7 @@ use super::kubelet::{IPV4, IPV6};
 
 const SECRETS: &str = "kubectl get secret store store-cluster-key -o jsonpath={..data}";
 
-fn log_in(address: SocketAddr, password: &str) -> Redis {
+pub(super) fn log_in(address: SocketAddr, password: &str) -> Redis {
     let mut client = Redis::open(address).unwrap();
     assert_eq!(client.call(&["AUTH", password]), "+OK");
     client

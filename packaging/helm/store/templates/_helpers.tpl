@@ -30,6 +30,46 @@ Adds the values that `helm upgrade --reuse-values` leaves out: see added-values.
 {{- .Values.fullnameOverride | default $full | replace "." "-" | trunc 52 | trimAll "-" }}
 {{- end }}
 
+{{/*
+Renders a template once for each shard, or once if there are no shards. Takes the root and the
+template's name. The template gets the root with the additional field `shard`, which counts from 1.
+*/}}
+{{- define "store.eachShard" -}}
+{{- $root := first . }}
+{{- $template := last . }}
+{{- range $index := max $root.Values.shards 1 | int | until }}
+{{- $context := dict "shard" (add1 $index) }}
+{{- range $field := list "Chart" "Files" "Release" "Template" "Values" }}
+{{- $_ := set $context $field (index $root $field) }}
+{{- end }}
+{{- with include $template $context | trim }}
+---
+{{ . }}
+{{- end }}
+{{- end }}
+{{- end }}
+
+{{/* Takes a name and a shard's number. The first shard keeps the name, so a release can get shards. */}}
+{{- define "store.ofShard" -}}
+{{- $number := last . | default 1 | int }}
+{{- eq $number 1 | ternary (first .) (printf "%s-shard-%d" (first . | trunc 42 | trimAll "-") $number) }}
+{{- end }}
+
+{{/* The name of the current shard's StatefulSet. */}}
+{{- define "store.shardName" -}}
+{{ include "store.ofShard" (list (include "store.fullname" .) .shard) }}
+{{- end }}
+
+{{/* The name label of the pod that joins the shards. No service may select that pod. */}}
+{{- define "store.formName" -}}
+{{ include "store.name" . | trunc 42 | trimAll "-" }}-form-shards
+{{- end }}
+
+{{/* Takes a location for backups and a shard's number. Renders that shard's own location. */}}
+{{- define "store.shardBackups" -}}
+{{- eq (last . | int) 1 | ternary (first .) (printf "%s/shard-%d" (first . | trimSuffix "/") (last .)) }}
+{{- end }}
+
 {{- define "store.hosts" -}}
 {{ eq .Values.architecture "standalone" | ternary 1 .Values.replicaCount }}
 {{- end }}
@@ -50,14 +90,15 @@ image of release 1.0.0 or earlier, which lacks `store pre-stop`.
 
 {{/* The names of all pods in DNS, with commas between them. */}}
 {{- define "store.pods" -}}
-{{- $name := include "store.fullname" . }}
+{{- $name := include "store.shardName" . }}
 {{- range $number := include "store.hosts" . | int | until }}
 {{- if $number }},{{ end }}{{ $name }}-{{ $number }}.{{ $name }}-headless.{{ include "store.domain" $ }}
 {{- end }}
 {{- end }}
 
+{{/* The labels of the current shard's pods. */}}
 {{- define "store.selector" -}}
-app.kubernetes.io/name: {{ include "store.name" . | quote }}
+app.kubernetes.io/name: {{ include "store.ofShard" (list (include "store.name" .) .shard) | quote }}
 app.kubernetes.io/instance: {{ .Release.Name | quote }}
 {{- end }}
 
@@ -68,7 +109,7 @@ app.kubernetes.io/instance: {{ .Release.Name | quote }}
 {{- $_ := set $labels "app.kubernetes.io/version" $root.Chart.AppVersion }}
 {{- $_ := set $labels "app.kubernetes.io/managed-by" $root.Release.Service -}}
 metadata:
-  name: {{ .name | default (print (include "store.fullname" $root) (.suffix | default "")) | quote }}
+  name: {{ .name | default (print (include "store.shardName" $root) (.suffix | default "")) | quote }}
   namespace: {{ $root.Release.Namespace | quote }}
   labels: {{- merge $labels (.labels | default dict) $root.Values.commonLabels | toYaml | nindent 4 }}
   {{- with merge (dict) (.annotations | default dict) $root.Values.commonAnnotations }}
@@ -102,19 +143,58 @@ namespaceSelector: {matchLabels: {{ .ingressNSMatchLabels | default dict | toJso
 podSelector: {matchLabels: {{ .ingressNSPodMatchLabels | default dict | toJson }}}
 {{- end }}
 
-{{/* What the pod's container has in common with the one that restores. */}}
-{{- define "store.container" -}}
+{{/* The fields that all of the chart's pods share. */}}
+{{- define "store.pod" -}}
+# The variables of a service called `store` would look like options.
+enableServiceLinks: false
+automountServiceAccountToken: false
+serviceAccountName: {{ .Values.serviceAccount.name | default (ternary (include "store.fullname" .) "default" .Values.serviceAccount.create) | quote }}
+{{- if .Values.podSecurityContext.enabled }}
+securityContext: {{- omit .Values.podSecurityContext "enabled" | toYaml | nindent 2 }}
+{{- end }}
+{{- with concat .Values.global.imagePullSecrets .Values.image.pullSecrets | uniq }}
+imagePullSecrets:
+  {{- range . }}
+  - {{ kindIs "string" . | ternary (dict "name" .) . | toJson }}
+  {{- end }}
+{{- end }}
+{{- range $field, $value := pick .Values "affinity" "nodeSelector" "priorityClassName" "tolerations" }}
+{{- if $value }}
+{{ $field }}: {{ toJson $value }}
+{{- end }}
+{{- end }}
+{{- end }}
+
+{{- define "store.keyVolume" -}}
+name: key
+secret:
+  {{- with .Values.clusterKey }}
+  secretName: {{ .existingSecret | default (print (include "store.fullname" $) "-cluster-key") | quote }}
+  items:
+    - key: {{ empty .existingSecret | ternary "cluster.key" .existingSecretKey | quote }}
+      path: cluster.key
+  {{- end }}
+  defaultMode: 0440
+{{- end }}
+
+{{/* The fields that all of the chart's containers share. */}}
+{{- define "store.image" -}}
 {{- with .Values.image }}
 {{- $version := empty .digest | ternary (print ":" (.tag | default $.Chart.AppVersion)) (print "@" .digest) -}}
 image: {{ print (list ($.Values.global.imageRegistry | default .registry) .repository | compact | join "/") $version | quote }}
 imagePullPolicy: {{ .pullPolicy }}
 {{- end }}
-workingDir: /data
 terminationMessagePolicy: FallbackToLogsOnError
 resources: {{- toYaml .Values.resources | nindent 2 }}
 {{- if .Values.containerSecurityContext.enabled }}
 securityContext: {{- omit .Values.containerSecurityContext "enabled" | toYaml | nindent 2 }}
 {{- end }}
+{{- end }}
+
+{{/* What a host's container has in common with the one that restores. */}}
+{{- define "store.container" -}}
+{{ include "store.image" . }}
+workingDir: /data
 env:
   - {name: POD_NAME, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
   - {name: POD_IP, valueFrom: {fieldRef: {fieldPath: status.podIP}}}

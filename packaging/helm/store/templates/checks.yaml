@@ -44,7 +44,26 @@
 {{- if and (gt $hosts 1) .restore.args }}
 {{- fail "only a single host can restore: install with architecture=standalone, and remove restore.args when you let it grow" }}
 {{- end }}
+{{- if and (gt (int .shards) 1) .persistence.existingClaim }}
+{{- fail "each shard needs its own volume: remove persistence.existingClaim" }}
 {{- end }}
+{{- if and (gt (int .shards) 1) (not .persistence.enabled) }}
+{{- fail "a shard without a volume would forget its slots at each restart: set persistence.enabled=true" }}
+{{- end }}
+{{- if and (gt (int .shards) 1) (has "--from" .restore.args) }}
+{{- fail "each shard restores its own backup: write --from=PLACE as one entry of restore.args" }}
+{{- end }}
+{{- end }}
+
+{{- $nextShard := include "store.ofShard" (list $name (max .Values.shards 1 | add1)) }}
+{{- if lookup "apps/v1" "StatefulSet" .Release.Namespace $nextShard }}
+{{- fail (printf "lowering `shards` would delete %s, whose slots no other shard can take: keep the current number" $nextShard) }}
+{{- end }}
+{{- include "store.eachShard" (list . "store.checkHosts") }}
+
+{{- define "store.checkHosts" }}
+{{- $name := include "store.shardName" . }}
+{{- $hosts := include "store.hosts" . | int }}
 
 {{- /*
 A pod is ready only while its server votes and has a leader. So if the pods that stay are ready
@@ -78,6 +97,7 @@ a pod once those with higher numbers are ready, so only those with lower numbers
 {{- range $pod.spec.containers }}
 {{- if and (eq .name "store") (not (dig "lifecycle" "preStop" "exec" "" .)) }}
 {{- fail (printf "%s is not ready, so replacing %s would stop the majority. Upgrade once all pods are ready. If the upgrade itself is the repair, accept an outage with --set majorityWaitSeconds=0, and restore that value afterwards" (first $down) $podName) }}
+{{- end }}
 {{- end }}
 {{- end }}
 {{- end }}

@@ -1,4 +1,7 @@
 {{- include "store.addDefaults" . -}}
+{{- include "store.eachShard" (list . "store.metrics") }}
+
+{{- define "store.metrics" }}
 {{- if .Values.metrics.enabled }}
 {{- $component := dict "app.kubernetes.io/component" "metrics" }}
 apiVersion: v1
@@ -26,13 +29,14 @@ spec:
       relabelings:
         - action: replace
           targetLabel: job
-          replacement: {{ $.Release.Namespace }}/{{ include "store.fullname" $ }}
+          replacement: {{ $.Release.Namespace }}/{{ include "store.shardName" $ }}
         {{- range .relabelings }}
         - {{ toJson . }}
         {{- end }}
       {{- with .metricRelabelings }}
       metricRelabelings: {{ toJson . }}
       {{- end }}
+{{- end }}
 {{- end }}
 {{- end }}
 {{- end }}

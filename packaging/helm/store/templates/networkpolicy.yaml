@@ -2,6 +2,14 @@
 {{- with .Values.networkPolicy }}
 {{- if .enabled }}
 {{- $hosts := dict "matchLabels" (include "store.selector" $ | fromYaml) | toJson }}
+{{- if $.Values.shards }}
+{{- $names := list (include "store.formName" $) }}
+{{- range $index := int $.Values.shards | until }}
+{{- $names = append $names (include "store.ofShard" (list (include "store.name" $) (add1 $index))) }}
+{{- end }}
+{{- $byName := dict "key" "app.kubernetes.io/name" "operator" "In" "values" $names }}
+{{- $hosts = dict "matchLabels" (dict "app.kubernetes.io/instance" $.Release.Name) "matchExpressions" (list $byName) | toJson }}
+{{- end }}
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 {{ include "store.metadata" (dict "root" $) }}

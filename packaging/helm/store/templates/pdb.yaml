@@ -1,4 +1,7 @@
 {{- include "store.addDefaults" . -}}
+{{- include "store.eachShard" (list . "store.disruptionBudget") }}
+
+{{- define "store.disruptionBudget" }}
 {{- if and .Values.pdb.create (gt (include "store.hosts" . | int) 1) }}
 apiVersion: policy/v1
 kind: PodDisruptionBudget
@@ -8,4 +11,5 @@ spec:
   maxUnavailable: 1
   selector:
     matchLabels: {{- include "store.selector" . | nindent 6 }}
+{{- end }}
 {{- end }}

@@ -1,4 +1,7 @@
 {{- include "store.addDefaults" . -}}
+{{- include "store.eachShard" (list . "store.services") }}
+
+{{- define "store.services" }}
 apiVersion: v1
 kind: Service
 {{ include "store.metadata" (dict "root" . "annotations" .Values.service.annotations) }}
@@ -24,3 +27,4 @@ spec:
   selector: {{- include "store.selector" . | nindent 4 }}
   ports:
     - {name: tcp-redis, port: 6379, targetPort: redis}
+{{- end }}

@@ -1,4 +1,7 @@
 {{- include "store.addDefaults" . -}}
+{{- include "store.eachShard" (list . "store.statefulSet") }}
+
+{{- define "store.statefulSet" }}
 {{- $name := include "store.fullname" . }}
 {{- $hosts := include "store.hosts" . | int }}
 {{- $majorityWait := include "store.majorityWait" . | int }}
@@ -13,7 +16,7 @@ apiVersion: apps/v1
 kind: StatefulSet
 {{ include "store.metadata" (dict "root" .) }}
 spec:
-  serviceName: {{ $name }}-headless
+  serviceName: {{ include "store.shardName" . }}-headless
   replicas: {{ $hosts }}
   # No host of several is ready by itself, so the pods must start together. With this policy, an
   # upgrade deletes a pod even while a lower-numbered one is down: see the preStop hook.
@@ -24,25 +27,8 @@ spec:
       labels: {{- merge (dict) $selector.matchLabels .Values.podLabels .Values.commonLabels | toYaml | nindent 8 }}
       annotations: {{- merge (dict) .Values.podAnnotations $annotations | toYaml | nindent 8 }}
     spec:
-      # The variables of a service called `store` would look like options.
-      enableServiceLinks: false
-      automountServiceAccountToken: false
-      serviceAccountName: {{ .Values.serviceAccount.name | default (ternary $name "default" .Values.serviceAccount.create) | quote }}
+      {{- include "store.pod" . | nindent 6 }}
       terminationGracePeriodSeconds: {{ add .Values.terminationGracePeriodSeconds $majorityWait }}
-      {{- if .Values.podSecurityContext.enabled }}
-      securityContext: {{- omit .Values.podSecurityContext "enabled" | toYaml | nindent 8 }}
-      {{- end }}
-      {{- with concat .Values.global.imagePullSecrets .Values.image.pullSecrets | uniq }}
-      imagePullSecrets:
-        {{- range . }}
-        - {{ kindIs "string" . | ternary (dict "name" .) . | toJson }}
-        {{- end }}
-      {{- end }}
-      {{- range $field, $value := pick .Values "affinity" "nodeSelector" "priorityClassName" "tolerations" }}
-      {{- if $value }}
-      {{ $field }}: {{ toJson $value }}
-      {{- end }}
-      {{- end }}
       {{- if and .Values.podAntiAffinityPreset (not .Values.affinity) }}
       {{- $term := dict "topologyKey" "kubernetes.io/hostname" "labelSelector" $selector | toJson }}
       affinity:
@@ -73,7 +59,10 @@ spec:
               test -d "store-data/srv-$POD_NAME" || exec store restore --name "srv-$POD_NAME" "$@"
               echo "This volume has a store already, so nothing is restored."
             - restore
-          args: {{ toJson . }}
+          args:
+            {{- range . }}
+            - {{ hasPrefix "--from=" . | ternary (include "store.shardBackups" (list . $.shard)) . | quote }}
+            {{- end }}
       {{- end }}
       containers:
         - name: store
@@ -110,7 +99,7 @@ spec:
             {{- end }}
             {{- with .Values.backup }}
             {{- if .enabled }}
-            - {{ print "--backup-to=" (.to | default "/backups") | quote }}
+            - {{ include "store.shardBackups" (list (.to | default "/backups") $.shard) | print "--backup-to=" | quote }}
             - --backup-every={{ .every }}
             - --keep={{ int .keep }}
             {{- else }}
@@ -157,15 +146,7 @@ spec:
               {{- end }}
       volumes:
         - {name: tmp, emptyDir: {}}
-        - name: key
-          secret:
-            {{- with .Values.clusterKey }}
-            secretName: {{ .existingSecret | default (print $name "-cluster-key") | quote }}
-            items:
-              - key: {{ empty .existingSecret | ternary "cluster.key" .existingSecretKey | quote }}
-                path: cluster.key
-            {{- end }}
-            defaultMode: 0440
+        - {{ include "store.keyVolume" . | fromYaml | toJson }}
         - name: config
           configMap: {name: {{ $name }}-configuration}
         - name: redis-conf
@@ -207,3 +188,4 @@ spec:
           requests: {storage: {{ .size }}}
   {{- end }}
   {{- end }}
+{{- end }}
