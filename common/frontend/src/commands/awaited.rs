@@ -186,7 +186,8 @@ fn text_of_bulk(encoded: &[u8]) -> Option<&[u8]> {
 pub struct AwaitedReply {
     is_watch: bool,
     pub(super) questions: Questions,
-    /// Set if the reply is an array. For `WATCH`, it holds the array's integers.
+    /// Set if the reply is an array. For `WATCH`, it holds the array's integers, or none if a shard
+    /// has redirected the command.
     array: Arc<OnceLock<Vec<i64>>>,
     /// Holds the reply to an `EXEC` that contains subscription commands. The client receives it
     /// later, once the replies to those commands have been filled in.
@@ -231,7 +232,12 @@ impl AwaitedReply {
     /// `OK`.
     pub fn process_reply(&self, replies: &mut Replies) {
         self.questions.answer(replies);
-        let Some(at) = scan::last_array(replies) else { return };
+        let Some(at) = scan::last_array(replies) else {
+            if self.is_watch && scan::last_is_misrouted(replies) {
+                self.array.get_or_init(Vec::new);
+            }
+            return;
+        };
         if let Some(withheld) = &self.withheld {
             withheld.get_or_init(|| scan::split_off(replies, at));
         }

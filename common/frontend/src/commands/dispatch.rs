@@ -151,6 +151,9 @@ impl Dispatcher {
     pub(super) fn apply_pending(&mut self) {
         let Some((awaited, pending)) = self.pending.take() else { return };
         match (pending, awaited.array()) {
+            // The client repeats a redirected `WATCH` on another connection, and may use this one
+            // for an unrelated transaction.
+            (PendingChange::Watch(_), Some([])) => {}
             (PendingChange::Watch(keys), Some(reply)) => {
                 self.watches.add(self.profile.db, keys, reply);
             }

@@ -68,6 +68,15 @@ pub fn last_array(replies: &Replies) -> Option<usize> {
     last
 }
 
+/// Returns whether the last reply is a shard's refusal of keys that it does not serve together.
+pub fn last_is_misrouted(replies: &Replies) -> bool {
+    let mut is_misrouted = false;
+    visit_replies(replies, |_, line| {
+        is_misrouted = line.starts_with(b"-MOVED ") || line.starts_with(b"-CROSSSLOT ");
+    });
+    is_misrouted
+}
+
 /// Splits an encoded array into its header line and its elements.
 pub fn split_array(array: &[u8]) -> (&[u8], Vec<&[u8]>) {
     let (head, body) = array.split_at(memchr::memchr(b'\n', array).map_or(0, |at| at + 1));

@@ -10,6 +10,8 @@ use model::transaction::Reply;
 use super::*;
 use crate::tests::calls::finish;
 
+mod shards;
+
 const PORT: &str = "0000000000000007";
 
 struct World {
