@@ -54,6 +54,9 @@ pub(crate) const ACCESS_PROBE: &[u8] = b"version\r\n";
 /// password.
 const LOGIN_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// The cause of a [`NoReply`] if the server has closed the connection.
+pub(crate) const CLOSED: &str = "the server closed the connection";
+
 /// The reason why a request got no reply. The connection is unusable afterward.
 #[derive(Clone, Debug)]
 pub struct NoReply {
@@ -423,7 +426,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
     async fn fill(&mut self) -> Result<(), String> {
         self.input.reserve(READ_BYTES);
         match self.stream.read_buf(&mut self.input).await {
-            Ok(0) => Err("the server closed the connection".into()),
+            Ok(0) => Err(CLOSED.into()),
             Ok(_) => Ok(()),
             Err(error) => Err(format!("connection lost: {error}")),
         }

@@ -48,6 +48,8 @@ pub(crate) struct Attempts {
     per_request_timeout: Option<Duration>,
     /// The number of attempts that timed out.
     pub(crate) timeouts: u32,
+    /// Whether a server has closed the connection instead of replying.
+    pub(crate) was_closed: bool,
 }
 
 impl Attempts {
@@ -64,6 +66,7 @@ impl Attempts {
             got_server_error: false,
             per_request_timeout: None,
             timeouts: 0,
+            was_closed: false,
         }
     }
 

@@ -27,7 +27,7 @@ use super::retry::{Attempts, Backoff};
 use super::session::{Call, WriteSession};
 use crate::connection::access::Access;
 use crate::connection::protocol::EMPTY_TRANSACTION;
-use crate::connection::{Answer, Connection, Expect, NoReply, unix_socket};
+use crate::connection::{Answer, CLOSED, Connection, Expect, NoReply, unix_socket};
 use crate::error::{ADVICE_LB, ADVICE_MAJORITY, ADVICE_SERVER, Error};
 
 /// The time to wait for a connection to one server before also trying the next. It is longer than
@@ -355,12 +355,18 @@ impl Router {
             }
         }
 
+        // A server closes the connection instead of refusing a batch that has only `get` requests,
+        // because some clients take an error for a miss. Another request makes it give its reason.
+        let asks_for_reason = attempts.was_closed
+            && calls.iter().all(|call| matches!(call.expect(), Expect::Values { .. }));
+
         // Send all requests in one write.
         let mut until = self.attempt_deadline(attempts);
         let sent = match &*calls {
-            [call] => held.connection.send(call.bytes(), until).await,
+            [call] if !asks_for_reason => held.connection.send(call.bytes(), until).await,
             calls => {
-                let parts: Vec<_> = calls.iter().map(|call| call.bytes()).collect();
+                let mut parts: Vec<_> = calls.iter().map(|call| call.bytes()).collect();
+                parts.extend(asks_for_reason.then_some(&b"version\r\n"[..]));
                 let sent = held.connection.send(&parts.concat(), until).await;
                 // Some of the requests may have arrived.
                 sent.map_err(|failure| NoReply { sent: true, ..failure })
@@ -386,6 +392,9 @@ impl Router {
             }
             answers.push(answer);
         }
+        if asks_for_reason && is_reusable {
+            is_reusable = held.connection.receive(Expect::Version, until).await.is_ok();
+        }
         self.discovery.known().record_success(held.server);
         if is_reusable {
             self.current = Some(held);
@@ -403,6 +412,7 @@ impl Router {
     ) -> NoReply {
         self.discovery.known().failed(server, Instant::now());
         attempts.record_server_result(server, &failure.cause);
+        attempts.was_closed |= failure.cause == CLOSED;
         let server = unix_socket::shown(server);
         NoReply { sent: failure.sent, cause: format!("{server}: {}", failure.cause) }
     }
