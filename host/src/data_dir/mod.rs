@@ -23,6 +23,7 @@
 //! | `last_exit` | why a node exited on its own |
 //! | `launcher` | how the nodes were started, and advice that matches |
 //! | `owner` | the user that a directory belongs to |
+//! | `shards` | the data directories of further shards |
 //! | `acting_user` | the user that commands run by root switch to |
 
 pub mod acting_user;
@@ -31,6 +32,7 @@ pub mod last_exit;
 pub mod launcher;
 pub mod owner;
 pub mod settings;
+mod shards;
 
 use std::fs;
 use std::io::ErrorKind;
@@ -100,6 +102,7 @@ impl DataDir {
                 data_dir.dir.display()
             ))
         })?;
+        data_dir.link_shared_key()?;
         Ok(data_dir)
     }
 
@@ -136,28 +139,6 @@ impl DataDir {
     /// Returns the path of the file that a command locks while it changes the data directory.
     pub fn lock_file(&self) -> PathBuf {
         self.dir.join("commands.lock")
-    }
-
-    /// Iterates over the data directories of shard 2 and later, which `store up --shards` creates
-    /// below this one.
-    pub fn further_shards(&self) -> impl Iterator<Item = DataDir> {
-        (2..).map(|number| self.shard(number)).take_while(|shard| shard.dir.is_dir())
-    }
-
-    /// Returns the data directory of a further shard, creating it if necessary. It shares this
-    /// directory's cluster key through a link, so that a rotation of the key covers all shards.
-    pub fn create_shard(&self, number: u16) -> CommandResult<DataDir> {
-        let shard = DataDir::create(&self.shard(number).dir)?;
-        let link = shard.own_key_file();
-        if self.own_key_file().exists() && !link.exists() {
-            std::os::unix::fs::symlink("../cluster.key", &link)
-                .with_context(|| format!("cannot create the link {}", link.display()))?;
-        }
-        Ok(shard)
-    }
-
-    fn shard(&self, number: u16) -> DataDir {
-        DataDir { dir: self.dir.join(format!("shard-{number}")) }
     }
 
     /// Returns the node called `name`, whose directory need not exist.

@@ -267,14 +267,18 @@ pub struct Reserved {
 }
 
 impl Reserved {
-    /// Returns the reservations of all stopped nodes in the data directory except `own`.
+    /// Returns the reservations of all stopped nodes in the data directory except `own`,
+    /// including those of its other shards.
     pub fn others(data_dir: &DataDir, own: &Node) -> CommandResult<Vec<Reserved>> {
-        let nodes = data_dir.nodes()?.into_iter().filter(|node| node != own);
+        let shards = data_dir.sibling_shards();
+        let of_shards = shards.iter().flat_map(|shard| shard.nodes().unwrap_or_default());
+        let nodes = data_dir.nodes()?.into_iter().filter(|node| node != own).chain(of_shards);
         let reserved = nodes.filter(|node| node.running_pid().is_none()).filter_map(|node| {
             let settings = node.settings_or_warn()?;
             // No other node knows a server that never registered, so its addresses are not
-            // reserved.
-            let is_known = !matches!(&settings, Settings::Server(server) if !server.registered);
+            // reserved. Another shard's server may have been restored, which fixes its addresses.
+            let is_known = node.dir.parent() != Some(data_dir.dir())
+                || !matches!(&settings, Settings::Server(server) if !server.registered);
             let client = settings.client();
             let peer = settings.peer();
             is_known.then_some(Reserved { node, client, peer })

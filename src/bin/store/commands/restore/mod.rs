@@ -20,7 +20,7 @@ use host::data_dir::command_lock::{CommandLock, LockPurpose};
 use host::data_dir::launcher::{self, Launcher};
 use host::data_dir::{DataDir, LOST_FOUND, RESTORING_SUFFIX, read_failure};
 use host::launch::founder::{create, record_cluster_in_lb};
-use host::node::sockets::{self, ListenAddresses, Port};
+use host::node::sockets::{self, ListenAddresses, Port, Reserved};
 use host::output::{self, CommandResult, Failure, say, suggestions, time};
 use host::process::logging;
 use indicatif::HumanBytes;
@@ -205,8 +205,8 @@ fn entries(data_dir: &DataDir) -> CommandResult<Vec<PathBuf>> {
     }
 }
 
-/// Rejects a directory that contains anything but a key, bookkeeping files and the remains of a
-/// restore, so that existing data is never touched.
+/// Rejects a directory that contains anything but a key, bookkeeping files, other shards and the
+/// remains of a restore, so that existing data is never touched.
 pub(super) fn ensure_unused(data_dir: &DataDir) -> CommandResult {
     let mut foreign = entries(data_dir)?;
     foreign.retain(|path| {
@@ -214,6 +214,7 @@ pub(super) fn ensure_unused(data_dir: &DataDir) -> CommandResult {
             .iter()
             .any(|known| path.ends_with(known))
             && !is_left_over(path)
+            && !DataDir::is_shard_name(path)
     });
     if let Some(path) = foreign.iter().min() {
         return Err(Failure::refused(format!(
@@ -308,7 +309,8 @@ pub(super) fn choose_addresses(
     name: &str,
 ) -> CommandResult<(SocketAddr, SocketAddr)> {
     let place = ListenAddresses::choose(asked, None, data_dir, Port::server_defaults(name));
-    let sockets = place.bind(None, sockets::another_port_advice, &[])?;
+    let reserved = Reserved::others(data_dir, &data_dir.node(name))?;
+    let sockets = place.bind(None, sockets::another_port_advice, &reserved)?;
     Ok((sockets.client_address, sockets.peer_address))
 }
 
