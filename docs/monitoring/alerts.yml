@@ -117,6 +117,34 @@ groups:
         annotations:
           summary: "{{ $labels.node }} is not serving clients."
 
+      - alert: StoreShardInactive
+        expr: max by (job, cluster) (store_finding{id="shard-inactive"}) > 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: A shard serves nothing until its setup is completed or it is readmitted.
+
+      - alert: StoreShardDown
+        expr: max by (job, cluster) (store_finding{id="shard-down"}) > 0
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: Another shard has no leader or cannot be reached.
+
+      - alert: StoreShardTrouble
+        expr: max by (job, cluster) (store_finding{id="shard-trouble"}) > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: Another shard reports a problem.
+
+      - alert: StoreShardsDiffer
+        expr: max by (job, cluster) (store_finding{id="shards-differ"}) > 0
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: The shards have different users or settings.
+
       - alert: StoreLbAway
         expr: max by (job, cluster, node) (store_node_finding{id="lb-away"})
         for: 1m

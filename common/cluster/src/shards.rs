@@ -35,6 +35,8 @@ pub struct ShardReport {
     pub state: ShardState,
     /// The shard's data and traffic.
     pub usage: ShardUsage,
+    /// See [`ShardStatus::problems`].
+    pub problems: Vec<String>,
     /// See [`ClusterSettings::fingerprints`](model::settings::ClusterSettings::fingerprints).
     pub fingerprints: BTreeMap<String, u64>,
 }
@@ -100,6 +102,8 @@ pub struct ShardStatus {
     pub hosts: Vec<SocketAddr>,
     /// The shard's data and traffic, unless it is unreachable.
     pub usage: Option<ShardUsage>,
+    /// The ids of the shard's warnings and critical findings, except those about other shards.
+    pub problems: Vec<String>,
     /// The settings in which the shard differs from the one that produced the status. `users`
     /// stands for the users and their permissions.
     pub differing_settings: Vec<String>,

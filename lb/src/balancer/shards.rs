@@ -43,6 +43,8 @@ pub(super) struct ShardTracker {
     measured: Option<(Duration, [u64; 2])>,
     /// The reads and writes per second.
     rates: [u64; 2],
+    /// See [`ShardStatus::problems`].
+    problems: Vec<String>,
 }
 
 impl Balancer {
@@ -169,10 +171,16 @@ impl Balancer {
                 slots: member.slots,
                 hosts: member.hosts.iter().map(|host| host.client).collect(),
                 usage: report.map(|report| report.usage),
+                problems: report.map(|report| report.problems.clone()).unwrap_or_default(),
                 differing_settings: report.map(|it| differences(&own, it)).unwrap_or_default(),
             }
         });
         statuses.collect()
+    }
+
+    /// Sets the [problems](ShardStatus::problems) that this load balancer reports to other shards.
+    pub fn set_shard_problems(&mut self, problems: Vec<String>) {
+        self.shard_tracker.problems = problems;
     }
 
     /// Updates the values that this load balancer reports about its own shard.
@@ -240,6 +248,7 @@ impl Balancer {
                 reads_per_second,
                 writes_per_second,
             },
+            problems: self.shard_tracker.problems.clone(),
             fingerprints: self.shard_tracker.fingerprints.1.clone(),
         }
     }

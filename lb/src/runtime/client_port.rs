@@ -182,7 +182,7 @@ impl ClientPort {
         RdbSource::new(move |request| relay.reply(request))
     }
 
-    fn status(&self) -> Status {
+    pub(super) fn status(&self) -> Status {
         let routing = self.routing();
         stats::status(&self.balancer(), &self.counters, routing, self.now())
     }

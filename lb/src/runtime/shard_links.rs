@@ -20,6 +20,7 @@ use std::time::Duration;
 use base::os::sync::locked;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use cluster::control::Party;
+use cluster::health;
 use cluster::json::Json;
 use cluster::shards::{Greeting, ShardState};
 use frontend::channels::{Channels, OtherShards};
@@ -48,6 +49,9 @@ const REDIAL_DELAY: Duration = Duration::from_millis(100);
 /// How often the master checks whether the log should record a change of the layout.
 const RECORD_INTERVAL: Duration = Duration::from_millis(100);
 
+/// How often a load balancer checks its shard's health for the other shards.
+const HEALTH_INTERVAL: Duration = Duration::from_secs(2);
+
 /// Owns the links to the other shards. It does nothing until the cluster is a shard.
 pub(super) struct ShardLinks {
     port: Arc<ClientPort>,
@@ -58,7 +62,7 @@ pub(super) struct ShardLinks {
     /// This shard's topology when the incoming links were last told about it.
     announced: Option<Shard>,
     /// The task that dials each other shard, and under this shard's id the task that records the
-    /// layout.
+    /// layout and tracks this shard's problems.
     tasks: BTreeMap<ShardId, AbortOnDropHandle<()>>,
 }
 
@@ -86,7 +90,9 @@ impl ShardLinks {
         for id in layout.members.iter().skip(self.tasks.len()).map(|member| member.id) {
             let port = self.port.clone();
             let task = if id == layout.own {
-                tokio::spawn(record_layout(port))
+                tokio::spawn(async move {
+                    tokio::join!(record_layout(&port), track_problems(&port));
+                })
             } else {
                 self.channels.add_shard(id);
                 tokio::spawn(keep_linked(self.outgoing.to(id), port, self.endpoint.clone()))
@@ -130,7 +136,7 @@ fn greet(balancer: &Balancer, link: &Link, to: ShardId) {
 
 /// Records changes of the layout in the cluster's log. A write that fails or loses a race is
 /// repeated at the next check.
-async fn record_layout(port: Arc<ClientPort>) {
+async fn record_layout(port: &ClientPort) {
     loop {
         sleep(RECORD_INTERVAL).await;
         let change = {
@@ -142,8 +148,17 @@ async fn record_layout(port: Arc<ClientPort>) {
         let mut body = BytesMut::new();
         put_single(0, [SET_LAYOUT, &token, &layout].map(str::as_bytes).into_iter(), &mut body);
         if let Some(transaction) = decode_transaction(body.freeze()) {
-            submit(&port, transaction).await;
+            submit(port, transaction).await;
         }
+    }
+}
+
+/// Keeps the problems that this load balancer reports about its shard up to date.
+async fn track_problems(port: &ClientPort) {
+    loop {
+        sleep(HEALTH_INTERVAL).await;
+        let problems = health::problems_of_shard(port.status());
+        locked(&port.balancer).set_shard_problems(problems);
     }
 }
 

@@ -84,6 +84,10 @@ const FINDINGS: &[(&str, &str)] = &[
     ("DiskNearlyFull", "disk-nearly-full"),
     ("ConnectionsNearLimit", "connections-near-limit"),
     ("ClockOff", "clock-off"),
+    ("ShardInactive", "shard-inactive"),
+    ("ShardDown", "shard-down"),
+    ("ShardTrouble", "shard-trouble"),
+    ("ShardsDiffer", "shards-differ"),
 ];
 
 /// A load balancer and three servers. Unlike a `TestCluster`, a test may have two.

@@ -84,6 +84,7 @@ kinds! {
     StandbyBehind "standby-behind" Warning None;
     LbAway "lb-away" Warning None;
     ShardDown "shard-down" Warning Some("shards");
+    ShardTrouble "shard-trouble" Warning Some("shards");
     ShardsDiffer "shards-differ" Warning Some("shards");
     LeaderRelayed "leader-relayed" Warning None;
     FewerVoters "fewer-voters" Warning None;

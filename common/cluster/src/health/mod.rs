@@ -33,6 +33,7 @@ mod standbys;
 mod tests;
 
 use std::cmp::Reverse;
+use std::collections::BTreeSet;
 
 use super::control::Report;
 use super::status::{State, Status};
@@ -57,6 +58,14 @@ pub fn findings(status: &Status) -> Vec<Finding> {
     found.iter_mut().for_each(|finding| append_host_to_advice(status, finding));
     found.sort_by_key(|finding| Reverse(finding.severity));
     found
+}
+
+/// Returns the ids of the problems that a shard reports to the others. Findings about shards are
+/// left out, or the shards would keep reporting each other's reports.
+pub fn problems_of_shard(status: Status) -> Vec<String> {
+    let found = findings(&Status { shards: Vec::new(), ..status });
+    let problems = found.iter().filter(|finding| finding.severity.is_problem());
+    BTreeSet::from_iter(problems.map(|it| it.id.name())).into_iter().map(str::to_owned).collect()
 }
 
 /// Appends the node's host to the advice, because the advice can be read on any host but must be

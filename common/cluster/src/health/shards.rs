@@ -32,7 +32,11 @@ fn check_state(shard: &ShardStatus) -> Option<Finding> {
     };
     let look = format!("`store status --lb {}` shows that shard", hosts[0]);
     let (kind, problem, advice) = match shard.state {
-        ShardState::Serving => return None,
+        ShardState::Serving if shard.is_own || shard.problems.is_empty() => return None,
+        ShardState::Serving => {
+            let cause = format!("shard {id} reports: {}", shard.problems.join(", "));
+            return Some(Finding::new(Kind::ShardTrouble, cause, look));
+        }
         // The checks of the members already report this.
         ShardState::NoLeader if shard.is_own => return None,
         ShardState::NoLeader => (Kind::ShardDown, "has no leader", look),
