@@ -291,7 +291,7 @@ fn find_candidate(
             format!(
                 "shard {id}, last seen at {}, is not in the list: list one host of every shard. \
                  If its data are lost, restore a backup, or put an empty cluster in its place and \
-                 add --replace {id}",
+                 run `store shards form` with --replace {id}",
                 member.hosts[0].client
             )
         })?;
@@ -299,7 +299,8 @@ fn find_candidate(
     match it.established() {
         Some(layout) if layout.stage == Stage::Suspended && !request.readmits => Err(format!(
             "{} is a restored, recovered or replaced copy of shard {id}, and serves nothing: make \
-             sure that no other copy of that shard is running, and add --readmit",
+             sure that no other copy of that shard is running, and run `store shards form` with \
+             --readmit",
             it.label
         )),
         Some(layout) if layout.stage == Stage::Active && it.cluster != member.cluster => {

@@ -88,7 +88,13 @@ impl Clients {
             let Sent { command, cluster, layout, .. } = sent;
             let layouts = &clusters[cluster].layouts[layout..];
             let allowed = Vec::from_iter(layouts.iter().map(|it| command.outcome(it.as_deref())));
-            if !allowed.contains(&outcome) {
+
+            // A leader refuses a memcached write as soon as its log holds a reservation, even one
+            // that is never committed.
+            let is_early = outcome == Outcome::Unsupported
+                && matches!(command, Command::MemcachedSet(_))
+                && layouts.iter().any(Option::is_some);
+            if !allowed.contains(&outcome) && !is_early {
                 return Err(Violation::new(
                     "a shard serves exactly the commands for its own slots",
                     format!("cluster {cluster} replied {reply:?} to {command:?}, not {allowed:?}"),

@@ -73,7 +73,10 @@ impl Pending {
     /// Returns the reply as a client receives it, once it has arrived.
     pub(super) fn poll(&self) -> Option<String> {
         let finished = self.0.try_recv().ok()?;
-        Some(String::from_utf8_lossy(&finished.out.into_text()).into_owned())
+        Some(match finished.complete {
+            true => String::from_utf8_lossy(&finished.out.into_text()).into_owned(),
+            false => "-UNKNOWN the server has stopped".to_owned(),
+        })
     }
 }
 

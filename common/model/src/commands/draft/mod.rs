@@ -14,7 +14,7 @@
 //! | `scan`, `scan_index` | scans that include the draft's changes |
 //! | `messages` | Pub/Sub messages and keyspace notifications |
 //! | `cluster` | server facts and cluster settings |
-//! | `slots` | the check that a shard owns the keys of a command |
+//! | `routing`, `slots` | the check that a shard owns the keys of a command |
 //! | `consumers`, `last_seen` | the last-seen times of stream consumers |
 //! | `names` | keys that are reserved for change streams |
 //! | `open` | a collection that a command is reading or changing |
@@ -45,6 +45,7 @@ mod open;
 mod packed_reply;
 pub(super) mod reply;
 mod reply_builder;
+mod routing;
 mod scan;
 mod scan_index;
 mod scope;
@@ -74,11 +75,11 @@ pub use open::OpenCollection;
 pub use packed_reply::{PackedReply, ReplyPart, ReplyParts};
 pub use reply::{CommandResult, OUT_OF_MEMORY, REPLY_TOO_LARGE, Reply, WRONG_TYPE};
 pub use reply_builder::ReplyBuilder;
+pub(crate) use routing::SlotPolicy;
+pub use routing::check_slots;
 pub use scope::Scope;
 pub use script_calls::ScriptCalls;
 pub use sha_hints::ShaHints;
-pub(crate) use slots::SlotPolicy;
-pub use slots::check_slots;
 pub use source::{
     Backlog, Baseline, DumpStatus, Features, HistorySummary, HotKey, HotKeys, MaintenanceStats,
     QueueMeasurement, Saves, ServerInfo, Size, Source, StoredItem,

@@ -1,85 +1,9 @@
-//! Checks that a [shard](crate::shards) owns the keys of a transaction.
-//!
-//! A transaction that fails the check is *misrouted*. It has no effect, and its reply is `MOVED`,
-//! `CROSSSLOT` or `CLUSTERDOWN`. That is an ordinary reply, so a retried write gets the same one.
+//! Applies the [routing](super::routing) checks of a shard to a [`Draft`].
 
 use super::interpreter::Aborted;
 use super::items::Draft;
 use super::reply::Reply;
-use crate::shards::{Layout, Stage, slot_of};
-
-const CROSS_SLOT: Reply =
-    Reply::static_error("CROSSSLOT Keys in request don't hash to the same slot");
-
-const RESERVED: Reply = Reply::static_error(
-    "CLUSTERDOWN this cluster is becoming a shard: if that was interrupted, repeat `store shards form`",
-);
-
-const SUSPENDED: Reply = Reply::static_error(
-    "CLUSTERDOWN this shard was restored, recovered or replaced: see `store shards form --readmit`",
-);
-
-/// Which keys a command may access on a shard.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum SlotPolicy {
-    /// Only keys in the transaction's slot.
-    Declared,
-    /// Any key that the shard owns. As in Redis, this applies to scripts that declare no flags.
-    AnyOwned,
-}
-
-/// The routing state of a transaction on a shard.
-pub(super) struct Routing<'a> {
-    layout: &'a Layout,
-    /// The slot of the transaction's first key.
-    slot: Option<u16>,
-    /// The reply, if the transaction is misrouted.
-    error: Option<Reply>,
-}
-
-impl<'a> Routing<'a> {
-    pub(super) fn new(layout: &'a Layout) -> Self {
-        Routing { layout, slot: None, error: None }
-    }
-
-    fn claim(&mut self, key: &[u8], policy: SlotPolicy) -> Result<(), Reply> {
-        let slot = slot_of(key);
-        let is_allowed = *self.slot.get_or_insert(slot) == slot
-            || (policy == SlotPolicy::AnyOwned && self.layout.own_member().owns(slot));
-        if is_allowed { Ok(()) } else { Err(CROSS_SLOT) }
-    }
-
-    fn require_serving(&self) -> Result<(), Reply> {
-        match self.layout.stage {
-            Stage::Proposed | Stage::Active => Ok(()),
-            Stage::Reserved => Err(RESERVED),
-            Stage::Suspended => Err(SUSPENDED),
-        }
-    }
-
-    fn require_owned_slot(&self) -> Result<(), Reply> {
-        let Some(slot) = self.slot.filter(|slot| !self.layout.own_member().owns(*slot)) else {
-            return Ok(());
-        };
-        // As in Redis, an IPv6 address has no brackets.
-        let master = self.layout.owner_of(slot).hosts[0].client;
-        Err(Reply::error(format!("MOVED {slot} {}:{}", master.ip(), master.port())))
-    }
-}
-
-/// Checks that the shard with `layout` serves a command that has these `keys`.
-///
-/// # Errors
-/// Returns the reply for a misrouted command.
-pub fn check_slots<'k>(
-    layout: &Layout,
-    mut keys: impl Iterator<Item = &'k [u8]>,
-) -> Result<(), Reply> {
-    let mut routing = Routing::new(layout);
-    routing.require_serving()?;
-    keys.try_for_each(|key| routing.claim(key, SlotPolicy::Declared))?;
-    routing.require_owned_slot()
-}
+use super::routing::{Routing, SlotPolicy};
 
 impl Draft<'_> {
     /// Returns whether the cluster is a shard.
