@@ -44,6 +44,7 @@ mod restarts;
 mod saves;
 mod security;
 mod settings;
+mod shards;
 mod shell;
 mod standbys;
 mod statistics;

@@ -46,6 +46,8 @@ const ELSEWHERE: &[(&str, &str)] = &[
     ("store migrate --from dump.rdb", "moving_in/files.rs"),
     ("redis-cli --stat", "resp/tools.rs"),
     ("redis_exporter ", "resp/tools.rs"),
+    ("store redis-server --dir shard-", "tests/clients/run_shards runs it"),
+    ("store shards form ", "shards.rs"),
     ("store rebalance ", "scaling/mod.rs"),
     ("client --lb store-lb.store-a ", "scaling/twemproxy.rs"),
     ("store redis-server --backup-to ", "scheduled_backups.rs"),
@@ -206,7 +208,7 @@ fn play(page: &Path, steps: &[Step]) {
     let _redis = has_redis.then(|| reader.starts_redis());
     if has_separate_nodes(page) {
         reader.types("store up").expect(0);
-    } else if !has_redis && !page.ends_with("try-it.md") {
+    } else if !has_redis && !page.ends_with("try-it.md") && !page.ends_with("scaling.md") {
         reader.types("store redis-server --daemonize yes").expect(0);
     }
     for step in steps {

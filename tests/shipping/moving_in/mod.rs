@@ -4,6 +4,7 @@
 //! Set `STORE_TEST_REDIS` to the absolute path of another server to test it with `--follow` (Redis
 //! 6.2 or later) and `DUMP` (7.4).
 
+mod clusters;
 mod encodings;
 mod files;
 mod follow;

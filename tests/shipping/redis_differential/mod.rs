@@ -17,6 +17,7 @@ mod missing;
 mod newer;
 mod notifications;
 mod reply;
+mod shards;
 mod sides;
 mod template;
 

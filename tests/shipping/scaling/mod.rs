@@ -1,4 +1,4 @@
-//! Tests the guarantees in `docs/reference/scaling.md` for several clusters behind a proxy and for
+//! Tests the guarantees in `docs/reference/proxies.md` for several clusters behind a proxy and for
 //! `store rebalance`.
 
 mod commands;

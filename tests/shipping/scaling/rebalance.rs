@@ -231,7 +231,7 @@ fn nothing_is_lost(clusters: &[TestCluster; 3]) {
     rebalance(a, &only_a, &drain).expect(1).complains("cluster a: ").complains("is full");
     assert!(size(b) > 0 && size(a) + size(b) == 9);
     set("memory-limit 0");
-    // As docs/reference/scaling.md runs it in a pod.
+    // As docs/reference/proxies.md runs it in a pod.
     let piped = format!("cat new.yml | {} rebalance /dev/stdin {drain}", store_program());
     run("sh", a.cwd(), &["-c", &piped]).expect(0);
     assert_eq!([size(a), size(b)], [9, 0]);

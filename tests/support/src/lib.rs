@@ -59,6 +59,7 @@ pub mod terminal;
 pub mod terms;
 pub mod timeouts;
 pub mod trio;
+pub mod valkey_cluster;
 mod waiting;
 pub mod wired;
 

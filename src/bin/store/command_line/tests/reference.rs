@@ -137,7 +137,6 @@ fn table<'a>(rows: impl IntoIterator<Item = &'a Row<'a>>, names_commands: bool) 
 fn rows(program: &Command) -> Vec<Row<'_>> {
     let mut rows = Vec::<Row<'_>>::new();
     for command in commands(program) {
-        assert!(!command.has_subcommands(), "{} needs sections of its own", command.get_name());
         for argument in visible(command).filter(|it| !is_self_evident(it)) {
             let text = |argument: &Arg| (form(argument), help_and_default(argument));
             let is_same = |row: &&mut Row<'_>| text(row.argument) == text(argument);
@@ -150,7 +149,23 @@ fn rows(program: &Command) -> Vec<Row<'_>> {
     rows
 }
 
+/// Replaces each command that has subcommands with one command for each, such as `shards form`.
+fn flatten(program: &Command) -> Command {
+    let leak = |name: String| &*name.leak();
+    let commands = program.get_subcommands().flat_map(|command| {
+        let nested = command.get_subcommands().map(|it| {
+            let name = leak(format!("{} {}", command.get_name(), it.get_name()));
+            it.clone().name(name).args(command.get_arguments())
+        });
+        nested.chain((!command.has_subcommands()).then(|| command.clone()))
+    });
+    Command::new(leak(program.get_name().to_owned()))
+        .args(program.get_arguments())
+        .subcommands(commands)
+}
+
 fn sections(program: &Command) -> String {
+    let program = &flatten(program);
     let name = program.get_name();
     let rows = rows(program);
     let mut page = format!("\n## {name}\n");
