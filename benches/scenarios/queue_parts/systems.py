@@ -26,6 +26,8 @@ BALANCER = ("127.0.0.1", 5002)
 FIRST_SERVER = ("127.0.0.1", 7001)
 SINGLE_VALKEY = ("127.0.0.1", 6379)
 CONNECTIONS = 16384
+# This key is in slot 0, which the first shard of any deployment owns.
+READY_KEY = "ready:{06S}"
 CLONE_NEWNET = 0x40000000
 # A server renews its count of logged bytes within this time.
 REPORT_S = 0.4
@@ -143,8 +145,8 @@ def store(
         cluster = Store(folder, program)
         try:
             cluster.command("up", "-c", CONNECTIONS, *options)
-            wait_for("the store", lambda: Connection(balancer).ask("SET", "ready", "yes"))
-            Connection(balancer).ask("DEL", "ready")
+            wait_for("the store", lambda: Connection(balancer).ask("SET", READY_KEY, "yes"))
+            Connection(balancer).ask("DEL", READY_KEY)
             yield cluster
         finally:
             cluster.command("down")
