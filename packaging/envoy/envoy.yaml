@@ -1,5 +1,5 @@
 # Envoy 1.40 as a Redis proxy for the clusters a, b and c, with passwords and TLS on both sides.
-# docs/reference/scaling.md explains it. `store rebalance` reads this file, too.
+# docs/reference/proxies.md explains it. `store rebalance` reads this file, too.
 #
 #   client -> 1. mark -> 2. check -> 3. route by `ring` -> the cluster's internal listener -> one of its hosts
 #

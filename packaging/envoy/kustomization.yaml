@@ -1,5 +1,5 @@
 # Envoy in front of the releases store-a, store-b and store-c of the Helm chart, in their namespace.
-# docs/reference/scaling.md names the secrets, and says how to add a cluster.
+# docs/reference/proxies.md names the secrets, and says how to add a cluster.
 #
 # Clients use store-proxy:6379 (RESP3) or store-proxy:6378 (RESP2).
 apiVersion: kustomize.config.k8s.io/v1beta1

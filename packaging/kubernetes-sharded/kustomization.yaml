@@ -1,4 +1,4 @@
-# Three clusters behind twemproxy, each in a namespace of its own. docs/reference/scaling.md says how to add one.
+# Three clusters behind twemproxy, each in a namespace of its own. docs/reference/proxies.md says how to add one.
 # Build the proxy's image from the Containerfile. For each of store-a, store-b and store-c, first run:
 #
 #   kubectl create namespace store-a

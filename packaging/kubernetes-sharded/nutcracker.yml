@@ -1,4 +1,4 @@
-# docs/reference/scaling.md explains each setting. A change of `hash`, `hash_tag`, or the names or weights in
+# docs/reference/proxies.md explains each setting. A change of `hash`, `hash_tag`, or the names or weights in
 # `servers` changes the owners of keys: make it in both pools, and run `store rebalance`.
 memcached:
   listen: 0.0.0.0:11211
