@@ -269,10 +269,10 @@ struct InUse {
 
 impl Service for Route {
     fn call(&self, batch: Batch) {
-        let transaction = match &batch.requests[..] {
-            [Request::Poll(poll)] => poll.transaction().ok(),
-            requests => requests.first().and_then(Request::transaction).cloned(),
-        };
+        let transaction = batch.requests.first().and_then(|request| match request.poll() {
+            Some(poll) => poll.transaction().ok(),
+            None => request.transaction().cloned(),
+        });
         let mut current = locked(&self.current);
         let Some((in_use, transaction)) = current.as_mut().zip(transaction) else { return };
         in_use.last_number += 1;

@@ -24,11 +24,19 @@ impl SlotFilter {
 
 /// A primary of a Redis Cluster that owns slots.
 #[derive(Clone, PartialEq, Eq, Debug)]
+#[non_exhaustive]
 pub struct Primary {
     /// The primary's address, with the login and TLS setting of the node that named it.
     pub url: Url,
     /// The slots that the primary owns.
     pub slots: Vec<SlotRange>,
+}
+
+impl Primary {
+    /// Describes a server that is not part of a Redis Cluster, and so may have keys of any slot.
+    pub fn standalone(url: Url) -> Self {
+        Primary { url, slots: vec![SlotRange::ALL] }
+    }
 }
 
 /// Returns the primaries of the Redis Cluster that the node at `url` belongs to, ordered by slot.

@@ -54,7 +54,7 @@ async fn copy_all(
     drop(first);
     let find_primaries = async || match is_whole_cluster {
         true => primaries(url, access).await,
-        false => Ok(vec![Primary { url: url.clone(), slots: vec![SlotRange::ALL] }]),
+        false => Ok(vec![Primary::standalone(url.clone())]),
     };
     let sources = find_primaries().await.map_err(|error| {
         Failure::refused(format!(
