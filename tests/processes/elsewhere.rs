@@ -50,6 +50,7 @@ fn missing_directory_is_an_error_and_is_not_created() {
         ("switchover srv-1 --dir nowhere", 2, "nowhere"),
         ("reset-time --dir nowhere", 2, "is not a directory"),
         ("clear-rivals --dir nowhere", 2, "is not a directory"),
+        ("shards form --dir nowhere", 2, "nowhere"),
         ("backup a.backup --dir nowhere", 2, "is not a directory"),
         ("migrate --from 127.0.0.1:1 --dir nowhere", 2, "is not a directory"),
         ("log nowhere", 2, "is not a directory"),

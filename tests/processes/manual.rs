@@ -4,7 +4,7 @@ use std::fs;
 use std::process::Command;
 
 use support::process::{finish, run, store_program};
-use tempfile::TempDir;
+use tempfile::{NamedTempFile, TempDir};
 
 /// Asks bash what it would offer for a command line.
 fn offered(script: &str, function: &str, line: &str) -> Vec<String> {
@@ -18,7 +18,11 @@ fn offered(script: &str, function: &str, line: &str) -> Vec<String> {
         words[words.len() - 1],
         words[words.len() - 2],
     );
-    let answer = finish(Command::new("bash").args(["--norc", "-c", &ask])).expect(0);
+
+    // The script is too long to be an argument.
+    let file = NamedTempFile::new().unwrap();
+    fs::write(&file, ask).unwrap();
+    let answer = finish(Command::new("bash").arg("--norc").arg(file.path())).expect(0);
     answer.out.lines().map(str::to_owned).collect()
 }
 

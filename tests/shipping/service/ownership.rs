@@ -64,6 +64,7 @@ const CASES: &[(State, &str, i32)] = &[
     (Running, "store status --dir $DIR && store doctor --dir $DIR", 0),
     (Running, "store config set keep 3 --dir $DIR && store user list --dir $DIR", 0),
     (Running, "store reset-time --dir $DIR && store clear-rivals --dir $DIR", 0),
+    (Running, "store shards form --dir $DIR", 0),
     (Running, "store switchover srv-1 --dir $DIR && store transfer srv-1 --dir $DIR", 0),
     (Running, "store removelb lb-1 --dir $DIR", 1),
     (Running, "store migrate --from dump.rdb --dir $DIR", 0),
