@@ -179,6 +179,19 @@ fn create(candidates: &[Candidate], request: Request) -> Plan {
 /// Plans the remaining steps for a deployment of which at least one candidate is a shard.
 fn complete(candidates: &[Candidate], request: Request) -> Plan {
     let mut known = newest_knowledge(candidates)?;
+
+    // Release the clusters that take part in a plan whose first cluster has joined this deployment
+    // instead. Such a plan can never commit.
+    let is_shard = |cluster: &str| {
+        candidates.iter().any(|it| it.cluster == cluster && it.established().is_some())
+    };
+    let is_abandoned =
+        |it: &Layout| it.deployment != known.deployment && is_shard(&it.members[0].cluster);
+    let abandoned = candidates.iter().position(|it| it.layout.as_ref().is_some_and(is_abandoned));
+    if let Some(index) = abandoned {
+        return Ok(Some(Step { index, layout: None }));
+    }
+
     let mut positions = Vec::new();
     for member in &known.members {
         positions.push(find_candidate(candidates, member, request)?);

@@ -118,6 +118,16 @@ fn an_added_shard_owns_no_slots() {
 }
 
 #[test]
+fn a_cluster_that_a_dropped_plan_has_reserved_can_be_added_later() {
+    let mut candidates = empty(3);
+    run(&mut candidates, Request::default(), 5).unwrap();
+    assert_eq!(candidates[2].layout.as_ref().unwrap().stage, Stage::Reserved);
+    form(&mut candidates[..2]).unwrap();
+    form(&mut candidates).unwrap();
+    assert_eq!(slots(&candidates), ["0-8191", "8192-16383", "none"]);
+}
+
+#[test]
 fn wrong_lists_are_refused() {
     let (mut ours, mut theirs) = (empty(2), vec![candidate(8, 0)]);
     form(&mut ours).unwrap();
