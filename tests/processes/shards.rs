@@ -153,10 +153,12 @@ fn the_other_shards_serve_while_one_is_down() {
     deployment.0.store("down --dir store-data/shard-2").expect(0);
     assert!(deployment.await_finding("shard-down").contains("shard 2"));
     let dashboard = SocketAddr::new(deployment.0.lb.ip(), 5080);
-    let metrics = http::get(dashboard, "/metrics").unwrap().body;
-    for line in ["store_shard_serving{shard=\"1\"} 1", "store_shard_serving{shard=\"2\"} 0"] {
-        assert!(metrics.contains(line), "{metrics}");
-    }
+    // The dashboard's port caches the status briefly, so its metrics can lag behind the finding.
+    eventually("the metrics show the shard as down", PATIENCE, || {
+        let metrics = http::get(dashboard, "/metrics").unwrap().body;
+        let lines = ["store_shard_serving{shard=\"1\"} 1", "store_shard_serving{shard=\"2\"} 0"];
+        lines.iter().all(|line| metrics.contains(line)).then_some(()).ok_or(metrics)
+    });
     let mut client = deployment.connect(1);
     client.expect(&[("SET bar 1", "+OK"), ("GET foo", &deployment.moved_foo(2))]);
     assert!(client.ask("CLUSTER SLOTS").contains("[:8192, :16383"));
