@@ -225,6 +225,7 @@ fn report(cluster: ClusterId, record: &MemberRecord) -> Report {
     Report {
         unlinked: Vec::new(),
         standbys: vec![(ServerId(4), cluster::control::StandbyLag { ms: 150, bytes: 4096 })],
+        slot_move: None,
         newest_format: 3,
         sentinels: Vec::new(),
         info: record.info.clone(),

@@ -92,7 +92,17 @@ pub(super) const ORDER: &[(&str, &[&str])] = &[
 const INNER_ORDER: &[(&str, &[&str])] = &[
     (
         "server/replica/src/requests/",
-        &["driver", "writes", "polls", "reads", "transactions", "forwarding", "local", "job"],
+        &[
+            "driver",
+            "moves",
+            "writes",
+            "polls",
+            "reads",
+            "transactions",
+            "forwarding",
+            "local",
+            "job",
+        ],
     ),
     (
         "server/state/src/keystore/",

@@ -33,6 +33,10 @@ export interface Shard {
   is_own: boolean;
   state: string;
   slots: { first: number; last: number }[];
+  moves: {
+    transfers?: { to: number; slots: { first: number; last: number }[] }[];
+    progress?: { percent: number };
+  };
   hosts: string[];
   usage: {
     keys: number;

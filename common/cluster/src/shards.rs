@@ -2,12 +2,12 @@
 //! about them.
 //!
 //! Each load balancer keeps a link to one load balancer of every other shard. Both ends exchange
-//! [`Greeting`]s over it. Nothing in a greeting affects which slots a shard owns.
+//! [`Greeting`]s over it. Nothing in a greeting can give a shard further slots.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
-use model::shards::{Member, ShardId, SlotRange};
+use model::shards::{Grant, Layout, Member, ShardId, SlotRange, Slots, Transfer};
 use serde::{Deserialize, Serialize};
 
 /// A load balancer's periodic message to a load balancer of another shard.
@@ -27,6 +27,10 @@ pub struct Greeting {
 pub struct ShardReport {
     /// The shard with all of its hosts. Those that are serving come first.
     pub member: Member,
+    /// The grants of the slots that the shard owns.
+    pub grants: Vec<Grant>,
+    /// The shard's part in moving slots.
+    pub moves: MoveStatus,
     /// The number of hosts that are serving.
     pub live_hosts: usize,
     /// Whether the sender is cut off from the rest of its shard, so that this report is outdated.
@@ -55,6 +59,8 @@ pub enum ShardState {
     Forming,
     /// The shard is [suspended](model::shards::Stage::Suspended).
     Suspended,
+    /// The shard has left the deployment.
+    Removed,
 }
 
 impl ShardState {
@@ -66,6 +72,7 @@ impl ShardState {
             ShardState::Unreachable => "unreachable",
             ShardState::Forming => "forming",
             ShardState::Suspended => "suspended",
+            ShardState::Removed => "removed",
         }
     }
 }
@@ -98,6 +105,8 @@ pub struct ShardStatus {
     pub state: ShardState,
     /// The slots that the shard owns.
     pub slots: Vec<SlotRange>,
+    /// The shard's part in moving slots.
+    pub moves: MoveStatus,
     /// The client addresses of the shard's load balancers, starting with the master.
     pub hosts: Vec<SocketAddr>,
     /// The shard's data and traffic, unless it is unreachable.
@@ -107,4 +116,49 @@ pub struct ShardStatus {
     /// The settings in which the shard differs from the one that produced the status. `users`
     /// stands for the users and their permissions.
     pub differing_settings: Vec<String>,
+}
+
+/// A shard's part in moving slots. See [`Moves`](model::shards::Moves).
+#[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
+#[serde(default)]
+pub struct MoveStatus {
+    /// The transfers from this shard that are not complete, starting with the current one.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub transfers: Vec<Transfer>,
+    /// The progress of the current transfer, as its leader reports it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub progress: Option<MoveProgress>,
+    /// Why the last move from this shard was given up.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub failure: Option<String>,
+    /// The slots whose items were lost in a restore, and that the shard does not serve.
+    #[serde(skip_serializing_if = "Slots::is_empty")]
+    pub missing: Slots,
+    /// When the shard last gave away or received slots, in Unix milliseconds, or 0.
+    pub moved_at_ms: u64,
+}
+
+impl MoveStatus {
+    /// Summarizes the moves in `layout`.
+    pub fn new(layout: &Layout, progress: Option<MoveProgress>) -> Self {
+        let moves = &layout.moves;
+        let closing = moves.export.iter().filter(|export| export.handed_over_at.is_some());
+        let transfers = closing.map(|export| &export.transfer).chain(&moves.plan);
+        MoveStatus {
+            transfers: transfers.cloned().collect(),
+            progress,
+            failure: moves.failure.clone(),
+            missing: moves.missing.clone(),
+            moved_at_ms: moves.moved_at_ms,
+        }
+    }
+}
+
+/// How far a leader has come with a transfer.
+#[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
+pub struct MoveProgress {
+    /// An estimate, which reaches 100 when the slots are handed over.
+    pub percent: u8,
+    /// Why the target is holding up the transfer, if it is.
+    pub waits_for: Option<String>,
 }

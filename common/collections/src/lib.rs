@@ -27,4 +27,4 @@ pub use collection::{Collection, Contents};
 pub use entry::{Entries, Entry, Totals};
 pub use journal::Journaled;
 pub use splice::{Splice, Splices};
-pub use tree::{DetachedNodes, MAX_LEAF_BYTES, Range, Tree};
+pub use tree::{DetachedNodes, Difference, MAX_LEAF_BYTES, Range, Tree};

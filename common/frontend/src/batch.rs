@@ -209,7 +209,7 @@ impl FinishedBatch {
     /// Returns the result of a batch with a single transaction whose reply is packed. For
     /// compatibility with released versions, that reply is framed as a memcached data block, which
     /// this method hides from the rest of the port.
-    pub(crate) fn result_of_transaction(self) -> Result<Reply, Refusal> {
+    pub fn result_of_transaction(self) -> Result<Reply, Refusal> {
         match self.complete && !self.is_given_back() {
             true => memcached::parse_transaction_reply(self.out),
             false => Err(Refusal::NoLeader),

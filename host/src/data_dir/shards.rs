@@ -3,6 +3,7 @@
 //! The first shard uses the data directory itself. Each further shard has a data directory of its
 //! own inside it, such as `shard-2`.
 
+use std::collections::BTreeMap;
 use std::path::Path;
 
 use anyhow::Context;
@@ -10,28 +11,59 @@ use anyhow::Context;
 use super::DataDir;
 use crate::output::CommandResult;
 
+/// The file that marks the data directory of a shard that has left its deployment.
+const REMOVED_FILE: &str = "removed";
+
 impl DataDir {
     /// Returns whether `path` is named like the data directory of a further shard.
     pub fn is_shard_name(path: &Path) -> bool {
-        let number = || path.file_name()?.to_str()?.strip_prefix("shard-")?.parse::<u16>().ok();
-        number().is_some_and(|number| number >= 2)
+        shard_number(path).is_some()
     }
 
-    /// Iterates over the data directories of shard 2 and later.
-    pub fn further_shards(&self) -> impl Iterator<Item = DataDir> {
-        (2..).map(|number| self.shard(number)).take_while(|shard| shard.dir.is_dir())
+    /// Iterates over the data directories of the further shards, except for removed ones.
+    pub fn further_shards(&self) -> impl Iterator<Item = DataDir> + use<> {
+        self.shard_dirs().filter(|shard| !shard.dir.join(REMOVED_FILE).exists())
     }
 
-    /// Returns the data directory of a further shard, creating it if necessary.
+    /// Iterates over the data directories of all further shards, in the order of their numbers.
+    pub fn shard_dirs(&self) -> impl Iterator<Item = DataDir> + use<> {
+        let entries = std::fs::read_dir(&self.dir).into_iter().flatten().flatten();
+        let dirs = entries.map(|entry| entry.path()).filter(|path| path.is_dir());
+        let numbered = dirs.filter_map(|dir| Some((shard_number(&dir)?, DataDir { dir })));
+        BTreeMap::from_iter(numbered).into_values()
+    }
+
+    /// Returns the number in the name of a further shard's data directory.
+    pub fn shard_number(&self) -> Option<u16> {
+        shard_number(&self.dir)
+    }
+
+    /// Returns the data directory of a further shard. Creates it, or takes that of a removed shard
+    /// into use again, if necessary.
     pub fn create_shard(&self, number: u16) -> CommandResult<DataDir> {
-        DataDir::create(&self.shard(number).dir)
+        let shard = DataDir::create(&self.dir.join(format!("shard-{number}")))?;
+        let mark = shard.dir.join(REMOVED_FILE);
+        if mark.exists() {
+            std::fs::remove_file(&mark)
+                .with_context(|| format!("cannot remove {}", mark.display()))?;
+        }
+        Ok(shard)
+    }
+
+    /// Records that this further shard has left its deployment, so that `store up` skips it.
+    pub fn mark_shard_as_removed(&self) -> CommandResult {
+        let mark = self.dir.join(REMOVED_FILE);
+        let text =
+            "This shard has been removed. Once it is stopped, this directory can be deleted.\n";
+        Ok(std::fs::write(&mark, text)
+            .with_context(|| format!("cannot write {}", mark.display()))?)
     }
 
     /// Returns the data directories of all other shards on this machine.
     pub(crate) fn sibling_shards(&self) -> Vec<DataDir> {
         let first = self.first_shard();
-        let further = first.as_ref().unwrap_or(self).further_shards();
-        further.filter(|shard| shard.dir != self.dir).chain(first.clone()).collect()
+        let further = first.as_ref().unwrap_or(self).shard_dirs();
+        further.filter(|shard| shard.dir != self.dir).chain(first).collect()
     }
 
     /// If this is a further shard without a cluster key, links to that of the first shard. A
@@ -50,8 +82,9 @@ impl DataDir {
         let parent = DataDir { dir: self.dir.parent()?.to_owned() };
         (DataDir::is_shard_name(&self.dir) && parent.lock_file().exists()).then_some(parent)
     }
+}
 
-    fn shard(&self, number: u16) -> DataDir {
-        DataDir { dir: self.dir.join(format!("shard-{number}")) }
-    }
+fn shard_number(path: &Path) -> Option<u16> {
+    let name = path.file_name()?.to_str()?.strip_prefix("shard-")?;
+    name.parse().ok().filter(|number: &u16| *number >= 2 && number.to_string() == name)
 }

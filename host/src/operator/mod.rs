@@ -8,7 +8,7 @@
 //! | `access` | authentication at client ports |
 //! | `orders` | orders for the leader, and the links that carry them |
 //! | `hosts` | the nodes on other hosts |
-//! | `shards` | joining clusters into a sharded deployment |
+//! | `shards` | joining clusters into a sharded deployment, and moving its slots |
 //! | `diagnosis` | why a load balancer does not reply |
 //!
 //! This module finds the cluster that a command operates on. Its load balancers are given on the

@@ -1,11 +1,11 @@
 //! Formats the shards of a deployment.
 
-use cluster::shards::ShardStatus;
-use model::shards::format_slots;
+use cluster::shards::{MoveProgress, ShardStatus};
+use model::shards::{Transfer, format_slots};
 
 use super::table::{self, count, size};
 
-/// Renders a table with one row for each shard.
+/// Renders a table with one row for each shard, followed by the moves in progress.
 pub fn render(shards: &[ShardStatus]) -> String {
     let rows = shards.iter().map(|shard| {
         let usage = shard.usage.map(|it| {
@@ -27,5 +27,18 @@ pub fn render(shards: &[ShardStatus]) -> String {
     });
     let header = ["SHARD", "STATE", "SLOTS", "MASTER", "KEYS", "MEMORY", "READS/S", "WRITES/S"];
     let right = [false, false, false, false, true, true, true, true];
-    table::render(&header, &right, &Vec::from_iter(rows))
+    let table = table::render(&header, &right, &Vec::from_iter(rows));
+    shards.iter().filter_map(describe_move).fold(table, |text, line| format!("{text}{line}\n"))
+}
+
+/// Describes the transfer that a shard is carrying out, if there is one.
+pub fn describe_move(shard: &ShardStatus) -> Option<String> {
+    let Transfer { to, slots } = shard.moves.transfers.first()?;
+    let MoveProgress { percent, waits_for } = shard.moves.progress.clone().unwrap_or_default();
+    let waiting = waits_for.map(|why| format!(", waiting for shard {to} because {why}"));
+    let waiting = waiting.unwrap_or_default();
+    Some(format!(
+        "Shard {} is moving the slots {slots} to shard {to}: {percent}%{waiting}",
+        shard.id
+    ))
 }

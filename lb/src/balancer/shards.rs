@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use base::telemetry::counts::Counted;
 use cluster::control::Role;
-use cluster::shards::{Greeting, ShardReport, ShardState, ShardStatus, ShardUsage};
+use cluster::shards::{Greeting, MoveStatus, ShardReport, ShardState, ShardStatus, ShardUsage};
 use model::shards::{Host, Layout, Member, ShardId, Stage};
 
 use super::Balancer;
@@ -48,7 +48,7 @@ pub(super) struct ShardTracker {
 }
 
 impl Balancer {
-    /// Returns the layout in the cluster's settings, if the cluster is an active or suspended shard.
+    /// Returns the layout in the cluster's settings, if the cluster is or has been a shard.
     pub fn established_layout(&self) -> Option<&Arc<Layout>> {
         self.cluster_settings().0.recorded_layout().filter(|layout| layout.is_established())
     }
@@ -123,6 +123,7 @@ impl Balancer {
             let mut member = report.member.clone();
             member.hosts.truncate(report.live_hosts.max(1));
             layout.learn(&member);
+            report.grants.iter().for_each(|grant| layout.learn_grant(*grant));
         }
         let (mut hosts, live_hosts) = self.own_hosts();
         hosts.truncate(live_hosts);
@@ -141,6 +142,8 @@ impl Balancer {
         let mut layout = recorded.next(recorded.stage);
         let others = self.serving_reports().map(|report| &report.member);
         others.chain(&self.shard_tracker.successor).for_each(|member| layout.learn(member));
+        let grants = self.serving_reports().flat_map(|report| &report.grants);
+        grants.for_each(|grant| layout.learn_grant(*grant));
         layout.members[usize::from(layout.own) - 1].hosts = self.own_hosts().0;
 
         // The order of the replicas changes whenever one of them restarts, and is not worth a write.
@@ -149,16 +152,24 @@ impl Balancer {
         };
         let is_same =
             layout.members.iter().map(essentials).eq(recorded.members.iter().map(essentials));
-        (!is_same || layout.stage != recorded.stage).then_some(layout)
+        (!is_same || layout.stage != recorded.stage || layout.slots != recorded.slots)
+            .then_some(layout)
+    }
+
+    /// Returns whether this load balancer should carry the leader's messages to another shard.
+    pub fn is_courier(&self) -> bool {
+        let has_export = self.established_layout().is_some_and(|it| it.moves.export.is_some());
+        has_export && !self.shard().is_replica()
     }
 
     /// Describes all shards for the status. Returns nothing if the cluster has no layout.
     pub fn shard_statuses(&self) -> Vec<ShardStatus> {
         let Some(recorded) = self.cluster_settings().0.recorded_layout() else { return Vec::new() };
         let own = self.own_report(recorded);
-        let shown = |member: &Member| recorded.is_established() || member.id == recorded.own;
-        let members = self.current_layout(recorded).members.into_iter().filter(shown);
-        let statuses = members.map(|member| {
+        let shown =
+            |it: &Member| (recorded.is_established() && !it.is_removed) || it.id == recorded.own;
+        let Layout { members, slots, .. } = self.current_layout(recorded);
+        let statuses = members.into_iter().filter(shown).map(|member| {
             let is_own = member.id == recorded.own;
             let heard = self.shard_tracker.reports.get(&member.id);
             let heard = heard.filter(|(at, _)| self.now < *at + UNREACHABLE_AFTER);
@@ -168,7 +179,8 @@ impl Balancer {
                 cluster: member.cluster,
                 is_own,
                 state: report.map_or(ShardState::Unreachable, |report| report.state),
-                slots: member.slots,
+                slots: slots.slots_of(member.id).ranges().to_vec(),
+                moves: report.map(|report| report.moves.clone()).unwrap_or_default(),
                 hosts: member.hosts.iter().map(|host| host.client).collect(),
                 usage: report.map(|report| report.usage),
                 problems: report.map(|report| report.problems.clone()).unwrap_or_default(),
@@ -233,11 +245,16 @@ impl Balancer {
         let [reads_per_second, writes_per_second] = self.shard_tracker.rates;
         ShardReport {
             member: Member { hosts, ..layout.own_member().clone() },
+            grants: Vec::from_iter(
+                layout.slots.grants().iter().filter(|it| it.shard == layout.own).copied(),
+            ),
+            moves: MoveStatus::new(layout, newest.and_then(|report| report.slot_move.clone())),
             live_hosts,
             is_cut_off: self.shard().is_down,
             state: match layout.stage {
                 Stage::Proposed | Stage::Reserved => ShardState::Forming,
                 Stage::Suspended => ShardState::Suspended,
+                Stage::Removed => ShardState::Removed,
                 Stage::Active if self.routes.leader.is_none() => ShardState::NoLeader,
                 Stage::Active => ShardState::Serving,
             },

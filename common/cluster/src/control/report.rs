@@ -149,6 +149,9 @@ pub struct Report {
     /// On the leader, the lag of each standby that has replied to it.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub standbys: Vec<(ServerId, StandbyLag)>,
+    /// On the leader, the progress of the slots that it is giving to another shard.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub slot_move: Option<crate::shards::MoveProgress>,
 }
 
 /// The part of the leader's log that a standby has not acknowledged as durable.
@@ -305,6 +308,7 @@ impl Report {
             lb_list: None,
             lb_ports: Vec::new(),
             standbys: Vec::new(),
+            slot_move: None,
             info,
             member: None,
             role: Role::Fresh,

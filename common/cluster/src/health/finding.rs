@@ -75,6 +75,7 @@ kinds! {
     DataDisagree "data-disagree" Critical Some("data");
     RivalStopped "rival-stopped" Critical Some("data");
     ShardInactive "shard-inactive" Critical Some("shards");
+    SlotsMissing "slots-missing" Critical Some("shards");
     ReplicaRefused "replica-refused" Critical None;
     CertificateExpired "certificate-expired" Critical None;
 
@@ -86,6 +87,7 @@ kinds! {
     ShardDown "shard-down" Warning Some("shards");
     ShardTrouble "shard-trouble" Warning Some("shards");
     ShardsDiffer "shards-differ" Warning Some("shards");
+    SlotMoveFailed "slot-move-failed" Warning Some("shards");
     LeaderRelayed "leader-relayed" Warning None;
     FewerVoters "fewer-voters" Warning None;
     VotersUnlinked "voters-unlinked" Warning None;
@@ -117,6 +119,7 @@ kinds! {
     StandbyOptionDiffers "standby-option-differs" Hint None;
     NoWayBack "no-way-back" Hint None;
     NoBackups "no-backups" Hint Some("backups");
+    BackupBeforeMove "backup-before-move" Hint Some("backups");
     OpenToAll "open-to-all" Hint Some("access");
     VersionsDiffer "versions-differ" Hint Some("version");
 }

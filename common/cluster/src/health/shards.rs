@@ -21,7 +21,40 @@ pub(super) fn check(status: &Status) -> Vec<Finding> {
             ),
         )
     });
-    status.shards.iter().filter_map(check_state).chain(differing).collect()
+    let moves = status.shards.iter().flat_map(|shard| check_moves(status, shard));
+    status.shards.iter().filter_map(check_state).chain(differing).chain(moves).collect()
+}
+
+fn check_moves(status: &Status, shard: &ShardStatus) -> impl Iterator<Item = Finding> + use<> {
+    let ShardStatus { id, moves, .. } = shard;
+    let failed = moves.failure.as_ref().map(|why| {
+        Finding::new(
+            Kind::SlotMoveFailed,
+            format!("shard {id} has given up a move: {why}"),
+            "no data were lost. Remove the cause and repeat the command, or run `store shards cancel`",
+        )
+    });
+    let missing = (!moves.missing.is_empty()).then(|| {
+        Finding::new(
+            Kind::SlotsMissing,
+            format!(
+                "shard {id} lacks the keys of the slots {}, which moved to it after its backup, and \
+                 does not serve them",
+                moves.missing
+            ),
+            "restore the shard from a newer backup, or serve the slots without their keys with \
+             `store shards form --accept-loss`",
+        )
+    });
+    let last_backup_ms = status.backups().and_then(|it| it.last_ms).filter(|_| shard.is_own);
+    let outdated = last_backup_ms.is_some_and(|at| at < moves.moved_at_ms).then(|| {
+        Finding::new(
+            Kind::BackupBeforeMove,
+            format!("slots have moved since the last scheduled backup of shard {id}"),
+            "back up all shards with `store backup`, or a restore would lack the moved keys",
+        )
+    });
+    failed.into_iter().chain(missing).chain(outdated)
 }
 
 fn check_state(shard: &ShardStatus) -> Option<Finding> {
@@ -33,6 +66,7 @@ fn check_state(shard: &ShardStatus) -> Option<Finding> {
     let look = format!("`store status --lb {}` shows that shard", hosts[0]);
     let (kind, problem, advice) = match shard.state {
         ShardState::Serving if shard.is_own || shard.problems.is_empty() => return None,
+        ShardState::Removed => return None,
         ShardState::Serving => {
             let cause = format!("shard {id} reports: {}", shard.problems.join(", "));
             return Some(Finding::new(Kind::ShardTrouble, cause, look));

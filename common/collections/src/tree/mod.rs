@@ -16,6 +16,7 @@
 //! - The [`Totals`] depend only on the entries. Nothing may depend on the tree's shape, which
 //!   differs between replicas after a restart.
 
+mod diff;
 mod edit;
 mod leaf;
 mod node;
@@ -33,6 +34,7 @@ use crate::splice::Splice;
 use edit::Inserted;
 use node::{Node, NodeView, child_at};
 
+pub use diff::Difference;
 pub use edit::DetachedNodes;
 pub use leaf::MAX_LEAF_BYTES;
 pub(crate) use node::{compare_keys, search_packed};
@@ -117,7 +119,7 @@ impl Tree {
     }
 
     /// Returns the packed size of the entries at `ranks`, in bytes.
-    pub(crate) fn bytes_in(&self, ranks: std::ops::Range<usize>) -> usize {
+    pub fn bytes_in(&self, ranks: std::ops::Range<usize>) -> usize {
         let Some(root) = self.root.as_ref().filter(|_| !ranks.is_empty()) else { return 0 };
         let (mut entries, count) = root.entries_from(ranks.start);
         if ranks.len() > count {
@@ -138,10 +140,7 @@ impl Tree {
 
     /// Iterates over the entries at `ranks` in packed form, one leaf at a time. The ranks must be
     /// in bounds.
-    pub(crate) fn pieces_of(
-        &self,
-        mut ranks: std::ops::Range<usize>,
-    ) -> impl Iterator<Item = &[u8]> {
+    pub fn pieces_of(&self, mut ranks: std::ops::Range<usize>) -> impl Iterator<Item = &[u8]> {
         std::iter::from_fn(move || {
             let (packed, leaf) =
                 self.root.as_ref().filter(|_| !ranks.is_empty())?.leaf_at(ranks.start);

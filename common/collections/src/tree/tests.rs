@@ -214,3 +214,36 @@ fn large_entries_are_not_copied_at_any_position() {
         assert!(owner.is_unique());
     }
 }
+
+#[test]
+fn differences_turn_an_old_version_into_the_new_one_and_stay_small() {
+    let mut dice = Dice::new(7);
+    let entries = |first: usize, count| {
+        Vec::from_iter(
+            (first..first + count).map(|it| (Vec::new(), format!("{it:0100}").into_bytes())),
+        )
+    };
+    let mut tree = Tree::from_packed(&packed(&entries(0, 5_000)));
+    for round in 1..200 {
+        let mut copy = tree.clone();
+        let count = if round % 20 == 0 { 3_000 } else { 3 };
+        for _ in 0..3 {
+            let (at, removed) = (dice.below(tree.len() + 1), dice.below(count));
+            splice(&mut tree, at, removed, &entries(round * 10_000, dice.below(count)));
+        }
+        let differences = tree.differences_from(&copy);
+        let sent: usize = differences.iter().map(|it| it.inserted.len()).sum();
+        assert!(sent <= 3 * (count + 60), "{sent} entries in round {round}");
+        for Difference { removed, inserted } in differences {
+            let at = inserted.start;
+            let inserted = &Vec::from_iter(tree.pieces_of(inserted)).concat();
+            copy.apply(Splice { at, removed, inserted }, &mut DetachedNodes::default());
+        }
+        assert!(copy == tree, "round {round}");
+    }
+    assert_eq!(tree.differences_from(&tree.clone()), []);
+    assert_eq!(
+        Tree::default().differences_from(&tree),
+        [Difference { removed: tree.len(), inserted: 0..0 }]
+    );
+}

@@ -308,23 +308,24 @@ const TIME_KEY_BYTES: usize = 9;
 /// The first entry of a tree that has field deadlines.
 #[derive(Clone, Copy, Default, Debug)]
 struct Head {
-    /// The offset that is added to every stored time to obtain its deadline.
-    shift_ms: u64,
+    /// The offset that is added to every stored time to obtain its deadline. Since format 8, it can
+    /// be negative.
+    shift_ms: i64,
     /// The stored time of the item's own deadline, or 0 if it has none.
     item_time: u64,
 }
 
 impl Head {
     fn encode(self) -> Vec<u8> {
-        [self.shift_ms, self.item_time].map(u64::to_be_bytes).concat()
+        [self.shift_ms.to_be_bytes(), self.item_time.to_be_bytes()].concat()
     }
 
     fn time_of(self, deadline_ms: u64) -> u64 {
-        deadline_ms.saturating_sub(self.shift_ms)
+        deadline_ms.saturating_sub_signed(self.shift_ms)
     }
 
     fn deadline_of(self, time: &[u8]) -> Option<u64> {
-        Some(u64::from_be_bytes(*time.first_chunk()?).saturating_add(self.shift_ms))
+        Some(u64::from_be_bytes(*time.first_chunk()?).saturating_add_signed(self.shift_ms))
     }
 
     fn time_key(self, deadline_ms: u64, field: &[u8]) -> hashed::Key {
@@ -339,7 +340,7 @@ impl Head {
 ///
 /// | key | value | purpose |
 /// | --- | --- | --- |
-/// | `A` | `shift:u64 item_time:u64` | the head |
+/// | `A` | `shift:i64 item_time:u64` | the head |
 /// | `D`, `time:u64`, the field | empty | the fields in the order of their deadlines |
 /// | `E`, then the field as in `hashed` | `time:u64` | the deadline of each field |
 ///
@@ -410,7 +411,7 @@ impl<'a> FieldDeadlines<'a> {
     fn read(tree: Version<'a>) -> Option<Self> {
         let first = tree.at(0).filter(|first| first.key == HEAD)?;
         let (&[shift_ms, item_time], _) = first.value.as_chunks() else { return None };
-        let [shift_ms, item_time] = [shift_ms, item_time].map(u64::from_be_bytes);
+        let (shift_ms, item_time) = (i64::from_be_bytes(shift_ms), u64::from_be_bytes(item_time));
         Some(FieldDeadlines { tree, head: Head { shift_ms, item_time } })
     }
 
@@ -426,7 +427,7 @@ impl<'a> FieldDeadlines<'a> {
     pub fn item_ms(self) -> u64 {
         match self.head.item_time {
             0 => 0,
-            time => time.saturating_add(self.head.shift_ms),
+            time => time.saturating_add_signed(self.head.shift_ms),
         }
     }
 
@@ -451,6 +452,11 @@ impl<'a> FieldDeadlines<'a> {
 
     /// Returns a copy of the tree in which all deadlines, including the item's, are `by_ms` later.
     pub fn postponed(self, by_ms: u64) -> Tree {
+        self.shifted(i64::try_from(by_ms).unwrap_or(i64::MAX))
+    }
+
+    /// Like [`FieldDeadlines::postponed`], but the deadlines can also move to an earlier time.
+    pub fn shifted(self, by_ms: i64) -> Tree {
         let head = Head { shift_ms: self.head.shift_ms.saturating_add(by_ms), ..self.head };
         let mut tree = self.tree.to_tree();
         let mut inserted = Vec::new();

@@ -312,6 +312,11 @@ impl RedisDecoder {
         self.state.has_lost_topic
     }
 
+    /// Unsubscribes from the shard channels that have moved to another shard.
+    pub(crate) fn leave_moved_channels(&mut self) {
+        self.state.leave_moved_channels();
+    }
+
     /// Records that the client has lost its subscriptions.
     pub(crate) fn forget_subscriptions(&mut self) {
         self.state.subscriptions = None;

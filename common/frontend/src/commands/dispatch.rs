@@ -176,6 +176,21 @@ impl Dispatcher {
         self.report_state();
     }
 
+    /// Unsubscribes from the shard channels whose slots have moved to another shard. As in Redis, the
+    /// client is told with `sunsubscribe`, and subscribes again at the new owner.
+    pub(super) fn leave_moved_channels(&mut self) {
+        let prefix = self.prefix();
+        let Some((node, subscriptions)) = self.node.as_ref().zip(self.subscriptions.as_mut())
+        else {
+            return;
+        };
+        let moved = node.moved_channels(&subscriptions.names[TopicKind::Shard as usize]);
+        if !moved.is_empty() {
+            subscriptions.leave_shard_channels(moved, &prefix);
+            self.report_state();
+        }
+    }
+
     /// Sets the user's permissions, and checks the subscriptions and the open `MULTI` against them.
     pub(super) fn set_scope(&mut self, scope: Option<Scope>) {
         let old = std::mem::replace(&mut self.scope, scope);

@@ -125,6 +125,12 @@ impl Subscriptions {
         }
     }
 
+    /// Ends the subscriptions to the shard channels `names`, as if the client had asked for that.
+    pub(super) fn leave_shard_channels(&mut self, names: Vec<Bytes>, prefix: &Bytes) {
+        let command = SubscriptionCommand { kind: TopicKind::Shard, adds: false, names, bytes: 0 };
+        self.run(command, self.is_resp3, prefix);
+    }
+
     /// Ends all subscriptions without a reply.
     pub(super) fn clear(&mut self) {
         for (kind, names) in TopicKind::ALL.into_iter().zip(self.names.clone()) {

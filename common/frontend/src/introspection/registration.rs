@@ -2,6 +2,7 @@
 //! connections of its port: the client list, the monitors, the counters and the users. It also runs
 //! the commands that inspect or manage the node, such as `CLIENT LIST`, `SLOWLOG` and `CLUSTER`.
 
+use std::collections::BTreeSet;
 use std::fmt::Debug;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
@@ -18,7 +19,7 @@ use model::operation::DATABASES;
 use model::operation::TopicKind;
 use model::response::Refusal;
 use model::settings::DEFAULT_USER;
-use model::shards::Layout;
+use model::shards::{ImportStage, Layout, slot_of};
 use model::transaction::Reply;
 use protocol::Invalidation;
 use protocol::resp::encode::refusal;
@@ -114,6 +115,14 @@ impl Registration {
         self.access.settings().shard_layout().is_some()
     }
 
+    /// Returns those of the shard channels `names` whose slots belong to another shard.
+    pub(crate) fn moved_channels(&self, names: &BTreeSet<Bytes>) -> Vec<Bytes> {
+        let settings = self.access.settings();
+        let Some(layout) = settings.shard_layout() else { return Vec::new() };
+        let is_moved = |name: &&Bytes| !layout.holds(slot_of(name)) && !is_arriving(layout, name);
+        names.iter().filter(is_moved).cloned().collect()
+    }
+
     /// Checks that a subscriber of this port would receive all messages for the given topics.
     ///
     /// # Errors
@@ -126,7 +135,9 @@ impl Registration {
     ) -> Result<(), Reply> {
         let settings = self.access.settings();
         match settings.shard_layout() {
-            Some(layout) if kind == TopicKind::Shard => check_slots(layout, names),
+            Some(layout) if kind == TopicKind::Shard => {
+                check_slots(layout, names.filter(|name| !is_arriving(layout, name)))
+            }
             Some(layout) if self.shard_source.is_none() => Err(Reply::error(format!(
                 "ERR a server's own port does not receive the messages of other shards: subscribe \
                  at the load balancer, {}",
@@ -389,4 +400,11 @@ impl Drop for Registration {
         self.counters.connections.remove(&self.client);
         self.stop_monitoring();
     }
+}
+
+/// Returns whether the slot of `channel` may be handed over to this shard at any moment. Its previous
+/// owner may already redirect subscribers here.
+fn is_arriving(layout: &Layout, channel: &[u8]) -> bool {
+    let import = layout.moves.import.as_ref().filter(|it| it.stage == ImportStage::Prepared);
+    import.is_some_and(|import| import.slots.contains(slot_of(channel)))
 }

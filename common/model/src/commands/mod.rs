@@ -62,7 +62,9 @@ pub use families::info::REDIS_VERSION;
 pub use families::moves::{HELD_BY_OTHER, HOLD_LEASE, HOLDS, abandoned_holds};
 pub(crate) use families::payloads::load_key;
 pub use families::payloads::rdb_value;
-pub use families::shards::{GET_LAYOUT, LAYOUT_CHANGED, SET_LAYOUT, SPAN_SLOTS};
+pub use families::shards::{
+    GET_LAYOUT, LAYOUT_CHANGED, NEXT_MESSAGE, RECEIVE_MESSAGE, SET_LAYOUT, SPAN_SLOTS, answer_in,
+};
 pub(crate) use families::unacked::keep as keep_unacked;
 pub use families::unacked::{IN_DOUBT_AFTER, Origin, UNACKED, UnackedPop};
 pub use families::users::{CHANGE_SETTINGS, LOAD_USERS};

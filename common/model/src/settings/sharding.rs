@@ -3,12 +3,15 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 
-use xxhash_rust::xxh3::xxh3_64;
+use collections::types::Hash;
+use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use super::{
-    ALL, AUTH_FILE, BACKUP_TO, BY_CLIENT, CLUSTER_CLIENTS, ClusterSettings, SENTINEL_NAME, VOTERS,
+    ALL, AUTH_FILE, BACKUP_TO, BY_CLIENT, CLUSTER_CLIENTS, ClusterSettings, MAX_ITEM_SIZE,
+    SENTINEL_NAME, VOTERS,
 };
-use crate::shards::{Layout, Stage};
+use crate::operation::Db;
+use crate::shards::{Layout, Stage, slot_of};
 
 /// The hidden setting that holds the cluster's [`Layout`].
 pub const SHARD_LAYOUT: &str = "shard-layout";
@@ -49,6 +52,13 @@ impl ClusterSettings {
         self.recorded_layout().map(Arc::as_ref).filter(|layout| layout.stage != Stage::Proposed)
     }
 
+    /// Returns whether an item under `key` would be [foreign](Layout::may_have_foreign_items).
+    #[inline]
+    pub fn is_foreign(&self, db: Db, key: &[u8]) -> bool {
+        let layout = self.shard_layout().filter(|it| db == 0 && it.may_have_foreign_items());
+        layout.is_some_and(|layout| !layout.holds(slot_of(key)))
+    }
+
     /// Returns whether the nodes present themselves to clients as a Redis Cluster.
     pub fn serves_cluster_clients(&self) -> bool {
         self.shard_layout().is_some() || self.get(CLUSTER_CLIENTS) == Some(true)
@@ -83,6 +93,16 @@ impl ClusterSettings {
         let plain = self.users().map(|it| format!("{:?}", (it.name, it.prefix, it.writes)));
         let users = with_rules.chain(plain).map(|user| xxh3_64(user.as_bytes()));
         all.extend(users.reduce(u64::wrapping_add).map(|sum| ("users".to_owned(), sum)));
+        all
+    }
+
+    /// Returns a hash of each property that two shards must share, or else clients would notice that
+    /// slots move between them. `libraries` holds the shard's function libraries.
+    pub fn move_requirements(&self, libraries: &Hash) -> BTreeMap<String, u64> {
+        let mut all = self.fingerprints();
+        all.retain(|name, _| name == "users" || name == MAX_ITEM_SIZE);
+        let hashes = libraries.fields().map(|(name, code)| xxh3_64_with_seed(code, xxh3_64(name)));
+        all.extend(hashes.reduce(u64::wrapping_add).map(|sum| ("functions".to_owned(), sum)));
         all
     }
 }

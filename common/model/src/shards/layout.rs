@@ -6,10 +6,9 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
-use super::slots::{SLOTS, SlotRange, count_slots};
-
-/// The number of a shard within its deployment, starting at 1.
-pub type ShardId = u16;
+use super::map::{Epoch, Grant, ShardId, SlotMap};
+use super::moves::Moves;
+use super::slots::{SLOTS, Slots};
 
 /// The maximum number of shards in a deployment.
 pub const MAX_SHARDS: usize = 256;
@@ -17,7 +16,7 @@ pub const MAX_SHARDS: usize = 256;
 /// A shard's record of its deployment.
 ///
 /// Only the shard's own slots are authoritative. The entries for other shards are routing hints,
-/// whose addresses may be outdated.
+/// whose slots and addresses may be outdated.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Layout {
     /// A random id that all shards of the deployment share.
@@ -28,16 +27,23 @@ pub struct Layout {
     pub stage: Stage,
     /// The id of the shard that keeps this record.
     pub own: ShardId,
-    /// All shards, in the order of their ids.
+    /// All shards, including removed ones, in the order of their ids.
     pub members: Vec<Member>,
+    /// The owner of each slot.
+    pub slots: SlotMap,
+    /// This shard's part in moving slots.
+    #[serde(default)]
+    pub moves: Moves,
 }
 
 /// The state of a cluster's membership in a deployment.
 ///
 /// ```text
 /// no layout <--> Proposed ---------------> Active <--> Suspended
-///     ^             |                        ^
-///     +--------- Reserved -------------------+
+///     ^             |                      ^   |
+///     +--------- Reserved -----------------+   |
+///                   ^                          v
+///                   +---------------------- Removed
 /// ```
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
@@ -51,6 +57,8 @@ pub enum Stage {
     /// The shard has been restored, recovered or replaced, so another cluster may be serving its
     /// slots. It serves nothing until an operator readmits it.
     Suspended,
+    /// The shard has left the deployment. It has no slots, and only redirects clients.
+    Removed,
 }
 
 /// One shard of a deployment.
@@ -60,10 +68,12 @@ pub struct Member {
     pub id: ShardId,
     /// The id of the cluster that acts as this shard.
     pub cluster: String,
-    /// Increases whenever another cluster takes over as this shard, such as a restored one.
+    /// Increases whenever another cluster takes over as this shard, such as a restored one,
+    /// and when the shard is removed.
     pub generation: u64,
-    /// The slots that the shard owns.
-    pub slots: Vec<SlotRange>,
+    /// Whether the shard has left the deployment. A shard that is added later reuses its number.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_removed: bool,
     /// The shard's load balancers, starting with the master that clients should use.
     pub hosts: Vec<Host>,
     /// DNS names with ports, at which the shard's load balancers listen for other nodes. They allow
@@ -96,10 +106,10 @@ impl Member {
         (self.generation, &self.cluster)
     }
 
-    /// Returns whether the shard owns `slot`.
-    #[inline]
-    pub fn owns(&self, slot: u16) -> bool {
-        self.slots.iter().any(|range| range.contains(slot))
+    /// Returns the entry that replaces this one when the shard is removed.
+    #[must_use]
+    pub fn removed(&self) -> Member {
+        Member { generation: self.generation + 1, is_removed: true, ..self.clone() }
     }
 }
 
@@ -115,22 +125,37 @@ impl Layout {
         &self.members[usize::from(self.own) - 1]
     }
 
-    /// Iterates over all other shards.
-    pub fn others(&self) -> impl Iterator<Item = &Member> {
-        self.members.iter().filter(|member| member.id != self.own)
+    /// Iterates over the shards that have not been removed.
+    pub fn current_members(&self) -> impl Iterator<Item = &Member> {
+        self.members.iter().filter(|member| !member.is_removed)
     }
 
     /// Returns the shard that owns `slot`.
-    ///
-    /// # Panics
-    /// Panics if the layout is invalid. A parsed layout is always valid.
     pub fn owner_of(&self, slot: u16) -> &Member {
-        self.members.iter().find(|member| member.owns(slot)).expect("every slot has an owner")
+        &self.members[usize::from(self.slots.grant_of(slot).shard) - 1]
+    }
+
+    /// Returns whether this shard owns `slot` and has its items.
+    #[inline]
+    pub fn holds(&self, slot: u16) -> bool {
+        self.slots.grant_of(slot).shard == self.own && !self.moves.missing.contains(slot)
+    }
+
+    /// Returns all slots that this shard [holds](Layout::holds).
+    pub fn held_slots(&self) -> Slots {
+        &self.slots.slots_of(self.own) - &self.moves.missing
+    }
+
+    /// Returns whether the shard may store items of slots that it does not hold. Such items are
+    /// *foreign*, and clients never see them.
+    #[inline]
+    pub fn may_have_foreign_items(&self) -> bool {
+        !self.moves.is_idle() || !self.moves.kept.is_empty()
     }
 
     /// Returns whether the setup that made this cluster a shard has been decided.
     pub fn is_established(&self) -> bool {
-        matches!(self.stage, Stage::Active | Stage::Suspended)
+        matches!(self.stage, Stage::Active | Stage::Suspended | Stage::Removed)
     }
 
     /// Returns a text that identifies this version of a cluster's record, for compare-and-set.
@@ -147,7 +172,8 @@ impl Layout {
     /// Returns the record for a cluster that is restored or recovered from this one's data. The
     /// original may still be running, so the copy must not serve the same slots.
     pub fn for_copy(&self) -> Option<Layout> {
-        self.is_established().then(|| self.next(Stage::Suspended))
+        let stage = if self.stage == Stage::Removed { self.stage } else { Stage::Suspended };
+        self.is_established().then(|| self.next(stage))
     }
 
     /// Updates the record from what another node has reported about a shard. If the report shows
@@ -155,22 +181,74 @@ impl Layout {
     pub fn learn(&mut self, reported: &Member) {
         let index = usize::from(reported.id).wrapping_sub(1);
         let count = self.members.len();
+        let may_leave = self.may_leave();
         match self.members.get_mut(index) {
             _ if reported.hosts.is_empty() => {}
             Some(known) if known.id == self.own => {
-                if reported.claim() > known.claim() {
+                let is_replaced = reported.claim() > known.claim() && self.stage != Stage::Removed;
+                if is_replaced && reported.is_removed && may_leave {
+                    known.clone_from(reported);
+                    self.stage = Stage::Removed;
+                } else if is_replaced {
                     self.stage = Stage::Suspended;
                 }
             }
             Some(known) if reported.claim() >= known.claim() => {
-                *known = Member { slots: std::mem::take(&mut known.slots), ..reported.clone() };
+                known.clone_from(reported);
+
+                // The cluster that now acts as the source knows nothing about the import.
+                let import = self.moves.import.as_ref().filter(|it| it.from == reported.id);
+                if import.is_some_and(|import| import.generation < reported.generation) {
+                    self.moves.end_import();
+                }
             }
-            // Shards that are added to a deployment own no slots.
-            None if index == count && count < MAX_SHARDS && reported.slots.is_empty() => {
-                self.members.push(reported.clone());
-            }
+            None if index == count && count < MAX_SHARDS => self.members.push(reported.clone()),
             Some(_) | None => {}
         }
+    }
+
+    /// Updates the record from a grant to another shard. Only a restore can reveal a newer grant for
+    /// slots that this shard holds. The shard then stops serving them, but keeps their items.
+    pub fn learn_grant(&mut self, grant: Grant) {
+        if grant.shard == self.own || self.member(grant.shard).is_none() {
+            return;
+        }
+        let before = self.slots.clone();
+        if self.slots.merge(grant) {
+            let lost = &before.slots_of(self.own) - &self.slots.slots_of(self.own);
+            self.moves.kept = &self.moves.kept | &(&lost - &self.moves.missing);
+            self.moves.missing = &self.moves.missing - &lost;
+        }
+    }
+
+    /// Adds everything that `other` knows, without regard to what this shard holds. The result is an
+    /// overview of the deployment, and must not be used as a shard's record.
+    pub fn merge(&mut self, other: &Layout) {
+        for (index, member) in other.members.iter().enumerate() {
+            match self.members.get_mut(index) {
+                Some(known) if member.claim() > known.claim() => known.clone_from(member),
+                Some(_) => {}
+                None => self.members.push(member.clone()),
+            }
+        }
+        other.slots.grants().iter().for_each(|grant| _ = self.slots.merge(*grant));
+        self.moves.last_epoch = self.moves.last_epoch.max(other.moves.last_epoch);
+    }
+
+    /// Makes this shard hold `slots`, unless it knows of a newer grant for them. `revision` is the
+    /// index of the log entry that records this.
+    pub fn acquire(&mut self, slots: &Slots, epoch: Epoch, revision: u64) {
+        self.slots.grant(slots, self.own, epoch);
+        let gained =
+            slots & &self.slots.slots_where(|it| (it.shard, it.epoch) == (self.own, epoch));
+        self.moves.missing = &self.moves.missing - &gained;
+        self.moves.kept = &(&self.moves.kept | slots) - &self.held_slots();
+        self.moves.acquired.record(&gained, revision);
+    }
+
+    /// Returns whether this shard could be removed without losing anything.
+    pub fn may_leave(&self) -> bool {
+        self.slots.slots_of(self.own).is_empty() && self.moves.is_idle()
     }
 
     /// Checks that a cluster may replace its record `old` with `new`. `contents` is called only if
@@ -183,7 +261,7 @@ impl Layout {
         new: Option<&Layout>,
         contents: impl FnOnce() -> Contents,
     ) -> Result<(), String> {
-        use Stage::{Active, Proposed, Reserved, Suspended};
+        use Stage::{Active, Proposed, Removed, Reserved, Suspended};
         let require = |condition: bool, why: &str| condition.then_some(()).ok_or(why.to_owned());
         let Some(new) = new else {
             return require(!old.is_some_and(Layout::is_established), "a shard cannot leave");
@@ -194,15 +272,18 @@ impl Layout {
         require(old.deployment == new.deployment, "the cluster belongs to another deployment")?;
         require(old.revision < new.revision, "the revision must increase")?;
         match (old.stage, new.stage) {
-            (Proposed, Reserved | Active) => {
-                let keeps_all_slots = count_slots(&new.own_member().slots) == usize::from(SLOTS);
+            (Proposed, Reserved | Active) | (Removed, Reserved) => {
+                let keeps_all_slots = new.held_slots().count() == usize::from(SLOTS);
                 contents().check(new.stage == Active && keeps_all_slots)
             }
-            (Reserved, Reserved | Active) => Ok(()),
+            (Reserved, Reserved | Active) | (Removed, Removed) => Ok(()),
+            (Active | Suspended, Removed) => {
+                require(old.may_leave(), "the shard still owns or is moving slots")
+            }
             (Active | Suspended, Active | Suspended) => {
                 let [before, after] = [old, new].map(Layout::own_member);
                 require(before.id == after.id, "a shard cannot change its number")?;
-                require(before.slots == after.slots, "a shard cannot change its slots")?;
+                require(old.may_become(new), "only a move can give slots to another shard")?;
                 let is_readmitted = (old.stage, new.stage) == (Suspended, Active);
                 require(
                     !is_readmitted || after.generation > before.generation,
@@ -213,6 +294,20 @@ impl Layout {
         }
     }
 
+    /// Returns whether `new` respects the moves that the leaders are carrying out, and neither takes
+    /// slots from another shard nor drops slots that no other shard has received.
+    fn may_become(&self, new: &Layout) -> bool {
+        let [before, after] = [self, new].map(Layout::held_slots);
+        let emptied = &(&self.moves.missing - &self.moves.kept) - &self.moves.leftovers;
+        let mut newest = self.slots.clone();
+        new.slots.grants().iter().for_each(|grant| _ = newest.merge(*grant));
+        newest == new.slots
+            && (&(&after - &before) - &emptied).is_empty()
+            && !after.overlaps(&new.moves.leftovers)
+            && new.moves.export == self.moves.export
+            && (new.moves.import.is_none() || new.moves.import == self.moves.import)
+    }
+
     fn validate(&self) -> Result<(), &'static str> {
         let is_numbered = self.members.iter().zip(1..).all(|(member, id)| member.id == id);
         if !is_numbered || self.members.len() > MAX_SHARDS || self.member(self.own).is_none() {
@@ -221,13 +316,15 @@ impl Layout {
         if self.members.iter().any(|member| member.hosts.is_empty()) {
             return Err("a shard has no host");
         }
-        let mut ranges = Vec::from_iter(self.members.iter().flat_map(|member| &member.slots));
-        ranges.sort();
-        let end = ranges.into_iter().try_fold(0, |next, range| {
-            let follows = range.first == next && (range.first..SLOTS).contains(&range.last);
-            follows.then(|| range.last + 1)
-        });
-        if end == Some(SLOTS) { Ok(()) } else { Err("not every slot has exactly one owner") }
+        let has_owners = self.slots.grants().iter().all(|it| self.member(it.shard).is_some());
+        if !has_owners || !self.slots.is_complete() {
+            return Err("not every slot has exactly one owner");
+        }
+        let is_other = |id| id != self.own && self.member(id).is_some();
+        match self.moves.plan.iter().all(|transfer| is_other(transfer.to)) {
+            true => Ok(()),
+            false => Err("a move has no target"),
+        }
     }
 }
 

@@ -5,20 +5,30 @@
 //! between them. There is no coordinator at run time. Each shard keeps a [`Layout`] in its own log,
 //! and checks the keys of each command against the state in which that command runs.
 //!
-//! **Invariant.** Within a deployment, each slot is assigned to exactly one shard, and a shard
-//! stores only keys of its own slots.
+//! **Invariant.** Within a deployment, at most one shard serves each slot, and clients see only the
+//! items of the slots that a shard serves.
 //!
 //! | module | contents |
 //! | --- | --- |
-//! | `slots` | the mapping from keys to slots, and ranges of slots |
-//! | `layout` | what a shard records, and which changes to that record are safe |
-//! | `setup` | the steps that turn clusters into a deployment |
+//! | `slots`, `map` | the mapping from keys to slots, sets of slots, and their owners |
+//! | `layout`, `moves` | what a shard records, and which changes to that record are safe |
+//! | `setup`, `restore` | the steps that turn clusters into a deployment, also after a restore |
+//! | `balance` | which slots should move where |
+//! | `messages`, `records` | how a shard gives slots and their items to another |
 
+pub mod balance;
 mod layout;
+mod map;
+pub mod messages;
+mod moves;
+pub mod records;
+mod restore;
 pub mod setup;
 mod slots;
 #[cfg(test)]
 mod tests;
 
-pub use layout::{Contents, Host, Layout, MAX_SHARDS, Member, ShardId, Stage};
-pub use slots::{SLOTS, SlotRange, count_slots, format_slots, slot_of, slot_of_prefix};
+pub use layout::{Contents, Host, Layout, MAX_SHARDS, Member, Stage};
+pub use map::{Epoch, Grant, ShardId, SlotMap};
+pub use moves::{Acquired, Export, Import, ImportStage, Moves, Transfer};
+pub use slots::{SLOTS, SlotRange, Slots, count_slots, format_slots, slot_of, slot_of_prefix};

@@ -15,8 +15,10 @@
 //! Every cluster passes through `Proposed` before its data are checked. In that stage, the leader
 //! runs all writes against the end of its log, so none can slip in behind the check.
 
-use super::layout::{Contents, Host, Layout, MAX_SHARDS, Member, ShardId, Stage};
-use super::slots::SlotRange;
+use super::layout::{Contents, Host, Layout, MAX_SHARDS, Member, Stage};
+use super::map::{ShardId, SlotMap};
+use super::moves::Moves;
+use super::restore;
 
 /// A cluster that the operator has listed, and its current state.
 ///
@@ -47,6 +49,8 @@ pub struct Request {
     pub readmits: bool,
     /// A shard whose data are lost. The empty cluster at that position of the list takes its slots.
     pub replaces: Option<ShardId>,
+    /// Whether shards may serve their [missing](Moves::missing) slots without the items.
+    pub accepts_loss: bool,
 }
 
 /// A change to one candidate's record.
@@ -86,16 +90,16 @@ pub fn next_step(candidates: &[Candidate], request: Request) -> Plan {
 
 impl Candidate {
     fn established(&self) -> Option<&Layout> {
-        self.layout.as_ref().filter(|layout| layout.is_established())
+        self.layout.as_ref().filter(|it| matches!(it.stage, Stage::Active | Stage::Suspended))
     }
 
     fn in_stage(&self, stage: Stage) -> Option<&Layout> {
         self.layout.as_ref().filter(|layout| layout.stage == stage)
     }
 
-    fn member(&self, id: ShardId, generation: u64, slots: Vec<SlotRange>) -> Member {
+    fn member(&self, id: ShardId, generation: u64) -> Member {
         let Candidate { cluster, hosts, names, .. } = self.clone();
-        Member { id, cluster, generation, slots, hosts, names }
+        Member { id, cluster, generation, is_removed: false, hosts, names }
     }
 
     fn check_contents(&self, keeps_all_slots: bool) -> Result<(), String> {
@@ -122,6 +126,12 @@ impl Candidate {
                     self.label, other.members[0].cluster
                 ));
             }
+            (None, None) if self.in_stage(Stage::Removed).is_some() => {
+                return Err(format!(
+                    "{} was removed from a deployment: start it again with an empty data directory",
+                    self.label
+                ));
+            }
             (Some(_), None) => Stage::Reserved,
             (None, None) => Stage::Proposed,
         };
@@ -133,19 +143,14 @@ impl Candidate {
 /// Plans a new deployment. None of the candidates is a shard yet.
 fn create(candidates: &[Candidate], request: Request) -> Plan {
     let first = &candidates[0];
-    let has_data = first.contents.items > 0;
-    let slots = |index| match has_data {
-        true => Vec::from_iter((index == 0).then_some(SlotRange::ALL)),
-        false => vec![SlotRange::even_part(index, candidates.len())],
-    };
-    let members = candidates.iter().zip(1..).enumerate();
-    let members = Vec::from_iter(members.map(|(index, (it, id))| it.member(id, 1, slots(index))));
+    let slots = SlotMap::even(if first.contents.items > 0 { 1 } else { candidates.len() });
+    let members = Vec::from_iter(candidates.iter().zip(1..).map(|(it, id)| it.member(id, 1)));
     let checked = candidates.iter().enumerate().try_for_each(|(i, it)| it.check_contents(i == 0));
 
     // Drop a plan that cannot succeed, or that lists other clusters.
     let plan = first.in_stage(Stage::Proposed).filter(|plan| {
-        let planned = plan.members.iter().map(|it| (&it.cluster, &it.slots));
-        plan.own == 1 && planned.eq(members.iter().map(|it| (&it.cluster, &it.slots)))
+        let planned = plan.members.iter().map(|it| &it.cluster);
+        plan.own == 1 && plan.slots == slots && planned.eq(members.iter().map(|it| &it.cluster))
     });
     if first.in_stage(Stage::Proposed).is_some() && (plan.is_none() || checked.is_err()) {
         return Ok(Some(Step { index: 0, layout: None }));
@@ -154,6 +159,7 @@ fn create(candidates: &[Candidate], request: Request) -> Plan {
     // Release the clusters that take part in a plan that the first cluster has dropped.
     let is_abandoned = |it: &Layout| {
         it.members[0].cluster == first.cluster
+            && !it.is_established()
             && plan.is_none_or(|plan| plan.deployment != it.deployment)
     };
     let abandoned = candidates.iter().position(|it| it.layout.as_ref().is_some_and(is_abandoned));
@@ -164,7 +170,8 @@ fn create(candidates: &[Candidate], request: Request) -> Plan {
 
     let Some(plan) = plan else {
         let deployment = request.new_deployment;
-        let plan = Layout { deployment, revision: 0, stage: Stage::Proposed, own: 1, members };
+        let (stage, moves) = (Stage::Proposed, Moves::default());
+        let plan = Layout { deployment, revision: 0, stage, own: 1, members, slots, moves };
         // This fails if another plan has reserved the first cluster.
         return first.reserve(0, &plan, 1);
     };
@@ -185,23 +192,28 @@ fn complete(candidates: &[Candidate], request: Request) -> Plan {
     let is_shard = |cluster: &str| {
         candidates.iter().any(|it| it.cluster == cluster && it.established().is_some())
     };
-    let is_abandoned =
-        |it: &Layout| it.deployment != known.deployment && is_shard(&it.members[0].cluster);
+    let is_abandoned = |it: &Layout| {
+        it.deployment != known.deployment
+            && !it.is_established()
+            && is_shard(&it.members[0].cluster)
+    };
     let abandoned = candidates.iter().position(|it| it.layout.as_ref().is_some_and(is_abandoned));
     if let Some(index) = abandoned {
         return Ok(Some(Step { index, layout: None }));
     }
 
-    let mut positions = Vec::new();
-    for member in &known.members {
-        positions.push(find_candidate(candidates, member, request)?);
+    // The number of each current shard, and the position of its candidate.
+    let mut shards = Vec::new();
+    for member in known.current_members() {
+        shards.push((member.id, find_candidate(candidates, member, request)?));
     }
-    let added = Vec::from_iter((0..candidates.len()).filter(|index| !positions.contains(index)));
+    let is_listed = |index: &usize| shards.iter().any(|(_, listed)| listed == index);
+    let added = Vec::from_iter((0..candidates.len()).filter(|index| !is_listed(index)));
     added.iter().try_for_each(|index| candidates[*index].check_contents(false))?;
 
     // Record the current addresses, and activate each shard that is not serving.
-    for (member, index) in known.members.iter_mut().zip(&positions) {
-        let it = &candidates[*index];
+    for (id, index) in shards.iter().copied() {
+        let (it, member) = (&candidates[index], &mut known.members[usize::from(id) - 1]);
         if it.cluster == member.cluster {
             member.hosts.clone_from(&it.hosts);
             if !it.names.is_empty() {
@@ -209,56 +221,105 @@ fn complete(candidates: &[Candidate], request: Request) -> Plan {
             }
         }
     }
-    for (member, index) in known.members.iter().zip(&positions) {
-        let it = &candidates[*index];
-        let mut next = Layout { stage: Stage::Active, own: member.id, ..known.clone() };
-        let is_suspended = it.in_stage(Stage::Suspended).is_some();
-        if is_suspended || it.cluster != member.cluster {
-            next.members[usize::from(member.id) - 1] =
-                it.member(member.id, member.generation + 1, member.slots.clone());
-        }
-        match it.established() {
-            Some(_) if !is_suspended => {}
-            Some(_) => return Ok(it.step(*index, next)),
-            None => return Ok(it.reserve(*index, &next, member.id)?.or(it.step(*index, next))),
-        }
+    if let Some(&(id, index)) =
+        shards.iter().find(|(_, index)| candidates[*index].in_stage(Stage::Active).is_none())
+    {
+        return activate(candidates, index, Layout { own: id, ..known });
     }
 
-    // Add one new shard. The first shard's log assigns its number, and the loop above then
+    // Add one new shard. The log of the lowest shard assigns its number, and the step above then
     // activates it.
     if let Some(&index) = added.first() {
         let it = &candidates[index];
-        let id = known.members.len() as ShardId + 1;
-        known.members.push(it.member(id, 1, Vec::new()));
-        let first = Layout { stage: Stage::Active, own: 1, ..known.clone() };
-        let add = candidates[positions[0]].step(positions[0], first);
-        return Ok(it.reserve(index, &known, id)?.or(add));
+        if let Some(layout) = it.established() {
+            // The shard was removed while it was unreachable.
+            let mut layout = layout.clone();
+            layout.learn(&known.members[usize::from(layout.own) - 1]);
+            return match layout.stage {
+                Stage::Removed => Ok(it.step(index, layout)),
+                _ => Err(format!(
+                    "{} is an outdated copy of the removed shard {}: start it again with an empty \
+                     data directory",
+                    it.label, layout.own
+                )),
+            };
+        }
+        let member = match known.members.iter().find(|member| member.is_removed) {
+            Some(removed) => it.member(removed.id, removed.generation + 1),
+            None => it.member(known.members.len() as ShardId + 1, 1),
+        };
+        let place = usize::from(member.id) - 1;
+        known.members.splice(place..known.members.len().min(place + 1), [member.clone()]);
+        let add = update_hints(candidates, shards[0].1, &known);
+        return Ok(it.reserve(index, &known, member.id)?.or(add));
     }
 
-    // Update the shards whose hints would not lead them to all others. Running shards track
-    // changes of the hosts by themselves.
-    let essentials = |it: &Member| (it.generation, it.cluster.clone(), it.names.clone());
-    for (member, index) in known.members.iter().zip(&positions) {
+    let accept_loss = |(_, index): &(ShardId, usize)| {
         let it = &candidates[*index];
-        let hints = it.layout.as_ref().map_or(&[][..], |layout| &layout.members);
-        let shares_host = |(hint, now): (&Member, &Member)| {
-            hint.hosts.iter().any(|host| now.hosts.contains(host))
-        };
-        if !hints.iter().map(essentials).eq(known.members.iter().map(essentials))
-            || !hints.iter().zip(&known.members).all(shares_host)
-        {
-            let next = Layout { stage: Stage::Active, own: member.id, ..known.clone() };
-            return Ok(it.step(*index, next));
-        }
-    }
-    Ok(None)
+        let layout = it.established().filter(|_| request.accepts_loss)?;
+        it.step(
+            *index,
+            restore::accept_loss(layout, candidates.iter().filter_map(Candidate::established))?,
+        )
+    };
+    let update = shards.iter().find_map(|(_, index)| update_hints(candidates, *index, &known));
+    Ok(update.or_else(|| shards.iter().find_map(accept_loss)))
 }
 
-/// Combines the records of all established candidates, keeping the highest claim for each shard.
+/// Returns the next step toward making the candidate at `index` serve as the shard `known.own`.
+fn activate(candidates: &[Candidate], index: usize, mut known: Layout) -> Plan {
+    let it = &candidates[index];
+    let (id, member) = (known.own, &mut known.members[usize::from(known.own) - 1]);
+    if it.established().is_some() || it.cluster != member.cluster {
+        *member = it.member(id, member.generation + 1);
+
+        // The cluster that was this shard may have handed over slots that this one will serve. First
+        // make sure that their target can no longer accept them.
+        for (index, other) in candidates.iter().enumerate() {
+            let Some(mut layout) = other.established().cloned() else { continue };
+            if layout.moves.import.as_ref().is_some_and(|import| import.from == id) {
+                layout.moves.end_import();
+                return Ok(other.step(index, layout));
+            }
+        }
+    }
+    match it.established() {
+        Some(restored) => Ok(it.step(index, restore::readmit(restored, &known))),
+        None => {
+            let next =
+                restore::replace(known, candidates.iter().filter_map(Candidate::established));
+            Ok(it.reserve(index, &next, id)?.or(it.step(index, next)))
+        }
+    }
+}
+
+/// Returns the step that tells the active shard at `index` what is `known`, unless its hints already
+/// lead it to all others. Running shards track changes of the hosts by themselves.
+fn update_hints(candidates: &[Candidate], index: usize, known: &Layout) -> Option<Step> {
+    let it = &candidates[index];
+    let old = it.established()?;
+    let mut new = old.clone();
+    known.members.iter().for_each(|member| new.learn(member));
+    known.slots.grants().iter().for_each(|grant| new.learn_grant(*grant));
+    new.members.clone_from(&known.members);
+
+    let is_same = |(hint, now): (&Member, &Member)| {
+        let shares_host = hint.hosts.iter().any(|host| now.hosts.contains(host));
+        shares_host && hint.claim() == now.claim() && hint.names == now.names
+    };
+    let is_current = old.members.len() == new.members.len()
+        && old.members.iter().zip(&new.members).all(is_same)
+        && old.slots == new.slots;
+    it.step(index, new).filter(|_| !is_current)
+}
+
+/// Combines the records of all established candidates, keeping the highest claim for each shard and
+/// the newest grant for each slot.
 fn newest_knowledge(candidates: &[Candidate]) -> Result<Layout, String> {
     let mut records = candidates.iter().filter_map(|it| Some((it, it.established()?)));
     let (first, known) = records.next().expect("at least one candidate is established");
-    let mut known = known.clone();
+    let moves = Moves { last_epoch: known.moves.last_epoch, ..Moves::default() };
+    let mut known = Layout { stage: Stage::Active, moves, ..known.clone() };
     for (index, (it, layout)) in records.clone().enumerate() {
         let mut earlier = records.clone().take(index).map(|(it, layout)| (it, layout.own));
         let twin = earlier.find(|(_, own)| *own == layout.own).map(|(it, _)| it);
@@ -274,14 +335,13 @@ fn newest_knowledge(candidates: &[Candidate]) -> Result<Layout, String> {
                 twin.label, it.label, layout.own
             ));
         }
-        for (index, member) in layout.members.iter().enumerate() {
-            match known.members.get_mut(index) {
-                Some(known) if member.claim() > known.claim() => known.clone_from(member),
-                Some(_) => {}
-                None => known.members.push(member.clone()),
-            }
-        }
+        known.merge(layout);
     }
+
+    // A shard that has just been removed may be the only one to know.
+    let removed = candidates.iter().filter_map(|it| it.in_stage(Stage::Removed));
+    let deployment = known.deployment;
+    removed.filter(|it| it.deployment == deployment).for_each(|layout| known.merge(layout));
     Ok(known)
 }
 

@@ -1,6 +1,9 @@
 //! Maps keys to hash slots, as the Redis Cluster specification defines.
 
+use std::collections::BTreeSet;
 use std::fmt;
+use std::ops::{BitAnd, BitOr, Sub};
+use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
@@ -65,6 +68,15 @@ impl SlotRange {
         SlotRange { first: start(index), last: start(index + 1) - 1 }
     }
 
+    /// Returns the range that consists of `slot`.
+    pub fn single(slot: u16) -> SlotRange {
+        SlotRange { first: slot, last: slot }
+    }
+
+    pub(super) fn is_valid(self) -> bool {
+        (self.first..SLOTS).contains(&self.last)
+    }
+
     /// Returns whether the range includes `slot`.
     #[inline]
     pub fn contains(self, slot: u16) -> bool {
@@ -92,5 +104,136 @@ pub fn format_slots(ranges: &[SlotRange]) -> String {
     match ranges {
         [] => "none".to_owned(),
         _ => Vec::from_iter(ranges.iter().map(SlotRange::to_string)).join(","),
+    }
+}
+
+/// A set of slots, stored as sorted ranges that neither overlap nor touch.
+#[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
+#[serde(try_from = "Vec<SlotRange>")]
+pub struct Slots(Vec<SlotRange>);
+
+impl Slots {
+    /// Returns whether the set includes `slot`.
+    #[inline]
+    pub fn contains(&self, slot: u16) -> bool {
+        let next = self.0.partition_point(|range| range.last < slot);
+        self.0.get(next).is_some_and(|range| range.first <= slot)
+    }
+
+    /// Returns whether the set has no slots.
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Returns the number of slots.
+    pub fn count(&self) -> usize {
+        count_slots(&self.0)
+    }
+
+    /// Returns the ranges, in ascending order.
+    pub fn ranges(&self) -> &[SlotRange] {
+        &self.0
+    }
+
+    /// Returns whether the two sets have a slot in common.
+    pub fn overlaps(&self, other: &Slots) -> bool {
+        !(self & other).is_empty()
+    }
+
+    /// Removes and returns the `count` highest slots, or all slots if there are fewer.
+    #[must_use]
+    pub fn split_off(&mut self, count: usize) -> Slots {
+        let highest = self.0.iter().rev().flat_map(|range| (range.first..=range.last).rev());
+        let taken = Slots::from_iter(highest.take(count).map(SlotRange::single));
+        *self = &*self - &taken;
+        taken
+    }
+
+    /// Returns the slots for which `keeps` is true, given whether each set includes the slot.
+    fn combine(&self, other: &Slots, keeps: fn(bool, bool) -> bool) -> Slots {
+        let is_kept =
+            |part: &SlotRange| keeps(self.contains(part.first), other.contains(part.first));
+        split_at_bounds(self.0.iter().chain(&other.0).copied()).filter(is_kept).collect()
+    }
+}
+
+/// Divides all slots into the fewest parts such that none crosses a bound of `ranges`.
+pub(super) fn split_at_bounds(
+    ranges: impl Iterator<Item = SlotRange>,
+) -> impl Iterator<Item = SlotRange> {
+    let bounds = ranges.flat_map(|range| [range.first, range.last + 1]);
+    let starts = BTreeSet::from_iter(bounds.chain([SLOTS]).filter(|start| *start > 0));
+    starts.into_iter().scan(0, |first, next| {
+        Some(SlotRange { first: std::mem::replace(first, next), last: next - 1 })
+    })
+}
+
+impl FromIterator<SlotRange> for Slots {
+    fn from_iter<I: IntoIterator<Item = SlotRange>>(ranges: I) -> Slots {
+        let mut ranges = Vec::from_iter(ranges);
+        ranges.sort();
+        ranges.dedup_by(|next, kept| {
+            let touches = next.first <= kept.last + 1;
+            if touches {
+                kept.last = kept.last.max(next.last);
+            }
+            touches
+        });
+        Slots(ranges)
+    }
+}
+
+impl TryFrom<Vec<SlotRange>> for Slots {
+    type Error = &'static str;
+
+    fn try_from(ranges: Vec<SlotRange>) -> Result<Slots, Self::Error> {
+        match ranges.iter().all(|range| range.is_valid()) {
+            true => Ok(Slots::from_iter(ranges)),
+            false => Err("slots go from 0 to 16383, and a range starts with its lowest slot"),
+        }
+    }
+}
+
+impl BitOr for &Slots {
+    type Output = Slots;
+
+    fn bitor(self, other: &Slots) -> Slots {
+        self.0.iter().chain(&other.0).copied().collect()
+    }
+}
+
+impl BitAnd for &Slots {
+    type Output = Slots;
+
+    fn bitand(self, other: &Slots) -> Slots {
+        self.combine(other, |one, other| one && other)
+    }
+}
+
+impl Sub for &Slots {
+    type Output = Slots;
+
+    fn sub(self, other: &Slots) -> Slots {
+        self.combine(other, |one, other| one && !other)
+    }
+}
+
+impl fmt::Display for Slots {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&format_slots(&self.0))
+    }
+}
+
+impl FromStr for Slots {
+    type Err = &'static str;
+
+    /// Parses a list such as `0-99,512`.
+    fn from_str(list: &str) -> Result<Slots, Self::Err> {
+        let parse = |range: &str| {
+            let (first, last) = range.split_once('-').unwrap_or((range, range));
+            Some(SlotRange { first: first.trim().parse().ok()?, last: last.trim().parse().ok()? })
+        };
+        let ranges: Option<Vec<_>> = list.split(',').map(parse).collect();
+        ranges.ok_or("expected slots from 0 to 16383, such as 0-99,512")?.try_into()
     }
 }

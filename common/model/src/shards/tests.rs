@@ -38,7 +38,7 @@ fn form(candidates: &mut [Candidate]) -> Result<usize, String> {
 fn slots(candidates: &[Candidate]) -> Vec<String> {
     let layouts = candidates.iter().map(|it| it.layout.as_ref().unwrap());
     assert!(layouts.clone().all(|layout| layout.stage == Stage::Active));
-    layouts.map(|layout| format_slots(&layout.own_member().slots)).collect()
+    layouts.map(|layout| layout.held_slots().to_string()).collect()
 }
 
 const THIRDS: [&str; 3] = ["0-5460", "5461-10922", "10923-16383"];
@@ -167,10 +167,11 @@ fn a_shard_cannot_leave_or_change_its_slots() {
     let mut candidates = empty(2);
     form(&mut candidates).unwrap();
     let old = candidates[0].layout.clone().unwrap();
-    let mut swapped = old.next(Stage::Active);
-    swapped.members[0].slots = old.members[1].slots.clone();
-    swapped.members[1].slots = old.members[0].slots.clone();
-    for new in [None, Some(swapped), Some(old.next(Stage::Proposed)), Some(old.clone())] {
+    let [mut taken, mut dropped] = [(); 2].map(|()| old.next(Stage::Active));
+    taken.slots.grant(&set("9000"), 1, 5);
+    dropped.moves.discard(&set("1"));
+    let others = [old.next(Stage::Proposed), old.next(Stage::Removed), old.clone()];
+    for new in [taken, dropped].into_iter().chain(others).map(Some).chain([None]) {
         Layout::check_change(Some(&old), new.as_ref(), Contents::default).unwrap_err();
     }
 }
@@ -184,5 +185,84 @@ fn layouts_with_gaps_or_overlaps_do_not_parse() {
         [("8191", "8190"), ("8191", "8192"), ("16383", "65535"), ("\"own\":1", "\"own\":3")]
     {
         json.replace(from, to).parse::<Layout>().unwrap_err();
+    }
+}
+
+fn set(list: &str) -> Slots {
+    list.parse().unwrap()
+}
+
+#[test]
+fn sets_of_slots_combine_and_parse() {
+    let (mut one, other) = (set("5-9, 0-2,3,16383"), set("2-6"));
+    let results = [one.clone(), &one | &other, &one & &other, &one - &other];
+    let expected = ["0-3,5-9,16383", "0-9,16383", "2-3,5-6", "0-1,7-9,16383"];
+    assert_eq!(results.map(|it| it.to_string()), expected);
+    assert_eq!(one.split_off(3), set("8-9,16383"));
+    for invalid in ["", "16384", "3-2", "1-", "a", "1-2-3", "-1", "65535"] {
+        invalid.parse::<Slots>().unwrap_err();
+    }
+}
+
+#[test]
+fn maps_agree_whatever_the_order_of_their_grants() {
+    let grants = [("0-9000", 2, 4), ("8000-12000", 3, 6), ("100", 1, 8)];
+    let [mut forward, mut backward] = [(); 2].map(|()| SlotMap::even(3));
+    for (one, other) in grants.iter().zip(grants.iter().rev()) {
+        forward.grant(&set(one.0), one.1, one.2);
+        backward.grant(&set(other.0), other.1, other.2);
+    }
+    assert_eq!(forward, backward);
+    assert_eq!(
+        [1, 2, 3].map(|id| forward.slots_of(id).to_string()),
+        ["100", "0-99,101-7999", "8000-16383"]
+    );
+}
+
+/// Returns how many slots each shard has after `plans`, and how many have moved.
+fn counts_after(mut holdings: balance::Holdings, plans: &balance::Plans) -> (Vec<usize>, usize) {
+    let mut moved = 0;
+    for (from, Transfer { to, slots }) in
+        plans.iter().flat_map(|(from, plan)| plan.iter().map(move |it| (from, it)))
+    {
+        assert_eq!(&holdings[from] & slots, *slots);
+        holdings.insert(*from, &holdings[from] - slots);
+        holdings.insert(*to, &holdings[to] | slots);
+        moved += slots.count();
+    }
+    (holdings.values().map(Slots::count).collect(), moved)
+}
+
+#[test]
+fn plans_move_as_few_slots_as_possible() {
+    let holdings =
+        balance::Holdings::from_iter((1..=4).map(|id| (id, SlotMap::even(3).slots_of(id))));
+    let after = |plans| counts_after(holdings.clone(), &plans);
+    assert_eq!(after(balance::even_out(&holdings)), (vec![4096; 4], 4096));
+    assert_eq!(after(balance::drain(&holdings, &[1])), (vec![0, 5462, 5461, 5461], 5461));
+    assert_eq!(after(balance::drain(&holdings, &[2, 4])), (vec![8192, 0, 8192, 0], 5462));
+    assert_eq!(
+        after(balance::gather(&holdings, &set("5460-5461"), 2)),
+        (vec![5460, 5463, 5461, 0], 1)
+    );
+}
+
+#[test]
+fn a_removed_shard_can_return_and_its_number_is_reused() {
+    for returns in [false, true] {
+        let mut candidates = empty(3);
+        form(&mut candidates[..2]).unwrap();
+        form(&mut candidates).unwrap();
+        let layout = candidates[2].layout.as_mut().unwrap();
+        layout.learn(&layout.own_member().removed());
+        assert_eq!(layout.stage, Stage::Removed);
+        if !returns {
+            let removed = layout.own_member().clone();
+            candidates[0].layout.as_mut().unwrap().learn(&removed);
+            candidates[2] = candidate(9, 0);
+        }
+        form(&mut candidates).unwrap();
+        assert_eq!(slots(&candidates), ["0-8191", "8192-16383", "none"]);
+        assert_eq!(candidates[2].layout.as_ref().unwrap().own, 3);
     }
 }

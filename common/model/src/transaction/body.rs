@@ -29,6 +29,8 @@ use collections::types::FieldDeadlines;
 
 use crate::commands::draft::Source;
 use crate::operation::ItemType;
+use crate::settings::ClusterSettings;
+use crate::shards::slot_of;
 
 /// How the replies of the commands are combined into the reply of the transaction.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -309,7 +311,10 @@ impl<'a> Condition<'a> {
                     && first_ms.is_none_or(|at| at > source.passed_ms())
             }
             (Predicate::Unchanged { since, existed }, None) => {
-                !existed && !source.was_stored_after(self.db.into(), self.key, since)
+                let layout = source.settings().and_then(ClusterSettings::shard_layout);
+                !existed
+                    && !source.was_stored_after(self.db.into(), self.key, since)
+                    && layout.is_none_or(|it| !it.moves.acquired.is_after(slot_of(self.key), since))
             }
             (Predicate::Missing, Some(_))
             | (Predicate::Exists | Predicate::Token(_) | Predicate::Value(_), None) => false,

@@ -15,6 +15,7 @@ use crate::commands::draft::{
     OwnedFlushes, REPLY_TOO_LARGE, Reply, ScriptCalls, SlotPolicy, Source,
 };
 use crate::commands::{self, SPAN_SLOTS, Spec};
+use crate::shards::Stage;
 
 const TOO_MANY_CHANGES: Reply = Reply::static_error(
     "STORELIMIT the changes and the reply of the transaction are too large, not executed: split it",
@@ -281,6 +282,11 @@ fn check_routing(parts: &Parts<'_>, draft: &mut Draft<'_>) -> Result<(), Aborted
         if let Some(spec) = Spec::of(words).filter(|spec| spec.accepts_arg_count(words.len())) {
             if spec.needs_serving_shard() {
                 draft.require_serving()?;
+            }
+            // The other shards no longer fetch the messages of a removed shard.
+            if spec.publishes() && draft.shard_layout().is_some_and(|it| it.stage == Stage::Removed)
+            {
+                draft.claim_keys(words.skip(1).take(1), SlotPolicy::Declared)?;
             }
             draft.claim_keys(spec.keys_of(words), policy(spec.slot_policy()))?;
         }

@@ -41,9 +41,10 @@ struct ShardNodes {
 
 impl ShardNodes {
     /// Each shard's epoch is its id, because Redis's tools expect distinct epochs.
-    fn of(member: &Member) -> ShardNodes {
+    fn of(member: &Member, layout: &Layout) -> ShardNodes {
         let nodes = member.hosts.iter().map(|host| host.client).collect();
-        ShardNodes { id: member.id, slots: member.slots.clone(), nodes, epoch: member.id.into() }
+        let slots = layout.slots.slots_of(member.id).ranges().to_vec();
+        ShardNodes { id: member.id, slots, nodes, epoch: member.id.into() }
     }
 }
 
@@ -57,7 +58,13 @@ impl Topology {
 
     /// Returns the topology that `layout` describes, as seen from the node of `shard`.
     pub fn sharded(shard: &Shard, layout: &Layout) -> Topology {
-        let shards = layout.members.iter().map(ShardNodes::of).collect();
+        // A removed shard stays until the new owners of its slots are known, so that there is no gap.
+        let shards = layout.members.iter().filter_map(|member| {
+            let nodes = ShardNodes::of(member, layout);
+            (!member.is_removed || !nodes.slots.is_empty() || member.id == layout.own)
+                .then_some(nodes)
+        });
+        let shards = shards.collect();
         Topology { own: shard.own, own_shard: layout.own, is_down: shard.is_down, shards }
     }
 

@@ -14,6 +14,7 @@
 //! | `reads` | batches that wait for a read index, and the replies to reads |
 //! | `polls` | parked long polls of watches, blocking commands and subscribers |
 //! | `writes` | admission, proposals, and the replies to applied entries |
+//! | `moves` | gives slots to another shard, and holds requests for slots that are arriving |
 //! | `driver` | owns these components, and calls them in order |
 //!
 //! No component calls the driver. A component that cannot finish a batch returns it in a `Step`,
@@ -75,6 +76,7 @@ mod driver;
 mod forwarding;
 mod job;
 mod local;
+mod moves;
 mod polls;
 mod reads;
 #[cfg(test)]

@@ -152,7 +152,12 @@ impl FrozenKeystore {
     /// Returns the visible item under `key`, whatever its type.
     pub(crate) fn get(&self, hash: u64, key: &[u8]) -> Option<ItemRef<'_>> {
         let item = self.partition(partition_of(hash))?.get(hash, key)?;
-        self.position.alive.is_visible(item, &self.tombstones).then_some(item)
+        self.is_listed(item).then_some(item)
+    }
+
+    fn is_listed(&self, item: ItemRef<'_>) -> bool {
+        self.position.alive.is_visible(item, &self.tombstones)
+            && !self.sections.settings.is_foreign(self.db_of(item), item.key())
     }
 
     /// Returns this snapshot without its history and its messages, and undoes
@@ -165,11 +170,9 @@ impl FrozenKeystore {
 
     /// Iterates over the visible items in shard `at` of the table.
     pub(crate) fn shard(&self, at: usize) -> impl Iterator<Item = ItemRef<'_>> {
-        let alive = &self.position.alive;
-        let tombstones = &self.tombstones;
         let partition = self.partition(at / SHARDS_PER_PARTITION);
         let items = partition.into_iter().flat_map(move |it| it.shard(at % SHARDS_PER_PARTITION));
-        items.filter(move |item| alive.is_visible(*item, tombstones))
+        items.filter(|item| self.is_listed(*item))
     }
 
     /// Consumes the snapshot and yields its non-empty groups with their numbers. A partition is

@@ -45,6 +45,7 @@ pub mod sessions;
 mod tests;
 
 pub use checkpoint::{FrozenKeystore, Program, Restorer, RetainedBytes, Sections};
+pub use dataset::export::{Export, ExportStop};
 pub use dataset::{Evicted, KeystoreLimits, Reclaimed, Victims, encode_settings, format0};
 pub use feeds::{Excerpt, Gap, History, Ring};
 pub use indexes::{common_prefix, index_key};

@@ -103,7 +103,7 @@ pub fn summarize(outline: &Outline) -> RdbInfo {
 /// exists, so it is the key's deadline minus 1.
 fn visit_frozen(frozen: &FrozenKeystore, visit: Visit<'_>) -> io::Result<()> {
     let stamp = frozen.position().stamp();
-    for item in frozen.items() {
+    for item in frozen.items().filter(|it| !frozen.sections.settings.is_foreign(it.db, it.key)) {
         // An item outside the clients' databases is internal. Only its function libraries, if any,
         // are exported.
         let Ok(db) = u8::try_from(item.db) else {

@@ -4,20 +4,24 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use client::values::duration;
-
-use super::DataDirArgs;
+use host::operator::ClusterArgs;
+use model::shards::{ShardId, Slots};
 
 /// Arguments of `store shards`.
 #[derive(Args, Debug)]
 #[command(mut_arg("dir", |argument| argument.global(true)))]
-#[command(after_help = "Example:\n  store shards form a:6379 a:6380 a:6381\n\n\
+#[command(mut_arg("lb", |argument| argument.global(true)))]
+#[command(after_help = "Examples:\n  \
+    store shards form a:6379 a:6380 a:6381\n  \
+    store shards add a:6382\n  \
+    store shards remove 2 --dry-run\n\n\
     `store status` shows the shards. To run them all on one machine, use `store up --shards`.")]
 pub(crate) struct ShardsArgs {
     #[command(subcommand)]
     pub(crate) action: ShardsAction,
-    /// The data directory that has the cluster key.
+    /// Any shard of the deployment, and the data directory that has the cluster key.
     #[command(flatten)]
-    pub(crate) data_dir: DataDirArgs,
+    pub(crate) cluster: ClusterArgs,
 }
 
 /// The subcommands of `store shards`.
@@ -25,6 +29,74 @@ pub(crate) struct ShardsArgs {
 pub(crate) enum ShardsAction {
     /// Make running clusters the shards of one deployment
     Form(FormArgs),
+    /// Add empty clusters as shards, and even out the slots
+    Add(AddShardsArgs),
+    /// Move all slots of shards to the others, and remove those shards
+    Remove(RemoveShardsArgs),
+    /// Move chosen slots to a shard
+    Move(MoveSlotsArgs),
+    /// Give all shards the same number of slots
+    Balance(DryRunArgs),
+    /// Cancel the moves in progress; slots that have already moved stay where they are
+    Cancel,
+}
+
+/// The option of all commands that move slots.
+#[derive(Args, Debug)]
+pub(crate) struct DryRunArgs {
+    /// Only show which slots would move
+    #[arg(long)]
+    pub(crate) dry_run: bool,
+}
+
+/// Arguments of `store shards add`.
+#[derive(Args, Debug)]
+#[command(after_help = "Example:\n  store shards add d:6379 --lb a:6379\n\n\
+    The new clusters need the same cluster key, users and functions. A cluster without shards\n\
+    becomes the first shard. You can safely repeat the command, also after an interruption.")]
+pub(crate) struct AddShardsArgs {
+    /// One load balancer of each new shard, by its address for clients
+    #[arg(value_name = "HOST[:PORT]", required = true)]
+    pub(crate) hosts: Vec<String>,
+    #[command(flatten)]
+    pub(crate) preview: DryRunArgs,
+    /// How long to wait for the clusters to have leaders
+    #[arg(long, value_name = "TIME", default_value = "10s", value_parser = duration)]
+    pub(crate) wait: Duration,
+}
+
+/// Arguments of `store shards remove`.
+#[derive(Args, Debug)]
+#[command(after_help = "Example:\n  store shards remove 3\n\n\
+    A removed shard keeps redirecting clients until you stop it.")]
+pub(crate) struct RemoveShardsArgs {
+    /// The numbers of the shards, as `store status` shows them
+    #[arg(value_name = "SHARD", required_unless_present = "above")]
+    pub(crate) shards: Vec<ShardId>,
+    /// Remove all shards with a number above N
+    #[arg(long, value_name = "N", conflicts_with = "shards")]
+    pub(crate) above: Option<ShardId>,
+    #[command(flatten)]
+    pub(crate) preview: DryRunArgs,
+}
+
+/// Arguments of `store shards move`.
+#[derive(Args, Debug)]
+#[command(after_help = "Examples:\n  \
+    store shards move --key '{mail}' --to 3\n  \
+    store shards move --slots 0-99,512 --to 2")]
+pub(crate) struct MoveSlotsArgs {
+    /// The slots to move, e.g. `0-99,512`
+    #[arg(long, value_name = "LIST", required_unless_present = "key")]
+    pub(crate) slots: Option<Slots>,
+    /// Move the slot of this key or hash tag; can be repeated
+    #[arg(long, value_name = "KEY")]
+    pub(crate) key: Vec<String>,
+    /// The number of the shard that gets the slots
+    #[arg(long, value_name = "SHARD")]
+    pub(crate) to: ShardId,
+    #[command(flatten)]
+    pub(crate) preview: DryRunArgs,
 }
 
 /// Arguments of `store shards form`.
@@ -33,7 +105,8 @@ pub(crate) enum ShardsAction {
     store shards form a:6379 a:6380 a:6381\n  \
     store shards form a:6379 a:6380 d:6381 --readmit    after restoring shard 3 on the host d\n\n\
     All clusters need the same cluster key. Empty clusters divide the slots evenly. If the first\n\
-    one has data, it keeps all slots. You can safely repeat the command, also after an interruption.")]
+    one has data, it keeps all slots unless you give --balance. You can safely repeat the command,\n\
+    also after an interruption.")]
 pub(crate) struct FormArgs {
     /// One load balancer of each shard, by its address for clients [default: the shards in the data
     /// directory]
@@ -46,6 +119,12 @@ pub(crate) struct FormArgs {
     /// slots
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..))]
     pub(crate) replace: Option<u16>,
+    /// Let restored shards serve the slots that moved to them after their backups, without the keys
+    #[arg(long)]
+    pub(crate) accept_loss: bool,
+    /// If a shard has no slots, even out the slots afterward
+    #[arg(long)]
+    pub(crate) balance: bool,
     /// How long to wait for the clusters to have leaders
     #[arg(long, value_name = "TIME", default_value = "10s", value_parser = duration)]
     pub(crate) wait: Duration,

@@ -14,7 +14,10 @@ use host::data_dir::DataDir;
 use host::data_dir::acting_user::Intent;
 use host::output::{CommandResult, Failure, complain};
 
-use super::{ClusterArgs, Command, ConfigAction, DataDirArgs, Invocation, UserAction};
+use super::{
+    ClusterArgs, Command, ConfigAction, DataDirArgs, Invocation, ShardsAction, ShardsArgs,
+    UserAction,
+};
 
 impl Command {
     /// Returns the options that identify the cluster, if the command talks to a running one.
@@ -30,6 +33,7 @@ impl Command {
             Command::User(args) => Some(&mut args.cluster),
             Command::Removelb(args) => Some(&mut args.cluster),
             Command::Migrate(args) => Some(&mut args.cluster),
+            Command::Shards(args) => Some(&mut args.cluster),
             Command::ResetTime(args) | Command::ClearRivals(args) => Some(args),
             _ => None,
         }
@@ -40,7 +44,6 @@ impl Command {
         match self {
             Command::Stop(args) => Some(&mut args.data_dir),
             Command::Down(args) => Some(&mut args.data_dir),
-            Command::Shards(args) => Some(&mut args.data_dir),
             Command::PreStop(args) => Some(&mut args.data_dir),
             Command::Restore(args) => Some(&mut args.data_dir),
             Command::Log(args) => Some(&mut args.data_dir),
@@ -94,6 +97,12 @@ impl Invocation {
             | Command::Start(_)
             | Command::Restart(_) => Some((data_dir, Intent::RunNodes)),
             Command::Run(args) => Some((args.server_directory(), Intent::RunNodes)),
+            // Removing a shard of this machine leaves a mark in its data directory.
+            Command::Shards(ShardsArgs { action: ShardsAction::Remove(_), .. })
+                if DataDir::at(&data_dir).is_ok_and(|it| it.further_shards().next().is_some()) =>
+            {
+                Some((data_dir, Intent::ChangeNodes))
+            }
             Command::Stop(_) | Command::Down(_) | Command::Removesrv(_) | Command::Recover(_) => {
                 Some((data_dir, Intent::ChangeNodes))
             }

@@ -16,7 +16,7 @@ pub(crate) fn run(args: &DownArgs) -> CommandResult {
     let data_dir = DataDir::at(args.data_dir.dir())?;
 
     // A shard that cannot be stopped must not keep the others running.
-    let results = Vec::from_iter(data_dir.further_shards().map(|shard| stop(&shard, true)));
+    let results = Vec::from_iter(data_dir.shard_dirs().map(|shard| stop(&shard, true)));
     stop(&data_dir, false).and(results.into_iter().collect())
 }
 

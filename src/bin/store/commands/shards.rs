@@ -4,26 +4,148 @@ use std::time::Duration;
 
 use base::input::Address;
 use client::lbs;
-use cluster::status::Status;
 use host::data_dir::DataDir;
-use host::operator::Cluster;
-use host::operator::shards::{self, Target};
+use host::operator::shards::{self, Deployment, Goal, Target};
+use host::operator::{Cluster, ClusterArgs, query};
 use host::output::{self, CommandResult, Failure, say};
 use model::shards::setup::Request;
+use model::shards::{ShardId, SlotRange, Slots, Transfer, slot_of};
 
-use crate::command_line::{FormArgs, ShardsAction, ShardsArgs};
+use crate::command_line::{
+    AddShardsArgs, DryRunArgs, FormArgs, MoveSlotsArgs, RemoveShardsArgs, ShardsAction, ShardsArgs,
+};
 
 /// Runs `store shards`.
-pub(crate) fn run(args: &ShardsArgs) -> CommandResult {
-    let ShardsAction::Form(FormArgs { hosts, readmit, replace, wait }) = &args.action;
-    let data_dir = DataDir::at(args.data_dir.dir())?;
-    let targets = match &hosts[..] {
-        [] => local_targets(&data_dir)?,
-        hosts => hosts.iter().map(|host| named_target(host, *wait)).collect::<Result<_, _>>()?,
+pub(crate) fn run(ShardsArgs { action, cluster }: &ShardsArgs) -> CommandResult {
+    match action {
+        ShardsAction::Form(args) => form(&DataDir::at(cluster.data_dir.dir())?, args),
+        ShardsAction::Add(args) => add(&Cluster::find(cluster)?, args),
+        ShardsAction::Remove(args) => remove(cluster, args),
+        ShardsAction::Move(MoveSlotsArgs { slots, key, to, preview }) => {
+            let deployment = find_deployment(cluster)?;
+            require_shard(&deployment, *to)?;
+            let keys = key.iter().map(|key| SlotRange::single(slot_of(key.as_bytes())));
+            let slots = &Slots::from_iter(keys) | &slots.clone().unwrap_or_default();
+            pursue(&deployment, &Goal::Gathered(Transfer { to: *to, slots }), preview)
+        }
+        ShardsAction::Balance(preview) => pursue(&find_deployment(cluster)?, &Goal::Even, preview),
+        ShardsAction::Cancel => {
+            let deployment = find_deployment(cluster)?;
+            match deployment.cancel()? {
+                true => say!("The moves are cancelled."),
+                false => say!("No move was left to cancel."),
+            }
+            reach_and_print(&deployment, None)
+        }
+    }
+}
+
+fn form(data_dir: &DataDir, args: &FormArgs) -> CommandResult {
+    let targets = match &args.hosts[..] {
+        [] => local_targets(data_dir)?,
+        hosts => named_targets(hosts, args.wait)?,
     };
-    let request = Request { readmits: *readmit, replaces: *replace, ..Request::default() };
-    print_deployment(&shards::form(&data_dir, &targets, request, *wait)?);
-    Ok(())
+    let request = Request {
+        readmits: args.readmit,
+        replaces: args.replace,
+        accepts_loss: args.accept_loss,
+        ..Request::default()
+    };
+    let status = shards::form(data_dir, &targets, request, args.wait)?;
+    let goal = args.balance.then_some(Goal::NoEmptyShard);
+    reach_and_print(&Deployment::of(&status, &targets[0].clients), goal.as_ref())
+}
+
+fn add(cluster: &Cluster, args: &AddShardsArgs) -> CommandResult {
+    let clients = cluster.clients().map_err(Failure::unreachable)?;
+    let status = query::status(&clients).map_err(Failure::unreachable)?;
+    let deployment = Deployment::of(&status, &clients);
+
+    // After an interruption, some of the hosts may be shards already.
+    let mut added = named_targets(&args.hosts, args.wait)?;
+    added.retain(|target| {
+        let id =
+            query::status(&target.clients).ok().and_then(|it| it.cluster).map(|it| it.to_string());
+        let is_listed = status.shards.iter().any(|shard| Some(&shard.cluster) == id.as_ref());
+        !is_listed && (status.shards.is_empty() || deployment.shard_at(&target.clients).is_none())
+    });
+    if args.preview.dry_run {
+        return deployment.preview(&Goal::Even, added.len());
+    }
+    let targets = [deployment.targets(), added].concat();
+    let status = shards::form(cluster.data_dir(), &targets, Request::default(), args.wait)?;
+    reach_and_print(&Deployment::of(&status, &targets[0].clients), Some(&Goal::Even))
+}
+
+fn remove(cluster: &ClusterArgs, args: &RemoveShardsArgs) -> CommandResult {
+    let mut deployment = find_deployment(cluster)?;
+    args.shards.iter().try_for_each(|id| require_shard(&deployment, *id))?;
+    let is_leaving =
+        |id: &ShardId| args.shards.contains(id) || args.above.is_some_and(|it| *id > it);
+    let leaving = Vec::from_iter(deployment.ids().filter(is_leaving));
+    if leaving.len() == deployment.ids().count() {
+        return Err(Failure::refused("at least one shard must stay"));
+    }
+
+    // The further shards of `store up --shards` live inside the first one's data directory.
+    let data_dir = DataDir::at(cluster.data_dir.dir())?;
+    let shard_in =
+        |dir: &DataDir| deployment.shard_at(&Cluster::from_data_dir(dir).ok()?.clients().ok()?);
+    let local = Vec::from_iter(data_dir.further_shards().map(|dir| (shard_in(&dir), dir)));
+    if let Some(id) =
+        Some(&data_dir).filter(|_| !local.is_empty()).and_then(shard_in).filter(is_leaving)
+    {
+        return Err(Failure::refused(format!(
+            "shard {id} lives in {} itself, which the other shards need: remove another shard",
+            data_dir.dir().display()
+        )));
+    }
+    let goal = Goal::Drained(leaving.clone());
+    if args.preview.dry_run {
+        return deployment.preview(&goal, 0);
+    }
+    let has_moved = deployment.reach(&goal)?;
+    for id in leaving {
+        deployment.remove(id)?;
+        let advice = match local.iter().find(|(shard, _)| *shard == Some(id)) {
+            Some((_, dir)) => {
+                dir.mark_shard_as_removed()?;
+                format!("run `store down --dir {}`, and delete that directory", dir.dir().display())
+            }
+            None => "stop its hosts".to_owned(),
+        };
+        say!("Shard {id} is removed. It keeps redirecting clients; once they have left, {advice}.");
+    }
+    print_deployment(&deployment, has_moved)
+}
+
+fn pursue(deployment: &Deployment, goal: &Goal, preview: &DryRunArgs) -> CommandResult {
+    match preview.dry_run {
+        true => deployment.preview(goal, 0),
+        false => reach_and_print(deployment, Some(goal)),
+    }
+}
+
+/// Returns the deployment of the shard that `cluster` names.
+fn find_deployment(cluster: &ClusterArgs) -> CommandResult<Deployment> {
+    let clients = Cluster::find(cluster)?.clients().map_err(Failure::unreachable)?;
+    let status = query::status(&clients).map_err(Failure::unreachable)?;
+    match status.shards.is_empty() {
+        true => Err(Failure::refused(
+            "this cluster has no shards: add one with `store shards add` or `store up --shards`",
+        )),
+        false => Ok(Deployment::of(&status, &clients)),
+    }
+}
+
+fn require_shard(deployment: &Deployment, id: ShardId) -> CommandResult {
+    let ids = Vec::from_iter(deployment.ids().map(|id| id.to_string())).join(", ");
+    let unknown = || Failure::refused(format!("there is no shard {id}; the shards are {ids}"));
+    deployment.ids().any(|known| known == id).then_some(()).ok_or_else(unknown)
+}
+
+fn named_targets(hosts: &[String], wait: Duration) -> CommandResult<Vec<Target>> {
+    hosts.iter().map(|host| named_target(host, wait)).collect()
 }
 
 /// Resolves a host from the command line. A name may take up to `wait` to appear in DNS, as it does
@@ -59,10 +181,27 @@ pub(super) fn local_targets(data_dir: &DataDir) -> CommandResult<Vec<Target>> {
     targets.collect()
 }
 
-/// Prints the shards of a deployment that has just been formed.
-pub(super) fn print_deployment(status: &Status) {
-    say!("{}", output::shards::render(&status.shards).trim_end());
-    if status.shards.iter().any(|shard| shard.slots.is_empty()) {
-        say!("A shard that joins an existing cluster or deployment gets no slots.");
+/// Moves slots to reach `goal`, if there is one, and prints the shards.
+pub(super) fn reach_and_print(deployment: &Deployment, goal: Option<&Goal>) -> CommandResult {
+    let has_moved = goal.map_or(Ok(false), |goal| deployment.reach(goal))?;
+    print_deployment(deployment, has_moved)
+}
+
+fn print_deployment(deployment: &Deployment, has_moved: bool) -> CommandResult {
+    let shards = deployment.settled_status()?.shards;
+    say!("{}", output::shards::render(&shards).trim_end());
+    for shard in shards.iter().filter(|shard| !shard.moves.missing.is_empty()) {
+        say!(
+            "Shard {} lacks the keys of the slots {}, which moved to it after its backup. Restore a \
+             newer backup, or serve them without their keys with `store shards form --accept-loss`.",
+            shard.id,
+            shard.moves.missing
+        );
     }
+    if has_moved {
+        say!("Earlier backups lack the moved slots, so take new ones with `store backup`.");
+    } else if shards.iter().any(|shard| shard.slots.is_empty()) {
+        say!("Not all shards have slots. `store shards balance` evens them out.");
+    }
+    Ok(())
 }

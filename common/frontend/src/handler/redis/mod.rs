@@ -646,6 +646,7 @@ impl RedisHandler {
                 &mut self.core,
                 self.subscription.is_subscribed(),
             );
+            self.core.batcher.decoder.leave_moved_channels();
             self.publish_decoder_changes();
             return step;
         }

@@ -65,6 +65,11 @@ impl Hub {
         &mut self.feeds[index]
     }
 
+    pub(super) fn remove_feed(&mut self, id: FeedId) {
+        self.feeds.retain(|feed| feed.id == OWN_FEED || feed.id != id);
+        self.waker.wake_by_ref();
+    }
+
     /// Returns whether the hub has no subscribers and its own cluster knows that.
     fn is_idle(&self) -> bool {
         self.is_done() && !self.subscribers.has_departed()

@@ -82,6 +82,11 @@ impl Channels {
         self.hub().ensure_feed(shard);
     }
 
+    /// Stops fetching the messages of `shard`.
+    pub fn remove_shard(&self, shard: ShardId) {
+        self.hub().remove_feed(shard);
+    }
+
     pub(crate) fn local_subscribers(&self) -> Arc<dyn LocalSubscribers> {
         self.0.clone()
     }

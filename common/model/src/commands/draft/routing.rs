@@ -17,6 +17,10 @@ const SUSPENDED: Reply = Reply::static_error(
     "CLUSTERDOWN this shard was restored, recovered or replaced: see `store shards form --readmit`",
 );
 
+const MISSING: Reply = Reply::static_error(
+    "CLUSTERDOWN this slot moved here after the shard's backup: see `store shards form --accept-loss`",
+);
+
 /// Which keys a command may access on a shard.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum SlotPolicy {
@@ -28,7 +32,7 @@ pub(crate) enum SlotPolicy {
 
 /// The routing state of a transaction on a shard.
 pub(super) struct Routing<'a> {
-    layout: &'a Layout,
+    pub(super) layout: &'a Layout,
     /// The slot of the transaction's first key.
     slot: Option<u16>,
     /// The reply, if the transaction is misrouted.
@@ -43,22 +47,25 @@ impl<'a> Routing<'a> {
     pub(super) fn claim(&mut self, key: &[u8], policy: SlotPolicy) -> Result<(), Reply> {
         let slot = slot_of(key);
         let is_allowed = *self.slot.get_or_insert(slot) == slot
-            || (policy == SlotPolicy::AnyOwned && self.layout.own_member().owns(slot));
+            || (policy == SlotPolicy::AnyOwned && self.layout.holds(slot));
         if is_allowed { Ok(()) } else { Err(CROSS_SLOT) }
     }
 
     pub(super) fn require_serving(&self) -> Result<(), Reply> {
         match self.layout.stage {
-            Stage::Proposed | Stage::Active => Ok(()),
+            Stage::Proposed | Stage::Active | Stage::Removed => Ok(()),
             Stage::Reserved => Err(RESERVED),
             Stage::Suspended => Err(SUSPENDED),
         }
     }
 
     pub(super) fn require_owned_slot(&self) -> Result<(), Reply> {
-        let Some(slot) = self.slot.filter(|slot| !self.layout.own_member().owns(*slot)) else {
+        let Some(slot) = self.slot.filter(|slot| !self.layout.holds(*slot)) else {
             return Ok(());
         };
+        if self.layout.moves.missing.contains(slot) {
+            return Err(MISSING);
+        }
         // As in Redis, an IPv6 address has no brackets.
         let master = self.layout.owner_of(slot).hosts[0].client;
         Err(Reply::error(format!("MOVED {slot} {}:{}", master.ip(), master.port())))

@@ -11,6 +11,7 @@ use super::budget::BYTES_PER_ITEM;
 use super::items::Draft;
 use super::scan_index::ScanIndex;
 use crate::operation::ItemType;
+use crate::shards::slot_of;
 
 impl Draft<'_> {
     /// Like [`scan`](super::Source::scan), but includes the transaction's changes and visits only
@@ -20,9 +21,11 @@ impl Draft<'_> {
         self.build_scan_index();
         let db = self.db();
         let prefix = &self.scope().prefix;
+        let layout = self.shard_layout().filter(|it| db == 0 && it.may_have_foreign_items());
         let mut visit_if_visible = |key: &[u8], item_type: Option<ItemType>| {
             // Comparing with an empty prefix is slow on some CPUs, because its pointer is unmapped.
-            let is_visible = prefix.is_empty() || key.starts_with(prefix);
+            let is_visible = (prefix.is_empty() || key.starts_with(prefix))
+                && layout.is_none_or(|layout| layout.holds(slot_of(key)));
             if let Some(item_type) = item_type.filter(|_| is_visible) {
                 visit(key, item_type);
             }

@@ -1,11 +1,26 @@
-//! Applies the [routing](super::routing) checks of a shard to a [`Draft`].
+//! Applies the [routing](super::routing) checks of a shard to a [`Draft`], and lets it store the
+//! items of slots that are moving in.
 
+use super::budget::BYTES_PER_ITEM;
+use super::effects::Effect;
 use super::interpreter::Aborted;
 use super::items::Draft;
 use super::reply::Reply;
 use super::routing::{Routing, SlotPolicy};
+use crate::shards::{Layout, slot_of};
 
-impl Draft<'_> {
+impl<'a> Draft<'a> {
+    /// Returns the layout before this transaction, if the cluster is a shard.
+    #[inline]
+    pub(crate) fn shard_layout(&self) -> Option<&'a Layout> {
+        self.routing.as_ref().map(|routing| routing.layout)
+    }
+
+    /// Returns whether the cluster is a shard that does not hold the slot of `key`.
+    pub(crate) fn is_foreign(&self, key: &[u8]) -> bool {
+        self.shard_layout().is_some_and(|layout| !layout.holds(slot_of(key)))
+    }
+
     /// Returns whether the cluster is a shard.
     #[inline]
     pub fn is_shard(&self) -> bool {
@@ -36,6 +51,20 @@ impl Draft<'_> {
     #[inline]
     pub(crate) fn take_misrouted(&mut self) -> Option<Reply> {
         self.routing.as_mut()?.error.take()
+    }
+
+    /// Adds `effect` to the transaction's effects as it is. The draft does not see the change, so the
+    /// transaction must not access the item afterward.
+    pub(crate) fn push_effect(&mut self, effect: Effect<'_>) {
+        let before = self.messages.len();
+        effect.encode(&mut self.messages);
+        self.charge(BYTES_PER_ITEM / 2 + self.messages.len() - before);
+    }
+
+    /// Skips `count` CAS tokens, and returns the one after them, for use in an [`Effect`].
+    pub(crate) fn token_after(&mut self, count: u32) -> u32 {
+        self.tokens += count + 1;
+        self.tokens
     }
 
     fn route(

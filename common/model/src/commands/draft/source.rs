@@ -272,6 +272,10 @@ pub struct ServerInfo {
     /// The memory limit; 0 for none.
     pub memory_limit_bytes: u64,
     pub policy: EvictionPolicy,
+    /// The size of the items for which the disks have space, if the items are close to it.
+    pub disk_limit_bytes: Option<u64>,
+    /// On a leader with standbys, the index up to which all of them have its log.
+    pub standbys_index: Option<u64>,
     /// The memory used by cached scripts, which may be evicted.
     pub cached_script_bytes: u64,
     /// The named counters in the Stats section of `INFO`.

@@ -128,6 +128,12 @@ fn flush(draft: &mut Draft<'_>, args: &[Bytes], databases: std::ops::Range<Db>) 
     if !is_flush_mode(&args[1..]) {
         return Err(SYNTAX_ERROR);
     }
+    if draft.shard_layout().is_some_and(|layout| layout.moves.is_sharing_items()) {
+        return Err(Reply::static_error(
+            "ERR slots are moving between shards, not executed: wait until the move has ended, or \
+             run `store shards cancel`",
+        ));
+    }
     unacked::forget_databases(draft, &databases)?;
     match databases.len() {
         1 => draft.flush(databases.start),

@@ -20,6 +20,7 @@ pub(super) mod geo;
 pub(super) mod hashes;
 pub(super) mod held_expiry;
 pub(super) mod hyperloglog;
+mod imports;
 pub(super) mod info;
 pub(super) mod items;
 pub(super) mod keys;

@@ -5,18 +5,30 @@
 //! | `shards.get` | the layout as JSON or an empty string, and the cluster's [`Contents`] as JSON |
 //! | `shards.set TOKEN LAYOUT` | `OK`, if the current layout has this [token](Layout::token) |
 //! | `shards.span` | `OK` |
+//! | `shards.next TICKET ANSWER` | a ticket, a target, a [message] and its data, or nil |
+//! | `shards.receive MESSAGE DATA` | the target's answer as JSON |
 //!
 //! An empty `LAYOUT` removes the record. A transaction that contains `shards.span` may access keys
 //! in any of the shard's slots. The store's own tools use this to copy many keys at once.
+//!
+//! While slots move, a load balancer of the source fetches each message with `shards.next`, and
+//! delivers it with `shards.receive`. Its next call returns the answer under the message's ticket.
+//! A leader that has messages to send answers `shards.next` itself, without running it.
+//!
+//! [message]: crate::shards::messages
 
 use bytes::Bytes;
 use collections::types::Hash;
 
+use super::imports;
 use super::unacked::{UNACKED, UnackedPop};
 use crate::commands::draft::{CommandResult, Draft, Reply};
-use crate::commands::spec::{ADMIN, ANY_KEY, FULL_PERMISSIONS, INTERNAL, NO_KEY, Spec, since};
+use crate::commands::spec::{
+    ADMIN, ANY_KEY, AT_LEADER, FULL_PERMISSIONS, INTERNAL, NO_KEY, Spec, since,
+};
 use crate::operation::CHANNELS_DB;
 use crate::settings::SHARD_LAYOUT;
+use crate::shards::messages::Answer;
 use crate::shards::{Contents, Layout};
 use crate::version::SHARDS;
 
@@ -29,6 +41,12 @@ pub const SET_LAYOUT: &str = "shards.set";
 /// The name of the command that lets its transaction span the shard's slots.
 pub const SPAN_SLOTS: &str = "shards.span";
 
+/// The name of the command that fetches the next message for another shard.
+pub const NEXT_MESSAGE: &str = "shards.next";
+
+/// The name of the command that delivers a message from another shard.
+pub const RECEIVE_MESSAGE: &str = "shards.receive";
+
 /// The error of [`SET_LAYOUT`] if the token is outdated.
 pub const LAYOUT_CHANGED: &str = "BUSY the shard layout has changed in the meantime";
 
@@ -36,9 +54,22 @@ pub(crate) const COMMANDS: &[Spec] = &[
     Spec::read(GET_LAYOUT, 1, NO_KEY, get).with(FLAGS),
     Spec::write(SET_LAYOUT, 3, NO_KEY, set).with(FLAGS),
     Spec::read(SPAN_SLOTS, 1, NO_KEY, |_, _| Ok(Reply::OK)).with(INTERNAL | since(SHARDS)),
+    Spec::read(NEXT_MESSAGE, 3, NO_KEY, |_, _| Ok(Reply::Nil)).with(FLAGS | AT_LEADER),
+    Spec::write(RECEIVE_MESSAGE, 3, NO_KEY, imports::receive).with(FLAGS),
 ];
 
 const FLAGS: u64 = ADMIN | ANY_KEY | FULL_PERMISSIONS | INTERNAL | since(SHARDS);
+
+/// Returns the answer, as JSON, that a reply to [`RECEIVE_MESSAGE`] stands for. An error, such as that
+/// of the memory limit, is a refusal.
+pub fn answer_in(reply: Reply) -> Bytes {
+    let why = match reply {
+        Reply::Bulk(answer) => return answer,
+        Reply::Error(error) => format!("it replied: {}", String::from_utf8_lossy(&error)),
+        other => format!("it replied {other:?}"),
+    };
+    serde_json::to_vec(&Answer::Refused(why)).expect("an answer serializes to JSON").into()
+}
 
 fn get(draft: &mut Draft<'_>, _: &[Bytes]) -> CommandResult {
     let layout = draft.setting(SHARD_LAYOUT).map(|entry| entry.value.clone()).unwrap_or_default();

@@ -13,6 +13,10 @@
 //! A delivery tag identifies one attempt of one pop. To *settle* a pop is to acknowledge or requeue
 //! it. The first settlement removes the tag, so retries are harmless. `INDOUBT` lists the pops that
 //! are in doubt, or settles them on behalf of their node.
+//!
+//! When a slot moves to another shard, its pops stay where their nodes will settle them. A pop that
+//! is requeued after that is only marked. The leader sends the marked pops and those in doubt to the
+//! new owner, which [adopts](adopt) them.
 
 use std::cmp::Reverse;
 use std::ops::Range;
@@ -146,6 +150,9 @@ pub static UNACKED: Bytes = Bytes::from_static(b"unacked");
 /// A pop is in doubt if its node has not settled it within this time.
 pub const IN_DOUBT_AFTER: Duration = Duration::from_secs(10);
 
+/// The bit of a stored origin that holds [`UnackedPop::is_requeued`].
+const REQUEUED: u8 = 0x80;
+
 /// Where a pop takes its elements from.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Origin {
@@ -193,7 +200,8 @@ impl Origin {
 ///
 /// - The field's name is the delivery tag, as a big-endian `u64`.
 /// - Its value holds `revision`, `popped_ms` and `expires_ms` as varints, `db` and `origin` as one
-///   byte each, and then the key and the parts, each preceded by its length.
+///   byte each, and then the key and the parts, each preceded by its length. Since format 8, the
+///   top bit of `origin` holds `is_requeued`.
 ///
 /// The parts are the elements in reply order, with each member of a sorted set followed by its
 /// score.
@@ -211,6 +219,8 @@ pub struct UnackedPop<'a> {
     pub db: Db,
     /// Where the elements were taken from.
     pub origin: Origin,
+    /// Whether the elements must return to their key, which belongs to another shard by now.
+    pub is_requeued: bool,
     /// The key of the list or sorted set.
     pub key: &'a [u8],
     /// The parts, each preceded by its length.
@@ -244,16 +254,25 @@ impl<'a> UnackedPop<'a> {
 
     fn decode(tag: u64, mut value: &'a [u8]) -> Option<Self> {
         let input = &mut value;
+        let [revision, popped_ms, expires_ms] = [(); 3].map(|()| take_number(input));
+        let (db, origin) = (take_u8(input)?, take_u8(input)?);
         Some(UnackedPop {
             tag,
-            revision: take_number(input)?,
-            popped_ms: take_number(input)?,
-            expires_ms: take_number(input)?,
-            db: take_u8(input)?.into(),
-            origin: *Origin::ALL.get(usize::from(take_u8(input)?))?,
+            revision: revision?,
+            popped_ms: popped_ms?,
+            expires_ms: expires_ms?,
+            db: db.into(),
+            origin: *Origin::ALL.get(usize::from(origin & !REQUEUED))?,
+            is_requeued: origin & REQUEUED != 0,
             key: take_bytes(input)?,
             packed: value,
         })
+    }
+
+    /// Appends the pop with its tag, as another shard expects it.
+    pub fn export(&self, out: &mut Vec<u8>) {
+        put_number(self.tag, out);
+        put_bytes(&self.encode(), out);
     }
 
     fn encode(&self) -> Vec<u8> {
@@ -261,7 +280,8 @@ impl<'a> UnackedPop<'a> {
         for number in [self.revision, self.popped_ms, self.expires_ms] {
             put_number(number, &mut value);
         }
-        value.put_slice(&[self.db as u8, self.origin as u8]);
+        let mark = if self.is_requeued { REQUEUED } else { 0 };
+        value.put_slice(&[self.db as u8, self.origin as u8 | mark]);
         put_bytes(self.key, &mut value);
         value.put_slice(self.packed);
         value
@@ -300,6 +320,7 @@ pub(crate) fn keep(
         expires_ms: draft.stored_expiry_ms(key).map_or(0, i64::cast_unsigned),
         db: draft.db(),
         origin,
+        is_requeued: false,
         key,
         packed: &packed,
     };
@@ -321,7 +342,7 @@ fn pack(parts: &[Reply], out: &mut Vec<u8>) {
 }
 
 /// Forgets the pops whose tags are in `acked`, and returns the elements of those in `requeued` to
-/// their keys. Returns the number of pops removed from the hash.
+/// their keys. Returns the number of pops that were settled.
 ///
 /// A requeued pop stays in the hash if its key now has a different type.
 fn settle_pops(draft: &mut Draft<'_>, acked: &[u64], requeued: &[u64]) -> Result<usize, Reply> {
@@ -332,20 +353,58 @@ fn settle_pops(draft: &mut Draft<'_>, acked: &[u64], requeued: &[u64]) -> Result
     // Undo the newest pop first, so that a list's original order is restored.
     pops.sort_unstable_by_key(|pop| Reverse((pop.revision, pop.tag)));
     pops.dedup_by_key(|pop| pop.tag);
+    let mut marked = Vec::new();
     for pop in pops {
         draft.spend(pop.bytes())?;
+        if draft.is_foreign(pop.key) {
+            marked.push((pop.tag, UnackedPop { is_requeued: true, ..pop }.encode()));
+            continue;
+        }
         match draft.within(pop.db, |draft| requeue(draft, &pop)) {
             Ok(()) => settled.push(pop.tag),
             Err(error) if error == WRONG_TYPE => {}
             Err(error) => return Err(error),
         }
     }
-    let mut count = 0;
+    let mut count = marked.len();
+    for (tag, pop) in marked {
+        unacked.insert(&tag.to_be_bytes(), &pop);
+    }
     for tag in settled {
         draft.step()?;
         count += usize::from(unacked.remove(&tag.to_be_bytes()));
     }
     save(draft, unacked).map(|()| count)
+}
+
+/// Takes over the [exported](UnackedPop::export) pops in `data`, except for those that the hash
+/// `seen` lists. Requeued pops return to their keys, and the others stay in doubt.
+pub(super) fn adopt(draft: &mut Draft<'_>, mut data: &[u8], seen: &Bytes) -> Result<(), Reply> {
+    let mut seen = draft.within(CHANNELS_DB, |draft| draft.open::<Hash>(seen))?;
+    let mut unacked = open(draft)?;
+    let mut pops = Vec::new();
+    while !data.is_empty() {
+        let (tag, value) = take_number(&mut data).zip(take_bytes(&mut data)).ok_or(SYNTAX_ERROR)?;
+        pops.push(UnackedPop::decode(tag, value).ok_or(SYNTAX_ERROR)?);
+    }
+    pops.retain(|pop| seen.get(&pop.tag.to_be_bytes()).is_none());
+
+    // As in `settle_pops`, undo the newest pop first.
+    pops.sort_unstable_by_key(|pop| Reverse((pop.revision, pop.tag)));
+    for pop in pops {
+        draft.spend(pop.bytes())?;
+        seen.insert(&pop.tag.to_be_bytes(), b"");
+        match pop.is_requeued.then(|| requeue(draft, &pop)) {
+            Some(Ok(())) => {}
+            Some(Err(error)) if error != WRONG_TYPE => return Err(error),
+            Some(Err(_)) | None => {
+                let kept = UnackedPop { revision: draft.revision(), is_requeued: false, ..pop };
+                unacked.insert(&pop.tag.to_be_bytes(), &kept.encode());
+            }
+        }
+    }
+    draft.within(CHANNELS_DB, |draft| draft.save(seen))?;
+    save(draft, unacked)
 }
 
 /// Returns a pop's elements to their key. A member that has been added again in the meantime keeps

@@ -297,6 +297,9 @@ impl Driver {
     /// expiry.
     fn answer_due(&mut self, now: Now) {
         self.executor.pacing.wake(now.mono_us);
+        if self.local.shard_layout().is_some() {
+            self.advance_moves(now);
+        }
         if !self.writes.unlogged.is_empty() {
             self.answer_unlogged(now);
         }

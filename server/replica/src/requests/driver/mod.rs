@@ -24,6 +24,7 @@ use super::local::cluster::Roster;
 use super::local::status::{Backlog, make_report};
 use super::local::telemetry::{ProcessInfo, Published};
 use super::local::{LocalState, Node, Now};
+use super::moves::Mover;
 use super::polls::Polls;
 use super::reads::Reads;
 use super::reads::saves::DumpState;
@@ -47,6 +48,7 @@ pub struct Driver {
     defragmenter: Defragmenter,
     pruning: Pruning,
     in_doubt: InDoubt,
+    mover: Mover,
     /// Batches that are retried in every turn. Those without writes already have their read index.
     deferred: Jobs,
     /// The partially applied entry, and the batch that waits for it.
@@ -74,6 +76,7 @@ impl Driver {
             defragmenter: Defragmenter::default(),
             pruning: Pruning::default(),
             in_doubt: InDoubt::default(),
+            mover: Mover::default(),
             deferred: Jobs::new(),
             unfinished: None,
             output: Output::default(),

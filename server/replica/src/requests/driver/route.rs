@@ -19,6 +19,7 @@ use super::Driver;
 use crate::requests::job::{ForwardId, Job, Jobs, Step, prefetch};
 use crate::requests::local::Now;
 use crate::requests::local::status::answer_stats;
+use crate::requests::moves::awaits_slots;
 use crate::requests::polls::is_first_watch;
 use crate::requests::polls::waiters::waiter_stage;
 use crate::requests::reads::answer::{answer_each, claim_stale};
@@ -135,6 +136,10 @@ impl Driver {
             Some(_) if job.forwarded.is_some() => Step::Retry(job),
             Some(why) => return job.abandon(why),
             None if job.batch.is_abandoned() => return job.abandon(Refusal::NoLeader),
+            None if self.mover.takes(&job) => {
+                self.mover.handle_courier(now, job);
+                return self.advance_moves(now);
+            }
             None if job.mandate.is_some() => self.route_mandated(now, need, job),
             None if need == RequestKind::Read => self.route_read(now, job),
             None if self.local.node.is_leader() => self.propose(now, job),
@@ -235,6 +240,9 @@ impl Driver {
     /// Proposes a batch's writes on the leader, either as plain operations or as transactions.
     fn propose(&mut self, now: Now, job: Box<Job>) -> Step {
         let Driver { local, forwarding, executor, polls, writes, .. } = self;
+        if awaits_slots(local, &job) {
+            return Step::Throttle(job);
+        }
         polls.waiters.note_write(&job);
         let (stamp, mut job) = match writes.prepare(now, local, job) {
             Ok(prepared) => prepared,
@@ -291,6 +299,9 @@ impl Driver {
         if job.has_transactions {
             if let Some(mode) = job.only_transaction().and_then(Transaction::save_mode) {
                 return Err(reads.saves.answer(now, local, mode, job));
+            }
+            if awaits_slots(local, &job) {
+                return Err(Step::Throttle(job));
             }
             if !executor.pacing.allows(now.mono_us, false) {
                 local.note_progress(now);

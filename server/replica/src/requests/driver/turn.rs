@@ -34,6 +34,7 @@ impl Driver {
             self.executor.pacing.next_deadline(),
             self.pruning.next_deadline(),
             expiry.next_report(),
+            self.mover.next_deadline(),
         ];
         let next = timers.into_iter().flatten().fold(next, Time::min);
         if local.awaits_snapshot {
@@ -43,7 +44,7 @@ impl Driver {
             expiry.next_sweep(&local.keystore),
             self.reads.lists.next_deadline(),
             writes.admission.evictions.next_deadline().filter(|_| !local.blocks_writes()),
-            writes.long.is_due(&local.node).then_some(0),
+            (writes.long.is_due(&local.node) && !local.is_handing_over).then_some(0),
         ];
         background.into_iter().flatten().fold(next, Time::min)
     }
@@ -59,6 +60,7 @@ impl Driver {
     /// Performs a slice of background work if any is due, such as sweeping the keystore or
     /// continuing listings.
     pub fn work_in_background(&mut self, now: Now) {
+        self.advance_moves(now);
         self.advance_long_transactions(now);
         let local = &mut self.local;
         if local.awaits_snapshot || local.keystore.is_half_applied() {
@@ -169,6 +171,17 @@ impl Driver {
                 self.route(now, job);
             }
         }
+    }
+
+    /// Continues to move slots, if this shard has any to move.
+    #[inline]
+    pub(super) fn advance_moves(&mut self, now: Now) {
+        let Driver { local, executor, forwarding, polls, mover, .. } = self;
+        if mover.has_lost_slots(local) {
+            // The waiters poll again, and those whose keys have left are then redirected.
+            polls.waiters.return_to_senders(now, local, forwarding);
+        }
+        mover.advance(now, local, executor);
     }
 
     /// Runs the server's own housekeeping. It removes expired hash fields, requests scheduled

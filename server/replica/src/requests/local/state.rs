@@ -32,6 +32,8 @@ pub struct LocalState {
     /// Whether the keystore is empty because its state was released to make space for a snapshot.
     pub awaits_snapshot: bool,
     pub(in crate::requests) write_lock: Option<WriteLock>,
+    /// Whether writes are paused so that slots can be handed over to another shard.
+    pub(in crate::requests) is_handing_over: bool,
     /// The kill switch of the script that holds the write lock.
     pub(in crate::requests) running_script: Option<KillSwitch>,
     pub(in crate::requests) integrity: Integrity,
@@ -64,6 +66,7 @@ impl LocalState {
             keystore,
             awaits_snapshot: false,
             write_lock: None,
+            is_handing_over: false,
             running_script: None,
             integrity: Integrity::default(),
             clock: Clock::default(),
@@ -90,7 +93,7 @@ impl LocalState {
     /// Returns whether other writes, evictions and clock updates must wait.
     #[inline]
     pub(crate) fn blocks_writes(&self) -> bool {
-        self.write_lock.is_some() || self.keystore.is_half_applied()
+        self.write_lock.is_some() || self.keystore.is_half_applied() || self.is_handing_over
     }
 
     /// Returns whether committed entries remain to be applied in the next turn.

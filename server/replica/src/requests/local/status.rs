@@ -116,6 +116,7 @@ pub(crate) fn make_report(local: &LocalState, backlog: Backlog, uptime_secs: u64
         lb_list: published.lb_list.clone(),
         lb_ports: published.lb_ports.clone(),
         standbys: published.standbys.clone(),
+        slot_move: local.telemetry.slot_move.clone(),
     }
 }
 

@@ -67,6 +67,8 @@ pub(crate) struct Telemetry {
     pub(crate) evicted_idle_s: u64,
     /// The number of blocking pops whose delivery to a client was not acknowledged in time.
     pub(crate) pops_in_doubt: u64,
+    /// The progress of the slots that this leader is giving to another shard.
+    pub(crate) slot_move: Option<cluster::shards::MoveProgress>,
     pub(crate) published: Published,
     pub(crate) roles: RoleLog,
     pub(crate) succession: Succession,

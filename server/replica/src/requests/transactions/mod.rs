@@ -273,6 +273,8 @@ fn facts(local: &LocalState) -> ServerInfo {
         resident_bytes: process.counters.resident_bytes(),
         memory_limit_bytes: keystore.limits().memory_bytes.unwrap_or(0),
         policy: keystore.limits().policy,
+        disk_limit_bytes: obstacles.disk_limit,
+        standbys_index: standbys_index(local),
         cached_script_bytes: keystore.cached_script_bytes(),
         totals: totals.chain(own_totals).collect(),
         baseline: telemetry.baseline.clone(),
@@ -292,6 +294,12 @@ fn facts(local: &LocalState) -> ServerInfo {
         running_script: local.running_script.clone(),
         maintenance: upkeep(local),
     }
+}
+
+fn standbys_index(local: &LocalState) -> Option<Index> {
+    let roster = Some(local.roster()).filter(|roster| roster.has_standbys())?;
+    let peers = local.node.status().peers.into_iter();
+    peers.filter(|peer| roster.is_standby(peer.id)).map(|peer| peer.matched).min()
 }
 
 /// Collects the statistics of background work, such as sweeps, defragmentation and checkpoints.

@@ -416,7 +416,7 @@ impl Proposer<'_> {
     ///
     /// - Notifications of new keys are enabled, so the `SET` must know whether its key exists.
     /// - Entries from an earlier term are still unapplied. They may contain an acknowledged change
-    ///   of `notify-keyspace-events`.
+    ///   of `notify-keyspace-events`. On a shard, they may also contain the handover of a slot.
     #[inline]
     fn notifications_need_state(&self) -> bool {
         self.local.keystore.keyspace_events().has(Class::New)

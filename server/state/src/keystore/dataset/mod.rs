@@ -7,6 +7,7 @@
 pub(super) mod digest;
 pub(super) mod eviction;
 mod expiry;
+pub(super) mod export;
 pub mod format0;
 pub(super) mod rules;
 pub(super) mod saved_usages;
@@ -26,6 +27,7 @@ use crate::keystore::feeds::Feeds;
 use crate::keystore::indexes::Indexes;
 use crate::keystore::items::{Budget, Garbage, ItemRef, Keyspace, Scratch};
 use digest::Digest;
+use export::Export;
 
 pub use digest::encode_settings;
 pub use eviction::{Evicted, KeystoreLimits, Victims};
@@ -39,6 +41,8 @@ pub(crate) struct Dataset {
     /// The cluster's settings. They are replicated, but never affect what an entry does to the
     /// items.
     pub(crate) settings: Arc<ClusterSettings>,
+    /// The items that this server, as the leader, is copying to another shard.
+    pub(crate) export: Option<Box<Export>>,
     scratch: Scratch,
 }
 
@@ -51,6 +55,7 @@ impl Dataset {
             sweeper: Sweeper::default(),
             budget: Budget::default(),
             settings: Arc::default(),
+            export: None,
             scratch: Scratch::default(),
         }
     }
@@ -83,6 +88,9 @@ impl Dataset {
     pub(crate) fn apply_settings(&mut self) {
         self.feeds.keyspace_events = self.settings.keyspace_events();
         self.feeds.prepared = None;
+        let layout = self.settings.recorded_layout().filter(|it| it.may_have_foreign_items());
+        self.keyspace.layout = layout.cloned();
+        self.indexes.expiring_fields.restore_foreign(&self.keyspace);
         let garbage = &mut self.sweeper.garbage;
         self.feeds.history.configure(&self.settings, &self.keyspace.position, garbage);
     }

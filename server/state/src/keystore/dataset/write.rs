@@ -10,10 +10,11 @@ use std::sync::atomic::Ordering;
 
 use collections::{DetachedNodes, Splices, Tree};
 use model::operation::{
-    Audience, EventKind, ItemView, NewValue, Operation, Outcome, Stamp, Target, packed_keys,
+    Audience, Db, EventKind, ItemView, NewValue, Operation, Outcome, Stamp, Target, packed_keys,
     step_of,
 };
 use model::response::MissReason;
+use model::shards::Layout;
 use model::transaction::{Edit, Effect, Swap};
 
 use super::Dataset;
@@ -88,8 +89,15 @@ impl WriteTarget for Dataset {
     #[cold]
     fn set_setting(&mut self, name: &[u8], value: &[u8]) {
         let index = self.keyspace.position.applied;
+        let held_slots = |data: &Dataset| data.settings.shard_layout().map(Layout::held_slots);
+        let before = held_slots(self);
         Arc::make_mut(&mut self.settings).set_by_client(index, name, value);
         self.apply_settings();
+
+        // The history will miss the changes of lost slots, so tracking clients must drop their caches.
+        if before.zip(held_slots(self)).is_some_and(|(before, now)| !(&before - &now).is_empty()) {
+            self.feeds.history.add_database_gap(0);
+        }
     }
 
     fn dispose(&mut self, remains: DetachedNodes, splices: Splices<'_>) {
@@ -110,6 +118,10 @@ impl WriteTarget for Dataset {
         value: NewValue<'_>,
     ) {
         let ItemView { db, key, deadline_ms, .. } = item;
+        let event = match self.keyspace.layout {
+            None => event,
+            Some(_) => self.note_change(db, hash, key).then_some(event).flatten(),
+        };
         let database = self.keyspace.table.databases.id(db);
         let head = ItemFields { item, database, index: self.keyspace.position.applied };
         let place = self.keyspace.table.locate(hash, key);
@@ -270,11 +282,22 @@ impl Dataset {
     pub(crate) fn remove(&mut self, event: EventKind, hash: u64, key: &[u8]) {
         self.indexes.miss_reasons.record(hash, MissReason::Absent);
         if let Some((place, item)) = self.keyspace.table.find(hash, |item| item.key() == key) {
-            if self.keyspace.is_visible(item) {
-                self.feeds.history.record_removal(event, self.keyspace.table.db_of(item), key);
+            let (db, is_visible) =
+                (self.keyspace.table.db_of(item), self.keyspace.is_visible(item));
+            if (self.keyspace.layout.is_none() || self.note_change(db, hash, key)) && is_visible {
+                self.feeds.history.record_removal(event, db, key);
             }
             self.remove_at(place);
         }
+    }
+
+    /// Notes a change of `key` while slots are moving. Returns whether clients can observe it.
+    #[inline(never)]
+    fn note_change(&mut self, db: Db, hash: u64, key: &[u8]) -> bool {
+        if let Some(export) = &mut self.export {
+            export.note_change(db, hash, key);
+        }
+        !self.keyspace.is_foreign(db, key)
     }
 
     /// Removes an item from the table, the sums and the indexes.

@@ -91,6 +91,8 @@ impl Expiries {
             if let Some(due) = left.next_if(|due| self.found.is_empty() || due.ms == self.found_ms)
             {
                 let item = due.item_in(&keyspace.table).filter(|item| keyspace.is_retained(*item));
+                let item =
+                    item.filter(|it| !keyspace.is_foreign(keyspace.table.db_of(*it), it.key()));
                 self.found.extend(
                     item.map(|it| Reverse((it.index(), keyspace.table.db_of(it), it.key().into()))),
                 );

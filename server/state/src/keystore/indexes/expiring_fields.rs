@@ -4,7 +4,8 @@
 //! keystore uses this index for only two purposes: to determine which reads must wait for that
 //! clock to advance, and to find the hashes from which the leader must remove expired fields.
 //!
-//! **Invariant.** The index contains all live hashes with expiring fields. It may also contain
+//! **Invariant.** The index contains all live hashes with expiring fields, except for those in
+//! slots that the shard does not hold. It may also contain
 //! expired or flushed hashes that this server has not swept yet, so it is not part of the
 //! replicated state.
 
@@ -25,6 +26,8 @@ pub(crate) struct ExpiringFields {
     by_item: BTreeMap<u64, (u64, DatabaseId)>,
     /// The number of indexed items in each database.
     counts: BTreeMap<DatabaseId, u64>,
+    /// The foreign hashes that were taken out of the index, because they must not be pruned.
+    foreign: BTreeSet<u64>,
 }
 
 impl ExpiringFields {
@@ -39,6 +42,13 @@ impl ExpiringFields {
     pub(crate) fn removed(&mut self, hash: u64, item: ItemRef<'_>) {
         if item.totals().is_some() {
             self.set(hash, None);
+        }
+    }
+
+    /// Indexes the hashes again that were left out as foreign. Call this when the layout changes.
+    pub(crate) fn restore_foreign(&mut self, keyspace: &Keyspace) {
+        for hash in std::mem::take(&mut self.foreign) {
+            keyspace.table.get_by_hash(hash).into_iter().for_each(|item| self.stored(hash, item));
         }
     }
 
@@ -90,6 +100,10 @@ impl ExpiringFields {
         let mut keys = Vec::new();
         for hash in due {
             match keyspace.table.get_by_hash(hash).filter(|item| keyspace.is_alive(*item)) {
+                Some(item) if keyspace.is_foreign(keyspace.table.db_of(item), item.key()) => {
+                    self.set(hash, None);
+                    self.foreign.insert(hash);
+                }
                 Some(item) => {
                     keys.push((keyspace.table.db_of(item), Bytes::copy_from_slice(item.key())));
                 }

@@ -228,6 +228,7 @@ impl LongestQueues {
         self.buckets[place].retain_mut(|candidate| {
             let item = keyspace.table.get_by_hash(candidate.hash);
             let item = item.filter(|it| it.item_type() == item_type && keyspace.is_visible(*it));
+            let item = item.filter(|it| !keyspace.is_foreign(keyspace.table.db_of(*it), it.key()));
             let Some(item) = item else { return false };
             let queue = measure(
                 keyspace.table.db_of(item),

@@ -6,6 +6,7 @@
 use std::sync::Arc;
 
 use model::operation::{CHANNELS_DB, Db, SCRIPTS_DB, Stamp};
+use model::shards::{Layout, slot_of};
 use model::transaction::Size;
 
 use super::item_ref::ItemRef;
@@ -22,11 +23,21 @@ pub(crate) struct Keyspace {
     pub(crate) sums: Sums,
     /// This server's latest estimate of the cluster's time.
     pub(crate) estimated_time_ms: u64,
+    /// The shard's layout, if the table may have [foreign](Layout::may_have_foreign_items) items.
+    pub(crate) layout: Option<Arc<Layout>>,
 }
 
 impl Keyspace {
     pub(crate) fn new(table: Table, position: Position, sums: Sums) -> Self {
-        Keyspace { table, position, tombstones: Arc::default(), sums, estimated_time_ms: 0 }
+        let tombstones = Arc::default();
+        Keyspace { table, position, tombstones, sums, estimated_time_ms: 0, layout: None }
+    }
+
+    /// Returns whether `key` belongs to a slot that this shard does not hold. Its item causes no
+    /// events, and only a move may change it.
+    #[inline]
+    pub(crate) fn is_foreign(&self, db: Db, key: &[u8]) -> bool {
+        self.layout.as_ref().is_some_and(|layout| db == 0 && !layout.holds(slot_of(key)))
     }
 
     /// Returns whether `item` must stay in the table. An expired item does until its half-second

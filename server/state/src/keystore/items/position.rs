@@ -77,7 +77,7 @@ impl Position {
 
     /// Returns the time of the pending delayed flush, if there is one.
     #[inline]
-    pub(crate) fn delayed_flush_ms(&self) -> Option<u64> {
+    pub fn delayed_flush_ms(&self) -> Option<u64> {
         Some(self.flush_at_ms).filter(|at_ms| *at_ms != 0)
     }
 

@@ -3,6 +3,7 @@
 
 pub(super) mod apply;
 mod maintenance;
+mod moves;
 pub(super) mod prefetch;
 mod queries;
 

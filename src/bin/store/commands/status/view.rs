@@ -62,7 +62,8 @@ impl View {
         let tones = is_healthy.map(|is| if is { Tone::Usual } else { Tone::Problem });
         let header = (!shards.is_empty()).then_some(Tone::Usual);
         let table = output::shards::render(shards);
-        header.into_iter().chain(tones).zip(table.lines().map(str::to_owned)).collect()
+        let tones = header.into_iter().chain(tones).chain(header.into_iter().cycle());
+        tones.zip(table.lines().map(str::to_owned)).collect()
     }
 
     /// Renders one line for each finding and one for its advice. The advice for hints is included

@@ -67,7 +67,7 @@ pub(super) fn start_cluster(
     let shard_count = shards::count(args, data_dir)?;
     launch::prepare(&mut config, data_dir)?;
     if let Some(count) = shard_count {
-        return shards::start(&config, data_dir, count, began);
+        return shards::start(args, &config, data_dir, count, began);
     }
     let Serving { lb, dashboard } = start_and_wait(&config, data_dir, began)?;
 

@@ -3,6 +3,7 @@
 //! The first shard lives in the data directory itself, so an existing cluster can become that
 //! shard. Each further shard has a data directory of its own below it, such as `shard-2`.
 
+use std::collections::BTreeSet;
 use std::time::Instant;
 
 use config::options::{
@@ -10,13 +11,13 @@ use config::options::{
 };
 use config::{Config, HostConfig, Origin};
 use host::data_dir::DataDir;
-use host::operator::shards;
+use host::operator::shards::{self, Deployment, Goal};
 use host::output::{CommandResult, Failure, say};
 use model::shards::setup::Request;
 
 use super::{LEADER_TIMEOUT, next_steps, start_and_wait};
 use crate::command_line::UpArgs;
-use crate::commands::shards::{local_targets, print_deployment};
+use crate::commands::shards::{local_targets, reach_and_print};
 
 /// The distance between the ports of consecutive shards.
 const PORT_STEP: u16 = 10;
@@ -46,7 +47,7 @@ pub(super) fn count(args: &UpArgs, data_dir: &DataDir) -> CommandResult<Option<u
     let existing = 1 + data_dir.further_shards().count() as u16;
     match args.shards {
         Some(wanted) if wanted < existing => Err(Failure::refused(format!(
-            "{} has {existing} shards, and shards cannot be removed: leave out --shards",
+            "{} has {existing} shards: leave out --shards, or first run `store shards remove`",
             data_dir.dir().display()
         ))),
         None if existing > 1 && args.demo => {
@@ -56,8 +57,10 @@ pub(super) fn count(args: &UpArgs, data_dir: &DataDir) -> CommandResult<Option<u
     }
 }
 
-/// Starts the nodes of `count` shards, and joins the shards unless they are joined already.
+/// Starts the nodes of `count` shards, and joins the shards unless they are joined already. With
+/// `--shards`, it also gives slots to shards that have none.
 pub(super) fn start(
+    args: &UpArgs,
     config: &HostConfig,
     data_dir: &DataDir,
     count: u16,
@@ -68,7 +71,15 @@ pub(super) fn start(
 
     // A shard that cannot start must not keep the others down.
     let mut failures = Vec::new();
-    for number in 2..=count {
+    let mut numbers =
+        BTreeSet::from_iter(data_dir.further_shards().filter_map(|it| it.shard_number()));
+    for number in 2.. {
+        if numbers.len() + 1 >= usize::from(count) {
+            break;
+        }
+        numbers.insert(number);
+    }
+    for number in numbers {
         say!("Shard {number}:");
         let dir = data_dir.create_shard(number)?;
         let config = config_of_shard(config, data_dir, &dir, number)?;
@@ -76,9 +87,10 @@ pub(super) fn start(
     }
     Failure::combine(failures)?;
 
-    let status =
-        shards::form(data_dir, &local_targets(data_dir)?, Request::default(), LEADER_TIMEOUT)?;
-    print_deployment(&status);
+    let targets = local_targets(data_dir)?;
+    let status = shards::form(data_dir, &targets, Request::default(), LEADER_TIMEOUT)?;
+    let goal = args.shards.map(|_| Goal::NoEmptyShard);
+    reach_and_print(&Deployment::of(&status, &targets[0].clients), goal.as_ref())?;
     say!("");
     if let Some(dashboard) = first.dashboard {
         say!("The dashboard is at http://{dashboard}\n");

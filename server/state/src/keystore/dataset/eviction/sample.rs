@@ -244,6 +244,7 @@ impl<'a> Search<'a, '_> {
         let is_candidate = keyspace.is_visible(item)
             && (db, item.key()) != (0, self.protected_key)
             && item.view_in(db).is_evictable()
+            && !keyspace.is_foreign(db, item.key())
             && !self.eviction.chosen.contains_key(&hash);
         if is_candidate {
             let rank = rank(self.order, item, keyspace.now_ms(), self.sample.cursor.random.draw());

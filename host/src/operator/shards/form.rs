@@ -1,21 +1,21 @@
 //! Joins clusters into a [sharded deployment](model::shards), by carrying out the steps that
 //! [`setup`] plans.
 
-use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-use client::transaction::{Reply, TransactionError};
+use client::transaction::TransactionError;
 use cluster::control::{LbState, Party};
 use cluster::shards::ShardState;
 use cluster::status::Status;
-use model::commands::{GET_LAYOUT, LAYOUT_CHANGED, SET_LAYOUT};
+use model::commands::{LAYOUT_CHANGED, SET_LAYOUT};
 use model::settings::REQUIRE_TLS;
 use model::shards::setup::{self, Candidate, Request, Step};
 use model::shards::{Host, Layout, Stage};
 use transport::ClusterKey;
 
-use super::{access, query};
+use super::connection::{REQUEST_TIMEOUT, Target, connect, read_layout};
 use crate::data_dir::DataDir;
+use crate::operator::query;
 use crate::output::{CommandResult, Failure};
 
 /// The pause between two attempts to reach a cluster.
@@ -23,20 +23,6 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 
 /// How often a setup starts over because something else has changed a layout, before it gives up.
 const MAX_CONFLICTS: usize = 100;
-
-/// The time limit for one request, which is long enough for a failover.
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
-
-/// A cluster that should be a shard.
-#[derive(Clone, Debug)]
-pub struct Target {
-    /// How the operator named the cluster.
-    pub label: String,
-    /// The client addresses of some of its load balancers.
-    pub clients: Vec<SocketAddr>,
-    /// The DNS name from which `clients` were resolved, if any.
-    pub host_name: Option<String>,
-}
 
 /// Makes `targets` the shards of one deployment, and waits until each of them sees all others
 /// serving. Each cluster gets `wait` to elect a leader. Returns the status of the first target.
@@ -161,26 +147,30 @@ fn check_compatible(targets: &[Target], statuses: &[Status]) -> CommandResult {
 }
 
 async fn carry_out(targets: &[Target], statuses: &[Status], request: Request) -> CommandResult {
-    let options = client::Options {
-        deadline: REQUEST_TIMEOUT,
-        access: access::access(),
-        ..Default::default()
-    };
-    let connect = |target: &Target| client::Cluster::new(target.clients.clone(), options.clone());
-    let clients = Vec::from_iter(targets.iter().map(connect));
-    for _ in 0..MAX_CONFLICTS {
+    let clients = Vec::from_iter(targets.iter().map(|it| connect(&it.clients, REQUEST_TIMEOUT)));
+    let mut conflicts = 0;
+    while conflicts < MAX_CONFLICTS {
+        conflicts += 1;
         // The planner requires that the first cluster is read last.
         let mut candidates = Vec::new();
         for index in (0..targets.len()).rev() {
             candidates.insert(0, read(&targets[index], &statuses[index], &clients[index]).await?);
         }
         if request.readmits || request.replaces.is_some() {
-            check_predecessors_are_gone(&candidates, &options).await?;
+            check_predecessors_are_gone(&candidates).await?;
         }
         loop {
             let request = Request { new_deployment: rand::random(), ..request };
             let step = setup::next_step(&candidates, request).map_err(Failure::refused)?;
-            let Some(Step { index, layout }) = step else { return Ok(()) };
+            let Some(Step { index, layout }) = step else {
+                // A shard may still be deleting outdated keys of its missing slots.
+                let mut layouts = candidates.iter().filter_map(|it| it.layout.as_ref());
+                if !request.accepts_loss || layouts.all(|it| it.moves.missing.is_empty()) {
+                    return Ok(());
+                }
+                conflicts = 0;
+                break;
+            };
             let candidate = &mut candidates[index];
             let token = Layout::token(candidate.layout.as_ref());
             let json = layout.as_ref().map(Layout::to_string).unwrap_or_default();
@@ -222,27 +212,11 @@ async fn read(
     })
 }
 
-async fn read_layout(
-    client: &client::Cluster,
-) -> Result<(Option<Layout>, model::shards::Contents), TransactionError> {
-    let parse = |reply: Reply| {
-        let Reply::Array(parts) = reply else { return None };
-        let [Reply::Bytes(layout), Reply::Bytes(contents)] = &parts[..] else { return None };
-        let layout = str::from_utf8(layout).ok()?;
-        let layout = (!layout.is_empty()).then(|| layout.parse()).transpose().ok()?;
-        Some((layout, serde_json::from_slice(contents).ok()?))
-    };
-    parse(client.command([GET_LAYOUT]).await?).ok_or_else(TransactionError::misfit)
-}
-
 /// Fails if a cluster that is not listed still serves as one of the deployment's shards. Admitting
 /// a copy of that shard would give its slots a second owner.
-async fn check_predecessors_are_gone(
-    candidates: &[Candidate],
-    options: &client::Options,
-) -> CommandResult {
+async fn check_predecessors_are_gone(candidates: &[Candidate]) -> CommandResult {
     let layouts = candidates.iter().filter_map(|it| it.layout.as_ref());
-    let members = layouts.flat_map(|it| it.members.iter().map(|member| (it.deployment, member)));
+    let members = layouts.flat_map(|it| it.current_members().map(|member| (it.deployment, member)));
     let is_listed = |cluster: &String| candidates.iter().any(|it| it.cluster == *cluster);
     let mut asked = Vec::new();
     for (deployment, member) in members.filter(|(_, member)| !is_listed(&member.cluster)) {
@@ -251,8 +225,7 @@ async fn check_predecessors_are_gone(
                 continue;
             }
             asked.push(*address);
-            let options = client::Options { deadline: query::REPLY_TIMEOUT, ..options.clone() };
-            let layout = read_layout(&client::Cluster::new(vec![*address], options)).await;
+            let layout = read_layout(&connect(&[*address], query::REPLY_TIMEOUT)).await;
             if let Ok((Some(layout), _)) = layout
                 && (layout.deployment, layout.stage) == (deployment, Stage::Active)
                 && !is_listed(&layout.own_member().cluster)

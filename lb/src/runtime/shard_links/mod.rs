@@ -6,10 +6,13 @@
 //!
 //! | lane | from the side that dialed | from the other side |
 //! | --- | --- | --- |
-//! | `Control` | a [`Greeting`], periodically | a greeting in reply, and whenever its hosts change |
-//! | `Request` | a request of the Pub/Sub hub: `number:u64 transaction` | `number:u64 reply` |
+//! | `Control` | a [`Greeting`], periodically | a greeting in reply, and whenever its hosts or slots change |
+//! | `Request` | a request of the Pub/Sub hub or the courier: `number:u64 transaction` | `number:u64 reply` |
 //!
-//! An empty reply means that the request has failed. The hub retries it, which is always safe.
+//! An empty reply means that the request has failed. Its sender retries it, which is always safe.
+
+mod courier;
+mod local;
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -18,19 +21,15 @@ use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use base::os::sync::locked;
-use bytes::{Buf, BufMut, Bytes, BytesMut};
+use bytes::{Buf, Bytes};
 use cluster::control::Party;
-use cluster::health;
 use cluster::json::Json;
 use cluster::shards::{Greeting, ShardState};
 use frontend::channels::{Channels, OtherShards};
-use frontend::{Batch, Service, return_channel};
-use model::commands::SET_LAYOUT;
-use model::limits::DEFAULT_MAX_VALUE_BYTES;
-use model::request::Request;
+use frontend::{Batch, Service};
+use model::commands::RECEIVE_MESSAGE;
 use model::request::poll::Poll;
 use model::shards::{Layout, ShardId};
-use model::transaction::{ReplyEncoding, Transaction, put_single};
 use protocol::Replies;
 use protocol::resp::Shard;
 use tokio::time::{Instant, sleep, timeout};
@@ -39,18 +38,13 @@ use transport::{Endpoint, Lane, Link, Receive};
 
 use super::client_port::ClientPort;
 use crate::balancer::{Balancer, GREETING_INTERVAL, GREETING_TIMEOUT};
+use local::{decode_transaction, record_layout, submit, track_problems};
 
 /// How long to wait for one host of a shard before dialing the next.
 const DIAL_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The pause before each further attempt to link to a shard.
 const REDIAL_DELAY: Duration = Duration::from_millis(100);
-
-/// How often the master checks whether the log should record a change of the layout.
-const RECORD_INTERVAL: Duration = Duration::from_millis(100);
-
-/// How often a load balancer checks its shard's health for the other shards.
-const HEALTH_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Owns the links to the other shards. It does nothing until the cluster is a shard.
 pub(super) struct ShardLinks {
@@ -59,10 +53,12 @@ pub(super) struct ShardLinks {
     channels: Channels,
     outgoing: Arc<Outgoing>,
     incoming: Vec<Arc<IncomingLink>>,
-    /// This shard's topology when the incoming links were last told about it.
-    announced: Option<Shard>,
-    /// The task that dials each other shard, and under this shard's id the task that records the
-    /// layout and tracks this shard's problems.
+    /// This shard's topology and the layout's revision when the incoming links were last greeted.
+    announced: Option<(Shard, u64)>,
+    /// This shard's id and the layout's revision when `tasks` were last updated.
+    revision: Option<(ShardId, u64)>,
+    /// The task that dials each other shard, and under this shard's id the task for the work
+    /// in this shard.
     tasks: BTreeMap<ShardId, AbortOnDropHandle<()>>,
 }
 
@@ -75,6 +71,7 @@ impl ShardLinks {
             outgoing: Arc::default(),
             incoming: Vec::new(),
             announced: None,
+            revision: None,
             tasks: BTreeMap::new(),
         }
     }
@@ -84,24 +81,17 @@ impl ShardLinks {
         self.outgoing.clone()
     }
 
-    /// Starts to link to new shards, and tells the linked ones if this shard's hosts have changed.
+    /// Starts to link to new shards, and tells the linked ones if this shard's hosts or slots have
+    /// changed.
     pub(super) fn update(&mut self, balancer: &Balancer) {
         let Some(layout) = balancer.established_layout() else { return };
-        for id in layout.members.iter().skip(self.tasks.len()).map(|member| member.id) {
-            let port = self.port.clone();
-            let task = if id == layout.own {
-                tokio::spawn(async move {
-                    tokio::join!(record_layout(&port), track_problems(&port));
-                })
-            } else {
-                self.channels.add_shard(id);
-                tokio::spawn(keep_linked(self.outgoing.to(id), port, self.endpoint.clone()))
-            };
-            self.tasks.insert(id, AbortOnDropHandle::new(task));
+        if self.revision != Some((layout.own, layout.revision)) {
+            self.follow_members(layout);
         }
         let shard = balancer.shard();
-        if self.announced.as_ref() != Some(&shard) {
-            self.announced = Some(shard);
+        let state = (shard, layout.revision);
+        if self.announced.as_ref() != Some(&state) {
+            self.announced = Some(state);
             for incoming in &self.incoming {
                 incoming
                     .shard
@@ -109,6 +99,34 @@ impl ShardLinks {
                     .into_iter()
                     .for_each(|id| greet(balancer, &incoming.link, *id));
             }
+        }
+    }
+
+    /// Keeps one task for each shard that `layout` lists.
+    fn follow_members(&mut self, layout: &Layout) {
+        // A removed shard may return under another number.
+        let earlier = self.revision.replace((layout.own, layout.revision));
+        let is_renumbered = earlier.is_some_and(|(own, _)| own != layout.own);
+        let is_listed = |id| id == layout.own || layout.member(id).is_some_and(|it| !it.is_removed);
+        for (id, _) in self.tasks.extract_if(.., |id, _| is_renumbered || !is_listed(*id)) {
+            self.channels.remove_shard(id);
+            let route = locked(&self.outgoing.0).remove(&id);
+            let in_use = route.and_then(|route| locked(&route.current).take());
+            in_use.iter().for_each(|it| it.link.close("the shard has been removed"));
+        }
+        for id in layout.members.iter().map(|member| member.id).filter(|id| is_listed(*id)) {
+            let (port, outgoing) = (self.port.clone(), self.outgoing.clone());
+            self.tasks.entry(id).or_insert_with(|| {
+                AbortOnDropHandle::new(if id == layout.own {
+                    tokio::spawn(async move {
+                        let courier = courier::run(&port, |id| outgoing.to(id));
+                        tokio::join!(record_layout(&port), track_problems(&port), courier);
+                    })
+                } else {
+                    self.channels.add_shard(id);
+                    tokio::spawn(keep_linked(outgoing.to(id), port, self.endpoint.clone()))
+                })
+            });
         }
     }
 
@@ -132,47 +150,6 @@ fn greet(balancer: &Balancer, link: &Link, to: ShardId) {
     if let Some(greeting) = balancer.greeting(to) {
         let _ = link.send(Lane::Control, greeting.to_json().as_bytes());
     }
-}
-
-/// Records changes of the layout in the cluster's log. A write that fails or loses a race is
-/// repeated at the next check.
-async fn record_layout(port: &ClientPort) {
-    loop {
-        sleep(RECORD_INTERVAL).await;
-        let change = {
-            let balancer = locked(&port.balancer);
-            let token = || Layout::token(balancer.established_layout().map(Arc::as_ref));
-            balancer.layout_to_record().map(|layout| (token(), layout.to_string()))
-        };
-        let Some((token, layout)) = change else { continue };
-        let mut body = BytesMut::new();
-        put_single(0, [SET_LAYOUT, &token, &layout].map(str::as_bytes).into_iter(), &mut body);
-        if let Some(transaction) = decode_transaction(body.freeze()) {
-            submit(port, transaction).await;
-        }
-    }
-}
-
-/// Keeps the problems that this load balancer reports about its shard up to date.
-async fn track_problems(port: &ClientPort) {
-    loop {
-        sleep(HEALTH_INTERVAL).await;
-        let problems = health::problems_of_shard(port.status());
-        locked(&port.balancer).set_shard_problems(problems);
-    }
-}
-
-fn decode_transaction(body: Bytes) -> Option<Transaction> {
-    Transaction::new(body, ReplyEncoding::Packed, DEFAULT_MAX_VALUE_BYTES).ok()
-}
-
-/// Runs a transaction in this load balancer's cluster. Returns its encoded reply, if it gets one.
-async fn submit(port: &ClientPort, transaction: Transaction) -> Option<Replies> {
-    let (origin, finished) = return_channel();
-    let bytes = transaction.body().len();
-    port.call(Batch::new(vec![Request::Transaction(transaction)], BytesMut::new(), bytes, origin));
-    let finished = finished.await;
-    finished.complete.then_some(finished.out)
 }
 
 /// A link that a load balancer of another shard has opened.
@@ -200,12 +177,14 @@ impl IncomingLink {
         let number = frame.try_get_u64().ok()?;
         let transaction = decode_transaction(frame)?;
         let is_poll = matches!(Poll::from_transaction(&transaction), Some(Ok(Poll::Messages(_))));
-        if !is_poll && transaction.single_command("channels.register").is_none() {
+        let is_command = |name| transaction.single_command(name).is_some();
+        if !is_poll && !is_command("channels.register") && !is_command(RECEIVE_MESSAGE) {
             return None;
         }
         let (link, port) = (self.link.clone(), self.port.clone());
         tokio::spawn(async move {
-            let reply = submit(&port, transaction).await.unwrap_or_default();
+            let finished = submit(&*port, transaction).await;
+            let reply = if finished.complete { finished.out } else { Replies::default() };
             let frame = Bytes::copy_from_slice(&number.to_be_bytes()).chain(reply);
             if let Err(error) = link.send_long(Lane::Request, frame) {
                 link.close(&error.to_string());
@@ -276,10 +255,8 @@ impl Service for Route {
         let mut current = locked(&self.current);
         let Some((in_use, transaction)) = current.as_mut().zip(transaction) else { return };
         in_use.last_number += 1;
-        let sent = in_use.link.send_with(Lane::Request, |out| {
-            out.put_u64(in_use.last_number);
-            out.put_slice(transaction.body());
-        });
+        let number = Bytes::copy_from_slice(&in_use.last_number.to_be_bytes());
+        let sent = in_use.link.send_long(Lane::Request, number.chain(transaction.body().clone()));
         if sent.is_ok() {
             in_use.sent.insert(in_use.last_number, batch);
         }

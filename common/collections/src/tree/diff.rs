@@ -1,0 +1,104 @@
+//! Compares two versions of a tree. The cost grows with the number of nodes that they do not share.
+
+use std::collections::HashMap;
+use std::ops::Range;
+
+use super::Tree;
+use super::node::{Body, Node, NodeView};
+
+/// A comparison does not descend further once this many nodes of one level are not shared. It then
+/// reports all of them as changed.
+const MAX_UNSHARED_NODES: usize = 16 * 1024;
+
+/// A run of entries in which two versions of a tree may differ.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Difference {
+    /// The number of entries that the old version has in this place.
+    pub removed: usize,
+    /// The ranks of the entries that the new version has instead.
+    pub inserted: Range<usize>,
+}
+
+/// The nodes of one height that are not known to be shared, each with the rank of its first entry.
+struct Level<'a> {
+    height: usize,
+    nodes: Vec<(usize, &'a Node)>,
+}
+
+impl<'a> Level<'a> {
+    fn root_of(tree: &'a Tree) -> Self {
+        let first_child = |node: &&'a Node| children(node).first();
+        let height = std::iter::successors(tree.root.as_ref(), first_child).count();
+        Level { height, nodes: tree.root.iter().map(|root| (0, root)).collect() }
+    }
+
+    fn descend(&mut self) {
+        let ranked_children = |&(start, node): &(usize, &'a Node)| {
+            children(node).iter().scan(start, |next, child| {
+                Some((std::mem::replace(next, *next + child.totals.len), child))
+            })
+        };
+        self.nodes = self.nodes.iter().flat_map(ranked_children).collect();
+        self.height -= 1;
+    }
+}
+
+fn children(node: &Node) -> &[Node] {
+    match node.view() {
+        NodeView::Children(children) => children,
+        NodeView::Entries(_) => &[],
+    }
+}
+
+/// Returns a value that is equal for two nodes only if they are the same allocation.
+fn identity(node: &Node) -> (usize, usize) {
+    let address = match &node.body {
+        Body::Leaf(leaf, _) => leaf.as_ptr().addr(),
+        Body::Large(entry) => entry.as_ptr().addr(),
+        Body::Branch(branch) => branch.slice.as_ptr().addr(),
+    };
+    (address, node.totals.bytes)
+}
+
+impl Tree {
+    /// Returns where this tree may differ from `old`, in ascending order. Replacing those runs one
+    /// after the other turns `old` into this tree. The runs consist of entire leaves.
+    pub fn differences_from(&self, old: &Tree) -> Vec<Difference> {
+        // The shared nodes, as their first rank in this tree, their first rank in `old`, and their
+        // length.
+        let mut shared = Vec::new();
+        let [mut before, mut after] = [old, self].map(Level::root_of);
+        while before.height > 0
+            && after.height > 0
+            && before.nodes.len().max(after.nodes.len()) <= MAX_UNSHARED_NODES
+        {
+            let height = before.height.max(after.height);
+            if before.height == after.height {
+                let ranks = before.nodes.iter().map(|(rank, node)| (identity(node), *rank));
+                let mut unshared: HashMap<_, _> = ranks.collect();
+                after.nodes.retain(|(rank, node)| {
+                    let old_rank = unshared.remove(&identity(node));
+                    shared.extend(old_rank.map(|old_rank| (*rank, old_rank, node.totals.len)));
+                    old_rank.is_none()
+                });
+                before.nodes.retain(|(_, node)| unshared.contains_key(&identity(node)));
+            }
+            [&mut before, &mut after]
+                .into_iter()
+                .filter(|it| it.height == height)
+                .for_each(Level::descend);
+        }
+        shared.sort_unstable();
+
+        let mut differences = Vec::new();
+        let (mut next, mut old_next) = (0, 0);
+        for (rank, old_rank, len) in shared.into_iter().chain([(self.len(), old.len(), 0)]) {
+            let Some(removed) = old_rank.checked_sub(old_next) else { continue };
+            if removed > 0 || rank > next {
+                differences.push(Difference { removed, inserted: next..rank });
+            }
+            (next, old_next) = (rank + len, old_rank + len);
+        }
+        differences
+    }
+}

@@ -1,0 +1,113 @@
+//! Turns the [records](crate::shards::records) of a source into effects.
+//!
+//! A tree that arrives in several pieces is assembled under one internal key, and moves to its own
+//! key with the last piece. Database 0 therefore never holds half of a collection.
+
+use bytes::Bytes;
+use collections::Splices;
+
+use crate::commands::draft::{Base, Draft, Edit, Effect, Hunks, Put, Reply, Spliced};
+use crate::commands::errors::SYNTAX_ERROR;
+use crate::operation::{CHANNELS_DB, Db, ItemType, SCRIPTS_DB};
+use crate::shards::records::{Content, Head, Piece, Record};
+use crate::shards::{Slots, slot_of};
+
+/// The key of the incomplete tree, in [`CHANNELS_DB`].
+pub(super) static STAGED: Bytes = Bytes::from_static(b"import-tree");
+
+/// The incomplete tree is stored as a list, because any sequence of entries is a valid list.
+const STAGED_HEAD: Head = Head { item_type: ItemType::List, flags: 0, deadline_ms: 0 };
+
+/// Stores the records in `data`. Returns the keys of the trees whose base this shard does not have,
+/// for example because it has expired here.
+///
+/// # Errors
+/// Fails without any change if a record is invalid or its key is not in `slots`.
+pub(super) fn store(
+    draft: &mut Draft<'_>,
+    slots: &Slots,
+    mut data: &[u8],
+) -> Result<Vec<Vec<u8>>, Reply> {
+    let is_expected = |it: &Record<'_>| {
+        matches!(it.content, Content::Script(..)) || slots.contains(slot_of(it.key))
+    };
+    let mut records = Vec::new();
+    while !data.is_empty() {
+        records.push(Record::take(&mut data).filter(is_expected).ok_or(SYNTAX_ERROR)?);
+    }
+    let mut outdated = Vec::new();
+    for Record { key, content } in records {
+        match content {
+            Content::Removed => draft.push_effect(Effect { db: 0, key, edit: Edit::Remove }),
+            Content::Value(head, value) => put(draft, (0, key), head, value),
+            Content::Script(head, text) => {
+                if !draft.within(SCRIPTS_DB, |draft| draft.contains(&Bytes::copy_from_slice(key))) {
+                    put(draft, (SCRIPTS_DB, key), head, text);
+                }
+            }
+            Content::Tree(head, piece) if has_base(draft, key, &piece) => {
+                add_piece(draft, key, head, &piece);
+            }
+            Content::Tree(_, piece) => {
+                outdated.push(key.to_vec());
+                if !piece.is_last {
+                    unstage(draft);
+                }
+            }
+        }
+    }
+    Ok(outdated)
+}
+
+fn put(draft: &mut Draft<'_>, (db, key): (Db, &[u8]), head: Head, middle: &[u8]) {
+    let Head { item_type, flags, deadline_ms } = head;
+    let (token, further) = (draft.token_after(0), Hunks::NONE);
+    let put = Put { deadline_ms, item_type, flags, token, front: 0, back: 0, middle, further };
+    draft.push_effect(Effect { db, key, edit: Edit::Put(put) });
+}
+
+/// Returns whether this shard has the tree to which the splices of `piece` apply.
+fn has_base(draft: &mut Draft<'_>, key: &[u8], piece: &Piece<'_>) -> bool {
+    if !piece.is_first {
+        return draft.within(CHANNELS_DB, |draft| draft.contains(&STAGED));
+    }
+    piece.base.is_none_or(|base| {
+        let tree = draft.peek(&Bytes::copy_from_slice(key)).and_then(|item| item.tree);
+        tree.is_some_and(|tree| tree.tree().totals() == base)
+    })
+}
+
+fn add_piece(draft: &mut Draft<'_>, key: &[u8], head: Head, piece: &Piece<'_>) {
+    let (own, staged) = ((0, key), (CHANNELS_DB, &STAGED[..]));
+    let origin = if piece.is_first { piece.base.map(|_| own) } else { Some(staged) };
+    let (place, head) = if piece.is_last { (own, head) } else { (staged, STAGED_HEAD) };
+    let base = match origin {
+        None => Base::Empty,
+        Some(origin) if origin == place => Base::Own,
+        Some((db, key)) => {
+            draft.push_effect(Effect { db, key, edit: Edit::Hold });
+            Base::Held(0)
+        }
+    };
+    if piece.is_last && !piece.is_first {
+        unstage(draft);
+    }
+    splice(draft, place, head, (base, piece.splices), piece.tree_bytes);
+}
+
+fn splice(
+    draft: &mut Draft<'_>,
+    (db, key): (Db, &[u8]),
+    Head { item_type, flags, deadline_ms }: Head,
+    (base, splices): (Base, Splices<'_>),
+    tree_bytes: usize,
+) {
+    let token = draft.token_after(0);
+    let spliced =
+        Spliced { deadline_ms, item_type, flags, token, base, is_last: true, tree_bytes, splices };
+    draft.push_effect(Effect { db, key, edit: Edit::Splice(spliced) });
+}
+
+fn unstage(draft: &mut Draft<'_>) {
+    draft.push_effect(Effect { db: CHANNELS_DB, key: &STAGED, edit: Edit::Remove });
+}

@@ -1,0 +1,313 @@
+//! How a shard handles the [messages](crate::shards::messages) of a shard that gives it slots.
+//!
+//! The layout records the stage of an import. Everything that changes with each message is kept in
+//! [`CHANNELS_DB`], so that the settings change only a few times per move.
+
+mod items;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use collections::types::Hash;
+use serde::{Deserialize, Serialize};
+
+use super::functions::LIBRARIES;
+use super::unacked;
+use crate::commands::draft::{CommandResult, Draft, Item, Reply};
+use crate::commands::errors::SYNTAX_ERROR;
+use crate::operation::{CHANNELS_DB, ItemType};
+use crate::settings::SHARD_LAYOUT;
+use crate::shards::messages::{Answer, Body, Message};
+use crate::shards::{Epoch, Grant, Import, ImportStage, Layout, Slots, Stage};
+
+/// The key of the import's [`Progress`], as JSON.
+static PROGRESS: Bytes = Bytes::from_static(b"import-progress");
+
+/// The key of a hash whose fields are the tags of the pops that the import has taken over.
+static ADOPTED: Bytes = Bytes::from_static(b"import-pops");
+
+/// The maximum number of CAS tokens that one transaction skips.
+const MAX_SKIPPED_TOKENS: u32 = u32::MAX / 2;
+
+/// The last copy that the import has stored, and the answer to it.
+#[derive(Default, Serialize, Deserialize)]
+struct Progress {
+    number: u64,
+    outdated: Vec<Vec<u8>>,
+}
+
+/// `shards.receive MESSAGE DATA`.
+pub(super) fn receive(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
+    let message: Message = serde_json::from_slice(&args[1]).or(Err(SYNTAX_ERROR))?;
+    let is_addressed = |it: &&Layout| (it.deployment, it.own) == (message.deployment, message.to);
+    let answer = match draft.shard_layout().filter(is_addressed) {
+        Some(old) if matches!(old.stage, Stage::Active | Stage::Removed) => {
+            let mut target = Target { draft, layout: old.clone(), message: &message };
+            let answer = target.handle(&args[2])?;
+            let new = target.layout;
+            if new != *old {
+                draft.configure(SHARD_LAYOUT, &new.next(new.stage).to_string());
+            }
+            answer
+        }
+        Some(_) | None => later("it does not serve"),
+    };
+    Ok(Reply::bulk(serde_json::to_string(&answer).expect("an answer serializes to JSON")))
+}
+
+fn later(why: &str) -> Answer {
+    Answer::Later(why.to_owned())
+}
+
+/// A shard that is handling one message. Changes to `layout` are recorded afterward.
+struct Target<'a, 'b> {
+    draft: &'a mut Draft<'b>,
+    layout: Layout,
+    message: &'a Message,
+}
+
+impl Target<'_, '_> {
+    fn handle(&mut self, data: &[u8]) -> Result<Answer, Reply> {
+        let Message { from, generation, .. } = *self.message;
+        match self.layout.member(from) {
+            None => return Ok(later("it does not know this shard yet")),
+            Some(source) if source.generation > generation => {
+                return Ok(Answer::Refused("this cluster has been replaced".to_owned()));
+            }
+            Some(_) => {}
+        }
+        match &self.message.body {
+            Body::Begin { format, .. } if *format != self.draft.version() => {
+                Ok(later("the two shards use different formats until their upgrade is complete"))
+            }
+            Body::Begin { slots, bytes, requirements, .. } => {
+                self.begin(slots, *bytes, requirements)
+            }
+            Body::Copy { offset_ms, .. } if *offset_ms != self.offset_ms() => Ok(self.restart()),
+            Body::Copy { number, last_token, is_final, .. } => {
+                self.copy(*number, *last_token, *is_final, data)
+            }
+            Body::Activate { slots, number, unix_ms } => {
+                Ok(self.activate(slots, *number, *unix_ms))
+            }
+            Body::Pops if self.stage() == Some(ImportStage::Serving) => {
+                unacked::adopt(self.draft, data, &ADOPTED).map(|()| Answer::Done)
+            }
+            Body::Pops => Ok(Answer::Declined),
+            Body::End { awaits_standbys } => Ok(self.end(*awaits_standbys)),
+        }
+    }
+
+    /// Returns the import, if it is the attempt that the message is about.
+    fn import(&self) -> Option<&Import> {
+        let Message { from, epoch, .. } = *self.message;
+        self.layout.moves.import.as_ref().filter(|it| (it.from, it.epoch) == (from, epoch))
+    }
+
+    fn stage(&self) -> Option<ImportStage> {
+        self.import().map(|import| import.stage)
+    }
+
+    fn set_stage(&mut self, stage: ImportStage) {
+        self.layout.moves.import.iter_mut().for_each(|import| import.stage = stage);
+    }
+
+    fn unix_ms(&self) -> u64 {
+        self.draft.now_ms().cast_unsigned()
+    }
+
+    fn offset_ms(&self) -> u64 {
+        self.draft.deadline_after(0) - 1
+    }
+
+    /// Returns the epoch that a new attempt must exceed.
+    fn last_epoch(&self) -> Epoch {
+        self.layout.moves.last_epoch.max(self.layout.slots.last_epoch())
+    }
+
+    fn restart(&self) -> Answer {
+        Answer::Restart(self.last_epoch())
+    }
+
+    fn begin(
+        &mut self,
+        slots: &Slots,
+        bytes: u64,
+        requirements: &BTreeMap<String, u64>,
+    ) -> Result<Answer, Reply> {
+        let Message { from, generation, epoch, .. } = *self.message;
+        let ready = Answer::Ready { offset_ms: self.offset_ms(), unix_ms: self.unix_ms() };
+        if self.import().is_some() {
+            return Ok(ready);
+        }
+        if self.layout.moves.import.as_ref().is_some_and(|it| it.from != from) {
+            return Ok(later("it is receiving slots from another shard"));
+        }
+        if epoch <= self.last_epoch() {
+            return Ok(self.restart());
+        }
+        if let Some(why) = self.obstacle(slots, requirements)? {
+            return Ok(Answer::Refused(why));
+        }
+
+        // The source has logged this attempt, so it can no longer complete an earlier one.
+        let moves = &mut self.layout.moves;
+        moves.end_import();
+        if moves.export.as_ref().is_some_and(|export| export.transfer.slots.overlaps(slots)) {
+            return Ok(later("it is completing an earlier move of these slots"));
+        }
+        moves.discard(&(&moves.kept & slots));
+        if !moves.leftovers.is_empty() {
+            return Ok(later("it is deleting the keys of an earlier move"));
+        }
+        self.forget_progress();
+        if let Some(why) = lacks_capacity(self.draft, bytes) {
+            return Ok(Answer::Refused(why));
+        }
+        let (slots, stage) = (slots.clone(), ImportStage::Copying);
+        self.layout.moves.import = Some(Import { from, generation, epoch, slots, stage });
+        self.layout.moves.last_epoch = epoch;
+        Ok(ready)
+    }
+
+    /// Returns why this shard cannot take `slots` from a shard with these `requirements`.
+    fn obstacle(
+        &mut self,
+        slots: &Slots,
+        requirements: &BTreeMap<String, u64>,
+    ) -> Result<Option<String>, Reply> {
+        if self.layout.stage == Stage::Removed {
+            return Ok(Some("it has been removed".to_owned()));
+        }
+        if self.layout.held_slots().overlaps(slots) {
+            return Ok(Some("it already serves some of them: run `store shards form`".to_owned()));
+        }
+        let libraries = self.draft.within(CHANNELS_DB, |draft| draft.open::<Hash>(&LIBRARIES))?;
+        let own = self.draft.settings().move_requirements(&libraries);
+        let names = BTreeSet::from_iter(own.keys().chain(requirements.keys()));
+        let differing = names.into_iter().filter(|name| own.get(*name) != requirements.get(*name));
+        let differing = Vec::from_iter(differing.map(String::as_str)).join(" and ");
+        Ok((!differing.is_empty())
+            .then(|| format!("the two shards differ in {differing}: give both the same")))
+    }
+
+    fn copy(
+        &mut self,
+        number: u64,
+        last_token: u64,
+        is_final: bool,
+        data: &[u8],
+    ) -> Result<Answer, Reply> {
+        let Some(import) = self.import().filter(|it| it.stage != ImportStage::Serving).cloned()
+        else {
+            return Ok(self.restart());
+        };
+        let mut progress = self.progress();
+        if number <= progress.number {
+            return Ok(Answer::Copied { outdated: progress.outdated });
+        }
+        if number != progress.number + 1 {
+            return Ok(self.restart());
+        }
+
+        // A token that a client has received from the source must not match any item here.
+        let behind = last_token.saturating_sub(self.draft.last_token());
+        self.draft.token_after(behind.min(MAX_SKIPPED_TOKENS.into()) as u32);
+        if behind > MAX_SKIPPED_TOKENS.into() {
+            return self.save(&progress).map(|()| later("it is raising its CAS tokens"));
+        }
+        if let Some(why) = lacks_capacity(self.draft, data.len() as u64) {
+            return Ok(Answer::Refused(why));
+        }
+        self.draft.needs_memory = true;
+        progress = Progress { number, outdated: items::store(self.draft, &import.slots, data)? };
+        self.save(&progress)?;
+        self.set_stage(if is_final { ImportStage::Prepared } else { ImportStage::Copying });
+        Ok(Answer::Copied { outdated: progress.outdated })
+    }
+
+    fn activate(&mut self, slots: &Slots, number: u64, unix_ms: u64) -> Answer {
+        let Message { from, epoch, .. } = *self.message;
+        if self.stage() == Some(ImportStage::Prepared) && self.progress().number == number {
+            if self.unix_ms() < unix_ms {
+                return later("its clock is behind");
+            }
+            self.set_stage(ImportStage::Serving);
+            self.layout.acquire(slots, epoch, self.draft.revision() + 1);
+            self.layout.moves.moved_at_ms = self.unix_ms();
+            return Answer::Done;
+        }
+        let is_returned = |it: &Grant| (it.shard, it.epoch) == (from, epoch + 1);
+        let passed_on = self.layout.slots.slots_where(|it| it.epoch >= epoch && !is_returned(it));
+        if slots.overlaps(&(&passed_on - &self.layout.moves.missing)) {
+            return Answer::Done;
+        }
+
+        // Only a restore can have removed the import. The source may still have the items, and then
+        // takes the slots back.
+        if self.import().is_some() {
+            self.layout.moves.end_import();
+        }
+        Answer::Declined
+    }
+
+    fn end(&mut self, awaits_standbys: bool) -> Answer {
+        let is_unknown_to_standbys = |import: &Import| {
+            let (acquired, index) =
+                (&self.layout.moves.acquired, self.draft.facts().standbys_index);
+            let slot = import.slots.ranges().first().map(|range| range.first);
+            slot.zip(index).is_some_and(|(slot, index)| acquired.is_after(slot, index))
+        };
+        if awaits_standbys && self.import().is_some_and(is_unknown_to_standbys) {
+            return later("its standbys are behind");
+        }
+
+        // The import may be an earlier attempt, if the source has called this one off before it began.
+        let Message { from, epoch, .. } = *self.message;
+        let moves = &mut self.layout.moves;
+        moves.last_epoch = epoch.max(moves.last_epoch);
+        if moves.import.as_ref().is_some_and(|it| it.from == from && it.epoch <= epoch) {
+            moves.end_import();
+            self.forget_progress();
+        }
+        Answer::Done
+    }
+
+    fn progress(&mut self) -> Progress {
+        let stored = self.draft.within(CHANNELS_DB, |draft| draft.peek(&PROGRESS));
+        stored.and_then(|item| serde_json::from_slice(&item.value).ok()).unwrap_or_default()
+    }
+
+    fn save(&mut self, progress: &Progress) -> Result<(), Reply> {
+        let json = serde_json::to_vec(progress).expect("the progress serializes to JSON");
+        let item = Item::new(ItemType::String, json);
+        self.draft.within(CHANNELS_DB, |draft| draft.put(&PROGRESS, item))
+    }
+
+    fn forget_progress(&mut self) {
+        for key in [&PROGRESS, &ADOPTED, &items::STAGED] {
+            self.draft.within(CHANNELS_DB, |draft| draft.remove(key));
+        }
+    }
+}
+
+/// Returns why the shard has no space for `bytes` more bytes of items, if it has none.
+fn lacks_capacity(draft: &Draft<'_>, bytes: u64) -> Option<String> {
+    let facts = draft.facts();
+    let [has_limit, evicts] = [facts.memory_limit_bytes > 0, facts.policy.evicts()];
+    let limits = [
+        ("under its memory limit", (has_limit && !evicts).then_some(facts.memory_limit_bytes)),
+        (
+            "of its machine's memory",
+            (!has_limit).then_some(facts.usable_bytes).filter(|it| *it > 0),
+        ),
+        ("on its disks", facts.disk_limit_bytes),
+    ];
+    limits.into_iter().find_map(|(place, limit)| {
+        let free = limit?.saturating_sub(facts.memory_bytes);
+        (bytes > free).then(|| {
+            let [needed, free] = [bytes.div_ceil(1024), free / 1024];
+            format!("it needs another {needed} KiB, but has only {free} KiB free {place}")
+        })
+    })
+}

@@ -1,0 +1,103 @@
+//! The owner of each slot, as far as one shard knows.
+
+use serde::{Deserialize, Serialize};
+
+use super::slots::{SLOTS, SlotRange, Slots, split_at_bounds};
+
+/// The number of a shard within its deployment, starting at 1.
+pub type ShardId = u16;
+
+/// Orders the owners of a slot. Each handover gives the slot a higher epoch.
+pub type Epoch = u64;
+
+/// The statement that a shard has become the owner of some slots.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Grant {
+    /// The slots.
+    #[serde(flatten)]
+    pub range: SlotRange,
+    /// Their owner.
+    pub shard: ShardId,
+    /// Of two grants for a slot, the one with the higher epoch is newer.
+    pub epoch: Epoch,
+}
+
+/// The newest known grant of every slot.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct SlotMap(Vec<Grant>);
+
+impl SlotMap {
+    /// Returns the map of a new deployment, whose first `count` shards divide the slots evenly.
+    pub fn even(count: usize) -> SlotMap {
+        let grant =
+            |(index, shard)| Grant { range: SlotRange::even_part(index, count), shard, epoch: 0 };
+        SlotMap((0..count).zip(1..).map(grant).collect())
+    }
+
+    /// Returns all grants, in the order of their slots.
+    pub fn grants(&self) -> &[Grant] {
+        &self.0
+    }
+
+    /// Returns the grant that covers `slot`.
+    #[inline]
+    pub fn grant_of(&self, slot: u16) -> &Grant {
+        &self.0[self.0.partition_point(|grant| grant.range.last < slot)]
+    }
+
+    /// Returns the slots of `shard`.
+    pub fn slots_of(&self, shard: ShardId) -> Slots {
+        self.slots_where(|grant| grant.shard == shard)
+    }
+
+    /// Returns the slots whose grants satisfy `is_wanted`.
+    pub fn slots_where(&self, is_wanted: impl Fn(&Grant) -> bool) -> Slots {
+        self.0.iter().filter(|grant| is_wanted(grant)).map(|grant| grant.range).collect()
+    }
+
+    /// Returns the highest epoch of any slot.
+    pub fn last_epoch(&self) -> Epoch {
+        self.0.iter().map(|grant| grant.epoch).max().unwrap_or(0)
+    }
+
+    /// Records `new` for those of its slots for which no newer grant is known. Returns whether the
+    /// map has changed.
+    pub fn merge(&mut self, new: Grant) -> bool {
+        let is_replaced = |old: &Grant| (old.epoch, old.shard) < (new.epoch, new.shard);
+        let first = self.0.partition_point(|old| old.range.last < new.range.first);
+        let mut covered =
+            self.0[first..].iter().take_while(|old| old.range.first <= new.range.last);
+        if !new.range.is_valid() || !covered.any(is_replaced) {
+            return false;
+        }
+        let parts = split_at_bounds(self.0.iter().chain([&new]).map(|grant| grant.range));
+        let mut grants = Vec::from_iter(parts.map(|range| match *self.grant_of(range.first) {
+            old if new.range.contains(range.first) && is_replaced(&old) => Grant { range, ..new },
+            old => Grant { range, ..old },
+        }));
+        grants.dedup_by(|next, kept| {
+            let is_same = (next.shard, next.epoch) == (kept.shard, kept.epoch);
+            if is_same {
+                kept.range.last = next.range.last;
+            }
+            is_same
+        });
+        self.0 = grants;
+        true
+    }
+
+    /// [Merges](SlotMap::merge) a grant for each range of `slots`.
+    pub fn grant(&mut self, slots: &Slots, shard: ShardId, epoch: Epoch) {
+        for range in slots.ranges() {
+            self.merge(Grant { range: *range, shard, epoch });
+        }
+    }
+
+    /// Returns whether the grants cover each slot exactly once.
+    pub(super) fn is_complete(&self) -> bool {
+        let end = self.0.iter().try_fold(0, |next, Grant { range, .. }| {
+            (range.first == next && range.is_valid()).then(|| range.last + 1)
+        });
+        end == Some(SLOTS)
+    }
+}

@@ -1,0 +1,57 @@
+//! Carries the [messages](model::shards::messages) of this shard's leader to the shard that is
+//! receiving slots, and brings back the answers. The leader repeats a message until it has an answer,
+//! so every failure here is harmless.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use base::os::sync::locked;
+use bytes::Bytes;
+use frontend::Service;
+use model::commands::{NEXT_MESSAGE, RECEIVE_MESSAGE, answer_in};
+use model::shards::ShardId;
+use model::transaction::Reply;
+use tokio::time::sleep;
+
+use super::local::{command, submit};
+use crate::runtime::client_port::ClientPort;
+
+/// How often a load balancer checks whether slots are moving.
+const IDLE_INTERVAL: Duration = Duration::from_millis(100);
+
+/// The pause after a request that has failed or has found no message.
+const RETRY_DELAY: Duration = Duration::from_millis(5);
+
+/// Runs the courier. `route_to` returns the way to another shard.
+pub(super) async fn run<S: Service>(port: &ClientPort, route_to: impl Fn(ShardId) -> Arc<S>) {
+    let mut last = None;
+    loop {
+        if !locked(&port.balancer).is_courier() {
+            sleep(IDLE_INTERVAL).await;
+            continue;
+        }
+        last = carry(port, &route_to, last.unwrap_or_default()).await;
+        if last.is_none() {
+            sleep(RETRY_DELAY).await;
+        }
+    }
+}
+
+/// Returns the answer with the given ticket to the leader, and delivers its next message. Returns
+/// that message's ticket and answer.
+async fn carry<S: Service>(
+    port: &ClientPort,
+    route_to: &impl Fn(ShardId) -> Arc<S>,
+    (ticket, answer): (Bytes, Bytes),
+) -> Option<(Bytes, Bytes)> {
+    let next = submit(port, command([NEXT_MESSAGE.as_bytes(), &ticket, &answer])?).await;
+    let Reply::Array(parts) = next.result_of_transaction().ok()?.unpacked() else { return None };
+    let [Reply::Bulk(ticket), Reply::Integer(to), Reply::Bulk(message), Reply::Bulk(data)] =
+        &parts[..]
+    else {
+        return None;
+    };
+    let route = route_to(ShardId::try_from(*to).ok()?);
+    let delivered = submit(&*route, command([RECEIVE_MESSAGE.as_bytes(), message, data])?).await;
+    Some((ticket.clone(), answer_in(delivered.result_of_transaction().ok()?)))
+}

@@ -1,0 +1,282 @@
+//! Carries an attempt from its beginning to the handover.
+//!
+//! The leader sends the items in [rounds](state::keystore::Export), each of which has only the keys
+//! that changed during the previous one. Once a round is short, the leader pauses all writes and
+//! sends the rest. If that takes too long, it resumes the writes and continues with rounds.
+//!
+//! **Invariant.** The leader proposes the handover only while writes are paused, all earlier writes
+//! are applied, and the target has acknowledged every change of the moving keys.
+
+use model::collections::types::{CollectionType, Hash};
+use model::commands::LIBRARIES;
+use model::operation::CHANNELS_DB;
+use model::shards::messages::{Answer, Body};
+use model::shards::{Epoch, Export};
+use raft::{Index, Time};
+use state::keystore::{self, ExportStop};
+
+use super::log::Log;
+use super::mailbox::Mailbox;
+
+/// The maximum difference between the Unix times of the two shards.
+const MAX_CLOCK_DIFFERENCE_MS: u64 = 1000;
+
+/// A round that is at most this long is short enough to pause writes for the next one.
+const SHORT_ROUND_US: Time = 10_000;
+
+/// The initial time limit of a pause. It doubles after every few pauses that exceed it, because
+/// slow disks or distant shards would otherwise prevent every move.
+const PAUSE_US: Time = 60_000;
+const PAUSES_PER_DOUBLING: u32 = 3;
+
+/// The move fails after this many pauses that exceeded their limit, or rounds that were not short.
+const MAX_PAUSES: u32 = 6 * PAUSES_PER_DOUBLING;
+const MAX_LONG_ROUNDS: u32 = 200;
+
+/// The move fails if the changed keys take more than this and a tenth of the items' memory.
+const MIN_CHANGED_BYTES: u64 = 64 * 1024 * 1024;
+
+/// The move fails if the target does not answer for this long.
+const MAX_SILENCE_US: Time = 60_000_000;
+
+const CANNOT_CATCH_UP: &str =
+    "their keys change faster than they can be copied: try again with fewer slots or less load";
+
+/// Why copying has ended.
+pub(super) enum Interruption {
+    /// The handover has been proposed at this index. Writes stay paused until it is applied.
+    HandedOver(Index),
+    /// A new attempt is needed, with an epoch above this one.
+    Restart(Epoch),
+    /// The transfer is impossible, for this reason.
+    Failed(String),
+}
+
+#[derive(Default)]
+pub(super) struct Copying {
+    /// The clock offsets of the source and the target, once the target is ready.
+    offsets_ms: Option<[u64; 2]>,
+    estimated_bytes: u64,
+    sent_bytes: u64,
+    /// The number of copies sent, and whether the last one was final.
+    number: u64,
+    is_prepared: bool,
+    /// The records for the next copy.
+    records: Vec<u8>,
+    /// Set once `records` are complete, to whether they are final.
+    next_is_final: Option<bool>,
+    round: Round,
+    long_rounds: u32,
+    /// When the current pause ends, and the last index that was proposed before it.
+    pause: Option<(Time, Index)>,
+    failed_pauses: u32,
+    /// When writes may be paused again.
+    next_pause_at: Time,
+}
+
+#[derive(Default)]
+struct Round {
+    is_running: bool,
+    /// Whether the scan was complete when the round began.
+    follows_scan: bool,
+    began_at: Time,
+    /// The value of `sent_bytes` when the round began.
+    sent_before: u64,
+}
+
+impl Copying {
+    /// Estimates the progress. Records are smaller than items in memory, so this errs on the low side.
+    pub(super) fn percent(&self) -> u8 {
+        match self.round.follows_scan {
+            true => 99,
+            false => (100 * self.sent_bytes / self.estimated_bytes.max(1)).min(99) as u8,
+        }
+    }
+
+    /// Takes the steps that are possible now. Returns when the next one is due, unless it waits for
+    /// an answer or an entry.
+    pub(super) fn advance(
+        &mut self,
+        export: &Export,
+        mailbox: &mut Mailbox,
+        log: &mut Log<'_>,
+    ) -> Result<Option<Time>, Interruption> {
+        if mailbox.silence_us(log.now) >= MAX_SILENCE_US {
+            return Err(Interruption::Failed(
+                "it has not accepted any write for a minute".to_owned(),
+            ));
+        }
+        let Some([own_ms, offset_ms]) = self.offsets_ms else {
+            return self.begin(export, mailbox, log);
+        };
+        if own_ms != log.local.keystore.stamp().offset_ms {
+            return Err(Interruption::Restart(export.epoch));
+        }
+        match mailbox.take_answer() {
+            None => {}
+            Some(Answer::Copied { outdated }) => {
+                outdated.iter().for_each(|key| log.local.keystore.export_again(key));
+            }
+            Some(other) => return Err(unexpected(other)),
+        }
+        self.check_limits(log)?;
+
+        // Prepare one copy while the previous one is in flight.
+        loop {
+            if let Some(is_final) = self.next_is_final.take_if(|_| mailbox.is_free()) {
+                (self.number, self.is_prepared) = (self.number + 1, is_final);
+                self.sent_bytes += self.records.len() as u64;
+                let (number, last_token) = (self.number, log.local.keystore.cas_counter());
+                let body = Body::Copy { number, offset_ms, last_token, is_final };
+                mailbox.post(body, std::mem::take(&mut self.records));
+                // Let the turn end, so that the message leaves before the next one is prepared.
+                return Ok(Some(0));
+            }
+            if self.next_is_final.is_some()
+                || (!self.round.is_running && !self.begin_round(export, mailbox, log)?)
+            {
+                let next_pause = Some(self.next_pause_at).filter(|at| *at > log.now.mono_us);
+                return Ok(self.pause.map(|(until, _)| until).or(next_pause));
+            }
+            match log.local.keystore.continue_export(&mut self.records) {
+                None => return Err(Interruption::Restart(export.epoch)),
+                Some(ExportStop::Yielded) => return Ok(Some(0)),
+                Some(ExportStop::Full) => self.next_is_final = Some(false),
+                Some(ExportStop::RoundEnded) => {
+                    self.round.is_running = false;
+                    let is_final = self.pause.is_some();
+                    self.next_is_final = (is_final || !self.records.is_empty()).then_some(is_final);
+                    if self.next_is_final.is_none() {
+                        return Ok(Some(0));
+                    }
+                }
+            }
+        }
+    }
+
+    fn begin(
+        &mut self,
+        export: &Export,
+        mailbox: &mut Mailbox,
+        log: &mut Log<'_>,
+    ) -> Result<Option<Time>, Interruption> {
+        let Some(stamp) = log.local.stamp(log.now) else { return Ok(None) };
+        let (keystore, slots) = (&mut log.local.keystore, &export.transfer.slots);
+        let answer = mailbox.ask(|| {
+            let libraries = keystore.get_in(CHANNELS_DB, &LIBRARIES);
+            let libraries = libraries.map(|it| Hash::of(it.collection())).unwrap_or_default();
+            let requirements = keystore.settings().move_requirements(&libraries);
+            self.estimated_bytes = keystore.estimate_bytes(slots);
+            let (slots, bytes) = (slots.clone(), self.estimated_bytes);
+            Body::Begin { slots, bytes, format: stamp.version, requirements }
+        });
+        let (offset_ms, unix_ms) = match answer {
+            None => return Ok(None),
+            Some(Answer::Ready { offset_ms, unix_ms }) => (offset_ms, unix_ms),
+            Some(other) => return Err(unexpected(other)),
+        };
+        let difference_ms =
+            mailbox.sent_ms.saturating_sub(unix_ms).max(unix_ms.saturating_sub(stamp.unix_ms()));
+        if difference_ms > MAX_CLOCK_DIFFERENCE_MS {
+            return Err(Interruption::Failed(format!(
+                "the clocks of the two shards differ by {difference_ms} ms: synchronize them"
+            )));
+        }
+        let own_ms = keystore.stamp().offset_ms;
+        let shift_ms = offset_ms.wrapping_sub(own_ms).cast_signed();
+        let message_bytes = log.executor.thresholds.part_bytes;
+        keystore.set_export(Some(keystore::Export::new(slots.clone(), shift_ms, message_bytes)));
+        self.offsets_ms = Some([own_ms, offset_ms]);
+        Ok(Some(0))
+    }
+
+    /// Ends a pause that has reached its time limit, and fails if the move is not making progress.
+    fn check_limits(&mut self, log: &mut Log<'_>) -> Result<(), Interruption> {
+        if self.pause.take_if(|(until, _)| *until <= log.now.mono_us).is_some() {
+            log.local.is_handing_over = false;
+            self.next_pause_at = log.now.mono_us + 2 * self.pause_us();
+            self.failed_pauses += 1;
+        }
+        let max_bytes = MIN_CHANGED_BYTES.max(log.local.keystore.memory_bytes() / 10);
+        let is_hopeless = self.failed_pauses >= MAX_PAUSES
+            || self.long_rounds >= MAX_LONG_ROUNDS
+            || log.local.keystore.export().is_some_and(|it| it.changed_bytes() > max_bytes);
+        if is_hopeless { Err(Interruption::Failed(CANNOT_CATCH_UP.to_owned())) } else { Ok(()) }
+    }
+
+    fn pause_us(&self) -> Time {
+        PAUSE_US << (self.failed_pauses / PAUSES_PER_DOUBLING)
+    }
+
+    /// Decides what follows a round: another one, a pause, or the handover. Returns whether a round
+    /// has begun.
+    fn begin_round(
+        &mut self,
+        export: &Export,
+        mailbox: &Mailbox,
+        log: &mut Log<'_>,
+    ) -> Result<bool, Interruption> {
+        let now_us = log.now.mono_us;
+        let items = log.local.keystore.export().ok_or(Interruption::Restart(export.epoch))?;
+        let (has_scanned, has_changes) = (items.has_scanned_all(), items.changed_bytes() > 0);
+        if has_scanned && !mailbox.is_free() {
+            return Ok(false);
+        }
+        if self.pause.is_none() && self.round.follows_scan {
+            // A round of one message cannot become any shorter.
+            let is_short = now_us <= self.round.began_at + SHORT_ROUND_US
+                || self.sent_bytes
+                    <= self.round.sent_before + log.executor.thresholds.part_bytes as u64;
+            if (is_short || !has_changes)
+                && now_us >= self.next_pause_at
+                && !log.local.blocks_writes()
+            {
+                self.pause = Some((now_us + self.pause_us(), log.local.node.last_index()));
+                log.local.is_handing_over = true;
+            } else if !has_changes {
+                return Ok(false);
+            }
+            self.long_rounds += u32::from(!is_short);
+        }
+        if let Some((_, last_write)) = self.pause {
+            if log.local.keystore.applied() < last_write {
+                return Ok(false);
+            }
+            if self.is_prepared && !has_changes {
+                return self
+                    .hand_over(export, log)
+                    .map_or(Ok(false), |index| Err(Interruption::HandedOver(index)));
+            }
+        }
+        log.local.keystore.export().into_iter().for_each(keystore::Export::begin_round);
+        let (began_at, sent_before) = (now_us, self.sent_bytes);
+        self.round = Round { is_running: true, follows_scan: has_scanned, began_at, sent_before };
+        Ok(true)
+    }
+
+    /// Proposes the entry that gives the slots to the target, unless the move has been cancelled.
+    fn hand_over(&self, export: &Export, log: &mut Log<'_>) -> Option<Index> {
+        let unix_ms = log.local.clock.cluster_ms();
+        log.local.is_handing_over = false;
+        let index = log.change_layout(|layout| {
+            let moves = &mut layout.moves;
+            if moves.export.as_ref() == Some(export) && !moves.is_export_called_off() {
+                moves.plan.remove(0);
+                moves.export = Some(Export { handed_over_at: Some(self.number), ..export.clone() });
+                moves.moved_at_ms = unix_ms;
+                layout.slots.grant(&export.transfer.slots, export.transfer.to, export.epoch);
+            }
+        });
+        log.local.is_handing_over = true;
+        index
+    }
+}
+
+/// Returns the reason for giving up an attempt after an answer that does not fit its message.
+fn unexpected(answer: Answer) -> Interruption {
+    match answer {
+        Answer::Restart(epoch) => Interruption::Restart(epoch),
+        Answer::Refused(why) => Interruption::Failed(why),
+        other => Interruption::Failed(format!("it answered {other:?}")),
+    }
+}

@@ -1,0 +1,50 @@
+//! A leader's access to its log while it moves slots.
+
+use model::operation::{CHANNELS_DB, Stamp};
+use model::settings::SHARD_LAYOUT;
+use model::shards::{Layout, Stage};
+use model::transaction::{Edit, Effect, Effects, Source};
+use raft::Index;
+use state::command::{Action, HOUSEKEEPING_REPLY};
+
+use crate::requests::local::{LocalState, Now};
+use crate::requests::transactions::{Executor, view_of};
+
+pub(super) struct Log<'a> {
+    pub(super) now: Now,
+    pub(super) local: &'a mut LocalState,
+    pub(super) executor: &'a mut Executor,
+}
+
+impl Log<'_> {
+    /// Proposes to apply `change` to the layout at the end of the log. Returns the entry's index, or
+    /// `None` if the leader cannot write now or the change has no effect.
+    ///
+    /// The entry may still be lost or outdated, so only the applied layout shows the result.
+    pub(super) fn change_layout(&mut self, change: impl FnOnce(&mut Layout)) -> Option<Index> {
+        let stamp = self.local.stamp_for_own_transaction(self.now)?;
+        self.executor.look_ahead(self.local).then_some(())?;
+        let view = view_of(self.local, Some(&self.executor.lookahead), stamp);
+        let old = view.settings()?.shard_layout().filter(|it| it.stage == Stage::Active)?;
+        let mut new = old.clone();
+        change(&mut new);
+        let json = (new != *old).then(|| new.next(new.stage).to_string())?;
+
+        let mut changes = Vec::new();
+        let edit = Edit::Configure(json.as_bytes());
+        Effect { db: CHANNELS_DB, key: SHARD_LAYOUT.as_bytes(), edit }.encode(&mut changes);
+        self.propose(stamp, Some(self.executor.lookahead.guard()), &changes)
+    }
+
+    /// Proposes an entry with the encoded `changes`, and returns its index.
+    pub(super) fn propose(
+        &mut self,
+        stamp: Stamp,
+        guard: Option<u64>,
+        changes: &[u8],
+    ) -> Option<Index> {
+        let effects = Effects { guard, reply: HOUSEKEEPING_REPLY, changes, ..Effects::default() };
+        let is_proposed = self.local.propose_stamped(self.now, stamp, Action::Effects(effects));
+        is_proposed.then(|| self.local.node.last_index())
+    }
+}

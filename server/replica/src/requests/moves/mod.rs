@@ -1,0 +1,280 @@
+//! Moves slots to another shard. [`model::shards::messages`] describes the protocol.
+//!
+//! The leader compares the applied layout with what it is doing, and takes the next step. Everything
+//! that must survive a failover is in the layout, so a new leader needs nothing from the old one.
+//!
+//! | module | contents |
+//! | --- | --- |
+//! | `log` | the leader's access to the layout and the log |
+//! | `mailbox` | the exchange of messages with the target, through a load balancer |
+//! | `copying` | an attempt up to its handover |
+//! | `closing` | an attempt after its handover |
+//! | `cleanup` | deletes the items of slots that the shard does not hold |
+
+mod cleanup;
+mod closing;
+mod copying;
+mod log;
+mod mailbox;
+
+use std::sync::Arc;
+
+use cluster::shards::MoveProgress;
+use model::commands::NEXT_MESSAGE;
+use model::shards::messages::Body;
+use model::shards::{Epoch, Export, ImportStage, Layout, Slots, Stage, Transfer, slot_of};
+use model::transaction::Transaction;
+use raft::{Index, Term, Time};
+
+use super::job::Job;
+use super::local::{LocalState, Now};
+use super::transactions::Executor;
+use cleanup::Cleanup;
+use closing::Closing;
+use copying::{Copying, Interruption};
+use log::Log;
+use mailbox::Mailbox;
+
+/// Returns whether the batch must wait because it names a key whose slot may be handed over to this
+/// shard at any moment. A redirection could send its client back and forth between the two shards.
+#[inline]
+pub(super) fn awaits_slots(local: &LocalState, job: &Job) -> bool {
+    local.shard_layout().and_then(|layout| layout.moves.import.as_ref()).is_some_and(|import| {
+        let may_be_prepared = match import.stage {
+            ImportStage::Copying => local.node.is_leader() && local.has_earlier_terms_to_apply(),
+            ImportStage::Prepared => true,
+            ImportStage::Serving => false,
+        };
+        let mut keys = job.transactions().flat_map(Transaction::keys);
+        may_be_prepared && keys.any(|(_, key)| import.slots.contains(slot_of(key)))
+    })
+}
+
+/// The state of moving slots at one server.
+#[derive(Default)]
+pub(super) struct Mover {
+    /// What this server is doing, if it leads a shard that has moves to carry out.
+    leader: Option<Box<Leader>>,
+    /// The version of the settings at the last check for lost slots, and the slots held then.
+    held: (u64, Slots),
+}
+
+struct Leader {
+    term: Term,
+    /// The index of the last change that this leader has proposed for the export.
+    proposed: Index,
+    /// The epoch of the attempt that `task` belongs to.
+    epoch: Epoch,
+    task: Task,
+    mailbox: Mailbox,
+    cleanup: Cleanup,
+    /// When the next step is due, unless an input arrives earlier.
+    due_at: Option<Time>,
+}
+
+/// What a leader is doing about the export.
+enum Task {
+    Idle,
+    Copying(Box<Copying>),
+    /// The leader must log a new attempt, with an epoch above this one.
+    Restarting(Epoch),
+    /// The leader must log that the plan has failed for this reason.
+    Failing(String),
+    /// The leader is telling the target that the attempt is called off.
+    CallingOff,
+    Closing(Closing),
+}
+
+impl Mover {
+    pub(super) fn next_deadline(&self) -> Option<Time> {
+        let leader = self.leader.as_ref()?;
+        leader.due_at.into_iter().chain(leader.mailbox.next_deadline()).min()
+    }
+
+    /// Returns whether the shard has lost slots since the last call.
+    #[inline]
+    pub(super) fn has_lost_slots(&mut self, local: &LocalState) -> bool {
+        let version = local.keystore.settings().version();
+        let Some(layout) = local.shard_layout().filter(|_| version != self.held.0) else {
+            return false;
+        };
+        let (_, before) = std::mem::replace(&mut self.held, (version, layout.held_slots()));
+        !(&before - &self.held.1).is_empty()
+    }
+
+    /// Returns whether the batch is meant for [`Mover::handle_courier`].
+    #[inline]
+    pub(super) fn takes(&self, job: &Job) -> bool {
+        self.leader.is_some()
+            && job.only_transaction().is_some_and(|it| it.single_command(NEXT_MESSAGE).is_some())
+    }
+
+    /// Handles a load balancer's request for the next message.
+    pub(super) fn handle_courier(&mut self, now: Now, job: Box<Job>) {
+        if let Some(leader) = &mut self.leader {
+            leader.mailbox.handle_courier(now, job);
+        }
+    }
+
+    /// Takes the steps that are possible now.
+    #[inline]
+    pub(super) fn advance(&mut self, now: Now, local: &mut LocalState, executor: &mut Executor) {
+        let layout = local.keystore.settings().recorded_layout();
+        let layout = layout.filter(|it| {
+            !it.moves.is_idle() && it.stage == Stage::Active && local.node.is_leader()
+        });
+        if layout.is_some() || self.leader.is_some() {
+            self.advance_with(layout.cloned(), &mut Log { now, local, executor });
+        }
+    }
+
+    #[inline(never)]
+    fn advance_with(&mut self, layout: Option<Arc<Layout>>, log: &mut Log<'_>) {
+        let term = log.local.node.term();
+        if let Some(mut leader) = self.leader.take_if(|it| layout.is_none() || it.term != term) {
+            leader.set_task(Task::Idle, log);
+            leader.mailbox.dismiss_courier();
+        }
+        let Some(layout) = layout else { return };
+        let leader = self.leader.get_or_insert_with(|| Box::new(Leader::new(term)));
+        leader.due_at = None;
+
+        // An entry of an earlier leader may still turn out to be a handover.
+        if !log.local.has_earlier_terms_to_apply() && !log.local.keystore.is_half_applied() {
+            if leader.proposed <= log.local.keystore.applied() {
+                leader.advance_export(&layout, log);
+            }
+            if leader.cleanup.advance(&layout, log) {
+                leader.due_at = Some(0);
+            }
+        }
+        leader.mailbox.serve(log.now, log.local.clock.cluster_ms());
+    }
+}
+
+impl Leader {
+    fn new(term: Term) -> Self {
+        let (mailbox, cleanup) = (Mailbox::new(term), Cleanup::default());
+        Leader { term, proposed: 0, epoch: 0, task: Task::Idle, mailbox, cleanup, due_at: None }
+    }
+
+    /// Drops everything that belongs to the current task, and resumes writes.
+    fn set_task(&mut self, task: Task, log: &mut Log<'_>) {
+        self.task = task;
+        self.mailbox.clear();
+        log.local.is_handing_over = false;
+        log.local.keystore.set_export(None);
+        log.local.telemetry.slot_move = None;
+    }
+
+    /// Proposes a change of the layout. If that fails, a later step tries again.
+    fn change(&mut self, log: &mut Log<'_>, change: impl FnOnce(&mut Layout)) {
+        self.proposed = log.change_layout(change).unwrap_or(self.proposed);
+    }
+
+    fn advance_export(&mut self, layout: &Layout, log: &mut Log<'_>) {
+        let Some(export) = &layout.moves.export else {
+            self.set_task(Task::Idle, log);
+            return self.start(layout, 0, log);
+        };
+        let is_target_gone = layout.member(export.transfer.to).is_none_or(|it| it.is_removed);
+        match &self.task {
+            _ if export.handed_over_at.is_some() => {
+                if !matches!(self.task, Task::Closing(_)) {
+                    self.set_task(Task::Closing(Closing::default()), log);
+                }
+            }
+            _ if layout.moves.is_export_called_off() && is_target_gone => {
+                return self.change(log, |layout| layout.moves.export = None);
+            }
+            Task::CallingOff => {}
+            _ if layout.moves.is_export_called_off() => self.set_task(Task::CallingOff, log),
+            _ if self.epoch != export.epoch => return self.start(layout, export.epoch, log),
+            Task::Idle => self.set_task(Task::Copying(Box::default()), log),
+            Task::Copying(_) | Task::Restarting(_) | Task::Failing(_) | Task::Closing(_) => {}
+        }
+        self.advance_task(layout, export, log);
+    }
+
+    fn advance_task(&mut self, layout: &Layout, export: &Export, log: &mut Log<'_>) {
+        self.mailbox.address(layout, export);
+        let mut percent = 100;
+        match &mut self.task {
+            Task::Idle => {}
+            Task::Copying(copying) => {
+                percent = copying.percent();
+                match copying.advance(export, &mut self.mailbox, log) {
+                    Ok(due_at) => self.due_at = due_at,
+                    Err(Interruption::HandedOver(index)) => self.proposed = index,
+                    Err(Interruption::Restart(epoch)) => self.switch(Task::Restarting(epoch), log),
+                    Err(Interruption::Failed(why)) => self.switch(Task::Failing(why), log),
+                }
+            }
+            Task::Restarting(epoch) => {
+                let epoch = export.epoch.max(*epoch);
+                return self.start(layout, epoch, log);
+            }
+            Task::Failing(why) => {
+                let why = failure(&export.transfer, why);
+                return self.change(log, |layout| layout.moves.fail(why));
+            }
+            Task::CallingOff => {
+                if self.mailbox.ask(|| Body::End { awaits_standbys: false }).is_some() {
+                    self.change(log, |layout| layout.moves.export = None);
+                }
+                percent = 0;
+            }
+            Task::Closing(closing) => {
+                let proposed = closing.advance(layout, export, &mut self.mailbox, log);
+                self.proposed = proposed.unwrap_or(self.proposed);
+            }
+        }
+        let waits_for = self.mailbox.delay_reason(log.now);
+        log.local.telemetry.slot_move = Some(MoveProgress { percent, waits_for });
+    }
+
+    /// Changes the task, and makes its first step due.
+    fn switch(&mut self, task: Task, log: &mut Log<'_>) {
+        self.set_task(task, log);
+        self.due_at = Some(0);
+    }
+
+    /// Logs a new attempt for the first transfer of the plan, with an epoch above `last_epoch`.
+    fn start(&mut self, layout: &Layout, last_epoch: Epoch, log: &mut Log<'_>) {
+        let Some(transfer) = layout.moves.plan.first().cloned() else { return };
+        let obstacle = if layout.member(transfer.to).is_none_or(|it| it.is_removed) {
+            Some("it has been removed")
+        } else if !(&transfer.slots - &layout.held_slots()).is_empty() {
+            Some("this shard does not hold all of them")
+        } else if log.local.keystore.position().delayed_flush_ms().is_some() {
+            Some("a delayed `flush_all` is pending: wait for it, or run FLUSHALL")
+        } else {
+            None
+        };
+        if let Some(why) = obstacle {
+            return self.change(log, |layout| layout.moves.fail(failure(&transfer, why)));
+        }
+
+        // The shard that these slots came from may still send pops for them.
+        if layout.moves.import.as_ref().is_some_and(|it| it.slots.overlaps(&transfer.slots)) {
+            return;
+        }
+
+        // Basing the epoch on the time keeps it above those that a restore has forgotten. The epoch
+        // directly after an attempt's is reserved for returning its slots.
+        let last_epoch = last_epoch.max(layout.moves.last_epoch).max(layout.slots.last_epoch());
+        let epoch = log.local.clock.cluster_ms().max(last_epoch + 2);
+        let export = Export { transfer, epoch, handed_over_at: None };
+        let begin = |Layout { moves, .. }: &mut Layout| {
+            (moves.export, moves.last_epoch) = (Some(export), moves.last_epoch.max(epoch));
+        };
+        if let Some(index) = log.change_layout(begin) {
+            (self.proposed, self.epoch) = (index, epoch);
+            self.set_task(Task::Idle, log);
+        }
+    }
+}
+
+fn failure(Transfer { to, slots }: &Transfer, why: &str) -> String {
+    format!("the slots {slots} could not move to shard {to}, because {why}")
+}

@@ -1,0 +1,228 @@
+//! Encodes the items of some slots for another shard, while clients keep changing them.
+//!
+//! An export scans the live table once, and records the keys that change behind the scan. It works
+//! in *rounds*. A round sends the current state of each key that changed before the round began,
+//! and then continues the scan for a while. There is no frozen view of the table, which would keep
+//! every overwritten item alive.
+//!
+//! **Invariant.** Once the scan and a round are complete and no key has changed since that round
+//! began, the records so far describe exactly the current items.
+
+mod trees;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use collections::Tree;
+use model::limits::ITEM_OVERHEAD_BYTES;
+use model::operation::{Db, SCRIPTS_DB};
+use model::shards::records::{Content, Head, Record};
+use model::shards::{Slots, slot_of};
+
+use crate::keystore::items::{Garbage, ItemRef, Keyspace, SHARDS, table_shard_of};
+use trees::TreeChange;
+
+/// The number of items that one call examines. That takes a millisecond or two.
+const MAX_EXAMINED: usize = 8 * 1024;
+
+type Key = (Db, Box<[u8]>);
+
+/// Why [`Keystore::continue_export`](crate::keystore::Keystore::continue_export) has stopped.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum ExportStop {
+    /// The records must be sent before further ones are added.
+    Full,
+    /// The call has done enough work for one turn.
+    Yielded,
+    /// The round is complete. Its records must be sent before those of the next.
+    RoundEnded,
+}
+
+/// The state of an export. It is local to the leader.
+pub struct Export {
+    slots: Slots,
+    /// What must be added to a deadline to express it on the target's clock.
+    shift_ms: i64,
+    /// The size at which a message is full.
+    message_bytes: usize,
+    /// The next shard of the table to scan.
+    cursor: usize,
+    /// The number of items that this round may still scan.
+    scan_quota: usize,
+    /// The keys that this round has yet to send.
+    pending: BTreeSet<Key>,
+    /// The keys for the next round, and their approximate memory.
+    changed: BTreeSet<Key>,
+    changed_bytes: u64,
+    /// The version of each large tree that the target has.
+    bases: BTreeMap<Box<[u8]>, Tree>,
+    /// The change that is being sent in several pieces.
+    streamed: Option<TreeChange>,
+}
+
+impl Export {
+    /// Creates an export of `slots` whose first round has not begun. `shift_ms` is the target's
+    /// clock offset minus the source's.
+    pub fn new(slots: Slots, shift_ms: i64, message_bytes: usize) -> Self {
+        let (pending, changed, bases) = Default::default();
+        Export {
+            slots,
+            shift_ms,
+            message_bytes,
+            cursor: 0,
+            scan_quota: 0,
+            pending,
+            changed,
+            changed_bytes: 0,
+            bases,
+            streamed: None,
+        }
+    }
+
+    /// Begins a round. The previous one must have ended.
+    pub fn begin_round(&mut self) {
+        self.pending.append(&mut self.changed);
+        self.changed_bytes = 0;
+        // Scan enough for some dozens of messages. Short rounds keep the changed keys few, and the
+        // retained versions of trees close to the current ones.
+        self.scan_quota = self.message_bytes / 2;
+    }
+
+    /// Returns whether the scan has passed the entire table.
+    pub fn has_scanned_all(&self) -> bool {
+        self.cursor == SHARDS
+    }
+
+    /// Returns the approximate memory of the keys that have changed since this round began.
+    pub fn changed_bytes(&self) -> u64 {
+        self.changed_bytes
+    }
+
+    /// Returns whether a move takes an item along. Scripts are included so that `EVALSHA` keeps working.
+    fn covers(&self, db: Db, key: &[u8]) -> bool {
+        db == SCRIPTS_DB || (db == 0 && self.slots.contains(slot_of(key)))
+    }
+
+    pub(super) fn note_change(&mut self, db: Db, hash: u64, key: &[u8]) {
+        if table_shard_of(hash) < self.cursor && self.covers(db, key) {
+            self.mark_changed(db, key);
+        }
+    }
+
+    fn mark_changed(&mut self, db: Db, key: &[u8]) {
+        if self.changed.insert((db, key.into())) {
+            self.changed_bytes += ITEM_OVERHEAD_BYTES + key.len() as u64;
+        }
+    }
+
+    /// Makes the next round send `key` in full.
+    pub(crate) fn resend(&mut self, key: &[u8], garbage: &mut Garbage) {
+        discard(self.bases.remove(key), garbage);
+        self.mark_changed(0, key);
+    }
+
+    /// Frees the retained versions of trees gradually.
+    pub(crate) fn end(self, garbage: &mut Garbage) {
+        self.bases.into_values().for_each(|base| discard(Some(base), garbage));
+        discard(self.streamed.map(TreeChange::into_tree), garbage);
+    }
+
+    /// Appends records of the current round to `out`.
+    pub(crate) fn fill(
+        &mut self,
+        keyspace: &Keyspace,
+        garbage: &mut Garbage,
+        out: &mut Vec<u8>,
+    ) -> ExportStop {
+        let mut examined = 0;
+        loop {
+            if let Some(change) = self.streamed.as_mut().filter(|_| out.is_empty()) {
+                if change.encode_piece(self.message_bytes, out) {
+                    discard(self.streamed.take().map(TreeChange::into_tree), garbage);
+                }
+                return ExportStop::Full;
+            } else if self.streamed.is_some() || out.len() >= self.message_bytes {
+                return ExportStop::Full;
+            } else if examined >= MAX_EXAMINED {
+                return ExportStop::Yielded;
+            } else if let Some((db, key)) = self.pending.pop_first() {
+                examined += 4;
+                self.encode_key(keyspace, (db, &key), garbage, out);
+            } else if self.has_scanned_all() || self.scan_quota == 0 {
+                return ExportStop::RoundEnded;
+            } else {
+                let count = self.scan_shard(keyspace, out);
+                self.scan_quota = self.scan_quota.saturating_sub(count);
+                examined += count;
+            }
+        }
+    }
+
+    /// Encodes the small items in the next shard of the table, and queues the others. Returns the
+    /// number of items examined.
+    fn scan_shard(&mut self, keyspace: &Keyspace, out: &mut Vec<u8>) -> usize {
+        let (passed, items) = keyspace.table.next_items(self.cursor);
+        self.cursor += passed;
+        let mut count = 1;
+        for item in items {
+            count += 1;
+            let db = keyspace.table.db_of(item);
+            if !self.covers(db, item.key()) || !keyspace.is_alive(item) {
+                continue;
+            }
+            match item.tree().is_none() && out.len() < 2 * self.message_bytes {
+                true => self.encode_value(db, item, out),
+                false => _ = self.pending.insert((db, item.key().into())),
+            }
+        }
+        count
+    }
+
+    fn encode_key(
+        &mut self,
+        keyspace: &Keyspace,
+        (db, key): (Db, &[u8]),
+        garbage: &mut Garbage,
+        out: &mut Vec<u8>,
+    ) {
+        let base = if db == 0 { self.bases.remove(key) } else { None };
+        let item = keyspace.table.get_in(db, key).filter(|item| keyspace.is_alive(*item));
+        match item.map(|item| (item, item.view().tree)) {
+            None if db == 0 => Record { key, content: Content::Removed }.encode(out),
+            None => {}
+            Some((item, None)) => self.encode_value(db, item, out),
+            Some((item, Some(tree))) => {
+                let fields = item.field_deadlines().filter(|_| self.shift_ms != 0);
+                let tree = fields.map_or_else(|| tree.clone(), |it| it.shifted(self.shift_ms));
+                if tree.totals().bytes >= self.message_bytes / 8 {
+                    self.bases.insert(key.into(), tree.clone());
+                }
+                let mut change = TreeChange::new(key, self.head_of(item), tree, base.as_ref());
+                match change.inserted_bytes() <= self.message_bytes {
+                    true => _ = change.encode_piece(usize::MAX, out),
+                    false => self.streamed = Some(change),
+                }
+            }
+        }
+        discard(base, garbage);
+    }
+
+    fn encode_value(&self, db: Db, item: ItemRef<'_>, out: &mut Vec<u8>) {
+        let (head, value) = (self.head_of(item), item.view().value);
+        let content =
+            if db == 0 { Content::Value(head, value) } else { Content::Script(head, value) };
+        Record { key: item.key(), content }.encode(out);
+    }
+
+    fn head_of(&self, item: ItemRef<'_>) -> Head {
+        let deadline_ms = match item.deadline_ms() {
+            0 => 0,
+            deadline_ms => deadline_ms.saturating_add_signed(self.shift_ms).max(1),
+        };
+        Head { item_type: item.item_type(), flags: item.view().flags, deadline_ms }
+    }
+}
+
+/// Drops a version of a tree, which may be the last reference to many nodes.
+fn discard(tree: Option<Tree>, garbage: &mut Garbage) {
+    tree.into_iter().for_each(|tree| garbage.add_removed_nodes(tree.into_detached_nodes()));
+}

@@ -1,0 +1,72 @@
+//! Sends one version of a tree as the splices that produce it from the version that the target has.
+
+use std::collections::VecDeque;
+
+use collections::{Difference, Entries, Splice, Splices, Totals, Tree};
+use model::shards::records::{Content, Head, Piece, Record};
+
+/// The size at which a splice stops collecting leaves, so that it stays quick to apply.
+const SPLICE_BYTES: usize = 32 * 1024;
+
+/// The part of a change that has not been sent yet.
+pub(super) struct TreeChange {
+    key: Box<[u8]>,
+    head: Head,
+    /// The version that is being sent. Later writes to the key do not affect it.
+    tree: Tree,
+    base: Option<Totals>,
+    differences: VecDeque<Difference>,
+    is_begun: bool,
+}
+
+impl TreeChange {
+    pub(super) fn new(key: &[u8], head: Head, tree: Tree, base: Option<&Tree>) -> Self {
+        let differences = tree.differences_from(base.unwrap_or(&Tree::default())).into();
+        let base = base.map(Tree::totals);
+        TreeChange { key: key.into(), head, tree, base, differences, is_begun: false }
+    }
+
+    /// Returns the size of the entries that remain to be sent.
+    pub(super) fn inserted_bytes(&self) -> usize {
+        self.differences.iter().map(|it| self.tree.bytes_in(it.inserted.clone())).sum()
+    }
+
+    pub(super) fn into_tree(self) -> Tree {
+        self.tree
+    }
+
+    /// Appends a record with about `max_bytes` of the remaining splices. Returns whether it was the
+    /// last one.
+    pub(super) fn encode_piece(&mut self, max_bytes: usize, out: &mut Vec<u8>) -> bool {
+        let mut splices = Vec::new();
+        let mut inserted = Vec::new();
+        while splices.len() < max_bytes
+            && let Some(difference) = self.differences.front_mut()
+        {
+            // All entries before this difference already are those of the new version.
+            let at = difference.inserted.start;
+            inserted.clear();
+            for leaf in self.tree.pieces_of(difference.inserted.clone()) {
+                inserted.extend_from_slice(leaf);
+                difference.inserted.start += Entries(leaf).count();
+                if inserted.len() >= SPLICE_BYTES.min(max_bytes) {
+                    break;
+                }
+            }
+            let removed = std::mem::take(&mut difference.removed);
+            Splice { at, removed, inserted: &inserted }.encode(&mut splices);
+            if difference.inserted.is_empty() {
+                self.differences.pop_front();
+            }
+        }
+        let piece = Piece {
+            is_first: !std::mem::replace(&mut self.is_begun, true),
+            is_last: self.differences.is_empty(),
+            base: self.base,
+            tree_bytes: self.tree.totals().bytes,
+            splices: Splices(&splices),
+        };
+        Record { key: &self.key, content: Content::Tree(self.head, piece) }.encode(out);
+        piece.is_last
+    }
+}

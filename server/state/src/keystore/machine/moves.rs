@@ -1,0 +1,88 @@
+//! The keystore's part in moving slots to another shard.
+
+use model::shards::{Slots, slot_of};
+use model::transaction::{Edit, Effect};
+
+use super::Keystore;
+use crate::keystore::dataset::export::{Export, ExportStop};
+use crate::keystore::items::SHARDS;
+
+/// The number of items that an estimate, or one step of a deletion, examines.
+const MAX_EXAMINED: usize = 8 * 1024;
+
+/// An estimate does not assume that items of this size are typical.
+const LARGE_ITEM_BYTES: u64 = 64 * 1024;
+
+impl Keystore {
+    /// Replaces the export. While there is one, it tracks the changes of its keys.
+    pub fn set_export(&mut self, export: Option<Export>) {
+        if let Some(old) = std::mem::replace(&mut self.data.export, export.map(Box::new)) {
+            old.end(&mut self.data.sweeper.garbage);
+        }
+    }
+
+    /// Returns the export, if there is one.
+    pub fn export(&mut self) -> Option<&mut Export> {
+        self.data.export.as_deref_mut()
+    }
+
+    /// Appends [records](model::shards::records) of the export's current round to `out`.
+    pub fn continue_export(&mut self, out: &mut Vec<u8>) -> Option<ExportStop> {
+        let data = &mut self.data;
+        Some(data.export.as_mut()?.fill(&data.keyspace, &mut data.sweeper.garbage, out))
+    }
+
+    /// Makes the export's next round send `key` in full.
+    pub fn export_again(&mut self, key: &[u8]) {
+        if let Some(export) = &mut self.data.export {
+            export.resend(key, &mut self.data.sweeper.garbage);
+        }
+    }
+
+    /// Estimates the memory of the items in `slots`, from a sample and from the longest queues.
+    pub fn estimate_bytes(&self, slots: &Slots) -> u64 {
+        let keyspace = &self.data.keyspace;
+        let (mut cursor, mut examined) = (0, 0);
+        let (mut small_bytes, mut large_bytes) = (0, 0);
+        while cursor < SHARDS && examined < MAX_EXAMINED {
+            let (passed, items) = keyspace.table.next_items(cursor);
+            cursor += passed;
+            for item in items.inspect(|_| examined += 1).filter(|item| keyspace.is_alive(*item)) {
+                if keyspace.table.db_of(item) == 0 && slots.contains(slot_of(item.key())) {
+                    let is_large = item.memory_bytes() >= LARGE_ITEM_BYTES;
+                    *if is_large { &mut large_bytes } else { &mut small_bytes } +=
+                        item.memory_bytes();
+                }
+            }
+        }
+        let queues = self.longest_queues().iter().filter(|it| slots.contains(slot_of(&it.key)));
+        let queues = queues.filter_map(|it| Some(keyspace.get(0, &it.key)?.memory_bytes()));
+        let queue_bytes = queues.filter(|bytes| *bytes >= LARGE_ITEM_BYTES).sum();
+        let estimate = small_bytes * SHARDS as u64 / cursor as u64 + large_bytes.max(queue_bytes);
+        estimate.min(self.size(0).bytes)
+    }
+
+    /// Scans a part of the table from `cursor`, which starts at 0, and appends a removal to `changes`
+    /// for each foreign item in `slots`. Returns the next cursor, or `None` at the end of the table.
+    pub fn find_leftovers(
+        &self,
+        slots: &Slots,
+        mut cursor: usize,
+        changes: &mut Vec<u8>,
+    ) -> Option<usize> {
+        const MAX_CHANGES_BYTES: usize = 32 * 1024;
+        let keyspace = &self.data.keyspace;
+        let mut examined = 0;
+        while cursor < SHARDS && examined < MAX_EXAMINED && changes.len() < MAX_CHANGES_BYTES {
+            let (passed, items) = keyspace.table.next_items(cursor);
+            cursor += passed;
+            for item in items.inspect(|_| examined += 1).filter(|item| keyspace.is_alive(*item)) {
+                let (db, key) = (keyspace.table.db_of(item), item.key());
+                if slots.contains(slot_of(key)) && keyspace.is_foreign(db, key) {
+                    Effect { db, key, edit: Edit::Remove }.encode(changes);
+                }
+            }
+        }
+        (cursor < SHARDS).then_some(cursor)
+    }
+}
