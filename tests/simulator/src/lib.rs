@@ -77,7 +77,8 @@
 //!   `oracle/jobs`).
 //! - No client-side cache misses an invalidation (see `jobs/cacher.rs`).
 //! - A write goes to the database that results from the preceding swaps (see `oracle/swaps.rs`).
-//! - Each slot has one owner, and a shard stores and serves only its own keys (see `shards`).
+//! - Each slot has one owner, and a shard stores and serves only its own keys. Moving slots loses
+//!   nothing (see `shards`).
 //! - All keystores match a naive model, including cas tokens and flags. Locks survive eviction,
 //!   flushes and prefix deletes.
 //!
@@ -107,7 +108,8 @@
 //! | one run in | has |
 //! | ---: | --- |
 //! | 5 | hosts whose two nodes share a process |
-//! | 8 | a sharded deployment before the main cluster |
+//! | 8 | the setup of a sharded deployment before the main cluster |
+//! | 8 | slots that move between shards before the main cluster |
 //! | 10 | many concurrent transactions and a small session table, so the leader executes most transactions on top of entries that it has not applied |
 //! | 13 | followers that crash repeatedly, leaders that fail gradually, or damaged logs after a power failure |
 //! | 16 | standbys in another region |

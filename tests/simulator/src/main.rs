@@ -79,6 +79,9 @@ struct Arguments {
     /// Play without faults and clients
     #[arg(long)]
     idle: bool,
+    /// Play only the scenes that precede the main cluster, such as those with shards
+    #[arg(long)]
+    scenes_only: bool,
     /// Print all events of the run of `--seed`
     #[arg(long)]
     trace: bool,
@@ -131,6 +134,7 @@ fn simulate(arguments: &Arguments) -> Result<bool, String> {
         servers: arguments.servers.map(usize::from),
         slow: arguments.slow,
         idle: arguments.idle,
+        scenes_only: arguments.scenes_only,
         churn_us: arguments.churn.map(|seconds| seconds * 1_000_000),
         bug,
         ..Options::of_seed(arguments.seed.unwrap_or(1))

@@ -32,6 +32,8 @@ pub struct Options {
     pub slow: Option<Slow>,
     /// Play without faults and clients.
     pub idle: bool,
+    /// Play only the scenes that precede the main cluster, such as those with shards.
+    pub scenes_only: bool,
     /// A bug to plant.
     pub bug: Option<Bug>,
     /// Whether to record a timeline.
@@ -50,6 +52,7 @@ impl Options {
             churn_us: None,
             slow: None,
             idle: false,
+            scenes_only: false,
             bug: None,
             trace: false,
         }
@@ -116,6 +119,7 @@ pub fn run(options: Options) -> Report {
     let play = || match crate::connection::play(options.seed)
         .and_then(|_| crate::shards::play(options.seed))
     {
+        Ok(_) if options.scenes_only => {}
         Ok(_) => world.play(),
         Err(violation) => world.out.watch.fail(violation),
     };

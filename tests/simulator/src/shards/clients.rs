@@ -89,11 +89,11 @@ impl Clients {
             let layouts = &clusters[cluster].layouts[layout..];
             let allowed = Vec::from_iter(layouts.iter().map(|it| command.outcome(it.as_deref())));
 
-            // A leader refuses a memcached write as soon as its log holds a reservation, even one
-            // that is never committed.
+            // A leader refuses a memcached write if its log ends with a reservation. That reservation
+            // may never be committed, or the next leader may already have released it.
             let is_early = outcome == Outcome::Unsupported
                 && matches!(command, Command::MemcachedSet(_))
-                && layouts.iter().any(Option::is_some);
+                && clusters[cluster].layouts.iter().any(Option::is_some);
             if !allowed.contains(&outcome) && !is_early {
                 return Err(Violation::new(
                     "a shard serves exactly the commands for its own slots",
@@ -133,7 +133,7 @@ impl Command {
             return Outcome::Served;
         };
         let slot = |key: &str| slot_of(key.as_bytes());
-        let is_own = |key: &str| layout.own_member().owns(slot(key));
+        let is_own = |key: &str| layout.holds(slot(key));
         let route = |key: &str| match is_own(key) {
             true => Outcome::Served,
             false => {

@@ -4,28 +4,21 @@ use std::sync::Arc;
 use std::sync::mpsc::{Receiver, Sender, channel};
 
 use bytes::BytesMut;
-use cluster::control::{MemberInfo, ToPeer};
-use cluster::ids::{ClusterId, FolderId};
+use cluster::control::ToPeer;
 use frontend::{Batch, BatchOrigin, FinishedBatch};
 use model::request::Request;
 use model::shards::{Host, Layout};
-use model::version::NEWEST;
-use raft::{
-    Config, DurableMark, Envelope, HardState, Index, Membership, NodeId, RestoredState,
-    SnapshotMeta, Time,
-};
-use replica::requests::{Actions, Driver, Node, Now, ProcessInfo, encode_raft_info};
+use model::transaction::Reply;
+use raft::{Envelope, Index, NodeId, Time};
+use replica::requests::Now;
 use state::command::Payload;
 use state::keystore::{Keystore, KeystoreLimits};
 
-use super::invariants;
-use crate::disk::{decode_keystore, encode_keystore};
+use super::server::{Checkpoint, Disk, SERVERS, Server};
 use crate::oracle::Violation;
 use crate::rng::Rng;
 
-const SERVERS: [NodeId; 3] = [NodeId(1), NodeId(2), NodeId(3)];
-
-const TICK_MS: u64 = 50;
+const TICK_US: Time = 50_000;
 
 /// The longest delay of a message or a sync.
 const MAX_DELAY_US: Time = 6_000;
@@ -42,20 +35,20 @@ pub(super) struct Cluster {
     isolated: Option<(NodeId, std::ops::Range<Time>)>,
     /// The highest index that any server has applied.
     applied: Index,
-}
-
-struct Server {
-    driver: Driver,
-    actions: Actions,
-    is_syncing: bool,
-    has_input: bool,
+    /// How far the clocks of the cluster's machines are ahead.
+    pub(super) skew_ms: u64,
+    /// The size of the largest entry that a server has written.
+    pub(super) largest_entry_bytes: usize,
 }
 
 enum Input {
     Raft(Envelope<Payload>),
     Clock(NodeId, ToPeer),
-    Synced(DurableMark),
+    Synced,
 }
+
+/// Checks the state of a cluster after one of its servers has applied entries that no other has.
+pub(super) type Observer<'a> = &'a mut dyn FnMut(&Cluster, &Keystore) -> Result<(), Violation>;
 
 /// The reply to a request that has been submitted.
 pub(super) struct Pending(Receiver<FinishedBatch>);
@@ -78,34 +71,74 @@ impl Pending {
             false => "-UNKNOWN the server has stopped".to_owned(),
         })
     }
+
+    /// Returns the result of a transaction with a packed reply, once it has arrived. The result is
+    /// `None` if the request failed because of a fault, and may or may not have been executed.
+    pub(super) fn poll_packed(&self) -> Option<Option<Reply>> {
+        Some(self.0.try_recv().ok()?.result_of_transaction().ok().map(Reply::unpacked))
+    }
 }
 
 impl Cluster {
-    pub(super) fn new(number: usize, now: Now, rng: &mut Rng) -> Self {
-        let empty = || (Keystore::new(KeystoreLimits::default()), SnapshotMeta::default());
-        Cluster::start(number, now, rng, empty)
-    }
-
-    /// Starts a new cluster from a backup of this one, as `store restore` does.
-    pub(super) fn restore(&self, number: usize, now: Now, rng: &mut Rng) -> Self {
-        let drivers = self.servers.iter().map(|server| &server.driver);
-        let newest = drivers.max_by_key(|it| it.keystore().applied()).expect("there are servers");
-        let (index, term) = (newest.keystore().applied(), newest.node().term());
-        let meta = SnapshotMeta { index, term, membership: membership() };
-        let backup = encode_keystore(&newest.keystore().freeze().for_restore(), &meta);
-        let backup = backup.expect("no memory error has occurred");
-        Cluster::start(number, now, rng, || decode_keystore(&backup).expect("the backup is intact"))
-    }
-
-    fn start(
-        number: usize,
-        now: Now,
-        rng: &mut Rng,
-        state: impl Fn() -> (Keystore, SnapshotMeta),
-    ) -> Self {
-        let servers = Vec::from(SERVERS.map(|id| Server::new(number, id, now, rng, state())));
+    pub(super) fn start(number: usize, now: Now, rng: &mut Rng, state: &Checkpoint) -> Self {
+        let start = |id| Server::start(number, id, now, rng, Disk::with(state.clone()));
+        let servers = Vec::from(SERVERS.map(start));
         let layouts = vec![servers[0].driver.keystore().settings().recorded_layout().cloned()];
-        Cluster { number, layouts, servers, in_flight: Vec::new(), isolated: None, applied: 0 }
+        let (in_flight, isolated, applied, skew_ms, largest_entry_bytes) = Default::default();
+        Cluster {
+            number,
+            layouts,
+            servers,
+            in_flight,
+            isolated,
+            applied,
+            skew_ms,
+            largest_entry_bytes,
+        }
+    }
+
+    fn newest(&self) -> &Server {
+        self.servers
+            .iter()
+            .max_by_key(|it| it.driver.keystore().applied())
+            .expect("the cluster runs")
+    }
+
+    /// Returns the newest state that a server has applied.
+    pub(super) fn keystore(&self) -> &Keystore {
+        self.newest().driver.keystore()
+    }
+
+    /// Returns the state from which `store restore` would start a copy of this cluster.
+    pub(super) fn backup(&self) -> Checkpoint {
+        let Server { driver, disk, .. } = self.newest();
+        let mut backup = Checkpoint::of(driver.keystore(), driver.node().term().max(1), true);
+        backup.message_bytes = disk.checkpoint.message_bytes;
+        backup
+    }
+
+    /// Cuts the power of the leader or of all servers, which restart at once. Each server may or may
+    /// not keep the batch that it was syncing.
+    pub(super) fn cut_power(&mut self, now: Now, hits_all: bool, rng: &mut Rng) {
+        let (now, leader) = (self.local(now), self.pick_leader(rng));
+        for (index, server) in self.servers.iter_mut().enumerate() {
+            if hits_all || leader == Some(index) {
+                let mut disk = std::mem::take(&mut server.disk);
+                disk.unsynced.take_if(|_| rng.chance(500));
+                disk.sync();
+                self.in_flight.retain(|(_, to, _)| *to != SERVERS[index]);
+                *server = Server::start(self.number, SERVERS[index], now, rng, disk);
+            }
+        }
+    }
+
+    pub(super) fn set_limits(&mut self, limits: KeystoreLimits) {
+        self.servers.iter_mut().for_each(|it| it.driver.keystore_mut().set_limits(limits));
+    }
+
+    /// Returns `now` as the cluster's machines see it.
+    fn local(&self, now: Now) -> Now {
+        Now { wall_ms: now.wall_ms + self.skew_ms, ..now }
     }
 
     pub(super) fn stop(&mut self) {
@@ -118,12 +151,16 @@ impl Cluster {
 
     /// Returns the id by which layouts refer to this cluster.
     pub(super) fn id(&self) -> String {
-        format!("cluster-{}", self.number)
+        Cluster::id_of(self.number)
     }
 
-    /// Returns the address at which clients would reach this cluster.
-    pub(super) fn host(&self) -> Host {
-        let address = ([10, 0, 0, self.number as u8], 5002).into();
+    pub(super) fn id_of(number: usize) -> String {
+        format!("cluster-{number}")
+    }
+
+    /// Returns the address at which clients would reach the cluster `number`.
+    pub(super) fn host_of(number: usize) -> Host {
+        let address = ([10, 0, 0, number as u8], 5002).into();
         Host { client: address, peer: address }
     }
 
@@ -134,7 +171,7 @@ impl Cluster {
 
     /// Submits `request` to a server that believes that it leads, if there is one.
     pub(super) fn submit(&mut self, now: Now, request: Request, rng: &mut Rng) -> Option<Pending> {
-        let index = self.pick_leader(rng)?;
+        let (now, index) = (self.local(now), self.pick_leader(rng)?);
         let server = &mut self.servers[index];
         let (sender, receiver) = channel();
         let batch = Batch::new(vec![request], BytesMut::new(), 0, Arc::new(Origin(sender)));
@@ -157,7 +194,13 @@ impl Cluster {
     }
 
     /// Delivers the inputs that are due, and runs a turn of each server that has work.
-    pub(super) fn step(&mut self, now: Now, rng: &mut Rng) -> Result<(), Violation> {
+    pub(super) fn step(
+        &mut self,
+        now: Now,
+        rng: &mut Rng,
+        observer: Observer<'_>,
+    ) -> Result<(), Violation> {
+        let now = self.local(now);
         let due = Vec::from_iter(self.in_flight.extract_if(.., |(at, ..)| *at <= now.mono_us));
         for (_, to, input) in due {
             let server = &mut self.servers[to.0 as usize - 1];
@@ -168,28 +211,28 @@ impl Cluster {
                     let answer = server.driver.handle_clock_message(now, from, &message);
                     server.actions.peer_messages.extend(answer.map(|answer| (from, answer)));
                 }
-                Input::Synced(mark) => {
-                    server.is_syncing = false;
+                Input::Synced => {
+                    let mark = server.disk.sync().expect("a batch is being synced");
                     server.driver.handle_synced(now, mark);
                 }
             }
         }
         for index in 0..self.servers.len() {
             let Server { driver, has_input, .. } = &mut self.servers[index];
-            let is_tick = now.wall_ms.is_multiple_of(TICK_MS);
+            let is_tick = now.mono_us.is_multiple_of(TICK_US);
             if is_tick {
                 driver.handle_tick(now);
             }
             if std::mem::take(has_input) || is_tick || driver.poll_timeout() <= now.mono_us {
                 self.turn(index, now, rng);
-                self.observe(index)?;
+                self.observe(index, observer)?;
             }
         }
         Ok(())
     }
 
     fn turn(&mut self, index: usize, now: Now, rng: &mut Rng) {
-        let (own, Server { driver, actions, is_syncing, .. }) =
+        let (own, Server { driver, actions, disk, .. }) =
             (SERVERS[index], &mut self.servers[index]);
         let isolated = self.isolated.as_ref().filter(|(_, period)| period.contains(&now.mono_us));
         let is_cut = |to: NodeId| to != own && isolated.is_some_and(|it| [own, to].contains(&it.0));
@@ -201,15 +244,23 @@ impl Cluster {
         driver.handle_timeout(now);
         driver.work_in_background(now);
         loop {
-            actions.log_is_busy = *is_syncing;
+            actions.log_is_busy = disk.unsynced.is_some();
             driver.poll_actions(now, actions, |_, _| {});
             actions.send.drain(..).for_each(|envelope| send(envelope.to, Input::Raft(envelope)));
             for (to, message) in actions.peer_messages.drain(..) {
                 send(to, Input::Clock(own, message));
             }
-            if let Some(persist) = actions.persist.take_if(|_| !*is_syncing) {
-                *is_syncing = true;
-                send(own, Input::Synced(persist.mark));
+            if let Some(persist) = actions.persist.take_if(|_| disk.unsynced.is_none()) {
+                let sizes = persist.entries.iter().map(|entry| match &entry.body {
+                    raft::Body::Command(payload) => payload.0.len(),
+                    _ => 0,
+                });
+                self.largest_entry_bytes = sizes.fold(self.largest_entry_bytes, usize::max);
+                disk.unsynced = Some(persist);
+                send(own, Input::Synced);
+            }
+            for fetch in std::mem::take(&mut actions.fetch) {
+                driver.node_mut().fetched(now.mono_us, fetch.peer, disk.read(&fetch));
             }
 
             // A server that has lost the lead has no link for forwarding, so its requests time out.
@@ -229,7 +280,7 @@ impl Cluster {
     }
 
     /// Checks a server's state, and records its layout if no other server has applied more.
-    fn observe(&mut self, index: usize) -> Result<(), Violation> {
+    fn observe(&mut self, index: usize, observer: Observer<'_>) -> Result<(), Violation> {
         let keystore = self.servers[index].driver.keystore();
         if keystore.applied() <= self.applied {
             return Ok(());
@@ -239,57 +290,6 @@ impl Cluster {
         if self.layouts.last() != Some(&layout) {
             self.layouts.push(layout);
         }
-        invariants::check_stored_keys(self.number, keystore)
-    }
-}
-
-fn member_info(id: NodeId) -> MemberInfo {
-    MemberInfo {
-        folder: FolderId(u128::from(id.0)),
-        name: format!("srv-{}", id.0),
-        peer: ([127, 0, 0, 1], 7000 + id.0 as u16).into(),
-        client: ([127, 0, 0, 1], 11000 + id.0 as u16).into(),
-        incarnation: None,
-        standby: false,
-    }
-}
-
-fn membership() -> Membership {
-    Membership::from_voters(SERVERS.map(|id| (id, encode_raft_info(&member_info(id)))))
-}
-
-impl Server {
-    fn new(
-        cluster: usize,
-        id: NodeId,
-        now: Now,
-        rng: &mut Rng,
-        (keystore, meta): (Keystore, SnapshotMeta),
-    ) -> Self {
-        let restored = RestoredState {
-            hard_state: HardState { term: meta.term, vote: None },
-            commit: meta.index,
-            snapshot: SnapshotMeta { membership: membership(), ..meta },
-            spans: Vec::new(),
-            memberships: Vec::new(),
-            entries: Vec::new(),
-            floor: None,
-        };
-        let process = ProcessInfo {
-            info: member_info(id),
-            cluster: ClusterId(cluster as u128 + 1),
-            pid: 1,
-            counters: Arc::default(),
-            started_ms: now.wall_ms,
-            session_seed: rng.next(),
-            newest: NEWEST,
-        };
-        let node = Node::new(now.mono_us, Config::new(id, rng.next()), restored);
-        let mut driver = Driver::new(node, keystore, process);
-        driver.limit_scripts_by_steps();
-        for peer in SERVERS.into_iter().filter(|peer| *peer != id) {
-            driver.handle_link_up(peer, NEWEST);
-        }
-        Server { driver, actions: Actions::default(), is_syncing: false, has_input: true }
+        observer(self, keystore)
     }
 }

@@ -11,9 +11,8 @@ use crate::oracle::Violation;
 /// Checks that a shard stores only keys of its own slots. Any other key would be hidden.
 pub(super) fn check_stored_keys(cluster: usize, keystore: &Keystore) -> Result<(), Violation> {
     let Some(layout) = keystore.settings().shard_layout() else { return Ok(()) };
-    let is_own = |key: &str| {
-        layout.stage != Stage::Reserved && layout.own_member().owns(slot_of(key.as_bytes()))
-    };
+    let is_own =
+        |key: &str| layout.stage != Stage::Reserved && layout.holds(slot_of(key.as_bytes()));
     match KEYS
         .into_iter()
         .find(|key| !is_own(key) && keystore.lookup(key.as_bytes(), false).is_ok())
@@ -37,7 +36,8 @@ pub(super) fn check_ownership(clusters: &[Cluster]) -> Result<(), Violation> {
             let has_joined = other.layout().is_some_and(|it| {
                 it.deployment == layout.deployment && it.stage != Stage::Proposed
             });
-            let overlaps = active_layout(other).is_some_and(|it| share_slots(layout, it));
+            let overlaps = active_layout(other)
+                .is_some_and(|it| it.held_slots().overlaps(&layout.held_slots()));
             if overlaps || (is_member && !has_joined) {
                 return Err(Violation::new(
                     "each slot has one owner",
@@ -56,11 +56,4 @@ pub(super) fn check_ownership(clusters: &[Cluster]) -> Result<(), Violation> {
 
 fn active_layout(cluster: &Cluster) -> Option<&Layout> {
     cluster.layout().filter(|layout| layout.stage == Stage::Active)
-}
-
-fn share_slots(one: &Layout, other: &Layout) -> bool {
-    let starts_in = |one: &Layout, other: &Layout| {
-        one.own_member().slots.iter().any(|range| other.own_member().owns(range.first))
-    };
-    starts_in(one, other) || starts_in(other, one)
 }

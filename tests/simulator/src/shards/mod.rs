@@ -10,15 +10,18 @@
 //!
 //! | module | contents |
 //! | --- | --- |
-//! | `cluster` | the servers of one cluster, with their network and disks |
+//! | `server`, `cluster` | the servers of one cluster, with their network and disks |
 //! | `operator` | an operator who carries out the steps of the production planner |
 //! | `clients` | the clients' commands, and the replies that each layout allows |
 //! | `invariants` | the rules for the clusters' states |
+//! | `moving` | a separate scene, in which slots move between the shards |
 
 mod clients;
 mod cluster;
 mod invariants;
+mod moving;
 mod operator;
+mod server;
 
 use model::shards::Stage;
 use replica::requests::Now;
@@ -28,11 +31,12 @@ use crate::rng::Rng;
 use clients::Clients;
 use cluster::Cluster;
 use operator::{Operator, Progress};
+use server::Checkpoint;
 
 /// The stream of the seed's random numbers.
 const STREAM: u64 = 0x5_4a2d;
 
-/// The share of seeds that play this scene, in thousandths.
+/// The share of seeds that play each scene, in thousandths.
 const SHARE: u64 = 125;
 
 const STEP_MS: u64 = 2;
@@ -44,14 +48,16 @@ const SETUP_LIMIT_MS: u64 = 60_000;
 /// comes first in any list, so repeating those two resolves every unfinished setup.
 const LISTS: [&[usize]; 4] = [&[0, 1, 2], &[1, 0, 2], &[0, 2, 1], &[0, 1]];
 
-/// Plays the scene, if `seed` has one. Returns the number of replies that were checked.
+/// Plays a scene, if `seed` has one. Returns the number of replies that were checked.
 pub(crate) fn play(seed: u64) -> Result<usize, Violation> {
     let mut rng = Rng::new(seed, STREAM);
     if !rng.chance(SHARE) {
-        return Ok(0);
+        return if rng.below(1000 - SHARE) < SHARE { moving::play(rng) } else { Ok(0) };
     }
     let now = Now { mono_us: 1_000_000, wall_ms: 1_700_000_000_000 };
-    let clusters = (0..3).map(|number| Cluster::new(number, now, &mut rng)).collect();
+    let clusters = (0..3)
+        .map(|number| Cluster::start(number, now, &mut rng, &Checkpoint::default()))
+        .collect();
     let mut scene = Scene { rng, now, clusters, clients: Clients::default(), has_faults: true };
     scene.compete()?;
     scene.has_faults = false;
@@ -108,7 +114,7 @@ impl Scene {
     /// Restores a shard while the original is running, and then replaces the original.
     fn restore(&mut self) -> Result<(), Violation> {
         let original = self.rng.below(3) as usize;
-        let copy = self.clusters[original].restore(3, self.now, &mut self.rng);
+        let copy = Cluster::start(3, self.now, &mut self.rng, &self.clusters[original].backup());
         self.clusters.push(copy);
         self.wait(1_000)?;
         self.clusters[original].stop();
@@ -153,7 +159,9 @@ impl Scene {
             if *has_faults && rng.below(2_000) == 0 {
                 cluster.isolate_leader(*now, rng);
             }
-            cluster.step(*now, rng)?;
+            cluster.step(*now, rng, &mut |it, keystore| {
+                invariants::check_stored_keys(it.number, keystore)
+            })?;
         }
         invariants::check_ownership(clusters)?;
         clients.check_replies(clusters)

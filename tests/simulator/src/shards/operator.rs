@@ -26,11 +26,18 @@ pub(super) struct Operator {
     pending: Option<(Pending, Option<Step>)>,
     /// The cluster to which a change has just been submitted.
     changing: Option<usize>,
+    pub(super) accepts_loss: bool,
 }
 
 impl Operator {
     pub(super) fn new(list: Vec<usize>) -> Self {
-        Operator { list, candidates: Vec::new(), pending: None, changing: None }
+        Operator {
+            list,
+            candidates: Vec::new(),
+            pending: None,
+            changing: None,
+            accepts_loss: false,
+        }
     }
 
     pub(super) fn take_changing(&mut self) -> Option<usize> {
@@ -56,7 +63,12 @@ impl Operator {
             return Progress::Working;
         }
 
-        let request = Request { new_deployment: rng.next(), readmits: true, replaces: None };
+        let request = Request {
+            new_deployment: rng.next(),
+            readmits: true,
+            replaces: None,
+            accepts_loss: self.accepts_loss,
+        };
         match setup::next_step(&self.candidates, request) {
             Ok(None) => Progress::Done,
             Ok(Some(step)) => {
@@ -91,7 +103,7 @@ fn candidate(cluster: &Cluster, reply: &str) -> Candidate {
     Candidate {
         label: cluster.id(),
         cluster: cluster.id(),
-        hosts: vec![cluster.host()],
+        hosts: vec![Cluster::host_of(cluster.number)],
         names: Vec::new(),
         layout: (!layout.is_empty()).then(|| layout.parse().expect("the layout is valid")),
         contents: serde_json::from_str(contents).expect("the contents are valid"),

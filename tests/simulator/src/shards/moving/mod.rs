@@ -1,0 +1,321 @@
+//! Simulates slots that move between three shards while clients use them.
+//!
+//! An operator keeps planning and cancelling moves. The shards' clocks differ, both in their Unix
+//! time and in their offset from it. Every step of a move attracts faults: leaders are cut off, single
+//! servers and entire shards lose power, memory runs short, and messages between the shards are lost,
+//! delayed and repeated.
+//!
+//! In the first act, nothing may be lost. In the second, clients also flush shards, and shards are
+//! replaced by backups from arbitrary steps of earlier moves. Data may be lost then, but slots may not.
+//! After each act, the leaders must finish or undo all moves by themselves.
+//!
+//! | module | contents |
+//! | --- | --- |
+//! | `courier` | carries messages between the shards, as a load balancer does |
+//! | `call` | a command that follows redirections |
+//! | `registers`, `queue`, `noise` | the clients, and the checks of their replies |
+//! | `states` | the rules for the shards' states |
+
+mod call;
+mod courier;
+mod noise;
+mod queue;
+mod registers;
+mod states;
+
+use model::commands::SET_LAYOUT;
+use model::operation::{CHANNELS_DB, Stamp};
+use model::settings::{EvictionPolicy, SHARD_LAYOUT};
+use model::shards::{
+    ImportStage, Layout, Member, Moves, SlotMap, SlotRange, Slots, Stage, Transfer, slot_of,
+};
+use model::transaction::{Edit, Effect, Effects};
+use model::version::NEWEST;
+use raft::Time;
+use replica::requests::Now;
+use state::command::{Action, Command, HOUSEKEEPING_REPLY};
+use state::keystore::{Keystore, KeystoreLimits};
+
+use super::cluster::Cluster;
+use super::operator::{Operator, Progress};
+use super::server::Checkpoint;
+use super::{SETUP_LIMIT_MS, STEP_MS};
+use crate::oracle::Violation;
+use crate::rng::Rng;
+use call::{Network, TAGS, request};
+use courier::Courier;
+use noise::Noise;
+use queue::Queue;
+use registers::Register;
+use states::States;
+
+/// The time within which undisturbed leaders must end all moves.
+const SETTLING_LIMIT_MS: u64 = 90_000;
+
+/// Plays the scene. Returns the number of replies and handovers that were checked.
+pub(super) fn play(rng: Rng) -> Result<usize, Violation> {
+    let mut scene = Scene::new(rng);
+    scene.wait(800)?;
+    scene.act(false)?;
+    scene.queue.check_ledger(&scene.network)?;
+    if scene.network.rng.chance(500) {
+        scene.network.may_lose_data = true;
+        scene.act(true)?;
+    }
+    Ok(scene.network.replies + scene.states.handovers)
+}
+
+struct Scene {
+    network: Network,
+    /// The number of the cluster that currently is each shard.
+    shards: [usize; 3],
+    couriers: [Courier; 3],
+    registers: Vec<Register>,
+    queue: Queue,
+    noise: Noise,
+    states: States,
+    has_faults: bool,
+    /// When each shard will suffer its next fault.
+    faults: Vec<(Time, usize)>,
+    /// A backup of each shard from some earlier step.
+    backups: [Option<Checkpoint>; 3],
+    /// The number of layouts of each cluster that the scene has reacted to.
+    seen_layouts: Vec<usize>,
+}
+
+impl Scene {
+    fn new(mut rng: Rng) -> Scene {
+        let now = Now { mono_us: 1_000_000, wall_ms: 1_700_000_000_000 };
+        let message_bytes = *rng.pick(&[4096, 8192]);
+        let clusters = Vec::from_iter((0..3).map(|number| {
+            let mut state = first_state(number, now, &mut rng);
+            state.message_bytes = Some(message_bytes);
+            let mut cluster = Cluster::start(number, now, &mut rng, &state);
+            cluster.skew_ms = *rng.pick(&[0, 0, 20, 300]);
+            cluster
+        }));
+        Scene {
+            registers: Register::all(),
+            queue: Queue::new(&mut rng),
+            network: Network { now, rng, clusters, may_lose_data: false, replies: 0 },
+            shards: [0, 1, 2],
+            couriers: Default::default(),
+            noise: Noise::default(),
+            states: States::default(),
+            has_faults: false,
+            faults: Vec::new(),
+            backups: Default::default(),
+            seen_layouts: vec![1; 3],
+        }
+    }
+
+    /// Moves slots under faults for a while, and then lets everything settle.
+    fn act(&mut self, restores: bool) -> Result<(), Violation> {
+        self.has_faults = true;
+        let mut form = Operator::new(self.shards.to_vec());
+        for _ in 0..self.network.rng.between(1_500, 4_000) / STEP_MS {
+            self.operate();
+            if restores && self.network.rng.below(500) == 0 {
+                self.restore()?;
+                form = Operator::new(self.shards.to_vec());
+            }
+
+            // An operator repeats `store shards form` now and then, which spreads the routing hints.
+            let Network { now, rng, clusters, .. } = &mut self.network;
+            if rng.chance(50) && form.advance(*now, clusters, rng) != Progress::Working {
+                form = Operator::new(self.shards.to_vec());
+            }
+            self.step()?;
+        }
+        self.has_faults = false;
+        self.settle()
+    }
+
+    fn layout(&self, shard: usize) -> &Layout {
+        self.network.clusters[self.shards[shard]].layout().expect("the cluster is a shard")
+    }
+
+    /// Sometimes plans a move or cancels one.
+    fn operate(&mut self) {
+        let shard = self.network.rng.below(3) as usize;
+        let old = self.layout(shard).clone();
+        let Network { now, rng, clusters, .. } = &mut self.network;
+        let mut new = old.next(old.stage);
+        if old.moves.plan.is_empty() && rng.chance(15) {
+            let tags = TAGS.iter().filter(|_| rng.chance(600));
+            let slots =
+                Slots::from_iter(tags.map(|tag| SlotRange::single(slot_of(tag.as_bytes()))));
+            let to = (old.own + rng.below(2) as u16) % 3 + 1;
+            let slots = &slots & &old.held_slots();
+            new.moves.plan.extend((!slots.is_empty()).then_some(Transfer { to, slots }));
+        } else if rng.chance(1) {
+            new.moves.plan.clear();
+        }
+        if new.moves != old.moves {
+            let args = [SET_LAYOUT, &Layout::token(Some(&old)), &new.to_string()];
+            clusters[self.shards[shard]].submit(*now, request(&args), rng);
+        }
+    }
+
+    /// Replaces a shard with its backup, if it has one.
+    fn restore(&mut self) -> Result<(), Violation> {
+        let Network { now, rng, clusters, .. } = &mut self.network;
+        let shard = rng.below(3) as usize;
+        let Some(backup) = self.backups[shard].take() else { return Ok(()) };
+        let mut copy = Cluster::start(clusters.len(), *now, rng, &backup);
+        let original = &mut clusters[self.shards[shard]];
+        copy.skew_ms = original.skew_ms;
+        original.stop();
+        self.shards[shard] = copy.number;
+        clusters.push(copy);
+        self.seen_layouts.push(1);
+        self.form(false)
+    }
+
+    /// Repeats `store shards form --readmit` until it succeeds.
+    fn form(&mut self, accepts_loss: bool) -> Result<(), Violation> {
+        let mut operator = None;
+        let mut refusal = String::new();
+        for _ in 0..SETUP_LIMIT_MS / STEP_MS {
+            let Network { now, rng, clusters, .. } = &mut self.network;
+            let running = operator.get_or_insert_with(|| Operator::new(self.shards.to_vec()));
+            running.accepts_loss = accepts_loss;
+            match running.advance(*now, clusters, rng) {
+                Progress::Working => {}
+                Progress::Failed(why) => (operator, refusal) = (None, why),
+                Progress::Done
+                    if (0..3)
+                        .all(|it| !accepts_loss || self.layout(it).moves.missing.is_empty()) =>
+                {
+                    return Ok(());
+                }
+                Progress::Done => operator = None,
+            }
+            self.step()?;
+        }
+        Err(Violation::new("a restored shard can be readmitted", refusal))
+    }
+
+    /// Waits until all moves and commands have ended, and checks that every slot is served.
+    fn settle(&mut self) -> Result<(), Violation> {
+        self.queue.is_stopping = true;
+        for _ in 0..SETTLING_LIMIT_MS / STEP_MS {
+            self.step()?;
+            let is_idle = |scene: &Scene| {
+                scene.queue.is_idle() && (0..3).all(|shard| scene.layout(shard).moves.is_idle())
+            };
+            if is_idle(self) && self.faults.is_empty() {
+                // This also makes each shard commit the entries that it has not applied yet.
+                self.form(self.network.may_lose_data)?;
+                if is_idle(self) {
+                    self.queue.is_stopping = false;
+                    return states::check_at_rest(self.shards.map(|it| &self.network.clusters[it]));
+                }
+            }
+        }
+        let layouts = [0, 1, 2].map(|shard| self.layout(shard).to_string());
+        Err(Violation::new("the leaders finish or undo every move", layouts.join("\n")))
+    }
+
+    fn wait(&mut self, time_ms: u64) -> Result<(), Violation> {
+        (0..time_ms / STEP_MS).try_for_each(|_| self.step())
+    }
+
+    fn step(&mut self) -> Result<(), Violation> {
+        self.network.now.mono_us += STEP_MS * 1_000;
+        self.network.now.wall_ms += STEP_MS;
+        self.registers.iter_mut().try_for_each(|register| register.advance(&mut self.network))?;
+        self.queue.advance(&mut self.network)?;
+        self.noise.advance(&mut self.network)?;
+        for (shard, courier) in self.couriers.iter_mut().enumerate() {
+            courier.advance(&mut self.network, self.shards, shard, self.has_faults);
+        }
+        let Network { now, rng, clusters, .. } = &mut self.network;
+        for number in self.shards {
+            let observer = &mut |cluster: &Cluster, keystore: &Keystore| {
+                self.states.observe(cluster, keystore)
+            };
+            clusters[number].step(*now, rng, observer)?;
+        }
+        self.inject_faults()
+    }
+
+    /// Schedules faults and takes backups when a move has made a step, and injects the due faults.
+    fn inject_faults(&mut self) -> Result<(), Violation> {
+        let Network { now, rng, clusters, .. } = &mut self.network;
+        for (shard, number) in self.shards.into_iter().enumerate() {
+            let count = clusters[number].layouts.len();
+            if std::mem::replace(&mut self.seen_layouts[number], count) == count {
+                continue;
+            }
+            super::invariants::check_ownership(clusters)?;
+            if rng.chance(150) {
+                self.backups[shard] = Some(clusters[number].backup());
+            }
+
+            // The most delicate moment is the one between the last copy and the activation.
+            let import = clusters[number].layout().and_then(|layout| layout.moves.import.as_ref());
+            let source = import.filter(|it| it.stage == ImportStage::Prepared).map(|it| it.from);
+            if self.has_faults && rng.chance(if source.is_some() { 400 } else { 30 }) {
+                let victim =
+                    source.filter(|_| rng.chance(700)).map_or(shard, |id| usize::from(id) - 1);
+                self.faults.push((now.mono_us + rng.below(24_000), victim));
+            }
+        }
+        if self.has_faults && rng.below(1_500) == 0 {
+            self.faults.push((now.mono_us, rng.below(3) as usize));
+        }
+        for (_, shard) in self.faults.extract_if(.., |(at, _)| *at <= now.mono_us) {
+            match rng.below(6) {
+                0 | 1 => clusters[self.shards[shard]].isolate_leader(*now, rng),
+                2 => self.couriers[shard].cut_off(*now, rng),
+                kind => clusters[self.shards[shard]].cut_power(*now, kind == 3, rng),
+            }
+        }
+
+        // While memory is short, a shard evicts keys with a TTL, and then refuses writes.
+        for cluster in clusters.iter_mut().filter(|cluster| cluster.is_running()) {
+            let memory_bytes = match rng.below(1_200) {
+                0 if self.has_faults => Some(cluster.keystore().size(0).bytes),
+                1..12 => None,
+                _ => continue,
+            };
+            cluster.set_limits(KeystoreLimits {
+                memory_bytes,
+                policy: EvictionPolicy::VolatileRandom,
+            });
+        }
+        Ok(())
+    }
+}
+
+/// Returns the state of an empty shard of a new deployment. Its clock may have been set back.
+fn first_state(number: usize, now: Now, rng: &mut Rng) -> Checkpoint {
+    let member = |number: usize| Member {
+        id: number as u16 + 1,
+        cluster: Cluster::id_of(number),
+        generation: 1,
+        is_removed: false,
+        hosts: vec![Cluster::host_of(number)],
+        names: Vec::new(),
+    };
+    let layout = Layout {
+        deployment: 1,
+        revision: 0,
+        stage: Stage::Active,
+        own: number as u16 + 1,
+        members: (0..3).map(member).collect(),
+        slots: SlotMap::even(3),
+        moves: Moves::default(),
+    };
+    let (json, mut changes) = (layout.to_string(), Vec::new());
+    let edit = Edit::Configure(json.as_bytes());
+    Effect { db: CHANNELS_DB, key: SHARD_LAYOUT.as_bytes(), edit }.encode(&mut changes);
+    let effects = Effects { reply: HOUSEKEEPING_REPLY, changes: &changes, ..Effects::default() };
+
+    let offset_ms = *rng.pick(&[0, 0, 7_000, 86_400_000]);
+    let stamp = Stamp { clock_ms: now.wall_ms + offset_ms, offset_ms, version: NEWEST };
+    let mut keystore = Keystore::seeded(KeystoreLimits::default(), rng.next());
+    keystore.apply(1, &Command::new(stamp, None, Action::Effects(effects)));
+    Checkpoint::of(&keystore, 1, false)
+}
