@@ -1,4 +1,4 @@
-"""Three shards on three machines, started as in docs/reference/scaling.md."""
+"""Shards on three machines, started as in docs/reference/scaling.md."""
 
 import contextlib
 import os
@@ -17,9 +17,11 @@ PASSWORD = "secret"
 
 
 class Deployment(contextlib.ExitStack):
-    def __init__(self, store, is_guarded):
+    def __init__(self, store, is_guarded, shards=SHARDS, spares=0):
+        """`spares` further clusters are started, but are not shards yet."""
         super().__init__()
         self.program, self.is_guarded = store, is_guarded
+        self.shards, self.clusters = shards, shards + spares
         self.path = Path(self.enter_context(tempfile.TemporaryDirectory(prefix="store-shards-")))
         self.ips = [next(ADDRESSES) for _ in range(3)]
         self.hosts = {ip: [] for ip in self.ips}
@@ -49,7 +51,7 @@ class Deployment(contextlib.ExitStack):
         for ip in self.ips:
             self.callback(self.kill, ip)
             self.start(ip)
-        hosts = [f"{self.ips[0]}:{6379 + shard}" for shard in range(SHARDS)]
+        hosts = [f"{self.ips[0]}:{6379 + shard}" for shard in range(self.shards)]
         self.run(self.program, "shards", "form", *hosts, "--wait", "60s")
         self.await_all_hosts()
 
@@ -64,6 +66,17 @@ class Deployment(contextlib.ExitStack):
             raise Failed(f"{' '.join(map(str, command))}:\n{done.stdout}{done.stderr}")
         return done.stdout + done.stderr
 
+    def spawn(self, *arguments):
+        """Starts `store shards` with these arguments, and does not wait for it."""
+        command = [self.program, "shards", *arguments, "--lb", ",".join(self.seeds())]
+        options = {"stdout": subprocess.PIPE, "stderr": subprocess.STDOUT, "text": True}
+        process = subprocess.Popen(command, **options, **self.process_options())
+        self.callback(process.kill)
+        return process
+
+    def seeds(self):
+        return [f"{ip}:6379" for ip in self.ips]
+
     def cli(self, *arguments, program="redis-cli", host=None, stdin=""):
         command = [program, "-h", host or self.ips[0]]
         if self.is_guarded:
@@ -73,7 +86,7 @@ class Deployment(contextlib.ExitStack):
 
     def start(self, ip):
         """Starts the hosts of one machine."""
-        for shard in range(SHARDS):
+        for shard in range(self.clusters):
             peers = ",".join(f"{peer}:{5001 + 10 * shard}" for peer in self.ips)
             command = [self.program, "redis-server", "--join", peers, "--dir", f"{ip}-{shard}"]
             command += ["--ip", ip, "--port", str(6379 + shard), "--sport", str(5001 + 10 * shard)]
@@ -96,11 +109,11 @@ class Deployment(contextlib.ExitStack):
             self.hosts[ip].pop().wait()
 
     def await_all_hosts(self):
-        """Waits until every machine lists all nine hosts as serving."""
+        """Waits until every machine lists the hosts of all shards as serving."""
         deadline = time.monotonic() + 60
         for ip in self.ips:
             listed = ""
-            while listed.count(" connected") < SHARDS * len(self.ips):
+            while listed.count(" connected") < self.shards * len(self.ips):
                 if time.monotonic() > deadline:
                     logs = [it.read_text()[-1000:] for it in sorted(self.path.glob("*.log"))]
                     raise Failed("\n".join([f"{ip} does not list all hosts:", listed, *logs]))

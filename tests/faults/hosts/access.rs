@@ -2,7 +2,7 @@
 //! most recently configured.
 
 use std::collections::BTreeMap;
-use std::net::{Ipv4Addr, TcpStream};
+use std::net::{Ipv4Addr, SocketAddrV4, TcpStream};
 use std::path::PathBuf;
 use std::sync::Mutex;
 use std::time::Duration;
@@ -84,6 +84,22 @@ impl Access {
             ask(&mut connection, &format!("AUTH {password}"))?;
         }
         Ok(connection)
+    }
+
+    /// Like [`ask`], but follows redirections to other shards.
+    pub(super) fn ask_owner(&self, connection: &mut Redis, line: &str) -> Result<String, String> {
+        let mut reply = ask(connection, line);
+        // GLIDE and go-redis give up after this many.
+        for _ in 0..3 {
+            let moved = reply.as_ref().err().and_then(|error| error.strip_prefix("-MOVED "));
+            let Some((_, owner)) = moved.and_then(|it| it.split_once(' ')) else { break };
+            let owner: SocketAddrV4 = owner.parse().unwrap();
+            let connection = self.log_in(*owner.ip(), owner.port());
+            let mut connection =
+                connection.map_err(|why| format!("-TRYAGAIN no connection: {why}"))?;
+            reply = ask(&mut connection, line);
+        }
+        reply
     }
 
     /// The master, by the sentinel at `ip`.

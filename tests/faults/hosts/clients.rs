@@ -129,7 +129,7 @@ impl Client {
             7 => ("SET bitmap", format!(" {0}\u{1}{0}", "\0".repeat(6000))),
             _ => ("RPUSH list", format!(" {element}")),
         };
-        let reply = ask(connection, &format!("{command}{argument}"));
+        let reply = self.access.ask_owner(connection, &format!("{command}{argument}"));
         let mut ledger = self.shared.ledger.lock().unwrap();
         let number = |reply| elements(reply).last()?.trim_start_matches(':').parse::<usize>().ok();
         match (command, reply.as_deref().map(|reply| (reply, number(reply)))) {

@@ -16,7 +16,8 @@ pub(super) const POD_CONFIG: &str = "[lb]\nhttp = \"[::]:5080\"\n[server]\nhttp 
 
 /// The first command of the guides that has `words`.
 fn command_with(words: &str) -> String {
-    let pages = ["docs/high-availability.md", "docs/backups-and-regions.md"];
+    let pages =
+        ["docs/high-availability.md", "docs/backups-and-regions.md", "docs/reference/scaling.md"];
     let mut steps =
         pages.iter().flat_map(|page| support::manual::steps(&support::root().join(page)));
     let line = steps.find(|step| step.line.contains(words)).expect(words).line;
@@ -34,6 +35,21 @@ pub(super) fn voter(join: &str) -> String {
 
 pub(super) fn standby(join: &str) -> String {
     command_with("redis-server --standby").replace(HOSTS, join)
+}
+
+/// The command for a host of shard 2 or 3 on the machines `ips`, with this setup's options.
+pub(super) fn shard(
+    number: u16,
+    ips: &[Ipv4Addr],
+    setup: &Setup,
+    password: Option<&str>,
+) -> String {
+    let line = command_with(&format!("redis-server --dir shard-{number}"));
+    let (start, _) = line.split_once("--join").unwrap();
+    let peers = Vec::from_iter(ips.iter().map(|ip| format!("{ip}:{}", 4991 + 10 * number)));
+    let key = "env STORE_KEY_FILE=$PWD/store-data/cluster.key";
+    let line = format!("{key} {start}--join {} --requirepass {PASSWORD}", peers.join(","));
+    adapt(&if password.is_some() { line } else { line + " --protected-mode no" }, setup, password)
 }
 
 pub(super) fn pod(join: &str, name: &str, ip: Ipv4Addr) -> String {

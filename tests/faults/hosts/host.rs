@@ -24,6 +24,8 @@ pub(super) struct Host {
     pub(super) line: String,
     // The process ends before its volume does.
     process: Option<Running>,
+    /// The commands and processes of the further shards that this machine runs.
+    further_shards: Vec<(String, Option<Running>)>,
     pub(super) volume: Volume,
     namespace: Vec<String>,
     programs: PathBuf,
@@ -41,6 +43,7 @@ impl Host {
             may_end: false,
             line: String::new(),
             process: None,
+            further_shards: Vec::new(),
             volume: Volume::mount(root, label, volume_mib),
             namespace: place.prefix.clone(),
             programs: root.join(format!("bin-{label}")),
@@ -79,6 +82,30 @@ impl Host {
         self.process = Some(Running::start(command.stdout(file.try_clone().unwrap()).stderr(file)));
         self.may_end = false;
         self.line = line;
+        self.start_further_shards();
+    }
+
+    /// Runs a host of a further shard on this machine, now and after each restart.
+    pub(super) fn add_shard(&mut self, line: String) {
+        self.further_shards.push((line, None));
+        self.start_further_shards();
+    }
+
+    fn start_further_shards(&mut self) {
+        for index in 0..self.further_shards.len() {
+            if self.further_shards[index].1.is_none() {
+                let path = self.output.with_extension(format!("shard-{}.out", index + 2));
+                let file = File::options().append(true).create(true).open(path).unwrap();
+                let mut command = self.command(&self.further_shards[index].0);
+                let process =
+                    Running::start(command.stdout(file.try_clone().unwrap()).stderr(file));
+                self.further_shards[index].1 = Some(process);
+            }
+        }
+    }
+
+    pub(super) fn stop_further_shards(&mut self) {
+        self.further_shards.clear();
     }
 
     pub(super) fn runs(&self) -> bool {
@@ -103,6 +130,7 @@ impl Host {
     /// Kills all its processes, also nodes that have got their own.
     pub(super) fn kill(&mut self) {
         self.process = None;
+        self.further_shards.iter_mut().for_each(|(_, process)| *process = None);
         let name = self.namespace.last().unwrap();
         let listed = Command::new("ip").args(["netns", "pids", name]).output().unwrap();
         for pid in String::from_utf8_lossy(&listed.stdout).lines() {

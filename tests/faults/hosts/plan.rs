@@ -58,6 +58,7 @@ pub(super) enum Step {
     RecoverByMistake,
     Rehearse,
     LoseRegion,
+    Reshard,
 }
 
 const ON_ANY_HOSTS: &[Step] = &[
@@ -114,13 +115,21 @@ impl Plan {
         }
         let regional = if standbys > 0 { WITH_STANDBYS } else { &[] };
         steps.extend(draw(&[ON_ANY_HOSTS, ON_THREE_HOSTS, regional, regional], STEPS));
+
+        // Further shards would lack the changed logins, and need large volumes and more open ports.
+        let shards = origin != Origin::Pods
+            && if only.is_empty() { seed % 3 == 2 } else { only.contains("Reshard") };
+        if shards {
+            steps.retain(|step| ![Step::ChangeLogins, Step::FillVolumes].contains(step));
+            steps.push(Step::Reshard);
+        }
         let setup = Setup {
             origin,
             password: !dice.one_in(4),
             tls: dice.one_in(3),
             sentinel: !dice.one_in(4),
             cluster_clients: dice.one_in(3),
-            firewall: dice.one_in(2),
+            firewall: dice.one_in(2) && !shards,
             standbys,
             volume_mib: if steps.contains(&Step::FillVolumes) { SMALL_VOLUME_MIB } else { 1024 },
         };

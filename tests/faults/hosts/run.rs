@@ -11,7 +11,7 @@ use support::cluster::PATIENCE;
 use support::foreground::Foreground;
 use support::process::signal;
 
-use super::access::{PORT, ask, elements};
+use super::access::{PORT, elements};
 use super::clients::Clients;
 use super::faults::{Fault, Faults};
 use super::plan::Setup;
@@ -192,7 +192,11 @@ impl Run {
     /// Sends one command over a new connection.
     pub(super) fn redis(&self, host: usize, line: &str) -> Result<String, String> {
         let host = &self.site.hosts[host];
-        let reply = self.site.access.log_in(host.ip, PORT).and_then(|mut it| ask(&mut it, line));
+        let reply = self
+            .site
+            .access
+            .log_in(host.ip, PORT)
+            .and_then(|mut it| self.site.access.ask_owner(&mut it, line));
         reply.map_err(|error| format!("{}: {error}", host.label))
     }
 

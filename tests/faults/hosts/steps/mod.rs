@@ -5,6 +5,7 @@ mod founding;
 mod regions;
 mod replacements;
 mod routine;
+mod shards;
 
 pub(super) use founding::found;
 
@@ -31,5 +32,6 @@ pub(super) fn play(run: &mut Run, step: Step) {
         Step::RecoverByMistake => regions::recover_by_mistake(run),
         Step::Rehearse => regions::rehearse(run),
         Step::LoseRegion => regions::lose_region(run),
+        Step::Reshard => shards::reshard(run),
     }
 }

@@ -1,6 +1,8 @@
 //! Tests sharded deployments on one machine. With two shards, the key `bar` belongs to the first
 //! and `foo` to the second.
 
+mod moves;
+
 use std::fs;
 use std::net::SocketAddr;
 

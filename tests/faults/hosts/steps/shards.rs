@@ -1,0 +1,71 @@
+//! The step in which the cluster grows into three shards, moves its keys around, and shrinks again.
+
+use crate::hosts::guide;
+use crate::hosts::run::{Run, ensure};
+use crate::hosts::volume::shell;
+
+/// Adds 8 MB of keys, so that a move lasts long enough to be disturbed.
+const BALLAST: &str = "EVAL for\ti=1,8000\tdo\tredis.call('SET',i,string.rep('x',1000))end 0";
+
+pub(super) fn reshard(run: &mut Run) {
+    let voters = run.site.voters();
+    let ips = Vec::from_iter(voters.iter().map(|host| run.site.hosts[*host].ip));
+    run.wait("the ballast", |run| run.redis(voters[0], BALLAST));
+    let add = format!("add {0}:6380 {0}:6381", ips[0]);
+
+    // The operator adds the shards before they run, and then names the wrong host.
+    let early = run.types(voters[0], &format!("store shards {add} --wait 1s"));
+    assert!(early.is_err_and(|output| output.contains("is not ready")));
+    let wrong = run.types(voters[1], &format!("store shards add {}:6379", ips[2]));
+    assert!(wrong.is_err_and(|output| output.contains("the same cluster")));
+
+    for number in [2, 3] {
+        let line =
+            guide::shard(number, &ips, &run.site.setup, run.site.access.password().as_deref());
+        for &host in &voters {
+            run.site.note_at(host, &line);
+            shell(&run.site.hosts[host].volume.path, &format!("mkdir shard-{number}"));
+            run.site.hosts[host].add_shard(line.clone());
+        }
+    }
+    operate(run, &format!("{add} --wait 30s"));
+    for _ in 0..2 {
+        let to = 1 + run.dice.below(3);
+        operate(run, &format!("move --key list --key jobs --slots 0-2000 --to {to}"));
+    }
+    operate(run, "remove --above 1");
+
+    voters.iter().for_each(|host| run.site.hosts[*host].stop_further_shards());
+    run.wait("all keys are back", |run| {
+        let count = run.redis(
+            voters[0],
+            "EVAL local\tn=0\tfor\ti=1,8000\tdo\tn=n+redis.call('EXISTS',i)end\treturn(n) 0",
+        )?;
+        ensure(count == ":8000", || count)
+    });
+}
+
+/// Runs `store shards` until it succeeds. The first attempt meets a fault, and perhaps a slip: the
+/// operator interrupts it, cancels it, or runs it on two hosts at once.
+fn operate(run: &mut Run, arguments: &str) {
+    let line = format!("store shards {arguments}");
+    let hosts = run.shuffled(run.site.voters());
+    let first = run.spawn(hosts[0], &line);
+    run.idle_up_to(1500);
+    run.strike(&[]);
+    match run.dice.below(4) {
+        0 => drop(first),
+        slip => {
+            let second = [None, None, Some("store shards cancel"), Some(&line)][slip as usize];
+            if let Some(second) = second {
+                let _ = run.types(hosts[1], second);
+            }
+            let outcome = run.finish(first);
+            run.site.note(&format!("   {:.400}", format!("{outcome:?}")));
+        }
+    }
+    run.faults.end_all(&mut run.site);
+    run.wait("the command succeeds when it is repeated", |run| run.types(hosts[2], &line));
+    run.await_service(&hosts);
+    run.await_writes(5);
+}
