@@ -62,6 +62,13 @@ const MENTIONS: &[&str] = &[
     "store redis-server",
     "store redis-server --dir {dir}",
     "store up --foreground",
+    // These need hosts, a number or a restored shard. `processes/shards` plays them.
+    "store up --shards",
+    "store shards add",
+    "store shards remove",
+    "store shards form",
+    "store shards form --readmit",
+    "store shards form --accept-loss",
     // `watch.rs` plays this.
     "client watch --list",
     // A line of the audit log, about Redis's command.
@@ -117,6 +124,7 @@ fn every_command_that_a_message_advises_works_as_printed() {
     by_hand(&shell);
     fixed_clusters(&shell);
     redis_files(&shell);
+    shards(&shell);
     shell.follows(&shell.types("store redis-server --help"), "store up --help").expect(0);
     let followed = shell.followed.borrow();
     let missing: Vec<_> = advised()
@@ -291,6 +299,23 @@ fn redis_files(shell: &Shell) {
     shell.follows(&started, "store migrate").expect(0);
     shell.types("client get --lb 127.0.0.1:6379 n").expect(0).says("n 1");
     shell.types("store down --dir 'a volume'").expect(0);
+}
+
+/// Shards whose slots move, and one that stops serving.
+fn shards(shell: &Shell) {
+    let dir = "--dir 'my shards'";
+    let ports = "--cport 17002 --sport 18001";
+    shell.types(&format!("store up --shards 2 --servers 1 {dir} {ports}")).expect(0);
+    let moved = shell.types(&format!("store shards move --slots 0-16383 --to 1 {dir}")).expect(0);
+    let uneven = shell.follows(&moved, "store shards cancel").expect(0);
+    shell.follows(&uneven, "store shards balance").expect(0).says("Moving 8192 slots");
+    shell.types("store stop srv-1 --dir 'my shards/shard-2'").expect(0);
+    let degraded = eventually("a finding about the shard", PATIENCE, || {
+        let doctor = shell.types(&format!("store doctor {dir}"));
+        if doctor.out.contains("shows that shard") { Ok(doctor) } else { Err(doctor.out) }
+    });
+    shell.follows(&degraded, "store status --lb").expect(0).says("srv-1");
+    shell.types(&format!("store down {dir}")).expect(0);
 }
 
 /// The commands in messages of the source code, with `{...}` for inserted values.
