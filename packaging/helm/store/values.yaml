@@ -5,7 +5,7 @@ architecture: replication
 # 1, 3 or 5. It counts all hosts, as each takes reads and writes.
 replicaCount: 3
 # The number of shards, each with `replicaCount` hosts. Shards require Redis Cluster clients.
-# 0 runs one cluster without shards, for all clients.
+# 0 runs one cluster without shards, for all clients. Changing the number moves the slots.
 shards: 0
 
 # Build packaging/Containerfile, and push it to your registry.

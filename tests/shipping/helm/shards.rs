@@ -27,7 +27,7 @@ fn follow_redirection(cluster: &Cluster, line: &str) -> String {
 }
 
 #[test]
-fn shards_are_joined_and_find_each_other_after_all_addresses_change() {
+fn shards_find_each_other_at_new_addresses_and_follow_the_number_in_the_values() {
     with_cluster(IPV4, |cluster| {
         cluster.set_values("shards: 2\narchitecture: standalone\nnetworkPolicy: {enabled: true}");
         cluster.upgrade("--wait");
@@ -37,9 +37,13 @@ fn shards_are_joined_and_find_each_other_after_all_addresses_change() {
         cluster.run("kubectl rollout status statefulset/store statefulset/store-shard-2");
         assert_eq!(follow_redirection(cluster, "GET foo"), "1");
 
-        cluster.try_upgrade("--set shards=1").expect(1).complains("would delete store-shard-2");
-        cluster.upgrade("--set shards=3 --wait");
-        let status = cluster.run("kubectl exec store-0 -- store status");
-        assert_eq!(status.out.matches(" serving ").count(), 3, "{}", status.out);
+        for count in [3, 2, 3, 1] {
+            cluster.upgrade(&format!("--set shards={count} --wait"));
+            let status = cluster.run("kubectl exec store-0 -- store status").out;
+            assert_eq!(status.matches(" serving ").count(), count, "{status}");
+            assert!(!status.contains(" none "), "{status}");
+        }
+        let first = cluster.api.endpoints("store").pop().unwrap().port("tcp-redis");
+        assert_eq!(log_in(first, &cluster.password()).ask("GET foo"), "1");
     });
 }

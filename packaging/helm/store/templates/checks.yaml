@@ -55,10 +55,6 @@
 {{- end }}
 {{- end }}
 
-{{- $nextShard := include "store.ofShard" (list $name (max .Values.shards 1 | add1)) }}
-{{- if lookup "apps/v1" "StatefulSet" .Release.Namespace $nextShard }}
-{{- fail (printf "lowering `shards` would delete %s, whose slots no other shard can take: keep the current number" $nextShard) }}
-{{- end }}
 {{- include "store.eachShard" (list . "store.checkHosts") }}
 
 {{- define "store.checkHosts" }}

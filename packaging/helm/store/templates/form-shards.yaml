@@ -1,12 +1,34 @@
 {{- include "store.addDefaults" . -}}
-{{- if .Values.shards }}
 {{- $name := include "store.fullname" . }}
+{{- $wanted := max .Values.shards 1 }}
+{{- $hosts := list }}
+{{- range $index := int $wanted | until }}
+{{- $hosts = append $hosts (printf "%s-headless.%s:6379" (include "store.ofShard" (list $name (add1 $index))) (include "store.domain" $)) }}
+{{- end }}
+
+{{- if lookup "apps/v1" "StatefulSet" .Release.Namespace (include "store.ofShard" (list $name (add1 $wanted))) }}
+---
+# Drains the shards that this upgrade will delete. If that fails, the upgrade does not begin.
+{{ include "store.shardsJob" (list . "pre-upgrade" (list "remove" (printf "--above=%d" $wanted) (print "--lb=" (first $hosts)))) }}
+{{- end }}
+
+{{- if .Values.shards }}
+{{- $args := concat (list "form" "--wait=5m" "--balance") (ternary (list) (list "--readmit") (empty .Values.restore.args)) $hosts }}
+---
+# Joins the shards, and gives slots to new ones. Otherwise it changes nothing.
+{{ include "store.shardsJob" (list . "post-install,post-upgrade" $args) }}
+{{- end }}
+
+{{- /* A hook that runs `store shards`. Takes the root, the hook's events, and the arguments. */}}
+{{- define "store.shardsJob" }}
+{{- $events := index . 1 }}
+{{- $args := index . 2 }}
+{{- with first . }}
 {{- $labels := dict "app.kubernetes.io/name" (include "store.formName" .) "app.kubernetes.io/instance" .Release.Name }}
-{{- $hook := dict "helm.sh/hook" "post-install,post-upgrade" "helm.sh/hook-delete-policy" "before-hook-creation,hook-succeeded" }}
-# Joins the shards. If they are joined already, it changes nothing.
+{{- $hook := dict "helm.sh/hook" $events "helm.sh/hook-delete-policy" "before-hook-creation,hook-succeeded" -}}
 apiVersion: batch/v1
 kind: Job
-{{ include "store.metadata" (dict "root" . "name" (print ($name | trunc 42 | trimAll "-") "-form-shards") "annotations" $hook) }}
+{{ include "store.metadata" (dict "root" . "name" (printf "%s-%s-shards" (include "store.fullname" . | trunc 42 | trimAll "-") (first $args)) "annotations" $hook) }}
 spec:
   backoffLimit: 3
   template:
@@ -19,18 +41,13 @@ spec:
       {{- include "store.pod" . | nindent 6 }}
       restartPolicy: Never
       containers:
-        - name: form-shards
+        - name: {{ first $args }}-shards
           {{- include "store.image" . | nindent 10 }}
           workingDir: /tmp
           args:
             - shards
-            - form
-            - --wait=5m
-            {{- if .Values.restore.args }}
-            - --readmit
-            {{- end }}
-            {{- range $index := int .Values.shards | until }}
-            - {{ include "store.ofShard" (list $name (add1 $index)) }}-headless.{{ include "store.domain" $ }}:6379
+            {{- range $args }}
+            - {{ . | quote }}
             {{- end }}
           volumeMounts:
             - {name: tmp, mountPath: /tmp}
@@ -38,4 +55,5 @@ spec:
       volumes:
         - {name: tmp, emptyDir: {}}
         - {{ include "store.keyVolume" . | fromYaml | toJson }}
+{{- end }}
 {{- end }}
