@@ -1,4 +1,4 @@
-"""Measures what shards cost, and what a partition costs the store and a Valkey Cluster.
+"""Measures what shards cost, and how the store and Valkey handle partitions and moves.
 
     cargo build --release
     micromamba create -p target/valkey -c conda-forge valkey-server
@@ -12,6 +12,9 @@ idle       Reports the packets, bytes and CPU time of an idle deployment, per sh
 partition  Cuts one node off from the others while a client keeps writing to it, and counts the
            acknowledged writes that are missing afterwards. Valkey has three primaries with one
            replica each, `appendfsync always` and its default timeouts.
+moves      Moves a third of the slots between two single hosts, while a client pushes and pops 2,000
+           jobs a second in a queue that moves too. Valkey uses its atomic slot migration, with
+           `appendfsync always`. The time includes deleting the keys at the source.
 
 STORE_PROGRAMS names another directory with `store`, and REDIS_SERVER another Valkey. The benchmark
 needs root and `nft`, for a network namespace. It leaves no processes and no data behind.
@@ -21,9 +24,14 @@ import argparse
 
 from queue_parts.runner import run_parts
 
-from . import costs, partition
+from . import costs, moves, partition
 
-PARTS = {"cpu": costs.per_request, "idle": costs.idle, "partition": partition.run_both}
+PARTS = {
+    "cpu": costs.per_request,
+    "idle": costs.idle,
+    "partition": partition.run_both,
+    "moves": moves.compare_moves,
+}
 
 
 def main() -> None:
@@ -31,6 +39,7 @@ def main() -> None:
     parser = argparse.ArgumentParser("benches/run shards", None, __doc__, formatter_class=formatter)
     parser.add_argument("parts", nargs="*", metavar="PART")
     parser.add_argument("--rounds", type=int, default=9)
+    parser.add_argument("--move-rounds", type=int, default=3)
     options = parser.parse_args()
     options.parts = options.parts or list(PARTS)
     if unknown := set(options.parts) - set(PARTS):
