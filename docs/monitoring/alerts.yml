@@ -124,6 +124,20 @@ groups:
         annotations:
           summary: A shard serves nothing until its setup is completed or it is readmitted.
 
+      - alert: StoreSlotsMissing
+        expr: max by (job, cluster) (store_finding{id="slots-missing"}) > 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: A restored shard does not serve the slots that moved to it after its backup.
+
+      - alert: StoreSlotMoveFailed
+        expr: max by (job, cluster) (store_finding{id="slot-move-failed"}) > 0
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: A shard has given up moving slots. No data were lost.
+
       - alert: StoreShardDown
         expr: max by (job, cluster) (store_finding{id="shard-down"}) > 0
         for: 1m

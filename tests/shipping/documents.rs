@@ -47,7 +47,7 @@ const ELSEWHERE: &[(&str, &str)] = &[
     ("redis-cli --stat", "resp/tools.rs"),
     ("redis_exporter ", "resp/tools.rs"),
     ("store redis-server --dir shard-", "tests/clients/run_shards runs it"),
-    ("store shards form ", "shards.rs"),
+    ("store shards form ", "processes/shards"),
     ("store rebalance ", "scaling/mod.rs"),
     ("client --lb store-lb.store-a ", "scaling/twemproxy.rs"),
     ("store redis-server --backup-to ", "scheduled_backups.rs"),

@@ -85,6 +85,8 @@ const FINDINGS: &[(&str, &str)] = &[
     ("ConnectionsNearLimit", "connections-near-limit"),
     ("ClockOff", "clock-off"),
     ("ShardInactive", "shard-inactive"),
+    ("SlotsMissing", "slots-missing"),
+    ("SlotMoveFailed", "slot-move-failed"),
     ("ShardDown", "shard-down"),
     ("ShardTrouble", "shard-trouble"),
     ("ShardsDiffer", "shards-differ"),
