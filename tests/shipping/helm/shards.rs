@@ -37,11 +37,20 @@ fn shards_find_each_other_at_new_addresses_and_follow_the_number_in_the_values()
         cluster.run("kubectl rollout status statefulset/store statefulset/store-shard-2");
         assert_eq!(follow_redirection(cluster, "GET foo"), "1");
 
-        for count in [3, 2, 3, 1] {
-            cluster.upgrade(&format!("--set shards={count} --wait"));
+        let expect_shards = |cluster: &Cluster, count| {
             let status = cluster.run("kubectl exec store-0 -- store status").out;
             assert_eq!(status.matches(" serving ").count(), count, "{status}");
-            assert!(!status.contains(" none "), "{status}");
+            assert!(!status.contains(" none ") && !status.contains("not served"), "{status}");
+        };
+        cluster.upgrade("--set shards=3 --wait");
+        expect_shards(cluster, 3);
+        for (revision, count) in [(1, 2), (2, 3), (2, 3)] {
+            cluster.run(&format!("helm rollback store {revision} --wait"));
+            expect_shards(cluster, count);
+        }
+        for count in [2, 1] {
+            cluster.upgrade(&format!("--set shards={count} --wait"));
+            expect_shards(cluster, count);
         }
         let first = cluster.api.endpoints("store").pop().unwrap().port("tcp-redis");
         assert_eq!(log_in(first, &cluster.password()).ask("GET foo"), "1");

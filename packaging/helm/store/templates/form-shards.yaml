@@ -6,17 +6,27 @@
 {{- $hosts = append $hosts (printf "%s-headless.%s:6379" (include "store.ofShard" (list $name (add1 $index))) (include "store.domain" $)) }}
 {{- end }}
 
+{{- /* A rollback runs the hooks of the revision that it returns to. Both lookups are empty for `helm template`. */}}
+{{- $events := list }}
 {{- if lookup "apps/v1" "StatefulSet" .Release.Namespace (include "store.ofShard" (list $name (add1 $wanted))) }}
+{{- $events = list "pre-upgrade" "pre-rollback" }}
+{{- else if .Values.shards }}
+{{- if lookup "apps/v1" "StatefulSet" .Release.Namespace "" }}
+{{- $events = list "pre-rollback" }}
+{{- end }}
+{{- end }}
+
+{{- if $events }}
 ---
-# Drains the shards that this upgrade will delete. If that fails, the upgrade does not begin.
-{{ include "store.shardsJob" (list . "pre-upgrade" (list "remove" (printf "--above=%d" $wanted) (print "--lb=" (first $hosts)))) }}
+# Drains the shards that this revision lacks. If that fails, the upgrade or rollback does not begin.
+{{ include "store.shardsJob" (list . (join "," $events) (list "remove" (printf "--above=%d" $wanted) (print "--lb=" (first $hosts)))) }}
 {{- end }}
 
 {{- if .Values.shards }}
 {{- $args := concat (list "form" "--wait=5m" "--balance") (ternary (list) (list "--readmit") (empty .Values.restore.args)) $hosts }}
 ---
 # Joins the shards, and gives slots to new ones. Otherwise it changes nothing.
-{{ include "store.shardsJob" (list . "post-install,post-upgrade" $args) }}
+{{ include "store.shardsJob" (list . "post-install,post-upgrade,post-rollback" $args) }}
 {{- end }}
 
 {{- /* A hook that runs `store shards`. Takes the root, the hook's events, and the arguments. */}}

@@ -83,6 +83,10 @@ fn remove(cluster: &ClusterArgs, args: &RemoveShardsArgs) -> CommandResult {
     let is_leaving =
         |id: &ShardId| args.shards.contains(id) || args.above.is_some_and(|it| *id > it);
     let leaving = Vec::from_iter(deployment.ids().filter(is_leaving));
+    if leaving.is_empty() {
+        say!("No shard needs to be removed.");
+        return Ok(());
+    }
     if leaving.len() == deployment.ids().count() {
         return Err(Failure::refused("at least one shard must stay"));
     }
