@@ -13,10 +13,10 @@ pub type Epoch = u64;
 /// The statement that a shard has become the owner of some slots.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Grant {
-    /// The slots.
+    /// The slots that the grant covers.
     #[serde(flatten)]
     pub range: SlotRange,
-    /// Their owner.
+    /// The shard that owns the slots.
     pub shard: ShardId,
     /// Of two grants for a slot, the one with the higher epoch is newer.
     pub epoch: Epoch,
