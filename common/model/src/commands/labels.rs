@@ -68,7 +68,7 @@ const TIPS: &[(&str, &str)] = &[
          function|stats hrandfield hscan info lastsave latency|histogram latency|history \
          latency|latest object pttl scan spop srandmember sscan time ttl xadd xautoclaim xclaim \
          xinfo|consumers xpending xtrim zrandmember zscan cluster|myshardid memory|doctor \
-         memory|malloc-stats memory|stats",
+         memory|malloc-stats memory|stats cluster|replicas",
     ),
     (
         "request_policy:all_nodes",
@@ -215,7 +215,8 @@ fn needs_no_data(spec: &Spec) -> bool {
     is_help(spec)
         || is_pubsub(spec)
         || is_listed_in(spec, "acl config lastsave readonly readwrite role time")
-        || spec.verb.is_some() && !is_listed_in(spec, "cluster|keyslot module ping sync")
+        || spec.verb.is_some()
+            && !is_listed_in(spec, "cluster|keyslot cluster|replicas module ping sync")
 }
 
 fn is_help(spec: &Spec) -> bool {

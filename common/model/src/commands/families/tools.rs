@@ -38,7 +38,7 @@ const CLUSTER: &[Spec] = &[
     Spec::connection("cluster|myid", 2, NO_KEY, Verb::Node),
     Spec::connection("cluster|myshardid", 2, NO_KEY, Verb::Node),
     Spec::connection("cluster|nodes", 2, NO_KEY, Verb::Node),
-    Spec::connection("cluster|replicas", 3, NO_KEY, Verb::Node),
+    Spec::connection("cluster|replicas", 3, NO_KEY, Verb::Node).with(ADMIN),
     Spec::connection("cluster|shards", 2, NO_KEY, Verb::Node),
     Spec::connection("cluster|slots", 2, NO_KEY, Verb::Node),
 ];
