@@ -98,11 +98,10 @@ impl Printer<'_, '_> {
 
             // Each page carries the item's cas token, which changes if the collection is modified.
             has_changed = *first_token.get_or_insert(token) != token;
-            // A stream's consumer groups follow its entries and are not printed.
-            if let Some(end) = elements
-                .iter()
-                .position(|it| matches!(it, DumpedElement::Group(_) | DumpedElement::Past(_)))
-            {
+            // A stream's consumer groups and counters follow its entries and are not printed.
+            if let Some(end) = elements.iter().position(|it| {
+                item_type == ItemType::Stream && !matches!(it, DumpedElement::Entry(_))
+            }) {
                 elements.truncate(end);
                 next = None;
             }

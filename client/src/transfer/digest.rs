@@ -60,6 +60,8 @@ impl Digest {
                 self.add(("pending", &it.group, &it.id, &it.consumer));
                 self.add_detail((&it.group, &it.id, it.deliveries));
             }
+            // Redis does not report receipts, and they expire without any write.
+            DumpedElement::Receipt(_) | DumpedElement::Idempotency(_) => {}
             DumpedElement::Past(it) => {
                 self.add(("past", &it.last_id));
                 self.add_detail(it);

@@ -31,6 +31,8 @@ pub(crate) enum DumpedElement {
     Group(Group),
     Consumer(Consumer),
     Pending(Pending),
+    Receipt(Receipt),
+    Idempotency(Idempotency),
     Past(StreamMetadata),
 }
 
@@ -71,6 +73,29 @@ pub(crate) struct Pending {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) delivered_ms: Option<u64>,
     pub(super) deliveries: u64,
+    /// Set if the entry was released by `XNACK` and has no consumer. The number is higher for
+    /// entries that were released later.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) released: Option<u64>,
+}
+
+/// The record that the entry `id` was added for a message of an idempotent producer.
+#[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Receipt {
+    pub(super) producer: Text,
+    pub(super) message: Text,
+    pub(super) id: String,
+}
+
+/// A stream's limits and counters for idempotent producers.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Idempotency {
+    pub(super) duration_s: u64,
+    pub(super) max_receipts: u64,
+    pub(super) added: u64,
+    pub(super) duplicates: u64,
 }
 
 /// A stream's metadata about entries that no longer exist.
@@ -118,8 +143,28 @@ impl DumpedElement {
                     consumer: text(consumer),
                     delivered_ms: Some(delivered_ms),
                     deliveries,
+                    released: None,
                 })
             }
+            Element::Released { group, id, deliveries, order } => DumpedElement::Pending(Pending {
+                group: text(group),
+                id: id.to_string(),
+                consumer: text(b""),
+                delivered_ms: None,
+                deliveries,
+                released: Some(order),
+            }),
+            Element::Receipt(receipt) => DumpedElement::Receipt(Receipt {
+                producer: text(receipt.producer),
+                message: text(receipt.message),
+                id: receipt.id.to_string(),
+            }),
+            Element::Idempotency(state) => DumpedElement::Idempotency(Idempotency {
+                duration_s: state.duration_s,
+                max_receipts: state.max_receipts,
+                added: state.added,
+                duplicates: state.duplicates,
+            }),
             Element::Past { last_id, entries_added, max_deleted_id } => {
                 DumpedElement::Past(StreamMetadata {
                     last_id: last_id.to_string(),
@@ -146,7 +191,8 @@ impl DumpedElement {
             DumpedElement::Group(group) => vec![&group.name],
             DumpedElement::Consumer(consumer) => vec![&consumer.group, &consumer.name],
             DumpedElement::Pending(pending) => vec![&pending.group, &pending.consumer],
-            DumpedElement::Past(_) => Vec::new(),
+            DumpedElement::Receipt(receipt) => vec![&receipt.producer, &receipt.message],
+            DumpedElement::Idempotency(_) | DumpedElement::Past(_) => Vec::new(),
         }
     }
 
@@ -161,7 +207,8 @@ impl DumpedElement {
             DumpedElement::Group(group) => vec![&mut group.name],
             DumpedElement::Consumer(consumer) => vec![&mut consumer.group, &mut consumer.name],
             DumpedElement::Pending(pending) => vec![&mut pending.group, &mut pending.consumer],
-            DumpedElement::Past(_) => Vec::new(),
+            DumpedElement::Receipt(receipt) => vec![&mut receipt.producer, &mut receipt.message],
+            DumpedElement::Idempotency(_) | DumpedElement::Past(_) => Vec::new(),
         }
     }
 
@@ -191,7 +238,32 @@ impl DumpedElement {
                 let [seen, active] = [*seen_ms, *active_ms].map(digits);
                 command(&[b"stream.consumer", key, group, name, &seen, &active])
             }
-            DumpedElement::Pending(Pending { group, id, consumer, delivered_ms, deliveries }) => {
+            DumpedElement::Pending(Pending {
+                group,
+                id,
+                deliveries,
+                released: order @ Some(_),
+                ..
+            }) => {
+                let [count, order] = [Some(*deliveries), *order].map(digits);
+                command(&[b"stream.released", key, group, id.as_bytes(), &count, &order])
+            }
+            DumpedElement::Receipt(Receipt { producer, message, id }) => {
+                command(&[b"stream.receipt", key, producer, message, id.as_bytes()])
+            }
+            DumpedElement::Idempotency(it) => {
+                let [seconds, max, added, duplicates] =
+                    [it.duration_s, it.max_receipts, it.added, it.duplicates].map(Some).map(digits);
+                command(&[b"stream.idempotency", key, &seconds, &max, &added, &duplicates])
+            }
+            DumpedElement::Pending(Pending {
+                group,
+                id,
+                consumer,
+                delivered_ms,
+                deliveries,
+                ..
+            }) => {
                 let [time, count] = [*delivered_ms, Some(*deliveries)].map(digits);
                 command(&[b"stream.pending", key, group, consumer, id.as_bytes(), &time, &count])
             }

@@ -37,7 +37,9 @@ use client_core::api::transaction::Content;
 use model::operation::ItemType;
 use serde::{Deserialize, Serialize};
 
-use super::element::{Consumer, DumpedElement, Group, Pending, StreamEntry, StreamMetadata};
+use super::element::{
+    Consumer, DumpedElement, Group, Idempotency, Pending, Receipt, StreamEntry, StreamMetadata,
+};
 use super::record::{Contents, Entry, ExtendedItem, Part, Record};
 use super::text::{Pairs, Text};
 
@@ -425,6 +427,10 @@ struct Stream {
     consumers: Vec<Consumer>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pending: Vec<Pending>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    receipts: Vec<Receipt>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    idempotency: Option<Idempotency>,
     #[serde(skip_serializing_if = "Option::is_none")]
     last_id: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -471,6 +477,8 @@ impl GroupedElements {
             DumpedElement::Group(group) => self.stream.groups.push(group),
             DumpedElement::Consumer(consumer) => self.stream.consumers.push(consumer),
             DumpedElement::Pending(pending) => self.stream.pending.push(pending),
+            DumpedElement::Receipt(receipt) => self.stream.receipts.push(receipt),
+            DumpedElement::Idempotency(state) => self.stream.idempotency = Some(state),
             DumpedElement::Past(past) => {
                 self.stream.last_id = Some(past.last_id);
                 self.stream.entries_added = past.entries_added;
@@ -537,6 +545,8 @@ fn stream_elements(stream: Stream) -> Result<Vec<DumpedElement>, String> {
     elements.extend(stream.groups.into_iter().map(DumpedElement::Group));
     elements.extend(stream.consumers.into_iter().map(DumpedElement::Consumer));
     elements.extend(stream.pending.into_iter().map(DumpedElement::Pending));
+    elements.extend(stream.receipts.into_iter().map(DumpedElement::Receipt));
+    elements.extend(stream.idempotency.map(DumpedElement::Idempotency));
     elements.extend(past.map(DumpedElement::Past));
     Ok(elements)
 }

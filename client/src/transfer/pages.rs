@@ -12,7 +12,9 @@ use model::operation::ItemType;
 
 use super::assemble::{CompleteItem, ItemBuilder, PART_BYTES, Purpose, STRING_PART_BYTES};
 use super::digest::{CLOCK_SKEW_MS, Digest};
-use super::element::{Consumer, DumpedElement, Group, Pending, StreamEntry, StreamMetadata};
+use super::element::{
+    Consumer, DumpedElement, Group, Idempotency, Pending, Receipt, StreamEntry, StreamMetadata,
+};
 use super::record::{Contents, ExtendedItem};
 use super::text::{Pairs, Text};
 
@@ -300,6 +302,18 @@ fn decode_element(item_type: ItemType, parts: Reply) -> Option<DumpedElement> {
             consumer: texts.next()?,
             delivered_ms: nth(0),
             deliveries: nth(1)?,
+            released: nth(2),
+        }),
+        (_, b"receipt") => DumpedElement::Receipt(Receipt {
+            producer: texts.next()?,
+            message: texts.next()?,
+            id: word(texts.next())?,
+        }),
+        (_, b"idempotency") => DumpedElement::Idempotency(Idempotency {
+            duration_s: nth(0)?,
+            max_receipts: nth(1)?,
+            added: nth(2)?,
+            duplicates: nth(3)?,
         }),
         (_, b"past") => DumpedElement::Past(StreamMetadata {
             last_id: word(texts.next())?,

@@ -23,7 +23,9 @@ use crate::access::{
 };
 use crate::batch::RdbSource;
 use crate::eviction::ClientMemory;
-use crate::introspection::{Counters, ShardSource, max_clients_for_fd_limit};
+use crate::introspection::{
+    CommandLog, Counters, DEFAULT_LARGE_BYTES, ShardSource, max_clients_for_fd_limit,
+};
 use crate::isolation::Isolation;
 use crate::polls::Acks;
 use crate::polls::channels::pending::PendingSubscriptions;
@@ -258,7 +260,25 @@ impl PortConfig {
         ]
         .map(|it| self.access.directives.get(it));
         let logged = self.log_slow.map_or(-1, |from| from.as_micros() as i64);
-        counters.slow_requests.set_limits(slower_than.unwrap_or(logged), length);
+        counters.slow_requests.log.set_limits(slower_than.unwrap_or(logged), length);
+        let set_limits = |log: &CommandLog, [larger_than, length]: [Parameter; 2]| {
+            let bytes = self.access.directives.get(larger_than).unwrap_or(DEFAULT_LARGE_BYTES);
+            log.set_limits(bytes, self.access.directives.get(length));
+        };
+        set_limits(
+            &counters.large_requests.requests,
+            [
+                const { Parameter::named("commandlog-request-larger-than") },
+                const { Parameter::named("commandlog-large-request-max-len") },
+            ],
+        );
+        set_limits(
+            &counters.large_requests.replies,
+            [
+                const { Parameter::named("commandlog-reply-larger-than") },
+                const { Parameter::named("commandlog-large-reply-max-len") },
+            ],
+        );
         *locked(&counters.access) = Arc::downgrade(&self.access);
         counters.max_connections.set(self.connection_limit() as u64);
         counters.threads.set(self.threads as u64);

@@ -22,9 +22,10 @@
 //!   client writes (see `RIVALS`). It also records whether the cluster has ever had a watch, and
 //!   whether a client port has gone silent. Servers save their host's redis.conf or ACL file at
 //!   another node's request, and report whether they were started with a password.
-//! - Version 8 is not released yet. Its servers can start with an eviction policy but no memory
-//!   limit, so the options recorded in a data directory may contain that combination. The
-//!   settings may hold a shard layout, which earlier releases would not enforce.
+//! - In version 8, the settings may hold a shard layout, which earlier releases would not enforce.
+//!   Streams may hold the state of `XADD IDMP`, `XNACK` and `XREADGROUP ... CLAIM`. Servers can
+//!   start with an eviction policy but no memory limit, so the options recorded in a data directory
+//!   may contain that combination.
 //!
 //! # Changing a format
 //!
@@ -184,6 +185,10 @@ pub const POLICY_WITHOUT_LIMIT: u32 = 8;
 
 /// The first version in which a cluster can be a [shard](crate::shards).
 pub const SHARDS: u32 = 8;
+
+/// The first version in which a stream can have idempotent producers, released entries and a
+/// delivery index.
+pub const RELIABLE_QUEUES: u32 = 8;
 
 /// The first version in which a small set of integers is stored as binary numbers.
 pub const INTEGER_SETS: u32 = 7;

@@ -27,6 +27,7 @@ mod stream;
 mod value;
 mod visitor;
 mod write;
+mod write_stream;
 
 pub use checksum::crc64;
 pub use error::Error;
@@ -36,6 +37,6 @@ pub use snapshot::{Key, Section, Snapshot};
 pub use stream::estimate_entries_read;
 pub use visitor::{Element, ValueType, Visitor};
 pub use write::{
-    Format, Outline, REDIS_5, REDIS_7_0, REDIS_7_4, REDIS_8_8, Record, SnapshotWriter, VALKEY_9,
-    Value, payload_of_libraries,
+    Format, Outline, REDIS_5, REDIS_7_0, REDIS_7_4, REDIS_8_6, REDIS_8_8, Record, SnapshotWriter,
+    VALKEY_9, Value, payload_of_libraries,
 };

@@ -24,7 +24,6 @@ pub struct Omissions {
     pub(crate) keys_with_metadata: u64,
     /// The number of keys that have an idle time or an access count.
     pub(crate) keys_with_usage: u64,
-    pub(crate) streams_with_producers: u64,
     /// The number of auxiliary fields whose values were too large to read.
     pub(crate) large_fields: u64,
     /// The number of cached scripts that were not loaded. Callers add those that they drop.
@@ -53,12 +52,6 @@ impl Omissions {
         }));
         let counted = [
             (self.keys_with_metadata, "the metadata of", "key", "the store has no modules"),
-            (
-                self.streams_with_producers,
-                "the idempotent producers of",
-                "stream",
-                "the store has no XADD IDMP",
-            ),
             (self.scripts, "the code of", "cached script", "clients get NOSCRIPT for them"),
             (self.large_fields, "the value of", "auxiliary field", "the limit is 8 MiB"),
             (

@@ -14,12 +14,13 @@
 //! entry     flags ms sequence (a value for each name | (name value)*) elements       relative ids
 //! group     name last-id [2: read] (id time deliveries)* consumer* [5: released-id*]
 //! consumer  name seen [3: active] id*
+//! producers duration max-size (name (message id)*)* added duplicates
 //! ```
 
 use std::borrow::Cow;
 use std::io::BufRead;
 
-use collections::types::StreamId;
+use collections::types::{Idempotency, Receipt, StreamId};
 
 use crate::error::{Error, Result, require};
 use crate::input::{Input, ValueReader};
@@ -80,7 +81,7 @@ pub(crate) fn read(value: &mut ValueReader<'_, impl BufRead>, version: u8) -> Re
         read_group(value, version, |id| estimate_entries_read(seen.count, first_id, last_id, id))?;
     }
     if version >= 4 {
-        skip_producers(value.input)?;
+        read_producers(value)?;
     }
     value.visit(Element::Past { last_id, entries_added, max_deleted_id })
 }
@@ -181,43 +182,56 @@ fn read_group(
         let seen_ms = value.input.time()?.unwrap_or(0);
         let active_ms = if version >= 3 { value.input.time()? } else { Some(seen_ms) };
         value.visit(Element::Consumer { group, name: &name, seen_ms, active_ms })?;
-        (0..value.input.number()?)
-            .try_for_each(|_| read_pending_id(value, (group, &name), &mut pending))?;
+        for _ in 0..value.input.number()? {
+            let (id, (delivered_ms, deliveries)) = take_pending(value.input, &mut pending)?;
+            value.visit(Element::Pending {
+                group,
+                consumer: &name,
+                id,
+                delivered_ms,
+                deliveries,
+            })?;
+        }
     }
-    // Entries released by `XNACK` have no owner. Redis shows them under an empty consumer name.
-    if version >= 5
-        && let released @ 1.. = value.input.number()?
-    {
-        value.visit(Element::Consumer { group, name: b"", seen_ms: 0, active_ms: None })?;
-        (0..released).try_for_each(|_| read_pending_id(value, (group, b""), &mut pending))?;
+    // Entries released by `XNACK` have no owner, and are listed in the order of their release.
+    let released = if version >= 5 { value.input.number()? } else { 0 };
+    for order in 0..released {
+        let (id, (_, deliveries)) = take_pending(value.input, &mut pending)?;
+        value.visit(Element::Released { group, id, deliveries, order })?;
     }
     require(pending.iter().all(|(_, delivery)| delivery.is_none()), BAD_PENDING)
 }
 
-/// Reads the id of an entry that is pending for `consumer`, and visits that entry.
-fn read_pending_id(
-    value: &mut ValueReader<'_, impl BufRead>,
-    (group, consumer): (&[u8], &[u8]),
+/// Reads the id of a pending entry, and takes its delivery time and count out of `pending`.
+fn take_pending(
+    input: &mut Input<impl BufRead>,
     pending: &mut PendingEntries,
-) -> Result {
-    let id = raw_id(value.input.array()?);
+) -> Result<(StreamId, (u64, u64))> {
+    let id = raw_id(input.array()?);
     let found = pending.binary_search_by_key(&id, |(id, _)| *id).ok();
     let delivery = found.and_then(|at| pending[at].1.take());
-    let (delivered_ms, deliveries) = delivery.ok_or(Error::Damaged(BAD_PENDING))?;
-    value.visit(Element::Pending { group, consumer, id, delivered_ms, deliveries })
+    Ok((id, delivery.ok_or(Error::Damaged(BAD_PENDING))?))
 }
 
-/// Skips the state that Redis 8.6 keeps for `XADD IDMP`, an option that the store does not support.
-fn skip_producers(input: &mut Input<impl BufRead>) -> Result {
-    input.skip_numbers(2)?;
-    let producers = input.number()?;
-    input.omissions.streams_with_producers += u64::from(producers > 0);
+/// Reads the state of `XADD IDMP`. Redis saves it for every stream, so it is visited only if it
+/// differs from that of a stream that never used the option.
+fn read_producers(value: &mut ValueReader<'_, impl BufRead>) -> Result {
+    let duration_s = value.input.number()?;
+    let max_receipts = value.input.number()?;
+    let producers = value.input.number()?;
     for _ in 0..producers {
-        input.skip_string()?;
-        for _ in 0..input.number()? {
-            input.skip_string()?;
-            input.skip_numbers(2)?;
+        let producer = &value.element()?;
+        for _ in 0..value.input.number()? {
+            let message = &value.element()?;
+            let id = read_stream_id(value.input)?;
+            value.visit(Element::Receipt(Receipt { producer, message, id }))?;
         }
     }
-    input.skip_numbers(2)
+    let added = value.input.number()?;
+    let state = Idempotency { duration_s, max_receipts, added, duplicates: value.input.number()? };
+    require(state.is_valid(), "a stream's limits for idempotent producers are out of range")?;
+    if producers == 0 && state == Idempotency::UNUSED {
+        return Ok(());
+    }
+    value.visit(Element::Idempotency(state))
 }

@@ -18,8 +18,8 @@ pub enum ValueType {
     SortedSet,
     /// An [`Element::Field`] for each field.
     Hash,
-    /// The entries, then each group with its consumers and their pending entries, then an
-    /// `Element::Past`.
+    /// The entries, then each group with its consumers and their pending entries, then any
+    /// state of idempotent producers, and finally an `Element::Past`.
     Stream,
     /// A type that the store does not support, with the name that `TYPE` reports. It has no
     /// elements.

@@ -1,6 +1,5 @@
 //! Writes `DUMP` payloads and RDB snapshots. Each gets the oldest RDB version that can hold its
-//! values, so most servers accept it. A stream is written in *nodes* of up to 100 entries, and at
-//! most one node is buffered in memory.
+//! values, so most servers accept it.
 //!
 //! A snapshot takes two passes over its keys. The first builds an [`Outline`], because the version
 //! and the sizes of the databases precede the keys. The second uses a [`SnapshotWriter`].
@@ -8,18 +7,14 @@
 use std::collections::BTreeMap;
 use std::fmt;
 use std::io::{self, BufWriter, Error, Result, Sink, Write};
-use std::ops::RangeInclusive;
 use std::str::FromStr;
 
-use collections::types::{
-    Group, Hash, List, Set, SortedSet, Stream, StreamEntry, StreamId, StringView,
-};
+use collections::types::{Hash, List, Set, SortedSet, Stream, StringView};
 
 use crate::checksum::crc64;
 use crate::lzf::Compressor;
-use crate::packed::Listpack;
 use crate::snapshot::{AUXILIARY, DATABASE, DATABASE_SIZES, END, EXPIRY_MS, LIBRARY};
-use crate::stream::{COMMON_NAMES, estimate_entries_read};
+use crate::write_stream::write_stream;
 
 const BUFFER_BYTES: usize = 64 * 1024;
 
@@ -150,6 +145,7 @@ impl Outline {
             REDIS_7_0 => "Redis from 7.0 on, and Valkey",
             REDIS_7_2 => "Redis from 7.2 on, and Valkey",
             REDIS_7_4 => "Redis from 7.4 on, but not Valkey",
+            REDIS_8_6 => "Redis from 8.6 on, but not Valkey",
             REDIS_8_8 => "Redis from 8.8 on, but not Valkey",
             _ => "Valkey from 9.1 on, but not Redis",
         }
@@ -220,9 +216,11 @@ impl<W: Write> Write for ChecksumWriter<W> {
 pub const REDIS_5: u16 = 9;
 /// The RDB version that came with Redis 7.0.
 pub const REDIS_7_0: u16 = 10;
-const REDIS_7_2: u16 = 11;
+pub(crate) const REDIS_7_2: u16 = 11;
 /// The RDB version that came with Redis 7.4.
 pub const REDIS_7_4: u16 = 12;
+/// The RDB version that came with Redis 8.6.
+pub const REDIS_8_6: u16 = 13;
 /// The RDB version that came with Redis 8.8.
 pub const REDIS_8_8: u16 = 14;
 /// The RDB version that came with Valkey 9.
@@ -232,9 +230,13 @@ pub const VALKEY_9: u16 = 80;
 /// read.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub enum Format {
-    /// Hash fields with a TTL use the encoding of Redis 7.4.
+    /// Hash fields with a TTL use the encoding of Redis 7.4, streams with idempotent producers that
+    /// of Redis 8.6, and streams with released entries that of Redis 8.8.
     #[default]
     Redis,
+    /// Like `Redis`, but streams lose their idempotent producers, and released entries belong to a
+    /// consumer with an empty name. The same applies to `Redis70`, `Redis6` and `Valkey`.
+    Redis74,
     /// No hash field may have a TTL, and stream consumers lose the times of their last deliveries.
     Redis70,
     /// Hash fields with a TTL, and the nodes of streams, use the encodings of Valkey 9.1.
@@ -251,6 +253,7 @@ impl fmt::Display for Format {
             Format::Redis => "redis",
             Format::Redis6 => "redis-6",
             Format::Redis70 => "redis-7.0",
+            Format::Redis74 => "redis-7.4",
             Format::Redis88 => "redis-8.8",
             Format::Valkey => "valkey",
         })
@@ -261,9 +264,16 @@ impl FromStr for Format {
     type Err = &'static str;
 
     fn from_str(text: &str) -> std::result::Result<Self, Self::Err> {
-        let all = [Format::Redis, Format::Redis6, Format::Redis70, Format::Redis88, Format::Valkey];
+        let all = [
+            Format::Redis,
+            Format::Redis6,
+            Format::Redis70,
+            Format::Redis74,
+            Format::Redis88,
+            Format::Valkey,
+        ];
         let found = all.into_iter().find(|it| it.to_string().eq_ignore_ascii_case(text.trim()));
-        found.ok_or("write redis, redis-6, redis-7.0, redis-8.8 or valkey")
+        found.ok_or("write redis, redis-6, redis-7.0, redis-7.4, redis-8.8 or valkey")
     }
 }
 
@@ -354,7 +364,7 @@ fn write_hash(
     match (earliest_ms, out.format) {
         (None, _) => out.begin((4, REDIS_5), key)?,
         (Some(_), Format::Valkey) => out.begin((22, VALKEY_9), key)?,
-        (Some(_), Format::Redis | Format::Redis88) => {
+        (Some(_), Format::Redis | Format::Redis74 | Format::Redis88) => {
             out.begin((24, REDIS_7_4), key)?;
             out.time(earliest_ms)?;
         }
@@ -370,7 +380,9 @@ fn write_hash(
     // Redis stores a relative expiry before each field, and Valkey an absolute one after it.
     out.count(hash.len())?;
     for (name, value) in hash.fields() {
-        if let (Some(earliest_ms), Format::Redis | Format::Redis88) = (earliest_ms, out.format) {
+        if let (Some(earliest_ms), Format::Redis | Format::Redis74 | Format::Redis88) =
+            (earliest_ms, out.format)
+        {
             out.number(expiry(name).map_or(0, |ms| ms - earliest_ms + 1))?;
         }
         out.text(name)?;
@@ -391,161 +403,14 @@ pub fn payload_of_libraries<'a>(libraries: impl Iterator<Item = &'a [u8]>) -> Ve
     out.into_payload()
 }
 
-// Writes a stream, in one of the versions 1 to 3 of the grammar in `stream.rs`.
-
-/// A stream node is closed once it has reached this many entries or bytes, as with Redis's
-/// defaults. Its last entry may take it past the byte limit.
-const NODE_ENTRIES: usize = 100;
-const NODE_BYTES: usize = 4096;
-
-const ALL_IDS: RangeInclusive<StreamId> = StreamId::MIN..=StreamId::MAX;
-
-/// Returns the oldest stream encoding (1 to 3) that loses none of the stream's state. Older
-/// encodings omit some fields, which is harmless if the loading server would derive the same
-/// values. If `format` does not support the required encoding, this returns an older one.
-fn version_for(stream: &Stream, format: Format) -> u8 {
-    let length = stream.len() as u64;
-    // If active times are not written, a server takes a consumer's seen time as its active time.
-    let has_active_times =
-        |group: &Group| stream.consumers(group).any(|(_, it)| it.active_ms != Some(it.seen_ms));
-    let has_count = |group: &Group| {
-        group.entries_read
-            != estimate_entries_read(length, stream.first_id(), stream.last_id(), group.last_id)
-    };
-    match format {
-        Format::Redis6 => 1,
-        _ if format != Format::Redis70 && stream.groups().any(|(_, it)| has_active_times(&it)) => 3,
-        _ if stream.entries_added() != length || stream.max_deleted_id() != StreamId::MIN => 2,
-        _ => 1 + u8::from(stream.groups().any(|(_, it)| has_count(&it))),
-    }
-}
-
-fn write_stream(stream: &Stream, key: Option<&[u8]>, out: &mut Output<impl Write>) -> Result<()> {
-    // Programs may compare `DUMP` payloads, so keep them stable by always using at least version 2.
-    let version = version_for(stream, out.format).max(1 + u8::from(key.is_none()));
-    out.begin([(15, REDIS_5), (19, REDIS_7_0), (21, REDIS_7_2)][usize::from(version) - 1], key)?;
-    out.count(nodes(stream).count())?;
-    for entries in nodes(stream) {
-        let node = build_node(&entries, out.format);
-        // Raise the RDB version, so that older servers refuse a node that they would misread.
-        match out.format {
-            Format::Valkey if node.has_ambiguous_length => out.version = VALKEY_9,
-            Format::Redis88 if node.has_ambiguous_length => out.version = REDIS_8_8,
-            _ => {}
-        }
-        out.text(&raw_id(entries[0].id))?;
-        out.text(&node.finish())?;
-    }
-    out.count(stream.len())?;
-    write_id(stream.last_id(), out)?;
-    if version >= 2 {
-        write_id(stream.first_id(), out)?;
-        write_id(stream.max_deleted_id(), out)?;
-        out.number(stream.entries_added())?;
-    }
-    out.count(stream.groups().len())?;
-    stream.groups().try_for_each(|(name, group)| {
-        out.text(name)?;
-        write_group(stream, &group, version, out)
-    })
-}
-
-fn write_group(
-    stream: &Stream,
-    group: &Group,
-    version: u8,
-    out: &mut Output<impl Write>,
-) -> Result<()> {
-    write_id(group.last_id, out)?;
-    if version >= 2 {
-        out.number(group.entries_read.unwrap_or(u64::MAX))?;
-    }
-    out.count(stream.pending_count(group, None))?;
-    for pending in stream.pending_range(group, None, ALL_IDS) {
-        out.raw(&raw_id(pending.id))?;
-        out.time(Some(pending.delivered_ms))?;
-        out.number(pending.deliveries)?;
-    }
-    out.count(stream.consumers(group).len())?;
-    for (name, consumer) in stream.consumers(group) {
-        out.text(name)?;
-        out.time(Some(consumer.seen_ms))?;
-        if version >= 3 {
-            out.time(consumer.active_ms)?;
-        }
-        let mut owned = stream.pending_range(group, Some(&consumer), ALL_IDS);
-        out.count(owned.len())?;
-        owned.try_for_each(|pending| out.raw(&raw_id(pending.id)))?;
-    }
-    Ok(())
-}
-
-fn write_id(id: StreamId, out: &mut Output<impl Write>) -> Result<()> {
-    out.number(id.ms)?;
-    out.number(id.sequence)
-}
-
-/// Splits the stream's entries into nodes.
-fn nodes(stream: &Stream) -> impl Iterator<Item = Vec<StreamEntry<'_>>> {
-    let mut entries = stream.range(ALL_IDS);
-    std::iter::from_fn(move || {
-        let mut node = Vec::new();
-        let mut bytes = 0;
-        while node.len() < NODE_ENTRIES && bytes < NODE_BYTES {
-            let Some(entry) = entries.next() else { break };
-            bytes += entry.bytes();
-            node.push(entry);
-        }
-        (!node.is_empty()).then_some(node)
-    })
-}
-
-fn raw_id(id: StreamId) -> [u8; 16] {
-    (u128::from(id.ms) << 64 | u128::from(id.sequence)).to_be_bytes()
-}
-
-/// Builds the listpack for `entries`. The first entry provides the base id and the common names.
-fn build_node(entries: &[StreamEntry<'_>], format: Format) -> Listpack {
-    let base = entries[0].id;
-    let names: Vec<_> = entries[0].fields().map(|(name, _)| name).collect();
-    let mut node =
-        Listpack::new(matches!(format, Format::Redis | Format::Redis6 | Format::Redis70));
-
-    // The node's header: the numbers of live and deleted entries, the common names, and a 0.
-    for count in [entries.len(), 0, names.len()] {
-        node.integer(count as u64);
-    }
-    names.iter().for_each(|name| node.text(name));
-    node.integer(0);
-    for entry in entries {
-        let is_common = entry.fields().map(|(name, _)| name).eq(names.iter().copied());
-        let count = entry.fields().count() as u64;
-        node.integer(if is_common { COMMON_NAMES } else { 0 });
-        node.integer(entry.id.ms.wrapping_sub(base.ms));
-        node.integer(entry.id.sequence.wrapping_sub(base.sequence));
-        if !is_common {
-            node.integer(count);
-        }
-        for (name, value) in entry.fields() {
-            if !is_common {
-                node.text(name);
-            }
-            node.text(value);
-        }
-        // An entry ends with the number of its preceding listpack elements.
-        node.integer(if is_common { count + 3 } else { 2 * count + 4 });
-    }
-    node
-}
-
 // Writes numbers and strings in the encodings that `input.rs` reads.
 
 #[derive(Debug)]
-struct Output<W> {
+pub(crate) struct Output<W> {
     out: W,
-    format: Format,
+    pub(crate) format: Format,
     /// The RDB version that the values so far need.
-    version: u16,
+    pub(crate) version: u16,
     /// The number of bytes written so far.
     position: u64,
     has_field_expiry: bool,
@@ -566,7 +431,7 @@ impl<W: Write> Output<W> {
 
     /// Writes a value's type code and key, and raises the RDB version to the one that introduced
     /// the code. A payload has no key.
-    fn begin(&mut self, (code, version): (u8, u16), key: Option<&[u8]>) -> Result<()> {
+    pub(crate) fn begin(&mut self, (code, version): (u8, u16), key: Option<&[u8]>) -> Result<()> {
         self.version = self.version.max(version);
         self.raw(&[code])?;
         key.map_or(Ok(()), |key| self.text(key))
@@ -577,12 +442,12 @@ impl<W: Write> Output<W> {
         self.text(code)
     }
 
-    fn raw(&mut self, bytes: &[u8]) -> Result<()> {
+    pub(crate) fn raw(&mut self, bytes: &[u8]) -> Result<()> {
         self.position += bytes.len() as u64;
         self.out.write_all(bytes)
     }
 
-    fn number(&mut self, number: u64) -> Result<()> {
+    pub(crate) fn number(&mut self, number: u64) -> Result<()> {
         let bytes = number.to_be_bytes();
         let (first, rest) = match number {
             ..0x40 => return self.raw(&bytes[7..]),
@@ -594,11 +459,11 @@ impl<W: Write> Output<W> {
         self.raw(&bytes[rest..])
     }
 
-    fn count(&mut self, count: usize) -> Result<()> {
+    pub(crate) fn count(&mut self, count: usize) -> Result<()> {
         self.number(count as u64)
     }
 
-    fn text(&mut self, text: &[u8]) -> Result<()> {
+    pub(crate) fn text(&mut self, text: &[u8]) -> Result<()> {
         let mut compressor = self.compressor.take();
         let stored = compressor.as_mut().and_then(|it| it.compress(text));
         if let Some(stored) = stored {
@@ -618,7 +483,7 @@ impl<W: Write> Output<W> {
     }
 
     /// Writes a time in Unix milliseconds, or -1 for none.
-    fn time(&mut self, ms: Option<u64>) -> Result<()> {
+    pub(crate) fn time(&mut self, ms: Option<u64>) -> Result<()> {
         self.raw(&ms.map_or(-1, |ms| i64::try_from(ms).unwrap_or(i64::MAX)).to_le_bytes())
     }
 }

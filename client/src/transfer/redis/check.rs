@@ -21,8 +21,8 @@ use crate::transfer::spool::{MEMORY_BYTES, check_temp_space};
 
 /// Commands that applications seldom depend on, so their absence is only a note and not a problem.
 /// Either only operators and replicas use them, or clients already cope with a refusal.
-const OPERATOR_COMMANDS: &str = "acl bgrewriteaof bgsave client|capa client|no-evict client|pause \
-    client|unpause cluster command commandlog config debug failover \
+const OPERATOR_COMMANDS: &str = "acl bgrewriteaof bgsave client|no-evict client|pause \
+    client|unpause cluster command config debug failover \
     lastsave latency lolwut memory module monitor psync replconf replicaof save script|kill \
     shutdown slaveof sync";
 

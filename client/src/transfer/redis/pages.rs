@@ -304,7 +304,7 @@ impl<'p, 'a> Pass<'p, 'a> {
                 page = self.pending(&name, &from).await?;
             }
         }
-        self.add(vec![stream.past]).map(drop)
+        self.add(stream.metadata).map(drop)
     }
 
     async fn pending(&mut self, group: &Text, from: &[u8]) -> Result<Vec<DumpedElement>, Stop> {

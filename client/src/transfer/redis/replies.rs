@@ -2,7 +2,7 @@
 //!
 //! The functions that return an `Option` return `None` if the reply has an unexpected shape.
 
-use model::collections::types::StreamId;
+use model::collections::types::{Element, Idempotency, StreamId};
 use model::operation::ItemType;
 use model::rdb::estimate_entries_read;
 
@@ -53,7 +53,8 @@ pub(super) struct StreamInfo {
     /// The stream's first entries.
     pub(super) entries: Vec<DumpedElement>,
     pub(super) groups: Vec<GroupInfo>,
-    pub(super) past: DumpedElement,
+    /// The limits for idempotent producers, if there are any, and the stream's history.
+    pub(super) metadata: Vec<DumpedElement>,
 }
 
 pub(super) struct GroupInfo {
@@ -78,8 +79,20 @@ pub(super) fn stream(info: &[Reply]) -> Option<StreamInfo> {
             .iter()
             .map(|it| group(it, info))
             .collect::<Option<_>>()?,
-        past: DumpedElement::Past(past),
+        metadata: idempotency(info).into_iter().chain([DumpedElement::Past(past)]).collect(),
     })
+}
+
+/// Returns a stream's limits and counters for idempotent producers, unless they are the defaults.
+fn idempotency(info: &[Reply]) -> Option<DumpedElement> {
+    let field = |name| find_field(info, name).and_then(number);
+    let state = Idempotency {
+        duration_s: field("idmp-duration")?,
+        max_receipts: field("idmp-maxsize")?,
+        added: field("iids-added")?,
+        duplicates: field("iids-duplicates")?,
+    };
+    (state != Idempotency::UNUSED).then(|| DumpedElement::of(Element::Idempotency(state), |ms| ms))
 }
 
 /// Returns a group's `entries-read` count. Before Redis 7, the count is estimated in the way that
@@ -141,12 +154,18 @@ pub(super) fn pending(
 ) -> Option<Vec<DumpedElement>> {
     let pending = |pending| {
         let [id, consumer, time, deliveries] = as_array(pending)? else { return None };
+        let consumer = text(consumer)?;
+        let delivered_ms = number(time).map(&unix_ms);
+        // A released entry has the delivery time 0 or the idle time -1. Redis does not report the
+        // order in which entries were released.
+        let is_released = consumer.is_empty() && delivered_ms.unwrap_or(0) == 0;
         Some(DumpedElement::Pending(Pending {
             group: group.clone(),
             id: utf8_string(id)?,
-            consumer: text(consumer)?,
-            delivered_ms: number(time).map(&unix_ms),
+            consumer,
+            delivered_ms,
             deliveries: number(deliveries)?,
+            released: is_released.then_some(0),
         }))
     };
     all.iter().map(pending).collect()

@@ -1,7 +1,7 @@
 //! A common representation of the elements of all collection types. It is used where a value is
 //! handled one element at a time: in RDB files, in pages, and when files are printed.
 
-use super::stream::StreamId;
+use super::stream::{Idempotency, Receipt, StreamId};
 
 /// One element of a value. Times are in milliseconds.
 #[derive(Clone, Copy, PartialEq, Debug)]
@@ -48,6 +48,21 @@ pub enum Element<'a> {
         /// The number of times the entry has been delivered.
         deliveries: u64,
     },
+    /// An entry that is pending without an owner. It follows the element for its group.
+    Released {
+        /// The name of the group.
+        group: &'a [u8],
+        /// The id of the entry, which may have been deleted since.
+        id: StreamId,
+        /// The number of times the entry has been delivered.
+        deliveries: u64,
+        /// A number that is higher for entries that were released later.
+        order: u64,
+    },
+    /// The receipt for a message of an idempotent producer.
+    Receipt(Receipt<'a>),
+    /// A stream's limits and counters for idempotent producers. It follows the receipts.
+    Idempotency(Idempotency),
     /// A stream's metadata about its history, including entries that have been removed.
     Past {
         /// The stream's last id. No entry has a higher id.
@@ -69,7 +84,11 @@ impl Element<'_> {
             | Element::Consumer { name, .. } => each(name),
             Element::Field(name, value, _) => [name, value].into_iter().for_each(each),
             Element::Entry(_, fields) => fields.as_flattened().iter().copied().for_each(each),
-            Element::Pending { .. } | Element::Past { .. } => {}
+            Element::Receipt(it) => [it.producer, it.message].into_iter().for_each(each),
+            Element::Pending { .. }
+            | Element::Released { .. }
+            | Element::Idempotency(_)
+            | Element::Past { .. } => {}
         }
     }
 }

@@ -18,7 +18,9 @@ pub use hash::{FieldDeadlines, Hash, HashBuilder};
 pub use list::{End, List};
 pub use set::Set;
 pub use sorted_set::{Scored, SortedSet};
-pub use stream::{Consumer, Group, Pending, Stream, StreamEntry, StreamId, StreamPart};
+pub use stream::{
+    Consumer, Group, Idempotency, Pending, Receipt, Stream, StreamEntry, StreamId, StreamPart,
+};
 pub use string::{CHUNK_BYTES, Chunks, StringView};
 
 /// A typed view of a collection. A collection with no entries is treated as nonexistent.

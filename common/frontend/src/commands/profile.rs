@@ -25,6 +25,9 @@ pub(super) struct ConnectionProfile {
     pub(super) is_no_touch: bool,
     /// Whether `CLIENT NO-EVICT` is on. `maxmemory-clients` never disconnects such a client.
     pub(super) is_no_evict: bool,
+    /// Whether the client has sent `CLIENT CAPA redirect`. This is only reported, because every
+    /// node forwards writes instead of redirecting the client.
+    accepts_redirects: bool,
     pub(super) name: Bytes,
     pub(super) library: Bytes,
     pub(super) library_version: Bytes,
@@ -44,6 +47,7 @@ impl PartialEq for ConnectionProfile {
             db,
             is_no_touch,
             is_no_evict,
+            accepts_redirects,
             name,
             library,
             library_version,
@@ -54,8 +58,13 @@ impl PartialEq for ConnectionProfile {
             one.len() == other.len() && (one.is_empty() || one == other)
         };
         (*id, *form, *db, *mode) == (other.id, other.form, other.db, other.mode)
-            && [*is_no_touch, *is_no_evict, *is_at_replica]
-                == [other.is_no_touch, other.is_no_evict, other.is_at_replica]
+            && [*is_no_touch, *is_no_evict, *accepts_redirects, *is_at_replica]
+                == [
+                    other.is_no_touch,
+                    other.is_no_evict,
+                    other.accepts_redirects,
+                    other.is_at_replica,
+                ]
             && is_same(name, &other.name)
             && is_same(library, &other.library)
             && is_same(library_version, &other.library_version)
@@ -78,6 +87,7 @@ impl ConnectionProfile {
             db: 0,
             is_no_touch: false,
             is_no_evict: false,
+            accepts_redirects: false,
             name: Bytes::new(),
             library: Bytes::new(),
             library_version: Bytes::new(),
@@ -110,6 +120,11 @@ impl ConnectionProfile {
             (b"no-evict", [word]) if word.eq_ignore_ascii_case(b"on") => self.is_no_evict = true,
             (b"no-evict", [word]) if word.eq_ignore_ascii_case(b"off") => self.is_no_evict = false,
             (b"no-touch" | b"no-evict", _) => return Err(SYNTAX_ERROR),
+            // Unknown capabilities are ignored, so that clients can declare newer ones.
+            (b"capa", names) => {
+                self.accepts_redirects |=
+                    names.iter().any(|it| it.eq_ignore_ascii_case(b"redirect"));
+            }
             (b"setname", [name]) => self.name = client_name(name)?,
             (b"setinfo", [what, value]) => {
                 let field = match &what.to_ascii_lowercase()[..] {
@@ -143,6 +158,7 @@ impl ConnectionProfile {
             db,
             is_no_touch: self.is_no_touch,
             is_no_evict: self.is_no_evict,
+            accepts_redirects: self.accepts_redirects,
             resp: self.version(),
             ..ClientState::default()
         }

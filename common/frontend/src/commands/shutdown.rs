@@ -1,7 +1,7 @@
 //! Parses the options of `SHUTDOWN`.
 
 use base::os::shutdown::{self, FinalSave};
-use model::commands::{MEMORY_ONLY, SYNTAX_ERROR};
+use model::commands::{MEMORY_ONLY, SYNTAX_ERROR, unsupported_option};
 use model::transaction::Reply;
 
 /// Parses `[NOSAVE | SAVE] [NOW] [FORCE] [ABORT]`. The data is already durable, so a shutdown
@@ -17,6 +17,10 @@ pub(super) fn parse(options: &[&[u8]]) -> Result<FinalSave, Reply> {
         b"save" if save != FinalSave::Never => Ok(FinalSave::Always),
         b"nosave" if save != FinalSave::Always => Ok(FinalSave::Never),
         b"now" | b"force" => Ok(save),
+        b"safe" | b"failover" => Err(unsupported_option(
+            "SHUTDOWN SAFE or FAILOVER",
+            "leave it out, because a leader that stops always hands over to another server",
+        )),
         _ => Err(SYNTAX_ERROR),
     })
 }

@@ -9,7 +9,7 @@ use model::commands::draft::CommandResult;
 use model::commands::{NOT_AN_INTEGER, double_text, integer};
 use model::transaction::Reply;
 
-use super::slow_requests::MAX_LOG_ENTRIES;
+use super::command_log::MAX_LOG_ENTRIES;
 
 /// As in Redis, a new event is merged into an identical one that is among the newest
 /// `COMPARED_ENTRIES` entries and no older than `MERGE_WINDOW_MS`.

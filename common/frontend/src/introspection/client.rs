@@ -35,6 +35,8 @@ pub(crate) struct ClientState {
     pub(crate) is_no_touch: bool,
     /// Whether `CLIENT NO-EVICT` is on.
     pub(crate) is_no_evict: bool,
+    /// Whether the client has sent `CLIENT CAPA redirect`.
+    pub(crate) accepts_redirects: bool,
     /// The number of watched keys.
     pub(crate) watched: usize,
     /// The number of queued commands, or `None` outside `MULTI`.
@@ -55,6 +57,11 @@ impl ClientState {
     /// Returns whether the client has any subscription.
     pub(crate) fn is_subscribed(&self) -> bool {
         self.subscriptions != [0; 3]
+    }
+
+    /// Returns the letters of the capabilities that the client has declared.
+    pub(super) fn capabilities(&self) -> &'static str {
+        if self.accepts_redirects { "r" } else { "" }
     }
 }
 
@@ -242,21 +249,14 @@ impl Client {
         locked(&self.details)
     }
 
-    /// Formats the client's line in `CLIENT LIST`. It includes fields for buffers that do not exist
-    /// here, because client libraries expect them.
-    pub(super) fn line(&self) -> String {
+    /// Returns the time since the client's last request, and the name of its last Redis command.
+    pub(super) fn activity(&self) -> (Duration, Option<&'static str>) {
         let active = self.task.get().and_then(|(active, _)| active.upgrade());
-        let (idle, command) = active.map_or((self.age(), None), |active| active.activity());
-        self.line_with(idle, command)
+        active.map_or((self.age(), None), |active| active.activity())
     }
 
-    /// Formats the client's line in `CLIENT LIST` with the given idle time and last command.
-    pub(super) fn line_with(&self, idle: Duration, command: Option<&str>) -> String {
-        let Client { id, address, local_address, descriptor, .. } = self;
-        let Details { state, user, load, .. } = self.details().clone();
-        let ClientState { db, resp, queued_bytes, watched, .. } = state;
-        let Load { input_bytes, output_bytes, output_chunks, .. } = load;
-        let [channels, patterns, shards] = state.subscriptions;
+    /// Returns the letters of the client's flags, or `N` if it has none.
+    pub(super) fn flags(&self, Details { state, load, .. }: &Details) -> String {
         let tracking = state.tracking.as_deref();
         let flags = [
             ('O', state.is_monitor),
@@ -271,9 +271,29 @@ impl Client {
             ('T', state.is_no_touch),
         ];
         let flags: String = flags.iter().filter(|flag| flag.1).map(|flag| flag.0).collect();
+        if flags.is_empty() { "N".to_owned() } else { flags }
+    }
+
+    /// Formats the client's line in `CLIENT LIST`. It includes fields for buffers that do not exist
+    /// here, because client libraries expect them.
+    pub(super) fn line(&self) -> String {
+        let (idle, command) = self.activity();
+        self.line_with(idle, command)
+    }
+
+    /// Formats the client's line in `CLIENT LIST` with the given idle time and last command.
+    pub(super) fn line_with(&self, idle: Duration, command: Option<&str>) -> String {
+        let Client { id, address, local_address, descriptor, .. } = self;
+        let details = self.details().clone();
+        let flags = self.flags(&details);
+        let Details { state, user, load, .. } = details;
+        let ClientState { db, resp, queued_bytes, watched, .. } = state;
+        let Load { input_bytes, output_bytes, output_chunks, .. } = load;
+        let [channels, patterns, shards] = state.subscriptions;
+        let tracking = state.tracking.as_deref();
         format!(
             "id={id} addr={address} laddr={local_address} fd={descriptor} name={name} age={age} \
-             idle={idle} flags={flags} db={db} sub={channels} psub={patterns} ssub={shards} \
+             idle={idle} flags={flags}{capa} db={db} sub={channels} psub={patterns} ssub={shards} \
              multi={queued} watch={watched} \
              qbuf={input_bytes} qbuf-free=0 argv-mem=0 multi-mem={queued_bytes} \
              obl=0 oll={output_chunks} omem={output_bytes} tot-mem={bytes} events={events} \
@@ -282,7 +302,8 @@ impl Client {
             name = field_value(&state.name),
             age = self.age().as_secs(),
             idle = idle.as_secs(),
-            flags = if flags.is_empty() { "N" } else { &flags },
+            // Clients written for Redis may reject this field, so it is omitted while it is empty.
+            capa = if state.accepts_redirects { " capa=r" } else { "" },
             queued = state.queued.map_or(-1, usize::cast_signed),
             bytes = input_bytes + queued_bytes + output_bytes,
             events = if output_chunks > 0 { "rw" } else { "r" },

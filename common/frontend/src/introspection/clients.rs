@@ -1,6 +1,6 @@
 //! The connections of a port, and the commands that list, kill and unblock them.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::hash::{BuildHasher, RandomState};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
@@ -8,10 +8,11 @@ use std::sync::{Arc, Mutex};
 use base::os::sync::locked;
 use base::telemetry::audit;
 use model::commands::draft::CommandResult;
-use model::commands::{NOT_AN_INTEGER, SYNTAX_ERROR, error_quoting, integer};
+use model::commands::{NOT_AN_INTEGER, integer};
 use model::transaction::Reply;
 
 use super::client::{Client, User};
+use super::client_filter::Filter;
 
 /// Client ids start at a random number below this bound. A client behind a proxy may send an id to
 /// a different node than the one that issued it, and the id must not match an unrelated client
@@ -48,21 +49,10 @@ impl Clients {
         locked(&self.open).values().cloned().collect()
     }
 
-    /// Handles `CLIENT LIST [TYPE type | ID id ...]`.
-    pub(super) fn list(&self, user: &User, arguments: &[&[u8]]) -> CommandResult {
-        let mut filter = Filter::default();
-        match arguments {
-            [] => {}
-            [option, name] if option.eq_ignore_ascii_case(b"type") => {
-                filter.kind = Some(Kind::named(name)?);
-            }
-            [option, ids @ ..] if option.eq_ignore_ascii_case(b"id") && !ids.is_empty() => {
-                let ids = ids.iter().map(|id| integer(id).map(i64::cast_unsigned));
-                let ids: Option<_> = ids.collect();
-                filter.ids = Some(ids.ok_or(Reply::static_error("ERR Invalid client ID"))?);
-            }
-            _ => return Err(SYNTAX_ERROR),
-        }
+    /// Handles `CLIENT LIST [filter value ...]`.
+    pub(super) fn list(&self, asker: &Client, arguments: &[&[u8]]) -> CommandResult {
+        let filter = Filter::of_list(asker, arguments)?;
+        let user = asker.user();
         let seen = self.matching(&filter).filter(|client| user.may_see(&client.user()));
         Ok(Reply::Text(seen.map(|client| client.line()).collect::<String>().into()))
     }
@@ -70,7 +60,7 @@ impl Clients {
     /// Handles `CLIENT KILL address` and `CLIENT KILL filter value ...`.
     pub(super) fn kill(&self, asker: &Client, arguments: &[&[u8]]) -> CommandResult {
         let filter = match arguments {
-            [address] => Filter { address: Some(address), ..Filter::default() },
+            [address] => Filter::of_address(address),
             _ => Filter::of_kill(asker, arguments)?,
         };
         let user = asker.user();
@@ -119,81 +109,10 @@ impl Clients {
     }
 
     fn matching(&self, filter: &Filter<'_>) -> impl Iterator<Item = Arc<Client>> {
-        let clients = match &filter.ids {
+        let clients = match filter.ids() {
             Some(ids) => ids.iter().filter_map(|id| locked(&self.open).get(id).cloned()).collect(),
             None => self.all(),
         };
         clients.into_iter().filter(|client| filter.admits(client))
-    }
-}
-
-/// Redis's types of clients.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Kind {
-    Normal,
-    Subscriber,
-    /// Matches no connection, because servers replicate over separate links.
-    Replication,
-}
-
-impl Kind {
-    fn named(name: &[u8]) -> Result<Kind, Reply> {
-        match &name.to_ascii_lowercase()[..] {
-            b"normal" => Ok(Kind::Normal),
-            b"pubsub" => Ok(Kind::Subscriber),
-            b"master" | b"replica" | b"slave" => Ok(Kind::Replication),
-            _ => Err(error_quoting("ERR Unknown client type '", name, "'")),
-        }
-    }
-}
-
-/// The conditions of `CLIENT LIST` or `CLIENT KILL`. A client must match all of them.
-#[derive(Default)]
-struct Filter<'a> {
-    ids: Option<BTreeSet<u64>>,
-    skipped_id: Option<u64>,
-    kind: Option<Kind>,
-    address: Option<&'a [u8]>,
-    local_address: Option<&'a [u8]>,
-    user: Option<&'a [u8]>,
-    min_age_s: u64,
-}
-
-impl<'a> Filter<'a> {
-    fn of_kill(asker: &Client, arguments: &[&'a [u8]]) -> Result<Self, Reply> {
-        let positive = |word, name| {
-            let number = integer(word).filter(|number| *number > 0).map(i64::cast_unsigned);
-            number.ok_or_else(|| Reply::error(format!("ERR {name} should be greater than 0")))
-        };
-        let mut filter = Filter { skipped_id: Some(asker.id), ..Filter::default() };
-        for pair in arguments.chunks(2) {
-            let &[option, value] = pair else { return Err(SYNTAX_ERROR) };
-            match &option.to_ascii_lowercase()[..] {
-                b"id" => filter.ids = Some([positive(value, "client-id")?].into()),
-                b"type" => filter.kind = Some(Kind::named(value)?),
-                b"addr" => filter.address = Some(value),
-                b"laddr" => filter.local_address = Some(value),
-                b"user" => filter.user = Some(value),
-                b"maxage" => filter.min_age_s = positive(value, "maxage")?,
-                b"skipme" if value.eq_ignore_ascii_case(b"no") => filter.skipped_id = None,
-                b"skipme" if value.eq_ignore_ascii_case(b"yes") => {
-                    filter.skipped_id = Some(asker.id);
-                }
-                _ => return Err(SYNTAX_ERROR),
-            }
-        }
-        Ok(filter)
-    }
-
-    /// Returns whether `client` matches every condition except `ids`.
-    fn admits(&self, client: &Client) -> bool {
-        let details = client.details();
-        let kind = if details.state.is_subscribed() { Kind::Subscriber } else { Kind::Normal };
-        self.skipped_id != Some(client.id)
-            && self.kind.is_none_or(|wanted| wanted == kind)
-            && self.address.is_none_or(|wanted| wanted == client.address.as_bytes())
-            && self.local_address.is_none_or(|wanted| wanted == client.local_address.as_bytes())
-            && self.user.is_none_or(|wanted| wanted == details.user.name())
-            && client.age().as_secs() >= self.min_age_s
     }
 }

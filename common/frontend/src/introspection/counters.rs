@@ -23,6 +23,7 @@ use super::acl_log::AclLog;
 use super::awaited_keys::AwaitedKeys;
 use super::client_pause::ClientPause;
 use super::clients::Clients;
+use super::large_requests::LargeRequests;
 use super::monitors::Monitors;
 use super::slow_log::SlowLog;
 use super::slow_requests::SlowRequests;
@@ -105,6 +106,7 @@ macro_rules! counters {
             pub(super) disk_free_bytes: Mutex<Option<u64>>,
             slow: SlowLog,
             pub(crate) slow_requests: SlowRequests,
+            pub(crate) large_requests: LargeRequests,
             pub(crate) commands: CommandStats,
             /// The number of calls that `CONFIG RESETSTAT` has removed from `commands`.
             pub(super) forgotten_calls: Counter,
@@ -228,7 +230,7 @@ const SYNC_AVERAGE_WINDOW: u64 = 16;
 impl Counters {
     /// Returns the `SLOWLOG GET` entries of all users. They contain keys and values.
     pub fn all_slow_requests(&self) -> Vec<Reply> {
-        self.slow_requests.of_all_users()
+        self.slow_requests.log.of_all_users()
     }
 
     /// Wakes the tasks of all connections of the port.

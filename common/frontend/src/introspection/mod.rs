@@ -5,6 +5,7 @@
 //! | `counters`, `usage` | the counters, and the thread that measures the process |
 //! | `client`, `clients` | the connections: `CLIENT LIST`, `KILL` and `UNBLOCK` |
 //! | `slow_log`, `slow_requests` | slow requests, for the log and for `SLOWLOG` and `LATENCY` |
+//! | `command_log`, `large_requests` | the entries of `SLOWLOG` and `COMMANDLOG` |
 //! | `monitors`, `client_pause` | `MONITOR` and `CLIENT PAUSE` |
 //! | `acl`, `acl_log`, `parameters` | the node's part of `ACL` and `CONFIG` |
 //! | `statistics` | the table of statistics for `INFO`, `stats` and the metrics |
@@ -15,10 +16,13 @@ mod acl;
 mod acl_log;
 mod awaited_keys;
 mod client;
+mod client_filter;
 mod client_pause;
 mod clients;
+mod command_log;
 pub(crate) mod counters;
 mod info;
+mod large_requests;
 mod monitors;
 mod parameters;
 mod registration;
@@ -29,8 +33,10 @@ pub mod stats;
 pub mod usage;
 
 pub(crate) use client::{ActivitySource, Client, ClientState, Load};
+pub(crate) use command_log::CommandLog;
 pub use counters::Counters;
 pub use info::set_config_file;
+pub(crate) use large_requests::DEFAULT_LARGE_BYTES;
 pub(crate) use parameters::max_clients_for_fd_limit;
 pub(crate) use registration::LocalSubscribers;
 pub(crate) use registration::Registration;

@@ -122,7 +122,7 @@ impl Parameters<'_> {
             (_, Some(value)) => value,
             ("port", None) => self.counters.tcp_port().to_string(),
             ("slowlog-log-slower-than", None) => {
-                self.counters.slow_requests.threshold_us().to_string()
+                self.counters.slow_requests.log.threshold().to_string()
             }
             (_, None) => row.default.to_owned(),
         };

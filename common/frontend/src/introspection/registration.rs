@@ -30,6 +30,7 @@ use tokio_util::sync::CancellationToken;
 use super::acl;
 use super::acl_log::Event;
 use super::client::{Client, ClientState};
+use super::command_log::{CommandLog, parse_count};
 use super::counters::Counters;
 use super::info::{complete_info, needs_server, reset_statistics};
 use super::parameters::Parameters;
@@ -183,13 +184,19 @@ impl Registration {
         }
         let answer = match spec.name {
             "client|info" => Ok(Reply::Text(self.client.line().into())),
-            "client|list" => clients.list(&user, arguments),
+            "client|list" => clients.list(&self.client, arguments),
             "client|kill" => clients.kill(&self.client, arguments),
             "client|unblock" => clients.unblock(&user, arguments),
             "slowlog|get" => slow.get(&user, arguments),
-            "slowlog|len" => Ok(slow.count(&user)),
-            "slowlog|reset" | "latency|reset" if user.is_confined() => Err(NO_PERMISSION),
-            "slowlog|reset" => Ok(slow.reset()),
+            "slowlog|len" => Ok(slow.log.count(&user)),
+            "slowlog|reset" | "commandlog|reset" | "latency|reset" if user.is_confined() => {
+                Err(NO_PERMISSION)
+            }
+            "slowlog|reset" => Ok(slow.log.reset()),
+            "commandlog|get" => parse_count(arguments[0])
+                .and_then(|count| Ok(self.command_log(arguments[1])?.newest(&user, count))),
+            "commandlog|len" => self.command_log(arguments[0]).map(|log| log.count(&user)),
+            "commandlog|reset" => self.command_log(arguments[0]).map(CommandLog::reset),
             "latency|reset" => Ok(slow.reset_spikes(arguments)),
             "latency|latest" => Ok(slow.latest_spike()),
             "latency|history" => Ok(slow.spikes(arguments)),
@@ -221,6 +228,18 @@ impl Registration {
             _ => Ok(help(spec.base_name())),
         };
         answer.unwrap_or_else(|error| error)
+    }
+
+    /// Returns the log that an argument of `COMMANDLOG` names.
+    fn command_log(&self, name: &[u8]) -> Result<&CommandLog, Reply> {
+        match &name.to_ascii_lowercase()[..] {
+            b"slow" => Ok(&self.counters.slow_requests.log),
+            b"large-request" => Ok(&self.counters.large_requests.requests),
+            b"large-reply" => Ok(&self.counters.large_requests.replies),
+            _ => Err(Reply::static_error(
+                "ERR type should be one of the following: slow, large-request, large-reply",
+            )),
+        }
     }
 
     /// Returns this client's view of the `CONFIG` parameters.

@@ -300,6 +300,9 @@ impl BatchOrigin for ReplySide {
         }
         let refusals =
             self.protocol.inspect(&finished.out, &finished.requests, &self.counters.error_stats);
+        if self.protocol == Protocol::Resp {
+            self.counters.large_requests.record(&self.client, &finished.requests, &finished.out);
+        }
         let mut slot = locked(&self.slot);
         // Large replies are left to the task, which can wait for its turn. The task also reports
         // write errors.

@@ -45,6 +45,9 @@ pub enum Want {
     SortedSet,
     /// Stream entries not yet delivered to the consumer group with this name.
     Group(Bytes),
+    /// Like [`Want::Group`], but also the group's pending entries that have been idle for at least
+    /// this many milliseconds.
+    GroupOrIdle(Bytes, u64),
     /// Stream entries with a greater ID, which are read but not consumed. `None` stands for `$`.
     Above(Option<StreamId>),
     /// The last entry of a stream, whatever its ID, as requested with `+`. The entry is not
@@ -72,7 +75,7 @@ impl Demand {
     pub fn must_run(&self, draft: &mut Draft<'_>) -> bool {
         let now_ms = draft.now_ms().cast_unsigned();
         self.wants.iter().any(|(key, want)| match (want, &self.consumer) {
-            (Want::Group(name), Some(consumer)) => {
+            (Want::Group(name) | Want::GroupOrIdle(name, _), Some(consumer)) => {
                 let stream = draft.open::<Stream>(key).ok();
                 let consumer = stream.and_then(|it| it.consumer(&it.group(name)?, consumer));
                 consumer.is_none_or(|it| {
@@ -106,8 +109,19 @@ impl Want {
     /// longer exists, the supply is unlimited so that every waiting consumer wakes up and receives
     /// an error.
     pub fn available_count(&self, draft: &mut Draft<'_>, key: &Bytes) -> usize {
-        let on_failure = if matches!(self, Want::Group(_)) { usize::MAX } else { 0 };
-        self.elements(draft, key).unwrap_or(on_failure)
+        let has_group = matches!(self, Want::Group(_) | Want::GroupOrIdle(..));
+        self.elements(draft, key).unwrap_or(if has_group { usize::MAX } else { 0 })
+    }
+
+    /// Returns the time after which another element becomes available without any write, because a
+    /// pending entry has been idle for long enough.
+    pub fn next_available_in(&self, draft: &mut Draft<'_>, key: &Bytes) -> Option<Duration> {
+        let Want::GroupOrIdle(name, min_idle_ms) = self else { return None };
+        let now_ms = draft.now_ms().cast_unsigned();
+        let stream = draft.open::<Stream>(key).ok()?;
+        let idle_since_ms = now_ms.checked_sub(*min_idle_ms)?;
+        let next_ms = stream.first_delivery_after(&stream.group(name)?, idle_since_ms)?;
+        Some(Duration::from_millis(next_ms - idle_since_ms))
     }
 
     /// Returns the number of available elements, or `None` if the command would fail.
@@ -123,6 +137,18 @@ impl Want {
             Want::Group(name) => {
                 let stream = draft.open::<Stream>(key).ok()?;
                 above(&stream, stream.group(name)?.last_id)
+            }
+            Want::GroupOrIdle(name, min_idle_ms) => {
+                let stream = draft.open::<Stream>(key).ok()?;
+                let group = stream.group(name)?;
+                // Without a delivery index, any pending entry may be idle. The command that is
+                // woken for it builds the index.
+                let idle = match draft.now_ms().cast_unsigned().checked_sub(*min_idle_ms) {
+                    _ if !group.is_indexed() => stream.pending_count(&group, None),
+                    Some(until_ms) => stream.delivered_until(&group, until_ms).len(),
+                    None => 0,
+                };
+                above(&stream, group.last_id) + idle
             }
         })
     }

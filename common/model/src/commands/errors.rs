@@ -1,5 +1,6 @@
 //! Error replies shared by several commands.
 
+use super::acl;
 use super::draft::Reply;
 
 /// The error for a command or a key that is outside of the client's
@@ -36,6 +37,12 @@ pub fn wrong_arity(name: &str) -> Reply {
     Reply::error(format!("ERR wrong number of arguments for '{name}' command"))
 }
 
+/// Returns the error for an option of Redis or Valkey that this store does not implement.
+#[cold]
+pub fn unsupported_option(option: &str, advice: &str) -> Reply {
+    Reply::error(format!("ERR this store does not support {option}: {advice}"))
+}
+
 /// Returns the error for a command that this store does not implement. The message starts with
 /// Redis's complete message, because clients match on it.
 #[cold]
@@ -52,15 +59,20 @@ pub fn unknown_command<'a>(mut args: impl Iterator<Item = &'a [u8]>) -> Reply {
 }
 
 /// Returns the error for an unknown subcommand. Like Redis's, it refers to `HELP` if the command
-/// has that subcommand. Otherwise it lists the subcommands.
+/// has that subcommand. Otherwise it lists the subcommands. If Redis or Valkey has the subcommand,
+/// the error says that this store lacks it.
 pub(super) fn unknown_subcommand<'a>(
     known: impl Iterator<Item = &'static str>,
     mut args: impl Iterator<Item = &'a [u8]>,
 ) -> Reply {
-    let name = args.nth(1).unwrap_or_default();
+    let [command, name] = [(); 2].map(|()| truncate_argument(args.next().unwrap_or_default()));
+    let full_name = [command, b"|", name].concat().to_ascii_lowercase();
     let known = known.map(|name| name.replace('|', " ").to_uppercase());
     let known: Vec<_> = known.collect();
     let hint = match known.iter().find(|known| known.ends_with(" HELP")) {
+        Some(help) if str::from_utf8(&full_name).is_ok_and(acl::is_command) => {
+            format!("'. Try {help}. This store does not support the subcommand.")
+        }
         Some(help) => format!("'. Try {help}."),
         None => format!("'. This store lacks it: it has {}.", known.join(", ")),
     };

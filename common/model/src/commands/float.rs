@@ -31,6 +31,10 @@ impl Float {
     pub(super) const ZERO: Float = Float { is_negative: false, mantissa: 0, exponent: 0 };
     const INFINITY: Float = Float { is_negative: false, mantissa: 1 << 63, exponent: i32::MAX };
 
+    /// The largest finite number.
+    pub(super) const MAX: Float =
+        Float { is_negative: false, mantissa: u64::MAX, exponent: *EXPONENTS.end() };
+
     /// Parses text such as `-1.5`, `.5e-3` or `inf`. Returns `None` if it is not a number or is out
     /// of range.
     pub(super) fn parse(text: &[u8], work_bytes: &mut usize) -> Option<Float> {
@@ -39,7 +43,7 @@ impl Float {
         }
         let (is_negative, text) = split_sign(str::from_utf8(text).ok()?);
         if text.eq_ignore_ascii_case("inf") || text.eq_ignore_ascii_case("infinity") {
-            return Some(Float::INFINITY);
+            return Some(Float { is_negative, ..Float::INFINITY });
         }
 
         if let Some(float) = Float::parse_short(is_negative, text.as_bytes()) {
@@ -127,6 +131,19 @@ impl Float {
 
     pub(super) fn is_finite(self) -> bool {
         self.exponent <= *EXPONENTS.end()
+    }
+
+    pub(super) fn negated(self) -> Float {
+        Float { is_negative: !self.is_negative && self.mantissa != 0, ..self }
+    }
+
+    pub(super) fn is_less_than(self, other: Float) -> bool {
+        let magnitude = |it: Float| (it.mantissa != 0, it.exponent, it.mantissa);
+        match (self.is_negative, other.is_negative) {
+            (false, false) => magnitude(self) < magnitude(other),
+            (true, true) => magnitude(self) > magnitude(other),
+            (is_negative, _) => is_negative,
+        }
     }
 
     /// Returns the sum, or `None` if it is not finite.

@@ -44,7 +44,8 @@ const KEY_FLAGS: &[(&str, &str)] = &[
     ),
     (
         "expire expireat geoadd hexpire hexpireat hmset hpersist hpexpire hpexpireat hset lset \
-         persist pexpire pexpireat setrange xack xadd xclaim xgroup|setid xsetid zadd",
+         persist pexpire pexpireat setrange xack xadd xclaim xgroup|setid xsetid zadd \
+         xcfgset xidmprecord xnack",
         "RW update",
     ),
     (
@@ -73,7 +74,7 @@ const TIPS: &[(&str, &str)] = &[
     (
         "request_policy:all_nodes",
         "client|setinfo client|setname config|resetstat config|rewrite config|set latency \
-         script|flush script|load slowlog acl|deluser acl|save acl|setuser",
+         script|flush script|load slowlog commandlog acl|deluser acl|save acl|setuser",
     ),
     (
         "request_policy:all_shards",
@@ -85,12 +86,16 @@ const TIPS: &[(&str, &str)] = &[
     ("request_policy:special", "scan"),
     ("response_policy:agg_logical_and", "script|exists"),
     ("response_policy:agg_min", "wait waitaof"),
-    ("response_policy:agg_sum", "dbsize del exists latency|reset slowlog|len touch unlink"),
+    (
+        "response_policy:agg_sum",
+        "commandlog|len dbsize del exists latency|reset slowlog|len touch unlink",
+    ),
     (
         "response_policy:all_succeeded",
         "client|setinfo client|setname config|resetstat config|rewrite config|set flushall flushdb \
          function|delete function|flush function|load function|restore mset msetex ping \
-         script|flush script|load slowlog|reset acl|deluser acl|save acl|setuser memory|purge",
+         script|flush script|load slowlog|reset acl|deluser acl|save acl|setuser memory|purge \
+         commandlog|reset",
     ),
     ("response_policy:one_succeeded", "function|kill script|kill"),
     (
@@ -98,7 +103,7 @@ const TIPS: &[(&str, &str)] = &[
         "function|stats info latency|histogram latency|history latency|latest randomkey scan \
          memory|doctor memory|malloc-stats memory|stats",
     ),
-    ("nondeterministic_output", "randomkey slowlog|get slowlog|len"),
+    ("nondeterministic_output", "commandlog|get commandlog|len randomkey slowlog|get slowlog|len"),
     (
         "nondeterministic_output_order",
         "command function|list hgetall hkeys hvals keys module|list sdiff sinter smembers sunion",
@@ -106,13 +111,13 @@ const TIPS: &[(&str, &str)] = &[
 ];
 
 /// Commands that Valkey allows in scripts. In this store, most of them need a connection.
-const ALLOWED_IN_SCRIPTS: &str = "cluster command lastsave readonly readwrite slowlog";
+const ALLOWED_IN_SCRIPTS: &str = "cluster command commandlog lastsave readonly readwrite slowlog";
 
 /// Commands that Valkey accepts while a script is busy.
 const ALLOWED_WHILE_BUSY: &str = "client|caching client|getname client|getredir client|id client|reply \
     client|setinfo client|setname discard function|kill function|stats multi replconf script|kill \
     select shutdown unwatch watch \
-    client|no-touch client|no-evict";
+    client|no-touch client|no-evict client|capa";
 
 /// Returns a command's flags, in Redis's order.
 pub(super) fn flags(spec: &Spec) -> impl Iterator<Item = &'static str> {

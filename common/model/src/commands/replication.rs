@@ -10,6 +10,7 @@
 
 use rdb::{Element, Payload, ValueType};
 
+use super::families::streams::content_digest;
 use super::{Spec, held_ms, integer};
 use crate::limits::MAX_ELEMENT_BYTES;
 
@@ -200,7 +201,9 @@ fn rewrite(args: OwnedArgs, now_ms: u64) -> Option<Vec<OwnedArgs>> {
             }
             Some(commands)
         }
-        (b"xadd" | b"xtrim", _) => Some(vec![without_limit(args)]),
+        (b"xadd" | b"xtrim", _) => Some(add_or_trim(args)),
+        // The receipt's entry may have been trimmed, which `XIDMPRECORD` would reject.
+        (b"xidmprecord", rest) => Some(vec![build_command(&[b"stream.receipt"], rest)]),
         _ => Spec::named(&args[0]).filter(|spec| !spec.is_internal()).map(|_| vec![args]),
     }
 }
@@ -288,20 +291,35 @@ fn restore(key: &[u8], bytes: &[u8]) -> Option<Vec<OwnedArgs>> {
     Some(commands)
 }
 
-/// Removes `LIMIT` and `KEEPREF` from `XADD` or `XTRIM`. Redis rewrites approximate trimming as
-/// exact trimming but keeps the `LIMIT`, a combination that only replicas accept.
-fn without_limit(mut args: OwnedArgs) -> OwnedArgs {
+/// Translates `XADD` or `XTRIM`, in which Redis sends combinations that only replicas accept.
+///
+/// Redis rewrites approximate trimming as exact trimming but keeps the `LIMIT`. It also keeps `IDMP`
+/// beside the ID that it has chosen, so the receipt needs a command of its own.
+fn add_or_trim(mut args: OwnedArgs) -> Vec<OwnedArgs> {
     let mut at = 2;
-    while let [option, next, ..] = args.get(at..).unwrap_or_default() {
+    let mut names = Vec::new();
+    while let [option, next, rest @ ..] = args.get(at..).unwrap_or_default() {
         match &option.to_ascii_lowercase()[..] {
             b"nomkstream" | b"delref" | b"acked" => at += 1,
             b"maxlen" | b"minid" => at += 2 + usize::from(is_any_of(next, "= ~")),
             b"limit" => drop(args.drain(at..at + 2)),
             b"keepref" => drop(args.remove(at)),
+            b"idmp" if !rest.is_empty() => names = args.drain(at..at + 3).skip(1).collect(),
+            b"idmpauto" => names = args.drain(at..at + 2).skip(1).collect(),
             _ => break,
         }
     }
-    args
+    let (Some(producer), Some([id, fields @ ..])) = (names.first(), args.get(at..)) else {
+        return vec![args];
+    };
+    // Without an ID, the command was a duplicate, for which Redis added nothing.
+    if id == b"*" {
+        return Vec::new();
+    }
+    let message =
+        names.get(1).cloned().unwrap_or_else(|| content_digest(fields.as_chunks().0).to_vec());
+    let receipt = build_command(&[b"stream.receipt", &args[1], producer, &message, id], &[]);
+    vec![args, receipt]
 }
 
 fn build_command(first: &[&[u8]], rest: &[Vec<u8>]) -> OwnedArgs {

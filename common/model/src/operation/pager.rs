@@ -6,7 +6,7 @@
 use collections::Collection;
 use collections::packing::{put_number, take_number};
 use collections::types::{
-    CollectionType, Element, Group, Hash, List, Set, SortedSet, Stream, StreamId,
+    CollectionType, Element, Group, Hash, List, Pending, Set, SortedSet, Stream, StreamId,
 };
 
 use super::item::ItemType;
@@ -19,10 +19,11 @@ const SKIP_BYTES: usize = 8;
 #[derive(Clone, Copy, Default, Debug)]
 pub struct PageCursor {
     /// Section 0 holds a stream's entries. Each group then has two sections: one for the group and
-    /// its consumers, and one for its pending entries.
+    /// its consumers, and one for its pending entries. The last section holds the receipts of
+    /// idempotent producers.
     section: u64,
     /// The rank of the next element, a hash's scan cursor, or the position among a group's
-    /// consumers.
+    /// consumers or among the receipts.
     position: u64,
     /// The ID of the next stream entry or pending entry.
     id: StreamId,
@@ -85,8 +86,8 @@ type PageResult<S> = Result<Option<PageCursor>, <S as PageSink>::Error>;
 /// Passes a collection's elements to `sink`, starting at the cursor `from` and skipping those that
 /// have expired by `clock_ms`. Returns the cursor of the next page, if any.
 ///
-/// A stream yields its entries, then each group with its consumers and pending entries, and finally
-/// an `Element::Past`.
+/// A stream yields its entries, then each group with its consumers and pending entries, then any
+/// state of idempotent producers, and finally an `Element::Past`.
 ///
 /// # Errors
 /// Returns any error from the sink.
@@ -124,7 +125,7 @@ pub fn read_page<S: PageSink>(
     }
 }
 
-/// Pages through a list, set or sorted set. `elements` must start at the cursor's rank.
+/// Pages through elements that have a rank, such as those of a list. `elements` must start at the cursor's rank.
 fn read_ranked_page<'v, S: PageSink>(
     sink: &mut S,
     elements: impl Iterator<Item = Element<'v>>,
@@ -157,7 +158,7 @@ fn read_hash_page<S: PageSink>(sink: &mut S, hash: &Hash, mut from: PageCursor) 
     Ok(Some(from))
 }
 
-/// Pages through a stream's sections in order: its entries, then its groups.
+/// Pages through a stream's sections in order: its entries, its groups, and its receipts.
 fn read_stream_page<S: PageSink>(sink: &mut S, stream: &Stream, from: PageCursor) -> PageResult<S> {
     for entry in stream.range(from.id..=StreamId::MAX).take_while(|_| from.section == 0) {
         if sink.is_full() {
@@ -186,7 +187,16 @@ fn read_stream_page<S: PageSink>(sink: &mut S, stream: &Stream, from: PageCursor
         }
     }
 
+    let from = cursor_for(1 + 2 * stream.groups().len() as u64);
+    let receipts = stream.receipts(from.rank()).map(Element::Receipt);
+    if let Some(next) = read_ranked_page(sink, receipts, from)? {
+        return Ok(Some(next));
+    }
+
     // The last page ends with the stream's counters.
+    if let Some(state) = stream.idempotency() {
+        sink.push(Element::Idempotency(state))?;
+    }
     sink.push(Element::Past {
         last_id: stream.last_id(),
         entries_added: stream.entries_added(),
@@ -240,12 +250,13 @@ fn read_pending_page<S: PageSink>(
         if sink.is_full() {
             return Ok(Some(PageCursor { id: pending.id, ..from }));
         }
-        sink.push(Element::Pending {
-            group: name,
-            consumer: stream.owner(group, &pending),
-            id: pending.id,
-            delivered_ms: pending.delivered_ms,
-            deliveries: pending.deliveries,
+        let Pending { id, delivered_ms, deliveries, .. } = pending;
+        sink.push(match pending.release_order() {
+            Some(order) => Element::Released { group: name, id, deliveries, order },
+            None => {
+                let consumer = stream.owner(group, &pending);
+                Element::Pending { group: name, consumer, id, delivered_ms, deliveries }
+            }
         })?;
     }
     Ok(None)

@@ -129,8 +129,13 @@ impl ClusterSettings {
 
     /// Returns whether a new user gets access to all channels.
     pub fn gives_all_channels(&self) -> bool {
-        const NAME: &str = "acl-pubsub-default";
-        self.parameter(NAME).or_else(|| self.file_value(NAME)) == Some("allchannels")
+        self.directive("acl-pubsub-default") == Some("allchannels")
+    }
+
+    /// Returns the value of a cluster-wide directive, from `CONFIG SET` or else from the servers'
+    /// redis.conf. It is empty or `None` if neither sets it.
+    pub fn directive(&self, name: &str) -> Option<&str> {
+        self.parameter(name).or_else(|| self.file_value(name))
     }
 
     /// Returns whether this value of a setting comes from redis.conf, in which case `CONFIG SET`

@@ -4,8 +4,9 @@
 //! their names. A [`Group`] or [`Consumer`] value is a copy, and changes to it take effect only
 //! when it is stored.
 //!
-//! A *pending* entry has been delivered to a consumer but not yet acknowledged. The [parent
-//! module](super) shows the layout of the keys.
+//! A *pending* entry has been delivered to a consumer but not yet acknowledged. A *released*
+//! entry is a pending entry that has no owner, because its consumer gave it up with `XNACK`. The
+//! [parent module](super) shows the layout of the keys.
 
 use std::ops::RangeInclusive;
 
@@ -19,11 +20,15 @@ pub(super) const GROUPS: u8 = 1;
 pub(super) const GROUP_DATA: u8 = 2;
 
 // The sections within a group: consumers by name, their names by number, the pending ids that each
-// consumer owns, and all pending entries by id.
+// consumer owns, all pending entries by id, and the delivery index.
 pub(super) const CONSUMERS: u8 = b'C';
 const NAMES: u8 = b'N';
 const OWNED: u8 = b'O';
 pub(super) const PENDING: u8 = b'P';
+pub(super) const BY_DELIVERY: u8 = b'T';
+
+/// The owner of released entries. Consumers are numbered from 1.
+const NO_OWNER: u64 = 0;
 
 /// A consumer group.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -33,6 +38,8 @@ pub struct Group {
     pub last_id: StreamId,
     /// The number of entries added to the stream up to `last_id`, if known.
     pub entries_read: Option<u64>,
+    /// Whether the group has a [delivery index](super::delivery_order).
+    pub(super) is_indexed: bool,
 }
 
 /// A consumer of a group.
@@ -51,16 +58,24 @@ pub struct Pending {
     /// The id of the entry, which may have been deleted since.
     pub id: StreamId,
     owner: u64,
-    /// The time of the last delivery, in Unix milliseconds.
+    /// The time of the last delivery in Unix milliseconds, or 0 if the entry was released.
     pub delivered_ms: u64,
     /// The number of times the entry has been delivered.
     pub deliveries: u64,
+    /// The entry's order number in the [delivery index](super::delivery_order).
+    pub(super) order: u64,
 }
 
 impl Group {
     pub(super) fn decode(value: &[u8]) -> Group {
-        let [number, ms, sequence, read] = decode_numbers(value);
-        Group { number, last_id: StreamId { ms, sequence }, entries_read: read.checked_sub(1) }
+        let [number, ms, sequence, read, is_indexed] = decode_numbers(value);
+        let last_id = StreamId { ms, sequence };
+        Group { number, last_id, entries_read: read.checked_sub(1), is_indexed: is_indexed != 0 }
+    }
+
+    /// Returns whether [`Stream::index_deliveries`] has been called for the group.
+    pub fn is_indexed(&self) -> bool {
+        self.is_indexed
     }
 
     /// Returns the common key prefix of the group's consumers and pending entries.
@@ -71,7 +86,7 @@ impl Group {
         prefix
     }
 
-    fn key(&self, section: u8, rest: &[u8]) -> Key {
+    pub(super) fn key(&self, section: u8, rest: &[u8]) -> Key {
         let mut key = self.prefix();
         key.push(section);
         if !rest.is_empty() {
@@ -101,18 +116,34 @@ impl Consumer {
 
     /// Creates a pending entry that is owned by this consumer.
     pub fn pending(&self, id: StreamId, delivered_ms: u64, deliveries: u64) -> Pending {
-        Pending { id, owner: self.number, delivered_ms, deliveries }
+        Pending { id, owner: self.number, delivered_ms, deliveries, order: 0 }
     }
 }
 
 impl Pending {
+    /// Creates a released entry.
+    pub fn released(id: StreamId, deliveries: u64) -> Pending {
+        Pending { id, owner: NO_OWNER, delivered_ms: 0, deliveries, order: 0 }
+    }
+
+    /// Returns whether the entry has no owner.
+    pub fn is_released(&self) -> bool {
+        self.owner == NO_OWNER
+    }
+
+    /// If the entry is released, returns a number that is higher for those released later.
+    pub fn release_order(&self) -> Option<u64> {
+        self.is_released().then_some(self.order)
+    }
+
     pub(super) fn decode(id: StreamId, value: &[u8]) -> Pending {
-        let [owner, delivered_ms, deliveries] = decode_numbers(value);
-        Pending { id, owner, delivered_ms, deliveries }
+        let [owner, delivered_ms, deliveries, order] = decode_numbers(value);
+        Pending { id, owner, delivered_ms, deliveries, order }
     }
 
     fn encode(&self) -> Key {
-        encode_numbers(&[self.owner, self.delivered_ms, self.deliveries])
+        let numbers = [self.owner, self.delivered_ms, self.deliveries, self.order];
+        encode_numbers(&numbers[..3 + usize::from(self.order != 0)])
     }
 }
 
@@ -139,16 +170,15 @@ impl Stream {
 
     /// Adds a group. No group with this name may exist yet.
     pub fn add_group(&mut self, name: &[u8], last_id: StreamId, entries_read: Option<u64>) {
-        let group = Group { number: self.next_number(), last_id, entries_read };
+        let group = Group { number: self.next_number(), last_id, entries_read, is_indexed: false };
         self.store_group(name, &group);
     }
 
     /// Stores `group` under `name`.
     pub fn store_group(&mut self, name: &[u8], group: &Group) {
-        let Group { number, last_id, entries_read } = *group;
-        let value =
-            encode_numbers(&[number, last_id.ms, last_id.sequence, encode_optional(entries_read)]);
-        self.insert(&group_key(name), &value);
+        let Group { number, last_id, entries_read, is_indexed } = *group;
+        let numbers = [number, last_id.ms, last_id.sequence, encode_optional(entries_read), 1];
+        self.insert(&group_key(name), &encode_numbers(&numbers[..4 + usize::from(is_indexed)]));
     }
 
     /// Removes a group with its consumers and pending entries. Returns whether the group existed.
@@ -190,13 +220,17 @@ impl Stream {
         self.insert(&group.key(CONSUMERS, name), &value);
     }
 
-    /// Removes a consumer. This takes up to one splice for each of its pending entries.
+    /// Removes a consumer. This takes up to two splices for each of its pending entries.
     pub fn remove_consumer(&mut self, group: &Group, name: &[u8]) {
-        let Some(Consumer { number, .. }) = self.consumer(group, name) else { return };
+        let Some(consumer @ Consumer { number, .. }) = self.consumer(group, name) else { return };
         let owned = group.consumer_key(OWNED, number);
         let pending = group.pending_prefix(None);
         let key = |(id, _): (&[u8], _)| [&pending[..], id].concat();
-        let keys = self.entries_with_prefix(owned.clone()).map(key).collect();
+        let mut keys: Vec<_> = self.entries_with_prefix(owned.clone()).map(key).collect();
+        if group.is_indexed {
+            let entries = self.pending_range(group, Some(&consumer), StreamId::MIN..=StreamId::MAX);
+            keys.extend(entries.map(|entry| entry.index_key(group).to_vec()));
+        }
         self.collection.remove_keys(keys);
         self.collection.remove_range(self.collection.prefix_ranks(&owned));
         self.collection.remove(&group.consumer_key(NAMES, number));
@@ -247,6 +281,11 @@ impl Stream {
         self.collection.prefix_ranks(&group.pending_prefix(consumer)).len()
     }
 
+    /// Returns the number of released entries in `group`.
+    pub fn released_count(&self, group: &Group) -> usize {
+        self.collection.prefix_ranks(&group.consumer_key(OWNED, NO_OWNER)).len()
+    }
+
     /// Like [`Stream::consumers`], but also yields each consumer's number of pending entries. A
     /// search is needed only for consumers that have many.
     pub fn consumers_with_counts(
@@ -285,15 +324,34 @@ impl Stream {
         Some(Pending::decode(id, value))
     }
 
-    /// Returns the name of the consumer that owns a pending entry.
+    /// Returns the name of the consumer that owns a pending entry. It is empty for a released entry.
     pub fn owner(&self, group: &Group, pending: &Pending) -> &[u8] {
         self.collection.get(&group.consumer_key(NAMES, pending.owner)).unwrap_or_default()
     }
 
-    /// Stores a pending entry, taking it away from its previous owner if there is one.
+    /// Stores a pending entry as the most recent one with its delivery time, taking it away from its
+    /// previous owner if there is one. A released entry requires a group with a delivery index.
     pub fn store_pending(&mut self, group: &Group, pending: &Pending) {
+        let order = if group.is_indexed { self.next_order(group, pending.slot()) } else { 0 };
+        self.replace_pending(group, &Pending { order, ..*pending });
+    }
+
+    /// Stores a released entry with the given [order](Pending::release_order). The group must have
+    /// a delivery index.
+    pub fn restore_released(&mut self, group: &Group, id: StreamId, deliveries: u64, order: u64) {
+        self.replace_pending(group, &Pending { order, ..Pending::released(id, deliveries) });
+    }
+
+    fn replace_pending(&mut self, group: &Group, pending: &Pending) {
         let Pending { id, owner, .. } = *pending;
-        let old_owner = self.pending(group, id).map(|old| old.owner);
+        let old = self.pending(group, id);
+        if let Some(old) = &old {
+            self.unindex(group, old);
+        }
+        if group.is_indexed {
+            self.insert(&pending.index_key(group), &[]);
+        }
+        let old_owner = old.map(|old| old.owner);
         if old_owner != Some(owner) {
             if let Some(old_owner) = old_owner {
                 self.collection.remove(&id.key(&group.consumer_key(OWNED, old_owner)));
@@ -304,26 +362,36 @@ impl Stream {
     }
 
     /// Adds `ids` as pending for `consumer`, each delivered once at the consumer's seen time. The
-    /// ids must be ascending and greater than all ids that are pending in the group. This takes two
-    /// splices.
+    /// ids must be ascending and greater than all ids that are pending in the group. This takes one
+    /// splice for each section.
     pub fn append_pending(&mut self, group: &Group, consumer: &Consumer, ids: &[StreamId]) {
         let Some(first) = ids.first() else { return };
-        let delivery = consumer.pending(*first, consumer.seen_ms, 1).encode();
-        for (owner, value) in [(None, &delivery[..]), (Some(consumer), &[])] {
-            let prefix = group.pending_prefix(owner);
-            let keys: Vec<_> = ids.iter().map(|id| id.key(&prefix)).collect();
-            let at = self.collection.rank(&keys[0]);
-            self.splice(at..at, keys.iter().map(|key| Entry::new(key, value)));
+        let mut delivery = consumer.pending(*first, consumer.seen_ms, 1);
+        if group.is_indexed {
+            delivery.order = self.next_order(group, delivery.slot());
+            self.insert_run(ids, |id| Pending { id, ..delivery }.index_key(group), &[]);
         }
+        for (owner, value) in [(None, &delivery.encode()[..]), (Some(consumer), &[])] {
+            let prefix = group.pending_prefix(owner);
+            self.insert_run(ids, |id| id.key(&prefix), value);
+        }
+    }
+
+    /// Inserts the key of each id with `value`. No existing key may sort between them.
+    fn insert_run(&mut self, ids: &[StreamId], key: impl Fn(StreamId) -> Key, value: &[u8]) {
+        let keys: Vec<_> = ids.iter().copied().map(key).collect();
+        let at = self.collection.rank(&keys[0]);
+        self.splice(at..at, keys.iter().map(|key| Entry::new(key, value)));
     }
 
     /// Removes a pending entry. Returns whether it was pending.
     pub fn acknowledge(&mut self, group: &Group, id: StreamId) -> bool {
         let key = id.key(&group.pending_prefix(None));
         let Ok((rank, value)) = self.collection.search(&key) else { return false };
-        let owner = Pending::decode(id, value).owner;
+        let pending = Pending::decode(id, value);
         self.collection.remove_range(rank..rank + 1);
-        self.collection.remove(&id.key(&group.consumer_key(OWNED, owner)));
+        self.collection.remove(&id.key(&group.consumer_key(OWNED, pending.owner)));
+        self.unindex(group, &pending);
         true
     }
 }

@@ -7,7 +7,8 @@
 use std::ops::{Range, RangeInclusive};
 use std::sync::OnceLock;
 
-use super::id::{StreamId, decode_numbers, encode_numbers};
+use super::id::{StreamId, decode_numbers, encode_numbers, take_ordered};
+use super::producers::Idempotency;
 use crate::collection::Collection;
 use crate::entry::Entry;
 use crate::packing::{put_bytes, put_number, take_bytes, take_number};
@@ -29,7 +30,7 @@ pub struct Stream {
     last_entry_id: OnceLock<StreamId>,
 }
 
-/// The stream's metadata that cannot be derived from its entries. Adding an entry never changes it.
+/// The stream's metadata that cannot be derived from its entries. [`Stream::add`] never changes it.
 #[derive(Clone, Copy, Default, Debug)]
 struct Header {
     /// The last id of the stream, unless an entry has a higher one.
@@ -39,26 +40,42 @@ struct Header {
     removed: u64,
     /// The last number assigned to a group or a consumer.
     last_number: u64,
+    /// Set once the stream has had an idempotent producer, or limits for such producers.
+    idempotency: Option<Idempotency>,
 }
 
 impl Header {
     fn encode(&self) -> Key {
-        let Header { last_id: last, max_deleted_id: deleted, removed, last_number } = *self;
-        encode_numbers(&[
+        let Header { last_id: last, max_deleted_id: deleted, removed, last_number, .. } = *self;
+        let mut bytes = encode_numbers(&[
             last.ms,
             last.sequence,
             deleted.ms,
             deleted.sequence,
             removed,
             last_number,
-        ])
+        ]);
+        if let Some(Idempotency { duration_s, max_receipts, added, duplicates }) = self.idempotency
+        {
+            bytes.extend(encode_numbers(&[duration_s, max_receipts, added, duplicates]));
+        }
+        bytes
     }
 
-    fn decode(bytes: &[u8]) -> Header {
+    fn decode(mut bytes: &[u8]) -> Header {
         let [ms, sequence, deleted_ms, deleted_sequence, removed, last_number] =
-            decode_numbers(bytes);
-        let max_deleted_id = StreamId { ms: deleted_ms, sequence: deleted_sequence };
-        Header { last_id: StreamId { ms, sequence }, max_deleted_id, removed, last_number }
+            std::array::from_fn(|_| take_ordered(&mut bytes));
+        let idempotency = (!bytes.is_empty()).then(|| {
+            let [duration_s, max_receipts, added, duplicates] = decode_numbers(bytes);
+            Idempotency { duration_s, max_receipts, added, duplicates }
+        });
+        Header {
+            last_id: StreamId { ms, sequence },
+            max_deleted_id: StreamId { ms: deleted_ms, sequence: deleted_sequence },
+            removed,
+            last_number,
+            idempotency,
+        }
     }
 }
 
@@ -203,6 +220,18 @@ impl Stream {
     pub fn set_history(&mut self, last_id: StreamId, entries_added: u64, max_deleted_id: StreamId) {
         let removed = entries_added.saturating_sub(self.len as u64);
         self.header = Header { last_id, max_deleted_id, removed, ..self.header };
+        self.store_header(0);
+    }
+
+    /// Returns the limits and counters for idempotent producers, if they have ever been set.
+    #[inline]
+    pub fn idempotency(&self) -> Option<Idempotency> {
+        self.header.idempotency
+    }
+
+    /// Sets the limits and counters for idempotent producers. Existing receipts are kept.
+    pub fn set_idempotency(&mut self, idempotency: Idempotency) {
+        self.header.idempotency = Some(idempotency);
         self.store_header(0);
     }
 

@@ -14,16 +14,15 @@ use crate::commands::spec::Spec;
 /// existing ACL files mention them, usually to deny them.
 const UPSTREAM_COMMANDS: &str = "\
     arcount ardel ardelrange arget argetrange argrep arinfo arinsert arlastitems arlen armget \
-    armset arnext arop arring arscan arseek arset asking client|capa client|import-source \
-    clusterscan cluster|addslots cluster|addslotsrange cluster|bumpepoch \
+    armset arnext arop arring arscan arseek arset asking client|import-source clusterscan \
+    cluster|addslots cluster|addslotsrange cluster|bumpepoch cluster|cancelslotmigrations \
     cluster|count-failure-reports cluster|countkeysinslot cluster|delslots cluster|delslotsrange \
-    cluster|failover cluster|flushslots cluster|forget cluster|getkeysinslot cluster|links \
-    cluster|meet cluster|replicas cluster|replicate cluster|reset cluster|saveconfig \
-    cluster|set-config-epoch cluster|setslot cluster|slaves cluster|slot-stats commandlog \
-    commandlog|get commandlog|help commandlog|len commandlog|reset debug failover \
-    hotkeys increx latency|doctor latency|graph lolwut migrate module|help module|load \
-    module|loadex module|unload pfdebug pfselftest psync replicaof restore-asking script|debug \
-    slaveof trimslots xcfgset xidmprecord xnack";
+    cluster|failover cluster|flushslot cluster|flushslots cluster|forget cluster|getkeysinslot \
+    cluster|getslotmigrations cluster|links cluster|meet cluster|migrateslots cluster|migration \
+    cluster|replicate cluster|reset cluster|saveconfig cluster|set-config-epoch cluster|setslot \
+    cluster|slaves cluster|slot-stats cluster|syncslots debug failover hotkeys latency|doctor \
+    latency|graph lolwut migrate module|help module|load module|loadex module|unload pfdebug \
+    pfselftest psync replicaof restore-asking script|debug slaveof trimslots";
 
 /// The pseudo-command that grants access to the change history. The history reveals overwritten and
 /// deleted values, so no category other than `@all` includes it.

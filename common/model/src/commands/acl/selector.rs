@@ -91,6 +91,9 @@ impl Selector {
             }
             // Accepted because Valkey 9.1 writes this rule to its ACL files.
             ("alldbs", _) => {}
+            _ if lower == "resetdbs" || lower.starts_with("db=") => {
+                return Err("This store does not support permissions for individual databases");
+            }
             (_, Some(b'~' | b'%')) => self.add_keys(rule)?,
             (_, Some(b'&')) if self.all_channels => return Err(AFTER_ALL_CHANNELS),
             (_, Some(b'&')) if self.channels.iter().any(|it| *it == rule[1..]) => {}

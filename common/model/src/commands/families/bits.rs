@@ -6,21 +6,21 @@ use std::ops::{Range, RangeInclusive};
 use bytes::Bytes;
 use collections::types::StringView;
 
+use super::bitop;
 use super::overlay::Overlay;
 use super::strings::{expect_string, value_of};
 use crate::commands::arguments::{integer, is_keyword, number};
 use crate::commands::category;
-use crate::commands::draft::{CommandResult, Draft, Item, Reply};
+use crate::commands::draft::{CommandResult, Draft, Reply};
 use crate::commands::errors::SYNTAX_ERROR;
 use crate::commands::spec::{DENY_OOM, FAST, KeySpec, ONE_KEY, Spec};
-use crate::operation::ItemType;
 
 pub(crate) const COMMANDS: &[Spec] = &[
     Spec::write("setbit", 4, ONE_KEY, setbit).with(DENY_OOM).acl(category::BITMAP),
     Spec::read("getbit", 3, ONE_KEY, getbit).with(FAST).acl(category::BITMAP),
     Spec::read("bitcount", -2, ONE_KEY, bitcount).acl(category::BITMAP),
     Spec::read("bitpos", -3, ONE_KEY, bitpos).acl(category::BITMAP),
-    Spec::write("bitop", -4, &[KeySpec::Range { first: 2, last: -1, step: 1 }], bitop)
+    Spec::write("bitop", -4, &[KeySpec::Range { first: 2, last: -1, step: 1 }], bitop::bitop)
         .with(DENY_OOM)
         .acl(category::BITMAP),
     Spec::write("bitfield", -2, ONE_KEY, bitfield).with(DENY_OOM).acl(category::BITMAP),
@@ -82,6 +82,7 @@ fn bytes_of(bits: &RangeInclusive<u64>) -> Range<usize> {
 fn bitcount(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
     let (first, last) = match &args[2..] {
         [] => (0, -1),
+        [first] => (number(first)?, -1),
         [first, last] | [first, last, _] => (number(first)?, number(last)?),
         _ => return Err(SYNTAX_ERROR),
     };
@@ -149,60 +150,6 @@ fn find_bit(
         start = end;
     }
     Ok(None)
-}
-
-/// Combines a slice of a source string into the corresponding slice of the result.
-type Combine = fn(&mut [u8], &[u8]);
-
-fn bitop(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
-    const ONE_SOURCE: Reply =
-        Reply::static_error("ERR BITOP NOT must be called with a single source key.");
-    let target = &args[2];
-    let keys = &args[3..];
-    let (initial, combine): (u8, Combine) = match &args[1] {
-        name if is_keyword(name, "and") => (0xff, |output, input| {
-            output.iter_mut().zip(input).for_each(|(output, input)| *output &= input);
-        }),
-        name if is_keyword(name, "or") => (0, |output, input| {
-            output.iter_mut().zip(input).for_each(|(output, input)| *output |= input);
-        }),
-        name if is_keyword(name, "xor") => (0, xor),
-        name if is_keyword(name, "not") && keys.len() == 1 => (0xff, xor),
-        name if is_keyword(name, "not") => return Err(ONE_SOURCE),
-        _ => return Err(SYNTAX_ERROR),
-    };
-    let mut sources = Vec::new();
-    for key in keys {
-        sources.push(expect_string(draft.read(key))?);
-        draft.spend(0)?;
-    }
-    let length = sources.iter().map(|source| value_of(source).len()).max().unwrap_or(0);
-    if length == 0 {
-        draft.delete(target);
-        return Ok(Reply::Integer(0));
-    }
-    draft.check(target, length)?;
-    draft.spend(length.saturating_mul(sources.len()))?;
-    let mut result = vec![initial; length];
-    for source in &sources {
-        let mut at = 0;
-        for part in value_of(source).parts(0..length) {
-            combine(&mut result[at..], part);
-            at += part.len();
-        }
-
-        // A shorter source counts as padded with zeros, which only affects `AND`.
-        if is_keyword(&args[1], "and") {
-            result[at..].fill(0);
-        }
-    }
-    draft
-        .put_and_notify("set", target, Item::new(ItemType::String, result))
-        .map(|()| Reply::count(length))
-}
-
-fn xor(output: &mut [u8], input: &[u8]) {
-    output.iter_mut().zip(input).for_each(|(output, input)| *output ^= input);
 }
 
 /// Parses a bit offset that is given in multiples of `step` bits.

@@ -51,6 +51,7 @@ pub(crate) const COMMANDS: &[Spec] = &[
 
 const CLIENT: &[Spec] = &[
     Spec::connection("client|caching", 3, NO_KEY, Verb::Caching).acl(category::CONNECTION),
+    Spec::connection("client|capa", -3, NO_KEY, Verb::Client).acl(category::CONNECTION),
     Spec::connection("client|getname", 2, NO_KEY, Verb::Client).acl(category::CONNECTION),
     Spec::connection("client|getredir", 2, NO_KEY, Verb::Caching).acl(category::CONNECTION),
     Spec::connection("client|help", 2, NO_KEY, Verb::Client).acl(category::CONNECTION),

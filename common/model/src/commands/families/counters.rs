@@ -2,13 +2,14 @@
 
 use bytes::Bytes;
 
+use super::bounded_counters::increx;
 use super::strings::{expect_string, with_new_value};
 use crate::commands::arguments::{integer, number};
 use crate::commands::category;
 use crate::commands::draft::{CommandResult, Draft, Reply};
 use crate::commands::errors::NOT_AN_INTEGER;
 use crate::commands::float::Float;
-use crate::commands::spec::{DENY_OOM, FAST, FORMAT_3, ONE_KEY, Spec};
+use crate::commands::spec::{DENY_OOM, FAST, FORMAT_3, ONE_KEY, Spec, since};
 
 pub(crate) const COMMANDS: &[Spec] = &[
     Spec::write("incr", 2, ONE_KEY, incr).with(DENY_OOM | FAST | FORMAT_3).acl(category::STRING),
@@ -22,12 +23,15 @@ pub(crate) const COMMANDS: &[Spec] = &[
     Spec::write("incrbyfloat", 3, ONE_KEY, incrbyfloat)
         .with(DENY_OOM | FAST | FORMAT_3)
         .acl(category::STRING),
+    Spec::write("increx", -2, ONE_KEY, increx)
+        .with(DENY_OOM | FAST | since(8))
+        .acl(category::STRING),
 ];
 
 pub(super) const NOT_A_FLOAT: Reply = Reply::static_error("ERR value is not a valid float");
 
 /// No valid float is this long, so the rest of a longer string need not be read.
-const TOO_LONG_FOR_A_FLOAT: usize = 8 * 1024;
+pub(super) const TOO_LONG_FOR_A_FLOAT: usize = 8 * 1024;
 
 fn incr(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
     add(draft, &args[1], 1)

@@ -4,8 +4,10 @@
 //! handler takes the transaction's `Draft`, through which it reads and writes items, and the
 //! command's arguments, of which the first is the command name.
 
+mod bitop;
 pub(super) mod bits;
 pub(super) mod blocking;
+mod bounded_counters;
 pub(super) mod changes;
 pub(super) mod channels;
 pub(super) mod config;

@@ -14,10 +14,13 @@
 //! | | `group`, name, last delivered id, entries read or -1 |
 //! | | `consumer`, group, name, last-seen time, last-active time or -1 |
 //! | | `pending`, group, id, consumer, delivery time, delivery count |
+//! | | `pending`, group, id, an empty name, 0, delivery count, order of release |
+//! | | `receipt`, producer, message, id |
+//! | | `idempotency`, duration, maximum receipts, added, duplicates |
 //! | | at the end: `past`, last id, highest deleted id, entries added |
 
 use bytes::Bytes;
-use collections::types::Element;
+use collections::types::{Element, Idempotency, Receipt};
 
 use crate::commands::arguments::count_at_least;
 use crate::commands::double;
@@ -114,6 +117,17 @@ impl PageSink for Page<'_, '_> {
             Element::Pending { group, consumer, id, delivered_ms, deliveries } => {
                 let numbers = [delivered_ms, deliveries].map(u64::cast_signed);
                 self.put([b"pending", group, id.to_string().as_bytes(), consumer], &numbers)
+            }
+            Element::Released { group, id, deliveries, order } => {
+                let numbers = [0, deliveries, order].map(u64::cast_signed);
+                self.put([b"pending", group, id.to_string().as_bytes(), b""], &numbers)
+            }
+            Element::Receipt(Receipt { producer, message, id }) => {
+                self.put([b"receipt", producer, message, id.to_string().as_bytes()], &[])
+            }
+            Element::Idempotency(Idempotency { duration_s, max_receipts, added, duplicates }) => {
+                let numbers = [duration_s, max_receipts, added, duplicates].map(u64::cast_signed);
+                self.put([&b"idempotency"[..]], &numbers)
             }
             Element::Past { last_id, entries_added, max_deleted_id } => {
                 let [last, deleted] = [last_id, max_deleted_id].map(|id| id.to_string());

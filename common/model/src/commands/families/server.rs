@@ -5,7 +5,9 @@ use bytes::Bytes;
 use crate::commands::arguments::{check_timeout, integer, is_keyword, number};
 use crate::commands::category;
 use crate::commands::draft::{CommandResult, Draft, Reply, Saves};
-use crate::commands::errors::{MEMORY_ONLY, NO_PERMISSION, NOT_IN_A_TRANSACTION, SYNTAX_ERROR};
+use crate::commands::errors::{
+    MEMORY_ONLY, NO_PERMISSION, NOT_IN_A_TRANSACTION, SYNTAX_ERROR, unsupported_option,
+};
 use crate::commands::spec::{
     ADMIN, ANY_KEY, AT_LEADER, FAST, FORMAT_3, FULL_PERMISSIONS, NO_KEY, NO_SCRIPT, READ_ONLY,
     Spec, Verb, since,
@@ -68,6 +70,9 @@ fn save(draft: &mut Draft<'_>, _: &[Bytes]) -> CommandResult {
 /// this only schedules the save. The server itself
 /// [handles](crate::transaction::Transaction::save_mode) a `BGSAVE` that is alone in its batch.
 fn bgsave(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
+    if matches!(args, [_, option] if is_keyword(option, "cancel")) {
+        return Err(unsupported_option("BGSAVE CANCEL", "a save does not delay other commands"));
+    }
     if args.len() > 2 || args.get(1).is_some_and(|option| !is_keyword(option, "schedule")) {
         return Err(SYNTAX_ERROR);
     }

@@ -5,6 +5,7 @@ use crate::commands::spec::{ADMIN, FORMAT_3, NO_KEY, Spec, Verb, since};
 
 pub(crate) const COMMANDS: &[Spec] = &[
     Spec::family("slowlog", SLOWLOG).with(FORMAT_3),
+    Spec::family("commandlog", COMMANDLOG).with(FORMAT_3),
     Spec::family("latency", LATENCY).with(FORMAT_3),
     Spec::connection("monitor", 1, NO_KEY, Verb::Monitor).with(ADMIN),
     Spec::family("cluster", CLUSTER).with(since(5)),
@@ -19,6 +20,13 @@ const SLOWLOG: &[Spec] = &[
     Spec::connection("slowlog|help", 2, NO_KEY, Verb::Node),
     Spec::connection("slowlog|len", 2, NO_KEY, Verb::Node).with(ADMIN),
     Spec::connection("slowlog|reset", 2, NO_KEY, Verb::Node).with(ADMIN),
+];
+
+const COMMANDLOG: &[Spec] = &[
+    Spec::connection("commandlog|get", 4, NO_KEY, Verb::Node).with(ADMIN),
+    Spec::connection("commandlog|help", 2, NO_KEY, Verb::Node),
+    Spec::connection("commandlog|len", 3, NO_KEY, Verb::Node).with(ADMIN),
+    Spec::connection("commandlog|reset", 3, NO_KEY, Verb::Node).with(ADMIN),
 ];
 
 const LATENCY: &[Spec] = &[

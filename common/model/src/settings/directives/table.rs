@@ -14,6 +14,9 @@ use super::syntax::Syntax::{
 
 // The manual's descriptions for directives that take effect.
 const AS_IN_REDIS: &str = "as in Redis";
+const AS_IN_VALKEY: &str = "as in Valkey";
+const LOG_LENGTH: &str = "up to 16,384 entries";
+const PRODUCERS: &str = "the default for a stream that first uses `XADD IDMP` or `XCFGSET`";
 const FILES: &str = "affects how the store loads and saves [Redis's files](redis-files.md)";
 const ACLS: &str = "see [ACLs](acls.md#files)";
 const CLIENTS: &str = "see [limits for clients](client-memory.md)";
@@ -57,6 +60,10 @@ pub static ALL: &[Directive] = &[
     used("client-query-buffer-limit", BytesFrom(1024 * 1024), "1073741824", CLIENTS)
         .scope(Port)
         .lenient(),
+    used("commandlog-large-reply-max-len", Number, "128", LOG_LENGTH).scope(Port).lenient(),
+    used("commandlog-large-request-max-len", Number, "128", LOG_LENGTH).scope(Port).lenient(),
+    used("commandlog-reply-larger-than", Number, "1048576", AS_IN_VALKEY).scope(Port).lenient(),
+    used("commandlog-request-larger-than", Number, "1048576", AS_IN_VALKEY).scope(Port).lenient(),
     used(
         "daemonize",
         YesNo,
@@ -120,11 +127,15 @@ pub static ALL: &[Directive] = &[
     used("requirepass", Password, "", "the password of the user `default`").scope(Cluster),
     used("save", Numbers(2), "", FILES).scope(Cluster).lenient(),
     used("slowlog-log-slower-than", Between(i64::MIN, i64::MAX), "10000", AS_IN_REDIS)
+        .alias("commandlog-execution-slower-than")
         .scope(Port)
         .lenient(),
-    used("slowlog-max-len", Between(0, i64::MAX), "128", "up to 16,384 entries")
+    used("slowlog-max-len", Between(0, i64::MAX), "128", LOG_LENGTH)
+        .alias("commandlog-slow-execution-max-len")
         .scope(Port)
         .lenient(),
+    used("stream-idmp-duration", Between(1, 86_400), "100", PRODUCERS).scope(Cluster).lenient(),
+    used("stream-idmp-maxsize", Between(1, 10_000), "100", PRODUCERS).scope(Cluster).lenient(),
     used("supervised", OneOf("no auto systemd upstart"), "no", "see `daemonize`").lenient(),
     used("timeout", Seconds, "0", AS_IN_REDIS).scope(Port).option("idle-timeout"),
     used("tls-auth-clients", Text, "yes", TLS),
@@ -283,12 +294,6 @@ pub static ALL: &[Directive] = &[
     ignored("tls-cluster", YesNo, "no", RAFT),
     ignored("tls-replication", YesNo, "no", RAFT),
     ignored("always-show-logo", YesNo, "no", LOGGING),
-    ignored("commandlog-execution-slower-than", Number, "10000", LOGGING),
-    ignored("commandlog-large-reply-max-len", Number, "128", LOGGING),
-    ignored("commandlog-large-request-max-len", Number, "128", LOGGING),
-    ignored("commandlog-reply-larger-than", Number, "1048576", LOGGING),
-    ignored("commandlog-request-larger-than", Number, "1048576", LOGGING),
-    ignored("commandlog-slow-execution-max-len", Number, "128", LOGGING),
     ignored("crash-log-enabled", YesNo, "yes", LOGGING),
     ignored("crash-memcheck-enabled", YesNo, "yes", LOGGING),
     ignored("ignore-warnings", Text, "", LOGGING),
@@ -363,8 +368,6 @@ pub static ALL: &[Directive] = &[
     ignored("set-max-listpack-entries", Number, "128", PROCESS),
     ignored("set-max-listpack-value", Number, "64", PROCESS),
     ignored("set-proc-title", YesNo, "yes", PROCESS),
-    ignored("stream-idmp-duration", Number, "100", PROCESS),
-    ignored("stream-idmp-maxsize", Number, "100", PROCESS),
     ignored("stream-node-max-bytes", Number, "4096", PROCESS),
     ignored("stream-node-max-entries", Number, "100", PROCESS),
     ignored("tcp-backlog", Number, "511", PROCESS),

@@ -15,6 +15,7 @@
 
 mod changes;
 mod channels;
+mod rechecks;
 mod table;
 pub(super) mod waiters;
 mod watches;

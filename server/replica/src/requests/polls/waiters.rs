@@ -30,6 +30,7 @@ use state::keystore::Lookahead;
 use crate::requests::forwarding::Forwarding;
 use crate::requests::job::Job;
 use crate::requests::local::{LocalState, Node, Now};
+use crate::requests::polls::rechecks::Rechecks;
 use crate::requests::polls::table::{Parked, Table};
 use crate::requests::transactions::{Executor, view_of};
 
@@ -168,11 +169,17 @@ impl Waiters {
         if !local.node.is_leader() {
             return self.return_to_senders(now, local, forwarding);
         }
+        while let Some(key) = self.queues.rechecks.pop_due(now.mono_us) {
+            self.queues.ready_keys.insert(key);
+        }
         if self.may_wake(local, forwarding) {
             let looks_ahead = executor.look_ahead(local);
             self.queues.serve_ready_keys(now.mono_us, |db, key, want| {
                 let lookahead = (looks_ahead && want.consumes()).then_some(&executor.lookahead);
-                read(local, lookahead, db, |draft| want.available_count(draft, key))
+                read(local, lookahead, db, |draft| Supply {
+                    elements: want.available_count(draft, key),
+                    grows_in: want.next_available_in(draft, key),
+                })
             });
         }
         self.queues.expire(now.mono_us);
@@ -191,7 +198,7 @@ impl Waiters {
     #[inline]
     pub(crate) fn next_deadline(&self, local: &LocalState, forwarding: &Forwarding) -> Time {
         let Some((at, _)) = self.queues.next_deadline() else { return Time::MAX };
-        if self.may_wake(local, forwarding) { 0 } else { at }
+        if self.may_wake(local, forwarding) { 0 } else { at.min(self.queues.rechecks.next_at()) }
     }
 
     /// Ends all polls of waiters as not executed, also those that this server has forwarded.
@@ -244,7 +251,8 @@ fn read<T>(
 // Claims are also late on an overloaded machine, where roll calls would add to the load, so they
 // are rate-limited.
 //
-// **Invariant.** If a queue has a waiter and more elements than claims, its key is in `ready_keys`.
+// **Invariant.** If a queue has a waiter and more elements than claims, its key is in `ready_keys`,
+// or is due in `rechecks`.
 
 /// A claim is late after this time, and ends after twice as long.
 const CLAIM_US: Time = 200_000;
@@ -297,6 +305,13 @@ fn answer(Parked { job, poll, .. }: Parked<Waiter>, is_ready: bool) {
     job.finish_with(&PollReply::Keys(KeysReply { is_ready, ..poll.params.reply }).into_reply());
 }
 
+/// The elements that are available to a queue.
+struct Supply {
+    elements: usize,
+    /// The time after which there is another element, even if the key does not change.
+    grows_in: Option<Duration>,
+}
+
 /// Elements that are reserved for a woken waiter.
 struct Claim {
     db: Db,
@@ -333,6 +348,7 @@ struct Queues {
     claim_tags: BTreeSet<(u64, QueueTicket)>,
     /// Keys that may have new elements for their waiters.
     ready_keys: BTreeSet<(Db, Bytes)>,
+    rechecks: Rechecks,
 }
 
 impl Queues {
@@ -427,19 +443,22 @@ impl Queues {
         }
     }
 
-    /// Wakes waiters on the ready keys. `supply` returns the number of elements available to a
-    /// queue.
-    fn serve_ready_keys(&mut self, now: Time, supply: impl Fn(Db, &Bytes, &Want) -> usize) {
+    /// Wakes waiters on the ready keys.
+    fn serve_ready_keys(&mut self, now: Time, supply: impl Fn(Db, &Bytes, &Want) -> Supply) {
         let mut steps = 0;
         while steps < MAX_STEPS_PER_CALL
             && let Some((db, key)) = self.ready_keys.pop_first()
         {
             steps += 1;
             let queues = self.by_key.get(&db).and_then(|it| it.get(&key)).into_iter().flatten();
-            let unclaimed: Vec<_> = queues
-                .filter(|(_, queue)| !queue.waiting.is_empty())
-                .map(|(want, it)| (want.clone(), supply(db, &key, want).saturating_sub(it.claimed)))
-                .collect();
+            let mut unclaimed = Vec::new();
+            for (want, queue) in queues.filter(|(_, queue)| !queue.waiting.is_empty()) {
+                let Supply { elements, grows_in } = supply(db, &key, want);
+                unclaimed.push((want.clone(), elements.saturating_sub(queue.claimed)));
+                if let Some(delay) = grows_in {
+                    self.rechecks.schedule((db, key.clone()), now, delay);
+                }
+            }
             for (want, mut elements) in unclaimed {
                 while elements > 0
                     && let Some(claimed) = self.wake_first(now, (db, &key, &want), elements)
@@ -596,7 +615,9 @@ impl Queues {
         }
         if queues.is_empty() {
             keys.remove(key);
-            self.ready_keys.remove(&(db, key.clone()));
+            let key = (db, key.clone());
+            self.ready_keys.remove(&key);
+            self.rechecks.cancel(&key);
         }
     }
 }

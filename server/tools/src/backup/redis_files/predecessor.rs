@@ -2,7 +2,7 @@
 //! the predecessor can read.
 
 use model::commands::draft::Features;
-use model::rdb::{Format, REDIS_5, REDIS_7_0, REDIS_7_4, REDIS_8_8, VALKEY_9};
+use model::rdb::{Format, REDIS_5, REDIS_7_0, REDIS_7_4, REDIS_8_6, REDIS_8_8, VALKEY_9};
 use serde::{Deserialize, Serialize};
 use storage::files::Ownership;
 
@@ -53,7 +53,7 @@ impl Predecessor {
             (Some(..REDIS_7_0), _) | (None, Source::Aof(_)) => Format::Redis6,
             (Some(_), _) => Format::Redis,
             (None, _) if source.header().is_none() => Format::Redis70,
-            (None, _) => before.map(Predecessor::format).unwrap_or_default(),
+            (None, _) => before.and_then(|it| it.format.parse().ok()).unwrap_or_default(),
         };
         let has_single_aof = matches!(source, Source::Aof(_)) || format == Format::Redis6;
         let mode = mode | base::os::files::FILE_MODE;
@@ -61,7 +61,11 @@ impl Predecessor {
     }
 
     pub(super) fn format(&self) -> Format {
-        self.format.parse().unwrap_or_default()
+        match self.format.parse().unwrap_or_default() {
+            // The ledger never names `Redis74`, which earlier releases do not know.
+            Format::Redis if self.version.is_some_and(|it| it < REDIS_8_6) => Format::Redis74,
+            format => format,
+        }
     }
 
     pub(super) fn ownership(&self) -> Ownership {

@@ -136,9 +136,16 @@ impl Elements<'_> {
                 StreamPart::Consumer(name, Consumer { seen_ms, active_ms, .. }) => {
                     Element::Consumer { group: &[], name, seen_ms, active_ms }
                 }
-                StreamPart::Pending(Pending { id, delivered_ms, deliveries, .. }) => {
-                    Element::Pending { group: &[], consumer: &[], id, delivered_ms, deliveries }
+                StreamPart::Pending(pending @ Pending { id, delivered_ms, deliveries, .. }) => {
+                    let group = &[];
+                    match pending.release_order() {
+                        Some(order) => Element::Released { group, id, deliveries, order },
+                        None => {
+                            Element::Pending { group, consumer: &[], id, delivered_ms, deliveries }
+                        }
+                    }
                 }
+                StreamPart::Receipt(receipt) => Element::Receipt(receipt),
             },
         };
         Some(visit(PrintedElement::Element {

@@ -519,6 +519,25 @@ impl<M: SerializeMap> Object<M> {
                 self.put("delivered_ms", delivered_ms)?;
                 self.put("deliveries", deliveries)
             }
+            Element::Released { group, id, deliveries, .. } => {
+                self.put("kind", "released")?;
+                self.put("id", id.to_string())?;
+                if has_owners {
+                    self.put_bytes("group", group)?;
+                }
+                self.put("deliveries", deliveries)
+            }
+            Element::Receipt(receipt) => {
+                self.put("kind", "receipt")?;
+                self.put("id", receipt.id.to_string())?;
+                self.put_bytes("producer", receipt.producer)?;
+                self.put_bytes("message", receipt.message)
+            }
+            Element::Idempotency(state) => {
+                self.put("kind", "idempotency")?;
+                self.put("duration_s", state.duration_s)?;
+                self.put("max_receipts", state.max_receipts)
+            }
         }
     }
 

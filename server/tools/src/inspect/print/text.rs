@@ -324,6 +324,17 @@ fn put_element(out: &mut Vec<u8>, printed: &PrintedElement<'_>) -> io::Result<()
             }
             write!(out, " delivered {delivered_ms} times {deliveries})")?;
         }
+        Element::Released { id, deliveries, .. } => {
+            write!(out, " (released {id} times {deliveries})")?;
+        }
+        Element::Receipt(receipt) => {
+            write!(out, " (receipt {}", receipt.id)?;
+            put_field(out, (receipt.producer, receipt.message));
+            out.push(b')');
+        }
+        Element::Idempotency(state) => {
+            write!(out, " (idempotency seconds {} max {})", state.duration_s, state.max_receipts)?;
+        }
     }
     Ok(())
 }

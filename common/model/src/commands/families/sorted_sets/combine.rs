@@ -39,6 +39,8 @@ enum Aggregate {
     Sum,
     Min,
     Max,
+    /// Like `Sum`, but every score counts as 1.
+    Count,
 }
 
 impl Aggregate {
@@ -47,13 +49,14 @@ impl Aggregate {
             _ if is_keyword(arg, "sum") => Ok(Aggregate::Sum),
             _ if is_keyword(arg, "min") => Ok(Aggregate::Min),
             _ if is_keyword(arg, "max") => Ok(Aggregate::Max),
+            _ if is_keyword(arg, "count") => Ok(Aggregate::Count),
             _ => Err(SYNTAX_ERROR),
         }
     }
 
     fn apply(self, so_far: f64, next: f64) -> f64 {
         match self {
-            Aggregate::Sum => zero_if_nan(so_far + next),
+            Aggregate::Sum | Aggregate::Count => zero_if_nan(so_far + next),
             Aggregate::Min if next < so_far => next,
             Aggregate::Max if next > so_far => next,
             Aggregate::Min | Aggregate::Max => so_far,
@@ -73,6 +76,8 @@ enum Members {
 struct Input {
     members: Members,
     weight: f64,
+    /// Whether every score counts as 1.
+    ignores_scores: bool,
 }
 
 impl Input {
@@ -82,7 +87,12 @@ impl Input {
             Ok(sorted) => Members::Sorted(sorted),
             Err(_) => Members::Plain(draft.open(key)?),
         };
-        Ok(Input { members, weight: 1.0 })
+        Ok(Input { members, weight: 1.0, ignores_scores: false })
+    }
+
+    /// Returns a score multiplied by the input's weight, which may be NaN.
+    fn weigh(&self, score: f64) -> f64 {
+        if self.ignores_scores { self.weight } else { score * self.weight }
     }
 
     fn len(&self) -> usize {
@@ -99,7 +109,7 @@ impl Input {
 
     /// Returns the input's members with their weighted scores.
     fn members(&self) -> Box<dyn Iterator<Item = Scored<'_>> + '_> {
-        let weighted = |score| zero_if_nan(score * self.weight);
+        let weighted = |score| zero_if_nan(self.weigh(score));
         match &self.members {
             Members::Sorted(set) => Box::new(set.members().map(move |it| (it.0, weighted(it.1)))),
             Members::Plain(set) => Box::new(set.members().map(|member| (member, self.weight))),
@@ -109,7 +119,7 @@ impl Input {
     /// Returns the weighted score of `member`, which may be NaN.
     fn score(&self, draft: &mut Draft<'_>, member: &[u8]) -> Result<Option<f64>, Reply> {
         match &self.members {
-            Members::Sorted(set) => Ok(score_of(draft, set, member)?.map(|it| it * self.weight)),
+            Members::Sorted(set) => Ok(score_of(draft, set, member)?.map(|it| self.weigh(it))),
             Members::Plain(set) => {
                 draft.spend(set.lookup_cost() + member.len())?;
                 Ok(set.contains(member).then_some(self.weight))
@@ -145,6 +155,9 @@ impl Combination {
         let aggregate = Aggregate::Sum;
         let mut parsed = Combination { operation, inputs, aggregate, has_scores: false, limit: 0 };
         parsed.parse_options(options, output)?;
+        for input in &mut parsed.inputs {
+            input.ignores_scores = matches!(parsed.aggregate, Aggregate::Count);
+        }
         if operation != Operator::Difference {
             // Start with the smallest input, which bounds the size of an intersection. The order
             // also determines how sums are rounded.
@@ -195,9 +208,9 @@ impl Combination {
             return Ok(kept);
         };
         let cost = BYTES_PER_STEP + others.iter().map(|it| it.compare_cost(first)).sum::<usize>();
-        let weigh = |score| zero_if_nan(score * self.inputs[0].weight);
+        let weigh = |score| zero_if_nan(self.inputs[0].weigh(score));
         let combine = |index: usize, so_far, next: Option<f64>| {
-            self.combine(so_far, next.map(|next| next * self.inputs[index + 1].weight))
+            self.combine(so_far, next.map(|next| self.inputs[index + 1].weigh(next)))
         };
         for scored in first.compare(others.iter().copied(), weigh, combine) {
             draft.spend(cost + scored.map_or(0, |(member, _)| 16 * member.len()))?;

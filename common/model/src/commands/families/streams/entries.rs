@@ -9,6 +9,7 @@ use super::helpers::{
     ALL_IDS, LOOKUP_BYTES, NO_SUCH_KEY, count_to_limit, entries_reply, id_reply, now_ms, open,
     open_to_read, parse_id, parse_ids, parse_interval,
 };
+use super::producers::{Message, RECEIPTS_REMOVED_PER_COMMAND};
 use super::references::ReferencePolicy;
 use crate::commands::arguments::{is_keyword, number};
 use crate::commands::draft::{CommandResult, Draft, Reply};
@@ -30,12 +31,13 @@ const DEFAULT_LIMIT: i64 = 10_000;
 
 /// The options of `XADD` and `XTRIM`.
 #[derive(Default)]
-struct Options {
+struct Options<'a> {
     strategy: Option<TrimStrategy>,
     is_approximate: bool,
     limit: Option<i64>,
     must_exist: bool,
     references: Option<ReferencePolicy>,
+    message: Option<Message<'a>>,
 }
 
 /// Which entries survive trimming: the newest ones (`MAXLEN`), or those from an ID on (`MINID`).
@@ -53,15 +55,23 @@ enum NewId {
     Explicit(StreamId),
 }
 
-impl Options {
+impl<'a> Options<'a> {
     /// Consumes options from the front of `args`, stopping at the first argument that is not an
     /// option.
-    fn take(args: &mut &[Bytes], is_xadd: bool) -> Result<Options, Reply> {
+    fn take(args: &mut &'a [Bytes], is_xadd: bool) -> Result<Self, Reply> {
         let mut options = Options::default();
         loop {
             *args = match *args {
                 [name, rest @ ..] if is_xadd && is_keyword(name, "nomkstream") => {
                     options.must_exist = true;
+                    rest
+                }
+                [name, producer, message, rest @ ..] if is_xadd && is_keyword(name, "idmp") => {
+                    options.set_message(producer, Some(message))?;
+                    rest
+                }
+                [name, producer, rest @ ..] if is_xadd && is_keyword(name, "idmpauto") => {
+                    options.set_message(producer, None)?;
                     rest
                 }
                 [name, count, rest @ ..] if is_keyword(name, "limit") => {
@@ -89,6 +99,19 @@ impl Options {
                 _ => return Ok(options),
             }
         }
+    }
+
+    fn set_message(&mut self, producer: &'a [u8], name: Option<&'a [u8]>) -> Result<(), Reply> {
+        Err(syntax_error(match (producer, name) {
+            _ if self.message.is_some() => "IDMP/IDMPAUTO specified multiple times",
+            ([], None) => "IDMPAUTO requires a non-empty producer ID",
+            ([], Some(_)) => "IDMP requires a non-empty producer ID",
+            (_, Some([])) => "IDMP requires a non-empty idempotent ID",
+            _ => {
+                self.message = Some(Message { producer, name });
+                return Ok(());
+            }
+        }))
     }
 
     fn set_threshold(&mut self, name: &[u8], threshold: &[u8]) -> Result<(), Reply> {
@@ -194,11 +217,15 @@ impl NewId {
     }
 }
 
-/// `XADD key [NOMKSTREAM] [the options of XTRIM] id field value...`
+/// `XADD key [NOMKSTREAM] [IDMP producer message | IDMPAUTO producer] [the options of XTRIM] id
+/// field value...`
 pub(super) fn xadd(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
     let mut rest = &args[2..];
     let options = Options::take(&mut rest, true)?;
     let wanted = rest.split_off_first().map_or(Ok(NewId::Auto), |arg| NewId::parse(arg))?;
+    if options.message.is_some() && wanted != NewId::Auto {
+        return Err(syntax_error("IDMP/IDMPAUTO can be used only with auto-generated IDs"));
+    }
     options.check(true)?;
     let (fields @ [_, ..], []) = rest.as_chunks() else { return Err(wrong_arity("xadd")) };
     if wanted == NewId::Explicit(StreamId::MIN) {
@@ -208,9 +235,17 @@ pub(super) fn xadd(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
     if options.must_exist && !stream.exists() {
         return Ok(Reply::Nil);
     }
+    let message = options.message.map(|it| it.identify(draft, fields)).transpose()?;
+    if let Some(id) = message.as_ref().and_then(|it| it.find_duplicate(draft, &mut stream)) {
+        return draft.save(stream).and_then(|()| id_reply(draft, id));
+    }
     let id = wanted.resolve(stream.last_id(), now_ms(draft))?;
     draft.check_elements(rest)?;
     stream.add(id, fields);
+    stream.remove_expired_receipts(now_ms(draft), RECEIPTS_REMOVED_PER_COMMAND);
+    if let Some(message) = message {
+        message.record(draft, &mut stream, id);
+    }
     let removed = options.trim(draft, &mut stream)?;
     draft.save_and_notify("xadd", stream)?;
     if removed > 0 {

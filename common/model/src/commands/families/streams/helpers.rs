@@ -9,10 +9,12 @@ use smallvec::SmallVec;
 
 use crate::commands::arguments::integer;
 use crate::commands::draft::{
-    CommandResult, Draft, OpenCollection, Reply, ReplyBuilder, ReplyPart, check_stream_name,
+    BYTES_PER_ITEM, CommandResult, Draft, OpenCollection, Reply, ReplyBuilder, ReplyPart,
+    check_stream_name,
 };
-use crate::commands::errors::{NO_PERMISSION, error_quoting};
+use crate::commands::errors::{NO_PERMISSION, error_quoting, not_upgraded};
 use crate::settings::Class;
+use crate::version::RELIABLE_QUEUES;
 
 pub(super) const ALL_IDS: RangeInclusive<StreamId> = StreamId::MIN..=StreamId::MAX;
 
@@ -32,6 +34,39 @@ const MAX_ID_BYTES: usize = 127;
 pub(super) fn open(draft: &mut Draft<'_>, key: &Bytes) -> Result<OpenCollection<Stream>, Reply> {
     check_stream_name(key)?;
     draft.open(key)
+}
+
+/// Like [`open`], but fails if the key does not exist.
+pub(super) fn open_existing(
+    draft: &mut Draft<'_>,
+    key: &Bytes,
+) -> Result<OpenCollection<Stream>, Reply> {
+    Some(open(draft, key)?).filter(OpenCollection::exists).ok_or(NO_SUCH_KEY)
+}
+
+/// Fails if some server could not yet handle the state that `feature` adds to a stream.
+pub(super) fn check_upgraded(draft: &Draft<'_>, feature: &str) -> Result<(), Reply> {
+    if draft.version() < RELIABLE_QUEUES { Err(not_upgraded(feature)) } else { Ok(()) }
+}
+
+/// Gives the group `name` the delivery index that `XNACK` and `CLAIM` need, unless it has one.
+pub(super) fn index_deliveries(
+    draft: &mut Draft<'_>,
+    stream: &mut Stream,
+    name: &[u8],
+    group: &mut Group,
+) -> Result<(), Reply> {
+    if !group.is_indexed() {
+        draft.spend(stream.pending_count(group, None).saturating_mul(BYTES_PER_ITEM))?;
+        stream.index_deliveries(name, group);
+    }
+    Ok(())
+}
+
+/// Returns the delivery count after one more delivery. The count stops at its maximum, with which
+/// `XNACK ... FATAL` marks an entry.
+pub(super) fn one_more(deliveries: u64) -> u64 {
+    deliveries.cast_signed().saturating_add(1).cast_unsigned()
 }
 
 /// Opens the stream at `key` for reading. Also checks the user's prefix, because a format 3 load
@@ -184,7 +219,7 @@ pub(super) fn entries_reply<'e>(
     Ok(reply.into_array())
 }
 
-fn append_id_and_fields(
+pub(super) fn append_id_and_fields(
     draft: &mut Draft<'_>,
     reply: &mut ReplyBuilder,
     entry: StreamEntry<'_>,

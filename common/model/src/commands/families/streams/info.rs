@@ -10,6 +10,7 @@ use super::helpers::{
     subcommand_syntax_error,
 };
 use super::pending::consumers_with_pending_counts;
+use super::producers;
 use crate::commands::arguments::{is_keyword, number};
 use crate::commands::category;
 use crate::commands::draft::{CHANGES_PREFIX, CommandResult, Draft, OpenCollection, Reply};
@@ -82,6 +83,7 @@ fn stream(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
         ("entries-added", Reply::Integer(stream.entries_added().cast_signed())),
         ("recorded-first-entry-id", id_reply(draft, stream.first_id())?),
     ];
+    pairs.extend(producers::info_fields(draft, &stream)?);
     let entries = || stream.range(ALL_IDS);
     if let Some(count) = full_count {
         pairs.push(("entries", entries_reply(draft, entries().take(count))?));
@@ -123,7 +125,12 @@ fn full_group(
 ) -> CommandResult {
     let mut pairs = vec![("name", draft.bulk(name)?)];
     pairs.extend(progress_fields(draft, stream, group)?);
-    pairs.extend(full_pending(draft, stream, group, None, count)?);
+    let [total, listed] = full_pending(draft, stream, group, None, count)?;
+    // Clients written for Redis 7 may reject an unknown field, so only a group that has used `XNACK`
+    // or `CLAIM` reports this one.
+    let released =
+        group.is_indexed().then(|| ("nacked-count", Reply::count(stream.released_count(group))));
+    pairs.extend([total].into_iter().chain(released).chain([listed]));
     let consumers = array_reply(draft, stream.consumers(group), |draft, (name, consumer)| {
         let fields = [
             ("name", draft.bulk(name)?),

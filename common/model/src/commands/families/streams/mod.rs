@@ -6,6 +6,8 @@
 //! | `entries` | adding, trimming and listing entries |
 //! | `read` | `XREAD` and `XREADGROUP` |
 //! | `groups`, `pending` | consumer groups, their lag, and their unacknowledged entries |
+//! | `producers` | recognizing messages that a producer sends again |
+//! | `release` | `XNACK` |
 //! | `references` | removing entries that groups may still need |
 //! | `info` | `XINFO` |
 //! | `restore` | internal commands for copying a stream |
@@ -16,8 +18,10 @@ mod groups;
 mod helpers;
 mod info;
 mod pending;
+mod producers;
 mod read;
 mod references;
+mod release;
 mod restore;
 
 use crate::commands::category;
@@ -25,7 +29,9 @@ use crate::commands::spec::{
     BLOCKING, DENY_OOM, FAST, FORMAT_3, INTERNAL, KeySpec, ONE_KEY, READS_CHANGES, STANDALONE,
     Spec, since,
 };
+use crate::version::RELIABLE_QUEUES;
 
+pub(crate) use producers::content_digest;
 pub(super) use read::demand;
 
 const STREAMS: &[KeySpec] = &[KeySpec::HalfAfter("streams", 1)];
@@ -49,6 +55,15 @@ pub(crate) const COMMANDS: &[Spec] = &[
     Spec::write("xackdel", -6, ONE_KEY, references::xackdel)
         .with(FAST | since(5))
         .acl(category::STREAM),
+    Spec::write("xnack", -7, ONE_KEY, release::xnack)
+        .with(FAST | since(RELIABLE_QUEUES))
+        .acl(category::STREAM),
+    Spec::write("xcfgset", -2, ONE_KEY, producers::xcfgset)
+        .with(FAST | since(RELIABLE_QUEUES))
+        .acl(category::STREAM),
+    Spec::write("xidmprecord", 5, ONE_KEY, producers::xidmprecord)
+        .with(DENY_OOM | FAST | since(RELIABLE_QUEUES))
+        .acl(category::STREAM),
     Spec::read("xpending", -3, ONE_KEY, pending::xpending).acl(category::STREAM),
     Spec::write("xclaim", -6, ONE_KEY, pending::xclaim).with(FAST).acl(category::STREAM),
     Spec::write("xautoclaim", -6, ONE_KEY, pending::xautoclaim).with(FAST).acl(category::STREAM),
@@ -56,4 +71,10 @@ pub(crate) const COMMANDS: &[Spec] = &[
     Spec::family("xinfo", info::XINFO).with(FORMAT_3),
     Spec::write("stream.consumer", 6, ONE_KEY, restore::consumer).with(INTERNAL | DENY_OOM),
     Spec::write("stream.pending", 7, ONE_KEY, restore::pending).with(INTERNAL | DENY_OOM),
+    Spec::write("stream.released", 6, ONE_KEY, restore::released)
+        .with(INTERNAL | DENY_OOM | since(RELIABLE_QUEUES)),
+    Spec::write("stream.receipt", 5, ONE_KEY, restore::receipt)
+        .with(INTERNAL | DENY_OOM | since(RELIABLE_QUEUES)),
+    Spec::write("stream.idempotency", 6, ONE_KEY, restore::idempotency)
+        .with(INTERNAL | DENY_OOM | since(RELIABLE_QUEUES)),
 ];

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use collections::types::{Consumer, Group, Pending, Stream, StreamId};
 
 use super::helpers::{
-    ALL_IDS, LOOKUP_BYTES, elapsed_reply, entry_reply, group_of, id_reply, now_ms, open,
+    ALL_IDS, LOOKUP_BYTES, elapsed_reply, entry_reply, group_of, id_reply, now_ms, one_more, open,
     open_to_read, parse_id, parse_ids, parse_interval, parse_start, touch_consumer,
 };
 use crate::commands::arguments::{integer, is_keyword, number};
@@ -31,7 +31,8 @@ pub(super) fn xack(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
 }
 
 fn is_idle(pending: &Pending, min_idle_ms: i64, now_ms: u64) -> bool {
-    now_ms.saturating_sub(pending.delivered_ms) >= min_idle_ms.try_into().unwrap_or(0)
+    pending.is_released()
+        || now_ms.saturating_sub(pending.delivered_ms) >= min_idle_ms.try_into().unwrap_or(0)
 }
 
 /// `XPENDING key group [[IDLE ms] start end count [consumer]]`
@@ -58,7 +59,10 @@ pub(super) fn xpending(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
             found.push(Reply::Array(vec![
                 id_reply(draft, pending.id)?,
                 draft.bulk(stream.owner(&group, &pending))?,
-                elapsed_reply(pending.delivered_ms, now_ms(draft)),
+                match pending.is_released() {
+                    true => Reply::Integer(-1),
+                    false => elapsed_reply(pending.delivered_ms, now_ms(draft)),
+                },
                 Reply::Integer(pending.deliveries.cast_signed()),
             ]));
         }
@@ -191,8 +195,8 @@ impl Claim {
         let reply = if self.is_just_id { id_reply(draft, id) } else { entry_reply(draft, entry) }?;
 
         // `RETRYCOUNT` overrides the delivery count, and `JUSTID` does not count as a delivery.
-        let deliveries =
-            self.deliveries.unwrap_or(old_deliveries.wrapping_add((!self.is_just_id).into()));
+        let counted = if self.is_just_id { old_deliveries } else { one_more(old_deliveries) };
+        let deliveries = self.deliveries.unwrap_or(counted);
         stream.store_pending(group, &consumer.pending(id, self.delivered_ms, deliveries));
         consumer.active_ms = Some(consumer.seen_ms);
         Ok(ClaimOutcome::Claimed(reply))

@@ -4,16 +4,19 @@
 //! handler what to wait for.
 
 use bytes::Bytes;
-use collections::types::{Consumer, Group, Stream, StreamId};
+use collections::types::{Consumer, Group, Stream, StreamEntry, StreamId};
 
 use super::groups::Progress;
 use super::helpers::{
-    LOOKUP_BYTES, array_reply, count_to_limit, entries_reply, entry_reply, id_reply, ids_after,
-    no_key_or_group, open, open_to_read, parse_id, touch_consumer,
+    LOOKUP_BYTES, append_id_and_fields, array_reply, check_upgraded, count_to_limit, entries_reply,
+    entry_reply, id_reply, ids_after, index_deliveries, no_key_or_group, one_more, open,
+    open_to_read, parse_id, touch_consumer,
 };
-use crate::commands::arguments::{is_keyword, milliseconds, number};
+use crate::commands::arguments::{integer, is_keyword, milliseconds, number};
 use crate::commands::demand::{Demand, FAR_FUTURE_MS, Want};
-use crate::commands::draft::{CHANGES_PREFIX, CommandResult, Draft, Reply};
+use crate::commands::draft::{
+    CHANGES_PREFIX, CommandResult, Draft, Reply, ReplyBuilder, ReplyPart,
+};
 use crate::commands::errors::SYNTAX_ERROR;
 use crate::commands::families::changes::{MIXED_STREAMS, XREAD_IN_TRANSACTION};
 
@@ -33,13 +36,16 @@ fn invalid_group_id_error(id: char) -> Reply {
     ))
 }
 
-/// `[GROUP group consumer] [COUNT n] [BLOCK ms] [NOACK] STREAMS key... id...`
+/// `[GROUP group consumer] [COUNT n] [BLOCK ms] [CLAIM ms] [NOACK] STREAMS key... id...`
 struct ReadArgs<'w> {
     count: usize,
     block_ms: Option<u64>,
     /// The names of the group and the consumer.
     group_and_consumer: Option<[&'w Bytes; 2]>,
     needs_ack: bool,
+    /// If set, pending entries that have been idle for this long are claimed before new entries are
+    /// read.
+    min_idle_ms: Option<u64>,
     keys: &'w [Bytes],
     ids: &'w [Bytes],
 }
@@ -51,6 +57,7 @@ impl<'w> ReadArgs<'w> {
             block_ms: None,
             group_and_consumer: None,
             needs_ack: true,
+            min_idle_ms: None,
             keys: &[],
             ids: &[],
         };
@@ -76,6 +83,11 @@ impl<'w> ReadArgs<'w> {
                     read.group_and_consumer = Some([group, consumer]);
                     rest
                 }
+                [name, ms, rest @ ..] if is_keyword(name, "claim") => {
+                    check_group("CLAIM")?;
+                    read.min_idle_ms = Some(parse_min_idle(ms)?);
+                    rest
+                }
                 [name, rest @ ..] if is_keyword(name, "noack") => {
                     check_group("NOACK")?;
                     read.needs_ack = false;
@@ -95,6 +107,13 @@ impl<'w> ReadArgs<'w> {
     }
 }
 
+fn parse_min_idle(arg: &[u8]) -> Result<u64, Reply> {
+    const INVALID: Reply =
+        Reply::static_error("ERR min-idle-time is not an integer or out of range");
+    const NEGATIVE: Reply = Reply::static_error("ERR min-idle-time must be a positive integer");
+    integer(arg).ok_or(INVALID)?.try_into().map_err(|_| NEGATIVE)
+}
+
 /// See [`Spec::demand`](crate::commands::Spec::demand). Reading pending entries never blocks.
 pub(crate) fn demand(name: &str, args: &[Bytes]) -> Option<Demand> {
     let has_group = name == "xreadgroup";
@@ -110,7 +129,11 @@ pub(crate) fn demand(name: &str, args: &[Bytes]) -> Option<Demand> {
             b"+" if !has_group => Want::Last,
             arg if !has_group => Want::Above(Some(parse_id(arg).ok()?)),
             arg if arg == b">" || parse_id(arg) == Ok(NEW_ENTRIES) => {
-                Want::Group(read.group_and_consumer?[0].clone())
+                let group = read.group_and_consumer?[0].clone();
+                match read.min_idle_ms {
+                    Some(ms) => Want::GroupOrIdle(group, ms),
+                    None => Want::Group(group),
+                }
             }
             _ => return None,
         };
@@ -186,6 +209,9 @@ pub(super) fn xreadgroup(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult
         });
     }
     draft.check_elements(&[consumer_name])?;
+    if read.min_idle_ms.is_some() {
+        check_upgraded(draft, "xreadgroup ... claim")?;
+    }
     let mut found = Vec::new();
     for (key, start) in read.keys.iter().zip(starts) {
         draft.step()?;
@@ -198,10 +224,30 @@ pub(super) fn xreadgroup(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult
         if start != NEW_ENTRIES {
             let entries = redeliver(draft, &mut stream, &group, &consumer, start, read.count)?;
             found.push((draft.bulk(key)?, entries));
-        } else if stream.last_entry_id() > group.last_id {
-            let entries = deliver_new(draft, &mut stream, &mut group, &mut consumer, &read)?;
-            found.push((draft.bulk(key)?, entries));
-            stream.store_group(group_name, &group);
+        } else {
+            let mut entries = ReplyBuilder::default();
+            let mut count = 0;
+            if let Some(min_idle_ms) = read.min_idle_ms {
+                index_deliveries(draft, &mut stream, group_name, &mut group)?;
+                let limits = (min_idle_ms, read.count);
+                count =
+                    claim_idle(draft, &mut stream, &group, &mut consumer, limits, &mut entries)?;
+            }
+            if count < read.count && stream.last_entry_id() > group.last_id {
+                let rest = ReadArgs { count: read.count - count, ..read };
+                count += deliver_new(
+                    draft,
+                    &mut stream,
+                    &mut group,
+                    &mut consumer,
+                    &rest,
+                    &mut entries,
+                )?;
+                stream.store_group(group_name, &group);
+            }
+            if count > 0 {
+                found.push((draft.bulk(key)?, entries.into_array()));
+            }
         }
         draft.record_consumer_seen((key, &mut stream), &group, consumer_name, &consumer);
         draft.save(stream)?;
@@ -209,18 +255,76 @@ pub(super) fn xreadgroup(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult
     Ok(reply(draft, found))
 }
 
-/// Delivers entries that the group has not seen yet.
+/// Appends an entry to the reply. With `CLAIM`, it is followed by `claim_details`: its idle time and
+/// its delivery count before this delivery.
+fn append_entry(
+    draft: &mut Draft<'_>,
+    reply: &mut ReplyBuilder,
+    entry: StreamEntry<'_>,
+    claim_details: Option<[u64; 2]>,
+) -> Result<(), Reply> {
+    draft.append(reply, ReplyPart::Array(if claim_details.is_some() { 4 } else { 2 }))?;
+    append_id_and_fields(draft, reply, entry)?;
+    let mut numbers = claim_details.into_iter().flatten();
+    numbers.try_for_each(|number| draft.append(reply, ReplyPart::Integer(number.cast_signed())))
+}
+
+/// Transfers up to `max_count` pending entries that have been idle for `min_idle_ms` to `consumer`,
+/// longest idle first. Appends them to `reply`, and returns their number.
+fn claim_idle(
+    draft: &mut Draft<'_>,
+    stream: &mut Stream,
+    group: &Group,
+    consumer: &mut Consumer,
+    (min_idle_ms, max_count): (u64, usize),
+    reply: &mut ReplyBuilder,
+) -> Result<usize, Reply> {
+    let now_ms = consumer.seen_ms;
+    let Some(until_ms) = now_ms.checked_sub(min_idle_ms) else { return Ok(0) };
+
+    // Iterate over a copy, because claiming modifies the stream.
+    let snapshot = stream.clone();
+    let mut count = 0;
+    for id in snapshot.delivered_until(group, until_ms) {
+        draft.spend(5 * LOOKUP_BYTES)?;
+        let Some(pending) = snapshot.pending(group, id) else { continue };
+        // As in Redis, an entry that was deleted from the stream stays with its owner.
+        let Some(entry) = snapshot.get(id) else {
+            stream.unindex(group, &pending);
+            continue;
+        };
+        append_entry(
+            draft,
+            reply,
+            entry,
+            Some([now_ms - pending.delivered_ms, pending.deliveries]),
+        )?;
+        stream.store_pending(group, &consumer.pending(id, now_ms, one_more(pending.deliveries)));
+        consumer.active_ms = Some(now_ms);
+        count += 1;
+        if count == max_count {
+            break;
+        }
+    }
+    Ok(count)
+}
+
+/// Delivers entries that the group has not seen yet. Appends them to `reply`, and returns their
+/// number.
 fn deliver_new(
     draft: &mut Draft<'_>,
     stream: &mut Stream,
     group: &mut Group,
     consumer: &mut Consumer,
     read: &ReadArgs<'_>,
-) -> CommandResult {
+    reply: &mut ReplyBuilder,
+) -> Result<usize, Reply> {
     let progress = Progress::of(stream);
     let mut ids = Vec::new();
-    let entries = stream.range(ids_after(group.last_id)).take(read.count);
-    let reply = entries_reply(draft, entries.inspect(|entry| ids.push(entry.id)))?;
+    for entry in stream.range(ids_after(group.last_id)).take(read.count) {
+        append_entry(draft, reply, entry, read.min_idle_ms.map(|_| [0, 0]))?;
+        ids.push(entry.id);
+    }
     ids.iter().for_each(|id| progress.advance(group, *id));
     if read.needs_ack {
         // New entries can overlap the range of pending IDs only if the group was rewound.
@@ -233,7 +337,7 @@ fn deliver_new(
         stream.append_pending(group, consumer, appended);
         consumer.active_ms = Some(consumer.seen_ms);
     }
-    Ok(reply)
+    Ok(ids.len())
 }
 
 /// Redelivers a consumer's pending entries with IDs greater than `after`. Deleted entries are
@@ -253,7 +357,7 @@ fn redeliver(
         let Some(entry) = snapshot.get(pending.id) else {
             return Ok(Reply::Array(vec![id_reply(draft, pending.id)?, Reply::NilArray]));
         };
-        let deliveries = pending.deliveries.wrapping_add(1);
+        let deliveries = one_more(pending.deliveries);
         stream.store_pending(group, &consumer.pending(pending.id, consumer.seen_ms, deliveries));
         entry_reply(draft, entry)
     })

@@ -1,9 +1,14 @@
 //! Internal commands for copying the parts of a stream that no Redis command can set: a consumer's
-//! timestamps, and pending entries that were deleted from the stream.
+//! timestamps, pending entries that were deleted from the stream, and the state of idempotent
+//! producers.
 
 use bytes::Bytes;
+use collections::types::{Idempotency, Receipt};
 
-use super::helpers::{LOOKUP_BYTES, group_of, now_ms, open, parse_id};
+use super::helpers::{
+    LOOKUP_BYTES, group_of, index_deliveries, now_ms, open, open_existing, parse_id,
+};
+use super::producers::{check_names, limits_of};
 use crate::commands::arguments::number;
 use crate::commands::draft::{CommandResult, Draft, Reply};
 
@@ -41,5 +46,47 @@ pub(super) fn pending(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
         consumer
     });
     stream.store_pending(&group, &consumer.pending(id, delivered_ms, deliveries));
+    draft.save(stream).map(|()| Reply::OK)
+}
+
+/// `stream.released key group id deliveries order`
+pub(super) fn released(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
+    let id = parse_id(&args[3])?;
+    let [deliveries, order] = [number(&args[4])?, number(&args[5])?].map(i64::cast_unsigned);
+    let mut stream = open(draft, &args[1])?;
+    let mut group = group_of(&stream, args)?;
+    index_deliveries(draft, &mut stream, &args[2], &mut group)?;
+    stream.restore_released(&group, id, deliveries, order);
+    draft.save(stream).map(|()| Reply::OK)
+}
+
+/// `stream.receipt key producer message id`. Unlike `XIDMPRECORD`, this replaces an existing receipt
+/// and does not need the entry.
+pub(super) fn receipt(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
+    let receipt = Receipt { producer: &args[2], message: &args[3], id: parse_id(&args[4])? };
+    check_names(draft, receipt.producer, receipt.message)?;
+    let mut stream = open_existing(draft, &args[1])?;
+    let limits = limits_of(draft, &stream);
+    stream.add_receipt(receipt, limits);
+    draft.save(stream).map(|()| Reply::OK)
+}
+
+/// `stream.idempotency key duration max-receipts added duplicates`. Unlike `XCFGSET`, this keeps
+/// the receipts.
+pub(super) fn idempotency(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
+    let nth = |at: usize| number(&args[at]).map(i64::cast_unsigned);
+    let state = Idempotency {
+        duration_s: nth(2)?,
+        max_receipts: nth(3)?,
+        added: nth(4)?,
+        duplicates: nth(5)?,
+    };
+    if !state.is_valid() {
+        return Err(Reply::static_error(
+            "ERR the limits for idempotent producers are out of range",
+        ));
+    }
+    let mut stream = open_existing(draft, &args[1])?;
+    stream.set_idempotency(state);
     draft.save(stream).map(|()| Reply::OK)
 }

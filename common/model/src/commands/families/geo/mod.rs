@@ -1,18 +1,26 @@
 //! Geospatial commands. A location is a member of a sorted set whose score is its geohash.
 
-use std::ops::Range;
+mod area;
+mod cells;
+mod polygon;
 
 use bytes::Bytes;
 use collections::types::SortedSet;
 
 use super::counters::NOT_A_FLOAT;
 use super::sorted_sets::{AddOptions, score_of, store};
-use crate::commands::arguments::{is_keyword, number};
+use crate::commands::arguments::{integer, is_keyword, number};
 use crate::commands::category;
 use crate::commands::double;
 use crate::commands::draft::{BYTES_PER_ITEM, CommandResult, Draft, Reply, ReplyBuilder};
 use crate::commands::errors::{SYNTAX_ERROR, error_quoting};
 use crate::commands::spec::{DENY_OOM, KeySpec, ONE_KEY, Spec, TWO_KEYS};
+use area::{Area, Point, Shape};
+use cells::{
+    Cell, MAX_LATITUDE, MAX_LONGITUDE, cells_between, covering_cells, geohash_text, point_of_score,
+    score_of_point,
+};
+use polygon::Polygon;
 
 const RADIUS_KEYS: &[KeySpec] =
     &[KeySpec::at(1), KeySpec::After("store", 6), KeySpec::After("storedist", 6)];
@@ -85,7 +93,7 @@ fn geodist(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
     distance_reply(draft, point_of_score(from).meters_to(point_of_score(to)) / unit_meters)
 }
 
-// Commands that search for members within a circle or a box.
+// Commands that search for members within a circle, a box or a polygon.
 
 struct Match<'a> {
     member: &'a [u8],
@@ -111,27 +119,48 @@ impl Match<'_> {
     }
 }
 
-/// Searches cell by cell for members inside `area`, stopping once `limit` have been found.
+/// Returns the members inside the query's area, stopping once `limit` have been found.
 fn find<'s>(
     draft: &mut Draft<'_>,
     set: &'s SortedSet,
-    area: &Area,
+    query: &Query<'_>,
+    limit: usize,
+) -> Result<Vec<Match<'s>>, Reply> {
+    /// The cost of testing a point against one edge of a polygon.
+    const BYTES_PER_EDGE: usize = 8;
+    if let Some(polygon) = &query.polygon {
+        let center = polygon.center();
+        let cost = BYTES_PER_EDGE * polygon.vertices.len();
+        let distance = |point| polygon.contains(point).then(|| center.meters_to(point));
+        return scan(draft, set, cells_between(polygon.corners()), (distance, cost), limit);
+    }
+    let Some(area) = query.area() else { return Ok(Vec::new()) };
+    let may_be_inside = area.rough_filter();
+    let distance = |point| {
+        Some(may_be_inside(point).then(|| area.meters_if_inside(point))?? / area.unit_meters)
+    };
+    scan(draft, set, covering_cells(&area), (distance, 0), limit)
+}
+
+/// Searches `cells` for up to `limit` members. `distance` returns the distance of a point that is
+/// inside the area, and each call of it is charged `cost` in addition to the usual amount.
+fn scan<'s>(
+    draft: &mut Draft<'_>,
+    set: &'s SortedSet,
+    cells: Vec<Cell>,
+    (distance, cost): (impl Fn(Point) -> Option<f64>, usize),
     limit: usize,
 ) -> Result<Vec<Match<'s>>, Reply> {
     let mut found = Vec::new();
-    let may_be_inside = area.rough_filter();
-    for scores in covering_cells(area).into_iter().map(Cell::scores) {
+    for scores in cells.into_iter().map(Cell::scores) {
         draft.spend(set.lookup_cost(b""))?;
         let members = set.range(set.count_below_score(scores.start, false)..set.len());
         for (member, score) in members.take_while(|(_, score)| *score < scores.end) {
-            draft.spend(BYTES_PER_ITEM / 4)?;
-            let point = point_of_score(score);
-            if may_be_inside(point)
-                && let Some(meters) = area.meters_if_inside(point)
-            {
+            draft.spend(BYTES_PER_ITEM / 4 + cost)?;
+            if let Some(distance) = distance(point_of_score(score)) {
                 // This charge covers sorting the results.
                 draft.charge(BYTES_PER_ITEM);
-                found.push(Match { member, score, distance: meters / area.unit_meters });
+                found.push(Match { member, score, distance });
             }
             if found.len() == limit {
                 return Ok(found);
@@ -149,8 +178,7 @@ fn search(draft: &mut Draft<'_>, args: &[Bytes], form: Form, may_store: bool) ->
     let query = Query::parse(draft, &set, args, form, may_store)?;
     let count = query.count.unwrap_or(usize::MAX);
     let scan_limit = if query.accepts_any { count } else { usize::MAX };
-    let mut found =
-        query.area().map_or(Ok(Vec::new()), |area| find(draft, &set, &area, scan_limit))?;
+    let mut found = find(draft, &set, &query, scan_limit)?;
 
     // `COUNT` without `ANY` implies `ASC`.
     let wants_nearest = query.count.is_some() && !query.accepts_any;
@@ -218,6 +246,8 @@ struct Query<'a> {
     is_around_member: bool,
     /// The shape, and the length of its unit in meters.
     shape: Option<(Shape, f64)>,
+    /// The area, if it is not given by a center and a shape.
+    polygon: Option<Polygon>,
     has_distances: bool,
     has_hashes: bool,
     has_coordinates: bool,
@@ -327,7 +357,16 @@ impl<'a> Query<'a> {
         let is_around_point = self.center.is_some() && !self.is_around_member;
         let is_circle = matches!(self.shape, Some((Shape::Circle { .. }, _)));
         let is_box = matches!(self.shape, Some((Shape::Box { .. }, _)));
+        let has_other_area = self.center.is_some() || self.is_around_member || self.shape.is_some();
         match args {
+            [count, rest @ ..]
+                if is_keyword(name, "bypolygon") && !has_other_area && !rest.is_empty() =>
+            {
+                let (polygon, rest) = parse_polygon(draft, count, rest)?;
+                self.polygon = Some(polygon);
+                Ok(rest)
+            }
+            _ if self.polygon.is_some() => Err(SYNTAX_ERROR),
             [member, rest @ ..] if is_keyword(name, "frommember") && !is_around_point => {
                 self.center_on(draft, set, member).map(|()| rest)
             }
@@ -365,18 +404,19 @@ impl<'a> Query<'a> {
 
     fn check(&self, command: &[u8], form: Form) -> Result<(), Reply> {
         let is_search = form == Form::Search;
+        let needs_area = is_search && self.polygon.is_none();
         Err(if self.destination.is_some() && self.has_details() {
             let what = if is_search { "GEOSEARCHSTORE" } else { "STORE option in GEORADIUS" };
             Reply::error(format!(
                 "ERR {what} is not compatible with WITHDIST, WITHHASH and WITHCOORD options"
             ))
-        } else if is_search && self.center.is_none() && !self.is_around_member {
+        } else if needs_area && self.center.is_none() && !self.is_around_member {
             error_quoting(
                 "ERR exactly one of FROMMEMBER or FROMLONLAT can be specified for ",
                 command,
                 "",
             )
-        } else if is_search && self.shape.is_none() {
+        } else if needs_area && self.shape.is_none() {
             error_quoting(
                 "ERR exactly one of BYRADIUS and BYBOX can be specified for ",
                 command,
@@ -424,6 +464,24 @@ fn parse_rectangle(width: &[u8], height: &[u8]) -> Result<Shape, Reply> {
     }
 }
 
+/// Parses a polygon with `count` vertices from the front of `args`, and returns the other arguments.
+fn parse_polygon<'a>(
+    draft: &mut Draft<'_>,
+    count: &[u8],
+    args: &'a [Bytes],
+) -> Result<(Polygon, &'a [Bytes]), Reply> {
+    const TOO_FEW: Reply =
+        Reply::static_error("ERR GEOSEARCH BYPOLYGON must have at least 3 vertices");
+    let count = integer(count).ok_or(Reply::static_error("ERR invalid number of vertices"))?;
+    let count = usize::try_from(count).ok().filter(|it| (3..=args.len() / 2).contains(it));
+    let (coordinates, rest) = args.split_at(2 * count.ok_or(TOO_FEW)?);
+    let vertices = coordinates.as_chunks().0.iter().map(|[longitude, latitude]| {
+        draft.step()?;
+        parse_point(longitude, latitude)
+    });
+    Ok((Polygon { vertices: vertices.collect::<Result<_, _>>()? }, rest))
+}
+
 /// Formats a distance with four decimal places.
 fn distance_reply(draft: &mut Draft<'_>, distance: f64) -> CommandResult {
     let scaled = (distance * 10_000.0).round_ties_even() as u64;
@@ -437,307 +495,4 @@ fn coordinates_reply(draft: &mut Draft<'_>, point: Point) -> CommandResult {
         draft.double(text.trim_end_matches('0').trim_end_matches('.').as_bytes())
     };
     Ok(Reply::Array(vec![part(point.longitude)?, part(point.latitude)?]))
-}
-
-// Points and areas on a sphere. The order of floating-point operations affects the last digits, so
-// it follows Redis exactly.
-
-const RADIUS_METERS: f64 = 6_372_797.560_856;
-const RADIANS_PER_DEGREE: f64 = std::f64::consts::PI / 180.0;
-
-/// A location, in degrees.
-#[derive(Clone, Copy, Default)]
-struct Point {
-    longitude: f64,
-    latitude: f64,
-}
-
-impl Point {
-    /// Returns the great-circle distance, using the haversine formula.
-    fn meters_to(self, other: Point) -> f64 {
-        let half_sine = |from: f64, to: f64| ((radians(to) - radians(from)) / 2.0).sin();
-        let across = half_sine(self.longitude, other.longitude);
-        if across == 0.0 {
-            return self.meters_to_latitude(other.latitude);
-        }
-        let along = half_sine(self.latitude, other.latitude);
-        let cosines = radians(self.latitude).cos() * radians(other.latitude).cos();
-        let haversine = along * along + cosines * across * across;
-        2.0 * RADIUS_METERS * haversine.sqrt().min(1.0).asin()
-    }
-
-    fn meters_to_latitude(self, latitude: f64) -> f64 {
-        RADIUS_METERS * (radians(latitude) - radians(self.latitude)).abs()
-    }
-}
-
-fn radians(degrees: f64) -> f64 {
-    degrees * RADIANS_PER_DEGREE
-}
-
-/// The shape of a search area, measured in the client's unit.
-#[derive(Clone, Copy)]
-enum Shape {
-    Circle { radius: f64 },
-    Box { width: f64, height: f64 },
-}
-
-/// The area that a search covers.
-#[derive(Clone, Copy)]
-struct Area {
-    center: Point,
-    shape: Shape,
-    unit_meters: f64,
-}
-
-impl Area {
-    /// Returns the distance from the center to `point`, or `None` if the point is outside the area.
-    fn meters_if_inside(&self, point: Point) -> Option<f64> {
-        let (half_width, half_height) = self.half_sides_meters();
-        let meters = self.center.meters_to(point);
-        let is_inside = match self.shape {
-            Shape::Circle { .. } => meters <= half_width,
-            Shape::Box { .. } => {
-                let on_center_meridian = Point { longitude: self.center.longitude, ..point };
-                point.meters_to_latitude(self.center.latitude) <= half_height
-                    && point.meters_to(on_center_meridian) <= half_width
-            }
-        };
-        is_inside.then_some(meters)
-    }
-
-    /// Returns a test that needs no trigonometry, and that every point inside the area passes. Its
-    /// margins leave the points near the edge to [`Area::meters_if_inside`].
-    fn rough_filter(&self) -> impl Fn(Point) -> bool {
-        let degrees = |meters: f64| (1.01 * meters + 1.0) / RADIUS_METERS / RADIANS_PER_DEGREE;
-        let (half_width, half_height) = self.half_sides_meters();
-        let center = self.center;
-        let along = degrees(half_height);
-        // Degrees of longitude are shortest at the latitude nearest to a pole. For an area of a few
-        // degrees, a great circle is less than 1% shorter than the path along that latitude.
-        let widest = radians((center.latitude.abs() + along).min(90.0));
-        let across = Some(degrees(half_width) / widest.cos()).filter(|it| *it < 10.0);
-        move |point| {
-            let apart = (point.longitude - center.longitude).abs();
-            (point.latitude - center.latitude).abs() <= along
-                && across.is_none_or(|across| apart.min(360.0 - apart) <= across)
-        }
-    }
-
-    /// Returns the distance from the center to the area's farthest point.
-    fn max_distance_meters(&self) -> f64 {
-        self.unit_meters
-            * match self.shape {
-                Shape::Circle { radius } => radius,
-                Shape::Box { width, height } => (width * width + height * height).sqrt() / 2.0,
-            }
-    }
-
-    /// Returns the southwest and northeast corners of the area's bounding box.
-    fn corners(&self) -> [Point; 2] {
-        let Point { longitude, latitude } = self.center;
-        let (half_width, half_height) = self.half_sides_meters();
-        let along = half_height / RADIUS_METERS / RADIANS_PER_DEGREE;
-        // The area spans the most degrees of longitude on the side closer to a pole.
-        let widest = if latitude < 0.0 { latitude - along } else { latitude + along };
-        let across = half_width / RADIUS_METERS / radians(widest).cos() / RADIANS_PER_DEGREE;
-        [-1.0, 1.0].map(|sign| Point {
-            longitude: longitude + sign * across,
-            latitude: latitude + sign * along,
-        })
-    }
-
-    fn half_sides_meters(&self) -> (f64, f64) {
-        let unit = self.unit_meters;
-        match self.shape {
-            Shape::Circle { radius } => (radius * unit, radius * unit),
-            Shape::Box { width, height } => (width * unit / 2.0, height * unit / 2.0),
-        }
-    }
-}
-
-// Geohashes. A grid of level `n` has `2^n` columns and rows. A cell's hash interleaves the bits of
-// its column and row, and a member's score is the hash of its cell at level 26. The members of any
-// larger cell therefore form one contiguous range of scores.
-
-const MAX_LONGITUDE: f64 = 180.0;
-/// The latitude at which the square Mercator map ends.
-const MAX_LATITUDE: f64 = 85.051_128_78;
-
-const FINEST_LEVEL: u32 = 26;
-const HALF_EQUATOR_METERS: f64 = 20_037_726.37;
-
-#[derive(Clone, Copy, PartialEq, Eq)]
-struct Cell {
-    column: u32,
-    row: u32,
-    level: u32,
-}
-
-impl Cell {
-    /// Returns the cell that contains `point`, in a grid that extends to `max_latitude`.
-    fn of(point: Point, level: u32, max_latitude: f64) -> Cell {
-        let place = |at: f64, max: f64| ((at + max) / (2.0 * max) * f64::from(1 << level)) as u32;
-        let column = place(point.longitude, MAX_LONGITUDE);
-        Cell { column, row: place(point.latitude, max_latitude), level }
-    }
-
-    fn hash(self) -> u64 {
-        spread_bits(self.column) << 1 | spread_bits(self.row)
-    }
-
-    /// Returns the range of scores of the members in this cell.
-    fn scores(self) -> Range<f64> {
-        let score = |hash: u64| (hash << (2 * (FINEST_LEVEL - self.level))) as f64;
-        score(self.hash())..score(self.hash() + 1)
-    }
-
-    /// Returns the cell's southwest and northeast corners.
-    fn corners(self) -> [Point; 2] {
-        let edge =
-            |at: u32, max: f64| f64::from(at) / f64::from(1 << self.level) * (2.0 * max) - max;
-        [0, 1].map(|step| Point {
-            longitude: edge(self.column.wrapping_add(step), MAX_LONGITUDE),
-            latitude: edge(self.row.wrapping_add(step), MAX_LATITUDE),
-        })
-    }
-
-    /// Returns the cell that is `east` columns and `north` rows away. The grid wraps around.
-    fn neighbor(self, east: i32, north: i32) -> Cell {
-        let step = |at: u32, by| match by {
-            0 => at,
-            _ => at.wrapping_add_signed(by) % (1 << self.level),
-        };
-        Cell { column: step(self.column, east), row: step(self.row, north), ..self }
-    }
-}
-
-/// Masks that keep the lower half of every group of 2, 4, 8, 16, 32 and 64 bits.
-const LOWER_HALVES: [u64; 6] = [
-    0x5555_5555_5555_5555,
-    0x3333_3333_3333_3333,
-    0x0f0f_0f0f_0f0f_0f0f,
-    0x00ff_00ff_00ff_00ff,
-    0x0000_ffff_0000_ffff,
-    0x0000_0000_ffff_ffff,
-];
-
-/// Moves each bit `n` to position `2 * n`.
-fn spread_bits(bits: u32) -> u64 {
-    (0..5).rfold(bits.into(), |bits: u64, step| (bits | bits << (1 << step)) & LOWER_HALVES[step])
-}
-
-/// The inverse of [`spread_bits`], which ignores the bits at odd positions.
-fn even_bits(bits: u64) -> u32 {
-    let gather = |bits: u64, step: usize| (bits | bits >> (1 << step)) & LOWER_HALVES[step + 1];
-    (0..5).fold(bits & LOWER_HALVES[0], gather) as u32
-}
-
-/// Returns the score of a member located at `point`.
-fn score_of_point(point: Point) -> f64 {
-    Cell::of(point, FINEST_LEVEL, MAX_LATITUDE).hash() as f64
-}
-
-/// Returns the center of the cell that `score` identifies. The score may be any number, because
-/// `ZADD` can write to the same set.
-fn point_of_score(score: f64) -> Point {
-    // Reproduce C's conversion from double to unsigned integer on x86-64.
-    let hash = match score {
-        ..0.0 => (score as i64).cast_unsigned(),
-        _ if score < u64::MAX as f64 => score as u64,
-        _ => 0,
-    };
-    let cell = Cell { column: even_bits(hash >> 1), row: even_bits(hash), level: FINEST_LEVEL };
-    let [low, high] = cell.corners();
-    Point {
-        longitude: ((low.longitude + high.longitude) / 2.0).clamp(-MAX_LONGITUDE, MAX_LONGITUDE),
-        latitude: ((low.latitude + high.latitude) / 2.0).clamp(-MAX_LATITUDE, MAX_LATITUDE),
-    }
-}
-
-/// Returns the standard geohash, whose grid extends to the poles. There are not enough bits for the
-/// last character, so it is always `0`.
-fn geohash_text(point: Point) -> [u8; 11] {
-    const ALPHABET: &[u8; 32] = b"0123456789bcdefghjkmnpqrstuvwxyz";
-    let hash = Cell::of(point, FINEST_LEVEL, 90.0).hash() >> 2 << 5;
-    std::array::from_fn(|at| ALPHABET[(hash >> (50 - 5 * at)) as usize % ALPHABET.len()])
-}
-
-/// Returns up to nine cells that cover `area`, in the order in which Redis searches them.
-fn covering_cells(area: &Area) -> Vec<Cell> {
-    const STEPS: [(i32, i32); 9] =
-        [(0, 0), (0, 1), (0, -1), (1, 0), (-1, 0), (1, 1), (-1, 1), (1, -1), (-1, -1)];
-
-    // Start with the center's cell and its eight neighbors. If they do not cover the bounding box,
-    // use the next larger cells.
-    let [min, max] = area.corners();
-    let mut center = Cell::of(area.center, search_level(area), MAX_LATITUDE);
-    let [south_west, _] = center.neighbor(-1, -1).corners();
-    let [_, north_east] = center.neighbor(1, 1).corners();
-    let falls_short = south_west.longitude > min.longitude
-        || south_west.latitude > min.latitude
-        || north_east.longitude < max.longitude
-        || north_east.latitude < max.latitude;
-    if falls_short && center.level > 1 {
-        center = Cell::of(area.center, center.level - 1, MAX_LATITUDE);
-    }
-
-    // Skip the neighbors on each side where the center cell already extends past the bounding box.
-    let [low, high] = center.corners();
-    let is_outside = |(east, north): (i32, i32)| {
-        east < 0 && low.longitude < min.longitude
-            || east > 0 && high.longitude > max.longitude
-            || north < 0 && low.latitude < min.latitude
-            || north > 0 && high.latitude > max.latitude
-    };
-    let steps = STEPS.into_iter().filter(|step| center.level == 1 || !is_outside(*step));
-    let mut cells: Vec<_> = steps.map(|(east, north)| center.neighbor(east, north)).collect();
-    // At level 1, opposite neighbors are the same cell.
-    cells.dedup();
-    cells
-}
-
-/// Returns the level whose cells are slightly larger than the area's radius, allowing for cells
-/// getting narrower toward the poles.
-fn search_level(area: &Area) -> u32 {
-    let reaches =
-        std::iter::successors(Some(area.max_distance_meters()), |meters| Some(meters * 2.0));
-    let doublings = reaches.take(32).take_while(|meters| *meters < HALF_EQUATOR_METERS).count();
-    let narrowings = [66.0, 80.0].iter().filter(|from| area.center.latitude.abs() > **from).count();
-    (doublings.saturating_sub(1 + narrowings) as u32).clamp(1, FINEST_LEVEL)
-}
-
-#[cfg(test)]
-mod tests {
-    use proptest::prelude::*;
-
-    use super::*;
-
-    proptest! {
-        #[test]
-        fn even_bits_inverts_spread_bits(bits: u32, odd: u32) {
-            let spread: u64 = (0..32).map(|bit| u64::from(bits >> bit & 1) << (2 * bit)).sum();
-            prop_assert_eq!(spread_bits(bits), spread);
-            prop_assert_eq!(even_bits(spread | spread_bits(odd) << 1), bits);
-        }
-
-        #[test]
-        fn rough_filter_passes_points_at_the_edge_of_an_area(
-            (longitude, latitude) in (-180.0..180.0, -85.0..85.0),
-            (east, north) in (-1.0..1.0, -1.0..1.0),
-            scale in prop_oneof![Just(1e-6), Just(0.01), Just(9.0), Just(170.0)],
-        ) {
-            let center = Point { longitude, latitude };
-            let point = Point {
-                longitude: f64::rem_euclid(longitude + east * scale + 180.0, 360.0) - 180.0,
-                latitude: f64::clamp(latitude + north * scale, -85.0, 85.0),
-            };
-            let width = 2.0 * point.meters_to(Point { longitude, ..point });
-            let height = 2.0 * point.meters_to_latitude(latitude);
-            for shape in [Shape::Circle { radius: center.meters_to(point) }, Shape::Box { width, height }] {
-                let area = Area { center, shape, unit_meters: 1.0 };
-                prop_assert!(area.meters_if_inside(point).is_some() && area.rough_filter()(point));
-            }
-        }
-    }
 }
