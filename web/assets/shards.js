@@ -29,7 +29,7 @@ export function showShards(shards) {
   part("shards").hidden = shards.length === 0;
   patch(part("shard-rows"), ...shards.map(({ id, is_own, state, slots, moves, hosts, usage }) =>
     element("tr", state === "serving" ? {} : { class: "gone" },
-      element("th", { scope: "row" }, is_own ? `${id} (this page)` : `${id}`),
+      element("th", { scope: "row" }, is_own ? `${id} (this shard)` : `${id}`),
       element("td", { "data-label": "State" }, state.replace("-", " ")),
       element("td", { "data-label": "Slots" }, formatSlots(slots) + formatMove(moves)),
       element("td", { class: "address", "data-label": "Master" }, hosts[0] ?? "–"),

@@ -72,7 +72,7 @@ impl Balancer {
         let Greeting { deployment, report, receiver } = greeting;
         let id = report.member.id;
         if deployment != layout.deployment || id == layout.own || report.member.hosts.is_empty() {
-            return Err("it is not another shard of this deployment".to_owned());
+            return Err("the peer is not another shard of this deployment".to_owned());
         }
         let tracker = &mut self.shard_tracker;
         let own = layout.own_member();
@@ -85,10 +85,10 @@ impl Balancer {
         let known = tracker.reports.get(&id);
         let claims = layout.member(id).into_iter().chain(known.map(|(_, it)| &it.member));
         if claims.map(Member::claim).max() > Some(report.member.claim()) {
-            return Err(format!("it has been replaced as shard {id}"));
+            return Err(format!("the peer's cluster has been replaced as shard {id}"));
         }
         if report.is_cut_off {
-            return Err("it is cut off from its shard".to_owned());
+            return Err("the peer is cut off from its shard".to_owned());
         }
 
         // The hosts of a shard may briefly disagree about the master, so follow only one of them.

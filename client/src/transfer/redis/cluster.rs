@@ -45,10 +45,10 @@ impl Primary {
 /// Fails if a primary cannot be reached, if a slot has no owner, or if a slot is being moved. A copy
 /// could miss keys in those cases.
 pub async fn primaries(url: &Url, access: &Access) -> Result<Vec<Primary>, SourceError> {
-    let primaries = ask(url, access).await?;
+    let primaries = list_primaries(url, access).await?;
     // Only the two nodes that take part in a move report it.
     for primary in &primaries {
-        if ask(&primary.url, access).await? != primaries {
+        if list_primaries(&primary.url, access).await? != primaries {
             let why = "its nodes disagree about the slots: try again when the cluster is stable";
             return Err(SourceError::Refused(why.to_owned()));
         }
@@ -56,7 +56,7 @@ pub async fn primaries(url: &Url, access: &Access) -> Result<Vec<Primary>, Sourc
     Ok(primaries)
 }
 
-async fn ask(url: &Url, access: &Access) -> Result<Vec<Primary>, SourceError> {
+async fn list_primaries(url: &Url, access: &Access) -> Result<Vec<Primary>, SourceError> {
     let mut link = Link::open(url, access.clone()).await?;
     match link.request(&[b"CLUSTER", b"NODES"], MAX_PAGE_BYTES).await? {
         Reply::Bytes(text) => parse_nodes(&String::from_utf8_lossy(&text), url)
@@ -73,7 +73,7 @@ fn parse_nodes(text: &str, asked: &Url) -> Result<Vec<Primary>, &'static str> {
         let fields = Vec::from_iter(line.split_whitespace());
         let Some((head, ranges)) = fields.split_at_checked(8) else { return Err(MALFORMED) };
         if ranges.iter().any(|range| range.starts_with('[')) {
-            return Err("it is moving slots between its nodes: finish or undo that first");
+            return Err("it is moving slots between its nodes: finish or cancel that move first");
         }
         let slots = ranges.iter().map(|range| parse_range(range)).collect::<Option<Vec<_>>>();
         let slots = slots.ok_or(MALFORMED)?;
@@ -124,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn clusters_that_could_hide_keys_are_refused() {
+    fn parse_nodes_rejects_unowned_slots_moving_slots_and_malformed_lines() {
         let node = |slots| format!("a 10.0.0.1:7000@17000 myself,master - 0 0 1 connected {slots}");
         assert!(parse(&[&node("0-16382")]).unwrap_err().contains("no owner"));
         assert!(parse(&[&node("0-16383 [7->-b]")]).unwrap_err().contains("moving slots"));

@@ -13,10 +13,10 @@ pub(super) fn check(status: &Status) -> Vec<Finding> {
         let names = shard.differing_settings.join(", ");
         Finding::new(
             Kind::ShardsDiffer,
-            format!("shards {own} and {} differ in: {names}", shard.id),
+            format!("shards {own} and {} differ in these settings: {names}", shard.id),
             format!(
-                "users and settings are changed per shard: repeat the change on each, for example \
-                 with `--lb {}`",
+                "each shard has its own users and settings: repeat the change on every shard, for \
+                 example with `--lb {}`",
                 shard.hosts[0]
             ),
         )
@@ -30,16 +30,17 @@ fn check_moves(status: &Status, shard: &ShardStatus) -> impl Iterator<Item = Fin
     let failed = moves.failure.as_ref().map(|why| {
         Finding::new(
             Kind::SlotMoveFailed,
-            format!("shard {id} has given up a move: {why}"),
-            "no data were lost. Remove the cause and repeat the command, or run `store shards cancel`",
+            format!("shard {id} has aborted a slot move: {why}"),
+            "no data were lost. Fix the cause and repeat the command that started the move, or \
+             abandon the move with `store shards cancel`",
         )
     });
     let missing = (!moves.missing.is_empty()).then(|| {
         Finding::new(
             Kind::SlotsMissing,
             format!(
-                "shard {id} lacks the keys of the slots {}, which moved to it after its backup, and \
-                 does not serve them",
+                "shard {id} lacks the keys of the slots {} and does not serve them, because it was \
+                 restored from a backup taken before it received those slots",
                 moves.missing
             ),
             "restore the shard from a newer backup, or serve the slots without their keys with \
@@ -51,7 +52,8 @@ fn check_moves(status: &Status, shard: &ShardStatus) -> impl Iterator<Item = Fin
         Finding::new(
             Kind::BackupBeforeMove,
             format!("slots have moved since the last scheduled backup of shard {id}"),
-            "back up all shards with `store backup`, or a restore would lack the moved keys",
+            "back up all shards with `store backup`, because a restore from the earlier backups \
+             would lack the moved keys",
         )
     });
     failed.into_iter().chain(missing).chain(outdated)
@@ -75,9 +77,10 @@ fn check_state(shard: &ShardStatus) -> Option<Finding> {
         ShardState::NoLeader if shard.is_own => return None,
         ShardState::NoLeader => (Kind::ShardDown, "has no leader", look),
         ShardState::Unreachable => {
-            let cause = format!("no load balancer of shard {id} replies to this one");
+            let cause = format!("this load balancer cannot reach any load balancer of shard {id}");
             let advice = format!(
-                "{look}; shards need the same cluster key, and must reach each other's UDP ports"
+                "{look}. Check that all shards have the same cluster key and can reach each \
+                 other's UDP ports"
             );
             return Some(Finding::new(Kind::ShardDown, cause, advice));
         }
@@ -89,8 +92,8 @@ fn check_state(shard: &ShardStatus) -> Option<Finding> {
         ShardState::Suspended => (
             Kind::ShardInactive,
             "has been restored, recovered or replaced",
-            "make sure that no other copy of it is running, and run `store shards form --readmit` \
-             with one host of each shard"
+            "make sure that no other copy of the shard is running, and then run `store shards form \
+             --readmit` with one host of each shard"
                 .to_owned(),
         ),
     };

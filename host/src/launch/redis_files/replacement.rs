@@ -46,8 +46,9 @@ impl Replacement {
         }
         if old.as_ref().is_some_and(|it| it.keystore.settings().shard_layout().is_some()) {
             return Err(Failure::refused(
-                "Redis's file cannot replace the data of a shard, because it may hold keys of other \
-                 shards: move it away, start, and copy it in with `store migrate --from FILE`",
+                "Redis's file cannot replace the data of a shard, because it may hold keys of \
+                 other shards: move the file away, start the shard, and then import the file with \
+                 `store migrate --from FILE`",
             ));
         }
         let inherited = old.map(|it| (it.meta.index, Arc::clone(it.keystore.settings())));

@@ -141,7 +141,10 @@ impl Deployment {
         let mut known = layouts[0].clone();
         layouts.iter().for_each(|layout| known.merge(layout));
         let in_use = || {
-            Failure::refused(format!("shard {id} has received slots again: repeat this command"))
+            Failure::refused(format!(
+                "cannot remove shard {id}, because it owns or is receiving slots: repeat this \
+                 command to move them away"
+            ))
         };
         let is_target = |layout: &Layout| layout.moves.plan.iter().any(|it| it.to == id);
         if !known.slots.slots_of(id).is_empty() || layouts.iter().any(is_target) {
@@ -178,7 +181,7 @@ impl Deployment {
                 Failure::refused(format!("{shard}: {}", why.strip_prefix("ERR ").unwrap_or(why)))
             }
             other => Failure::unreachable(format!(
-                "{shard}: {other}; repeat this command once it serves"
+                "{shard}: {other}; repeat this command once the shard is available"
             )),
         }
     }

@@ -36,7 +36,9 @@ pub fn form(
     wait: Duration,
 ) -> CommandResult<Status> {
     let key = ClusterKey::load(&data_dir.key_file()).map_err(|error| {
-        Failure::usage(format!("{error}; --dir names the directory that has it"))
+        Failure::usage(format!(
+            "{error}; use --dir to name the data directory with the cluster key"
+        ))
     })?;
     let deadline = Instant::now() + wait;
     let mut statuses = Vec::new();
@@ -58,8 +60,12 @@ pub fn form(
         .iter()
         .find(|shard| shard.state != ShardState::Serving)
     {
-        Some(shard) => Err(format!("it reports shard {} as {}", shard.id, shard.state.name())),
-        None if status.shards.len() < targets.len() => Err("it lacks the layout".to_owned()),
+        Some(shard) => {
+            Err(format!("it reports the state of shard {} as '{}'", shard.id, shard.state.name()))
+        }
+        None if status.shards.len() < targets.len() => {
+            Err("it does not list all shards yet".to_owned())
+        }
         None => Ok(()),
     };
     let mut statuses = targets.iter().rev().map(|target| wait_for(target, deadline, all_serve));
@@ -78,7 +84,7 @@ fn wait_for(
             Ok(status) => return Ok(status),
             Err(why) if Instant::now() >= deadline => {
                 return Err(Failure::unreachable(format!(
-                    "{} is not ready: {why}; repeat this command once it is",
+                    "{} is not ready: {why}; wait or fix the cause, and then repeat this command",
                     target.label
                 )));
             }
@@ -105,12 +111,12 @@ fn check_key(target: &Target, status: &Status, key: &ClusterKey) -> CommandResul
         let (endpoint, _, party) = query::greet(peer, key).await.map_err(|it| it.to_string())?;
         endpoint.close().await;
         let is_lb = matches!(party, Party::LoadBalancer { .. });
-        is_lb.then_some(()).ok_or_else(|| "another node answers there".to_owned())
+        is_lb.then_some(()).ok_or_else(|| "the node there is not a load balancer".to_owned())
     })?;
     greeted.map_err(|why| {
         Failure::refused(format!(
-            "{label} cannot be reached at its UDP address {peer} with this cluster key: {why}; all \
-             shards need the same cluster.key"
+            "cannot connect to {label} at its UDP address {peer}: {why}; check that the port is \
+             reachable and that all shards have the same cluster.key"
         ))
     })
 }
@@ -190,7 +196,10 @@ async fn carry_out(targets: &[Target], statuses: &[Status], request: Request) ->
         }
         tokio::time::sleep(RETRY_INTERVAL).await;
     }
-    Err(Failure::refused("another `store shards form` keeps changing these clusters: stop it"))
+    Err(Failure::refused(
+        "the shard layouts keep changing, probably because another `store shards form` is running: \
+         stop that command, and repeat this one",
+    ))
 }
 
 async fn read(

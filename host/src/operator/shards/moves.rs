@@ -64,7 +64,8 @@ impl Deployment {
                 let layouts = self.read_needed(goal)?;
                 if layouts.values().any(|layout| !layout.moves.is_idle()) {
                     return Err(Failure::refused(
-                        "slots are moving: wait, or run `store shards cancel`",
+                        "cannot do a dry run while slots are moving: wait for the moves to finish, \
+                         or run `store shards cancel`",
                     ));
                 }
                 holdings(&layouts)?
@@ -98,7 +99,10 @@ impl Deployment {
         for id in &ids {
             self.update(*id, |layout| {
                 if !layout.moves.plan.is_empty() {
-                    return Err(Failure::refused("another command is moving slots: wait for it"));
+                    return Err(Failure::refused(
+                        "another command is moving slots: wait for it to finish, and repeat this \
+                         one",
+                    ));
                 }
                 layout.moves.plan = plans.get(id).cloned().unwrap_or_default();
                 layout.moves.failure = None;
@@ -108,7 +112,10 @@ impl Deployment {
         if plans.is_empty() {
             return Ok(false);
         }
-        say!("The shards continue even if this command ends. `store shards cancel` stops them.");
+        say!(
+            "The shards continue to move slots even if this command is interrupted. To stop them, \
+             run `store shards cancel`."
+        );
 
         let layouts = self.follow(&ids)?;
         let failures = layouts.values().filter_map(|layout| layout.moves.failure.clone());
@@ -146,7 +153,12 @@ impl Deployment {
         for id in self.ids() {
             let is_leaving = matches!(goal, Goal::Drained(leaving) if leaving.contains(&id));
             match is_leaving.then(|| query::status(&self.hosts[&id])) {
-                Some(Err(why)) => skipped = Some(format!("shard {id} owns slots, but {why}")),
+                Some(Err(why)) => {
+                    skipped = Some(format!(
+                        "shard {id} is unreachable, and the other shards do not serve all slots: \
+                         {why}"
+                    ));
+                }
                 Some(Ok(_)) | None => _ = layouts.insert(id, self.read(id)?),
             }
         }
@@ -189,7 +201,8 @@ impl Deployment {
 fn require_active(layout: &Layout) -> CommandResult {
     match layout.stage {
         Stage::Suspended => Err(Failure::refused(format!(
-            "shard {} has been restored, recovered or replaced: run `store shards form --readmit` first",
+            "shard {} is suspended because it was restored, recovered or replaced: run \
+             `store shards form --readmit` first",
             layout.own
         ))),
         _ => Ok(()),
@@ -204,7 +217,8 @@ fn holdings(layouts: &Layouts) -> CommandResult<Holdings> {
     match holdings.values().map(Slots::count).sum::<usize>() == usize::from(SLOTS) {
         true => Ok(holdings),
         false => Err(Failure::refused(
-            "not every slot is being served: see the findings of `store status`",
+            "cannot move slots, because some are not being served: see the findings of \
+             `store status`",
         )),
     }
 }

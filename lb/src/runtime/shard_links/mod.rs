@@ -235,12 +235,12 @@ impl fmt::Debug for Outgoing {
 /// The way to one other shard, over whichever link currently leads there.
 struct Route {
     shard: ShardId,
-    current: Mutex<Option<InUse>>,
+    current: Mutex<Option<ActiveLink>>,
 }
 
 /// A link whose other end has proved to be the right shard, and the batches sent over it. Dropping
 /// a batch tells its sender that it has failed.
-struct InUse {
+struct ActiveLink {
     link: Link,
     last_number: u64,
     sent: BTreeMap<u64, Batch>,
@@ -268,12 +268,12 @@ async fn keep_linked(route: Arc<Route>, port: Arc<ClientPort>, endpoint: Endpoin
     loop {
         let (addresses, names) = locked(&port.balancer).shard_addresses(route.shard);
         for address in addresses {
-            use_host(&route, &port, &endpoint, address).await;
+            run_link(&route, &port, &endpoint, address).await;
         }
         for name in names {
             let found = tokio::net::lookup_host(name).await.into_iter().flatten();
             for address in Vec::from_iter(found) {
-                use_host(&route, &port, &endpoint, address).await;
+                run_link(&route, &port, &endpoint, address).await;
             }
         }
         sleep(REDIAL_DELAY).await;
@@ -281,10 +281,10 @@ async fn keep_linked(route: Arc<Route>, port: Arc<ClientPort>, endpoint: Endpoin
 }
 
 /// Dials `address`, and uses the link for as long as it works.
-async fn use_host(route: &Arc<Route>, port: &Arc<ClientPort>, endpoint: &Endpoint, at: SocketAddr) {
+async fn run_link(route: &Arc<Route>, port: &Arc<ClientPort>, endpoint: &Endpoint, at: SocketAddr) {
     let link = match endpoint.connect_with_timeout(at, DIAL_TIMEOUT).await {
         Ok((link, hello)) if matches!(hello.from, Party::LoadBalancer { .. }) => link,
-        Ok((link, _)) => return link.close("it is not a load balancer"),
+        Ok((link, _)) => return link.close("the peer is not a load balancer"),
         Err(error) => return tracing::debug!(route.shard, %error, "cannot reach another shard"),
     };
     let heard_at = Mutex::new(Instant::now());
@@ -298,7 +298,7 @@ async fn use_host(route: &Arc<Route>, port: &Arc<ClientPort>, endpoint: &Endpoin
             break reason;
         }
         if locked(&outgoing.heard_at).elapsed() >= GREETING_TIMEOUT {
-            link.close("it does not reply");
+            link.close("the peer does not reply to greetings");
         }
     };
     let was_in_use = locked(&route.current).take();
@@ -321,19 +321,19 @@ impl OutgoingLink {
     fn handle_greeting(&self, frame: &[u8]) -> Result<(), String> {
         let greeting = Greeting::from_json(frame).map_err(|error| error.to_string())?;
         if greeting.report.member.id != self.route.shard {
-            return Err("it belongs to another shard".to_owned());
+            return Err("the peer belongs to a different shard than expected".to_owned());
         }
         let is_suspended = greeting.report.state == ShardState::Suspended;
         locked(&self.port.balancer).handle_greeting(greeting, true)?;
         if is_suspended {
-            return Err("it is suspended".to_owned());
+            return Err("the peer's shard is suspended".to_owned());
         }
         *locked(&self.heard_at) = Instant::now();
         let mut current = locked(&self.route.current);
         if current.is_none() && !self.link.is_closed() {
             tracing::info!(self.route.shard, at = %self.link.remote(), "linked to another shard");
             *current =
-                Some(InUse { link: self.link.clone(), last_number: 0, sent: BTreeMap::new() });
+                Some(ActiveLink { link: self.link.clone(), last_number: 0, sent: BTreeMap::new() });
         }
         Ok(())
     }

@@ -98,7 +98,8 @@ pub(crate) struct VerifyArgs {
     store backup monday.backup --from 127.0.0.1:6001 --key cluster.key     without a load balancer\n  \
     store backup dump.rdb --rdb valkey --from monday.backup                converts a backup\n\n\
     The backup is a consistent snapshot. It contains all writes acknowledged before the command\n\
-    started. Check it with `store verify FILE`, and restore it with `store restore FILE`.")]
+    started. Check it with `store verify FILE`, and restore it with `store restore FILE`.\n\
+    In a sharded deployment, each shard is backed up at a different point in time.")]
 pub(crate) struct BackupArgs {
     /// File to write, or `-` for standard output. For a sharded deployment, a directory that gets
     /// one file for each shard

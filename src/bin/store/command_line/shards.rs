@@ -52,8 +52,9 @@ pub(crate) struct DryRunArgs {
 /// Arguments of `store shards add`.
 #[derive(Args, Debug)]
 #[command(after_help = "Example:\n  store shards add d:6379 --lb a:6379\n\n\
-    The new clusters need the same cluster key, users and functions. A cluster without shards\n\
-    becomes the first shard. You can safely repeat the command, also after an interruption.")]
+    The new clusters need the same cluster key, users, functions and max-item-size as the\n\
+    existing shards. If the existing cluster is not sharded yet, it becomes the first shard.\n\
+    You can safely repeat the command, for example after an interruption.")]
 pub(crate) struct AddShardsArgs {
     /// One load balancer of each new shard, by its address for clients
     #[arg(value_name = "HOST[:PORT]", required = true)]
@@ -104,9 +105,11 @@ pub(crate) struct MoveSlotsArgs {
 #[command(after_help = "Examples:\n  \
     store shards form a:6379 a:6380 a:6381\n  \
     store shards form a:6379 a:6380 d:6381 --readmit    after restoring shard 3 on the host d\n\n\
-    All clusters need the same cluster key. Empty clusters divide the slots evenly. If the first\n\
-    one has data, it keeps all slots unless you give --balance. You can safely repeat the command,\n\
-    also after an interruption.")]
+    Each key belongs to one of 16,384 hash slots, and each shard owns some of the slots. If all\n\
+    clusters are empty, the slots are divided evenly. Only the first cluster may have data, in\n\
+    which case it keeps all slots unless you add --balance.\n\n\
+    All clusters need the same cluster key. You can safely repeat the command, for example after\n\
+    an interruption.")]
 pub(crate) struct FormArgs {
     /// One load balancer of each shard, by its address for clients [default: the shards in the data
     /// directory]

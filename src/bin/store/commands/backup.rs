@@ -74,8 +74,8 @@ pub(crate) fn run(args: &BackupArgs) -> CommandResult {
 fn back_up_shards(args: &BackupArgs, shards: &[ShardStatus], dir: &Path) -> CommandResult {
     if args.file == Path::new("-") || args.name.is_some() || dir.is_file() {
         return Err(Failure::usage(format!(
-            "the deployment has {} shards: name a directory for their backups, or choose one with \
-             --shard",
+            "the deployment has {} shards: name a directory for their backups, or back up a single \
+             shard with --shard",
             shards.len()
         )));
     }
@@ -98,9 +98,10 @@ fn shard_status(shard: &ShardStatus) -> CommandResult<Status> {
     let status = query::status(&shard.hosts).map_err(Failure::unreachable)?;
     match status.cluster.is_some_and(|id| id.to_string() == shard.cluster) {
         true => Ok(status),
-        false => {
-            Err(Failure::unreachable(format!("another cluster answers at {}", shard.hosts[0])))
-        }
+        false => Err(Failure::unreachable(format!(
+            "the load balancer at {} belongs to another cluster: see `store status`",
+            shard.hosts[0]
+        ))),
     }
 }
 
@@ -169,8 +170,8 @@ fn named_source(args: &BackupArgs, from: &str) -> CommandResult<Source> {
         let peers = address.and_then(|address| address.resolve(0).ok()).ok_or_else(|| {
             Failure::usage(format!(
                 "--from {from} is neither a server's directory, such as store-data/srv-1, nor a \
-                     server's address for servers, such as 127.0.0.1:6001. With --rdb, it may \
-                     be a backup"
+                 server's address for servers, such as 127.0.0.1:6001. With --rdb, it may \
+                 be a backup"
             ))
         })?;
         let key = key_file(args, args.cluster.data_dir.dir())?;
@@ -188,7 +189,7 @@ fn named_source(args: &BackupArgs, from: &str) -> CommandResult<Source> {
         }
         (Some(pid), None) => Err(Failure::refused(format!(
             "{from} is running (pid {pid}), but its settings.json has no address: give \
-                     its address with --from",
+             its address with --from",
         ))),
     }
 }

@@ -26,14 +26,16 @@ pub(crate) fn run(ShardsArgs { action, cluster }: &ShardsArgs) -> CommandResult 
             require_shard(&deployment, *to)?;
             let keys = key.iter().map(|key| SlotRange::single(slot_of(key.as_bytes())));
             let slots = &Slots::from_iter(keys) | &slots.clone().unwrap_or_default();
-            pursue(&deployment, &Goal::Gathered(Transfer { to: *to, slots }), preview)
+            reach_or_preview(&deployment, &Goal::Gathered(Transfer { to: *to, slots }), preview)
         }
-        ShardsAction::Balance(preview) => pursue(&find_deployment(cluster)?, &Goal::Even, preview),
+        ShardsAction::Balance(preview) => {
+            reach_or_preview(&find_deployment(cluster)?, &Goal::Even, preview)
+        }
         ShardsAction::Cancel => {
             let deployment = find_deployment(cluster)?;
             match deployment.cancel()? {
                 true => say!("The moves are cancelled."),
-                false => say!("No move was left to cancel."),
+                false => say!("There were no moves to cancel."),
             }
             reach_and_print(&deployment, None)
         }
@@ -88,7 +90,7 @@ fn remove(cluster: &ClusterArgs, args: &RemoveShardsArgs) -> CommandResult {
         return Ok(());
     }
     if leaving.len() == deployment.ids().count() {
-        return Err(Failure::refused("at least one shard must stay"));
+        return Err(Failure::refused("cannot remove all shards: at least one shard must stay"));
     }
 
     // The further shards of `store up --shards` live inside the first one's data directory.
@@ -100,7 +102,8 @@ fn remove(cluster: &ClusterArgs, args: &RemoveShardsArgs) -> CommandResult {
         Some(&data_dir).filter(|_| !local.is_empty()).and_then(shard_in).filter(is_leaving)
     {
         return Err(Failure::refused(format!(
-            "shard {id} lives in {} itself, which the other shards need: remove another shard",
+            "cannot remove shard {id}, because it uses the data directory {}, which the other \
+             shards need: remove another shard",
             data_dir.dir().display()
         )));
     }
@@ -118,12 +121,15 @@ fn remove(cluster: &ClusterArgs, args: &RemoveShardsArgs) -> CommandResult {
             }
             None => "stop its hosts".to_owned(),
         };
-        say!("Shard {id} is removed. It keeps redirecting clients; once they have left, {advice}.");
+        say!(
+            "Shard {id} is removed, but keeps redirecting clients. Once they have disconnected, \
+             {advice}."
+        );
     }
     print_deployment(&deployment, has_moved)
 }
 
-fn pursue(deployment: &Deployment, goal: &Goal, preview: &DryRunArgs) -> CommandResult {
+fn reach_or_preview(deployment: &Deployment, goal: &Goal, preview: &DryRunArgs) -> CommandResult {
     match preview.dry_run {
         true => deployment.preview(goal, 0),
         false => reach_and_print(deployment, Some(goal)),
@@ -136,7 +142,8 @@ fn find_deployment(cluster: &ClusterArgs) -> CommandResult<Deployment> {
     let status = query::status(&clients).map_err(Failure::unreachable)?;
     match status.shards.is_empty() {
         true => Err(Failure::refused(
-            "this cluster has no shards: add one with `store shards add` or `store up --shards`",
+            "this cluster is not sharded: add shards with `store shards add` or \
+             `store up --shards`",
         )),
         false => Ok(Deployment::of(&status, &clients)),
     }
@@ -196,16 +203,17 @@ fn print_deployment(deployment: &Deployment, has_moved: bool) -> CommandResult {
     say!("{}", output::shards::render(&shards).trim_end());
     for shard in shards.iter().filter(|shard| !shard.moves.missing.is_empty()) {
         say!(
-            "Shard {} lacks the keys of the slots {}, which moved to it after its backup. Restore a \
-             newer backup, or serve them without their keys with `store shards form --accept-loss`.",
+            "Shard {} lacks the keys of the slots {}, because it was restored from a backup taken \
+             before it received them. Restore a newer backup, or run `store shards form \
+             --accept-loss` to serve the slots without their keys.",
             shard.id,
             shard.moves.missing
         );
     }
     if has_moved {
-        say!("Earlier backups lack the moved slots, so take new ones with `store backup`.");
+        say!("Existing backups do not reflect the move. Take new ones with `store backup`.");
     } else if shards.iter().any(|shard| shard.slots.is_empty()) {
-        say!("Not all shards have slots. `store shards balance` evens them out.");
+        say!("Some shards have no slots. To spread the slots evenly, run `store shards balance`.");
     }
     Ok(())
 }

@@ -48,7 +48,7 @@ pub(super) fn all(args: &MigrateArgs) -> CommandResult<Vec<Destination>> {
             shard: Some((shard.id, shard.slots)),
         }),
         state => Err(Failure::unreachable(format!(
-            "shard {} is {}, so nothing was copied: see `store status`",
+            "shard {} is not serving ({}), so nothing was copied: see `store status`",
             shard.id,
             state.name()
         ))),
@@ -61,8 +61,8 @@ pub(super) fn unsharded(args: &MigrateArgs) -> CommandResult<client::Cluster> {
     let only = all(args)?.pop().filter(|destination| destination.shard.is_none());
     only.map(|destination| destination.client).ok_or_else(|| {
         Failure::usage(
-            "a sharded deployment takes only a one-time copy from a Redis or a file: stop the \
-             clients, and run this with --from redis://HOST and without --follow",
+            "a sharded deployment supports only a one-time copy from Redis or from a file: stop \
+             the clients, and run this command with --from redis://HOST and without --follow",
         )
     })
 }

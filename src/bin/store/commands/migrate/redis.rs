@@ -58,8 +58,8 @@ async fn copy_all(
     };
     let sources = find_primaries().await.map_err(|error| {
         Failure::refused(format!(
-            "cannot copy the whole Redis Cluster of {url}: {error}; nothing was copied. With --shard, \
-             this command copies a single node"
+            "cannot copy the whole Redis Cluster of {url}: {error}; nothing was copied. To copy \
+             only this node, add --shard"
         ))
     })?;
 
@@ -76,8 +76,8 @@ async fn copy_all(
     }
     if failures.is_empty() && find_primaries().await.ok().as_ref() != Some(&sources) {
         return Err(Failure::refused(
-            "the Redis Cluster has moved slots or changed a primary during the copy, so keys may be \
-             missing: run this again",
+            "the Redis Cluster has moved slots or changed a primary during the copy, so keys may \
+             be missing: repeat this command",
         ));
     }
     Failure::combine(failures)

@@ -47,7 +47,8 @@ pub(super) fn count(args: &UpArgs, data_dir: &DataDir) -> CommandResult<Option<u
     let existing = 1 + data_dir.further_shards().count() as u16;
     match args.shards {
         Some(wanted) if wanted < existing => Err(Failure::refused(format!(
-            "{} has {existing} shards: leave out --shards, or first run `store shards remove`",
+            "{} already has {existing} shards, and --shards cannot reduce their number: leave out \
+             --shards, or first run `store shards remove`",
             data_dir.dir().display()
         ))),
         None if existing > 1 && args.demo => {
