@@ -241,7 +241,8 @@ pub enum Refusal {
     ReplyTooLarge,
     /// A server in the cluster runs a release that does not support transactions.
     NotUpgraded,
-    /// The request is a memcached command or a watch, which a [shard](crate::shards) does not serve.
+    /// The cluster is a [shard](crate::shards), and shards do not support memcached commands or
+    /// watches.
     Sharded,
 }
 

@@ -23,7 +23,7 @@ pub(super) fn parse_leniently(word: &[u8]) -> Option<f64> {
 
 /// Parses a double, and also returns whether it was in range (neither overflowed nor underflowed).
 fn read(word: &[u8]) -> Option<(f64, bool)> {
-    // Most scores are integers, and those with up to 15 digits are exact.
+    // Fast path: most scores are integers, and a double represents up to 15 digits exactly.
     if (1..=15).contains(&word.len()) && word.iter().all(u8::is_ascii_digit) {
         let integer = word.iter().fold(0, |sum, digit| 10 * sum + i64::from(digit - b'0'));
         return Some((integer as f64, true));
@@ -86,7 +86,7 @@ pub fn text(number: f64) -> String {
     digits(number).iter().copied().map(char::from).collect()
 }
 
-/// Like [`text`], but does not allocate.
+/// Like [`text`], but returns the bytes in an inline buffer to avoid an allocation.
 pub(super) fn digits(number: f64) -> SmallVec<[u8; 32]> {
     let mut buffer = itoa::Buffer::new();
     let integer = number as i64;

@@ -73,8 +73,9 @@ impl Float {
         EXPONENTS.contains(&float.exponent).then_some(float)
     }
 
-    /// A fast path for up to 19 digits with an optional decimal point, and at most 18 of them after
-    /// it.
+    /// Parses a number of up to 19 digits, of which at most 18 follow the optional decimal point,
+    /// using only 128-bit arithmetic. Returns `None` for any other text, which needs the general
+    /// path.
     fn parse_short(is_negative: bool, text: &[u8]) -> Option<Float> {
         let point = text.iter().position(|byte| *byte == b'.').unwrap_or(text.len());
         let (whole, fraction) = (&text[..point], text.get(point + 1..).unwrap_or_default());
@@ -84,7 +85,8 @@ impl Float {
         let number = whole.iter().chain(fraction).try_fold(0, |number: u128, digit| {
             digit.is_ascii_digit().then(|| 10 * number + u128::from(digit - b'0'))
         })?;
-        // The divisor has at most 60 bits, so the quotient has more bits than the mantissa.
+        // Shift the dividend to fill 128 bits. The divisor has at most 60 bits, so the quotient has
+        // more than the mantissa's 64 bits, and its lowest bit can mark an inexact division.
         let shift = number.leading_zeros().min(127);
         let divisor = 10_u128.pow(fraction.len() as u32);
         let quotient = (number << shift) / divisor;
@@ -171,7 +173,8 @@ impl Float {
         self.to_short_text().unwrap_or_else(|| self.to_any_text(work_bytes))
     }
 
-    /// A fast path for the numbers whose scaled value fits into 128 bits.
+    /// Formats the number using only 128-bit arithmetic. Returns `None` unless the exponent is
+    /// between -119 and -1, which covers magnitudes from 2^-56 to just below 2^63.
     fn to_short_text(self) -> Option<String> {
         const SCALE: u64 = 10_u64.pow(DECIMAL_PLACES as u32);
         let shift = u32::try_from(-self.exponent).ok().filter(|shift| (1..120).contains(shift))?;
@@ -190,6 +193,7 @@ impl Float {
         Some(text)
     }
 
+    /// Formats any finite number, using arbitrary-precision arithmetic.
     fn to_any_text(self, work_bytes: &mut usize) -> String {
         let mut number = BigUint { limbs: Vec::new(), work_bytes };
 

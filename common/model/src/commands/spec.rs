@@ -288,7 +288,8 @@ impl Spec {
         self.keys.iter().flat_map(move |keys| keys.select(args.clone()))
     }
 
-    /// Like [`Spec::keys_of`], but faster.
+    /// Calls `visit` with each key that [`Spec::keys_of`] would return. This is faster, because it
+    /// has shortcuts for the most common key positions.
     #[inline]
     pub(crate) fn visit_keys<'a, W>(&self, mut args: W, mut visit: impl FnMut(&'a [u8]))
     where
@@ -338,8 +339,9 @@ impl Spec {
         self.since == ACLS && self.access == Access::Write
     }
 
-    /// Returns whether a shard must refuse the command while it does not serve its slots. Commands
-    /// about the connection or the node, and the store's own housekeeping, always run.
+    /// Returns whether a reserved or suspended shard must refuse the command. Commands that have a
+    /// [`Verb`], such as those about the connection or the node, always run. So do internal
+    /// commands, unless they access keys on behalf of a client.
     pub(crate) fn needs_serving_shard(&self) -> bool {
         self.verb.is_none() && (!self.is_internal() || self.is_client_access())
     }
@@ -517,8 +519,9 @@ pub enum Verb {
     /// A command about the node or its clients, such as `SLOWLOG GET`.
     Node,
     Ping,
-    /// A subcommand of `PUBSUB`. A server answers it. If the node serves cluster clients, the
-    /// handler replaces the reply with one about the node's own subscribers.
+    /// A subcommand of `PUBSUB`. A server replies with the subscribers of the whole cluster. If the
+    /// node serves Redis Cluster clients, which add up the replies of all nodes, the connection
+    /// handler replaces that reply with one about the node's own subscribers.
     PubSub,
     Quit,
     /// `READONLY` and `READWRITE`. They change nothing, as every node serves all commands.

@@ -25,8 +25,8 @@ pub const FIRST_HIGH_DB: u8 = 16;
 /// The internal database of loaded scripts. Each script is stored as a string under its SHA-1.
 pub const SCRIPTS_DB: Db = DATABASES;
 
-/// The internal database that holds channel subscriptions (since format 4), unacknowledged pops and
-/// function libraries.
+/// The internal database that holds channel subscriptions (since format 4), unacknowledged pops,
+/// function libraries, and the progress of a shard's import.
 pub const CHANNELS_DB: Db = SCRIPTS_DB + 1;
 
 /// The total number of databases, including the two internal ones.

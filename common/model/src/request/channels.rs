@@ -29,7 +29,9 @@ use crate::transaction::Transaction;
 /// subscribers. Each new leader measures this time from the beginning.
 pub const LEASE: Duration = Duration::from_secs(5);
 
-/// The start of the name under which a port registers with a shard other than its own.
+/// The prefix of the name under which a port registers with a shard other than its own. For such a
+/// port, the leader filters out the messages that do not [cross
+/// shards](crate::operation::Message::reaches_other_shards), except for markers.
 pub const OTHER_SHARD_PORT: &[u8] = b"shard-";
 
 /// Reports a port's subscriber counts to the cluster. A registration can safely be repeated.
@@ -44,8 +46,9 @@ pub struct Registration {
     /// The new subscriber counts, each with the kind and [registry field](TopicKind::field) of its
     /// topic.
     pub counts: Vec<(TopicKind, Bytes, usize)>,
-    /// Promises that neither this process nor its successor will ask again for the messages of the
-    /// log entries up to this index. A registration without it withdraws any earlier promise.
+    /// A log index up to which the port no longer needs messages. Neither this process nor a
+    /// successor that takes over its subscribers will poll for them again. A registration with
+    /// `None` withdraws any index reported earlier.
     pub delivered: Option<u64>,
 }
 

@@ -16,8 +16,8 @@ use crate::shards::{Layout, Stage, slot_of};
 /// The hidden setting that holds the cluster's [`Layout`].
 pub const SHARD_LAYOUT: &str = "shard-layout";
 
-/// The settings that are expected to differ between the shards of a deployment, or that are
-/// compared in another form.
+/// The settings that [`ClusterSettings::fingerprints`] skips. They are expected to differ between
+/// shards, or are covered by the fingerprint of the users.
 const NOT_COMPARED: [&str; 5] = [AUTH_FILE, BACKUP_TO, CLUSTER_CLIENTS, SENTINEL_NAME, VOTERS];
 
 /// A cache of the parsed layout, which every command on a shard consults.
@@ -30,7 +30,8 @@ impl ParsedLayout {
     }
 }
 
-/// The cache is derived from the entries, so it does not affect whether two settings are equal.
+/// The cache is derived from the settings' entries, so it is ignored when [`ClusterSettings`] are
+/// compared.
 impl PartialEq for ParsedLayout {
     fn eq(&self, _: &Self) -> bool {
         true
@@ -74,9 +75,11 @@ impl ClusterSettings {
         }
     }
 
-    /// Returns a hash of each setting that all shards should agree on, except for those that have
-    /// their default values. The entry `users` covers the users' names and permissions. It cannot
-    /// cover passwords that each cluster hashes with its own salt.
+    /// Returns a hash of each setting that all shards should agree on, so that shards can detect
+    /// differences. Settings that have their default values are omitted.
+    ///
+    /// The entry `users` covers the users' names and permissions. It cannot cover salted passwords,
+    /// because each cluster hashes those with its own salt.
     pub fn fingerprints(&self) -> BTreeMap<String, u64> {
         let compared = ALL.iter().filter(|it| !NOT_COMPARED.contains(&it.name));
         let changed = compared.filter(|it| self.value_or_default(it.name) != it.default);
@@ -86,7 +89,8 @@ impl ClusterSettings {
         let hashed = |(name, value): (&str, &str)| (name.to_owned(), xxh3_64(value.as_bytes()));
         let mut all = BTreeMap::from_iter(settings.chain(parameters).map(hashed));
 
-        // A user's ACL rules follow the revision at which the user was created.
+        // A stored ACL user consists of the revision at which it was created, a tab, and its rules.
+        // Skip the revision, which differs between shards.
         let with_rules = self.acl_users(self.redis_conf()).map(|(name, stored)| {
             format!("{name}\t{}", stored.split_once('\t').map_or(stored, |(_, rules)| rules))
         });
@@ -96,8 +100,9 @@ impl ClusterSettings {
         all
     }
 
-    /// Returns a hash of each property that two shards must share, or else clients would notice that
-    /// slots move between them. `libraries` holds the shard's function libraries.
+    /// Returns a hash of each property that must be equal on two shards before slots can move
+    /// between them: the users, `max-item-size` and the function `libraries`. If these differed, a
+    /// command that worked before the move could fail after it.
     pub fn move_requirements(&self, libraries: &Hash) -> BTreeMap<String, u64> {
         let mut all = self.fingerprints();
         all.retain(|name, _| name == "users" || name == MAX_ITEM_SIZE);

@@ -1,4 +1,5 @@
-//! Decides which slots should move where.
+//! Chooses the slots to move when shards are balanced or drained, or when an operator assigns slots
+//! to a shard.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -10,10 +11,11 @@ use super::slots::Slots;
 /// The slots of each shard.
 pub type Holdings = BTreeMap<ShardId, Slots>;
 
-/// The transfers that each source should carry out, in order.
+/// For each shard that gives slots away, the transfers that it should carry out, in order.
 pub type Plans = BTreeMap<ShardId, Vec<Transfer>>;
 
-/// Plans to give all shards the same number of slots, by moving as few as possible.
+/// Returns the transfers that even out the shards' slot counts while moving as few slots as
+/// possible. If the slots do not divide evenly, the largest shards keep one extra slot each.
 pub fn even_out(holdings: &Holdings) -> Plans {
     let total: usize = holdings.values().map(Slots::count).sum();
     let mut largest_first = Vec::from_iter(holdings);
@@ -23,8 +25,11 @@ pub fn even_out(holdings: &Holdings) -> Plans {
     meet_quotas(holdings, &quotas.collect())
 }
 
-/// Plans to give all slots of the `leaving` shards to those others that have the fewest. There must
-/// be another shard.
+/// Returns the transfers that empty the `leaving` shards. Each freed slot goes to the remaining
+/// shard that has the fewest slots at that point.
+///
+/// # Panics
+/// Panics if there are slots to move and no shard remains.
 pub fn drain(holdings: &Holdings, leaving: &[ShardId]) -> Plans {
     let counts = holdings.iter().map(|(id, slots)| (*id, slots.count()));
     let (freed, mut quotas): (BTreeMap<_, _>, BTreeMap<_, _>) =
@@ -35,14 +40,15 @@ pub fn drain(holdings: &Holdings, leaving: &[ShardId]) -> Plans {
     meet_quotas(holdings, &quotas)
 }
 
-/// Plans to give `slots` to the shard `to`.
+/// Returns the transfers that move `slots` from their current shards to the shard `to`.
 pub fn gather(holdings: &Holdings, slots: &Slots, to: ShardId) -> Plans {
     let shares = holdings.iter().map(|(id, held)| (*id, held & slots));
     let shares = shares.filter(|(id, share)| *id != to && !share.is_empty());
     shares.map(|(id, slots)| (id, vec![Transfer { to, slots }])).collect()
 }
 
-/// Plans to give each shard the number of slots in `quotas`, or none if it is not listed.
+/// Returns the transfers that leave each shard with the number of slots in `quotas`. A shard that
+/// has no quota gives away all of its slots.
 fn meet_quotas(holdings: &Holdings, quotas: &BTreeMap<ShardId, usize>) -> Plans {
     let lack = |(id, quota): (&ShardId, &usize)| (*id, quota.saturating_sub(holdings[id].count()));
     let mut lacks = Vec::from_iter(quotas.iter().map(lack));

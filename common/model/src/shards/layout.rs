@@ -1,4 +1,4 @@
-//! The record that makes a cluster a shard, and the rules for changing it.
+//! The layout that makes a cluster a shard, and the rules for changing it.
 
 use std::fmt;
 use std::net::SocketAddr;
@@ -13,49 +13,53 @@ use super::slots::{SLOTS, Slots};
 /// The maximum number of shards in a deployment.
 pub const MAX_SHARDS: usize = 256;
 
-/// A shard's record of its deployment.
+/// A shard's description of its deployment, which it stores in its replicated settings.
 ///
-/// Only the shard's own slots are authoritative. The entries for other shards are routing hints,
-/// whose slots and addresses may be outdated.
+/// The layout is authoritative only for the shard's own slots. The entries for other shards are
+/// routing hints, whose slots and addresses may be outdated.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Layout {
     /// A random id that all shards of the deployment share.
     pub deployment: u64,
-    /// The number of times that this record has changed.
+    /// A counter that increases with every change of this layout.
     pub revision: u64,
     /// Whether the shard serves its slots.
     pub stage: Stage,
-    /// The id of the shard that keeps this record.
+    /// The id of the shard that stores this layout.
     pub own: ShardId,
     /// All shards, including removed ones, in the order of their ids.
     pub members: Vec<Member>,
     /// The owner of each slot.
     pub slots: SlotMap,
-    /// This shard's part in moving slots.
+    /// The state of the slot moves in which this shard takes part.
     #[serde(default)]
     pub moves: Moves,
 }
 
 /// The state of a cluster's membership in a deployment.
 ///
-/// ```text
-/// no layout <--> Proposed ---------------> Active <--> Suspended
-///     ^             |                      ^   |
-///     +--------- Reserved -----------------+   |
-///                   ^                          v
-///                   +---------------------- Removed
-/// ```
+/// | stage | possible next stages |
+/// | --- | --- |
+/// | no layout | `Proposed` |
+/// | `Proposed` | `Reserved`, `Active`, no layout |
+/// | `Reserved` | `Active`, no layout |
+/// | `Active` | `Suspended`, `Removed` |
+/// | `Suspended` | `Active`, `Removed` |
+/// | `Removed` | `Reserved` |
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Stage {
-    /// A setup has begun. The cluster still serves all keys, as it did without a layout.
+    /// A [setup](super::setup) has begun. The cluster still serves all keys, as it did without a
+    /// layout.
     Proposed,
-    /// The cluster is empty, and serves nothing so that it stays empty until the setup is decided.
+    /// The cluster is empty. It refuses clients' commands, so that it stays empty until the setup
+    /// commits or is abandoned.
     Reserved,
     /// The shard serves its slots.
     Active,
-    /// The shard has been restored, recovered or replaced, so another cluster may be serving its
-    /// slots. It serves nothing until an operator readmits it.
+    /// The cluster was restored from a backup, recovered, or replaced by another cluster, so a
+    /// second cluster may be serving the same slots. It refuses clients' commands until an operator
+    /// *readmits* it with `store shards form --readmit`.
     Suspended,
     /// The shard has left the deployment. It has no slots, and only redirects clients.
     Removed,
@@ -68,8 +72,8 @@ pub struct Member {
     pub id: ShardId,
     /// The id of the cluster that acts as this shard.
     pub cluster: String,
-    /// Increases whenever another cluster takes over as this shard, such as a restored one,
-    /// and when the shard is removed.
+    /// A counter that orders the clusters that have acted as this shard. It increases when the
+    /// shard is readmitted, replaced or removed, and when its number is reused.
     pub generation: u64,
     /// Whether the shard has left the deployment. A shard that is added later reuses its number.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -96,12 +100,14 @@ pub struct Host {
 pub struct Contents {
     /// The number of keys, plus the number of unacknowledged pops, which could recreate a key.
     pub items: u64,
-    /// A description of the data that no shard can serve, with advice, if there are any.
+    /// If the cluster has data that shards do not support, a message for the operator that
+    /// describes the data and how to remove it.
     pub obstacle: Option<String>,
 }
 
 impl Member {
-    /// Returns a value that orders the clusters that claim to be this shard. The highest one wins.
+    /// Returns this cluster's *claim* to be the shard. If several clusters present themselves as
+    /// the same shard, the one with the highest claim is the current one.
     pub fn claim(&self) -> (u64, &str) {
         (self.generation, &self.cluster)
     }
@@ -119,7 +125,7 @@ impl Layout {
         self.members.get(usize::from(id).checked_sub(1)?)
     }
 
-    /// Returns the entry of the shard that keeps this record.
+    /// Returns the entry of the shard that stores this layout.
     #[inline]
     pub fn own_member(&self) -> &Member {
         &self.members[usize::from(self.own) - 1]
@@ -146,38 +152,46 @@ impl Layout {
         &self.slots.slots_of(self.own) - &self.moves.missing
     }
 
-    /// Returns whether the shard may store items of slots that it does not hold. Such items are
-    /// *foreign*, and clients never see them.
+    /// Returns whether the shard may store *foreign* items, which are items of slots that it does
+    /// not hold. Moves and restores leave such items on a shard, and clients never see them.
     #[inline]
     pub fn may_have_foreign_items(&self) -> bool {
         !self.moves.is_idle() || !self.moves.kept.is_empty()
     }
 
-    /// Returns whether the setup that made this cluster a shard has been decided.
+    /// Returns whether the setup that made this cluster a shard has committed. This remains true
+    /// after the shard is suspended or removed.
     pub fn is_established(&self) -> bool {
         matches!(self.stage, Stage::Active | Stage::Suspended | Stage::Removed)
     }
 
-    /// Returns a text that identifies this version of a cluster's record, for compare-and-set.
+    /// Returns the compare-and-set token that identifies this revision of `layout`. The token is
+    /// empty if the cluster has no layout.
     pub fn token(layout: Option<&Layout>) -> String {
         layout.map_or_else(String::new, |it| format!("{:016x}-{}", it.deployment, it.revision))
     }
 
-    /// Returns the next revision of this record, with the given stage.
+    /// Returns the next revision of this layout, with the given stage.
     #[must_use]
     pub fn next(&self, stage: Stage) -> Layout {
         Layout { revision: self.revision + 1, stage, ..self.clone() }
     }
 
-    /// Returns the record for a cluster that is restored or recovered from this one's data. The
-    /// original may still be running, so the copy must not serve the same slots.
+    /// Returns the layout for a cluster that is restored or recovered from this cluster's data. The
+    /// original may still be running, so the copy is suspended, unless the shard has been removed.
+    /// Returns `None` if the setup has not committed, in which case the copy is an ordinary
+    /// cluster.
     pub fn for_copy(&self) -> Option<Layout> {
         let stage = if self.stage == Stage::Removed { self.stage } else { Stage::Suspended };
         self.is_established().then(|| self.next(stage))
     }
 
-    /// Updates the record from what another node has reported about a shard. If the report shows
-    /// that this shard has been replaced by another cluster, this one is suspended.
+    /// Updates the layout with a shard's entry as another node has reported it. An entry with a
+    /// lower [claim](Member::claim) than the known one is ignored.
+    ///
+    /// A higher claim for this shard's own number means that the shard has been removed or
+    /// replaced. The stage then becomes `Removed` if the report is a removal and the shard [may
+    /// leave](Layout::may_leave), and `Suspended` otherwise.
     pub fn learn(&mut self, reported: &Member) {
         let index = usize::from(reported.id).wrapping_sub(1);
         let count = self.members.len();
@@ -196,7 +210,8 @@ impl Layout {
             Some(known) if reported.claim() >= known.claim() => {
                 known.clone_from(reported);
 
-                // The cluster that now acts as the source knows nothing about the import.
+                // If the source of the import has a new generation, it will never complete the
+                // attempt that its predecessor began.
                 let import = self.moves.import.as_ref().filter(|it| it.from == reported.id);
                 if import.is_some_and(|import| import.generation < reported.generation) {
                     self.moves.end_import();
@@ -207,8 +222,12 @@ impl Layout {
         }
     }
 
-    /// Updates the record from a grant to another shard. Only a restore can reveal a newer grant for
-    /// slots that this shard holds. The shard then stops serving them, but keeps their items.
+    /// Updates the layout with a reported grant to another shard. Grants to this shard or to an
+    /// unknown shard are ignored.
+    ///
+    /// A newer grant can cover slots that this shard holds only if a restore has made the shard
+    /// forget a move. The shard then stops serving those slots, but [keeps](Moves::kept) their
+    /// items.
     pub fn learn_grant(&mut self, grant: Grant) {
         if grant.shard == self.own || self.member(grant.shard).is_none() {
             return;
@@ -221,8 +240,9 @@ impl Layout {
         }
     }
 
-    /// Adds everything that `other` knows, without regard to what this shard holds. The result is an
-    /// overview of the deployment, and must not be used as a shard's record.
+    /// Merges the newer members and grants of `other` into this layout. Unlike
+    /// [`Layout::learn_grant`], this ignores which items the shard has, so the result is only an
+    /// overview of the deployment and must not be stored as a shard's layout.
     pub fn merge(&mut self, other: &Layout) {
         for (index, member) in other.members.iter().enumerate() {
             match self.members.get_mut(index) {
@@ -235,8 +255,9 @@ impl Layout {
         self.moves.last_epoch = self.moves.last_epoch.max(other.moves.last_epoch);
     }
 
-    /// Makes this shard hold `slots`, unless it knows of a newer grant for them. `revision` is the
-    /// index of the log entry that records this.
+    /// Grants `slots` to this shard at `epoch`, and marks their items as present. Slots that
+    /// already have a newer grant keep their owner. `revision` is the index of the log entry that
+    /// stores the change.
     pub fn acquire(&mut self, slots: &Slots, epoch: Epoch, revision: u64) {
         self.slots.grant(slots, self.own, epoch);
         let gained =
@@ -246,13 +267,14 @@ impl Layout {
         self.moves.acquired.record(&gained, revision);
     }
 
-    /// Returns whether this shard could be removed without losing anything.
+    /// Returns whether this shard can be removed, because it owns no slots and has no move to carry
+    /// out or clean up after.
     pub fn may_leave(&self) -> bool {
         self.slots.slots_of(self.own).is_empty() && self.moves.is_idle()
     }
 
-    /// Checks that a cluster may replace its record `old` with `new`. `contents` is called only if
-    /// the decision depends on the cluster's data.
+    /// Checks that a cluster may replace its layout `old` with `new`, where `None` stands for no
+    /// layout. `contents` is called only if the decision depends on the cluster's data.
     ///
     /// # Errors
     /// Returns the reason if the change could hide keys or give a slot a second owner.
@@ -294,8 +316,14 @@ impl Layout {
         }
     }
 
-    /// Returns whether `new` respects the moves that the leaders are carrying out, and neither takes
-    /// slots from another shard nor drops slots that no other shard has received.
+    /// Returns whether `new` leaves the ownership of slots and the moves in progress consistent.
+    /// That requires all of the following:
+    ///
+    /// - No grant is replaced with an older one.
+    /// - The shard starts to hold a slot only if that slot was [missing](Moves::missing) and has no
+    ///   outdated items left.
+    /// - No slot that the shard holds is scheduled for deletion.
+    /// - The export is unchanged, and the import is unchanged or ended.
     fn may_become(&self, new: &Layout) -> bool {
         let [before, after] = [self, new].map(Layout::held_slots);
         let emptied = &(&self.moves.missing - &self.moves.kept) - &self.moves.leftovers;
@@ -332,7 +360,8 @@ impl Contents {
     /// Checks that a cluster with these contents can become a shard.
     ///
     /// # Errors
-    /// Describes the data that are in the way.
+    /// Returns a message for the operator if the cluster has data that shards do not support, or if
+    /// it has items and would not keep all slots.
     pub fn check(&self, keeps_all_slots: bool) -> Result<(), String> {
         match &self.obstacle {
             Some(obstacle) => Err(obstacle.clone()),

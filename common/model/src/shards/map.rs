@@ -7,10 +7,11 @@ use super::slots::{SLOTS, SlotRange, Slots, split_at_bounds};
 /// The number of a shard within its deployment, starting at 1.
 pub type ShardId = u16;
 
-/// Orders the owners of a slot. Each handover gives the slot a higher epoch.
+/// A version number for the ownership of a slot. Each change of owner gives the slot a higher
+/// epoch.
 pub type Epoch = u64;
 
-/// The statement that a shard has become the owner of some slots.
+/// An assignment of a range of slots to a shard.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Grant {
     /// The slots that the grant covers.
@@ -60,8 +61,9 @@ impl SlotMap {
         self.0.iter().map(|grant| grant.epoch).max().unwrap_or(0)
     }
 
-    /// Records `new` for those of its slots for which no newer grant is known. Returns whether the
-    /// map has changed.
+    /// Applies the grant `new` to each of its slots whose current grant is older. Between equal
+    /// epochs, the higher shard id wins, so the order of merges does not matter. Returns whether
+    /// the map has changed.
     pub fn merge(&mut self, new: Grant) -> bool {
         let is_replaced = |old: &Grant| (old.epoch, old.shard) < (new.epoch, new.shard);
         let first = self.0.partition_point(|old| old.range.last < new.range.first);

@@ -1,13 +1,16 @@
-//! The messages by which a source gives slots to a target.
+//! The protocol by which one shard, the *source*, moves slots to another, the *target*.
 //!
-//! The source sends one message at a time, and repeats it until it has an answer. The target runs
+//! The source sends one message at a time, and repeats it until the target replies. The target runs
 //! each message as a transaction, so its log records all progress and duplicates have no effect.
+//!
+//! A move may take several *attempts*, each identified by an epoch. An attempt commits with the
+//! *handover*, which is the entry in the source's log that grants the slots to the target.
 //!
 //! ```text
 //! source                                         target
 //! logs the attempt ------------ Begin ---------> checks its capacity, and logs the attempt
 //! scans and tracks changes ---- Copy ... ------> stores the items, hidden from clients
-//! pauses writes --------------- Copy, final ---> holds requests for the slots
+//! pauses writes --------------- Copy, final ---> delays requests for the slots
 //! logs the handover
 //! resumes writes -------------- Activate ------> serves the slots
 //! ----------------------------- Pops ... ------> takes over unacknowledged pops
@@ -15,8 +18,9 @@
 //! deletes its items
 //! ```
 //!
-//! **The handover entry alone decides the outcome.** A source leader that finds an attempt without
-//! one begins a new attempt with a higher epoch. The target never decides by a timeout.
+//! **The handover entry alone decides the outcome.** If a new leader of the source finds an attempt
+//! without a handover, it begins a new attempt with a higher epoch. The target never commits or
+//! aborts an attempt because of a timeout.
 
 use std::collections::BTreeMap;
 
@@ -25,7 +29,8 @@ use serde::{Deserialize, Serialize};
 use super::map::{Epoch, ShardId};
 use super::slots::Slots;
 
-/// A message from the source. Items and pops follow it as a separate argument.
+/// A message from the source to the target. The items of a `Copy` and the pops of a `Pops` are not
+/// part of this value. They travel as a separate argument of `shards.receive`.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Message {
     /// The deployment of both shards.
@@ -45,48 +50,54 @@ pub struct Message {
 /// The request in a [`Message`].
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum Body {
-    /// Starts an attempt. The answer is [`Answer::Ready`].
+    /// Starts an attempt. On success, the reply is [`Answer::Ready`].
     Begin {
         /// The slots to move.
         slots: Slots,
-        /// The estimated memory of their items.
+        /// The estimated memory usage of the items in `slots`.
         bytes: u64,
-        /// The format that the source writes.
+        /// The format [version](crate::version) that the source writes. The target postpones the
+        /// attempt until it writes the same version.
         format: u32,
         /// The source's [requirements](crate::settings::ClusterSettings::move_requirements).
         requirements: BTreeMap<String, u64>,
     },
-    /// Carries [records](super::records). The answer is [`Answer::Copied`].
+    /// Carries items as [records](super::records). On success, the reply is [`Answer::Copied`].
     Copy {
-        /// The number of this message among the attempt's copies, starting at 1.
+        /// The sequence number of this `Copy` within the attempt, starting at 1.
         number: u64,
-        /// The offset of the target's clock, which the deadlines in the records assume.
+        /// The clock offset from [`Answer::Ready`], with which the source converted the deadlines
+        /// in the records. If the target's offset has changed since, the attempt must restart.
         offset_ms: u64,
-        /// The source's last CAS token. The items get higher ones.
+        /// The last CAS token that the source has issued. The target gives the imported items
+        /// higher tokens.
         last_token: u64,
         /// Whether the source has paused its writes and has nothing left to send.
         is_final: bool,
     },
-    /// Reports the handover. The answer is [`Answer::Done`] or [`Answer::Declined`].
+    /// Reports the handover, so that the target starts to serve the slots. The final reply is
+    /// [`Answer::Done`] or [`Answer::Declined`].
     Activate {
         /// The slots that were handed over.
         slots: Slots,
-        /// The number of the last copy.
+        /// The sequence number of the last `Copy`.
         number: u64,
         /// The source's Unix time after the handover. The target waits until its own clock has
-        /// reached this, so that expired keys cannot reappear.
+        /// reached this time, so that keys that have expired on the source cannot reappear.
         unix_ms: u64,
     },
-    /// Carries unacknowledged pops. The answer is [`Answer::Done`] or [`Answer::Declined`].
+    /// Carries the [unacknowledged pops](crate::commands::UnackedPop) of the moved slots. The final
+    /// reply is [`Answer::Done`] or [`Answer::Declined`].
     Pops,
-    /// Ends an attempt, whether or not it has succeeded. The answer is [`Answer::Done`].
+    /// Ends an attempt, whether or not it has succeeded. The final reply is [`Answer::Done`].
     End {
-        /// Whether to answer only once the target's standbys have the activation.
+        /// Whether the target replies with [`Answer::Later`] until all of its standbys have the log
+        /// entry that activated the slots. The source keeps its items while it waits.
         awaits_standbys: bool,
     },
 }
 
-/// The target's answer to a [`Message`].
+/// The target's reply to a [`Message`].
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum Answer {
     /// The attempt has begun.
@@ -98,19 +109,19 @@ pub enum Answer {
     },
     /// The records are stored.
     Copied {
-        /// The keys whose changes did not fit the target's copy. The source must send them again in
-        /// full.
+        /// The keys for which the source sent changes to a version of the tree that the target does
+        /// not have. The source must send these items again in full.
         outdated: Vec<Vec<u8>>,
     },
     /// The request has been carried out.
     Done,
-    /// The target has been restored from a backup and no longer knows the attempt, so the source
-    /// stays responsible for the slots or the pops.
+    /// The target no longer knows the attempt, because it has been restored or replaced. After
+    /// `Activate`, the source takes the slots back. After `Pops`, it keeps the pops.
     Declined,
-    /// The source should repeat the message later, for this reason.
+    /// The source should repeat the message later. The string tells the operator why.
     Later(String),
     /// The source must begin a new attempt, with an epoch above this one.
     Restart(Epoch),
-    /// The transfer is impossible, for this reason.
+    /// The transfer is impossible. The string tells the operator why.
     Refused(String),
 }

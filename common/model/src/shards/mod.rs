@@ -5,16 +5,20 @@
 //! between them. There is no coordinator at run time. Each shard keeps a [`Layout`] in its own log,
 //! and checks the keys of each command against the state in which that command runs.
 //!
+//! A shard *owns* the slots that its layout assigns to it, and *holds* those for which it also has
+//! the items. The two sets differ only after a shard has been restored or replaced. A shard serves
+//! the slots that it holds while it is [active](Stage::Active).
+//!
 //! **Invariant.** Within a deployment, at most one shard serves each slot, and clients see only the
 //! items of the slots that a shard serves.
 //!
 //! | module | contents |
 //! | --- | --- |
 //! | `slots`, `map` | the mapping from keys to slots, sets of slots, and their owners |
-//! | `layout`, `moves` | what a shard records, and which changes to that record are safe |
-//! | `setup`, `restore` | the steps that turn clusters into a deployment, also after a restore |
-//! | `balance` | which slots should move where |
-//! | `messages`, `records` | how a shard gives slots and their items to another |
+//! | `layout`, `moves` | the state that each shard stores, and which changes to it are safe |
+//! | `setup`, `restore` | the steps that form a deployment, or repair one after a restore |
+//! | `balance` | the choice of slots to move between shards |
+//! | `messages`, `records` | the protocol that moves slots and their items to another shard |
 
 pub mod balance;
 mod layout;

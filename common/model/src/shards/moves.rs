@@ -1,7 +1,7 @@
-//! What a shard records about the slots that it is giving away or receiving.
+//! The state that a shard stores about the slots that it is giving away or receiving.
 //!
 //! The shard that gives slots away is the *source*, and the one that receives them is the *target*.
-//! [`messages`](super::messages) describes how the two cooperate.
+//! [`messages`](super::messages) describes their protocol, and defines *attempt* and *handover*.
 
 use serde::{Deserialize, Serialize};
 
@@ -19,19 +19,21 @@ pub struct Moves {
     pub export: Option<Export>,
     /// The attempt in which this shard is the target.
     pub import: Option<Import>,
-    /// The highest epoch of any attempt that the shard knows of. It accepts only later attempts.
+    /// The highest epoch of any attempt that the shard knows of. The shard accepts a new import
+    /// only if its epoch is higher.
     pub last_epoch: Epoch,
     /// Slots that the shard does not serve, and whose items its leader is deleting.
     pub leftovers: Slots,
-    /// Slots that the shard does not serve, but whose items it keeps because they came from a
-    /// backup.
+    /// Slots that the shard does not serve, but whose items it keeps hidden because they came from
+    /// a backup. The items are deleted before the shard imports these slots or accepts their loss.
     pub kept: Slots,
-    /// Slots that the shard owns, but received after the backup from which it was restored. It does
+    /// Slots that the shard owns but has no current items for, because they moved here after the
+    /// backup from which it was restored, or were moving here when it was replaced. The shard does
     /// not serve them until an operator accepts the loss.
     pub missing: Slots,
-    /// Why the last plan was given up.
+    /// The reason why the last plan failed, for the operator.
     pub failure: Option<String>,
-    /// When the shard has received slots.
+    /// The log indexes at which the shard received slots.
     pub acquired: Acquired,
     /// When the shard last gave away or received slots, in Unix milliseconds, or 0.
     pub moved_at_ms: u64,
@@ -49,11 +51,12 @@ pub struct Transfer {
 /// The source's record of one attempt to carry out a transfer.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Export {
-    /// What is being moved.
+    /// The slots and their target.
     pub transfer: Transfer,
     /// Identifies the attempt, and becomes the epoch of the slots if the attempt succeeds.
     pub epoch: Epoch,
-    /// Once the slots are handed over, the number of the last message with their items.
+    /// `None` until the handover, and then the sequence number of the last
+    /// [`Copy`](super::messages::Body::Copy) message.
     pub handed_over_at: Option<u64>,
 }
 
@@ -68,7 +71,7 @@ pub struct Import {
     pub epoch: Epoch,
     /// The slots that are being moved.
     pub slots: Slots,
-    /// How far the attempt has come.
+    /// The progress of the attempt.
     pub stage: ImportStage,
 }
 
@@ -78,21 +81,26 @@ pub struct Import {
 pub enum ImportStage {
     /// Items are arriving. Clients cannot see them.
     Copying,
-    /// All items have arrived, and the source may hand the slots over at any moment. Requests for
-    /// the slots wait.
+    /// The final copy has arrived, so the source may hand the slots over at any moment. The target
+    /// delays requests for the slots instead of redirecting them. If the source resumes its writes
+    /// and sends more items, the import returns to `Copying`.
     Prepared,
     /// The target serves the slots. The source may still send unacknowledged pops.
     Serving,
 }
 
-/// The log indexes at which a shard has received slots. A key's changes before that are unknown to
-/// the shard, so a `WATCH` from before it must fail.
+/// The log indexes at which a shard received slots. The shard does not know how a key changed while
+/// another shard owned it, so a `WATCH` that began before the key's slot arrived must fail.
+///
+/// Only the most recent acquisition is stored exactly. All other slots are treated as if they had
+/// arrived with the acquisition before it.
 #[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
 pub struct Acquired {
+    /// The slots of the most recent acquisition.
     slots: Slots,
-    /// When `slots` were received.
+    /// The log index of the most recent acquisition.
     last: u64,
-    /// When slots were received before that.
+    /// The log index of the acquisition before the most recent one, or 0.
     earlier: u64,
 }
 
@@ -124,25 +132,29 @@ impl Moves {
         })
     }
 
-    /// Returns whether another shard's copy of some items depends on this shard's, or the reverse.
+    /// Returns whether the shard is importing slots, or has an export that has not been called off.
+    /// Both shards then have copies of the same items, and a flush must be refused because it would
+    /// affect only one of the copies.
     pub fn is_sharing_items(&self) -> bool {
         self.import.is_some() || (self.export.is_some() && !self.is_export_called_off())
     }
 
-    /// Ends the import, if there is one. Unless the shard serves its slots, their items are deleted.
+    /// Ends the import, if there is one. If it has not reached [`ImportStage::Serving`], the items
+    /// that have arrived are scheduled for deletion.
     pub fn end_import(&mut self) {
         if let Some(import) = self.import.take().filter(|it| it.stage != ImportStage::Serving) {
             self.discard(&import.slots);
         }
     }
 
-    /// Has the leader delete the items of `slots`, which the shard must not be serving.
+    /// Schedules the items of `slots` for deletion by the leader. The shard must not be serving
+    /// these slots.
     pub fn discard(&mut self, slots: &Slots) {
         self.leftovers = &self.leftovers | slots;
         self.kept = &self.kept - slots;
     }
 
-    /// Drops the plan for the reason `why`.
+    /// Cancels all planned transfers, and records `why` as the reason for the failure.
     pub fn fail(&mut self, why: String) {
         self.plan.clear();
         self.failure = Some(why);

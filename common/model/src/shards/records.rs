@@ -1,4 +1,8 @@
-//! The form in which items travel from one shard to another.
+//! The encoding of the items that one shard sends to another during a move.
+//!
+//! A *tree* is a large collection or a chunked string. It is sent as *splices*, each of which
+//! replaces a range of its entries. The splices may be divided among several records, called
+//! *pieces*. [`collections::packing`] defines the field types `number` and `bytes`.
 //!
 //! ```text
 //! record  code:u8 key:bytes fields
@@ -12,8 +16,8 @@
 //! | 2 | a cached script, whose key is its SHA-1 | `head value:bytes` |
 //! | 3 | a piece of a tree | `head is_first:u8 is_last:u8 base:bytes tree_bytes:number splices:bytes` |
 //!
-//! A message has at most one record for each key. A tree that needs several pieces has consecutive
-//! messages to itself.
+//! A message has at most one record for each key. If a tree needs several pieces, they are sent in
+//! consecutive messages that contain no other records.
 
 use bytes::BufMut;
 use collections::packing::{put_bytes, put_number, take_bytes, take_length, take_number, take_u8};
@@ -22,7 +26,7 @@ use collections::{Splices, Totals};
 use crate::limits::MAX_LONG_KEY_BYTES;
 use crate::operation::ItemType;
 
-/// The current state of one key, or a part of it.
+/// The current state of one key, or one piece of it if the key holds a tree.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Record<'a> {
     /// The key.
@@ -31,10 +35,10 @@ pub struct Record<'a> {
     pub content: Content<'a>,
 }
 
-/// See [`Record`].
+/// The state that a [`Record`] reports for its key.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Content<'a> {
-    /// The key has no item.
+    /// The key does not exist on the source, so the target must delete its copy.
     Removed,
     /// A string or a small collection.
     Value(Head, &'a [u8]),
@@ -62,7 +66,8 @@ pub struct Piece<'a> {
     pub is_first: bool,
     /// Whether this piece completes the change.
     pub is_last: bool,
-    /// The checksum of the version that the change starts from, or `None` for the empty tree.
+    /// The totals, including the checksum, of the version of the tree that the splices apply to, or
+    /// `None` if they start from an empty tree.
     pub base: Option<Totals>,
     /// The size of the tree's entries after the last piece.
     pub tree_bytes: usize,

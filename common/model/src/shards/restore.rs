@@ -1,20 +1,23 @@
 //! Reconciles a restored or replaced shard with the moves that have happened since its backup.
 //!
-//! Backups of different shards share no point in time. For each slot, the grant with the highest
-//! epoch that any shard knows wins.
+//! The backups of different shards are taken at different times, so restored shards may disagree
+//! about who owns a slot. For each slot, the grant with the highest epoch in any shard's layout
+//! wins.
 
 use super::layout::Layout;
 use super::slots::Slots;
 
-/// Returns the record with which a `restored` shard serves again. `known` combines the records of
-/// all shards.
+/// Returns the layout with which a `restored` shard resumes serving. `known` is the result of
+/// merging the layouts of all shards.
 pub(super) fn readmit(restored: &Layout, known: &Layout) -> Layout {
     let mut layout = Layout { moves: restored.moves.clone(), ..known.clone() };
     let (held, owned) = (restored.held_slots(), known.slots.slots_of(known.own));
     let moves = &mut layout.moves;
     moves.missing = &owned - &held;
 
-    // Slots that are missing may still have items from an earlier time as their owner.
+    // Keep the items of the slots that the shard has given away since its backup. Also mark the
+    // missing slots as kept, because they may have outdated items from an earlier period in which
+    // this shard owned them.
     moves.kept = &(&(&moves.kept | &(&held - &owned)) | &moves.missing) - &moves.leftovers;
     moves.last_epoch = known.moves.last_epoch;
     moves.plan.clear();
@@ -22,8 +25,9 @@ pub(super) fn readmit(restored: &Layout, known: &Layout) -> Layout {
     layout
 }
 
-/// Returns the record of an empty cluster that becomes the shard `known.own`. Slots that one of the
-/// `others` is handing over to that shard are missing, so that their source takes them back.
+/// Returns the layout for an empty cluster that becomes the shard `known.own`. Slots that one of
+/// the `others` has handed over to that shard in an unfinished move are marked as missing. The new
+/// cluster then declines them, and the source, which still has their items, takes them back.
 pub(super) fn replace<'a>(mut known: Layout, others: impl Iterator<Item = &'a Layout>) -> Layout {
     known.moves.missing = &known.slots.slots_of(known.own) & &slots_in_transit(others);
     known
@@ -36,9 +40,11 @@ fn slots_in_transit<'a>(layouts: impl Iterator<Item = &'a Layout>) -> Slots {
     handed_over.flat_map(|export| export.transfer.slots.ranges()).copied().collect()
 }
 
-/// Returns the next record on the way to serving the missing slots without any items. Returns `None`
-/// if no slots are missing, while outdated items of them are being deleted, or while one of `all`
-/// shards may take them back.
+/// Returns the next layout on the way to serving the missing slots as empty slots. Their outdated
+/// items are scheduled for deletion first, and a slot stops being missing once that is done.
+///
+/// Returns `None` if there is nothing to change yet: no slots are missing, all missing slots are
+/// waiting for the deletion, or a source among `all` may still take some of them back.
 pub(super) fn accept_loss<'a>(
     layout: &Layout,
     all: impl Iterator<Item = &'a Layout>,

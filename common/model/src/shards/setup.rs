@@ -1,9 +1,9 @@
 //! Plans the steps that turn a list of clusters into a deployment, or complete an existing one.
 //!
 //! Each [`Step`] is a compare-and-set of one cluster's [`Layout`]. A new deployment is set up by a
-//! two-phase commit, which the first shard's log decides:
+//! two-phase commit, whose outcome is stored in the first cluster's log:
 //!
-//! 1. The first cluster records the plan as `Proposed`.
+//! 1. The first cluster stores the intended layout, called the *plan*, in the stage `Proposed`.
 //! 2. Every other cluster becomes `Reserved`, which requires that it is empty and keeps it empty.
 //! 3. The first cluster becomes `Active`. This is the commit point.
 //! 4. The others become `Active`.
@@ -12,8 +12,9 @@
 //! reservation is released only after the first cluster has dropped the plan, and a dropped plan can
 //! never commit. Concurrent setups therefore cannot give a slot two owners.
 //!
-//! Every cluster passes through `Proposed` before its data are checked. In that stage, the leader
-//! runs all writes against the end of its log, so none can slip in behind the check.
+//! A cluster without a layout passes through `Proposed` before its data is checked. In that stage,
+//! the leader runs every write against the state at the end of its log, including unapplied
+//! entries. A write that follows the check therefore sees the new layout and cannot bypass it.
 
 use super::layout::{Contents, Host, Layout, MAX_SHARDS, Member, Stage};
 use super::map::{ShardId, SlotMap};
@@ -34,31 +35,33 @@ pub struct Candidate {
     pub hosts: Vec<Host>,
     /// See [`Member::names`].
     pub names: Vec<String>,
-    /// The cluster's current record, if it has one.
+    /// The cluster's current layout, if it has one.
     pub layout: Option<Layout>,
-    /// The cluster's data.
+    /// A summary of the cluster's data.
     pub contents: Contents,
 }
 
-/// The operator's decisions.
+/// The options of a setup.
 #[derive(Clone, Copy, Default, Debug)]
 pub struct Request {
-    /// A random id for a new deployment. It must differ for each step.
+    /// The id to use if the step proposes a new deployment. Pass a new random value to each call of
+    /// [`next_step`], so that a new plan never has the id of a dropped one.
     pub new_deployment: u64,
     /// Whether suspended shards may serve again.
     pub readmits: bool,
-    /// A shard whose data are lost. The empty cluster at that position of the list takes its slots.
+    /// The number of a shard whose data is lost. The candidate at that position of the list,
+    /// counting from 1, must be empty and takes over the shard's slots.
     pub replaces: Option<ShardId>,
     /// Whether shards may serve their [missing](Moves::missing) slots without the items.
     pub accepts_loss: bool,
 }
 
-/// A change to one candidate's record.
+/// A change to one candidate's layout.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Step {
     /// The candidate's position in the list.
     pub index: usize,
-    /// The new record, or `None` to remove it.
+    /// The new layout, or `None` to remove the layout.
     pub layout: Option<Layout>,
 }
 
@@ -89,6 +92,8 @@ pub fn next_step(candidates: &[Candidate], request: Request) -> Plan {
 }
 
 impl Candidate {
+    /// Returns the candidate's layout if it is an active or suspended shard. Unlike
+    /// [`Layout::is_established`], this excludes a removed shard.
     fn established(&self) -> Option<&Layout> {
         self.layout.as_ref().filter(|it| matches!(it.stage, Stage::Active | Stage::Suspended))
     }
@@ -107,7 +112,8 @@ impl Candidate {
         checked.map_err(|why| format!("{} cannot become a shard: {why}", self.label))
     }
 
-    /// Returns the step that gives this candidate, at position `index`, the record `layout`.
+    /// Returns the step that stores `layout`, with the next revision, on this candidate. `index` is
+    /// the candidate's position in the list.
     fn step(&self, index: usize, mut layout: Layout) -> Option<Step> {
         layout.revision = self.layout.as_ref().map_or(0, |old| old.revision + 1);
         Some(Step { index, layout: Some(layout) })
@@ -140,7 +146,7 @@ impl Candidate {
     }
 }
 
-/// Plans a new deployment. None of the candidates is a shard yet.
+/// Returns the next step toward a new deployment, when none of the candidates is a shard yet.
 fn create(candidates: &[Candidate], request: Request) -> Plan {
     let first = &candidates[0];
     let slots = SlotMap::even(if first.contents.items > 0 { 1 } else { candidates.len() });
@@ -183,7 +189,8 @@ fn create(candidates: &[Candidate], request: Request) -> Plan {
     Ok(first.step(0, plan.next(Stage::Active)))
 }
 
-/// Plans the remaining steps for a deployment of which at least one candidate is a shard.
+/// Returns the next step toward completing a deployment, when at least one candidate is already a
+/// shard.
 fn complete(candidates: &[Candidate], request: Request) -> Plan {
     let mut known = newest_knowledge(candidates)?;
 
@@ -227,12 +234,14 @@ fn complete(candidates: &[Candidate], request: Request) -> Plan {
         return activate(candidates, index, Layout { own: id, ..known });
     }
 
-    // Add one new shard. The log of the lowest shard assigns its number, and the step above then
-    // activates it.
+    // Add one new shard at a time. Reserve its cluster, and then add it to the layout of the shard
+    // with the lowest number, which makes the assignment of the new number final. A later call
+    // finds the new member and activates it above.
     if let Some(&index) = added.first() {
         let it = &candidates[index];
         if let Some(layout) = it.established() {
-            // The shard was removed while it was unreachable.
+            // A shard that is not a current member was removed while it was unreachable. Apply the
+            // removal to its own layout first.
             let mut layout = layout.clone();
             layout.learn(&known.members[usize::from(layout.own) - 1]);
             return match layout.stage {
@@ -273,8 +282,9 @@ fn activate(candidates: &[Candidate], index: usize, mut known: Layout) -> Plan {
     if it.established().is_some() || it.cluster != member.cluster {
         *member = it.member(id, member.generation + 1);
 
-        // The cluster that was this shard may have handed over slots that this one will serve. First
-        // make sure that their target can no longer accept them.
+        // The cluster that previously acted as this shard may have handed over slots that the
+        // candidate is about to serve. End all imports from this shard first, so that no target can
+        // still activate those slots.
         for (index, other) in candidates.iter().enumerate() {
             let Some(mut layout) = other.established().cloned() else { continue };
             if layout.moves.import.as_ref().is_some_and(|import| import.from == id) {
@@ -293,8 +303,9 @@ fn activate(candidates: &[Candidate], index: usize, mut known: Layout) -> Plan {
     }
 }
 
-/// Returns the step that tells the active shard at `index` what is `known`, unless its hints already
-/// lead it to all others. Running shards track changes of the hosts by themselves.
+/// Returns the step that copies the members and grants in `known` to the active shard at `index`,
+/// or `None` if that shard is up to date. A host list counts as up to date if it contains at least
+/// one current host, because running shards discover the other hosts by themselves.
 fn update_hints(candidates: &[Candidate], index: usize, known: &Layout) -> Option<Step> {
     let it = &candidates[index];
     let old = it.established()?;
@@ -313,8 +324,9 @@ fn update_hints(candidates: &[Candidate], index: usize, known: &Layout) -> Optio
     it.step(index, new).filter(|_| !is_current)
 }
 
-/// Combines the records of all established candidates, keeping the highest claim for each shard and
-/// the newest grant for each slot.
+/// Merges the layouts of all established candidates, keeping the highest claim for each shard and
+/// the newest grant for each slot. Fails if the candidates belong to different deployments, or if
+/// two of them are the same shard.
 fn newest_knowledge(candidates: &[Candidate]) -> Result<Layout, String> {
     let mut records = candidates.iter().filter_map(|it| Some((it, it.established()?)));
     let (first, known) = records.next().expect("at least one candidate is established");
@@ -338,7 +350,7 @@ fn newest_knowledge(candidates: &[Candidate]) -> Result<Layout, String> {
         known.merge(layout);
     }
 
-    // A shard that has just been removed may be the only one to know.
+    // A removal may so far be recorded only in the layout of the removed shard.
     let removed = candidates.iter().filter_map(|it| it.in_stage(Stage::Removed));
     let deployment = known.deployment;
     removed.filter(|it| it.deployment == deployment).for_each(|layout| known.merge(layout));

@@ -27,8 +27,8 @@ static CRC_TABLE: [u16; 256] = {
     table
 };
 
-/// Returns the slot of `key`. If the key has a *hash tag*, which is non-empty text within its first
-/// pair of braces, only the tag is hashed.
+/// Returns the slot of `key`. If the key has a *hash tag*, which is non-empty text between its
+/// first `{` and the next `}`, only the tag is hashed.
 pub fn slot_of(key: &[u8]) -> u16 {
     hash(hash_tag(key).unwrap_or(key))
 }
@@ -61,8 +61,8 @@ impl SlotRange {
     /// The range of all slots.
     pub const ALL: SlotRange = SlotRange { first: 0, last: SLOTS - 1 };
 
-    /// Returns part number `index` of an even division of all slots into `count` parts. The
-    /// boundaries are those that `redis-cli --cluster create` chooses for three masters.
+    /// Returns the part at `index` of an even division of all slots into `count` parts. For three
+    /// parts, the boundaries match those of `redis-cli --cluster create`.
     pub fn even_part(index: usize, count: usize) -> SlotRange {
         let start = |index: usize| ((2 * index * usize::from(SLOTS) + count) / (2 * count)) as u16;
         SlotRange { first: start(index), last: start(index + 1) - 1 }
@@ -99,7 +99,7 @@ pub fn count_slots(ranges: &[SlotRange]) -> usize {
     ranges.iter().map(|range| (range.first..=range.last).len()).sum()
 }
 
-/// Formats `ranges` for an operator.
+/// Formats `ranges` as a list such as `0-99,512`, or as `none` if there are no ranges.
 pub fn format_slots(ranges: &[SlotRange]) -> String {
     match ranges {
         [] => "none".to_owned(),
@@ -157,7 +157,8 @@ impl Slots {
     }
 }
 
-/// Divides all slots into the fewest parts such that none crosses a bound of `ranges`.
+/// Cuts the range of all slots at the start and end of each of `ranges`, and returns the parts in
+/// order. Each part lies either entirely inside or entirely outside any of the `ranges`.
 pub(super) fn split_at_bounds(
     ranges: impl Iterator<Item = SlotRange>,
 ) -> impl Iterator<Item = SlotRange> {

@@ -17,7 +17,8 @@ fn empty(count: u8) -> Vec<Candidate> {
     (1..=count).map(|number| candidate(number, 0)).collect()
 }
 
-/// Carries out at most `limit` steps, each of which the cluster must accept. Returns their number.
+/// Carries out at most `limit` setup steps, and asserts that each passes [`Layout::check_change`].
+/// Returns the number of steps taken.
 fn run(candidates: &mut [Candidate], request: Request, limit: usize) -> Result<usize, String> {
     for count in 0..limit {
         let request = Request { new_deployment: request.new_deployment + count as u64, ..request };

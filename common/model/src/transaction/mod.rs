@@ -392,8 +392,10 @@ impl Transaction {
         self.needs.entry && !self.is_logged_read
     }
 
-    /// Calls `visit` with each key that is worth prefetching, and its database. These are the
-    /// [keys](Transaction::keys) of a transaction that is not [large](Transaction::is_large).
+    /// Calls `visit` with the database and name of each key that is worth prefetching. These are
+    /// the keys of the conditions and of the commands that run if the conditions are met. A
+    /// [large](Transaction::is_large) transaction is skipped, unless it is a single command in
+    /// database 0 whose only key is its first argument.
     #[inline]
     pub fn visit_likely_keys(&self, mut visit: impl FnMut(u8, &[u8])) {
         if self.has_one_key

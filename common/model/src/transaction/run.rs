@@ -154,8 +154,8 @@ impl Transaction {
         let is_unfinished = result.is_err() && !is_misrouted;
         let reply = misrouted.unwrap_or_else(|| result.unwrap_or_else(|Aborted(error)| error));
 
-        // Nothing takes effect if the transaction was aborted, if it hit a limit or a key of
-        // another shard, or if a command of a `Branch` transaction failed.
+        // Nothing takes effect if the transaction was aborted, if it hit a limit, if it failed a
+        // shard's routing check, or if a command of a `Branch` transaction failed.
         let is_undone = is_unfinished
             || is_misrouted
             || (reply.is_error() && (parts.shape == ReplyShape::Branch || reply.is_limit_error()));
@@ -283,7 +283,9 @@ fn check_routing(parts: &Parts<'_>, draft: &mut Draft<'_>) -> Result<(), Aborted
             if spec.needs_serving_shard() {
                 draft.require_serving()?;
             }
-            // The other shards no longer fetch the messages of a removed shard.
+            // The other shards no longer fetch the messages of a removed shard, so a message
+            // published here would not reach their subscribers. Treat the channel as a key, which
+            // redirects the client with `MOVED`.
             if spec.publishes() && draft.shard_layout().is_some_and(|it| it.stage == Stage::Removed)
             {
                 draft.claim_keys(words.skip(1).take(1), SlotPolicy::Declared)?;

@@ -26,8 +26,9 @@ pub struct Budget {
     pub reply_bytes: usize,
     /// The maximum combined size of the effects and the reply, if the transaction is logged.
     pub effects_bytes: usize,
-    /// A new tree above this size is [deferred](super::DeferredTrees) instead of encoded. Only a
-    /// caller that expands the deferred trees may lower this from `usize::MAX`.
+    /// The maximum size of a new tree that is encoded directly into the effects. A larger tree is
+    /// [deferred](super::DeferredTrees). Only a caller that expands the deferred trees may set this
+    /// to less than `usize::MAX`.
     pub encoded_tree_bytes: usize,
 }
 

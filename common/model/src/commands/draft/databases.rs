@@ -114,7 +114,7 @@ impl Draft<'_> {
         size
     }
 
-    /// Returns the number of locks of `client lock` before this transaction.
+    /// Returns the number of locks taken with `client lock`, as of the start of this transaction.
     pub(crate) fn count_locks(&mut self) -> usize {
         self.has_read = true;
         self.source.locks().len()

@@ -1,11 +1,11 @@
-//! Large new trees whose entries are left out of a transaction's effects until the effects are
-//! split into log entries.
+//! Defers the encoding of large new trees (collections or chunked strings) until a transaction's
+//! effects are split into log entries.
 //!
-//! Encoding a new tree into one buffer, and splitting that buffer into entries, would hold the data
-//! in memory three times. The effects therefore get a *placeholder* instead: a final splice that
-//! has all of the item's fields and its size, but inserts nothing. The placeholder is enough to
+//! Encoding a new tree into one buffer, and splitting that buffer into log entries, would hold the
+//! data in memory three times. The effects therefore get a *placeholder* instead: a splice effect
+//! that has the item's metadata and final size, but inserts nothing. The placeholder is enough to
 //! tell which keys change and how much memory they need. [`DeferredTrees::expand`] later replaces
-//! it with the real splices, and frees the tree while it does so.
+//! it with the real splices, and frees the tree as it goes.
 
 use std::ops::Range;
 
@@ -40,8 +40,11 @@ impl DeferredTrees {
         self.bytes
     }
 
-    /// Replaces the placeholders in `changes`. Passes the result to `emit`, in runs of complete
-    /// effects of about `run_bytes` or more, and returns the changes after the last placeholder.
+    /// Replaces the placeholders in `changes` with the splices that build their trees.
+    ///
+    /// Everything up to and including the last tree is passed to `emit`, in runs of complete
+    /// effects. Each run except the last has at least `run_bytes`. Returns the rest of `changes`,
+    /// which follows the last placeholder.
     pub fn expand(self, changes: &[u8], run_bytes: usize, mut emit: impl FnMut(&[u8])) -> &[u8] {
         let mut run = Vec::new();
         let mut splices = Vec::new();
@@ -79,8 +82,9 @@ impl DeferredTrees {
     }
 }
 
-/// Removes the first leaves of `tree`, until they reach `enough_bytes` or fill an effect. Replaces
-/// the contents of `splices` with the splices that append those leaves to another tree.
+/// Removes leaves from the front of `tree`, and overwrites `splices` with the splices that append
+/// those leaves to another tree. Stops once the splices reach `enough_bytes`, or after
+/// `CHANGE_SPLICES` leaves.
 fn take_leaves(tree: &mut Tree, enough_bytes: usize, splices: &mut Vec<u8>) {
     splices.clear();
     let mut removed = 0;

@@ -120,7 +120,8 @@ pub trait Interpreter {
         false
     }
 
-    /// Returns the hints that this interpreter keeps between transactions, if it keeps any.
+    /// Returns the cache of script SHA-1s that this interpreter keeps between transactions, if it
+    /// has one.
     fn sha_hints(&mut self) -> Option<&mut ShaHints> {
         None
     }

@@ -37,8 +37,8 @@ const CHANGE_BYTES: usize = 192;
 /// same time.
 const BYTES_PER_PART: usize = 128;
 
-/// The cost of appending one element to a packed reply, in the same unit and in addition to the
-/// element's size.
+/// The cost of appending one element to a packed reply, as the number of bytes that could be copied
+/// in the same time. The element's size is charged in addition.
 const BYTES_PER_PACKED_PART: usize = 32;
 
 const TOO_MUCH_WORK: Reply = Reply::static_error(
@@ -62,7 +62,8 @@ pub struct Draft<'a> {
     /// `None` until a scan needs it.
     pub(super) scan_index: Option<Box<ScanIndex>>,
     pub(super) flushes: OwnedFlushes,
-    /// The published messages and changed settings, encoded as effects.
+    /// The published messages, changed settings and [imported items](Draft::push_effect), encoded
+    /// as effects.
     pub(super) messages: Vec<u8>,
     pub(super) changed_settings: Option<Box<ClusterSettings>>,
     pub(super) events: KeyspaceEvents,
@@ -404,7 +405,8 @@ impl<'a> Draft<'a> {
         self.spend(BYTES_PER_PACKED_PART + part.bytes()).map(|()| reply.push(part))
     }
 
-    /// Starts a long reply with a bulk string for each of `elements`.
+    /// Returns a builder that holds each of `elements` as a bulk string, and charges the budget for
+    /// them.
     ///
     /// # Errors
     /// Fails as [`Draft::step`] does.

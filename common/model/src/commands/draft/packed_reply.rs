@@ -1,8 +1,9 @@
 //! Arrays, sets and maps whose elements are written straight into one buffer.
 //!
-//! A reply with a hundred elements would otherwise need a hundred allocations. The buffer uses the
-//! binary format in `reply.rs`, which does not depend on the client's protocol. The log stores it
-//! unchanged, and the protocols and scripts read it as a flat sequence of [`ReplyPart`]s.
+//! As a tree of [`Reply`](super::Reply) values, a reply with a hundred elements needs a hundred
+//! allocations. The buffer instead uses the binary format described in `reply.rs`, which does not
+//! depend on the client's protocol. The log stores the buffer unchanged. Protocol encoders and
+//! scripts read it as a flat sequence of [`ReplyPart`]s.
 
 use bytes::{BufMut, Bytes};
 use collections::packing::{put_bytes, put_number, take_bytes, take_length, take_number, take_u8};
@@ -12,8 +13,9 @@ use crate::limits::MAX_REPLY_DEPTH;
 /// The maximum number of bytes that a protocol adds to each part of a reply.
 const PART_OVERHEAD_BYTES: usize = 24;
 
-/// A reply without its elements. An aggregate is followed by the parts of its elements, in order.
-/// The variants mean the same as those of [`Reply`](super::Reply).
+/// A scalar reply, or the header of an *aggregate* (an array, a set or a map). In a sequence of
+/// parts, a header is followed by the parts of its elements, in order. The variants have the same
+/// meanings as those of [`Reply`](super::Reply).
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ReplyPart<'a> {
     /// A status such as `OK`.
@@ -43,7 +45,8 @@ pub enum ReplyPart<'a> {
 }
 
 impl<'a> ReplyPart<'a> {
-    /// Returns the number of replies that belong to this part. A pair of a map counts as two.
+    /// Returns the number of elements that follow this header, or 0 for a scalar. Each pair of a
+    /// map counts as two elements.
     #[inline]
     pub fn elements(self) -> usize {
         match self {

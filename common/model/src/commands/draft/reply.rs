@@ -48,14 +48,15 @@ pub enum Reply {
     Set(Vec<Reply>),
     /// A list of key-value pairs.
     Map(Vec<(Reply, Reply)>),
-    /// An array, a set or a map with all its elements in one buffer. Code that inspects the
-    /// elements of a command's reply must [unpack](Reply::unpacked) it first.
+    /// An array, a set or a map with all its elements encoded in one buffer. It does not match the
+    /// patterns `Array`, `Set` or `Map`, so code that inspects the elements of a command's reply
+    /// must [unpack](Reply::unpacked) the reply first.
     Packed(Box<PackedReply>),
 }
 
 impl Eq for Reply {}
 
-/// A packed reply equals the tree of its elements.
+/// A packed reply is equal to its [unpacked](Reply::unpacked) form.
 impl PartialEq for Reply {
     fn eq(&self, other: &Reply) -> bool {
         match (self, other) {
@@ -87,7 +88,8 @@ pub const WRONG_TYPE: Reply =
 /// See [`Reply::is_limit_error`].
 const LIMIT_CODE: &[u8] = b"STORELIMIT ";
 
-/// [`Reply::decode_packed`] returns a shorter aggregate as a tree, which is then cheaper.
+/// The minimum encoded size of an aggregate that [`Reply::decode_packed`] leaves packed. Smaller
+/// ones are cheaper to decode into separate replies.
 const MIN_PACKED_BYTES: usize = 16;
 
 impl Reply {
@@ -154,7 +156,8 @@ impl Reply {
         Some(Reply::error([b"ERR ", text.strip_prefix(LIMIT_CODE)?].concat()))
     }
 
-    /// Returns the reply without its elements.
+    /// Returns the reply's first part: the header of an array, a set or a map, or else the entire
+    /// reply.
     #[inline]
     pub fn head(&self) -> ReplyPart<'_> {
         match self {
@@ -267,8 +270,8 @@ impl Reply {
         Reply::decode_shared(bytes)
     }
 
-    /// Like [`Reply::decode`], for a reply that is only passed on. An aggregate may stay
-    /// [packed](Reply::Packed).
+    /// Like [`Reply::decode`], but an array, a set or a map may stay [packed](Reply::Packed). Use
+    /// this for a reply that is forwarded without being inspected.
     #[inline]
     pub fn decode_packed(bytes: &[u8]) -> Option<Reply> {
         let packed =

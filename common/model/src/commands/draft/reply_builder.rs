@@ -6,14 +6,14 @@ use super::reply::Reply;
 /// The initial capacity of a [`ReplyBuilder`], which is enough for most replies.
 const FIRST_CAPACITY: usize = 512;
 
-/// Collects the elements of a [`PackedReply`]. Commands add them with
-/// [`Draft::append`](super::Draft::append), which charges their budget.
+/// Collects the elements of a [`PackedReply`]. Commands add elements with
+/// [`Draft::append`](super::Draft::append), which charges the transaction's budget.
 #[derive(Default, Debug)]
 pub struct ReplyBuilder {
     encoded: Vec<u8>,
     /// The number of elements, not counting those of nested aggregates.
     len: usize,
-    /// The number of replies that the nested aggregates still lack.
+    /// The number of elements that are still needed to complete the nested aggregates.
     missing: usize,
     bytes: usize,
 }
@@ -32,7 +32,8 @@ impl ReplyBuilder {
         self.missing += part.elements();
         self.bytes += part.bytes();
         match part {
-            // This is the usual case, and `BufMut` would check the capacity several times.
+            // A short bulk string is the most common part. Write its type code and one-byte length
+            // directly, because `encode` would check the buffer's capacity several times.
             ReplyPart::Bulk(bytes) if bytes.len() < 0x80 => {
                 self.encoded.extend_from_slice(&[6, bytes.len() as u8]);
                 self.encoded.extend_from_slice(bytes);

@@ -26,7 +26,9 @@ const MISSING: Reply = Reply::static_error(
 pub(crate) enum SlotPolicy {
     /// Only keys in the transaction's slot.
     Declared,
-    /// Any key that the shard owns. As in Redis, this applies to scripts that declare no flags.
+    /// Keys in any slot that the shard holds. As in Redis, this applies to scripts that have no
+    /// shebang line or that set `allow-cross-slot-keys`. It also applies to the store's
+    /// housekeeping commands, and to transactions that contain `shards.span`.
     AnyOwned,
 }
 
@@ -44,6 +46,9 @@ impl<'a> Routing<'a> {
         Routing { layout, slot: None, error: None }
     }
 
+    /// Records that the transaction accesses `key`. The first key determines the transaction's
+    /// slot. Fails with `CROSSSLOT` if a later key is in another slot and `policy` does not allow
+    /// that.
     pub(super) fn claim(&mut self, key: &[u8], policy: SlotPolicy) -> Result<(), Reply> {
         let slot = slot_of(key);
         let is_allowed = *self.slot.get_or_insert(slot) == slot

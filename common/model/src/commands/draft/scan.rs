@@ -23,7 +23,8 @@ impl Draft<'_> {
         let prefix = &self.scope().prefix;
         let layout = self.shard_layout().filter(|it| db == 0 && it.may_have_foreign_items());
         let mut visit_if_visible = |key: &[u8], item_type: Option<ItemType>| {
-            // Comparing with an empty prefix is slow on some CPUs, because its pointer is unmapped.
+            // Skip the comparison if the prefix is empty. An empty slice often points to unmapped
+            // memory, which makes `memcmp` slow on some CPUs.
             let is_visible = (prefix.is_empty() || key.starts_with(prefix))
                 && layout.is_none_or(|layout| layout.holds(slot_of(key)));
             if let Some(item_type) = item_type.filter(|_| is_visible) {

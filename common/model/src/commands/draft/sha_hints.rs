@@ -6,14 +6,14 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use xxhash_rust::xxh3::xxh3_64;
 
-/// The number of hints at which all are forgotten. It is twice the number of scripts that a cluster
-/// keeps for `EVAL`.
+/// The maximum number of hints. Inserting into a full cache clears it. The limit is twice the
+/// number of scripts that a cluster caches for `EVAL`.
 const MAX_HINTS: usize = 1000;
 
 /// Maps a fast hash of a script's text to the script's SHA-1.
 ///
-/// A client can make two texts collide, so an entry is only a hint. It is correct if the script
-/// that is stored under the SHA-1 has the same text.
+/// A client can craft two scripts with the same fast hash, so an entry is only a hint. Before using
+/// it, the caller must check that the script stored under that SHA-1 has the same text.
 #[derive(Default, Debug)]
 pub struct ShaHints(BTreeMap<u64, Bytes>);
 

@@ -1,5 +1,5 @@
-//! Applies the [routing](super::routing) checks of a shard to a [`Draft`], and lets it store the
-//! items of slots that are moving in.
+//! The methods of [`Draft`] for shards. They apply the [routing](super::routing) checks, and store
+//! the items of slots that the shard is importing.
 
 use super::budget::BYTES_PER_ITEM;
 use super::effects::Effect;
@@ -37,12 +37,13 @@ impl<'a> Draft<'a> {
         self.route(|routing| keys.try_for_each(|key| routing.claim(key, policy)))
     }
 
-    /// Fails if the shard is not serving clients.
+    /// Fails with `CLUSTERDOWN` if the shard is reserved or suspended.
     pub(crate) fn require_serving(&mut self) -> Result<(), Aborted> {
         self.route(|routing| routing.require_serving())
     }
 
-    /// Fails if the transaction's slot belongs to another shard.
+    /// Fails with `MOVED` if another shard owns the transaction's slot, and with `CLUSTERDOWN` if
+    /// the slot is [missing](crate::shards::Moves::missing).
     pub(crate) fn require_owned_slot(&mut self) -> Result<(), Aborted> {
         self.route(|routing| routing.require_owned_slot())
     }
@@ -53,15 +54,17 @@ impl<'a> Draft<'a> {
         self.routing.as_mut()?.error.take()
     }
 
-    /// Adds `effect` to the transaction's effects as it is. The draft does not see the change, so the
-    /// transaction must not access the item afterward.
+    /// Adds `effect` directly to the transaction's effects, bypassing the draft's record of changed
+    /// items. Later reads would not see the change, so the transaction must not access the item
+    /// afterward.
     pub(crate) fn push_effect(&mut self, effect: Effect<'_>) {
         let before = self.messages.len();
         effect.encode(&mut self.messages);
         self.charge(BYTES_PER_ITEM / 2 + self.messages.len() - before);
     }
 
-    /// Skips `count` CAS tokens, and returns the one after them, for use in an [`Effect`].
+    /// Skips `count` CAS tokens and allocates the next one. Returns that token as an offset from
+    /// [`Draft::last_token`], which is how an [`Effect`] stores it.
     pub(crate) fn token_after(&mut self, count: u32) -> u32 {
         self.tokens += count + 1;
         self.tokens

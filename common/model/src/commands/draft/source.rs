@@ -272,9 +272,11 @@ pub struct ServerInfo {
     /// The memory limit; 0 for none.
     pub memory_limit_bytes: u64,
     pub policy: EvictionPolicy,
-    /// The size of the items for which the disks have space, if the items are close to it.
+    /// The maximum size of the data for which a majority of the voters has disk space. `None` while
+    /// the data is far below that limit.
     pub disk_limit_bytes: Option<u64>,
-    /// On a leader with standbys, the index up to which all of them have its log.
+    /// The highest log index that all standbys have replicated. Only a leader with standbys has
+    /// one.
     pub standbys_index: Option<u64>,
     /// The memory used by cached scripts, which may be evicted.
     pub cached_script_bytes: u64,

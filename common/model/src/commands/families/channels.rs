@@ -25,8 +25,9 @@ use crate::limits::{MAX_CHANNEL_BYTES, MAX_LONG_KEY_BYTES};
 use crate::operation::TopicKind::{self, Channel, Pattern, Shard};
 use crate::operation::{Audience, CHANNELS_DB, ItemType};
 
-/// The keyword with which a port's registration reports how far it has delivered messages. It takes
-/// the place of a topic's kind, because earlier releases ignore kinds that they do not know.
+/// The keyword with which a port's registration reports how far it has delivered messages. It is
+/// sent in the `KIND` position of `channels.register`, because earlier releases ignore kinds that
+/// they do not know.
 pub(crate) const DELIVERED: &str = "delivered";
 
 pub(crate) const COMMANDS: &[Spec] = &[
@@ -339,8 +340,8 @@ fn parse_registration(value: &[u8]) -> Option<(i64, i64)> {
     numbers.next()?.zip(numbers.next()?)
 }
 
-/// Returns the log index up to which a port has promised not to ask for messages again, given the
-/// port's value in the [`PORTS`] hash.
+/// Parses a port's value in the [`PORTS`] hash, and returns the log index up to which the port no
+/// longer needs messages, if it has reported one.
 pub fn delivered_index(value: &[u8]) -> Option<u64> {
     integer(value.split(|byte| *byte == b' ').nth(2)?)?.try_into().ok()
 }

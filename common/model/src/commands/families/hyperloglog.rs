@@ -184,7 +184,8 @@ fn unpack([a, b, c, d, e, f]: [u8; 6]) -> [u8; 8] {
 /// Raises each register of `union` to at least its value in the dense registers `packed`.
 #[multiversion::multiversion(targets("x86_64+avx2"))]
 fn merge_dense(packed: &[u8], union: &mut Registers) {
-    // Blocks keep the unpacked ranks in the fastest cache, and let both loops be vectorized.
+    // Work on blocks of 256 registers (192 packed bytes), so that the unpacked ranks stay in the L1
+    // cache and the compiler can vectorize both inner loops.
     for (block, union) in packed.as_chunks::<192>().0.iter().zip(union.as_chunks_mut::<256>().0) {
         let mut own = [[0; 8]; 32];
         own.iter_mut().zip(block.as_chunks().0).for_each(|(ranks, group)| *ranks = unpack(*group));
@@ -461,8 +462,8 @@ fn estimate(registers: &Registers) -> u64 {
 /// Counts the registers with each rank.
 #[multiversion::multiversion(targets("x86_64+avx2"))]
 fn histogram(registers: &Registers) -> [u32; 64] {
-    // Most registers have one of a few ranks. Counting one rank in a block is a vectorized pass,
-    // which is much faster than incrementing a counter for each register.
+    // The ranks in a block usually span a small range. One vectorized pass for each rank in that
+    // range is much faster than incrementing a counter for each register.
     let mut counts = [0; 64];
     for block in registers.as_chunks::<4096>().0 {
         let lowest = block.iter().fold(u8::MAX, |lowest, rank| lowest.min(*rank));

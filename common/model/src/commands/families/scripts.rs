@@ -187,8 +187,8 @@ pub(super) fn run_with_flags(
     result
 }
 
-/// Checks that this shard owns the keys of a command that a script calls. The script cannot catch a
-/// failure, which cancels the whole transaction.
+/// Checks that this shard holds the keys of a command that a script calls. A failure cancels the
+/// whole transaction, and the script cannot catch it.
 #[inline(never)]
 fn check_routing(draft: &mut Draft<'_>, args: &[Bytes], policy: SlotPolicy) -> Result<(), Aborted> {
     let spec = resolve_command(draft.scope(), args).filter(|it| it.accepts_arg_count(args.len()));
@@ -377,7 +377,8 @@ fn flush(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
 pub(super) struct ScriptFlags(pub(super) u8);
 
 impl ScriptFlags {
-    /// `allow-stale` has no effect, because this store never runs a script on stale data.
+    /// The names of the flags, starting with the lowest bit. `allow-stale` has no effect, because
+    /// this store never runs a script on stale data.
     const NAMES: [&str; 5] =
         ["no-writes", "allow-oom", "allow-stale", "no-cluster", "allow-cross-slot-keys"];
 

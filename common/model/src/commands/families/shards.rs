@@ -6,14 +6,18 @@
 //! | `shards.set TOKEN LAYOUT` | `OK`, if the current layout has this [token](Layout::token) |
 //! | `shards.span` | `OK` |
 //! | `shards.next TICKET ANSWER` | a ticket, a target, a [message] and its data, or nil |
-//! | `shards.receive MESSAGE DATA` | the target's answer as JSON |
+//! | `shards.receive MESSAGE DATA` | the target's [`Answer`] as JSON |
 //!
-//! An empty `LAYOUT` removes the record. A transaction that contains `shards.span` may access keys
-//! in any of the shard's slots. The store's own tools use this to copy many keys at once.
+//! `shards.set` with an empty `LAYOUT` removes the layout. A
+//! [`Branch`](crate::transaction::ReplyShape::Branch) transaction that contains `shards.span` may
+//! access keys in any of the shard's slots. The store's own tools use this to copy many keys at
+//! once.
 //!
-//! While slots move, a load balancer of the source fetches each message with `shards.next`, and
-//! delivers it with `shards.receive`. Its next call returns the answer under the message's ticket.
-//! A leader that has messages to send answers `shards.next` itself, without running it.
+//! During a slot move, a load balancer of the source shard relays the messages. It fetches a
+//! message from the source's leader with `shards.next`, and delivers it to the target with
+//! `shards.receive`. Its next `shards.next` passes the target's reply back, together with the
+//! *ticket* that identifies the message. A leader with a move in progress intercepts `shards.next`,
+//! so the implementation in this module only ever replies with nil.
 //!
 //! [message]: crate::shards::messages
 
@@ -60,8 +64,8 @@ pub(crate) const COMMANDS: &[Spec] = &[
 
 const FLAGS: u64 = ADMIN | ANY_KEY | FULL_PERMISSIONS | INTERNAL | since(SHARDS);
 
-/// Returns the answer, as JSON, that a reply to [`RECEIVE_MESSAGE`] stands for. An error, such as that
-/// of the memory limit, is a refusal.
+/// Converts the target's reply to [`RECEIVE_MESSAGE`] into an [`Answer`] as JSON. An error reply,
+/// such as `OOM`, becomes [`Answer::Refused`].
 pub fn answer_in(reply: Reply) -> Bytes {
     let why = match reply {
         Reply::Bulk(answer) => return answer,

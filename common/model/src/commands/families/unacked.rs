@@ -14,9 +14,10 @@
 //! it. The first settlement removes the tag, so retries are harmless. `INDOUBT` lists the pops that
 //! are in doubt, or settles them on behalf of their node.
 //!
-//! When a slot moves to another shard, its pops stay where their nodes will settle them. A pop that
-//! is requeued after that is only marked. The leader sends the marked pops and those in doubt to the
-//! new owner, which [adopts](adopt) them.
+//! When a slot moves to another shard, its unacknowledged pops stay on the old shard at first,
+//! because their nodes send the settlements there. The old shard no longer owns the key, so
+//! requeuing such a pop only [marks](UnackedPop::is_requeued) it. The old shard's leader sends the
+//! marked pops and those in doubt to the new owner, which [adopts](adopt) them.
 
 use std::cmp::Reverse;
 use std::ops::Range;
@@ -219,7 +220,8 @@ pub struct UnackedPop<'a> {
     pub db: Db,
     /// Where the elements were taken from.
     pub origin: Origin,
-    /// Whether the elements must return to their key, which belongs to another shard by now.
+    /// Whether the pop was requeued after its key had moved to another shard. That shard must
+    /// return the elements to the key.
     pub is_requeued: bool,
     /// The key of the list or sorted set.
     pub key: &'a [u8],
@@ -269,7 +271,8 @@ impl<'a> UnackedPop<'a> {
         })
     }
 
-    /// Appends the pop with its tag, as another shard expects it.
+    /// Appends the pop and its tag to `out`, in the format of a
+    /// [`Pops`](crate::shards::messages::Body::Pops) message.
     pub fn export(&self, out: &mut Vec<u8>) {
         put_number(self.tag, out);
         put_bytes(&self.encode(), out);
@@ -344,7 +347,9 @@ fn pack(parts: &[Reply], out: &mut Vec<u8>) {
 /// Forgets the pops whose tags are in `acked`, and returns the elements of those in `requeued` to
 /// their keys. Returns the number of pops that were settled.
 ///
-/// A requeued pop stays in the hash if its key now has a different type.
+/// A requeued pop stays in the hash, and does not count as settled, if its key now has a different
+/// type. If this shard does not hold the key's slot, the pop stays in the hash and is
+/// [marked](UnackedPop::is_requeued), which counts as settled.
 fn settle_pops(draft: &mut Draft<'_>, acked: &[u64], requeued: &[u64]) -> Result<usize, Reply> {
     let mut unacked = open(draft)?;
     let mut settled = Vec::from(acked);
@@ -377,8 +382,12 @@ fn settle_pops(draft: &mut Draft<'_>, acked: &[u64], requeued: &[u64]) -> Result
     save(draft, unacked).map(|()| count)
 }
 
-/// Takes over the [exported](UnackedPop::export) pops in `data`, except for those that the hash
-/// `seen` lists. Requeued pops return to their keys, and the others stay in doubt.
+/// Takes over the pops in `data`, which another shard has [exported](UnackedPop::export). The
+/// elements of a requeued pop return to their key, unless the key now has a different type. All
+/// other pops are added to this shard's unacknowledged pops.
+///
+/// `seen` is the key of a hash with the tags that have already been taken over. Those pops are
+/// skipped, so a repeated message has no effect.
 pub(super) fn adopt(draft: &mut Draft<'_>, mut data: &[u8], seen: &Bytes) -> Result<(), Reply> {
     let mut seen = draft.within(CHANNELS_DB, |draft| draft.open::<Hash>(seen))?;
     let mut unacked = open(draft)?;

@@ -182,7 +182,7 @@ fn every_command_behaves_as_its_spec_declares() {
     assert!(never_succeeded.remove("save") && never_succeeded.remove("changes.keys"));
     // No random argument is a payload with a valid checksum.
     assert!(never_succeeded.remove("restore"));
-    // No random argument is a shard layout or a message of another shard.
+    // Random arguments never form a valid shard layout or slot move message.
     assert!(never_succeeded.remove("shards.set") && never_succeeded.remove("shards.receive"));
     // No random argument is a library or the name of one.
     let of_functions =

@@ -162,7 +162,7 @@ fn eval_uses_a_hint_only_if_the_stored_script_has_its_text() {
     let first = eval(&store, &mut lines);
     assert!(eval(&store, &mut lines).work_bytes < first.work_bytes);
 
-    // This is the state after a script whose fast hash is the same.
+    // Simulate a collision with another script that has the same fast hash.
     lines.0.insert(b"ping", other_sha);
     eval(&store, &mut lines);
 

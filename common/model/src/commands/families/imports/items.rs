@@ -1,7 +1,9 @@
-//! Turns the [records](crate::shards::records) of a source into effects.
+//! Converts the item [records](crate::shards::records) that a source sends into effects on the
+//! target.
 //!
-//! A tree that arrives in several pieces is assembled under one internal key, and moves to its own
-//! key with the last piece. Database 0 therefore never holds half of a collection.
+//! A tree (a large collection or a chunked string) that arrives in several pieces is assembled
+//! under the internal key [`STAGED`], and moves to its real key with the last piece. Database 0
+//! therefore never holds a partial tree.
 
 use bytes::Bytes;
 use collections::Splices;
@@ -12,17 +14,19 @@ use crate::operation::{CHANNELS_DB, Db, ItemType, SCRIPTS_DB};
 use crate::shards::records::{Content, Head, Piece, Record};
 use crate::shards::{Slots, slot_of};
 
-/// The key of the incomplete tree, in [`CHANNELS_DB`].
+/// The key in [`CHANNELS_DB`] under which a tree is assembled until its last piece arrives.
 pub(super) static STAGED: Bytes = Bytes::from_static(b"import-tree");
 
 /// The incomplete tree is stored as a list, because any sequence of entries is a valid list.
 const STAGED_HEAD: Head = Head { item_type: ItemType::List, flags: 0, deadline_ms: 0 };
 
-/// Stores the records in `data`. Returns the keys of the trees whose base this shard does not have,
-/// for example because it has expired here.
+/// Stores the records in `data`. Returns the keys of the trees that the source must send again in
+/// full, because this shard lacks the version that their splices apply to. That happens, for
+/// example, if the item has expired here.
 ///
 /// # Errors
-/// Fails without any change if a record is invalid or its key is not in `slots`.
+/// Fails without any change if a record is invalid, or if a record other than a script has a key
+/// outside `slots`.
 pub(super) fn store(
     draft: &mut Draft<'_>,
     slots: &Slots,

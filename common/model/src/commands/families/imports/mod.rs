@@ -1,7 +1,9 @@
-//! How a shard handles the [messages](crate::shards::messages) of a shard that gives it slots.
+//! The target's side of a slot move, which handles the source's
+//! [messages](crate::shards::messages).
 //!
-//! The layout records the stage of an import. Everything that changes with each message is kept in
-//! [`CHANNELS_DB`], so that the settings change only a few times per move.
+//! The layout, which is a setting, records only the stage of an import. The state that changes with
+//! every message is stored as items in [`CHANNELS_DB`], so that the settings change only a few
+//! times per move.
 
 mod items;
 
@@ -23,20 +25,22 @@ use crate::shards::{Epoch, Grant, Import, ImportStage, Layout, Slots, Stage};
 /// The key of the import's [`Progress`], as JSON.
 static PROGRESS: Bytes = Bytes::from_static(b"import-progress");
 
-/// The key of a hash whose fields are the tags of the pops that the import has taken over.
+/// The key of a hash whose fields are the delivery tags of the unacknowledged pops that the import
+/// has taken over. It keeps a repeated message from requeuing a pop twice.
 static ADOPTED: Bytes = Bytes::from_static(b"import-pops");
 
 /// The maximum number of CAS tokens that one transaction skips.
 const MAX_SKIPPED_TOKENS: u32 = u32::MAX / 2;
 
-/// The last copy that the import has stored, and the answer to it.
+/// The sequence number of the last stored `Copy` message, and the keys that were reported as
+/// outdated in the reply. A duplicate of that message gets the same reply.
 #[derive(Default, Serialize, Deserialize)]
 struct Progress {
     number: u64,
     outdated: Vec<Vec<u8>>,
 }
 
-/// `shards.receive MESSAGE DATA`.
+/// Implements `shards.receive MESSAGE DATA`, which replies with an [`Answer`] as JSON.
 pub(super) fn receive(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
     let message: Message = serde_json::from_slice(&args[1]).or(Err(SYNTAX_ERROR))?;
     let is_addressed = |it: &&Layout| (it.deployment, it.own) == (message.deployment, message.to);
@@ -59,7 +63,8 @@ fn later(why: &str) -> Answer {
     Answer::Later(why.to_owned())
 }
 
-/// A shard that is handling one message. Changes to `layout` are recorded afterward.
+/// The target shard while it handles one message. `layout` is a working copy, which [`receive`]
+/// stores afterward if it has changed.
 struct Target<'a, 'b> {
     draft: &'a mut Draft<'b>,
     layout: Layout,
@@ -116,6 +121,7 @@ impl Target<'_, '_> {
         self.draft.now_ms().cast_unsigned()
     }
 
+    /// Returns this shard's replicated clock minus Unix time.
     fn offset_ms(&self) -> u64 {
         self.draft.deadline_after(0) - 1
     }
@@ -150,7 +156,8 @@ impl Target<'_, '_> {
             return Ok(Answer::Refused(why));
         }
 
-        // The source has logged this attempt, so it can no longer complete an earlier one.
+        // The source has logged this attempt, so it can no longer hand over an earlier one. Any
+        // earlier import can therefore be discarded.
         let moves = &mut self.layout.moves;
         moves.end_import();
         if moves.export.as_ref().is_some_and(|export| export.transfer.slots.overlaps(slots)) {
@@ -170,7 +177,8 @@ impl Target<'_, '_> {
         Ok(ready)
     }
 
-    /// Returns why this shard cannot take `slots` from a shard with these `requirements`.
+    /// Returns the reason why this shard cannot take `slots` from a source with these
+    /// `requirements`, or `None` if it can.
     fn obstacle(
         &mut self,
         slots: &Slots,
@@ -237,14 +245,18 @@ impl Target<'_, '_> {
             self.layout.moves.moved_at_ms = self.unix_ms();
             return Answer::Done;
         }
+        // The message is a duplicate if the slots already have a grant from this attempt or a later
+        // one. The exception is a grant to the source at `epoch + 1`, which means that the source
+        // has taken the slots back.
         let is_returned = |it: &Grant| (it.shard, it.epoch) == (from, epoch + 1);
         let passed_on = self.layout.slots.slots_where(|it| it.epoch >= epoch && !is_returned(it));
         if slots.overlaps(&(&passed_on - &self.layout.moves.missing)) {
             return Answer::Done;
         }
 
-        // Only a restore can have removed the import. The source may still have the items, and then
-        // takes the slots back.
+        // The source handed the slots over only after the import was prepared, so this shard must
+        // have been restored or replaced since then. Decline, so that the source takes the slots
+        // back.
         if self.import().is_some() {
             self.layout.moves.end_import();
         }
@@ -262,7 +274,8 @@ impl Target<'_, '_> {
             return later("its standbys are behind");
         }
 
-        // The import may be an earlier attempt, if the source has called this one off before it began.
+        // The import may belong to an earlier attempt, if the source called off the current one
+        // before its `Begin` arrived.
         let Message { from, epoch, .. } = *self.message;
         let moves = &mut self.layout.moves;
         moves.last_epoch = epoch.max(moves.last_epoch);
@@ -291,7 +304,8 @@ impl Target<'_, '_> {
     }
 }
 
-/// Returns why the shard has no space for `bytes` more bytes of items, if it has none.
+/// Returns a message that names the exceeded memory or disk limit if `bytes` more bytes of items do
+/// not fit on this shard, or `None` if they fit.
 fn lacks_capacity(draft: &Draft<'_>, bytes: u64) -> Option<String> {
     let facts = draft.facts();
     let [has_limit, evicts] = [facts.memory_limit_bytes > 0, facts.policy.evicts()];

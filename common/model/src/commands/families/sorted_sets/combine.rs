@@ -223,7 +223,7 @@ impl Combination {
     }
 
     fn union(&self, draft: &mut Draft<'_>) -> Result<Vec<Scored<'_>>, Reply> {
-        // The seed keeps clients from choosing members that collide.
+        // A random seed prevents clients from choosing members whose hashes collide.
         let seed = draft.random();
         let hash = |member: &[u8]| xxh3_64_with_seed(member, seed);
         let largest = self.inputs.iter().map(Input::len).max().unwrap_or(0);
@@ -262,8 +262,9 @@ impl Combination {
         Ok(Some(score))
     }
 
-    /// Returns a member's score after the next input, in which it has the weighted score `next`.
-    /// Returns `None` if that input excludes the member from an intersection or difference.
+    /// Combines a member's score so far with its weighted score in the next input. `next` is `None`
+    /// if that input lacks the member. Returns `None` if the member is not part of the intersection
+    /// or difference.
     #[inline]
     fn combine(&self, so_far: f64, next: Option<f64>) -> Option<f64> {
         match (self.operation, next) {

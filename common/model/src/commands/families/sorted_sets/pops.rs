@@ -25,8 +25,8 @@ impl End {
         }
     }
 
-    /// Removes up to `count` members, and returns an array of the elements of `reply` followed by
-    /// those members.
+    /// Removes up to `count` members and appends them to `reply`, which may already have elements.
+    /// Returns `reply` as an array.
     fn pop(
         self,
         draft: &mut Draft<'_>,
