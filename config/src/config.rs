@@ -149,7 +149,8 @@ impl Config {
         self.values.get(key.name).map(|value| &*value.text)
     }
 
-    /// Returns these options without those that only one node can have, such as ports.
+    /// Returns a copy without the exclusive options, such as ports, whose values only one node of a
+    /// host can use.
     #[must_use]
     pub fn without_exclusive(&self) -> Config {
         let mut shared = self.clone();
@@ -159,8 +160,9 @@ impl Config {
         shared
     }
 
-    /// Copies the options that are not set here from `other`, the options of a node of another
-    /// cluster. Addresses and other options that are specific to that node are skipped.
+    /// Fills in unset options from `other`, which holds the options of a node of another cluster.
+    /// Skips the options that apply only to that node or its cluster: addresses, exclusive options,
+    /// `--expect` and `--standby`. Also skips the options of the command itself.
     pub fn inherit(&mut self, other: &Config) {
         for (option, value) in other.iter() {
             let is_shared = matches!(option.scope, Scope::Node | Scope::Only(_))

@@ -209,7 +209,9 @@ impl Staging {
         let kept = &item.key[..item.key.len().min(MAX_PREFIX_BYTES - suffix_bytes)];
         let mut key = [kept, STAGING_MARKER.as_bytes(), &[b'0'; DIGITS]].concat();
 
-        // A shard accepts the temporary key only if it is in the same slot as the final one.
+        // A shard accepts the temporary key only if it is in the same slot as the final key, so try
+        // random suffixes until the slots match. Without a hash tag, that takes 16,384 attempts on
+        // average.
         let slot = slot_of(&item.key);
         let digits = key.len() - DIGITS;
         loop {

@@ -205,8 +205,8 @@ fn reorderable_prefix_len(records: &[Record]) -> usize {
     records.iter().take_while(|record| keys.insert((record.db(), record.key()))).count()
 }
 
-/// Stores plain strings with meta commands. Returns those that need a transaction instead, because
-/// the store is a shard.
+/// Stores plain strings with memcached meta commands. A shard refuses those commands, so this
+/// returns the entries that the caller must store with transactions instead.
 async fn store_plain(
     cluster: &Cluster,
     entries: Vec<Entry>,

@@ -1,8 +1,8 @@
-//! What the [shards](model::shards) of a deployment tell each other, and what the status shows
-//! about them.
+//! The messages that the [shards](model::shards) of a deployment exchange, and the description of
+//! each shard in the status.
 //!
 //! Each load balancer keeps a link to one load balancer of every other shard. Both ends exchange
-//! [`Greeting`]s over it. Nothing in a greeting can give a shard further slots.
+//! [`Greeting`]s over it. A greeting can never make its receiver the owner of additional slots.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -25,13 +25,13 @@ pub struct Greeting {
 /// A load balancer's description of its own shard.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct ShardReport {
-    /// The shard with all of its hosts. Those that are serving come first.
+    /// The shard's entry in the layout, with all of its hosts. The serving hosts come first.
     pub member: Member,
-    /// The grants of the slots that the shard owns.
+    /// The slots that the shard owns, with the epoch of each range.
     pub grants: Vec<Grant>,
-    /// The shard's part in moving slots.
+    /// The state of the shard's slot moves.
     pub moves: MoveStatus,
-    /// The number of hosts that are serving.
+    /// The number of serving hosts, which are the first ones in `member.hosts`.
     pub live_hosts: usize,
     /// Whether the sender is cut off from the rest of its shard, so that this report is outdated.
     pub is_cut_off: bool,
@@ -64,7 +64,7 @@ pub enum ShardState {
 }
 
 impl ShardState {
-    /// Returns the state in words.
+    /// Returns the state's name as it is shown to operators.
     pub fn name(self) -> &'static str {
         match self {
             ShardState::Serving => "serving",
@@ -82,13 +82,13 @@ impl ShardState {
 pub struct ShardUsage {
     /// The number of keys.
     pub keys: u64,
-    /// The memory of the keys and values.
+    /// The memory used by the keys and values.
     pub memory_bytes: u64,
     /// The memory limit, or 0 if there is none.
     pub limit_bytes: u64,
-    /// The recent rate of keys read.
+    /// The number of keys read per second, measured over the last few seconds.
     pub reads_per_second: u64,
-    /// The recent rate of writes.
+    /// The number of writes per second, measured over the last few seconds.
     pub writes_per_second: u64,
 }
 
@@ -105,33 +105,35 @@ pub struct ShardStatus {
     pub state: ShardState,
     /// The slots that the shard owns.
     pub slots: Vec<SlotRange>,
-    /// The shard's part in moving slots.
+    /// The state of the shard's slot moves.
     pub moves: MoveStatus,
     /// The client addresses of the shard's load balancers, starting with the master.
     pub hosts: Vec<SocketAddr>,
     /// The shard's data and traffic, unless it is unreachable.
     pub usage: Option<ShardUsage>,
-    /// The ids of the shard's warnings and critical findings, except those about other shards.
+    /// The ids of the shard's warnings and critical findings, except for those about sharding. See
+    /// [`problems_of_shard`](crate::health::problems_of_shard).
     pub problems: Vec<String>,
     /// The settings in which the shard differs from the one that produced the status. `users`
     /// stands for the users and their permissions.
     pub differing_settings: Vec<String>,
 }
 
-/// A shard's part in moving slots. See [`Moves`](model::shards::Moves).
+/// The state of a shard's slot moves, as a summary of its [`Moves`](model::shards::Moves).
 #[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
 #[serde(default)]
 pub struct MoveStatus {
     /// The transfers from this shard that are not complete, starting with the current one.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub transfers: Vec<Transfer>,
-    /// The progress of the current transfer, as its leader reports it.
+    /// The progress of the current transfer, as reported by this shard's leader.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub progress: Option<MoveProgress>,
-    /// Why the last move from this shard was given up.
+    /// The reason why the last move from this shard was aborted.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub failure: Option<String>,
-    /// The slots whose items were lost in a restore, and that the shard does not serve.
+    /// The slots that the shard owns but does not serve, because it was restored from a backup
+    /// taken before it received them.
     #[serde(skip_serializing_if = "Slots::is_empty")]
     pub missing: Slots,
     /// When the shard last gave away or received slots, in Unix milliseconds, or 0.
@@ -154,11 +156,11 @@ impl MoveStatus {
     }
 }
 
-/// How far a leader has come with a transfer.
+/// The progress of a transfer of slots, as reported by the source shard's leader.
 #[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
 pub struct MoveProgress {
     /// An estimate, which reaches 100 when the slots are handed over.
     pub percent: u8,
-    /// Why the target is holding up the transfer, if it is.
+    /// The reason why the transfer is waiting for the target shard, if it is.
     pub waits_for: Option<String>,
 }

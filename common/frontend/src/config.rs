@@ -66,7 +66,8 @@ const _: () = assert!(
 /// The maximum number of bytes written to one client before yielding to others. Writing this much
 /// takes a fraction of a millisecond.
 ///
-/// The additional 4 KiB keep the headers of 256 KiB of values from needing another write.
+/// This is 256 KiB plus 4 KiB, so that 256 KiB of values and their protocol headers fit in a single
+/// write.
 pub(crate) const QUANTUM_BYTES: usize = 260 * 1024;
 
 /// The maximum default thread count. The node's main loop cannot keep more threads busy.

@@ -23,7 +23,7 @@
 //! | `last_exit` | why a node exited on its own |
 //! | `launcher` | how the nodes were started, and advice that matches |
 //! | `owner` | the user that a directory belongs to |
-//! | `shards` | the data directories of further shards |
+//! | `shards` | the nested data directories of the second and later shards |
 //! | `acting_user` | the user that commands run by root switch to |
 
 pub mod acting_user;

@@ -1,7 +1,7 @@
 //! The data directories of a deployment that runs on one machine.
 //!
-//! The first shard uses the data directory itself. Each further shard has a data directory of its
-//! own inside it, such as `shard-2`.
+//! The first shard uses the data directory itself. The others are called *further shards*. Each of
+//! them has its own data directory inside the first one, such as `shard-2`.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -15,17 +15,19 @@ use crate::output::CommandResult;
 const REMOVED_FILE: &str = "removed";
 
 impl DataDir {
-    /// Returns whether `path` is named like the data directory of a further shard.
+    /// Returns whether the last component of `path` is `shard-N`, where N is at least 2.
     pub fn is_shard_name(path: &Path) -> bool {
         shard_number(path).is_some()
     }
 
-    /// Iterates over the data directories of the further shards, except for removed ones.
+    /// Iterates over the nested `shard-N` data directories in ascending order, except for those of
+    /// removed shards.
     pub fn further_shards(&self) -> impl Iterator<Item = DataDir> + use<> {
         self.shard_dirs().filter(|shard| !shard.dir.join(REMOVED_FILE).exists())
     }
 
-    /// Iterates over the data directories of all further shards, in the order of their numbers.
+    /// Iterates over the nested `shard-N` data directories in ascending order, including those of
+    /// removed shards.
     pub fn shard_dirs(&self) -> impl Iterator<Item = DataDir> + use<> {
         let entries = std::fs::read_dir(&self.dir).into_iter().flatten().flatten();
         let dirs = entries.map(|entry| entry.path()).filter(|path| path.is_dir());
@@ -33,13 +35,13 @@ impl DataDir {
         BTreeMap::from_iter(numbered).into_values()
     }
 
-    /// Returns the number in the name of a further shard's data directory.
+    /// Returns N if this data directory is named `shard-N`.
     pub fn shard_number(&self) -> Option<u16> {
         shard_number(&self.dir)
     }
 
-    /// Returns the data directory of a further shard. Creates it, or takes that of a removed shard
-    /// into use again, if necessary.
+    /// Returns the nested data directory `shard-{number}`, creating it if necessary. If the
+    /// directory is marked as removed, the mark is deleted so that the directory is used again.
     pub fn create_shard(&self, number: u16) -> CommandResult<DataDir> {
         let shard = DataDir::create(&self.dir.join(format!("shard-{number}")))?;
         let mark = shard.dir.join(REMOVED_FILE);
@@ -59,15 +61,16 @@ impl DataDir {
             .with_context(|| format!("cannot write {}", mark.display()))?)
     }
 
-    /// Returns the data directories of all other shards on this machine.
+    /// Returns the data directories of all other shards that live in the same top-level data
+    /// directory as this one, including removed shards.
     pub(crate) fn sibling_shards(&self) -> Vec<DataDir> {
         let first = self.first_shard();
         let further = first.as_ref().unwrap_or(self).shard_dirs();
         further.filter(|shard| shard.dir != self.dir).chain(first).collect()
     }
 
-    /// If this is a further shard without a cluster key, links to that of the first shard. A
-    /// rotation of that key then covers all shards.
+    /// If this is a further shard without a cluster key, creates a symbolic link to the first
+    /// shard's key. Rotating that key then affects all shards.
     pub(super) fn link_shared_key(&self) -> CommandResult {
         let link = self.own_key_file();
         if self.first_shard().is_some_and(|it| it.own_key_file().exists()) && !link.exists() {

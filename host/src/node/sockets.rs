@@ -267,8 +267,8 @@ pub struct Reserved {
 }
 
 impl Reserved {
-    /// Returns the reservations of all stopped nodes in the data directory except `own`,
-    /// including those of its other shards.
+    /// Returns the reservations of all stopped nodes except `own`, in the data directory and in the
+    /// directories of its sibling shards.
     pub fn others(data_dir: &DataDir, own: &Node) -> CommandResult<Vec<Reserved>> {
         let shards = data_dir.sibling_shards();
         let of_shards = shards.iter().flat_map(|shard| shard.nodes().unwrap_or_default());
@@ -276,7 +276,8 @@ impl Reserved {
         let reserved = nodes.filter(|node| node.running_pid().is_none()).filter_map(|node| {
             let settings = node.settings_or_warn()?;
             // No other node knows a server that never registered, so its addresses are not
-            // reserved. Another shard's server may have been restored, which fixes its addresses.
+            // reserved. The servers of other shards are an exception: such a server may have been
+            // restored and not started yet, and the addresses of a restored server cannot change.
             let is_known = node.dir.parent() != Some(data_dir.dir())
                 || !matches!(&settings, Settings::Server(server) if !server.registered);
             let client = settings.client();

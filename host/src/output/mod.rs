@@ -104,7 +104,8 @@ impl Failure {
         failures.iter().map(|failure| &*failure.message).collect::<Vec<_>>().join("\n")
     }
 
-    /// Fails with the messages of all `failures` and the exit status of the first, if there are any.
+    /// Returns `Ok` if `failures` is empty. Otherwise, returns one failure with all of their
+    /// messages and the exit status of the first.
     pub fn combine(failures: Vec<Failure>) -> CommandResult {
         let message = Failure::join_messages(&failures);
         failures.into_iter().next().map_or(Ok(()), |first| Err(Failure { message, ..first }))

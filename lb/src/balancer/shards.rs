@@ -1,9 +1,10 @@
 //! Tracks the other [shards](model::shards) of the deployment: where their hosts are, and whether
 //! they serve.
 //!
-//! The layout in the cluster's log records where each shard was last seen, and servers use that for
-//! `MOVED`. A load balancer has fresher knowledge from the [`Greeting`]s of other shards, and uses
-//! it for `CLUSTER`. The shard's master also [records](Balancer::layout_to_record) it in the log.
+//! The layout in the cluster's log records the last known hosts of each shard, and servers use it
+//! for `MOVED` replies. A load balancer has more recent information from the [`Greeting`]s of other
+//! shards, and uses it for `CLUSTER` replies. The shard's master load balancer also
+//! [records](Balancer::layout_to_record) that information in the log.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -20,7 +21,7 @@ use super::Balancer;
 /// How often a load balancer greets each other shard.
 pub const GREETING_INTERVAL: Duration = Duration::from_millis(500);
 
-/// A link to another shard is given up after this long without a reply.
+/// A link to another shard is closed after this long without a reply.
 pub const GREETING_TIMEOUT: Duration = Duration::from_millis(1500);
 
 /// A shard counts as unreachable after this long without a report. That leaves time to try its
@@ -35,9 +36,10 @@ const RATE_INTERVAL: Duration = Duration::from_secs(2);
 pub(super) struct ShardTracker {
     /// The latest report of each other shard, and when it arrived.
     reports: BTreeMap<ShardId, (Duration, ShardReport)>,
-    /// The cluster that has replaced this one as its shard, if another shard has named one.
+    /// The newer layout entry for this shard, if another shard has reported one. It means that this
+    /// cluster has been replaced by another one, or removed.
     successor: Option<Member>,
-    /// The fingerprints of this cluster's settings, and the version of those settings.
+    /// The version of this cluster's settings, and the fingerprints computed from that version.
     fingerprints: (u64, BTreeMap<String, u64>),
     /// The time of the last measurement, and the total reads and writes at that time.
     measured: Option<(Duration, [u64; 2])>,
@@ -65,8 +67,9 @@ impl Balancer {
     /// Handles another shard's greeting. `is_dialed` is whether this load balancer opened the link.
     ///
     /// # Errors
-    /// Fails if the sender is not the cluster that acts as another shard of this deployment. After
-    /// replying, the caller should look for another host.
+    /// Fails if the sender is not another shard of this deployment, has been replaced by another
+    /// cluster, or is cut off from its own shard. If the caller opened the link, it should then try
+    /// another host.
     pub fn handle_greeting(&mut self, greeting: Greeting, is_dialed: bool) -> Result<(), String> {
         let layout = self.established_layout().cloned().ok_or("this cluster is not a shard")?;
         let Greeting { deployment, report, receiver } = greeting;
@@ -80,8 +83,9 @@ impl Balancer {
             tracker.successor = Some(successor);
         }
 
-        // A suspended copy has the claim of the cluster that it was copied from. Its report is
-        // useful for the status, but must not displace the reports of that cluster.
+        // Ignore the report if a higher claim to this shard is known. A suspended copy, such as a
+        // restored shard, keeps the claim that its original had. Its report is useful for the
+        // status, but must not displace that of a cluster with a higher claim.
         let known = tracker.reports.get(&id);
         let claims = layout.member(id).into_iter().chain(known.map(|(_, it)| &it.member));
         if claims.map(Member::claim).max() > Some(report.member.claim()) {
@@ -91,8 +95,9 @@ impl Balancer {
             return Err("the peer is cut off from its shard".to_owned());
         }
 
-        // The hosts of a shard may briefly disagree about the master, so follow only one of them.
-        // The others matter if that one is gone, or if the shard has moved to new addresses.
+        // The hosts of a shard may briefly disagree about their master, so prefer the reports of
+        // the host that this load balancer has dialed. Accept those of other hosts only if there is
+        // no recent report, because that host is gone or the shard has moved to new addresses.
         let is_fresh = known.is_some_and(|(at, _)| self.now < *at + GREETING_TIMEOUT);
         if is_dialed || !is_fresh {
             tracker.reports.insert(id, (self.now, report));
@@ -100,8 +105,9 @@ impl Balancer {
         Ok(())
     }
 
-    /// Returns the addresses at which to look for `shard`, and its DNS names. The master comes last,
-    /// because another host can report at once when the master fails.
+    /// Returns the UDP addresses to dial for `shard`, in order, and its DNS names. The shard's
+    /// master comes after its other hosts, because a link to another host survives the master's
+    /// failure and can report it immediately.
     pub fn shard_addresses(&self, shard: ShardId) -> (Vec<SocketAddr>, Vec<String>) {
         let recorded = self.established_layout().and_then(|layout| layout.member(shard));
         let reported = self.shard_tracker.reports.get(&shard).map(|(_, report)| &report.member);
@@ -116,7 +122,8 @@ impl Balancer {
         (addresses, recorded.map(|member| member.names.clone()).unwrap_or_default())
     }
 
-    /// Returns `recorded` with only the hosts that are serving, as far as they are known.
+    /// Returns `recorded`, updated with the hosts and slots that the other shards have reported.
+    /// For this shard and each shard that has reported, only the serving hosts are listed.
     pub fn current_layout(&self, recorded: &Layout) -> Layout {
         let mut layout = recorded.clone();
         for report in self.serving_reports() {
@@ -146,7 +153,8 @@ impl Balancer {
         grants.for_each(|grant| layout.learn_grant(*grant));
         layout.members[usize::from(layout.own) - 1].hosts = self.own_hosts().0;
 
-        // The order of the replicas changes whenever one of them restarts, and is not worth a write.
+        // Ignore the order of the replica load balancers. It changes whenever one of them restarts,
+        // which does not justify a write to the log.
         let essentials = |it: &Member| {
             (it.generation, it.cluster.clone(), it.hosts[0], BTreeSet::from_iter(it.hosts.clone()))
         };
@@ -156,7 +164,8 @@ impl Balancer {
             .then_some(layout)
     }
 
-    /// Returns whether this load balancer should carry the leader's messages to another shard.
+    /// Returns whether this load balancer should act as the *courier*, which relays the leader's
+    /// messages to the target shard of a slot move. The master does so while a move is in progress.
     pub fn is_courier(&self) -> bool {
         let has_export = self.established_layout().is_some_and(|it| it.moves.export.is_some());
         has_export && !self.shard().is_replica()
@@ -195,7 +204,8 @@ impl Balancer {
         self.shard_tracker.problems = problems;
     }
 
-    /// Updates the values that this load balancer reports about its own shard.
+    /// Updates the settings fingerprints and request rates that this load balancer reports about
+    /// its own shard.
     pub(super) fn measure_shard(&mut self) {
         let settings = self.cluster_settings().0;
         if settings.recorded_layout().is_none() {

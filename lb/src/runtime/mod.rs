@@ -416,7 +416,8 @@ impl EventLoop {
                 master.map(|at| MasterWatch::at_client_port(at, self.inputs.clone()));
         }
         self.reach.update(self.started.elapsed(), &routes, &balancer, self.sentinel.as_ref());
-        // The Pub/Sub hub must know all shards before the settings let it serve subscribers.
+        // Update the links first, because that adds the other shards to the Pub/Sub hub. The hub
+        // must know all of them before the new settings allow it to serve subscribers.
         self.shard_links.update(&balancer);
         let (settings, are_newest) = balancer.cluster_settings();
         self.access.set_settings(settings, are_newest);

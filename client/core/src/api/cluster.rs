@@ -131,8 +131,8 @@ impl Cluster {
         Cluster { pool: Arc::new(self.pool.another(options)), spans_slots: self.spans_slots }
     }
 
-    /// Returns a client whose transactions may combine keys of different slots, as long as one shard
-    /// owns all of them. This is for copying data, where the keys are unrelated.
+    /// Returns a client whose transactions may combine keys of different slots, as long as one
+    /// shard owns all of them. This is for copying data, where the keys are unrelated.
     #[doc(hidden)]
     #[must_use]
     pub fn for_bulk_transfer(&self) -> Self {

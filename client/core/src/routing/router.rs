@@ -355,8 +355,9 @@ impl Router {
             }
         }
 
-        // A server closes the connection instead of refusing a batch that has only `get` requests,
-        // because some clients take an error for a miss. Another request makes it give its reason.
+        // If a batch has only `get` requests, a server refuses it by closing the connection,
+        // because some clients mistake an error reply for a miss. After such a close, append a
+        // `version` request, so that the server replies with the reason for the refusal instead.
         let asks_for_reason = attempts.was_closed
             && calls.iter().all(|call| matches!(call.expect(), Expect::Values { .. }));
 

@@ -26,14 +26,16 @@ impl SlotFilter {
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub struct Primary {
-    /// The primary's address, with the login and TLS setting of the node that named it.
+    /// The primary's address, with the login and TLS setting of the URL through which it was
+    /// discovered.
     pub url: Url,
     /// The slots that the primary owns.
     pub slots: Vec<SlotRange>,
 }
 
 impl Primary {
-    /// Describes a server that is not part of a Redis Cluster, and so may have keys of any slot.
+    /// Describes a server that is copied on its own, and is therefore assumed to have keys of any
+    /// slot.
     pub fn standalone(url: Url) -> Self {
         Primary { url, slots: vec![SlotRange::ALL] }
     }
@@ -42,11 +44,11 @@ impl Primary {
 /// Returns the primaries of the Redis Cluster that the node at `url` belongs to, ordered by slot.
 ///
 /// # Errors
-/// Fails if a primary cannot be reached, if a slot has no owner, or if a slot is being moved. A copy
-/// could miss keys in those cases.
+/// Fails if a primary cannot be reached, a slot has no owner or is being moved, or the primaries
+/// disagree about the slots. A copy could miss keys in those cases.
 pub async fn primaries(url: &Url, access: &Access) -> Result<Vec<Primary>, SourceError> {
     let primaries = list_primaries(url, access).await?;
-    // Only the two nodes that take part in a move report it.
+    // Ask every primary, because only the source and the target of a slot move report it.
     for primary in &primaries {
         if list_primaries(&primary.url, access).await? != primaries {
             let why = "its nodes disagree about the slots: try again when the cluster is stable";
@@ -81,7 +83,8 @@ fn parse_nodes(text: &str, asked: &Url) -> Result<Vec<Primary>, &'static str> {
             continue;
         }
 
-        // The address is `IP:PORT@BUS_PORT[,HOSTNAME]`. A node that has met no other has no IP.
+        // The address is `IP:PORT@BUS_PORT[,HOSTNAME]`. The IP is empty if the node has never been
+        // in contact with another one.
         let (at, rest) = head[1].split_once('@').unwrap_or((head[1], ""));
         let (ip, port) = at.rsplit_once(':').ok_or(MALFORMED)?;
         let name = rest.split(',').nth(1).filter(|name| !name.is_empty() && asked.is_tls());

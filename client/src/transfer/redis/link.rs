@@ -313,7 +313,7 @@ impl Url {
         self.login.is_some()
     }
 
-    /// Returns the URL of another node that takes the same login.
+    /// Returns this URL with its address replaced, keeping the login and all other settings.
     pub(super) fn at(&self, address: Address) -> Url {
         Url { address, ..self.clone() }
     }

@@ -190,7 +190,8 @@ impl Source {
         let before = self.reader.info.clone();
         let persistent_counted = self.reader.min_persistent_keys();
         let lifetimes = self.reader.lifetimes.clone();
-        // The keys of other shards were listed too, but their TTLs are unknown.
+        // `SCAN` also listed the keys of other shards, but their TTLs were not read. Count them as
+        // keys without a TTL, so that the check below does not mistake them for hidden keys.
         let persistent_read = lifetimes.persistent + self.reader.filtered_out;
 
         // If Redis may have been written to since the copy began, compare both sides. That finds

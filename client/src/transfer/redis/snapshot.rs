@@ -87,7 +87,7 @@ impl RdbFile {
     }
 
     /// Copies the file's items into the cluster, like
-    /// [`Source::copy_location`](super::Source::copy).
+    /// [`Source::copy`](super::Source::copy).
     ///
     /// # Errors
     /// See [`CopyError`].

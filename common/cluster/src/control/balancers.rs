@@ -51,7 +51,8 @@ pub struct ListedLb {
     /// `client`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub certificate_gap: Option<CertificateGap>,
-    /// The UDP address for other nodes. Set only in a shard, where other shards need it.
+    /// The load balancer's UDP address for other nodes. Set only if the cluster has a shard layout,
+    /// because only other shards need it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub peer: Option<SocketAddr>,
 }

@@ -149,7 +149,7 @@ pub struct Report {
     /// On the leader, the lag of each standby that has replied to it.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub standbys: Vec<(ServerId, StandbyLag)>,
-    /// On the leader, the progress of the slots that it is giving to another shard.
+    /// On the leader, the progress of the current transfer of slots to another shard.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub slot_move: Option<crate::shards::MoveProgress>,
 }

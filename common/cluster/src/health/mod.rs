@@ -14,7 +14,7 @@
 //! | `members.rs` | the leader, the voters, each server's replication state, load balancers |
 //! | `standbys.rs` | the lag of standbys, and the `--standby` option |
 //! | `rivals.rs` | writes left behind in a rival cluster that has yielded to this one |
-//! | `shards.rs` | the other shards of a sharded deployment |
+//! | `shards.rs` | the state, settings and slot moves of each shard of a deployment |
 //! | `capacity.rs` | the memory limit, process memory, disk space, connections |
 //! | `nodes.rs` | certificates, settings, open ports, versions, the cluster's time, clocks |
 //! | `data.rs` | scheduled backups, pops in doubt, unfinished migrations from Redis |
@@ -60,8 +60,9 @@ pub fn findings(status: &Status) -> Vec<Finding> {
     found
 }
 
-/// Returns the ids of the problems that a shard reports to the others. Findings about shards are
-/// left out, or the shards would keep reporting each other's reports.
+/// Returns the ids of the warnings and critical findings that a shard reports to the other shards.
+/// The checks in `shards.rs` are skipped. Otherwise, two shards would keep reporting each other's
+/// `shard-trouble` after its cause was gone.
 pub fn problems_of_shard(status: Status) -> Vec<String> {
     let found = findings(&Status { shards: Vec::new(), ..status });
     let problems = found.iter().filter(|finding| finding.severity.is_problem());

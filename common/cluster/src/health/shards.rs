@@ -25,6 +25,8 @@ pub(super) fn check(status: &Status) -> Vec<Finding> {
     status.shards.iter().filter_map(check_state).chain(differing).chain(moves).collect()
 }
 
+/// Reports an aborted move, slots whose keys were lost in a restore, and a scheduled backup that
+/// predates a move.
 fn check_moves(status: &Status, shard: &ShardStatus) -> impl Iterator<Item = Finding> + use<> {
     let ShardStatus { id, moves, .. } = shard;
     let failed = moves.failure.as_ref().map(|why| {
@@ -59,6 +61,7 @@ fn check_moves(status: &Status, shard: &ShardStatus) -> impl Iterator<Item = Fin
     failed.into_iter().chain(missing).chain(outdated)
 }
 
+/// Reports a shard that does not serve its slots, or another shard that has problems of its own.
 fn check_state(shard: &ShardStatus) -> Option<Finding> {
     let ShardStatus { id, slots, hosts, .. } = shard;
     let consequence = match count_slots(slots) {
@@ -73,7 +76,7 @@ fn check_state(shard: &ShardStatus) -> Option<Finding> {
             let cause = format!("shard {id} reports: {}", shard.problems.join(", "));
             return Some(Finding::new(Kind::ShardTrouble, cause, look));
         }
-        // The checks of the members already report this.
+        // `members.rs` already reports that this cluster has no leader.
         ShardState::NoLeader if shard.is_own => return None,
         ShardState::NoLeader => (Kind::ShardDown, "has no leader", look),
         ShardState::Unreachable => {

@@ -186,8 +186,8 @@ fn text_of_bulk(encoded: &[u8]) -> Option<&[u8]> {
 pub struct AwaitedReply {
     is_watch: bool,
     pub(super) questions: Questions,
-    /// Set if the reply is an array. For `WATCH`, it holds the array's integers, or none if a shard
-    /// has redirected the command.
+    /// Set if the reply is an array. For `WATCH`, it holds the array's integers. It is also set, to
+    /// an empty list, if a shard rejects a `WATCH` with `MOVED` or `CROSSSLOT`.
     array: Arc<OnceLock<Vec<i64>>>,
     /// Holds the reply to an `EXEC` that contains subscription commands. The client receives it
     /// later, once the replies to those commands have been filled in.

@@ -151,8 +151,9 @@ impl Dispatcher {
     pub(super) fn apply_pending(&mut self) {
         let Some((awaited, pending)) = self.pending.take() else { return };
         match (pending, awaited.array()) {
-            // The client repeats a redirected `WATCH` on another connection, and may use this one
-            // for an unrelated transaction.
+            // A shard has rejected the `WATCH` with `MOVED` or `CROSSSLOT`, so record nothing. The
+            // client repeats a redirected `WATCH` on another connection, and may use this one for
+            // an unrelated transaction, which must not fail.
             (PendingChange::Watch(_), Some([])) => {}
             (PendingChange::Watch(keys), Some(reply)) => {
                 self.watches.add(self.profile.db, keys, reply);
@@ -176,8 +177,8 @@ impl Dispatcher {
         self.report_state();
     }
 
-    /// Unsubscribes from the shard channels whose slots have moved to another shard. As in Redis, the
-    /// client is told with `sunsubscribe`, and subscribes again at the new owner.
+    /// Unsubscribes from the shard channels whose slots have moved to another shard. As in Redis,
+    /// the client receives an `sunsubscribe` message, and can then subscribe at the new owner.
     pub(super) fn leave_moved_channels(&mut self) {
         let prefix = self.prefix();
         let Some((node, subscriptions)) = self.node.as_ref().zip(self.subscriptions.as_mut())
@@ -431,8 +432,8 @@ impl Dispatcher {
             (Verb::ConfigGet | Verb::Info | Verb::Node | Verb::ResetStats, _) => {
                 return self.ask_node(verb, command);
             }
-            // Cluster clients add up the replies of all nodes, so each counts only its own
-            // subscribers.
+            // Cluster clients add up the `PUBSUB` replies of all nodes, so each node must count
+            // only its own subscribers.
             (Verb::PubSub, is_queued)
                 if (is_queued || self.is_paused) && self.is_cluster_enabled() =>
             {

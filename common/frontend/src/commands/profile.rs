@@ -37,8 +37,9 @@ pub(super) struct ConnectionProfile {
     pub(super) is_at_replica: bool,
 }
 
-/// Every `EXEC` compares two profiles, and their names are usually empty. Passing empty slices to
-/// `memcmp` is slow on some CPUs, because their pointers are unmapped.
+/// Equivalent to the derived implementation, but avoids calling `memcmp` on empty names. Every
+/// `EXEC` compares two profiles, whose names are usually empty. An empty slice may point to
+/// unmapped memory, which makes `memcmp` slow on some CPUs.
 impl PartialEq for ConnectionProfile {
     fn eq(&self, other: &Self) -> bool {
         let ConnectionProfile {

@@ -40,7 +40,8 @@ struct ShardNodes {
 }
 
 impl ShardNodes {
-    /// Each shard's epoch is its id, because Redis's tools expect distinct epochs.
+    /// Describes one shard of `layout`. Its id serves as its epoch, because Redis's tools expect
+    /// each shard to have a different epoch.
     fn of(member: &Member, layout: &Layout) -> ShardNodes {
         let nodes = member.hosts.iter().map(|host| host.client).collect();
         let slots = layout.slots.slots_of(member.id).ranges().to_vec();
@@ -56,9 +57,11 @@ impl Topology {
         Topology { own: shard.own, own_shard: 1, is_down: shard.is_down, shards: vec![only] }
     }
 
-    /// Returns the topology that `layout` describes, as seen from the node of `shard`.
+    /// Returns the topology that `layout` describes. `shard` supplies this node's address, and
+    /// whether it is down.
     pub fn sharded(shard: &Shard, layout: &Layout) -> Topology {
-        // A removed shard stays until the new owners of its slots are known, so that there is no gap.
+        // Keep listing a removed shard until the new owners of its slots are known, so that clients
+        // never see a slot without an owner.
         let shards = layout.members.iter().filter_map(|member| {
             let nodes = ShardNodes::of(member, layout);
             (!member.is_removed || !nodes.slots.is_empty() || member.id == layout.own)
@@ -93,7 +96,8 @@ impl Topology {
         self.shards.iter().flat_map(|shard| shard.nodes.iter().map(move |node| (shard, *node)))
     }
 
-    /// The state is `ok` even while another shard is down, because this one still serves.
+    /// Formats `CLUSTER INFO`. The state is `ok` even while another shard is down, because this
+    /// shard still serves its slots.
     fn info(&self) -> String {
         let (state, failed) = if self.is_down { ("fail", SLOTS) } else { ("ok", 0) };
         let epochs = || self.shards.iter().map(|shard| (shard.epoch, shard.id));

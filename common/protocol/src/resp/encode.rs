@@ -167,6 +167,8 @@ pub fn put_reply(reply: &Reply, form: ReplyEncoding, out: &mut Replies) {
     }
 }
 
+/// Appends the elements of a packed reply, whose header the caller has already written. Large
+/// strings are shared with the packed buffer instead of being copied.
 #[inline(never)]
 fn put_elements(packed: &PackedReply, is_resp3: bool, out: &mut Replies) {
     for part in packed.parts() {
@@ -184,6 +186,7 @@ fn put_elements(packed: &PackedReply, is_resp3: bool, out: &mut Replies) {
     }
 }
 
+/// Appends a scalar reply, or only the header of an array, set or map.
 #[inline]
 fn put_part(part: ReplyPart<'_>, is_resp3: bool, text: &mut BytesMut) {
     match (part, is_resp3) {
@@ -213,7 +216,8 @@ fn put_part(part: ReplyPart<'_>, is_resp3: bool, text: &mut BytesMut) {
     }
 }
 
-/// Like [`put_number`], but faster for short lengths, because copies of a fixed size are inlined.
+/// Like [`put_number`], but faster for lengths below 1,000, because the compiler inlines fixed-size
+/// copies.
 #[inline(always)]
 fn put_length(kind: u8, length: usize, out: &mut BytesMut) {
     let digit = |place: usize| b'0' + (length / place % 10) as u8;

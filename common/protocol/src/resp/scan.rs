@@ -30,8 +30,10 @@ pub fn record_errors(replies: &Replies, requests: &[Request], stats: &ErrorStats
     }
 }
 
-/// Searches for lines that look like errors, which is faster than parsing many small replies or
-/// elements. Long strings are not searched, because parsing can skip them.
+/// Returns `false` only if `replies` certainly has no errors. It searches for lines that look like
+/// errors, which is faster than parsing many small replies or elements. If the replies start with a
+/// bulk string and include large values, it returns `true` without searching, because the parser
+/// can skip those values.
 fn may_have_errors(replies: &Replies) -> bool {
     let is_mostly_strings = replies.len() > replies.text.len() && replies.chunk().starts_with(b"$");
     let has_error_line = |part: &[u8]| {
@@ -68,7 +70,7 @@ pub fn last_array(replies: &Replies) -> Option<usize> {
     last
 }
 
-/// Returns whether the last reply is a shard's refusal of keys that it does not serve together.
+/// Returns whether the last reply is a `MOVED` or `CROSSSLOT` error.
 pub fn last_is_misrouted(replies: &Replies) -> bool {
     let mut is_misrouted = false;
     visit_replies(replies, |_, line| {

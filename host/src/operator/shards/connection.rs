@@ -12,10 +12,10 @@ use crate::operator::access;
 /// The time limit for one request, which is long enough for a failover.
 pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// A cluster that should be a shard.
+/// A cluster that the operator has listed as a current or future shard.
 #[derive(Clone, Debug)]
 pub struct Target {
-    /// How the operator named the cluster.
+    /// The name of the cluster in error messages.
     pub label: String,
     /// The client addresses of some of its load balancers.
     pub clients: Vec<SocketAddr>,
@@ -29,6 +29,7 @@ pub(super) fn connect(clients: &[SocketAddr], deadline: Duration) -> client::Clu
     client::Cluster::new(clients.to_vec(), options)
 }
 
+/// Reads the cluster's layout, if it has one, and a summary of its data.
 pub(super) async fn read_layout(
     client: &client::Cluster,
 ) -> Result<(Option<Layout>, model::shards::Contents), TransactionError> {

@@ -14,10 +14,11 @@ use super::connection::{REQUEST_TIMEOUT, Target, connect, read_layout};
 use crate::operator::query;
 use crate::output::{CommandResult, Failure};
 
-/// The pause before a status is read again, or a change is repeated that another one has overtaken.
+/// The delay before polling the status again, or before retrying a layout change that conflicted
+/// with another one.
 const RETRY_DELAY: Duration = Duration::from_millis(20);
 
-/// How long a status may lag behind the shards' layouts.
+/// The maximum time to wait for the status to catch up with the shards' layouts.
 const SETTLING_TIME: Duration = Duration::from_secs(3);
 
 /// The shards of a running deployment.
@@ -59,11 +60,12 @@ impl Deployment {
         self.hosts.iter().map(target).collect()
     }
 
-    /// Returns the status once it shows what the shards have recorded. Reports take a moment to reach
-    /// the load balancer that answers.
+    /// Returns the status once it matches the shards' layouts, or after `SETTLING_TIME` even if it
+    /// does not. The status lags behind because the shards' reports take a moment to reach the load
+    /// balancer that produces it.
     ///
     /// # Errors
-    /// Fails if the lowest shard does not reply.
+    /// Fails if the shard with the lowest number does not reply.
     pub fn settled_status(&self) -> CommandResult<Status> {
         let layouts = Vec::from_iter(self.ids().filter_map(|id| self.read(id).ok()));
         let deadline = Instant::now() + SETTLING_TIME;
@@ -86,7 +88,7 @@ impl Deployment {
         }
     }
 
-    /// Returns the status as the lowest shard reports it.
+    /// Returns the status as reported by the shard with the lowest number.
     pub(super) fn status(&self) -> CommandResult<Status> {
         let clients = self.hosts.values().next().map_or(&[][..], Vec::as_slice);
         query::status(clients).map_err(Failure::unreachable)
@@ -105,7 +107,8 @@ impl Deployment {
         })
     }
 
-    /// Applies `change` to the current layout of a shard.
+    /// Applies `change` to a shard's layout with a compare-and-set. If the layout changes
+    /// concurrently, reads it again and calls `change` again.
     pub(super) fn update(
         &self,
         id: ShardId,
@@ -130,7 +133,8 @@ impl Deployment {
         }
     }
 
-    /// Removes a shard that has no slots. It need not be running.
+    /// Removes a shard that has no slots from the deployment. The shard does not need to be
+    /// running.
     ///
     /// # Errors
     /// Fails if the shard owns slots or is receiving some, or if another shard is unreachable.
@@ -153,7 +157,8 @@ impl Deployment {
         let Some(member) = known.member(id) else { return Ok(()) };
         let removed = if member.is_removed { member.clone() } else { member.removed() };
 
-        // A shard that is not running finds out from the others if it ever returns.
+        // Update the removed shard itself only if it is reachable. Otherwise, it learns of its
+        // removal from the other shards if it ever returns.
         if query::status(&self.hosts[&id]).is_ok() {
             self.update(id, |layout| {
                 layout.learn(&removed);

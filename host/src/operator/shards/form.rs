@@ -21,11 +21,13 @@ use crate::output::{CommandResult, Failure};
 /// The pause between two attempts to reach a cluster.
 const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 
-/// How often a setup starts over because something else has changed a layout, before it gives up.
+/// The maximum number of attempts at a setup. It starts over whenever something else changes a
+/// layout concurrently.
 const MAX_CONFLICTS: usize = 100;
 
-/// Makes `targets` the shards of one deployment, and waits until each of them sees all others
-/// serving. Each cluster gets `wait` to elect a leader. Returns the status of the first target.
+/// Makes `targets` the shards of one deployment, and returns the status of the first target. Waits
+/// up to `wait` for all clusters to have leaders, and after the setup up to `wait` again for each
+/// of them to see all shards serving.
 ///
 /// # Errors
 /// Fails if a cluster is unreachable or cannot become a shard. The call can safely be repeated.
@@ -93,7 +95,8 @@ fn wait_for(
     }
 }
 
-/// Returns the load balancers in a status, starting with the one that produced it.
+/// Returns the live load balancers whose UDP addresses are in `status`, starting with the one that
+/// produced it.
 fn hosts(status: &Status) -> Vec<Host> {
     let own = status.lb.as_ref().map(|lb| Host { client: lb.client, peer: lb.peer });
     let live = status.load_balancers.iter().filter(|lb| lb.state == LbState::Live);
@@ -121,7 +124,9 @@ fn check_key(target: &Target, status: &Status, key: &ClusterKey) -> CommandResul
     })
 }
 
-/// Rejects clusters that could not reach each other, or that are less protected than the first.
+/// Rejects clusters that could not reach each other because only some of them listen on a loopback
+/// address. Also rejects a new shard that does not require a login or TLS if the first cluster
+/// does.
 fn check_compatible(targets: &[Target], statuses: &[Status]) -> CommandResult {
     let is_local = |status: &Status| hosts(status)[0].peer.ip().is_loopback();
     let lacks = |status: &Status, (name, off): (&str, &str)| {
@@ -152,6 +157,8 @@ fn check_compatible(targets: &[Target], statuses: &[Status]) -> CommandResult {
     Ok(())
 }
 
+/// Reads the layouts of all targets, and applies the steps that [`setup::next_step`] plans until
+/// none is left.
 async fn carry_out(targets: &[Target], statuses: &[Status], request: Request) -> CommandResult {
     let clients = Vec::from_iter(targets.iter().map(|it| connect(&it.clients, REQUEST_TIMEOUT)));
     let mut conflicts = 0;
@@ -169,7 +176,9 @@ async fn carry_out(targets: &[Target], statuses: &[Status], request: Request) ->
             let request = Request { new_deployment: rand::random(), ..request };
             let step = setup::next_step(&candidates, request).map_err(Failure::refused)?;
             let Some(Step { index, layout }) = step else {
-                // A shard may still be deleting outdated keys of its missing slots.
+                // With `--accept-loss`, a shard may have to delete outdated keys of its missing
+                // slots before it can serve them. Keep polling until no slots are missing, and do
+                // not count that as a conflict.
                 let mut layouts = candidates.iter().filter_map(|it| it.layout.as_ref());
                 if !request.accepts_loss || layouts.all(|it| it.moves.missing.is_empty()) {
                     return Ok(());
@@ -221,8 +230,9 @@ async fn read(
     })
 }
 
-/// Fails if a cluster that is not listed still serves as one of the deployment's shards. Admitting
-/// a copy of that shard would give its slots a second owner.
+/// Fails if a cluster that is not among `candidates` still serves as one of the deployment's
+/// shards. Admitting a restored copy or a replacement of that shard would give its slots a second
+/// owner.
 async fn check_predecessors_are_gone(candidates: &[Candidate]) -> CommandResult {
     let layouts = candidates.iter().filter_map(|it| it.layout.as_ref());
     let members = layouts.flat_map(|it| it.current_members().map(|member| (it.deployment, member)));

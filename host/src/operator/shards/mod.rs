@@ -1,4 +1,5 @@
-//! The operator's side of a [sharded deployment](model::shards).
+//! The operations behind `store shards`: forming a [sharded deployment](model::shards), moving its
+//! slots, and removing shards.
 
 mod connection;
 mod deployment;

@@ -1,7 +1,9 @@
-//! Plans moves of slots, records the plans in their sources, and follows them.
+//! Plans slot moves, records each plan in the layout of its source shard, and waits for the moves
+//! to finish.
 //!
-//! The leaders carry the plans out, so the operator's command can end at any time. A command that is
-//! repeated waits for the moves in progress, and then plans what is left.
+//! The shards' leaders execute the plans, so the operator's command can be interrupted at any time.
+//! When the command is repeated, it waits for the moves in progress, and then plans the remaining
+//! ones.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -17,29 +19,32 @@ use crate::output::{CommandResult, Failure, say};
 /// How often the shards are asked whether their moves have ended.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// The minimum time between two lines about the progress.
+/// The minimum interval between progress reports.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The command stops following the moves once a shard has been unreachable for this long.
+/// The command stops waiting for the moves once a shard has been unreachable for this long.
 const MAX_OUTAGE: Duration = Duration::from_secs(60);
 
 type Layouts = BTreeMap<ShardId, Layout>;
 
-/// Where the slots should be.
+/// The desired distribution of the slots among the shards.
 #[derive(Clone, Debug)]
 pub enum Goal {
     /// All shards have the same number of slots.
     Even,
-    /// Like `Even`, but only if a shard has no slots or an earlier move is incomplete. Slots that an
-    /// operator has placed otherwise stay where they are.
+    /// Like `Even`, but only if a shard has no slots, or if an earlier move is in progress or has
+    /// failed. In all other cases nothing moves, which preserves a distribution that an operator
+    /// has chosen.
     NoEmptyShard,
-    /// These shards have no slots.
+    /// The listed shards own no slots.
     Drained(Vec<ShardId>),
-    /// One shard has these slots.
+    /// The transfer's target owns all of the transfer's slots.
     Gathered(Transfer),
 }
 
 impl Goal {
+    /// Plans the transfers that reach this goal. `is_resumed` is whether the command found an
+    /// earlier move in progress or failed.
     fn plan(&self, holdings: &Holdings, is_resumed: bool) -> Plans {
         match self {
             Goal::NoEmptyShard if !is_resumed && !holdings.values().any(Slots::is_empty) => {
@@ -53,10 +58,10 @@ impl Goal {
 }
 
 impl Deployment {
-    /// Prints the moves that would reach `goal` if `added` further shards had joined.
+    /// Prints the moves that would reach `goal`, assuming that `added` new shards have joined.
     ///
     /// # Errors
-    /// Fails if a shard is unreachable or does not serve all of its slots.
+    /// Fails if a shard is unreachable or does not serve all of its slots, or if slots are moving.
     pub fn preview(&self, goal: &Goal, added: usize) -> CommandResult {
         let mut holdings = match self.status()?.shards.is_empty() {
             true => Holdings::from([(1, Slots::from_iter([SlotRange::ALL]))]),
@@ -77,8 +82,8 @@ impl Deployment {
         Ok(())
     }
 
-    /// Moves slots to reach `goal`, and waits until the sources have deleted their copies. Returns
-    /// whether any slots were to be moved.
+    /// Moves slots to reach `goal`, and waits until the source shards have deleted their copies of
+    /// the keys. Returns whether this call started any moves.
     ///
     /// # Errors
     /// Fails if a shard is unreachable, or if a move fails or is cancelled. Moves that have been
@@ -145,8 +150,8 @@ impl Deployment {
         self.follow(&Vec::from_iter(self.ids())).map(|_| had_plan.get())
     }
 
-    /// Reads the layouts of all shards. A shard that is to be drained is left out if it is not running
-    /// and the others hold all slots.
+    /// Reads the layouts of all shards. Skips an unreachable shard that `goal` drains, provided
+    /// that the other shards serve all slots.
     fn read_needed(&self, goal: &Goal) -> CommandResult<Layouts> {
         let mut layouts = Layouts::new();
         let mut skipped = None;
@@ -168,7 +173,8 @@ impl Deployment {
         }
     }
 
-    /// Waits until none of the shards `ids` is moving slots, and returns their layouts.
+    /// Waits until none of the shards `ids` is moving slots, and returns their layouts. Prints the
+    /// progress in the meantime.
     fn follow(&self, ids: &[ShardId]) -> CommandResult<Layouts> {
         let (mut heard_at, mut printed_at) = (Instant::now(), Instant::now());
         let mut printed = Vec::new();
@@ -198,6 +204,7 @@ impl Deployment {
     }
 }
 
+/// Fails if the shard is suspended.
 fn require_active(layout: &Layout) -> CommandResult {
     match layout.stage {
         Stage::Suspended => Err(Failure::refused(format!(
@@ -209,7 +216,7 @@ fn require_active(layout: &Layout) -> CommandResult {
     }
 }
 
-/// Returns the slots of each shard, provided that every slot is served.
+/// Returns the slots that each active shard serves. Fails unless they add up to all slots.
 fn holdings(layouts: &Layouts) -> CommandResult<Holdings> {
     layouts.values().try_for_each(require_active)?;
     let current = layouts.iter().filter(|(_, layout)| layout.stage == Stage::Active);

@@ -1,6 +1,6 @@
-//! Carries the [messages](model::shards::messages) of this shard's leader to the shard that is
-//! receiving slots, and brings back the answers. The leader repeats a message until it has an answer,
-//! so every failure here is harmless.
+//! The *courier* relays the [messages](model::shards::messages) of a slot move from this shard's
+//! leader to the target shard, and brings back the answers. The leader resends each message until
+//! it gets an answer, so the courier can ignore all failures.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,10 +19,11 @@ use crate::runtime::client_port::ClientPort;
 /// How often a load balancer checks whether slots are moving.
 const IDLE_INTERVAL: Duration = Duration::from_millis(100);
 
-/// The pause after a request that has failed or has found no message.
+/// The delay after a request that failed or returned no message.
 const RETRY_DELAY: Duration = Duration::from_millis(5);
 
-/// Runs the courier. `route_to` returns the way to another shard.
+/// Relays messages whenever this load balancer is the courier. Never returns. `route_to` returns
+/// the service that forwards requests to a given shard.
 pub(super) async fn run<S: Service>(port: &ClientPort, route_to: impl Fn(ShardId) -> Arc<S>) {
     let mut last = None;
     loop {
@@ -37,8 +38,12 @@ pub(super) async fn run<S: Service>(port: &ClientPort, route_to: impl Fn(ShardId
     }
 }
 
-/// Returns the answer with the given ticket to the leader, and delivers its next message. Returns
-/// that message's ticket and answer.
+/// Passes the answer to the previous message to this shard's leader, fetches the leader's next
+/// message, and delivers it to the target shard. A *ticket* identifies the message that an answer
+/// belongs to.
+///
+/// Returns the new message's ticket and answer, or `None` if there is no message or a request
+/// fails.
 async fn carry<S: Service>(
     port: &ClientPort,
     route_to: &impl Fn(ShardId) -> Arc<S>,

@@ -1,4 +1,5 @@
-//! The work that a load balancer does in its own shard on behalf of the deployment.
+//! A load balancer's background tasks for its own shard: recording layout changes, and collecting
+//! the problems to report to other shards. Also has the helpers for submitting transactions.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,7 +20,7 @@ use crate::runtime::client_port::ClientPort;
 /// How often the master checks whether the log should record a change of the layout.
 const RECORD_INTERVAL: Duration = Duration::from_millis(100);
 
-/// How often a load balancer checks its shard's health for the other shards.
+/// How often a load balancer recomputes the problems that it reports to other shards.
 const HEALTH_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Records changes of the layout in the cluster's log. A write that fails or loses a race is

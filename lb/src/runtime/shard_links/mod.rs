@@ -1,15 +1,16 @@
 //! The links between the load balancers of different [shards](model::shards).
 //!
 //! A load balancer dials one load balancer of each other shard, and tries the next one if that
-//! fails. The cluster key authenticates the link, which grants no membership. It carries only two
-//! kinds of traffic:
+//! fails. The cluster key authenticates the link, but the peer does not become a member of the
+//! cluster. A link carries only two kinds of traffic:
 //!
 //! | lane | from the side that dialed | from the other side |
 //! | --- | --- | --- |
 //! | `Control` | a [`Greeting`], periodically | a greeting in reply, and whenever its hosts or slots change |
 //! | `Request` | a request of the Pub/Sub hub or the courier: `number:u64 transaction` | `number:u64 reply` |
 //!
-//! An empty reply means that the request has failed. Its sender retries it, which is always safe.
+//! The `number` matches a reply to its request. An empty reply means that the request has failed.
+//! The sender then retries the request, which is always safe.
 
 mod courier;
 mod local;
@@ -43,7 +44,7 @@ use local::{decode_transaction, record_layout, submit, track_problems};
 /// How long to wait for one host of a shard before dialing the next.
 const DIAL_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// The pause before each further attempt to link to a shard.
+/// The delay before the next attempt to link to a shard.
 const REDIAL_DELAY: Duration = Duration::from_millis(100);
 
 /// Owns the links to the other shards. It does nothing until the cluster is a shard.
@@ -57,8 +58,8 @@ pub(super) struct ShardLinks {
     announced: Option<(Shard, u64)>,
     /// This shard's id and the layout's revision when `tasks` were last updated.
     revision: Option<(ShardId, u64)>,
-    /// The task that dials each other shard, and under this shard's id the task for the work
-    /// in this shard.
+    /// One task for each shard. The task for another shard maintains the link to it. The task for
+    /// this shard runs the courier, records layout changes and tracks problems.
     tasks: BTreeMap<ShardId, AbortOnDropHandle<()>>,
 }
 
@@ -81,8 +82,8 @@ impl ShardLinks {
         self.outgoing.clone()
     }
 
-    /// Starts to link to new shards, and tells the linked ones if this shard's hosts or slots have
-    /// changed.
+    /// Updates the links to match the layout's list of shards. If this shard's hosts or layout have
+    /// changed, also sends a greeting over each incoming link.
     pub(super) fn update(&mut self, balancer: &Balancer) {
         let Some(layout) = balancer.established_layout() else { return };
         if self.revision != Some((layout.own, layout.revision)) {
@@ -102,9 +103,9 @@ impl ShardLinks {
         }
     }
 
-    /// Keeps one task for each shard that `layout` lists.
+    /// Starts a task for each new shard in `layout`, and stops the tasks of removed shards.
     fn follow_members(&mut self, layout: &Layout) {
-        // A removed shard may return under another number.
+        // If this cluster was removed and has rejoined under another number, restart all tasks.
         let earlier = self.revision.replace((layout.own, layout.revision));
         let is_renumbered = earlier.is_some_and(|(own, _)| own != layout.own);
         let is_listed = |id| id == layout.own || layout.member(id).is_some_and(|it| !it.is_removed);
@@ -166,12 +167,15 @@ impl IncomingLink {
         let mut balancer = locked(&self.port.balancer);
         balancer.established_layout().filter(|it| it.deployment == greeting.deployment)?;
         let shard = *self.shard.get_or_init(|| greeting.report.member.id);
-        // Reply even to a cluster that has been replaced, because that is how it finds out.
+        // Reply even if the greeting is rejected, because the reply is how a replaced cluster
+        // learns of its replacement.
         let _ = balancer.handle_greeting(greeting, false);
         greet(&balancer, &self.link, shard);
         Some(())
     }
 
+    /// Runs a request from another shard. Returns `None` if the peer has not sent a greeting yet,
+    /// or if the request is not a Pub/Sub poll, a Pub/Sub registration or a message of a slot move.
     fn handle_request(&self, mut frame: Bytes) -> Option<()> {
         self.shard.get()?;
         let number = frame.try_get_u64().ok()?;
@@ -232,14 +236,15 @@ impl fmt::Debug for Outgoing {
     }
 }
 
-/// The way to one other shard, over whichever link currently leads there.
+/// Sends requests to one other shard over the current link. While there is no link, requests fail
+/// immediately.
 struct Route {
     shard: ShardId,
     current: Mutex<Option<ActiveLink>>,
 }
 
-/// A link whose other end has proved to be the right shard, and the batches sent over it. Dropping
-/// a batch tells its sender that it has failed.
+/// A link whose peer has identified itself as the expected shard, and the batches that await
+/// replies on it. Dropping a batch reports a failure to its sender.
 struct ActiveLink {
     link: Link,
     last_number: u64,
@@ -280,7 +285,8 @@ async fn keep_linked(route: Arc<Route>, port: Arc<ClientPort>, endpoint: Endpoin
     }
 }
 
-/// Dials `address`, and uses the link for as long as it works.
+/// Dials the load balancer at `at`, and sends it periodic greetings until the link closes or times
+/// out. Once the peer has replied, `route` sends its requests over this link.
 async fn run_link(route: &Arc<Route>, port: &Arc<ClientPort>, endpoint: &Endpoint, at: SocketAddr) {
     let link = match endpoint.connect_with_timeout(at, DIAL_TIMEOUT).await {
         Ok((link, hello)) if matches!(hello.from, Party::LoadBalancer { .. }) => link,
@@ -351,7 +357,8 @@ impl OutgoingLink {
 
 impl Receive for OutgoingLink {
     fn frame(&self, lane: Lane, frame: Bytes) {
-        // The route may already use another link, whose requests have the same numbers.
+        // Ignore late frames on a closed link. The route may already use a new link, whose requests
+        // reuse the same numbers.
         if self.link.is_closed() {
             return;
         }

@@ -41,7 +41,7 @@ pub(crate) enum ShardsAction {
     Cancel,
 }
 
-/// The option of all commands that move slots.
+/// The `--dry-run` option, which `add`, `remove`, `move` and `balance` share.
 #[derive(Args, Debug)]
 pub(crate) struct DryRunArgs {
     /// Only show which slots would move

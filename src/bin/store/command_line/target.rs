@@ -97,7 +97,8 @@ impl Invocation {
             | Command::Start(_)
             | Command::Restart(_) => Some((data_dir, Intent::RunNodes)),
             Command::Run(args) => Some((args.server_directory(), Intent::RunNodes)),
-            // Removing a shard of this machine leaves a mark in its data directory.
+            // Removing a shard that `store up --shards` created writes a marker file to that
+            // shard's data directory.
             Command::Shards(ShardsArgs { action: ShardsAction::Remove(_), .. })
                 if DataDir::at(&data_dir).is_ok_and(|it| it.further_shards().next().is_some()) =>
             {

@@ -55,7 +55,8 @@ pub(crate) fn run(args: &BackupArgs) -> CommandResult {
     }
     let status = match cluster_status(args) {
         Ok(status) => status,
-        // An existing file is the more useful error, because it is easier to fix.
+        // Let `back_up` check the output file first. If the file already exists, that error is more
+        // useful, because it is easier to fix.
         Err(failure) => return back_up(args, &file, || Err(failure)),
     };
     match args.shard {
@@ -93,7 +94,8 @@ fn back_up_shards(args: &BackupArgs, shards: &[ShardStatus], dir: &Path) -> Comm
     Failure::combine(failures)
 }
 
-/// Returns a shard's own status, and checks that the expected cluster has replied.
+/// Fetches the status from the shard's own load balancers, and checks that it comes from the
+/// expected cluster.
 fn shard_status(shard: &ShardStatus) -> CommandResult<Status> {
     let status = query::status(&shard.hosts).map_err(Failure::unreachable)?;
     match status.cluster.is_some_and(|id| id.to_string() == shard.cluster) {
@@ -194,14 +196,17 @@ fn named_source(args: &BackupArgs, from: &str) -> CommandResult<Source> {
     }
 }
 
+/// Returns the cluster's status. If its load balancers do not reply, asks the other shards in the
+/// data directory or, if there are none, the cluster's servers.
 fn cluster_status(args: &BackupArgs) -> CommandResult<Status> {
     let cluster = Cluster::find(&args.cluster)?;
     let why = match cluster.status() {
         Ok(status) => return Ok(status),
         Err(why) => why,
     };
-    // Only a load balancer knows the shards. Without one, a backup of the first shard could pass
-    // for a backup of all.
+    // Only a load balancer's status lists the shards. If the directory has several shards, do not
+    // fall back to the servers' status, or a backup of the first shard would be mistaken for a
+    // complete one.
     let from_shard = |dir: DataDir| Cluster::from_data_dir(&dir).ok()?.status().ok();
     let data_dir = cluster.data_dir();
     let status = match data_dir.further_shards().next() {
@@ -211,7 +216,7 @@ fn cluster_status(args: &BackupArgs) -> CommandResult<Status> {
     status.ok_or_else(|| Failure::unreachable(why))
 }
 
-/// Chooses among the servers in a cluster's status.
+/// Chooses the servers to fetch the backup from, among those in `status`.
 fn running_source(args: &BackupArgs, status: &Status) -> CommandResult<Source> {
     let who = match &status.lb {
         Some(lb) => format!("the load balancer at {} was", lb.client),

@@ -15,12 +15,13 @@ use crate::command_line::DownArgs;
 pub(crate) fn run(args: &DownArgs) -> CommandResult {
     let data_dir = DataDir::at(args.data_dir.dir())?;
 
-    // A shard that cannot be stopped must not keep the others running.
+    // Try to stop every shard before reporting a failure.
     let results = Vec::from_iter(data_dir.shard_dirs().map(|shard| stop(&shard, true)));
     stop(&data_dir, false).and(results.into_iter().collect())
 }
 
-/// Stops the nodes of one cluster.
+/// Stops the nodes of one cluster. `is_further_shard` is whether `data_dir` is a nested `shard-N`
+/// directory, and affects only the final message.
 fn stop(data_dir: &DataDir, is_further_shard: bool) -> CommandResult {
     let had_orphans = stop_orphans(data_dir)?;
     if data_dir.dir().metadata().is_err_and(|error| error.kind() == ErrorKind::NotFound) {

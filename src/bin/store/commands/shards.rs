@@ -63,7 +63,7 @@ fn add(cluster: &Cluster, args: &AddShardsArgs) -> CommandResult {
     let status = query::status(&clients).map_err(Failure::unreachable)?;
     let deployment = Deployment::of(&status, &clients);
 
-    // After an interruption, some of the hosts may be shards already.
+    // Skip the hosts that are already shards, as they may be if an earlier run was interrupted.
     let mut added = named_targets(&args.hosts, args.wait)?;
     added.retain(|target| {
         let id =
@@ -93,7 +93,8 @@ fn remove(cluster: &ClusterArgs, args: &RemoveShardsArgs) -> CommandResult {
         return Err(Failure::refused("cannot remove all shards: at least one shard must stay"));
     }
 
-    // The further shards of `store up --shards` live inside the first one's data directory.
+    // With `store up --shards`, the other shards' data directories are inside that of the first
+    // shard, so the first shard cannot be removed.
     let data_dir = DataDir::at(cluster.data_dir.dir())?;
     let shard_in =
         |dir: &DataDir| deployment.shard_at(&Cluster::from_data_dir(dir).ok()?.clients().ok()?);
@@ -129,6 +130,7 @@ fn remove(cluster: &ClusterArgs, args: &RemoveShardsArgs) -> CommandResult {
     print_deployment(&deployment, has_moved)
 }
 
+/// Moves slots to reach `goal`, or with `--dry-run` only prints the moves.
 fn reach_or_preview(deployment: &Deployment, goal: &Goal, preview: &DryRunArgs) -> CommandResult {
     match preview.dry_run {
         true => deployment.preview(goal, 0),
@@ -176,7 +178,8 @@ fn named_target(host: &str, wait: Duration) -> CommandResult<Target> {
     Ok(Target { label: address.to_string(), clients, host_name })
 }
 
-/// Returns the shards that `store up --shards` has created in a data directory.
+/// Returns the shards in a data directory: its own cluster, followed by those that `store up
+/// --shards` has created inside it.
 pub(super) fn local_targets(data_dir: &DataDir) -> CommandResult<Vec<Target>> {
     if data_dir.load_balancers()?.is_empty() {
         return Err(Failure::usage(format!(

@@ -71,7 +71,8 @@ impl Cluster {
     /// unknown.
     pub async fn transact(&self, transaction: &Transaction) -> Result<Done, TransactionError> {
         match transaction.decode_reply(self.run(transaction.to_call()?).await) {
-            // Only a shard knows the command that permits this, so wait until one asks for it.
+            // Retry with `SPAN_SLOTS`, which allows keys of several slots. It is not sent at first,
+            // because only a shard supports it.
             Err(TransactionError::Failed(why))
                 if self.spans_slots && why.starts_with("CROSSSLOT") =>
             {

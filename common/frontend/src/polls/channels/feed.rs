@@ -26,8 +26,9 @@ use crate::polls::poller::{Call, Outcome, Poller};
 /// a small write, and lets the servers free the messages that all ports have delivered.
 pub(super) const REPORT_AFTER_BYTES: usize = 1024 * 1024;
 
-/// A feed whose registration has had no marker for this long is *late*, and no longer delays the
-/// other feeds. This is longer than a failover takes, and shorter than the lease of a port.
+/// A feed that has waited this long for the marker of its registration is *late*, and no longer
+/// delays the other feeds. This is longer than a failover takes, and shorter than the lease after
+/// which a cluster drops the registration of a port that does not poll.
 pub(super) const LATE_AFTER: Duration = Duration::from_secs(2);
 
 /// The two kinds of request that a hub sends, each with the feed that sends it.
@@ -47,14 +48,14 @@ impl HubRequest {
     }
 }
 
-/// A feed's part in the current round of subscription changes.
+/// A feed's state in the current [round](super::hub) of subscription changes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Round {
     /// There is no round, or it does not affect this feed.
     Uninvolved,
     /// The changes take effect at a marker that the feed has not reached yet.
     AwaitsMarker,
-    /// The feed has reached that marker.
+    /// The feed has reached the marker at which the round's changes take effect.
     AtMarker,
 }
 
@@ -62,7 +63,8 @@ pub(super) enum Round {
 struct Registering {
     transaction: Transaction,
     poller: Poller,
-    /// Whether no changed counts were left over for a later registration.
+    /// Whether this registration includes all remaining changed counts, so that no further one is
+    /// needed.
     is_last: bool,
     /// Whether the registration includes the changes of the current round.
     is_in_round: bool,
@@ -102,6 +104,7 @@ impl Cursor {
     }
 }
 
+/// Reads the published messages of one cluster, and registers the port's subscriber counts there.
 pub(super) struct Feed {
     pub(super) id: FeedId,
     /// The name under which the cluster knows this port.
@@ -118,7 +121,7 @@ pub(super) struct Feed {
     pub(super) dirty: BTreeSet<Field>,
     pub(super) round: Round,
     registering: Option<Registering>,
-    /// Since when the feed has been waiting for a marker.
+    /// The time at which the feed began to wait for a marker.
     waiting_since: Option<Duration>,
     cursor: Option<Cursor>,
     /// The size of the messages received since the feed last reported its progress.
@@ -147,7 +150,8 @@ impl Feed {
         }
     }
 
-    /// Returns whether the feed carries messages for topics of this kind.
+    /// Returns whether the feed carries messages for topics of this kind. The messages of shard
+    /// channels never leave their shard.
     pub(super) fn carries(&self, kind: TopicKind) -> bool {
         self.id == OWN_FEED || kind != TopicKind::Shard
     }
@@ -170,7 +174,8 @@ impl Feed {
         self.late_at().is_some_and(|at| at <= now)
     }
 
-    /// Starts a round. A registration that is already in flight lacks the round's changes.
+    /// Starts a round. A registration that is already in flight lacks the round's changes, so its
+    /// marker does not count for the round.
     pub(super) fn begin_round(&mut self) {
         self.round = Round::AwaitsMarker;
         self.registering.iter_mut().for_each(|it| it.is_in_round = false);
@@ -180,8 +185,9 @@ impl Feed {
         self.cursor.is_some()
     }
 
-    /// Returns the position from which the next process must continue for a subscriber that this
-    /// process inherited at `inherited`. Returns `None` if there is no such position right now.
+    /// Returns the position from which the next process must continue for a subscriber. `inherited`
+    /// is the position up to which the previous process had already delivered to that subscriber.
+    /// Returns `None` if the feed has no cursor, or if a message is partly delivered.
     pub(super) fn save(&self, inherited: EventId) -> Option<SavedPosition> {
         let cursor = self.cursor.as_ref()?;
         let after = cursor.delivered()?.max(inherited);
@@ -215,7 +221,8 @@ impl Feed {
         Some((HubRequest::Poll(self.id), cursor.poller.send(Poll::Messages(poll))))
     }
 
-    /// Returns when the feed next has work to do. While it `is_held`, it delivers no messages.
+    /// Returns when the feed next has work to do. If `is_held` is true, the feed is waiting for
+    /// other feeds to reach their markers, so its undelivered messages do not count as work.
     pub(super) fn timeout(&self, is_held: bool) -> Option<Duration> {
         let registering = self.registering.iter().map(|it| &it.poller);
         let cursor = self.cursor.iter().filter(|it| !is_held || it.undelivered.is_empty());
@@ -365,8 +372,8 @@ impl Feed {
     }
 
     /// Handles a marker for this port. An empty `number` means that the cluster has dropped the
-    /// port's registration, so the feed registers again. The number of the latest registration means
-    /// that it has taken effect. Older markers are ignored.
+    /// port's registration, so the feed registers again. The number of the latest registration
+    /// means that it has taken effect. Older markers are ignored.
     fn take_marker(&mut self, number: &[u8], subscribers: &Subscribers) {
         if number.is_empty() {
             self.is_unlisted = true;

@@ -34,7 +34,8 @@ pub(super) struct Hub {
     port: Bytes,
     /// The feed of the port's own cluster, followed by those of the other shards.
     feeds: Vec<Feed>,
-    /// The number after which a new feed must start to number its registrations.
+    /// The initial registration number for new feeds. It is at least as high as any number that the
+    /// previous process can have used.
     inherited_number: u64,
     /// The time of the last call to `poll`.
     now: Duration,
@@ -170,7 +171,8 @@ impl Hub {
         }
     }
 
-    /// Iterates over the feeds for whose markers the other feeds are held.
+    /// Iterates over the feeds that the current round is waiting for: those that have not reached
+    /// their markers and are not late.
     fn awaited_feeds(&self) -> impl Iterator<Item = &Feed> {
         let is_awaited =
             |feed: &&Feed| feed.round == Round::AwaitsMarker && !feed.is_late(self.now);
@@ -187,8 +189,9 @@ impl Hub {
 
     /// Lets each feed that is not held deliver some of its messages.
     fn deliver(&mut self) {
-        // While the port's own cluster has an outage, the round may last indefinitely. The other
-        // feeds must then continue, or they would lose their leases.
+        // While the port's own cluster has an outage, the round may last indefinitely. Stop holding
+        // the other feeds in that case. A held feed stops polling, so its shard would eventually
+        // drop the port's registration.
         let own = &self.feeds[0];
         let holds = own.round != Round::AwaitsMarker || !own.is_late(self.now);
         for feed in self.feeds.iter_mut().filter(|it| !holds || it.round != Round::AtMarker) {
@@ -196,7 +199,7 @@ impl Hub {
         }
     }
 
-    /// Tells each feed which counts have changed.
+    /// Marks the changed subscriber counts as dirty in each feed that carries their kind of topic.
     fn distribute_changes(&mut self) {
         for field in self.subscribers.take_changed() {
             for feed in self.feeds.iter_mut().filter(|feed| feed.carries(field.0)) {
@@ -205,6 +208,8 @@ impl Hub {
         }
     }
 
+    /// Stops the feeds that no subscriber needs. The feeds of other shards are needed only for
+    /// channels and patterns, not for shard channels.
     fn stop_unused_feeds(&mut self) {
         if self.is_idle() {
             self.feeds[0].stop();

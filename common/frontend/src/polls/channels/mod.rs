@@ -24,7 +24,7 @@
 //!
 //! | module | contents |
 //! | --- | --- |
-//! | `hub` | when subscription changes take effect, also across shards |
+//! | `hub` | coordinates the feeds, and decides when subscription changes take effect |
 //! | `feed` | the cursor in one cluster's ring, and the requests to its leader |
 //! | `local` | the replies to `PUBSUB` for cluster clients |
 //! | `subscribers` | who has subscribed to what, and what must be reported to the cluster |
@@ -62,7 +62,8 @@ pub use subscribers::{DropReason, FeedId, Mail, OWN_FEED, SavedSubscriber};
 
 /// Carries a hub's requests to the other shards of its deployment.
 pub trait OtherShards: std::fmt::Debug + Send + Sync {
-    /// Returns the service that forwards batches to `shard`. It drops those that it cannot send.
+    /// Returns the service that forwards batches to `shard`. The service drops any batch that it
+    /// cannot send, which reports a failure to the hub.
     fn service(&self, shard: ShardId) -> Arc<dyn Service>;
 }
 

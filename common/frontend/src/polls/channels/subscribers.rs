@@ -130,7 +130,7 @@ impl Client {
 #[derive(Default)]
 struct Counts {
     all: BTreeMap<Field, usize>,
-    /// The fields whose counts have changed since the feeds were last told.
+    /// The fields whose counts have changed since the last [`Subscribers::take_changed`].
     dirty: BTreeSet<Field>,
     /// The total size of all subscriptions.
     bytes: usize,
@@ -233,10 +233,10 @@ impl Subscribers {
         id
     }
 
-    /// Handles a notice, at position `at` of `feed`, that the cluster left messages out of its ring buffer.
-    /// Dismisses the clients that subscribe to the affected topics. If `is_unlisted` is true, the
-    /// cluster may not know all of this port's subscriptions, so any subscriber may have missed a
-    /// message and all are dismissed.
+    /// Handles a notice, at position `at` of `feed`, that the cluster left messages out of its ring
+    /// buffer. Dismisses the clients that subscribe to the affected topics. If `is_unlisted` is
+    /// true, the cluster may not know all of this port's subscriptions, so any subscriber may have
+    /// missed a message and all are dismissed.
     pub(super) fn handle_omission(
         &mut self,
         (feed, at): (FeedId, EventId),
@@ -293,9 +293,10 @@ impl Subscribers {
         self.counts.all.get(field).copied().unwrap_or(0)
     }
 
-    /// Returns whether a client subscribes to a channel or a pattern, as opposed to a shard channel.
+    /// Returns whether any client subscribes to a *plain* topic, which is a channel or a pattern
+    /// but not a shard channel.
     pub(super) fn has_plain_topics(&self) -> bool {
-        // Shard channels sort last.
+        // Shard channels sort last, so it is enough to check the first field.
         self.fields().next().is_some_and(|(kind, _)| *kind != TopicKind::Shard)
     }
 
@@ -313,7 +314,8 @@ impl Subscribers {
         !self.admitted.is_empty()
     }
 
-    /// Admits the waiting changes, unless a round is in progress. Returns whether a round has begun.
+    /// Admits the waiting changes, unless a round is in progress. Returns whether any were
+    /// admitted, which starts a new round.
     pub(super) fn admit_waiting(&mut self) -> bool {
         if self.has_admitted() {
             return false;

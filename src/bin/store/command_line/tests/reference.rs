@@ -149,7 +149,8 @@ fn rows(program: &Command) -> Vec<Row<'_>> {
     rows
 }
 
-/// Replaces each command that has subcommands with one command for each, such as `shards form`.
+/// Turns nested subcommands into top-level commands with names such as `shards form`, so that each
+/// gets its own section.
 fn flatten(program: &Command) -> Command {
     let leak = |name: String| &*name.leak();
     let commands = program.get_subcommands().flat_map(|command| {

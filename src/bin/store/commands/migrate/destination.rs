@@ -36,8 +36,9 @@ pub(super) fn all(args: &MigrateArgs) -> CommandResult<Vec<Destination>> {
     let lbs = cluster.clients().map_err(Failure::unreachable)?;
     let options = Options { deadline: DEADLINE, access: access::access(), ..Options::default() };
 
-    // A user with few permissions may get no status. If the cluster is a shard nevertheless, it
-    // refuses the keys of other shards, and the copy fails.
+    // A user with restricted permissions may be unable to read the status, so treat a failure as an
+    // unsharded cluster. If the cluster is in fact a shard, it rejects the keys of other shards,
+    // and the copy fails instead of misplacing them.
     let shards = cluster.status().map(|status| status.shards).unwrap_or_default();
     if shards.is_empty() {
         return Ok(vec![Destination { client: client::Cluster::new(lbs, options), shard: None }]);

@@ -83,6 +83,7 @@ async fn copy_all(
     Failure::combine(failures)
 }
 
+/// Returns whether the primary `from` owns any slot whose keys belong in `to`.
 fn overlaps(from: &Primary, to: &Destination) -> bool {
     let touches = |a: &SlotRange, b: &SlotRange| a.first <= b.last && b.first <= a.last;
     to.slots().is_none_or(|slots| slots.iter().any(|a| from.slots.iter().any(|b| touches(a, b))))

@@ -103,8 +103,8 @@ fn observe(cluster: &Cluster) -> CommandResult<Observation> {
     })
 }
 
-/// Prints the shards as a further shard of the data directory sees them. Used when the first
-/// shard's load balancer does not reply.
+/// Prints the table of shards as reported by the first nested `shard-N` cluster that replies. Used
+/// when the load balancer of the first shard does not reply.
 fn print_shards_from_another_shard(data_dir: &DataDir) {
     let ask = |dir: DataDir| Cluster::from_data_dir(&dir).ok()?.status().ok();
     if let Some(status) = data_dir.further_shards().find_map(ask) {

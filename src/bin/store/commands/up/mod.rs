@@ -74,7 +74,7 @@ pub(super) fn start_cluster(
     // Prove that the cluster accepts writes. If it does not, prefer the load balancer's own
     // explanation of why it serves no clients.
     query::block_on(demonstrate(lb, began))?.or_else(|error| {
-        // A shard refuses the memcached commands of the demonstration.
+        // The test write uses memcached commands, which a shard always refuses.
         if query::status(&[lb]).is_ok_and(|status| !status.shards.is_empty()) {
             return Ok(());
         }

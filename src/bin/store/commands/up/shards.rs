@@ -1,7 +1,8 @@
 //! `store up --shards`: runs all shards of a deployment on this machine.
 //!
-//! The first shard lives in the data directory itself, so an existing cluster can become that
-//! shard. Each further shard has a data directory of its own below it, such as `shard-2`.
+//! The first shard uses the data directory itself, so an existing cluster can become that shard.
+//! Each of the others, called *further shards*, has its own data directory inside it, such as
+//! `shard-2`.
 
 use std::collections::BTreeSet;
 use std::time::Instant;
@@ -22,7 +23,8 @@ use crate::commands::shards::{local_targets, reach_and_print};
 /// The distance between the ports of consecutive shards.
 const PORT_STEP: u16 = 10;
 
-/// Rejects `--shards` in the modes that run exactly one cluster.
+/// Rejects `--shards`, or a data directory that already has several shards, in the modes that run
+/// exactly one cluster.
 pub(crate) fn check_mode(args: &UpArgs, config: &HostConfig) -> CommandResult {
     let options = &config.options;
     let is_host = options.get(FOREGROUND)
@@ -58,8 +60,8 @@ pub(super) fn count(args: &UpArgs, data_dir: &DataDir) -> CommandResult<Option<u
     }
 }
 
-/// Starts the nodes of `count` shards, and joins the shards unless they are joined already. With
-/// `--shards`, it also gives slots to shards that have none.
+/// Starts the nodes of `count` shards, and forms a deployment from them if necessary. With
+/// `--shards`, also evens out the slots if a shard has none or an earlier move is unfinished.
 pub(super) fn start(
     args: &UpArgs,
     config: &HostConfig,
@@ -70,7 +72,7 @@ pub(super) fn start(
     say!("Shard 1:");
     let first = start_and_wait(config, data_dir, began)?;
 
-    // A shard that cannot start must not keep the others down.
+    // If a further shard fails to start, still start the remaining ones.
     let mut failures = Vec::new();
     let mut numbers =
         BTreeSet::from_iter(data_dir.further_shards().filter_map(|it| it.shard_number()));
@@ -100,8 +102,9 @@ pub(super) fn start(
     Ok(())
 }
 
-/// Derives a further shard's configuration from that of the `first` one. A new shard also inherits
-/// the options that the first shard has recorded, so that it never starts without their password.
+/// Derives a further shard's configuration from the command's `config`. A new shard also inherits
+/// the options that the nodes in `first` have recorded, so that it cannot start without the first
+/// shard's password.
 fn config_of_shard(
     config: &HostConfig,
     first: &DataDir,
@@ -135,7 +138,8 @@ fn config_of_shard(
     Ok(HostConfig { options, ..HostConfig::default() })
 }
 
-/// Gives a further shard its own subdirectory of the place for scheduled backups.
+/// Appends the name of the shard's directory to `--backup-to`, so that each shard writes its
+/// scheduled backups to a separate location.
 pub(crate) fn separate_backups(options: &mut Config, shard: &DataDir) -> CommandResult {
     if let Some(place) = options.text(BACKUP_TO).filter(|place| !place.is_empty()) {
         let name = shard.dir().file_name().unwrap_or_default().display();

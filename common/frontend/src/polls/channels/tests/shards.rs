@@ -1,4 +1,5 @@
-//! Tests of a hub with a feed from another shard, in which the test plays both leaders.
+//! Tests of a hub that has feeds for its own shard and for one other. The tests simulate the
+//! leaders of both shards.
 
 use std::collections::BTreeMap;
 
