@@ -17,7 +17,9 @@ use crate::packing::put_number_with;
 use crate::splice::Splice;
 use crate::tree::{MAX_LEAF_BYTES, Range, Tree, compare_keys, search_packed};
 
-/// A search costs about as much as scanning this many entries.
+/// The number of entries that can be scanned in about the time of one search. A [`Seeker`] scans if
+/// its keys are at most this far apart on average, and then tries twice this many entries before it
+/// falls back to a search.
 const MAX_SCAN_STEPS: usize = 8;
 
 /// The entries of a list, a set or another collection type. Cloning is cheap, and a clone is not
@@ -255,7 +257,8 @@ impl Collection {
         ranks.is_empty()
     }
 
-    /// Prepares for about `lookups` lookups of ascending keys.
+    /// Returns a [`Seeker`] for looking up ascending keys. `lookups` is the expected number of
+    /// keys, which decides whether scanning forward is cheaper than searching for each key.
     pub(crate) fn seeker(&self, lookups: usize) -> Seeker<'_> {
         let max_steps = if self.len / MAX_SCAN_STEPS <= lookups { 2 * MAX_SCAN_STEPS } else { 0 };
         Seeker { collection: self, max_steps, next: None, rest: self.range(0..0) }
@@ -290,14 +293,15 @@ pub(crate) fn seek_cost(len: usize, lookups: usize) -> usize {
     (32 * (1 + len / lookups.max(1))).min(MAX_LEAF_BYTES)
 }
 
-/// Looks up strictly ascending keys in a sorted collection. If the next key is nearby, it scans forward
-/// instead of searching again.
+/// Looks up strictly ascending keys in a sorted collection. If the next key is nearby, the seeker
+/// scans forward instead of searching again.
 pub(crate) struct Seeker<'a> {
     collection: &'a Collection,
     /// The number of entries to scan before searching. 0 if the keys are expected to be far apart.
     max_steps: usize,
-    /// The first entry after the previous key, and the entries after it.
+    /// The first entry after the previously requested key. `None` forces a search.
     next: Option<Entry<'a>>,
+    /// The entries after `next`.
     rest: Range<'a>,
 }
 
@@ -320,6 +324,7 @@ impl<'a> Seeker<'a> {
         self.search(key)
     }
 
+    /// Searches for `key` from the root, and positions the next scan after it.
     #[inline(never)]
     fn search(&mut self, key: &[u8]) -> Option<(usize, &'a [u8])> {
         let found = self.collection.search(key);

@@ -93,8 +93,9 @@ impl<'a> Entries<'a> {
         count
     }
 
-    /// Skips entries whose first 16 key bytes show that they sort before `key`, and returns their
-    /// number. This is a fast path and may stop early.
+    /// Skips entries whose first 16 key bytes show that they sort before `key`, and returns the
+    /// number skipped. This is a fast path, so the remaining entries may still start with smaller
+    /// keys.
     #[inline]
     pub(crate) fn skip_smaller(&mut self, key: &[u8]) -> usize {
         let mut wanted = [0; 16];

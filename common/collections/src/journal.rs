@@ -24,7 +24,8 @@ const MAX_DEFERRED_SPLICES: usize = 96;
 /// The initial capacity of a journal record in bytes, which is enough for most commands.
 const FIRST_RECORD_BYTES: usize = 128;
 
-/// The size up to which a record grows. Beyond it, starting a new record is cheaper.
+/// The maximum size to which appending grows a record. Beyond this size, starting a new record is
+/// cheaper than reallocating the current one.
 const MAX_RECORD_BYTES: usize = 4096;
 
 /// The space reserved for the three numbers in an encoded splice. They rarely need more.
@@ -166,16 +167,17 @@ impl Journaled {
         }
     }
 
-    /// Converts `found`, the result of searching the base tree for `key`, to the result for this
-    /// version.
+    /// Converts `found`, the result of searching the base tree for `key`, to the result of
+    /// searching this version, which includes the deferred splices.
     fn search_pieces<'a>(
         &'a self,
         pieces: &[Piece],
         key: &[u8],
         found: Result<(usize, &'a [u8]), usize>,
     ) -> Result<(usize, &'a [u8]), usize> {
-        // The pieces of the base tree narrow the search down to one of them, or to the gap between
-        // two of them. `gap` holds the indexes of the pieces in that gap.
+        // The key's rank in the base tree lies either within a `Base` piece, which decides the
+        // result, or in the gap between two `Base` pieces. `gap` holds the indexes of the `New`
+        // pieces in that gap, and `gap_rank` is the rank of their first entry.
         let in_base = found.map_or_else(|rank| rank, |(rank, _)| rank);
         let mut gap = 0..pieces.len();
         let mut gap_rank = 0;
@@ -211,8 +213,8 @@ impl Journaled {
         &journal.bytes_from(bytes.start)[..bytes.len()]
     }
 
-    /// Returns the piece that contains `rank`, and the rank of its first entry. Some splices must
-    /// be deferred.
+    /// Returns the piece that contains `rank`, and the rank of its first entry. Panics if no
+    /// splices are deferred.
     fn piece_at(&self, rank: usize) -> (&Piece, usize) {
         let pieces =
             &self.deferred.as_ref().expect("a tree without pieces is read directly").pieces;
@@ -289,7 +291,8 @@ impl Journaled {
         self.journal = Some(Arc::new(Record { splices: encoded, journal_bytes, earlier }));
     }
 
-    /// Adds the journal's last splice, which begins at the offset `start`, to the pieces.
+    /// Defers a splice by applying it to the piece table instead of the tree. The splice must be
+    /// the last one in the journal, where it begins at the offset `start`.
     fn defer(&mut self, Splice { at, removed, inserted }: Splice<'_>, start: usize) {
         let Journaled { base, deferred, journal, .. } = self;
         let journal = journal.as_deref().expect("the splice has been recorded");
@@ -298,7 +301,8 @@ impl Journaled {
             let pieces = Pieces::unchanged(len);
             Arc::new(Deferred { count: 0, start, pieces, len, bytes, applied: OnceLock::new() })
         }));
-        // Another version that shared these pieces may have computed its tree in the meantime.
+        // Discard the cached tree, which lacks this splice. A clone that shared the `Deferred` may
+        // have computed one since `apply` checked for it.
         deferred.applied.take();
 
         // An encoded splice ends with its inserted entries.

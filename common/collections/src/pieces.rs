@@ -1,4 +1,6 @@
-//! A piece table, which describes a changed version of a tree without building it.
+//! A piece table, which describes a changed version of a tree without building that version. The
+//! table lists *pieces*: runs of entries that come either from the unchanged *base* tree or from a
+//! splice. An entry's *rank* is its position.
 //!
 //! ```text
 //! base tree   a b c d e f
@@ -64,7 +66,9 @@ impl Pieces {
     }
 
     /// Replaces the entries at `ranks` with `new`, and calls `on_removed` with each removed piece.
-    /// `skip` returns the journal offset after a number of entries that start at a given offset.
+    ///
+    /// Splitting a [`Piece::New`] requires the sizes of its entries, so `skip(offset, count)` must
+    /// return the journal offset that follows the `count` entries starting at `offset`.
     pub(crate) fn splice(
         &mut self,
         ranks: Range<usize>,
@@ -82,7 +86,8 @@ impl Pieces {
         }
     }
 
-    /// Makes a piece start at `rank`, and returns its index.
+    /// Splits a piece if necessary so that one starts at `rank`, and returns the index of that
+    /// piece.
     fn split_at(&mut self, rank: usize, skip: impl Fn(usize, usize) -> usize) -> usize {
         let (at, start) = self.find(rank);
         let front = rank - start;

@@ -1,4 +1,5 @@
-//! Compares two versions of a tree. The cost grows with the number of nodes that they do not share.
+//! Compares two versions of a tree by the identity of their nodes. Shared subtrees are skipped, so
+//! the cost depends on the number of nodes that the versions do not share.
 
 use std::collections::HashMap;
 use std::ops::Range;
@@ -6,16 +7,16 @@ use std::ops::Range;
 use super::Tree;
 use super::node::{Body, Node, NodeView};
 
-/// A comparison does not descend further once this many nodes of one level are not shared. It then
-/// reports all of them as changed.
+/// The maximum number of nodes to compare at one level of either tree. If a level has more
+/// candidates, the comparison stops and reports all of them as changed.
 const MAX_UNSHARED_NODES: usize = 16 * 1024;
 
 /// A run of entries in which two versions of a tree may differ.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Difference {
-    /// The number of entries that the old version has in this place.
+    /// The number of entries that the run has in the old version.
     pub removed: usize,
-    /// The ranks of the entries that the new version has instead.
+    /// The ranks of the run's entries in the new version.
     pub inserted: Range<usize>,
 }
 
@@ -61,8 +62,9 @@ fn identity(node: &Node) -> (usize, usize) {
 }
 
 impl Tree {
-    /// Returns where this tree may differ from `old`, in ascending order. Replacing those runs one
-    /// after the other turns `old` into this tree. The runs consist of entire leaves.
+    /// Returns the runs in which this tree may differ from `old`, in ascending order. Replacing
+    /// those runs one after the other turns `old` into this tree. The runs consist of entire
+    /// leaves, so they can include unchanged entries.
     pub fn differences_from(&self, old: &Tree) -> Vec<Difference> {
         // The shared nodes, as their first rank in this tree, their first rank in `old`, and their
         // length.

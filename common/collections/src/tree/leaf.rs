@@ -18,8 +18,9 @@ const COUNT_BYTES: usize = size_of::<u64>();
 /// size class, which is a quarter larger.
 pub(super) const FULL_BYTES: usize = MAX_LEAF_BYTES - COUNT_BYTES;
 
-/// The space that mimalloc adds to align a block whose size class is not a power of two. A leaf
-/// that filled such a class exactly would get a block of the next one.
+/// The padding that mimalloc adds to align an allocation whose size class is not a power of two. A
+/// leaf leaves this much of such a class unused, because it would otherwise be allocated from the
+/// next larger class.
 const ALIGNMENT_BYTES: usize = align_of::<u64>();
 
 const CACHE_LINE_BYTES: usize = 64;

@@ -233,18 +233,18 @@ const PREFETCH_PATHS: usize = 32;
 /// cache.
 const MAX_PREFETCH_PATHS: usize = 8 * PREFETCH_PATHS;
 
-/// A path that has been prefetched down to `node`.
+/// The path from a tree's root to the position of one splice, prefetched as far as `node`.
 struct Path<'a> {
     node: &'a Node,
-    /// The rank of the change within `node`.
+    /// The rank of the splice within `node`.
     rank: usize,
-    /// Whether the change probably moves the entries after it.
+    /// Whether the splice probably moves the leaf's later entries, which must then be loaded too.
     moves_rest: bool,
 }
 
 impl Tree {
-    /// Prefetches what upcoming splices to the given trees will touch. Only the first few hundred
-    /// are considered.
+    /// Loads the nodes that upcoming splices will modify into the CPU cache. Only the first few
+    /// hundred splices are considered.
     pub fn prefetch<'a>(splices: impl Iterator<Item = (&'a Tree, Splice<'a>)>) {
         let mut paths = SmallVec::<[Path<'_>; PREFETCH_PATHS]>::new();
         for (tree, splice) in splices.take(MAX_PREFETCH_PATHS) {
@@ -277,7 +277,8 @@ fn prefetch_paths(paths: &mut [Path<'_>]) {
     }
     for Path { node, rank, moves_rest } in paths {
         let NodeView::Entries(packed) = node.view() else { continue };
-        // With a stride, the entries before the change are not scanned.
+        // If all entries have the same length, a splice finds its position without scanning, so the
+        // entries before that position need not be loaded.
         leaf::prefetch(node.stride().map_or(packed, |stride| {
             let rest = packed.get(rank.saturating_mul(stride)..).unwrap_or_default();
             if *moves_rest { rest } else { &rest[..stride.min(rest.len())] }

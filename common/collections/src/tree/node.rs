@@ -59,8 +59,9 @@ impl Node {
         Node { totals, first: first_prefix(&leaf), body: Body::Leaf(leaf, stride) }
     }
 
-    /// Removes as many of `entries` as fit into `max_bytes`, but at least one, and returns their
-    /// bytes, their totals and their stride. This needs a single pass.
+    /// Takes as many entries from the front of `entries` as fit into `max_bytes`, but at least one.
+    /// Returns their packed bytes, their totals and their [`Stride`], all computed in a single
+    /// pass.
     pub(super) fn measure<'a>(
         entries: &mut Entries<'a>,
         max_bytes: usize,
@@ -187,8 +188,9 @@ impl Node {
         loop {
             match node.view() {
                 NodeView::Entries(packed) => {
-                    // Hashes are spread evenly, and so are most scores and ids within one leaf.
-                    // Estimating the key's position avoids loading most of the leaf from memory.
+                    // Estimate the key's position in the leaf by interpolation, which avoids
+                    // loading most of the leaf from memory. This works because hashes are spread
+                    // evenly, and so are most scores and ids within one leaf.
                     let span = next.map_or(0, |next: u64| next.saturating_sub(node.first));
                     let share = wanted.saturating_sub(node.first) as f32 / span as f32;
                     let share = if span == 0 { 1.0 } else { share.min(1.0) };
@@ -332,7 +334,8 @@ fn prefix(key: &[u8]) -> u64 {
     if let Some(eight) = key.first_chunk() {
         return u64::from_be_bytes(*eight);
     }
-    // The parts may overlap, which saves a loop.
+    // Assemble a shorter key without a loop: from its first and last 4 bytes, or from its first,
+    // middle and last byte. Where those overlap, they contribute the same bits.
     let shift = 8 * (8 - key.len());
     match (key, key.first_chunk().zip(key.last_chunk())) {
         (_, Some((front, back))) => {

@@ -15,17 +15,18 @@ pub struct Range<'a> {
     front: Entries<'a>,
     /// The buffered entries of a leaf, ending at the last remaining rank.
     back: Vec<Entry<'a>>,
+    /// Whether `next_back` has been called. Its first call does not fill `back`.
     has_yielded_back: bool,
 }
 
 /// A sequence of entries that is stored as several runs of packed entries.
 pub(crate) trait EntrySource: Sync {
-    /// Returns the entries from `rank` to the end of its run. Only the first `wanted` of them have
-    /// to belong to the sequence.
+    /// Returns the entries from `rank` to the end of its run. The caller reads at most `wanted` of
+    /// them, so any entries after that many need not belong to the sequence.
     fn entries_from(&self, rank: usize, wanted: usize) -> Entries<'_>;
 
-    /// Returns the run that contains `rank`, and the rank of its first entry. The entries after
-    /// `rank` do not have to belong to the sequence.
+    /// Returns the run that contains `rank`, and the rank of its first entry. The result is valid
+    /// only up to and including `rank`. Any entries after that may not belong to the sequence.
     fn run_at(&self, rank: usize) -> (Entries<'_>, usize);
 }
 
@@ -58,7 +59,8 @@ impl<'a> Range<'a> {
         Range { leaves: Leaves::Other(source), ..Range::from_packed(&[], ranks) }
     }
 
-    /// Continues at `rank`, which lies in another leaf, and returns its entry.
+    /// Moves the front of the range to the leaf that contains `rank`, and returns the entry at
+    /// `rank`.
     #[inline(never)]
     fn enter_leaf(&mut self, rank: usize) -> Option<Entry<'a>> {
         let skipped;

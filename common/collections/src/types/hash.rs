@@ -433,8 +433,9 @@ impl<'a> FieldDeadlines<'a> {
 
     /// Returns the time at which the last field expires, if every field has a deadline.
     pub fn end_ms(self) -> Option<u64> {
-        // If every field has a deadline, the tree consists of the head and three entries per field.
-        // Otherwise the first third of its entries extends past the section `D`.
+        // If every field has a deadline, the tree consists of the head and three entries per field,
+        // so section `D` is exactly the first third of the entries after the head. Otherwise that
+        // section is shorter, `last` lies outside it, and `nth` returns `None`.
         let entries = self.tree.len() - 1;
         let last = (entries / 3).checked_sub(1).filter(|_| entries.is_multiple_of(3))?;
         self.nth(last).map(|(deadline_ms, _)| deadline_ms)

@@ -23,7 +23,7 @@ use crate::packing::{put_bytes, put_number};
 /// The length of the section byte and the hash, which precede the member in a key.
 pub(super) const KEY_PREFIX_BYTES: usize = 5;
 
-/// A tree key or a short value. Most of them need no allocation.
+/// A buffer for a tree key or a short value. Up to 64 bytes are stored without an allocation.
 pub(super) type Key = SmallVec<[u8; 64]>;
 
 /// Concatenates a head of fixed size and the rest of a key.
@@ -54,7 +54,8 @@ pub(super) fn pack_section<'a>(
     entry: impl Fn(usize) -> (&'a [u8], &'a [u8]),
     out: &mut Vec<u8>,
 ) {
-    // Sorting plain numbers is fastest. Only members with equal hashes are compared afterward.
+    // Sort integers that hold a member's hash in the upper half and its index in the lower half,
+    // which is faster than sorting the keys. Then sort each run of equal hashes by member.
     assert!(u32::try_from(len).is_ok(), "a transaction cannot build a collection of this size");
     let mut order: Vec<u64> =
         (0..len).map(|at| u64::from(hash(entry(at).0)) << 32 | at as u64).collect();

@@ -190,8 +190,9 @@ impl Set {
         self.rank(member).is_some()
     }
 
-    /// Iterates over the members, each with whether it is in all of `others` if `in_all` is set, or
-    /// in none of them otherwise.
+    /// Iterates over this set's members, each paired with whether it matches `others`. If `in_all`
+    /// is set, a member matches if all of `others` contain it. Otherwise it matches if none of them
+    /// does.
     ///
     /// All trees use the same order, so trees of similar size are walked in step instead of being
     /// searched.

@@ -164,7 +164,7 @@ impl SortedSet {
         (members, next)
     }
 
-    /// Returns the member that an entry of the member section stands for.
+    /// Returns the member and the score for an entry of the member section.
     #[inline]
     fn resolve<'a>(&'a self, entry: Entry<'a>) -> Option<Scored<'a>> {
         match hashed::member(entry.key) {
@@ -182,10 +182,13 @@ impl SortedSet {
         !self.entries.is_packed()
     }
 
-    /// Iterates over the members in arbitrary order, and yields those that `combine` keeps. For
-    /// each of `others` in turn, `combine` gets that set's index, the member's score so far, and its
-    /// score in that set. It returns the new score, or `None` to drop the member. `weigh` returns
-    /// the initial score from the member's own.
+    /// Looks up each member of this set in `others`, and computes a combined score for it. Yields
+    /// one value per member, in arbitrary order: the member with that score, or `None` if it was
+    /// dropped.
+    ///
+    /// `weigh` turns the member's own score into the initial score. For each of `others` in turn,
+    /// `combine` then receives that set's index, the score so far, and the member's score in that
+    /// set. It returns the new score, or `None` to drop the member.
     ///
     /// All sets must be [trees](SortedSet::is_tree). They order their members in the same way, so
     /// sets of similar size are walked in step instead of being searched.
@@ -454,6 +457,8 @@ fn score_key((member, score): Scored<'_>) -> Key {
     hashed::join(head, member)
 }
 
+/// Calls `visit` with the member's name, which is its SHA-256 digest if the member is long, and
+/// otherwise the member itself.
 #[inline]
 fn with_name<T>(member: &[u8], visit: impl FnOnce(&[u8]) -> T) -> T {
     if is_long(member) { visit(digest(&SHA256, member).as_ref()) } else { visit(member) }
