@@ -36,8 +36,9 @@ const PATCHES: &[(&str, &[(&str, &str)])] = &[
             ("lua_number2str(s, n);", FORMAT_INTEGERS),
         ],
     ),
-    // A full collection starts by finishing the current cycle. Between cycles, Lua sweeps all
-    // objects for that, which frees nothing and costs as many cache misses as the real sweep.
+    // Lua starts a full collection by finishing the current cycle. If no cycle is in progress, it
+    // still sweeps all objects, which frees nothing and costs as many cache misses as the real
+    // sweep. Skip that sweep.
     (
         "lgc.c",
         &[

@@ -10,7 +10,8 @@ use bytes::Bytes;
 use crate::limits::MAX_CACHE_BYTES;
 use crate::source::Kind;
 
-/// The maximum size of a bytecode for the event loop. Anything larger takes too long to load there.
+/// The maximum size of a bytecode that a thread shares with the event loop. Anything larger takes
+/// too long to load there.
 const MAX_SHARED_BYTES: usize = MAX_CACHE_BYTES / 4;
 
 /// The cached bytecodes, keyed by kind and SHA-1, oldest first.

@@ -28,8 +28,8 @@ pub(crate) struct Machine {
     libraries: Sources,
     pub(crate) meter: Rc<Meter>,
     state: Rc<RunState>,
-    /// Sets the arguments of a run, and calls its compiled source. See `helpers.run` in
-    /// `sandbox.lua`.
+    /// `helpers.run` from `sandbox.lua`, which sets `KEYS` and `ARGV` and then calls a compiled
+    /// source.
     entry: Function,
     /// The table that holds `KEYS`, `ARGV` and the other globals.
     globals: Table,
@@ -95,7 +95,8 @@ impl Machine {
         !self.meter.needs_idle_collection(&self.lua) || rest().unwrap_or(false)
     }
 
-    /// Returns the key of a source's compiled function, or the error reply if it does not compile.
+    /// Returns the Lua registry key of a source's compiled function, or the error reply if the
+    /// source does not compile.
     pub(crate) fn compile(
         &mut self,
         kind: Kind,
@@ -159,7 +160,8 @@ impl Machine {
         let state = &*self.state;
         state.reset();
         let (keys, arguments) = Native::run(context, "", MultiValue::new(), |native| {
-            // `sandbox.lua` creates an empty table if it is needed.
+            // Pass nil instead of an empty table. `sandbox.lua` creates the table only if it is
+            // needed.
             let table = |strings: &[Bytes]| match strings {
                 [] => Ok(Value::Nil),
                 _ => native.new_strings(strings.iter().map(|string| &string[..])),

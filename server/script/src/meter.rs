@@ -19,15 +19,15 @@ use crate::clock::Clock;
 use crate::limits::{Limit, Limits, MAX_CACHE_BYTES, MAX_LOAD_STEPS};
 use crate::source::Kind;
 
-/// The minimum amount of garbage that is worth a collection. With more, the garbage would leave the
-/// CPU's cache before it is freed and reused.
+/// The minimum amount of garbage that is worth a collection. With a higher threshold, the garbage
+/// would drop out of the CPU cache before its memory is freed and reused.
 const MIN_GARBAGE_BYTES: usize = 128 * 1024;
 
 /// Between runs, collections are repeated as long as each frees more than this.
 const SHRINK_BYTES: usize = 32 * 1024;
 
-/// The number of steps after which a check reads the clock. Reading it takes as long as several
-/// Lua instructions.
+/// The number of steps between two checks of the time limit. Not every step checks it, because
+/// reading the clock takes as long as several Lua instructions.
 const STEPS_PER_READING: usize = 256;
 
 /// The sum of `idle_bytes` over all meters in the process.
@@ -103,13 +103,14 @@ impl MeterState {
         self.untimed_steps = STEPS_PER_READING;
     }
 
-    /// Returns the number of instructions that may run before the next check. They must leave space
-    /// for the garbage that they create, which depends on the size of the script's largest value.
+    /// Returns the number of instructions that may run before the next check. The garbage that
+    /// those instructions create must fit within the memory limit, so the number depends on an
+    /// estimate of the script's largest value.
     ///
-    /// No value is larger than all the script's memory. That estimate is safe, but it makes a
-    /// script with many small values several times slower on the event loop. Scripts that fit there
-    /// use the largest growth between two checks instead. If that estimate is too low, the script
-    /// runs again on a thread.
+    /// The script's total memory is a safe estimate, but it makes a script with many small values
+    /// several times slower on the event loop. As long as a script is within the event loop's
+    /// memory limit, the estimate is therefore the largest growth between two checks. If that is
+    /// too low and the script exceeds the limit on the event loop, it runs again on a thread.
     fn choose_interval(&self, used_bytes: usize, limits: &Limits) -> usize {
         let script_bytes = used_bytes.saturating_sub(self.base_bytes);
         let value_bytes = match script_bytes <= Limits::EVENT_LOOP.memory_bytes {
@@ -165,7 +166,8 @@ impl Meter {
         self.state().clock.counts_steps()
     }
 
-    /// Returns the transaction's clock, with which its next run must begin.
+    /// Returns the transaction's clock, which must be passed to [`Meter::begin`] for the
+    /// transaction's next run.
     pub(crate) fn clock(&self) -> Clock {
         self.state().clock
     }
@@ -274,8 +276,8 @@ impl Meter {
 
         let interval = readings.choose_interval(used, &self.limits);
         if interval != readings.interval {
-            // Setting the hook restarts its count, so check the time of the instructions since its
-            // last call now.
+            // Setting the hook resets Lua's instruction count, which delays the hook's next call.
+            // Check the time now, so that repeated changes cannot postpone that check.
             readings.note_uncounted_work();
             readings.spend(0, used, &self.limits)?;
             readings.interval = interval;
@@ -326,7 +328,8 @@ mod tests {
         };
         assert_eq!(interval(256, 2, Limits::EVENT_LOOP), 128);
         assert_eq!(interval(256, 64, Limits::EVENT_LOOP), 8);
-        // A thread has no second attempt, so all of a script's memory counts there.
+        // A script that outgrows the event loop's memory limit is already on a thread and gets no
+        // second attempt, so its total memory serves as the estimate.
         assert_eq!(interval(256 << 10, 2, Limits::full(Duration::ZERO)), 4);
     }
 }

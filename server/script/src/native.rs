@@ -114,8 +114,8 @@ impl<'a> Native<'a> {
         // Reading the values as `bool` saves creating a reference to each.
         let result = self.for_each(table, |key, _: bool| {
             let Some(index @ 1..) = key.as_usize() else {
-                // Only an error stops the iteration. This one cannot occur otherwise, because
-                // scripts have no coroutines.
+                // Only an error can stop the iteration, so use this one as a marker. It cannot
+                // occur otherwise, because scripts have no coroutines.
                 return Err(Error::CoroutineUnresumable);
             };
             (entries, greatest) = (entries + 1, greatest.max(index));

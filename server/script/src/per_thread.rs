@@ -1,9 +1,10 @@
 //! Lets a value that is `Send` own one that is not, by keeping the latter in thread-local storage.
 //!
-//! A Lua state is `Send` only with mlua's feature `send`, which takes a lock in every call of mlua.
-//! A server, however, moves between threads when it starts and stops, and a long transaction takes
-//! its interpreter to a thread of its own. The Lua state is only a cache, so it stays behind, and
-//! the interpreter creates another one on the new thread.
+//! A Lua state is `Send` only with mlua's `send` feature, which takes a lock in every call into
+//! mlua. The interpreter must be `Send` nevertheless, because a server moves between threads when
+//! it starts and stops, and a long transaction takes its interpreter to a separate thread. The Lua
+//! state is only a cache, so it stays on its thread, and the interpreter creates another one on the
+//! new thread.
 
 use std::any::Any;
 use std::cell::RefCell;

@@ -61,7 +61,8 @@ pub(crate) fn to_lua(native: &Native<'_>, reply: &Reply, is_resp3: bool) -> Resu
     }
 }
 
-/// Like [`to_lua`], for the reply that starts with `head`. Takes its elements from `rest`.
+/// Like [`to_lua`], but for a packed reply, or an element of one, whose first part is `head`. If
+/// that is an array, a set or a map, its elements are consumed from `rest`.
 fn part_to_lua(
     native: &Native<'_>,
     head: ReplyPart<'_>,
@@ -120,8 +121,9 @@ impl Conversion<'_> {
         Ok(reply)
     }
 
-    /// Returns whether `table` is short and has no named fields. Checking that is faster than
-    /// looking up each field that gives a table a special meaning.
+    /// Returns whether `table` is short and has only positive integer keys. For a short table,
+    /// checking that is faster than looking up each field with a special meaning, such as `ok`,
+    /// `err` or `map`.
     fn is_short_array(&self, table: &Table) -> Result<bool> {
         const MAX_SHORT_LEN: usize = 12;
         let is_short = (1..=MAX_SHORT_LEN).contains(&table.raw_len());

@@ -17,12 +17,13 @@ local globals = {
   tonumber = tonumber, type = type,
 }
 
--- Whether `KEYS` and `ARGV` may be set. Lua 5.1 inserts a missing key even to assign nil to it,
--- which can rehash all globals in every run.
+-- Whether `KEYS` and `ARGV` may currently be non-nil. These flags avoid assigning nil to a missing
+-- global: Lua 5.1 inserts the key even then, which can rehash all globals in every run.
 local has_keys, has_arguments = false, false
 
--- Creates `KEYS` and `ARGV` if they are empty. This waits until a script looks for them, because
--- allocating and collecting a table is a large part of a short run. Functions have neither.
+-- Sets `KEYS` and `ARGV` to empty tables if they are nil. This is deferred until a script accesses
+-- them, because allocating and collecting a table is a large part of a short run. A library's
+-- functions receive both as arguments instead, and have no such globals.
 local function add_empty_arguments()
   if helpers.rank then return end
   has_keys, has_arguments = true, true

@@ -38,7 +38,8 @@ pub(crate) struct RunState {
     random: Cell<u64>,
     /// The settings of the global `cjson` table.
     json: json::SharedSettings,
-    /// The buffer for the short arguments of commands. It is reused once no command refers to it.
+    /// The buffer into which `redis.call` copies short arguments. Its memory is reused once all
+    /// arguments in it have been dropped.
     argument_buffer: RefCell<BytesMut>,
     /// The number of runs so far.
     runs: Cell<u64>,

@@ -253,8 +253,8 @@ pub(crate) fn read(
 /// Runs `load`, which allocates items, on a thread that then exits.
 ///
 /// The allocator reuses freed memory only for the thread that owns its page, until that thread
-/// exits. The thread that starts a server may sleep until the server stops, so the memory of the
-/// items that it loaded could not be reused after they are overwritten.
+/// exits. The thread that starts a server may sleep until the server stops. If it loaded the items
+/// itself, their memory could not be reused after they are overwritten.
 fn on_temporary_thread<T: Send>(load: impl FnOnce() -> T + Send) -> T {
     let result = std::thread::scope(|scope| scope.spawn(load).join());
     result.unwrap_or_else(|panic| std::panic::resume_unwind(panic))

@@ -149,12 +149,15 @@ impl FrozenKeystore {
         found.ok().map(|found| &self.partitions[found].1)
     }
 
-    /// Returns the visible item under `key`, whatever its type.
+    /// Returns the item under `key`, whatever its type, if it is
+    /// [listed](FrozenKeystore::is_listed).
     pub(crate) fn get(&self, hash: u64, key: &[u8]) -> Option<ItemRef<'_>> {
         let item = self.partition(partition_of(hash))?.get(hash, key)?;
         self.is_listed(item).then_some(item)
     }
 
+    /// Returns whether listings may show `item`. It must be visible, and must not belong to a slot
+    /// that this cluster does not hold.
     fn is_listed(&self, item: ItemRef<'_>) -> bool {
         self.position.alive.is_visible(item, &self.tombstones)
             && !self.sections.settings.is_foreign(self.db_of(item), item.key())
@@ -168,7 +171,7 @@ impl FrozenKeystore {
         self.without_history()
     }
 
-    /// Iterates over the visible items in shard `at` of the table.
+    /// Iterates over the [listed](FrozenKeystore::is_listed) items in shard `at` of the table.
     pub(crate) fn shard(&self, at: usize) -> impl Iterator<Item = ItemRef<'_>> {
         let partition = self.partition(at / SHARDS_PER_PARTITION);
         let items = partition.into_iter().flat_map(move |it| it.shard(at % SHARDS_PER_PARTITION));
@@ -274,6 +277,7 @@ impl RetainedBytes {
 /// Rebuilds some of the table's groups from a checkpoint. Several restorers can work in parallel on
 /// disjoint groups.
 pub struct Restorer {
+    /// For each partition, the part that this restorer has rebuilt, if any.
     pieces: Vec<Option<RestoredPiece>>,
     hasher: KeyHasher,
     expected_items: u64,

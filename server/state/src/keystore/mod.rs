@@ -5,9 +5,9 @@
 //! identical.
 //!
 //! - **Items** are packed into slabs unless they are large (see `slabs`).
-//! - **The table** is copy-on-write in small parts (`partition`). [`Keystore::freeze`] takes a
-//!   snapshot by referencing those parts. A later write copies little more than the item that it
-//!   changes.
+//! - **The table** is divided into copy-on-write partitions (see `partition`).
+//!   [`Keystore::freeze`] takes a snapshot by referencing them. A later write copies little more
+//!   than the item that it changes.
 //! - **Large collections** are copy-on-write trees attached to their items (see [`collections`]).
 //! - **Hashing** uses a random seed, so that clients cannot choose colliding keys.
 //! - **The contents hash** is the sum of all item hashes, and is updated by every change. Replicas

@@ -29,8 +29,9 @@ use super::walk::{Gap, SegmentFacts, Walk, walk};
 use crate::files::errors::{Reaction, diagnose};
 use crate::recovery::LogScan;
 
-/// Reading ahead keeps a second segment in memory. The log only has this many segments if the data
-/// is large enough for that not to matter, and a shorter log is read quickly anyway.
+/// The minimum number of segments for which a second thread reads ahead. Reading ahead keeps a
+/// second segment in memory. A log only grows this long if the data is large enough for that memory
+/// not to matter, and a shorter log is read quickly anyway.
 pub(super) const MIN_SEGMENTS_FOR_READ_AHEAD: usize = 32;
 
 /// The remains of an unfinished last write.

@@ -76,6 +76,7 @@ impl Driver {
         self.reads.handle_mandate_query(now, &mut self.local.node, from, mandate);
     }
 
+    /// Counts a new batch for the hot key statistics, and for the pacing of long work.
     #[inline]
     fn note_arrival(&mut self, now: Now, batch: &Batch) {
         self.local.telemetry.hot_keys.count(&batch.requests);

@@ -178,7 +178,8 @@ impl Driver {
     pub(super) fn advance_moves(&mut self, now: Now) {
         let Driver { local, executor, forwarding, polls, mover, .. } = self;
         if mover.has_lost_slots(local) {
-            // The waiters poll again, and those whose keys have left are then redirected.
+            // End the polls of blocked commands. They poll again, and a command whose keys have
+            // moved to another shard is then redirected.
             polls.waiters.return_to_senders(now, local, forwarding);
         }
         mover.advance(now, local, executor);

@@ -52,8 +52,8 @@ pub(crate) fn of_bundle(keystore: &Keystore, bundle: &[Command<'_>]) -> [u64; PR
     hashes
 }
 
-/// Prefetches for as many of the first batches as are needed to reach [`PREFETCH_KEYS`] keys.
-/// Returns the number of those batches.
+/// Prefetches the items of the batches at the front of `jobs`, and stops once [`PREFETCH_KEYS`]
+/// keys or batches have been covered. Returns the number of batches covered.
 pub(crate) fn of_reads(keystore: &Keystore, jobs: &Jobs) -> usize {
     let mut items = ItemPrefetch::new(keystore);
     let mut count = 0;
@@ -81,7 +81,7 @@ fn add_requests(items: &mut ItemPrefetch<'_>, requests: &[Request]) {
     for request in requests.iter().take(PREFETCH_KEYS) {
         match request.transaction() {
             Some(transaction) => transaction.visit_likely_keys(|db, key| items.add(db.into(), key)),
-            // A `get` prefetches its further keys as it answers them.
+            // A memcached `get` with more keys prefetches the rest while it is being answered.
             None => request.keys_to_read().take(PREFETCH_KEYS).for_each(|key| items.add(0, key)),
         }
     }

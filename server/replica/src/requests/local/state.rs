@@ -186,8 +186,12 @@ impl LocalState {
         self.keystore.settings().shard_layout()
     }
 
-    /// Returns whether a setup may turn the cluster into a shard at any moment. A setup first waits
-    /// until its proposal has been applied, so only a new leader can be unaware of one.
+    /// Returns whether the applied state holds a proposed [setup](model::shards::setup), which may
+    /// turn the cluster into a shard at any moment.
+    ///
+    /// A setup continues only after its proposal has been applied. Only a new leader that [has
+    /// earlier entries to apply](LocalState::has_earlier_terms_to_apply) can therefore miss one
+    /// here.
     #[inline]
     pub(crate) fn may_become_shard(&self) -> bool {
         self.keystore.settings().recorded_layout().is_some_and(|it| it.stage == Stage::Proposed)

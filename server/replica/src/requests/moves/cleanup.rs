@@ -1,7 +1,7 @@
 //! Deletes the items of the [leftover](model::shards::Moves::leftovers) slots, a few at a time.
 //!
-//! Nothing writes to those slots, and no import of them can begin until they are no longer listed.
-//! One pass over the table therefore finds all items.
+//! Clients cannot write to those slots, and no import of them can begin until they have been
+//! removed from the leftovers. One pass over the keystore's table therefore finds all their items.
 
 use model::shards::{Layout, Slots};
 use raft::Index;
@@ -10,16 +10,18 @@ use super::log::Log;
 
 #[derive(Default)]
 pub(super) struct Cleanup {
-    /// The slots of the current pass.
+    /// The slots whose items the current pass deletes. Empty between passes.
     slots: Slots,
     /// Where the pass continues, or `None` if it has reached the end of the table.
     cursor: Option<usize>,
-    /// The index of the last step's entry. The next step waits until it is applied.
+    /// The index of the last proposed entry. The next step waits until that entry is applied.
     proposed: Index,
 }
 
 impl Cleanup {
-    /// Takes one step. Returns whether the next one is due immediately.
+    /// Scans the next part of the table, and proposes to delete the leftover items in it. After the
+    /// last part, proposes to remove the slots from the leftovers. Returns whether the next step is
+    /// due immediately.
     pub(super) fn advance(&mut self, layout: &Layout, log: &mut Log<'_>) -> bool {
         if layout.moves.leftovers.is_empty() || self.proposed > log.local.keystore.applied() {
             return false;

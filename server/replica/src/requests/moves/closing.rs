@@ -1,4 +1,9 @@
-//! Carries an attempt from its handover to its end. A new leader repeats these steps from the first.
+//! Completes an attempt to move slots after its handover, the log entry that makes the target their
+//! owner. The progress is kept only in memory, so a new leader repeats all these steps.
+//!
+//! A *pop* is a blocking command's removal of elements, which the source remembers until the node
+//! that serves the client *settles* it: that node either acknowledges the delivery or requeues the
+//! elements. The unacknowledged pops of the moved slots must follow their keys to the target.
 
 use model::collections::types::{CollectionType, Hash};
 use model::commands::{IN_DOUBT_AFTER, UNACKED, UnackedPop};
@@ -11,27 +16,31 @@ use raft::{Index, Time};
 use super::log::Log;
 use super::mailbox::Mailbox;
 
-/// How long the source keeps its items for standbys of the target that lack the activation.
+/// How long the source keeps its copy of the items while it waits for the target's standbys to
+/// replicate the activation of the slots.
 const STANDBY_TIMEOUT_US: Time = 60_000_000;
 
+/// The current step of an attempt whose slots have been handed over.
 #[derive(Default)]
 pub(super) enum Closing {
-    /// The target is being told to serve the slots.
+    /// The source is asking the target to start serving the slots.
     #[default]
     Activating,
     /// The target has declined the slots, so they return to this shard.
     TakingBack,
-    /// The unacknowledged pops of the slots are being settled or sent. `sent` are the tags in flight.
+    /// The source is waiting for the unacknowledged pops of the slots to be settled, or is sending
+    /// them to the target. `sent` holds the tags of the pops in the message that is in flight.
     Forwarding { since: Time, sent: Vec<u64> },
-    /// The target is being told that the attempt is over.
+    /// The source is reporting the end of the attempt to the target.
     Ending { since: Time, awaits_standbys: bool },
-    /// Only this shard's record of the attempt remains.
+    /// The target needs nothing more. The source must still remove the attempt from its layout, and
+    /// mark the items for deletion.
     Ended,
 }
 
 impl Closing {
-    /// Takes the steps that are possible now. Returns the index of an entry that must be applied
-    /// before the next step.
+    /// Advances as far as is possible without waiting. If an entry was proposed, returns its index.
+    /// That entry must be applied before the next call.
     pub(super) fn advance(
         &mut self,
         layout: &Layout,
@@ -95,8 +104,9 @@ impl Closing {
     }
 }
 
-/// Sends the pops of the moved slots that their nodes have requeued or can no longer be expected to
-/// settle, and records their tags in `sent`. Returns whether this shard has any pop of those slots.
+/// Sends the target the next unacknowledged pops of the moved slots, and records their tags in
+/// `sent`. A pop is sent once it has been requeued, or once its node can no longer be expected to
+/// settle it. Returns whether this shard still has any pop of those slots, sent or not.
 fn forward_pops(
     export: &Export,
     since: Time,
@@ -110,8 +120,9 @@ fn forward_pops(
     let mut pops = UnackedPop::all(&unacked).filter(is_moved).peekable();
     let has_pops = pops.peek().is_some();
 
-    // An outage may have kept a node from settling a pop, so count only this leader's time. The epoch
-    // is about the time at which the attempt began.
+    // An outage may have kept a node from settling a pop, so measure the timeout from `since`, when
+    // this leader began to wait. A pop that was already in doubt when the attempt began need not
+    // wait again. The epoch is approximately that time, in Unix milliseconds.
     let has_waited = log.now.mono_us >= since + IN_DOUBT_AFTER.as_micros() as Time;
     let mut data = Vec::new();
     sent.clear();
@@ -128,7 +139,8 @@ fn forward_pops(
     has_pops
 }
 
-/// Removes the pops that the target has taken over. If this fails, they are sent again.
+/// Proposes to remove the pops that the target has taken over, and returns the entry's index. If
+/// this fails, the pops are sent again.
 fn forget_pops(acked: Vec<u64>, log: &mut Log<'_>) -> Option<Index> {
     let stamp = log.local.stamp_for_own_transaction(log.now)?;
     let transaction = Settlements { acked, requeued: Vec::new() }.transaction();

@@ -1,8 +1,10 @@
-//! Carries an attempt from its beginning to the handover.
+//! Runs an attempt to move slots from its beginning to the handover, the log entry that makes the
+//! target their owner.
 //!
-//! The leader sends the items in [rounds](state::keystore::Export), each of which has only the keys
-//! that changed during the previous one. Once a round is short, the leader pauses all writes and
-//! sends the rest. If that takes too long, it resumes the writes and continues with rounds.
+//! The leader sends the items in [rounds](state::keystore::Export). Each round sends the keys that
+//! changed during the previous one, and continues a scan of the table until that scan is complete.
+//! Once a round after the scan is short, the leader pauses all writes and sends the remaining
+//! changes. If the pause takes too long, the leader resumes the writes and continues with rounds.
 //!
 //! **Invariant.** The leader proposes the handover only while writes are paused, all earlier writes
 //! are applied, and the target has acknowledged every change of the moving keys.
@@ -24,16 +26,19 @@ const MAX_CLOCK_DIFFERENCE_MS: u64 = 1000;
 /// A round that is at most this long is short enough to pause writes for the next one.
 const SHORT_ROUND_US: Time = 10_000;
 
-/// The initial time limit of a pause. It doubles after every few pauses that exceed it, because
-/// slow disks or distant shards would otherwise prevent every move.
+/// The initial time limit of a pause of writes. A fixed limit would make every move fail with slow
+/// disks or distant shards, so the limit grows when pauses exceed it.
 const PAUSE_US: Time = 60_000;
+/// The number of timed-out pauses after which the time limit doubles.
 const PAUSES_PER_DOUBLING: u32 = 3;
 
-/// The move fails after this many pauses that exceeded their limit, or rounds that were not short.
+/// The number of timed-out pauses after which the move fails.
 const MAX_PAUSES: u32 = 6 * PAUSES_PER_DOUBLING;
+/// The number of long rounds after which the move fails. Rounds during the scan do not count.
 const MAX_LONG_ROUNDS: u32 = 200;
 
-/// The move fails if the changed keys take more than this and a tenth of the items' memory.
+/// The move fails if tracking the changed keys takes more memory than the larger of this size and a
+/// tenth of the keystore's memory.
 const MIN_CHANGED_BYTES: u64 = 64 * 1024 * 1024;
 
 /// The move fails if the target does not answer for this long.
@@ -52,22 +57,26 @@ pub(super) enum Interruption {
     Failed(String),
 }
 
+/// The progress of an attempt before its handover.
 #[derive(Default)]
 pub(super) struct Copying {
-    /// The clock offsets of the source and the target, once the target is ready.
+    /// The clock offsets (replicated clock minus Unix time) of the source and the target, once the
+    /// target has accepted the attempt. If either changes, the deadlines already sent are wrong,
+    /// and the attempt restarts.
     offsets_ms: Option<[u64; 2]>,
     estimated_bytes: u64,
     sent_bytes: u64,
-    /// The number of copies sent, and whether the last one was final.
+    /// The number of [`Body::Copy`] messages sent.
     number: u64,
+    /// Whether the last copy was marked as final, so that the target expects the handover.
     is_prepared: bool,
-    /// The records for the next copy.
+    /// The encoded items for the next copy.
     records: Vec<u8>,
-    /// Set once `records` are complete, to whether they are final.
+    /// `None` while `records` is being filled. Afterward, whether that copy is marked as final.
     next_is_final: Option<bool>,
     round: Round,
     long_rounds: u32,
-    /// When the current pause ends, and the last index that was proposed before it.
+    /// While writes are paused: when the pause times out, and the last log index before it began.
     pause: Option<(Time, Index)>,
     failed_pauses: u32,
     /// When writes may be paused again.
@@ -77,7 +86,7 @@ pub(super) struct Copying {
 #[derive(Default)]
 struct Round {
     is_running: bool,
-    /// Whether the scan was complete when the round began.
+    /// Whether the scan of the table was complete when the round began.
     follows_scan: bool,
     began_at: Time,
     /// The value of `sent_bytes` when the round began.
@@ -85,7 +94,8 @@ struct Round {
 }
 
 impl Copying {
-    /// Estimates the progress. Records are smaller than items in memory, so this errs on the low side.
+    /// Estimates the progress in percent. The result tends to be too low, because an encoded item
+    /// is smaller than the item in memory.
     pub(super) fn percent(&self) -> u8 {
         match self.round.follows_scan {
             true => 99,
@@ -93,8 +103,8 @@ impl Copying {
         }
     }
 
-    /// Takes the steps that are possible now. Returns when the next one is due, unless it waits for
-    /// an answer or an entry.
+    /// Advances as far as is possible without waiting. Returns when the next step is due, or `None`
+    /// if only an answer from the target or an applied entry can trigger it.
     pub(super) fn advance(
         &mut self,
         export: &Export,
@@ -154,6 +164,8 @@ impl Copying {
         }
     }
 
+    /// Asks the target to accept the attempt. Once it has, compares the two shards' clocks and
+    /// starts the keystore's export.
     fn begin(
         &mut self,
         export: &Export,
@@ -175,6 +187,8 @@ impl Copying {
             Some(Answer::Ready { offset_ms, unix_ms }) => (offset_ms, unix_ms),
             Some(other) => return Err(unexpected(other)),
         };
+        // The target read its clock between the sending of the message and now, so only the
+        // distance from that interval is certain to be clock skew.
         let difference_ms =
             mailbox.sent_ms.saturating_sub(unix_ms).max(unix_ms.saturating_sub(stamp.unix_ms()));
         if difference_ms > MAX_CLOCK_DIFFERENCE_MS {
@@ -223,7 +237,7 @@ impl Copying {
             return Ok(false);
         }
         if self.pause.is_none() && self.round.follows_scan {
-            // A round of one message cannot become any shorter.
+            // A round that fits into one message counts as short, because it cannot shrink further.
             let is_short = now_us <= self.round.began_at + SHORT_ROUND_US
                 || self.sent_bytes
                     <= self.round.sent_before + log.executor.thresholds.part_bytes as u64;
@@ -257,6 +271,7 @@ impl Copying {
     /// Proposes the entry that gives the slots to the target, unless the move has been cancelled.
     fn hand_over(&self, export: &Export, log: &mut Log<'_>) -> Option<Index> {
         let unix_ms = log.local.clock.cluster_ms();
+        // The pause blocks the leader's own writes too, so lift it for this one entry.
         log.local.is_handing_over = false;
         let index = log.change_layout(|layout| {
             let moves = &mut layout.moves;
@@ -272,7 +287,7 @@ impl Copying {
     }
 }
 
-/// Returns the reason for giving up an attempt after an answer that does not fit its message.
+/// Converts an answer that does not confirm the message into the reason for ending the attempt.
 fn unexpected(answer: Answer) -> Interruption {
     match answer {
         Answer::Restart(epoch) => Interruption::Restart(epoch),

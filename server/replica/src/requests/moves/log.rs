@@ -10,6 +10,7 @@ use state::command::{Action, HOUSEKEEPING_REPLY};
 use crate::requests::local::{LocalState, Now};
 use crate::requests::transactions::{Executor, view_of};
 
+/// The parts of the driver that a move needs to read the state and to propose entries.
 pub(super) struct Log<'a> {
     pub(super) now: Now,
     pub(super) local: &'a mut LocalState,
@@ -17,10 +18,12 @@ pub(super) struct Log<'a> {
 }
 
 impl Log<'_> {
-    /// Proposes to apply `change` to the layout at the end of the log. Returns the entry's index, or
-    /// `None` if the leader cannot write now or the change has no effect.
+    /// Applies `change` to the layout as of the end of the log, and proposes the result. Returns
+    /// the entry's index, or `None` if the leader cannot write now, the shard is not active, or the
+    /// change has no effect.
     ///
-    /// The entry may still be lost or outdated, so only the applied layout shows the result.
+    /// The entry may still be lost in a failover, or be skipped because its guard no longer holds.
+    /// Callers must therefore read the outcome from the applied layout.
     pub(super) fn change_layout(&mut self, change: impl FnOnce(&mut Layout)) -> Option<Index> {
         let stamp = self.local.stamp_for_own_transaction(self.now)?;
         self.executor.look_ahead(self.local).then_some(())?;

@@ -1,4 +1,5 @@
-//! Exchanges messages with the target.
+//! Exchanges messages with the target, the shard that is receiving slots. Only one message is in
+//! flight at a time.
 //!
 //! Servers have no links to other shards, so a load balancer acts as the *courier*. It fetches the
 //! current message with a long poll, delivers it, and brings the answer with its next poll. The
@@ -17,35 +18,39 @@ use crate::requests::local::Now;
 /// How long a courier waits for a message before it must poll again.
 const POLL_US: Time = 500_000;
 
-/// The longest pause before a message is repeated that the target has postponed.
+/// The maximum delay before repeating a message that the target has postponed with
+/// [`Answer::Later`].
 const MAX_DELAY_US: Time = 100_000;
 
-/// After this long without an answer, the operator is told that the target does not answer.
+/// After this long without an answer, the move's status reports that the target does not answer.
 const SILENT_AFTER_US: Time = 3_000_000;
 
 pub(super) struct Mailbox {
-    /// Together with `count`, identifies the current message among those of all leaders.
+    /// The leader's term. Together with `count`, it forms the [ticket](Mailbox::ticket).
     term: Term,
+    /// The number of messages posted.
     count: u64,
-    /// A message of the current attempt, from which the others take everything but their body.
+    /// The template for the messages of the current attempt. Each message replaces only its body.
     envelope: Option<Message>,
     outgoing: Option<Outgoing>,
     answer: Option<Answer>,
-    /// The waiting poll, and its deadline.
+    /// The courier's waiting poll, and its deadline.
     courier: Option<(Box<Job>, Time)>,
-    /// The cluster's Unix time when a message was last handed out.
+    /// The cluster's Unix time when a message was last handed to a courier.
     pub(super) sent_ms: u64,
 }
 
-/// The message that has no final answer yet.
+/// A message that the target has not answered yet, or has only postponed.
 struct Outgoing {
     message: Message,
     data: Bytes,
-    /// When the message may be handed out, and the pause after the next postponement.
+    /// The earliest time at which the message may be handed to a courier.
     due_at: Time,
+    /// The delay after the next postponement. It doubles each time, up to [`MAX_DELAY_US`].
     delay: Time,
     /// When the message was posted or last postponed. `None` until the next call to `serve`.
     heard_at: Option<Time>,
+    /// The reason that the target gave for its last postponement.
     postponed_for: Option<String>,
 }
 
@@ -92,7 +97,8 @@ impl Mailbox {
         self.answer.take()
     }
 
-    /// Takes the answer if there is one, and otherwise makes sure that a message has been sent.
+    /// Takes the answer if it has arrived. Otherwise posts the message that `body` returns, unless
+    /// a message is already in flight. Call this repeatedly until it returns an answer.
     pub(super) fn ask(&mut self, body: impl FnOnce() -> Body) -> Option<Answer> {
         if self.is_free() {
             self.post(body(), Vec::new());
@@ -100,13 +106,15 @@ impl Mailbox {
         self.take_answer()
     }
 
-    /// Returns how long the target has not answered the current message at all.
+    /// Returns how long the current message has gone without any answer. A postponement counts as
+    /// an answer.
     pub(super) fn silence_us(&self, now: Now) -> Time {
         let heard_at = self.outgoing.as_ref().and_then(|outgoing| outgoing.heard_at);
         heard_at.map_or(0, |at| now.mono_us.saturating_sub(at))
     }
 
-    /// Returns why the target has not handled the current message, if it is overdue.
+    /// Returns why the current message is delayed, if the target has postponed it or has been
+    /// silent for too long. The text is shown to the operator, and "it" in the text is the target.
     pub(super) fn delay_reason(&self, now: Now) -> Option<String> {
         match self.silence_us(now) {
             SILENT_AFTER_US.. => Some("it does not answer".to_owned()),
@@ -119,11 +127,14 @@ impl Mailbox {
         Some(self.outgoing.as_ref().map_or(*deadline, |outgoing| outgoing.due_at.min(*deadline)))
     }
 
+    /// Returns the ID of the current message, which is unique among all leaders. The courier
+    /// returns it with the answer, so that answers to earlier messages can be ignored.
     fn ticket(&self) -> String {
         format!("{}-{}", self.term, self.count)
     }
 
-    /// Handles a poll, which may bring the answer to the current message.
+    /// Handles a courier's poll, which may carry the answer to the current message. The poll then
+    /// waits for a message, and replaces any poll that was waiting before.
     pub(super) fn handle_courier(&mut self, now: Now, job: Box<Job>) {
         let args = job.only_transaction().and_then(|it| it.single_command(NEXT_MESSAGE));
         let mut args = args.into_iter().flatten().skip(1);
@@ -144,7 +155,8 @@ impl Mailbox {
         self.courier = Some((job, now.mono_us + POLL_US));
     }
 
-    /// Answers the waiting poll, if it is due. `unix_ms` is the cluster's time.
+    /// Replies to the waiting poll with the current message if that is due, or without a message if
+    /// the poll has timed out. `unix_ms` is the cluster's time.
     pub(super) fn serve(&mut self, now: Now, unix_ms: u64) {
         if let Some(outgoing) = &mut self.outgoing {
             outgoing.heard_at.get_or_insert(now.mono_us);
@@ -167,7 +179,7 @@ impl Mailbox {
         }
     }
 
-    /// Answers the waiting poll, if there is one, without a message.
+    /// Replies to the waiting poll, if there is one, without a message.
     pub(super) fn dismiss_courier(&mut self) {
         self.courier.take().into_iter().for_each(|(job, _)| job.finish_with(&Reply::Nil));
     }

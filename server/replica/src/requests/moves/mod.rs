@@ -1,7 +1,14 @@
-//! Moves slots to another shard. [`model::shards::messages`] describes the protocol.
+//! Moves slots from this shard, the *source*, to another shard, the *target*.
+//! [`model::shards::messages`] describes the protocol.
 //!
-//! The leader compares the applied layout with what it is doing, and takes the next step. Everything
-//! that must survive a failover is in the layout, so a new leader needs nothing from the old one.
+//! The shard's [`Layout`] holds a *plan*, which is a list of transfers. The source carries out the
+//! first transfer in one or more *attempts*. Each attempt has a unique *epoch*, and the layout
+//! records the current one as the *export*. An attempt succeeds with the *handover*, the log entry
+//! that makes the target the owner of the slots.
+//!
+//! In each step, the leader compares the applied layout with its current task and decides what to
+//! do next. Everything that must survive a failover is in the layout, so a new leader needs nothing
+//! from the old one.
 //!
 //! | module | contents |
 //! | --- | --- |
@@ -36,11 +43,13 @@ use log::Log;
 use mailbox::Mailbox;
 
 /// Returns whether the batch must wait because it names a key whose slot may be handed over to this
-/// shard at any moment. A redirection could send its client back and forth between the two shards.
+/// shard at any moment. The source may already be redirecting clients here, so redirecting them to
+/// the source could send them back and forth between the two shards.
 #[inline]
 pub(super) fn awaits_slots(local: &LocalState, job: &Job) -> bool {
     local.shard_layout().and_then(|layout| layout.moves.import.as_ref()).is_some_and(|import| {
         let may_be_prepared = match import.stage {
+            // An unapplied entry of an earlier leader may have stored the final copy.
             ImportStage::Copying => local.node.is_leader() && local.has_earlier_terms_to_apply(),
             ImportStage::Prepared => true,
             ImportStage::Serving => false,
@@ -50,18 +59,21 @@ pub(super) fn awaits_slots(local: &LocalState, job: &Job) -> bool {
     })
 }
 
-/// The state of moving slots at one server.
+/// One server's state for moving slots.
 #[derive(Default)]
 pub(super) struct Mover {
-    /// What this server is doing, if it leads a shard that has moves to carry out.
+    /// The progress of the moves, if this server leads a shard that has any to carry out.
     leader: Option<Box<Leader>>,
-    /// The version of the settings at the last check for lost slots, and the slots held then.
+    /// The settings version that [`Mover::has_lost_slots`] last saw, and the slots that the shard
+    /// held in that version.
     held: (u64, Slots),
 }
 
+/// The state that a leader keeps in memory while its shard has moves. It is valid for one term.
 struct Leader {
     term: Term,
-    /// The index of the last change that this leader has proposed for the export.
+    /// The index of the last entry that this leader has proposed for the export. The export's next
+    /// step waits until that entry is applied.
     proposed: Index,
     /// The epoch of the attempt that `task` belongs to.
     epoch: Epoch,
@@ -72,16 +84,20 @@ struct Leader {
     due_at: Option<Time>,
 }
 
-/// What a leader is doing about the export.
+/// The leader's current work on the export.
 enum Task {
+    /// No attempt is running, or a new one has just been proposed.
     Idle,
+    /// The leader is sending the items, and has not applied a handover.
     Copying(Box<Copying>),
     /// The leader must log a new attempt, with an epoch above this one.
     Restarting(Epoch),
     /// The leader must log that the plan has failed for this reason.
     Failing(String),
-    /// The leader is telling the target that the attempt is called off.
+    /// The attempt has been cancelled or has failed, and the leader is reporting that to the
+    /// target.
     CallingOff,
+    /// The handover has been applied, and the leader is completing the attempt.
     Closing(Closing),
 }
 
@@ -102,21 +118,23 @@ impl Mover {
         !(&before - &self.held.1).is_empty()
     }
 
-    /// Returns whether the batch is meant for [`Mover::handle_courier`].
+    /// Returns whether the batch is a load balancer's poll for the next message, and must be passed
+    /// to [`Mover::handle_courier`].
     #[inline]
     pub(super) fn takes(&self, job: &Job) -> bool {
         self.leader.is_some()
             && job.only_transaction().is_some_and(|it| it.single_command(NEXT_MESSAGE).is_some())
     }
 
-    /// Handles a load balancer's request for the next message.
+    /// Handles a load balancer's poll for the next message to the target.
     pub(super) fn handle_courier(&mut self, now: Now, job: Box<Job>) {
         if let Some(leader) = &mut self.leader {
             leader.mailbox.handle_courier(now, job);
         }
     }
 
-    /// Takes the steps that are possible now.
+    /// Advances the moves as far as is possible without waiting. If this server no longer leads a
+    /// shard with moves, drops their state and resumes writes.
     #[inline]
     pub(super) fn advance(&mut self, now: Now, local: &mut LocalState, executor: &mut Executor) {
         let layout = local.keystore.settings().recorded_layout();
@@ -139,7 +157,8 @@ impl Mover {
         let leader = self.leader.get_or_insert_with(|| Box::new(Leader::new(term)));
         leader.due_at = None;
 
-        // An entry of an earlier leader may still turn out to be a handover.
+        // Wait until the entries of earlier leaders are applied, because one of them may be a
+        // handover.
         if !log.local.has_earlier_terms_to_apply() && !log.local.keystore.is_half_applied() {
             if leader.proposed <= log.local.keystore.applied() {
                 leader.advance_export(&layout, log);
@@ -158,7 +177,8 @@ impl Leader {
         Leader { term, proposed: 0, epoch: 0, task: Task::Idle, mailbox, cleanup, due_at: None }
     }
 
-    /// Drops everything that belongs to the current task, and resumes writes.
+    /// Replaces the task. This discards the previous task's message, change tracking and progress
+    /// report, and resumes writes.
     fn set_task(&mut self, task: Task, log: &mut Log<'_>) {
         self.task = task;
         self.mailbox.clear();
@@ -172,6 +192,7 @@ impl Leader {
         self.proposed = log.change_layout(change).unwrap_or(self.proposed);
     }
 
+    /// Selects the task that the applied layout calls for, and advances it.
     fn advance_export(&mut self, layout: &Layout, log: &mut Log<'_>) {
         let Some(export) = &layout.moves.export else {
             self.set_task(Task::Idle, log);
@@ -189,6 +210,8 @@ impl Leader {
             }
             Task::CallingOff => {}
             _ if layout.moves.is_export_called_off() => self.set_task(Task::CallingOff, log),
+            // This leader has no progress for the attempt, usually because an earlier leader began
+            // it. Replace it with a new one.
             _ if self.epoch != export.epoch => return self.start(layout, export.epoch, log),
             Task::Idle => self.set_task(Task::Copying(Box::default()), log),
             Task::Copying(_) | Task::Restarting(_) | Task::Failing(_) | Task::Closing(_) => {}
@@ -233,13 +256,14 @@ impl Leader {
         log.local.telemetry.slot_move = Some(MoveProgress { percent, waits_for });
     }
 
-    /// Changes the task, and makes its first step due.
+    /// Like [`Leader::set_task`], but also schedules the new task's first step for the next turn.
     fn switch(&mut self, task: Task, log: &mut Log<'_>) {
         self.set_task(task, log);
         self.due_at = Some(0);
     }
 
-    /// Logs a new attempt for the first transfer of the plan, with an epoch above `last_epoch`.
+    /// Proposes a new attempt for the first transfer of the plan, with an epoch above `last_epoch`.
+    /// If the transfer is impossible, proposes that the plan has failed instead.
     fn start(&mut self, layout: &Layout, last_epoch: Epoch, log: &mut Log<'_>) {
         let Some(transfer) = layout.moves.plan.first().cloned() else { return };
         let obstacle = if layout.member(transfer.to).is_none_or(|it| it.is_removed) {
@@ -255,13 +279,15 @@ impl Leader {
             return self.change(log, |layout| layout.moves.fail(failure(&transfer, why)));
         }
 
-        // The shard that these slots came from may still send pops for them.
+        // Wait until the import of these slots has ended. Their previous owner may still send
+        // unacknowledged pops for them.
         if layout.moves.import.as_ref().is_some_and(|it| it.slots.overlaps(&transfer.slots)) {
             return;
         }
 
-        // Basing the epoch on the time keeps it above those that a restore has forgotten. The epoch
-        // directly after an attempt's is reserved for returning its slots.
+        // Derive the epoch from the time, so that it also exceeds any epochs that this shard lost
+        // when it was restored from a backup. Add at least 2, because an attempt's epoch plus 1 is
+        // reserved for taking its slots back.
         let last_epoch = last_epoch.max(layout.moves.last_epoch).max(layout.slots.last_epoch());
         let epoch = log.local.clock.cluster_ms().max(last_epoch + 2);
         let export = Export { transfer, epoch, handed_over_at: None };
@@ -275,6 +301,7 @@ impl Leader {
     }
 }
 
+/// Formats the error that the operator sees for a failed transfer. In `why`, "it" is the target.
 fn failure(Transfer { to, slots }: &Transfer, why: &str) -> String {
     format!("the slots {slots} could not move to shard {to}, because {why}")
 }

@@ -147,8 +147,9 @@ impl Channels {
     }
 }
 
-/// Removes the messages that stay within this shard. The last one is replaced with an empty
-/// placeholder, so that the port's cursor still advances.
+/// Filters `encoded` for a client port of another shard, by removing the messages that stay within
+/// this shard. If the last message is among those, it is kept with an empty payload, so that the
+/// port's cursor still advances past it.
 fn for_other_shard(encoded: Bytes) -> Bytes {
     let is_needed = |it: &Message<'_>| it.audience == Audience::Port || it.reaches_other_shards();
     if Messages(&encoded).all(|it| is_needed(&it)) {

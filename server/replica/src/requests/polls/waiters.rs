@@ -105,7 +105,8 @@ impl Waiters {
             Some(ticket) => KeysReply { ticket, ..KeysReply::default() },
             None => self.first_answer(local, db, &mut demand),
         };
-        // Let the command itself report that its keys belong to another shard.
+        // If this shard does not serve the keys, report them as ready. The command then runs, and
+        // replies with the redirection or the error itself.
         if demand.is_misrouted(local.keystore.settings()) {
             (reply.is_ready, reply.was_empty) = (true, false);
         }

@@ -158,8 +158,9 @@ impl Lists {
         }
     }
 
-    /// Performs a slice of work if one is due, and answers the listings that complete. Unless
-    /// `pauses` is set, a waiting listing gets its next slice in the next turn.
+    /// Performs a slice of work if one is due, and answers the listings that complete. If `pauses`
+    /// is set or no listing is waiting, the next slice is due after [`INTERVAL_US`]. Otherwise it
+    /// is due in the next turn.
     pub(crate) fn tick(&mut self, now: Now, keystore: &mut Keystore, pauses: bool) {
         if self.next_deadline().is_none_or(|at| at > now.mono_us) {
             return;

@@ -1,5 +1,6 @@
-//! Tests that estimates of work bound a turn, but do not limit the rate of an idle server. The
-//! clock stands still in these tests, so a request that waits for time to pass is never answered.
+//! Tests that the work budget limits the length of a turn, but does not slow down a server that has
+//! nothing else to do. The clock stands still in these tests, so a request that waits for time to
+//! pass is never answered.
 
 use super::*;
 
@@ -7,8 +8,8 @@ use super::*;
 const MAX_TURNS: usize = 1000;
 
 impl Cluster {
-    /// Runs turns of the only server until all `answers` have arrived, and returns their number.
-    /// Fails if the server would sleep before that.
+    /// Runs turns of the only server until all `answers` have arrived, and returns the number of
+    /// turns. Fails if the server would sleep before that.
     fn count_turns(&mut self, answers: &[Answer]) -> usize {
         let now = self.now();
         for turns in 1..MAX_TURNS {

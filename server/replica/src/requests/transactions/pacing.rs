@@ -21,8 +21,9 @@ use std::time::Duration;
 use model::request::Request;
 use raft::Time;
 
-/// The estimated work after which a turn runs no further transaction, as the number of bytes that
-/// could be copied in the same time. It takes a few milliseconds.
+/// The budget of estimated work after which a turn runs no further transaction. Work is measured as
+/// the number of bytes that could be copied in the same time, and this much takes a few
+/// milliseconds.
 const TURN_WORK_BYTES: usize = 8 * 1024 * 1024;
 
 /// The debt above which scripts wait.
@@ -38,10 +39,10 @@ const ACTIVE_US: Time = 100_000;
 pub(crate) struct Pacing {
     /// The time of the last call to `allows` or `wake`.
     now: Time,
-    /// The estimated work of this turn: first of transactions without scripts, then of those with
-    /// scripts.
+    /// The estimated work done in this turn. Index 0 is for transactions without scripts, and index
+    /// 1 for those with scripts.
     work_bytes: [usize; 2],
-    /// For both kinds of transactions, when the waiting ones may continue.
+    /// When the waiting transactions may continue, indexed like `work_bytes`.
     next_deadline: [Option<Time>; 2],
     /// When the debt of scripts will be paid off.
     paid_at: Time,
@@ -50,7 +51,8 @@ pub(crate) struct Pacing {
 }
 
 impl Pacing {
-    /// Records the arrival of a batch.
+    /// Records the arrival of a batch. Its first request decides whether the sender counts as an
+    /// [active client](Pacing::has_active_clients).
     #[inline]
     pub(crate) fn note_arrival(&mut self, now: Time, requests: &[Request]) {
         let is_short = match requests.first() {

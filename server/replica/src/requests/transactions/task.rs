@@ -126,14 +126,16 @@ impl Task {
 
     /// Encodes the effects as log entries. Large effects are split into a *series* of entries if
     /// the cluster's format supports that. Only the last entry of a series carries the write's ID.
+    /// `deferred` holds the large trees for which `effects` has only placeholders.
     fn entries(
         &self,
         view: &View<'_>,
         effects: Effects<'_>,
         deferred: DeferredTrees,
     ) -> VecDeque<Payload> {
-        // Stay just below the size of a part, which is one of the allocator's block sizes. The next
-        // block size is a quarter larger, and all parts are in memory at once.
+        // Keep each entry just below `part_bytes`, which is one of the allocator's block sizes. A
+        // slightly larger entry would get a block that is a quarter larger, and all entries of the
+        // series are in memory at once.
         let run_bytes = self.part_bytes - self.part_bytes / 64;
         let mut entries = VecDeque::new();
         let changes = deferred.expand(effects.changes, run_bytes, |changes| {

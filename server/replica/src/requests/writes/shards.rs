@@ -1,9 +1,10 @@
 //! Keeps writes from bypassing the [shard layout](model::shards).
 //!
-//! A transaction checks its keys against the state that it runs on. Two kinds of writes do not
-//! normally run on the state at the end of the log: a plain `SET`, which needs no lookahead, and a
-//! memcached write, which is logged as is. While the log may hold an unapplied entry that turns the
-//! cluster into a shard, both must consult the lookahead.
+//! A transaction checks the slots of its keys against the state that it runs on. That is usually
+//! the *lookahead*, the state at the end of the log. Two kinds of writes normally skip the
+//! lookahead: a plain `SET`, which does not depend on the state, and a memcached write, which is
+//! logged as is. While the log may hold an unapplied entry that turns the cluster into a shard,
+//! both must consult the lookahead. This module does that for memcached writes.
 
 use model::operation::{Operation, Stamp};
 use model::response::Refusal;
@@ -37,7 +38,8 @@ pub(crate) fn admit_operations(
         return Ok(job);
     }
 
-    // Sessions are still needed, because they also make transactions take effect only once.
+    // A shard still opens sessions, because transactions also rely on them to take effect only
+    // once.
     let writes = job.writes().filter(|(_, write)| !matches!(write, Operation::OpenSession(_)));
     let positions = Vec::from_iter(writes.map(|(position, _)| position));
     if positions.is_empty() {

@@ -411,8 +411,8 @@ impl Proposer<'_> {
         !proposed.is_guarded || proposed.bundle.is_some() || self.executor.look_ahead(self.local)
     }
 
-    /// Returns whether keyspace notifications require even a plain `SET` to run against the
-    /// lookahead. There are two reasons:
+    /// Returns whether even a plain `SET` must run against the lookahead, mainly because of
+    /// keyspace notifications. There are two cases:
     ///
     /// - Notifications of new keys are enabled, so the `SET` must know whether its key exists.
     /// - Entries from an earlier term are still unapplied. They may contain an acknowledged change

@@ -94,7 +94,8 @@ impl WriteTarget for Dataset {
         Arc::make_mut(&mut self.settings).set_by_client(index, name, value);
         self.apply_settings();
 
-        // The history will miss the changes of lost slots, so tracking clients must drop their caches.
+        // This shard's history will not show later changes to the slots that it has lost. Record a
+        // gap, so that tracking clients drop their caches.
         if before.zip(held_slots(self)).is_some_and(|(before, now)| !(&before - &now).is_empty()) {
             self.feeds.history.add_database_gap(0);
         }
@@ -291,7 +292,8 @@ impl Dataset {
         }
     }
 
-    /// Notes a change of `key` while slots are moving. Returns whether clients can observe it.
+    /// Reports a change of `key` to the export, if there is one. Returns whether clients can
+    /// observe the change, which is false for a key in a slot that this shard does not hold.
     #[inline(never)]
     fn note_change(&mut self, db: Db, hash: u64, key: &[u8]) -> bool {
         if let Some(export) = &mut self.export {

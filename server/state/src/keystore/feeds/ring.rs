@@ -151,7 +151,8 @@ impl Ring {
         if self.admit_or_omit(keyspace, message) {
             self.push(message);
         }
-        // The marker of a registration, which may have reported that messages were delivered.
+        // A message for a port may be the marker of a registration. If that registration has
+        // reported messages as delivered, they can now be dropped.
         if audience == Audience::Port {
             self.drop_unneeded(keyspace);
         }
@@ -262,6 +263,8 @@ impl Ring {
         self.drop_unneeded(keyspace);
     }
 
+    /// Drops the oldest messages if every port has delivered them or has had enough time to fetch
+    /// them.
     fn drop_unneeded(&mut self, keyspace: &Keyspace) {
         // `SILENT_PORT` exists if a port has stopped polling.
         if self.chunk_bytes <= MIN_RETAINED_BYTES

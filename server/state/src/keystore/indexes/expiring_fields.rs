@@ -4,10 +4,9 @@
 //! keystore uses this index for only two purposes: to determine which reads must wait for that
 //! clock to advance, and to find the hashes from which the leader must remove expired fields.
 //!
-//! **Invariant.** The index contains all live hashes with expiring fields, except for those in
-//! slots that the shard does not hold. It may also contain
-//! expired or flushed hashes that this server has not swept yet, so it is not part of the
-//! replicated state.
+//! **Invariant.** The index contains all live hashes with expiring fields, except that it may omit
+//! *foreign* ones, whose slots this shard does not hold. It may also contain expired or flushed
+//! hashes that this server has not swept yet, so it is not part of the replicated state.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -26,7 +25,8 @@ pub(crate) struct ExpiringFields {
     by_item: BTreeMap<u64, (u64, DatabaseId)>,
     /// The number of indexed items in each database.
     counts: BTreeMap<DatabaseId, u64>,
-    /// The foreign hashes that were taken out of the index, because they must not be pruned.
+    /// The key hashes of the foreign items that were taken out of the index when they fell due.
+    /// Only a move of slots may change such an item, so its expired fields must not be removed.
     foreign: BTreeSet<u64>,
 }
 
@@ -45,7 +45,8 @@ impl ExpiringFields {
         }
     }
 
-    /// Indexes the hashes again that were left out as foreign. Call this when the layout changes.
+    /// Adds the items that were taken out as foreign back to the index. Call this when the shard
+    /// layout changes, because the shard may hold their slots now.
     pub(crate) fn restore_foreign(&mut self, keyspace: &Keyspace) {
         for hash in std::mem::take(&mut self.foreign) {
             keyspace.table.get_by_hash(hash).into_iter().for_each(|item| self.stored(hash, item));

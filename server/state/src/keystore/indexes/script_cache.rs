@@ -36,8 +36,9 @@ pub(crate) struct ScriptCache {
 #[derive(Default)]
 struct Order {
     by_sha: BTreeMap<Arc<[u8]>, Usage>,
-    /// The scripts by [`Usage::sorted_at`]. Using a script does not move it here, because that is
-    /// far more frequent than evicting one. [`Order::pop_oldest`] catches up on the moves.
+    /// The scripts, ordered by [`Usage::sorted_at`]. Scripts are used far more often than they are
+    /// evicted, so a use does not update this order. [`Order::pop_oldest`] instead repositions the
+    /// outdated entries that it encounters.
     by_use: BTreeSet<(u64, Arc<[u8]>)>,
 }
 

@@ -33,8 +33,8 @@ impl Keyspace {
         Keyspace { table, position, tombstones, sums, estimated_time_ms: 0, layout: None }
     }
 
-    /// Returns whether `key` belongs to a slot that this shard does not hold. Its item causes no
-    /// events, and only a move may change it.
+    /// Returns whether `key` is *foreign*, which means that it belongs to a slot that this shard
+    /// does not hold. A foreign item causes no events, and only a move of slots may change it.
     #[inline]
     pub(crate) fn is_foreign(&self, db: Db, key: &[u8]) -> bool {
         self.layout.as_ref().is_some_and(|layout| db == 0 && !layout.holds(slot_of(key)))

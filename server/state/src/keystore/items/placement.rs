@@ -6,7 +6,8 @@
 //! | group | 1,024 | the unit in which a checkpoint stores items, so it is part of that format |
 //! | shard | 32,768 | a small hash table, and one step of a scan or a sweep |
 //!
-//! Each partition consists of consecutive groups, and each group of consecutive shards.
+//! Each partition consists of consecutive groups, and each group of consecutive shards. These
+//! shards are unrelated to the shards of a [sharded deployment](model::shards).
 //!
 //! All databases share the table. The same key falls into a different group in each database
 //! ([`hash_in_db`]), so the items within a shard can be distinguished by key alone.

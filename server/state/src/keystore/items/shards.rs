@@ -1,7 +1,8 @@
 //! The *shards* of one [partition](super::partition): small hash tables that map keys to slots.
 //!
-//! Shards are allocated on first use, and are copied on write. They are held group by group, so
-//! that the cost of cloning or listing them depends on the number of groups in use.
+//! Shards are allocated on first use, and are copied on write. They are stored in one array per
+//! [group](super::placement), so that the cost of cloning or listing them depends only on the
+//! number of groups in use.
 
 use hashbrown::HashTable;
 use triomphe::Arc;

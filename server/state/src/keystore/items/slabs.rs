@@ -32,8 +32,8 @@ const BOXED: usize = 127;
 
 const _: () = assert!(CLASSES < BOXED);
 
-/// The number of slots at which a slab is full, and its size class gets another slab. Unit tests
-/// use a limit that they can reach.
+/// The maximum number of slots in a slab. Once a slab is full, its size class gets another slab.
+/// Unit tests use a lower limit, so that they can reach it.
 const MAX_SLOTS: usize = if cfg!(test) { 4096 } else { 1 << Handle::POSITION_BITS };
 
 /// The address of a slot in a partition: `is_fresh:1 bit slab:7 bits position:24 bits`. That is
@@ -139,7 +139,7 @@ pub(super) struct Slabs {
     len: usize,
     small: Vec<Slab>,
     boxed: Vec<Item>,
-    /// For each size class, the number plus 1 of the slab that takes new items, or 0 if the class
+    /// For each size class, 1 plus the number of the slab that takes new items, or 0 if the class
     /// has no slab.
     numbers: [u8; CLASSES],
 }
@@ -280,8 +280,8 @@ impl Slabs {
         boxed
     }
 
-    /// Reallocates one in `shares` of the pages. The calls for all values of `share` below `shares`
-    /// together reallocate each page once. Returns the number of bytes moved.
+    /// Reallocates every `shares`-th page, with `share` selecting which ones. Calling this for each
+    /// `share` in `0..shares` reallocates every page once. Returns the number of bytes moved.
     pub(super) fn move_pages(&mut self, share: usize, shares: usize) -> usize {
         let mut bytes = 0;
         for (number, slab) in self.small.iter_mut().enumerate() {
@@ -294,8 +294,9 @@ impl Slabs {
         bytes
     }
 
-    /// Combines `pieces`, and returns for each piece where its items are now. Only the items in the
-    /// tails are copied.
+    /// Combines `pieces` into one set of slabs. Also returns a [`Relocation`] for each piece, which
+    /// maps its old handles to the new ones. Full pages are moved, so only the items in the tails
+    /// are copied.
     pub(super) fn join(mut pieces: Vec<Slabs>) -> (Slabs, Vec<Relocation>) {
         // Move all full pages first, because a page cannot follow a partly filled tail.
         let mut joined = Slabs::default();
@@ -316,7 +317,7 @@ impl Slabs {
         (joined, relocations)
     }
 
-    /// Takes over the full pages of `from`, which keeps only its tail. No slab here may have a
+    /// Takes over the full pages of `from`, which keeps only its tail. No slab of `self` may have a
     /// partly filled tail.
     fn take_pages(&mut self, from: &mut Slab) -> MovedSlab {
         let slots_per_page = from.slots_per_page as usize;
@@ -434,7 +435,7 @@ impl Slab {
         self.usages[position].set(item.usage.get());
     }
 
-    /// Adds the tail to the full pages if it is one. The caller must then start a new tail.
+    /// If the tail is full, moves it to the full pages. The caller must then start a new tail.
     #[inline]
     fn end_tail_if_full(&mut self) {
         if self.tail.len() == self.slot_bytes() * self.slots_per_page as usize {

@@ -7,14 +7,17 @@ use super::Keystore;
 use crate::keystore::dataset::export::{Export, ExportStop};
 use crate::keystore::items::SHARDS;
 
-/// The number of items that an estimate, or one step of a deletion, examines.
+/// The number of examined items after which [`Keystore::estimate_bytes`] and
+/// [`Keystore::find_leftovers`] stop scanning.
 const MAX_EXAMINED: usize = 8 * 1024;
 
-/// An estimate does not assume that items of this size are typical.
+/// Items of at least this size are too rare to extrapolate from a sample, so an estimate counts
+/// them only once.
 const LARGE_ITEM_BYTES: u64 = 64 * 1024;
 
 impl Keystore {
-    /// Replaces the export. While there is one, it tracks the changes of its keys.
+    /// Starts or ends the export of items to another shard, replacing any previous export. While
+    /// there is an export, the keystore reports changed keys to it.
     pub fn set_export(&mut self, export: Option<Export>) {
         if let Some(old) = std::mem::replace(&mut self.data.export, export.map(Box::new)) {
             old.end(&mut self.data.sweeper.garbage);
@@ -26,7 +29,8 @@ impl Keystore {
         self.data.export.as_deref_mut()
     }
 
-    /// Appends [records](model::shards::records) of the export's current round to `out`.
+    /// Appends [records](model::shards::records) of the export's current round to `out`. Returns
+    /// why it stopped, or `None` if there is no export.
     pub fn continue_export(&mut self, out: &mut Vec<u8>) -> Option<ExportStop> {
         let data = &mut self.data;
         Some(data.export.as_mut()?.fill(&data.keyspace, &mut data.sweeper.garbage, out))
@@ -62,8 +66,9 @@ impl Keystore {
         estimate.min(self.size(0).bytes)
     }
 
-    /// Scans a part of the table from `cursor`, which starts at 0, and appends a removal to `changes`
-    /// for each foreign item in `slots`. Returns the next cursor, or `None` at the end of the table.
+    /// Scans a part of the table, and appends an encoded removal to `changes` for each item that is
+    /// in one of `slots` and whose slot this shard does not hold. `cursor` is 0 for the first call.
+    /// Returns the next cursor, or `None` at the end of the table.
     pub fn find_leftovers(
         &self,
         slots: &Slots,

@@ -6,7 +6,8 @@ use model::response::PREFETCH_KEYS;
 use super::Keystore;
 use crate::keystore::items::Table;
 
-/// Collects keys, and prefetches their items in groups so that the cache misses overlap.
+/// Collects keys, and prefetches their items [`PREFETCH_KEYS`] at a time so that the cache misses
+/// overlap.
 pub struct ItemPrefetch<'a> {
     table: &'a Table,
     hashes: [u64; PREFETCH_KEYS],
@@ -20,7 +21,7 @@ impl<'a> ItemPrefetch<'a> {
         ItemPrefetch { table: &keystore.data.keyspace.table, hashes: [0; PREFETCH_KEYS], count: 0 }
     }
 
-    /// Adds a key, and prefetches its group if that is now full.
+    /// Adds a key. Once [`PREFETCH_KEYS`] keys have accumulated, prefetches their items.
     #[inline]
     pub fn add(&mut self, db: Db, key: &[u8]) {
         self.hashes[self.count % PREFETCH_KEYS] = self.table.hash_in(db, key);
@@ -35,7 +36,7 @@ impl<'a> ItemPrefetch<'a> {
         self.count
     }
 
-    /// Prefetches the last group.
+    /// Prefetches the items of the remaining keys.
     #[inline]
     pub fn finish(self) {
         self.table.prefetch_hashes(&self.hashes[..self.count % PREFETCH_KEYS]);

@@ -86,8 +86,8 @@ struct Server {
     slow_threads: bool,
     /// Whether inputs are handled between the turns that apply a backlog.
     slow_apply: bool,
-    /// If the budget for transactions is renewed only once per clock step, the time of the last
-    /// renewal.
+    /// Set by `slow_transactions`, which renews the budget for transactions only when the clock
+    /// advances. Holds the time of the last renewal.
     renewed_at: Option<raft::Time>,
     /// The batch that a slow disk is currently writing.
     writing: Option<DurableMark>,

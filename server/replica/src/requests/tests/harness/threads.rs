@@ -18,7 +18,8 @@ impl Cluster {
         count
     }
 
-    /// Makes the transactions of one turn take a step of the clock on every server.
+    /// Simulates slow transactions: every server renews its budget for transactions only when the
+    /// clock advances, instead of after each turn.
     pub(in crate::requests::tests) fn slow_transactions(&mut self) {
         let now = self.now.mono_us;
         self.servers.iter_mut().for_each(|server| server.renewed_at = Some(now));

@@ -1,9 +1,13 @@
 //! Encodes the items of some slots for another shard, while clients keep changing them.
 //!
-//! An export scans the live table once, and records the keys that change behind the scan. It works
-//! in *rounds*. A round sends the current state of each key that changed before the round began,
-//! and then continues the scan for a while. There is no frozen view of the table, which would keep
-//! every overwritten item alive.
+//! An export scans the live table once, and remembers the keys that change after the scan has
+//! passed them. It works in *rounds*. A round sends the current state of each key that changed
+//! before the round began, and then continues the scan for a while. The export does not freeze the
+//! table, because a snapshot would keep every overwritten item alive.
+//!
+//! The items are encoded as [records](model::shards::records) for the *target*, the shard that
+//! receives the slots. A *table shard* is unrelated: it is one of the small hash tables that make
+//! up the keystore's table.
 //!
 //! **Invariant.** Once the scan and a round are complete and no key has changed since that round
 //! began, the records so far describe exactly the current items.
@@ -21,7 +25,8 @@ use model::shards::{Slots, slot_of};
 use crate::keystore::items::{Garbage, ItemRef, Keyspace, SHARDS, table_shard_of};
 use trees::TreeChange;
 
-/// The number of items that one call examines. That takes a millisecond or two.
+/// The number of examined items after which [`Export::fill`] yields. Examining them takes a
+/// millisecond or two.
 const MAX_EXAMINED: usize = 8 * 1024;
 
 type Key = (Db, Box<[u8]>);
@@ -29,7 +34,7 @@ type Key = (Db, Box<[u8]>);
 /// Why [`Keystore::continue_export`](crate::keystore::Keystore::continue_export) has stopped.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ExportStop {
-    /// The records must be sent before further ones are added.
+    /// The records fill a message, which must be sent before more records are added.
     Full,
     /// The call has done enough work for one turn.
     Yielded,
@@ -40,22 +45,24 @@ pub enum ExportStop {
 /// The state of an export. It is local to the leader.
 pub struct Export {
     slots: Slots,
-    /// What must be added to a deadline to express it on the target's clock.
+    /// The offset that converts a deadline from this shard's clock to the target's.
     shift_ms: i64,
     /// The size at which a message is full.
     message_bytes: usize,
-    /// The next shard of the table to scan.
+    /// The next table shard to scan.
     cursor: usize,
     /// The number of items that this round may still scan.
     scan_quota: usize,
     /// The keys that this round has yet to send.
     pending: BTreeSet<Key>,
-    /// The keys for the next round, and their approximate memory.
+    /// The keys that have changed since this round began. The next round sends them.
     changed: BTreeSet<Key>,
+    /// The approximate memory of `changed`.
     changed_bytes: u64,
-    /// The version of each large tree that the target has.
+    /// The last version of each large tree that was sent to the target. If the tree changes, only
+    /// its differences from this version are sent.
     bases: BTreeMap<Box<[u8]>, Tree>,
-    /// The change that is being sent in several pieces.
+    /// A change to a tree that is too large for one message, and is being sent in pieces.
     streamed: Option<TreeChange>,
 }
 
@@ -82,8 +89,8 @@ impl Export {
     pub fn begin_round(&mut self) {
         self.pending.append(&mut self.changed);
         self.changed_bytes = 0;
-        // Scan enough for some dozens of messages. Short rounds keep the changed keys few, and the
-        // retained versions of trees close to the current ones.
+        // Scan enough items to fill a few dozen messages. With short rounds, few changed keys
+        // accumulate, and the trees in `bases` share most of their nodes with the current versions.
         self.scan_quota = self.message_bytes / 2;
     }
 
@@ -97,11 +104,13 @@ impl Export {
         self.changed_bytes
     }
 
-    /// Returns whether a move takes an item along. Scripts are included so that `EVALSHA` keeps working.
+    /// Returns whether the export includes the item under `key`. All cached scripts are included,
+    /// so that `EVALSHA` keeps working on the target.
     fn covers(&self, db: Db, key: &[u8]) -> bool {
         db == SCRIPTS_DB || (db == 0 && self.slots.contains(slot_of(key)))
     }
 
+    /// Queues a changed key for the next round, unless the scan has yet to reach it.
     pub(super) fn note_change(&mut self, db: Db, hash: u64, key: &[u8]) {
         if table_shard_of(hash) < self.cursor && self.covers(db, key) {
             self.mark_changed(db, key);
@@ -120,7 +129,7 @@ impl Export {
         self.mark_changed(0, key);
     }
 
-    /// Frees the retained versions of trees gradually.
+    /// Ends the export, and passes its versions of trees to `garbage`, which frees them gradually.
     pub(crate) fn end(self, garbage: &mut Garbage) {
         self.bases.into_values().for_each(|base| discard(Some(base), garbage));
         discard(self.streamed.map(TreeChange::into_tree), garbage);
@@ -157,8 +166,9 @@ impl Export {
         }
     }
 
-    /// Encodes the small items in the next shard of the table, and queues the others. Returns the
-    /// number of items examined.
+    /// Encodes the items in the next table shard. Items with a tree are added to `pending` instead,
+    /// as are all items once `out` is far too large. Returns the number of items examined, plus 1
+    /// for the table shard itself.
     fn scan_shard(&mut self, keyspace: &Keyspace, out: &mut Vec<u8>) -> usize {
         let (passed, items) = keyspace.table.next_items(self.cursor);
         self.cursor += passed;
@@ -177,6 +187,8 @@ impl Export {
         count
     }
 
+    /// Encodes the current state of `key`, or its removal. A tree change that is too large for one
+    /// message is stored in `streamed` instead.
     fn encode_key(
         &mut self,
         keyspace: &Keyspace,
@@ -222,7 +234,8 @@ impl Export {
     }
 }
 
-/// Drops a version of a tree, which may be the last reference to many nodes.
+/// Passes a version of a tree to `garbage`. It may hold the last reference to many nodes, and
+/// freeing them all at once would delay the event loop.
 fn discard(tree: Option<Tree>, garbage: &mut Garbage) {
     tree.into_iter().for_each(|tree| garbage.add_removed_nodes(tree.into_detached_nodes()));
 }

@@ -1,4 +1,5 @@
-//! Sends one version of a tree as the splices that produce it from the version that the target has.
+//! Encodes a version of a tree as the splices that produce it from the *base*, which is the version
+//! that the target shard already has. Without a base, the splices build the entire tree.
 
 use std::collections::VecDeque;
 
@@ -8,12 +9,13 @@ use model::shards::records::{Content, Head, Piece, Record};
 /// The size at which a splice stops collecting leaves, so that it stays quick to apply.
 const SPLICE_BYTES: usize = 32 * 1024;
 
-/// The part of a change that has not been sent yet.
+/// The differences between a tree and its base that have not been sent yet.
 pub(super) struct TreeChange {
     key: Box<[u8]>,
     head: Head,
     /// The version that is being sent. Later writes to the key do not affect it.
     tree: Tree,
+    /// The totals of the base, with which the target verifies that it has the same version.
     base: Option<Totals>,
     differences: VecDeque<Difference>,
     is_begun: bool,
@@ -43,7 +45,8 @@ impl TreeChange {
         while splices.len() < max_bytes
             && let Some(difference) = self.differences.front_mut()
         {
-            // All entries before this difference already are those of the new version.
+            // The earlier splices have already made all preceding entries match the new version, so
+            // the rank in the new version is also the position of this splice.
             let at = difference.inserted.start;
             inserted.clear();
             for leaf in self.tree.pieces_of(difference.inserted.clone()) {
