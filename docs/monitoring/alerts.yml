@@ -136,7 +136,7 @@ groups:
         for: 1m
         labels: { severity: warning }
         annotations:
-          summary: A shard has given up moving slots. No data were lost.
+          summary: A shard has abandoned a move of slots. No data were lost.
 
       - alert: StoreShardDown
         expr: max by (job, cluster) (store_finding{id="shard-down"}) > 0
