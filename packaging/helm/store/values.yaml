@@ -4,8 +4,9 @@
 architecture: replication
 # 1, 3 or 5. It counts all hosts, as each takes reads and writes.
 replicaCount: 3
-# The number of shards, each with `replicaCount` hosts. Shards require Redis Cluster clients.
-# 0 runs one cluster without shards, for all clients. Changing the number moves the slots.
+# The number of shards, each with `replicaCount` hosts. Shards require Redis Cluster clients, and
+# changing their number moves slots between them. 0 runs an ordinary cluster, which serves all
+# clients. A shard cannot become an ordinary cluster again.
 shards: 0
 
 # Build packaging/Containerfile, and push it to your registry.

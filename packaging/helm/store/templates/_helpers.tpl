@@ -49,7 +49,10 @@ template's name. The template gets the root with the additional field `shard`, w
 {{- end }}
 {{- end }}
 
-{{/* Takes a name and a shard's number. The first shard keeps the name, so a release can get shards. */}}
+{{/*
+Takes a name and a shard's number, and renders that shard's version of the name. The first shard
+uses the name unchanged, so that an existing release keeps its objects when it gets shards.
+*/}}
 {{- define "store.ofShard" -}}
 {{- $number := last . | default 1 | int }}
 {{- eq $number 1 | ternary (first .) (printf "%s-shard-%d" (first . | trunc 42 | trimAll "-") $number) }}
@@ -60,12 +63,18 @@ template's name. The template gets the root with the additional field `shard`, w
 {{ include "store.ofShard" (list (include "store.fullname" .) .shard) }}
 {{- end }}
 
-{{/* The name label of the pod that joins the shards. No service may select that pod. */}}
+{{/*
+The name label of the hook pods that run `store shards`. It differs from the hosts' name labels,
+so that no service selects these pods.
+*/}}
 {{- define "store.formName" -}}
 {{ include "store.name" . | trunc 42 | trimAll "-" }}-form-shards
 {{- end }}
 
-{{/* Takes a location for backups and a shard's number. Renders that shard's own location. */}}
+{{/*
+Takes a backup location and a shard's number. Renders the location unchanged for the first shard,
+and its subdirectory `shard-N` for the others.
+*/}}
 {{- define "store.shardBackups" -}}
 {{- eq (last . | int) 1 | ternary (first .) (printf "%s/shard-%d" (first . | trimSuffix "/") (last .)) }}
 {{- end }}
@@ -191,7 +200,7 @@ securityContext: {{- omit .Values.containerSecurityContext "enabled" | toYaml | 
 {{- end }}
 {{- end }}
 
-{{/* What a host's container has in common with the one that restores. */}}
+{{/* The fields that a host's container shares with the init container that restores a backup. */}}
 {{- define "store.container" -}}
 {{ include "store.image" . }}
 workingDir: /data

@@ -6,7 +6,12 @@
 {{- $hosts = append $hosts (printf "%s-headless.%s:6379" (include "store.ofShard" (list $name (add1 $index))) (include "store.domain" $)) }}
 {{- end }}
 
-{{- /* A rollback runs the hooks of the revision that it returns to. Both lookups are empty for `helm template`. */}}
+{{- /*
+Choose the events for the hook that removes surplus shards. An upgrade needs that hook only if a
+shard above the wanted number exists now. A rollback runs the hooks of the revision that it returns
+to, so every revision with shards needs a pre-rollback hook. The second lookup only detects that
+Helm is connected to Kubernetes: `helm template` finds nothing, and so renders no such hook.
+*/}}
 {{- $events := list }}
 {{- if lookup "apps/v1" "StatefulSet" .Release.Namespace (include "store.ofShard" (list $name (add1 $wanted))) }}
 {{- $events = list "pre-upgrade" "pre-rollback" }}
@@ -18,14 +23,15 @@
 
 {{- if $events }}
 ---
-# Drains the shards that this revision lacks. If that fails, the upgrade or rollback does not begin.
+# Moves all slots off the shards that this revision does not have, and removes those shards. If that
+# fails, the upgrade or rollback does not begin.
 {{ include "store.shardsJob" (list . (join "," $events) (list "remove" (printf "--above=%d" $wanted) (print "--lb=" (first $hosts)))) }}
 {{- end }}
 
 {{- if .Values.shards }}
 {{- $args := concat (list "form" "--wait=5m" "--balance") (ternary (list) (list "--readmit") (empty .Values.restore.args)) $hosts }}
 ---
-# Joins the shards, and gives slots to new ones. Otherwise it changes nothing.
+# Joins the shards into one deployment, and moves slots to new shards. It is safe to run repeatedly.
 {{ include "store.shardsJob" (list . "post-install,post-upgrade,post-rollback" $args) }}
 {{- end }}
 
