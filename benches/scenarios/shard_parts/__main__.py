@@ -1,12 +1,12 @@
-"""Measures what shards cost, and how the store and Valkey handle partitions and moves.
+"""Measures the overhead of shards, and compares network partitions and slot moves with Valkey.
 
     cargo build --release
     micromamba create -p target/valkey -c conda-forge valkey-server
     benches/run shards              all parts
     benches/run shards cpu idle     only these
 
-cpu        Sends the same loads to a cluster without shards and to one of 8 shards, in alternating
-           rounds. Reports the CPU time of that one cluster's processes per request.
+cpu        Sends the same workloads to a cluster without shards and to one shard of a deployment of
+           8, in alternating rounds. Reports the CPU time per request of the receiving cluster.
 idle       Reports the packets, bytes and CPU time of an idle deployment, per shard. Each shard has
            one load balancer and three servers.
 partition  Cuts one node off from the others while a client keeps writing to it, and counts the

@@ -1,4 +1,4 @@
-"""Counts the acknowledged writes that are lost when the node that takes them is cut off."""
+"""Counts the acknowledged writes that are lost when a network partition isolates a master."""
 
 import contextlib
 import os

@@ -1,4 +1,4 @@
-"""Shards on three machines, started as in docs/reference/scaling.md."""
+"""Starts shards on three simulated machines, as docs/reference/scaling.md describes."""
 
 import contextlib
 import os

@@ -1,4 +1,4 @@
-//! Tests moving slots between the shards of one machine.
+//! Tests adding and removing shards and moving slots, in deployments that run on one machine.
 
 use std::net::SocketAddr;
 

@@ -1,4 +1,5 @@
-//! Tests a release with shards. Requires root, `ip` and `nft`.
+//! Tests installing, resizing and rolling back a Helm release with shards. Requires root, `ip` and
+//! `nft`.
 
 use std::net::SocketAddr;
 

@@ -1,4 +1,4 @@
-//! Tests `store migrate` from a Redis Cluster, and into shards.
+//! Tests `store migrate` with a Redis Cluster as the source, and with shards as the destination.
 
 use std::net::SocketAddr;
 

@@ -108,8 +108,8 @@
 //! | one run in | has |
 //! | ---: | --- |
 //! | 5 | hosts whose two nodes share a process |
-//! | 8 | the setup of a sharded deployment before the main cluster |
-//! | 8 | slots that move between shards before the main cluster |
+//! | 8 | a separate simulation of forming a sharded deployment, which runs before the main cluster |
+//! | 8 | a separate simulation of moving slots between shards, which runs before the main cluster |
 //! | 10 | many concurrent transactions and a small session table, so the leader executes most transactions on top of entries that it has not applied |
 //! | 13 | followers that crash repeatedly, leaders that fail gradually, or damaged logs after a power failure |
 //! | 16 | standbys in another region |

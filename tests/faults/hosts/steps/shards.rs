@@ -1,4 +1,5 @@
-//! The step in which the cluster grows into three shards, moves its keys around, and shrinks again.
+//! The step of a fault test that grows the cluster into three shards, moves slots between them, and
+//! removes the added shards again.
 
 use crate::hosts::guide;
 use crate::hosts::run::{Run, ensure};

@@ -1,7 +1,8 @@
-//! Clients that ignore redirections, and the check of their replies.
+//! Simulates clients that send commands to arbitrary clusters without following redirections, and
+//! checks the replies that they get.
 //!
-//! A reply is correct if it follows from any layout that the cluster had between the request and
-//! the reply.
+//! A reply is correct if it is consistent with at least one of the layouts that the cluster had
+//! between the request and the reply.
 
 use bytes::{Bytes, BytesMut};
 use model::limits::DEFAULT_MAX_VALUE_BYTES;

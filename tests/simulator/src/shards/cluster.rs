@@ -1,4 +1,5 @@
-//! Three real drivers, with a network that delays messages and disks that delay syncs.
+//! Simulates one cluster of three servers that run the production driver, with a network that
+//! delays messages and disks that delay syncs.
 
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, Sender, channel};

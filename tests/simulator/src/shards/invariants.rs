@@ -1,4 +1,4 @@
-//! The rules that the states of all shards obey at all times.
+//! Checks the invariants that must hold across the states of all shards at all times.
 
 use model::response::ItemSource as _;
 use model::shards::{Layout, Stage, slot_of};

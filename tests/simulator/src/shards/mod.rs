@@ -1,19 +1,21 @@
 //! Simulates the setup and operation of a [sharded deployment](model::shards).
 //!
-//! The scene has three clusters of three real drivers. Two operators try to join them into a
-//! deployment at the same time, with different lists, and are interrupted at random. Clients send
-//! commands for arbitrary keys to arbitrary clusters, especially just after an operator has asked
-//! for a change. Leaders are cut off, often while such a change is in their logs.
+//! This *scene* is a separate simulation that runs before the main cluster. It has three clusters,
+//! each with three servers that run the production driver. Two operators try to join the clusters
+//! into a deployment at the same time, with different lists of clusters, and are interrupted at
+//! random. Clients send commands for arbitrary keys to arbitrary clusters, especially just after an
+//! operator has requested a layout change. Leaders are cut off, often while such a change is in
+//! their logs.
 //!
 //! After the faults end, one operator must be able to complete the setup. One shard is then
-//! restored from a backup while the original is still running, and the copy finally replaces it.
+//! restored from a backup while the original is still running, and finally replaces the original.
 //!
 //! | module | contents |
 //! | --- | --- |
 //! | `server`, `cluster` | the servers of one cluster, with their network and disks |
 //! | `operator` | an operator who carries out the steps of the production planner |
 //! | `clients` | the clients' commands, and the replies that each layout allows |
-//! | `invariants` | the rules for the clusters' states |
+//! | `invariants` | the invariants of the clusters' states |
 //! | `moving` | a separate scene, in which slots move between the shards |
 
 mod clients;

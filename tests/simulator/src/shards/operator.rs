@@ -1,5 +1,5 @@
-//! An operator who runs `store shards form`, and follows its advice to delete keys that are in the
-//! way.
+//! Simulates an operator who runs `store shards form`, and who deletes the keys that prevent a
+//! cluster from becoming a shard, as that command advises.
 
 use model::commands::{GET_LAYOUT, SET_LAYOUT};
 use model::shards::setup::{self, Candidate, Request, Step};

@@ -1,4 +1,5 @@
-//! One real driver, and the disk from which it restarts after a power cut.
+//! Simulates one server: the production driver, and the disk from which it restarts after a power
+//! cut.
 
 use std::sync::Arc;
 

@@ -1,4 +1,5 @@
-//! Carries the messages of one shard's leader to other shards, and the answers back.
+//! Simulates the load balancer that relays the messages of a slot move from the source's leader to
+//! the target shard, and the target's answers back.
 
 use bytes::Bytes;
 use model::commands::{NEXT_MESSAGE, RECEIVE_MESSAGE, answer_in};

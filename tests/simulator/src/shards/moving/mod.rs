@@ -1,20 +1,21 @@
 //! Simulates slots that move between three shards while clients use them.
 //!
-//! An operator keeps planning and cancelling moves. The shards' clocks differ, both in their Unix
-//! time and in their offset from it. Every step of a move attracts faults: leaders are cut off, single
-//! servers and entire shards lose power, memory runs short, and messages between the shards are lost,
-//! delayed and repeated.
+//! An operator keeps planning and cancelling moves. The shards differ both in their Unix time and
+//! in the offset of their replicated clock from it. Faults are injected at every step of a move:
+//! leaders are cut off, single servers and entire shards lose power, memory runs short, and
+//! messages between the shards are lost, delayed and duplicated.
 //!
-//! In the first act, nothing may be lost. In the second, clients also flush shards, and shards are
-//! replaced by backups from arbitrary steps of earlier moves. Data may be lost then, but slots may not.
-//! After each act, the leaders must finish or undo all moves by themselves.
+//! The simulation has two phases, called *acts*. In the first, no data may be lost. In the second,
+//! clients also flush shards, and shards are restored from backups that were taken at arbitrary
+//! steps of earlier moves. Data may then be lost, but every slot must keep an owner. After each
+//! act, the leaders must complete or undo all moves without an operator's help.
 //!
 //! | module | contents |
 //! | --- | --- |
 //! | `courier` | carries messages between the shards, as a load balancer does |
 //! | `call` | a command that follows redirections |
 //! | `registers`, `queue`, `noise` | the clients, and the checks of their replies |
-//! | `states` | the rules for the shards' states |
+//! | `states` | the invariants of the shards' states |
 
 mod call;
 mod courier;

@@ -1,5 +1,5 @@
-//! A client that changes items of all kinds, so that the states have something to compare. It also
-//! lists keys.
+//! Simulates a client that writes items of every type and lists keys. Its writes give the checks in
+//! `states` varied data to compare between the shards.
 
 use model::shards::slot_of;
 use model::transaction::Reply;

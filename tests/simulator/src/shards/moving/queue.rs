@@ -1,7 +1,7 @@
-//! A producer and two workers of a queue that is too large for one message.
+//! Simulates a producer and two workers on a queue that is too large to move in a single message.
 //!
-//! The workers settle their pops as nodes do: at the shard that executed the pop, even if the queue
-//! has moved in the meantime. Some pops are requeued, and some are never settled.
+//! Like real nodes, the workers *settle* each pop, by acknowledging or requeueing it, at the shard
+//! that executed the pop, even if the queue has moved in the meantime. Some pops are never settled.
 
 use std::collections::BTreeMap;
 

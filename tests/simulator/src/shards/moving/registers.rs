@@ -1,4 +1,5 @@
-//! Clients that each write and read one key, one command at a time. Every value is a new number.
+//! Simulates clients that each write and read a single key, one command at a time. Every write
+//! stores a new number, so a read shows which write it has seen.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,4 @@
-//! The rules that the shards' committed states obey while slots move.
+//! Checks the invariants that the shards' committed states must satisfy while slots move.
 
 use std::collections::BTreeMap;
 
