@@ -75,7 +75,7 @@ impl Deployment {
 }
 
 #[test]
-fn misrouted_requests_have_no_effect_at_any_port() {
+fn misrouted_requests_have_no_effect_at_load_balancers_or_servers() {
     let deployment = Deployment::start("--shards 2");
     let moved = deployment.moved_foo(2);
     let server = SocketAddr::new(deployment.0.lb.ip(), 7001);
@@ -133,7 +133,7 @@ fn commands_within_a_slot_work_and_survive_a_restart() {
 }
 
 #[test]
-fn plain_messages_reach_all_shards_and_each_host_counts_its_own_subscribers() {
+fn publish_reaches_all_shards_and_each_host_counts_its_own_subscribers() {
     let deployment = Deployment::start("--shards 2");
     let mut subscribers = [1, 2].map(|shard| subscriber(deployment.address(shard), "news"));
     for shard in [1, 2] {
@@ -176,7 +176,7 @@ fn the_other_shards_serve_while_one_is_down() {
 }
 
 #[test]
-fn shards_with_different_users_or_settings_are_a_finding() {
+fn status_reports_shards_with_different_users_or_settings() {
     let deployment = Deployment::start("--shards 2");
     deployment.connect(2).expect(&[("CONFIG SET maxmemory 100mb", "+OK")]);
     deployment.connect(2).expect(&[("ACL SETUSER app on >secret ~* +@read", "+OK")]);
@@ -275,7 +275,7 @@ fn a_whole_deployment_is_restored_on_one_machine() {
 }
 
 #[test]
-fn hosts_without_shards_count_only_their_own_subscribers_for_cluster_clients() {
+fn cluster_clients_setting_makes_pubsub_count_only_local_subscribers() {
     let deployment = Deployment::start("");
     let ports = "--cport 5012 --sport 5011 --http off";
     deployment.0.store(&format!("addlb --name lb-2 {ports}")).expect(0);

@@ -133,7 +133,7 @@ fn items_of_every_type_move_with_their_expiry_times_and_scripts() {
 }
 
 #[test]
-fn waiting_clients_follow_their_slot() {
+fn a_move_notifies_blocked_subscribed_caching_and_watching_clients() {
     let deployment = Deployment::start("--shards 2");
     let [mut worker, mut subscriber, mut caching, mut watcher] =
         [2; 4].map(|it| deployment.connect(it));
@@ -222,7 +222,7 @@ fn a_move_waits_for_its_target_and_can_be_cancelled() {
 }
 
 #[test]
-fn restored_shards_yield_or_report_the_slots_that_moved_after_their_backups() {
+fn a_restored_shard_redirects_slots_it_gave_away_and_reports_slots_it_lacks() {
     let deployment = Deployment::start("--shards 2");
     let home = &deployment.0;
     deployment.connect(1).expect(&[("SET bar old", "+OK")]);

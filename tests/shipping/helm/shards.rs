@@ -28,7 +28,7 @@ fn follow_redirection(cluster: &Cluster, line: &str) -> String {
 }
 
 #[test]
-fn shards_find_each_other_at_new_addresses_and_follow_the_number_in_the_values() {
+fn shards_reconnect_after_pod_restarts_and_resize_on_upgrade_and_rollback() {
     with_cluster(IPV4, |cluster| {
         cluster.set_values("shards: 2\narchitecture: standalone\nnetworkPolicy: {enabled: true}");
         cluster.upgrade("--wait");

@@ -50,7 +50,7 @@ fn start(options: &str) -> Background {
 }
 
 #[test]
-fn one_command_copies_a_whole_cluster() {
+fn migrate_copies_all_primaries_of_a_redis_cluster() {
     let Some(valkey) = ValkeyCluster::start(&[]) else { return };
     fill(valkey.addresses[0]);
     for options in ["--shards 2 --requirepass secret", ""] {
@@ -67,7 +67,7 @@ fn one_command_copies_a_whole_cluster() {
 }
 
 #[test]
-fn a_single_server_or_its_file_is_divided_among_the_shards() {
+fn migrate_divides_the_keys_of_a_server_or_file_among_the_shards() {
     let Some(mut original) = Original::start("redis-server", "") else { return };
     fill(original.address());
     play(&mut original.redis, "SAVE");
