@@ -287,7 +287,9 @@ mod tests {
 
     proptest::proptest! {
         #[test]
-        fn fast_paths_match_the_general_ones(text in "[0-9]{0,12}[.][0-9]{1,7}|0[.][0-9]{18}|[0-9]{19}") {
+        fn fast_paths_match_the_general_ones(
+            text in "[0-9]{0,12}[.][0-9]{1,7}|0[.][0-9]{18}|[0-9]{19}",
+        ) {
             let short = Float::parse_short(true, text.as_bytes()).unwrap();
             let general = Float::parse(format!("-{text}e0").as_bytes(), &mut 0).unwrap();
             assert_eq!(format!("{short:?}"), format!("{general:?}"));

@@ -286,13 +286,16 @@ impl Layout {
         use Stage::{Active, Proposed, Removed, Reserved, Suspended};
         let require = |condition: bool, why: &str| condition.then_some(()).ok_or(why.to_owned());
         let Some(new) = new else {
-            return require(!old.is_some_and(Layout::is_established), "a shard cannot leave");
+            return require(
+                !old.is_some_and(Layout::is_established),
+                "a shard cannot become an ordinary cluster again",
+            );
         };
         let Some(old) = old.filter(|old| old.stage != Proposed || new.stage != Proposed) else {
             return require(new.stage == Proposed, "a setup must begin with a proposal");
         };
         require(old.deployment == new.deployment, "the cluster belongs to another deployment")?;
-        require(old.revision < new.revision, "the revision must increase")?;
+        require(old.revision < new.revision, "the layout's revision must increase")?;
         match (old.stage, new.stage) {
             (Proposed, Reserved | Active) | (Removed, Reserved) => {
                 let keeps_all_slots = new.held_slots().count() == usize::from(SLOTS);
@@ -300,12 +303,15 @@ impl Layout {
             }
             (Reserved, Reserved | Active) | (Removed, Removed) => Ok(()),
             (Active | Suspended, Removed) => {
-                require(old.may_leave(), "the shard still owns or is moving slots")
+                require(old.may_leave(), "the shard still owns slots or is moving them")
             }
             (Active | Suspended, Active | Suspended) => {
                 let [before, after] = [old, new].map(Layout::own_member);
                 require(before.id == after.id, "a shard cannot change its number")?;
-                require(old.may_become(new), "only a move can give slots to another shard")?;
+                require(
+                    old.allows_change_to(new),
+                    "the change conflicts with the owners of the slots or with a move in progress",
+                )?;
                 let is_readmitted = (old.stage, new.stage) == (Suspended, Active);
                 require(
                     !is_readmitted || after.generation > before.generation,
@@ -324,7 +330,7 @@ impl Layout {
     ///   outdated items left.
     /// - No slot that the shard holds is scheduled for deletion.
     /// - The export is unchanged, and the import is unchanged or ended.
-    fn may_become(&self, new: &Layout) -> bool {
+    fn allows_change_to(&self, new: &Layout) -> bool {
         let [before, after] = [self, new].map(Layout::held_slots);
         let emptied = &(&self.moves.missing - &self.moves.kept) - &self.moves.leftovers;
         let mut newest = self.slots.clone();
@@ -339,7 +345,7 @@ impl Layout {
     fn validate(&self) -> Result<(), &'static str> {
         let is_numbered = self.members.iter().zip(1..).all(|(member, id)| member.id == id);
         if !is_numbered || self.members.len() > MAX_SHARDS || self.member(self.own).is_none() {
-            return Err("its shards are not numbered consecutively");
+            return Err("it has misnumbered or too many shards, or lacks the shard that stores it");
         }
         if self.members.iter().any(|member| member.hosts.is_empty()) {
             return Err("a shard has no host");
@@ -351,7 +357,7 @@ impl Layout {
         let is_other = |id| id != self.own && self.member(id).is_some();
         match self.moves.plan.iter().all(|transfer| is_other(transfer.to)) {
             true => Ok(()),
-            false => Err("a move has no target"),
+            false => Err("the target of a planned move is not another shard"),
         }
     }
 }

@@ -53,7 +53,7 @@ fn keys_hash_to_the_slots_of_the_specification() {
 }
 
 #[test]
-fn even_parts_cover_all_slots() {
+fn even_division_covers_all_slots_without_gaps() {
     for count in 1..=MAX_SHARDS {
         let parts = Vec::from_iter((0..count).map(|index| SlotRange::even_part(index, count)));
         assert_eq!(count_slots(&parts), usize::from(SLOTS));
@@ -79,7 +79,7 @@ fn a_first_cluster_with_data_keeps_all_slots() {
 }
 
 #[test]
-fn a_later_cluster_with_data_is_refused_before_any_change() {
+fn setup_rejects_data_outside_the_first_cluster_before_changing_anything() {
     let mut candidates = vec![candidate(1, 0), candidate(2, 5)];
     assert!(
         form(&mut candidates).unwrap_err().contains("host-2 cannot become a shard: it holds 5")
@@ -101,7 +101,7 @@ fn a_setup_that_is_interrupted_at_any_step_can_be_completed_with_another_list() 
 }
 
 #[test]
-fn a_setup_that_meets_new_data_releases_its_reservations() {
+fn setup_releases_its_reservations_if_a_cluster_gains_data() {
     let mut candidates = empty(3);
     run(&mut candidates, Request::default(), 3).unwrap();
     assert_eq!(candidates[1].layout.as_ref().unwrap().stage, Stage::Reserved);
@@ -119,7 +119,7 @@ fn an_added_shard_owns_no_slots() {
 }
 
 #[test]
-fn a_cluster_that_a_dropped_plan_has_reserved_can_be_added_later() {
+fn setup_can_add_a_cluster_that_was_reserved_by_an_abandoned_setup() {
     let mut candidates = empty(3);
     run(&mut candidates, Request::default(), 5).unwrap();
     assert_eq!(candidates[2].layout.as_ref().unwrap().stage, Stage::Reserved);
@@ -129,7 +129,7 @@ fn a_cluster_that_a_dropped_plan_has_reserved_can_be_added_later() {
 }
 
 #[test]
-fn wrong_lists_are_refused() {
+fn setup_rejects_missing_duplicate_and_foreign_shards() {
     let (mut ours, mut theirs) = (empty(2), vec![candidate(8, 0)]);
     form(&mut ours).unwrap();
     run(&mut theirs, Request::default(), 10).unwrap();
@@ -164,7 +164,7 @@ fn an_empty_cluster_can_replace_a_lost_shard() {
 }
 
 #[test]
-fn a_shard_cannot_leave_or_change_its_slots() {
+fn check_change_rejects_unsafe_changes_to_an_active_shard() {
     let mut candidates = empty(2);
     form(&mut candidates).unwrap();
     let old = candidates[0].layout.clone().unwrap();
@@ -206,7 +206,7 @@ fn sets_of_slots_combine_and_parse() {
 }
 
 #[test]
-fn maps_agree_whatever_the_order_of_their_grants() {
+fn merging_grants_in_any_order_gives_the_same_slot_map() {
     let grants = [("0-9000", 2, 4), ("8000-12000", 3, 6), ("100", 1, 8)];
     let [mut forward, mut backward] = [(); 2].map(|()| SlotMap::even(3));
     for (one, other) in grants.iter().zip(grants.iter().rev()) {

@@ -139,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn both_decoders_accept_the_same_depth() {
+    fn packed_and_unpacked_decoding_have_the_same_depth_limit() {
         for depth in MAX_REPLY_DEPTH..MAX_REPLY_DEPTH + 6 {
             let bytes = [[11, 1].repeat(depth), vec![1]].concat();
             assert_eq!(PackedReply::decode(&bytes).is_some(), Reply::decode(&bytes).is_some());

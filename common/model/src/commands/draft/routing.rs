@@ -10,7 +10,8 @@ const CROSS_SLOT: Reply =
     Reply::static_error("CROSSSLOT Keys in request don't hash to the same slot");
 
 const RESERVED: Reply = Reply::static_error(
-    "CLUSTERDOWN this cluster is becoming a shard: if that was interrupted, repeat `store shards form`",
+    "CLUSTERDOWN this cluster is becoming a shard: if the setup was interrupted, repeat \
+     `store shards form`",
 );
 
 const SUSPENDED: Reply = Reply::static_error(
@@ -18,7 +19,8 @@ const SUSPENDED: Reply = Reply::static_error(
 );
 
 const MISSING: Reply = Reply::static_error(
-    "CLUSTERDOWN this slot moved here after the shard's backup: see `store shards form --accept-loss`",
+    "CLUSTERDOWN the keys of this slot are missing, because it moved here after the shard's \
+     backup: see `store shards form --accept-loss`",
 );
 
 /// Which keys a command may access on a shard.

@@ -148,7 +148,7 @@ impl Interpreter for HintedLines {
 }
 
 #[test]
-fn eval_uses_a_hint_only_if_the_stored_script_has_its_text() {
+fn eval_uses_a_sha_hint_only_if_the_stored_script_has_the_same_text() {
     let mut store = Store::new();
     let mut lines = HintedLines::default();
     let eval = |store: &Store, lines: &mut HintedLines| {

@@ -144,7 +144,7 @@ fn zscan_can_leave_out_the_scores() {
 }
 
 #[test]
-fn sorted_sets_of_any_sizes_combine_like_maps() {
+fn zunion_zinter_and_zdiff_match_a_reference_for_all_set_sizes() {
     let mut store = Store::new();
     let name = |n: usize| format!("{}{n}", "m".repeat(if n.is_multiple_of(5) { 40 } else { 1 }));
     let sets = [(20, 7), (150, 3), (400, 2), (3000, 1)].map(|(len, step)| {

@@ -54,7 +54,7 @@ pub(super) fn receive(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
             }
             answer
         }
-        Some(_) | None => later("it does not serve"),
+        Some(_) | None => later("it is not an active shard of this deployment"),
     };
     Ok(Reply::bulk(serde_json::to_string(&answer).expect("an answer serializes to JSON")))
 }
@@ -75,9 +75,9 @@ impl Target<'_, '_> {
     fn handle(&mut self, data: &[u8]) -> Result<Answer, Reply> {
         let Message { from, generation, .. } = *self.message;
         match self.layout.member(from) {
-            None => return Ok(later("it does not know this shard yet")),
+            None => return Ok(later("it does not know the source shard yet")),
             Some(source) if source.generation > generation => {
-                return Ok(Answer::Refused("this cluster has been replaced".to_owned()));
+                return Ok(Answer::Refused("the source shard has been replaced".to_owned()));
             }
             Some(_) => {}
         }
@@ -168,7 +168,7 @@ impl Target<'_, '_> {
             return Ok(later("it is deleting the keys of an earlier move"));
         }
         self.forget_progress();
-        if let Some(why) = lacks_capacity(self.draft, bytes) {
+        if let Some(why) = capacity_error(self.draft, bytes) {
             return Ok(Answer::Refused(why));
         }
         let (slots, stage) = (slots.clone(), ImportStage::Copying);
@@ -188,7 +188,9 @@ impl Target<'_, '_> {
             return Ok(Some("it has been removed".to_owned()));
         }
         if self.layout.held_slots().overlaps(slots) {
-            return Ok(Some("it already serves some of them: run `store shards form`".to_owned()));
+            let why = "it already serves some of these slots: run `store shards form` to update \
+                       the shards' layouts";
+            return Ok(Some(why.to_owned()));
         }
         let libraries = self.draft.within(CHANNELS_DB, |draft| draft.open::<Hash>(&LIBRARIES))?;
         let own = self.draft.settings().move_requirements(&libraries);
@@ -196,7 +198,7 @@ impl Target<'_, '_> {
         let differing = names.into_iter().filter(|name| own.get(*name) != requirements.get(*name));
         let differing = Vec::from_iter(differing.map(String::as_str)).join(" and ");
         Ok((!differing.is_empty())
-            .then(|| format!("the two shards differ in {differing}: give both the same")))
+            .then(|| format!("the two shards differ in {differing}: configure both alike")))
     }
 
     fn copy(
@@ -224,7 +226,7 @@ impl Target<'_, '_> {
         if behind > MAX_SKIPPED_TOKENS.into() {
             return self.save(&progress).map(|()| later("it is raising its CAS tokens"));
         }
-        if let Some(why) = lacks_capacity(self.draft, data.len() as u64) {
+        if let Some(why) = capacity_error(self.draft, data.len() as u64) {
             return Ok(Answer::Refused(why));
         }
         self.draft.needs_memory = true;
@@ -306,7 +308,7 @@ impl Target<'_, '_> {
 
 /// Returns a message that names the exceeded memory or disk limit if `bytes` more bytes of items do
 /// not fit on this shard, or `None` if they fit.
-fn lacks_capacity(draft: &Draft<'_>, bytes: u64) -> Option<String> {
+fn capacity_error(draft: &Draft<'_>, bytes: u64) -> Option<String> {
     let facts = draft.facts();
     let [has_limit, evicts] = [facts.memory_limit_bytes > 0, facts.policy.evicts()];
     let limits = [
