@@ -7,6 +7,7 @@
 //! ```text
 //! record  code:u8 key:bytes fields
 //! head    type:u8 flags:number deadline_ms:number
+//! piece   is_first:u8 is_last:u8 base:bytes tree_bytes:number splices:bytes
 //! ```
 //!
 //! | code | meaning | fields |
@@ -14,7 +15,7 @@
 //! | 0 | the key has no item | none |
 //! | 1 | an item with a contiguous value | `head value:bytes` |
 //! | 2 | a cached script, whose key is its SHA-1 | `head value:bytes` |
-//! | 3 | a piece of a tree | `head is_first:u8 is_last:u8 base:bytes tree_bytes:number splices:bytes` |
+//! | 3 | a piece of a tree | `head piece` |
 //!
 //! A message has at most one record for each key. If a tree needs several pieces, they are sent in
 //! consecutive messages that contain no other records.

@@ -8,9 +8,9 @@
 //! 3. The first cluster becomes `Active`. This is the commit point.
 //! 4. The others become `Active`.
 //!
-//! The planner keeps no state, so a setup that was interrupted continues when it is repeated. A
-//! reservation is released only after the first cluster has dropped the plan, and a dropped plan can
-//! never commit. Concurrent setups therefore cannot give a slot two owners.
+//! The planner keeps no state, so repeating an interrupted setup continues it. A reservation is
+//! released only after the first cluster has dropped the plan, and a dropped plan can never commit.
+//! Concurrent setups therefore cannot give a slot two owners.
 //!
 //! A cluster without a layout passes through `Proposed` before its data is checked. In that stage,
 //! the leader runs every write against the state at the end of its log, including unapplied
