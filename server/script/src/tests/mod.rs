@@ -65,7 +65,7 @@ fn nested() -> Reply {
 }
 
 #[test]
-fn packed_reply_converts_like_its_tree() {
+fn packed_reply_converts_like_the_unpacked_reply() {
     for version in [2, 3] {
         let [tree, packed] = ["tree", "packed"].map(|name| {
             run(&mut scripts(), &format!("redis.setresp({version}) return redis.call('{name}')"))

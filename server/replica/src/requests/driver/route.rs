@@ -137,7 +137,7 @@ impl Driver {
             Some(_) if job.forwarded.is_some() => Step::Retry(job),
             Some(why) => return job.abandon(why),
             None if job.batch.is_abandoned() => return job.abandon(Refusal::NoLeader),
-            None if self.mover.takes(&job) => {
+            None if self.mover.is_courier_poll(&job) => {
                 self.mover.handle_courier(now, job);
                 return self.advance_moves(now);
             }

@@ -292,6 +292,6 @@ fn unexpected(answer: Answer) -> Interruption {
     match answer {
         Answer::Restart(epoch) => Interruption::Restart(epoch),
         Answer::Refused(why) => Interruption::Failed(why),
-        other => Interruption::Failed(format!("it answered {other:?}")),
+        other => Interruption::Failed(format!("it sent the unexpected reply {other:?}")),
     }
 }

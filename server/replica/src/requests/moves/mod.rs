@@ -121,7 +121,7 @@ impl Mover {
     /// Returns whether the batch is a load balancer's poll for the next message, and must be passed
     /// to [`Mover::handle_courier`].
     #[inline]
-    pub(super) fn takes(&self, job: &Job) -> bool {
+    pub(super) fn is_courier_poll(&self, job: &Job) -> bool {
         self.leader.is_some()
             && job.only_transaction().is_some_and(|it| it.single_command(NEXT_MESSAGE).is_some())
     }

@@ -479,7 +479,7 @@ fn opening_a_session_does_not_evict_the_sending_session() {
 }
 
 #[test]
-fn memory_kept_by_a_frozen_keystore_is_counted_and_released_per_group() {
+fn memory_kept_by_a_frozen_keystore_is_counted_until_it_is_released() {
     let mut keystore = Keystore::new(KeystoreLimits::default());
     for number in 0..2000u32 {
         set(&mut keystore, &number.to_le_bytes(), b"0123456789");
