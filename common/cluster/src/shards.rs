@@ -133,7 +133,7 @@ pub struct MoveStatus {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub failure: Option<String>,
     /// The slots that the shard owns but does not serve, because it was restored from a backup
-    /// taken before it received them.
+    /// taken before it received them, or was replaced while they were moving to it.
     #[serde(skip_serializing_if = "Slots::is_empty")]
     pub missing: Slots,
     /// When the shard last gave away or received slots, in Unix milliseconds, or 0.

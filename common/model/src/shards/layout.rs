@@ -52,8 +52,8 @@ pub enum Stage {
     /// A [setup](super::setup) has begun. The cluster still serves all keys, as it did without a
     /// layout.
     Proposed,
-    /// The cluster is empty. It refuses clients' commands, so that it stays empty until the setup
-    /// commits or is abandoned.
+    /// The cluster is empty. It refuses clients' commands, so that it stays empty until a setup
+    /// activates or releases it.
     Reserved,
     /// The shard serves its slots.
     Active,
@@ -159,8 +159,8 @@ impl Layout {
         !self.moves.is_idle() || !self.moves.kept.is_empty()
     }
 
-    /// Returns whether the setup that made this cluster a shard has committed. This remains true
-    /// after the shard is suspended or removed.
+    /// Returns whether this cluster has completed its setup, and so is an active, suspended or
+    /// removed shard. A reserved cluster is not established, even if its setup has committed.
     pub fn is_established(&self) -> bool {
         matches!(self.stage, Stage::Active | Stage::Suspended | Stage::Removed)
     }
@@ -179,8 +179,8 @@ impl Layout {
 
     /// Returns the layout for a cluster that is restored or recovered from this cluster's data. The
     /// original may still be running, so the copy is suspended, unless the shard has been removed.
-    /// Returns `None` if the setup has not committed, in which case the copy is an ordinary
-    /// cluster.
+    /// Returns `None` if this cluster is not [established](Layout::is_established), in which case
+    /// the copy is an ordinary cluster.
     pub fn for_copy(&self) -> Option<Layout> {
         let stage = if self.stage == Stage::Removed { self.stage } else { Stage::Suspended };
         self.is_established().then(|| self.next(stage))

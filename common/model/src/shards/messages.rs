@@ -115,8 +115,9 @@ pub enum Answer {
     },
     /// The request has been carried out.
     Done,
-    /// The target no longer knows the attempt, because it has been restored or replaced. After
-    /// `Activate`, the source takes the slots back. After `Pops`, it keeps the pops.
+    /// The target no longer knows the attempt, because one of the two shards has been restored,
+    /// recovered or replaced. After `Activate`, the source takes the slots back. After `Pops`, it
+    /// keeps the pops.
     Declined,
     /// The source should repeat the message later. The string tells the operator why.
     Later(String),

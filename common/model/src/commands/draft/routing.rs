@@ -30,7 +30,7 @@ pub(crate) enum SlotPolicy {
     Declared,
     /// Keys in any slot that the shard holds. As in Redis, this applies to scripts that have no
     /// shebang line or that set `allow-cross-slot-keys`. It also applies to the store's
-    /// housekeeping commands, and to transactions that contain `shards.span`.
+    /// housekeeping commands, and to `Branch` transactions that contain `shards.span`.
     AnyOwned,
 }
 

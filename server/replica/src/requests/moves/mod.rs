@@ -3,8 +3,8 @@
 //!
 //! The shard's [`Layout`] holds a *plan*, which is a list of transfers. The source carries out the
 //! first transfer in one or more *attempts*. Each attempt has a unique *epoch*, and the layout
-//! records the current one as the *export*. An attempt succeeds with the *handover*, the log entry
-//! that makes the target the owner of the slots.
+//! records the current attempt as the *export*. An attempt succeeds with the *handover*, the log
+//! entry that makes the target the owner of the slots.
 //!
 //! In each step, the leader compares the applied layout with its current task and decides what to
 //! do next. Everything that must survive a failover is in the layout, so a new leader needs nothing

@@ -247,18 +247,18 @@ impl Target<'_, '_> {
             self.layout.moves.moved_at_ms = self.unix_ms();
             return Answer::Done;
         }
-        // The message is a duplicate if the slots already have a grant from this attempt or a later
-        // one. The exception is a grant to the source at `epoch + 1`, which means that the source
-        // has taken the slots back.
+        // The message is a duplicate if any of the slots already has a grant from this attempt or a
+        // later one. Two kinds of grant do not count: one to the source at `epoch + 1`, with which
+        // the source takes the slots back, and one for a slot whose items this shard is missing.
         let is_returned = |it: &Grant| (it.shard, it.epoch) == (from, epoch + 1);
         let passed_on = self.layout.slots.slots_where(|it| it.epoch >= epoch && !is_returned(it));
         if slots.overlaps(&(&passed_on - &self.layout.moves.missing)) {
             return Answer::Done;
         }
 
-        // The source handed the slots over only after the import was prepared, so this shard must
-        // have been restored or replaced since then. Decline, so that the source takes the slots
-        // back.
+        // The source handed the slots over only after the import was prepared. Since then, either
+        // this shard has been restored, recovered or replaced, or it has ended the import because
+        // the source was being readmitted. Decline, so that the source takes the slots back.
         if self.import().is_some() {
             self.layout.moves.end_import();
         }

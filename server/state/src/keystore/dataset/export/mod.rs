@@ -34,7 +34,8 @@ type Key = (Db, Box<[u8]>);
 /// Why [`Keystore::continue_export`](crate::keystore::Keystore::continue_export) has stopped.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ExportStop {
-    /// The records fill a message, which must be sent before more records are added.
+    /// The records must be sent before more are added. Either they fill a message, or a tree is
+    /// being sent in pieces, each of which needs a message to itself.
     Full,
     /// The call has done enough work for one turn.
     Yielded,
@@ -104,7 +105,7 @@ impl Export {
         self.changed_bytes
     }
 
-    /// Returns whether the export includes the item under `key`. All cached scripts are included,
+    /// Returns whether the export includes the item under `key`. All stored scripts are included,
     /// so that `EVALSHA` keeps working on the target.
     fn covers(&self, db: Db, key: &[u8]) -> bool {
         db == SCRIPTS_DB || (db == 0 && self.slots.contains(slot_of(key)))
@@ -166,9 +167,9 @@ impl Export {
         }
     }
 
-    /// Encodes the items in the next table shard. Items with a tree are added to `pending` instead,
-    /// as are all items once `out` is far too large. Returns the number of items examined, plus 1
-    /// for the table shard itself.
+    /// Encodes the exported items in the next occupied table shard. Items with a tree are added to
+    /// `pending` instead, as are all items once `out` has reached twice `message_bytes`. Returns
+    /// the number of items examined, plus 1 for the table shard itself.
     fn scan_shard(&mut self, keyspace: &Keyspace, out: &mut Vec<u8>) -> usize {
         let (passed, items) = keyspace.table.next_items(self.cursor);
         self.cursor += passed;
