@@ -171,9 +171,10 @@ pub(crate) struct RestoreArgs {
     /// The data directory to create.
     #[command(flatten)]
     pub(crate) data_dir: DataDirArgs,
-    /// Replace the data of the stopped `store redis-server` in --dir, and move the old data to
-    /// replaced-N. FILE may be a Redis snapshot or AOF, an earlier replaced-N, a server's directory
-    /// or keystore-file, or /dev/null for no data
+    /// Load FILE into the stopped, single `store redis-server` in --dir, instead of creating a new
+    /// cluster. Its current data is moved to a new subdirectory, replaced-N. FILE can be a Redis
+    /// snapshot or AOF, an earlier replaced-N directory, a server's directory, or a server's
+    /// keystore-file. To start with no data, use /dev/null
     #[arg(long, requires = "file", conflicts_with_all = ["entries", "keep_ttl", "bump_revision", "name"])]
     pub(crate) replace: bool,
     /// Give keys the TTL that they had left when the backup was taken. By default, they keep their

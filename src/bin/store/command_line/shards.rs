@@ -118,14 +118,17 @@ pub(crate) struct FormArgs {
     /// Let shards that were restored or recovered serve their slots again
     #[arg(long)]
     pub(crate) readmit: bool,
-    /// Give up the data of shard N, and let the empty cluster at position N of the list take its
-    /// slots
+    /// Replace shard N, whose data is lost, with an empty cluster. List that cluster as the Nth
+    /// host. It takes over the shard's slots, but none of its keys
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..))]
     pub(crate) replace: Option<u16>,
-    /// Let restored shards serve the slots that moved to them after their backups, without the keys
+    /// Accept that keys are lost. A restored shard has no keys for the slots that it received after
+    /// its backup was taken. With this option, it serves those slots as empty instead of refusing
+    /// requests for them
     #[arg(long)]
     pub(crate) accept_loss: bool,
-    /// If a shard has no slots, even out the slots afterward
+    /// After forming the deployment, spread the slots evenly over the shards. Slots move only if a
+    /// shard has none, or if an earlier move is unfinished or has failed
     #[arg(long)]
     pub(crate) balance: bool,
     /// How long to wait for the clusters to have leaders
