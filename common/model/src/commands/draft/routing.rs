@@ -19,8 +19,8 @@ const SUSPENDED: Reply = Reply::static_error(
 );
 
 const MISSING: Reply = Reply::static_error(
-    "CLUSTERDOWN the keys of this slot are missing, because it moved here after the shard's \
-     backup: see `store shards form --accept-loss`",
+    "CLUSTERDOWN the keys of this slot are missing, because this shard was restored or \
+     replaced: see `store shards form --accept-loss`",
 );
 
 /// Which keys a command may access on a shard.

@@ -69,8 +69,9 @@ impl Closing {
                     layout.acquire(slots, export.epoch + 1, revision);
                     layout.moves.export = None;
                     layout.moves.fail(format!(
-                        "the slots {slots} have returned from shard {}, which was restored or \
-                         replaced during their move: repeat the move",
+                        "the slots {slots} have returned from shard {}, because one of the two \
+                         shards was restored, recovered or replaced during their move: repeat the \
+                         move",
                         export.transfer.to
                     ));
                 });
