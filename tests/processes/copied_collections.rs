@@ -9,6 +9,7 @@ use support::cluster::{PATIENCE, TestCluster};
 use support::collections::{FILLED, LATER_MS, assert_copied, assert_large, fill, fill_large};
 use support::eventually;
 use support::process::{Finished, client_program, command};
+use support::reliable_queue::ReliableQueue;
 use support::resp::Redis;
 
 fn client(cluster: &TestCluster, line: &str) -> Finished {
@@ -178,4 +179,27 @@ fn a_half_loaded_collection_is_hidden_and_survives_a_failover() {
     let ended = load.wait_with_output().unwrap();
     assert!(ended.status.success() && ended.stdout == b"1 items stored\n", "{ended:?}");
     redis.expect(&[("LLEN k", ":4"), ("TTL k", ":-1"), ("KEYS k*", "[k]")]);
+}
+
+#[test]
+fn receipts_and_released_entries_survive_dumps_backups_and_restarts() {
+    let mut cluster = TestCluster::start(1);
+    let mut redis = emptied(&cluster);
+    let queue = ReliableQueue::fill(&mut redis, "jobs");
+    let dumped = client(&cluster, "dump").expect(0).out;
+    let lb = cluster.lb_client();
+    cluster.store(&format!("backup a.backup --lb {lb}")).expect(0);
+    cluster.store("backup a.rdb --rdb redis --from a.backup").expect(0).complains("from 8.8 on");
+    cluster.kill9("srv-1");
+    cluster.start_server("srv-1");
+    cluster.wait_for_leader(PATIENCE);
+    queue.assert_copied(&mut redis);
+
+    let mut redis = emptied(&cluster);
+    load(&cluster, &dumped, "").expect(0);
+    queue.assert_copied(&mut redis);
+
+    let mut redis = emptied(&cluster);
+    cluster.store(&format!("migrate --lb {lb} --from a.rdb")).expect(0);
+    queue.assert_copied(&mut redis);
 }

@@ -49,7 +49,6 @@ fn every_rdb_load_reports_skipped_data() {
             "the spelling dictionaries",
             "(module type mine-0001)",
             "the metadata of 1 key:",
-            "the idempotent producers of 1 stream:",
             "the idle time or access count of 1 key:",
         ] {
             assert!(output.contains(omission), "{omission}: {output}");

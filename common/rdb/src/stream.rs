@@ -19,6 +19,7 @@
 
 use std::borrow::Cow;
 use std::io::BufRead;
+use std::ops::RangeInclusive;
 
 use collections::types::{Idempotency, Receipt, StreamId};
 
@@ -216,8 +217,10 @@ fn take_pending(
 /// Reads the state of `XADD IDMP`. Redis saves it for every stream, so it is visited only if it
 /// differs from that of a stream that never used the option.
 fn read_producers(value: &mut ValueReader<'_, impl BufRead>) -> Result {
-    let duration_s = value.input.number()?;
-    let max_receipts = value.input.number()?;
+    let clamp =
+        |number: u64, valid: RangeInclusive<u64>| number.clamp(*valid.start(), *valid.end());
+    let duration_s = clamp(value.input.number()?, Idempotency::DURATIONS_S);
+    let max_receipts = clamp(value.input.number()?, Idempotency::MAX_RECEIPTS);
     let producers = value.input.number()?;
     for _ in 0..producers {
         let producer = &value.element()?;
@@ -229,7 +232,6 @@ fn read_producers(value: &mut ValueReader<'_, impl BufRead>) -> Result {
     }
     let added = value.input.number()?;
     let state = Idempotency { duration_s, max_receipts, added, duplicates: value.input.number()? };
-    require(state.is_valid(), "a stream's limits for idempotent producers are out of range")?;
     if producers == 0 && state == Idempotency::UNUSED {
         return Ok(());
     }

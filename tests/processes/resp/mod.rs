@@ -6,6 +6,7 @@ mod blocking;
 mod channels;
 mod client_memory;
 mod collections;
+mod command_log;
 mod configuration;
 mod dependent_directives;
 mod functions;

@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 
 use support::cluster::PATIENCE;
 use support::eventually;
+use support::reliable_queue::ReliableQueue;
 use support::resp::{Redis, ask_all, command, pipeline};
 
 use super::Deployment;
@@ -248,4 +249,12 @@ fn a_restored_shard_redirects_slots_it_gave_away_and_reports_slots_it_lacks() {
     restored.expect(&[("GET bar", "nil")]);
     home.store(&format!("{MOVE_FOO} 2")).expect(0);
     restored.expect(&[("GET foo", "new")]);
+}
+
+#[test]
+fn receipts_and_released_entries_move_with_their_stream() {
+    let deployment = Deployment::start("--shards 2");
+    let queue = ReliableQueue::fill(&mut deployment.connect(2), "foo");
+    deployment.0.store(&format!("{MOVE_FOO} 1")).expect(0);
+    queue.assert_copied(&mut deployment.connect(1));
 }

@@ -64,10 +64,11 @@ fn damaged_rdb_stores_nothing_and_skipped_items_are_reported() {
         .says("1 items stored")
         .says("1 of type vectorset: the store lacks this type; for example `vectors` in database 3")
         .says("1 of type array")
-        .says("Left out of the snapshot: the idempotent producers of 1 stream")
         .says("1 libraries of functions loaded");
     ours.expect(&[("FCALL one 0", ":1")]);
-    assert!(ours.ask("XPENDING stream group").ends_with("[[, 1], [ada, 1]]]"));
+    assert!(ours.ask("XPENDING stream group").ends_with("[[ada, 1]]]"));
+    assert!(ours.ask("XPENDING stream group - + 1").starts_with("[[1-1, , :-1, "));
+    assert!(ours.ask("XINFO STREAM stream").contains("iids-added, :1"));
     load(&cluster, &sound, "").expect(1).complains("2 items were not copied");
     ours.expect(&[("EXISTS list wide-stream", ":0"), ("SCARD large-set", ":140")]);
 }

@@ -10,6 +10,7 @@ mod files;
 mod follow;
 mod functions;
 mod payloads;
+mod reliable_queues;
 mod sources;
 mod swap;
 mod way_back;

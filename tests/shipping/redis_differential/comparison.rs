@@ -6,6 +6,7 @@ use std::net::SocketAddr;
 use super::families;
 use super::family::Compared;
 use super::generator::{CALLING_SCRIPTS, KEEPER, Round};
+use super::newer;
 use super::notifications::Listeners;
 use super::reply::Reply;
 use super::sides::{Side, Sides, words};
@@ -152,6 +153,7 @@ fn compared(words: &[String]) -> Option<Compared> {
         let mut words = words.iter();
         name.split(' ').all(|part| words.next().is_some_and(|it| it.eq_ignore_ascii_case(part)))
     };
-    let mut all = families::ALL.iter().flat_map(|family| family.compared);
+    let families = [&newer::QUEUES_OF_REDIS].into_iter().chain(families::ALL.iter().copied());
+    let mut all = families.flat_map(|family| family.compared);
     all.find(|(name, _)| is_named(name)).map(|(_, compared)| *compared)
 }

@@ -72,7 +72,15 @@ fn newer_commands_are_answered_as_by_valkey_or_redis_8() {
     let Some((_running, [ours, valkey, redis])) = start_newer() else { return };
     newer::assert_trimming_leaves_no_more([ours, valkey]);
     newer::assert_alike(&newer::OF_VALKEY, [ours, valkey]);
-    newer::assert_alike(&newer::OF_REDIS, [ours, redis]);
+    for family in [newer::OF_REDIS, newer::NUMBERS_OF_REDIS, newer::QUEUES_OF_REDIS] {
+        newer::assert_alike(&family, [ours, redis]);
+    }
+}
+
+#[test]
+fn every_option_of_valkey_and_redis_8_is_supported_or_refused_by_name() {
+    let Some((_running, addresses)) = start_newer() else { return };
+    missing::assert_options_are_known(addresses);
 }
 
 #[test]

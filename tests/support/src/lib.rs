@@ -48,6 +48,7 @@ pub mod proxy;
 pub mod pulse;
 pub mod regions;
 pub mod releases;
+pub mod reliable_queue;
 pub mod resp;
 mod running;
 pub mod settled;

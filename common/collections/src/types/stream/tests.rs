@@ -7,6 +7,9 @@ use crate::types::CollectionType;
 
 const ALL: std::ops::RangeInclusive<StreamId> = StreamId::MIN..=StreamId::MAX;
 
+/// The owner that the reference model gives a released entry.
+const RELEASED: &[u8] = b"released";
+
 type Fields = Vec<[Vec<u8>; 2]>;
 
 /// Maps each pending id to its consumer, delivery time and delivery count.
@@ -71,12 +74,12 @@ fn change_entries(stream: &mut Stream, twin: &mut Twin, random: &mut Random) {
 fn change_groups(stream: &mut Stream, twin: &mut Twin, random: &mut Random) {
     let id = random.id(twin);
     let [group_name, name] = [random.name(), random.name()];
-    let Some(group) = stream.group(&group_name) else {
+    let Some(mut group) = stream.group(&group_name) else {
         stream.add_group(&group_name, id, None);
         return assert!(twin.groups.insert(group_name, Deliveries::new()).is_none());
     };
     let pending = twin.groups.get_mut(&group_name).unwrap();
-    let now_ms = random.below(1 << 30);
+    let now_ms = 1 << random.below(30);
     let consumer = stream.touch_consumer(&group, &name, now_ms);
     stream.store_consumer(&group, &name, &consumer);
     match random.below(40) {
@@ -94,7 +97,14 @@ fn change_groups(stream: &mut Stream, twin: &mut Twin, random: &mut Random) {
             stream.append_pending(&group, &consumer, &ids);
             pending.extend(ids.iter().map(|id| (*id, (name.clone(), now_ms, 1))));
         }
-        10..25 => assert_eq!(stream.acknowledge(&group, id), pending.remove(&id).is_some()),
+        10 => stream.index_deliveries(&group_name, &mut group),
+        11..14 if group.is_indexed() => {
+            stream.store_pending(&group, &Pending::released(id, 7));
+            pending.insert(id, (RELEASED.to_vec(), 0, 7));
+            let is_released = |id: &StreamId| pending[id].0 == RELEASED;
+            assert_eq!(stream.delivered_until(&group, 0).filter(is_released).last(), Some(id));
+        }
+        11..25 => assert_eq!(stream.acknowledge(&group, id), pending.remove(&id).is_some()),
         deliveries => {
             stream.store_pending(&group, &consumer.pending(id, now_ms, deliveries));
             pending.insert(id, (name, now_ms, deliveries));
@@ -115,11 +125,21 @@ fn compare(stream: &Stream, twin: &Twin, random: &mut Random) {
     assert!(stream.groups().map(|(name, _)| name).eq(twin.groups.keys()));
     for ((_, group), expected) in stream.groups().zip(twin.groups.values()) {
         let pending = |consumer| -> Deliveries {
-            let owner = |it: &Pending| stream.owner(&group, it).to_vec();
+            let owner = |it: &Pending| {
+                if it.is_released() { RELEASED } else { stream.owner(&group, it) }.to_vec()
+            };
             let all = stream.pending_range(&group, Option::as_ref(&consumer), ALL);
             all.map(|it| (it.id, (owner(&it), it.delivered_ms, it.deliveries))).collect()
         };
         assert_eq!(pending(None), *expected);
+        let times = || expected.values().map(|(_, ms, _)| *ms).filter(|_| group.is_indexed());
+        let until_ms = 1 << random.below(30);
+        let mut idle: Vec<_> = times().filter(|ms| *ms <= until_ms).collect();
+        idle.sort_unstable();
+        assert!(stream.delivered_until(&group, until_ms).map(|id| expected[&id].1).eq(idle));
+        let next_ms = times().filter(|ms| *ms > until_ms).min();
+        assert_eq!(stream.first_delivery_after(&group, until_ms), next_ms);
+        assert_eq!(stream.released_count(&group), times().filter(|ms| *ms == 0).count());
         for (name, consumer) in stream.consumers(&group) {
             let mut own = expected.clone();
             own.retain(|_, (owner, ..)| owner == name);
@@ -145,6 +165,38 @@ fn stream_matches_the_reference_model() {
         }
         assert!(!stream.into_collection().is_packed());
     }
+}
+
+#[test]
+fn receipts_match_the_reference_model() {
+    let mut random = Random(1);
+    let mut stream = Stream::default();
+    let limits = Idempotency { duration_s: 1, max_receipts: 4, ..Idempotency::UNUSED };
+    // The unexpired receipts, oldest first.
+    let mut twin: Vec<([Vec<u8>; 2], StreamId)> = Vec::new();
+    let mut now_ms = 1000;
+    for sequence in 0..3000 {
+        now_ms += random.below(3).pow(2) * random.below(50);
+        twin.retain(|(_, id)| id.ms + 1000 > now_ms);
+        let names = [random.name(), vec![0; random.below(7) as usize]];
+        let [producer, message] = &names;
+        let expected = twin.iter().find(|it| it.0 == names).map(|it| it.1);
+        assert_eq!(stream.receipt(producer, message, now_ms), expected);
+        if expected.is_none() {
+            let id = StreamId { ms: now_ms, sequence };
+            stream.remove_expired_receipts(now_ms, random.below(3) as usize);
+            stream.add_receipt(Receipt { producer, message, id }, limits);
+            let is_own = |it: &([Vec<u8>; 2], _)| it.0[0] == *producer;
+            if twin.iter().filter(|it| is_own(it)).count() == 4 {
+                twin.remove(twin.iter().position(is_own).unwrap());
+            }
+            twin.push((names, id));
+        }
+        stream = Stream::of(stream.into_collection());
+        assert_eq!(stream.receipt_counts(now_ms).map(|it| it.1).sum::<usize>(), twin.len());
+    }
+    stream.remove_expired_receipts(u64::MAX, usize::MAX);
+    assert_eq!(stream.into_collection().len(), 1, "only the header is left");
 }
 
 #[test]

@@ -168,3 +168,61 @@ fn xpending_summary_counts_per_consumer_and_skips_idle_consumers() {
          xpending s g -> [99, 2-0, 201-0, [[a, 34], [c, 33], [d, 32]]]",
     );
 }
+
+#[test]
+fn receipts_expire_and_later_entries_free_their_memory() {
+    let mut store = Store::new();
+    store.play(
+        "xadd s idmp p a * f 1; xcfgset s idmp-duration 2 -> [1800000000000-0, OK]
+         xadd s idmp p a * f 1; xadd s idmp q a * f 1 -> [1800000000000-1, 1800000000000-2]",
+    );
+    store.now_ms += 1999;
+    store.play("xtrim s maxlen 0; xadd s idmp p a * f 2; xlen s -> [3, 1800000000000-1, 0]");
+    store.now_ms += 1;
+    assert!(store.ask("xinfo stream s").contains("pids-tracked=0, iids-tracked=0"));
+    store.play("xadd s idmp p a * f 3 -> 1800000002000-0");
+
+    let bytes = |store: &mut Store| store.ask("memory usage s").parse::<usize>().unwrap();
+    let before = bytes(&mut store);
+    for producer in 0..320 {
+        store.ask(&format!("xadd s idmp {producer:0100} m maxlen 1 * f 3"));
+    }
+    assert!(bytes(&mut store) > before + 320 * 300);
+    store.now_ms += 2000;
+    for _ in 0..21 {
+        store.ask("xadd s maxlen 1 * f 3");
+    }
+    assert!(bytes(&mut store) < before + 1000);
+}
+
+#[test]
+fn idmpauto_ignores_only_the_order_of_fields() {
+    let mut store = Store::new();
+    for fields in ["a 1 b 2", "b 2 a 1", "a 2 b 1", "a1 b 2 x", "a 1 a 1", "b 2 b 2", "a 1", "a 1"]
+    {
+        store.ask(&format!("xadd s idmpauto p * {fields}"));
+    }
+    store.play("xlen s -> 6");
+    // The digest is stored, so a later release must compute the same one.
+    let page = store.ask("item.page s 9999");
+    assert!(page.contains("DIGEST"), "{page}");
+}
+
+#[test]
+fn reliable_queues_wait_for_the_upgrade_but_their_payloads_load() {
+    let mut store = filled(1, "x");
+    store.ask("xadd s idmp p m * f v; xgroup create s g 0; xnack s g fail ids 1 1 force");
+    let Reply::Bulk(payload) = store.reply(&["dump", "s"]) else { panic!("no payload") };
+    let mut store = Store { version: crate::version::RELIABLE_QUEUES - 1, ..Store::new() };
+    assert_eq!(store.reply(&[&b"restore"[..], b"s", b"0", &payload]), Reply::OK);
+    assert!(!store.ask("xinfo stream s full").contains("idmp"));
+    store.play("xpending s g -> [1, 1-0, 1-0, [[, 1]]]");
+    for line in [
+        "xadd s idmp p m * f v",
+        "xcfgset s idmp-maxsize 1",
+        "xnack s g fail ids 1 1",
+        "xreadgroup group g c claim 0 streams s >",
+    ] {
+        assert!(store.ask(line).contains("finish the upgrade"), "{line}");
+    }
+}

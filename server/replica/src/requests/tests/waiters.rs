@@ -266,6 +266,47 @@ fn stream_entry_wakes_all_readers_and_one_consumer_per_group() {
 }
 
 #[test]
+fn claiming_consumers_wake_in_turn_as_entries_become_idle_or_are_released() {
+    let mut world = World::new();
+    world.command(1, "xadd s 1 f a, xadd s 2 f b, xgroup create s g 0");
+    world.command(1, "xreadgroup group g dead count 1 streams s >");
+    world.pass(SECOND);
+    world.command(1, "xreadgroup group g dead count 1 streams s >");
+    let claim = |name| format!("xreadgroup group g {name} count 1 claim 3000 block 0 streams s >");
+    ["a", "b", "c"].into_iter().for_each(|name| world.block(2, &claim(name)));
+    let ids = |world: &World| {
+        let id = |client: &Client| Some(client.reply.as_ref()?.split(' ').nth(1)?.to_owned());
+        Vec::from_iter(world.clients.iter().filter_map(id)).join(" ")
+    };
+    let before = world.cluster.last_index(1);
+    world.pass(SECOND * 19 / 10);
+    assert_eq!((&*ids(&world), world.cluster.last_index(1)), ("", before));
+    world.pass(SECOND / 5);
+    assert_eq!(ids(&world), "1-0");
+    world.pass(SECOND);
+    assert_eq!(ids(&world), "1-0 2-0");
+    world.command(1, "xnack s g fail ids 1 2");
+    assert_eq!(ids(&world), "1-0 2-0 2-0");
+}
+
+#[test]
+fn a_claiming_consumer_sleeps_beside_a_deleted_entry_and_wakes_under_the_next_leader() {
+    let mut world = World::new();
+    world.command(1, "xadd s 1 f a, xgroup create s g 0, xreadgroup group g dead streams s >");
+    world.pass(SECOND * 10);
+    world.command(1, "xdel s 1, xadd s 2 f b, xreadgroup group g dead streams s >");
+    world.block(2, "xreadgroup group g c claim 9000 block 0 streams s >");
+    let before = world.calls;
+    world.pass(SECOND);
+    assert_eq!(world.calls, before);
+    world.cluster.isolate(1);
+    world.pass(SECOND * 7);
+    world.expect(&["waits"]);
+    world.pass(SECOND * 5);
+    assert!(world.clients[0].reply.as_ref().is_some_and(|it| it.starts_with("s 2-0 f b")));
+}
+
+#[test]
 fn departed_and_dead_waiters_do_not_block_elements() {
     let mut world = World::new();
     (0..50).for_each(|_| world.block(1, "blpop q 0"));

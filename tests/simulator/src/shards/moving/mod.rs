@@ -14,7 +14,7 @@
 //! | --- | --- |
 //! | `courier` | carries messages between the shards, as a load balancer does |
 //! | `call` | a command that follows redirections |
-//! | `registers`, `queue`, `noise` | the clients, and the checks of their replies |
+//! | `registers`, `queue`, `stream`, `noise` | the clients, and the checks of their replies |
 //! | `states` | the invariants of the shards' states |
 
 mod call;
@@ -23,6 +23,7 @@ mod noise;
 mod queue;
 mod registers;
 mod states;
+mod stream;
 
 use model::commands::SET_LAYOUT;
 use model::operation::{CHANNELS_DB, Stamp};
@@ -49,6 +50,7 @@ use noise::Noise;
 use queue::Queue;
 use registers::Register;
 use states::States;
+use stream::Jobs;
 
 /// The time within which undisturbed leaders must end all moves.
 const SETTLING_LIMIT_MS: u64 = 90_000;
@@ -59,6 +61,7 @@ pub(super) fn play(rng: Rng) -> Result<usize, Violation> {
     scene.wait(800)?;
     scene.act(false)?;
     scene.queue.check_ledger(&scene.network)?;
+    scene.jobs.check_stream(&scene.network)?;
     if scene.network.rng.chance(500) {
         scene.network.may_lose_data = true;
         scene.act(true)?;
@@ -73,6 +76,7 @@ struct Scene {
     couriers: [Courier; 3],
     registers: Vec<Register>,
     queue: Queue,
+    jobs: Jobs,
     noise: Noise,
     states: States,
     has_faults: bool,
@@ -101,6 +105,7 @@ impl Scene {
             network: Network { now, rng, clusters, may_lose_data: false, replies: 0 },
             shards: [0, 1, 2],
             couriers: Default::default(),
+            jobs: Jobs::default(),
             noise: Noise::default(),
             states: States::default(),
             has_faults: false,
@@ -200,10 +205,13 @@ impl Scene {
     /// Waits until all moves and commands have ended, and checks that every slot is served.
     fn settle(&mut self) -> Result<(), Violation> {
         self.queue.is_stopping = true;
+        self.jobs.is_stopping = true;
         for _ in 0..SETTLING_LIMIT_MS / STEP_MS {
             self.step()?;
             let is_idle = |scene: &Scene| {
-                scene.queue.is_idle() && (0..3).all(|shard| scene.layout(shard).moves.is_idle())
+                scene.queue.is_idle()
+                    && scene.jobs.is_idle()
+                    && (0..3).all(|shard| scene.layout(shard).moves.is_idle())
             };
             if is_idle(self) && self.faults.is_empty() {
                 // This also makes each shard commit the entries that it has not applied yet.
@@ -227,6 +235,7 @@ impl Scene {
         self.network.now.wall_ms += STEP_MS;
         self.registers.iter_mut().try_for_each(|register| register.advance(&mut self.network))?;
         self.queue.advance(&mut self.network)?;
+        self.jobs.advance(&mut self.network)?;
         self.noise.advance(&mut self.network)?;
         for (shard, courier) in self.couriers.iter_mut().enumerate() {
             courier.advance(&mut self.network, self.shards, shard, self.has_faults);

@@ -73,7 +73,7 @@ pub(crate) const COMMANDS: &[Spec] = &[
     Spec::write("stream.pending", 7, ONE_KEY, restore::pending).with(INTERNAL | DENY_OOM),
     Spec::write("stream.released", 6, ONE_KEY, restore::released)
         .with(INTERNAL | DENY_OOM | since(RELIABLE_QUEUES)),
-    Spec::write("stream.receipt", 5, ONE_KEY, restore::receipt)
+    Spec::write("stream.receipt", -5, ONE_KEY, restore::receipt)
         .with(INTERNAL | DENY_OOM | since(RELIABLE_QUEUES)),
     Spec::write("stream.idempotency", 6, ONE_KEY, restore::idempotency)
         .with(INTERNAL | DENY_OOM | since(RELIABLE_QUEUES)),

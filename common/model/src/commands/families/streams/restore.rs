@@ -9,7 +9,8 @@ use super::helpers::{
     LOOKUP_BYTES, group_of, index_deliveries, now_ms, open, open_existing, parse_id,
 };
 use super::producers::{check_names, limits_of};
-use crate::commands::arguments::number;
+use crate::commands::arguments::{is_keyword, number};
+use crate::commands::errors::SYNTAX_ERROR;
 use crate::commands::draft::{CommandResult, Draft, Reply};
 
 /// Parses a Unix time in milliseconds, clamped to the present. Returns `None` if it is negative.
@@ -60,14 +61,22 @@ pub(super) fn released(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
     draft.save(stream).map(|()| Reply::OK)
 }
 
-/// `stream.receipt key producer message id`. Unlike `XIDMPRECORD`, this replaces an existing receipt
-/// and does not need the entry.
+/// `stream.receipt key producer message id [NEW]`. Unlike `XIDMPRECORD`, this replaces an existing
+/// receipt and does not need the entry. Only a `NEW` receipt is counted, and displaces its
+/// producer's oldest one. The others belong to a copy whose limits and counters follow them.
 pub(super) fn receipt(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
     let receipt = Receipt { producer: &args[2], message: &args[3], id: parse_id(&args[4])? };
     check_names(draft, receipt.producer, receipt.message)?;
     let mut stream = open_existing(draft, &args[1])?;
     let limits = limits_of(draft, &stream);
-    stream.add_receipt(receipt, limits);
+    match &args[5..] {
+        [] => {
+            stream.set_idempotency(limits);
+            stream.store_receipt(receipt);
+        }
+        [option] if is_keyword(option, "new") => stream.add_receipt(receipt, limits),
+        _ => return Err(SYNTAX_ERROR),
+    }
     draft.save(stream).map(|()| Reply::OK)
 }
 
