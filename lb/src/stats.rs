@@ -56,6 +56,7 @@ pub fn status(balancer: &Balancer, counters: &Counters, routing: Routing, now: D
         settings: reported.shown,
         wanted_voters: reported.wanted_voters,
         switchover: reported.switchover,
+        is_shard: reported.is_shard,
         stopped_rivals: cluster::rivals::decode(reported.stopped_rivals),
         shards: balancer.shard_statuses(),
         cluster,

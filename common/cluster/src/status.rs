@@ -76,6 +76,9 @@ pub struct Status {
     /// an operator clears them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub stopped_rivals: Vec<StoppedRival>,
+    /// Whether the cluster is a shard. Unlike `shards`, this is known without a load balancer.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_shard: bool,
     /// All shards of the deployment, if the cluster is one of them and a load balancer replied.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub shards: Vec<ShardStatus>,
@@ -359,8 +362,14 @@ impl Status {
                 Heard { report, state, ago: Duration::ZERO }
             })
             .collect();
-        let SettingsReport { shown: settings, wanted_voters, switchover, stopped_rivals, .. } =
-            newest_settings(&heard);
+        let SettingsReport {
+            shown: settings,
+            wanted_voters,
+            switchover,
+            stopped_rivals,
+            is_shard,
+            ..
+        } = newest_settings(&heard);
         Status {
             settings,
             wanted_voters,
@@ -370,6 +379,7 @@ impl Status {
             leader: record.map(|record| record.info.name.clone()),
             at_ms: unix_ms(),
             lb: None,
+            is_shard,
             shards: Vec::new(),
             load_balancers: load_balancers(reports),
             other_lb_ports: lb_ports(&heard, None),

@@ -285,3 +285,15 @@ fn cluster_clients_setting_makes_pubsub_count_only_local_subscribers() {
     await_count(&mut deployment.connect(1), "news", 2);
     await_count(&mut deployment.connect(2), "news", 1);
 }
+
+#[test]
+fn a_backup_without_a_load_balancer_does_not_pass_one_shard_off_as_all() {
+    let deployment = Deployment::start("");
+    deployment.add_cluster("second", 2);
+    let home = &deployment.0;
+    home.store(&deployment.form(&[1, 2])).expect(0);
+    home.store("stop lb-1").expect(0);
+    home.store("backup all").expect(3).complains("back up this shard alone with --from");
+    assert!(!home.cwd().join("all").exists());
+    home.store("down --dir second").expect(0);
+}

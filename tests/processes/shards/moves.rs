@@ -258,3 +258,15 @@ fn receipts_and_released_entries_move_with_their_stream() {
     deployment.0.store(&format!("{MOVE_FOO} 1")).expect(0);
     queue.assert_copied(&mut deployment.connect(1));
 }
+
+#[test]
+fn slots_move_after_each_shard_has_given_a_salted_user_the_same_rules() {
+    let deployment = Deployment::start("--shards 2 --requirepass secret");
+    let [_, mut second] = [1, 2].map(|shard| {
+        let mut client = deployment.connect(shard);
+        client.expect(&[("AUTH secret", "+OK"), ("ACL SETUSER default -keys", "+OK")]);
+        client
+    });
+    deployment.0.store(&format!("{MOVE_FOO} 1")).expect(0);
+    second.expect(&[("GET foo", &deployment.moved_foo(1))]);
+}

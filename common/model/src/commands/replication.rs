@@ -204,8 +204,8 @@ fn rewrite(args: OwnedArgs, now_ms: u64) -> Option<Vec<OwnedArgs>> {
         (b"xadd" | b"xtrim", _) => Some(add_or_trim(args)),
         // The receipt's entry may have been trimmed, which `XIDMPRECORD` would reject.
         (b"xidmprecord", [key, producer, message, id]) => {
- Some(vec![build_command(&[b"stream.receipt", key, producer, message, id, b"new"], &[])])
-}
+            Some(vec![build_command(&[b"stream.receipt", key, producer, message, id, b"new"], &[])])
+        }
         _ => Spec::named(&args[0]).filter(|spec| !spec.is_internal()).map(|_| vec![args]),
     }
 }
@@ -320,7 +320,8 @@ fn add_or_trim(mut args: OwnedArgs) -> Vec<OwnedArgs> {
     }
     let message =
         names.get(1).cloned().unwrap_or_else(|| content_digest(fields.as_chunks().0).to_vec());
-    let receipt = build_command(&[b"stream.receipt", &args[1], producer, &message, id, b"new"], &[]);
+    let receipt =
+        build_command(&[b"stream.receipt", &args[1], producer, &message, id, b"new"], &[]);
     vec![args, receipt]
 }
 

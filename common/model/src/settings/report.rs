@@ -27,6 +27,9 @@ pub struct SettingsReport {
     /// The value of [`STOPPED_RIVALS`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stopped_rivals: Option<String>,
+    /// Whether the cluster is a [shard](crate::shards).
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_shard: bool,
 }
 
 /// A setting formatted for display.
@@ -96,6 +99,7 @@ impl SettingsReport {
             switchover: settings.switchover().map(|(voters, _)| voters.to_owned()),
             conflicts: if is_pending { Vec::new() } else { settings.conflicts(own) },
             stopped_rivals: settings.get(STOPPED_RIVALS),
+            is_shard: settings.shard_layout().is_some(),
         }
     }
 }

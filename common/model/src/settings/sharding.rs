@@ -8,7 +8,7 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use super::{
     ALL, AUTH_FILE, BACKUP_TO, BY_CLIENT, CLUSTER_CLIENTS, ClusterSettings, MAX_ITEM_SIZE,
-    SENTINEL_NAME, VOTERS,
+    PasswordHash, SENTINEL_NAME, VOTERS,
 };
 use crate::operation::Db;
 use crate::shards::{Layout, Stage, slot_of};
@@ -90,9 +90,13 @@ impl ClusterSettings {
         let mut all = BTreeMap::from_iter(settings.chain(parameters).map(hashed));
 
         // A stored ACL user consists of the revision at which it was created, a tab, and its rules.
-        // Skip the revision, which differs between shards.
+        // Skip the revision and any salted password, which differ between shards.
         let with_rules = self.acl_users(self.redis_conf()).map(|(name, stored)| {
-            format!("{name}\t{}", stored.split_once('\t').map_or(stored, |(_, rules)| rules))
+            let is_salted = |rule: &str| {
+                rule.strip_prefix('#').is_some_and(|it| it.parse::<PasswordHash>().is_ok())
+            };
+            let rules = stored.split('\t').skip(1).filter(|rule| !is_salted(rule));
+            Vec::from_iter([name].into_iter().chain(rules)).join("\t")
         });
         let plain = self.users().map(|it| format!("{:?}", (it.name, it.prefix, it.writes)));
         let users = with_rules.chain(plain).map(|user| xxh3_64(user.as_bytes()));

@@ -204,16 +204,23 @@ fn cluster_status(args: &BackupArgs) -> CommandResult<Status> {
         Ok(status) => return Ok(status),
         Err(why) => why,
     };
-    // Only a load balancer's status lists the shards. If the directory has several shards, do not
-    // fall back to the servers' status, or a backup of the first shard would be mistaken for a
-    // complete one.
+    // Only a load balancer's status lists the shards.
     let from_shard = |dir: DataDir| Cluster::from_data_dir(&dir).ok()?.status().ok();
     let data_dir = cluster.data_dir();
     let status = match data_dir.further_shards().next() {
         Some(_) => data_dir.further_shards().find_map(from_shard),
         None => cluster.status_from_servers()?,
     };
-    status.ok_or_else(|| Failure::unreachable(why))
+    match status {
+        // A backup of this shard must not be mistaken for one of the entire deployment.
+        Some(status) if status.is_shard && status.shards.is_empty() => {
+            Err(Failure::unreachable(format!(
+                "{why}. The cluster is a shard, and only a load balancer can list the other \
+                 shards: start one, or back up this shard alone with --from"
+            )))
+        }
+        status => status.ok_or_else(|| Failure::unreachable(why)),
+    }
 }
 
 /// Chooses the servers to fetch the backup from, among those in `status`.

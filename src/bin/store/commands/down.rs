@@ -16,13 +16,13 @@ pub(crate) fn run(args: &DownArgs) -> CommandResult {
     let data_dir = DataDir::at(args.data_dir.dir())?;
 
     // Try to stop every shard before reporting a failure.
-    let results = Vec::from_iter(data_dir.shard_dirs().map(|shard| stop(&shard, true)));
-    stop(&data_dir, false).and(results.into_iter().collect())
+    let results = Vec::from_iter(data_dir.shard_dirs().map(|shard| stop(&shard, false)));
+    stop(&data_dir, results.iter().all(Result::is_ok)).and(results.into_iter().collect())
 }
 
-/// Stops the nodes of one cluster. `is_further_shard` is whether `data_dir` is a nested `shard-N`
-/// directory, and affects only the final message.
-fn stop(data_dir: &DataDir, is_further_shard: bool) -> CommandResult {
+/// Stops the nodes of one cluster. `is_last` is whether all other shards in the directory have
+/// stopped, and affects only the final message.
+fn stop(data_dir: &DataDir, is_last: bool) -> CommandResult {
     let had_orphans = stop_orphans(data_dir)?;
     if data_dir.dir().metadata().is_err_and(|error| error.kind() == ErrorKind::NotFound) {
         if had_orphans {
@@ -60,7 +60,7 @@ fn stop(data_dir: &DataDir, is_further_shard: bool) -> CommandResult {
         }
     }
     match stopped_any {
-        true if is_further_shard => say!("{} is stopped.", data_dir.dir().display()),
+        true if !is_last => say!("{} is stopped.", data_dir.dir().display()),
         true => say!("Everything is stopped; the data stays in {}.", data_dir.dir().display()),
         false if had_orphans => {}
         false => say!("Nothing runs on {}.", data_dir.dir().display()),

@@ -10,8 +10,8 @@ use super::helpers::{
 };
 use super::producers::{check_names, limits_of};
 use crate::commands::arguments::{is_keyword, number};
-use crate::commands::errors::SYNTAX_ERROR;
 use crate::commands::draft::{CommandResult, Draft, Reply};
+use crate::commands::errors::SYNTAX_ERROR;
 
 /// Parses a Unix time in milliseconds, clamped to the present. Returns `None` if it is negative.
 fn past_ms(draft: &Draft<'_>, arg: &[u8]) -> Result<Option<u64>, Reply> {
