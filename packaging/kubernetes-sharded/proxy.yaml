@@ -34,7 +34,7 @@ spec:
           labelSelector: {matchLabels: {app: store-proxy}}
       containers:
         - name: twemproxy
-          image: store-proxy:1.0.0
+          image: store-proxy:1.1.0
           args:
             - --conf-file=/config/nutcracker.yml
             - --output=/tmp/nutcracker.log

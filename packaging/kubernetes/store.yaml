@@ -73,7 +73,7 @@ spec:
           labelSelector: {matchLabels: {app: store-lb}}
       containers:
         - name: store
-          image: store:1.0.0
+          image: store:1.1.0
           env:
             - {name: POD_NAME, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
             - {name: POD_IP, valueFrom: {fieldRef: {fieldPath: status.podIP}}}
@@ -144,7 +144,7 @@ spec:
           labelSelector: {matchLabels: {app: store}}
       containers:
         - name: store
-          image: store:1.0.0
+          image: store:1.1.0
           env:
             - {name: POD_NAME, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
             - {name: POD_IP, valueFrom: {fieldRef: {fieldPath: status.podIP}}}

@@ -11,7 +11,7 @@ use tempfile::NamedTempFile;
 use crate::{ROOT, Repository, outcome};
 
 /// The programs that the scripts call.
-const STEPS: [&str; 20] = [
+const STEPS: [&str; 22] = [
     ".ci/install",
     ".ci/lint",
     "benches/run",
@@ -27,9 +27,11 @@ const STEPS: [&str; 20] = [
     "tests/clients/run",
     "tests/clients/run_move",
     "tests/clients/run_outages",
+    "tests/clients/run_producers",
     "tests/clients/run_queues",
     "tests/clients/run_restarts",
     "tests/clients/run_redis",
+    "tests/clients/run_shards",
     "tests/clients/run_watch",
     "tests/packages/image",
 ];
@@ -55,7 +57,7 @@ impl Gate {
             return None;
         }
         let repository =
-            Repository::with(&["run", "release", "steps.sh", "suites.sh", "watchdog", "path.sh"]);
+            Repository::with(&["run", "release", "advisories", "steps.sh", "suites.sh", "watchdog", "path.sh"]);
         for step in STEPS {
             repository.link("tests/gate/step.sh", step);
         }
@@ -131,6 +133,21 @@ fn release_runs_named_parts_and_rejects_unknown_ones() {
     let run = gate.run("release browser lint", &[]);
     assert!(!run.is_green && run.played.is_empty(), "{run:#?}");
     assert!(run.printed.contains("no part 'lint'") && run.printed.contains(" lints "), "{run:#?}");
+}
+
+#[test]
+fn the_advisory_check_tells_a_finding_from_an_unreachable_database() {
+    let Some(gate) = Gate::new() else { return };
+    for (failing_step, status) in
+        [("", 0), ("cargo deny --locked check advisories", 1), ("cargo deny fetch db", 3)]
+    {
+        let played = NamedTempFile::new().unwrap();
+        let mut check = Command::new(gate.0.path().join(".ci/advisories"));
+        check.envs([("STEP", failing_step), ("FAULT", "exit 2")]).env("PLAYED", played.path());
+        let output = check.output().unwrap();
+        assert_eq!(output.status.code(), Some(status), "{output:?}");
+        assert_eq!(String::from_utf8_lossy(&output.stderr).contains("NOT CHECKED"), status == 3);
+    }
 }
 
 #[test]
