@@ -56,8 +56,15 @@ impl Gate {
         if !has(&["bash", "python3"], "the verdicts of the gate") {
             return None;
         }
-        let repository =
-            Repository::with(&["run", "release", "advisories", "steps.sh", "suites.sh", "watchdog", "path.sh"]);
+        let repository = Repository::with(&[
+            "run",
+            "release",
+            "advisories",
+            "steps.sh",
+            "suites.sh",
+            "watchdog",
+            "path.sh",
+        ]);
         for step in STEPS {
             repository.link("tests/gate/step.sh", step);
         }

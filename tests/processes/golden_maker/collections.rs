@@ -23,12 +23,16 @@ pub(super) const COMMANDS: &[&str] = &[
     "hincrby long-hash a 1",
     "xadd stream 1 a 1; xadd stream 2-1 b 2; xadd long-stream 1 a LONG",
     "xgroup create stream workers 0; xreadgroup group workers ada count 1 streams stream >",
-    "xadd jobs idmp producer message * a 1; xadd jobs idmpauto producer * a 2",
-    "xadd queue 1 a 1; xadd queue 2 a 2; xgroup create queue workers 0; xcfgset queue idmp-maxsize 7",
-    "xreadgroup group workers ada claim 1000 streams queue >; xnack queue workers fail ids 1 2",
     "rpush long-list c; lpop long-list; rename long-list moved",
     "sadd long-set b; zincrby long-zset 2 a; hdel long-hash a; xadd long-stream 2 a b",
     "publish news hello; spublish news hello; config set notify-keyspace-events Ex",
+];
+
+/// The commands that need format 8.
+pub(super) const RELIABLE_QUEUES: &[&str] = &[
+    "xadd jobs idmp producer message * a 1; xadd jobs idmpauto producer * a 2",
+    "xadd queue 1 a 1; xadd queue 2 a 2; xgroup create queue workers 0; xcfgset queue idmp-maxsize 7",
+    "xreadgroup group workers ada claim 1000 streams queue >; xnack queue workers fail ids 1 2",
 ];
 
 /// Runs a transaction that has effects.

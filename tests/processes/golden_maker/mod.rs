@@ -181,7 +181,11 @@ impl History {
         self.commit(log, state, vec![numbered(172)])?;
         // Only `store recover` leaves one within a log.
         let resignation = entry(180, Action::Resign { keeps: self.next - 1 });
-        self.commit(log, state, vec![resignation, numbered(181)])
+        self.commit(log, state, vec![resignation, numbered(181), numbered(182), numbered(183)])?;
+        collections::RELIABLE_QUEUES.iter().try_for_each(|line| {
+            let body = collections::effects(183, line, &state.keystore);
+            self.commit(log, state, vec![body])
+        })
     }
 
     fn commit(
@@ -214,8 +218,9 @@ fn entry(second: u64, action: Action<'_>) -> Body<Payload> {
 
 fn named(second: u64, id: Option<RequestId>, action: Action<'_>) -> Body<Payload> {
     let mut bytes = Vec::new();
-    // The cluster is upgraded, its time is reset, and it is upgraded four more times.
-    let version = [0, 20, 50, 140, 150, 180].map(|from| u32::from(second >= from)).iter().sum();
+    // The cluster is upgraded, its time is reset, and it is upgraded six more times.
+    let version =
+        [0, 20, 50, 140, 150, 180, 182, 183].map(|from| u32::from(second >= from)).iter().sum();
     let offset_ms = if second < 30 { 0 } else { 123 };
     let stamp = Stamp { clock_ms: BEGIN_MS + second * 1000 + offset_ms, offset_ms, version };
     Command::new(stamp, id, action).encode(&mut bytes);

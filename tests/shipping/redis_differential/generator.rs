@@ -155,4 +155,8 @@ fn damage(dice: &mut Dice, words: &mut Vec<String>) {
         1 if place > 0 && !(junk.is_empty() && words[0].ends_with("scan")) => words[place] = junk,
         _ => words.push(junk),
     }
+    // Redis 7.4 refuses a start without an end. `newer.rs` compares that form with Valkey.
+    if words[0] == "bitcount" && words.len() == 3 {
+        words.push(words[2].clone());
+    }
 }

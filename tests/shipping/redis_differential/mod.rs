@@ -26,6 +26,8 @@ use std::time::{Duration, Instant};
 
 use generator::{KINDS_OF_ROUNDS, Round};
 use support::cluster::{PATIENCE, TestCluster};
+use support::eventually;
+use support::resp::Redis;
 use support::stock::{REDIS_8, Stock, VALKEY};
 
 /// `None`, and a loud word, without Redis 7.4.
@@ -79,7 +81,14 @@ fn newer_commands_are_answered_as_by_valkey_or_redis_8() {
 
 #[test]
 fn every_option_of_valkey_and_redis_8_is_supported_or_refused_by_name() {
-    let Some((_running, addresses)) = start_newer() else { return };
+    let Some((running, addresses)) = start_newer() else { return };
+    // Otherwise, every subcommand of `CLUSTER` gets the same error.
+    running.0.store("config set cluster-clients true").expect(0);
+    let mut ours = Redis::open(addresses[0]).unwrap();
+    eventually("the port knows the setting", PATIENCE, || match ours.ask("CLUSTER INFO") {
+        error if error.starts_with('-') => Err(error),
+        _ => Ok(()),
+    });
     missing::assert_options_are_known(addresses);
 }
 

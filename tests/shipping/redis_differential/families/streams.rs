@@ -24,6 +24,7 @@ const CHOICES: &[(&str, &[&str])] = &[
     ("CONSUMER", &["c", "c", "c2", "streams", ""]),
     ("TRIM", &["maxlen INDEX", "maxlen = INTEGER", "minid ID", "minid = ID"]),
     ("LEAST_IDLE", &["0", "0", "0", "-1", "100000000", "1.5"]),
+    ("DELIVERIES", &["0", "1", "5", "-1", "-7", "01", "2147483648", "9223372036854775808"]),
     ("READ", &["count 1", "count 2", "count INDEX", "count INTEGER"]),
 ];
 
@@ -70,7 +71,7 @@ pub(crate) const FAMILY: Family = Family {
         "xpending KEY GROUP",
         "xpending KEY GROUP FROM TO INDEX |CONSUMER",
         "xpending KEY GROUP idle LEAST_IDLE FROM TO INTEGER |CONSUMER",
-        "xclaim KEY GROUP CONSUMER LEAST_IDLE *9 ID |force |justid |lastid ID |retrycount INTEGER",
+        "xclaim KEY GROUP CONSUMER LEAST_IDLE *9 ID |force |justid |lastid ID |retrycount DELIVERIES",
         "xclaim KEY GROUP CONSUMER LEAST_IDLE *9 NEAR |force |idle 200000000 |time INTEGER",
         "xautoclaim KEY GROUP CONSUMER LEAST_IDLE FROM |READ |justid",
         "xinfo stream KEY",
@@ -89,6 +90,14 @@ pub(crate) const FAMILY: Family = Family {
         ("xtrim", Compared::Asking(trimmed_alike)),
     ],
     other_outcomes: &[
+        Difference {
+            reason: "a delivery count stops at its maximum, as in Redis 8.8",
+            example: "xadd x 1 a b; xgroup create x g 0; \
+                      xclaim x g c 0 1 force retrycount 9223372036854775807; xclaim x g c 0 1; \
+                      xpending x g - + 1",
+            ours: ":9223372036854775807",
+            redis: ":-9223372036854775808",
+        },
         Difference {
             reason: "the stream of any prefix of changes exists",
             example: "xinfo stream changes:a",

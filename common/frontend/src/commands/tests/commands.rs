@@ -69,7 +69,7 @@ fn client_subcommands_validate_their_arguments() {
         ("CLIENT SETNAME app\r\nSELECT 3", "+OK | +OK"),
         ("CLIENT ID 1", "-ERR wrong number of arguments for 'client|id' command"),
         ("CLIENT REST 1", "-ERR unknown subcommand 'REST'. Try CLIENT HELP."),
-        ("CLIENT HELP", "*19 +Subcommands are: +CACHING ..."),
+        ("CLIENT HELP", "*20 +Subcommands are: +CACHING ..."),
     ]);
 }
 

@@ -5,7 +5,7 @@ use crate::commands::spec::{ADMIN, FORMAT_3, NO_KEY, Spec, Verb, since};
 
 pub(crate) const COMMANDS: &[Spec] = &[
     Spec::family("slowlog", SLOWLOG).with(FORMAT_3),
-    Spec::family("commandlog", COMMANDLOG).with(FORMAT_3),
+    Spec::family("commandlog", COMMANDLOG).with(since(8)),
     Spec::family("latency", LATENCY).with(FORMAT_3),
     Spec::connection("monitor", 1, NO_KEY, Verb::Monitor).with(ADMIN),
     Spec::family("cluster", CLUSTER).with(since(5)),

@@ -204,8 +204,9 @@ fn idmpauto_ignores_only_the_order_of_fields() {
     }
     store.play("xlen s -> 6");
     // The digest is stored, so a later release must compute the same one.
-    let page = store.ask("item.page s 9999");
-    assert!(page.contains("DIGEST"), "{page}");
+    let digest = 0xabae_1398_c9f2_43ef_25af_b0a7_734c_9657_u128.to_le_bytes();
+    let repeated = store.reply(&[&b"xadd"[..], b"s", b"idmp", b"p", &digest, b"*", b"x", b"y"]);
+    assert_eq!(show(&repeated), "1800000000000-0");
 }
 
 #[test]
