@@ -82,7 +82,10 @@ pub(super) fn unknown_subcommand<'a>(
 /// Returns an error that quotes a client's argument, truncated if necessary, between `before` and
 /// `after`.
 pub fn error_quoting(before: &str, arg: &[u8], after: &str) -> Reply {
-    Reply::error([before.as_bytes(), truncate_argument(arg), after.as_bytes()].concat())
+    let mut text = [before.as_bytes(), truncate_argument(arg), after.as_bytes()].concat();
+    // Like Redis, drop line breaks at the end. Any others become spaces.
+    while text.pop_if(|byte| matches!(byte, b'\r' | b'\n')).is_some() {}
+    Reply::error(text)
 }
 
 fn truncate_argument(arg: &[u8]) -> &[u8] {

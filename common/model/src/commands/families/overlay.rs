@@ -16,11 +16,13 @@ pub(super) struct Overlay {
     old: Option<Item>,
     /// The written bytes, by offset.
     written: BTreeMap<usize, u8>,
+    /// Whether a write has changed a byte that an earlier write had set.
+    is_rewritten: bool,
 }
 
 impl Overlay {
     pub(super) fn new(old: Option<Item>) -> Self {
-        Overlay { old, written: BTreeMap::new() }
+        Overlay { old, written: BTreeMap::new(), is_rewritten: false }
     }
 
     /// Reads into `bytes`, starting at offset `from`. `bytes` must be zeroed, because unwritten
@@ -33,11 +35,13 @@ impl Overlay {
     }
 
     pub(super) fn write(&mut self, from: usize, bytes: &[u8]) {
-        self.written.extend((from..).zip(bytes.iter().copied()));
+        for (at, &byte) in (from..).zip(bytes) {
+            self.is_rewritten |= self.written.insert(at, byte).is_some_and(|old| old != byte);
+        }
     }
 
     /// Stores the string if it has changed. As in Redis, an unchanged string does not trigger
-    /// `WATCH`.
+    /// `WATCH`, but one that was changed and changed back does.
     pub(super) fn save_and_notify(
         self,
         draft: &mut Draft<'_>,
@@ -52,7 +56,7 @@ impl Overlay {
             let range = in_chunk[0]..in_chunk[in_chunk.len() - 1] + 1;
             let mut part = vec![0; range.len()];
             self.read(range.start, &mut part);
-            if value_of(&self.old).slice(range) != part {
+            if self.is_rewritten || value_of(&self.old).slice(range) != part {
                 parts.push((in_chunk[0], part));
             }
         }

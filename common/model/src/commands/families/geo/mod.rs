@@ -472,7 +472,8 @@ fn parse_polygon<'a>(
 ) -> Result<(Polygon, &'a [Bytes]), Reply> {
     const TOO_FEW: Reply =
         Reply::static_error("ERR GEOSEARCH BYPOLYGON must have at least 3 vertices");
-    let count = integer(count).ok_or(Reply::static_error("ERR invalid number of vertices"))?;
+    let count = integer(count).filter(|count| i32::try_from(*count).is_ok());
+    let count = count.ok_or(Reply::static_error("ERR invalid number of vertices"))?;
     let count = usize::try_from(count).ok().filter(|it| (3..=args.len() / 2).contains(it));
     let (coordinates, rest) = args.split_at(2 * count.ok_or(TOO_FEW)?);
     let vertices = coordinates.as_chunks().0.iter().map(|[longitude, latitude]| {
