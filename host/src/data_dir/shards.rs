@@ -80,7 +80,9 @@ impl DataDir {
         Ok(())
     }
 
-    /// Returns the enclosing data directory, if this is a further shard.
+    /// Returns the enclosing data directory, if this is a further shard. The parent's lock file
+    /// shows that it is a data directory, and not an arbitrary directory that happens to contain a
+    /// `shard-N`.
     fn first_shard(&self) -> Option<DataDir> {
         let parent = DataDir { dir: self.dir.parent()?.to_owned() };
         (DataDir::is_shard_name(&self.dir) && parent.lock_file().exists()).then_some(parent)

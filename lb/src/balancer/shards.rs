@@ -5,6 +5,12 @@
 //! for `MOVED` replies. A load balancer has more recent information from the [`Greeting`]s of other
 //! shards, and uses it for `CLUSTER` replies. The shard's master load balancer also
 //! [records](Balancer::layout_to_record) that information in the log.
+//!
+//! A *host* is one of a shard's load balancers, and the *master* is the host that Redis Cluster
+//! clients are directed to. Load balancers of different shards periodically exchange greetings,
+//! each of which carries a *report* on the sender's own shard. After a restore or replacement,
+//! several clusters may present themselves as the same shard. The one with the highest
+//! [*claim*](Member::claim) is the current one.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -37,9 +43,11 @@ pub(super) struct ShardTracker {
     /// The latest report of each other shard, and when it arrived.
     reports: BTreeMap<ShardId, (Duration, ShardReport)>,
     /// The newer layout entry for this shard, if another shard has reported one. It means that this
-    /// cluster has been replaced by another one, or removed.
+    /// cluster has been replaced by another one, or removed. Recording the entry in the layout
+    /// makes this cluster stop serving.
     successor: Option<Member>,
-    /// The version of this cluster's settings, and the fingerprints computed from that version.
+    /// The version of this cluster's settings, and the *fingerprints* computed from that version.
+    /// These are hashes of the settings that all shards should agree on.
     fingerprints: (u64, BTreeMap<String, u64>),
     /// The time of the last measurement, and the total reads and writes at that time.
     measured: Option<(Duration, [u64; 2])>,
@@ -83,14 +91,16 @@ impl Balancer {
             tracker.successor = Some(successor);
         }
 
-        // Ignore the report if a higher claim to this shard is known. A suspended copy, such as a
-        // restored shard, keeps the claim that its original had. Its report is useful for the
-        // status, but must not displace that of a cluster with a higher claim.
+        // Ignore the report if a higher claim to the sender's shard is known. An equal claim is
+        // accepted, even from a *suspended* copy, such as a restored backup that serves nothing
+        // until an operator readmits it. Such a copy has the claim of its original, and its report
+        // is useful for the status.
         let known = tracker.reports.get(&id);
         let claims = layout.member(id).into_iter().chain(known.map(|(_, it)| &it.member));
         if claims.map(Member::claim).max() > Some(report.member.claim()) {
             return Err(format!("the peer's cluster has been replaced as shard {id}"));
         }
+        // The sender cannot reach its own shard's leader, so its report may be outdated.
         if report.is_cut_off {
             return Err("the peer is cut off from its shard".to_owned());
         }
@@ -228,6 +238,7 @@ impl Balancer {
     }
 
     /// Iterates over the latest reports of the other shards, except for those of suspended copies.
+    /// A suspended copy refuses commands, so clients must not be directed to its hosts.
     fn serving_reports(&self) -> impl Iterator<Item = &ShardReport> {
         let reports = self.shard_tracker.reports.values().map(|(_, report)| report);
         reports.filter(|report| report.state != ShardState::Suspended)
@@ -251,6 +262,8 @@ impl Balancer {
     fn own_report(&self, layout: &Layout) -> ShardReport {
         let (hosts, live_hosts) = self.own_hosts();
         let reports = self.registry.iter().map(|entry| &entry.report);
+        // The registry holds the reports of this cluster's servers. Use the most up-to-date one,
+        // which is normally the leader's.
         let newest = reports.max_by_key(|it| (it.term, it.role == Role::Leader, it.applied_index));
         let [reads_per_second, writes_per_second] = self.shard_tracker.rates;
         ShardReport {

@@ -1,4 +1,13 @@
 //! The layout that makes a cluster a shard, and the rules for changing it.
+//!
+//! A *deployment* is a set of clusters, called *shards*, that divide the hash slots among
+//! themselves. A [`Grant`] assigns a range of slots to a shard, and of two grants for a slot, the
+//! one with the higher *epoch* is newer. A shard *owns* the slots that are granted to it, and
+//! *holds* those for which it also has the items.
+//!
+//! When slots move, the shard that gives them away is the *source* and has an *export*, and the one
+//! that receives them is the *target* and has an *import*. [`messages`](super::messages) describes
+//! that protocol.
 
 use std::fmt;
 use std::net::SocketAddr;
@@ -53,7 +62,7 @@ pub enum Stage {
     /// layout.
     Proposed,
     /// The cluster is empty. It refuses clients' commands, so that it stays empty until a setup
-    /// activates or releases it.
+    /// activates it, or *releases* it by removing its layout.
     Reserved,
     /// The shard serves its slots.
     Active,
@@ -78,7 +87,8 @@ pub struct Member {
     /// Whether the shard has left the deployment. A shard that is added later reuses its number.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_removed: bool,
-    /// The shard's load balancers, starting with the master that clients should use.
+    /// The shard's load balancers, starting with the *master*, which is the one that Redis Cluster
+    /// clients are directed to.
     pub hosts: Vec<Host>,
     /// DNS names with ports, at which the shard's load balancers listen for other nodes. They allow
     /// the shards to find each other after all addresses have changed.
@@ -98,7 +108,9 @@ pub struct Host {
 /// The properties of a cluster's data that decide whether it can become a shard.
 #[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
 pub struct Contents {
-    /// The number of keys, plus the number of unacknowledged pops, which could recreate a key.
+    /// The number of keys, plus the number of [unacknowledged pops](crate::commands::UnackedPop).
+    /// These are blocking pops whose delivery to the client is unconfirmed. They count because
+    /// putting their elements back could recreate a key.
     pub items: u64,
     /// If the cluster has data that shards do not support, a message for the operator that
     /// describes the data and how to remove it.
@@ -107,7 +119,8 @@ pub struct Contents {
 
 impl Member {
     /// Returns this cluster's *claim* to be the shard. If several clusters present themselves as
-    /// the same shard, the one with the highest claim is the current one.
+    /// the same shard, the one with the highest claim is the current one. The cluster's id only
+    /// breaks ties between equal generations.
     pub fn claim(&self) -> (u64, &str) {
         (self.generation, &self.cluster)
     }
@@ -197,6 +210,7 @@ impl Layout {
         let count = self.members.len();
         let may_leave = self.may_leave();
         match self.members.get_mut(index) {
+            // Ignore an entry without hosts, which would make the layout invalid.
             _ if reported.hosts.is_empty() => {}
             Some(known) if known.id == self.own => {
                 let is_replaced = reported.claim() > known.claim() && self.stage != Stage::Removed;
@@ -217,6 +231,7 @@ impl Layout {
                     self.moves.end_import();
                 }
             }
+            // Members are indexed by their numbers, so only the next number can be added.
             None if index == count && count < MAX_SHARDS => self.members.push(reported.clone()),
             Some(_) | None => {}
         }
@@ -256,8 +271,8 @@ impl Layout {
     }
 
     /// Grants `slots` to this shard at `epoch`, and marks their items as present. Slots that
-    /// already have a newer grant keep their owner. `revision` is the index of the log entry that
-    /// stores the change.
+    /// already have a newer grant keep their owner, and their items are [kept](Moves::kept) hidden.
+    /// `revision` is the index of the log entry that stores the change, not a [`Layout::revision`].
     pub fn acquire(&mut self, slots: &Slots, epoch: Epoch, revision: u64) {
         self.slots.grant(slots, self.own, epoch);
         let gained =
@@ -291,6 +306,8 @@ impl Layout {
                 "a shard cannot become an ordinary cluster again",
             );
         };
+        // A proposal has no effect on clients, so any other proposal may replace it, as if the
+        // cluster had no layout.
         let Some(old) = old.filter(|old| old.stage != Proposed || new.stage != Proposed) else {
             return require(new.stage == Proposed, "a setup must begin with a proposal");
         };

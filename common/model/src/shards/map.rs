@@ -23,7 +23,8 @@ pub struct Grant {
     pub epoch: Epoch,
 }
 
-/// The newest known grant of every slot.
+/// The newest known grant of every slot. The grants are sorted by slot, and cover each slot exactly
+/// once.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct SlotMap(Vec<Grant>);
 
@@ -72,6 +73,8 @@ impl SlotMap {
         if !new.range.is_valid() || !covered.any(is_replaced) {
             return false;
         }
+        // Split the grants at the bounds of `new`, choose the newer grant for each part, and then
+        // join adjacent parts that have the same owner and epoch.
         let parts = split_at_bounds(self.0.iter().chain([&new]).map(|grant| grant.range));
         let mut grants = Vec::from_iter(parts.map(|range| match *self.grant_of(range.first) {
             old if new.range.contains(range.first) && is_replaced(&old) => Grant { range, ..new },

@@ -3,8 +3,9 @@
 //! The source sends one message at a time, and repeats it until the target replies. The target runs
 //! each message as a transaction, so its log records all progress and duplicates have no effect.
 //!
-//! A move may take several *attempts*, each identified by an epoch. An attempt commits with the
-//! *handover*, which is the entry in the source's log that grants the slots to the target.
+//! A move may take several *attempts*. Each is identified by an [`Epoch`], which becomes the
+//! version number of the slots' ownership if the attempt succeeds. An attempt commits with the
+//! *handover*, which is the entry in the source's log that makes the target the owner of the slots.
 //!
 //! ```text
 //! source                                         target
@@ -18,9 +19,14 @@
 //! deletes its items
 //! ```
 //!
-//! **The handover entry alone decides the outcome.** If a new leader of the source finds an attempt
+//! **Only the handover entry commits an attempt.** If a new leader of the source finds an attempt
 //! without a handover, it begins a new attempt with a higher epoch. The target never commits or
-//! aborts an attempt because of a timeout.
+//! aborts an attempt because of a timeout. After the handover, the slots return to the source only
+//! if the target [declines](Answer::Declined) them.
+//!
+//! An *unacknowledged pop* is the copy that a shard keeps of the elements that a blocking command
+//! has removed, until their delivery to the client is confirmed. It follows its key to the target,
+//! so that the elements can still be put back.
 
 use std::collections::BTreeMap;
 
@@ -37,7 +43,8 @@ pub struct Message {
     pub deployment: u64,
     /// The source.
     pub from: ShardId,
-    /// The source's [generation](super::Member::generation).
+    /// The source's [generation](super::Member::generation). The target refuses the message if it
+    /// knows a higher one, because the sender has then been replaced.
     pub generation: u64,
     /// The target.
     pub to: ShardId,
@@ -69,8 +76,9 @@ pub enum Body {
         /// The clock offset from [`Answer::Ready`], with which the source converted the deadlines
         /// in the records. If the target's offset has changed since, the attempt must restart.
         offset_ms: u64,
-        /// The last CAS token that the source has issued. The target gives the imported items
-        /// higher tokens.
+        /// The last CAS (compare-and-set) token that the source has issued. The target gives the
+        /// imported items higher tokens, so that a token that a client got from the source cannot
+        /// match an item on the target.
         last_token: u64,
         /// Whether the source has paused its writes and has nothing left to send.
         is_final: bool,
@@ -91,8 +99,10 @@ pub enum Body {
     Pops,
     /// Ends an attempt, whether or not it has succeeded. The final reply is [`Answer::Done`].
     End {
-        /// Whether the target replies with [`Answer::Later`] until all of its standbys have the log
-        /// entry that activated the slots. The source keeps its items while it waits.
+        /// Whether the target replies with [`Answer::Later`] until all of its *standbys* have the
+        /// log entry that activated the slots. A standby is a non-voting server from which a lost
+        /// cluster can be recovered. The source keeps its items while it waits, but clears this
+        /// flag after a timeout. The flag is never set for an attempt without a handover.
         awaits_standbys: bool,
     },
 }
@@ -102,15 +112,17 @@ pub enum Body {
 pub enum Answer {
     /// The attempt has begun.
     Ready {
-        /// The target's replicated clock minus Unix time.
+        /// The target's replicated clock minus Unix time. Each cluster measures expiry deadlines on
+        /// its own *replicated clock*, so the source needs this offset to convert the items'
+        /// deadlines.
         offset_ms: u64,
         /// The target's Unix time.
         unix_ms: u64,
     },
     /// The records are stored.
     Copied {
-        /// The keys for which the source sent changes to a version of the tree that the target does
-        /// not have. The source must send these items again in full.
+        /// The keys of large values for which the source sent only changes, but whose previous
+        /// version the target does not have. The source must send these items again in full.
         outdated: Vec<Vec<u8>>,
     },
     /// The request has been carried out.

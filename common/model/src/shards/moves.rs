@@ -1,7 +1,9 @@
 //! The state that a shard stores about the slots that it is giving away or receiving.
 //!
 //! The shard that gives slots away is the *source*, and the one that receives them is the *target*.
-//! [`messages`](super::messages) describes their protocol, and defines *attempt* and *handover*.
+//! A transfer may take several *attempts*, each identified by a new, higher [`Epoch`]. An attempt
+//! commits with the *handover*, the entry in the source's log that makes the target the owner.
+//! [`messages`](super::messages) describes the protocol.
 
 use serde::{Deserialize, Serialize};
 
@@ -22,14 +24,18 @@ pub struct Moves {
     /// The highest epoch of any attempt that the shard knows of. The shard accepts a new import
     /// only if its epoch is higher.
     pub last_epoch: Epoch,
-    /// Slots that the shard does not serve, and whose items its leader is deleting.
+    /// Slots that the shard does not serve, and whose items its leader is deleting. They remain
+    /// from a completed export or an aborted import, or were [kept](Moves::kept) before.
     pub leftovers: Slots,
-    /// Slots that the shard does not serve, but whose items it keeps hidden because they came from
-    /// a backup. The items are deleted before the shard imports these slots or accepts their loss.
+    /// Slots that the shard does not serve, but for which it may still have items, typically from a
+    /// backup that predates a move. Unlike [leftovers](Moves::leftovers), the items are only
+    /// hidden. They are deleted before the shard imports these slots, or serves them as empty
+    /// slots.
     pub kept: Slots,
     /// Slots that the shard owns but has no current items for, because they moved here after the
     /// backup from which it was restored, or were moving here when it was replaced. The shard does
-    /// not serve them until an operator accepts the loss.
+    /// not serve them until an operator runs `store shards form --accept-loss`, which turns them
+    /// into empty slots.
     pub missing: Slots,
     /// The reason why the last plan failed, for the operator.
     pub failure: Option<String>,
@@ -85,7 +91,8 @@ pub enum ImportStage {
     /// delays requests for the slots instead of redirecting them. If the source resumes its writes
     /// and sends more items, the import returns to `Copying`.
     Prepared,
-    /// The target serves the slots. The source may still send unacknowledged pops.
+    /// The target serves the slots. The source may still send the [unacknowledged
+    /// pops](crate::commands::UnackedPop) of their keys.
     Serving,
 }
 
@@ -93,7 +100,8 @@ pub enum ImportStage {
 /// another shard owned it, so a `WATCH` that began before the key's slot arrived must fail.
 ///
 /// Only the most recent acquisition is stored exactly. All other slots are treated as if they had
-/// arrived with the acquisition before it.
+/// arrived with the acquisition before it. That can make a `WATCH` fail needlessly, but never
+/// succeed wrongly.
 #[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
 pub struct Acquired {
     /// The slots of the most recent acquisition.
@@ -109,7 +117,7 @@ impl Acquired {
         *self = Acquired { slots: slots.clone(), last: revision, earlier: self.last };
     }
 
-    /// Returns whether the shard may have received `slot` after `revision`.
+    /// Returns whether the shard may have received `slot` after the log index `revision`.
     pub fn is_after(&self, slot: u16, revision: u64) -> bool {
         revision < if self.slots.contains(slot) { self.last } else { self.earlier }
     }
@@ -125,7 +133,9 @@ impl Moves {
             && self.leftovers.is_empty()
     }
 
-    /// Returns whether the export, if there is one, has been cancelled or has failed.
+    /// Returns whether the export, if there is one, has been cancelled or has failed. Both clear
+    /// the plan, so the export's transfer is then no longer first in it. An export that has been
+    /// handed over cannot be called off.
     pub fn is_export_called_off(&self) -> bool {
         self.export.as_ref().is_some_and(|export| {
             export.handed_over_at.is_none() && self.plan.first() != Some(&export.transfer)

@@ -1,8 +1,9 @@
 //! The encoding of the items that one shard sends to another during a move.
 //!
-//! A *tree* is a large collection or a chunked string. It is sent as *splices*, each of which
-//! replaces a range of its entries. The splices may be divided among several records, called
-//! *pieces*. [`collections::packing`] defines the field types `number` and `bytes`.
+//! A *tree* is a large collection, or a long string that is stored in chunks. It is sent as
+//! *splices*, each of which replaces a range of its entries. The splices may be divided among
+//! several records, called *pieces*. [`collections::packing`] defines the field types `number` and
+//! `bytes`.
 //!
 //! ```text
 //! record  code:u8 key:bytes fields
@@ -27,7 +28,8 @@ use collections::{Splices, Totals};
 use crate::limits::MAX_LONG_KEY_BYTES;
 use crate::operation::ItemType;
 
-/// The current state of one key, or one piece of it if the key holds a tree.
+/// The current state of one key on the *source*, the shard that sends it, or one piece of that
+/// state if the key holds a tree. The receiving shard is the *target*.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Record<'a> {
     /// The key.
@@ -56,7 +58,8 @@ pub struct Head {
     pub item_type: ItemType,
     /// The opaque flags that memcached clients have stored with the item.
     pub flags: u32,
-    /// The deadline on the target's replicated clock, or 0 for none.
+    /// When the item expires, or 0 for never. The source has already converted this time to the
+    /// target's replicated clock, on which that cluster measures all deadlines.
     pub deadline_ms: u64,
 }
 
@@ -67,8 +70,9 @@ pub struct Piece<'a> {
     pub is_first: bool,
     /// Whether this piece completes the change.
     pub is_last: bool,
-    /// The totals, including the checksum, of the version of the tree that the splices apply to, or
-    /// `None` if they start from an empty tree.
+    /// The sizes and checksum of the version of the tree that the splices apply to, or `None` if
+    /// they start from an empty tree. If the target has another version, it reports the key as
+    /// [outdated](super::messages::Answer::Copied), and the source sends the entire tree.
     pub base: Option<Totals>,
     /// The size of the tree's entries after the last piece.
     pub tree_bytes: usize,

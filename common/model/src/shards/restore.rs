@@ -1,8 +1,16 @@
 //! Reconciles a restored or replaced shard with the moves that have happened since its backup.
 //!
 //! The backups of different shards are taken at different times, so restored shards may disagree
-//! about who owns a slot. For each slot, the grant with the highest epoch in any shard's layout
-//! wins.
+//! about who owns a slot. Each change of owner raises the slot's *epoch*, so the owner with the
+//! highest epoch in any shard's layout wins.
+//!
+//! A restored shard may therefore own slots whose current items it lacks. These are
+//! [*missing*](super::Moves::missing), and are not served until an operator accepts the loss. It
+//! may also have outdated items, which are [*kept*](super::Moves::kept) hidden until their slots
+//! become [*leftovers*](super::Moves::leftovers), whose items the leader deletes.
+//!
+//! A slot is *handed over* once the shard that gives it away, the *source*, has logged the new
+//! owner. The source still has the items until the move ends.
 
 use super::layout::Layout;
 use super::slots::Slots;
@@ -54,6 +62,8 @@ pub(super) fn accept_loss<'a>(
     }
     let mut next = layout.clone();
     let moves = &mut next.moves;
+    // First turn the kept slots into leftovers. On later calls, only the slots that the leader has
+    // not finished emptying stay missing.
     match &moves.missing & &moves.kept {
         outdated if outdated.is_empty() => moves.missing = &moves.missing & &moves.leftovers,
         outdated => moves.discard(&outdated),

@@ -8,13 +8,25 @@
 //! 3. The first cluster becomes `Active`. This is the commit point.
 //! 4. The others become `Active`.
 //!
-//! The planner keeps no state, so repeating an interrupted setup continues it. A reservation is
-//! released only after the first cluster has dropped the plan, and a dropped plan can never commit.
-//! Concurrent setups therefore cannot give a slot two owners.
+//! The planner keeps no state, so repeating an interrupted setup continues it. Removing the layout
+//! of the first cluster *drops* the plan, and removing that of another cluster *releases* its
+//! reservation. A reservation is released only after the plan has been dropped, and a dropped plan
+//! can never commit. Concurrent setups therefore cannot give a slot two owners.
 //!
 //! A cluster without a layout passes through `Proposed` before its data is checked. In that stage,
 //! the leader runs every write against the state at the end of its log, including unapplied
 //! entries. A write that follows the check therefore sees the new layout and cannot bypass it.
+//!
+//! Once any listed cluster is an active or suspended shard, the setup completes that deployment
+//! instead, in this order:
+//!
+//! 1. It releases the reservations of other plans that can no longer commit.
+//! 2. It activates each shard that is not serving: a reserved cluster, a suspended one (such as a
+//!    restored backup), or an empty replacement for a lost one.
+//! 3. It adds the remaining clusters as new shards without slots.
+//! 4. It updates each shard's *hints*, which are its records of the other shards' addresses and
+//!    slots.
+//! 5. If the operator accepts the loss, it lets shards serve the slots whose items are missing.
 
 use super::layout::{Contents, Host, Layout, MAX_SHARDS, Member, Stage};
 use super::map::{ShardId, SlotMap};
@@ -66,7 +78,8 @@ pub struct Step {
 }
 
 /// The result of planning: the next step, `None` if the deployment is complete, or the reason why
-/// the candidates cannot form one.
+/// the candidates cannot form one. This is unrelated to the proposed layout that the module
+/// documentation calls the plan.
 pub type Plan = Result<Option<Step>, String>;
 
 /// Returns the next step toward a deployment of exactly these `candidates`.
@@ -120,7 +133,8 @@ impl Candidate {
     }
 
     /// Returns the next step toward reserving this candidate as the shard `own` of `plan`, or
-    /// `None` if it is reserved already.
+    /// `None` if it is reserved already. A cluster that is new to the deployment takes two steps:
+    /// it becomes `Proposed`, and then `Reserved`.
     fn reserve(&self, index: usize, plan: &Layout, own: ShardId) -> Plan {
         let current = self.layout.as_ref().filter(|it| it.deployment == plan.deployment);
         let stage = match (current.map(|it| it.stage), self.in_stage(Stage::Reserved)) {
@@ -141,6 +155,7 @@ impl Candidate {
             (Some(_), None) => Stage::Reserved,
             (None, None) => Stage::Proposed,
         };
+        // Only the first cluster of a new deployment may have data, because it then gets all slots.
         self.check_contents(own == 1 && plan.stage == Stage::Proposed)?;
         Ok(self.step(index, Layout { stage, own, ..plan.clone() }))
     }
@@ -149,6 +164,7 @@ impl Candidate {
 /// Returns the next step toward a new deployment, when none of the candidates is a shard yet.
 fn create(candidates: &[Candidate], request: Request) -> Plan {
     let first = &candidates[0];
+    // A setup moves no items, so a first cluster that has data keeps all slots.
     let slots = SlotMap::even(if first.contents.items > 0 { 1 } else { candidates.len() });
     let members = Vec::from_iter(candidates.iter().zip(1..).map(|(it, id)| it.member(id, 1)));
     let checked = candidates.iter().enumerate().try_for_each(|(i, it)| it.check_contents(i == 0));
@@ -178,7 +194,8 @@ fn create(candidates: &[Candidate], request: Request) -> Plan {
         let deployment = request.new_deployment;
         let (stage, moves) = (Stage::Proposed, Moves::default());
         let plan = Layout { deployment, revision: 0, stage, own: 1, members, slots, moves };
-        // This fails if another plan has reserved the first cluster.
+        // Store the plan as the first cluster's proposal. This fails if another plan has reserved
+        // the first cluster.
         return first.reserve(0, &plan, 1);
     };
     for (index, it) in candidates.iter().enumerate().skip(1) {
@@ -279,6 +296,8 @@ fn complete(candidates: &[Candidate], request: Request) -> Plan {
 fn activate(candidates: &[Candidate], index: usize, mut known: Layout) -> Plan {
     let it = &candidates[index];
     let (id, member) = (known.own, &mut known.members[usize::from(known.own) - 1]);
+    // A suspended shard or a replacement gets a new generation, so that the other shards prefer it
+    // to the cluster that acted as this shard before.
     if it.established().is_some() || it.cluster != member.cluster {
         *member = it.member(id, member.generation + 1);
 
@@ -303,9 +322,9 @@ fn activate(candidates: &[Candidate], index: usize, mut known: Layout) -> Plan {
     }
 }
 
-/// Returns the step that copies the members and grants in `known` to the active shard at `index`,
-/// or `None` if that shard is up to date. A host list counts as up to date if it contains at least
-/// one current host, because running shards discover the other hosts by themselves.
+/// Returns the step that copies the members and slot owners in `known` to the active shard at
+/// `index`, or `None` if that shard is up to date. A host list counts as up to date if it contains
+/// at least one current host, because running shards discover the other hosts by themselves.
 fn update_hints(candidates: &[Candidate], index: usize, known: &Layout) -> Option<Step> {
     let it = &candidates[index];
     let old = it.established()?;
@@ -324,9 +343,9 @@ fn update_hints(candidates: &[Candidate], index: usize, known: &Layout) -> Optio
     it.step(index, new).filter(|_| !is_current)
 }
 
-/// Merges the layouts of all established candidates, keeping the highest claim for each shard and
-/// the newest grant for each slot. Fails if the candidates belong to different deployments, or if
-/// two of them are the same shard.
+/// Merges the layouts of all established candidates, keeping the entry with the highest
+/// [claim](Member::claim) for each shard and the newest owner for each slot. Fails if the
+/// candidates belong to different deployments, or if two of them are the same shard.
 fn newest_knowledge(candidates: &[Candidate]) -> Result<Layout, String> {
     let mut records = candidates.iter().filter_map(|it| Some((it, it.established()?)));
     let (first, known) = records.next().expect("at least one candidate is established");

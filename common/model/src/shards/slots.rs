@@ -64,6 +64,7 @@ impl SlotRange {
     /// Returns the part at `index` of an even division of all slots into `count` parts. For three
     /// parts, the boundaries match those of `redis-cli --cluster create`.
     pub fn even_part(index: usize, count: usize) -> SlotRange {
+        // This is `index * SLOTS / count`, rounded to the nearest integer.
         let start = |index: usize| ((2 * index * usize::from(SLOTS) + count) / (2 * count)) as u16;
         SlotRange { first: start(index), last: start(index + 1) - 1 }
     }

@@ -4,6 +4,9 @@
 //! The commands run on a [`Draft`], which holds their changes on top of the unmodified keystore.
 //! The result is a [`RunOutput`], with the reply and the *effects*: the changes in the form in
 //! which the log stores them.
+//!
+//! A transaction has two *branches*, or lists of commands: one runs if all conditions hold, and the
+//! other if they do not. Its [`Budget`] limits its work and the sizes of its reply and effects.
 
 use bytes::Bytes;
 use smallvec::SmallVec;
@@ -38,14 +41,18 @@ pub struct RunOutput {
     /// Whether the memory limit may reject the effects. As in Redis, the limit never rejects a
     /// command that removes elements, or a script whose first write is such a command.
     pub needs_memory: bool,
-    /// Whether the transaction has observed the revision. If so, its entry must be the next one in
-    /// the log.
+    /// Whether a command has read the *revision*, the index of the last log entry before the
+    /// transaction. If so, the transaction's entry must be the next one in the log, or the value
+    /// read would be wrong.
     pub observed_revision: bool,
     /// Whether the transaction has called `TIME`.
     observed_time: bool,
+    /// The databases that the transaction empties.
     flushes: OwnedFlushes,
+    /// The encoded changes to individual items.
     changes: Vec<u8>,
-    /// The trees that [`RunOutput::effects`] leaves out. See [`Budget::encoded_tree_bytes`].
+    /// The large new values (*trees*) for which [`RunOutput::effects`] has only placeholders. The
+    /// caller must expand them. See [`Budget::encoded_tree_bytes`].
     pub deferred: DeferredTrees,
 }
 
@@ -61,8 +68,9 @@ impl RunOutput {
         self.changes.len() + self.deferred.bytes()
     }
 
-    /// Wraps the reply with the script calls, unless that could exceed a limit. Limit errors are
-    /// left unwrapped because nodes act on them.
+    /// Attaches the commands that scripts have called to the reply, for `MONITOR`, unless that
+    /// could exceed a limit. Limit errors are left unwrapped, because the nodes that relay the
+    /// reply must still recognize them.
     #[cold]
     fn add_calls(&mut self, calls: ScriptCalls, budget: Budget) {
         let bytes = self.reply.bytes() + ScriptCalls::MAX_BYTES;
@@ -86,7 +94,8 @@ impl RunOutput {
         !self.has_effects() && !self.is_unfinished && !self.observed_time
     }
 
-    /// Returns the effects for the log. `reply` is the already encoded reply.
+    /// Returns the effects for the log. `reply` is the already encoded reply. For `guard`, see
+    /// [`Effects::guard`].
     pub fn effects<'a>(&'a self, guard: Option<u64>, reply: &'a [u8]) -> Effects<'a> {
         Effects { guard, flushes: self.flushes.view(), reply, changes: &self.changes }
     }
@@ -173,8 +182,9 @@ impl Transaction {
             deferred: DeferredTrees::default(),
         };
 
-        // Encode the changes for the log. The footprint is derived from them, so it is added
-        // afterward.
+        // Encode the changes for the log. A transaction that is tracked for client-side caching
+        // also reports its *footprint*, the keys that it used, with its reply. The footprint is
+        // derived from the changes, so it is added afterward.
         let is_logged = self.needs.entry && !is_undone;
         if is_logged {
             (done.flushes, done.deferred) = draft.encode(self.needs.state, &mut done.changes);
@@ -201,6 +211,8 @@ impl Transaction {
         draft.charge(self.body.len());
         draft.check_limits()?;
         let counts = parts.commands().map(|words| words.len());
+        // An argument costs half as much as examining an item, and a condition counts as two
+        // arguments.
         counts.chain(parts.conditions().map(|_| 2)).try_for_each(|words| {
             draft.charge(words * BYTES_PER_ITEM / 2);
             draft.check_limits()
@@ -227,7 +239,9 @@ impl Transaction {
             check_routing(parts, draft)?;
         }
 
-        // A blocking pop whose attempt has been withdrawn must not remove any element.
+        // A nonzero delivery tag identifies one attempt of a blocking pop. If the client's node has
+        // given up on (*withdrawn*) that attempt, nobody would receive the elements, so the pop
+        // must not remove any.
         if self.delivery_tag != 0 && commands::is_withdrawn(draft, self.delivery_tag) {
             return Ok(Reply::NilArray);
         }
@@ -273,6 +287,8 @@ impl Transaction {
 /// Checks that this shard may run all commands and conditions of a transaction, in both branches.
 #[inline(never)]
 fn check_routing(parts: &Parts<'_>, draft: &mut Draft<'_>) -> Result<(), Aborted> {
+    // All keys must normally be in one slot. A `Branch` transaction can include the no-op command
+    // `SPAN_SLOTS` to use keys of any slots that this shard holds.
     let spans_slots = parts.shape == ReplyShape::Branch
         && parts.commands().any(|mut words| words.next() == Some(SPAN_SLOTS.as_bytes()));
     let policy = |usual| if spans_slots { SlotPolicy::AnyOwned } else { usual };

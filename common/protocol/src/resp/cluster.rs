@@ -1,8 +1,8 @@
 //! The `CLUSTER` command, which tells Redis Cluster clients where to connect.
 //!
 //! A cluster without a [`Layout`] presents itself as a single shard that owns all slots. Within a
-//! shard, every node serves all of the shard's keys, so the roles only tell clients which node to
-//! prefer.
+//! shard, every node serves all of the shard's keys, so the roles `master` and `replica` only tell
+//! clients which node to prefer. They are unrelated to the Raft roles.
 
 use std::net::SocketAddr;
 
@@ -25,7 +25,8 @@ pub struct Topology {
     /// This node's address for clients.
     own: SocketAddr,
     own_shard: ShardId,
-    /// Whether clients should ask another node instead.
+    /// Whether this node cannot reach a leader, so that its view may be outdated and clients should
+    /// ask another node instead.
     is_down: bool,
     shards: Vec<ShardNodes>,
 }
@@ -36,6 +37,8 @@ struct ShardNodes {
     slots: Vec<SlotRange>,
     /// The client addresses, starting with the master.
     nodes: Vec<SocketAddr>,
+    /// The configuration epoch that `CLUSTER NODES` and `CLUSTER INFO` report. It is unrelated to
+    /// the epochs of the slots in a [`Layout`].
     epoch: u64,
 }
 

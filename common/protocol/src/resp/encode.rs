@@ -1,8 +1,12 @@
 //! Encodes replies for Redis clients, in RESP2 or RESP3.
 //!
 //! A *refusal* is the reason why a request did not get its normal reply. Along with the error for a
-//! refusal, the encoder records an [`ErrorCause`]. The client's node uses that to tell the store's
-//! own errors from those of scripts, for example to decide on a retry.
+//! refusal, the encoder records an [`ErrorCause`]. The *client's node*, which holds the client's
+//! connection and may have forwarded the request here, uses the cause to tell the store's own
+//! errors from those of scripts, for example to decide on a retry.
+//!
+//! The encoder also marks replies that are not errors as *successful*, so that they need not be
+//! scanned for errors later.
 
 use std::sync::OnceLock;
 
@@ -20,8 +24,8 @@ use super::released;
 use crate::replies::Replies;
 use crate::{ErrorCause, memcached};
 
-/// The channel on which RESP2 clients receive invalidations. Any user may subscribe, and is
-/// notified only about its own keys.
+/// The channel on which RESP2 clients receive invalidations for client-side caching. Any user may
+/// subscribe, and is notified only about its own keys.
 pub const INVALIDATIONS: &[u8] = b"__redis__:invalidate";
 
 /// The reply to a command within `MULTI`.
@@ -42,6 +46,8 @@ pub(crate) fn encode(request: &Request, response: Response<'_>, out: &mut Replie
             out.mark_successful(start);
         }
         Response::Refused(why) => {
+            // Distinguish a failure of the cluster, after which the request may be retried or has
+            // an unknown outcome, from a request that exceeds a limit.
             let has_failed =
                 why.is_retryable() || matches!(why, Refusal::OutcomeUnknown | Refusal::SessionOver);
             out.add_cause(0, if has_failed { ErrorCause::Refused(why) } else { ErrorCause::Limit });
@@ -92,9 +98,9 @@ pub(crate) fn encode(request: &Request, response: Response<'_>, out: &mut Replie
 fn put_error(request: &Request, line: &[u8], out: &mut Replies) {
     match released::cause_of(line) {
         Some(ErrorCause::Limit) => out.add_cause(0, ErrorCause::Limit),
-        // A script's error looks like a refusal. The client's node runs an earlier release and
-        // recognizes refusals by their text. Append a marker, or that node would run the script
-        // again.
+        // This error comes from a script, but has the text of a refusal. If the client's node runs
+        // an earlier release, it recognizes refusals by their text and would run the script again.
+        // Append a suffix, so that the text no longer matches.
         Some(ErrorCause::Refused(_)) if !request.accepts_error_causes() => {
             return put_line(b'-', &[line, released::SCRIPT_ERROR_MARKER].concat(), &mut out.text);
         }
@@ -122,7 +128,7 @@ pub fn all_commands(form: ReplyEncoding) -> Request {
 }
 
 /// Returns the error reply for a refusal. Its code tells the client whether the command may have
-/// been executed.
+/// been executed. After `UNKNOWN` it may have been, and after `TRYAGAIN` it has not.
 pub fn refusal(why: Refusal) -> Reply {
     let code = match why {
         Refusal::NoLeader

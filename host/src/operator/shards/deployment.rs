@@ -1,4 +1,8 @@
 //! Reads and changes the layouts of a running deployment, and removes shards from it.
+//!
+//! Each shard stores its own [`Layout`], which lists all shards and the owner of each slot. A
+//! layout is authoritative only for that shard's own slots. The [`Status`] is one load balancer's
+//! summary of all shards, and can lag behind the layouts.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -28,8 +32,9 @@ pub struct Deployment {
 }
 
 impl Deployment {
-    /// Returns the deployment that `status` describes. A cluster without shards counts as shard 1,
-    /// and is reached at `clients`.
+    /// Returns the deployment that `status` describes. `clients` are the addresses at which the
+    /// status was requested, and are listed first for the shard that produced it. A cluster without
+    /// shards counts as shard 1.
     pub fn of(status: &Status, clients: &[SocketAddr]) -> Deployment {
         let mut hosts =
             BTreeMap::from_iter(status.shards.iter().map(|it| (it.id, it.hosts.clone())));
@@ -166,6 +171,8 @@ impl Deployment {
             })?;
         }
         self.hosts.remove(&id);
+        // Record the removal on the remaining shards. Also give them the newest owner of each slot,
+        // so that none of them still redirects clients to the removed shard.
         others.into_iter().try_for_each(|other| {
             self.update(other, |layout| {
                 known.slots.grants().iter().for_each(|grant| layout.learn_grant(*grant));

@@ -1,5 +1,9 @@
 //! Joins clusters into a [sharded deployment](model::shards), by carrying out the steps that
 //! [`setup`] plans.
+//!
+//! [`form`] waits until each cluster has a leader, and checks that the clusters can connect to each
+//! other. It then changes their [`Layout`]s, one compare-and-set at a time, and finally waits until
+//! each cluster sees all shards serving.
 
 use std::time::{Duration, Instant};
 
@@ -55,7 +59,8 @@ pub fn form(
     check_compatible(targets, &statuses)?;
     query::block_on(carry_out(targets, &statuses, request))??;
 
-    // Clients can use the deployment once every load balancer has its layout and its links.
+    // Clients can use the deployment once the load balancers have the new layouts and are connected
+    // to the other shards. Query the first target last, because its status is the result.
     let deadline = Instant::now() + wait;
     let all_serve = |status: &Status| match status
         .shards
@@ -143,6 +148,7 @@ fn check_compatible(targets: &[Target], statuses: &[Status]) -> CommandResult {
         for (protection, what) in
             [(("users", "no login"), "a login"), ((REQUIRE_TLS, "false"), "TLS")]
         {
+            // A cluster that lists no shards is new to the deployment.
             if status.shards.is_empty()
                 && lacks(status, protection)
                 && !lacks(&statuses[0], protection)
@@ -164,7 +170,8 @@ async fn carry_out(targets: &[Target], statuses: &[Status], request: Request) ->
     let mut conflicts = 0;
     while conflicts < MAX_CONFLICTS {
         conflicts += 1;
-        // The planner requires that the first cluster is read last.
+        // Read the first cluster last. Otherwise the planner could see another cluster's
+        // reservation but miss the first cluster's plan, and wrongly undo the reservation.
         let mut candidates = Vec::new();
         for index in (0..targets.len()).rev() {
             candidates.insert(0, read(&targets[index], &statuses[index], &clients[index]).await?);
@@ -176,9 +183,10 @@ async fn carry_out(targets: &[Target], statuses: &[Status], request: Request) ->
             let request = Request { new_deployment: rand::random(), ..request };
             let step = setup::next_step(&candidates, request).map_err(Failure::refused)?;
             let Some(Step { index, layout }) = step else {
-                // With `--accept-loss`, a shard may have to delete outdated keys of its missing
-                // slots before it can serve them. Keep polling until no slots are missing, and do
-                // not count that as a conflict.
+                // A slot is *missing* if its shard owns it but lacks its current keys, as after a
+                // restore. With `--accept-loss`, the shard may have to delete outdated keys of
+                // those slots before it can serve them. Keep polling until no slots are missing,
+                // and do not count that as a conflict.
                 let mut layouts = candidates.iter().filter_map(|it| it.layout.as_ref());
                 if !request.accepts_loss || layouts.all(|it| it.moves.missing.is_empty()) {
                     return Ok(());
@@ -191,8 +199,10 @@ async fn carry_out(targets: &[Target], statuses: &[Status], request: Request) ->
             let json = layout.as_ref().map(Layout::to_string).unwrap_or_default();
             match clients[index].command([SET_LAYOUT, &token, &json]).await {
                 Ok(_) => candidate.layout = layout,
-                // The layout or the data have changed since they were read, so plan again.
+                // The layout has changed since it was read, so plan again.
                 Err(TransactionError::Failed(why)) if why == LAYOUT_CHANGED => break,
+                // The cluster has rejected the step. If its data have changed since they were read,
+                // the step may be outdated, so plan again. Otherwise the error is final.
                 Err(error @ TransactionError::Failed(_)) => {
                     let now = read(&targets[index], &statuses[index], &clients[index]).await?;
                     if now.contents == candidate.contents {
@@ -232,7 +242,7 @@ async fn read(
 
 /// Fails if a cluster that is not among `candidates` still serves as one of the deployment's
 /// shards. Admitting a restored copy or a replacement of that shard would give its slots a second
-/// owner.
+/// owner. Only the recorded addresses are tried, and a cluster that does not reply counts as gone.
 async fn check_predecessors_are_gone(candidates: &[Candidate]) -> CommandResult {
     let layouts = candidates.iter().filter_map(|it| it.layout.as_ref());
     let members = layouts.flat_map(|it| it.current_members().map(|member| (it.deployment, member)));

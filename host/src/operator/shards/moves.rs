@@ -1,5 +1,6 @@
-//! Plans slot moves, records each plan in the layout of its source shard, and waits for the moves
-//! to finish.
+//! Plans slot moves, records each plan in the [`Layout`] of its *source*, the shard that gives the
+//! slots away, and waits for the moves to finish. A plan is a list of [`Transfer`]s, each of which
+//! names some slots and their target shard.
 //!
 //! The shards' leaders execute the plans, so the operator's command can be interrupted at any time.
 //! When the command is repeated, it waits for the moves in progress, and then plans the remaining
@@ -99,8 +100,10 @@ impl Deployment {
         {
             return Ok(false);
         }
+        // Let earlier moves finish first, so that the plan starts from a stable distribution.
         let plans = goal.plan(&holdings(&self.follow(&ids)?)?, is_resumed);
         print_plans(&plans, "Moving");
+        // Also update the shards that give nothing away, to clear their earlier failures.
         for id in &ids {
             self.update(*id, |layout| {
                 if !layout.moves.plan.is_empty() {
@@ -134,8 +137,8 @@ impl Deployment {
         }
     }
 
-    /// Cancels all transfers that are not handed over yet, and waits until they are undone. Returns
-    /// whether there were any.
+    /// Cancels all transfers whose source has not yet logged the change of owner, and waits until
+    /// they are undone. Returns whether any shard had a plan.
     ///
     /// # Errors
     /// Fails if a shard is unreachable. The transfers of the other shards are cancelled anyway.
@@ -151,7 +154,8 @@ impl Deployment {
     }
 
     /// Reads the layouts of all shards. Skips an unreachable shard that `goal` drains, provided
-    /// that the other shards serve all slots.
+    /// that the other shards serve all slots. That allows a shard that is down and has no slots to
+    /// be removed.
     fn read_needed(&self, goal: &Goal) -> CommandResult<Layouts> {
         let mut layouts = Layouts::new();
         let mut skipped = None;

@@ -1,6 +1,7 @@
 //! The *courier* relays the [messages](model::shards::messages) of a slot move from this shard's
 //! leader to the target shard, and brings back the answers. The leader resends each message until
-//! it gets an answer, so the courier can ignore all failures.
+//! it gets an answer, so the courier can ignore all failures. The shard's master load balancer acts
+//! as the courier while the shard is giving slots away.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -39,8 +40,9 @@ pub(super) async fn run<S: Service>(port: &ClientPort, route_to: impl Fn(ShardId
 }
 
 /// Passes the answer to the previous message to this shard's leader, fetches the leader's next
-/// message, and delivers it to the target shard. A *ticket* identifies the message that an answer
-/// belongs to.
+/// message, and delivers it to the target shard. The leader issues a *ticket* with each message,
+/// which the courier returns with the answer to identify that message. `ticket` and `answer` are
+/// empty if there is no answer to pass on.
 ///
 /// Returns the new message's ticket and answer, or `None` if there is no message or a request
 /// fails.
