@@ -1,5 +1,5 @@
-//! Writes a stream, in one of the versions of the grammar in `stream.rs`. The entries are written in
-//! *nodes* of up to 100 entries, and at most one node is buffered in memory.
+//! Writes a stream, in one of the versions of the grammar in `stream.rs`. The entries are written
+//! in *nodes* of up to 100 entries, and at most one node is buffered in memory.
 
 use std::io::{Result, Write};
 use std::ops::RangeInclusive;
@@ -88,7 +88,8 @@ fn write_producers(stream: &Stream, out: &mut Output<impl Write>) -> Result<()> 
     let state = stream.idempotency().unwrap_or(Idempotency::UNUSED);
     out.number(state.duration_s)?;
     out.number(state.max_receipts)?;
-    // Count as of time 0, so that expired receipts are included. Readers drop them.
+    // Count as of time 0, so that the counts include expired receipts, as `receipts` does. The
+    // server that loads them can tell from their ids that they have expired.
     out.count(stream.receipt_counts(0).count())?;
     let mut receipts = stream.receipts(0);
     for (producer, count) in stream.receipt_counts(0) {

@@ -103,8 +103,8 @@ impl Recent {
     }
 }
 
-/// Returns the arguments to show for `request`. For anything but a single Redis command, only the
-/// name and the first key are shown.
+/// Returns the arguments to show for `request`. Only the name and the first key are shown if it is
+/// not a single Redis command, or if it changes settings.
 fn args_of(request: &Request) -> Reply {
     let transaction = request.transaction().filter(|it| it.form != ReplyEncoding::Packed);
     let single = transaction.map(|it| it.parts()).filter(|parts| parts.shape == ReplyShape::Single);

@@ -295,8 +295,8 @@ fn restore(key: &[u8], bytes: &[u8]) -> Option<Vec<OwnedArgs>> {
 
 /// Translates `XADD` or `XTRIM`, in which Redis sends combinations that only replicas accept.
 ///
-/// Redis rewrites approximate trimming as exact trimming but keeps the `LIMIT`. It also keeps `IDMP`
-/// beside the ID that it has chosen, so the receipt needs a command of its own.
+/// Redis rewrites approximate trimming as exact trimming but keeps the `LIMIT`. It also keeps
+/// `IDMP` beside the ID that it has chosen, so the receipt needs a command of its own.
 fn add_or_trim(mut args: OwnedArgs) -> Vec<OwnedArgs> {
     let mut at = 2;
     let mut names = Vec::new();
@@ -314,7 +314,7 @@ fn add_or_trim(mut args: OwnedArgs) -> Vec<OwnedArgs> {
     let (Some(producer), Some([id, fields @ ..])) = (names.first(), args.get(at..)) else {
         return vec![args];
     };
-    // Without an ID, the command was a duplicate, for which Redis added nothing.
+    // If the ID is still `*`, the command was a duplicate, for which Redis added nothing.
     if id == b"*" {
         return Vec::new();
     }

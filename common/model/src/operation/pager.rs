@@ -125,7 +125,8 @@ pub fn read_page<S: PageSink>(
     }
 }
 
-/// Pages through elements that have a rank, such as those of a list. `elements` must start at the cursor's rank.
+/// Pages through elements that have a rank, such as those of a list. `elements` must start at the
+/// cursor's rank.
 fn read_ranked_page<'v, S: PageSink>(
     sink: &mut S,
     elements: impl Iterator<Item = Element<'v>>,

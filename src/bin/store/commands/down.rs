@@ -20,8 +20,8 @@ pub(crate) fn run(args: &DownArgs) -> CommandResult {
     stop(&data_dir, results.iter().all(Result::is_ok)).and(results.into_iter().collect())
 }
 
-/// Stops the nodes of one cluster. `is_last` is whether all other shards in the directory have
-/// stopped, and affects only the final message.
+/// Stops the nodes of one cluster. `is_last` is whether `data_dir` is the top-level directory and
+/// all its nested `shard-N` directories have stopped. It affects only the final message.
 fn stop(data_dir: &DataDir, is_last: bool) -> CommandResult {
     let had_orphans = stop_orphans(data_dir)?;
     if data_dir.dir().metadata().is_err_and(|error| error.kind() == ErrorKind::NotFound) {

@@ -4,7 +4,8 @@
 //! Maintaining the index makes every delivery and acknowledgment slower, so a group gets it only
 //! when a client first uses `CLAIM` or `XNACK` on it. Released entries come first, in the order of
 //! their release. Entries that were delivered in the same millisecond are sorted by an *order
-//! number*, which increases with each delivery in that millisecond.
+//! number*, which is higher for a later delivery, and then by id. New entries that are delivered
+//! together share one order number, and those delivered before the group got its index all have 0.
 
 use super::groups::{BY_DELIVERY, Group, Pending};
 use super::id::{StreamId, encode_numbers, take_ordered};
@@ -13,8 +14,8 @@ use crate::entry::Entry;
 use crate::types::hashed::Key;
 
 impl Pending {
-    /// Returns the first number in the entry's index key: 0 if it was released, and otherwise its
-    /// delivery time plus 1.
+    /// Returns the entry's *slot*, the first number in its index key. It is 0 if the entry was
+    /// released, and otherwise the delivery time plus 1. It is unrelated to the slots of shards.
     pub(super) fn slot(&self) -> u64 {
         if self.is_released() { 0 } else { self.delivered_ms.saturating_add(1) }
     }
@@ -63,8 +64,8 @@ impl Stream {
         slot.checked_sub(1)
     }
 
-    /// Removes an entry from the index, but leaves it pending. This is for entries that were deleted
-    /// from the stream, which `CLAIM` would otherwise have to skip again and again.
+    /// Removes an entry from the index, but leaves it pending. This is for entries that were
+    /// deleted from the stream, which `CLAIM` would otherwise have to skip again and again.
     pub fn unindex(&mut self, group: &Group, pending: &Pending) {
         if group.is_indexed {
             self.collection.remove(&pending.index_key(group));

@@ -324,13 +324,14 @@ impl Stream {
         Some(Pending::decode(id, value))
     }
 
-    /// Returns the name of the consumer that owns a pending entry. It is empty for a released entry.
+    /// Returns the name of the consumer that owns a pending entry. It is empty for a released
+    /// entry.
     pub fn owner(&self, group: &Group, pending: &Pending) -> &[u8] {
         self.collection.get(&group.consumer_key(NAMES, pending.owner)).unwrap_or_default()
     }
 
-    /// Stores a pending entry as the most recent one with its delivery time, taking it away from its
-    /// previous owner if there is one. A released entry requires a group with a delivery index.
+    /// Stores a pending entry as the most recent one with its delivery time, taking it away from
+    /// its previous owner if there is one. A released entry requires a group with a delivery index.
     pub fn store_pending(&mut self, group: &Group, pending: &Pending) {
         let order = if group.is_indexed { self.next_order(group, pending.slot()) } else { 0 };
         self.replace_pending(group, &Pending { order, ..*pending });

@@ -149,8 +149,8 @@ impl Stream {
         self.collection.range(start..ranks.end).filter_map(|entry| Receipt::decode(entry.key))
     }
 
-    /// Iterates over the producers that have a receipt that has not expired at `now_ms`. Yields each
-    /// with the number of such receipts, which is 0 for the other producers with stored receipts.
+    /// Iterates over all producers that have stored receipts. Yields each with the number of its
+    /// receipts that have not expired at `now_ms`, which may be 0.
     pub fn receipt_counts(&self, now_ms: u64) -> impl Iterator<Item = (&[u8], usize)> {
         let oldest_ms = self.idempotency().map_or(0, |it| it.oldest_ms(now_ms));
         let mut rank = self.collection.rank(&section(BY_PRODUCER));
@@ -176,7 +176,7 @@ impl Stream {
     }
 
     /// Stores and counts a new receipt. If its producer then has more than the `limits` allow, the
-    /// oldest one is removed.
+    /// oldest one is removed. `limits` also replaces the stream's [`Idempotency`].
     pub fn add_receipt(&mut self, receipt: Receipt<'_>, limits: Idempotency) {
         self.set_idempotency(Idempotency { added: limits.added.saturating_add(1), ..limits });
         self.store_receipt(receipt);

@@ -9,7 +9,7 @@ use crate::commands::draft::{CommandResult, Draft, Item, Reply};
 use crate::commands::errors::SYNTAX_ERROR;
 use crate::operation::ItemType;
 
-/// Says which bits are set in the result.
+/// The rule that decides which bits are set in the result.
 #[derive(Clone, Copy)]
 enum Operator {
     And,

@@ -1,5 +1,5 @@
-//! `INCREX`, which increments a number within bounds and sets its expiry time in one step, as a rate
-//! limiter needs.
+//! `INCREX`, which increments a number within bounds and sets its expiry time in one step, as a
+//! rate limiter needs.
 
 use bytes::Bytes;
 
@@ -126,7 +126,8 @@ enum Step {
 #[derive(Default)]
 struct Options<'a> {
     step: Option<Step>,
-    /// The arguments of `LBOUND` and `UBOUND`. Their type depends on the step, which may follow them.
+    /// The arguments of `LBOUND` and `UBOUND`. Their type depends on the step, which may follow
+    /// them.
     bounds: [Option<&'a Bytes>; 2],
     /// Whether a result beyond a bound becomes that bound, instead of leaving the key unchanged.
     saturates: bool,
@@ -199,8 +200,9 @@ fn parse<N: Number>(draft: &mut Draft<'_>, arg: &[u8], name: &str) -> Result<N, 
     N::parse(draft, arg).ok_or_else(|| Reply::error(format!("ERR {name} {}", N::INVALID)))
 }
 
-/// `INCREX key [BYINT n | BYFLOAT x] [LBOUND min] [UBOUND max] [SATURATE] [EX | PX | EXAT | PXAT time
-/// | PERSIST] [ENX]`. The reply holds the resulting value and the amount that was actually added.
+/// `INCREX key [BYINT n | BYFLOAT x] [LBOUND min] [UBOUND max] [SATURATE]
+/// [EX | PX | EXAT | PXAT time | PERSIST] [ENX]`. The reply holds the resulting value and the
+/// amount that was actually added.
 pub(super) fn increx(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
     let options = Options::parse(draft, &args[2..])?;
     match options.step {

@@ -328,8 +328,8 @@ struct PartialStream {
 }
 
 impl PartialStream {
-    /// Like [`ValueBuilder::add`]. Timestamps in the future are clamped to `now_ms`. `version` is the
-    /// format that the cluster writes.
+    /// Like [`ValueBuilder::add`]. Timestamps in the future are clamped to `now_ms`. `version` is
+    /// the format that the cluster writes.
     fn add(&mut self, element: Element<'_>, now_ms: u64, version: u32) -> bool {
         let stream = &mut self.stream;
         match (element, &mut self.group, &self.consumer) {

@@ -64,6 +64,9 @@
 //! | `(group mail last-id 5-0 read 1)` | `name`, `last_id`, `entries_read` |
 //! | `(consumer c1 seen 1767225600000)`, after its group | `name`, `group`, `seen_ms` |
 //! | `(pending 5-0 for c1 delivered 1767225600000 times 1)`, after its group | `id`, `group`, `consumer`, `delivered_ms`, `deliveries` |
+//! | `(released 5-0 times 1)`, after its group | `id`, `group`, `deliveries` |
+//! | `(receipt 5-0 PRODUCER MESSAGE)` | `id`, `producer`, `message` |
+//! | `(idempotency seconds 100 max 100)` | `duration_s`, `max_receipts` |
 //!
 //! A large collection is stored as a sequence of entries, and the log records its changes by
 //! zero-based position. An edit starts from the item's own entries, from an empty collection (`edit

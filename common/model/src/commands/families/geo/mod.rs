@@ -464,7 +464,8 @@ fn parse_rectangle(width: &[u8], height: &[u8]) -> Result<Shape, Reply> {
     }
 }
 
-/// Parses a polygon with `count` vertices from the front of `args`, and returns the other arguments.
+/// Parses a polygon with `count` vertices from the front of `args`, and returns the other
+/// arguments.
 fn parse_polygon<'a>(
     draft: &mut Draft<'_>,
     count: &[u8],

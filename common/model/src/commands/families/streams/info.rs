@@ -126,8 +126,8 @@ fn full_group(
     let mut pairs = vec![("name", draft.bulk(name)?)];
     pairs.extend(progress_fields(draft, stream, group)?);
     let [total, listed] = full_pending(draft, stream, group, None, count)?;
-    // Clients written for Redis 7 may reject an unknown field, so only a group that has used `XNACK`
-    // or `CLAIM` reports this one.
+    // Clients written for Redis 7 may reject an unknown field, so only a group that has used
+    // `XNACK` or `CLAIM` reports this one.
     let released =
         group.is_indexed().then(|| ("nacked-count", Reply::count(stream.released_count(group))));
     pairs.extend([total].into_iter().chain(released).chain([listed]));

@@ -176,8 +176,8 @@ pub(super) fn xcfgset(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
     draft.save(stream).map(|()| Reply::OK)
 }
 
-/// `XIDMPRECORD key producer message id`, which adds the receipt for an existing entry. Redis writes
-/// this command to its append-only file.
+/// `XIDMPRECORD key producer message id`, which adds the receipt for an existing entry. Redis
+/// writes this command to its append-only file.
 pub(super) fn xidmprecord(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
     let id = parse_id(&args[4])?;
     let message = NamedMessage { producer: &args[2], name: args[3][..].into() };

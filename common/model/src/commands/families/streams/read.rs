@@ -255,8 +255,8 @@ pub(super) fn xreadgroup(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult
     Ok(reply(draft, found))
 }
 
-/// Appends an entry to the reply. With `CLAIM`, it is followed by `claim_details`: its idle time and
-/// its delivery count before this delivery.
+/// Appends an entry to the reply. With `CLAIM`, it is followed by `claim_details`: its idle time
+/// and its delivery count before this delivery.
 fn append_entry(
     draft: &mut Draft<'_>,
     reply: &mut ReplyBuilder,

@@ -1,6 +1,6 @@
 //! Internal commands for copying the parts of a stream that no Redis command can set: a consumer's
-//! timestamps, pending entries that were deleted from the stream, and the state of idempotent
-//! producers.
+//! timestamps, pending entries that were deleted from the stream, the order of released entries,
+//! and the state of idempotent producers.
 
 use bytes::Bytes;
 use collections::types::{Idempotency, Receipt};
