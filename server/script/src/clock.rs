@@ -1,4 +1,6 @@
-//! Measures the time that scripts use, either by the system's clocks or by counting steps.
+//! Measures the time that scripts use, either by the system's clocks or by counting steps. A *step*
+//! is about one Lua instruction, and counts as [`STEP_TIME`]. Tests count steps, because that makes
+//! their runs deterministic.
 
 use std::time::{Duration, Instant};
 
@@ -15,10 +17,14 @@ const FIRST_READING_DELAY: Duration = Duration::from_millis(1);
 /// machine is busy. Reading the CPU time is a system call. The wall clock is cheap and never runs
 /// slower than CPU time, so it is used to decide when to read the CPU time.
 ///
-/// Only the wall time is known for the period before the first reading. The thread may have spent
-/// that period in one slow instruction, or just waiting for a CPU. At most one millisecond of it
-/// therefore counts toward the limit. All of it, up to the limit, is reported to the server, which
-/// uses it to pace its work.
+/// Only the wall time is known for the period before the first reading of the CPU time. The thread
+/// may have spent that period in one slow instruction, or just waiting for a CPU. The period is
+/// therefore counted in two ways:
+///
+/// - [`Clock::is_over_limit`] counts at most one millisecond of it, so that waiting does not abort
+///   a script.
+/// - [`Clock::time_used`] counts all of it, up to the limit. The server uses that result to pace
+///   its work, and the period has delayed that work in either case.
 #[derive(Clone, Copy, Default)]
 pub(crate) enum Clock {
     /// No script of this transaction has started yet.
@@ -70,7 +76,8 @@ impl Clock {
         }
     }
 
-    /// Forces the next check to read the CPU clock.
+    /// Forces the next check to read the CPU clock. Call this before slow work, so that the work
+    /// follows the first reading and counts toward the limit in full.
     pub(crate) fn force_next_reading(&mut self) {
         if let Clock::Running { next_reading, .. } = self {
             *next_reading = Duration::ZERO;

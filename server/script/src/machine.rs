@@ -42,7 +42,9 @@ struct Sources {
     compiled: BTreeMap<Box<str>, Rc<RegistryKey>>,
     /// The read-only globals that these sources see.
     environment: Table,
-    /// Wraps a compiled source for `xpcall`.
+    /// The Lua function that turns a compiled source into the function that `entry` calls. A
+    /// script's wrapper keeps only its first result. A library's wrapper either lists the library's
+    /// functions or calls one of them.
     wrap: Function,
 }
 
@@ -84,7 +86,9 @@ impl Machine {
         self.meter.begin(&self.lua, purpose, clock, kill_switch)
     }
 
-    /// Cleans up after each use. Returns whether the machine should be kept.
+    /// Cleans up after each use, by collecting garbage if enough has accumulated. Returns `false`
+    /// if the machine should be dropped, because the collection has failed or has left too much
+    /// memory in use.
     pub(crate) fn end(&self) -> bool {
         let rest = || {
             lift_memory_limit(&self.lua)?;
@@ -143,8 +147,9 @@ impl Machine {
             }
             Err(other) => Err(other),
         };
-        // Charge for the compilation only after the function is cached. Charging may abort this run
-        // for exceeding its time, and the next run then does not have to compile again.
+        // Charge for the compilation, at one step per byte of source, only after the function is
+        // cached. Charging may abort this run for exceeding its time, and the next run then does
+        // not have to compile again.
         self.meter.spend(&self.lua, source.len())?;
         result
     }
@@ -168,6 +173,7 @@ impl Machine {
             };
             Ok((table(script.keys)?, table(script.arguments)?))
         })?;
+        // For `FCALL`, the rank is the function's index among those that its library registers.
         let rank = match script.purpose {
             Purpose::Call { rank, .. } => Value::Number(rank as f64),
             Purpose::Eval | Purpose::Register => Value::Nil,

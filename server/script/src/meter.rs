@@ -1,5 +1,10 @@
 //! Enforces the time and memory limits of a running script, and collects its garbage.
 //!
+//! Work is counted in *steps*, each about one Lua instruction. Lua code is checked by a hook, which
+//! calls [`Meter::check`] at an interval of instructions. Library functions written in Rust call
+//! [`Meter::spend`] as they work, and `check` before they return. Only `check` collects garbage and
+//! adjusts the interval. A *run* is one use of the Lua state, which starts with [`Meter::begin`].
+//!
 //! A single instruction can be slow: concatenating two 100 MB strings copies and hashes them. The
 //! limits are therefore checked more often when a script has larger values.
 //!
@@ -47,10 +52,11 @@ pub(crate) struct Meter {
 #[derive(Default)]
 struct MeterState {
     clock: Clock,
-    /// Set only for scripts that run on a separate thread.
+    /// Lets another thread abort the script. Set only for scripts that run on a separate thread.
     kill_switch: Option<KillSwitch>,
     kind: Kind,
-    /// The number of steps so far, if a library is being loaded.
+    /// The number of steps so far, if a library is being loaded. Loading fails above
+    /// [`MAX_LOAD_STEPS`].
     load_steps: Option<usize>,
     /// The reason why the script must stop. Once this is set, every check fails.
     aborted: Option<Limit>,
@@ -107,16 +113,19 @@ impl MeterState {
     /// those instructions create must fit within the memory limit, so the number depends on an
     /// estimate of the script's largest value.
     ///
-    /// The script's total memory is a safe estimate, but it makes a script with many small values
-    /// several times slower on the event loop. As long as a script is within the event loop's
-    /// memory limit, the estimate is therefore the largest growth between two checks. If that is
-    /// too low and the script exceeds the limit on the event loop, it runs again on a thread.
+    /// A script first runs on the server's event loop with small limits, and runs again on a
+    /// separate thread if it exceeds them. The script's total memory is a safe estimate, but it
+    /// makes a script with many small values several times slower on the event loop. As long as a
+    /// script is within the event loop's memory limit, the estimate is therefore the largest growth
+    /// between two checks. An estimate that is too low then only causes the second run.
     fn choose_interval(&self, used_bytes: usize, limits: &Limits) -> usize {
         let script_bytes = used_bytes.saturating_sub(self.base_bytes);
         let value_bytes = match script_bytes <= Limits::EVENT_LOOP.memory_bytes {
             true => script_bytes.min(self.largest_growth_bytes),
             false => script_bytes,
         };
+        // Round down to a power of two, so that small changes of the estimate rarely replace the
+        // hook.
         1 << (limits.memory_bytes / value_bytes.max(1)).clamp(1, limits.check_interval).ilog2()
     }
 
@@ -190,6 +199,7 @@ impl Meter {
     pub(crate) fn attach(&self, lua: &Lua) -> Result<()> {
         let mut readings = self.state();
         readings.set_idle_bytes(collect(lua)?);
+        // No real interval is 0, so the first `check` installs the hook.
         readings.interval = 0;
         Ok(())
     }
@@ -216,6 +226,8 @@ impl Meter {
         (readings.checked_bytes, readings.largest_growth_bytes) = (used, 0);
         readings.plan_collection(used);
         readings.note_uncounted_work();
+        // This check starts the clock, or fails if the transaction's earlier runs have used up its
+        // time.
         readings.spend(1, used, &self.limits)
     }
 
@@ -277,7 +289,8 @@ impl Meter {
         let interval = readings.choose_interval(used, &self.limits);
         if interval != readings.interval {
             // Setting the hook resets Lua's instruction count, which delays the hook's next call.
-            // Check the time now, so that repeated changes cannot postpone that check.
+            // Check the time now, so that repeated changes cannot postpone that check. Spending 0
+            // steps runs the checks without charging anything.
             readings.note_uncounted_work();
             readings.spend(0, used, &self.limits)?;
             readings.interval = interval;

@@ -63,6 +63,10 @@ pub(crate) fn to_lua(native: &Native<'_>, reply: &Reply, is_resp3: bool) -> Resu
 
 /// Like [`to_lua`], but for a packed reply, or an element of one, whose first part is `head`. If
 /// that is an array, a set or a map, its elements are consumed from `rest`.
+///
+/// A *packed* reply is stored in encoded form, and is read as a flat sequence of parts. Strings and
+/// anything that becomes a Lua array are converted directly. Other parts are first decoded to a
+/// [`Reply`].
 fn part_to_lua(
     native: &Native<'_>,
     head: ReplyPart<'_>,
@@ -145,6 +149,8 @@ impl Conversion<'_> {
         if depth > MAX_REPLY_DEPTH {
             return Err(self.native.meter.abort(Limit::ReplyDepth));
         }
+        // Charge a fixed number of steps and bytes for the table itself, so that empty tables also
+        // count toward the limits.
         self.native.spend(8)?;
         self.add_reply_bytes(Reply::Nil.bytes())?;
         if has_names && let Value::Table(map) = table.raw_get("map")? {

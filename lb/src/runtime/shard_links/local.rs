@@ -1,5 +1,9 @@
 //! A load balancer's background tasks for its own shard: recording layout changes, and collecting
 //! the problems to report to other shards. Also has the helpers for submitting transactions.
+//!
+//! The [`Layout`] is a shard's record of all shards, their hosts and their slots. Load balancers
+//! learn of changes from the other shards' greetings. Only the *master*, the load balancer to which
+//! Redis Sentinel clients are directed, writes those changes to the shard's log.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,8 +27,9 @@ const RECORD_INTERVAL: Duration = Duration::from_millis(100);
 /// How often a load balancer recomputes the problems that it reports to other shards.
 const HEALTH_INTERVAL: Duration = Duration::from_secs(2);
 
-/// Records changes of the layout in the cluster's log. A write that fails or loses a race is
-/// repeated at the next check.
+/// Records changes of the layout in the cluster's log. Each write is a compare-and-set with the
+/// [token](Layout::token) of the revision that it was computed from. A write that fails or loses a
+/// race is repeated at the next check.
 pub(super) async fn record_layout(port: &ClientPort) {
     loop {
         sleep(RECORD_INTERVAL).await;
@@ -56,6 +61,8 @@ pub(super) fn command(args: [&[u8]; 3]) -> Option<Transaction> {
     decode_transaction(body.freeze())
 }
 
+/// Parses an encoded transaction, whose reply will use the packed encoding. Returns `None` if it is
+/// malformed or too large.
 pub(super) fn decode_transaction(body: Bytes) -> Option<Transaction> {
     Transaction::new(body, ReplyEncoding::Packed, DEFAULT_MAX_VALUE_BYTES).ok()
 }

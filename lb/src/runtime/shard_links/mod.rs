@@ -11,6 +11,11 @@
 //!
 //! The `number` matches a reply to its request. An empty reply means that the request has failed.
 //! The sender then retries the request, which is always safe.
+//!
+//! A *greeting* describes the sender's shard, including its hosts and slots, and also serves as a
+//! heartbeat. The side that dialed greets first, and sends requests only after the expected shard
+//! has replied. The *hub* serves the Pub/Sub subscribers of this load balancer's client port, and
+//! polls the other shards for their messages. The [`courier`] relays the messages of slot moves.
 
 mod courier;
 mod local;
@@ -131,7 +136,8 @@ impl ShardLinks {
         }
     }
 
-    /// Returns whether a link from `party` is meant for [`ShardLinks::accept`].
+    /// Returns whether a link from `party` is meant for [`ShardLinks::accept`]. That requires this
+    /// cluster to be a shard, which is the case once it has `tasks`.
     pub(super) fn expects(&self, party: &Party) -> bool {
         !self.tasks.is_empty() && matches!(party, Party::LoadBalancer { .. })
     }
@@ -162,13 +168,15 @@ struct IncomingLink {
 }
 
 impl IncomingLink {
+    /// Records the peer's greeting and replies to it. Returns `None`, which closes the link, if the
+    /// greeting is malformed or this cluster is not a shard of the peer's deployment.
     fn handle_greeting(&self, frame: &[u8]) -> Option<()> {
         let greeting = Greeting::from_json(frame).ok()?;
         let mut balancer = locked(&self.port.balancer);
         balancer.established_layout().filter(|it| it.deployment == greeting.deployment)?;
         let shard = *self.shard.get_or_init(|| greeting.report.member.id);
-        // Reply even if the greeting is rejected, because the reply is how a replaced cluster
-        // learns of its replacement.
+        // Reply even if the greeting is rejected. The peer may be a cluster whose place as a shard
+        // another cluster has taken, and the reply is how it learns that it must stop serving.
         let _ = balancer.handle_greeting(greeting, false);
         greet(&balancer, &self.link, shard);
         Some(())
@@ -247,6 +255,7 @@ struct Route {
 /// replies on it. Dropping a batch reports a failure to its sender.
 struct ActiveLink {
     link: Link,
+    /// The `number` of the last request sent on this link.
     last_number: u64,
     sent: BTreeMap<u64, Batch>,
 }
@@ -320,15 +329,21 @@ struct OutgoingLink {
     link: Link,
     route: Arc<Route>,
     port: Arc<ClientPort>,
+    /// When the last valid greeting arrived, or when the link was opened. The link is closed once
+    /// this is [`GREETING_TIMEOUT`] ago.
     heard_at: Mutex<Instant>,
 }
 
 impl OutgoingLink {
+    /// Records the peer's greeting, and makes this the route's link if the route has none. An error
+    /// closes the link, so that the next host is tried.
     fn handle_greeting(&self, frame: &[u8]) -> Result<(), String> {
         let greeting = Greeting::from_json(frame).map_err(|error| error.to_string())?;
         if greeting.report.member.id != self.route.shard {
             return Err("the peer belongs to a different shard than expected".to_owned());
         }
+        // A suspended shard has been restored, recovered or replaced, and another cluster may be
+        // serving its slots. Pass its greeting to the balancer, but do not send it requests.
         let is_suspended = greeting.report.state == ShardState::Suspended;
         locked(&self.port.balancer).handle_greeting(greeting, true)?;
         if is_suspended {
@@ -347,6 +362,7 @@ impl OutgoingLink {
     fn handle_reply(&self, mut frame: Bytes) -> Result<(), String> {
         let number = frame.try_get_u64().map_err(|error| error.to_string())?;
         let batch = locked(&self.route.current).as_mut().and_then(|it| it.sent.remove(&number));
+        // An empty reply drops the batch, which reports the failure to its sender.
         if let Some(mut batch) = batch.filter(|_| !frame.is_empty()) {
             batch.out.append(frame);
             batch.finish();

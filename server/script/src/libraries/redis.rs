@@ -32,7 +32,8 @@ const CONSTANTS: [(&str, i64); 10] = [
 ];
 
 /// The marker that `redis.pcall` passes to `redis.call` before the other arguments. Scripts cannot
-/// create this value.
+/// create this value. With the marker, an error reply is returned to the script instead of being
+/// raised.
 const PROTECTED: LightUserData = LightUserData(std::ptr::dangling_mut());
 
 const WRONG_ARGUMENTS: &str = "ERR wrong number or type of arguments";
@@ -112,6 +113,7 @@ fn call(native: &Native<'_>, state: &RunState) -> Result<Value> {
         // A finalizer may run between two scripts.
         Reply::static_error("ERR no script is running")
     } else {
+        // The command's work is not counted in steps, so have the meter read the clock afterward.
         native.meter.note_uncounted_work();
         COMMANDS
             .with(|call| call(&args, state.is_resp3.get()))
@@ -186,6 +188,8 @@ fn sha1hex(native: &Native<'_>) -> Result<Value> {
     let text = native.coerce_to_string(native.value(1))?.map(|text| text.as_bytes());
     let mut context = Context::new(&SHA1_FOR_LEGACY_USE_ONLY);
     for block in text.as_deref().unwrap_or_default().chunks(4096) {
+        // Charge one step, the cost of about one Lua instruction, for every 16 bytes. Charging for
+        // each block lets the time limit interrupt the hashing of a long string.
         native.spend(block.len() / 16)?;
         context.update(block);
     }

@@ -3,8 +3,13 @@
 //! The hash table of items is divided into *partitions*. A [`FrozenKeystore`] snapshot shares the
 //! partitions with the live keystore instead of copying their items, and a [`Restorer`] rebuilds
 //! them. A checkpoint stores the items in smaller units, called *groups* (see
-//! `items/placement.rs`). The *sums* are running totals of the items' count, memory and content
-//! hashes.
+//! `items/placement.rs`). A group consists of *shards*, which are small hash tables and are
+//! unrelated to the shards of a deployment. The *sums* are running totals of the items' count,
+//! memory and content hashes.
+//!
+//! A prefix delete does not remove its items immediately. It leaves a *tombstone* that hides them
+//! until the *sweep*, a background pass over the table, removes them. A snapshot may therefore hold
+//! deleted items, and must filter them out.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -40,8 +45,11 @@ pub struct FrozenKeystore {
     partitions: Vec<(usize, Partition)>,
     position: Position,
     tombstones: Arc<Tombstones>,
-    /// Whether the sums cover exactly the visible items.
+    /// Whether the sums exclude all items that tombstones cover. See
+    /// [`FrozenKeystore::with_exact_sums`].
     has_exact_sums: bool,
+    /// The number of internal items. This is unrelated to [`HiddenItems`], which hides expired and
+    /// flushed items from reads.
     hidden_items: u64,
     /// The state other than the items.
     pub sections: Sections,
@@ -164,8 +172,9 @@ impl FrozenKeystore {
     }
 
     /// Returns this snapshot without its history and its messages, and undoes
-    /// `Keystore::hide_until`. Items that were only hidden from reads become visible again, because
-    /// no log entry has removed them yet.
+    /// `Keystore::hide_until`, with which a leader hides expired items while it cannot log the
+    /// current time. Those items become visible again, because no log entry has removed them yet.
+    /// The result is the state exactly as of the last applied entry.
     pub(crate) fn without_hiding(mut self) -> Self {
         self.position.alive.hidden = HiddenItems::default();
         self.without_history()
@@ -214,7 +223,8 @@ impl FrozenKeystore {
         &self.sections.settings
     }
 
-    /// Adapts this snapshot to be the initial state of a new cluster.
+    /// Adapts this snapshot to be the initial state of a new cluster. This adjusts the settings,
+    /// and drops any unfinished series, the event history and the Pub/Sub messages.
     pub fn for_restore(mut self) -> Self {
         self.sections.settings = Arc::new(self.settings().for_restore());
         self.sections.parts.clear();
@@ -289,19 +299,20 @@ pub struct Restorer {
 }
 
 impl Restorer {
-    /// Creates a restorer. `expected` is the approximate number of items in the entire keystore,
-    /// and is used to size the tables.
+    /// Creates a restorer. `expected_items` is the approximate number of items in the entire
+    /// keystore, and is used to size the tables.
     pub fn new(hasher: KeyHasher, expected_items: u64) -> Self {
         let pieces = (0..PARTITIONS).map(|_| None).collect();
         let (sum, sums, indexes) = Default::default();
         Restorer { pieces, hasher, expected_items, sum, sums, indexes, partial_item: None }
     }
 
-    /// Adds an encoded item, or the next [piece](Tree::pieces) of the previous item's tree.
+    /// Adds an encoded item, or the next [piece](Tree::pieces) of the previous item's tree. A large
+    /// collection keeps its elements in a tree, whose pieces follow the item in a checkpoint.
     ///
     /// # Errors
     /// Fails if the bytes are invalid, the key already exists, or the key does not belong to
-    /// `group`.
+    /// `group`. The last check is skipped if `group` is `None`.
     pub fn put(&mut self, group: Option<usize>, bytes: &[u8]) -> Result<(), &'static str> {
         let (item, tree) = match self.partial_item.take() {
             // A new item. Unless it has a tree, whose pieces follow, it is already complete.

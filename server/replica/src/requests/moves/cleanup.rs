@@ -1,4 +1,6 @@
 //! Deletes the items of the [leftover](model::shards::Moves::leftovers) slots, a few at a time.
+//! These are slots that the shard does not serve but may still have items of, for example because
+//! it has given them away, or because their import was abandoned.
 //!
 //! Clients cannot write to those slots, and no import of them can begin until they have been
 //! removed from the leftovers. One pass over the keystore's table therefore finds all their items.
@@ -12,7 +14,7 @@ use super::log::Log;
 pub(super) struct Cleanup {
     /// The slots whose items the current pass deletes. Empty between passes.
     slots: Slots,
-    /// Where the pass continues, or `None` if it has reached the end of the table.
+    /// The position in the table at which the pass continues, or `None` if it has reached the end.
     cursor: Option<usize>,
     /// The index of the last proposed entry. The next step waits until that entry is applied.
     proposed: Index,
@@ -30,6 +32,8 @@ impl Cleanup {
             (self.slots, self.cursor) = (layout.moves.leftovers.clone(), Some(0));
         }
         let Some(cursor) = self.cursor else {
+            // Remove only the slots of this pass. Slots that became leftovers during the pass need
+            // another one.
             let end = |it: &mut Layout| it.moves.leftovers = &it.moves.leftovers - &self.slots;
             if let Some(index) = log.change_layout(end) {
                 *self = Cleanup { proposed: index, ..Cleanup::default() };

@@ -1,6 +1,13 @@
 //! Completes an attempt to move slots after its handover, the log entry that makes the target their
 //! owner. The progress is kept only in memory, so a new leader repeats all these steps.
 //!
+//! 1. The source (this shard) asks the target to *activate* the slots, which means to serve them.
+//!    If the target declines, the source takes the slots back, and the move fails.
+//! 2. The source forwards the slots' unacknowledged pops to the target.
+//! 3. The source reports the end of the attempt. The target postpones its reply until its
+//!    *standbys*, the non-voting servers that are kept for disaster recovery, have the activation.
+//! 4. The source removes the attempt from its layout, and marks its own items for deletion.
+//!
 //! A *pop* is a blocking command's removal of elements, which the source remembers until the node
 //! that serves the client *settles* it: that node either acknowledges the delivery or requeues the
 //! elements. The unacknowledged pops of the moved slots must follow their keys to the target.
@@ -30,8 +37,11 @@ pub(super) enum Closing {
     TakingBack,
     /// The source is waiting for the unacknowledged pops of the slots to be settled, or is sending
     /// them to the target. `sent` holds the tags of the pops in the message that is in flight.
+    /// `since` is when this leader began the step.
     Forwarding { since: Time, sent: Vec<u64> },
-    /// The source is reporting the end of the attempt to the target.
+    /// The source is reporting the end of the attempt to the target. `awaits_standbys` is cleared
+    /// [`STANDBY_TIMEOUT_US`] after `since`, so that a lagging standby cannot block the move
+    /// forever.
     Ending { since: Time, awaits_standbys: bool },
     /// The target needs nothing more. The source must still remove the attempt from its layout, and
     /// mark the items for deletion.
@@ -62,8 +72,13 @@ impl Closing {
                     _ => return None,
                 }
             }
+            // The cleanup is deleting the items of leftover slots, so this shard must not serve any
+            // of them until it has finished.
             Closing::TakingBack if layout.moves.leftovers.overlaps(slots) => return None,
             Closing::TakingBack => {
+                // `revision` is the index that the proposed entry will have. The handover assigned
+                // the slots to the target at the attempt's epoch. An assignment with a higher epoch
+                // wins, and `epoch + 1` is reserved for this one.
                 let revision = log.local.node.last_index() + 1;
                 return log.change_layout(|layout| {
                     layout.acquire(slots, export.epoch + 1, revision);
@@ -77,6 +92,8 @@ impl Closing {
                 });
             }
             Closing::Forwarding { since, sent } => {
+                // Forwarding ends when no pop of the slots is left, or when the target declines the
+                // pops, which then stay on this shard.
                 let is_over = match mailbox.take_answer() {
                     Some(Answer::Done) => return forget_pops(std::mem::take(sent), log),
                     Some(Answer::Declined) => true,
@@ -121,9 +138,10 @@ fn forward_pops(
     let mut pops = UnackedPop::all(&unacked).filter(is_moved).peekable();
     let has_pops = pops.peek().is_some();
 
-    // An outage may have kept a node from settling a pop, so measure the timeout from `since`, when
-    // this leader began to wait. A pop that was already in doubt when the attempt began need not
-    // wait again. The epoch is approximately that time, in Unix milliseconds.
+    // A pop is *in doubt* if its node has not settled it within `IN_DOUBT_AFTER`. An outage may
+    // have kept the node from doing so, so measure that timeout from `since`, when this leader
+    // began to wait. A pop that was already in doubt when the attempt began need not wait again.
+    // The attempt's epoch is approximately the time at which it began, in Unix milliseconds.
     let has_waited = log.now.mono_us >= since + IN_DOUBT_AFTER.as_micros() as Time;
     let mut data = Vec::new();
     sent.clear();

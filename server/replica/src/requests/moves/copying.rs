@@ -1,10 +1,18 @@
 //! Runs an attempt to move slots from its beginning to the handover, the log entry that makes the
 //! target their owner.
 //!
-//! The leader sends the items in [rounds](state::keystore::Export). Each round sends the keys that
-//! changed during the previous one, and continues a scan of the table until that scan is complete.
-//! Once a round after the scan is short, the leader pauses all writes and sends the remaining
-//! changes. If the pause takes too long, the leader resumes the writes and continues with rounds.
+//! The leader sends the items to the target in [`Body::Copy`] messages, called *copies*:
+//!
+//! 1. It asks the target to accept the attempt, and checks that their clocks agree.
+//! 2. It sends the items in [rounds](state::keystore::Export). Each round sends the keys that
+//!    changed during the previous one, and continues a scan of the table until that scan is
+//!    complete.
+//! 3. Once a round after the scan is short, it pauses all writes, waits until the earlier ones are
+//!    applied, and sends the remaining changes. The last copy of that round is marked as *final*,
+//!    which makes the target delay requests for the slots instead of redirecting them.
+//! 4. When the target has acknowledged the final copy, the leader proposes the handover.
+//!
+//! If the pause takes too long, the leader resumes the writes and continues with rounds.
 //!
 //! **Invariant.** The leader proposes the handover only while writes are paused, all earlier writes
 //! are applied, and the target has acknowledged every change of the moving keys.
@@ -20,7 +28,8 @@ use state::keystore::{self, ExportStop};
 use super::log::Log;
 use super::mailbox::Mailbox;
 
-/// The maximum difference between the Unix times of the two shards.
+/// The maximum difference between the Unix times of the two shards. The move fails if their clocks
+/// differ by more.
 const MAX_CLOCK_DIFFERENCE_MS: u64 = 1000;
 
 /// A round that is at most this long is short enough to pause writes for the next one.
@@ -51,7 +60,8 @@ const CANNOT_CATCH_UP: &str =
 pub(super) enum Interruption {
     /// The handover has been proposed at this index. Writes stay paused until it is applied.
     HandedOver(Index),
-    /// A new attempt is needed, with an epoch above this one.
+    /// A new attempt is needed. Its epoch, the number that identifies and orders attempts, must be
+    /// above this one.
     Restart(Epoch),
     /// The transfer is impossible, for this reason.
     Failed(String),
@@ -61,8 +71,9 @@ pub(super) enum Interruption {
 #[derive(Default)]
 pub(super) struct Copying {
     /// The clock offsets (replicated clock minus Unix time) of the source and the target, once the
-    /// target has accepted the attempt. If either changes, the deadlines already sent are wrong,
-    /// and the attempt restarts.
+    /// target has accepted the attempt. Items' deadlines are stored in terms of the replicated
+    /// clock, so they are converted with these offsets. If either changes, the deadlines already
+    /// sent are wrong, and the attempt restarts.
     offsets_ms: Option<[u64; 2]>,
     estimated_bytes: u64,
     sent_bytes: u64,
@@ -79,7 +90,7 @@ pub(super) struct Copying {
     /// While writes are paused: when the pause times out, and the last log index before it began.
     pause: Option<(Time, Index)>,
     failed_pauses: u32,
-    /// When writes may be paused again.
+    /// When writes may be paused again. After a timed-out pause, they run for twice its time limit.
     next_pause_at: Time,
 }
 
@@ -104,7 +115,8 @@ impl Copying {
     }
 
     /// Advances as far as is possible without waiting. Returns when the next step is due, or `None`
-    /// if only an answer from the target or an applied entry can trigger it.
+    /// if only an answer from the target or an applied entry can trigger it. `Some(0)` means in the
+    /// next turn of the event loop.
     pub(super) fn advance(
         &mut self,
         export: &Export,
@@ -124,6 +136,8 @@ impl Copying {
         }
         match mailbox.take_answer() {
             None => {}
+            // For the `outdated` keys, the target lacks the version that the differences it was
+            // sent refer to. Send those items in full.
             Some(Answer::Copied { outdated }) => {
                 outdated.iter().for_each(|key| log.local.keystore.export_again(key));
             }
@@ -233,6 +247,8 @@ impl Copying {
         let now_us = log.now.mono_us;
         let items = log.local.keystore.export().ok_or(Interruption::Restart(export.epoch))?;
         let (has_scanned, has_changes) = (items.has_scanned_all(), items.changed_bytes() > 0);
+        // After the scan, wait for the answer to the last copy. A round's duration then includes
+        // its delivery, and the handover cannot precede the acknowledgment.
         if has_scanned && !mailbox.is_free() {
             return Ok(false);
         }
@@ -256,6 +272,8 @@ impl Copying {
             if log.local.keystore.applied() < last_write {
                 return Ok(false);
             }
+            // The target has acknowledged a final copy, and no key has changed since. Otherwise,
+            // another round is needed, which ends with a final copy.
             if self.is_prepared && !has_changes {
                 return self
                     .hand_over(export, log)

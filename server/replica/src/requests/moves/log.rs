@@ -10,7 +10,8 @@ use state::command::{Action, HOUSEKEEPING_REPLY};
 use crate::requests::local::{LocalState, Now};
 use crate::requests::transactions::{Executor, view_of};
 
-/// The parts of the driver that a move needs to read the state and to propose entries.
+/// The parts of the server's request driver that a move needs to read the state and to propose
+/// entries.
 pub(super) struct Log<'a> {
     pub(super) now: Now,
     pub(super) local: &'a mut LocalState,
@@ -22,8 +23,10 @@ impl Log<'_> {
     /// the entry's index, or `None` if the leader cannot write now, the shard is not active, or the
     /// change has no effect.
     ///
-    /// The entry may still be lost in a failover, or be skipped because its guard no longer holds.
-    /// Callers must therefore read the outcome from the applied layout.
+    /// The layout at the end of the log is a prediction, because some entries are not applied yet.
+    /// The new entry therefore carries a [guard](Effects::guard), which cancels it if the
+    /// prediction was wrong. The entry may also be lost in a failover. Callers must therefore read
+    /// the outcome from the applied layout.
     pub(super) fn change_layout(&mut self, change: impl FnOnce(&mut Layout)) -> Option<Index> {
         let stamp = self.local.stamp_for_own_transaction(self.now)?;
         self.executor.look_ahead(self.local).then_some(())?;
@@ -39,7 +42,8 @@ impl Log<'_> {
         self.propose(stamp, Some(self.executor.lookahead.guard()), &changes)
     }
 
-    /// Proposes an entry with the encoded `changes`, and returns its index.
+    /// Proposes an entry with the encoded `changes`. Returns its index, or `None` if the proposal
+    /// was refused. Without a [`guard`](Effects::guard), the changes apply unconditionally.
     pub(super) fn propose(
         &mut self,
         stamp: Stamp,

@@ -36,7 +36,8 @@ pub(super) struct Mailbox {
     answer: Option<Answer>,
     /// The courier's waiting poll, and its deadline.
     courier: Option<(Box<Job>, Time)>,
-    /// The cluster's Unix time when a message was last handed to a courier.
+    /// The cluster's Unix time when a message was last handed to a courier. The target cannot have
+    /// read its clock for the answer any earlier, which lets the source measure the clock skew.
     pub(super) sent_ms: u64,
 }
 
@@ -48,7 +49,8 @@ struct Outgoing {
     due_at: Time,
     /// The delay after the next postponement. It doubles each time, up to [`MAX_DELAY_US`].
     delay: Time,
-    /// When the message was posted or last postponed. `None` until the next call to `serve`.
+    /// The start of the target's current silence, which is when the message was posted or last
+    /// postponed. Both events set this to `None`, and the next call to `serve` fills in the time.
     heard_at: Option<Time>,
     /// The reason that the target gave for its last postponement.
     postponed_for: Option<String>,
@@ -68,6 +70,7 @@ impl Mailbox {
             generation: layout.own_member().generation,
             to: export.transfer.to,
             epoch: export.epoch,
+            // A placeholder, which `post` replaces.
             body: Body::Pops,
         });
     }
@@ -136,6 +139,7 @@ impl Mailbox {
     /// Handles a courier's poll, which may carry the answer to the current message. The poll then
     /// waits for a message, and replaces any poll that was waiting before.
     pub(super) fn handle_courier(&mut self, now: Now, job: Box<Job>) {
+        // After the command's name come the ticket of the last delivered message, and its answer.
         let args = job.only_transaction().and_then(|it| it.single_command(NEXT_MESSAGE));
         let mut args = args.into_iter().flatten().skip(1);
         let is_current = args.next() == Some(self.ticket().as_bytes());

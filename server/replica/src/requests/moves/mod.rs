@@ -1,10 +1,17 @@
 //! Moves slots from this shard, the *source*, to another shard, the *target*.
 //! [`model::shards::messages`] describes the protocol.
 //!
-//! The shard's [`Layout`] holds a *plan*, which is a list of transfers. The source carries out the
-//! first transfer in one or more *attempts*. Each attempt has a unique *epoch*, and the layout
-//! records the current attempt as the *export*. An attempt succeeds with the *handover*, the log
-//! entry that makes the target the owner of the slots.
+//! The shard's [`Layout`] holds a *plan*, which is a list of transfers, each of some slots to one
+//! target. The source carries out the first transfer in one or more *attempts*. Each attempt is
+//! identified by an *epoch*, a number that is higher than those of earlier attempts. The layout
+//! records the current attempt as the *export*, and the target's layout records it as the *import*.
+//! An attempt succeeds with the *handover*, the log entry that makes the target the owner of the
+//! slots.
+//!
+//! An attempt normally passes through [`Task::Copying`], the handover and [`Task::Closing`], after
+//! which the cleanup deletes the source's items. Before the handover, a new attempt may replace it.
+//! It may also be *called off*, because an operator or a failure has cleared the plan. The source
+//! then tells the target to discard what it has received.
 //!
 //! In each step, the leader compares the applied layout with its current task and decides what to
 //! do next. Everything that must survive a failover is in the layout, so a new leader needs nothing
@@ -49,7 +56,8 @@ use mailbox::Mailbox;
 pub(super) fn awaits_slots(local: &LocalState, job: &Job) -> bool {
     local.shard_layout().and_then(|layout| layout.moves.import.as_ref()).is_some_and(|import| {
         let may_be_prepared = match import.stage {
-            // An unapplied entry of an earlier leader may have stored the final copy.
+            // An unapplied entry of an earlier leader may have stored the source's final batch of
+            // items, which advances the import to `Prepared`.
             ImportStage::Copying => local.node.is_leader() && local.has_earlier_terms_to_apply(),
             ImportStage::Prepared => true,
             ImportStage::Serving => false,
@@ -107,7 +115,8 @@ impl Mover {
         leader.due_at.into_iter().chain(leader.mailbox.next_deadline()).min()
     }
 
-    /// Returns whether the shard has lost slots since the last call.
+    /// Returns whether the shard has lost slots since the last call. The caller then wakes the
+    /// blocked commands, so that those whose keys have moved are redirected.
     #[inline]
     pub(super) fn has_lost_slots(&mut self, local: &LocalState) -> bool {
         let version = local.keystore.settings().version();
@@ -158,7 +167,7 @@ impl Mover {
         leader.due_at = None;
 
         // Wait until the entries of earlier leaders are applied, because one of them may be a
-        // handover.
+        // handover. Also wait while a large entry is only partly applied.
         if !log.local.has_earlier_terms_to_apply() && !log.local.keystore.is_half_applied() {
             if leader.proposed <= log.local.keystore.applied() {
                 leader.advance_export(&layout, log);
@@ -280,14 +289,14 @@ impl Leader {
         }
 
         // Wait until the import of these slots has ended. Their previous owner may still send
-        // unacknowledged pops for them.
+        // unacknowledged pops for them (see `closing`).
         if layout.moves.import.as_ref().is_some_and(|it| it.slots.overlaps(&transfer.slots)) {
             return;
         }
 
         // Derive the epoch from the time, so that it also exceeds any epochs that this shard lost
         // when it was restored from a backup. Add at least 2, because an attempt's epoch plus 1 is
-        // reserved for taking its slots back.
+        // reserved for taking its slots back if the target declines them after the handover.
         let last_epoch = last_epoch.max(layout.moves.last_epoch).max(layout.slots.last_epoch());
         let epoch = log.local.clock.cluster_ms().max(last_epoch + 2);
         let export = Export { transfer, epoch, handed_over_at: None };

@@ -1,6 +1,7 @@
-//! Shares the server's single event loop between transactions, heartbeats and other clients. Each
-//! transaction has its own limit, but many together could still occupy the loop for seconds. Two
-//! rules prevent that, and neither slows down a server that has nothing else to do:
+//! Shares the server's single event loop between transactions, heartbeats and other clients. One
+//! iteration of that loop is a *turn*. Each transaction has its own limit, but many together could
+//! still occupy the loop for seconds. Two rules prevent that, and neither slows down a server that
+//! has nothing else to do:
 //!
 //! - **Estimated work ends a turn.** Once the transactions of a turn have used up its budget, the
 //!   others wait in arrival order. The next turn follows immediately, with a new budget. A wrong
@@ -71,9 +72,12 @@ impl Pacing {
         now < self.active_until
     }
 
-    /// Returns whether a transaction may run now. If not, schedules a turn for when it may.
+    /// Returns whether a transaction may run now. If not, schedules a turn for when it may. After
+    /// one refusal, all transactions of the same kind (with or without scripts) are refused until
+    /// [`Pacing::wake`], so that none overtakes those that wait.
     pub(crate) fn allows(&mut self, now: Time, has_script: bool) -> bool {
         self.now = now;
+        // The debt is `paid_at - now`, so this is when it will have fallen to `MAX_DEBT_US`.
         let due_at = if has_script { self.paid_at.saturating_sub(MAX_DEBT_US) } else { 0 };
         let kind = usize::from(has_script);
         if due_at > now || self.is_spent(has_script) {

@@ -9,6 +9,10 @@
 //! receives the slots. A *table shard* is unrelated: it is one of the small hash tables that make
 //! up the keystore's table.
 //!
+//! A large collection keeps its elements in a [`Tree`], whose versions share their unchanged nodes.
+//! The export keeps the version that it last sent as the *base*, and afterward sends only the
+//! differences from it.
+//!
 //! **Invariant.** Once the scan and a round are complete and no key has changed since that round
 //! began, the records so far describe exactly the current items.
 
@@ -90,8 +94,9 @@ impl Export {
     pub fn begin_round(&mut self) {
         self.pending.append(&mut self.changed);
         self.changed_bytes = 0;
-        // Scan enough items to fill a few dozen messages. With short rounds, few changed keys
-        // accumulate, and the trees in `bases` share most of their nodes with the current versions.
+        // The quota counts items, not bytes. With records of about 100 bytes, it is enough to fill
+        // a few dozen messages. With short rounds, few changed keys accumulate, and the trees in
+        // `bases` share most of their nodes with the current versions.
         self.scan_quota = self.message_bytes / 2;
     }
 
@@ -124,7 +129,8 @@ impl Export {
         }
     }
 
-    /// Makes the next round send `key` in full.
+    /// Makes the next round send `key` in full. This is needed if the target reports that it does
+    /// not have the key's base.
     pub(crate) fn resend(&mut self, key: &[u8], garbage: &mut Garbage) {
         discard(self.bases.remove(key), garbage);
         self.mark_changed(0, key);
@@ -155,6 +161,7 @@ impl Export {
             } else if examined >= MAX_EXAMINED {
                 return ExportStop::Yielded;
             } else if let Some((db, key)) = self.pending.pop_first() {
+                // A pending key needs a lookup, so it counts as several scanned items.
                 examined += 4;
                 self.encode_key(keyspace, (db, &key), garbage, out);
             } else if self.has_scanned_all() || self.scan_quota == 0 {
@@ -201,11 +208,15 @@ impl Export {
         let item = keyspace.table.get_in(db, key).filter(|item| keyspace.is_alive(*item));
         match item.map(|item| (item, item.view().tree)) {
             None if db == 0 => Record { key, content: Content::Removed }.encode(out),
+            // The removal of a stored script is not sent, so the target keeps the script.
             None => {}
             Some((item, None)) => self.encode_value(db, item, out),
+            // A tree may hold the deadlines of hash fields, which must also be converted to the
+            // target's clock.
             Some((item, Some(tree))) => {
                 let fields = item.field_deadlines().filter(|_| self.shift_ms != 0);
                 let tree = fields.map_or_else(|| tree.clone(), |it| it.shifted(self.shift_ms));
+                // Keep a base only for a large tree. A small one is sent in full after each change.
                 if tree.totals().bytes >= self.message_bytes / 8 {
                     self.bases.insert(key.into(), tree.clone());
                 }
@@ -226,6 +237,8 @@ impl Export {
         Record { key: item.key(), content }.encode(out);
     }
 
+    /// Returns the item's metadata, with its deadline converted to the target's clock. A deadline
+    /// of 0 means that the item never expires, so a converted deadline is at least 1.
     fn head_of(&self, item: ItemRef<'_>) -> Head {
         let deadline_ms = match item.deadline_ms() {
             0 => 0,
