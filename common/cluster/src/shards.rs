@@ -1,6 +1,9 @@
 //! The messages that the [shards](model::shards) of a deployment exchange, and the description of
 //! each shard in the status.
 //!
+//! A *shard* is a cluster that owns some of the *slots* to which keys are mapped. Each shard stores
+//! a [`Layout`], which lists all shards and the owner of each slot.
+//!
 //! Each load balancer keeps a link to one load balancer of every other shard. Both ends exchange
 //! [`Greeting`]s over it. A greeting can never make its receiver the owner of additional slots.
 
@@ -27,13 +30,15 @@ pub struct Greeting {
 pub struct ShardReport {
     /// The shard's entry in the layout, with all of its hosts. The serving hosts come first.
     pub member: Member,
-    /// The slots that the shard owns, with the epoch of each range.
+    /// The ranges of slots that the shard owns. Each has an *epoch*, a version number: if two
+    /// shards claim a slot, the claim with the higher epoch is newer.
     pub grants: Vec<Grant>,
     /// The state of the shard's slot moves.
     pub moves: MoveStatus,
     /// The number of serving hosts, which are the first ones in `member.hosts`.
     pub live_hosts: usize,
-    /// Whether the sender is cut off from the rest of its shard, so that this report is outdated.
+    /// Whether the sender is cut off from the rest of its shard. The report may then be outdated,
+    /// so the receiver rejects it.
     pub is_cut_off: bool,
     /// Whether the shard serves its slots.
     pub state: ShardState,
@@ -57,7 +62,9 @@ pub enum ShardState {
     Unreachable,
     /// The shard's setup is unfinished.
     Forming,
-    /// The shard is [suspended](model::shards::Stage::Suspended).
+    /// The shard was restored, recovered or replaced, and is
+    /// [suspended](model::shards::Stage::Suspended): it refuses clients' commands until an operator
+    /// readmits it.
     Suspended,
     /// The shard has left the deployment.
     Removed,
@@ -123,7 +130,8 @@ pub struct ShardStatus {
 #[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
 #[serde(default)]
 pub struct MoveStatus {
-    /// The transfers from this shard that are not complete, starting with the current one.
+    /// The incomplete transfers from this shard, starting with the current one. A *transfer* is a
+    /// request to give some slots to one other shard.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub transfers: Vec<Transfer>,
     /// The progress of the current transfer, as reported by this shard's leader.
@@ -144,6 +152,9 @@ impl MoveStatus {
     /// Summarizes the moves in `layout`.
     pub fn new(layout: &Layout, progress: Option<MoveProgress>) -> Self {
         let moves = &layout.moves;
+        // A transfer leaves the plan when its slots are handed over to the target, but remains in
+        // `export` until it is complete. Before the handover it is in both, and must be listed only
+        // once.
         let closing = moves.export.iter().filter(|export| export.handed_over_at.is_some());
         let transfers = closing.map(|export| &export.transfer).chain(&moves.plan);
         MoveStatus {

@@ -58,8 +58,8 @@ impl From<Contents> for Collection {
 }
 
 impl Collection {
-    /// Creates a collection from a stored item, using the item's tree if it has one and its packed
-    /// `value` otherwise.
+    /// Creates a collection from an *item*, which is what the store holds under one key. Uses the
+    /// item's tree if it has one, and its packed `value` otherwise.
     pub fn from_item(value: &[u8], tree: Option<&Tree>) -> Self {
         Collection::from(match tree {
             Some(tree) => Contents::Tree(Journaled::new(tree.clone(), None)),
@@ -145,7 +145,8 @@ impl Collection {
         self.range(rank..self.len).next()
     }
 
-    /// Replaces the entries at `ranks` with `new`.
+    /// Replaces the entries at `ranks` with `new`. Ranks past the end are clamped, so a range that
+    /// starts at the end appends.
     pub fn splice<'e>(&mut self, ranks: Ranks<usize>, new: impl IntoIterator<Item = Entry<'e>>) {
         let ranks = ranks.start.min(self.len)..ranks.end.min(self.len);
         let mut inserted = SmallVec::<[u8; 256]>::new();
@@ -175,6 +176,7 @@ impl Collection {
                 };
                 back.split_off(ranks.len());
                 *packed = [front, &inserted, back.0].concat().into();
+                // A fixed cost for the allocation, plus the copy of the entire buffer.
                 self.work_bytes += 64 + packed.len();
             }
             Contents::Tree(journaled) => {
@@ -183,6 +185,8 @@ impl Collection {
                     removed: ranks.len(),
                     inserted: &inserted,
                 });
+                // Assume that one leaf is rewritten, and that the new entries are copied to both
+                // the journal and the tree.
                 self.work_bytes += MAX_LEAF_BYTES + 2 * inserted.len();
             }
         }
@@ -205,6 +209,7 @@ impl Collection {
     /// Replaces the contents with a new tree of `packed` entries, which must be sorted by key.
     pub(crate) fn replace_with_sorted_tree(&mut self, packed: &[u8]) {
         self.replace_with_tree(Tree::from_packed(packed));
+        // Account for the caller's work of sorting the entries.
         self.work_bytes += 128 * self.len;
     }
 
@@ -271,6 +276,7 @@ impl Collection {
             return;
         }
         keys.sort_unstable();
+        // `usize::MAX` makes the seeker always try a short scan before it searches.
         let mut seeker = self.seeker(usize::MAX);
         let ranks: Vec<_> = keys.iter().filter_map(move |key| Some(seeker.seek(key)?.0)).collect();
 
@@ -290,6 +296,8 @@ impl Collection {
 /// Estimates the cost of one of `lookups` calls of [`Seeker::seek`] among `len` entries, as the
 /// number of bytes that could be copied in the same time.
 pub(crate) fn seek_cost(len: usize, lookups: usize) -> usize {
+    // A scan passes `len / lookups` entries on average, each costing as much as 32 bytes. The upper
+    // bound is the cost of a search.
     (32 * (1 + len / lookups.max(1))).min(MAX_LEAF_BYTES)
 }
 

@@ -1,10 +1,18 @@
 //! A transaction's version of a tree, together with the splices that produced it. A
 //! [`Splice`] replaces a run of entries, addressed by *rank*, which is an entry's position.
 //!
-//! Modifying a shared tree copies a path of nodes. That copy would be wasted, because the log needs
-//! only the splices. Splices to a shared tree are therefore *deferred*. Searches and ranges see
-//! their result through a [piece table](crate::pieces) over the unchanged tree, so a command can
-//! alternate between lookups and changes without copying any node.
+//! The stored tree from which the version is derived is its *origin*, and the list of splices since
+//! then is its *journal*. The replicated log carries that journal, and each server applies it to
+//! its own copy of the origin.
+//!
+//! A tree is *shared* while a clone, such as the stored tree, references its root. Modifying a
+//! shared tree copies a path of nodes. That copy would be wasted, because the log needs only the
+//! splices. Splices to a shared tree are therefore *deferred*. Searches and ranges see their result
+//! through a [piece table](crate::pieces) over the unchanged tree, so a command can alternate
+//! between lookups and changes without copying any node.
+//!
+//! The deferred splices are applied to a copy of the tree only when a caller needs an actual
+//! [`Tree`], or when there are `MAX_DEFERRED_SPLICES` of them.
 
 use std::borrow::Cow;
 use std::ops::Range as Ranks;
@@ -257,6 +265,8 @@ impl Journaled {
         if self.origin.is_none() {
             return self.base.apply(splice, &mut DetachedNodes::default());
         }
+        // Make the tree with the deferred splices the new base if the piece table is full, or if
+        // that tree has already been built and deferring would save nothing.
         if let Some(Deferred { count, applied, .. }) = self.deferred.as_deref()
             && (*count == MAX_DEFERRED_SPLICES || applied.get().is_some())
         {
@@ -334,6 +344,8 @@ impl EntrySource for Journaled {
                 let from = ranks.start + rank - start;
                 let (mut entries, count) = self.base.entries_from(from);
                 let left = ranks.end - from;
+                // The leaf may continue past the end of the piece. Cutting it off takes a scan, so
+                // do that only if the caller would read that far.
                 if left < count.min(wanted) { Entries(entries.split_off(left)) } else { entries }
             }
         }
@@ -344,6 +356,7 @@ impl EntrySource for Journaled {
             (Piece::New { bytes, .. }, start) => (Entries(self.journal_slice(bytes)), start),
             (Piece::Base(ranks), start) => {
                 let (mut entries, first) = self.base.leaf_at(ranks.start + rank - start);
+                // The leaf may begin before the piece. Skip those entries.
                 entries.split_off(ranks.start.saturating_sub(first));
                 (entries, start + first.saturating_sub(ranks.start))
             }

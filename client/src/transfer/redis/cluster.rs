@@ -1,4 +1,7 @@
 //! Finds the primaries of a Redis Cluster, and selects the keys that belong to one shard.
+//!
+//! Both Redis Cluster and a sharded deployment of this store map each key to one of 16,384 *slots*.
+//! A *shard* is a cluster of this store that owns some of them.
 
 use std::sync::Arc;
 
@@ -9,7 +12,7 @@ use model::shards::{SLOTS, SlotRange, slot_of};
 use super::link::{Link, Reply, SourceError, Url};
 use super::replies::MAX_PAGE_BYTES;
 
-/// Selects the keys to copy. The default selects all of them.
+/// Selects the keys to copy by their slots. The default, `None`, selects all keys.
 #[derive(Clone, Default, Debug)]
 pub(super) struct SlotFilter(pub(super) Option<Arc<[SlotRange]>>);
 
@@ -73,6 +76,8 @@ fn parse_nodes(text: &str, asked: &Url) -> Result<Vec<Primary>, &'static str> {
     let mut primaries = Vec::new();
     for line in text.lines() {
         let fields = Vec::from_iter(line.split_whitespace());
+        // Eight fixed fields precede the slot ranges. A range in brackets is a slot in migration,
+        // and a node without ranges is a replica or an empty primary.
         let Some((head, ranges)) = fields.split_at_checked(8) else { return Err(MALFORMED) };
         if ranges.iter().any(|range| range.starts_with('[')) {
             return Err("it is moving slots between its nodes: finish or cancel that move first");
@@ -84,7 +89,8 @@ fn parse_nodes(text: &str, asked: &Url) -> Result<Vec<Primary>, &'static str> {
         }
 
         // The address is `IP:PORT@BUS_PORT[,HOSTNAME]`. The IP is empty if the node has never been
-        // in contact with another one.
+        // in contact with another one. With TLS, prefer the hostname, because the certificate is
+        // checked against the host in the URL.
         let (at, rest) = head[1].split_once('@').unwrap_or((head[1], ""));
         let (ip, port) = at.rsplit_once(':').ok_or(MALFORMED)?;
         let name = rest.split(',').nth(1).filter(|name| !name.is_empty() && asked.is_tls());

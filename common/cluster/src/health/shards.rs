@@ -1,4 +1,6 @@
-//! Checks the shards of a sharded deployment.
+//! Checks the shards of a [sharded deployment](model::shards). A *shard* is a cluster that owns
+//! some of the 16,384 *slots* to which keys are mapped. The *own* shard is the one that produced
+//! the status.
 
 use model::shards::{count_slots, format_slots};
 
@@ -6,6 +8,8 @@ use super::finding::{Finding, Kind};
 use crate::shards::{ShardState, ShardStatus};
 use crate::status::Status;
 
+/// Returns the findings about each shard: its state, the settings in which it differs from the own
+/// shard, and its slot moves.
 pub(super) fn check(status: &Status) -> Vec<Finding> {
     let own = status.shards.iter().find(|shard| shard.is_own).map_or(0, |shard| shard.id);
     let differing = status.shards.iter().filter(|shard| !shard.differing_settings.is_empty());
@@ -50,6 +54,7 @@ fn check_moves(status: &Status, shard: &ShardStatus) -> impl Iterator<Item = Fin
              `store shards form --accept-loss`",
         )
     });
+    // The status describes only the backups of the own shard.
     let last_backup_ms = status.backups().and_then(|it| it.last_ms).filter(|_| shard.is_own);
     let outdated = last_backup_ms.is_some_and(|at| at < moves.moved_at_ms).then(|| {
         Finding::new(
@@ -71,6 +76,7 @@ fn check_state(shard: &ShardStatus) -> Option<Finding> {
     };
     let look = format!("`store status --lb {}` shows that shard", hosts[0]);
     let (kind, problem, advice) = match shard.state {
+        // The other health checks already report the own shard's problems.
         ShardState::Serving if shard.is_own || shard.problems.is_empty() => return None,
         ShardState::Removed => return None,
         ShardState::Serving => {

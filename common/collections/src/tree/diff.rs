@@ -1,5 +1,9 @@
 //! Compares two versions of a tree by the identity of their nodes. Shared subtrees are skipped, so
 //! the cost depends on the number of nodes that the versions do not share.
+//!
+//! Versions share nodes because a change copies only the nodes on its path. The comparison descends
+//! both trees level by level and collects the nodes that occur in both. The gaps between those
+//! nodes are the differences. An entry's *rank* is its position in the tree.
 
 use std::collections::HashMap;
 use std::ops::Range;
@@ -33,6 +37,8 @@ impl<'a> Level<'a> {
         Level { height, nodes: tree.root.iter().map(|root| (0, root)).collect() }
     }
 
+    /// Replaces the nodes with their children. Below the leaves, the height is 0 and no nodes
+    /// remain.
     fn descend(&mut self) {
         let ranked_children = |&(start, node): &(usize, &'a Node)| {
             children(node).iter().scan(start, |next, child| {
@@ -74,6 +80,8 @@ impl Tree {
             && after.height > 0
             && before.nodes.len().max(after.nodes.len()) <= MAX_UNSHARED_NODES
         {
+            // Only nodes of equal height can be the same, so the taller tree descends alone until
+            // the heights match.
             let height = before.height.max(after.height);
             if before.height == after.height {
                 let ranks = before.nodes.iter().map(|(rank, node)| (identity(node), *rank));
@@ -92,9 +100,13 @@ impl Tree {
         }
         shared.sort_unstable();
 
+        // Report the gap before each shared node. `next` and `old_next` are the ranks at which the
+        // previous shared node ends. An empty node at the end of both trees closes the last gap.
         let mut differences = Vec::new();
         let (mut next, mut old_next) = (0, 0);
         for (rank, old_rank, len) in shared.into_iter().chain([(self.len(), old.len(), 0)]) {
+            // If this node comes before the previous shared node in `old`, replacing runs in order
+            // cannot keep both. Skip it, which makes its entries part of the next difference.
             let Some(removed) = old_rank.checked_sub(old_next) else { continue };
             if removed > 0 || rank > next {
                 differences.push(Difference { removed, inserted: next..rank });

@@ -154,8 +154,9 @@ impl Tree {
         })
     }
 
-    /// Applies a splice. Ranks past the end and inserted bytes that do not form complete entries
-    /// are ignored. Subtrees that are removed entirely are moved to `remains`.
+    /// Applies a splice, which replaces a run of entries with new ones. Ranks past the end and
+    /// inserted bytes that do not form complete entries are ignored. Subtrees that are removed
+    /// entirely are moved to `remains`, so that the caller can free them incrementally.
     pub fn apply(&mut self, splice: Splice<'_>, remains: &mut DetachedNodes) {
         self.apply_from(None, splice, remains);
     }
@@ -170,9 +171,11 @@ impl Tree {
     ) {
         let start = splice.at.min(self.len());
         let ranks = start..start.saturating_add(splice.removed).min(self.len());
+        // `split_off(usize::MAX)` takes all complete entries, and leaves out a truncated one.
         let inserted = &Inserted { packed: Entries(splice.inserted).split_off(usize::MAX), owner };
         match self.root.take() {
             Some(mut root) if ranks.len() < root.totals.len => {
+                // If the root overflows, `split_off` receives the new siblings that follow it.
                 let mut split_off = edit::splice(&mut root, ranks, inserted, remains);
 
                 // Remove levels that are left with a single child.
@@ -266,6 +269,7 @@ impl Tree {
 fn prefetch_paths(paths: &mut [Path<'_>]) {
     let mut has_branches = true;
     while std::mem::take(&mut has_branches) {
+        // The result is irrelevant: reading the reference count loads the start of each node.
         black_box(paths.iter().fold(false, |all, path| all ^ path.node.is_shared()));
         for Path { node, rank, .. } in &mut *paths {
             if let NodeView::Children(children) = node.view() {

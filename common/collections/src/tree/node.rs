@@ -21,6 +21,7 @@ pub(super) const MAX_CHILDREN: usize = 16;
 /// A subtree with at least one entry.
 #[derive(Clone)]
 pub(super) struct Node {
+    /// The number, packed size and checksum of the subtree's entries.
     pub(super) totals: Totals,
     /// The [`prefix`] of the subtree's first key. It lets most searches avoid looking inside the
     /// subtree.
@@ -195,6 +196,8 @@ impl Node {
                     let share = wanted.saturating_sub(node.first) as f32 / span as f32;
                     let share = if span == 0 { 1.0 } else { share.min(1.0) };
                     let Some(stride) = node.stride() else {
+                        // Without a stride, the leaf is scanned from its start. Prefetch up to the
+                        // estimated position, plus an eighth of the leaf as a margin.
                         let end = (share * packed.len() as f32) as usize + packed.len() / 8;
                         leaf::prefetch(&packed[..end.min(packed.len())]);
                         return search_packed(packed, key, start);
@@ -233,6 +236,8 @@ fn count_smaller(packed: &[u8], stride: usize, len: usize, guess: usize, key: &[
         let other = take_bytes(&mut &packed[rank * stride..]).unwrap_or_default();
         prefix(other) < wanted || (prefix(other) == wanted && other < key)
     };
+    // Check the entries on either side of a window around the guess, to find out whether the result
+    // lies before, after or within it. Then do a binary search of that part.
     let near = guess.saturating_sub(MARGIN)..len.min(guess + MARGIN);
     leaf::prefetch(&packed[near.start * stride..near.end * stride]);
     let ranks = if near.start > 0 && !is_smaller(near.start - 1) {
@@ -266,6 +271,8 @@ pub(crate) fn search_packed<'a>(
 ) -> Result<(usize, &'a [u8]), usize> {
     let wanted = prefix(key);
     let mut entries = Entries(packed);
+    // Two fast paths skip entries that certainly sort before `key`. Either may stop early, so the
+    // loop finishes with complete comparisons.
     let mut rank = start + entries.skip_same_length(usize::MAX, |other| prefix(other) < wanted);
     rank += entries.skip_smaller(key);
     for entry in entries {

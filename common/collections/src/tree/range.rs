@@ -15,11 +15,14 @@ pub struct Range<'a> {
     front: Entries<'a>,
     /// The buffered entries of a leaf, ending at the last remaining rank.
     back: Vec<Entry<'a>>,
-    /// Whether `next_back` has been called. Its first call does not fill `back`.
+    /// Whether `next_back` has been called. Its first call does not fill `back`, because many
+    /// callers want only the last entry.
     has_yielded_back: bool,
 }
 
-/// A sequence of entries that is stored as several runs of packed entries.
+/// A sequence of entries that is stored as several *runs*, each of which holds entries back to back
+/// in one buffer. A [`Range`] treats each run as a leaf. This lets it iterate over a
+/// [`Journaled`](crate::Journaled) tree whose changes have not been applied yet.
 pub(crate) trait EntrySource: Sync {
     /// Returns the entries from `rank` to the end of its run. The caller reads at most `wanted` of
     /// them, so any entries after that many need not belong to the sequence.

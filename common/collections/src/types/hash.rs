@@ -8,9 +8,12 @@
 //! | packed | the field | its value | as they were added |
 //! | tree | `F`, the field's 32-bit hash, the field | its value | by key |
 //!
-//! Format 3 supports only the packed form, up to the item size limit.
+//! A *format* is a version of the data in logs and checkpoints, and an *item* is what the store
+//! holds under one key, here the entire hash. Format 3 supports only the packed form, up to the
+//! item size limit.
 //!
-//! A hash is converted to a tree when a field gets a [deadline](FieldDeadlines). An expired field
+//! A hash is also converted to a tree when a field gets a [deadline](FieldDeadlines), which is an
+//! expiry time on the *replicated clock* that the servers share through the log. An expired field
 //! is hidden until it is [removed](Hash::remove_expired).
 
 use std::ops::Range;
@@ -35,6 +38,7 @@ const SHORT_BYTES: usize = 64;
 #[derive(Clone, Default, Debug)]
 pub struct Hash {
     entries: Collection,
+    /// Set by [`Hash::stay_packed`] to prevent the conversion of a large hash to a tree.
     stays_packed: bool,
     /// Whether all fields and values are known to be short.
     is_short: bool,
@@ -100,6 +104,8 @@ impl Hash {
 
     /// Returns the size of the hash in packed form. The result may be slightly too low.
     pub fn packed_bytes(&self) -> usize {
+        // A field's key in a tree is longer by its prefix, and its encoded length may take one more
+        // byte. Assuming that it always does is what can make the result too low.
         let added = if self.entries.is_packed() { 0 } else { hashed::KEY_PREFIX_BYTES + 1 };
         let fields = self.ranks();
         let deadline_bytes = match fields.start {
@@ -169,12 +175,14 @@ impl Hash {
         }
         let found = self.packed_rank(field);
         let at = found.unwrap_or(self.len());
+        // For a new field, the range lies past the end, so the splice appends.
         self.entries.splice(at..at + 1, [Entry::new(field, value)]);
         found.is_none()
     }
 
     /// Removes a field. Returns whether it was present.
     pub fn remove(&mut self, field: &[u8]) -> bool {
+        // Return before the conversion, so that removing a missing field changes nothing.
         if self.entries.is_packed() && self.packed_rank(field).is_none() {
             return false;
         }
@@ -196,7 +204,8 @@ impl Hash {
         was_there
     }
 
-    /// Returns the ranks of all fields, including expired ones.
+    /// Returns the ranks of all fields, including expired ones. They follow the entries that hold
+    /// the deadlines.
     fn ranks(&self) -> Range<usize> {
         self.deadlines().map_or(0, FieldDeadlines::entries)..self.entries.len()
     }
@@ -469,7 +478,7 @@ impl<'a> FieldDeadlines<'a> {
         tree
     }
 
-    /// Returns the number of tree entries in the deadline sections.
+    /// Returns the number of tree entries in the deadline sections: the head, and two per deadline.
     fn entries(self) -> usize {
         1 + 2 * self.count()
     }
@@ -484,6 +493,7 @@ impl<'a> FieldDeadlines<'a> {
         if !self.has_any_through(clock_ms) {
             return 0;
         }
+        // Count the entries before the first later deadline, without the head.
         self.rank(&self.head.time_key(clock_ms.saturating_add(1), b"")).saturating_sub(1)
     }
 
@@ -498,6 +508,8 @@ impl<'a> FieldDeadlines<'a> {
         Some((self.head.deadline_of(head.strip_prefix(&[BY_TIME])?)?, field))
     }
 
+    /// Returns the number of fields with a deadline. Only the head and one entry for each such
+    /// field precede section `E`.
     fn count(self) -> usize {
         self.rank(&[BY_FIELD]).saturating_sub(1)
     }
@@ -610,7 +622,8 @@ impl HashBuilder {
             .get_or_insert_with(|| Hash::of(Contents::Packed(std::mem::take(packed).into()).into()))
     }
 
-    /// Adds a field to the filter, and returns whether it is already among the packed fields.
+    /// Adds a field to the filter, and returns whether it is already among the packed fields. They
+    /// are scanned only if the filter cannot rule that out.
     fn has_seen(&mut self, field: &[u8]) -> bool {
         let hash = hashed::hash(field);
         let word = &mut self.filter[(hash / u64::BITS) as usize % FILTER_WORDS];

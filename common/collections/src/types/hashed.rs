@@ -103,6 +103,7 @@ pub(super) fn page(
     // Extend the page to all members with the same hash as its last one, because a cursor cannot
     // point between them.
     let last = start.saturating_add(count.max(1) - 1);
+    // `first_chunk` takes the key's section byte and hash. The next cursor is that hash plus 1.
     let last = entries.at(last).filter(|_| last < end).and_then(|entry| entry.key.first_chunk());
     let Some(last @ &[_, a, b, c, d]) = last else { return (start..end, 0) };
     match entries.prefix_ranks(last).end {

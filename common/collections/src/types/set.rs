@@ -1,9 +1,11 @@
-//! The set type, which holds distinct members. A set has one of three forms:
+//! The set type, which holds distinct members. A set is a [`Collection`] of entries, each with a
+//! key and a value, and a member's *rank* is its position. A small set is *packed* into one buffer.
+//! There are three forms:
 //!
 //! - **Packed.** Each entry has a member as its key and an empty value. The members are in
 //!   ascending order until a non-integer is added. From then on, new members are appended.
-//! - **Integers**, from format 7 on. A single entry has an empty key, and its value holds all
-//!   members in ascending order (see `integers`).
+//! - **Integers**, from version 7 of the data format on. A single entry has an empty key, and its
+//!   value holds all members in ascending order (see `integers`).
 //! - **Tree.** Each key is `M` followed by the member's hash and the member (see `hashed`), and
 //!   each value is empty. The entries are sorted by key.
 //!
@@ -21,6 +23,7 @@ use crate::collection::{Collection, Contents, seek_cost};
 use crate::entry::{Entries, Entry};
 use crate::tree::MAX_LEAF_BYTES;
 
+/// The first byte of every key in the tree form.
 const MEMBERS: u8 = b'M';
 
 /// The limits up to which Redis keeps a set in a predictable order. The set may have
@@ -84,7 +87,9 @@ impl Set {
         })
     }
 
-    /// Switches to the integer form, if the members allow it. This does not count as a change.
+    /// Switches to the integer form, if the members allow it. Converting the members resets
+    /// [`Collection::work_bytes`] to 0, so the set counts as unchanged afterwards. Call this before
+    /// making any change that must be saved.
     pub fn use_integers(&mut self) {
         if self.entries.is_empty() && self.entries.is_packed() {
             self.texts = Some(OnceLock::new());
@@ -124,7 +129,9 @@ impl Set {
         })
     }
 
-    /// Orders a few distinct members as a packed set would, if they were added to it in turn.
+    /// Orders distinct members as a packed set would, if they were added to it in turn: the
+    /// integers before the first non-integer are sorted, and the rest keep their order. Does
+    /// nothing if there are too many members for any packed set.
     pub fn sort_like_packed(members: &mut [&[u8]]) {
         if members.len() <= MAX_PACKED_INTEGERS {
             let integers =

@@ -1,5 +1,9 @@
 //! The sorted set type, whose distinct members are ordered by score and then by their bytes.
 //!
+//! A small set is *packed* into one buffer, and a large one is a tree. A member's *rank* is its
+//! position in the order. A score has two encodings: the *ordered* one is 8 bytes that sort like
+//! the scores, and the *compact* one is shorter for most integers.
+//!
 //! In the packed form, each entry has a member as its key and the compact score as its value. The
 //! tree form is sorted by key, and has two sections with one entry per member in each:
 //!
@@ -7,11 +11,11 @@
 //! - In the *member section*, the key is `M` followed by the member's name, encoded as in `hashed`.
 //!   The value is the ordered score and a separator.
 //!
-//! **A long member is stored only once**, in the score section. A short member is its own *name*
-//! and has an empty separator. A long member's name is its SHA-256 digest, so a scan of the member
-//! section must look up the member itself in the score section. The *separator* makes that possible
-//! with a single search. It is a prefix of the member that is long enough to sort after all earlier
-//! members with the same score:
+//! **A long member is stored only once**, in the score section. A member is *long* if it has at
+//! least 32 bytes. A short member is its own *name* and has an empty separator. A long member's
+//! name is its SHA-256 digest, so a scan of the member section must look up the member itself in
+//! the score section. The *separator* makes that possible with a single search. It is a prefix of
+//! the member that is long enough to sort after all earlier members with the same score:
 //!
 //! ```text
 //! score  member              separator
@@ -41,7 +45,8 @@ const BY_SCORE: u8 = b'A';
 const BY_MEMBER: u8 = b'M';
 
 /// Redis scans a sorted set in a single page if it has at most `MAX_PACKED_MEMBERS` members and
-/// none is longer than `SHORT_BYTES`.
+/// none is longer than `SHORT_BYTES`. Such a set therefore stays packed. `SHORT_BYTES` is unrelated
+/// to the *long* members of the tree form (see `is_long`).
 const MAX_PACKED_MEMBERS: usize = 128;
 const SHORT_BYTES: usize = 64;
 
@@ -94,6 +99,7 @@ impl SortedSet {
     /// Estimates the cost of one member in [`SortedSet::from_members`], as the number of bytes that
     /// could be copied in the same time.
     pub fn build_cost(member: &[u8]) -> usize {
+        // A long member costs more because its SHA-256 digest must be computed.
         512 + if is_long(member) { 512 + 16 * member.len() } else { 0 }
     }
 
@@ -198,6 +204,8 @@ impl SortedSet {
         weigh: impl Fn(f64) -> f64,
         combine: impl Fn(usize, f64, Option<f64>) -> Option<f64>,
     ) -> impl Iterator<Item = Option<Scored<'a>>> {
+        // A seeker compares the number of lookups with its tree's length, which is two entries per
+        // member, so double the number. The member section is the second half of the tree.
         let mut seekers: Vec<_> = others.map(|it| it.entries.seeker(2 * self.len())).collect();
         self.entries.range(self.len()..self.entries.len()).map(move |entry| {
             let mut score = weigh(decode_ordered(entry.value));
@@ -294,6 +302,8 @@ impl SortedSet {
     pub fn remove(&mut self, member: &[u8]) -> bool {
         let Found { at, score: Some(score), .. } = self.find(member) else { return false };
         let rank = (!self.entries.is_packed()).then(|| self.count_before((member, score)));
+        // In a tree, remove the member section's entry first. It comes later, so `rank` stays
+        // valid.
         [at].into_iter().chain(rank).for_each(|at| self.entries.remove_range(at..at + 1));
         true
     }
@@ -404,6 +414,7 @@ impl SortedSet {
                 self.entries.splice(rank..rank, [entry]);
                 self.entries.remove_range(old..old + 1);
             }
+            // The new position is next to the old entry, so replace that entry in place.
             Some(old) => self.entries.splice(old..old + 1, [entry]),
         }
     }

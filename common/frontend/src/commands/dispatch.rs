@@ -5,7 +5,17 @@
 //!
 //! The connection's decoder calls [`Dispatcher::handle`] for each parsed command. A *profile* holds
 //! the options that commands set on the connection, such as its database and RESP version. A
-//! *question* is a command that the client's node answers, such as `INFO` (see `awaited.rs`).
+//! *question* is a command that the client's node answers, such as `INFO` (see `awaited.rs`). The
+//! *node* is the process that the client is connected to. A *scope* holds the permissions of the
+//! client's user.
+//!
+//! Requests are sent in *batches*. Some commands depend on the effects of all earlier ones, and so
+//! must begin a batch. The dispatcher *pauses* before such a command:
+//!
+//! 1. `handle` returns [`Parsed::Incomplete`] without executing the command.
+//! 2. The decoder sets `is_paused` and leaves the command in the input, which ends the batch.
+//! 3. Once that batch is answered, the decoder passes the same command to `handle` again. Because
+//!    `is_paused` is set, the command now runs, and the decoder clears the flag.
 
 use std::cell::RefCell;
 use std::sync::Arc;
@@ -54,19 +64,24 @@ const ACL_LOAD: &str = "acl|load";
 #[derive(Debug)]
 pub(super) struct Dispatcher {
     pub(super) profile: ConnectionProfile,
-    /// The maximum value size, or `None` until the client is admitted.
+    /// The maximum value size. `None` until the client is *admitted*, which means that it has
+    /// logged in or needs no login. Until then, most commands are refused with `NOAUTH`.
     pub(super) max_value_bytes: Option<usize>,
     /// The user's permissions. `None` if nobody has ever logged in.
     pub(super) scope: Option<Scope>,
-    /// Whether commands must be checked against `scope`.
+    /// Whether `scope` limits permissions or renames commands, so that each command must be checked
+    /// against it.
     is_restricted: bool,
-    /// Whether `scope` no longer allows one of the client's subscriptions.
+    /// Whether `scope` no longer allows one of the client's subscriptions, in which case the
+    /// connection's handler disconnects the client.
     pub(super) has_lost_topic: bool,
     /// The action to take if the pending login succeeds.
     pub(super) login_action: LoginAction,
-    /// Whether the pending login explicitly names the user `default`.
+    /// Whether the pending login explicitly names the user `default`. As in Redis, such a login
+    /// succeeds with any password if the port has no logins.
     pub(super) names_default_user: bool,
-    /// Set if later commands depend on the reply to the last request.
+    /// Set if later commands depend on the reply to the last request. This ends the batch, and the
+    /// decoder calls `apply_pending` before it decodes the next command.
     pub(super) pending: Option<(AwaitedReply, PendingChange)>,
     /// Whether the last request ends the connection.
     pub(super) is_closed: bool,
@@ -74,15 +89,22 @@ pub(super) struct Dispatcher {
     pub(super) subscriptions: Option<Box<Subscriptions>>,
     /// The commands queued since `MULTI`, or `None` outside a transaction.
     pub(super) queue: Option<Queue>,
+    /// The connection's entry in its node's list of clients, through which it also queries the
+    /// node.
     pub(super) node: Option<Arc<Registration>>,
+    /// Counts the accepted commands for the statistics.
     pub(super) tally: Tally,
     /// Whether the [`ClientState`] may have changed since it was last reported to the node.
     pub(super) has_changed: bool,
-    /// Whether a command has been parsed and is waiting for the next batch.
+    /// Whether a command has been parsed and is waiting for the next batch. The decoder sets this
+    /// flag, and it is still set while that command is handled again.
     pub(super) is_paused: bool,
-    /// Whether the paused command is [`ACL_LOAD`].
+    /// Whether the paused command is [`ACL_LOAD`]. Handling it reads a file, so it must be retried
+    /// on another thread than the port's. Meaningful only while `is_paused` is set.
     pub(super) reads_file: bool,
-    /// While set, only data commands are decoded. Any command that could change this state waits.
+    /// Set while the connection decodes a *follow-up*, which is a batch that is sent before the
+    /// previous one is answered. The dispatcher then pauses before every command with a verb, even
+    /// on a retry, because such a command could change the connection's state.
     pub(super) takes_only_data: bool,
     /// Whether the node has any monitor. `is_monitor` says whether this connection is one.
     pub(super) is_monitored: Arc<AtomicBool>,
@@ -98,7 +120,10 @@ pub(super) struct Dispatcher {
 #[derive(Debug)]
 pub(super) enum PendingChange {
     Nothing,
+    /// Starts watching these keys.
     Watch(Vec<Box<[u8]>>),
+    /// Adopts the profile as the queued commands left it, and runs the queued subscription
+    /// commands. Each of those comes with its position in the transaction.
     Exec(ConnectionProfile, Vec<(usize, SubscriptionCommand)>),
 }
 
@@ -520,6 +545,8 @@ impl Dispatcher {
         words: impl ExactSizeIterator<Item = &'a [u8]>,
         bytes: usize,
     ) -> Bytes {
+        // Leave space for the body's header. The lengths of the arguments need no extra space,
+        // because they replace the framing on the wire.
         let bytes = bytes + 16;
         let put = |buffer: &mut BytesMut| {
             if buffer.capacity() < bytes {
@@ -553,7 +580,8 @@ impl Dispatcher {
     }
 
     /// Adds a command to the open `MULTI`. Most commands with a verb are answered now, and queued
-    /// as an `item.echo` of that reply, so that the server returns it at the right position.
+    /// as an `item.echo` of that reply. That internal command makes the server return the reply at
+    /// the right position among those of `EXEC`.
     fn enqueue(&mut self, verb: Option<Verb>, command: Command<'_>) -> Result<Request, Reply> {
         let max_transaction_bytes = self.max_transaction_bytes();
         let mut constant = Vec::new();
@@ -685,7 +713,8 @@ impl Dispatcher {
         Parsed::Login(Login::End)
     }
 
-    /// Returns whether a command must wait until all earlier ones are answered.
+    /// Returns whether a command must wait until all earlier ones are answered. A command that must
+    /// begin a batch pauses only once, because `is_paused` is set when it is retried.
     fn must_pause(&self, verb: Verb, name: &str) -> bool {
         let begins_batch = match (verb, &self.queue) {
             (
@@ -796,6 +825,7 @@ impl Dispatcher {
                 let kept: Vec<&[u8]>;
                 (kept, concerns_node) = node.parameters().prepare_set(&words[2..])?;
                 concerns_node &= !kept.is_empty();
+                // If no parameter is left for the servers to set, they only need to reply `OK`.
                 words = if kept.is_empty() {
                     vec![b"item.echo", Reply::ENCODED_OK]
                 } else {
@@ -917,6 +947,8 @@ impl Dispatcher {
         self.subscriptions.as_ref().map_or([0; 3], |it| it.counts())
     }
 
+    /// Returns the prefix to which the user's keys and channels are limited, or an empty one if
+    /// there is no such limit.
     pub(super) fn prefix(&self) -> Bytes {
         self.scope.as_ref().map(|scope| scope.prefix.clone()).unwrap_or_default()
     }

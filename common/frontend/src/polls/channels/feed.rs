@@ -1,9 +1,21 @@
-//! A *feed* reads the published messages of one cluster for a port's hub.
+//! A *feed* reads the published messages of one cluster for a [hub](super::hub), which serves all
+//! subscribers of a *port*, a node's listener for clients.
 //!
 //! The feed polls the cluster's ring buffer of published messages (the *ring*). It also reports the
 //! port's subscriber counts to that cluster, in requests called *registrations*. Each registration
 //! puts a *marker* into the ring, which shows where the new counts took effect. At most one poll
 //! and one registration are in flight, and both are retried indefinitely.
+//!
+//! The cluster stores the counts in its *registry*, with one *field* for each channel or pattern. A
+//! registration proceeds as follows:
+//!
+//! 1. The feed sends up to `MAX_COUNTS` changed counts. Any others wait for the next registration.
+//!    The first registration replaces all of the port's counts, and later ones update them.
+//! 2. The reply is a log index before the marker. A feed without a cursor starts polling there.
+//! 3. The registration is complete when delivery reaches its marker.
+//!
+//! The cluster drops the registration of a port that has stopped polling. If a feed learns that
+//! this has happened to its port, it registers all counts again.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -115,7 +127,8 @@ pub(super) struct Feed {
     /// only changes.
     is_registered: bool,
     /// Whether the cluster's registry may be missing some of this port's subscriptions at the
-    /// cursor's position. The ring may then omit their messages.
+    /// cursor's position. The ring may then drop their messages without naming their topics, so any
+    /// such omission dismisses all subscribers.
     is_unlisted: bool,
     /// The fields whose counts have changed since they were last registered.
     pub(super) dirty: BTreeSet<Field>,
@@ -254,6 +267,7 @@ impl Feed {
                 self.cursor = None;
                 self.restart_registration(subscribers);
             }
+            // The ring no longer has the next messages, or the reply is from a different cluster.
             _ => return Err(DropReason::PortBehind),
         }
         Ok(())
@@ -275,7 +289,11 @@ impl Feed {
                 it.poller.stop();
                 self.cursor.get_or_insert(Cursor::new(now, EventId::end_of(index.unsigned_abs())));
             }
+            // The registration carried only changes, but the cluster has dropped the port and no
+            // longer has the counts that they update.
             Outcome::Replied(Reply::Nil) => self.restart_registration(subscribers),
+            // The port's own cluster rejects the first registration, which is taken to mean that it
+            // does not support Pub/Sub yet. In all other cases, a rejection is retried.
             Outcome::Replied(_) | Outcome::Refused(Refusal::NotUpgraded)
                 if self.cursor.is_none() && self.id == OWN_FEED =>
             {
@@ -292,7 +310,8 @@ impl Feed {
     /// from that subscriber's position.
     fn delivered_index(&self, subscribers: &Subscribers) -> Option<u64> {
         let cursor = self.cursor.as_ref().filter(|_| !subscribers.has_departed())?;
-        // The entry of the last delivered message may have further messages.
+        // `revision` is the index of the log entry of the last delivered message. That entry may
+        // have further messages, so only the entry before it is certainly finished.
         cursor.delivered()?.revision.checked_sub(1)
     }
 
@@ -349,6 +368,8 @@ impl Feed {
             && let before = messages
             && let Some(message) = messages.next()
         {
+            // `Audience::Port` denotes control messages: the markers of all ports, and *omissions*,
+            // which stand for messages that the ring dropped during a burst.
             if message.audience != Audience::Port {
                 if self.id == OWN_FEED || message.reaches_other_shards() {
                     let from = (self.id, &encoded);
@@ -383,6 +404,9 @@ impl Feed {
                 self.registering.take()
         {
             self.waiting_since = None;
+            // After the last registration of a series, the registry has all counts. Before that, it
+            // is incomplete if it already was, or if this registration replaced the port's counts
+            // with only the first `MAX_COUNTS` of them.
             self.is_unlisted = !is_last && (self.is_unlisted || replaces);
             if is_last && is_in_round && self.round == Round::AwaitsMarker {
                 self.round = Round::AtMarker;

@@ -1,15 +1,25 @@
 //! The state machine of the *hub*, which serves all Pub/Sub subscribers of a port.
 //!
-//! The hub has a [`Feed`] for the port's own cluster, and in a sharded deployment one for each
-//! other shard. Subscription changes take effect in *rounds*:
+//! A *port* is a node's listener for clients. A cluster keeps its published messages in a ring
+//! buffer, which a [`Feed`] reads. The hub has a feed for the port's own cluster, and in a sharded
+//! deployment one for each other shard. A feed also *registers* the port's subscriber counts with
+//! its cluster. The cluster then appends a *marker* to the ring buffer, which shows where among the
+//! messages those counts took effect.
 //!
-//! 1. The hub admits the waiting changes, and each affected feed registers the new counts.
+//! Subscription changes take effect in *rounds*:
+//!
+//! 1. The hub *admits* the waiting changes by adding them to its counts, and each affected feed
+//!    registers the new counts.
 //! 2. A feed that reaches the marker of that registration is *held*: it delivers no later message.
 //! 3. Once all feeds have reached their markers, the changes take effect and the feeds continue.
 //!
 //! A subscriber therefore gets exactly the messages after the marker of each shard. A round does
 //! not wait for another shard whose feed is [late](super::feed::LATE_AFTER), so that one shard's
 //! outage does not block the others. The subscriber may then miss messages of that shard.
+//!
+//! During a restart, the old process hands its subscribers over to the next process. Such a
+//! subscriber *departs* from the old hub, and the new hub *adopts* it. It stays in the old hub's
+//! counts, so that the cluster keeps its messages in the meantime.
 
 use std::task::Waker;
 use std::time::Duration;
@@ -71,12 +81,16 @@ impl Hub {
         self.waker.wake_by_ref();
     }
 
-    /// Returns whether the hub has no subscribers and its own cluster knows that.
+    /// Returns whether the feed of the port's own cluster can stop: the hub has no subscribers, and
+    /// the cluster knows that. A hub with departed subscribers is never idle. It must keep polling,
+    /// or the cluster would drop the registration that the next process takes over.
     fn is_idle(&self) -> bool {
         self.is_done() && !self.subscribers.has_departed()
     }
 
-    /// Like `is_idle`, but ignores the subscribers that the next process takes over.
+    /// Returns whether the task that drives the hub may exit once it is asked to stop: no
+    /// subscribers remain in this process, and the port's own cluster has the current counts.
+    /// Unlike `is_idle`, this can be true after subscribers have departed.
     pub(super) fn is_done(&self) -> bool {
         self.feeds[0].is_settled() && self.subscribers.is_empty()
     }
@@ -120,6 +134,8 @@ impl Hub {
         self.subscribers.adopt(departure)
     }
 
+    /// Delivers received messages, ends or starts a round if possible, and returns the next request
+    /// to send, if one is due.
     pub(super) fn poll(&mut self, now: Duration) -> Option<(HubRequest, Call)> {
         self.now = now;
         self.deliver();
@@ -136,6 +152,8 @@ impl Hub {
         self.distribute_changes();
         self.stop_unused_feeds();
         let own = &self.feeds[0];
+        // Start a round only if the own feed has no registration in flight and its backlog of
+        // counts fits into one. Changes that affect only shard channels involve no other feed.
         if !own.is_registering()
             && own.dirty.len() <= MAX_COUNTS
             && self.subscribers.admit_waiting()
@@ -151,14 +169,18 @@ impl Hub {
         })
     }
 
+    /// Returns when `poll` must be called next.
     pub(super) fn timeout(&self) -> Option<Duration> {
         let is_waiting = self.awaited_feeds().next().is_some();
         let is_held = |feed: &Feed| is_waiting && feed.round == Round::AtMarker;
         let due = self.feeds.iter().filter_map(|feed| feed.timeout(is_held(feed)));
+        // Becoming late only releases other feeds, so a single feed needs no timer for it.
         let late = self.awaited_feeds().filter_map(Feed::late_at).filter(|_| self.feeds.len() > 1);
         due.chain(late).min()
     }
 
+    /// Passes a reply to its feed. If the feed fails, dismisses all subscribers and stops all
+    /// feeds.
     pub(super) fn handle_reply(&mut self, now: Duration, to: HubRequest, finished: FinishedBatch) {
         let Some(feed) = self.feeds.iter_mut().find(|feed| feed.id == to.feed()) else { return };
         let result = match to {
@@ -179,6 +201,8 @@ impl Hub {
         self.feeds.iter().filter(is_awaited)
     }
 
+    /// Returns whether the round's changes can take effect. The feed of the port's own cluster must
+    /// have reached its marker even if it is late.
     fn is_round_complete(&self) -> bool {
         self.feeds[0].round == Round::AtMarker && self.awaited_feeds().next().is_none()
     }
@@ -209,7 +233,7 @@ impl Hub {
     }
 
     /// Stops the feeds that no subscriber needs. The feeds of other shards are needed only for
-    /// channels and patterns, not for shard channels.
+    /// channels and patterns, not for shard channels (those of `SSUBSCRIBE`).
     fn stop_unused_feeds(&mut self) {
         if self.is_idle() {
             self.feeds[0].stop();

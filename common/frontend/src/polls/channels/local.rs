@@ -1,4 +1,8 @@
 //! Answers `PUBSUB` with the subscribers of one port, as a node of a Redis Cluster does.
+//!
+//! A *port* is a node's listener for clients, and its [`Hub`] holds their subscriptions. `prefix`
+//! is the prefix to which the asking user's keys and channels are limited, or empty if there is no
+//! such limit. The replies leave out the subscriptions outside it.
 
 use std::sync::Mutex;
 
@@ -21,6 +25,9 @@ impl LocalSubscribers for Mutex<Hub> {
         match name {
             "pubsub|numpat" => {
                 let patterns = subscribers.routes[TopicKind::Pattern as usize].iter();
+                // Count a pattern if it starts with `prefix`, or if one of its subscribers is
+                // limited to `prefix` or to a longer prefix that starts with it. For that
+                // subscriber, even `*` matches only channels within `prefix`.
                 let is_related = |id: &usize| subscribers.clients[*id].prefix.starts_with(prefix);
                 let visible = patterns
                     .filter(|(it, ids)| it.starts_with(prefix) || ids.iter().any(is_related));
@@ -33,7 +40,10 @@ impl LocalSubscribers for Mutex<Hub> {
                 });
                 Reply::Array(rows.collect())
             }
+            // `CHANNELS` and `SHARDCHANNELS`, whose only argument is an optional pattern.
             _ => {
+                // The last argument of `matches_channel` counts the work done, which is not needed
+                // here.
                 let matches = |channel: &[u8]| {
                     arguments.iter().all(|pattern| glob::matches_channel(pattern, channel, &mut 0))
                 };

@@ -9,6 +9,13 @@
 //!
 //! The hub reads messages from the *ring*, the cluster's ring buffer of published messages, and
 //! this module distributes them to the subscribers.
+//!
+//! A *port* is a node's listener for clients, and a *topic* is a channel, a pattern or a shard
+//! channel. The cluster stores the counts in its *registry*, with one *field* per topic. A *feed*
+//! reads the ring of one cluster. A subscriber that cannot be served is *dismissed*: its pending
+//! output is discarded, and its connection gets a [`DropReason`] instead.
+//!
+//! During a restart, a subscriber *departs* from the old process and is *adopted* by the next one.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::task::Waker;
@@ -77,11 +84,15 @@ pub struct Mail {
 
 #[derive(Default)]
 pub(super) struct Client {
+    /// The prefix to which the user's keys and channels are limited, or empty if there is no such
+    /// limit. The client receives only messages whose channel starts with it, or keyspace
+    /// notifications whose key does.
     pub(super) prefix: Bytes,
     pub(super) is_resp3: bool,
     /// The client's subscriptions, including those that are admitted but not confirmed yet.
     topics: BTreeSet<Topic>,
     mail: Mail,
+    /// The size of the output queued since the client last took its mail.
     unread_bytes: usize,
     /// Replaces [`MAX_UNREAD_MESSAGE_BYTES`] as the limit for `unread_bytes`.
     pub(super) max_unread_bytes: Option<usize>,
@@ -109,6 +120,8 @@ impl Client {
             if self.mail.pieces.is_empty() {
                 self.wake();
             }
+            // Cap the size that a piece counts for, so that one large message does not by itself
+            // make the client appear to be behind.
             self.unread_bytes += piece.len().min(MAX_ITEM_BYTES);
             self.mail.share_bytes += share_bytes;
             self.mail.pieces.push(piece);
@@ -137,6 +150,8 @@ struct Counts {
 }
 
 impl Counts {
+    /// Adds `more`, which may be negative, to the count of `topic`. A pattern's field includes the
+    /// user's `prefix`, because that affects which messages it matches.
     fn add(&mut self, prefix: &[u8], topic: &Topic, more: isize) {
         let key = (topic.kind, Bytes::from(topic.kind.field(prefix, &topic.name)));
         let count = self.all.remove(&key).unwrap_or(0).saturating_add_signed(more);
@@ -166,6 +181,7 @@ pub(super) struct Subscribers {
 }
 
 impl Subscribers {
+    /// Adds a client without subscriptions, and returns its id.
     pub(super) fn join(&mut self, prefix: Bytes, waker: Waker) -> usize {
         let id = self.free_ids.pop().unwrap_or_else(|| {
             self.clients.push(Client::default());
@@ -181,6 +197,7 @@ impl Subscribers {
         }
     }
 
+    /// Takes the pending output of a client. Fails if the client was dismissed.
     pub(super) fn take(&mut self, id: usize) -> Result<Mail, DropReason> {
         let client = &mut self.clients[id];
         client.dismissal.map_or(Ok(()), Err)?;
@@ -192,9 +209,12 @@ impl Subscribers {
         })
     }
 
+    /// Removes a client, subtracts its subscriptions from the counts, and frees its id.
     pub(super) fn leave(&mut self, id: usize) {
         let Client { prefix, topics, .. } = std::mem::take(&mut self.clients[id]);
         topics.iter().for_each(|topic| self.counts.add(&prefix, topic, -1));
+        // An unsubscription that is admitted but not confirmed has left `topics`, but still has a
+        // route.
         let changed = self.admitted.remove(&id).unwrap_or_default().topics.into_keys();
         topics.into_iter().chain(changed).for_each(|topic| self.route(id, topic, false));
         self.waiting.remove(&id);
@@ -207,7 +227,9 @@ impl Subscribers {
         if is_changing { None } else { self.take(id).ok() }
     }
 
-    /// Stops routing messages to a client and returns its subscriptions.
+    /// Stops routing messages to a client that moves to the next process, and returns its
+    /// subscriptions. Unlike `leave`, this keeps them in the counts, so that the cluster continues
+    /// to store their messages.
     pub(super) fn depart(&mut self, id: usize) -> BTreeSet<Topic> {
         let topics = std::mem::take(&mut self.clients[id].topics);
         for topic in &topics {
@@ -217,6 +239,8 @@ impl Subscribers {
         topics
     }
 
+    /// Adds a subscriber of the previous process, and returns its id. Its subscriptions are already
+    /// registered, so they take effect without a round.
     pub(super) fn adopt(&mut self, departure: &SavedSubscriber) -> usize {
         let id = self.join(departure.prefix(), Waker::noop().clone());
         for topic in departure.topics() {
@@ -258,6 +282,8 @@ impl Subscribers {
             dismiss(ids, None, DropReason::PortBehind);
         }
         for (kind, mut name) in it.topics() {
+            // A pattern's field starts with a user's prefix. Only clients with that prefix have
+            // missed messages.
             let prefix = if kind == TopicKind::Pattern { take_bytes(&mut name) } else { None };
             if let Some(ids) = routes[kind as usize].get(name) {
                 dismiss(ids, prefix, DropReason::Flooded);
@@ -274,6 +300,7 @@ impl Subscribers {
         *self = Subscribers { clients, free_ids, ..Subscribers::default() };
     }
 
+    /// Returns whether any subscription has been handed over to the next process.
     pub(super) fn has_departed(&self) -> bool {
         self.departed_bytes > 0
     }
@@ -479,7 +506,8 @@ impl Subscribers {
             }
         }
         // With several matching routes, deliver one message at a time, so that a client gets all
-        // copies of a message before the next.
+        // copies of a message before the next. Do the same while an adopted client may already have
+        // this message, because the check below looks only at the first message of a run.
         let is_new_to_all = self.latest_arrival.get(&feed).is_none_or(|latest| first.id > *latest);
         let run = match routes.len() {
             0 => return work_bytes,
@@ -511,6 +539,8 @@ impl Subscribers {
     }
 }
 
+/// Returns `first` and the following messages that have the same recipients, up to about
+/// `RUN_BYTES`.
 fn take_run<'a>(first: Message<'a>, later: &mut Messages<'a>) -> Vec<Message<'a>> {
     let address = |it: &Message<'a>| (it.audience, it.channel, subject(it.channel, it.payload));
     let end = later.0.len().saturating_sub(RUN_BYTES);
