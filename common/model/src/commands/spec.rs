@@ -3,6 +3,10 @@
 //! A [`Spec`] is one row of the command table. The *connection's handler* is the code that serves a
 //! Redis connection on the client's node. A *format* is a version of the log and wire formats,
 //! which matters while a cluster is being upgraded.
+//!
+//! A *rule* is the function that implements a command on a server. It reads and writes through a
+//! [`Draft`], which is the stored data overlaid with the transaction's changes so far. The *change
+//! history* is the record of recent writes, which clients can read as the stream `changes:PREFIX`.
 
 use bytes::Bytes;
 
@@ -46,20 +50,24 @@ pub(super) enum CommandFn {
 type Flags = u64;
 
 /// The command is *blind*: its rule never reads the draft, so stored data cannot change its result.
+/// A transaction of such commands can run without knowing the effects of earlier writes.
 pub(super) const BLIND: Flags = 1;
 /// The command has the options of `SET`. With some of them, such as `NX`, it is not blind.
 pub(super) const SET_OPTIONS: Flags = 1 << 1;
 /// See [`Spec::reaches_any_key`].
 pub(super) const ANY_KEY: Flags = 1 << 2;
-/// The command affects all users, so a user who is confined to a key prefix may not run it.
+/// The command affects all users, so a user who may access only the keys with a given prefix may
+/// not run it.
 pub(super) const FULL_PERMISSIONS: Flags = 1 << 3;
 /// See [`Spec::is_allowed_in_scripts`].
 pub(super) const NO_SCRIPT: Flags = 1 << 4;
 /// See [`Spec::is_internal`].
 pub(super) const INTERNAL: Flags = 1 << 5;
-/// The command was introduced in format 3.
+/// The command exists since format 3, the first with transactions, so every cluster that runs
+/// transactions supports it.
 pub(super) const FORMAT_3: Flags = since(TRANSACTIONS);
-/// See [`Spec::needs_leader`]. Takes effect only in combination with [`ANY_KEY`].
+/// See [`Spec::needs_leader`]. Combine it with [`ANY_KEY`], because `Transaction::needs_leader`
+/// looks for this flag only in transactions that may access any key.
 pub(super) const AT_LEADER: Flags = 1 << 40;
 /// See [`Spec::is_standalone`].
 pub(super) const STANDALONE: Flags = 1 << 7;
@@ -236,8 +244,9 @@ impl Spec {
         self.has_flag(INTERNAL)
     }
 
-    /// Returns whether the command is read-only but must go to the leader, because successive calls
-    /// have to reach the same server.
+    /// Returns whether the command is read-only but must go to the leader. Either successive calls
+    /// have to reach the same server, as with `SCAN`, or the command is about the leader's own
+    /// state, as with `LASTSAVE`.
     pub fn needs_leader(&self) -> bool {
         self.has_flag(AT_LEADER)
     }
@@ -257,8 +266,9 @@ impl Spec {
         self.has_flag(NO_AUTH)
     }
 
-    /// Returns whether this call is [standalone](crate::transaction::Transaction::is_standalone). A
-    /// command with keys is standalone only if one of them names the change history.
+    /// Returns whether this call is [standalone](crate::transaction::Transaction::is_standalone): a
+    /// read that the server handles itself instead of running a rule. A command with keys is
+    /// standalone only if one of them names the change history.
     #[inline]
     pub fn is_standalone<'a, W>(&self, args: W) -> bool
     where
@@ -271,6 +281,7 @@ impl Spec {
     /// Returns whether this call may wait for an element. Stream commands wait only with `BLOCK`.
     #[inline]
     pub fn may_block<'a>(&self, mut args: impl Iterator<Item = &'a [u8]>) -> bool {
+        // The other blocking commands, such as `BLPOP`, have names that start with `b`.
         self.has_flag(BLOCKING)
             && (self.name.starts_with('b') || args.any(|arg| is_keyword(arg, "block")))
     }
@@ -316,6 +327,7 @@ impl Spec {
         // reads.
         const READING: &[&str] = &["nx", "xx", "get", "keepttl", "ifeq", "ifne", "ifdeq", "ifdne"];
         let reads = |arg| READING.iter().any(|name| is_keyword(arg, name));
+        // `SET key value` has three arguments, and any options follow them.
         let has_options = self.has_flag(SET_OPTIONS) && args.size_hint().1 != Some(3);
         self.has_flag(BLIND) && !(has_options && args.skip(3).any(reads))
     }
@@ -339,7 +351,8 @@ impl Spec {
         self.since == ACLS && self.access == Access::Write
     }
 
-    /// Returns whether a reserved or suspended shard must refuse the command. Commands that have a
+    /// Returns whether a shard must refuse the command while it is reserved (still being set up) or
+    /// suspended (restored, recovered or replaced, and not yet readmitted). Commands that have a
     /// [`Verb`], such as those about the connection or the node, always run. So do internal
     /// commands, unless they access keys on behalf of a client.
     pub(crate) fn needs_serving_shard(&self) -> bool {
@@ -365,7 +378,9 @@ impl Spec {
         self.has_flag(DENY_OOM) && !self.has_flag(DRAINS)
     }
 
-    /// Returns whether some server in the cluster might be unable to read the command's effects.
+    /// Returns whether some server in the cluster might be unable to read the command's effects,
+    /// because the cluster still writes a format older than the command. A transaction that is not
+    /// logged has no effects, so it may use any command.
     #[inline]
     pub(super) fn is_too_new(&self, draft: &Draft<'_>) -> bool {
         self.since > TRANSACTIONS && draft.is_logged && draft.version() < self.since
@@ -389,6 +404,7 @@ impl Spec {
         rule(draft, args)
     }
 
+    /// Records the keys of a read command for `CLIENT TRACKING`.
     #[cold]
     fn add_reads(&self, args: &[Bytes], footprint: &mut Footprint) {
         if self.access == Access::Read {

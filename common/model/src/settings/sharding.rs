@@ -1,4 +1,7 @@
 //! The settings of a cluster that is a [shard](crate::shards).
+//!
+//! A shard's [`Layout`] records the shards of its deployment and the hash slots that each one owns.
+//! It is stored as a setting, so it is replicated like any other.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
@@ -41,7 +44,9 @@ impl PartialEq for ParsedLayout {
 impl Eq for ParsedLayout {}
 
 impl ClusterSettings {
-    /// Returns the cluster's layout in any stage, including one that is only proposed.
+    /// Returns the cluster's layout in any stage. This includes [`Stage::Proposed`], in which a
+    /// setup has begun but the cluster still serves all keys. To route commands, use
+    /// [`ClusterSettings::shard_layout`] instead.
     #[inline]
     pub fn recorded_layout(&self) -> Option<&Arc<Layout>> {
         self.layout.0.get_or_init(|| self.get(SHARD_LAYOUT).map(Arc::new)).as_ref()
@@ -53,7 +58,8 @@ impl ClusterSettings {
         self.recorded_layout().map(Arc::as_ref).filter(|layout| layout.stage != Stage::Proposed)
     }
 
-    /// Returns whether an item under `key` would be [foreign](Layout::may_have_foreign_items).
+    /// Returns whether an item under `key` would be [foreign](Layout::may_have_foreign_items): left
+    /// by a move or a restore in a slot that this shard does not hold, and so hidden from clients.
     #[inline]
     pub fn is_foreign(&self, db: Db, key: &[u8]) -> bool {
         let layout = self.shard_layout().filter(|it| db == 0 && it.may_have_foreign_items());
@@ -65,7 +71,9 @@ impl ClusterSettings {
         self.shard_layout().is_some() || self.get(CLUSTER_CLIENTS) == Some(true)
     }
 
-    /// Replaces the layout with the one for a [copy](Layout::for_copy) of this cluster.
+    /// Replaces the layout with the one for a restored or recovered [copy](Layout::for_copy) of
+    /// this cluster, so that the copy cannot serve the same slots as the original. Removes the
+    /// layout if the cluster had not finished becoming a shard.
     pub(super) fn suspend_shard(&mut self) {
         let copy = self.recorded_layout().and_then(|layout| layout.for_copy());
         self.layout.clear();
@@ -84,6 +92,7 @@ impl ClusterSettings {
         let compared = ALL.iter().filter(|it| !NOT_COMPARED.contains(&it.name));
         let changed = compared.filter(|it| self.value_or_default(it.name) != it.default);
         let settings = changed.map(|it| (it.name, self.value_or_default(it.name)));
+        // Include the parameters from `CONFIG SET` that have no setting of their own.
         let parameters = (self.entries.iter())
             .filter_map(|(name, entry)| Some((name.strip_prefix(BY_CLIENT)?, &*entry.value)));
         let hashed = |(name, value): (&str, &str)| (name.to_owned(), xxh3_64(value.as_bytes()));
@@ -98,6 +107,8 @@ impl ClusterSettings {
             let rules = stored.split('\t').skip(1).filter(|rule| !is_salted(rule));
             Vec::from_iter([name].into_iter().chain(rules)).join("\t")
         });
+        // Add the users without ACL rules, who have only a key prefix and a write permission. The
+        // hashes are summed, so that the order of the users does not matter.
         let plain = self.users().map(|it| format!("{:?}", (it.name, it.prefix, it.writes)));
         let users = with_rules.chain(plain).map(|user| xxh3_64(user.as_bytes()));
         all.extend(users.reduce(u64::wrapping_add).map(|sum| ("users".to_owned(), sum)));

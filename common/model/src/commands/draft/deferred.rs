@@ -6,6 +6,9 @@
 //! that has the item's metadata and final size, but inserts nothing. The placeholder is enough to
 //! tell which keys change and how much memory they need. [`DeferredTrees::expand`] later replaces
 //! it with the real splices, and frees the tree as it goes.
+//!
+//! A transaction's *effects* are the changes that it logs. A *splice* replaces a range of a tree's
+//! entries, so a new tree is logged as splices that append its leaves to an empty tree.
 
 use std::ops::Range;
 
@@ -24,8 +27,12 @@ pub struct DeferredTrees {
 }
 
 impl DeferredTrees {
+    /// Records that `tree`, the new value of `key`, belongs at the byte range `placeholder` of the
+    /// changes.
     pub(super) fn push(&mut self, placeholder: Range<usize>, key: &[u8], tree: Tree) {
         let bytes = tree.totals().bytes;
+        // The tree becomes about one effect per `CHANGE_BYTES`, and each effect repeats the key and
+        // the fixed fields.
         self.bytes += bytes + bytes / CHANGE_BYTES * (SPLICE_FIELDS_BYTES + key.len());
         self.trees.push((placeholder, tree));
     }
@@ -57,6 +64,7 @@ impl DeferredTrees {
             let Some(Effect { db, key, edit: Edit::Splice(fields) }) = effect else {
                 unreachable!("a placeholder is a splice");
             };
+            // The first effect starts from an empty tree, and each later one extends its result.
             let mut base = Base::Empty;
             while !tree.is_empty() {
                 let space = run_bytes.saturating_sub(run.len());

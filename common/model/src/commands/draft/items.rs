@@ -4,6 +4,12 @@
 //! Commands read and write items through the draft, and *charge* their work to its [`Budget`]. When
 //! the transaction ends, its changes are encoded as *effects*, which the leader logs and every
 //! server applies. An item's *token* is its CAS token, which changes when its value is written.
+//!
+//! Commands express expiry as the last Unix millisecond of an item's life. Stored items instead
+//! have a *deadline*, which is the first millisecond after that on the *replicated clock*. That
+//! clock is recorded in the log and never goes back, so it may be ahead of Unix time. A *format* is
+//! a [version](crate::version) of the log and wire formats, and a *tree* is a large collection or a
+//! chunked string.
 
 use bytes::Bytes;
 use collections::types::{FieldDeadlines, Set, StringView};
@@ -49,7 +55,8 @@ const TOO_MUCH_WORK: Reply = Reply::static_error(
 /// far. Keys refer to the [selected](Draft::select) database.
 pub struct Draft<'a> {
     pub(super) source: &'a dyn Source,
-    /// Maps database numbers to those of the source, which differ after a swap.
+    /// Maps database numbers to those of the source, which differ after a `SWAPDB` in this
+    /// transaction.
     pub(super) numbering: Numbering,
     now: Stamp,
     scope: &'a Scope,
@@ -59,8 +66,9 @@ pub struct Draft<'a> {
     pub(super) changed: Changes,
     /// The memory used by `changed`.
     changed_bytes: usize,
-    /// `None` until a scan needs it.
+    /// An index that lets a scan find the keys in `changed`. `None` until a scan needs it.
     pub(super) scan_index: Option<Box<ScanIndex>>,
+    /// The databases that this transaction has flushed.
     pub(super) flushes: OwnedFlushes,
     /// The published messages, changed settings and [imported items](Draft::push_effect), encoded
     /// as effects.
@@ -78,24 +86,30 @@ pub struct Draft<'a> {
     pub(crate) reply_bytes: usize,
     /// Whether the current command's reply will be encoded as RESP3.
     pub(crate) is_resp3: bool,
-    /// Whether reads leave the items' usage data for eviction untouched.
+    /// Whether reads leave the items' usage data for eviction untouched. Set for a client that has
+    /// enabled `CLIENT NO-TOUCH`.
     pub(crate) peeks: bool,
     /// Whether the current command was called by a script.
     pub(crate) is_in_script: bool,
-    /// Whether the transaction gets a log entry.
+    /// Whether the transaction is run as a write, so that its changes are encoded for the log. Such
+    /// a transaction may use only commands that the cluster's format supports.
     pub(crate) is_logged: bool,
     /// The newest format that the client's node supports.
     pub(crate) client_node_format: u32,
-    /// Whether the transaction has run a command that the memory limit may reject.
+    /// Whether the transaction has run a command that may need more memory, such as `SET`. Only
+    /// then does the leader reject its effects for exceeding the memory or disk limit.
     pub(crate) needs_memory: bool,
-    /// Whether the memory limit rejected an earlier run of the transaction.
+    /// Whether the memory limit rejected an earlier run of the transaction. The leader then runs it
+    /// again with this flag, so that a script gets the `OOM` error from its call and can catch it.
     pub(crate) was_out_of_memory: bool,
-    /// Set if the client tracks the keys that it reads.
+    /// Collects the keys that the transaction reads. Set if the client uses `CLIENT TRACKING`.
     pub(crate) footprint: Option<Box<Footprint>>,
-    /// Set if the client's node has a `MONITOR` client.
+    /// Collects the commands that scripts call. Set if the client's node has a `MONITOR` client.
     pub(crate) calls: Option<Box<ScriptCalls>>,
+    /// Whether a command has observed the transaction's time or log index. Both depend on where the
+    /// transaction is placed in the log.
     pub(crate) learned: Observed,
-    /// Set if the cluster is a shard.
+    /// Checks that the keys belong to this shard. `None` if the cluster is not a shard.
     pub(super) routing: Option<Routing<'a>>,
 }
 
@@ -275,6 +289,8 @@ impl<'a> Draft<'a> {
             return Some((self.item_of(key, stored), cas));
         };
         let ChangedItem { item, token } = changed?.clone();
+        // Token 0 means that only the expiry has changed, so the item keeps its stored token. Any
+        // other value is an offset from the last token issued before this transaction.
         let cas = match token {
             0 => self.in_source(self.db, key)?.cas,
             _ => self.source.cas_counter() + u64::from(token),
@@ -300,6 +316,8 @@ impl<'a> Draft<'a> {
         {
             item.value = integers;
         }
+        // The size limit applies to a string as a whole, but not to a collection, unless the format
+        // predates `COLLECTIONS`.
         let is_one_value = item.item_type == ItemType::String || self.version() < COLLECTIONS;
         self.check(key, if is_one_value { item.value.len() } else { 0 })?;
         self.charge(BYTES_PER_ITEM + item.value.len());
@@ -314,6 +332,7 @@ impl<'a> Draft<'a> {
     /// unless the item is a hash with expiring fields.
     pub fn set_expiry(&mut self, key: &Bytes, expires_ms: Option<i64>) -> bool {
         let Some(item) = self.get(key) else { return false };
+        // Such a hash records its own deadline inside its tree, so a leaf must be rewritten.
         if item.field_deadlines().is_some() {
             self.charge(MAX_LEAF_BYTES);
             self.change_contents(key, Item { expires_ms, ..item });
@@ -329,8 +348,8 @@ impl<'a> Draft<'a> {
     /// Removes an item, and returns whether it existed.
     pub fn remove(&mut self, key: &Bytes) -> bool {
         let Some(item) = self.get(key) else { return false };
-        // Every server must remove the item from its content digest, which is faster than copying
-        // the value.
+        // Every server must remove the item from the digest (checksum) of its data. That is faster
+        // than copying the value, so charge only a fraction of the length.
         self.charge(item.value.len() / 8);
         self.change(key, None);
         true
@@ -443,6 +462,7 @@ impl<'a> Draft<'a> {
         if bytes > self.budget.reply_bytes {
             self.reply_bytes = bytes;
         }
+        // Charge nothing, but check the limits, which fails if `reply_bytes` was set above.
         self.spend(0)
     }
 
@@ -470,13 +490,14 @@ impl<'a> Draft<'a> {
     /// Finishes the draft by appending its changes to `out` in the format of
     /// [`Effects`](super::Effects), and returns the flushed databases and the deferred trees.
     /// `has_state` indicates that the source is exactly the state to which the effects will be
-    /// applied.
+    /// applied. It is `false` for a transaction that only writes, such as a plain `SET`.
     pub(crate) fn encode(
         &mut self,
         has_state: bool,
         out: &mut Vec<u8>,
     ) -> (OwnedFlushes, DeferredTrees) {
         debug_assert!(has_state || !self.has_read, "a write-only (blind) command read the state");
+        // The encoder logs a new value as a diff against the old one, if that is known for certain.
         let old_value = |db, key: &[u8]| Some(has_state.then(|| self.stored(db, key))??.value);
         let encoder = Encoder {
             flushes: self.flushes.view(),
@@ -554,8 +575,11 @@ impl<'a> Draft<'a> {
 
     #[inline]
     fn item_of(&self, key: &Bytes, stored: StoredItem) -> Item {
+        // A hash with expiring fields is stored with an earlier deadline if all its fields expire
+        // before it does. Commands need the hash's own deadline, which is recorded in its tree.
         let own_ms = stored.field_deadlines().map_or(stored.deadline_ms, FieldDeadlines::item_ms);
         let StoredItem { item_type, value, tree, flags, .. } = stored;
+        // Journal the edits to a tree, so that only they need to be logged.
         let tree = tree.map(|tree| Box::new(Journaled::new(*tree, Some((self.db, key.clone())))));
         Item { item_type, value, tree, flags, expires_ms: self.last_ms_before(own_ms) }
     }

@@ -78,6 +78,7 @@ impl<'a> ReplyPart<'a> {
             ReplyPart::NilArray => return out.put_u8(2),
             ReplyPart::Boolean(is_true) => return out.put_u8(3 + u8::from(is_true)),
             ReplyPart::Integer(number) => {
+                // Zigzag encoding moves the sign to the lowest bit, so small negatives stay short.
                 return put_coded(5, (number << 1 ^ number >> 63).cast_unsigned(), out);
             }
             ReplyPart::Bulk(bytes) => (6, bytes),
@@ -96,6 +97,7 @@ impl<'a> ReplyPart<'a> {
     #[inline(always)]
     fn decode(input: &mut &'a [u8]) -> Option<Self> {
         let code = take_u8(input)?;
+        // Test for a bulk string first, because it is the most common part.
         if code == 6 {
             return take_bytes(input).map(ReplyPart::Bulk);
         }

@@ -1,6 +1,7 @@
 //! Protocol-independent replies to commands.
 //!
-//! The log and the session table store replies in this format:
+//! The log and the session table, which keeps replies so that a retried write gets the same one,
+//! store replies in this format:
 //!
 //! | first byte | reply | followed by |
 //! | --- | --- | --- |
@@ -68,6 +69,7 @@ impl PartialEq for Reply {
                 one == other
             }
             (Reply::Map(one), Reply::Map(other)) => one == other,
+            // A scalar consists only of its head, which was compared above.
             _ => true,
         }
     }

@@ -2,6 +2,11 @@
 //!
 //! A transaction that fails the check is *misrouted*. It has no effect, and its reply is `MOVED`,
 //! `CROSSSLOT` or `CLUSTERDOWN`. That is an ordinary reply, so a retried write gets the same one.
+//!
+//! The caller first [claims](Routing::claim) every key, which fixes the transaction's hash slot,
+//! and then [checks](Routing::require_owned_slot) that the shard holds that slot. A shard *holds* a
+//! slot if it owns the slot and has its items. It can own a slot without the items only after it
+//! has been restored or replaced.
 
 use super::reply::Reply;
 use crate::shards::{Layout, Stage, slot_of};
@@ -29,8 +34,9 @@ pub(crate) enum SlotPolicy {
     /// Only keys in the transaction's slot.
     Declared,
     /// Keys in any slot that the shard holds. As in Redis, this applies to scripts that have no
-    /// shebang line or that set `allow-cross-slot-keys`. It also applies to the store's
-    /// housekeeping commands, and to `Branch` transactions that contain `shards.span`.
+    /// shebang line or that set `allow-cross-slot-keys`. It also applies to internal commands that
+    /// do not act for a client, and to `Branch` (if-then-else) transactions that contain
+    /// `shards.span`, with which the store's tools copy many keys at once.
     AnyOwned,
 }
 
@@ -58,6 +64,8 @@ impl<'a> Routing<'a> {
         if is_allowed { Ok(()) } else { Err(CROSS_SLOT) }
     }
 
+    /// Fails with `CLUSTERDOWN` if the shard's stage forbids clients' commands. A removed shard
+    /// passes, so that [`Routing::require_owned_slot`] can redirect its clients.
     pub(super) fn require_serving(&self) -> Result<(), Reply> {
         match self.layout.stage {
             Stage::Proposed | Stage::Active | Stage::Removed => Ok(()),
@@ -66,6 +74,9 @@ impl<'a> Routing<'a> {
         }
     }
 
+    /// Checks that the shard holds the transaction's slot, if it has one. Fails with `MOVED` if
+    /// another shard owns the slot, and with `CLUSTERDOWN` if this shard owns it but lacks its
+    /// items.
     pub(super) fn require_owned_slot(&self) -> Result<(), Reply> {
         let Some(slot) = self.slot.filter(|slot| !self.layout.holds(*slot)) else {
             return Ok(());
@@ -73,7 +84,8 @@ impl<'a> Routing<'a> {
         if self.layout.moves.missing.contains(slot) {
             return Err(MISSING);
         }
-        // As in Redis, an IPv6 address has no brackets.
+        // Redirect to the owner's first load balancer, which clients know as its master. As in
+        // Redis, an IPv6 address has no brackets.
         let master = self.layout.owner_of(slot).hosts[0].client;
         Err(Reply::error(format!("MOVED {slot} {}:{}", master.ip(), master.port())))
     }

@@ -1,5 +1,8 @@
 //! The methods of [`Draft`] for shards. They apply the [routing](super::routing) checks, and store
 //! the items of slots that the shard is importing.
+//!
+//! A *slot* here is a Redis Cluster hash slot. The [`Layout`] records which shard owns each slot,
+//! and a shard *holds* the slots that it owns and has the items of.
 
 use super::budget::BYTES_PER_ITEM;
 use super::effects::Effect;
@@ -37,7 +40,8 @@ impl<'a> Draft<'a> {
         self.route(|routing| keys.try_for_each(|key| routing.claim(key, policy)))
     }
 
-    /// Fails with `CLUSTERDOWN` if the shard is reserved or suspended.
+    /// Fails with `CLUSTERDOWN` if the cluster is reserved (still becoming a shard) or suspended
+    /// (restored, recovered or replaced, and not yet readmitted by an operator).
     pub(crate) fn require_serving(&mut self) -> Result<(), Aborted> {
         self.route(|routing| routing.require_serving())
     }
@@ -58,6 +62,8 @@ impl<'a> Draft<'a> {
     /// items. Later reads would not see the change, so the transaction must not access the item
     /// afterward.
     pub(crate) fn push_effect(&mut self, effect: Effect<'_>) {
+        // `messages` holds the effects that are already encoded. They follow the draft's own
+        // changes in the log.
         let before = self.messages.len();
         effect.encode(&mut self.messages);
         self.charge(BYTES_PER_ITEM / 2 + self.messages.len() - before);
@@ -70,6 +76,9 @@ impl<'a> Draft<'a> {
         self.tokens
     }
 
+    /// Runs `check` if the cluster is a shard. A failure aborts the transaction, and is also saved
+    /// for [`Draft::take_misrouted`], so that the client gets the routing error itself even if a
+    /// script was running.
     fn route(
         &mut self,
         check: impl FnOnce(&mut Routing<'_>) -> Result<(), Reply>,

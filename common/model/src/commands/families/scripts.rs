@@ -5,6 +5,12 @@
 //! replicated, and `EVALSHA` still finds it after a failover. A script stored only by `EVAL` has
 //! the flags [`CACHED_SCRIPT`], and the leader evicts it to make space for newer ones. Scripts do
 //! not count toward the memory limit.
+//!
+//! The memory limit is checked after a script has run, against its effects. If the limit rejects
+//! them, the leader runs the script again with `Draft::was_out_of_memory` set. In that run, a
+//! script that declares flags without `allow-oom` fails at once. In a script without flags, a call
+//! that needs memory fails with `OOM`, which the script may catch. A script is *admitted*, and
+//! exempt from these failures, if it has declared `allow-oom` or has already written.
 
 use bytes::Bytes;
 use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
@@ -182,6 +188,9 @@ pub(super) fn run_with_flags(
     draft.select(selected);
     draft.is_resp3 = is_resp3;
     draft.is_in_script = false;
+
+    // If the script did not catch the `OOM` error, have `Transaction::run_after_oom` reject the
+    // entire transaction.
     draft.needs_memory |= draft.was_out_of_memory
         && matches!(&result, Ok(Reply::Error(text)) if text.starts_with(b"OOM "));
     result
@@ -212,6 +221,8 @@ fn prepare(
         let (sha, script) = find_script(draft, &args[1]).ok_or(NOT_LOADED)?;
         return Ok((ParsedScript::new(sha, script.value)?, key_count));
     }
+    // Avoid computing the SHA-1 of a script that was seen before. A hint may be wrong, so compare
+    // the stored text.
     if let Some(sha) = interpreter.sha_hints().and_then(|hints| hints.get(&args[1]))
         && let Some(script) = stored_script(draft, sha)
         && script.value == args[1]
@@ -225,8 +236,8 @@ fn prepare(
     }
     if stored_script(draft, &loaded.sha).is_none() {
         interpreter.compile(loaded.sha(), &loaded.source)?;
-        // This bound is reached only while eviction lags behind. The script runs even if it is not
-        // stored.
+        // The leader evicts cached scripts to limit their size, so this bound is reached only while
+        // eviction lags behind. The script runs even if it is not stored.
         if draft.size(SCRIPTS_DB).bytes <= 2 * MAX_SCRIPTS_BYTES {
             _ = store(draft, &loaded.sha, &args[1], CACHED_SCRIPT);
         }
@@ -238,14 +249,15 @@ fn prepare(
 pub(super) fn key_count(count: i64, args: &[Bytes]) -> Result<usize, Reply> {
     Err(Reply::static_error(match count {
         ..0 => "ERR Number of keys can't be negative",
+        // The first three arguments are the command's name, the script and `numkeys`.
         _ if count <= args.len() as i64 - 3 => return Ok(count as usize),
         _ => "ERR Number of keys can't be greater than number of args",
     }))
 }
 
 /// Runs one command on behalf of a script. The script's first write determines whether the memory
-/// limit may reject the script. After that write, `is_admitted` is set and later writes are not
-/// checked.
+/// limit may reject the script: it may if that command needs memory, as `SET` does and `DEL` does
+/// not. After that write, `is_admitted` is set and later writes are not checked.
 fn call(
     draft: &mut Draft<'_>,
     args: &[Bytes],
@@ -264,7 +276,7 @@ fn call(
         };
     };
 
-    // If the command was called by a new name, restore its original name.
+    // If the command was called by a name from `rename-command`, restore its original name.
     let renamed: Vec<Bytes>;
     let args = if scope.rules.is_some() && !name.eq_ignore_ascii_case(spec.base_name().as_bytes()) {
         renamed = [&[spec.base_name().into()], &args[1..]].concat();
@@ -453,6 +465,7 @@ impl ParsedScript {
 
 /// Returns the SHA-1 of `text` in lowercase hexadecimal, and charges for computing it.
 pub(super) fn sha_of(draft: &mut Draft<'_>, text: &[u8]) -> Bytes {
+    // The budget counts bytes copied, and hashing is estimated to be eight times slower.
     draft.charge(8 * text.len());
     let sha = digest(&SHA1_FOR_LEGACY_USE_ONLY, text);
     let nibbles = sha.as_ref().iter().flat_map(|byte| [byte >> 4, byte & 0xf]);
@@ -486,8 +499,8 @@ fn store(draft: &mut Draft<'_>, sha: &Bytes, text: &Bytes, flags: u32) -> Result
 }
 
 /// Returns the limit on the total size of all loaded scripts that applies when this client loads
-/// one. Restricted users get a lower limit so that they cannot use up the space of more privileged
-/// users.
+/// one. Users who are read-only or limited to a key prefix get a lower limit, so that they cannot
+/// use up the space of more privileged users.
 fn script_capacity_bytes(draft: &Draft<'_>) -> u64 {
     match draft.scope() {
         scope if scope.is_read_only => MAX_SCRIPTS_BYTES / 8,

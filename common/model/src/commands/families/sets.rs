@@ -1,4 +1,8 @@
 //! Set commands.
+//!
+//! Commands call `Draft::spend` to charge their work to the transaction's budget, and stop when
+//! that fails. A cost is the number of bytes that could be copied in the same time. A member's
+//! *rank* is its position in the set's iteration order.
 
 use std::collections::BTreeSet;
 
@@ -58,6 +62,7 @@ fn set_reply<'a>(
 
 fn sadd(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
     let mut set = draft.open::<Set>(&args[1])?;
+    // Start a new set in the compact form for integers, if the cluster's format has that form.
     if set.is_empty() && draft.version() >= INTEGER_SETS {
         set.use_integers();
     }
@@ -97,6 +102,7 @@ fn smove(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
     if is_member && args[1] != args[2] {
         source.remove(&args[3]);
         destination.insert(&args[3]);
+        // Check the length of the destination's key before saving either set.
         draft.check(&args[2], 0)?;
         draft.save_and_notify("srem", source)?;
         draft.save_and_notify("sadd", destination)?;
@@ -121,6 +127,7 @@ fn spop(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
     let mut set = draft.open::<Set>(&args[1])?;
     let wanted = count.unwrap_or(1).try_into().unwrap_or(i64::MAX);
     let ranks = random::ranks(draft, set.len(), wanted)?;
+    // The ranks ascend. Group consecutive ones, so that each group is read and removed at once.
     let runs = ranks.as_slice().chunk_by(|rank, next| rank + 1 == *next);
     let runs = runs.map(|run| run[0]..run[0] + run.len());
     let reply = {
@@ -195,7 +202,8 @@ fn open_all(draft: &mut Draft<'_>, keys: &[Bytes]) -> Result<Vec<OpenCollection<
     for key in keys.iter().filter(|key| seen.insert(*key)) {
         let mut set = draft.open_to_read::<Set>(key)?;
         draft.spend(set.lookup_cost())?;
-        // Earlier releases stored integers as text, which is slow to search.
+        // Before format 7, sets stored integers as text, which is slow to search. Convert this
+        // copy, which does not change the stored set.
         set.use_integers();
         sets.push(set);
     }
@@ -263,7 +271,8 @@ fn difference<'s>(
     first: &'s Set,
     others: &'s [OpenCollection<Set>],
 ) -> Result<Members<'s>, Reply> {
-    // Collect the members of much smaller sets, and probe the others for each member.
+    // Collect the members of much smaller sets up front, which is cheaper than searching those sets
+    // for every member of `first`. Each member of `first` is compared with the larger sets.
     let (small, large): (Vec<&Set>, Vec<&Set>) =
         others.iter().map(|set| &**set).partition(|set| set.len() < first.len() / 8);
     let mut excluded = BTreeSet::new();
@@ -279,6 +288,7 @@ fn difference<'s>(
             members.push(member);
         }
     }
+    // Return a small result in the order that Redis would, because programs rely on it.
     Set::sort_like_packed(&mut members);
     Ok(members)
 }
@@ -317,6 +327,7 @@ fn sintercard(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
     let mut count = 0;
     visit_common(draft, &sets, |_| {
         count += 1;
+        // A limit of 0 means no limit, and never matches because `count` is at least 1.
         count != limit
     })?;
     Ok(Reply::count(count))

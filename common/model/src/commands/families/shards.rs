@@ -1,4 +1,5 @@
-//! The internal commands that read and change a cluster's [`Layout`].
+//! The internal commands that read and change a cluster's [`Layout`], which records the shards of
+//! the deployment and the hash slots that each one owns.
 //!
 //! | command | reply |
 //! | --- | --- |
@@ -8,16 +9,18 @@
 //! | `shards.next TICKET ANSWER` | a ticket, a target, a [message] and its data, or nil |
 //! | `shards.receive MESSAGE DATA` | the target's [`Answer`] as JSON |
 //!
-//! `shards.set` with an empty `LAYOUT` removes the layout. A
+//! `TOKEN` identifies the revision of the layout that the caller has read, so `shards.set` is a
+//! compare-and-set. An empty `LAYOUT` removes the layout. A
 //! [`Branch`](crate::transaction::ReplyShape::Branch) transaction that contains `shards.span` may
 //! access keys in any of the shard's slots. The store's own tools use this to copy many keys at
 //! once.
 //!
-//! During a slot move, a load balancer of the source shard relays the messages. It fetches a
-//! message from the source's leader with `shards.next`, and delivers it to the target with
-//! `shards.receive`. Its next `shards.next` passes the target's reply back, together with the
-//! *ticket* that identifies the message. A leader with a move in progress intercepts `shards.next`,
-//! so the implementation in this module only ever replies with nil.
+//! During a slot move, the *source* shard sends slots and their items to the *target* shard. A load
+//! balancer of the source shard relays the messages. It fetches a message from the source's leader
+//! with `shards.next`, and delivers it to the target with `shards.receive`. Its next `shards.next`
+//! passes the target's reply back, together with the *ticket* that identifies the message. A leader
+//! with a move in progress intercepts `shards.next`, so the implementation in this module only ever
+//! replies with nil.
 //!
 //! [message]: crate::shards::messages
 
@@ -94,6 +97,9 @@ fn set(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
     Ok(Reply::OK)
 }
 
+/// Counts the cluster's items, and looks for data that prevents it from becoming a shard. An
+/// [unacknowledged pop](super::unacked) counts as an item, because requeuing it could recreate its
+/// key.
 fn contents(draft: &mut Draft<'_>) -> Contents {
     let mut items = Vec::from_iter(draft.databases_in_use().map(|db| (db, draft.size(db).items)));
     if let Ok(unacked) = draft.within(CHANNELS_DB, |draft| draft.open::<Hash>(&UNACKED)) {

@@ -18,6 +18,9 @@
 //! because their nodes send the settlements there. The old shard no longer owns the key, so
 //! requeuing such a pop only [marks](UnackedPop::is_requeued) it. The old shard's leader sends the
 //! marked pops and those in doubt to the new owner, which [adopts](adopt) them.
+//!
+//! The *client's node* is the process that serves the client's connection. The copies are stored in
+//! [`CHANNELS_DB`], an internal database that clients cannot select.
 
 use std::cmp::Reverse;
 use std::ops::Range;
@@ -71,7 +74,7 @@ fn settle(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
 }
 
 /// Returns the tags of the pops in doubt whose keys match the optional pattern and are accessible
-/// to the client.
+/// to the client. A client that is limited to a key prefix sees only the keys that start with it.
 fn matching_tags(draft: &mut Draft<'_>, args: &[Bytes]) -> Result<Vec<u64>, Reply> {
     let pattern = match &args[2..] {
         [] => &b"*"[..],
@@ -210,7 +213,8 @@ impl Origin {
 pub struct UnackedPop<'a> {
     /// The pop's delivery tag.
     pub tag: u64,
-    /// The index of the last log entry before the pop.
+    /// The index of the last log entry before the pop, or before its adoption from another shard.
+    /// It orders the pops.
     pub revision: u64,
     /// When the pop ran, in Unix milliseconds.
     pub popped_ms: u64,
@@ -407,6 +411,7 @@ pub(super) fn adopt(draft: &mut Draft<'_>, mut data: &[u8], seen: &Bytes) -> Res
             Some(Ok(())) => {}
             Some(Err(error)) if error != WRONG_TYPE => return Err(error),
             Some(Err(_)) | None => {
+                // The other shard's log index means nothing here, so replace it.
                 let kept = UnackedPop { revision: draft.revision(), is_requeued: false, ..pop };
                 unacked.insert(&pop.tag.to_be_bytes(), &kept.encode());
             }
@@ -434,6 +439,7 @@ fn requeue(draft: &mut Draft<'_>, pop: &UnackedPop<'_>) -> Result<(), Reply> {
     } else {
         let mut list = draft.open::<List>(&key)?;
         let is_left = pop.origin == Origin::Left;
+        // Push the element that was popped last first, to restore the original order.
         parts.reverse();
         list.push(if is_left { End::Left } else { End::Right }, &parts);
         draft.save_and_notify(if is_left { "lpush" } else { "rpush" }, list)?;
@@ -444,7 +450,8 @@ fn requeue(draft: &mut Draft<'_>, pop: &UnackedPop<'_>) -> Result<(), Reply> {
     Ok(())
 }
 
-/// Returns the tags of the pops that satisfy `is_wanted`.
+/// Returns the tags of the pops that satisfy `is_wanted`. The predicate adds the cost of its own
+/// work to its second argument, which is then charged to the transaction's budget.
 fn tags_where(
     draft: &mut Draft<'_>,
     is_wanted: impl Fn(&UnackedPop<'_>, &mut usize) -> bool,

@@ -1,9 +1,13 @@
-//! Converts the item [records](crate::shards::records) that a source sends into effects on the
-//! target.
+//! Converts the item [records](crate::shards::records) that the source of a slot move sends into
+//! *effects*, the changes that the target shard logs.
 //!
 //! A tree (a large collection or a chunked string) that arrives in several pieces is assembled
 //! under the internal key [`STAGED`], and moves to its real key with the last piece. Database 0
 //! therefore never holds a partial tree.
+//!
+//! Each piece has *splices*, which replace ranges of the tree's entries. They apply to a *base*: an
+//! empty tree, the version of the tree that the source sent earlier, or the result of the previous
+//! piece.
 
 use bytes::Bytes;
 use collections::Splices;
@@ -54,6 +58,7 @@ pub(super) fn store(
             }
             Content::Tree(_, piece) => {
                 outdated.push(key.to_vec());
+                // Drop any staged tree, so that `has_base` also rejects the remaining pieces.
                 if !piece.is_last {
                     unstage(draft);
                 }
@@ -63,6 +68,8 @@ pub(super) fn store(
     Ok(outdated)
 }
 
+/// Stores `middle` as the item's entire value, with a new CAS token. A `Put` is a diff against the
+/// old value, and this one retains nothing of it.
 fn put(draft: &mut Draft<'_>, (db, key): (Db, &[u8]), head: Head, middle: &[u8]) {
     let Head { item_type, flags, deadline_ms } = head;
     let (token, further) = (draft.token_after(0), Hunks::NONE);
@@ -75,12 +82,15 @@ fn has_base(draft: &mut Draft<'_>, key: &[u8], piece: &Piece<'_>) -> bool {
     if !piece.is_first {
         return draft.within(CHANNELS_DB, |draft| draft.contains(&STAGED));
     }
+    // The totals include a checksum, so they identify the version of the tree.
     piece.base.is_none_or(|base| {
         let tree = draft.peek(&Bytes::copy_from_slice(key)).and_then(|item| item.tree);
         tree.is_some_and(|tree| tree.tree().totals() == base)
     })
 }
 
+/// Applies `piece` to its base. The result goes to `key` if this is the last piece, and to
+/// [`STAGED`] otherwise.
 fn add_piece(draft: &mut Draft<'_>, key: &[u8], head: Head, piece: &Piece<'_>) {
     let (own, staged) = ((0, key), (CHANNELS_DB, &STAGED[..]));
     let origin = if piece.is_first { piece.base.map(|_| own) } else { Some(staged) };
@@ -88,6 +98,9 @@ fn add_piece(draft: &mut Draft<'_>, key: &[u8], head: Head, piece: &Piece<'_>) {
     let base = match origin {
         None => Base::Empty,
         Some(origin) if origin == place => Base::Own,
+        // The base is under another key. `Hold` captures that tree, and `Held(0)` refers to the
+        // first hold of these effects. There is no other, because a tree with several pieces has
+        // its messages to itself.
         Some((db, key)) => {
             draft.push_effect(Effect { db, key, edit: Edit::Hold });
             Base::Held(0)
@@ -107,6 +120,7 @@ fn splice(
     tree_bytes: usize,
 ) {
     let token = draft.token_after(0);
+    // `is_last` refers to this transaction's effects on the key, not to the pieces of the tree.
     let spliced =
         Spliced { deadline_ms, item_type, flags, token, base, is_last: true, tree_bytes, splices };
     draft.push_effect(Effect { db, key, edit: Edit::Splice(spliced) });

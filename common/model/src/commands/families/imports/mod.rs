@@ -1,9 +1,25 @@
 //! The target's side of a slot move, which handles the source's
 //! [messages](crate::shards::messages).
 //!
+//! The *source* is the shard that gives hash slots away, and the *target* imports them. A move may
+//! take several *attempts*, each identified by an *epoch* that is higher than that of any earlier
+//! one. A *grant* is the record in a shard's [`Layout`] that a shard owns some slots as of an
+//! epoch. The grant with the highest epoch wins.
+//!
+//! The source repeats each message until it gets a reply, so every handler must tolerate
+//! duplicates. A successful attempt has these steps:
+//!
+//! 1. `Begin` checks that the target can take the slots, and records the import as `Copying`.
+//! 2. Numbered `Copy` messages store the items, which clients cannot see yet. The final one, sent
+//!    while the source's writes are paused, makes the import `Prepared`.
+//! 3. The source logs the *handover*, which commits the attempt. Its `Activate` then makes the
+//!    target grant itself the slots at the attempt's epoch, and the import becomes `Serving`.
+//! 4. `Pops` messages transfer the [unacknowledged pops](super::unacked) of the slots.
+//! 5. `End` removes the import. If the attempt did not reach `Serving`, its items are deleted.
+//!
 //! The layout, which is a setting, records only the stage of an import. The state that changes with
-//! every message is stored as items in [`CHANNELS_DB`], so that the settings change only a few
-//! times per move.
+//! every message is stored as items in the internal database [`CHANNELS_DB`], so that the settings
+//! change only a few times per move.
 
 mod items;
 
@@ -29,11 +45,12 @@ static PROGRESS: Bytes = Bytes::from_static(b"import-progress");
 /// has taken over. It keeps a repeated message from requeuing a pop twice.
 static ADOPTED: Bytes = Bytes::from_static(b"import-pops");
 
-/// The maximum number of CAS tokens that one transaction skips.
+/// The maximum number of CAS tokens that one transaction skips. Effects store tokens as `u32`
+/// offsets, and the rest of that range is left for the items that the transaction stores.
 const MAX_SKIPPED_TOKENS: u32 = u32::MAX / 2;
 
-/// The sequence number of the last stored `Copy` message, and the keys that were reported as
-/// outdated in the reply. A duplicate of that message gets the same reply.
+/// The sequence number of the last stored `Copy` message, and the keys that the reply asked the
+/// source to send again in full. A duplicate of that message gets the same reply.
 #[derive(Default, Serialize, Deserialize)]
 struct Progress {
     number: u64,
@@ -59,6 +76,8 @@ pub(super) fn receive(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
     Ok(Reply::bulk(serde_json::to_string(&answer).expect("an answer serializes to JSON")))
 }
 
+/// Asks the source to repeat the message later. In `why`, as in the reasons for a refusal, "it" is
+/// the target.
 fn later(why: &str) -> Answer {
     Answer::Later(why.to_owned())
 }
@@ -76,6 +95,8 @@ impl Target<'_, '_> {
         let Message { from, generation, .. } = *self.message;
         match self.layout.member(from) {
             None => return Ok(later("it does not know the source shard yet")),
+            // A shard's generation increases when it is readmitted, replaced or removed, so this
+            // message comes from a cluster that no longer acts as the source.
             Some(source) if source.generation > generation => {
                 return Ok(Answer::Refused("the source shard has been replaced".to_owned()));
             }
@@ -88,6 +109,8 @@ impl Target<'_, '_> {
             Body::Begin { slots, bytes, requirements, .. } => {
                 self.begin(slots, *bytes, requirements)
             }
+            // The source converts the items' deadlines with the clock offset from the reply to
+            // `Begin`. If the offset has changed since, the items would expire at the wrong time.
             Body::Copy { offset_ms, .. } if *offset_ms != self.offset_ms() => Ok(self.restart()),
             Body::Copy { number, last_token, is_final, .. } => {
                 self.copy(*number, *last_token, *is_final, data)
@@ -98,6 +121,7 @@ impl Target<'_, '_> {
             Body::Pops if self.stage() == Some(ImportStage::Serving) => {
                 unacked::adopt(self.draft, data, &ADOPTED).map(|()| Answer::Done)
             }
+            // This shard does not know the attempt as activated, so the source keeps the pops.
             Body::Pops => Ok(Answer::Declined),
             Body::End { awaits_standbys } => Ok(self.end(*awaits_standbys)),
         }
@@ -121,8 +145,9 @@ impl Target<'_, '_> {
         self.draft.now_ms().cast_unsigned()
     }
 
-    /// Returns this shard's replicated clock minus Unix time.
+    /// Returns this shard's replicated clock, on which deadlines are stored, minus Unix time.
     fn offset_ms(&self) -> u64 {
+        // `deadline_after(t)` is `t + 1 + offset`.
         self.draft.deadline_after(0) - 1
     }
 
@@ -131,10 +156,13 @@ impl Target<'_, '_> {
         self.layout.moves.last_epoch.max(self.layout.slots.last_epoch())
     }
 
+    /// Asks the source to begin a new attempt with a higher epoch.
     fn restart(&self) -> Answer {
         Answer::Restart(self.last_epoch())
     }
 
+    /// Handles `Begin`. `bytes` is the estimated size of the items, and `requirements` has hashes
+    /// of the source's users, item size limit and functions, which must equal this shard's.
     fn begin(
         &mut self,
         slots: &Slots,
@@ -144,6 +172,7 @@ impl Target<'_, '_> {
         let Message { from, generation, epoch, .. } = *self.message;
         let ready = Answer::Ready { offset_ms: self.offset_ms(), unix_ms: self.unix_ms() };
         if self.import().is_some() {
+            // The message is a duplicate.
             return Ok(ready);
         }
         if self.layout.moves.import.as_ref().is_some_and(|it| it.from != from) {
@@ -156,13 +185,18 @@ impl Target<'_, '_> {
             return Ok(Answer::Refused(why));
         }
 
-        // The source has logged this attempt, so it can no longer hand over an earlier one. Any
-        // earlier import can therefore be discarded.
+        // Any import that is still recorded is an earlier attempt of the same source. The source
+        // logs a new attempt before it sends `Begin`, and from then on never commits an earlier
+        // one, so that import can be ended.
         let moves = &mut self.layout.moves;
         moves.end_import();
         if moves.export.as_ref().is_some_and(|export| export.transfer.slots.overlaps(slots)) {
             return Ok(later("it is completing an earlier move of these slots"));
         }
+
+        // Stale items must not mix with the imported ones. Schedule those that a restore has left
+        // in these slots (`kept`) for deletion, and wait until the leader has deleted all items
+        // that are so scheduled (`leftovers`).
         moves.discard(&(&moves.kept & slots));
         if !moves.leftovers.is_empty() {
             return Ok(later("it is deleting the keys of an earlier move"));
@@ -201,6 +235,8 @@ impl Target<'_, '_> {
             .then(|| format!("the two shards differ in {differing}: configure both alike")))
     }
 
+    /// Handles the `Copy` with sequence number `number`, whose items are in `data`. `last_token` is
+    /// the last CAS token that the source has issued.
     fn copy(
         &mut self,
         number: u64,
@@ -220,7 +256,10 @@ impl Target<'_, '_> {
             return Ok(self.restart());
         }
 
-        // A token that a client has received from the source must not match any item here.
+        // A CAS token that a client has received from the source must not match any item here, so
+        // skip past the source's tokens. A large gap takes several repetitions of the message. The
+        // counter advances only when an item is stored, which is why the unchanged progress is
+        // saved in that case.
         let behind = last_token.saturating_sub(self.draft.last_token());
         self.draft.token_after(behind.min(MAX_SKIPPED_TOKENS.into()) as u32);
         if behind > MAX_SKIPPED_TOKENS.into() {
@@ -229,6 +268,7 @@ impl Target<'_, '_> {
         if let Some(why) = capacity_error(self.draft, data.len() as u64) {
             return Ok(Answer::Refused(why));
         }
+        // Let the memory and disk limits reject these effects, as they would a client's write.
         self.draft.needs_memory = true;
         progress = Progress { number, outdated: items::store(self.draft, &import.slots, data)? };
         self.save(&progress)?;
@@ -236,20 +276,26 @@ impl Target<'_, '_> {
         Ok(Answer::Copied { outdated: progress.outdated })
     }
 
+    /// Handles `Activate`. `number` is the sequence number of the source's last `Copy`, and
+    /// `unix_ms` is the source's time after the handover.
     fn activate(&mut self, slots: &Slots, number: u64, unix_ms: u64) -> Answer {
         let Message { from, epoch, .. } = *self.message;
         if self.stage() == Some(ImportStage::Prepared) && self.progress().number == number {
+            // Wait for this clock to catch up, or keys that expired on the source could reappear.
             if self.unix_ms() < unix_ms {
                 return later("its clock is behind");
             }
             self.set_stage(ImportStage::Serving);
+            // `revision() + 1` is the index of this transaction's own log entry.
             self.layout.acquire(slots, epoch, self.draft.revision() + 1);
             self.layout.moves.moved_at_ms = self.unix_ms();
             return Answer::Done;
         }
         // The message is a duplicate if any of the slots already has a grant from this attempt or a
-        // later one. Two kinds of grant do not count: one to the source at `epoch + 1`, with which
-        // the source takes the slots back, and one for a slot whose items this shard is missing.
+        // later one, because the slots may have moved on since. Two kinds of grant do not count:
+        // one to the source at `epoch + 1`, with which the source takes the slots back after
+        // `Declined`, and one for a slot whose items this shard is missing after a restore or
+        // replacement.
         let is_returned = |it: &Grant| (it.shard, it.epoch) == (from, epoch + 1);
         let passed_on = self.layout.slots.slots_where(|it| it.epoch >= epoch && !is_returned(it));
         if slots.overlaps(&(&passed_on - &self.layout.moves.missing)) {
@@ -258,17 +304,22 @@ impl Target<'_, '_> {
 
         // The source handed the slots over only after the import was prepared. Since then, either
         // this shard has been restored, recovered or replaced, or it has ended the import because
-        // the source was being readmitted. Decline, so that the source takes the slots back.
+        // the source was being readmitted (put back into service after a restore or recovery).
+        // Decline, so that the source takes the slots back.
         if self.import().is_some() {
             self.layout.moves.end_import();
         }
         Answer::Declined
     }
 
+    /// Handles `End`. With `awaits_standbys`, the reply is `Later` until this shard's standby
+    /// servers have the log entry that activated the slots. The source keeps its copy of the items
+    /// until then.
     fn end(&mut self, awaits_standbys: bool) -> Answer {
         let is_unknown_to_standbys = |import: &Import| {
             let (acquired, index) =
                 (&self.layout.moves.acquired, self.draft.facts().standbys_index);
+            // All slots of an import are activated by one entry, so it is enough to check one.
             let slot = import.slots.ranges().first().map(|range| range.first);
             slot.zip(index).is_some_and(|(slot, index)| acquired.is_after(slot, index))
         };
@@ -311,6 +362,7 @@ impl Target<'_, '_> {
 fn capacity_error(draft: &Draft<'_>, bytes: u64) -> Option<String> {
     let facts = draft.facts();
     let [has_limit, evicts] = [facts.memory_limit_bytes > 0, facts.policy.evicts()];
+    // A memory limit with eviction is no obstacle, because the shard can make space.
     let limits = [
         ("under its memory limit", (has_limit && !evicts).then_some(facts.memory_limit_bytes)),
         (
