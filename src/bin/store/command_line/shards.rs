@@ -1,4 +1,9 @@
 //! The options of `store shards`.
+//!
+//! A sharded *deployment* consists of several clusters, its *shards*. Each key belongs to one of
+//! 16,384 hash *slots*, and each slot to one shard. A shard that was restored or recovered refuses
+//! to serve until it is *readmitted*, because the original cluster might still serve the same
+//! slots.
 
 use std::time::Duration;
 

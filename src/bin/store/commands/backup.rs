@@ -1,4 +1,9 @@
 //! `store backup`: writes a snapshot of the cluster's data at a single log index to a file.
+//!
+//! Without `--from`, the backup is fetched from a running server that is chosen from the cluster's
+//! status. A sharded deployment gets one file per shard, each at that shard's own log index.
+//! `--from` instead names a server's address or directory or, with `--rdb`, a backup to convert to
+//! RDB, the snapshot format of Redis.
 
 use std::io::{self, BufWriter, IsTerminal, Write};
 use std::net::SocketAddr;
@@ -29,7 +34,8 @@ use crate::command_line::BackupArgs;
 
 /// The source of a backup.
 enum Source {
-    /// Running servers, in order of preference.
+    /// The peer addresses of running servers, in order of preference, and the path of the cluster
+    /// key that authenticates the request.
     Running { peers: Vec<SocketAddr>, key: PathBuf },
     /// The files of a stopped server, up to the log entry `last`.
     Stopped { files: ServerFiles, last: u64 },
@@ -107,7 +113,9 @@ fn shard_status(shard: &ShardStatus) -> CommandResult<Status> {
     }
 }
 
-/// Writes one backup to `file`, or to standard output, and reports the result.
+/// Writes one backup to `file`, or to standard output, and reports the result. `choose_source` is
+/// called only after `file` has been checked, so an existing file is reported before any problem
+/// with the source.
 fn back_up(
     args: &BackupArgs,
     file: &Path,
@@ -204,7 +212,8 @@ fn cluster_status(args: &BackupArgs) -> CommandResult<Status> {
         Ok(status) => return Ok(status),
         Err(why) => why,
     };
-    // Only a load balancer's status lists the shards.
+    // Only a load balancer's status lists the shards, so try those of the *further shards*: the
+    // ones that `store up --shards` has created inside this data directory.
     let from_shard = |dir: DataDir| Cluster::from_data_dir(&dir).ok()?.status().ok();
     let data_dir = cluster.data_dir();
     let status = match data_dir.further_shards().next() {
@@ -212,7 +221,8 @@ fn cluster_status(args: &BackupArgs) -> CommandResult<Status> {
         None => cluster.status_from_servers()?,
     };
     match status {
-        // A backup of this shard must not be mistaken for one of the entire deployment.
+        // This status is from a server of a shard, and does not list the other shards. Fail, so
+        // that a backup of this shard is not mistaken for one of the entire deployment.
         Some(status) if status.is_shard && status.shards.is_empty() => {
             Err(Failure::unreachable(format!(
                 "{why}. The cluster is a shard, and only a load balancer can list the other \
@@ -368,6 +378,8 @@ fn write_rdb(
     out: &mut dyn Write,
 ) -> CommandResult<RdbInfo> {
     let mut outline = items.outline(format).map_err(|error| Failure::refused(error.to_string()))?;
+    // Record where the file came from, so that a store can tell its own RDB files from foreign
+    // ones.
     if let Some(cluster) = about.cluster {
         rdb::Origin { cluster, index: about.index }.add_to(&mut outline);
     }

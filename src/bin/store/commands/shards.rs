@@ -1,4 +1,9 @@
-//! `store shards`: manages a sharded deployment.
+//! `store shards`: manages a sharded *deployment*, which is a set of clusters (its *shards*) that
+//! divide the hash slots among them.
+//!
+//! A subcommand that moves slots describes the desired distribution as a [`Goal`]. To *reach* the
+//! goal is to plan the moves, start them and wait for them to finish. A [`Target`] is a cluster
+//! that is or will become a shard, identified by the client addresses of its load balancers.
 
 use std::time::Duration;
 
@@ -54,6 +59,8 @@ fn form(data_dir: &DataDir, args: &FormArgs) -> CommandResult {
         ..Request::default()
     };
     let status = shards::form(data_dir, &targets, request, args.wait)?;
+    // Unlike `Goal::Even`, this moves slots only if a shard has none, or if an earlier move is
+    // unfinished or has failed. Repeating `form` thus keeps a distribution that an operator chose.
     let goal = args.balance.then_some(Goal::NoEmptyShard);
     reach_and_print(&Deployment::of(&status, &targets[0].clients), goal.as_ref())
 }
@@ -63,7 +70,8 @@ fn add(cluster: &Cluster, args: &AddShardsArgs) -> CommandResult {
     let status = query::status(&clients).map_err(Failure::unreachable)?;
     let deployment = Deployment::of(&status, &clients);
 
-    // Skip the hosts that are already shards, as they may be if an earlier run was interrupted.
+    // Skip the hosts that are already shards, as they may be if an earlier run was interrupted. A
+    // shard is recognized by its cluster id or by a load balancer's address.
     let mut added = named_targets(&args.hosts, args.wait)?;
     added.retain(|target| {
         let id =
@@ -79,6 +87,8 @@ fn add(cluster: &Cluster, args: &AddShardsArgs) -> CommandResult {
     reach_and_print(&Deployment::of(&status, &targets[0].clients), Some(&Goal::Even))
 }
 
+/// Moves all slots of the chosen shards to the others, and then removes those shards from the
+/// deployment. Their nodes keep running until the operator stops them.
 fn remove(cluster: &ClusterArgs, args: &RemoveShardsArgs) -> CommandResult {
     let mut deployment = find_deployment(cluster)?;
     args.shards.iter().try_for_each(|id| require_shard(&deployment, *id))?;
@@ -93,8 +103,8 @@ fn remove(cluster: &ClusterArgs, args: &RemoveShardsArgs) -> CommandResult {
         return Err(Failure::refused("cannot remove all shards: at least one shard must stay"));
     }
 
-    // With `store up --shards`, the other shards' data directories are inside that of the first
-    // shard, so the first shard cannot be removed.
+    // With `store up --shards`, the data directories of the other shards (the *further shards*) are
+    // inside that of the first shard, so the first shard cannot be removed while there are any.
     let data_dir = DataDir::at(cluster.data_dir.dir())?;
     let shard_in =
         |dir: &DataDir| deployment.shard_at(&Cluster::from_data_dir(dir).ok()?.clients().ok()?);
@@ -117,6 +127,7 @@ fn remove(cluster: &ClusterArgs, args: &RemoveShardsArgs) -> CommandResult {
         deployment.remove(id)?;
         let advice = match local.iter().find(|(shard, _)| *shard == Some(id)) {
             Some((_, dir)) => {
+                // Keep `store up` from starting this shard again.
                 dir.mark_shard_as_removed()?;
                 format!("run `store down --dir {}`, and delete that directory", dir.dir().display())
             }
@@ -201,6 +212,8 @@ pub(super) fn reach_and_print(deployment: &Deployment, goal: Option<&Goal>) -> C
     print_deployment(deployment, has_moved)
 }
 
+/// Prints the shards and advice on what to do next. `has_moved` is whether this command has moved
+/// slots, which makes earlier backups outdated.
 fn print_deployment(deployment: &Deployment, has_moved: bool) -> CommandResult {
     let shards = deployment.settled_status()?.shards;
     say!("{}", output::shards::render(&shards).trim_end());

@@ -14,12 +14,13 @@ use model::operation::{CACHED_SCRIPT, SCRIPTS_DB, pack_any_key};
 
 use crate::keystore::items::{Garbage, ItemRef};
 
-/// The maximum number of cached scripts, which is the same as in Valkey. The newest script is kept
-/// even if it exceeds the size limit.
+/// The maximum number of cached scripts, which is the same as in Valkey.
 const MAX_SCRIPTS: usize = 500;
+/// The maximum memory of all cached scripts. The most recently used script is kept even if it alone
+/// exceeds this limit.
 const MAX_BYTES: u64 = 8 * 1024 * 1024;
 
-/// The maximum number of scripts that one entry evicts.
+/// The maximum number of scripts that one log entry evicts.
 const MAX_EVICTED_PER_ENTRY: usize = 1024;
 
 #[derive(Default)]
@@ -29,7 +30,10 @@ pub(crate) struct ScriptCache {
     order: Mutex<Order>,
     scripts: usize,
     pub(crate) bytes: u64,
-    /// Whether an eviction has been proposed but not yet applied.
+    /// Whether an eviction has been proposed but not yet applied. Its victims still count toward
+    /// the limits, so this flag keeps the leader from choosing them again. It is set by
+    /// `choose_victims`, and cleared when the eviction is applied or its log entry may have been
+    /// lost.
     pub(crate) is_evicting: bool,
 }
 
@@ -82,7 +86,9 @@ impl ScriptCache {
         self.order.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Updates the cache for a script that was stored in the table.
+    /// Updates the cache for a script that was stored in the table. A cached script that `SCRIPT
+    /// LOAD` stores again lacks the flag [`CACHED_SCRIPT`], so it leaves the cache and is never
+    /// evicted.
     #[cold]
     pub(crate) fn stored(&mut self, script: ItemRef<'_>) {
         self.removed(script);
@@ -101,12 +107,16 @@ impl ScriptCache {
         self.bytes -= bytes;
     }
 
+    /// Empties the cache. If there are many scripts, `garbage` frees their entries in the
+    /// background.
     pub(crate) fn clear(&mut self, garbage: &mut Garbage) {
         let Order { by_sha, by_use } = std::mem::take(&mut *self.order());
+        // Both collections have one entry per script, so each pair counts as one unit of work.
         garbage.add(by_sha.into_iter().zip(by_use), 1);
         (self.scripts, self.bytes) = (0, 0);
     }
 
+    /// Takes over the scripts of `other`, which was built from another part of the same checkpoint.
     pub(crate) fn merge(&mut self, other: &ScriptCache) {
         self.order().by_sha.append(&mut other.order().by_sha);
         self.order().by_use.append(&mut other.order().by_use);

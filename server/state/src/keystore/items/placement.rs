@@ -7,7 +7,8 @@
 //! | shard | 32,768 | a small hash table, and one step of a scan or a sweep |
 //!
 //! Each partition consists of consecutive groups, and each group of consecutive shards. These
-//! shards are unrelated to the shards of a [sharded deployment](model::shards).
+//! shards are unrelated to the shards of a [sharded deployment](model::shards). A *scan* lists
+//! keys, as `SCAN` does, and the *sweep* frees expired and flushed items in the background.
 //!
 //! All databases share the table. The same key falls into a different group in each database
 //! ([`hash_in_db`]), so the items within a shard can be distinguished by key alone.
@@ -29,7 +30,8 @@ pub(crate) const SHARDS_PER_PARTITION: usize = SHARDS / PARTITIONS;
 const _: () = assert!(ALL_DATABASES as usize <= GROUPS, "a key needs a group for each database");
 
 /// The position of the group number within a hash. A shard's hash table uses the lowest bits and
-/// the top seven bits, so the group and shard numbers are taken from the bits in between.
+/// the top seven bits (57 to 63), so the group and shard numbers are taken from the bits just below
+/// 57.
 const GROUP_SHIFT: u32 = 57 - GROUP_BITS;
 
 /// Turns a key's hash into its hash in `database`. Only the bits that select the group differ

@@ -1,4 +1,6 @@
-//! The *shards* of one [partition](super::partition): small hash tables that map keys to slots.
+//! The *shards* of one [partition](super::partition): small hash tables that map each key to the
+//! slot in the [slabs](super::slabs) that holds its item. They are unrelated to the shards and hash
+//! slots of a sharded deployment.
 //!
 //! Shards are allocated on first use, and are copied on write. They are stored in one array per
 //! [group](super::placement), so that the cost of cloning or listing them depends only on the
@@ -31,6 +33,9 @@ impl Shards {
         Arc::make_mut(self.entry(number).get_or_insert_default())
     }
 
+    /// Returns a shard's place in its group, so that the caller can install, replace or take the
+    /// shard. Unlike [`Shards::get_mut`], this allocates or copies only the group's array, not the
+    /// shard.
     #[inline(always)]
     pub(super) fn entry(&mut self, number: usize) -> &mut Shard {
         let group = self.groups[number / SHARDS_PER_GROUP].get_or_insert_default();

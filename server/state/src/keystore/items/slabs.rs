@@ -1,8 +1,10 @@
 //! Storage for the items of one [partition](super::partition) of the table. Small items are packed
-//! into *slabs*, with one slab per size class.
+//! into *slabs*. An item's size is rounded up to a *size class*, and each class in use has its own
+//! slab, or several if it has more than [`MAX_SLOTS`] items.
 //!
-//! A slab stores slots of equal size in full pages and one partial page, its tail. Removing an item
-//! moves the slab's last item into the hole, which changes that item's [`Handle`]:
+//! A slab stores each item in a *slot* (unrelated to a hash slot). Its slots have equal size, and
+//! lie in full pages followed by the *tail*, a last page that may be partly filled. Removing an
+//! item moves the slab's last item into the hole, which changes that item's [`Handle`]:
 //!
 //! ```text
 //! before removing b   page 0: [a][b][c][d]   tail: [e][f]
@@ -15,8 +17,8 @@
 //! **Invariant.** A slab has no holes, so removals free memory immediately and no compaction is
 //! needed.
 //!
-//! Large items and items with a tree are *boxed*: they have their own allocations, which one
-//! additional slab references.
+//! Large items and items whose value is a tree are *boxed*: they have their own allocations, which
+//! one additional slab references.
 
 use super::item::{Item, NewItem};
 use super::item_ref::ItemRef;
@@ -50,7 +52,9 @@ impl Handle {
         Handle((slab << Handle::POSITION_BITS | position) as u32)
     }
 
-    /// Returns the handle for the same slot in a partition's fresh slabs.
+    /// Returns the handle for the same slot in a partition's *fresh* slabs. A partition has two
+    /// sets of [`Slabs`]: the base, and the fresh set, which takes new items while a snapshot
+    /// shares the base.
     pub(super) fn fresh(self) -> Self {
         Handle(self.0 | Handle::FRESH)
     }
@@ -87,6 +91,7 @@ pub(super) fn fits_in_slab(item: ItemRef<'_>) -> bool {
     needed_bytes(item) <= MAX_SLOT_BYTES
 }
 
+/// Returns the space that an item needs in a slot, including the slot's first byte.
 #[inline]
 fn needed_bytes(item: ItemRef<'_>) -> usize {
     1 + if item.deadline == 0 { 0 } else { size_of::<u32>() } + item.bytes.len()
@@ -96,6 +101,8 @@ fn needed_bytes(item: ItemRef<'_>) -> usize {
 /// rise in steps of 4 up to 128, and then in 16 steps per power of two.
 #[inline]
 const fn class_of(bytes: usize) -> (usize, usize) {
+    // `doublings` is 0 up to 128 bytes, 1 up to 256, 2 up to 512, and so on. The step between slot
+    // sizes doubles with it.
     let doublings = ((bytes - 1) | 127).ilog2() as usize - 6;
     let steps = bytes.div_ceil(4 << doublings);
     (16 * doublings + steps, steps * (4 << doublings))
@@ -118,7 +125,9 @@ fn grow<T>(vec: &mut Vec<T>, more: usize) {
     }
 }
 
-/// Shrinks the vector if a smaller block can hold its elements plus `more` additional ones.
+/// Shrinks the vector if a smaller block can hold its elements plus a margin of a sixteenth and
+/// `more` elements. The margin keeps alternating insertions and removals from reallocating each
+/// time. An empty vector frees all of its memory.
 #[inline]
 fn shrink<T>(vec: &mut Vec<T>, more: usize) {
     let wanted = if vec.is_empty() { 0 } else { vec.len() + vec.len() / 16 + more };
@@ -132,11 +141,14 @@ fn shrink<T>(vec: &mut Vec<T>, more: usize) {
     }
 }
 
-/// The slabs of a partition: one for each size class in use, and one for boxed items.
+/// A set of slabs: those of the size classes in use, and one for boxed items.
 #[derive(Clone)]
 #[repr(C)] // What a read needs comes first, in one cache line.
 pub(super) struct Slabs {
+    /// The number of occupied slots in all slabs, including the boxed items.
     len: usize,
+    /// The slabs of small items, by slab number. [`BOXED`] is never a valid index, so a failed
+    /// lookup means that the handle refers to `boxed`.
     small: Vec<Slab>,
     boxed: Vec<Item>,
     /// For each size class, 1 plus the number of the slab that takes new items, or 0 if the class
@@ -163,13 +175,16 @@ impl Slabs {
         }
     }
 
-    /// Prefetches the pointers that lead to an item into the CPU cache.
+    /// Prefetches the pointers that lead to an item into the CPU cache. The result is meaningless:
+    /// the caller passes it to `black_box`, so that the compiler keeps the reads.
     #[inline]
     pub(super) fn touch_slab(&self, handle: Handle) -> usize {
         self.small.get(handle.slab()).map_or(0, |slab| slab.slot(handle.position()).as_ptr().addr())
     }
 
-    /// Prefetches an item's memory into the CPU cache, without waiting for any of it.
+    /// Prefetches an item's memory into the CPU cache by reading its first, middle and last bytes
+    /// and its usage. None of these reads depends on another, so the CPU can overlap them. The
+    /// result is only for `black_box`, so that the compiler keeps the reads.
     #[inline]
     pub(super) fn touch(&self, handle: Handle) -> u8 {
         let (bytes, usage) = match self.small.get(handle.slab()) {
@@ -220,6 +235,7 @@ impl Slabs {
     fn slab_with_space(&mut self, bytes: usize, slots: usize) -> usize {
         let (class, slot_bytes) = class_of(bytes);
         let has_space = |slab: &Slab| slab.usages.len() + slots <= MAX_SLOTS;
+        // A class without a slab wraps around to an invalid index.
         let current = usize::from(self.numbers[class]).wrapping_sub(1);
         if self.small.get(current).is_some_and(has_space) {
             return current;
@@ -281,11 +297,13 @@ impl Slabs {
     }
 
     /// Reallocates every `shares`-th page, with `share` selecting which ones. Calling this for each
-    /// `share` in `0..shares` reallocates every page once. Returns the number of bytes moved.
+    /// `share` in `0..shares` reallocates every page once, which lets defragmentation work in small
+    /// steps. Handles stay valid. Returns the number of bytes moved.
     pub(super) fn move_pages(&mut self, share: usize, shares: usize) -> usize {
         let mut bytes = 0;
         for (number, slab) in self.small.iter_mut().enumerate() {
             let pages = slab.pages.iter_mut().chain([&mut slab.tail]);
+            // The offset `number` spreads the first pages of the slabs over different shares.
             for page in pages.skip((share + number) % shares).step_by(shares) {
                 bytes += page.len();
                 *page = page.as_slice().to_vec();
@@ -294,9 +312,9 @@ impl Slabs {
         bytes
     }
 
-    /// Combines `pieces` into one set of slabs. Also returns a [`Relocation`] for each piece, which
-    /// maps its old handles to the new ones. Full pages are moved, so only the items in the tails
-    /// are copied.
+    /// Combines `pieces`, which several threads have restored from a checkpoint, into one set of
+    /// slabs. Also returns a [`Relocation`] for each piece, which maps its old handles to the new
+    /// ones. Full pages are moved, so only the items in the tails are copied.
     pub(super) fn join(mut pieces: Vec<Slabs>) -> (Slabs, Vec<Relocation>) {
         // Move all full pages first, because a page cannot follow a partly filled tail.
         let mut joined = Slabs::default();
@@ -367,14 +385,16 @@ impl Relocation {
     }
 }
 
-/// The items of one size class.
+/// Items of one size class.
 #[derive(Clone)]
 struct Slab {
     /// The full pages.
     pages: Vec<Vec<u8>>,
     /// The slots after the full pages. The tail is empty only if the whole slab is.
     tail: Vec<u8>,
-    /// The usage of each slot's item. Reads update it, so it cannot be stored in the pages.
+    /// When and how often each slot's item was used. Reads update this atomically through a shared
+    /// reference, so it cannot be stored in the plain bytes of the pages. There is one element per
+    /// slot, so the length is also the slab's number of items.
     usages: Vec<UsageCell>,
     slot_bytes: u32,
     slots_per_page: u32,
@@ -382,8 +402,9 @@ struct Slab {
 
 impl Slab {
     fn new(slot_bytes: usize) -> Self {
-        // Keep pages small, because a growing tail leaves holes in the allocator's memory. Among
-        // the allocator's block sizes, choose the one that wastes the least.
+        // Keep pages small, because a growing tail leaves holes in the allocator's memory. The
+        // candidates are five consecutive block sizes of the allocator, each of which holds at
+        // least five slots. Choose the one that wastes the least.
         let blocks = [5, 6, 7, 8, 10].map(|steps| steps * slot_bytes.next_power_of_two().max(512));
         let block = blocks.into_iter().min_by_key(|block| block % slot_bytes).unwrap_or(0);
         let (pages, tail, usages) = Default::default();

@@ -1,8 +1,15 @@
 //! The keystore's hash table, which consists of [partitions](super::partition). See
-//! [`placement`](super::placement) for how keys are assigned to them.
+//! [`placement`](super::placement) for how keys are assigned to them. In this file, a *shard* is
+//! one of the small hash tables within a partition, and a *slot* is the memory that holds one item.
 //!
-//! Partitions are reference-counted and shared with frozen keystores, so freezing takes the same
-//! short time for any number of items. All empty partitions share one allocation.
+//! Partitions are reference-counted and shared with *frozen* keystores (copy-on-write snapshots),
+//! so freezing takes the same short time for any number of items. Writes to a frozen partition are
+//! kept separately, and are *merged* into it once the snapshot is dropped. All empty partitions
+//! share one allocation.
+//!
+//! The table also holds items that are no longer *live*, because they have expired or were flushed
+//! or deleted by prefix. The *sweep* visits the shards in the background and removes those items. A
+//! *scan* lists the keys of one database, as `SCAN` does.
 
 use std::hint::black_box;
 
@@ -25,7 +32,8 @@ use super::shard_set::ShardSet;
 use super::slabs::Handle;
 use crate::command::{Action, Command};
 
-/// Each write also [merges](Partition::merge) up to this many slots of its partition.
+/// Each write also [merges](Partition::merge) up to this many slots of its partition. One write
+/// adds at most two slots to merge: that of the new item, and that of the item it replaces.
 const MERGED_PER_WRITE: usize = 2;
 
 /// A key in a database, with its hash.
@@ -151,8 +159,8 @@ impl Table {
         self.partitions[partition_of(place.hash)].at(place.handle)
     }
 
-    /// Returns whether a frozen keystore or a reply would keep the item's memory alive after its
-    /// removal.
+    /// Returns whether a frozen keystore, or a reply that is still being sent, would keep the
+    /// item's memory alive after its removal.
     #[inline]
     pub(crate) fn is_shared(&self, place: ItemLocation) -> bool {
         self.partitions[partition_of(place.hash)].is_shared(place.handle)
@@ -161,7 +169,8 @@ impl Table {
     /// Returns the item's own allocation, if it has one and no frozen keystore shares its slot.
     #[inline]
     pub(crate) fn boxed_mut(&mut self, place: ItemLocation) -> Option<&mut Item> {
-        // The caller may overwrite a flushed item with a live one, which scans must find.
+        // The caller may overwrite a flushed item with a live one. Scans skip the shards of a
+        // flushed database, so mark this shard again.
         self.occupy(self.at(place).database(), table_shard_of(place.hash));
         self.partitions[partition_of(place.hash)].boxed_mut(place.handle)
     }
@@ -238,7 +247,8 @@ impl Table {
         *self.scanned.entry(database) = ShardSet::default();
     }
 
-    /// Returns whether [`Table::next_items_of`] would yield an item with this key, live or not.
+    /// Returns whether [`Table::next_items_of`] would yield an item with this key, live or not. A
+    /// scan that adds the keys of unapplied writes uses this to avoid listing a key twice.
     pub(crate) fn is_scanned(&self, db: Db, key: &[u8]) -> bool {
         let hash = self.hash_in(db, key);
         self.scanned.get(self.databases.id(db)).is_some_and(|it| it.contains(table_shard_of(hash)))
@@ -246,7 +256,8 @@ impl Table {
     }
 
     /// Finds the next shard that may have items, beginning at shard `at`. Returns the number of
-    /// shards passed, and that shard's items. Stops at the end of the table.
+    /// shards passed, including the one found, and that shard's items. The caller adds that number
+    /// to `at` to continue. Stops at the end of the table.
     pub(crate) fn next_items(&self, at: usize) -> (usize, impl Iterator<Item = ItemRef<'_>>) {
         let found = self.occupied.first_from(at);
         (found.map_or(SHARDS, |found| found + 1) - at, self.items_in(found))
@@ -263,6 +274,7 @@ impl Table {
         database: DatabaseId,
         at: usize,
     ) -> (usize, impl Iterator<Item = ItemRef<'_>>) {
+        // XOR with `mask` converts between a position and the shard that it has in `database`.
         let mask = table_shard_of(hash_in_db(0, database));
         let found = self.scanned.get(database).and_then(|it| it.first_masked(at..SHARDS, mask));
         let passed = found.map_or(SHARDS, |found| found + 1) - at;
@@ -297,6 +309,8 @@ impl Table {
         let number = last / SHARDS_PER_PARTITION;
         let shard = last % SHARDS_PER_PARTITION;
         let partition = &mut self.partitions[number];
+        // The removed items may have been the last ones of their databases in this shard, so
+        // recompute which databases' scans must visit it.
         if !dead_hashes.is_empty() {
             self.scanned.values_mut().for_each(|shards| shards.remove(*last));
             partition
@@ -314,7 +328,8 @@ impl Table {
         }
     }
 
-    /// See [`Partition::defragment`].
+    /// Reallocates the memory of shard `at` to reduce fragmentation. See [`Partition::defragment`]
+    /// for `moves` and the returned cost.
     pub(crate) fn defragment(&mut self, at: usize, moves: &mut [u64; 2]) -> usize {
         self.partitions[at / SHARDS_PER_PARTITION].defragment(at % SHARDS_PER_PARTITION, moves)
     }
@@ -369,6 +384,9 @@ pub(crate) struct SweepStep {
 const COLD_TREE_BYTES: usize = 1024 * 1024;
 
 impl Table {
+    /// Prefetches the items with these hashes. Only the first [`PREFETCH_KEYS`] are loaded
+    /// completely. `black_box` keeps the compiler from removing the reads, whose results are
+    /// unused.
     pub(crate) fn prefetch_hashes(&self, hashes: &[u64]) {
         // Prefetching a single item gains nothing.
         if hashes.len() < 2 {
@@ -387,8 +405,13 @@ impl Table {
         black_box(places.fold(0, |all, (hash, handle)| all ^ partition(hash).touch(handle)));
     }
 
-    /// If the first change of `command` is to a large tree, returns that tree and the splices to
-    /// apply to it. A large tree is probably not in the CPU cache, so it is worth prefetching.
+    /// If the first change of `command` is to a value that is stored as a large tree, returns that
+    /// tree and the splices (replacements of runs of entries) to apply to it. `hash` is the hash of
+    /// that change's key. A large tree is probably not in the CPU cache, so it is worth
+    /// prefetching.
+    ///
+    /// Keys are not compared, so the tree may occasionally be another key's. Use it only to
+    /// prefetch.
     #[inline]
     pub(crate) fn cold_change<'a>(
         &self,

@@ -1,4 +1,12 @@
-//! The keystore's part in moving slots to another shard.
+//! The keystore's part in moving hash slots to another shard of the deployment.
+//!
+//! The source shard first estimates the size of the slots. It then sends their items with an
+//! [`Export`], which works in *rounds*: each round sends the keys that changed since they were last
+//! sent, and continues a scan of the table. Once the slots belong to the target, the source finds
+//! and deletes its own copies of the items, the *leftovers*.
+//!
+//! `SHARDS` and the cursors in this file refer to a different kind of shard: the small hash tables
+//! that make up the keystore's table.
 
 use model::shards::{Slots, slot_of};
 use model::transaction::{Edit, Effect};
@@ -11,8 +19,8 @@ use crate::keystore::items::SHARDS;
 /// [`Keystore::find_leftovers`] stop scanning.
 const MAX_EXAMINED: usize = 8 * 1024;
 
-/// Items of at least this size are too rare to extrapolate from a sample, so an estimate counts
-/// them only once.
+/// Items of at least this size are too rare to extrapolate from a sample, so an estimate adds their
+/// sizes without scaling them up.
 const LARGE_ITEM_BYTES: u64 = 64 * 1024;
 
 impl Keystore {
@@ -36,14 +44,17 @@ impl Keystore {
         Some(data.export.as_mut()?.fill(&data.keyspace, &mut data.sweeper.garbage, out))
     }
 
-    /// Makes the export's next round send `key` in full.
+    /// Makes the export's next round send `key` in full. This is needed when the target was sent
+    /// changes to a version of the value that it does not have.
     pub fn export_again(&mut self, key: &[u8]) {
         if let Some(export) = &mut self.data.export {
             export.resend(key, &mut self.data.sweeper.garbage);
         }
     }
 
-    /// Estimates the memory of the items in `slots`, from a sample and from the longest queues.
+    /// Estimates the memory of the items in `slots`, from a sample of the table and from the
+    /// longest queues (lists, streams and sorted sets), which the keystore tracks. Only database 0
+    /// is divided into slots.
     pub fn estimate_bytes(&self, slots: &Slots) -> u64 {
         let keyspace = &self.data.keyspace;
         let (mut cursor, mut examined) = (0, 0);
@@ -62,13 +73,16 @@ impl Keystore {
         let queues = self.longest_queues().iter().filter(|it| slots.contains(slot_of(&it.key)));
         let queues = queues.filter_map(|it| Some(keyspace.get(0, &it.key)?.memory_bytes()));
         let queue_bytes = queues.filter(|bytes| *bytes >= LARGE_ITEM_BYTES).sum();
+        // Scale the small items up from the sampled part of the table to all of it. The sample and
+        // the queues may include the same large items, so use the larger sum instead of both.
         let estimate = small_bytes * SHARDS as u64 / cursor as u64 + large_bytes.max(queue_bytes);
         estimate.min(self.size(0).bytes)
     }
 
     /// Scans a part of the table, and appends an encoded removal to `changes` for each item that is
-    /// in one of `slots` and whose slot this shard does not hold. `cursor` is 0 for the first call.
-    /// Returns the next cursor, or `None` at the end of the table.
+    /// in one of `slots` and whose slot this shard does not [hold](model::shards::Layout::holds).
+    /// `cursor` is 0 for the first call. Returns the next cursor, or `None` at the end of the
+    /// table.
     pub fn find_leftovers(
         &self,
         slots: &Slots,

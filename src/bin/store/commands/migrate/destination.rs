@@ -12,7 +12,7 @@ use crate::command_line::MigrateArgs;
 /// One cluster to copy into.
 pub(super) struct Destination {
     pub(super) client: client::Cluster,
-    /// The cluster's number and slots, if it is a shard.
+    /// The shard's number and the hash slots that it owns, or `None` if the cluster is not a shard.
     pub(super) shard: Option<(ShardId, Vec<SlotRange>)>,
 }
 
@@ -43,6 +43,8 @@ pub(super) fn all(args: &MigrateArgs) -> CommandResult<Vec<Destination>> {
     if shards.is_empty() {
         return Ok(vec![Destination { client: client::Cluster::new(lbs, options), shard: None }]);
     }
+    // Accept a shard without a leader, because the client retries until its deadline and an
+    // election may finish by then.
     let destinations = shards.into_iter().map(|shard| match shard.state {
         ShardState::Serving | ShardState::NoLeader => Ok(Destination {
             client: client::Cluster::new(shard.hosts, options.clone()).for_bulk_transfer(),

@@ -1,7 +1,10 @@
 //! `store migrate` from a running Redis server or Redis Cluster.
 //!
-//! Each primary of the source is copied separately into each shard with which it has slots in
-//! common.
+//! By default, the keys are copied once. Each primary of the source is copied separately into each
+//! shard of the destination with which it has hash slots in common. With `--follow`, the command
+//! instead keeps replicating the source's writes until the operator switches over, which requires
+//! an unsharded destination. `--check` predicts the result of either mode without changing
+//! anything.
 
 use client::Access;
 use client::transfer::Progress;
@@ -47,10 +50,12 @@ async fn copy_all(
         source.map_err(|error| failure_to_open(url, error.into()))
     };
     let first = open(url).await?;
+    // `--shard` refers to the source: it restricts the copy to the named node of a Redis Cluster.
     let is_whole_cluster = first.is_cluster_node() && !args.shard;
     if let ([to], false) = (destinations, is_whole_cluster) {
         return copy(args, url, first, to).await;
     }
+    // A copy consumes its `Source`, so each pair of a primary and a destination opens its own.
     drop(first);
     let find_primaries = async || match is_whole_cluster {
         true => primaries(url, access).await,
@@ -74,6 +79,8 @@ async fn copy_all(
             failures.extend(copied.await.err());
         }
     }
+    // A key that moved between primaries during the copy may have been missed on both, so check
+    // that the primaries and their slots are still the same.
     if failures.is_empty() && find_primaries().await.ok().as_ref() != Some(&sources) {
         return Err(Failure::refused(
             "the Redis Cluster has moved slots or changed a primary during the copy, so keys may \
@@ -95,6 +102,7 @@ async fn copy(args: &MigrateArgs, url: &Url, source: Source, to: &Destination) -
     if args.check {
         return show_forecast(&check(source, to).await.map_err(|it| failure_to_open(url, it))?);
     }
+    // A shard receives only some of the source's keys, so its progress bar has no known total.
     let progress = Progress::new("migrate", source.keys().filter(|_| to.shard.is_none()));
     let source = source.with_extra_keys(args.extra_keys.unwrap_or_default());
     let copied = source.copy(&to.client, args.keep, progress_callback(&progress)).await;
@@ -102,6 +110,7 @@ async fn copy(args: &MigrateArgs, url: &Url, source: Source, to: &Destination) -
     report_outcome(&copied.map_err(|error| copy_failure(url, error, PARTIAL_COPY_NOTE))?)
 }
 
+/// Reads the source's items and predicts the result of copying them to `to`, without writing any.
 async fn check(source: Source, to: &Destination) -> Result<Forecast, CopyError> {
     let progress = Progress::new("check", source.keys().filter(|_| to.shard.is_none()));
     let forecast = source.check(&to.client, progress_callback(&progress)).await;

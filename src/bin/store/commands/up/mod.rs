@@ -1,4 +1,9 @@
 //! `store up`: starts a complete cluster on this machine with one command.
+//!
+//! A cluster's *nodes* are its servers and load balancers. Normally this command starts each
+//! missing node as a background process, waits for a leader, tests a write, and exits. With
+//! `--foreground` or `--memory-only`, one long-lived process runs or supervises the nodes instead
+//! (see [`Mode`]).
 
 mod demo;
 mod next_steps;
@@ -74,7 +79,8 @@ pub(super) fn start_cluster(
     // Prove that the cluster accepts writes. If it does not, prefer the load balancer's own
     // explanation of why it serves no clients.
     query::block_on(demonstrate(lb, began))?.or_else(|error| {
-        // The test write uses memcached commands, which a shard always refuses.
+        // The test write uses memcached commands, which a shard always refuses, so on a shard its
+        // failure is not an error.
         if query::status(&[lb]).is_ok_and(|status| !status.shards.is_empty()) {
             return Ok(());
         }
@@ -94,6 +100,8 @@ pub(super) fn start_cluster(
         say!("The dashboard is at http://{dashboard}\n");
     }
     if args.demo {
+        // The demo kills a server, and calls this closure to restart it. The argument `true`
+        // (`is_partial_host`) keeps the plan from adding servers that `--servers` did not ask for.
         demo::run(data_dir, lb, |killed| {
             let supervisor = Supervisor::lock(data_dir)?;
             let started = Launch::plan(&config, &supervisor, true)?
@@ -136,8 +144,9 @@ fn start_nodes(
 ) -> CommandResult<(SocketAddr, Vec<Background>)> {
     let supervisor = Supervisor::lock(data_dir)?;
 
-    // If nothing runs in this directory, forget the launcher, such as a systemd unit, that started
-    // it before. Suggested commands are chosen to suit the recorded launcher.
+    // The data directory records its *launcher*, such as a systemd unit, so that messages can
+    // suggest commands that suit it. Forget the launcher if nothing runs here any more: no node,
+    // and no supervising process, which would listen on the *lifeline* socket.
     if data_dir.nodes()?.iter().all(|it| it.running_pid().is_none())
         && lifeline::listener_pid(data_dir.dir()).is_none()
     {
@@ -155,6 +164,7 @@ fn start_nodes(
 }
 
 /// Returns the client address of a load balancer that the data directory's servers register with.
+/// This is the fallback for a host that has no load balancer of its own.
 fn remote_lb_address(data_dir: &DataDir) -> CommandResult<SocketAddr> {
     let lbs = Cluster::from_data_dir(data_dir)?.clients().map_err(Failure::unreachable)?;
     lbs.first().copied().ok_or_else(|| Failure::unreachable("no load balancer is known"))

@@ -27,6 +27,7 @@ const PORT_STEP: u16 = 10;
 /// exactly one cluster.
 pub(crate) fn check_mode(args: &UpArgs, config: &HostConfig) -> CommandResult {
     let options = &config.options;
+    // In these modes, one long-lived process runs or supervises the nodes of a single cluster.
     let is_host = options.get(FOREGROUND)
         || options.is_set(JOIN)
         || options.get(MEMORY_ONLY)
@@ -74,6 +75,8 @@ pub(super) fn start(
 
     // If a further shard fails to start, still start the remaining ones.
     let mut failures = Vec::new();
+    // Start the existing further shards, and add new ones with the lowest unused numbers until
+    // there are `count` shards. The `+ 1` counts the first shard.
     let mut numbers =
         BTreeSet::from_iter(data_dir.further_shards().filter_map(|it| it.shard_number()));
     for number in 2.. {
@@ -102,18 +105,21 @@ pub(super) fn start(
     Ok(())
 }
 
-/// Derives a further shard's configuration from the command's `config`. A new shard also inherits
-/// the options that the nodes in `first` have recorded, so that it cannot start without the first
-/// shard's password.
+/// Derives the configuration of the further shard in `dir` from the command's `config`. A new shard
+/// also inherits the options that the nodes in `first`, the first shard's data directory, have
+/// recorded, so that it cannot start without the first shard's password.
 fn config_of_shard(
     config: &HostConfig,
     first: &DataDir,
     dir: &DataDir,
     number: u16,
 ) -> CommandResult<HostConfig> {
+    // Drop the options whose values only one node of a host can use, such as ports.
     let mut options = config.options.without_exclusive();
     options.parse(&DIR, dir.dir(), Origin::CommandLine)?;
     let lbs = first.load_balancers()?;
+    // A shard is new if its directory has no load balancer yet. An existing shard keeps the
+    // addresses and options that its own nodes have recorded.
     if let Some((_, lb)) =
         lbs.first().filter(|_| dir.load_balancers().is_ok_and(|it| it.is_empty()))
     {

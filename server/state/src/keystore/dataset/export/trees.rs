@@ -1,5 +1,10 @@
-//! Encodes a version of a tree as the splices that produce it from the *base*, which is the version
-//! that the target shard already has. Without a base, the splices build the entire tree.
+//! Encodes a large value, which is stored as a [`Tree`] of entries, for the *target*: the shard
+//! that receives its key in a move of slots.
+//!
+//! The value is sent as [splices](Splice), each of which replaces a run of entries. They produce
+//! the new version from the *base*, which is the version that the target already has. Without a
+//! base, the splices build the entire tree. They are spread over one or more records, called
+//! *pieces*.
 
 use std::collections::VecDeque;
 
@@ -12,12 +17,14 @@ const SPLICE_BYTES: usize = 32 * 1024;
 /// The differences between a tree and its base that have not been sent yet.
 pub(super) struct TreeChange {
     key: Box<[u8]>,
+    /// The item's type, flags and deadline, which every piece repeats.
     head: Head,
     /// The version that is being sent. Later writes to the key do not affect it.
     tree: Tree,
     /// The totals of the base, with which the target verifies that it has the same version.
     base: Option<Totals>,
     differences: VecDeque<Difference>,
+    /// Whether the first piece has been encoded.
     is_begun: bool,
 }
 
@@ -46,7 +53,7 @@ impl TreeChange {
             && let Some(difference) = self.differences.front_mut()
         {
             // The earlier splices have already made all preceding entries match the new version, so
-            // the rank in the new version is also the position of this splice.
+            // the rank (the index of an entry) in the new version is also this splice's position.
             let at = difference.inserted.start;
             inserted.clear();
             for leaf in self.tree.pieces_of(difference.inserted.clone()) {
@@ -56,6 +63,8 @@ impl TreeChange {
                     break;
                 }
             }
+            // If a difference needs several splices, the first one removes all of its old entries,
+            // and the others only insert.
             let removed = std::mem::take(&mut difference.removed);
             Splice { at, removed, inserted: &inserted }.encode(&mut splices);
             if difference.inserted.is_empty() {
