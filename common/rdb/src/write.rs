@@ -237,6 +237,8 @@ pub enum Format {
     /// Like `Redis`, but streams lose their idempotent producers, and released entries belong to a
     /// consumer with an empty name. The same applies to `Redis70`, `Redis6` and `Valkey`.
     Redis74,
+    /// Like `Redis74`, but streams keep their idempotent producers.
+    Redis86,
     /// No hash field may have a TTL, and stream consumers lose the times of their last deliveries.
     Redis70,
     /// Hash fields with a TTL, and the nodes of streams, use the encodings of Valkey 9.1.
@@ -254,6 +256,7 @@ impl fmt::Display for Format {
             Format::Redis6 => "redis-6",
             Format::Redis70 => "redis-7.0",
             Format::Redis74 => "redis-7.4",
+            Format::Redis86 => "redis-8.6",
             Format::Redis88 => "redis-8.8",
             Format::Valkey => "valkey",
         })
@@ -269,11 +272,12 @@ impl FromStr for Format {
             Format::Redis6,
             Format::Redis70,
             Format::Redis74,
+            Format::Redis86,
             Format::Redis88,
             Format::Valkey,
         ];
         let found = all.into_iter().find(|it| it.to_string().eq_ignore_ascii_case(text.trim()));
-        found.ok_or("write redis, redis-6, redis-7.0, redis-7.4, redis-8.8 or valkey")
+        found.ok_or("write redis, redis-6, redis-7.0, redis-7.4, redis-8.6, redis-8.8 or valkey")
     }
 }
 
@@ -364,7 +368,7 @@ fn write_hash(
     match (earliest_ms, out.format) {
         (None, _) => out.begin((4, REDIS_5), key)?,
         (Some(_), Format::Valkey) => out.begin((22, VALKEY_9), key)?,
-        (Some(_), Format::Redis | Format::Redis74 | Format::Redis88) => {
+        (Some(_), Format::Redis | Format::Redis74 | Format::Redis86 | Format::Redis88) => {
             out.begin((24, REDIS_7_4), key)?;
             out.time(earliest_ms)?;
         }
@@ -380,8 +384,10 @@ fn write_hash(
     // Redis stores a relative expiry before each field, and Valkey an absolute one after it.
     out.count(hash.len())?;
     for (name, value) in hash.fields() {
-        if let (Some(earliest_ms), Format::Redis | Format::Redis74 | Format::Redis88) =
-            (earliest_ms, out.format)
+        if let (
+            Some(earliest_ms),
+            Format::Redis | Format::Redis74 | Format::Redis86 | Format::Redis88,
+        ) = (earliest_ms, out.format)
         {
             out.number(expiry(name).map_or(0, |ms| ms - earliest_ms + 1))?;
         }

@@ -33,10 +33,11 @@ fn version_for(stream: &Stream, format: Format) -> u8 {
         group.entries_read
             != estimate_entries_read(length, stream.first_id(), stream.last_id(), group.last_id)
     };
-    let may_need_redis_8 = matches!(format, Format::Redis | Format::Redis88);
+    let keeps_released = matches!(format, Format::Redis | Format::Redis88);
+    let keeps_producers = keeps_released || format == Format::Redis86;
     match format {
-        _ if may_need_redis_8 && stream.groups().any(|(_, it)| has_released(stream, &it)) => 5,
-        _ if may_need_redis_8 && stream.idempotency().is_some() => 4,
+        _ if keeps_released && stream.groups().any(|(_, it)| has_released(stream, &it)) => 5,
+        _ if keeps_producers && stream.idempotency().is_some() => 4,
         Format::Redis6 => 1,
         _ if format != Format::Redis70 && stream.groups().any(|(_, it)| has_active_times(&it)) => 3,
         _ if stream.entries_added() != length || stream.max_deleted_id() != StreamId::MIN => 2,

@@ -63,6 +63,11 @@ fn filters_select_the_clients_that_match_all_of_them() {
         let names: Vec<_> = names.filter(|name| !name.is_empty()).collect();
         assert_eq!(names.join(" "), expected, "{filter}");
     }
-    admin.expect(&[("CLIENT KILL NOT-LIB-NAME py NAME bob", ":1")]);
+    admin.expect(&[
+        ("CLIENT KILL NOT-USER defualt", "-ERR No such user 'defualt'"),
+        ("CLIENT KILL NOT-USER default", ":0"),
+        (&format!("CLIENT KILL ID {id} ID 1"), ":0"),
+        ("CLIENT KILL NOT-LIB-NAME py NAME bob", ":1"),
+    ]);
     assert!(bob.is_closed() && ada.ask("CLIENT INFO").contains(" capa=r "));
 }

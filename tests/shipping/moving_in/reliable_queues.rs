@@ -32,6 +32,10 @@ fn files_keep_the_state_for_redis_8_and_the_entries_for_older_servers() {
     cluster.store("backup dump.rdb --rdb redis").expect(0).complains("from 8.8 on");
     queue.assert_copied(&mut loaded(&cluster, REDIS_8, "REDIS0014").redis);
 
+    cluster.store("backup dump.rdb --force --rdb redis-8.6").expect(0);
+    let info = loaded(&cluster, REDIS_8, "REDIS0013").redis.ask("XINFO STREAM jobs FULL");
+    assert!(info.contains("iids-tracked, :400") && info.contains("nacked-count, :0"), "{info}");
+
     // The released entries go to the consumer with an empty name, whether or not that exists.
     for (format, program) in [("redis-7.4", "redis-server"), ("valkey", VALKEY)] {
         cluster.store(&format!("backup dump.rdb --force --rdb {format}")).expect(0);

@@ -143,6 +143,8 @@ fn positive(number: i64, name: &str) -> Result<u64, Reply> {
 #[derive(Default)]
 pub(super) struct Filter<'a> {
     ids: Option<BTreeSet<u64>>,
+    /// Whether a repeated `ID` replaces the earlier ids, as in Redis's `CLIENT KILL`.
+    replaces_ids: bool,
     excluded_ids: BTreeSet<u64>,
     /// The id of the client that asks, if it is to be left out.
     skipped_id: Option<u64>,
@@ -167,7 +169,7 @@ impl<'a> Filter<'a> {
     }
 
     pub(super) fn of_kill(asker: &Client, arguments: &[&'a [u8]]) -> Result<Self, Reply> {
-        let filter = Filter { skipped_id: Some(asker.id), ..Filter::default() };
+        let filter = Filter { skipped_id: Some(asker.id), replaces_ids: true, ..Filter::default() };
         filter.parse(asker, arguments, |id| positive(id.unwrap_or(0), "client-id"))
     }
 
@@ -187,6 +189,7 @@ impl<'a> Filter<'a> {
                 (b"id" | b"not-id", _) => {
                     let ids = match negated {
                         Some(_) => &mut self.excluded_ids,
+                        None if self.replaces_ids => self.ids.insert(BTreeSet::new()),
                         None => self.ids.get_or_insert_default(),
                     };
                     ids.insert(parse_id(integer(value))?);
@@ -206,6 +209,17 @@ impl<'a> Filter<'a> {
             }
         }
         Ok(self)
+    }
+
+    /// Fails if `NOT-USER` names a user for whom `exists` is false. Such a filter would match every
+    /// client, so a typing error in `CLIENT KILL` would disconnect them all.
+    pub(super) fn check_excluded_user(self, exists: impl Fn(&[u8]) -> bool) -> Result<Self, Reply> {
+        match self.conditions.get(&b"not-user"[..]) {
+            Some((Condition::User(name), _)) if !exists(name) => {
+                Err(error_quoting("ERR No such user '", name, "'"))
+            }
+            _ => Ok(self),
+        }
     }
 
     /// Returns the ids to which the filter is limited, if any.

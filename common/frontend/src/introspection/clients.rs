@@ -50,18 +50,28 @@ impl Clients {
     }
 
     /// Handles `CLIENT LIST [filter value ...]`.
-    pub(super) fn list(&self, asker: &Client, arguments: &[&[u8]]) -> CommandResult {
-        let filter = Filter::of_list(asker, arguments)?;
+    pub(super) fn list(
+        &self,
+        asker: &Client,
+        arguments: &[&[u8]],
+        user_exists: impl Fn(&[u8]) -> bool,
+    ) -> CommandResult {
+        let filter = Filter::of_list(asker, arguments)?.check_excluded_user(user_exists)?;
         let user = asker.user();
         let seen = self.matching(&filter).filter(|client| user.may_see(&client.user()));
         Ok(Reply::Text(seen.map(|client| client.line()).collect::<String>().into()))
     }
 
     /// Handles `CLIENT KILL address` and `CLIENT KILL filter value ...`.
-    pub(super) fn kill(&self, asker: &Client, arguments: &[&[u8]]) -> CommandResult {
+    pub(super) fn kill(
+        &self,
+        asker: &Client,
+        arguments: &[&[u8]],
+        user_exists: impl Fn(&[u8]) -> bool,
+    ) -> CommandResult {
         let filter = match arguments {
             [address] => Filter::of_address(address),
-            _ => Filter::of_kill(asker, arguments)?,
+            _ => Filter::of_kill(asker, arguments)?.check_excluded_user(user_exists)?,
         };
         let user = asker.user();
         let mut killed = 0;

@@ -184,8 +184,8 @@ impl Registration {
         }
         let answer = match spec.name {
             "client|info" => Ok(Reply::Text(self.client.line().into())),
-            "client|list" => clients.list(&self.client, arguments),
-            "client|kill" => clients.kill(&self.client, arguments),
+            "client|list" => clients.list(&self.client, arguments, |name| self.has_user(name)),
+            "client|kill" => clients.kill(&self.client, arguments, |name| self.has_user(name)),
             "client|unblock" => clients.unblock(&user, arguments),
             "slowlog|get" => slow.get(&user, arguments),
             "slowlog|len" => Ok(slow.log.count(&user)),
@@ -228,6 +228,11 @@ impl Registration {
             _ => Ok(help(spec.base_name())),
         };
         answer.unwrap_or_else(|error| error)
+    }
+
+    fn has_user(&self, name: &[u8]) -> bool {
+        name == DEFAULT_USER.as_bytes()
+            || self.access.accounts().is_some_and(|all| all.get(name).is_some())
     }
 
     /// Returns the log that an argument of `COMMANDLOG` names.

@@ -3,7 +3,7 @@
 //! A shard's [`Layout`] records the shards of its deployment and the hash slots that each one owns.
 //! It is stored as a setting, so it is replicated like any other.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
 
 use collections::types::Hash;
@@ -110,7 +110,9 @@ impl ClusterSettings {
         // Add the users without ACL rules, who have only a key prefix and a write permission. The
         // hashes are summed, so that the order of the users does not matter.
         let plain = self.users().map(|it| format!("{:?}", (it.name, it.prefix, it.writes)));
-        let users = with_rules.chain(plain).map(|user| xxh3_64(user.as_bytes()));
+        // A user with two passwords is listed twice.
+        let users = BTreeSet::from_iter(with_rules.chain(plain));
+        let users = users.iter().map(|user| xxh3_64(user.as_bytes()));
         all.extend(users.reduce(u64::wrapping_add).map(|sum| ("users".to_owned(), sum)));
         all
     }

@@ -125,7 +125,8 @@ pub(crate) struct BackupArgs {
     /// File with the cluster key [default: cluster.key in the data directory]
     #[arg(long, value_name = "FILE")]
     pub(crate) key: Option<PathBuf>,
-    /// Write an RDB file instead, in the format of redis, redis-6, redis-7.0, redis-7.4, redis-8.8 or valkey
+    /// Write an RDB file instead, in the format of redis, redis-6, redis-7.0, redis-7.4,
+    /// redis-8.6, redis-8.8 or valkey
     #[arg(long, value_name = "FORMAT")]
     pub(crate) rdb: Option<Format>,
     /// Overwrite an existing file

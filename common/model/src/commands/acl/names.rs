@@ -11,16 +11,17 @@ use crate::commands::labels;
 use crate::commands::spec::Spec;
 
 /// Redis and Valkey commands that this store may not implement. They are accepted in rules because
-/// existing ACL files mention them, usually to deny them.
+/// existing ACL files mention them, usually to deny them. An earlier release drops a user whose
+/// rules have a name that it does not know, so a new name needs a new format.
 const UPSTREAM_COMMANDS: &str = "\
     arcount ardel ardelrange arget argetrange argrep arinfo arinsert arlastitems arlen armget \
     armset arnext arop arring arscan arseek arset asking client|import-source clusterscan \
-    cluster|addslots cluster|addslotsrange cluster|bumpepoch cluster|cancelslotmigrations \
+    cluster|addslots cluster|addslotsrange cluster|bumpepoch \
     cluster|count-failure-reports cluster|countkeysinslot cluster|delslots cluster|delslotsrange \
-    cluster|failover cluster|flushslot cluster|flushslots cluster|forget cluster|getkeysinslot \
-    cluster|getslotmigrations cluster|links cluster|meet cluster|migrateslots cluster|migration \
+    cluster|failover cluster|flushslots cluster|forget cluster|getkeysinslot \
+    cluster|links cluster|meet \
     cluster|replicate cluster|reset cluster|saveconfig cluster|set-config-epoch cluster|setslot \
-    cluster|slaves cluster|slot-stats cluster|syncslots debug failover hotkeys latency|doctor \
+    cluster|slaves cluster|slot-stats debug failover hotkeys latency|doctor \
     latency|graph lolwut migrate module|help module|load module|loadex module|unload pfdebug \
     pfselftest psync replicaof restore-asking script|debug slaveof trimslots";
 

@@ -227,3 +227,13 @@ fn reliable_queues_wait_for_the_upgrade_but_their_payloads_load() {
         assert!(store.ask(line).contains("finish the upgrade"), "{line}");
     }
 }
+
+#[test]
+fn claim_steps_over_trimmed_entries_a_few_at_a_time() {
+    let mut store = filled(601, "x");
+    store.ask("xgroup create s g 0; xreadgroup group g dead streams s >; xtrim s maxlen 1");
+    let claim = "xreadgroup group g c claim 0 streams s >";
+    assert_eq!([store.ask(claim), store.ask(claim)], ["NilArray"; 2]);
+    assert_eq!(store.ask(claim), "[[s, [[601-0, [name, x], 0, 1]]]]");
+    store.play("xpending s g -> [601, 1-0, 601-0, [[c, 1], [dead, 600]]]");
+}

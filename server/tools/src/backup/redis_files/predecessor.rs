@@ -62,8 +62,9 @@ impl Predecessor {
 
     pub(super) fn format(&self) -> Format {
         match self.format.parse().unwrap_or_default() {
-            // The ledger never names `Redis74`, which earlier releases do not know.
+            // The ledger never names the next two formats, which earlier releases do not know.
             Format::Redis if self.version.is_some_and(|it| it < REDIS_8_6) => Format::Redis74,
+            Format::Redis if self.version == Some(REDIS_8_6) => Format::Redis86,
             format => format,
         }
     }

@@ -23,6 +23,10 @@ use crate::commands::families::changes::{MIXED_STREAMS, XREAD_IN_TRANSACTION};
 /// The ID that represents `>`. As in Redis, a client may also pass this ID literally.
 const NEW_ENTRIES: StreamId = StreamId::MAX;
 
+/// The maximum number of deleted entries that one `CLAIM` steps over. Each is stepped over only
+/// once, so later commands get to the entries behind them.
+const MAX_DELETED_PER_CLAIM: usize = 256;
+
 const ONLY_FOR_GROUPS: Reply = Reply::static_error(
     "ERR The > ID can be specified only when calling XREADGROUP using the GROUP <group> <consumer> \
      option.",
@@ -285,12 +289,17 @@ fn claim_idle(
     // Iterate over a copy, because claiming modifies the stream.
     let snapshot = stream.clone();
     let mut count = 0;
+    let mut deleted = 0;
     for id in snapshot.delivered_until(group, until_ms) {
         draft.spend(5 * LOOKUP_BYTES)?;
         let Some(pending) = snapshot.pending(group, id) else { continue };
         // As in Redis, an entry that was deleted from the stream stays with its owner.
         let Some(entry) = snapshot.get(id) else {
             stream.unindex(group, &pending);
+            deleted += 1;
+            if deleted == MAX_DELETED_PER_CLAIM {
+                break;
+            }
             continue;
         };
         append_entry(
