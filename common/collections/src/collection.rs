@@ -176,7 +176,7 @@ impl Collection {
                 };
                 back.split_off(ranks.len());
                 *packed = [front, &inserted, back.0].concat().into();
-                // A fixed cost for the allocation, plus the copy of the entire buffer.
+                // Charge a fixed cost, plus the copy of the entire buffer.
                 self.work_bytes += 64 + packed.len();
             }
             Contents::Tree(journaled) => {
@@ -185,8 +185,7 @@ impl Collection {
                     removed: ranks.len(),
                     inserted: &inserted,
                 });
-                // Assume that one leaf is rewritten, and that the new entries are copied to both
-                // the journal and the tree.
+                // Charge for copying one full leaf, and for copying the new entries twice.
                 self.work_bytes += MAX_LEAF_BYTES + 2 * inserted.len();
             }
         }

@@ -2,8 +2,9 @@
 //!
 //! Work is counted in *steps*, each about one Lua instruction. Lua code is checked by a hook, which
 //! calls [`Meter::check`] at an interval of instructions. Library functions written in Rust call
-//! [`Meter::spend`] as they work, and `check` before they return. Only `check` collects garbage and
-//! adjusts the interval. A *run* is one use of the Lua state, which starts with [`Meter::begin`].
+//! [`Meter::spend`] as they work, and `check` before they return. A *run* is one use of the Lua
+//! state, which starts with [`Meter::begin`]. Unlike `spend`, `check` also collects garbage and
+//! adjusts the interval.
 //!
 //! A single instruction can be slow: concatenating two 100 MB strings copies and hashes them. The
 //! limits are therefore checked more often when a script has larger values.
@@ -124,8 +125,7 @@ impl MeterState {
             true => script_bytes.min(self.largest_growth_bytes),
             false => script_bytes,
         };
-        // Round down to a power of two, so that small changes of the estimate rarely replace the
-        // hook.
+        // Round down to a power of two. `check` replaces the hook whenever the result changes.
         1 << (limits.memory_bytes / value_bytes.max(1)).clamp(1, limits.check_interval).ilog2()
     }
 

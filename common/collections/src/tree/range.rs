@@ -15,8 +15,8 @@ pub struct Range<'a> {
     front: Entries<'a>,
     /// The buffered entries of a leaf, ending at the last remaining rank.
     back: Vec<Entry<'a>>,
-    /// Whether `next_back` has been called. Its first call does not fill `back`, because many
-    /// callers want only the last entry.
+    /// Whether `next_back` has been called. Its first call does not fill `back`, so a caller that
+    /// wants only the last entry does not pay for buffering a leaf.
     has_yielded_back: bool,
 }
 

@@ -2,7 +2,7 @@
 //!
 //! A small set is *packed* into one buffer, and a large one is a tree. A member's *rank* is its
 //! position in the order. A score has two encodings: the *ordered* one is 8 bytes that sort like
-//! the scores, and the *compact* one is shorter for most integers.
+//! the scores, and the *compact* one is shorter for integers of up to 7 bytes.
 //!
 //! In the packed form, each entry has a member as its key and the compact score as its value. The
 //! tree form is sorted by key, and has two sections with one entry per member in each:

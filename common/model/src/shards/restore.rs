@@ -62,8 +62,8 @@ pub(super) fn accept_loss<'a>(
     }
     let mut next = layout.clone();
     let moves = &mut next.moves;
-    // First turn the kept slots into leftovers. On later calls, only the slots that the leader has
-    // not finished emptying stay missing.
+    // First turn the slots that are both missing and kept into leftovers. Once there are no such
+    // slots, only those that the leader has not finished emptying stay missing.
     match &moves.missing & &moves.kept {
         outdated if outdated.is_empty() => moves.missing = &moves.missing & &moves.leftovers,
         outdated => moves.discard(&outdated),

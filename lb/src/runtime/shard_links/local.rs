@@ -3,7 +3,7 @@
 //!
 //! The [`Layout`] is a shard's record of all shards, their hosts and their slots. Load balancers
 //! learn of changes from the other shards' greetings. Only the *master*, the load balancer to which
-//! Redis Sentinel clients are directed, writes those changes to the shard's log.
+//! clients are directed, writes those changes to the shard's log.
 
 use std::sync::Arc;
 use std::time::Duration;

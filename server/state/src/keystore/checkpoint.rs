@@ -174,7 +174,6 @@ impl FrozenKeystore {
     /// Returns this snapshot without its history and its messages, and undoes
     /// `Keystore::hide_until`, with which a leader hides expired items while it cannot log the
     /// current time. Those items become visible again, because no log entry has removed them yet.
-    /// The result is the state exactly as of the last applied entry.
     pub(crate) fn without_hiding(mut self) -> Self {
         self.position.alive.hidden = HiddenItems::default();
         self.without_history()

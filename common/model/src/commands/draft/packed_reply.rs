@@ -97,7 +97,7 @@ impl<'a> ReplyPart<'a> {
     #[inline(always)]
     fn decode(input: &mut &'a [u8]) -> Option<Self> {
         let code = take_u8(input)?;
-        // Test for a bulk string first, because it is the most common part.
+        // A fast path for bulk strings.
         if code == 6 {
             return take_bytes(input).map(ReplyPart::Bulk);
         }

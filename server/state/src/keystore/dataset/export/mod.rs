@@ -94,9 +94,9 @@ impl Export {
     pub fn begin_round(&mut self) {
         self.pending.append(&mut self.changed);
         self.changed_bytes = 0;
-        // The quota counts items, not bytes. With records of about 100 bytes, it is enough to fill
-        // a few dozen messages. With short rounds, few changed keys accumulate, and the trees in
-        // `bases` share most of their nodes with the current versions.
+        // Scan enough items to fill a few dozen messages. The quota counts items, not bytes. With
+        // short rounds, few changed keys accumulate, and the trees in `bases` share most of their
+        // nodes with the current versions.
         self.scan_quota = self.message_bytes / 2;
     }
 
