@@ -79,7 +79,8 @@ pub(crate) struct Pending {
     pub(super) released: Option<u64>,
 }
 
-/// The record that the entry `id` was added for a message of an idempotent producer.
+/// The record that the entry `id` was added for a message of an idempotent producer, meaning a
+/// client that names its messages with `XADD IDMP` so that the stream can recognize duplicates.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Receipt {
@@ -215,6 +216,7 @@ impl DumpedElement {
     /// Returns the separate command that this element needs, if any. Every stream element needs
     /// one, as does a hash field that expires.
     pub(super) fn separate_command(&self, key: &[u8]) -> Option<Op> {
+        // The commands below take -1 for a count or time that is unknown.
         let digits = |it: Option<u64>| it.map_or("-1".into(), |it| it.to_string()).into_bytes();
         let command = |args: &[&[u8]]| Some(Op::command(args));
         match self {

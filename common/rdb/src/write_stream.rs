@@ -57,11 +57,14 @@ pub(crate) fn write_stream(
     // Programs may compare `DUMP` payloads, so keep them stable by always using at least version 2.
     let version = version_for(stream, out.format).max(1 + u8::from(key.is_none()));
     out.begin(CODES[usize::from(version) - 1], key)?;
+    // Encodings 4 and 5 are only for Redis 8.6 and later, so write the nodes in the newer format.
     let format = if version >= 4 { Format::Redis88 } else { out.format };
     out.count(nodes(stream).count())?;
     for entries in nodes(stream) {
         let node = build_node(&entries, format);
-        // Raise the RDB version, so that older servers refuse a node that they would misread.
+        // Redis 7 and newer servers encode a few listpack element lengths differently. If the node
+        // has such an element in the newer encoding, raise the RDB version, so that older servers
+        // refuse the data instead of misreading it.
         match format {
             Format::Valkey if node.has_ambiguous_length => out.version = VALKEY_9,
             Format::Redis88 if node.has_ambiguous_length => out.version = REDIS_8_8,

@@ -21,7 +21,8 @@ pub(super) struct ConnectionProfile {
     pub(super) id: u64,
     pub(super) form: ReplyEncoding,
     pub(super) db: u8,
-    /// Whether `CLIENT NO-TOUCH` is on.
+    /// Whether `CLIENT NO-TOUCH` is on. Such a client's reads do not mark keys as used, and so do
+    /// not delay their eviction.
     pub(super) is_no_touch: bool,
     /// Whether `CLIENT NO-EVICT` is on. `maxmemory-clients` never disconnects such a client.
     pub(super) is_no_evict: bool,
@@ -182,13 +183,15 @@ fn valid_name(name: &[u8], what: &str) -> Result<Bytes, Reply> {
     Err(Reply::error(format!("ERR {what} cannot {flaw}")))
 }
 
-/// The mode set by `CLIENT REPLY`. It applies to entire batches, so changing it starts a new batch.
+/// The mode set by `CLIENT REPLY`. It applies to an entire *batch*, the pipelined commands that are
+/// executed together, so changing it starts a new batch.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub(super) enum ReplyMode {
     #[default]
     On,
     Off,
-    /// Neither the current command nor the next gets a reply. Each runs in a batch of its own.
+    /// Set by `CLIENT REPLY SKIP`. Neither that command nor the next gets a reply. Each runs in a
+    /// batch of its own.
     SkipsTwo,
     /// The current command gets no reply, but the next one does.
     SkipsOne,

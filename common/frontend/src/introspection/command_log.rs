@@ -26,7 +26,8 @@ pub(super) const MAX_LOG_ENTRIES: i64 = 16 * 1024;
 #[derive(Default, Debug)]
 pub(crate) struct CommandLog {
     recent: Mutex<Recent>,
-    /// The threshold, stored so that a negative one becomes too large for any request to reach.
+    /// The signed threshold, cast to `u64`. A negative one thus becomes too large for any request
+    /// to reach, which disables the log.
     threshold: AtomicU64,
 }
 
@@ -69,7 +70,8 @@ impl CommandLog {
         recent.entries.truncate(max_len);
     }
 
-    /// Returns up to `count` of the entries that `user` may see, newest first.
+    /// Returns up to `count` of the entries that `user` may see, newest first. Entries reveal keys,
+    /// so a user who is limited to a key prefix sees only its own requests.
     pub(super) fn newest(&self, user: &User, count: usize) -> Reply {
         Reply::Array(locked(&self.recent).seen_by(user).take(count).cloned().collect())
     }
@@ -84,6 +86,9 @@ impl CommandLog {
         Reply::OK
     }
 
+    /// Returns all entries, newest first, for the admin web interface. Unlike
+    /// [`CommandLog::newest`], this does not filter by user, so it exposes every user's keys and
+    /// values.
     pub(super) fn of_all_users(&self) -> Vec<Reply> {
         locked(&self.recent).entries.iter().map(|(_, entry)| entry.clone()).collect()
     }
@@ -118,6 +123,7 @@ fn args_of(request: &Request) -> Reply {
             [name.as_bytes()].into_iter().chain(key).map(shortened_bulk).collect(),
         );
     };
+    // If arguments are omitted, the note that says so takes the last of the `MAX_ARGS` places.
     let count = if words.len() > MAX_ARGS { MAX_ARGS - 1 } else { MAX_ARGS };
     let mut shown: Vec<_> = words.by_ref().take(count).map(shortened_bulk).collect();
     if let left @ 1.. = words.len() {

@@ -23,7 +23,9 @@ pub(crate) struct LargeRequests {
 }
 
 impl LargeRequests {
-    /// Records the large requests and replies of a finished batch of Redis commands.
+    /// Records the large requests and replies of a finished batch of Redis commands. Exact RESP
+    /// sizes are computed only if a cheap upper bound reaches the threshold: the expanded size of
+    /// the body for a request, and the size of all replies together for a reply.
     #[inline]
     pub(crate) fn record(&self, client: &Client, requests: &[Request], replies: &Replies) {
         for request in requests {
@@ -40,6 +42,8 @@ impl LargeRequests {
 
     #[cold]
     fn record_request(&self, client: &Client, request: &Request, transaction: &Transaction) {
+        // A RESP header consists of a type byte, `ilog10 + 1` digits and CRLF. Each argument is
+        // followed by another CRLF.
         let header_bytes = |count: usize| u64::from(count.checked_ilog10().unwrap_or(0)) + 4;
         let mut bytes = 0;
         for args in transaction.parts().commands() {

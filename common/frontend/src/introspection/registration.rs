@@ -1,6 +1,10 @@
 //! [`Registration`], through which a connection reaches the state that it shares with the other
 //! connections of its port: the client list, the monitors, the counters and the users. It also runs
 //! the commands that inspect or manage the node, such as `CLIENT LIST`, `SLOWLOG` and `CLUSTER`.
+//!
+//! Two similar terms appear in the permission checks. A *user* is *confined* if it is read-only or
+//! limited to the keys with a certain prefix. Such a user may not change state that all users
+//! share. A *port* is *restricted* if clients that have not logged in have less than full access.
 
 use std::collections::BTreeSet;
 use std::fmt::Debug;
@@ -286,7 +290,8 @@ impl Registration {
     }
 
     /// Returns whether the user `name` exists only in this node's files. The leader does not know
-    /// such a user, so `ACL SETUSER` would create a new one instead of changing it.
+    /// such a user, so `ACL SETUSER` would create a new one instead of changing it. `default` does
+    /// not count if it needs no login, because that user exists even without being declared.
     pub(crate) fn is_local_only_user(&self, name: &[u8]) -> bool {
         let is_implied = name == DEFAULT_USER.as_bytes() && !self.access.needs_login();
         self.knows_users()
@@ -346,7 +351,9 @@ impl Registration {
         if !self.knows_client() {
             return Err(refusal(Refusal::NoLeader));
         }
-        // The users may have become known since the client was admitted.
+        // The client may have been admitted before the node knew the cluster's users, when it
+        // appeared to have full permissions. Check again, so that a client that has not logged in
+        // cannot shut down a node whose port has turned out to be restricted.
         if user.is_confined() || !user.has_logged_in() && self.access.is_restricted() {
             return Err(NO_PERMISSION);
         }
@@ -354,7 +361,8 @@ impl Registration {
         Ok(())
     }
 
-    /// Counts an error reply that the connection itself produced for a command.
+    /// Counts an error reply that the connection itself produced for a command. `is_rejected` means
+    /// that the command was refused before it ran, rather than failing while it ran.
     #[cold]
     pub(crate) fn count_failure(&self, spec: &Spec, is_rejected: bool) {
         self.counters.error_stats.add_failure(spec, is_rejected);
@@ -426,8 +434,9 @@ impl Drop for Registration {
     }
 }
 
-/// Returns whether the slot of `channel` may be handed over to this shard at any moment. Its previous
-/// owner may already redirect subscribers here.
+/// Returns whether the slot of `channel` is being moved to this shard and may be handed over at any
+/// moment. Its previous owner may already redirect subscribers here, so this shard must accept them
+/// instead of redirecting them back.
 fn is_arriving(layout: &Layout, channel: &[u8]) -> bool {
     let import = layout.moves.import.as_ref().filter(|it| it.stage == ImportStage::Prepared);
     import.is_some_and(|import| import.slots.contains(slot_of(channel)))

@@ -4,6 +4,9 @@
 //! The sum 0.1 + 0.2 is therefore `0.3` in Redis, whereas `f64` would give `0.30000000000000004`.
 //! Rust has no such type, so this module emulates it with integers, rounding to nearest with ties
 //! to even.
+//!
+//! Very long or very large numbers are expensive to convert. Functions with a `work_bytes`
+//! parameter add their cost to it, so that the caller can charge the transaction's work budget.
 
 /// The maximum length of a number's text, as in Redis.
 const MAX_TEXT_BYTES: usize = 5 * 1024 - 1;
@@ -179,6 +182,7 @@ impl Float {
         const SCALE: u64 = 10_u64.pow(DECIMAL_PLACES as u32);
         let shift = u32::try_from(-self.exponent).ok().filter(|shift| (1..120).contains(shift))?;
         let scaled = u128::from(self.mantissa) * u128::from(SCALE);
+        // Round half to even: add just under one half, and 1 more if the truncated result is odd.
         let rounded = (scaled + (1 << (shift - 1)) - 1 + (scaled >> shift & 1)) >> shift;
         let whole = (rounded / u128::from(SCALE)) as u64;
         let fraction = (rounded - u128::from(whole) * u128::from(SCALE)) as u64;

@@ -2,10 +2,17 @@
 //! recently delivered. `XREADGROUP ... CLAIM` claims them in this order.
 //!
 //! Maintaining the index makes every delivery and acknowledgment slower, so a group gets it only
-//! when a client first uses `CLAIM` or `XNACK` on it. Released entries come first, in the order of
-//! their release. Entries that were delivered in the same millisecond are sorted by an *order
-//! number*, which is higher for a later delivery, and then by id. New entries that are delivered
-//! together share one order number, and those delivered before the group got its index all have 0.
+//! when a client first uses `CLAIM` or `XNACK` on it. Each index key has three parts:
+//!
+//! 1. The *slot*, which is unrelated to the hash slots of shards. It is 0 for a *released* entry,
+//! meaning one that its consumer gave up with `XNACK`, so those entries sort first. For any other
+//! entry, it is the delivery time in milliseconds plus 1.
+//!
+//! 2. The *order number*, which is higher for an entry that was delivered or released later within
+//! the same slot. New entries that are delivered together share one order number, and those
+//! delivered before the group got its index all have 0.
+//!
+//! 3. The entry's id, which breaks the remaining ties.
 
 use super::groups::{BY_DELIVERY, Group, Pending};
 use super::id::{StreamId, encode_numbers, take_ordered};
@@ -14,8 +21,8 @@ use crate::entry::Entry;
 use crate::types::hashed::Key;
 
 impl Pending {
-    /// Returns the entry's *slot*, the first number in its index key. It is 0 if the entry was
-    /// released, and otherwise the delivery time plus 1. It is unrelated to the slots of shards.
+    /// Returns the entry's *slot*, the first number in its index key. Slot 0 is reserved for
+    /// released entries, so any other entry's slot is its delivery time plus 1.
     pub(super) fn slot(&self) -> u64 {
         if self.is_released() { 0 } else { self.delivered_ms.saturating_add(1) }
     }
@@ -61,6 +68,7 @@ impl Stream {
     pub fn first_delivery_after(&self, group: &Group, after_ms: u64) -> Option<u64> {
         let next = self.collection.at(self.slot_end(group, after_ms.saturating_add(1)))?;
         let (slot, ..) = decode(next.key.strip_prefix(&group.key(BY_DELIVERY, &[])[..])?);
+        // Convert the slot back to a delivery time.
         slot.checked_sub(1)
     }
 
@@ -80,7 +88,8 @@ impl Stream {
         rest.map_or(0, |mut rest| take_ordered(&mut rest).saturating_add(1))
     }
 
-    /// Returns the rank that follows the index entries in `slot` and all earlier slots.
+    /// Returns the position in the collection directly after the index entries of `slot` and all
+    /// earlier slots.
     fn slot_end(&self, group: &Group, slot: u64) -> usize {
         self.collection.rank(&group.key(BY_DELIVERY, &encode_numbers(&[slot.saturating_add(1)])))
     }

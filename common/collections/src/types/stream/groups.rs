@@ -7,6 +7,9 @@
 //! A *pending* entry has been delivered to a consumer but not yet acknowledged. A *released*
 //! entry is a pending entry that has no owner, because its consumer gave it up with `XNACK`. The
 //! [parent module](super) shows the layout of the keys.
+//!
+//! All of this data is stored in the stream's sorted collection. A key's *rank* is its position
+//! there, and a *splice* is one edit that replaces a range of ranks.
 
 use std::ops::RangeInclusive;
 
@@ -143,6 +146,7 @@ impl Pending {
 
     fn encode(&self) -> Key {
         let numbers = [self.owner, self.delivered_ms, self.deliveries, self.order];
+        // An order number of 0 is omitted, because a missing number decodes as 0.
         encode_numbers(&numbers[..3 + usize::from(self.order != 0)])
     }
 }
@@ -177,6 +181,7 @@ impl Stream {
     /// Stores `group` under `name`.
     pub fn store_group(&mut self, name: &[u8], group: &Group) {
         let Group { number, last_id, entries_read, is_indexed } = *group;
+        // The final 1 is the `is_indexed` flag. It is omitted if false, and then decodes as 0.
         let numbers = [number, last_id.ms, last_id.sequence, encode_optional(entries_read), 1];
         self.insert(&group_key(name), &encode_numbers(&numbers[..4 + usize::from(is_indexed)]));
     }
@@ -271,6 +276,7 @@ impl Stream {
 
     /// Returns the highest id that is pending in `group`.
     pub fn last_pending_id(&self, group: &Group) -> Option<StreamId> {
+        // `PENDING + 1` sorts directly after all keys of the `PENDING` section.
         let after = self.collection.rank(&group.key(PENDING + 1, &[]));
         let last = self.collection.at(after.checked_sub(1)?)?;
         last.key.strip_prefix(&group.pending_prefix(None)[..]).map(StreamId::decode)
@@ -307,6 +313,8 @@ impl Stream {
                 Some((_, count)) => {
                     let ranks = self.collection.prefix_ranks(&group.consumer_key(OWNED, owner));
                     *count = ranks.len();
+                    // Compute the end of the section: the iterator has consumed `MAX_SCANNED + 1`
+                    // entries of this run, and has `owned.len()` entries left.
                     let end = ranks.start + MAX_SCANNED + 1 + owned.len();
                     owned = self.collection.range(ranks.end..end);
                 }

@@ -2,7 +2,7 @@
 //!
 //! A stream is stored in one sorted [`Collection`], whose layout the [parent module](super) shows.
 //! The *header* holds the metadata that cannot be derived from the entries, and is stored directly
-//! before them.
+//! before them. A key's *rank* is its position in the collection.
 
 use std::ops::{Range, RangeInclusive};
 use std::sync::OnceLock;
@@ -33,7 +33,8 @@ pub struct Stream {
 /// The stream's metadata that cannot be derived from its entries. [`Stream::add`] never changes it.
 #[derive(Clone, Copy, Default, Debug)]
 struct Header {
-    /// The last id of the stream, unless an entry has a higher one.
+    /// A lower bound for [`Stream::last_id`], which is the higher of this and the last entry's id.
+    /// It is updated before the last entry is removed, so that the id is not used again.
     last_id: StreamId,
     max_deleted_id: StreamId,
     /// The number of entries that were added and have since been removed.
@@ -109,7 +110,7 @@ impl Stream {
         self.id_at(self.start())
     }
 
-    /// Returns the id of the last entry, or `0-0` if the stream is empty.
+    /// Returns the id of the last entry that still exists, or `0-0` if the stream is empty.
     pub fn last_entry_id(&self) -> StreamId {
         match self.is_empty() {
             true => StreamId::MIN,
@@ -117,7 +118,8 @@ impl Stream {
         }
     }
 
-    /// Returns the stream's last id. The next entry's id must be greater.
+    /// Returns the id that the next entry's id must exceed. Unlike [`Stream::last_entry_id`], it
+    /// does not decrease when entries are removed.
     pub fn last_id(&self) -> StreamId {
         self.header.last_id.max(self.last_entry_id())
     }
@@ -268,7 +270,7 @@ impl Stream {
     }
 
     /// Replaces the old header and the first `trimmed` entries with the current header, in one
-    /// splice.
+    /// splice. With a `trimmed` of 0, this only writes the header.
     fn store_header(&mut self, trimmed: usize) {
         let start = self.start();
         let header = self.header.encode();

@@ -50,7 +50,8 @@ impl Idempotency {
             && Self::MAX_RECEIPTS.contains(&self.max_receipts)
     }
 
-    /// Returns the lowest id time whose receipts have not expired at `now_ms`.
+    /// Returns the lowest [`StreamId::ms`] whose receipts have not expired at `now_ms`. A receipt
+    /// that is exactly `duration_s` old has expired, which is why 1 is added.
     fn oldest_ms(&self, now_ms: u64) -> u64 {
         now_ms.saturating_add(1).saturating_sub(self.duration_s.saturating_mul(1000))
     }
@@ -150,21 +151,25 @@ impl Stream {
     }
 
     /// Iterates over all producers that have stored receipts. Yields each with the number of its
-    /// receipts that have not expired at `now_ms`, which may be 0.
+    /// receipts that have not expired at `now_ms`. That number may be 0, because expired receipts
+    /// stay stored until [`Stream::remove_expired_receipts`] removes them.
     pub fn receipt_counts(&self, now_ms: u64) -> impl Iterator<Item = (&[u8], usize)> {
         let oldest_ms = self.idempotency().map_or(0, |it| it.oldest_ms(now_ms));
         let mut rank = self.collection.rank(&section(BY_PRODUCER));
         std::iter::from_fn(move || {
             let producer = Receipt::decode(self.collection.at(rank)?.key)?.producer;
             let prefix = with_producer(section(BY_PRODUCER), producer);
+            // Advance to the next producer's first key. A producer's receipts are sorted by id, so
+            // the unexpired ones are those from `first_live` up to that position.
             rank = self.collection.prefix_ranks(&prefix).end;
             let first_live = with_id(prefix, StreamId { ms: oldest_ms, sequence: 0 });
             Some((producer, rank - self.collection.rank(&first_live)))
         })
     }
 
-    /// Stores a receipt, replacing any other for the same message. The stream's
-    /// [`Idempotency`] must be set before or afterward.
+    /// Stores a receipt, replacing any other for the same message. Unlike [`Stream::add_receipt`],
+    /// this neither counts the receipt nor enforces the limit per producer. The caller must also
+    /// set the stream's [`Idempotency`], without which [`Stream::receipt`] finds nothing.
     pub fn store_receipt(&mut self, receipt: Receipt<'_>) {
         if let Some(id) = self.stored_receipt(receipt.producer, receipt.message) {
             self.remove_receipt(Receipt { id, ..receipt }.keys());

@@ -89,6 +89,8 @@ fn fold(
     result
 }
 
+/// Computes `BITOP ONE`. `seen` holds the bits that are set in any source so far, and `once` holds
+/// those that are set in exactly one.
 fn exactly_one(sources: &[StringView<'_>], length: usize) -> Vec<u8> {
     let mut once = vec![0; length];
     let mut seen = vec![0; length];
@@ -113,6 +115,8 @@ pub(super) fn bitop(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
     let mut items = Vec::new();
     for key in keys {
         items.push(expect_string(draft.read(key))?);
+        // `read` charges the transaction's work budget but cannot fail. Spending 0 adds no cost,
+        // and stops the command if the budget is exceeded.
         draft.spend(0)?;
     }
     let sources: Vec<_> = items.iter().map(value_of).collect();

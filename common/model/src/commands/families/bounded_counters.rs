@@ -18,7 +18,7 @@ trait Number: Copy {
     const EVENT: &str;
     /// How an error message describes an invalid argument.
     const INVALID: &str;
-    /// The error for a difference that the type cannot hold.
+    /// The error if the amount actually added, the new value minus the old, does not fit the type.
     const OVERFLOW: &str;
 
     /// Returns the lowest and the highest number.
@@ -221,6 +221,7 @@ fn increment<N: Number>(
     let [min, max] = options.parse_bounds::<N>(draft)?;
     let new_expiry = options.parse_expiry(draft)?;
     let item = expect_string(draft.get(key))?;
+    // Read only enough of a long value for the parser to reject it as too long.
     let text = item.as_ref().map(|item| item.string().slice(0..TOO_LONG_FOR_A_FLOAT));
     let old = text.map_or(Ok(N::ZERO), |text| N::parse_stored(draft, &text))?;
 

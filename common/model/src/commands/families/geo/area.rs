@@ -1,5 +1,8 @@
 //! Points and areas on a sphere. The order of floating-point operations affects the last digits, so
 //! it follows Redis exactly.
+//!
+//! In variable names, `along` refers to the north-south direction (along a meridian), and `across`
+//! to the east-west direction.
 
 const RADIUS_METERS: f64 = 6_372_797.560_856;
 const RADIANS_PER_DEGREE: f64 = std::f64::consts::PI / 180.0;
@@ -65,15 +68,18 @@ impl Area {
         is_inside.then_some(meters)
     }
 
-    /// Returns a test that needs no trigonometry, and that every point inside the area passes. Its
-    /// margins leave the points near the edge to [`Area::meters_if_inside`].
+    /// Returns a test that needs no trigonometry, and that every point inside the area passes. It
+    /// adds a margin of 1% plus 1 meter, so a point that passes must still be checked with
+    /// [`Area::meters_if_inside`].
     pub(super) fn rough_filter(&self) -> impl Fn(Point) -> bool {
         let degrees = |meters: f64| (1.01 * meters + 1.0) / RADIUS_METERS / RADIANS_PER_DEGREE;
         let (half_width, half_height) = self.half_sides_meters();
         let center = self.center;
         let along = degrees(half_height);
         // Degrees of longitude are shortest at the latitude nearest to a pole. For an area of a few
-        // degrees, a great circle is less than 1% shorter than the path along that latitude.
+        // degrees, a great circle is less than 1% shorter than the path along that latitude. The
+        // margin may not suffice for a wider area, so longitude is not tested if the area extends
+        // 10 degrees or more to each side.
         let widest = radians((center.latitude.abs() + along).min(90.0));
         let across = Some(degrees(half_width) / widest.cos()).filter(|it| *it < 10.0);
         move |point| {

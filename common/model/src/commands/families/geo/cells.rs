@@ -105,6 +105,7 @@ pub(super) fn point_of_score(score: f64) -> Point {
 /// last character, so it is always `0`.
 pub(super) fn geohash_text(point: Point) -> [u8; 11] {
     const ALPHABET: &[u8; 32] = b"0123456789bcdefghjkmnpqrstuvwxyz";
+    // Keep the top 50 of the 52 bits for ten characters, and append five zero bits for the last.
     let hash = Cell::of(point, FINEST_LEVEL, 90.0).hash() >> 2 << 5;
     std::array::from_fn(|at| ALPHABET[(hash >> (50 - 5 * at)) as usize % ALPHABET.len()])
 }

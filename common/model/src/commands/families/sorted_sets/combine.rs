@@ -102,6 +102,8 @@ impl Input {
         }
     }
 
+    /// Returns the input if it is a sorted set that is stored as a tree, not in the packed form of
+    /// small sets.
     fn as_tree(&self) -> Option<&SortedSet> {
         let Members::Sorted(set) = &self.members else { return None };
         set.is_tree().then_some(set)
@@ -134,6 +136,7 @@ struct Combination {
     inputs: Vec<Input>,
     aggregate: Aggregate,
     has_scores: bool,
+    /// The `LIMIT` of `ZINTERCARD`, or 0 for no limit.
     limit: usize,
 }
 
@@ -196,6 +199,8 @@ impl Combination {
         }
         let limit = if self.limit > 0 { self.limit } else { usize::MAX };
         let mut kept = Vec::new();
+        // If all inputs are trees, `SortedSet::compare` can walk them in step. Otherwise, look up
+        // each member of the first input in the others.
         let trees: Option<Vec<_>> = self.inputs.iter().map(Input::as_tree).collect();
         let Some([first, others @ ..]) = trees.as_deref() else {
             for (member, score) in self.inputs[0].members() {

@@ -33,10 +33,15 @@ const DEFAULT_LIMIT: i64 = 10_000;
 #[derive(Default)]
 struct Options<'a> {
     strategy: Option<TrimStrategy>,
+    /// Whether the threshold was given with `~`, which allows trimming fewer entries.
     is_approximate: bool,
     limit: Option<i64>,
+    /// Whether `XADD` must not create the stream (`NOMKSTREAM`).
     must_exist: bool,
+    /// How trimming treats entries that consumer groups still refer to (`KEEPREF`, `DELREF` or
+    /// `ACKED`).
     references: Option<ReferencePolicy>,
+    /// The names by which a repeated `XADD` is recognized as a duplicate (`IDMP` or `IDMPAUTO`).
     message: Option<Message<'a>>,
 }
 
@@ -170,6 +175,7 @@ fn is_in_first_node(stream: &Stream, index: usize) -> bool {
         return false;
     }
     let first = |count| stream.range(ALL_IDS).take(count);
+    // Count the first entry twice, as an upper bound for the node's header.
     let bytes = first(1).chain(first(index + 1)).map(|entry| {
         let fields = entry.fields().take(NODE_BYTES / FIELD_BYTES);
         fields.fold(ENTRY_BYTES, |sum, (name, value)| sum + FIELD_BYTES + name.len() + value.len())

@@ -19,7 +19,8 @@ use crate::version::RELIABLE_QUEUES;
 pub(super) const ALL_IDS: RangeInclusive<StreamId> = StreamId::MIN..=StreamId::MAX;
 
 /// The cost of finding or changing an entry, as the number of bytes that could be copied in the
-/// same time.
+/// same time. Commands charge the transaction's work budget a multiple of this, which estimates how
+/// many lookups and changes they make.
 pub(super) const LOOKUP_BYTES: usize = MAX_LEAF_BYTES;
 
 pub(super) const NO_SUCH_KEY: Reply = Reply::static_error("ERR no such key");
@@ -69,8 +70,9 @@ pub(super) fn one_more(deliveries: u64) -> u64 {
     deliveries.cast_signed().saturating_add(1).cast_unsigned()
 }
 
-/// Opens the stream at `key` for reading. Also checks the user's prefix, because a format 3 load
-/// balancer treats `XREAD` and `XINFO STREAM` as commands without keys.
+/// Opens the stream at `key` for reading. Also checks that `key` starts with the prefix to which
+/// the user is limited, if any. A format 3 load balancer does not check this for `XREAD` and `XINFO
+/// STREAM`, because it treats them as commands without keys.
 pub(super) fn open_to_read(
     draft: &mut Draft<'_>,
     key: &Bytes,

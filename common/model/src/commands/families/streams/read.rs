@@ -165,8 +165,9 @@ fn reply(draft: &Draft<'_>, found: Vec<(Reply, Reply)>) -> Reply {
 pub(super) fn xread(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
     let read = ReadArgs::parse(draft.now_ms(), args, false)?;
 
-    // The connection handler serves change streams itself, so they get here only inside a
-    // transaction or script, or mixed with stored streams.
+    // Keys that start with `CHANGES_PREFIX` name change streams, which are not stored values. The
+    // connection handler serves those itself, so they get here only inside a transaction or script,
+    // or mixed with stored streams.
     match read.keys.iter().filter(|key| key.starts_with(CHANGES_PREFIX)).count() {
         0 => {}
         all if all == read.keys.len() => return Err(XREAD_IN_TRANSACTION),
@@ -293,7 +294,8 @@ fn claim_idle(
     for id in snapshot.delivered_until(group, until_ms) {
         draft.spend(5 * LOOKUP_BYTES)?;
         let Some(pending) = snapshot.pending(group, id) else { continue };
-        // As in Redis, an entry that was deleted from the stream stays with its owner.
+        // As in Redis, an entry that was deleted from the stream stays with its owner. Remove it
+        // from the delivery index, so that later claims do not have to skip it again.
         let Some(entry) = snapshot.get(id) else {
             stream.unindex(group, &pending);
             deleted += 1;

@@ -26,6 +26,8 @@ impl<'a> Release<'a> {
     fn parse(mode: &[u8], mut args: &'a [Bytes]) -> Result<Self, Reply> {
         const TOO_FEW: Reply = Reply::static_error("ERR number of IDs doesn't match numids");
         const NEGATIVE: Reply = Reply::static_error("ERR Invalid RETRYCOUNT value, must be >= 0");
+        // `SILENT` undoes the last delivery in the count, `FAIL` keeps the count, and `FATAL` sets
+        // it to the maximum to mark an entry that cannot be processed.
         let adjust: fn(u64) -> u64 = match mode {
             _ if is_keyword(mode, "silent") => |count| count.saturating_sub(1),
             _ if is_keyword(mode, "fail") => |count| count,

@@ -50,7 +50,10 @@ pub(super) fn pending(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
     draft.save(stream).map(|()| Reply::OK)
 }
 
-/// `stream.released key group id deliveries order`
+/// `stream.released key group id deliveries order`. Restores a *released* entry, which is pending
+/// but has no owner because its consumer gave it up with `XNACK`. `deliveries` is its delivery
+/// count. `order` is its position among the group's released entries: `XREADGROUP ... CLAIM` takes
+/// those with lower numbers first.
 pub(super) fn released(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
     let id = parse_id(&args[3])?;
     let [deliveries, order] = [number(&args[4])?, number(&args[5])?].map(i64::cast_unsigned);
@@ -61,9 +64,17 @@ pub(super) fn released(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
     draft.save(stream).map(|()| Reply::OK)
 }
 
-/// `stream.receipt key producer message id [NEW]`. Unlike `XIDMPRECORD`, this replaces an existing
-/// receipt and does not need the entry. Only a `NEW` receipt is counted, and displaces its
-/// producer's oldest one. The others belong to a copy whose limits and counters follow them.
+/// `stream.receipt key producer message id [NEW]`. Stores a *receipt*, the record that the entry
+/// `id` was added for a producer's message, by which `XADD IDMP` recognizes duplicates. Unlike
+/// `XIDMPRECORD`, this replaces an existing receipt and does not require the entry to exist.
+///
+/// `NEW` is for replaying a write from a Redis replication stream or AOF. As with `XADD`, the
+/// receipt is counted as added, and its producer's oldest receipt is removed if the producer
+/// exceeds the limit.
+///
+/// Without `NEW`, the receipt is part of a copy of an entire stream. It is neither counted nor
+/// checked against the limit, because a later `stream.idempotency` sets the original stream's
+/// limits and counters.
 pub(super) fn receipt(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
     let receipt = Receipt { producer: &args[2], message: &args[3], id: parse_id(&args[4])? };
     check_names(draft, receipt.producer, receipt.message)?;
