@@ -224,7 +224,7 @@ counters! {
 
 /// The newest batch has a weight of `1 / BATCHES` in the moving average of request latency.
 const REQUEST_AVERAGE_WINDOW: u64 = 256;
-/// The newest log sync has a weight of `1 / SYNCS` in the moving average of sync latency.
+/// The newest log sync has a weight of `1 / SYNC_AVERAGE_WINDOW` in the average sync latency.
 const SYNC_AVERAGE_WINDOW: u64 = 16;
 
 impl Counters {
