@@ -442,8 +442,9 @@ impl Dispatcher {
             (Verb::Select, _) if self.selects_database_on_shard(command) => {
                 return Err(Reply::static_error("ERR SELECT is not allowed in cluster mode"));
             }
-            // Close the connection, because many clients ignore this error and continue in the
-            // wrong database.
+            // The host's Redis configuration declares this database with its `databases` directive,
+            // but the store does not have that many. Close the connection, because many clients
+            // ignore this error and continue in the wrong database.
             (Verb::Select, _) if self.selects_missing_database(command) => {
                 self.is_closed = true;
                 return Err(Reply::static_error(
@@ -636,11 +637,14 @@ impl Dispatcher {
         // wait for its reply, which shows whether it ran.
         if !queue.subscribing.is_empty() {
             self.subscriptions.get_or_insert_default();
+            // Withhold the reply to `EXEC` from the client. It has placeholders for the
+            // subscription commands, which `apply_pending` runs and fills in afterward.
             self.pending = Some((
                 AwaitedReply::withholding().with_questions(queue.questions),
                 PendingChange::Exec(queue.profile, queue.subscribing),
             ));
         } else if queue.profile != self.profile || !queue.questions.is_empty() {
+            // `false` means that this is not a `WATCH`, so the client receives the array reply.
             self.pending = Some((
                 AwaitedReply::new(false).with_questions(queue.questions),
                 PendingChange::Exec(queue.profile, Vec::new()),
@@ -657,6 +661,8 @@ impl Dispatcher {
         let words = [&[&b"item.watch"[..]], &keys[..]].concat();
         let transaction = self.single_command_transaction(words.into_iter(), command.bytes())?;
         let keys = keys.into_iter().map(Box::from).collect();
+        // `true` marks a `WATCH`: the integers in the server's reply are saved for `self.watches`,
+        // and the client receives `OK` instead.
         self.pending = Some((AwaitedReply::new(true), PendingChange::Watch(keys)));
         Ok(Request::Transaction(transaction))
     }
@@ -746,6 +752,8 @@ impl Dispatcher {
         number.is_some_and(|it| it != 0) && self.node.as_ref().is_some_and(|node| node.is_shard())
     }
 
+    /// Returns whether a `SELECT` names a database that is beyond the store's limit, but that Redis
+    /// would have according to the `databases` directive in the host's configuration.
     fn selects_missing_database(&self, command: Command<'_>) -> bool {
         let number = command.args().nth(1).and_then(commands::integer);
         number
@@ -757,7 +765,11 @@ impl Dispatcher {
         self.node.as_ref().is_some_and(|node| node.is_cluster_enabled())
     }
 
-    /// Replaces `error` with a more helpful one for some unsupported subcommands.
+    /// Returns the error for an unknown command or subcommand. This is `error`, except that a
+    /// `CLUSTER` subcommand gets `CLUSTER_DISABLED` if the port does not support `CLUSTER`.
+    ///
+    /// A `PSYNC` from a client that does not have to log in first identifies a Redis replica. The
+    /// store does not replicate to it, so this also records the replica for the operator.
     #[cold]
     fn explain_unknown(&self, command: Command<'_>, error: Reply) -> Reply {
         if command.name().eq_ignore_ascii_case(b"psync") && self.max_value_bytes.is_some() {
@@ -788,6 +800,10 @@ impl Dispatcher {
         let request = if needs_server {
             Request::Transaction(self.single_command_transaction(command.args(), command.bytes())?)
         } else if node.knows_users() {
+            // No server is needed. `OK` is only a placeholder, which `Questions::answer` replaces
+            // with the node's answer when the batch returns. This requires that the node has
+            // confirmed the cluster's settings, which include the users. Until then, any client may
+            // appear to have full permissions.
             self.reply(&Reply::OK)
         } else if command.name().eq_ignore_ascii_case(b"cluster") {
             // A client uses the reply to `CLUSTER` to choose between cluster and standalone mode,
@@ -986,7 +1002,8 @@ fn answer_locally(verb: Verb, command: Command<'_>, profile: &mut ConnectionProf
             Err(Reply::static_error("ERR SSUBSCRIBE isn't allowed for a DENY BLOCKING client"))
         }
         // `READONLY`, and `UNWATCH` within `MULTI`, have no effect. For the remaining verbs, `OK`
-        // is a placeholder.
+        // is a placeholder in the reply to `EXEC`. `Questions::answer` replaces it for
+        // `Verb::Node`, and `Subscriptions::run_after_exec` for the subscription commands.
         _ => Ok(Reply::OK),
     };
     result.unwrap_or_else(|error| error)

@@ -2,6 +2,12 @@
 //! connections of its port: the client list, the monitors, the counters and the users. It also runs
 //! the commands that inspect or manage the node, such as `CLIENT LIST`, `SLOWLOG` and `CLUSTER`.
 //!
+//! The *node* is the process that the client is connected to, and a *port* is its listener for
+//! clients. A *server* holds the data and runs transactions. The node may be a load balancer or
+//! itself a server. Some commands run in two steps: `PUBSUB` and `CONFIG RESETSTAT`, for example,
+//! first go to a server as a transaction, and reach `Registration::answer` only if the server's
+//! reply is not an error. The client then receives the node's reply instead of the server's.
+//!
 //! Two similar terms appear in the permission checks. A *user* is *confined* if it is read-only or
 //! limited to the keys with a certain prefix. Such a user may not change state that all users
 //! share. A *port* is *restricted* if clients that have not logged in have less than full access.
@@ -53,8 +59,9 @@ pub trait ShardSource: Debug + Send + Sync {
 
 /// Answers questions about a port's own Pub/Sub subscribers.
 pub(crate) trait LocalSubscribers: Send + Sync {
-    /// Runs the `PUBSUB` subcommand `name` for a user with the key prefix `prefix`. A server has
-    /// already validated the arguments.
+    /// Runs the `PUBSUB` subcommand `name` for a user with the key prefix `prefix`. The arguments
+    /// are valid, because a server has already run the command without an error. This reply
+    /// replaces the server's, which covers the subscribers of the whole cluster.
     fn answer(&self, name: &str, arguments: &[&[u8]], prefix: &[u8]) -> Reply;
 }
 
@@ -76,8 +83,10 @@ pub(crate) struct Registration {
 }
 
 impl Registration {
-    /// Adds the client of `socket` to the client list. Killing the client cancels `stop`. An
-    /// inherited client keeps its `id` from the previous process.
+    /// Adds the client of `socket` to the client list. Killing the client cancels `stop`.
+    ///
+    /// `id` is `None` for a new client, which is assigned one. It is set if the node has restarted
+    /// and its previous process has passed on the open connection, so that the client keeps its id.
     pub(crate) fn new(
         socket: &TcpStream,
         (address, id): (ClientAddress, Option<u64>),
@@ -205,7 +214,8 @@ impl Registration {
             "latency|latest" => Ok(slow.latest_spike()),
             "latency|history" => Ok(slow.spikes(arguments)),
             "latency|histogram" => Ok(histograms(commands, arguments)),
-            // A server has already checked the permissions.
+            // The command has already succeeded on a server, which checked the permissions. What
+            // remains is to reset this node's own counters.
             "config|resetstat" => {
                 reset_statistics(&self.counters);
                 Ok(Reply::OK)
@@ -280,7 +290,8 @@ impl Registration {
         number >= DATABASES.into() && Some(number) < declared()
     }
 
-    /// Records that this client is a Redis replica, which the store does not replicate to.
+    /// Records that this client is a Redis replica, which the store does not replicate to. Replicas
+    /// keep retrying, so the error is logged only if none was refused within the last minute.
     pub(crate) fn note_replica(&self) {
         let from = self.client.origin().ip();
         if self.counters.refused_replica().is_none() {

@@ -6,8 +6,11 @@
 //!
 //! A restored shard may therefore own slots whose current items it lacks. These are
 //! [*missing*](super::Moves::missing), and are not served until an operator accepts the loss. It
-//! may also have outdated items, which are [*kept*](super::Moves::kept) hidden until their slots
-//! become [*leftovers*](super::Moves::leftovers), whose items the leader deletes.
+//! may also have outdated items, which are [*kept*](super::Moves::kept): hidden from clients, but
+//! not deleted unless the shard is flushed. Readmitting a shard thus deletes nothing from its
+//! backup. Kept slots become [*leftovers*](super::Moves::leftovers), whose items the leader
+//! deletes, before the shard serves them again: when a move to this shard begins for them, or when
+//! an operator accepts their loss.
 //!
 //! A slot is *handed over* once the shard that gives it away, the *source*, has logged the new
 //! owner. The source still has the items until the move ends.
@@ -34,8 +37,12 @@ pub(super) fn readmit(restored: &Layout, known: &Layout) -> Layout {
 }
 
 /// Returns the layout for an empty cluster that becomes the shard `known.own`. Slots that one of
-/// the `others` has handed over to that shard in an unfinished move are marked as missing. The new
-/// cluster then declines them, and the source, which still has their items, takes them back.
+/// the `others` has handed over to that shard in an unfinished move are marked as missing.
+///
+/// This returns those slots to their source without an operator's help. The source repeats its
+/// `Activate` message, which asks the new owner to serve the slots, until it gets a reply. Because
+/// the slots are missing, the new cluster replies `Declined` instead of treating the message as a
+/// duplicate. The source, which still has the items, then takes the slots back at a higher epoch.
 pub(super) fn replace<'a>(mut known: Layout, others: impl Iterator<Item = &'a Layout>) -> Layout {
     known.moves.missing = &known.slots.slots_of(known.own) & &slots_in_transit(others);
     known

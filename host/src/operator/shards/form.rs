@@ -4,6 +4,11 @@
 //! [`form`] waits until each cluster has a leader, and checks that the clusters can connect to each
 //! other. It then changes their [`Layout`]s, one compare-and-set at a time, and finally waits until
 //! each cluster sees all shards serving.
+//!
+//! A new deployment is set up by a two-phase commit. The first cluster stores the intended layout,
+//! called the *plan*. Each other cluster then stores a *reservation*, a layout that keeps it empty
+//! for that plan. Finally the first cluster becomes active, which commits the plan, and the others
+//! follow.
 
 use std::time::{Duration, Instant};
 
@@ -170,8 +175,10 @@ async fn carry_out(targets: &[Target], statuses: &[Status], request: Request) ->
     let mut conflicts = 0;
     while conflicts < MAX_CONFLICTS {
         conflicts += 1;
-        // Read the first cluster last. Otherwise the planner could see another cluster's
-        // reservation but miss the first cluster's plan, and wrongly undo the reservation.
+        // Read the first cluster last. Its plan is written before the reservations, so reading in
+        // the opposite order finds the plan of every reservation, unless that plan was dropped.
+        // Otherwise a concurrent setup could write both between two reads. The planner would then
+        // see a reservation without a plan, and wrongly undo the reservation.
         let mut candidates = Vec::new();
         for index in (0..targets.len()).rev() {
             candidates.insert(0, read(&targets[index], &statuses[index], &clients[index]).await?);

@@ -15,6 +15,10 @@
 //! reads the ring of one cluster. A subscriber that cannot be served is *dismissed*: its pending
 //! output is discarded, and its connection gets a [`DropReason`] instead.
 //!
+//! A *position* is an `EventId` in a ring: the revision of a log entry, and the number of a message
+//! within that entry. A subscriber's position is the point up to which it has received its
+//! messages.
+//!
 //! During a restart, a subscriber *departs* from the old process and is *adopted* by the next one.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -55,7 +59,8 @@ pub enum DropReason {
         "the cluster no longer has the next messages for this node: check the link between them"
     )]
     PortBehind,
-    /// The ring omitted messages that were meant for the subscriber.
+    /// One log entry published more than `MAX_ENTRY_MESSAGE_BYTES` of messages, so the ring omitted
+    /// some, including messages for a topic of this subscriber.
     #[error("one transaction has published too much for it: publish less at once")]
     Flooded,
     /// The port has reached its limit on subscriptions.
@@ -173,8 +178,10 @@ pub(super) struct Subscribers {
     counts: Counts,
     waiting: BTreeMap<usize, Change>,
     admitted: BTreeMap<usize, Change>,
-    /// For each feed, the highest position of a client inherited from the previous process. Some of
-    /// those clients may already have received the messages up to this position.
+    /// For each feed, the highest position with which a client was adopted from the previous
+    /// process. An adopted client may already have the messages up to this position, so `fan_out`
+    /// delivers those one at a time and skips the clients that have them. Later messages are new to
+    /// all clients, and can be delivered in batches.
     latest_arrival: BTreeMap<FeedId, EventId>,
     /// The size of the subscriptions that the next process takes over. They remain in the counts.
     departed_bytes: usize,
@@ -258,9 +265,13 @@ impl Subscribers {
     }
 
     /// Handles a notice, at position `at` of `feed`, that the cluster left messages out of its ring
-    /// buffer. Dismisses the clients that subscribe to the affected topics. If `is_unlisted` is
-    /// true, the cluster may not know all of this port's subscriptions, so any subscriber may have
-    /// missed a message and all are dismissed.
+    /// buffer. Dismisses the clients that subscribe to the topics that the notice lists.
+    ///
+    /// The notice can list only topics that are in the cluster's registry. `is_unlisted` means that
+    /// the registry may lack some of this port's subscriptions, because the cluster has dropped the
+    /// port's registration or has received only part of a new one. Any subscriber may then have
+    /// missed a message, so all are dismissed. In both cases, an adopted client is spared if its
+    /// position is already at or after `at`.
     pub(super) fn handle_omission(
         &mut self,
         (feed, at): (FeedId, EventId),
@@ -404,6 +415,8 @@ pub struct SavedSubscriber {
     pub(super) port: Vec<u8>,
     /// The sequence number of the port's last registration.
     pub(super) number: u64,
+    /// Identifies the cluster to whose ring `after` refers, or `None` if no reply has named it yet.
+    /// If the next process gets messages from a different cluster, it dismisses the subscribers.
     pub(super) cluster: Option<Vec<u8>>,
     /// Whether the cluster's registry may be missing some of the port's subscriptions.
     pub(super) is_unlisted: bool,
@@ -440,7 +453,8 @@ impl SavedSubscriber {
     }
 }
 
-/// A saved subscriber's position in one feed. See [`SavedSubscriber`] for the fields.
+/// A saved subscriber's position in one feed. `cluster`, `is_unlisted` and `after` mean the same as
+/// in [`SavedSubscriber`], but refer to the cluster that `feed` reads.
 #[derive(Clone, Serialize, Deserialize, Debug)]
 #[serde(deny_unknown_fields)]
 pub(super) struct SavedPosition {

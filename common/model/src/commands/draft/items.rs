@@ -160,7 +160,8 @@ impl<'a> Draft<'a> {
         self.now.unix_ms().cast_signed()
     }
 
-    /// See [`Source::passed_ms`].
+    /// Returns the time that decides expiry, in milliseconds on the replicated clock. A deadline up
+    /// to and including this time has passed. See [`Source::passed_ms`].
     pub fn passed_ms(&self) -> u64 {
         self.source.passed_ms()
     }
@@ -175,8 +176,9 @@ impl<'a> Draft<'a> {
     #[inline]
     pub fn last_ms_before(&self, deadline_ms: u64) -> Option<i64> {
         let last_ms = self.now.deadline_in_unix_ms(deadline_ms).checked_sub(1)?;
-        // During a read, the server's time may be slightly ahead of the clock that decides expiry,
-        // so never report a time in the past.
+        // During a read, `now_ms` is this server's estimate of the time, and may be slightly ahead
+        // of `passed_ms`, which decides expiry. An item can then be visible although its expiry
+        // time is before `now_ms`. Report `now_ms` in that case, rather than a time in the past.
         Some(i64::try_from(last_ms).unwrap_or(i64::MAX).max(self.now_ms()))
     }
 
@@ -355,13 +357,17 @@ impl<'a> Draft<'a> {
         true
     }
 
-    /// Like [`Source::idle_s`], but returns 0 for an item that this transaction has changed.
+    /// Returns the item's idle time in seconds (see [`Source::idle_s`]), or 0 if this transaction
+    /// has changed the item.
     pub fn idle_s(&self, key: &Bytes) -> u64 {
         let origin = self.numbering.origin(self.db, key);
         self.change_of(self.db, key).map_or_else(|| self.source.idle_s(origin, key), |_| 0)
     }
 
-    /// Like [`Source::history`], in the selected database.
+    /// Summarizes the change history of the keys that start with `prefix` in the selected database:
+    /// the range that the history covers, the number of matching events, and the first and last of
+    /// them. [`Source::history`] examines every event, so the entire history is charged first. If
+    /// that exceeds the budget, the summary is empty.
     pub fn history(&mut self, prefix: &[u8]) -> HistorySummary {
         self.has_read = true;
         self.charge(self.source.history_bytes());
@@ -489,8 +495,15 @@ impl<'a> Draft<'a> {
 
     /// Finishes the draft by appending its changes to `out` in the format of
     /// [`Effects`](super::Effects), and returns the flushed databases and the deferred trees.
+    ///
+    /// A new tree larger than the budget's `encoded_tree_bytes` is *deferred*: to save memory,
+    /// `out` gets only a placeholder for it. Before the changes are logged, `DeferredTrees::expand`
+    /// must be called to replace the placeholders with the trees' contents.
+    ///
     /// `has_state` indicates that the source is exactly the state to which the effects will be
-    /// applied. It is `false` for a transaction that only writes, such as a plain `SET`.
+    /// applied. It is `false` for a transaction whose effects are the same in any state, such as a
+    /// plain `SET`. The leader may run such a transaction against a source that lacks the earlier
+    /// log entries that are not applied yet, so its values are never logged as diffs.
     pub(crate) fn encode(
         &mut self,
         has_state: bool,
