@@ -295,7 +295,11 @@ impl Registration {
     pub(crate) fn note_replica(&self) {
         let from = self.client.origin().ip();
         if self.counters.refused_replica().is_none() {
-            tracing::error!(%from, "a replica of Redis gets no writes here: stop it and its sentinels");
+            tracing::error!(
+                %from,
+                "a Redis replica has connected, but replicating to it is not supported, so it \
+                 receives no writes: stop the replica and its sentinels"
+            );
         }
         *locked(&self.counters.last_replica) = Some((from, Instant::now()));
     }
