@@ -9,6 +9,13 @@
 //! *node* is the process that the client is connected to. A *scope* holds the permissions of the
 //! client's user.
 //!
+//! Users come from two sources: the node's own files, and the cluster's replicated settings.
+//! `Accounts::effective` merges them. ACL rules in the settings replace any other definition of the
+//! same user, but the settings cannot lift a login that only the node's own redis.conf requires.
+//! The node *knows the users* while its copy of the settings is confirmed to be current. Otherwise,
+//! scopes may be outdated. In particular, a node that has no users of its own and has not yet
+//! received the cluster's treats every client as unrestricted.
+//!
 //! Requests are sent in *batches*. Some commands depend on the effects of all earlier ones, and so
 //! must begin a batch. The dispatcher *pauses* before such a command:
 //!
@@ -286,8 +293,9 @@ impl Dispatcher {
         if self.takes_only_data {
             return Some(Parsed::Incomplete);
         }
-        // The cluster may grant the user more than this node's file does, so a denial is not final
-        // until the node knows the cluster's users.
+        // The scope's ACL rules may come from this node's own file, and the cluster's settings may
+        // replace them with rules that allow more. Until the node knows the cluster's users, report
+        // that the cluster is unavailable instead of denying permission.
         let is_in_doubt =
             scope.rules.is_some() && self.node.as_ref().is_some_and(|it| !it.knows_users());
         let error = if is_in_doubt { refusal(Refusal::NoLeader) } else { scope.refusal(&denial) };
@@ -432,6 +440,9 @@ impl Dispatcher {
                     );
                     return Ok(Request::Replied(Bytes::new()));
                 }
+                // Within `MULTI`, record the change so that it takes effect after `EXEC`.
+                // `SSUBSCRIBE` is queued but not recorded, because it is not allowed in a
+                // transaction: `answer_locally` gives it an error in the reply to `EXEC`.
                 if let Some(queue) = &mut self.queue
                     && verb != Verb::Subscribe(TopicKind::Shard)
                 {
@@ -802,8 +813,8 @@ impl Dispatcher {
         } else if node.knows_users() {
             // No server is needed. `OK` is only a placeholder, which `Questions::answer` replaces
             // with the node's answer when the batch returns. This requires that the node has
-            // confirmed the cluster's settings, which include the users. Until then, any client may
-            // appear to have full permissions.
+            // confirmed the cluster's settings, which include the users. Until then, the node may
+            // lack the users that restrict this client, and would answer without checking them.
             self.reply(&Reply::OK)
         } else if command.name().eq_ignore_ascii_case(b"cluster") {
             // A client uses the reply to `CLUSTER` to choose between cluster and standalone mode,
@@ -825,9 +836,14 @@ impl Dispatcher {
     fn configure(&mut self, command: Command<'_>) -> Result<Request, Reply> {
         let node = self.node()?;
         let mut words = Vec::from_iter(command.args());
+        // Whether this node must wait for the new settings, so that the client's next command sees
+        // the change. Only `CONFIG SET` can clear this, for example if none of its parameters
+        // affects the node's port.
         let mut concerns_node = true;
         let file: Vec<u8>;
         match commands::check(command.args())?.name {
+            // `ACL SETUSER` changes the cluster's settings. If they lack this user, the command
+            // would create a new user instead of changing the one in this node's file.
             "acl|setuser" if node.is_local_only_user(words[2]) => {
                 return Err(Reply::static_error(
                     "ERR only a file of this node has that user: change it there, or give the file to the servers",
@@ -912,11 +928,14 @@ impl Dispatcher {
 
     /// Returns the reply to a command that is forbidden or behaves differently while the client is
     /// subscribed. In RESP2, a subscriber could not distinguish most replies from messages.
+    /// Returns `None` if the command should run normally.
     #[cold]
     fn subscribers_reply(&mut self, command: Command<'_>) -> Option<Reply> {
         let spec = commands::check(command.args()).ok()?;
         if self.profile.form == ReplyEncoding::Resp3 || self.subscription_counts() == [0; 3] {
             let own = self.subscriptions.as_mut().filter(|_| self.queue.is_none())?;
+            // All commands are allowed here. If this one publishes to a topic that the client
+            // subscribes to, the client must get that message before the reply to its next command.
             own.await_own_message(spec, command);
             return None;
         }

@@ -11,6 +11,11 @@
 //! Two similar terms appear in the permission checks. A *user* is *confined* if it is read-only or
 //! limited to the keys with a certain prefix. Such a user may not change state that all users
 //! share. A *port* is *restricted* if clients that have not logged in have less than full access.
+//!
+//! Clients see the nodes through two types. A `Shard` lists the nodes of this cluster as one master
+//! and its replicas, even if the cluster is not sharded. A `Topology` lists the nodes and slots of
+//! all shards for `CLUSTER`, and presents an unsharded cluster as a single shard. Only
+//! `Registration::is_shard` tells whether the cluster really is part of a sharded deployment.
 
 use std::collections::BTreeSet;
 use std::fmt::Debug;
@@ -49,7 +54,7 @@ use crate::access::{Access, ClientAddress, Parameter};
 
 /// Provides the other nodes that a port's clients can fail over to.
 pub trait ShardSource: Debug + Send + Sync {
-    /// Returns the current topology, as reported by `CLUSTER`, `ROLE` and `INFO`.
+    /// Returns this cluster's master and replicas, as reported by `CLUSTER`, `ROLE` and `INFO`.
     fn shard(&self) -> Shard;
 
     /// Returns `recorded`, the layout in the cluster's settings, with the latest known hosts of all
@@ -71,13 +76,14 @@ impl Debug for dyn LocalSubscribers {
     }
 }
 
-/// A handler's access to its port. The client stays in the port's client list until this is
-/// dropped.
+/// Gives a *handler*, the state machine that serves one client connection, access to the shared
+/// state of its port. The client stays in the port's client list until this is dropped.
 #[derive(Debug)]
 pub(crate) struct Registration {
     pub(crate) client: Arc<Client>,
     counters: Arc<Counters>,
     access: Arc<Access>,
+    /// Only a load balancer provides this, so `None` means that this is a server's own port.
     shard_source: Option<Arc<dyn ShardSource>>,
     subscribers: Arc<dyn LocalSubscribers>,
 }
@@ -101,8 +107,8 @@ impl Registration {
         Arc::new(Registration { client, counters, access, shard_source, subscribers })
     }
 
-    /// Returns the topology to report. Without a `ShardSource`, the node lists only itself, under
-    /// the address that the client connected to.
+    /// Returns this cluster's master and replicas. Without a `ShardSource`, the node lists only
+    /// itself, under the address that the client connected to.
     pub(crate) fn shard(&self) -> Shard {
         if let Some(source) = &self.shard_source {
             return source.shard();
@@ -124,7 +130,7 @@ impl Registration {
         }
     }
 
-    /// Returns whether the cluster is a shard.
+    /// Returns whether the cluster is one shard of a sharded deployment.
     pub(crate) fn is_shard(&self) -> bool {
         self.access.settings().shard_layout().is_some()
     }
@@ -152,6 +158,7 @@ impl Registration {
             Some(layout) if kind == TopicKind::Shard => {
                 check_slots(layout, names.filter(|name| !is_arriving(layout, name)))
             }
+            // Only a load balancer has a `shard_source`, so this is a server's own port.
             Some(layout) if self.shard_source.is_none() => Err(Reply::error(format!(
                 "ERR a server's own port does not receive the messages of other shards: subscribe \
                  at the load balancer, {}",

@@ -13,9 +13,12 @@
 //! reservation. A reservation is released only after the plan has been dropped, and a dropped plan
 //! can never commit. Concurrent setups therefore cannot give a slot two owners.
 //!
-//! A cluster without a layout passes through `Proposed` before its data is checked. In that stage,
-//! the leader runs every write against the state at the end of its log, including unapplied
-//! entries. A write that follows the check therefore sees the new layout and cannot bypass it.
+//! A cluster without a layout passes through `Proposed` before its data is checked. This prevents
+//! a race. A leader normally may log a write without looking at earlier, unapplied entries. If one
+//! of those entries had just found the cluster empty and reserved it, the write would miss the
+//! reservation and add a key to a cluster that must stay empty. In the stage `Proposed`, the leader
+//! runs every write against the state at the end of its log, including unapplied entries. A write
+//! that follows the check therefore sees the new layout and cannot bypass it.
 //!
 //! Once any listed cluster is an active or suspended shard, the setup completes that deployment
 //! instead, in this order:

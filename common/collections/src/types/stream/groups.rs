@@ -8,6 +8,10 @@
 //! entry is a pending entry that has no owner, because its consumer gave it up with `XNACK`. The
 //! [parent module](super) shows the layout of the keys.
 //!
+//! A group may have a *delivery index*, which sorts its pending entries for `XREADGROUP ... CLAIM`.
+//! The index sorts first by *slot*, which is 0 for a released entry and otherwise the delivery time
+//! plus 1, and is unrelated to hash slots. Within a slot, it sorts by an *order number*.
+//!
 //! All of this data is stored in the stream's sorted collection. A key's *rank* is its position
 //! there, and a *splice* is one edit that replaces a range of ranks.
 
@@ -338,9 +342,14 @@ impl Stream {
         self.collection.get(&group.consumer_key(NAMES, pending.owner)).unwrap_or_default()
     }
 
-    /// Stores a pending entry as the most recent one with its delivery time, taking it away from
-    /// its previous owner if there is one. A released entry requires a group with a delivery index.
+    /// Stores a pending entry, taking it away from its previous owner if there is one.
+    ///
+    /// If the group has a delivery index, the entry sorts after all others with the same delivery
+    /// time, or after all other released entries if it is released. Before storing a released
+    /// entry, call `index_deliveries`, because the order of releases is recorded only for a group
+    /// with an index.
     pub fn store_pending(&mut self, group: &Group, pending: &Pending) {
+        // The order number breaks ties within a slot of the index. Without an index, it is 0.
         let order = if group.is_indexed { self.next_order(group, pending.slot()) } else { 0 };
         self.replace_pending(group, &Pending { order, ..*pending });
     }

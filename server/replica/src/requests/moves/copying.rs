@@ -14,6 +14,10 @@
 //!
 //! If the pause takes too long, the leader resumes the writes and continues with rounds.
 //!
+//! Two types are named `Export`. The one imported here, `model::shards::Export`, is the replicated
+//! record of the attempt in the shard's layout. `keystore::Export` is local to the leader, and
+//! tracks the scan and the keys that remain to be sent.
+//!
 //! **Invariant.** The leader proposes the handover only while writes are paused, all earlier writes
 //! are applied, and the target has acknowledged every change of the moving keys.
 
@@ -53,6 +57,7 @@ const MIN_CHANGED_BYTES: u64 = 64 * 1024 * 1024;
 /// The move fails if the target does not answer for this long.
 const MAX_SILENCE_US: Time = 60_000_000;
 
+/// A reason for `Interruption::Failed`. "Their" means the slots, which the caller's prefix names.
 const CANNOT_CATCH_UP: &str =
     "their keys change faster than they can be copied: try again with fewer slots or less load";
 
@@ -63,7 +68,8 @@ pub(super) enum Interruption {
     /// A new attempt is needed. Its epoch, the number that identifies and orders attempts, must be
     /// above this one.
     Restart(Epoch),
-    /// The transfer is impossible, for this reason.
+    /// The transfer is impossible, for this reason. The caller puts "the slots ... could not move
+    /// to shard N, because" in front of the text, so "it" means the target and "their" the slots.
     Failed(String),
 }
 
@@ -124,6 +130,7 @@ impl Copying {
         log: &mut Log<'_>,
     ) -> Result<Option<Time>, Interruption> {
         if mailbox.silence_us(log.now) >= MAX_SILENCE_US {
+            // "It" is the target, which the caller names in a prefix to this message.
             return Err(Interruption::Failed(
                 "it has not accepted any write for a minute".to_owned(),
             ));
@@ -295,6 +302,7 @@ impl Copying {
             let moves = &mut layout.moves;
             if moves.export.as_ref() == Some(export) && !moves.is_export_called_off() {
                 moves.plan.remove(0);
+                // `handed_over_at` is not a time, but the sequence number of the final copy.
                 moves.export = Some(Export { handed_over_at: Some(self.number), ..export.clone() });
                 moves.moved_at_ms = unix_ms;
                 layout.slots.grant(&export.transfer.slots, export.transfer.to, export.epoch);

@@ -19,6 +19,8 @@ use crate::shards::records::{Content, Head, Piece, Record};
 use crate::shards::{Slots, slot_of};
 
 /// The key in [`CHANNELS_DB`] under which a tree is assembled until its last piece arrives.
+/// Despite its name, that internal database also holds the state of an import. Using it keeps the
+/// partial tree apart from the clients' keys.
 pub(super) static STAGED: Bytes = Bytes::from_static(b"import-tree");
 
 /// The incomplete tree is stored as a list, because any sequence of entries is a valid list.
@@ -68,10 +70,14 @@ pub(super) fn store(
     Ok(outdated)
 }
 
-/// Stores `middle` as the item's entire value, with a new CAS token. A `Put` is a diff against the
-/// old value, and this one retains nothing of it.
+/// Stores `middle` as the item's entire value, with a new CAS token.
+///
+/// A `Put` is a diff against the old value. It retains the first `front` and the last `back` bytes,
+/// places `middle` between them, and lists any additional changes in `further`. This one retains
+/// nothing and has no additional changes.
 fn put(draft: &mut Draft<'_>, (db, key): (Db, &[u8]), head: Head, middle: &[u8]) {
     let Head { item_type, flags, deadline_ms } = head;
+    // `token_after(0)` allocates the next CAS token without skipping any.
     let (token, further) = (draft.token_after(0), Hunks::NONE);
     let put = Put { deadline_ms, item_type, flags, token, front: 0, back: 0, middle, further };
     draft.push_effect(Effect { db, key, edit: Edit::Put(put) });
