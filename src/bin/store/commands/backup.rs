@@ -54,8 +54,10 @@ pub(crate) fn run(args: &BackupArgs) -> CommandResult {
             "a backup is not text: redirect standard output to a file or a program",
         ));
     }
-    let file =
-        super::server_files::parse_local_path(&args.file, "servers write to one with --backup-to")?;
+    let file = super::server_files::parse_local_path(
+        &args.file,
+        "only servers write to a bucket, with --backup-to",
+    )?;
     if let Some(from) = &args.from {
         return back_up(args, &file, || named_source(args, from));
     }
@@ -179,9 +181,9 @@ fn named_source(args: &BackupArgs, from: &str) -> CommandResult<Source> {
         let address = Address::parse(from).ok().filter(|address| address.port.is_some());
         let peers = address.and_then(|address| address.resolve(0).ok()).ok_or_else(|| {
             Failure::usage(format!(
-                "--from {from} is neither a server's directory, such as store-data/srv-1, nor a \
-                 server's address for servers, such as 127.0.0.1:6001. With --rdb, it may \
-                 be a backup"
+                "--from {from} is neither a server's directory, such as store-data/srv-1, nor the \
+                 address at which a server listens for other servers, such as 127.0.0.1:6001. With \
+                 --rdb, --from also accepts a backup file"
             ))
         })?;
         let key = key_file(args, args.cluster.data_dir.dir())?;
@@ -236,11 +238,12 @@ fn cluster_status(args: &BackupArgs) -> CommandResult<Status> {
 /// Chooses the servers to fetch the backup from, among those in `status`.
 fn running_source(args: &BackupArgs, status: &Status) -> CommandResult<Source> {
     let who = match &status.lb {
-        Some(lb) => format!("the load balancer at {} was", lb.client),
-        None => "no load balancer answers, the servers were".to_owned(),
+        Some(lb) => format!("the load balancer at {}", lb.client),
+        None => "the servers, because no load balancer answers".to_owned(),
     };
-    let peers = choose_servers(status, args.name.as_deref())
-        .map_err(|why| Failure::refused(format!("{why}; {who} asked, see `store status`")))?;
+    let peers = choose_servers(status, args.name.as_deref()).map_err(|why| {
+        Failure::refused(format!("{why}, according to {who}. See `store status`"))
+    })?;
     Ok(Source::Running { peers, key: key_file(args, args.cluster.data_dir.dir())? })
 }
 

@@ -5,12 +5,12 @@
 //! when a client first uses `CLAIM` or `XNACK` on it. Each index key has three parts:
 //!
 //! 1. The *slot*, which is unrelated to the hash slots of shards. It is 0 for a *released* entry,
-//! meaning one that its consumer gave up with `XNACK`, so those entries sort first. For any other
-//! entry, it is the delivery time in milliseconds plus 1.
+//!    meaning one that its consumer gave up with `XNACK`, so those entries sort first. For any other
+//!    entry, it is the delivery time in milliseconds plus 1.
 //!
 //! 2. The *order number*, which is higher for an entry that was delivered or released later within
-//! the same slot. New entries that are delivered together share one order number, and those
-//! delivered before the group got its index all have 0.
+//!    the same slot. New entries that are delivered together share one order number, and those
+//!    delivered before the group got its index all have 0.
 //!
 //! 3. The entry's id, which breaks the remaining ties.
 

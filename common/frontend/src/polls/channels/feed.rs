@@ -1,5 +1,7 @@
 //! A *feed* reads the published messages of one cluster for a [hub](super::hub), which serves all
-//! subscribers of a *port*, a node's listener for clients.
+//! subscribers of a *port*, a node's listener for clients. With shards, the hub has one feed for
+//! each shard. A change of subscriptions is confirmed once the feeds have registered it, so one slow
+//! feed can delay the others.
 //!
 //! The feed polls the cluster's ring buffer of published messages (the *ring*). It also reports the
 //! port's subscriber counts to that cluster, in requests called *registrations*. Each registration
@@ -127,8 +129,8 @@ pub(super) struct Feed {
     /// only changes.
     is_registered: bool,
     /// Whether the cluster's registry may be missing some of this port's subscriptions at the
-    /// cursor's position. The ring may then drop their messages without naming their topics, so any
-    /// such omission dismisses all subscribers.
+    /// cursor's position. The ring may then drop their messages during a burst without recording
+    /// their topics, so any such omission disconnects all subscribers.
     is_unlisted: bool,
     /// The fields whose counts have changed since they were last registered.
     pub(super) dirty: BTreeSet<Field>,

@@ -1,11 +1,11 @@
 //! Shares the server's single event loop between transactions, heartbeats and other clients. One
-//! iteration of that loop is a *turn*. Each transaction has its own limit, but many together could
-//! still occupy the loop for seconds. Two rules prevent that, and neither slows down a server that
-//! has nothing else to do:
+//! iteration of that loop is a *turn*. The work of each transaction is limited, but many together
+//! could still occupy the loop for seconds. Two rules prevent that, and neither slows down a server
+//! that has nothing else to do:
 //!
 //! - **Estimated work ends a turn.** Once the transactions of a turn have used up its budget, the
 //!   others wait in arrival order. The next turn follows immediately, with a new budget. A wrong
-//!   estimate therefore changes the length of turns, but not the rate.
+//!   estimate therefore changes the length of turns, but not the throughput.
 //! - **The measured time of scripts is a debt** that is paid off as time passes. Further scripts
 //!   wait while the debt is too high. While other clients are active, a long script is charged
 //!   double, so that they get half of the loop. For example, if 50 clients each send an endless
@@ -66,8 +66,9 @@ impl Pacing {
         }
     }
 
-    /// Returns whether clients have recently sent requests other than scripts, listings and polls.
-    /// Only then is there a reason to pause between the steps of long work.
+    /// Returns whether clients have recently sent requests other than scripts, listings, polls and
+    /// standalone transactions, which are reads such as the pages of a watch. Only then is there a
+    /// reason to pause between the steps of long work.
     pub(crate) fn has_active_clients(&self, now: Time) -> bool {
         now < self.active_until
     }
