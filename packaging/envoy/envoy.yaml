@@ -41,8 +41,9 @@ static_resources:
                 custom_commands: &forwarded
                   [blmove, blmpop, blpop, brpop, brpoplpush, bzmpop, bzpopmax, bzpopmin, delex, delifeq, digest,
                    eval, eval_ro, evalsha, evalsha_ro, exists, expiretime, fcall, fcall_ro, hgetdel, hgetex, hsetex,
-                   lcs, lmpop, memory, move, msetex, object, pexpiretime, sintercard, spublish, ssubscribe,
-                   sunsubscribe, xackdel, xdelex, xgroup, xinfo, xread, xreadgroup, xsetid, zintercard, zmpop]
+                   increx, lcs, lmpop, memory, move, msetex, object, pexpiretime, sintercard, spublish, ssubscribe,
+                   sunsubscribe, xackdel, xcfgset, xdelex, xgroup, xidmprecord, xinfo, xnack, xread, xreadgroup,
+                   xsetid, zintercard, zmpop]
                 # Clients share Envoy's connections, so one SELECT would move them all to another database, and
                 # a WATCH would protect nothing. CLUSTER and RANDOMKEY would ask a single cluster. Envoy's replies
                 # to ROLE and SCAN have a form that clients cannot read.
