@@ -1,7 +1,7 @@
 //! Error replies shared by several commands.
 
-use super::acl;
 use super::draft::Reply;
+use super::upstream;
 
 /// The error for a command or a key that is outside of the client's
 /// [`Scope`](crate::transaction::Scope).
@@ -31,16 +31,6 @@ pub(super) const SAME_OBJECT: Reply =
 
 /// The maximum number of bytes of a client's argument that an error message quotes.
 const MAX_QUOTED_BYTES: usize = 128;
-
-/// The subcommands of Redis and Valkey that this store neither implements nor accepts in ACL rules.
-const NEWEST_SUBCOMMANDS: [&str; 6] = [
-    "cluster|cancelslotmigrations",
-    "cluster|flushslot",
-    "cluster|getslotmigrations",
-    "cluster|migrateslots",
-    "cluster|migration",
-    "cluster|syncslots",
-];
 
 /// Returns the error for a command with the wrong number of arguments.
 pub fn wrong_arity(name: &str) -> Reply {
@@ -77,11 +67,10 @@ pub(super) fn unknown_subcommand<'a>(
 ) -> Reply {
     let [command, name] = [(); 2].map(|()| truncate_argument(args.next().unwrap_or_default()));
     let full_name = [command, b"|", name].concat().to_ascii_lowercase();
-    let is_upstream = |name| acl::is_command(name) || NEWEST_SUBCOMMANDS.contains(&name);
     let known = known.map(|name| name.replace('|', " ").to_uppercase());
     let known: Vec<_> = known.collect();
     let hint = match known.iter().find(|known| known.ends_with(" HELP")) {
-        Some(help) if str::from_utf8(&full_name).is_ok_and(is_upstream) => {
+        Some(help) if str::from_utf8(&full_name).is_ok_and(upstream::is_missing) => {
             format!("'. Try {help}. This store does not support the subcommand.")
         }
         Some(help) => format!("'. Try {help}."),

@@ -35,6 +35,7 @@ mod random;
 pub mod replication;
 mod spec;
 mod table;
+mod upstream;
 
 use bytes::Bytes;
 

@@ -9,21 +9,7 @@ use crate::commands::arguments::is_keyword;
 use crate::commands::category;
 use crate::commands::labels;
 use crate::commands::spec::Spec;
-
-/// Redis and Valkey commands that this store may not implement. They are accepted in rules because
-/// existing ACL files mention them, usually to deny them. An earlier release drops a user whose
-/// rules have a name that it does not know, so a new name needs a new format.
-const UPSTREAM_COMMANDS: &str = "\
-    arcount ardel ardelrange arget argetrange argrep arinfo arinsert arlastitems arlen armget \
-    armset arnext arop arring arscan arseek arset asking client|import-source clusterscan \
-    cluster|addslots cluster|addslotsrange cluster|bumpepoch \
-    cluster|count-failure-reports cluster|countkeysinslot cluster|delslots cluster|delslotsrange \
-    cluster|failover cluster|flushslots cluster|forget cluster|getkeysinslot \
-    cluster|links cluster|meet \
-    cluster|replicate cluster|reset cluster|saveconfig cluster|set-config-epoch cluster|setslot \
-    cluster|slaves cluster|slot-stats debug failover hotkeys latency|doctor \
-    latency|graph lolwut migrate module|help module|load module|loadex module|unload pfdebug \
-    pfselftest psync replicaof restore-asking script|debug slaveof trimslots";
+use crate::commands::upstream::UPSTREAM_COMMANDS;
 
 /// The pseudo-command that grants access to the change history. The history reveals overwritten and
 /// deleted values, so no category other than `@all` includes it.

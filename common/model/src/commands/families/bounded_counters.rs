@@ -3,8 +3,8 @@
 
 use bytes::Bytes;
 
-use super::counters::{NOT_A_FLOAT, TOO_LONG_FOR_A_FLOAT, parse_float};
 use super::expiry::{self, Unit};
+use super::floats::{NOT_A_FLOAT, TOO_LONG_FOR_A_FLOAT, parse_float};
 use super::strings::{ExpiryOption, expect_string, with_new_value};
 use crate::commands::arguments::{integer, is_keyword};
 use crate::commands::draft::{CommandResult, Draft, Reply};

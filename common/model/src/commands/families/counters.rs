@@ -3,6 +3,7 @@
 use bytes::Bytes;
 
 use super::bounded_counters::increx;
+use super::floats::{NOT_A_FLOAT, TOO_LONG_FOR_A_FLOAT, parse_float};
 use super::strings::{expect_string, with_new_value};
 use crate::commands::arguments::{integer, number};
 use crate::commands::category;
@@ -27,11 +28,6 @@ pub(crate) const COMMANDS: &[Spec] = &[
         .with(DENY_OOM | FAST | since(8))
         .acl(category::STRING),
 ];
-
-pub(super) const NOT_A_FLOAT: Reply = Reply::static_error("ERR value is not a valid float");
-
-/// No valid float is this long, so the rest of a longer string need not be read.
-pub(super) const TOO_LONG_FOR_A_FLOAT: usize = 8 * 1024;
 
 fn incr(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
     add(draft, &args[1], 1)
@@ -89,11 +85,4 @@ pub(super) fn float_sum(
     let text = old.plus(step).ok_or(INFINITE)?.to_text(&mut work_bytes);
     draft.charge(work_bytes);
     Ok(text.into())
-}
-
-pub(super) fn parse_float(draft: &mut Draft<'_>, text: &[u8]) -> Option<Float> {
-    let mut work_bytes = 0;
-    let float = Float::parse(text, &mut work_bytes);
-    draft.charge(work_bytes);
-    float
 }

@@ -4,8 +4,9 @@ use bytes::Bytes;
 use collections::MAX_LEAF_BYTES;
 use collections::types::Hash;
 
-use super::counters::{NOT_A_FLOAT, float_sum, integer_sum, parse_float};
+use super::counters::{float_sum, integer_sum};
 use super::field_expiry;
+use super::floats::{NOT_A_FLOAT, parse_float};
 use super::scan::{self, ScanTarget};
 use crate::commands::arguments::number;
 use crate::commands::category;

@@ -17,6 +17,7 @@ pub(super) mod databases;
 pub(super) mod expiry;
 pub(super) mod field_access;
 pub(super) mod field_expiry;
+mod floats;
 pub(super) mod functions;
 pub(super) mod geo;
 pub(super) mod hashes;

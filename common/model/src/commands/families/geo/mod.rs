@@ -7,7 +7,7 @@ mod polygon;
 use bytes::Bytes;
 use collections::types::SortedSet;
 
-use super::counters::NOT_A_FLOAT;
+use super::floats::NOT_A_FLOAT;
 use super::sorted_sets::{AddOptions, score_of, store};
 use crate::commands::arguments::{integer, is_keyword, number};
 use crate::commands::category;

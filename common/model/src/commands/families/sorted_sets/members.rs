@@ -8,7 +8,7 @@ use crate::commands::arguments::is_keyword;
 use crate::commands::double;
 use crate::commands::draft::{CommandResult, Draft, Reply, ReplyBuilder, ReplyPart};
 use crate::commands::errors::{SYNTAX_ERROR, wrong_arity};
-use crate::commands::families::counters::NOT_A_FLOAT;
+use crate::commands::families::floats::NOT_A_FLOAT;
 use crate::commands::families::scan::{self, ScanTarget};
 use crate::commands::random::{self, Sample};
 
