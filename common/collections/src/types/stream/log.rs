@@ -161,9 +161,7 @@ impl Stream {
     /// Appends an entry with at least one name-value pair. `id` must be greater than the stream's
     /// last id.
     pub fn add(&mut self, id: StreamId, fields: &[[impl AsRef<[u8]>; 2]]) {
-        if self.collection.is_empty() {
-            self.store_header(0);
-        }
+        self.create_if_missing();
 
         // The first entry of an empty stream defines the common field names.
         if self.is_empty() {
@@ -235,6 +233,14 @@ impl Stream {
     pub fn set_idempotency(&mut self, idempotency: Idempotency) {
         self.header.idempotency = Some(idempotency);
         self.store_header(0);
+    }
+
+    /// Writes the header of a new stream. This must precede any other key, because `store_header`
+    /// replaces whatever is directly before the entries.
+    pub(super) fn create_if_missing(&mut self) {
+        if self.collection.is_empty() {
+            self.store_header(0);
+        }
     }
 
     /// Allocates a number for a new group or consumer. This writes the header, so the stream exists

@@ -171,6 +171,7 @@ impl Stream {
     /// this neither counts the receipt nor enforces the limit per producer. The caller must also
     /// set the stream's [`Idempotency`], without which [`Stream::receipt`] finds nothing.
     pub fn store_receipt(&mut self, receipt: Receipt<'_>) {
+        self.create_if_missing();
         if let Some(id) = self.stored_receipt(receipt.producer, receipt.message) {
             self.remove_receipt(Receipt { id, ..receipt }.keys());
         }

@@ -200,6 +200,15 @@ fn receipts_match_the_reference_model() {
 }
 
 #[test]
+fn a_receipt_that_is_restored_before_the_header_can_expire() {
+    let mut stream = Stream::default();
+    stream.store_receipt(Receipt { producer: b"p", message: b"m", id: StreamId::MIN });
+    stream.set_idempotency(Idempotency::UNUSED);
+    stream.remove_expired_receipts(u64::MAX, usize::MAX);
+    assert_eq!(stream.receipts(0).count(), 0);
+}
+
+#[test]
 fn encoded_ids_preserve_order() {
     let mut numbers: Vec<u64> = (0..64).flat_map(|bit| [(1 << bit) - 1, 1 << bit]).collect();
     numbers.push(u64::MAX);
