@@ -88,7 +88,7 @@ fn invalid_url_is_rejected_without_revealing_its_password() {
         ("client URL get a", "redis://***@"),
         ("store status URL", "redis://***@"),
         ("store status --lb xURL", "has a user"),
-        ("store backup a.backup --from URL", "address for servers"),
+        ("store backup a.backup --from URL", "listens for other servers"),
         ("store addsrv --join URL", "STORE_LB"),
         ("store addsrv --config ../store.toml", "STORE_LB"),
     ] {

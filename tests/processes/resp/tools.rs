@@ -220,7 +220,7 @@ fn redis_cli_makes_its_help_from_command_docs() {
         |name| support::process::run("redis-cli", cluster.cwd(), &["-u", &url, "help", name]);
     help("zadd").says("key [NX|XX] [GT|LT] [CH] [INCR] score member [score member ...]");
     help("sort").says("[LIMIT offset count] [GET pattern [GET pattern ...]] [ASC|DESC]");
-    help("zunion").says("[WEIGHTS weight [weight ...]] [AGGREGATE SUM|MIN|MAX]");
+    help("zunion").says("[WEIGHTS weight [weight ...]] [AGGREGATE SUM|MIN|MAX|COUNT]");
     help("@list").says("INDOUBT COUNT").says("Counts the pops in doubt.");
     let entry = "[get, [summary, Reads a string., group, string, arguments, \
                  [[name, key, type, key, display_text, key, key_spec_index, :0]]]]";
