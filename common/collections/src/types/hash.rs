@@ -572,7 +572,10 @@ fn set_item_ms(entries: &mut Collection, deadline_ms: u64) {
     if let Some(FieldDeadlines { head, .. }) =
         field_deadlines(entries).filter(|it| it.item_ms() != deadline_ms)
     {
-        entries.insert(HEAD, &Head { item_time: head.time_of(deadline_ms), ..head }.encode());
+        // Zero means "no deadline" and must not be shifted, or a later shift would turn it into a
+        // deadline in the distant past.
+        let item_time = if deadline_ms == 0 { 0 } else { head.time_of(deadline_ms) };
+        entries.insert(HEAD, &Head { item_time, ..head }.encode());
     }
 }
 
@@ -637,6 +640,30 @@ impl HashBuilder {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn shifted(hash: &Hash, by_ms: i64) -> Hash {
+        let tree = hash.deadlines().unwrap().shifted(by_ms);
+        Hash::of(Collection::from_item(&[], Some(&tree)))
+    }
+
+    #[test]
+    fn removed_item_deadline_stays_removed_across_shifts() {
+        for (first_ms, second_ms) in [(-500, 500), (-500, 2000), (-500, -500), (500, -2000)] {
+            let mut hash = Hash::default();
+            hash.insert(b"field", b"value");
+            hash.set_deadline(b"field", Some(60_000));
+            hash.set_item_deadline(90_000);
+
+            let mut hash = shifted(&hash, first_ms);
+            assert_eq!(hash.deadlines().unwrap().item_ms().cast_signed(), 90_000 + first_ms);
+            hash.set_item_deadline(0);
+
+            let hash = shifted(&hash, second_ms);
+            assert_eq!(hash.deadlines().unwrap().item_ms(), 0, "{first_ms}, {second_ms}");
+            let field_ms = hash.deadline_ms(b"field").unwrap();
+            assert_eq!(field_ms.cast_signed(), 60_000 + first_ms + second_ms);
+        }
+    }
 
     #[test]
     fn builder_matches_repeated_inserts() {
