@@ -51,6 +51,7 @@ fn missing_directory_is_an_error_and_is_not_created() {
         ("reset-time --dir nowhere", 2, "is not a directory"),
         ("clear-rivals --dir nowhere", 2, "is not a directory"),
         ("shards form --dir nowhere", 2, "nowhere"),
+        ("shards form --lb 127.0.0.1:1", 2, "List one host of each shard"),
         ("backup a.backup --dir nowhere", 2, "is not a directory"),
         ("migrate --from 127.0.0.1:1 --dir nowhere", 2, "is not a directory"),
         ("log nowhere", 2, "is not a directory"),

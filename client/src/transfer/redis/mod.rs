@@ -208,7 +208,7 @@ impl Source {
             if let Some(what) = examples.into_iter().next().or(deleted) {
                 return Ok(Some(format!(
                     "clients have written during the copy, so the copy is not current: \
-                         {what}. Stop them, or use --follow"
+                         {what}. Stop them, or use --follow if the destination has no shards"
                 )));
             }
         }

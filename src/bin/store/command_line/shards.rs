@@ -113,8 +113,8 @@ pub(crate) struct MoveSlotsArgs {
     Each key belongs to one of 16,384 hash slots, and each shard owns some of the slots. If all\n\
     clusters are empty, the slots are divided evenly. Only the first cluster may have data, in\n\
     which case it keeps all slots unless you add --balance.\n\n\
-    All clusters need the same cluster key. You can safely repeat the command, for example after\n\
-    an interruption.")]
+    All clusters need the same cluster key. List them as arguments, not with --lb. You can safely\n\
+    repeat the command, for example after an interruption.")]
 pub(crate) struct FormArgs {
     /// One load balancer of each shard, by its address for clients [default: the shards in the data
     /// directory]

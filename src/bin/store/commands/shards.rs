@@ -23,6 +23,10 @@ use crate::command_line::{
 /// Runs `store shards`.
 pub(crate) fn run(ShardsArgs { action, cluster }: &ShardsArgs) -> CommandResult {
     match action {
+        ShardsAction::Form(_) if cluster.lbs.typed().is_some() => Err(Failure::usage(
+            "`store shards form` does not use --lb. List one host of each shard instead, as in \
+             `store shards form a:6379 b:6379`",
+        )),
         ShardsAction::Form(args) => form(&DataDir::at(cluster.data_dir.dir())?, args),
         ShardsAction::Add(args) => add(&Cluster::find(cluster)?, args),
         ShardsAction::Remove(args) => remove(cluster, args),

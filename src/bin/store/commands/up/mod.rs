@@ -178,9 +178,9 @@ fn wait_for_leader(
     timeout: Duration,
 ) -> CommandResult<(String, SocketAddr, Option<SocketAddr>)> {
     let deadline = Instant::now() + timeout;
-    let mut last_problem = "but it reports no leader".to_owned();
+    let mut last_problem = "reports none".to_owned();
     while Instant::now() < deadline {
-        let reply = query::status(&[lb]);
+        let reply = query::status_or_errors(&[lb]);
         processes.iter_mut().try_for_each(Background::check)?;
         match reply {
             Ok(status) => {
@@ -188,16 +188,15 @@ fn wait_for_leader(
                     let dashboard = status.lb.as_ref().and_then(|lb| lb.http);
                     return Ok((name.clone(), leader.client, dashboard));
                 }
-                last_problem = "but it reports no leader".to_owned();
+                last_problem = "reports none".to_owned();
             }
-            Err(why) => last_problem = why,
+            Err(reasons) => last_problem = format!("gave no status ({})", reasons.concat()),
         }
         std::thread::sleep(POLL_INTERVAL);
     }
     Err(Failure::unreachable(format!(
-        "no leader after {} s: the load balancer at {lb} was asked, {last_problem}; `store \
-             status` shows what the servers are doing, and server.log in each server's \
-             directory shows why",
+        "no leader after {} s: the load balancer at {lb} {last_problem}. `store status` shows \
+         what the servers are doing, and server.log in each server's directory shows why",
         timeout.as_secs()
     )))
 }
