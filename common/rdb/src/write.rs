@@ -18,7 +18,8 @@ use crate::write_stream::write_stream;
 
 const BUFFER_BYTES: usize = 64 * 1024;
 
-/// Compressing a string takes up to twice its size in memory, so longer strings stay uncompressed.
+/// The length above which a value of type string stays uncompressed, because compressing it takes
+/// up to twice its size in memory. The limit does not apply to the elements of collections.
 const MAX_COMPRESSED_BYTES: usize = 64 * 1024 * 1024;
 
 /// The size of the header, the end marker and the checksum.
@@ -227,25 +228,35 @@ pub const REDIS_8_8: u16 = 14;
 pub const VALKEY_9: u16 = 80;
 
 /// The target server. It matters only for the few values that have no encoding which all servers
-/// read.
+/// read:
+///
+/// | format | TTLs of hash fields | idempotent producers | released entries |
+/// | --- | --- | --- | --- |
+/// | `Redis`, `Redis88` | kept | kept | kept |
+/// | `Redis86` | kept | kept | reassigned |
+/// | `Redis74`, `Valkey` | kept | dropped | reassigned |
+/// | `Redis70`, `Redis6` | an error | dropped | reassigned |
+///
+/// *Idempotent producers* are a stream's records of `XADD IDMP`. *Released entries* are pending
+/// entries that `XNACK` has left without a consumer. Where the format cannot express them, they are
+/// reassigned to a consumer with an empty name.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub enum Format {
-    /// Hash fields with a TTL use the encoding of Redis 7.4, streams with idempotent producers that
-    /// of Redis 8.6, and streams with released entries that of Redis 8.8.
+    /// Writes each value in an encoding that loses nothing, for the oldest Redis that has one.
     #[default]
     Redis,
-    /// Like `Redis`, but streams lose their idempotent producers, and released entries belong to a
-    /// consumer with an empty name. The same applies to `Redis70`, `Redis6` and `Valkey`.
+    /// For Redis 7.4.
     Redis74,
-    /// Like `Redis74`, but streams keep their idempotent producers.
+    /// For Redis 8.6.
     Redis86,
-    /// No hash field may have a TTL, and stream consumers lose the times of their last deliveries.
+    /// For Redis 7.0. Stream consumers also lose the times of their last deliveries.
     Redis70,
-    /// Hash fields with a TTL, and the nodes of streams, use the encodings of Valkey 9.1.
+    /// For Valkey 9.1, which has its own encodings for TTLs of hash fields and for stream nodes.
     Valkey,
-    /// Like `Redis`, but the nodes of streams use the encoding of Redis 8.8.
+    /// For Redis 8.8. Unlike `Redis`, this always uses that version's encoding of stream nodes.
     Redis88,
-    /// Like `Redis70`, and streams also lose their counters of added, deleted and read entries.
+    /// For Redis 6. Stream consumers also lose the times of their last deliveries, and streams lose
+    /// their counters of added, deleted and read entries.
     Redis6,
 }
 

@@ -95,8 +95,8 @@ impl Hash {
     }
 
     /// Estimates the cost of the conversion to a tree that the next change may trigger, as the
-    /// number of bytes that could be copied in the same time. It is nonzero only for oversized
-    /// packed hashes, which format 3 allows.
+    /// number of bytes that could be copied in the same time. It is nonzero only for a packed
+    /// hash with more than `MAX_PACKED_FIELDS` fields. Format 3 allows any number of them.
     pub fn conversion_cost(&self) -> usize {
         let is_long = self.entries.is_packed() && self.entries.len() > MAX_PACKED_FIELDS;
         if is_long && !self.stays_packed { 512 * self.entries.len() } else { 0 }
@@ -224,8 +224,8 @@ impl Hash {
         (if self.entries.is_packed() { entry.key } else { hashed::member(entry.key) }, entry.value)
     }
 
-    /// Converts the hash to a tree if it could not stay packed with a new field or value of length
-    /// `new_bytes`.
+    /// Converts the hash to a tree if it already has too many fields, or if a new field or value of
+    /// length `new_bytes` would make it too large.
     fn convert_to_tree_if_needed(&mut self, new_bytes: usize) {
         if !self.entries.is_packed() || self.stays_packed {
             return;
@@ -305,10 +305,11 @@ impl Hash {
     }
 }
 
-/// The key of the [`Head`], followed by the first bytes of the keys in the two deadline sections.
-/// See [`FieldDeadlines`] for the layout.
+/// The tree key of the [`Head`]. See [`FieldDeadlines`] for the layout.
 const HEAD: &[u8] = b"A";
+/// The first byte of the tree keys that order the deadlines by time.
 const BY_TIME: u8 = b'D';
+/// The first byte of the tree keys that map each field to its deadline.
 const BY_FIELD: u8 = b'E';
 
 /// The length of the section byte and the time, which precede the field in a key of section `D`.
@@ -579,14 +580,12 @@ fn set_item_ms(entries: &mut Collection, deadline_ms: u64) {
     }
 }
 
-// Builds a hash from many fields. While a hash is packed, inserting the fields one by one would
-// scan and copy all earlier fields each time.
-
 /// The number of 64-bit words in the Bloom filter of `HashBuilder`. This gives 16 bits per field of
 /// the largest packed hash.
 const FILTER_WORDS: usize = MAX_PACKED_FIELDS / 4;
 
 /// Builds a hash efficiently, with the same result as [inserting](Hash::insert) each field.
+/// While a hash is packed, each of those inserts would scan and copy all earlier fields.
 #[derive(Debug)]
 pub struct HashBuilder {
     /// The fields so far in packed form, as long as they are few and short.

@@ -2,8 +2,8 @@
 //! key and a value, and a member's *rank* is its position. A small set is *packed* into one buffer.
 //! There are three forms:
 //!
-//! - **Packed.** Each entry has a member as its key and an empty value. The members are in
-//!   ascending order until a non-integer is added. From then on, new members are appended.
+//! - **Packed.** Each entry has a member as its key and an empty value. While all members
+//!   are integers in ascending order, a new integer is inserted in order. Otherwise it is appended.
 //! - **Integers**, from version 7 of the data format on. A single entry has an empty key, and its
 //!   value holds all members in ascending order (see `integers`).
 //! - **Tree.** Each key is `M` followed by the member's hash and the member (see `hashed`), and

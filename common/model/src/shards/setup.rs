@@ -13,12 +13,13 @@
 //! reservation. A reservation is released only after the plan has been dropped, and a dropped plan
 //! can never commit. Concurrent setups therefore cannot give a slot two owners.
 //!
-//! A cluster without a layout passes through `Proposed` before its data is checked. This prevents
-//! a race. A leader normally may log a write without looking at earlier, unapplied entries. If one
-//! of those entries had just found the cluster empty and reserved it, the write would miss the
-//! reservation and add a key to a cluster that must stay empty. In the stage `Proposed`, the leader
-//! runs every write against the state at the end of its log, including unapplied entries. A write
-//! that follows the check therefore sees the new layout and cannot bypass it.
+//! In step 2, each cluster first becomes `Proposed` too, and only then `Reserved`. The planner
+//! checks in advance that a cluster is empty, but the check that counts is the one in
+//! `Layout::check_change`, which the cluster's own leader runs when it logs the reservation. The
+//! extra stage keeps a write from racing with that check. Without a layout, a leader may log a
+//! write without looking at earlier, unapplied entries, so the write could miss a reservation and
+//! add a key to a cluster that must stay empty. From the stage `Proposed` on, the leader runs every
+//! write against the state at the end of its log, so a write that follows the reservation sees it.
 //!
 //! Once any listed cluster is an active or suspended shard, the setup completes that deployment
 //! instead, in this order:

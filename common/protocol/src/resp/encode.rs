@@ -253,6 +253,7 @@ pub fn put_number(kind: u8, number: impl itoa::Integer, out: &mut BytesMut) {
     out.extend_from_slice(itoa::Buffer::new().format(number).as_bytes());
     out.extend_from_slice(b"\r\n");
 }
+
 /// Appends a Pub/Sub message up to, but not including, its payload. The message is for the
 /// subscribers of `pattern` if one is given, and otherwise for those of its channel.
 pub fn put_message_head(

@@ -1,7 +1,6 @@
 //! A *feed* reads the published messages of one cluster for a [hub](super::hub), which serves all
 //! subscribers of a *port*, a node's listener for clients. With shards, the hub has one feed for
-//! each shard. A change of subscriptions is confirmed once the feeds have registered it, so one slow
-//! feed can delay the others.
+//! each shard.
 //!
 //! The feed polls the cluster's ring buffer of published messages (the *ring*). It also reports the
 //! port's subscriber counts to that cluster, in requests called *registrations*. Each registration
@@ -16,8 +15,18 @@
 //! 2. The reply is a log index before the marker. A feed without a cursor starts polling there.
 //! 3. The registration is complete when delivery reaches its marker.
 //!
+//! The hub confirms a change of subscriptions to the client once the feeds have reached their
+//! markers. A feed that gets there first pauses its delivery, so one slow feed can delay the others.
+//!
 //! The cluster drops the registration of a port that has stopped polling. If a feed learns that
 //! this has happened to its port, it registers all counts again.
+//!
+//! During a burst, the ring may drop messages and store an *omission* in their place. The omission
+//! names the registered channels and patterns that lost messages, so that only their subscribers
+//! need to be disconnected.
+//!
+//! When a node restarts, the old process *hands over* its client connections to the new process.
+//! Each subscriber carries its position in the ring, so that the new feed can continue from there.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -129,8 +138,8 @@ pub(super) struct Feed {
     /// only changes.
     is_registered: bool,
     /// Whether the cluster's registry may be missing some of this port's subscriptions at the
-    /// cursor's position. The ring may then drop their messages during a burst without recording
-    /// their topics, so any such omission disconnects all subscribers.
+    /// cursor's position. An omission does not name unregistered subscriptions, so while this is
+    /// true, any omission disconnects all subscribers.
     is_unlisted: bool,
     /// The fields whose counts have changed since they were last registered.
     pub(super) dirty: BTreeSet<Field>,

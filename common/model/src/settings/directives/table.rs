@@ -45,9 +45,10 @@ pub static ALL: &[Directive] = &[
         "bind",
         List,
         "* -::*",
-        "clients are served at every address, and with only `::` also at 127.0.0.1. The additional ports \
-         use `0.0.0.0` if it is listed, or else the first address that other hosts can reach. Any \
-         other address that the host does not have is skipped",
+        "clients are served at each listed address. If only `::` is listed, they are also served \
+         at 127.0.0.1. The store's additional ports use one primary address: `0.0.0.0` if it is \
+         listed, or else the first address that other hosts can reach. Each of the remaining \
+         addresses is skipped if the host does not have it",
     ),
     used(
         "client-output-buffer-limit",
@@ -84,8 +85,8 @@ pub static ALL: &[Directive] = &[
         "dir",
         Text,
         "",
-        "the data is in its subdirectory `store-data`. `--dir` may name either of the two, or a \
-         directory created by `store up` or `store restore`",
+        "the data is in `DIR/store-data`. The option `--dir` accepts `DIR`, `DIR/store-data`, or \
+         a directory created by `store up` or `store restore`",
     ),
     used("hide-user-data-from-log", YesNo, "no", "slow requests are not logged"),
     used("include", Path, "", AS_IN_REDIS).scope(File),
@@ -110,8 +111,8 @@ pub static ALL: &[Directive] = &[
         "port",
         Text,
         "6379",
-        "[additional ports](security.md#what-listens) are open. With `port 0` and no `tls-port`, clients \
-         are served only at the `unixsocket`",
+        "as in Redis, but the store also listens on [ports of its own](security.md#what-listens). \
+         With `port 0` and no `tls-port`, clients are served only at the `unixsocket`",
     ),
     used(
         "protected-mode",
@@ -126,10 +127,16 @@ pub static ALL: &[Directive] = &[
     used("rename-command", List, "", ACLS).scope(File),
     used("requirepass", Password, "", "the password of the user `default`").scope(Cluster),
     used("save", Numbers(2), "", FILES).scope(Cluster).lenient(),
-    used("slowlog-log-slower-than", Between(i64::MIN, i64::MAX), "10000", AS_IN_REDIS)
-        .alias("commandlog-execution-slower-than")
-        .scope(Port)
-        .lenient(),
+    used(
+        "slowlog-log-slower-than",
+        Between(i64::MIN, i64::MAX),
+        "10000",
+        "sets the threshold of `SLOWLOG` only. If it is not set, `SLOWLOG` uses the threshold of \
+         `--log-slow`",
+    )
+    .alias("commandlog-execution-slower-than")
+    .scope(Port)
+    .lenient(),
     used("slowlog-max-len", Between(0, i64::MAX), "128", LOG_LENGTH)
         .alias("commandlog-slow-execution-max-len")
         .scope(Port)
@@ -146,9 +153,11 @@ pub static ALL: &[Directive] = &[
         "tls-port",
         Text,
         "0",
-        "`port` and the Unix socket stay open without TLS. If clients need certificates and no \
-         password, `port` must be set explicitly; with `--ip`, `--listen` or `--join`, give \
-         `--plain-port`. The Sentinel port requires TLS, and reports the `tls-port`",
+        "as in Redis, `port` and the Unix socket stay open without TLS. The exception is a host \
+         that authenticates clients only by certificates, which an open `port` would bypass. Such \
+         a host opens `port` only if you set it explicitly. If that host also has `--ip`, \
+         `--listen` or `--join`, use `--plain-port` instead of `port`. The Sentinel port requires \
+         TLS, and reports the `tls-port`",
     ),
     used("unixsocket", Path, "", AS_IN_REDIS).option("unix-socket"),
     used("unixsocketgroup", Text, "", AS_IN_REDIS).option("unix-group"),

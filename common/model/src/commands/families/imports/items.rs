@@ -105,8 +105,8 @@ fn add_piece(draft: &mut Draft<'_>, key: &[u8], head: Head, piece: &Piece<'_>) {
         None => Base::Empty,
         Some(origin) if origin == place => Base::Own,
         // The base is under another key. `Hold` captures that tree, and `Held(0)` refers to the
-        // first hold of these effects. There is no other, because a tree with several pieces has
-        // its messages to itself.
+        // first `Hold` among this transaction's effects. It is the only one, because the source
+        // sends each piece of a tree with several pieces separately, without other records.
         Some((db, key)) => {
             draft.push_effect(Effect { db, key, edit: Edit::Hold });
             Base::Held(0)
@@ -126,7 +126,8 @@ fn splice(
     tree_bytes: usize,
 ) {
     let token = draft.token_after(0);
-    // `is_last` refers to this transaction's effects on the key, not to the pieces of the tree.
+    // `Spliced::is_last` states that this transaction changes the key no further. That is true even
+    // if more pieces of the tree follow, because each piece arrives in a transaction of its own.
     let spliced =
         Spliced { deadline_ms, item_type, flags, token, base, is_last: true, tree_bytes, splices };
     draft.push_effect(Effect { db, key, edit: Edit::Splice(spliced) });

@@ -90,7 +90,7 @@ impl Input {
         Ok(Input { members, weight: 1.0, ignores_scores: false })
     }
 
-    /// Returns a score multiplied by the input's weight, which may be NaN.
+    /// Returns a score multiplied by the input's weight. The product may be NaN.
     fn weigh(&self, score: f64) -> f64 {
         if self.ignores_scores { self.weight } else { score * self.weight }
     }
