@@ -113,7 +113,7 @@ fn list(draft: &mut Draft<'_>, args: &[Bytes]) -> CommandResult {
     let unacked = open(draft)?;
     let find = |tag: u64| UnackedPop::decode(tag, unacked.get(&tag.to_be_bytes())?);
     let mut pops = Vec::from_iter(tags.into_iter().filter_map(find));
-    pops.sort_unstable_by_key(|pop| (pop.revision, pop.tag));
+    pops.sort_unstable_by_key(UnackedPop::order);
     let row = |pop: &UnackedPop<'_>| {
         Ok(Reply::Array(vec![
             draft.bulk(format!("{:016x}", pop.tag).as_bytes())?,
@@ -214,7 +214,6 @@ pub struct UnackedPop<'a> {
     /// The pop's delivery tag.
     pub tag: u64,
     /// The index of the last log entry before the pop, or before its adoption from another shard.
-    /// It orders the pops.
     pub revision: u64,
     /// When the pop ran, in Unix milliseconds.
     pub popped_ms: u64,
@@ -273,6 +272,23 @@ impl<'a> UnackedPop<'a> {
             key: take_bytes(input)?,
             packed: value,
         })
+    }
+
+    /// Returns the key that sorts pops from oldest to newest. Pops that were adopted together have
+    /// the same revision, and the tags of different nodes are unrelated, so the time decides first.
+    fn order(&self) -> (u64, u64, u64) {
+        (self.revision, self.popped_ms, self.tag)
+    }
+
+    /// Sorts pops so that another shard keeps their order even if it gets them in several messages.
+    /// That shard undoes requeued pops as they arrive, so these go newest first. It treats each
+    /// other pop as newer than those of earlier messages, so the others go oldest first.
+    pub fn in_export_order(pops: impl Iterator<Item = Self>) -> impl Iterator<Item = Self> {
+        let mut pops = Vec::from_iter(pops);
+        pops.sort_unstable_by_key(UnackedPop::order);
+        let (requeued, others): (Vec<_>, Vec<_>) =
+            pops.into_iter().partition(|pop| pop.is_requeued);
+        requeued.into_iter().rev().chain(others)
     }
 
     /// Appends the pop and its tag to `out`, in the format of a
@@ -360,7 +376,7 @@ fn settle_pops(draft: &mut Draft<'_>, acked: &[u64], requeued: &[u64]) -> Result
     let find = |tag: &u64| UnackedPop::decode(*tag, unacked.get(&tag.to_be_bytes())?);
     let mut pops = Vec::from_iter(requeued.iter().filter_map(find));
     // Undo the newest pop first, so that a list's original order is restored.
-    pops.sort_unstable_by_key(|pop| Reverse((pop.revision, pop.tag)));
+    pops.sort_unstable_by_key(|pop| Reverse(pop.order()));
     pops.dedup_by_key(|pop| pop.tag);
     let mut marked = Vec::new();
     for pop in pops {
@@ -403,7 +419,7 @@ pub(super) fn adopt(draft: &mut Draft<'_>, mut data: &[u8], seen: &Bytes) -> Res
     pops.retain(|pop| seen.get(&pop.tag.to_be_bytes()).is_none());
 
     // As in `settle_pops`, undo the newest pop first.
-    pops.sort_unstable_by_key(|pop| Reverse((pop.revision, pop.tag)));
+    pops.sort_unstable_by_key(|pop| Reverse(pop.order()));
     for pop in pops {
         draft.spend(pop.bytes())?;
         seen.insert(&pop.tag.to_be_bytes(), b"");
@@ -484,4 +500,40 @@ pub(crate) fn swap(draft: &mut Draft<'_>, [one, other]: [Db; 2]) -> Result<(), R
         }
     }
     save(draft, unacked)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn pop(tag: u64, revision: u64, popped_ms: u64, is_requeued: bool) -> UnackedPop<'static> {
+        let origin = Origin::SortedSet;
+        let (key, packed) = (b"queue", b"");
+        UnackedPop {
+            tag,
+            revision,
+            popped_ms,
+            expires_ms: 0,
+            db: 0,
+            origin,
+            is_requeued,
+            key,
+            packed,
+        }
+    }
+
+    #[test]
+    fn pops_adopted_together_are_ordered_by_time_and_not_by_tag() {
+        let mut pops = [pop(1, 9, 300, false), pop(2, 9, 100, false), pop(3, 8, 400, false)];
+        pops.sort_unstable_by_key(UnackedPop::order);
+        assert_eq!(pops.map(|pop| pop.tag), [3, 2, 1]);
+    }
+
+    #[test]
+    fn export_sends_requeued_pops_newest_first_and_others_oldest_first() {
+        let pops = [(5, 2, false), (6, 3, true), (7, 1, false), (8, 4, true)];
+        let pops = pops.map(|(tag, revision, is_requeued)| pop(tag, revision, 100, is_requeued));
+        let tags = UnackedPop::in_export_order(pops.into_iter()).map(|pop| pop.tag);
+        assert_eq!(Vec::from_iter(tags), [8, 6, 7, 5]);
+    }
 }

@@ -145,7 +145,8 @@ fn forward_pops(
     let has_waited = log.now.mono_us >= since + IN_DOUBT_AFTER.as_micros() as Time;
     let mut data = Vec::new();
     sent.clear();
-    for pop in pops.filter(|pop| has_waited || pop.is_requeued || pop.is_in_doubt(export.epoch)) {
+    let due = pops.filter(|pop| has_waited || pop.is_requeued || pop.is_in_doubt(export.epoch));
+    for pop in UnackedPop::in_export_order(due) {
         pop.export(&mut data);
         sent.push(pop.tag);
         if data.len() >= log.executor.thresholds.part_bytes {
