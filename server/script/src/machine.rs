@@ -2,7 +2,7 @@
 //! or a library of functions (`FUNCTION LOAD`).
 //!
 //! Each use of a [`Machine`] starts with `begin`, continues with `compile` and `run`, and finishes
-//! with `end`. The [`Meter`] enforces the time and memory limits throughout.
+//! with `end`. The [`Meter`] enforces the script's time and memory limits.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;

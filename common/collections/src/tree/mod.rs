@@ -4,7 +4,7 @@
 //!
 //! ```text
 //! root            [ 5 entries | 3 entries ]          each child with its totals
-//! leaves       a b c d e        f g h                packed, at most 2 KiB each
+//! leaves       a b c d e        f g h                packed, up to 2 KiB or one large entry
 //! ```
 //!
 //! **Invariants.**

@@ -6,11 +6,13 @@
 //!
 //! A restored shard may therefore own slots whose current items it lacks. These are
 //! [*missing*](super::Moves::missing), and are not served until an operator accepts the loss. It
-//! may also have outdated items, which are [*kept*](super::Moves::kept): hidden from clients, but
-//! not deleted unless the shard is flushed. Readmitting a shard thus deletes nothing from its
-//! backup. Kept slots become [*leftovers*](super::Moves::leftovers), whose items the leader
-//! deletes, before the shard serves them again: when a move to this shard begins for them, or when
-//! an operator accepts their loss.
+//! may also have outdated items. Their slots are [*kept*](super::Moves::kept), which hides the
+//! items from clients. Readmitting a shard thus deletes nothing from its backup.
+//!
+//! The items of a kept slot stay until the shard is flushed or has to serve that slot again. The
+//! latter happens when the slot starts to move to this shard, or when an operator accepts its loss.
+//! The slot then becomes a [*leftover*](super::Moves::leftovers), and the leader deletes the
+//! outdated items before it serves the slot.
 //!
 //! A slot is *handed over* once the shard that gives it away, the *source*, has logged the new
 //! owner. The source still has the items until the move ends.

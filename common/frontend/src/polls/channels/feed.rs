@@ -16,7 +16,8 @@
 //! 3. The registration is complete when delivery reaches its marker.
 //!
 //! The hub confirms a change of subscriptions to the client once the feeds have reached their
-//! markers. A feed that gets there first pauses its delivery, so one slow feed can delay the others.
+//! markers. A feed that gets there first pauses its delivery, so one slow feed can delay the
+//! others.
 //!
 //! The cluster drops the registration of a port that has stopped polling. If a feed learns that
 //! this has happened to its port, it registers all counts again.

@@ -88,7 +88,7 @@ pub static ALL: &[Directive] = &[
         "the data is in `DIR/store-data`. The option `--dir` accepts `DIR`, `DIR/store-data`, or \
          a directory created by `store up` or `store restore`",
     ),
-    used("hide-user-data-from-log", YesNo, "no", "slow requests are not logged"),
+    used("hide-user-data-from-log", YesNo, "no", "with `yes`, slow requests are not logged"),
     used("include", Path, "", AS_IN_REDIS).scope(File),
     used(
         "logfile",

@@ -36,8 +36,9 @@ pub(super) struct Mailbox {
     answer: Option<Answer>,
     /// The courier's waiting poll, and its deadline.
     courier: Option<(Box<Job>, Time)>,
-    /// The cluster's Unix time when a message was last handed to a courier. The target cannot have
-    /// read its clock for the answer any earlier, which lets the source measure the clock skew.
+    /// The cluster's Unix time when a message was last handed to a courier. Unless an earlier
+    /// courier brings the answer, the target has read its clock after this time, which lets the
+    /// source measure the clock skew.
     pub(super) sent_ms: u64,
 }
 

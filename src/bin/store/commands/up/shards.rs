@@ -37,9 +37,9 @@ pub(crate) fn check_mode(args: &UpArgs, config: &HostConfig) -> CommandResult {
         || Ok::<_, Failure>(DataDir::at(&options.dir())?.further_shards().next().is_some());
     if is_host && (args.shards.is_some() || has_shards()?) {
         return Err(Failure::usage(
-            "only a plain `store up` runs several shards. With `store redis-server`, --foreground \
-             or --join, start each shard in a data directory of its own, and join them with `store \
-             shards form`",
+            "only a plain `store up` runs several shards. With `store redis-server`, --foreground, \
+             --memory-only or --join, start each shard in a data directory of its own, and join \
+             them with `store shards form`",
         ));
     }
     Ok(())

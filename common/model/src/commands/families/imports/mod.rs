@@ -257,9 +257,9 @@ impl Target<'_, '_> {
         }
 
         // A CAS token that a client has received from the source must not match any item here, so
-        // skip past the source's tokens. A large gap takes several repetitions of the message. The
-        // counter advances only when an item is stored, which is why the unchanged progress is
-        // saved in that case.
+        // raise this shard's token counter past the source's. One transaction can skip only so many
+        // tokens, so for a larger gap the source is asked to repeat the message. Skipping takes
+        // effect only if the transaction stores an item, so it stores the progress record again.
         let behind = last_token.saturating_sub(self.draft.last_token());
         self.draft.token_after(behind.min(MAX_SKIPPED_TOKENS.into()) as u32);
         if behind > MAX_SKIPPED_TOKENS.into() {
@@ -291,14 +291,17 @@ impl Target<'_, '_> {
             self.layout.moves.moved_at_ms = self.unix_ms();
             return Answer::Done;
         }
-        // The message is a duplicate if any of the slots already has a grant from this attempt or a
-        // later one, because the slots may have moved on since. Two kinds of grant do not count:
-        // one to the source at `epoch + 1`, with which the source takes the slots back after
-        // `Declined`, and one for a slot whose items this shard is missing after a restore or
-        // replacement.
+        // The import is not prepared. That is expected if the message is a duplicate, and this
+        // shard has activated the slots already. The layout then shows an owner from this attempt,
+        // or from a later one if the slots have moved again. Two cases look the same, but are no
+        // proof of an activation:
+        //
+        // - The source owns the slots at `epoch + 1`. It took them back because this shard declined
+        //   them, as it does below.
+        // - This shard is missing the slots' items, because it was restored or replaced.
         let is_returned = |it: &Grant| (it.shard, it.epoch) == (from, epoch + 1);
-        let passed_on = self.layout.slots.slots_where(|it| it.epoch >= epoch && !is_returned(it));
-        if slots.overlaps(&(&passed_on - &self.layout.moves.missing)) {
+        let activated = self.layout.slots.slots_where(|it| it.epoch >= epoch && !is_returned(it));
+        if slots.overlaps(&(&activated - &self.layout.moves.missing)) {
             return Answer::Done;
         }
 

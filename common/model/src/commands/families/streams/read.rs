@@ -24,7 +24,7 @@ use crate::commands::families::changes::{MIXED_STREAMS, XREAD_IN_TRANSACTION};
 const NEW_ENTRIES: StreamId = StreamId::MAX;
 
 /// The maximum number of deleted entries that one `CLAIM` steps over. Each is stepped over only
-/// once, so later commands get to the entries behind them.
+/// once, so later commands get to the entries after them.
 const MAX_DELETED_PER_CLAIM: usize = 256;
 
 const ONLY_FOR_GROUPS: Reply = Reply::static_error(
