@@ -204,6 +204,9 @@ fn an_existing_cluster_becomes_the_first_shard_if_its_data_allow_it() {
     ask_all(&mut client, "SET foo 1; SELECT 3; SET other 1");
     deployment.0.store(&deployment.form(&[1, 2])).expect(1).complains("database 3 has keys");
     ask_all(&mut client, "FLUSHDB");
+    client.expect(&[("MOVE.HOLD take 1 0", "+OK")]);
+    deployment.0.store(&deployment.form(&[1, 2])).expect(1).complains("store migrate --repair");
+    client.expect(&[("MOVE.HOLD end 1 0", "+OK")]);
     deployment.0.store(&deployment.form(&[2, 1])).expect(1).complains("list this cluster first");
     deployment.connect(2).expect(&[("GET foo", "nil")]);
 

@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 
 use support::cluster::PATIENCE;
 use support::eventually;
+use support::memcached::Connection;
 use support::reliable_queue::ReliableQueue;
 use support::resp::{Redis, ask_all, command, pipeline};
 
@@ -189,6 +190,40 @@ fn a_target_that_cannot_take_the_slots_refuses_them() {
 
     home.store(&format!("{MOVE_FOO} 7")).expect(1).complains("there is no shard 7");
     home.store("shards move --slots 9-3 --to 1").expect(2).complains("0 to 16383");
+}
+
+#[test]
+fn a_target_with_a_delayed_flush_refuses_slots() {
+    let deployment = Deployment::start("");
+    deployment.add_cluster("second", 2);
+    deployment.connect(1).expect(&[("SET foo 1", "+OK")]);
+    let mut memcached = Connection::open(deployment.address(2)).unwrap();
+    assert_eq!(memcached.ask("flush_all 3600\r\n").unwrap(), "OK");
+
+    let add = format!("shards add {}", deployment.address(2));
+    deployment.0.store(&add).expect(1).complains("it has a delayed `flush_all` pending");
+    assert_eq!(sizes(&deployment, [1, 2]), [1, 0]);
+
+    deployment.connect(2).expect(&[("FLUSHALL", "+OK")]);
+    deployment.0.store(&add).expect(0);
+    deployment.connect(2).expect(&[("GET foo", "1")]);
+}
+
+#[test]
+fn a_loaded_script_stays_loaded_on_a_target_that_had_only_cached_it() {
+    let deployment = Deployment::start("--shards 2");
+    let [mut target, mut source] = [1, 2].map(|shard| deployment.connect(shard));
+    let loaded = source.call(&["SCRIPT", "LOAD", "return -1"]);
+    let evicted = source.call(&["EVAL", "return redis.sha1hex('return 0')", "0"]);
+    assert_eq!(target.call(&["EVAL", "return -1", "0"]), ":-1");
+    deployment.0.store(&format!("{MOVE_FOO} 1")).expect(0);
+
+    // The cache holds 500 scripts, and evicts those that were used longest ago.
+    for number in 0..600 {
+        target.call(&["EVAL", &format!("return {number}"), "0"]);
+    }
+    deployment.await_reply(1, &format!("SCRIPT EXISTS {evicted}"), "[:0]");
+    target.expect(&[(&format!("EVALSHA {loaded} 0"), ":-1")]);
 }
 
 #[test]

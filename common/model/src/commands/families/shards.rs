@@ -28,6 +28,7 @@ use bytes::Bytes;
 use collections::types::Hash;
 
 use super::imports;
+use super::moves::HOLDS;
 use super::unacked::{UNACKED, UnackedPop};
 use crate::commands::draft::{CommandResult, Draft, Reply};
 use crate::commands::spec::{
@@ -110,8 +111,14 @@ fn contents(draft: &mut Draft<'_>) -> Contents {
             "database {db} has keys or unacknowledged pops, and shards have only database 0: move \
              or delete them"
         )),
-        None => (draft.count_locks() > 0).then(|| {
-            "it holds locks of `client lock`, which shards do not support: release them".to_owned()
+        None if draft.count_locks() > 0 => Some(
+            "it holds locks of `client lock`, which shards do not support: release them".to_owned(),
+        ),
+        // A migration suspends expiry, and `store migrate` cannot resume it on shards.
+        None => draft.within(CHANNELS_DB, |draft| draft.contains(&HOLDS)).then(|| {
+            "a `store migrate --follow` into it has not finished: let it finish, or run `store \
+             migrate --repair`"
+                .to_owned()
         }),
     };
     Contents { items: items.iter().map(|(_, count)| count).sum(), obstacle }

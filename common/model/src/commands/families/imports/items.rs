@@ -14,7 +14,7 @@ use collections::Splices;
 
 use crate::commands::draft::{Base, Draft, Edit, Effect, Hunks, Put, Reply, Spliced};
 use crate::commands::errors::SYNTAX_ERROR;
-use crate::operation::{CHANNELS_DB, Db, ItemType, SCRIPTS_DB};
+use crate::operation::{CACHED_SCRIPT, CHANNELS_DB, Db, ItemType, SCRIPTS_DB};
 use crate::shards::records::{Content, Head, Piece, Record};
 use crate::shards::{Slots, slot_of};
 
@@ -51,7 +51,10 @@ pub(super) fn store(
             Content::Removed => draft.push_effect(Effect { db: 0, key, edit: Edit::Remove }),
             Content::Value(head, value) => put(draft, (0, key), head, value),
             Content::Script(head, text) => {
-                if !draft.within(SCRIPTS_DB, |draft| draft.contains(&Bytes::copy_from_slice(key))) {
+                // A loaded script replaces a copy that is only cached, and so could be evicted.
+                let sha = Bytes::copy_from_slice(key);
+                let own = draft.within(SCRIPTS_DB, |draft| draft.peek(&sha).map(|it| it.flags));
+                if own.is_none_or(|flags| flags == CACHED_SCRIPT && head.flags != CACHED_SCRIPT) {
                     put(draft, (SCRIPTS_DB, key), head, text);
                 }
             }

@@ -226,6 +226,12 @@ impl Target<'_, '_> {
                        the shards' layouts";
             return Ok(Some(why.to_owned()));
         }
+        // The flush would delete the imported keys. Shards refuse memcached's commands, so no new
+        // one can be scheduled after this check.
+        if self.draft.facts().has_delayed_flush {
+            let why = "it has a delayed `flush_all` pending: wait for that, or run FLUSHALL there";
+            return Ok(Some(why.to_owned()));
+        }
         let libraries = self.draft.within(CHANNELS_DB, |draft| draft.open::<Hash>(&LIBRARIES))?;
         let own = self.draft.settings().move_requirements(&libraries);
         let names = BTreeSet::from_iter(own.keys().chain(requirements.keys()));
