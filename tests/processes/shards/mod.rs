@@ -6,6 +6,7 @@ mod moves;
 use std::fs;
 use std::net::SocketAddr;
 
+use client::transaction::{Op, Transaction};
 use serde_json::Value;
 use support::background::Background;
 use support::cluster::PATIENCE;
@@ -54,6 +55,15 @@ impl Deployment {
     fn form(&self, shards: &[u16]) -> String {
         let hosts = Vec::from_iter(shards.iter().map(|shard| self.address(*shard).to_string()));
         format!("shards form {}", hosts.join(" "))
+    }
+
+    /// Sets (`take`) or removes (`end`) the mark of a `store migrate --follow` on the first cluster.
+    fn mark_migration(&self, verb: &str) {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+        let options = client::Options { deadline: PATIENCE, ..client::Options::default() };
+        let cluster = client::Cluster::new(vec![self.address(1)], options);
+        let mark = Transaction::new().then([Op::command(["move.hold", verb, "1", "0"])]);
+        runtime.block_on(cluster.transact(&mark)).unwrap();
     }
 
     /// Waits until the first shard reports the finding `id`, and returns its cause.
@@ -204,9 +214,9 @@ fn an_existing_cluster_becomes_the_first_shard_if_its_data_allow_it() {
     ask_all(&mut client, "SET foo 1; SELECT 3; SET other 1");
     deployment.0.store(&deployment.form(&[1, 2])).expect(1).complains("database 3 has keys");
     ask_all(&mut client, "FLUSHDB");
-    client.expect(&[("MOVE.HOLD take 1 0", "+OK")]);
+    deployment.mark_migration("take");
     deployment.0.store(&deployment.form(&[1, 2])).expect(1).complains("store migrate --repair");
-    client.expect(&[("MOVE.HOLD end 1 0", "+OK")]);
+    deployment.mark_migration("end");
     deployment.0.store(&deployment.form(&[2, 1])).expect(1).complains("list this cluster first");
     deployment.connect(2).expect(&[("GET foo", "nil")]);
 
