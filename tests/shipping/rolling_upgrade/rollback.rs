@@ -92,6 +92,10 @@ const DIRECTIVES: &[(&str, &str)] = &[
     ("appendonly", "no"),
     ("client-output-buffer-limit", "normal 8mb 2mb 30"),
     ("client-query-buffer-limit", "4mb"),
+    ("commandlog-large-reply-max-len", "32"),
+    ("commandlog-large-request-max-len", "32"),
+    ("commandlog-reply-larger-than", "4096"),
+    ("commandlog-request-larger-than", "4096"),
     ("maxclients", "500"),
     ("maxmemory", "64mb"),
     ("maxmemory-clients", "25%"),
@@ -102,6 +106,8 @@ const DIRECTIVES: &[(&str, &str)] = &[
     ("save", "900 1"),
     ("slowlog-log-slower-than", "20000"),
     ("slowlog-max-len", "64"),
+    ("stream-idmp-duration", "300"),
+    ("stream-idmp-maxsize", "500"),
     ("timeout", "3600"),
 ];
 
