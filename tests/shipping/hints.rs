@@ -56,8 +56,9 @@ const MENTIONS: &[&str] = &[
     // `moving_in/files.rs` plays these.
     "store migrate --from FILE",
     "store migrate --from {snapshot}",
-    // This names a kind of lock, and advises nothing.
+    // These name a kind of lock and a kind of migration, and advise nothing.
     "client lock",
+    "store migrate --follow",
     // These need the user's own arguments. `advice.rs` plays them.
     "store redis-server",
     "store redis-server --dir {dir}",
@@ -67,6 +68,7 @@ const MENTIONS: &[&str] = &[
     "store shards add",
     "store shards remove",
     "store shards form",
+    "store shards form a:6379 b:6379",
     "store shards form --readmit",
     "store shards form --accept-loss",
     // `watch.rs` plays this.
