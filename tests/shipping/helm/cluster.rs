@@ -68,7 +68,10 @@ impl Cluster {
         let mut server = ApiServer::start(subnet.loopback.parse().unwrap());
         let alone = "--kubeconfig kubeconfig --leader-elect=false --secure-port 0";
         server.daemon("kube-controller-manager", &format!("{alone} --controllers {CONTROLLERS}"));
-        server.daemon("kube-scheduler", alone);
+        // The scheduler can miss that a pod's claim has become bound, and by default tries such a
+        // pod again only after five minutes.
+        let retry = "--pod-max-in-unschedulable-pods-duration 5s";
+        server.daemon("kube-scheduler", &format!("{alone} {retry}"));
         let api = Api(SocketAddr::from(([127, 0, 0, 1], free_port())));
         server.daemon("kubectl", &format!("proxy --port {}", api.0.port()));
         eventually("the proxy listens", PATIENCE, || {
