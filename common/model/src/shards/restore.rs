@@ -57,6 +57,39 @@ fn slots_in_transit<'a>(layouts: impl Iterator<Item = &'a Layout>) -> Slots {
     handed_over.flat_map(|export| export.transfer.slots.ranges()).copied().collect()
 }
 
+/// Returns the next layout for an active shard to which `known` grants slots that it never received.
+/// Those slots become missing. Returns `None` if there are none.
+///
+/// This happens if a source hands slots over, a third shard learns of that, and the source is then
+/// restored from an older backup before the target has activated them. The restored source gives
+/// the slots up, and no longer has a move that could deliver them. Without this step, each of the
+/// two shards would redirect clients to the other forever.
+pub(super) fn claim_undelivered<'a>(
+    layout: &Layout,
+    known: &Layout,
+    all: impl Iterator<Item = &'a Layout>,
+) -> Option<Layout> {
+    let mut slots = &known.slots.slots_of(layout.own) - &layout.slots.slots_of(layout.own);
+    // Leave out the slots that a move may still deliver or take back.
+    slots = &slots - &slots_in_transit(all);
+    if let Some(import) = &layout.moves.import {
+        slots = &slots - &import.slots;
+    }
+    if slots.is_empty() {
+        return None;
+    }
+
+    let mut next = layout.clone();
+    for grant in known.slots.grants().iter().filter(|grant| grant.shard == layout.own) {
+        next.slots.grant(&(&slots & &Slots::from_iter([grant.range])), grant.shard, grant.epoch);
+    }
+    // As in `readmit`, the slots may have outdated items from an earlier period.
+    let moves = &mut next.moves;
+    moves.missing = &moves.missing | &slots;
+    moves.kept = &(&moves.kept | &slots) - &moves.leftovers;
+    Some(next)
+}
+
 /// Returns the next layout on the way to serving the missing slots as empty slots. Their outdated
 /// items are scheduled for deletion first, and a slot stops being missing once that is done.
 ///

@@ -30,7 +30,9 @@
 //! 3. It adds the remaining clusters as new shards without slots.
 //! 4. It updates each shard's *hints*, which are its records of the other shards' addresses and
 //!    slots.
-//! 5. If the operator accepts the loss, it lets shards serve the slots whose items are missing.
+//! 5. It marks slots as *missing* at their owner if a restore of their previous owner has cut off
+//!    the move that would have delivered their items.
+//! 6. If the operator accepts the loss, it lets shards serve the slots whose items are missing.
 
 use super::layout::{Contents, Host, Layout, MAX_SHARDS, Member, Stage};
 use super::map::{ShardId, SlotMap};
@@ -284,6 +286,11 @@ fn complete(candidates: &[Candidate], request: Request) -> Plan {
         return Ok(it.reserve(index, &known, member.id)?.or(add));
     }
 
+    let claim_undelivered = |(_, index): &(ShardId, usize)| {
+        let it = &candidates[*index];
+        let all = candidates.iter().filter_map(Candidate::established);
+        it.step(*index, restore::claim_undelivered(it.established()?, &known, all)?)
+    };
     let accept_loss = |(_, index): &(ShardId, usize)| {
         let it = &candidates[*index];
         let layout = it.established().filter(|_| request.accepts_loss)?;
@@ -293,6 +300,7 @@ fn complete(candidates: &[Candidate], request: Request) -> Plan {
         )
     };
     let update = shards.iter().find_map(|(_, index)| update_hints(candidates, *index, &known));
+    let update = update.or_else(|| shards.iter().find_map(claim_undelivered));
     Ok(update.or_else(|| shards.iter().find_map(accept_loss)))
 }
 

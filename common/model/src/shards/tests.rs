@@ -155,6 +155,28 @@ fn a_restored_shard_serves_only_after_its_readmission_and_suspends_the_original(
 }
 
 #[test]
+fn slots_of_a_move_that_a_restore_cut_off_are_missing_at_the_target() {
+    let mut candidates = empty(3);
+    form(&mut candidates).unwrap();
+    // Only the third shard remembers that the first has handed the slots over to the second.
+    let layout = candidates[0].layout.as_ref().unwrap().for_copy();
+    candidates[0] = Candidate { layout, ..candidate(4, 0) };
+    candidates[2].layout.as_mut().unwrap().slots.grant(&set("7-9"), 2, 1_000);
+
+    run(&mut candidates, Request { readmits: true, ..Request::default() }, 1_000).unwrap();
+    assert_eq!(slots(&candidates), ["0-6,10-5460", THIRDS[1], THIRDS[2]]);
+    let moves = |index: usize| &candidates[index].layout.as_ref().unwrap().moves;
+    assert_eq!([&moves(0).kept, &moves(1).missing], [&set("7-9"); 2]);
+
+    // Between the two steps of accepting the loss, the leader deletes any outdated items.
+    let request = Request { accepts_loss: true, ..Request::default() };
+    run(&mut candidates, request, 1_000).unwrap();
+    candidates[1].layout.as_mut().unwrap().moves.leftovers = Slots::default();
+    run(&mut candidates, request, 1_000).unwrap();
+    assert_eq!(slots(&candidates)[1], "7-9,5461-10922");
+}
+
+#[test]
 fn an_empty_cluster_can_replace_a_lost_shard() {
     let mut candidates = empty(3);
     form(&mut candidates).unwrap();

@@ -223,8 +223,8 @@ fn print_deployment(deployment: &Deployment, has_moved: bool) -> CommandResult {
     say!("{}", output::shards::render(&shards).trim_end());
     for shard in shards.iter().filter(|shard| !shard.moves.missing.is_empty()) {
         say!(
-            "Shard {} lacks the keys of the slots {}, because it was restored or replaced after \
-             they began to move to it. Restore a newer backup, or run `store shards form \
+            "Shard {} lacks the keys of the slots {}, because a shard was restored or replaced \
+             after they began to move. Restore a newer backup, or run `store shards form \
              --accept-loss` to serve the slots without their keys.",
             shard.id,
             shard.moves.missing
