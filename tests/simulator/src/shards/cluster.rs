@@ -1,18 +1,20 @@
 //! Simulates one cluster of three servers that run the production driver, with a network that
 //! delays messages and disks that delay syncs.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, Sender, channel};
 
 use bytes::BytesMut;
 use cluster::control::ToPeer;
 use frontend::{Batch, BatchOrigin, FinishedBatch};
+use model::operation::any_packed_keys;
 use model::request::Request;
 use model::shards::{Host, Layout};
 use model::transaction::Reply;
 use raft::{Envelope, Index, NodeId, Time};
 use replica::requests::Now;
-use state::command::Payload;
+use state::command::{Action, Command, Payload};
 use state::keystore::{Keystore, KeystoreLimits};
 
 use super::server::{Checkpoint, Disk, SERVERS, Server};
@@ -40,6 +42,8 @@ pub(super) struct Cluster {
     pub(super) skew_ms: u64,
     /// The size of the largest entry that a server has written.
     pub(super) largest_entry_bytes: usize,
+    /// The keys that eviction entries have named, each with the index of its entry.
+    pub(super) victims: BTreeSet<(Index, Vec<u8>)>,
 }
 
 enum Input {
@@ -95,6 +99,7 @@ impl Cluster {
             applied,
             skew_ms,
             largest_entry_bytes,
+            victims: BTreeSet::new(),
         }
     }
 
@@ -257,6 +262,7 @@ impl Cluster {
                     _ => 0,
                 });
                 self.largest_entry_bytes = sizes.fold(self.largest_entry_bytes, usize::max);
+                self.victims.extend(persist.entries.iter().flat_map(victims_of));
                 disk.unsynced = Some(persist);
                 send(own, Input::Synced);
             }
@@ -292,5 +298,16 @@ impl Cluster {
             self.layouts.push(layout);
         }
         observer(self, keystore)
+    }
+}
+
+/// Returns the keys that `entry` evicts, each with the entry's index.
+fn victims_of(entry: &raft::Entry<Payload>) -> Vec<(Index, Vec<u8>)> {
+    let raft::Body::Command(payload) = &entry.body else { return Vec::new() };
+    match Command::decode(&payload.0).map(|command| command.action) {
+        Ok(Action::Evict { keys, .. }) => {
+            any_packed_keys(keys).map(|(_, key)| (entry.index, key.to_vec())).collect()
+        }
+        _ => Vec::new(),
     }
 }

@@ -79,8 +79,15 @@ impl States {
         let export = layout.moves.export.as_ref().filter(|it| it.handed_over_at.is_some());
         if let Some(export) = export.filter(|it| before.layout.moves.export.as_ref() != Some(it)) {
             self.handovers += 1;
-            let copy = self.prepared.remove(&(layout.own, export.epoch));
-            compare(&Snapshot::of(keystore, &export.transfer.slots), copy).map_err(|what| {
+            let original = Snapshot::of(keystore, &export.transfer.slots);
+            let mut copy = self.prepared.remove(&(layout.own, export.epoch));
+            if let Some(copy) = &mut copy {
+                copy.items.retain(|key, _| {
+                    original.items.contains_key(key)
+                        || !is_evicted_after_handover(key, cluster, keystore, &before)
+                });
+            }
+            compare(&original, copy).map_err(|what| {
                 Violation::new("the target has exactly the items that are handed over", what)
             })?;
         }
@@ -139,6 +146,22 @@ fn compare(original: &Snapshot, copy: Option<Snapshot>) -> Result<(), String> {
         }
     }
     Ok(())
+}
+
+/// Returns whether the source has evicted its own copy of `key` since the handover.
+///
+/// A new leader can choose victims before it has applied its predecessor's handover, and then apply
+/// both entries between two observations. Only an eviction before the handover causes an event.
+fn is_evicted_after_handover(
+    key: &[u8],
+    cluster: &Cluster,
+    keystore: &Keystore,
+    before: &Seen,
+) -> bool {
+    let mut applied = before.applied + 1..=keystore.applied();
+    let mut events = keystore.history().events_after(before.event).into_iter().flatten();
+    applied.any(|index| cluster.victims.contains(&(index, key.to_vec())))
+        && !events.any(|event| event.key == key)
 }
 
 /// Checks that the new events are about keys that the shard has held since it was last observed.
