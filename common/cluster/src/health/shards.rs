@@ -46,8 +46,8 @@ fn check_moves(status: &Status, shard: &ShardStatus) -> impl Iterator<Item = Fin
             Kind::SlotsMissing,
             format!(
                 "shard {id} lacks the keys of the slots {} and does not serve them, because it was \
-                 restored from a backup taken before it received those slots, or was replaced \
-                 while they were moving",
+                 restored from a backup taken before it received those slots, or because a shard \
+                 was restored or replaced while they were moving",
                 moves.missing
             ),
             "restore the shard from a newer backup, or serve the slots without their keys with \
