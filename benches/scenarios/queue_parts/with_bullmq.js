@@ -55,7 +55,9 @@ async function work() {
 async function main() {
   await queue.waitUntilReady();
   const began = performance.now();
-  await { add, fill, work }[String(process.env.MODE)]();
+  /** @type {Record<string, () => Promise<void>>} */
+  const modes = { add, fill, work };
+  await modes[String(process.env.MODE)]();
   console.log((performance.now() - began) / 1000);
   process.exit();
 }
