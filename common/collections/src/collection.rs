@@ -149,13 +149,13 @@ impl Collection {
     /// starts at the end appends.
     pub fn splice<'e>(&mut self, ranks: Ranks<usize>, new: impl IntoIterator<Item = Entry<'e>>) {
         let ranks = ranks.start.min(self.len)..ranks.end.min(self.len);
-        let mut inserted = SmallVec::<[u8; 256]>::new();
+        let mut inserted = SmallVec::<u8, 256>::new();
         let mut count = 0;
         for entry in new {
             for bytes in [entry.key, entry.value] {
                 put_number_with(bytes.len() as u64, |byte| inserted.push(byte));
                 if !bytes.is_empty() {
-                    inserted.extend_from_slice(bytes);
+                    inserted.extend_from_slice_copy(bytes);
                 }
             }
             count += 1;

@@ -35,7 +35,7 @@ impl Piece {
 
 /// The entries of a version, in order. The pieces of the base tree have ascending ranks.
 #[derive(Clone, Debug)]
-pub(crate) struct Pieces(SmallVec<[Piece; 8]>);
+pub(crate) struct Pieces(SmallVec<Piece, 8>);
 
 impl Pieces {
     /// Describes an unchanged tree with `len` entries.

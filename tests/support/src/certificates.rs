@@ -53,7 +53,7 @@ pub fn with_tls(home: &Background, address: SocketAddr) -> Redis {
 pub fn over_tls(socket: TcpStream, authority: &Path, name: &str) -> Redis {
     let mut roots = rustls::RootCertStore::empty();
     roots.add(CertificateDer::from_pem_file(authority).unwrap()).unwrap();
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = Arc::new(base::auth::tls_provider());
     let config = rustls::ClientConfig::builder_with_provider(provider);
     let config = config.with_safe_default_protocol_versions().unwrap();
     let config = Arc::new(config.with_root_certificates(roots).with_no_client_auth());

@@ -194,8 +194,7 @@ impl<const N: usize> Fixed<N> {
 
     /// Waits until each of them stores something.
     pub fn wait_for_service(&mut self) {
-        for number in 0..N {
-            let address = self.clients[number];
+        for address in self.clients {
             eventually("a server stores", PATIENCE, || {
                 let mut connection = Connection::open(address).map_err(|e| e.to_string())?;
                 match connection.set("service", "x").map_err(|e| e.to_string())?.as_str() {

@@ -76,7 +76,7 @@ pub(super) async fn keys(State(node): State<Arc<Node>>, body: Bytes) -> ApiResul
     let with_plain = pattern.is_some();
     let pattern = match pattern {
         Some(pattern) => decode_pattern(&pattern)?,
-        None => prefix.iter().flat_map(|byte| [b'\\', *byte]).chain([b'*']).collect(),
+        None => prefix.iter().flat_map(|byte| [b'\\', *byte]).chain(*b"*").collect(),
     };
     let mut cursor = Bytes::from(cursor.unwrap_or("0".to_owned()));
     let mut rows = Vec::new();

@@ -132,7 +132,7 @@ impl AccessArgs {
         let user = self.login.as_deref().map(User::read).transpose().map_err(invalid_input)?;
         let Some(ca) = &self.tls_ca else { return Ok(Access { user, ..Access::default() }) };
         let roots = PkiFile::read(ca).and_then(|file| file.authorities()).map_err(invalid_input)?;
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = Arc::new(base::auth::tls_provider());
         let authorities =
             WebPkiServerVerifier::builder_with_provider(roots.into(), provider.clone());
         let authorities = authorities.build().map_err(io::Error::other)?;

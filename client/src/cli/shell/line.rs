@@ -145,7 +145,7 @@ fn split_args_with_value(mut rest: &[u8], before_value: usize) -> Vec<&[u8]> {
         if is_option && !is_literal {
             rest = after;
             is_literal = word == b"--";
-            options.extend(Some(word).filter(|_| !is_literal));
+            options.extend((!is_literal).then_some(word));
 
             // The option's argument is the next word, unless it was attached with `=`.
             if !is_literal && !word.contains(&b'=') && !rest.is_empty() {

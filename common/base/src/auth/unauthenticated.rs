@@ -19,6 +19,13 @@ use tokio::time::{Instant, sleep_until};
 pub struct PendingAuth(Arc<AtomicBool>);
 
 impl PendingAuth {
+    /// Returns this guard if the peer must authenticate. Otherwise drops it, which lifts the
+    /// connection's deadline, and returns a guard that has no effect.
+    #[must_use]
+    pub fn keep_if(self, must_authenticate: bool) -> PendingAuth {
+        if must_authenticate { self } else { PendingAuth::default() }
+    }
+
     /// Sets whether the peer is waiting for a reply from this process. The delay is then not the
     /// peer's fault, so the connection does not time out.
     pub fn set_waiting(&self, is_waiting: bool) {

@@ -249,7 +249,7 @@ impl Tree {
     /// Loads the nodes that upcoming splices will modify into the CPU cache. Only the first few
     /// hundred splices are considered.
     pub fn prefetch<'a>(splices: impl Iterator<Item = (&'a Tree, Splice<'a>)>) {
-        let mut paths = SmallVec::<[Path<'_>; PREFETCH_PATHS]>::new();
+        let mut paths = SmallVec::<Path<'_>, PREFETCH_PATHS>::new();
         for (tree, splice) in splices.take(MAX_PREFETCH_PATHS) {
             let moves_rest = splice.removed != 1 || splice.inserted.is_empty();
             paths.extend(tree.root.as_ref().map(|node| Path { node, rank: splice.at, moves_rest }));

@@ -24,7 +24,7 @@ use crate::packing::{put_bytes, put_number};
 pub(super) const KEY_PREFIX_BYTES: usize = 5;
 
 /// A buffer for a tree key or a short value. Up to 64 bytes are stored without an allocation.
-pub(super) type Key = SmallVec<[u8; 64]>;
+pub(super) type Key = SmallVec<u8, 64>;
 
 /// Concatenates a head of fixed size and the rest of a key.
 #[inline]
@@ -37,7 +37,7 @@ pub(super) fn join<const N: usize>(head: [u8; N], rest: &[u8]) -> Key {
         tail.copy_from_slice(rest);
     }
     inline[..N].copy_from_slice(&head);
-    Key::from_buf_and_len(inline, N + rest.len())
+    Key::inline_with_length(inline, N + rest.len())
 }
 
 /// Returns the tree key for `member`.

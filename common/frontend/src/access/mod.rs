@@ -376,8 +376,7 @@ impl Access {
         input: &mut BytesMut,
     ) -> io::Result<(Option<TlsSession>, Gate)> {
         // The login deadline does not apply if the port requires neither TLS nor a login.
-        let pending_auth =
-            Some(pending_auth).filter(|_| self.is_guarded_at(from.as_ref())).unwrap_or_default();
+        let pending_auth = pending_auth.keep_if(self.is_guarded_at(from.as_ref()));
         if input.is_empty() && from.read_buf(input).await? == 0 {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }

@@ -16,7 +16,6 @@ use base::telemetry::vitals::ClientCertificate;
 use bytes::{Buf, BytesMut};
 use cluster::control::CertificateGap;
 use model::limits::CERT_EXPIRY_WARNING;
-use rustls::crypto::ring as provider;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::{ParsedCertificate, WebPkiClientVerifier};
 use rustls::sign::SingleCertAndKey;
@@ -63,7 +62,7 @@ impl Tls {
         let flaw = flaw.map(|why| format!("`client` and others refuse this certificate: {why}"));
         let mut warnings = Vec::from_iter(flaw.map(|why| FileError::new(&files.cert, why)));
 
-        let provider = Arc::new(provider::default_provider());
+        let provider = Arc::new(base::auth::tls_provider());
         let builder = ServerConfig::builder_with_provider(Arc::clone(&provider))
             .with_safe_default_protocol_versions()
             .map_err(|error| FileError::new(&files.cert, error.to_string()))?;

@@ -141,7 +141,7 @@ async fn start_task(
     config.counters.reassign_address(std::mem::replace(&mut open.1, client), client);
     let entering = admit_client((socket, arrival), pending_auth, &mut config, &shutdown);
     let entered = reader.run_reading(is_trusted, entering).await?;
-    let reader = Some(reader).filter(|_| entered.protocol == Protocol::Resp);
+    let reader = (entered.protocol == Protocol::Resp).then_some(reader);
     Some((Box::pin(entered.serve(reader, config, large, service, shutdown)), open))
 }
 
@@ -173,7 +173,7 @@ async fn admit_client(
     );
     let is_guarded = access.is_guarded_at(&socket);
     // The login deadline does not apply if the port requires neither TLS nor a login.
-    let pending_auth = Some(pending_auth).filter(|_| is_guarded).unwrap_or_default();
+    let pending_auth = pending_auth.keep_if(is_guarded);
     let mut is_idle = pin!(idle(config.idle_limit().filter(|_| !is_guarded)));
 
     // Wait for the first byte. Until it arrives, the socket can still move to the next process.

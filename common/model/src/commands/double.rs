@@ -87,16 +87,16 @@ pub fn text(number: f64) -> String {
 }
 
 /// Like [`text`], but returns the bytes in an inline buffer to avoid an allocation.
-pub(super) fn digits(number: f64) -> SmallVec<[u8; 32]> {
+pub(super) fn digits(number: f64) -> SmallVec<u8, 32> {
     let mut buffer = itoa::Buffer::new();
     let integer = number as i64;
     if integer != 0 && integer as f64 == number && integer.unsigned_abs() <= 1 << 62 {
-        return SmallVec::from_slice(buffer.format(integer).as_bytes());
+        return SmallVec::from(buffer.format(integer).as_bytes());
     } else if number.is_nan() {
-        return SmallVec::from_slice(b"nan");
+        return SmallVec::from(b"nan");
     }
-    let mut text = SmallVec::from_slice(if number.is_sign_negative() { b"-" } else { b"" });
-    let mut put = |parts: &[&[u8]]| parts.iter().for_each(|part| text.extend_from_slice(part));
+    let mut text = SmallVec::from(if number.is_sign_negative() { &b"-"[..] } else { b"" });
+    let mut put = |parts: &[&[u8]]| parts.iter().for_each(|part| text.extend_from_slice_copy(part));
     if number == 0.0 || number.is_infinite() {
         put(&[if number == 0.0 { b"0" } else { b"inf" }]);
         return text;

@@ -249,7 +249,7 @@ impl Transaction {
         let holds = parts.conditions().all(|condition| condition.holds(source));
         let mut replies = Vec::new();
         let mut total_reply_bytes = 0;
-        let mut args = SmallVec::<[Bytes; 8]>::new();
+        let mut args = SmallVec::<Bytes, 8>::new();
         for command in if holds { parts.then } else { parts.otherwise } {
             args.clear();
             args.extend(command.map(|word| self.body.slice_ref(word)));

@@ -145,7 +145,7 @@ async fn a_dialler_without_any_key_is_refused() {
     let b = endpoint("b");
     let warnings = Warnings::default();
     let _guard = warnings.collect();
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = Arc::new(base::auth::tls_provider());
     let mut tls = rustls::ClientConfig::builder_with_provider(provider)
         .with_protocol_versions(&[&rustls::version::TLS13])
         .unwrap()

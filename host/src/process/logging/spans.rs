@@ -380,7 +380,7 @@ impl Variables<'_> {
     /// Builds the TLS configuration. Unless a CA certificate is configured, the collector's
     /// certificate must be trusted by the system.
     fn tls(&self) -> Result<TlsConfig, String> {
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = Arc::new(base::auth::tls_provider());
         let converted = |all: &[CertificateDer<'_>]| -> Vec<_> {
             all.iter().map(|one| Certificate::from_der(one).to_owned()).collect()
         };

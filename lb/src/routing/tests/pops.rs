@@ -90,7 +90,7 @@ fn writes_are_retried_while_their_client_waits() {
         let first = world.only(0);
         world.nobody_leads();
         (0..outage_s).for_each(|_| world.pass(Duration::from_secs(1)));
-        let _presence = Some(presence).filter(|_| !has_left);
+        let _presence = (!has_left).then_some(presence);
         world.leads(1);
         world.settle();
         let repeated = Vec::from_iter(world.seen(1).iter().map(|it| it.ids));

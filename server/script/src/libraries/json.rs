@@ -368,7 +368,7 @@ impl Decoder<'_> {
 
 /// Decodes one escape such as `\u00e9`, or two escapes that form a surrogate pair.
 fn decode_unicode_escape(text: &[u8]) -> Option<char> {
-    let units = text.chunks_exact(6).map_while(|escape| {
+    let units = text.as_chunks::<6>().0.iter().map_while(|escape| {
         let digit = |unit: u16, byte: &u8| Some(unit << 4 | char::from(*byte).to_digit(16)? as u16);
         escape.strip_prefix(b"\\u")?.iter().try_fold(0, digit)
     });

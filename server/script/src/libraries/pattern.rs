@@ -117,7 +117,7 @@ impl<'a> Matcher<'a> {
                             // Continue with zero repetitions. That does not apply to `+`, which
                             // needs at least one, or to `-`, for which `repeat` has already tried
                             // it.
-                            None => (Some(at).filter(|_| !matches!(repeat, b'+' | b'-')), rest),
+                            None => ((!matches!(repeat, b'+' | b'-')).then_some(at), rest),
                         }
                     }
                     (class, rest) => (self.class_matches_at(at, class)?.then_some(at + 1), rest),

@@ -43,7 +43,7 @@ const MAX_SHORT_ARG_BYTES: usize = 128;
 const ARG_BUFFER_BYTES: usize = 1024;
 
 /// The name and the arguments of a command.
-type CommandArgs = SmallVec<[Bytes; 8]>;
+type CommandArgs = SmallVec<Bytes, 8>;
 
 scoped_tls_hkt::scoped_thread_local!(static mut COMMANDS: for<'a> &'a mut CommandCallback<'a>);
 

@@ -113,8 +113,7 @@ fn remove(cluster: &ClusterArgs, args: &RemoveShardsArgs) -> CommandResult {
     let shard_in =
         |dir: &DataDir| deployment.shard_at(&Cluster::from_data_dir(dir).ok()?.clients().ok()?);
     let local = Vec::from_iter(data_dir.further_shards().map(|dir| (shard_in(&dir), dir)));
-    if let Some(id) =
-        Some(&data_dir).filter(|_| !local.is_empty()).and_then(shard_in).filter(is_leaving)
+    if let Some(id) = (!local.is_empty()).then_some(&data_dir).and_then(shard_in).filter(is_leaving)
     {
         return Err(Failure::refused(format!(
             "cannot remove shard {id}, because it uses the data directory {}, which the other \

@@ -123,7 +123,8 @@ pub async fn repair(cluster: &Cluster) -> Result<(), CopyError> {
     cluster.transact(&Transaction::new().otherwise([Op::command([RELEASE_EXPIRIES, ""])])).await?;
     let deadline = Instant::now() + HOLD_LEASE + RENEW_INTERVAL;
     let mut outcome = Ok(());
-    let mut ranges = vec![0..=last_database(cluster).await?];
+    let all_databases = 0..=last_database(cluster).await?;
+    let mut ranges = vec![all_databases];
     while let Some(databases) = ranges.pop() {
         let hold = Hold::new(cluster, databases.clone());
         match hold.acquire_by(deadline).await {

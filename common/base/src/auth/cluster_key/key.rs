@@ -238,7 +238,7 @@ fn parse_hex_key(digits: &[u8]) -> Result<[u8; KEY_BYTES], &'static str> {
         return Err("a line has the wrong length");
     }
     let mut key = [0; KEY_BYTES];
-    for (byte, pair) in key.iter_mut().zip(digits.chunks_exact(2)) {
+    for (byte, pair) in key.iter_mut().zip(digits.as_chunks::<2>().0) {
         let digit = |at: usize| {
             char::from(pair[at]).to_digit(16).ok_or("it contains non-hexadecimal characters")
         };

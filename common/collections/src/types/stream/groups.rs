@@ -97,7 +97,7 @@ impl Group {
         let mut key = self.prefix();
         key.push(section);
         if !rest.is_empty() {
-            key.extend_from_slice(rest);
+            key.extend_from_slice_copy(rest);
         }
         key
     }

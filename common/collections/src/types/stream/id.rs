@@ -56,7 +56,7 @@ impl StreamId {
     pub(super) fn key(self, prefix: &[u8]) -> Key {
         let mut key = Key::new();
         if !prefix.is_empty() {
-            key.extend_from_slice(prefix);
+            key.extend_from_slice_copy(prefix);
         }
         put_ordered(self.ms, &mut key);
         if self.sequence != 0 {

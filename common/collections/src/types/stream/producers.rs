@@ -69,22 +69,22 @@ pub struct Receipt<'a> {
 }
 
 fn section(section: u8) -> Key {
-    Key::from_slice(&[RECEIPTS, section])
+    Key::from(&[RECEIPTS, section])
 }
 
 fn with_producer(mut key: Key, producer: &[u8]) -> Key {
     put_ordered(producer.len() as u64, &mut key);
-    key.extend_from_slice(producer);
+    key.extend_from_slice_copy(producer);
     key
 }
 
 fn with_id(mut key: Key, id: StreamId) -> Key {
-    key.extend_from_slice(&encode_numbers(&[id.ms, id.sequence]));
+    key.extend_from_slice_copy(&encode_numbers(&[id.ms, id.sequence]));
     key
 }
 
 fn with_message(mut key: Key, message: &[u8]) -> Key {
-    key.extend_from_slice(message);
+    key.extend_from_slice_copy(message);
     key
 }
 

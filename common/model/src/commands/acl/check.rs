@@ -86,7 +86,7 @@ impl Scope {
         if self.has_all_permissions() {
             return Ok(());
         }
-        self.check_args(spec, &SmallVec::<[&[u8]; 8]>::from_iter(args))
+        self.check_args(spec, &SmallVec::<&[u8], 8>::from_iter(args))
     }
 
     fn check_args(&self, spec: &Spec, args: &[&[u8]]) -> Result<(), Denial> {
@@ -257,7 +257,7 @@ impl Scope {
         &self,
         name: &'static str,
         argument: Option<&[u8]>,
-        objects: impl FnOnce([KeyUse; 2], bool) -> SmallVec<[Object<'a>; 4]>,
+        objects: impl FnOnce([KeyUse; 2], bool) -> SmallVec<Object<'a>, 4>,
     ) -> Result<(), Denial> {
         if self.selectors().is_empty() {
             return Ok(());

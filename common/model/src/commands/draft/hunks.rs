@@ -144,8 +144,10 @@ pub fn common_ends(old: &[u8], new: &[u8]) -> (usize, usize) {
 fn common_prefix_blocks(old: &[u8], new: &[u8]) -> usize {
     COMPARE_BLOCK_BYTES
         * old
-            .chunks_exact(COMPARE_BLOCK_BYTES)
-            .zip(new.chunks_exact(COMPARE_BLOCK_BYTES))
+            .as_chunks::<COMPARE_BLOCK_BYTES>()
+            .0
+            .iter()
+            .zip(new.as_chunks::<COMPARE_BLOCK_BYTES>().0)
             .take_while(|(a, b)| a == b)
             .count()
 }

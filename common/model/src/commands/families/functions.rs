@@ -437,7 +437,7 @@ impl Catalog {
 
     /// Looks up a function by name, ignoring case.
     fn function(&self, name: &[u8]) -> Option<Function<'_>> {
-        let mut name = SmallVec::<[u8; 64]>::from_slice(name);
+        let mut name = SmallVec::<u8, 64>::from(name);
         name.make_ascii_lowercase();
         Function::decode(self.functions.get(&name)?)
     }

@@ -157,7 +157,7 @@ impl WriteTarget for Dataset {
         // count its memory if a snapshot keeps it alive.
         if let Some((place, previous)) = place.zip(previous).filter(|_| new.is_some()) {
             if old.must_keep_version {
-                let next = Some(item).filter(|_| event.is_some());
+                let next = event.is_some().then_some(item);
                 budget.extend(
                     feeds.history.keep_version(previous, next, head.item.cas) / BYTES_PER_SLOT,
                 );

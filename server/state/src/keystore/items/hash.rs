@@ -45,8 +45,8 @@ pub(crate) fn item_hash(deadline: u32, item: &[u8]) -> u64 {
 /// Combines everything that must be equal on all replicas into one number.
 pub(crate) fn digest(numbers: [u64; 6], sessions: u64) -> u64 {
     let mut bytes = [0; 48];
-    for (slot, number) in bytes.chunks_exact_mut(8).zip(numbers) {
-        slot.copy_from_slice(&number.to_le_bytes());
+    for (slot, number) in bytes.as_chunks_mut().0.iter_mut().zip(numbers) {
+        *slot = number.to_le_bytes();
     }
     xxh3::xxh3_64_with_seed(&bytes, sessions)
 }

@@ -78,7 +78,7 @@ impl Bucket {
     /// Opens a bucket. All settings other than its name and prefix come from the environment.
     pub(super) fn open(bucket: &str, prefix: &str, timeout: Duration) -> anyhow::Result<Bucket> {
         // Ignore the error if a provider is already installed, since it is the same one.
-        let _ = rustls::crypto::ring::default_provider().install_default();
+        let _ = base::auth::tls_provider().install_default();
         let settings = AmazonS3Builder::from_env();
         let is_plain = validate_settings(&settings)?;
         let retry = RetryConfig { max_retries: RETRIES, ..RetryConfig::default() };

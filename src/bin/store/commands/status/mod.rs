@@ -122,7 +122,7 @@ fn print_local_nodes(data_dir: &DataDir) -> CommandResult {
             settings.as_ref().map_or("-".to_owned(), |settings| of(settings).to_string())
         };
         rows.push(vec![
-            node.name.clone(),
+            node.name,
             running.map_or("stopped".into(), |_| "running".into()),
             running.map_or("-".into(), |pid| pid.to_string()),
             address(Settings::client),

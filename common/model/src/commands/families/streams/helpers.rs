@@ -194,11 +194,11 @@ pub(super) fn id_reply(draft: &mut Draft<'_>, id: StreamId) -> CommandResult {
     draft.bulk(&id_text(id))
 }
 
-fn id_text(id: StreamId) -> SmallVec<[u8; 64]> {
+fn id_text(id: StreamId) -> SmallVec<u8, 64> {
     let mut digits = itoa::Buffer::new();
-    let mut text = SmallVec::from_slice(digits.format(id.ms).as_bytes());
+    let mut text = SmallVec::from(digits.format(id.ms).as_bytes());
     text.push(b'-');
-    text.extend_from_slice(digits.format(id.sequence).as_bytes());
+    text.extend_from_slice_copy(digits.format(id.sequence).as_bytes());
     text
 }
 
