@@ -4,7 +4,7 @@ use std::env;
 use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
 
-/// This program: `target/PROFILE/deps/SUITE-HASH`.
+/// This program: `target/PROFILE/build/PACKAGE/HASH/out/SUITE-HASH`.
 static TEST_PROGRAM: LazyLock<PathBuf> = LazyLock::new(|| env::current_exe().unwrap());
 
 /// Whether this is the suite `smoke` or `processes`, which must pass with any build on any machine.
@@ -38,7 +38,7 @@ pub fn client_program() -> &'static str {
 
 /// Where Cargo has put the programs that it built for this test.
 fn profile_folder() -> &'static Path {
-    TEST_PROGRAM.ancestors().nth(2).unwrap()
+    TEST_PROGRAM.ancestors().nth(5).unwrap()
 }
 
 fn find(program: &str) -> Result<String, String> {

@@ -5,9 +5,6 @@ use std::ffi::OsStr;
 use std::path::Path;
 use std::{fs, io};
 
-/// Cargo's folders in `target/PROFILE` with what it has built, and how it knows that.
-const PARTS: [&str; 3] = [".fingerprint", "build", "deps"];
-
 /// Compiled libraries. Nobody writes into them: whoever makes one anew replaces the file.
 const LIBRARIES: [&str; 3] = ["rlib", "rmeta", "so"];
 
@@ -17,11 +14,18 @@ pub(super) fn take_over(from: &Path, to: &Path) -> io::Result<()> {
     if to.exists() || !from.exists() {
         return Ok(());
     }
-    PARTS.iter().try_for_each(|part| copy(&from.join(part), &to.join(part)))
+    copy(&from.join("build"), &to.join("build"))
 }
 
-/// Copies a folder with the times of its files, by which Cargo tells what is old. Programs in
-/// `deps` are left out: they are tests.
+/// Returns whether `file` is a test or another linked program of the workspace. Cargo stores these
+/// as `build/PACKAGE/HASH/out/NAME-HASH`.
+fn is_program(file: &Path) -> bool {
+    let name = |path: &Path| path.file_name().unwrap_or_default().to_string_lossy().into_owned();
+    file.ancestors().nth(2).is_some_and(|unit| name(file).ends_with(&format!("-{}", name(unit))))
+}
+
+/// Copies a directory with the modification times of its files, from which Cargo detects outdated
+/// ones. Programs are left out, because they are large and would not be reused.
 fn copy(from: &Path, to: &Path) -> io::Result<()> {
     fs::create_dir_all(to)?;
     for entry in fs::read_dir(from)? {
@@ -32,9 +36,7 @@ fn copy(from: &Path, to: &Path) -> io::Result<()> {
             copy(&from, &to)?;
         } else if extension.is_some_and(|extension| LIBRARIES.contains(&extension)) {
             fs::hard_link(&from, &to)?;
-        } else if extension.is_some()
-            || !from.parent().is_some_and(|parent| parent.ends_with("deps"))
-        {
+        } else if !is_program(&from) {
             fs::copy(&from, &to)?;
             fs::File::open(&to)?.set_modified(from.metadata()?.modified()?)?;
         }
