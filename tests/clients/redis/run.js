@@ -31,7 +31,8 @@ function ioredis(options = {}) {
 
 // An application of Express that counts the visits in each session.
 async function website() {
-  const { RedisStore } = require('connect-redis');
+  // This package is only an ES module, and `import` does not search NODE_PATH.
+  const { RedisStore } = await import(`${process.env.NODE_PATH}/connect-redis/dist/connect-redis.js`);
   const client = await nodeRedis();
   const store = new RedisStore({ client });
   const app = require('express')();
