@@ -144,6 +144,21 @@ impl Clients {
         Some((self.history.ops[entry.0 as usize].client, next))
     }
 
+    /// Records the writes of `batch` whose outcome the answer to an earlier sending called unknown.
+    pub(crate) fn note_unknown_outcomes(&mut self, batch: u64, answer: &Answer) {
+        let (Some(&(first, count)), Answer::Replies(text)) = (self.out.get(&batch), answer) else {
+            return;
+        };
+        // A write with an id cannot have `noreply`, so there is one reply for each.
+        let mut text = &text[..];
+        for number in (first..).take(count) {
+            if parse(&self.history.ops[number as usize].action, &mut text) == Some(Outcome::Unknown)
+            {
+                self.history.reported_unknown.insert(number);
+            }
+        }
+    }
+
     /// Opens a session without a client. Returns the batch and its request.
     pub(crate) fn ask_for_session(&mut self, session: u64) -> (u64, Vec<Request>) {
         self.names.ask(session, self.next_batch);

@@ -1,5 +1,7 @@
 //! The recorded history of the clients' requests and their outcomes.
 
+use std::collections::BTreeSet;
+
 use bytes::{Bytes, BytesMut};
 use model::operation::{
     self, Db, Delta, Fetch, Operation, Plain, SCRIPTS_DB, Store, StoreVerb, Terms, Touch,
@@ -211,6 +213,9 @@ pub(crate) struct History {
     pub(crate) loads: Vec<(Moment, Index)>,
     /// The sessions in which clients number their own writes.
     pub(crate) client_sessions: Vec<u64>,
+    /// The writes that were answered with "outcome unknown" and then sent again. Like any write with
+    /// an unknown outcome, they may take effect after later writes of their batch.
+    pub(crate) reported_unknown: BTreeSet<OpId>,
     pub(crate) watched: Record,
     pub(crate) jobs: crate::jobs::Record,
 }

@@ -75,6 +75,7 @@ impl World {
             return false;
         };
         let Some((client, next)) = self.clients.again(batch) else { return false };
+        self.clients.note_unknown_outcomes(next, answer);
         // It may go to another server, and the previous sending may still arrive.
         let host = self.host_for(client, &running);
         self.dispatch(client, host, next, requests);

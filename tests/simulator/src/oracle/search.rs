@@ -142,7 +142,10 @@ fn by_key(history: &History, range: Range<usize>) -> BTreeMap<Key, Vec<Call<'_>>
     for (number, op) in range.clone().zip(&history.ops[range]) {
         let mut add = |key: Key, kind| {
             let calls = calls.entry(key).or_default();
-            let after = last_of_batch.insert((key, op.batch), calls.len());
+            let after = match history.reported_unknown.contains(&(number as OpId)) {
+                true => last_of_batch.get(&(key, op.batch)).copied(),
+                false => last_of_batch.insert((key, op.batch), calls.len()),
+            };
             let times = Times { call: op.call, ret: op.ret, after };
             calls.push(Call { op: number as OpId, times, kind });
         };

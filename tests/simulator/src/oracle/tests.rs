@@ -392,6 +392,12 @@ fn oracle_detects_a_reordered_pipeline() {
     assert_eq!(story.witness().unwrap_err().rule, "a write before its call");
     story.memory_bytes = Some(300);
     assert_eq!(story.witness().unwrap_err().rule, "a write before its call");
+
+    // Only an unknown outcome of the earlier write allows that order.
+    story.history.reported_unknown = [ops[1]].into();
+    assert_eq!(story.witness().unwrap_err().rule, "a write before its call");
+    story.history.reported_unknown = [ops[0]].into();
+    assert_eq!(story.rules(), (None, None));
 }
 
 #[test]

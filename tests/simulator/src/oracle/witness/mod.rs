@@ -400,7 +400,8 @@ impl Replay<'_> {
             }
             let place = self.place(number as OpId, op, batch.1)?;
             // A write with an unknown outcome may take effect after later ones.
-            if op.outcome != Outcome::Unknown {
+            let was_unknown = self.history.reported_unknown.contains(&(number as OpId));
+            if op.outcome != Outcome::Unknown && !was_unknown {
                 batch.1.raise(place, number);
             }
             self.places[number] = self.places[number].or(place);
