@@ -13,6 +13,7 @@ use model::response::Refusal;
 use model::version::LONG_WORK;
 
 use crate::answers::is_refusal;
+use crate::jobs::Node;
 use crate::plan::MAX_LBS;
 use crate::queue::Micros;
 use crate::world::World;
@@ -52,6 +53,7 @@ impl World {
             || self.steady.pauses.loaded_at >= arrived
             || self.lbs[lb].port.as_ref().is_none_or(|port| port.stops.is_some())
             || (is_silent && self.steady.pauses.session_ended_at[lb] >= arrived)
+            || (is_silent && self.has_lost_lone_server(Node::Lb(lb), arrived))
             || says(Refusal::OutcomeUnknown);
         if !is_excused && says(Refusal::NoLeader) {
             let what = format!("lb-{} says \"no leader\" of batch {batch} after {took} µs", lb + 1);
