@@ -182,17 +182,20 @@ impl Stream {
     }
 
     /// Stores and counts a new receipt. If its producer then has more than the `limits` allow, the
-    /// oldest one is removed. `limits` also replaces the stream's [`Idempotency`].
+    /// oldest of the others is removed. The new receipt stays even if its entry is older than
+    /// theirs, as with `XIDMPRECORD`. `limits` also replaces the stream's [`Idempotency`].
     pub fn add_receipt(&mut self, receipt: Receipt<'_>, limits: Idempotency) {
         self.set_idempotency(Idempotency { added: limits.added.saturating_add(1), ..limits });
         self.store_receipt(receipt);
         let own = with_producer(section(BY_PRODUCER), receipt.producer);
         let ranks = self.collection.prefix_ranks(&own);
-        if ranks.len() as u64 > limits.max_receipts
-            && let Some(oldest) = self.collection.at(ranks.start)
-            && let Some(oldest) = Receipt::decode(oldest.key)
-        {
-            self.remove_receipt(oldest.keys());
+        if ranks.len() as u64 <= limits.max_receipts {
+            return;
+        }
+        let mut stored = ranks.filter_map(|rank| Receipt::decode(self.collection.at(rank)?.key));
+        let oldest = stored.find(|other| *other != receipt).map(|it| it.keys());
+        if let Some(keys) = oldest {
+            self.remove_receipt(keys);
         }
     }
 

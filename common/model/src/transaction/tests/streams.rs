@@ -196,6 +196,17 @@ fn receipts_expire_and_later_entries_free_their_memory() {
 }
 
 #[test]
+fn receipt_for_an_old_entry_displaces_another_receipt() {
+    Store::new().play(
+        "xadd s * f 0; xcfgset s idmp-maxsize 2 -> [1800000000000-0, OK]
+         xadd s idmp p a * f 1; xadd s idmp p b * f 2 -> [1800000000000-1, 1800000000000-2]
+         xidmprecord s p old 1800000000000-0 -> OK
+         xadd s idmp p old * f 0; xadd s idmp p b * f 2 -> [1800000000000-0, 1800000000000-2]
+         xlen s; xadd s idmp p a * f 1 -> [3, 1800000000000-3]",
+    );
+}
+
+#[test]
 fn idmpauto_ignores_only_the_order_of_fields() {
     let mut store = Store::new();
     for fields in ["a 1 b 2", "b 2 a 1", "a 2 b 1", "a1 b 2 x", "a 1 a 1", "b 2 b 2", "a 1", "a 1"]
