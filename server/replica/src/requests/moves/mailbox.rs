@@ -18,8 +18,10 @@ use crate::requests::local::Now;
 /// How long a courier waits for a message before it must poll again.
 const POLL_US: Time = 500_000;
 
-/// The maximum delay before repeating a message that the target has postponed with
-/// [`Answer::Later`].
+/// The initial delay before the next message after the target has postponed or refused one.
+const MIN_DELAY_US: Time = 1_000;
+
+/// The delay doubles with each further postponement or refusal, up to this limit.
 const MAX_DELAY_US: Time = 100_000;
 
 /// After this long without an answer, the move's status reports that the target does not answer.
@@ -36,31 +38,37 @@ pub(super) struct Mailbox {
     answer: Option<Answer>,
     /// The courier's waiting poll, and its deadline.
     courier: Option<(Box<Job>, Time)>,
-    /// The cluster's Unix time when a message was last handed to a courier. Unless an earlier
-    /// courier brings the answer, the target has read its clock after this time, which lets the
-    /// source measure the clock skew.
+    /// Set while the target's last answer was [`Answer::Later`] or [`Answer::Refused`]. After the
+    /// handover, a move cannot fail, so the leader repeats even a message that was refused.
+    backoff: Option<Backoff>,
+    /// The cluster's Unix time when the courier that brought the last answer fetched the message.
+    /// The target has read its clock after this time, which lets the source measure the clock skew.
     pub(super) sent_ms: u64,
+}
+
+/// Delays messages to a target that has postponed or refused the last one.
+struct Backoff {
+    /// The earliest time at which a message may be handed to a courier.
+    until: Time,
+    /// The length of the current delay.
+    delay: Time,
+    /// The reason that the target gave.
+    reason: String,
 }
 
 /// A message that the target has not answered yet, or has only postponed.
 struct Outgoing {
     message: Message,
     data: Bytes,
-    /// The earliest time at which the message may be handed to a courier.
-    due_at: Time,
-    /// The delay after the next postponement. It doubles each time, up to [`MAX_DELAY_US`].
-    delay: Time,
     /// The start of the target's current silence, which is when the message was posted or last
     /// postponed. Both events set this to `None`, and the next call to `serve` fills in the time.
     heard_at: Option<Time>,
-    /// The reason that the target gave for its last postponement.
-    postponed_for: Option<String>,
 }
 
 impl Mailbox {
     pub(super) fn new(term: Term) -> Self {
-        let (envelope, outgoing, answer, courier) = Default::default();
-        Mailbox { term, count: 0, envelope, outgoing, answer, courier, sent_ms: 0 }
+        let (envelope, outgoing, answer, courier, backoff) = Default::default();
+        Mailbox { term, count: 0, envelope, outgoing, answer, courier, backoff, sent_ms: 0 }
     }
 
     /// Addresses later messages to the target of `export`.
@@ -76,9 +84,11 @@ impl Mailbox {
         });
     }
 
-    /// Forgets the current message and its answer.
+    /// Forgets the current message, its answer, and any delay that the target has caused.
     pub(super) fn clear(&mut self) {
-        (self.outgoing, self.answer) = (None, None);
+        self.outgoing = None;
+        self.answer = None;
+        self.backoff = None;
     }
 
     /// Returns whether no message is waiting for its answer to arrive or to be taken.
@@ -90,9 +100,7 @@ impl Mailbox {
     pub(super) fn post(&mut self, body: Body, data: Vec<u8>) {
         let message =
             Message { body, ..self.envelope.clone().expect("the mailbox has an address") };
-        let (data, heard_at, postponed_for) = (data.into(), None, None);
-        self.outgoing =
-            Some(Outgoing { message, data, due_at: 0, delay: 1_000, heard_at, postponed_for });
+        self.outgoing = Some(Outgoing { message, data: data.into(), heard_at: None });
         self.count += 1;
     }
 
@@ -117,24 +125,44 @@ impl Mailbox {
         heard_at.map_or(0, |at| now.mono_us.saturating_sub(at))
     }
 
-    /// Returns why the current message is delayed, if the target has postponed it or has been
-    /// silent for too long. The text is shown to the operator, and "it" in the text is the target.
+    /// Returns why the current message is delayed, if the target has postponed or refused it, or
+    /// has been silent for too long. The text is shown to the operator, and "it" in the text is the
+    /// target.
     pub(super) fn delay_reason(&self, now: Now) -> Option<String> {
         match self.silence_us(now) {
             SILENT_AFTER_US.. => Some("it does not answer".to_owned()),
-            _ => self.outgoing.as_ref()?.postponed_for.clone(),
+            _ => self.backoff.as_ref().map(|backoff| backoff.reason.clone()),
         }
     }
 
     pub(super) fn next_deadline(&self) -> Option<Time> {
         let (_, deadline) = self.courier.as_ref()?;
-        Some(self.outgoing.as_ref().map_or(*deadline, |outgoing| outgoing.due_at.min(*deadline)))
+        Some(self.due_at().map_or(*deadline, |due_at| due_at.min(*deadline)))
     }
 
-    /// Returns the ID of the current message, which is unique among all leaders. The courier
-    /// returns it with the answer, so that answers to earlier messages can be ignored.
-    fn ticket(&self) -> String {
-        format!("{}-{}", self.term, self.count)
+    /// Returns the earliest time at which the current message may be handed to a courier, or `None`
+    /// if there is no message.
+    fn due_at(&self) -> Option<Time> {
+        self.outgoing.as_ref()?;
+        Some(self.backoff.as_ref().map_or(0, |backoff| backoff.until))
+    }
+
+    /// Returns the ticket for a courier that fetches the current message at `unix_ms`. The courier
+    /// returns the ticket with the answer.
+    ///
+    /// The term and the count identify the message among those of all leaders, so that answers to
+    /// earlier messages can be ignored. The ticket also contains the time, because several couriers
+    /// may fetch the same message, and the one that answers first need not be the last of them.
+    fn ticket(&self, unix_ms: u64) -> String {
+        format!("{}-{}-{unix_ms}", self.term, self.count)
+    }
+
+    /// Returns the time in a [ticket](Mailbox::ticket), or `None` if the ticket is not for the
+    /// current message.
+    fn time_in_ticket(&self, ticket: &[u8]) -> Option<u64> {
+        let ticket = str::from_utf8(ticket).ok()?;
+        let unix_ms = ticket.rsplit_once('-')?.1.parse().ok()?;
+        (ticket == self.ticket(unix_ms)).then_some(unix_ms)
     }
 
     /// Handles a courier's poll, which may carry the answer to the current message. The poll then
@@ -143,21 +171,35 @@ impl Mailbox {
         // After the command's name come the ticket of the last delivered message, and its answer.
         let args = job.only_transaction().and_then(|it| it.single_command(NEXT_MESSAGE));
         let mut args = args.into_iter().flatten().skip(1);
-        let is_current = args.next() == Some(self.ticket().as_bytes());
-        let answer =
-            args.next().filter(|_| is_current).and_then(|it| serde_json::from_slice(it).ok());
-        drop(args);
-        match (answer, &mut self.outgoing) {
-            (None, _) | (_, None) => {}
-            (Some(Answer::Later(why)), Some(outgoing)) => {
-                outgoing.due_at = now.mono_us + outgoing.delay;
-                outgoing.delay = MAX_DELAY_US.min(2 * outgoing.delay);
-                (outgoing.heard_at, outgoing.postponed_for) = (None, Some(why));
-            }
-            (answer, Some(_)) => (self.outgoing, self.answer) = (None, answer),
+        if let Some(ticket) = args.next()
+            && let Some(answer) = args.next().and_then(|it| serde_json::from_slice(it).ok())
+        {
+            self.record_answer(now, ticket, answer);
         }
+        drop(args);
         self.dismiss_courier();
         self.courier = Some((job, now.mono_us + POLL_US));
+    }
+
+    /// Records the target's answer, if the ticket is for the message that awaits one.
+    fn record_answer(&mut self, now: Now, ticket: &[u8], answer: Answer) {
+        let Some(sent_ms) = self.time_in_ticket(ticket) else { return };
+        let Some(outgoing) = &mut self.outgoing else { return };
+        self.backoff = match &answer {
+            Answer::Later(reason) | Answer::Refused(reason) => {
+                let previous = self.backoff.as_ref();
+                let delay = previous.map_or(MIN_DELAY_US, |it| MAX_DELAY_US.min(2 * it.delay));
+                Some(Backoff { until: now.mono_us + delay, delay, reason: reason.clone() })
+            }
+            _ => None,
+        };
+        if matches!(answer, Answer::Later(_)) {
+            outgoing.heard_at = None;
+        } else {
+            self.outgoing = None;
+            self.answer = Some(answer);
+            self.sent_ms = sent_ms;
+        }
     }
 
     /// Replies to the waiting poll with the current message if that is due, or without a message if
@@ -166,19 +208,17 @@ impl Mailbox {
         if let Some(outgoing) = &mut self.outgoing {
             outgoing.heard_at.get_or_insert(now.mono_us);
         }
-        if let Some(Outgoing { message, data, .. }) =
-            self.outgoing.as_ref().filter(|outgoing| outgoing.due_at <= now.mono_us)
+        if self.due_at().is_some_and(|due_at| due_at <= now.mono_us)
+            && let Some(Outgoing { message, data, .. }) = &self.outgoing
             && let Some((job, _)) = self.courier.take()
         {
             let json = serde_json::to_string(message).expect("a message serializes to JSON");
-            let (ticket, to) = (Reply::bulk(self.ticket()), Reply::count(message.to));
             job.finish_with(&Reply::Array(vec![
-                ticket,
-                to,
+                Reply::bulk(self.ticket(unix_ms)),
+                Reply::count(message.to),
                 Reply::bulk(json),
                 Reply::Bulk(data.clone()),
             ]));
-            self.sent_ms = unix_ms;
         } else if self.courier.as_ref().is_some_and(|(_, deadline)| *deadline <= now.mono_us) {
             self.dismiss_courier();
         }
@@ -187,5 +227,70 @@ impl Mailbox {
     /// Replies to the waiting poll, if there is one, without a message.
     pub(super) fn dismiss_courier(&mut self) {
         self.courier.take().into_iter().for_each(|(job, _)| job.finish_with(&Reply::Nil));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const NOW: Now = Now { mono_us: 5_000_000, wall_ms: 0 };
+
+    fn mailbox(term: Term) -> Mailbox {
+        let envelope =
+            Message { deployment: 1, from: 1, generation: 0, to: 2, epoch: 1, body: Body::Pops };
+        Mailbox { envelope: Some(envelope), ..Mailbox::new(term) }
+    }
+
+    /// Posts a message unless one is in flight, and answers it. Returns the answer that the leader
+    /// gets, and leaves a message in flight.
+    fn exchange(mailbox: &mut Mailbox, answer: Answer) -> Option<Answer> {
+        assert_eq!(mailbox.ask(|| Body::Pops), None);
+        mailbox.record_answer(NOW, mailbox.ticket(0).as_bytes(), answer);
+        let taken = mailbox.take_answer();
+        assert_eq!(mailbox.ask(|| Body::Pops), None);
+        taken
+    }
+
+    #[test]
+    fn answer_has_the_sending_time_of_the_courier_that_brings_it() {
+        let mut mailbox = mailbox(3);
+        mailbox.post(Body::Pops, Vec::new());
+        let [stalled, replacement] = [10_000, 15_000].map(|unix_ms| mailbox.ticket(unix_ms));
+        mailbox.record_answer(NOW, stalled.as_bytes(), Answer::Done);
+        mailbox.record_answer(NOW, replacement.as_bytes(), Answer::Declined);
+        assert_eq!((mailbox.take_answer(), mailbox.sent_ms), (Some(Answer::Done), 10_000));
+    }
+
+    #[test]
+    fn answers_with_other_tickets_are_ignored() {
+        let mut earlier_leader = mailbox(2);
+        let mut mailbox = mailbox(3);
+        mailbox.post(Body::Pops, Vec::new());
+        let earlier_message = mailbox.ticket(7);
+        mailbox.clear();
+        mailbox.post(Body::Pops, Vec::new());
+        earlier_leader.count = mailbox.count;
+        for ticket in [&earlier_message, &earlier_leader.ticket(7), "", "3-2", "3-2-x"] {
+            mailbox.record_answer(NOW, ticket.as_bytes(), Answer::Done);
+            assert_eq!(mailbox.take_answer(), None, "{ticket}");
+        }
+        assert_eq!(exchange(&mut mailbox, Answer::Done), Some(Answer::Done));
+    }
+
+    #[test]
+    fn postponed_and_refused_messages_are_repeated_with_backoff() {
+        let refused = Answer::Refused("it is full".to_owned());
+        let postponed = Answer::Later("it is full".to_owned());
+        for (answer, taken) in [(&refused, Some(&refused)), (&postponed, None)] {
+            let mut mailbox = mailbox(1);
+            for delay_ms in [1, 2, 4, 8, 16, 32, 64, 100, 100] {
+                assert_eq!(exchange(&mut mailbox, answer.clone()).as_ref(), taken);
+                assert_eq!(mailbox.due_at(), Some(NOW.mono_us + 1000 * delay_ms));
+                assert_eq!(mailbox.delay_reason(NOW).as_deref(), Some("it is full"));
+            }
+            assert_eq!(exchange(&mut mailbox, Answer::Done), Some(Answer::Done));
+            assert_eq!((mailbox.due_at(), mailbox.delay_reason(NOW)), (Some(0), None));
+        }
     }
 }
