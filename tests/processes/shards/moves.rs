@@ -258,6 +258,33 @@ fn a_move_waits_for_its_target_and_can_be_cancelled() {
 }
 
 #[test]
+fn a_move_ends_only_after_the_standby_of_its_target_has_caught_up() {
+    let deployment = Deployment::start("--shards 2");
+    let home = &deployment.0;
+    deployment.connect(2).expect(&[("SET foo 1", "+OK")]);
+    home.store("addsrv --name far --standby").expect(0).says("far is a standby");
+    home.store("stop far").expect(0);
+
+    std::thread::scope(|scope| {
+        let moving = scope.spawn(|| home.store(&format!("{MOVE_FOO} 1")));
+        eventually("the move waits", PATIENCE, || {
+            let status = home.store("status").out;
+            status.contains("its standbys are behind").then_some(()).ok_or(status)
+        });
+        // Clients do not wait for the standby.
+        deployment.await_reply(1, "GET foo", "1");
+        deployment.await_reply(2, "GET foo", &deployment.moved_foo(1));
+        assert!(!moving.is_finished());
+
+        home.store("start far").expect(0);
+        moving.join().unwrap().expect(0);
+    });
+    assert_eq!(sizes(&deployment, [1, 2]), [1, 0]);
+    home.store("down").expect(0);
+    home.store("keystore store-data/far").expect(0).says("foo 1");
+}
+
+#[test]
 fn a_restored_shard_redirects_slots_it_gave_away_and_reports_slots_it_lacks() {
     let deployment = Deployment::start("--shards 2");
     let home = &deployment.0;
