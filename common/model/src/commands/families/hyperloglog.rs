@@ -469,9 +469,12 @@ fn histogram(registers: &Registers) -> [u32; 64] {
         let lowest = block.iter().fold(u8::MAX, |lowest, rank| lowest.min(*rank));
         let highest = block.iter().fold(0, |highest, rank| highest.max(*rank));
         for rank in lowest..=highest {
+            // The compiler widens `rank` to 64 bits because it is also an index, and would then
+            // compare the registers at that width, which is several times slower.
+            let byte = std::hint::black_box(rank);
             let mut lanes = [0_u8; 64];
             for row in block.as_chunks::<64>().0 {
-                lanes.iter_mut().zip(row).for_each(|(sum, it)| *sum += u8::from(*it == rank));
+                lanes.iter_mut().zip(row).for_each(|(sum, it)| *sum += u8::from(*it == byte));
             }
             counts[usize::from(rank)] += lanes.iter().copied().map(u32::from).sum::<u32>();
         }
