@@ -3,8 +3,10 @@
 
 mod moves;
 
+use std::collections::HashSet;
 use std::fs;
-use std::net::SocketAddr;
+use std::net::{SocketAddr, UdpSocket};
+use std::time::{Duration, Instant};
 
 use client::transaction::{Op, Transaction};
 use serde_json::Value;
@@ -82,6 +84,37 @@ impl Deployment {
             Some(client.ask(line)).filter(|reply| reply != expected).map_or(Ok(()), Err)
         });
     }
+}
+
+#[test]
+fn an_absent_shard_is_dialed_with_backoff_and_linked_when_it_returns() {
+    let deployment = Deployment::start("--shards 2");
+    let home = &deployment.0;
+    home.store("down --dir store-data/shard-2").expect(0);
+
+    // Listen in place of its load balancer, until several handshakes in a row are far apart.
+    let socket = UdpSocket::bind((home.lb.ip(), deployment.address(2).port() - 1)).unwrap();
+    socket.set_read_timeout(Some(PATIENCE)).unwrap();
+    let began = Instant::now();
+    let mut last_handshake = began;
+    let mut connection_ids = HashSet::new();
+    let mut long_gaps = 0;
+    while long_gaps < 3 {
+        assert!(began.elapsed() < PATIENCE, "{} handshakes without backoff", connection_ids.len());
+        let mut packet = [0; 2048];
+        socket.recv(&mut packet).unwrap();
+        // A QUIC handshake packet has flags, a version, and the length of the connection ID.
+        let is_handshake = packet[0] & 0x80 != 0;
+        if is_handshake && connection_ids.insert(packet[6..][..packet[5].into()].to_vec()) {
+            let is_long = last_handshake.elapsed() > Duration::from_millis(700);
+            long_gaps = if is_long { long_gaps + 1 } else { 0 };
+            last_handshake = Instant::now();
+        }
+    }
+    drop(socket);
+
+    // This command succeeds only once each shard sees the other.
+    home.store(&format!("up --servers 1 --ip {} --shards 2", home.lb.ip())).expect(0);
 }
 
 #[test]

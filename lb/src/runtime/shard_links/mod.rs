@@ -46,8 +46,15 @@ use super::client_port::ClientPort;
 use crate::balancer::{Balancer, GREETING_INTERVAL, GREETING_TIMEOUT};
 use local::{decode_transaction, record_layout, submit, track_problems};
 
-/// How long to wait for one host of a shard before dialing the next.
+/// How long to wait for one host of a shard before dialing the next, during [`FAST_DIAL_PERIOD`].
 const DIAL_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// How long a shard without a link is dialed at the full rate, to find another of its hosts soon.
+///
+/// After that, handshakes get more time and become less frequent. Every shard dials every other, so
+/// without this backoff, a load balancer that is too busy to finish its handshakes in time would be
+/// kept busy forever by their repetitions.
+const FAST_DIAL_PERIOD: Duration = Duration::from_secs(2);
 
 /// The delay before the next attempt to link to a shard.
 const REDIAL_DELAY: Duration = Duration::from_millis(100);
@@ -279,15 +286,16 @@ impl Service for Route {
 
 /// Keeps `route` linked to some load balancer of its shard.
 async fn keep_linked(route: Arc<Route>, port: Arc<ClientPort>, endpoint: Endpoint) {
+    let mut unlinked_at = Instant::now();
     loop {
         let (addresses, names) = locked(&port.balancer).shard_addresses(route.shard);
         for address in addresses {
-            run_link(&route, &port, &endpoint, address).await;
+            run_link(&route, &port, &endpoint, address, &mut unlinked_at).await;
         }
         for name in names {
             let found = tokio::net::lookup_host(name).await.into_iter().flatten();
             for address in Vec::from_iter(found) {
-                run_link(&route, &port, &endpoint, address).await;
+                run_link(&route, &port, &endpoint, address, &mut unlinked_at).await;
             }
         }
         sleep(REDIAL_DELAY).await;
@@ -296,8 +304,23 @@ async fn keep_linked(route: Arc<Route>, port: Arc<ClientPort>, endpoint: Endpoin
 
 /// Dials the load balancer at `at`, and sends it periodic greetings until the link closes or times
 /// out. Once the peer has replied, `route` sends its requests over this link.
-async fn run_link(route: &Arc<Route>, port: &Arc<ClientPort>, endpoint: &Endpoint, at: SocketAddr) {
-    let link = match endpoint.connect_with_timeout(at, DIAL_TIMEOUT).await {
+///
+/// `unlinked_at` is the time since which `route` has had no link. It determines the backoff, and is
+/// updated when a link that was in use ends.
+async fn run_link(
+    route: &Arc<Route>,
+    port: &Arc<ClientPort>,
+    endpoint: &Endpoint,
+    at: SocketAddr,
+    unlinked_at: &mut Instant,
+) {
+    let unlinked_for = unlinked_at.elapsed();
+    let dialed = if unlinked_for < FAST_DIAL_PERIOD {
+        endpoint.connect_with_timeout(at, DIAL_TIMEOUT).await
+    } else {
+        endpoint.reconnect(at, unlinked_for).await
+    };
+    let link = match dialed {
         Ok((link, hello)) if matches!(hello.from, Party::LoadBalancer { .. }) => link,
         Ok((link, _)) => return link.close("the peer is not a load balancer"),
         Err(error) => return tracing::debug!(route.shard, %error, "cannot reach another shard"),
@@ -318,6 +341,7 @@ async fn run_link(route: &Arc<Route>, port: &Arc<ClientPort>, endpoint: &Endpoin
     };
     let was_in_use = locked(&route.current).take();
     if was_in_use.is_some() {
+        *unlinked_at = Instant::now();
         tracing::info!(route.shard, %at, reason, "lost the link to another shard");
     }
     drop(was_in_use);
