@@ -57,6 +57,9 @@ pub struct Candidate {
     pub layout: Option<Layout>,
     /// A summary of the cluster's data.
     pub contents: Contents,
+    /// Whether the command has known the cluster as a shard. If that shard has been removed since,
+    /// the cluster is not added again, because whoever removed it is about to stop its hosts.
+    pub was_shard: bool,
 }
 
 /// The options of a setup.
@@ -108,6 +111,17 @@ pub fn next_step(candidates: &[Candidate], request: Request) -> Plan {
     match candidates.iter().any(|it| it.established().is_some()) {
         true => complete(candidates, request),
         false => create(candidates, request),
+    }
+}
+
+/// Sets [`Candidate::was_shard`] for the candidates that are shards now.
+pub fn mark_shards(candidates: &mut [Candidate]) {
+    if candidates.iter().any(|it| it.established().is_some())
+        && let Ok(known) = newest_knowledge(candidates)
+    {
+        for it in candidates {
+            it.was_shard |= known.current_members().any(|member| member.cluster == it.cluster);
+        }
     }
 }
 
@@ -248,6 +262,13 @@ fn complete(candidates: &[Candidate], request: Request) -> Plan {
     }
     let is_listed = |index: &usize| shards.iter().any(|(_, listed)| listed == index);
     let added = Vec::from_iter((0..candidates.len()).filter(|index| !is_listed(index)));
+    if let Some(removed) = added.iter().map(|index| &candidates[*index]).find(|it| it.was_shard) {
+        return Err(format!(
+            "{} was removed from the deployment while this command was running: check `store \
+             status`, and repeat this command without that cluster",
+            removed.label
+        ));
+    }
     added.iter().try_for_each(|index| candidates[*index].check_contents(false))?;
 
     // Record the current addresses, and activate each shard that is not serving.

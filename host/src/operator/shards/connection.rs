@@ -25,6 +25,8 @@ pub struct Target {
     pub clients: Vec<SocketAddr>,
     /// The DNS name from which `clients` were resolved, if any.
     pub host_name: Option<String>,
+    /// Whether the cluster was found as a shard of the deployment, instead of being named.
+    pub is_shard: bool,
 }
 
 /// Returns a client for the cluster with these load balancers. Its requests fail after `deadline`.

@@ -61,6 +61,8 @@ impl Deployment {
             label: format!("shard {id} at {}", clients[0]),
             clients: clients.clone(),
             host_name: None,
+            // A lone cluster may have no shards yet, and cannot be removed.
+            is_shard: self.hosts.len() > 1,
         };
         self.hosts.iter().map(target).collect()
     }

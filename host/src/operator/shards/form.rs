@@ -208,6 +208,7 @@ fn check_compatible(targets: &[Target], statuses: &[Status]) -> CommandResult {
 /// none is left.
 async fn carry_out(targets: &[Target], statuses: &[Status], request: Request) -> CommandResult {
     let clients = Vec::from_iter(targets.iter().map(|it| connect(&it.clients, REQUEST_TIMEOUT)));
+    let mut candidates = Vec::<Candidate>::new();
     let mut conflicts = 0;
     while conflicts < MAX_CONFLICTS {
         conflicts += 1;
@@ -215,14 +216,17 @@ async fn carry_out(targets: &[Target], statuses: &[Status], request: Request) ->
         // the opposite order finds the plan of every reservation, unless that plan was dropped.
         // Otherwise a concurrent setup could write both between two reads. The planner would then
         // see a reservation without a plan, and wrongly undo the reservation.
-        let mut candidates = Vec::new();
+        let earlier = std::mem::take(&mut candidates);
         for index in (0..targets.len()).rev() {
-            candidates.insert(0, read(&targets[index], &statuses[index], &clients[index]).await?);
+            let mut candidate = read(&targets[index], &statuses[index], &clients[index]).await?;
+            candidate.was_shard |= earlier.get(index).is_some_and(|it| it.was_shard);
+            candidates.insert(0, candidate);
         }
         if request.readmits || request.replaces.is_some() {
             check_predecessors_are_gone(&candidates).await?;
         }
         loop {
+            setup::mark_shards(&mut candidates);
             let request = Request { new_deployment: rand::random(), ..request };
             let step = setup::next_step(&candidates, request).map_err(Failure::refused)?;
             let Some(Step { index, layout }) = step else {
@@ -280,6 +284,7 @@ async fn read(
         hosts,
         layout,
         contents,
+        was_shard: target.is_shard,
     })
 }
 

@@ -207,7 +207,7 @@ fn named_target(host: &str, wait: Duration) -> CommandResult<Target> {
         }
     };
     let host_name = address.is_hostname().then(|| address.host.clone());
-    Ok(Target { label: address.to_string(), clients, host_name })
+    Ok(Target { label: address.to_string(), clients, host_name, is_shard: false })
 }
 
 /// Returns the shards in a data directory: its own cluster, followed by those that `store up
@@ -222,7 +222,12 @@ pub(super) fn local_targets(data_dir: &DataDir) -> CommandResult<Vec<Target>> {
     let dirs = std::iter::once(data_dir.clone()).chain(data_dir.further_shards());
     let targets = dirs.map(|dir| {
         let clients = Cluster::from_data_dir(&dir)?.clients().map_err(Failure::unreachable)?;
-        Ok(Target { label: dir.dir().display().to_string(), clients, host_name: None })
+        Ok(Target {
+            label: dir.dir().display().to_string(),
+            clients,
+            host_name: None,
+            is_shard: false,
+        })
     });
     targets.collect()
 }

@@ -26,6 +26,8 @@ pub(super) struct Operator {
     pending: Option<(Pending, Option<Step>)>,
     /// The cluster to which a change has just been submitted.
     changing: Option<usize>,
+    /// The clusters that were found as shards, as `store shards add` finds them.
+    pub(super) shards: Vec<usize>,
     pub(super) accepts_loss: bool,
     pub(super) replaces: Option<ShardId>,
 }
@@ -37,6 +39,7 @@ impl Operator {
             candidates: Vec::new(),
             pending: None,
             changing: None,
+            shards: Vec::new(),
             accepts_loss: false,
             replaces: None,
         }
@@ -56,7 +59,10 @@ impl Operator {
             match (step.take(), unread) {
                 _ if reply.starts_with('-') => return Progress::Failed(reply),
                 (Some(Step { index, layout }), _) => self.candidates[index].layout = layout,
-                (None, Some(number)) => self.candidates.insert(0, candidate(&all[number], &reply)),
+                (None, Some(number)) => {
+                    let was_shard = self.shards.contains(&number);
+                    self.candidates.insert(0, candidate(&all[number], &reply, was_shard));
+                }
                 (None, None) => unreachable!("only unread clusters are read"),
             }
             self.pending = None;
@@ -74,6 +80,7 @@ impl Operator {
             replaces: self.replaces,
             accepts_loss: self.accepts_loss,
         };
+        setup::mark_shards(&mut self.candidates);
         match setup::next_step(&self.candidates, request) {
             Ok(None) => Progress::Done,
             Ok(Some(step)) => {
@@ -102,7 +109,7 @@ impl Operator {
 }
 
 /// Parses the reply to [`GET_LAYOUT`], which is an array of two strings.
-fn candidate(cluster: &Cluster, reply: &str) -> Candidate {
+fn candidate(cluster: &Cluster, reply: &str, was_shard: bool) -> Candidate {
     let lines = Vec::from_iter(reply.split("\r\n"));
     let (layout, contents) = (lines[2], lines[4]);
     Candidate {
@@ -112,5 +119,6 @@ fn candidate(cluster: &Cluster, reply: &str) -> Candidate {
         names: Vec::new(),
         layout: (!layout.is_empty()).then(|| layout.parse().expect("the layout is valid")),
         contents: serde_json::from_str(contents).expect("the contents are valid"),
+        was_shard,
     }
 }

@@ -12,6 +12,7 @@ fn candidate(number: u8, items: u64) -> Candidate {
         names: Vec::new(),
         layout: None,
         contents: Contents { items, obstacle: None },
+        was_shard: false,
     }
 }
 
@@ -341,6 +342,20 @@ fn plans_move_as_few_slots_as_possible() {
         after(balance::gather(&holdings, &set("5460-5461"), 2)),
         (vec![5460, 5463, 5461, 0], 1)
     );
+}
+
+#[test]
+fn setup_does_not_bring_back_a_shard_that_is_removed_while_it_runs() {
+    // The removal is recorded either by the shard itself, or by another one that cannot reach it.
+    for recorder in [2, 0] {
+        let mut candidates = empty(4);
+        form(&mut candidates[..2]).unwrap();
+        form(&mut candidates[..3]).unwrap();
+        setup::mark_shards(&mut candidates);
+        let removed = candidates[2].layout.as_ref().unwrap().own_member().removed();
+        candidates[recorder].layout.as_mut().unwrap().learn(&removed);
+        assert!(form(&mut candidates).unwrap_err().starts_with("host-3 was removed"));
+    }
 }
 
 #[test]

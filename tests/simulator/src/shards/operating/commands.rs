@@ -91,6 +91,7 @@ impl Command {
         let list = deployment.list();
         let line = format!("form {list:?} (accepts loss: {accepts_loss})");
         let mut operator = Operator::new(list);
+        operator.shards = deployment.directory().into_values().collect();
         operator.accepts_loss = accepts_loss;
         operator.replaces = deployment.successor.map(|(_, id)| id);
         Command::new(deployment, line, [Phase::Form(operator.into())])
