@@ -56,7 +56,9 @@ const MENTIONS: &[&str] = &[
     // `moving_in/files.rs` plays these.
     "store migrate --from FILE",
     "store migrate --from {snapshot}",
-    // These name a kind of lock and a kind of migration, and advise nothing.
+    // These name commands or kinds of them, and advise no command line.
+    "client bench",
+    "store config set",
     "client lock",
     "store migrate --follow",
     // These need the user's own arguments. `advice.rs` plays them.
