@@ -41,7 +41,7 @@
 //! 2. Write the new format only after the cluster has reached the new version. Every server can
 //!    then read it, including a server that starts from a file or a snapshot. JSON messages may
 //!    gain fields at any time: old programs ignore them, and new programs need a default value.
-//! 3. Raise `OLDEST` in a later release, once no supported program uses the old format. Files and
+//! 3. Raise `OLDEST_PEER` in a later release, once no supported program uses the old format. Files and
 //!    entries in the old format must remain readable.
 //!
 //! With `STORE_REHEARSE=1`, a debug build pretends to support one more version, whose log entries
@@ -51,8 +51,12 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-/// The oldest version that this program supports.
-pub const OLDEST: u32 = 1;
+/// The format of an empty keystore, and of the oldest log entries.
+pub const FIRST_FORMAT: u32 = 1;
+
+/// The oldest version that another node may run, which is that of the previous release. It is also
+/// the oldest format in which this program writes log entries.
+pub const OLDEST_PEER: u32 = 8;
 
 /// The newest version that this program supports.
 pub const NEWEST: u32 = 9;
@@ -245,7 +249,7 @@ pub struct Versions {
 impl Versions {
     /// Returns the versions that this program supports.
     pub fn own() -> Versions {
-        Versions { oldest: OLDEST, newest: NEWEST + u32::from(is_rehearsing()) }
+        Versions { oldest: OLDEST_PEER, newest: NEWEST + u32::from(is_rehearsing()) }
     }
 
     /// Returns the newest version in both ranges, or `None` if they do not overlap.

@@ -12,7 +12,7 @@ use client::lbs;
 use config::options::*;
 use config::values::LB_SERVER_PORT;
 use config::{Config, NodeKind, Record};
-use model::version::OLDEST;
+use model::version::FIRST_FORMAT;
 use server::config::{ServerConfig, StartupStep};
 use tracing::warn;
 
@@ -219,7 +219,7 @@ pub(super) fn serve(
         placement: placement.clone(),
         plan,
         serving: None,
-        format: OLDEST,
+        format: FIRST_FORMAT,
         recorded: None,
         lock,
     };
@@ -353,7 +353,7 @@ mod tests {
             placement: Placement::OwnProcess,
             plan,
             serving: None,
-            format: OLDEST,
+            format: FIRST_FORMAT,
             recorded: None,
             lock: None,
         }
@@ -366,7 +366,7 @@ mod tests {
     fn serving(port: u16) -> StartupStep {
         let client = SocketAddr::new(LOOPBACK, port);
         let peer = SocketAddr::new(LOOPBACK, port);
-        StartupStep::Serving { client, peer, replayed: 0, format: OLDEST }
+        StartupStep::Serving { client, peer, replayed: 0, format: FIRST_FORMAT }
     }
 
     /// Returns the recorded client port, and whether a load balancer has accepted the server.
@@ -414,7 +414,7 @@ mod tests {
             id: ServerId(1),
             role: Role::Leader,
             replaces: vec![],
-            format: OLDEST,
+            format: FIRST_FORMAT,
         });
         assert_eq!(recorded(&node), Some((3, true)));
     }

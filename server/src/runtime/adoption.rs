@@ -23,7 +23,7 @@ pub(super) async fn wait_for_adoption(
         client: resources.info.client,
         peer: resources.info.peer,
         replayed: 0,
-        format: model::version::OLDEST,
+        format: model::version::FIRST_FORMAT,
     });
     let mut pending = PendingMember::new(resources.reports.borrow().clone());
     let mut events = Vec::new();

@@ -11,7 +11,7 @@ use cluster::control::{Cause, HandOver, MemberInfo, MemberRecord, Role};
 use cluster::ids::ServerId;
 use hashbrown::HashMap;
 use model::operation::Stamp;
-use model::version::OLDEST;
+use model::version::OLDEST_PEER;
 use raft::{Change, NodeId, RoleKind, Term, Time};
 use serde::{Deserialize, Serialize};
 
@@ -331,7 +331,7 @@ impl Versions {
             return newest.version;
         }
         let others = node.membership().members.keys().filter(|id| **id != node.id());
-        let supported = others.map(|id| self.others.get(id).copied().unwrap_or(OLDEST));
+        let supported = others.map(|id| self.others.get(id).copied().unwrap_or(OLDEST_PEER));
         supported.fold(self.own, u32::min).max(newest.version)
     }
 }

@@ -9,7 +9,7 @@ use std::ops::Bound::{Included, Unbounded};
 
 use model::operation::Stamp;
 use model::response::MissReason;
-use model::version::{OLDEST, RIVALS};
+use model::version::{FIRST_FORMAT, RIVALS};
 
 use super::databases::{DatabaseId, PerDatabase};
 use super::item_ref::ItemRef;
@@ -45,7 +45,7 @@ const LOCKS_SURVIVE_SINCE: u32 = 2;
 impl Default for Position {
     fn default() -> Self {
         let (applied, cas_counter, alive, offset_ms, flush_at_ms, skips, sum) = Default::default();
-        let version = OLDEST;
+        let version = FIRST_FORMAT;
         Position {
             applied,
             cas_counter,
