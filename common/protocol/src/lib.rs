@@ -124,7 +124,7 @@ impl Protocol {
     #[inline]
     pub fn relay(self, Relayed { bytes, causes }: Relayed, out: &mut Replies) {
         if self == Protocol::Resp {
-            for (offset, cause) in causes.unwrap_or_else(|| resp::released::causes_in(&bytes)) {
+            for (offset, cause) in causes.unwrap_or_else(|| resp::causes::causes_in(&bytes)) {
                 out.add_cause(offset, cause);
             }
         }

@@ -229,7 +229,7 @@ impl Transaction {
         }
 
         // A transaction within the limits of format 3 needs no further size check.
-        needs.long_work = exceeds_format_3(commands, arg_count, body.len(), max_value_bytes);
+        needs.long_work = needs_long_work(commands, arg_count, body.len(), max_value_bytes);
         if needs.long_work {
             let max_bytes = SizeLimits::new(max_value_bytes, origin).transaction;
             if commands > MAX_COMMANDS || arg_count > MAX_TRANSACTION_ARGS || body.len() > max_bytes
@@ -278,7 +278,7 @@ impl Transaction {
         max_value_bytes: usize,
     ) -> Result<Self, TransactionError> {
         // A large command needs the full size checks.
-        if exceeds_format_3(1, words.len(), body.len(), 0) {
+        if needs_long_work(1, words.len(), body.len(), 0) {
             return Transaction::new(body, form, max_value_bytes);
         }
         let mut needs = Requirements::default();
@@ -635,7 +635,7 @@ impl Transaction {
 
 /// Returns whether a format 3 program would reject a transaction of this size as malformed.
 #[inline]
-fn exceeds_format_3(
+fn needs_long_work(
     commands: usize,
     arg_count: usize,
     bytes: usize,

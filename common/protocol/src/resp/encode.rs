@@ -20,7 +20,7 @@ use model::transaction::{
     OUT_OF_MEMORY, PackedReply, REPLY_TOO_LARGE, Reply, ReplyEncoding, ReplyPart,
 };
 
-use super::released;
+use super::causes;
 use crate::replies::Replies;
 use crate::{ErrorCause, memcached};
 
@@ -59,7 +59,7 @@ pub(crate) fn encode(request: &Request, response: Response<'_>, out: &mut Replie
                 // recorded cause, so infer the cause from its text. The text can be trusted,
                 // because it never comes from a script.
                 if let Some(error) = reply.strip_prefix(b"-")
-                    && let Some(cause) = released::cause_of(error.trim_ascii_end())
+                    && let Some(cause) = causes::cause_of(error.trim_ascii_end())
                 {
                     out.add_cause(0, cause);
                 }
@@ -96,13 +96,13 @@ pub(crate) fn encode(request: &Request, response: Response<'_>, out: &mut Replie
 /// limit error is recognized by its code.
 #[cold]
 fn put_error(request: &Request, line: &[u8], out: &mut Replies) {
-    match released::cause_of(line) {
+    match causes::cause_of(line) {
         Some(ErrorCause::Limit) => out.add_cause(0, ErrorCause::Limit),
         // This error comes from a script, but has the text of a refusal. If the client's node runs
         // an earlier release, it recognizes refusals by their text and would run the script again.
         // Append a suffix, so that the text no longer matches.
         Some(ErrorCause::Refused(_)) if !request.accepts_error_causes() => {
-            return put_line(b'-', &[line, released::SCRIPT_ERROR_MARKER].concat(), &mut out.text);
+            return put_line(b'-', &[line, causes::SCRIPT_ERROR_MARKER].concat(), &mut out.text);
         }
         Some(ErrorCause::Refused(_)) | None => {}
     }

@@ -7,7 +7,7 @@
 //! | `parse`, `inline` | parsing bytes into arguments |
 //! | `encode`, `scan` | encoding replies, and finding the boundaries between them |
 //! | `refused`, `dropped` | rewriting refusals as the errors that Redis would send |
-//! | `released` | inferring the causes of errors from nodes of earlier releases |
+//! | `causes` | inferring the cause of an error from its text |
 //! | `shard` | the master and its replicas, including `ROLE` and `INFO` |
 //! | `sentinel`, `cluster` | replies for Sentinel and Redis Cluster clients |
 //! | `naming` | the address by which a client is told about a node |
@@ -15,6 +15,7 @@
 //!
 //! Source: Redis 7.2, checked against a running server.
 
+pub(crate) mod causes;
 mod cluster;
 mod detect;
 mod dropped;
@@ -23,7 +24,6 @@ mod inline;
 mod naming;
 pub mod parse;
 mod refused;
-pub(crate) mod released;
 pub mod scan;
 mod sentinel;
 mod shard;

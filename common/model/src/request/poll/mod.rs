@@ -12,12 +12,12 @@
 //!
 //! A [`Poll`] changes no data and carries the position from which to resume, so it can safely be
 //! lost, repeated or sent to another server. `codec.rs` defines its encoding between nodes,
-//! `released.rs` the encoding used by earlier releases, and `answers.rs` the encoding of its
+//! `commands.rs` its encoding as an internal command, and `answers.rs` the encoding of its
 //! [`PollReply`].
 
 mod answers;
 mod codec;
-mod released;
+mod commands;
 #[cfg(test)]
 mod tests;
 
