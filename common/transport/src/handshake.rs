@@ -24,33 +24,22 @@ pub(crate) enum HandshakeError {
     Refused(String),
 }
 
-/// The reason given for rejecting a peer that runs the first release. Both sides log it.
-const FORMAT_0_MESSAGE: &str = "one side is of the release b67f1a9, which cannot run in one cluster with \
-    later ones: stop all nodes, then start all with the newer program; their data is kept \
-    (docs/reference/upgrades.md)";
+/// The advice for a peer whose release is too old to run beside this one. Both sides log it.
+const UPGRADE_ADVICE: &str = "upgrade all nodes to release 1.1.0 first, or stop all nodes, then \
+    start all with the newer program; their data is kept (docs/reference/upgrades.md)";
 
 /// The part of a hello that can be parsed regardless of the sender's version.
 #[derive(Deserialize)]
-#[serde(untagged)]
-enum AnyHello {
-    Range {
-        versions: Versions,
-    },
-    Format0 {
-        #[serde(rename = "version")]
-        _version: u32,
-    },
+struct AnyHello {
+    versions: Option<Versions>,
 }
 
-/// A hello together with the fields that concern only the link.
-#[derive(Serialize, Deserialize)]
-struct Greeting {
+/// A hello as it is sent.
+#[derive(Serialize)]
+struct Greeting<'a> {
     #[serde(flatten)]
-    hello: Hello,
-    /// Whether the sender accepts datagrams and answers probes. Release 1da5ec53 has no probes and
-    /// sends a field named `datagrams` instead, so links to it use no datagrams in either
-    /// direction.
-    #[serde(default)]
+    hello: &'a Hello,
+    /// Always `true`. A peer of format 8 sends no datagrams without it.
     probes: bool,
 }
 
@@ -72,7 +61,7 @@ pub(crate) async fn exchange(
             open().await?,
             open().await?,
         ];
-        let text = serde_json::to_vec(&Greeting { hello: ours.clone(), probes: true })
+        let text = serde_json::to_vec(&Greeting { hello: ours, probes: true })
             .expect("a hello always serializes to JSON");
         Ok(Link::new(connection.clone(), shared.socket.clone(), streams, &text))
     });
@@ -93,10 +82,7 @@ pub(crate) async fn exchange(
                 None => opening.await?,
             };
             link.inner().keep_control(control);
-            if !theirs.probes {
-                link.inner().disable_datagrams();
-            }
-            return Ok((link, theirs.hello));
+            return Ok((link, theirs));
         }
         Err(BadHello::Version(reason)) => (CODE_VERSION, reason),
         Err(BadHello::Fault(LaneError::ProtocolViolation(reason))) => {
@@ -128,7 +114,7 @@ impl From<LaneError> for BadHello {
 async fn read_peer_hello(
     connection: &Connection,
     ours: &Hello,
-) -> Result<(Greeting, RecvStream), BadHello> {
+) -> Result<(Hello, RecvStream), BadHello> {
     let mut control = connection.accept_uni().await.map_err(|_| LaneError::Lost)?;
     let lane = read::lane(&mut control).await?;
     if lane != Lane::Control {
@@ -142,13 +128,16 @@ async fn read_peer_hello(
         BadHello::Fault(LaneError::ProtocolViolation(format!("the hello is unreadable: {error}")))
     };
     // Check the versions first, because the hello of another version may have a different format.
-    let AnyHello::Range { versions } = serde_json::from_slice(&text).map_err(unreadable)? else {
-        return Err(BadHello::Version(FORMAT_0_MESSAGE.to_owned()));
+    let AnyHello { versions } = serde_json::from_slice(&text).map_err(unreadable)?;
+    let Some(versions) = versions else {
+        return Err(BadHello::Version(format!("one side names no versions: {UPGRADE_ADVICE}")));
     };
     if versions.shared(ours.versions).is_none() {
+        let is_outdated = versions.newest < ours.versions.oldest;
         return Err(BadHello::Version(format!(
-            "one side speaks protocol {versions}, the other {}: update the older one",
-            ours.versions
+            "one side speaks protocol {versions}, the other {}: {}",
+            ours.versions,
+            if is_outdated { UPGRADE_ADVICE } else { "update the older one" }
         )));
     }
     Ok((serde_json::from_slice(&text).map_err(unreadable)?, control))

@@ -36,9 +36,8 @@
 //! A stream starts with one byte that identifies its lane, followed by frames. Each frame is a
 //! little-endian `u32` length and that many bytes. The first frame on [`Lane::Control`] is the
 //! sender's [`Hello`](cluster::control::Hello) as JSON. A [`Link`] is established once both hellos
-//! have been read and they have a version in common. If a hello contains `"probes": true`, its
-//! sender also accepts frames as datagrams (`datagrams.rs`). Frames of many megabytes are sent in
-//! pieces (`long_frames.rs`).
+//! have been read and they have a version in common. Short frames may also be sent as datagrams
+//! (`datagrams.rs`), and frames of many megabytes are sent in pieces (`long_frames.rs`).
 //!
 //! # Unused QUIC features
 //!

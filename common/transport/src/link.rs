@@ -164,9 +164,7 @@ impl Link {
         Ok(())
     }
 
-    /// Like [`Link::send_shared`], but the frame may exceed [`MAX_FRAME_BYTES`] if the peer
-    /// supports format version 4 ([`LONG_WORK`](model::version::LONG_WORK)), which introduced long
-    /// frames. This method does not check the peer's version.
+    /// Like [`Link::send_shared`], but the frame may exceed [`MAX_FRAME_BYTES`].
     ///
     /// `lane` is used only for a frame within that limit. A longer frame is sent in pieces on
     /// [`Lane::Snapshot`], so it has lower priority than all other traffic. The peer reassembles
@@ -292,11 +290,6 @@ impl Inner {
         *locked(&self.control) = Some(stream);
     }
 
-    /// Permanently disables sending datagrams on this link.
-    pub(crate) fn disable_datagrams(&self) {
-        locked(&self.datagrams).take();
-    }
-
     /// Records that the peer has opened a stream for `lane`, and returns whether it is the first.
     fn mark_opened(&self, lane: Lane) -> bool {
         let bit = 1 << lane.index();
@@ -313,7 +306,7 @@ impl Inner {
     }
 
     fn stop_sending(&self) {
-        self.disable_datagrams();
+        locked(&self.datagrams).take();
         for lane in &self.lanes {
             locked(lane).close();
         }

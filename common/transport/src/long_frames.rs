@@ -1,5 +1,5 @@
 //! Frames larger than [`MAX_FRAME_BYTES`], such as a large transaction or the reply to a large
-//! read. Supported since version 4.
+//! read.
 //!
 //! They are sent in *pieces* on the snapshot lane, so all other traffic takes priority. The header
 //! of a piece has the [`PIECE`] bit set:

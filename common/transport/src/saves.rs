@@ -8,7 +8,6 @@ use base::auth::cluster_key::ClusterKey;
 use bytes::Bytes;
 use cluster::control::{OrderOutcome, Save, ToLb, ToServer};
 use cluster::json::Json;
-use model::version::SAVED_FILES;
 use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
 
 use crate::endpoint::Endpoint;
@@ -35,10 +34,7 @@ pub fn request_save(peer: SocketAddr, key: &ClusterKey, save: &Save) -> SaveResu
 }
 
 async fn send_request(endpoint: &Endpoint, peer: SocketAddr, save: &Save) -> SaveResult {
-    let (link, hello) = endpoint.connect(peer).await.map_err(|error| error.to_string())?;
-    if hello.versions.newest < SAVED_FILES {
-        return Err("its release cannot do that: upgrade it".to_owned());
-    }
+    let (link, _) = endpoint.connect(peer).await.map_err(|error| error.to_string())?;
     let (sender, mut answers) = unbounded_channel();
     link.start(Arc::new(ReplyReceiver(sender)));
     // The type names describe the link between a server and a load balancer. An operator's link

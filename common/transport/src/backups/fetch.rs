@@ -14,7 +14,6 @@ use base::auth::cluster_key::ClusterKey;
 use bytes::Bytes;
 use cluster::control::{Party, Role};
 use cluster::status::{self, Status};
-use model::version::{FUNCTION_FILES, RDB_FILES};
 use serde::de::DeserializeOwned;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 
@@ -101,7 +100,7 @@ pub fn fetch<About: DeserializeOwned>(
     let key = key.clone();
     // Run the link on its own thread, so that a slow disk does not make this side look dead to the
     // server.
-    let thread = std::thread::spawn(move || run_link(peer, &key, wanted, &events_in, asks_out));
+    let thread = std::thread::spawn(move || run_link(peer, &key, &events_in, asks_out));
     let until = Instant::now() + NO_LEADER_TIMEOUT;
 
     // Repeat the request while the refusal is temporary. Only the first request grants credit.
@@ -212,7 +211,6 @@ fn receive<About: DeserializeOwned>(
 fn run_link(
     peer: SocketAddr,
     key: &ClusterKey,
-    wanted: FetchKind,
     events: &Sender<FromServer>,
     asks: UnboundedReceiver<ToMember>,
 ) -> Result<(), String> {
@@ -226,16 +224,6 @@ fn run_link(
         endpoint.use_long_idle_timeout();
         let (link, hello) = endpoint.connect(peer).await.map_err(|error| error.to_string())?;
         let outcome = match hello.from {
-            Party::Member { .. }
-                if wanted != FetchKind::Backup && hello.versions.newest < RDB_FILES =>
-            {
-                Err("its release writes no RDB files: upgrade it".to_owned())
-            }
-            Party::Member { .. }
-                if wanted == FetchKind::Functions && hello.versions.newest < FUNCTION_FILES =>
-            {
-                Err("its release writes no file of functions alone: upgrade it".to_owned())
-            }
             Party::Member { .. } => {
                 send_requests(&link, events.clone(), asks).await;
                 Ok(())

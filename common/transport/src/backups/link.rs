@@ -50,14 +50,14 @@ pub enum ToMember {
         /// The number of bytes that the server may send initially.
         room: u64,
     },
-    /// Requests an RDB file. Supported since format version 5.
+    /// Requests an RDB file.
     Rdb {
         /// The number of bytes that the server may send initially.
         room: u64,
         /// The name of a [`Format`], or `None` to use the cluster's settings.
         format: Option<String>,
     },
-    /// Requests an RDB file with only the functions. Supported since format version 6.
+    /// Requests an RDB file with only the functions.
     Functions {
         /// The number of bytes that the server may send initially.
         room: u64,

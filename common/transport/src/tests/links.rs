@@ -264,7 +264,7 @@ async fn version_mismatch_error_names_both_versions() {
     let error = a.connect(address(&b)).await.unwrap_err();
     assert!(matches!(error, ConnectError::Refused { .. }), "{error:?}");
     let text = error.to_string();
-    assert!(text.contains("version 4711") && text.contains("other versions 1 to "), "{text}");
+    assert!(text.contains("version 4711") && text.contains("other versions 8 to "), "{text}");
     let said = warnings.take();
     assert!(said.iter().any(|line| line.contains("version")), "{said:?}");
     let other = endpoint("c");

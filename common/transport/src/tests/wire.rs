@@ -47,14 +47,16 @@ fn frame(tag: u8, body: &[u8]) -> Vec<u8> {
 async fn malformed_hello_is_rejected_with_a_reason() {
     let b = endpoint("b");
     let long = vec![b' '; 16 * 1024 + 1];
+    let older = b"{\"versions\":{\"oldest\":1,\"newest\":7}}";
     let newer = b"{\"versions\":{\"oldest\":99,\"newest\":99},\"new\":[]}";
     for (bytes, reason) in [
         (frame(b'U', b"{}"), "the first stream is lane Urgent"),
         (frame(b'?', b"{}"), "0x3f, which is no lane"),
-        (frame(b'C', b"{}"), "hello is unreadable"),
+        (frame(b'C', b"{\"versions\":8}"), "hello is unreadable"),
         (frame(b'C', b"not json"), "hello is unreadable"),
         (frame(b'C', b"{\"version\":1}"), "stop all nodes, then start all with the newer"),
-        (frame(b'C', newer), "protocol version 99, the other versions 1 to "),
+        (frame(b'C', older), "upgrade all nodes to release 1.1.0 first, or stop all nodes"),
+        (frame(b'C', newer), "protocol version 99, the other versions 8 to "),
         (frame(b'C', &long), "a frame of 16385 bytes, where 16384 are the limit"),
     ] {
         let rogue = Rogue::dial(&b).await;
@@ -62,22 +64,6 @@ async fn malformed_hello_is_rejected_with_a_reason() {
         let refusal = rogue.refusal().await;
         assert!(refusal.contains(reason), "{refusal:?} should say {reason:?}");
     }
-}
-
-#[tokio::test]
-async fn an_earlier_release_gets_no_datagrams() {
-    let b = endpoint("b");
-    let earlier = Rogue::dial(&b).await;
-    let _control = earlier.write(&frame(b'C', &serde_json::to_vec(&hello("old")).unwrap())).await;
-    let (link, _) = accept(&b).await;
-    (0..3).for_each(|number| {
-        link.send_unreliably(super::Lane::Urgent, |out| out.extend([number])).unwrap();
-    });
-    let _hello = earlier.connection.accept_uni().await.unwrap();
-    let mut urgent = earlier.connection.accept_uni().await.unwrap();
-    let mut bytes = [0; 16];
-    urgent.read_exact(&mut bytes).await.unwrap();
-    assert_eq!(&bytes, b"U\x01\0\0\0\x00\x01\0\0\0\x01\x01\0\0\0\x02");
 }
 
 #[tokio::test]
